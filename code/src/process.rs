@@ -6,14 +6,17 @@
 //! command lines as Hadoop does. `mistakes` explains why a command fails.
 //!
 //! Each process runs below a `supervisor`, which starts it in its sandbox and ends all processes that it started.
-//! `plan` defines the files in which session and supervisor exchange a plan and a report, `tree` lists and measures
-//! processes, and `child` runs between fork and exec. Callers such as `streaming` define what input and output mean.
+//! `link` is the socket over which session and supervisor exchange a `plan` and reports, `tree` lists and measures
+//! processes, and `child` starts one. `script` passes a supervisor on from attempt to attempt. Callers such as
+//! `streaming` define what input and output mean.
 
 pub(crate) mod archive;
 pub(crate) mod child;
 pub(crate) mod folder;
+mod link;
 mod mistakes;
 mod plan;
+pub(crate) mod script;
 pub(crate) mod session;
 mod side_files;
 mod stderr;

@@ -15,13 +15,13 @@ pub mod flags;
 mod paths;
 
 use std::io;
+use std::os::fd::OwnedFd;
 use std::path::{Path, PathBuf};
 
 use landlock::{
     ABI, Access, AccessFs, AccessNet, BitFlags, LandlockStatus, PathBeneath, PathFd, Ruleset, RulesetAttr,
     RulesetCreatedAttr, RulesetStatus, Scope,
 };
-use rustix::fs::FileType;
 use rustix::process::{Gid, Resource, Rlimit, Uid};
 use rustix::thread::{CapabilitiesSecureBits, CapabilitySet, CapabilitySets};
 use serde::{Deserialize, Serialize};
@@ -111,14 +111,12 @@ impl Identity {
         if root && has && known && landlock_abi() != ABI::Unsupported { Self::Own(id) } else { Self::Same }
     }
 
-    /// Gives the user the pipes that are this process's standard streams.
-    pub(crate) fn give_streams(self) {
+    /// Makes the user the owner of the pipes that become the code's standard streams.
+    pub(crate) fn give_streams(self, pipes: &[OwnedFd]) {
         let Self::Own(id) = self else { return };
-        for fd in [rustix::stdio::stdin(), rustix::stdio::stdout(), rustix::stdio::stderr()] {
-            if rustix::fs::fstat(fd).is_ok_and(|stat| FileType::from_raw_mode(stat.st_mode) == FileType::Fifo) {
-                // If this fails, the code can still use the stream, but not open it again.
-                let _ = rustix::fs::fchown(fd, Some(Uid::from_raw(id)), Some(Gid::from_raw(id)));
-            }
+        for pipe in pipes {
+            // If this fails, the code can still use the stream, but not open it again.
+            let _ = rustix::fs::fchown(pipe, Some(Uid::from_raw(id)), Some(Gid::from_raw(id)));
         }
     }
 

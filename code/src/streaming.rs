@@ -26,7 +26,7 @@ use gristmill_engine::runner::{
 };
 
 use crate::process::folder::{self, OUTPUT, Shipped, TMP};
-use crate::process::session::{LoggedProcess, Process};
+use crate::process::script::{Idle, Running, Script};
 use crate::process::{self, Command, Place, words};
 use crate::sandbox::flags::{Policy, SandboxFlags};
 use aggregate::Aggregate;
@@ -200,6 +200,7 @@ fn job(flags: &Flags, files: Files<'_>, policy: Option<&Policy>) -> Result<Box<d
         settings,
         shipped,
         sandbox,
+        idle: Idle::default(),
         here: OnceLock::new(),
     };
     let then = match scripts.reducer {
@@ -273,6 +274,8 @@ struct Scripts {
     settings: Settings,
     shipped: Vec<Shipped>,
     sandbox: SandboxFlags,
+    /// Declared before `here`, so that supervisors end before the files are removed.
+    idle: Idle,
     here: OnceLock<Place>,
 }
 
@@ -382,13 +385,14 @@ impl Runner for Scripts {
             Some(Code::Process(words)) => words,
         };
         let here = self.here.get().ok_or_else(|| failed("the files of its job are missing".into()))?;
-        let folder = here.files.attempt()?;
-        let command = self.command(words, attempt, here, folder.path());
-        // Log only the first attempt's messages: later attempts mostly repeat them, and the error holds those of the
-        // last attempt.
-        let observer = if attempt.number == 0 { attempt.observer } else { &() };
-        let process = Process::begin(&command)?;
-        Ok(Box::new(LoggedProcess { process, folder, name: attempt.to_string(), observer }))
+        let script = match self.idle.restart(attempt.stage, |folder| self.environment(attempt, folder)) {
+            Some(script) => script,
+            None => {
+                let folder = here.files.attempt()?;
+                Script::begin(attempt.stage, &self.command(words, attempt, here, folder.path()), folder)?
+            }
+        };
+        Ok(Box::new(Running::new(script, attempt, &self.idle, &here.files)))
     }
 
     fn keep(&self, attempt: &Attempt<'_>, input: &mut Input<'_>) -> Option<String> {

@@ -209,6 +209,34 @@ fn no_child_process_outlives_its_task() {
     }
 }
 
+/// A task takes over the supervisor of an earlier one, unless that one has left something behind.
+#[test]
+fn no_task_sees_what_an_earlier_one_left() {
+    for user in users() {
+        for (leave, supervisors) in [
+            ("true", 1),
+            ("touch x; rm x", 1),
+            ("touch x", 3),
+            ("touch .tmp/x", 3),
+            ("rm in; ln -s other in", 3),
+            ("chmod 500 .", 3),
+            ("sleep 7770000 >/dev/null 2>&1 &", 3),
+        ] {
+            let f = folder(user);
+            f.file("more/a", "a\n");
+            f.file("more/b", "b\n");
+            let look = "echo $PPID $mapreduce_task_partition $(wc -l) $(wc -l <in) $(find . | wc -l)";
+            let args = ["-input", "more", "-file", "in", "--threads", "1"];
+            let done = mapped(&f, user, &format!("sh -c '{look}; {leave}'"), &args);
+            let (mut parents, seen): (Vec<_>, Vec<_>) = done.out.lines().filter_map(|l| l.split_once(' ')).unzip();
+            assert_eq!(seen, ["0 2 2 4\t", "1 1 2 4\t", "2 1 2 4\t"], "{user:?}, {leave}: {}", done.err);
+            parents.dedup();
+            assert_eq!(parents.len(), supervisors, "{user:?}, {leave}");
+        }
+    }
+    all_gone("sleep 7770000");
+}
+
 #[test]
 fn no_script_outlives_a_killed_program() {
     let f = folder(None);

@@ -1,15 +1,22 @@
-//! Prepares a process before it executes user code: it inherits no open files and no signal settings from this program,
-//! and gets its own limits.
+//! Starts the process of user code: it inherits no open files and no signal settings from this program, and gets its own
+//! limits.
 //!
-//! Between fork and exec, only system calls are allowed and no allocation, since another thread may hold any lock.
+//! The process shares the supervisor's memory until exec, as with posix_spawn(3), which cannot set limits. Until then only
+//! system calls are allowed and no allocation, since another thread may hold any lock.
 
 #![allow(unsafe_code)]
 
+use std::ffi::{CStr, CString, c_char, c_int, c_void};
 use std::io;
-use std::os::unix::process::CommandExt;
-use std::process::Command;
+use std::os::fd::OwnedFd;
+use std::os::unix::ffi::OsStrExt;
+use std::path::Path;
 
-use rustix::process::{Resource, Rlimit, Signal};
+use rustix::io::Errno;
+use rustix::process::{Pid, Resource, Rlimit, Signal, WaitOptions};
+
+/// Bytes of stack for a process before exec. It also gets room for a copy of its list of arguments.
+const STACK: usize = 64 << 10;
 
 /// A limit on a resource.
 pub(crate) type Bound = (Resource, Rlimit);
@@ -40,15 +47,85 @@ pub(crate) fn begin_afresh() -> io::Result<()> {
     Ok(())
 }
 
-/// Gives the process these limits, and ends it when the thread that starts it ends.
-pub(crate) fn limited(command: &mut Command, limits: Vec<Bound>) {
-    let limit = move || {
-        rustix::process::set_parent_process_death_signal(Some(Signal::KILL))?;
-        for (resource, limit) in &limits {
-            rustix::process::setrlimit(*resource, *limit)?;
+/// A program with everything that is the same for all its processes.
+pub(crate) struct Program {
+    words: Vec<CString>,
+    folder: CString,
+    limits: Vec<Bound>,
+    /// Its elements have the alignment that stacks need.
+    stack: Vec<u128>,
+}
+
+/// The memory that a new process reads before exec, and the error that it leaves if it does not get there.
+struct Start<'s> {
+    arguments: Vec<*const c_char>,
+    environment: Vec<*const c_char>,
+    streams: &'s [OwnedFd; 3],
+    folder: &'s CStr,
+    limits: &'s [Bound],
+    failed: Option<Errno>,
+}
+
+impl Program {
+    /// `None` if there are no words, or one contains NUL.
+    pub(crate) fn new(words: &[String], folder: &Path, limits: Vec<Bound>) -> Option<Self> {
+        let words: Vec<CString> = words.iter().map(|word| CString::new(word.as_str()).ok()).collect::<Option<_>>()?;
+        let folder = CString::new(folder.as_os_str().as_bytes()).ok()?;
+        let stack = vec![0; STACK / size_of::<u128>() + words.len()];
+        (!words.is_empty()).then_some(Self { words, folder, limits, stack })
+    }
+
+    /// Starts a process in a group of its own, which is killed when the calling thread ends. The program is looked for
+    /// in the caller's `PATH`. `environment` has a NUL after each `NAME=VALUE`.
+    pub(crate) fn start(&mut self, environment: &[u8], streams: &[OwnedFd; 3]) -> Result<Pid, Errno> {
+        let variables = environment.split_inclusive(|byte| *byte == 0).flat_map(CStr::from_bytes_with_nul);
+        let mut start = Start {
+            arguments: self.words.iter().map(|word| word.as_ptr()).chain([std::ptr::null()]).collect(),
+            environment: variables.map(CStr::as_ptr).chain([std::ptr::null()]).collect(),
+            streams,
+            folder: &self.folder,
+            limits: &self.limits,
+            failed: None,
+        };
+        let top = self.stack.as_mut_ptr_range().end;
+        let flags = libc::CLONE_VM | libc::CLONE_VFORK | libc::SIGCHLD;
+        // SAFETY: this thread is suspended until the process has executed its program or has exited, so the process is the
+        // only user of `start` and of the stack, which grows downwards from `top`.
+        let pid = unsafe { libc::clone(execute, top.cast(), flags, (&raw mut start).cast()) };
+        let pid = Pid::from_raw(pid.max(0)).ok_or_else(last_error)?;
+        let Some(error) = start.failed else { return Ok(pid) };
+        let _ = rustix::process::waitpid(Some(pid), WaitOptions::empty());
+        Err(error)
+    }
+}
+
+/// Runs in the new process. Its result is the exit code if the program cannot be executed.
+extern "C" fn execute(start: *mut c_void) -> c_int {
+    // SAFETY: `Program::start` passes its `Start`, and does not use it meanwhile.
+    let start = unsafe { &mut *start.cast::<Start<'_>>() };
+    start.failed = Some(prepare(start).err().unwrap_or_else(|| {
+        // SAFETY: both lists hold C strings and end with a null pointer, and the first has a program. The process has
+        // its own copy of the signal handlers. Neither call allocates.
+        unsafe {
+            libc::signal(libc::SIGPIPE, libc::SIG_DFL);
+            libc::execvpe(start.arguments[0], start.arguments.as_ptr(), start.environment.as_ptr());
         }
-        Ok(())
-    };
-    // SAFETY: the closure makes system calls and reads only the list that it owns.
-    unsafe { command.pre_exec(limit) };
+        last_error()
+    }));
+    1
+}
+
+fn prepare(start: &Start<'_>) -> Result<(), Errno> {
+    let [input, output, error] = start.streams;
+    rustix::stdio::dup2_stdin(input)?;
+    rustix::stdio::dup2_stdout(output)?;
+    rustix::stdio::dup2_stderr(error)?;
+    rustix::process::chdir(start.folder)?;
+    rustix::process::setpgid(None, None)?;
+    rustix::process::set_parent_process_death_signal(Some(Signal::KILL))?;
+    start.limits.iter().try_for_each(|(resource, limit)| rustix::process::setrlimit(*resource, *limit))
+}
+
+fn last_error() -> Errno {
+    Errno::from_io_error(&io::Error::last_os_error()).unwrap_or(Errno::INVAL)
 }

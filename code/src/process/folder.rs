@@ -258,6 +258,18 @@ impl Files {
         made().map_err(|source| Error::Write { action: "create a folder in", path: self.folder.path().into(), source })
     }
 
+    /// Whether the folder of an attempt holds exactly what [`Files::attempt`] put there, and its owner can still use it.
+    pub(crate) fn is_unchanged(&self, folder: &Folder) -> bool {
+        let has = |path: &Path, entries: usize| {
+            fs::symlink_metadata(path).is_ok_and(|at| at.is_dir() && at.permissions().mode() & 0o700 == 0o700)
+                && fs::read_dir(path).is_ok_and(|all| all.take(entries + 1).count() == entries)
+        };
+        let (folder, shipped) = (folder.path(), self.shipped());
+        has(folder, self.names.len() + 2)
+            && [TMP, OUTPUT].iter().all(|name| has(&folder.join(name), 0))
+            && self.names.iter().all(|name| fs::read_link(folder.join(name)).is_ok_and(|to| to == shipped.join(name)))
+    }
+
     /// Saves the files and the input of a failed attempt, and returns the path of a script that repeats it.
     pub(crate) fn keep(&self, command: &Command, input: &mut Input<'_>) -> Result<PathBuf, Error> {
         let written = |e| Error::Write { action: "write", path: self.keep.clone(), source: e };

@@ -1,11 +1,6 @@
-//! The plan and the report of a supervisor: two files beside the folder of an attempt, where user code has no access.
-//! `session` writes the plan and reads the report, and `supervisor` does the reverse.
+//! The plan of a supervisor and its reports. `link` carries them between `session` and `supervisor`.
 
-use std::ffi::OsString;
-use std::fs;
-use std::io::{self, Write};
-use std::os::unix::fs::OpenOptionsExt;
-use std::path::{Path, PathBuf};
+use std::path::PathBuf;
 
 use serde::{Deserialize, Serialize};
 
@@ -16,16 +11,12 @@ use crate::sandbox::{Limits, Sandbox};
 pub(crate) struct Plan {
     /// Program and arguments.
     pub(crate) words: Vec<String>,
-    /// The whole environment of the process.
-    pub(crate) environment: Vec<(OsString, OsString)>,
     /// Working directory.
     pub(crate) folder: PathBuf,
     /// The sandbox; `None` runs the process without one.
     pub(crate) sandbox: Option<Sandbox>,
     /// Resource limits of the process.
     pub(crate) limits: Limits,
-    /// The process that started the supervisor.
-    pub(crate) parent: i32,
 }
 
 /// How user code ended.
@@ -59,36 +50,6 @@ pub(crate) enum SupervisorReport {
     Ended(End),
     /// The code was not started, since its sandbox could not be created.
     NoSandbox(String),
-}
-
-impl Plan {
-    /// Writes the plan for a supervisor.
-    pub(crate) fn write(&self, path: &Path) -> io::Result<()> {
-        // Only readable by its owner, as it contains the whole environment.
-        let mut file = fs::OpenOptions::new().write(true).create_new(true).mode(0o600).open(path)?;
-        file.write_all(&serde_json::to_vec(self)?)
-    }
-
-    pub(crate) fn read(path: &Path) -> io::Result<Self> {
-        Ok(serde_json::from_slice(&fs::read(path)?)?)
-    }
-}
-
-impl SupervisorReport {
-    /// Path of the report that belongs to a plan.
-    pub(crate) fn path(plan: &Path) -> PathBuf {
-        plan.with_extension("end")
-    }
-
-    /// Writes the report atomically.
-    pub(crate) fn write(&self, plan: &Path) -> io::Result<()> {
-        let part = plan.with_extension("part");
-        fs::write(&part, serde_json::to_vec(self)?)?;
-        fs::rename(part, Self::path(plan))
-    }
-
-    /// Reads the report; `None` if there is none.
-    pub(crate) fn read(plan: &Path) -> Option<Self> {
-        serde_json::from_slice(&fs::read(Self::path(plan)).ok()?).ok()
-    }
+    /// No process of the code is left. The supervisor waits for the next request.
+    Idle,
 }

@@ -1,24 +1,23 @@
 //! A process that runs an attempt: sends its input, and reads its output and standard error, all on the calling thread
 //! by poll(2). A supervisor starts and ends the process, and reports how it ended.
 
+use std::ffi::OsString;
 use std::io;
 use std::os::fd::{AsFd, BorrowedFd, OwnedFd};
-use std::os::unix::process::CommandExt;
-use std::path::PathBuf;
-use std::process::{Child, Stdio};
+use std::os::unix::ffi::OsStrExt;
 use std::time::{Duration, Instant};
 
 use gristmill_engine::error::Error;
-use gristmill_engine::job::Observer;
-use gristmill_engine::runner::{Counters, Failed, Session, TakeFile, Trouble};
+use gristmill_engine::runner::{Counters, Failed, Trouble};
 use rustix::event::{PollFd, PollFlags, Timespec};
 use rustix::io::Errno;
-use rustix::process::{Pid, PidfdFlags, Signal};
+use rustix::pipe::PipeFlags;
+use rustix::process::Signal;
 
-use super::folder::{Folder, OUTPUT};
-use super::plan::{Bound, End, Plan, SupervisorReport};
+use super::link::Supervisor;
+use super::plan::{Bound, End, SupervisorReport};
 use super::stderr::StderrLog;
-use super::{Command, mistakes, side_files, supervisor};
+use super::{Command, mistakes};
 use crate::sandbox::Limits;
 use gristmill_engine::sizes::Size;
 
@@ -32,16 +31,12 @@ const READ: usize = 256 << 10;
 const LINGER: Duration = Duration::from_secs(5);
 /// Maximum blocks read from standard error after a failure.
 const READS: usize = 16;
-/// Timeout for a supervisor to end all processes.
-const END: Duration = Duration::from_secs(10);
 
-/// A running process.
+/// A running process. Dropping it ends the process and all that it started.
 pub(crate) struct Process {
-    supervisor: Child,
-    /// Becomes readable when the supervisor has ended.
-    ended: OwnedFd,
-    /// File with the supervisor's plan. The report is beside it.
-    plan: PathBuf,
+    supervisor: Supervisor,
+    /// Whether the supervisor has reported that no process is left.
+    idle: bool,
     program: String,
     limits: Limits,
     /// Advice to add to errors that the sandbox may have caused; empty without a sandbox.
@@ -61,8 +56,6 @@ pub(crate) struct Process {
     active: Instant,
     /// When the last call ended.
     left: Option<Instant>,
-    /// When the supervisor's report was last checked.
-    asked: Instant,
     /// How the process ended; `None` while it runs.
     end: Option<End>,
     buffer: Vec<u8>,
@@ -75,51 +68,18 @@ impl Process {
     /// Fails if the machine cannot start the supervisor. A missing program is reported later.
     pub(crate) fn begin(command: &Command) -> Result<Self, Trouble> {
         let program = command.words.first().ok_or_else(|| failed("its command is empty"))?;
-        let plan = Plan {
-            words: command.words.clone(),
-            environment: command.environment.clone(),
-            folder: command.folder.clone(),
-            sandbox: command.sandbox.clone(),
-            limits: command.limits,
-            parent: rustix::process::getpid().as_raw_nonzero().get(),
-        };
-        let path = command.folder.with_extension("plan");
-        plan.write(&path).map_err(|source| Error::Write { action: "write", path: path.clone(), source })?;
-        let mut child = std::process::Command::new("/proc/self/exe")
-            .arg0("gristmill")
-            .arg(supervisor::COMMAND)
-            .arg(&path)
-            .env_clear()
-            .stdin(Stdio::piped())
-            .stdout(Stdio::piped())
-            .stderr(Stdio::piped())
-            .process_group(0)
-            .spawn()
-            .map_err(|source| Error::Write { action: "start the supervisor of", path: path.clone(), source })?;
-        let input = child.stdin.take().map(OwnedFd::from);
-        let output = child.stdout.take().map(OwnedFd::from);
-        let error = child.stderr.take().map(OwnedFd::from);
-        for pipe in [&input, &output, &error].into_iter().flatten() {
-            // Otherwise a read or write could block forever.
-            let set = rustix::io::ioctl_fionbio(pipe, true);
-            set.map_err(|e| Error::Write { action: "use the pipes of", path: path.clone(), source: e.into() })?;
-        }
-        for pipe in [&input, &output].into_iter().flatten() {
-            // A larger pipe only improves speed, so an error is ignored.
-            let _ = rustix::pipe::fcntl_setpipe_size(pipe, PIPE);
-        }
-        let ended = rustix::process::pidfd_open(Pid::from_child(&child), PidfdFlags::empty());
-        Ok(Self {
-            ended: ended.map_err(|e| failed(&format!("its supervisor cannot be monitored: {e}")))?,
-            supervisor: child,
-            plan: path,
+        let unstarted =
+            |source| Error::Write { action: "start a supervisor for", path: command.folder.clone(), source };
+        let mut process = Self {
+            supervisor: Supervisor::start(command).map_err(unstarted)?,
+            idle: true,
             program: program.clone(),
             limits: command.limits,
             advice: command.sandbox.as_ref().map_or("", |_| command.advice),
             mistake: mistakes::advice(&command.words, &command.folder),
-            input,
-            output,
-            error,
+            input: None,
+            output: None,
+            error: None,
             unread: 0,
             stderr: StderrLog::new(&command.prefix),
             shown: Vec::new(),
@@ -127,10 +87,40 @@ impl Process {
             codes_count: command.codes_count,
             active: Instant::now(),
             left: None,
-            asked: Instant::now(),
             end: None,
             buffer: vec![0; READ],
-        })
+        };
+        process.start(&command.environment).map_err(unstarted)?;
+        Ok(process)
+    }
+
+    /// Starts a new process of the command, with this environment. The supervisor must be idle, and `PATH` the same.
+    ///
+    /// # Errors
+    /// Fails if the pipes cannot be created, or the supervisor is gone.
+    pub(crate) fn start(&mut self, environment: &[(OsString, OsString)]) -> io::Result<()> {
+        let mut variables = Vec::new();
+        for (name, value) in environment {
+            if name.as_bytes().contains(&0) || value.as_bytes().contains(&0) {
+                return Err(io::Error::other(format!("the variable {} contains NUL", name.to_string_lossy())));
+            }
+            [name.as_bytes(), b"=", value.as_bytes(), b"\0"].iter().for_each(|part| variables.extend_from_slice(part));
+        }
+        let pipe = || rustix::pipe::pipe_with(PipeFlags::CLOEXEC);
+        let ((stdin, input), (output, stdout), (error, stderr)) = (pipe()?, pipe()?, pipe()?);
+        for pipe in [&input, &output, &error] {
+            // Otherwise a read or write could block forever.
+            rustix::io::ioctl_fionbio(pipe, true)?;
+        }
+        for pipe in [&input, &output] {
+            // A larger pipe only improves speed, so an error is ignored.
+            let _ = rustix::pipe::fcntl_setpipe_size(pipe, PIPE);
+        }
+        self.supervisor.request(&variables, &[stdin.as_fd(), stdout.as_fd(), stderr.as_fd()])?;
+        (self.input, self.output, self.error) = (Some(input), Some(output), Some(error));
+        (self.idle, self.end, self.unread) = (false, None, 0);
+        self.begin_attempt();
+        Ok(())
     }
 
     /// Waits until a pipe is ready, and reads or writes what is possible. Returns how many bytes of `input` were taken.
@@ -146,7 +136,7 @@ impl Process {
             fds.push((Descriptor::Error, pipe.as_fd(), PollFlags::IN));
         }
         if self.end.is_none() {
-            fds.push((Descriptor::End, self.ended.as_fd(), PollFlags::IN));
+            fds.push((Descriptor::End, self.supervisor.as_fd(), PollFlags::IN));
         }
         // If the process no longer reads, its input is dropped at once, without waiting for output.
         let wait = if self.input.is_none() && !input.is_empty() { Duration::ZERO } else { LOOK };
@@ -229,31 +219,30 @@ impl Process {
         Ok(())
     }
 
-    /// How the process has ended, or `None` if it runs.
+    /// How the process has ended, or `None` if it runs. Processes that it left behind may exceed a limit later, which
+    /// then becomes its end.
     fn poll_end(&mut self) -> Result<Option<End>, Failed> {
-        if self.end.is_some() {
-            return Ok(self.end);
-        }
-        // The supervisor runs until all processes that the code started have ended.
-        let gone = self.is_over(Duration::ZERO);
-        if gone || self.asked.elapsed() > LOOK {
-            self.asked = Instant::now();
-            match SupervisorReport::read(&self.plan) {
-                Some(SupervisorReport::Ended(end)) => self.end = Some(end),
-                Some(SupervisorReport::NoSandbox(why)) => {
+        while !self.idle
+            && let Some(report) = self.supervisor.report()
+        {
+            match report {
+                SupervisorReport::Ended(end) => self.end = Some(end),
+                SupervisorReport::Idle => self.idle = true,
+                SupervisorReport::NoSandbox(why) => {
                     let advice = self.advice;
                     return Err(self.failure(format!("it was not started, because its sandbox failed: {why}{advice}")));
                 }
-                None if gone => return Err(self.failure("its supervisor was killed".into())),
-                None => {}
             }
         }
-        Ok(self.end)
+        match self.end {
+            None if self.supervisor.gone => Err(self.failure("its supervisor was killed".into())),
+            end => Ok(end),
+        }
     }
 
-    /// Whether the process and all its descendants have ended. Waits at most `wait`.
-    fn is_over(&self, wait: Duration) -> bool {
-        poll(&[(Descriptor::End, self.ended.as_fd(), PollFlags::IN)], wait).is_ok_and(|ready| !ready.is_empty())
+    /// Whether the process and all its descendants have ended, so that the supervisor can start another.
+    pub(crate) fn is_idle(&self) -> bool {
+        self.idle
     }
 
     /// Decides whether the process has failed. The failure includes the last lines of standard error.
@@ -391,19 +380,14 @@ impl Process {
     }
 
     /// Ends the process and all processes that it started.
-    fn kill(&mut self) {
-        if !self.is_over(Duration::ZERO) {
-            let supervisor = Pid::from_child(&self.supervisor);
-            let _ = rustix::process::kill_process(supervisor, Signal::TERM);
-            if !self.is_over(END) {
-                let _ = self.supervisor.kill();
-            }
-        }
+    pub(crate) fn kill(&mut self) {
+        self.supervisor.end();
     }
 }
 
+/// The methods of the engine's `Session`.
 impl Process {
-    /// See [`Session::exchange`].
+    /// See `Session::exchange`.
     pub(crate) fn exchange(&mut self, input: &[u8], out: &mut Vec<u8>) -> Result<usize, Failed> {
         self.enter();
         let taken = self.step(input, out)?;
@@ -411,12 +395,12 @@ impl Process {
         Ok(taken)
     }
 
-    /// See [`Session::so_far`].
+    /// See `Session::so_far`.
     pub(crate) fn so_far(&self) -> (&Counters, Option<&str>) {
         (&self.stderr.counters, self.stderr.status.as_deref())
     }
 
-    /// See [`Session::finish`].
+    /// See `Session::finish`.
     pub(crate) fn finish(&mut self, out: &mut Vec<u8>) -> Result<Option<Counters>, Failed> {
         self.enter();
         let mut end = self.poll_end()?;
@@ -435,11 +419,6 @@ impl Process {
         let silent = self.output.is_none() && (self.error.is_none() || self.active.elapsed() > LINGER);
         match end {
             Some(end) if silent => {
-                // Processes that the code left behind may have exceeded a limit since.
-                let end = match SupervisorReport::read(&self.plan) {
-                    Some(SupervisorReport::Ended(over @ End::Over(..))) => over,
-                    _ => end,
-                };
                 self.outcome(end)?;
                 return Ok(Some(std::mem::take(&mut self.stderr.counters)));
             }
@@ -449,58 +428,11 @@ impl Process {
         Ok(None)
     }
 
-    /// See [`Session::unread`].
+    /// See `Session::unread`.
     pub(crate) fn unread(&self) -> u64 {
         match &self.input {
             Some(pipe) => rustix::io::ioctl_fionread(pipe).unwrap_or(self.unread),
             None => self.unread,
-        }
-    }
-}
-
-/// A process that runs an attempt and logs its messages as they arrive. Dropping it also removes its folder.
-pub(crate) struct LoggedProcess<'a> {
-    pub(crate) process: Process,
-    pub(crate) folder: Folder,
-    /// The name under which messages are logged, and their receiver.
-    pub(crate) name: String,
-    pub(crate) observer: &'a dyn Observer,
-}
-
-impl LoggedProcess<'_> {
-    fn attend<T>(&mut self, step: impl FnOnce(&mut Process) -> T) -> T {
-        let done = step(&mut self.process);
-        self.process.shown.drain(..).for_each(|line| self.observer.log(&self.name, &line));
-        done
-    }
-}
-
-impl Session for LoggedProcess<'_> {
-    fn exchange(&mut self, input: &[u8], out: &mut Vec<u8>) -> Result<usize, Failed> {
-        self.attend(|process| process.exchange(input, out))
-    }
-    fn finish(&mut self, out: &mut Vec<u8>) -> Result<Option<Counters>, Failed> {
-        self.attend(|process| process.finish(out))
-    }
-    fn so_far(&self) -> Option<(&Counters, Option<&str>)> {
-        Some(self.process.so_far())
-    }
-    fn files(&mut self, take: &mut TakeFile<'_>) -> Result<(), Error> {
-        // Processes that the code left behind could still write there.
-        self.process.kill();
-        side_files::each(&self.folder.path().join(OUTPUT), take)
-    }
-    fn unread(&self) -> u64 {
-        self.process.unread()
-    }
-}
-
-impl Drop for Process {
-    fn drop(&mut self) {
-        self.kill();
-        let _ = self.supervisor.wait();
-        for path in [SupervisorReport::path(&self.plan), self.plan.clone()] {
-            let _ = std::fs::remove_file(path);
         }
     }
 }

@@ -1,27 +1,30 @@
-//! The supervisor of user code: this program, started again as `__supervise PLAN`.
+//! The supervisor of user code: this program, started again as `__supervise` with a socket (`link`) as standard input.
 //!
-//! It starts the code in its sandbox, with its standard streams, and then closes its own copies of them. As a subreaper
-//! it becomes the parent of all processes that the code leaves behind. So it can find all of them, watch what they use
-//! together, and end them: when they exceed a limit, on SIGTERM, and when its own parent is gone. It reports at once
-//! how the code ended, and runs until no process is left.
+//! It creates the sandbox once. For each request it starts the code there, with the request's standard streams, and then
+//! closes its own copies of them. As a subreaper it becomes the parent of all processes that the code leaves behind. So
+//! it can find all of them, watch what they use together, and end them: when they exceed a limit, on SIGTERM, and when
+//! the socket is closed. It reports at once how the code ended, and takes the next request when no process is left.
 //!
 //! Its parent handles input and output, time limits, and the meaning of the code's end.
 
 use std::ffi::OsString;
+use std::io;
 use std::os::fd::OwnedFd;
-use std::os::unix::process::CommandExt;
+use std::os::unix::net::UnixStream;
 use std::path::Path;
 use std::process::ExitCode;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
+use std::sync::mpsc::{self, Receiver, SyncSender};
 use std::time::{Duration, Instant};
 
 use rustix::event::{PollFd, PollFlags, Timespec};
 use rustix::io::Errno;
 use rustix::process::{Pid, PidfdFlags, WaitOptions};
 
+use super::child::Program;
 use super::plan::{Bound, End, Plan, SupervisorReport};
-use super::tree;
+use super::{link, tree};
 use crate::sandbox::Identity;
 
 /// The command that runs this program as a supervisor.
@@ -43,47 +46,78 @@ pub fn run_if_requested(mut arguments: impl Iterator<Item = OsString>) -> Option
     if arguments.nth(1)? != COMMAND {
         return None;
     }
-    let plan = arguments.next()?;
-    let done = supervise(Path::new(&plan));
-    Some(if done.is_ok() { ExitCode::SUCCESS } else { ExitCode::FAILURE })
+    Some(if supervise().is_ok() { ExitCode::SUCCESS } else { ExitCode::FAILURE })
 }
 
-fn supervise(path: &Path) -> std::io::Result<()> {
+fn supervise() -> io::Result<()> {
     super::child::begin_afresh()?;
-    let plan = Plan::read(path)?;
+    let socket = UnixStream::from(rustix::stdio::stdin().try_clone_to_owned()?);
+    let plan: Plan = serde_json::from_slice(&link::receive(&socket)?.0)?;
     let told_to_end = Arc::new(AtomicBool::new(false));
     signal_hook::flag::register(signal_hook::consts::SIGTERM, told_to_end.clone())?;
     rustix::process::set_child_subreaper(Some(rustix::process::getpid()))?;
-    let child = match begin(&plan) {
-        Ok(child) => child,
-        Err(told) => return told.write(path),
-    };
-    // Dropping `watch` ends all remaining processes, so none of them survives an error here.
-    let mut watch = Watch { plan: &plan, group: child, child: Some(child), none_left: false, measured: Instant::now() };
-    if let Err(e) = let_go() {
-        return SupervisorReport::NoSandbox(format!("cannot close its standard streams: {e}")).write(path);
-    }
-    let mut told = false;
+    let starter = Starter::new(&plan);
     loop {
-        watch.wait();
-        if let Some(end) = watch.reap().filter(|_| !told) {
-            SupervisorReport::Ended(end).write(path)?;
-            told = true;
-        }
-        let orphaned = rustix::process::getppid().is_none_or(|parent| parent.as_raw_nonzero().get() != plan.parent);
-        if watch.none_left || orphaned || told_to_end.load(Ordering::Relaxed) {
+        // SIGTERM interrupts this wait, and so ends an idle supervisor.
+        rustix::event::poll(&mut [PollFd::new(&socket, PollFlags::IN)], None)?;
+        let (environment, streams) = link::receive(&socket)?;
+        let streams = streams.try_into().map_err(|_| io::ErrorKind::InvalidData)?;
+        let child = match starter.as_ref().map_err(Clone::clone).and_then(|it| it.start(environment, streams)) {
+            Ok(child) => child,
+            Err(report) => return link::report(&socket, &[report]),
+        };
+        // Dropping `watch` ends all remaining processes, so none of them survives an error here.
+        let mut watch =
+            Watch { plan: &plan, group: child, child: Some(child), none_left: false, measured: Instant::now() };
+        if !watch.until_idle(&socket, &told_to_end)? {
             return Ok(());
-        }
-        if let Some((bound, used)) = watch.over() {
-            // Report the limit before killing the child, whose end would otherwise be reported as a signal. This
-            // replaces an earlier report, since processes that the code left behind may still have had output to write.
-            return SupervisorReport::Ended(End::Over(bound, used)).write(path);
         }
     }
 }
 
-/// Starts the code.
-fn begin(plan: &Plan) -> Result<Pid, SupervisorReport> {
+/// The thread that is in the sandbox, as are the processes that it starts. They are killed when it ends.
+struct Starter {
+    identity: Identity,
+    /// The environment and the standard streams of each process to start.
+    requests: SyncSender<(Vec<u8>, [OwnedFd; 3])>,
+    started: Receiver<Result<Pid, SupervisorReport>>,
+}
+
+impl Starter {
+    fn new(plan: &Plan) -> Result<Self, SupervisorReport> {
+        let (identity, used) = user(plan)?;
+        let program = Program::new(&plan.words, &plan.folder, plan.limits.of_process(used));
+        let mut program = program.ok_or(SupervisorReport::Ended(End::NotBegun(0)))?;
+        let sandbox = plan.sandbox.clone();
+        let (requests, requested) = mpsc::sync_channel::<(Vec<u8>, [OwnedFd; 3])>(1);
+        let (tell, started) = mpsc::sync_channel(1);
+        std::thread::spawn(move || {
+            if let Some(Err(why)) = sandbox.map(|sandbox| sandbox.enter(identity)) {
+                let _ = tell.send(Err(SupervisorReport::NoSandbox(why)));
+                return;
+            }
+            // The streams are closed after each round. An open end of a pipe would keep its reader waiting.
+            for (environment, streams) in requested {
+                let child = program.start(&environment, &streams);
+                let _ = tell.send(child.map_err(|e| SupervisorReport::Ended(End::NotBegun(e.raw_os_error()))));
+            }
+        });
+        Ok(Self { identity, requests, started })
+    }
+
+    /// Starts the code.
+    fn start(&self, environment: Vec<u8>, streams: [OwnedFd; 3]) -> Result<Pid, SupervisorReport> {
+        // Code may open its streams again by name, as `/dev/stderr`, so it must own them.
+        self.identity.give_streams(&streams);
+        // If the thread has ended, its answer says why.
+        let _ = self.requests.send((environment, streams));
+        let panicked = |_| Err(SupervisorReport::NoSandbox("the thread that starts the code panicked".into()));
+        self.started.recv().unwrap_or_else(panicked)
+    }
+}
+
+/// Chooses the code's user and gives it its folder. Also returns how many processes that user may have elsewhere.
+fn user(plan: &Plan) -> Result<(Identity, u64), SupervisorReport> {
     let identity = match &plan.sandbox {
         None => Identity::Same,
         Some(sandbox) if sandbox.writable.is_empty() => Identity::choose(std::process::id()),
@@ -95,8 +129,6 @@ fn begin(plan: &Plan) -> Result<Pid, SupervisorReport> {
             .give(folder)
             .map_err(|e| SupervisorReport::NoSandbox(format!("cannot change the owner of its folder: {e}")))?;
     }
-    // Code may open its streams again by name, as `/dev/stderr`, so it must own them.
-    identity.give_streams();
     // The kernel counts all processes of a user, not those of one task. So this limit only stops fork bombs, and the
     // supervisor enforces the task's own limit.
     let used = match identity {
@@ -104,41 +136,7 @@ fn begin(plan: &Plan) -> Result<Pid, SupervisorReport> {
         Identity::Own(_) if plan.sandbox.as_ref().is_some_and(|sandbox| !sandbox.writable.is_empty()) => SPARE,
         Identity::Own(_) => 0,
     };
-    let limits = plan.limits.of_process(used);
-    let (words, environment) = (plan.words.clone(), plan.environment.clone());
-    let (sandbox, folder) = (plan.sandbox.clone(), plan.folder.clone());
-    let (tell, told) = std::sync::mpsc::channel();
-    // This thread enters the sandbox, and so do the processes that it starts. It must stay alive, because the code is
-    // killed when it ends.
-    let inside = move || {
-        let begun = (|| {
-            if let Some(sandbox) = &sandbox {
-                sandbox.enter(identity).map_err(SupervisorReport::NoSandbox)?;
-            }
-            let (program, arguments) = words.split_first().ok_or(SupervisorReport::Ended(End::NotBegun(0)))?;
-            let mut command = std::process::Command::new(program);
-            command.args(arguments).env_clear().envs(environment).current_dir(folder).process_group(0);
-            super::child::limited(&mut command, limits);
-            let child =
-                command.spawn().map_err(|e| SupervisorReport::Ended(End::NotBegun(e.raw_os_error().unwrap_or(0))))?;
-            Ok(Pid::from_child(&child))
-        })();
-        if tell.send(begun).is_ok() {
-            loop {
-                std::thread::park();
-            }
-        }
-    };
-    std::thread::spawn(inside);
-    told.recv().unwrap_or_else(|_| Err(SupervisorReport::NoSandbox("the thread that starts the code panicked".into())))
-}
-
-/// Closes the supervisor's copies of the code's streams. An open end of a pipe would keep its reader waiting.
-fn let_go() -> std::io::Result<()> {
-    let nothing: OwnedFd = std::fs::OpenOptions::new().read(true).write(true).open("/dev/null")?.into();
-    rustix::stdio::dup2_stdin(&nothing)?;
-    rustix::stdio::dup2_stdout(&nothing)?;
-    Ok(rustix::stdio::dup2_stderr(&nothing)?)
+    Ok((identity, used))
 }
 
 /// The running code. Dropping it ends all processes that are left.
@@ -154,15 +152,36 @@ struct Watch<'p> {
 }
 
 impl Watch<'_> {
-    /// Waits for the end of the code, or for the next check.
-    fn wait(&self) {
-        let wait = Timespec { tv_sec: 0, tv_nsec: LOOK.as_nanos() as i64 };
-        match self.child.and_then(|pid| rustix::process::pidfd_open(pid, PidfdFlags::empty()).ok()) {
-            Some(end) => {
-                let _ = rustix::event::poll(&mut [PollFd::new(&end, PollFlags::IN)], Some(&wait));
+    /// Watches the code and reports its end. Returns `true` when no process is left, `false` if the supervisor must end.
+    fn until_idle(&mut self, socket: &UnixStream, told_to_end: &AtomicBool) -> io::Result<bool> {
+        loop {
+            let closed = self.wait(socket);
+            let mut reports = Vec::from_iter(self.reap().map(SupervisorReport::Ended));
+            let ends = closed || told_to_end.load(Ordering::Relaxed);
+            if self.none_left && !ends {
+                reports.push(SupervisorReport::Idle);
             }
-            None => std::thread::sleep(LOOK),
+            link::report(socket, &reports)?;
+            if self.none_left || ends {
+                return Ok(!ends);
+            }
+            if let Some((bound, used)) = self.over() {
+                // Report the limit before killing the child, whose end would otherwise be reported as a signal. This
+                // replaces an earlier report, since processes that the code left behind may still have had output to write.
+                return link::report(socket, &[SupervisorReport::Ended(End::Over(bound, used))]).map(|()| false);
+            }
         }
+    }
+
+    /// Waits for the end of the code, or for the next check. Returns whether the socket was closed: no request arrives
+    /// while code runs.
+    fn wait(&self, socket: &UnixStream) -> bool {
+        let wait = Timespec { tv_sec: 0, tv_nsec: LOOK.as_nanos() as i64 };
+        let end = self.child.and_then(|pid| rustix::process::pidfd_open(pid, PidfdFlags::empty()).ok());
+        let mut fds = vec![PollFd::new(socket, PollFlags::IN)];
+        fds.extend(end.iter().map(|end| PollFd::new(end, PollFlags::IN)));
+        let _ = rustix::event::poll(&mut fds, Some(&wait));
+        !fds[0].revents().is_empty()
     }
 
     /// Collects all processes that have ended. Returns how the code ended, if it did.

@@ -3,7 +3,7 @@
 
 use std::path::{Path, PathBuf};
 use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering};
-use std::sync::{Mutex, MutexGuard, PoisonError};
+use std::sync::{LazyLock, Mutex, MutexGuard, PoisonError};
 
 use gristmill_engine::job::Observer;
 use gristmill_engine::runner::packed::{self, pack};
@@ -123,6 +123,9 @@ pub(super) struct Pool(Mutex<Vec<Interpreter>>);
 
 /// Number of waiting interpreters in all pools.
 static IDLE: AtomicUsize = AtomicUsize::new(0);
+/// Number of cores. It is read once, because that takes longer than a small task.
+static CORES: LazyLock<usize> =
+    LazyLock::new(|| std::thread::available_parallelism().map_or(1, std::num::NonZero::get));
 
 impl Pool {
     pub(super) fn take(&self) -> Option<Interpreter> {
@@ -132,8 +135,7 @@ impl Pool {
     }
 
     pub(super) fn put(&self, interpreter: Interpreter) {
-        let cores = std::thread::available_parallelism().map_or(1, std::num::NonZero::get);
-        if IDLE.fetch_update(Ordering::Relaxed, Ordering::Relaxed, |n| (n < cores).then_some(n + 1)).is_ok() {
+        if IDLE.fetch_update(Ordering::Relaxed, Ordering::Relaxed, |n| (n < *CORES).then_some(n + 1)).is_ok() {
             lock(&self.0).push(interpreter);
         }
     }

@@ -1,0 +1,164 @@
+//! The socket between this program and a supervisor, which user code does not inherit.
+//!
+//! Requests go to the supervisor, each after its length: first the plan, then an environment with three pipes for each
+//! process to start. Reports come back as lines of JSON. Closing the socket ends the supervisor and all its processes.
+
+use std::io::{self, IoSlice, IoSliceMut, Read};
+use std::mem::MaybeUninit;
+use std::net::Shutdown;
+use std::os::fd::{AsFd, BorrowedFd, OwnedFd};
+use std::os::unix::net::UnixStream;
+use std::os::unix::process::CommandExt;
+use std::process::{Child, Stdio};
+use std::time::{Duration, Instant};
+
+use rustix::event::{PollFd, PollFlags, Timespec};
+use rustix::io::{Errno, retry_on_intr};
+use rustix::net::{
+    RecvAncillaryBuffer, RecvAncillaryMessage, RecvFlags, SendAncillaryBuffer, SendAncillaryMessage, SendFlags,
+};
+
+use super::plan::{Plan, SupervisorReport};
+use super::{Command, supervisor};
+
+/// Maximum bytes of a request. No system starts a process with that many arguments and variables.
+const LONGEST: usize = 64 << 20;
+/// Timeout for a supervisor to end all processes.
+const END: Duration = Duration::from_secs(10);
+
+/// A supervisor, as the program that started it sees it. Dropping it ends the supervisor and all its processes.
+pub(super) struct Supervisor {
+    child: Child,
+    socket: UnixStream,
+    /// Bytes of reports that were received but not returned yet.
+    inbox: Vec<u8>,
+    /// Whether the supervisor has exited.
+    pub(super) gone: bool,
+}
+
+impl Supervisor {
+    /// Starts a supervisor for the processes of a command.
+    pub(super) fn start(command: &Command) -> io::Result<Self> {
+        let (socket, theirs) = UnixStream::pair()?;
+        // The supervisor looks for the code's program in its own `PATH`.
+        let path = command.environment.iter().filter(|(name, _)| name == "PATH").cloned();
+        let child = std::process::Command::new("/proc/self/exe")
+            .arg0("gristmill")
+            .arg(supervisor::COMMAND)
+            .env_clear()
+            .envs(path)
+            .stdin(OwnedFd::from(theirs))
+            .stdout(Stdio::null())
+            .stderr(Stdio::null())
+            .process_group(0)
+            .spawn()?;
+        let supervisor = Self { child, socket, inbox: Vec::new(), gone: false };
+        let plan = Plan {
+            words: command.words.clone(),
+            folder: command.folder.clone(),
+            sandbox: command.sandbox.clone(),
+            limits: command.limits,
+        };
+        supervisor.request(&serde_json::to_vec(&plan)?, &[])?;
+        Ok(supervisor)
+    }
+
+    /// Sends a request with up to three descriptors.
+    pub(super) fn request(&self, payload: &[u8], streams: &[BorrowedFd<'_>]) -> io::Result<()> {
+        if payload.len() > LONGEST {
+            return Err(Errno::TOOBIG.into());
+        }
+        let message = [&(payload.len() as u32).to_le_bytes()[..], payload].concat();
+        let mut space = [MaybeUninit::uninit(); rustix::cmsg_space!(ScmRights(3))];
+        let mut control = SendAncillaryBuffer::new(&mut space);
+        control.push(SendAncillaryMessage::ScmRights(streams));
+        let bytes = [IoSlice::new(&message)];
+        let sent = retry_on_intr(|| rustix::net::sendmsg(&self.socket, &bytes, &mut control, SendFlags::NOSIGNAL))?;
+        send_all(&self.socket, &message[sent..])
+    }
+
+    /// The next report that has arrived. Does not wait.
+    pub(super) fn report(&mut self) -> Option<SupervisorReport> {
+        loop {
+            if let Some(end) = memchr::memchr(b'\n', &self.inbox) {
+                let report = serde_json::from_slice(&self.inbox[..end]);
+                self.inbox.drain(..=end);
+                return report.ok();
+            }
+            let mut block = [0; 256];
+            match retry_on_intr(|| rustix::net::recv(&self.socket, &mut block[..], RecvFlags::DONTWAIT)) {
+                Ok((n @ 1.., _)) => self.inbox.extend_from_slice(&block[..n]),
+                Err(Errno::AGAIN) => return None,
+                Ok(_) | Err(_) => {
+                    self.gone = true;
+                    return None;
+                }
+            }
+        }
+    }
+
+    /// Ends the supervisor and all its processes.
+    pub(super) fn end(&mut self) {
+        let _ = self.socket.shutdown(Shutdown::Write);
+        let begun = Instant::now();
+        while !self.gone {
+            let Some(left) = END.checked_sub(begun.elapsed()) else {
+                let _ = self.child.kill();
+                self.gone = true;
+                return;
+            };
+            let left = Timespec::try_from(left).ok();
+            let _ = rustix::event::poll(&mut [PollFd::new(&self.socket, PollFlags::IN)], left.as_ref());
+            while self.report().is_some() {}
+        }
+    }
+}
+
+/// Becomes readable when a report arrives or the supervisor exits.
+impl AsFd for Supervisor {
+    fn as_fd(&self) -> BorrowedFd<'_> {
+        self.socket.as_fd()
+    }
+}
+
+impl Drop for Supervisor {
+    fn drop(&mut self) {
+        self.end();
+        let _ = self.child.wait();
+    }
+}
+
+/// Waits for a request, in the supervisor. Returns its payload and its descriptors; fails once the socket is closed.
+pub(super) fn receive(mut socket: &UnixStream) -> io::Result<(Vec<u8>, Vec<OwnedFd>)> {
+    let mut length = [0; 4];
+    let mut space = [MaybeUninit::uninit(); rustix::cmsg_space!(ScmRights(3))];
+    let mut control = RecvAncillaryBuffer::new(&mut space);
+    let got = rustix::net::recvmsg(socket, &mut [IoSliceMut::new(&mut length)], &mut control, RecvFlags::CMSG_CLOEXEC)?;
+    let mut streams = Vec::new();
+    for message in control.drain() {
+        if let RecvAncillaryMessage::ScmRights(fds) = message {
+            streams.extend(fds);
+        }
+    }
+    socket.read_exact(&mut length[got.bytes..])?;
+    let mut payload = vec![0; (u32::from_le_bytes(length) as usize).min(LONGEST)];
+    socket.read_exact(&mut payload)?;
+    Ok((payload, streams))
+}
+
+/// Sends reports from the supervisor, so that they arrive together.
+pub(super) fn report(socket: &UnixStream, reports: &[SupervisorReport]) -> io::Result<()> {
+    let mut lines = Vec::new();
+    for report in reports {
+        serde_json::to_writer(&mut lines, report)?;
+        lines.push(b'\n');
+    }
+    send_all(socket, &lines)
+}
+
+fn send_all(socket: &UnixStream, mut bytes: &[u8]) -> io::Result<()> {
+    while !bytes.is_empty() {
+        bytes = &bytes[retry_on_intr(|| rustix::net::send(socket, bytes, SendFlags::NOSIGNAL))?..];
+    }
+    Ok(())
+}

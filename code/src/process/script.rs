@@ -1,0 +1,118 @@
+//! A script as the session of an attempt, and the reuse of its supervisor.
+//!
+//! A supervisor with its sandbox and folder costs several times as much as a small process. So the next attempt at the
+//! same stage of the job takes them over, if the script has left no process and no file. It still gets a new process.
+
+use std::ffi::OsString;
+use std::path::Path;
+use std::sync::Mutex;
+
+use gristmill_engine::data::output::lock;
+use gristmill_engine::error::Error;
+use gristmill_engine::job::Observer;
+use gristmill_engine::runner::{Attempt, Counters, Failed, Session, Stage, TakeFile, Trouble};
+
+use super::folder::{Files, Folder, OUTPUT};
+use super::session::Process;
+use super::{Command, side_files};
+
+/// Maximum number of a job's supervisors that wait for another attempt.
+const MOST_IDLE: usize = 64;
+
+/// The process of a stage with its folder. Dropping it ends the process, and then removes the folder.
+pub(crate) struct Script {
+    stage: Stage,
+    process: Process,
+    folder: Folder,
+}
+
+impl Script {
+    /// Starts a command, which works in `folder`, below a new supervisor.
+    pub(crate) fn begin(stage: Stage, command: &Command, folder: Folder) -> Result<Self, Trouble> {
+        Ok(Self { stage, process: Process::begin(command)?, folder })
+    }
+}
+
+/// The scripts of a job that have ended, and whose supervisors wait for another attempt. The oldest comes first.
+#[derive(Default)]
+pub(crate) struct Idle(Mutex<Vec<Script>>);
+
+impl Idle {
+    /// Starts the script of a stage again, with the environment for its folder; `None` if no supervisor waits for that.
+    pub(crate) fn restart(
+        &self,
+        stage: Stage,
+        environment: impl FnOnce(&Path) -> Vec<(OsString, OsString)>,
+    ) -> Option<Script> {
+        let mut script = {
+            let mut all = lock(&self.0);
+            let at = all.iter().rposition(|script| script.stage == stage)?;
+            all.remove(at)
+        };
+        script.process.start(&environment(script.folder.path())).ok()?;
+        Some(script)
+    }
+
+    fn put(&self, script: Script) {
+        let mut all = lock(&self.0);
+        let oldest = (all.len() == MOST_IDLE).then(|| all.remove(0));
+        all.push(script);
+        // Ending a supervisor takes time, so the lock is released first.
+        drop(all);
+        drop(oldest);
+    }
+}
+
+/// A script that runs an attempt and logs its messages as they arrive.
+pub(crate) struct Running<'a> {
+    /// `None` once the attempt has succeeded and the script was passed to `idle`.
+    script: Option<Script>,
+    idle: &'a Idle,
+    files: &'a Files,
+    /// The name under which messages are logged, and their receiver.
+    name: String,
+    observer: &'a dyn Observer,
+}
+
+impl<'a> Running<'a> {
+    pub(crate) fn new(script: Script, attempt: &Attempt<'a>, idle: &'a Idle, files: &'a Files) -> Self {
+        // Log only the first attempt's messages: later attempts mostly repeat them, and the error holds those of the
+        // last attempt.
+        let observer = if attempt.number == 0 { attempt.observer } else { &() };
+        Self { script: Some(script), idle, files, name: attempt.to_string(), observer }
+    }
+
+    fn attend<T>(&mut self, step: impl FnOnce(&mut Process) -> Result<T, Failed>) -> Result<T, Failed> {
+        let Some(Script { process, .. }) = &mut self.script else {
+            return Err(Failed { what: "it has ended already".into(), words: Vec::new() });
+        };
+        let done = step(process);
+        process.take_lines().for_each(|line| self.observer.log(&self.name, &line));
+        done
+    }
+}
+
+impl Session for Running<'_> {
+    fn exchange(&mut self, input: &[u8], out: &mut Vec<u8>) -> Result<usize, Failed> {
+        self.attend(|process| process.exchange(input, out))
+    }
+    fn finish(&mut self, out: &mut Vec<u8>) -> Result<Option<Counters>, Failed> {
+        self.attend(|process| process.finish(out))
+    }
+    fn so_far(&self) -> Option<(&Counters, Option<&str>)> {
+        self.script.as_ref().map(|script| script.process.so_far())
+    }
+    fn files(&mut self, take: &mut TakeFile<'_>) -> Result<(), Error> {
+        let Some(mut script) = self.script.take() else { return Ok(()) };
+        if script.process.is_idle() && self.files.is_unchanged(&script.folder) {
+            self.idle.put(script);
+            return Ok(());
+        }
+        // Processes that the code left behind could still write there.
+        script.process.kill();
+        side_files::each(&script.folder.path().join(OUTPUT), take)
+    }
+    fn unread(&self) -> u64 {
+        self.script.as_ref().map_or(0, |script| script.process.unread())
+    }
+}
