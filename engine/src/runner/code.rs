@@ -90,6 +90,11 @@ impl<'c> Code<'c> {
         let (app, options, context) = (self.job.pairs(parts), self.job.left(self.options), self.context());
         let run = Pipeline::new(&app, &options, &context, &source, parts, self.scratch.clone());
         let mut done = match self.job.reduces {
+            // A task that small files share is repeated for debugging. It has one part, which its first unit writes.
+            _ if self.which.reduces == 0 && self.is_task && input.count() > 1 => run.run_units(&|n| match n {
+                0 => self.write_all_mapped(&source, input.count(), store),
+                _ => Ok(PartSummary::default()),
+            }),
             // The job only maps, or the mappers of another job run alone for debugging.
             _ if self.which.reduces == 0 => run.run_units(&|n| {
                 let written = source.map(n as u32, &mut Loader::default());
@@ -254,6 +259,17 @@ impl<'c> Code<'c> {
             by_key.write(self.which.number + part as u32, self.options.compress, self.files)?;
         } else {
             count = self.output_lines(written, of, |lines| out.append(lines).map_err(failed))?;
+        }
+        out.count(count).and_then(|()| out.finish()).map_err(failed)
+    }
+
+    /// Maps `splits` splits one after the other, and writes their output as one part.
+    fn write_all_mapped(&self, source: &Mapped<'_>, splits: u32, store: &dyn Store) -> Result<PartSummary, Error> {
+        let (out, mut count) = (store.open(0)?, 0);
+        let failed = |e| write_error(store, 0, e);
+        for n in 0..splits {
+            let written = source.map(n, &mut Loader::default())?;
+            count += self.output_lines(&written, Some(Stage::Map), |lines| out.append(lines).map_err(failed))?;
         }
         out.count(count).and_then(|()| out.finish()).map_err(failed)
     }

@@ -15,6 +15,7 @@ use crate::data::output::lock;
 use crate::data::reading::Reading;
 use crate::data::source::{Sources, Split};
 use crate::error::Error;
+use crate::exec::Inline;
 use crate::job::Job;
 use crate::local::{Output, check_limit, describe};
 use crate::options::{Context, MAX_ATTEMPTS, MAX_PARTS, MIN_MEMORY, Options, Plan, Report, Target};
@@ -157,11 +158,31 @@ impl RunnerJob {
         let held = MappingPolicy { release: true, pin: false };
         let mut input = TaskInput::new((objects, task.inputs), task.ranges, self.reading(options), held)?;
         input.exact = self.division.lines.is_some();
+        let (mut which, mut splits, mut context) = (task.which, vec![task.ranges], Context { ..*context });
+        if self.shares_tasks(which, task.inputs.len()) {
+            // The code sees the numbers that it would have with a task for each file.
+            (which.number, which.maps) =
+                (task.ranges.first().map_or(0, |first| first.object), task.inputs.len() as u32);
+            splits = task.ranges.chunks(1).collect();
+            // The limits of a worker's slot are for one mapper at a time.
+            context.exec = &Inline;
+        }
         OnScratch::during(scratch, task.file, |files| {
-            let mut code = Code::begin(self, (task.which, true), (scratch, files), options, context)?;
+            let mut code = Code::begin(self, (which, true), (scratch, files), options, &context)?;
             code.orders_ties = self.orders_ties(task.inputs.iter().map(|object| object.len).sum());
-            run(&code, &OfTask(&input, task.ranges))
+            run(&code, &OfTask(&input, &splits))
         })
+    }
+
+    /// Whether small files may share the tasks of a cluster: not if each task makes a part, or settings define the tasks.
+    fn may_share_tasks(&self) -> bool {
+        self.reduces != Reduces::None && self.division == Division::default()
+    }
+
+    /// Whether the job's plan went through [`TaskPlan::share_tasks`]. Otherwise it has a map task for each input at least,
+    /// or none if the job only reduces.
+    fn shares_tasks(&self, which: TaskInfo<'_>, inputs: usize) -> bool {
+        self.may_share_tasks() && (1..inputs).contains(&(which.maps as usize))
     }
 
     /// The app that groups keys, in `parts` parts.
@@ -251,7 +272,9 @@ impl Job for RunnerJob {
         let parts = if self.reduces == Reduces::None { 0 } else { self.parts(options) };
         let all = objects.iter().map(|object| object.len).sum();
         let target = if self.orders_ties(all) { ties::MOST_BYTES } else { self.division.bytes(all, target) };
-        plan::plan_splits(objects, (self.format(options), parts), self.division.combines, options, target)
+        let plan = plan::plan_splits(objects, (self.format(options), parts), self.division.combines, options, target)?;
+        // A worker numbers the splits of a shared task by their objects, so no object may have two.
+        Ok(TaskPlan { shareable: self.may_share_tasks() && plan.tasks.len() == objects.len(), ..plan })
     }
 
     fn lines_per_task(&self) -> Option<u64> {
@@ -299,7 +322,10 @@ impl Job for RunnerJob {
         context: &Context<'_>,
     ) -> Result<PartOutput, Error> {
         self.check(options)?;
-        let which = TaskInfo { number: task.part, ..task.which };
+        let mut which = TaskInfo { number: task.part, ..task.which };
+        if self.shares_tasks(which, task.inputs.len()) {
+            which.maps = task.inputs.len() as u32;
+        }
         let (made, side_files) = OnScratch::during(scratch, task.file, |files| {
             let code = Code::begin(self, (which, true), (scratch, files), options, context)?;
             task::write_part((task.part, task.file), scratch, options, context, |store| code.reduce(task, store))

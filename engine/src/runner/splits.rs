@@ -71,24 +71,24 @@ impl Splits for Local<'_> {
     }
 }
 
-/// The only split of a map task in a cluster's job.
-pub(crate) struct OfTask<'t>(pub(crate) &'t TaskInput<'t>, pub(crate) &'t [Range]);
+/// The splits of a map task in a cluster's job, each with its ranges. There is one, unless small files share the task.
+pub(crate) struct OfTask<'t>(pub(crate) &'t TaskInput<'t>, pub(crate) &'t [&'t [Range]]);
 
 impl Splits for OfTask<'_> {
     fn names(&self) -> &[String] {
         self.0.names()
     }
     fn count(&self) -> u32 {
-        1
+        self.1.len() as u32
     }
-    fn split(&self, _: u32) -> Split {
-        whole(self.1.iter().map(|range| Split { input: range.object, start: range.start, end: range.end }))
+    fn split(&self, n: u32) -> Split {
+        whole(self.1[n as usize].iter().map(|range| Split { input: range.object, start: range.start, end: range.end }))
     }
     fn known_bytes(&self) -> u64 {
         self.0.known_bytes()
     }
-    fn load(&self, _: u32, loader: &mut Loader, _: &AtomicBool, visit: &mut Visit<'_>) -> Result<u64, Error> {
-        self.1.iter().map(|range| self.0.load_range(*range, loader, visit)).sum()
+    fn load(&self, n: u32, loader: &mut Loader, _: &AtomicBool, visit: &mut Visit<'_>) -> Result<u64, Error> {
+        self.1[n as usize].iter().map(|range| self.0.load_range(*range, loader, visit)).sum()
     }
     fn lasts(&self, _: u32) -> bool {
         true

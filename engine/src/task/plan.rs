@@ -17,6 +17,8 @@ pub const TASK_BYTES: u64 = 64 << 20;
 pub const MAX_TASKS: u64 = 20_000;
 /// Maximum number of ranges of one task. Bounds the size of the message from master to worker.
 pub const MAX_RANGES: usize = 4096;
+/// Minimum number of map tasks that are left when small files share tasks, so that slow code still runs on many slots.
+const LEAST_SHARED_TASKS: usize = 256;
 
 /// An input of a job: its name in the store and in results, and its length when it was listed.
 #[derive(Clone, Debug, PartialEq, Eq, serde::Serialize, serde::Deserialize)]
@@ -80,9 +82,35 @@ pub struct TaskPlan {
     pub bytes: u64,
     /// Whether parts are ranges of keys that a survey must find before the first map task runs.
     pub survey: bool,
+    /// Whether each task is one whole object, and [`TaskPlan::share_tasks`] may join them.
+    pub(crate) shareable: bool,
 }
 
 impl TaskPlan {
+    /// Lets small files of user code share tasks of up to `target` bytes, if the job allows it. The code still maps each
+    /// file on its own, so the output is the same.
+    ///
+    /// Only for workers of the planner's build: earlier releases would pass all files of a task to one mapper.
+    pub fn share_tasks(&mut self, target: u64) {
+        if !std::mem::take(&mut self.shareable) {
+            return;
+        }
+        let most = (self.tasks.len() / LEAST_SHARED_TASKS).min(MAX_RANGES);
+        // Bytes that still fit into the last task.
+        let mut room = 0;
+        for range in std::mem::take(&mut self.tasks).into_iter().flatten() {
+            let len = range.end - range.start;
+            match self.tasks.last_mut().filter(|task| task.len() < most && len <= room) {
+                Some(task) => task.push(range),
+                None => {
+                    self.tasks.push(vec![range]);
+                    room = target;
+                }
+            }
+            room = room.saturating_sub(len);
+        }
+    }
+
     /// Gives each task `lines` lines of one object. `objects` are the names and contents of all objects of the plan.
     ///
     /// # Errors
@@ -118,7 +146,7 @@ pub(crate) fn plan<A: App>(app: &A, objects: &[Object], options: &Options, targe
     let bytes = objects.iter().fold(0, |sum: u64, o| sum.saturating_add(o.len));
     let parts = pipeline::parts(app, options, bytes);
     let tasks = divide(objects, format, options.chunk as u64, target);
-    Ok(TaskPlan { format, parts, tasks, bytes, survey: A::SHUFFLE == Shuffle::Sort && parts > 1 })
+    Ok(TaskPlan { format, parts, tasks, bytes, survey: A::SHUFFLE == Shuffle::Sort && parts > 1, shareable: false })
 }
 
 fn check(objects: &[Object], format: Format) -> Result<(), Error> {
@@ -154,7 +182,7 @@ pub(crate) fn plan_splits(
     let together = if combines { divide(objects, format, chunk, target) } else { Vec::new() };
     // `together` has no ranges for empty inputs, so it is empty if all inputs are.
     let tasks = if together.is_empty() { divide_each(objects, format, chunk, target) } else { together };
-    Ok(TaskPlan { format, parts, tasks, bytes, survey: false })
+    Ok(TaskPlan { format, parts, tasks, bytes, survey: false, shareable: false })
 }
 
 /// Divides each object on its own. An empty one gets a task too.
@@ -263,6 +291,24 @@ mod tests {
                 prop_assert!(!splits || before + last.end - last.start < target + chunk);
             }
         }
+    }
+
+    #[test]
+    fn small_files_of_user_code_share_tasks_but_leave_enough_of_them() {
+        let tasks = |files: usize, target, shareable| {
+            let objects: Vec<Object> = (0..files).map(|n| Object::new(n.to_string(), 10)).collect();
+            let each = divide_each(&objects, Format::Lines, 1 << 20, TASK_BYTES);
+            let mut plan =
+                TaskPlan { format: Format::Lines, parts: 1, tasks: each.clone(), bytes: 0, survey: false, shareable };
+            plan.share_tasks(target);
+            assert_eq!(plan.tasks.concat(), each.concat());
+            plan.tasks.len()
+        };
+        assert_eq!(tasks(511, TASK_BYTES, true), 511);
+        assert_eq!(tasks(512, TASK_BYTES, true), 256);
+        assert_eq!(tasks(10_000, TASK_BYTES, true), 257);
+        assert_eq!(tasks(10_000, 25, true), 5000);
+        assert_eq!(tasks(10_000, TASK_BYTES, false), 10_000);
     }
 
     #[test]
