@@ -128,7 +128,10 @@ impl Finder {
         for (rank, address) in (0u32..).zip(self.named.iter().chain(others)) {
             let (finder, address) = (self.clone(), address.clone());
             attempts.spawn(async move {
-                sleep(HEAD_START * rank).await;
+                // Even a sleep of no time lasts until the timer's next millisecond.
+                if rank > 0 {
+                    sleep(HEAD_START * rank).await;
+                }
                 (rank, finder.ask_until(&address, until).await, address)
             });
         }

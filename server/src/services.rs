@@ -49,9 +49,8 @@ use super::store::Shared;
 use super::world::World;
 use archive::Archive;
 
-/// Shortest and longest pause between two checks of a watched job. The pause is an eighth of the time watched so far: the
-/// end of a small job is seen at once, and a large job costs few checks.
-const WATCH_EVERY: (Duration, Duration) = (Duration::from_millis(2), Duration::from_millis(100));
+/// Minimum pause between two checks of a watched job. The job's end cuts it short.
+const WATCH_EVERY: Duration = Duration::from_millis(100);
 /// A watched job is checked again after this time, even if no change was signalled.
 const MAX_WATCH_INTERVAL: Duration = Duration::from_secs(2);
 /// Default deadline of a call.
@@ -252,7 +251,7 @@ impl Jobs for Master {
         let (send, receive) = tokio::sync::mpsc::channel(2);
         let master = self.clone();
         tokio::spawn(async move {
-            let (begun, mut sent) = (tokio::time::Instant::now(), None::<api::JobStatus>);
+            let mut sent = None::<api::JobStatus>;
             loop {
                 // Subscribe before reading the job's status, so that no change in between is missed.
                 let change = master.node.changed(MAX_WATCH_INTERVAL);
@@ -273,8 +272,10 @@ impl Jobs for Master {
                 if over || send.is_closed() {
                     return;
                 }
-                let pause = (begun.elapsed() / 8).clamp(WATCH_EVERY.0, WATCH_EVERY.1);
-                tokio::join!(change, tokio::time::sleep(pause));
+                tokio::select! {
+                    _ = async { tokio::join!(change, tokio::time::sleep(WATCH_EVERY)) } => {}
+                    () = master.node.ended(&job) => {}
+                }
             }
         });
         Ok(Response::new(Box::pin(tokio_stream::wrappers::ReceiverStream::new(receive))))

@@ -49,8 +49,12 @@ impl Master {
         tokio::spawn(async move {
             loop {
                 // Check for the job's end before reading the logs, so that the last lines are not missed.
-                let over = match master.has_ended(&received.with_new_deadline(), &who, &request.job).await {
-                    Ok(ended) => ended || !request.follow,
+                let over = match request.follow {
+                    true => master.has_ended(&received.with_new_deadline(), &who, &request.job).await,
+                    false => Ok(true),
+                };
+                let over = match over {
+                    Ok(over) => over,
                     Err(status) => {
                         let _ = send.send(Err(status)).await;
                         return;

@@ -364,6 +364,19 @@ impl<E: MasterEnv> MasterNode<E> {
         }
     }
 
+    /// Waits until this master has applied the end of a job, whether it leads or not. Waits for ever for a job that it
+    /// does not know.
+    pub async fn ended(&self, job: &str) {
+        let mut applied = self.inner.changes.signal.listen();
+        let has_ended = |number: u64| {
+            let state = self.inner.state();
+            state.job(number).map_or_else(|| state.archived(number).is_some(), |job| job.has_ended())
+        };
+        while !self.number(job).is_ok_and(has_ended) {
+            applied.wait().await;
+        }
+    }
+
     /// `Jobs.Cancel`.
     ///
     /// # Errors
