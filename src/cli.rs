@@ -95,10 +95,10 @@ fn is_hadoop(name: &str) -> bool {
 /// Parses the arguments, the first of which is the program's name, and runs the command.
 fn commanded(program: &str, all: &[Entry], arguments: Vec<OsString>) -> Result<(), Failure> {
     let here = here(all);
-    let mut command = tree::command(program, all, &here)?;
     #[cfg(feature = "cluster")]
     let (arguments, pushed) = cluster::of_pushed(&here, cluster::of_context(arguments))?;
     let arguments = gristmill_engine::runner::normalise_flags::command_line(arguments);
+    let mut command = tree::for_arguments(program, all, &here, &arguments)?;
     dashes::check(&command, &arguments)?;
     let matches = command.try_get_matches_from_mut(&arguments);
     let matches = matches.map_err(|e| suggest::of_arguments(&command, &here, &arguments, e))?;

@@ -37,7 +37,7 @@ use gristmill_engine::registry::Entry;
 use super::failure::Failure;
 pub(crate) use shell::RunCommand;
 pub(crate) use submit::Pushed;
-pub(crate) use submit::of_pushed;
+pub(crate) use submit::{command as submit_command, of_pushed};
 
 /// Adds the cluster's commands to `all`.
 pub(crate) fn commands(program: &str, apps: &[Entry], all: Command) -> Result<Command, Failure> {

@@ -14,30 +14,51 @@ use super::failure::{self, Failure};
 use super::flags::JobFlags;
 use super::{cat, completions, man};
 
+/// The commands that these arguments need. A job gets only the command of its app, because building the whole tree
+/// takes milliseconds.
+pub(crate) fn for_arguments(
+    program: &str,
+    apps: &[Entry],
+    here: &[Entry],
+    arguments: &[OsString],
+) -> Result<Command, Failure> {
+    let word = |n: usize| arguments.get(n).and_then(|word| word.to_str());
+    let named: Vec<Entry> = here.iter().filter(|entry| Some(entry.name()) == word(2)).cloned().collect();
+    let job = match (word(1), named.len()) {
+        (Some("run"), 1) => run(program, &named)?,
+        #[cfg(feature = "cluster")]
+        (Some("submit"), 1) => super::cluster::submit_command(program, &named)?,
+        _ => return command(program, apps, here),
+    };
+    Ok(root(program, apps).subcommand(job))
+}
+
 /// The tree of commands for a program of this name. `here` has the apps that `run` offers. The examples in the help use
 /// an app of `apps`.
 pub(crate) fn command(program: &str, apps: &[Entry], here: &[Entry]) -> Result<Command, Failure> {
+    let list =
+        Command::new("apps").about("List the apps that run offers").after_help(format!("Example:\n  {program} apps"));
+    let all = root(program, apps).subcommand(run(program, here)?).subcommand(cat::command(program)).subcommand(list);
+    #[cfg(feature = "scripts")]
+    let all = all.subcommand(super::hadoop::command(program));
+    #[cfg(feature = "cluster")]
+    let all = super::cluster::commands(program, here, all)?.subcommand(super::raft::command(program));
+    Ok(all.subcommand(completions::command(program)).subcommand(man::command(program)))
+}
+
+/// The program's own command, without subcommands.
+fn root(program: &str, apps: &[Entry]) -> Command {
     let version = match program {
         env!("CARGO_PKG_NAME") => env!("CARGO_PKG_VERSION").to_string(),
         _ => format!("with {} {}", env!("CARGO_PKG_NAME"), env!("CARGO_PKG_VERSION")),
     };
-    let list =
-        Command::new("apps").about("List the apps that run offers").after_help(format!("Example:\n  {program} apps"));
-    let all = Command::new(program.to_string())
+    Command::new(program.to_string())
         .version(version)
         .about("MapReduce in one binary, without other services")
         .after_help(format!("{}\n\n{}", examples(program, apps), failure::EXIT_CODES))
         .styles(styles())
         .subcommand_required(true)
         .arg_required_else_help(true)
-        .subcommand(run(program, here)?)
-        .subcommand(cat::command(program))
-        .subcommand(list);
-    #[cfg(feature = "scripts")]
-    let all = all.subcommand(super::hadoop::command(program));
-    #[cfg(feature = "cluster")]
-    let all = super::cluster::commands(program, here, all)?.subcommand(super::raft::command(program));
-    Ok(all.subcommand(completions::command(program)).subcommand(man::command(program)))
 }
 
 fn styles() -> Styles {

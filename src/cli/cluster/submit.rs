@@ -121,7 +121,7 @@ struct SubmitFlags {
     at: At,
 }
 
-pub(super) fn command(program: &str, apps: &[Entry]) -> Result<Command, Failure> {
+pub(crate) fn command(program: &str, apps: &[Entry]) -> Result<Command, Failure> {
     let app = apps.first().map_or("APP", Entry::name);
     let submit = Command::new("submit")
         .about("Run an app on a cluster, over files in its store")
