@@ -19,6 +19,7 @@ mod side_files;
 mod signal;
 mod spec;
 mod spool;
+pub mod task_size;
 pub mod worker;
 
 pub use objects::patiently;

@@ -75,6 +75,12 @@ pub trait App: Send + Sync + 'static {
         false
     }
 
+    /// Whether the number of distinct keys grows much more slowly than the input, as that of words does. On a cluster
+    /// an app with [`Shuffle::Fold`] then gets larger map tasks, which are slower if most keys are new.
+    fn has_few_keys(&self) -> bool {
+        false
+    }
+
     /// The part that a key belongs to, below `parts`; higher numbers are treated as the last part. It must depend on
     /// the arguments only. Called only if [`App::PARTITIONS`] is set, and never for [`Shuffle::Sort`].
     fn partition(&self, key: &[u8], parts: u32) -> u32 {

@@ -51,6 +51,11 @@ pub trait Job: Send + Sync {
     /// How the values of a key are grouped.
     fn shuffle(&self) -> Shuffle;
 
+    /// Whether the job folds its input into few keys ([`App::has_few_keys`]), so that large map tasks pay.
+    fn folds_to_few_keys(&self) -> bool {
+        false
+    }
+
     /// Divides a cluster's job over these objects into tasks of about `target` bytes.
     ///
     /// # Errors
@@ -141,6 +146,10 @@ impl<A: App> Job for AppJob<A> {
 
     fn shuffle(&self) -> Shuffle {
         A::SHUFFLE
+    }
+
+    fn folds_to_few_keys(&self) -> bool {
+        A::SHUFFLE == Shuffle::Fold && self.0.has_few_keys()
     }
 
     fn divide(&self, objects: &[Object], options: &Options, target: u64) -> Result<TaskPlan, Error> {

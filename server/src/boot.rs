@@ -369,7 +369,7 @@ fn start_worker(process: &Process, part: WorkerPart, apps: Apps) -> Result<Worke
         folder: folder::worker(&common.data)?,
         master_timeout: times.master_timeout,
     };
-    let worker = Worker::new(process.world(&scratch, apps, part.threads), options);
+    let worker = Worker::new(process.world(&scratch, apps, (part.slots as usize, part.threads)), options);
     process.page.is_worker(&worker);
     Ok(worker)
 }

@@ -13,6 +13,7 @@ pub mod authority;
 pub mod boot;
 pub mod channels;
 pub mod connector;
+mod cores;
 pub mod data;
 pub mod dates;
 #[cfg(feature = "failpoints")]

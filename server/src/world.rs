@@ -23,6 +23,7 @@ use tonic::{Request, Status};
 use super::Production;
 use super::answer;
 use super::channels::{Channels, Lane};
+use super::cores::Cores;
 use super::raw::Raw;
 use super::store::Shared;
 
@@ -42,21 +43,22 @@ struct Inner {
     threads: usize,
     /// Idle thread pools.
     pools: Mutex<Vec<Threads>>,
+    cores: Cores,
     notes: Box<dyn Fn(Note) + Send + Sync>,
 }
 
 impl World {
-    /// Creates the environment of a node with this many threads per task.
+    /// Creates the environment of a node with this many slots, and threads per task.
     pub fn new(
         channels: Channels,
         store: Shared,
         scratch: Arc<dyn Scratch>,
         apps: Apps,
-        threads: usize,
+        (slots, threads): (usize, usize),
         notes: impl Fn(Note) + Send + Sync + 'static,
     ) -> Self {
-        let pools = Mutex::default();
-        Self(Arc::new(Inner { net: Grpcs(channels), store, scratch, apps, threads, pools, notes: Box::new(notes) }))
+        let (pools, cores, notes) = (Mutex::default(), Cores::new(slots), Box::new(notes));
+        Self(Arc::new(Inner { net: Grpcs(channels), store, scratch, apps, threads, pools, cores, notes }))
     }
 }
 
@@ -96,11 +98,20 @@ impl Env for World {
         let inner = self.0.clone();
         let done = tokio::task::spawn_blocking(move || {
             let pool = inner.pool().ok()?;
-            let done = work(&pool);
+            let done = inner.cores.occupy(|| work(&pool));
             inner.pools.lock().unwrap_or_else(PoisonError::into_inner).push(pool);
             Some(done)
         });
         async move { done.await.ok().flatten() }
+    }
+
+    fn offload_borrowing<T: Send + 'static>(
+        &self,
+        bytes: u64,
+        work: impl FnOnce(&dyn Exec) -> T + Send + 'static,
+    ) -> impl Future<Output = Option<T>> + Send {
+        let inner = self.0.clone();
+        self.offload(bytes, move |own| work(if own.threads() > 1 { own } else { &inner.cores }))
     }
 
     fn blocking<T: Send + 'static>(

@@ -52,6 +52,15 @@ pub trait Env: Clone + Send + Sync + 'static {
         work: impl FnOnce(&dyn Exec) -> T + Send + 'static,
     ) -> impl Future<Output = Option<T>> + Send;
 
+    /// Like `offload`, but the work may also use the core of an idle slot.
+    fn offload_borrowing<T: Send + 'static>(
+        &self,
+        bytes: u64,
+        work: impl FnOnce(&dyn Exec) -> T + Send + 'static,
+    ) -> impl Future<Output = Option<T>> + Send {
+        self.offload(bytes, work)
+    }
+
     /// Runs blocking disk work on a separate thread, because runtime tasks, such as heartbeats, must not block.
     /// Returns `None` if the work panicked.
     fn blocking<T: Send + 'static>(

@@ -43,8 +43,9 @@ const REGISTER_WITHIN: Duration = Duration::from_secs(10);
 const FIRST_WAIT: Duration = Duration::from_secs(1);
 /// Added to a poll's timeout for network latency.
 const NETWORK_DELAY: Duration = Duration::from_secs(5);
-/// How long changes are collected before the next poll reports them.
-const REPORT_DELAY: Duration = Duration::from_millis(2);
+/// Minimum age of a poll that is abandoned for a report. A younger poll is likely to be answered at once, and the tasks
+/// in an abandoned answer must be assigned again.
+const MIN_POLL_AGE: Duration = Duration::from_millis(2);
 /// Shortest and longest pause after a failed poll.
 const PAUSE: (Duration, Duration) = (Duration::from_millis(20), Duration::from_secs(2));
 /// Value of [`Options::master_timeout`] in production.
@@ -109,7 +110,7 @@ struct Inner<E: Env> {
 }
 
 /// Plans that were read, by job and digest.
-type Plans = BTreeMap<(u64, [u8; 16]), Arc<proto::PlanFile>>;
+type Plans = BTreeMap<(u64, [u8; 16]), Arc<attempt::Plan>>;
 
 /// Why an incarnation has stopped polling.
 enum End {
@@ -268,21 +269,20 @@ impl<E: Env> Inner<E> {
     async fn poll_until_end(self: &Arc<Self>, incarnation: u64) -> End {
         let (mut wait, mut pause) = (FIRST_WAIT, PAUSE.0);
         let mut answered_at = clock::now::<E::Rt>();
-        let mut has_report = self.has_report.listen();
         loop {
+            // This poll reports everything that happened before.
+            let mut has_report = self.has_report.listen();
             if self.stopped.load(Relaxed) {
                 return End::Stopped;
             }
             let poll = Bytes::from(self.attempts().poll().encode_to_vec());
             let call = self.masters.call::<E::Rt, _>(self.env.net(), Method::Poll, poll, wait + NETWORK_DELAY);
-            let reply = match E::Rt::select2(call, has_report.wait()).await {
-                Select2::First(reply) => reply,
-                // Abandon the pending poll. The next poll reports all running attempts again.
-                Select2::Second(()) => {
-                    E::Rt::sleep(REPORT_DELAY).await;
-                    continue;
-                }
+            let outdated = async {
+                E::Rt::sleep(MIN_POLL_AGE).await;
+                has_report.wait().await;
             };
+            // An outdated poll is abandoned. The next poll reports all running attempts again.
+            let Select2::First(reply) = E::Rt::select2(call, outdated).await else { continue };
             let answer = match reply.map(proto::PollAnswer::decode) {
                 Ok(Ok(answer)) => answer,
                 failed => {

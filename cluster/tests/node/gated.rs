@@ -16,6 +16,8 @@ pub struct Gate {
     pub holds_maps: AtomicBool,
     /// Number of records that are mapped before maps block.
     pub mapped_before: AtomicU64,
+    /// Whether a map has blocked.
+    pub has_held_a_map: AtomicBool,
     /// Whether reducers block.
     pub holds_reducers: AtomicBool,
     /// Whether the app panics when it reads its flags.
@@ -52,7 +54,9 @@ impl App for Gated {
     fn map<E: Emit<u64>>(&self, chunk: &Chunk<'_>, out: &mut E) {
         let gate = &GATES[self.gate];
         gate.maps.fetch_add(1, SeqCst);
-        wait(|| gate.holds_maps.load(SeqCst) && gate.records.load(SeqCst) >= gate.mapped_before.load(SeqCst));
+        let holds = || gate.holds_maps.load(SeqCst) && gate.records.load(SeqCst) >= gate.mapped_before.load(SeqCst);
+        gate.has_held_a_map.fetch_or(holds(), SeqCst);
+        wait(holds);
         for line in chunk.records() {
             gate.records.fetch_add(1, SeqCst);
             out.emit(line.split(|byte| *byte == b' ').next().unwrap_or_default(), 1);

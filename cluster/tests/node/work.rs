@@ -94,7 +94,8 @@ fn segments_of_many_maps_are_fetched_into_few_files() {
     run(async {
         let cluster = Cluster::of(1).await;
         files(&cluster, 20).await;
-        let (_one, _two) = (cluster.work("w1", 2), cluster.work("w2", 2));
+        // With four slots a reducer reads at most 16 segments in place, even if its worker has all.
+        let (_one, _two) = (cluster.work("w1", 4), cluster.work("w2", 4));
         let job = cluster.submit("gated", &["--gate", "3"], "out").await;
         assert_eq!(cluster.ended(&job).await.state(), JobState::Completed);
         let output = cluster.output("out").await;
@@ -115,7 +116,8 @@ fn history_shows_what_reducers_read_and_how_long_they_waited() {
         gate.holds_maps.store(true, SeqCst);
         let _one = cluster.work("w1", 1);
         let job = cluster.submit("gated", &["--gate", "5"], "out").await;
-        until(async || gate.records.load(SeqCst) >= 3 * LINES as u64).await;
+        // The slot of w1 stays taken, so both reducers run on w2 and must fetch.
+        until(async || gate.has_held_a_map.load(SeqCst)).await;
         let _two = cluster.work("w2", 30);
         let events = async |from_ms| cluster.masters[0].events(&ann(), &job, from_ms).await.unwrap();
         let of_reduces = |events: Vec<JobEvent>, kind| {

@@ -49,6 +49,10 @@ impl App for TopWords {
         true
     }
 
+    fn has_few_keys(&self) -> bool {
+        !self.records
+    }
+
     fn reduce<V: Values<u64>>(&self, key: &[u8], values: &mut V, out: &mut Output<'_>) {
         let total = values.iter().sum();
         out.rank(total);

@@ -30,6 +30,10 @@ impl App for WordCount {
         true
     }
 
+    fn has_few_keys(&self) -> bool {
+        true
+    }
+
     fn reduce<V: Values<u64>>(&self, key: &[u8], values: &mut V, out: &mut Output<'_>) {
         out.pair(key, values.iter().sum());
     }

@@ -81,7 +81,7 @@ impl Process {
     }
 
     /// The environment of this process's master or worker.
-    pub(super) fn world(&self, folder: &Path, apps: Apps, threads: usize) -> World {
+    pub(super) fn world(&self, folder: &Path, apps: Apps, slots_and_threads: (usize, usize)) -> World {
         let (notes, metrics) = (self.notes.clone(), self.metrics.clone());
         // With a master in this process, readiness follows the master, not the worker.
         let readiness = (!self.has_master).then(|| self.readiness.clone());
@@ -91,7 +91,7 @@ impl Process {
             notes(note);
         };
         let scratch = Arc::new(scratch::Folder::new(folder));
-        World::new(self.channels.clone(), self.store.clone(), scratch, apps, threads, noted)
+        World::new(self.channels.clone(), self.store.clone(), scratch, apps, slots_and_threads, noted)
     }
 
     /// Reports an event to the operator.

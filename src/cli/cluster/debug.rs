@@ -1,8 +1,8 @@
 //! `debug-task`: runs one task of a cluster's job again on this machine, with the same input.
 //!
-//! The inputs are split into the same tasks as on the cluster, because the split depends only on the inputs and the
-//! flags. Only the ranges that the task reads are fetched. A reduce task needs the output of all map tasks. The cluster
-//! deletes it when the job ends, so all map tasks run here first.
+//! The inputs are split into the same tasks as on the cluster, because the split depends only on the inputs, the flags
+//! and the number of tasks. Only the ranges that the task reads are fetched. A reduce task needs the output of all map
+//! tasks. The cluster deletes it when the job ends, so all map tasks run here first.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::fs::{self, File};
@@ -15,6 +15,7 @@ use std::sync::{Arc, Mutex, PoisonError};
 use clap::{Arg, ArgMatches, Command, value_parser};
 use gristmill_cluster::control::commit::hex;
 use gristmill_cluster::node;
+use gristmill_cluster::node::task_size::Division;
 use gristmill_cluster::store::{Name, Pattern};
 use gristmill_engine::app::Format;
 use gristmill_engine::data::compress::{Compression, Decoder, HEAD};
@@ -179,6 +180,9 @@ impl<'a> LocalRerun<'a> {
             plan.divide_by_lines(&contents(&channel, &listing)?, lines, &options)?;
         }
         let (maps, parts) = (counted(status.maps.as_ref()), counted(status.reduces.as_ref()));
+        if spec.map_task_bytes == 0 {
+            plan = Division { job: &*job, objects: &listing, options: &options }.with_tasks(plan, maps.into())?;
+        }
         // A job that failed early was never divided into tasks, so there is nothing to compare.
         let same = (plan.tasks.len() as u32, plan.parts, plan.bytes) == (maps, parts, status.input_bytes);
         if maps > 0 && !same {

@@ -65,7 +65,8 @@ struct SubmitFlags {
     #[arg(id = "job.reducers", long = "reducers", value_name = "N")]
     #[arg(value_parser = value_parser!(u32).range(1..=i64::from(MAX_PARTS)))]
     reducers: Option<u32>,
-    /// Size of the input of each map task, such as 64MiB
+    /// Size of the input of each map task; by default 64MiB. Apps with few keys, such as wordcount, get up to 1GiB by
+    /// default, as long as each slot of the cluster gets a task
     #[arg(id = "job.map-task-size", long = "map-task-size", value_name = "SIZE")]
     map_task_size: Option<Size>,
     /// How to split inputs into records: lines, csv (rows; csv:; for another separator), json (one value per line),

@@ -22,6 +22,7 @@ use crate::control::master::{Plan, StepError};
 use crate::control::state::State;
 use crate::node::env::Note;
 use crate::node::point::Point;
+use crate::node::task_size::{self, Division};
 use crate::node::{objects, side_files, spec};
 use crate::publish;
 use crate::store::{self, Kind, Name, Store as _};
@@ -143,10 +144,14 @@ impl<E: MasterEnv> StepRunner<E> {
         let target = if job.spec.map_task_bytes == 0 { TASK_BYTES } else { job.spec.map_task_bytes };
         let (mut listing, env) = (spec::listing(file), self.env.clone());
         self.detect_contents(&mut listing, &options, target).await;
-        let planning = options.clone();
+        let (planning, slots) = (options.clone(), task_size::slots(&job.spec, &self.state()));
         let divided = self.env.offload(0, move |_| {
             let runs = env.apps().job(&app.name, &app.arguments, Files::Elsewhere).map_err(arguments)?;
-            let divided = runs.divide(&listing, &planning, target).map_err(indivisible)?;
+            let mut divided = runs.divide(&listing, &planning, target).map_err(indivisible)?;
+            if let Some(slots) = slots {
+                let division = Division { job: &*runs, objects: &listing, options: &planning };
+                divided = division.for_slots(divided, slots).map_err(indivisible)?;
+            }
             Ok((divided, runs.lines_per_task()))
         });
         let panicked = || {

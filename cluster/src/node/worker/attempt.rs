@@ -3,8 +3,10 @@
 
 use std::collections::BTreeMap;
 use std::future::Future;
+use std::pin::pin;
 use std::sync::atomic::{AtomicU32, AtomicU64, Ordering::Relaxed};
 use std::sync::{Arc, Mutex};
+use std::time::Duration;
 
 use gristmill_proto::internal::v1 as wire;
 use gristmill_proto::internal::v1::assignment::Kind;
@@ -27,11 +29,24 @@ use gristmill_engine::data::compress;
 use gristmill_engine::data::heavy::HeavyKey;
 use gristmill_engine::data::output::lock;
 use gristmill_engine::error::Error;
+use gristmill_engine::exec::Exec;
 use gristmill_engine::job::{Context, Job, Observer, Options, Phase, SoFar};
 use gristmill_engine::scratch;
 use gristmill_engine::side_files::SideFile;
 use gristmill_engine::sizes::counted;
-use gristmill_engine::task::{MapOutput, MapTask, PartOutput, Range, ReduceTask, TaskInfo};
+use gristmill_engine::task::plan::TASK_BYTES;
+use gristmill_engine::task::{MapOutput, MapTask, Object, PartOutput, Range, ReduceTask, TaskInfo};
+
+/// How long a reducer runs before it reports that it has fetched all segments. A quicker one reports only its end,
+/// which saves a poll and a log entry.
+const FETCHED_DELAY: Duration = Duration::from_millis(25);
+
+/// The plan of a job, which all its attempts on this worker share.
+pub(super) struct Plan {
+    file: wire::PlanFile,
+    /// The inputs, as the engine takes them.
+    listing: Vec<Object>,
+}
 
 pub(super) fn failure(cause: Cause, message: impl ToString) -> wire::Failure {
     let mut message = message.to_string();
@@ -175,12 +190,10 @@ impl<E: Env> Inner<E> {
         let options = Options { scratch: self.env.scratch().place(paths::CODE), ..options };
         let plan = self.unless_stopped(controls, self.plan(assignment, task)).await??;
         match kind {
-            Kind::Survey(_) => {
-                self.unless_stopped(controls, self.survey(assignment, task, job, options, &plan)).await?
-            }
-            Kind::Map(map) => self.map(assignment, (task, map), (job, options), &plan, controls).await,
+            Kind::Survey(_) => self.unless_stopped(controls, self.survey(assignment, task, job, options, plan)).await?,
+            Kind::Map(map) => self.map(assignment, (task, map), (job, options), plan, controls).await,
             Kind::Reduce(reduce) => {
-                self.reduce(assignment, (task, reduce), (job, options), &plan, controls, begun).await
+                self.reduce(assignment, (task, reduce), (job, options), &plan.file, controls, begun).await
             }
         }
     }
@@ -206,18 +219,14 @@ impl<E: Env> Inner<E> {
     }
 
     /// The job's plan, which is fetched once and cached.
-    async fn plan(
-        &self,
-        assignment: &wire::Assignment,
-        task: &wire::Task,
-    ) -> Result<Arc<wire::PlanFile>, wire::Failure> {
+    async fn plan(&self, assignment: &wire::Assignment, task: &wire::Task) -> Result<Arc<Plan>, wire::Failure> {
         let digest = <[u8; 16]>::try_from(&assignment.plan[..]);
         let digest = digest.map_err(|_| failure(Cause::Worker, "the master sent an assignment without a plan"))?;
         if let Some(plan) = self.plans().get(&(task.job, digest)) {
             return Ok(plan.clone());
         }
         let name = commit::plan(assignment.cluster, task.job, &digest);
-        let plan = objects::message(&self.env, &name, &digest).await.map_err(|e| match e.kind {
+        let file: wire::PlanFile = objects::message(&self.env, &name, &digest).await.map_err(|e| match e.kind {
             store::Kind::NotFound => {
                 let worker = &self.options.name;
                 let text =
@@ -225,8 +234,8 @@ impl<E: Env> Inner<E> {
                 failure(Cause::App, text)
             }
             _ => of_store(e),
-        });
-        let plan: Arc<wire::PlanFile> = Arc::new(plan?);
+        })?;
+        let plan = Arc::new(Plan { listing: spec::listing(&file), file });
         // Do not cache the plan if the job was dropped meanwhile, because nothing would remove it.
         if self.attempts().has_job(task.job) {
             self.plans().insert((task.job, digest), plan.clone());
@@ -240,12 +249,12 @@ impl<E: Env> Inner<E> {
         task: &wire::Task,
         job: Arc<dyn Job>,
         options: Options,
-        plan: &Arc<wire::PlanFile>,
+        plan: Arc<Plan>,
     ) -> Result<wire::Done, wire::Failure> {
-        let all = 0..plan.objects.len() as u32;
-        let inputs = Inputs::get(&self.env, &self.inputs, plan, all).await.map_err(of_store)?;
-        let (listing, parts) = (spec::listing(plan), assignment.reduces);
-        let keys = self.env.offload(0, move |_| job.survey(&listing, parts, &inputs, &options)).await;
+        let all = 0..plan.listing.len() as u32;
+        let inputs = Inputs::get(&self.env, &self.inputs, &plan.file, all).await.map_err(of_store)?;
+        let parts = assignment.reduces;
+        let keys = self.env.offload(0, move |_| job.survey(&plan.listing, parts, &inputs, &options)).await;
         let keys = keys.ok_or_else(panicked)?.map_err(of_engine)?;
         let keys = keys.into_iter().map(Into::into).collect();
         let bytes = wire::Boundaries { keys }.encode_to_vec();
@@ -276,35 +285,43 @@ impl<E: Env> Inner<E> {
         assignment: &wire::Assignment,
         (task, map): (&wire::Task, &wire::MapTask),
         (job, options): (Arc<dyn Job>, Options),
-        plan: &Arc<wire::PlanFile>,
+        plan: Arc<Plan>,
         controls: &Controls,
     ) -> Result<wire::Done, wire::Failure> {
         let splitters = self.boundaries(assignment, task, map.survey.as_ref()).await?;
         let attempt = paths::attempt(task);
-        let planned = plan.maps.get(task.partition as usize).map(|task| task.ranges.as_slice()).unwrap_or_default();
+        let planned =
+            plan.file.maps.get(task.partition as usize).map(|task| task.ranges.as_slice()).unwrap_or_default();
         let range =
             |r: &wire::PlannedRange| Range { object: r.object, start: r.start, end: r.start.saturating_add(r.length) };
         let ranges: Vec<Range> = planned.iter().map(range).collect();
         let numbers: Vec<u32> = ranges.iter().map(|range| range.object).collect();
-        let fetched = self.unless_stopped(controls, Inputs::get(&self.env, &self.inputs, plan, numbers)).await?;
+        let fetched = self.unless_stopped(controls, Inputs::get(&self.env, &self.inputs, &plan.file, numbers)).await?;
         let inputs = fetched.map_err(of_store)?;
         let planned = inputs.planned();
         let bytes: u64 = ranges.iter().map(|r| r.end.saturating_sub(r.start)).sum();
-        let (listing, parts, file) = (spec::listing(plan), assignment.reduces, paths::segments(&attempt));
+        let (parts, file) = (assignment.reduces, paths::segments(&attempt));
         let (scratch, stop) = (self.env.scratch().clone(), controls.stop.clone());
         let meter = Meter::new(&self.env, controls, (0, 990_000));
         let (name, number, maps) = (assignment.job_name.clone(), task.partition, assignment.maps);
         let id = number_of(task);
-        let made = self.env.offload(bytes, move |exec| {
+        // Such jobs have few, large tasks (`task_size`), so no other task may be left for an idle slot.
+        let borrows = job.folds_to_few_keys() && bytes > TASK_BYTES;
+        let work = move |exec: &dyn Exec| {
             let which = TaskInfo { job: &name, number, attempt: id, maps, reduces: parts, keep: false };
-            let task = MapTask { which, inputs: &listing, ranges: &ranges, parts, splitters: &splitters, file: &file };
+            let task =
+                MapTask { which, inputs: &plan.listing, ranges: &ranges, parts, splitters: &splitters, file: &file };
             let context = Context { exec, observer: &meter, stop: &stop };
             match parts {
                 0 => job.part_task(task, &inputs, &scratch, &options, &context).map(MapResult::Part),
                 _ => job.map_task(task, &inputs, &scratch, &options, &context).map(MapResult::Segments),
             }
-        });
-        let made = match made.await.ok_or_else(panicked)?.map_err(of_engine)? {
+        };
+        let made = match borrows {
+            true => self.env.offload_borrowing(bytes, work).await,
+            false => self.env.offload(bytes, work).await,
+        };
+        let made = match made.ok_or_else(panicked)?.map_err(of_engine)? {
             MapResult::Segments(made) => made,
             MapResult::Part(made) => {
                 objects::all_unchanged(&self.env, &planned).await.map_err(of_store)?;
@@ -365,7 +382,7 @@ impl<E: Env> Inner<E> {
         assignment: &wire::Assignment,
         (task, reduce): (&wire::Task, &wire::ReduceTask),
         (job, options): (Arc<dyn Job>, Options),
-        plan: &Arc<wire::PlanFile>,
+        plan: &wire::PlanFile,
         controls: &Controls,
         begun: Moment<E>,
     ) -> Result<wire::Done, wire::Failure> {
@@ -396,7 +413,7 @@ impl<E: Env> Inner<E> {
             let context = Context { exec, observer: &meter, stop: &stop };
             job.reduce_task(task, &scratch, &options, &context).map(|made| (made, extras))
         });
-        let (made, extras) = made.await.ok_or_else(panicked)?.map_err(of_engine)?;
+        let (made, extras) = self.reporting_fetched(made).await.ok_or_else(panicked)?.map_err(of_engine)?;
         self.log_spilled(controls, made.spilled_runs);
         // Publishing finds these files by their prefix. Every attempt writes the same files.
         for (extra, bytes) in extras {
@@ -405,6 +422,16 @@ impl<E: Env> Inner<E> {
         }
         let done = self.put_part(assignment.cluster, task, file, made).await?;
         Ok(wire::Done { fetched_after_ms, ..done })
+    }
+
+    /// Waits for the work of a reducer, and reports to the leader if it takes longer than [`FETCHED_DELAY`].
+    async fn reporting_fetched<T: Send>(&self, work: impl Future<Output = T> + Send) -> T {
+        let mut work = pin!(work);
+        if let Select2::First(done) = E::Rt::select2(work.as_mut(), E::Rt::sleep(FETCHED_DELAY)).await {
+            return done;
+        }
+        self.has_report.raise();
+        work.await
     }
 
     async fn put_side_files(&self, cluster: u64, task: &wire::Task, files: &[SideFile]) -> Result<(), wire::Failure> {

@@ -2,7 +2,8 @@
 //!
 //! A reducer follows the leader's list of finished maps, fetches from several workers at a time, and checks each
 //! segment against the digest that its map reported. A segment that is damaged or cannot be fetched is reported as
-//! missing. The leader then sends another location, or has the map run again.
+//! missing. The leader then sends another location, or has the map run again. Segments on the reducer's own worker are
+//! read in place.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::pin::Pin;
@@ -38,6 +39,9 @@ const MAX_SEGMENTS: usize = 256;
 const MAX_STORED_SEGMENTS: usize = 16;
 /// Maximum concurrent requests of a reducer, to workers and to the store.
 const MAX_REQUESTS: usize = 4;
+/// Maximum segments that all reducers of a worker read in place. Each keeps a file mapped, and a process can guard only
+/// 256 mappings. Further segments of this worker are copied like those of others.
+const MAX_IN_PLACE: usize = 64;
 /// Maximum time without data from a worker before the fetch fails.
 const STALL_TIMEOUT: Duration = Duration::from_secs(10);
 /// Failed requests to a worker after which its segments are reported as missing.
@@ -45,13 +49,19 @@ const MAX_FAILURES: u32 = 3;
 /// Interval at which a reducer checks for more segments if no signal wakes it.
 const CHECK_INTERVAL: Duration = Duration::from_millis(500);
 
-/// A fetched segment, and its position in one of the attempt's files.
+/// A segment that matches its digest.
 struct Fetched {
-    lane: usize,
-    offset: u64,
-    len: u64,
+    bytes: Kept,
     digest: Digest,
     from: String,
+}
+
+/// The location of a fetched segment.
+enum Kept {
+    /// In one of the attempt's files.
+    Copied { lane: usize, offset: u64, len: u64 },
+    /// In the file of its map.
+    InPlace(Slice),
 }
 
 /// The files into which segments are fetched. There is one file for each concurrent fetch, not for each segment, to
@@ -189,10 +199,12 @@ impl<E: Env> Inner<E> {
         let mut have: BTreeMap<u32, Fetched> = BTreeMap::new();
         let mut tries: BTreeMap<(String, u64), u32> = BTreeMap::new();
         let lanes = Lanes::new(&paths::attempt(task));
+        let mut room = MAX_IN_PLACE / self.options.slots.max(1) as usize;
         loop {
             if controls.stop.load(Relaxed) {
                 return Err(GatherError::Stopped);
             }
+            room -= self.keep_in_place(task, &mut have, room).await;
             let wanted = self.unfetched(task, &have);
             if have.len() as u32 >= assignment.maps {
                 break;
@@ -246,17 +258,39 @@ impl<E: Env> Inner<E> {
             }
         }
         controls.fetched.store(true, Relaxed);
-        self.has_report.raise();
         let files = lanes.map(&self.env).await?;
-        let segment = |(map, Fetched { lane, offset, len, digest, from }): (u32, Fetched)| {
+        let segment = |(map, Fetched { bytes, digest, from }): (u32, Fetched)| {
             let name = format!("segment {} of map {map} from {from}", task.partition);
-            let bytes = files.get(&lane).and_then(|file| Slice::new(file.clone(), offset, len));
+            let bytes = match bytes {
+                Kept::Copied { lane, offset, len } => {
+                    files.get(&lane).and_then(|file| Slice::new(file.clone(), offset, len))
+                }
+                Kept::InPlace(bytes) => Some(bytes),
+            };
             let bytes = bytes.ok_or_else(|| {
                 GatherError::Disk(format!("{name} was fetched, but is missing on this worker's disk"))
             })?;
             Ok(Segment { name, bytes: SegmentBytes::Mapped(bytes), digest: Some(digest) })
         };
         have.into_iter().map(segment).collect()
+    }
+
+    /// Adds up to `most` segments of this worker to `have`, and returns their number. Missing and damaged segments are
+    /// left to a fetch, which reports them.
+    async fn keep_in_place(&self, task: &wire::Task, have: &mut BTreeMap<u32, Fetched>, most: usize) -> usize {
+        let here = (self.options.address.clone(), self.attempts().incarnation());
+        let Some(places) = self.unfetched(task, have).remove(&here).filter(|_| most > 0) else { return 0 };
+        let (scratch, job, part) = (self.env.scratch().clone(), task.job, task.partition);
+        let checked = move |place: wire::SegmentPlace| {
+            let (bytes, reported) = segment(&*scratch, &paths::map(job, place.map, place.attempt), part)?;
+            let digest = digest(&reported).filter(|digest| *digest == Digest::of(bytes.bytes()))?;
+            Some((place.map, Fetched { bytes: Kept::InPlace(bytes), digest, from: place.address }))
+        };
+        let found = self.env.blocking(move || places.into_iter().take(most).filter_map(checked).collect());
+        let found: Vec<(u32, Fetched)> = found.await.unwrap_or_default();
+        let number = found.len();
+        have.extend(found);
+        number
     }
 
     fn missed(&self, task: &wire::Task, place: &wire::SegmentPlace) {
@@ -469,7 +503,7 @@ struct FetchResult {
 impl FetchResult {
     /// Records a fetched segment, which extends from `offset` to the end of the lane's file.
     fn have(&mut self, map: u32, lane: &Lane, offset: u64, digest: Digest, from: &str) {
-        let (lane, len, from) = (lane.number, lane.file.len() - offset, from.to_string());
-        self.fetched.push((map, Fetched { lane, offset, len, digest, from }));
+        let bytes = Kept::Copied { lane: lane.number, offset, len: lane.file.len() - offset };
+        self.fetched.push((map, Fetched { bytes, digest, from: from.to_string() }));
     }
 }

@@ -57,7 +57,6 @@ impl<E: Env> Inner<E> {
         let segments = segments
             .ok_or_else(|| failure(Cause::Worker, "the fetched segments are incomplete on this worker's disk"))?;
         controls.fetched.store(true, Relaxed);
-        self.has_report.raise();
         Ok(segments)
     }
 

@@ -1,0 +1,87 @@
+//! Larger map tasks for apps that fold their input into few keys, if the job leaves the size open. Each map task sorts
+//! and writes every key that it has seen, and reducers merge them all, so fewer tasks repeat less of that work. A job
+//! still gets a task for each slot of the cluster.
+//!
+//! The larger plan follows from the inputs and its number of tasks, so that `debug-task` can compute it again.
+
+use gristmill_proto::v1::{JobSpec, Phase};
+
+use crate::control::state::State;
+use gristmill_engine::error::Error;
+use gristmill_engine::job::{Job, Options};
+use gristmill_engine::task::{Object, TaskPlan};
+
+/// Maximum bytes of input that a larger task aims at. Bounds the work that a failed or slow attempt wastes.
+const MAX_TASK_BYTES: u64 = 1 << 30;
+
+/// A job and its inputs, which can be divided again.
+pub struct Division<'d> {
+    pub job: &'d dyn Job,
+    pub objects: &'d [Object],
+    pub options: &'d Options,
+}
+
+/// The number of slots that the tasks of a job should fill; `None` if the job keeps its size of tasks.
+pub(crate) fn slots(spec: &JobSpec, state: &State) -> Option<u64> {
+    // The output of `--phase map` has a file for each task. Pools grow by the number of waiting tasks.
+    let is_open = spec.map_task_bytes == 0 && spec.phase() == Phase::Unspecified && state.pools().next().is_none();
+    let slots = state.workers().filter_map(|worker| worker.info.as_ref()).map(|info| u64::from(info.slots)).sum();
+    (is_open && slots > 0).then_some(slots)
+}
+
+impl Division<'_> {
+    /// A plan with fewer tasks than `plan` that gives each slot the same number of tasks, or else `plan`.
+    pub(crate) fn for_slots(&self, plan: TaskPlan, slots: u64) -> Result<TaskPlan, Error> {
+        let wanted = plan.bytes.div_ceil(MAX_TASK_BYTES).next_multiple_of(slots);
+        // Tasks end at the ends of chunks and of compressed files, so there may be fewer. An eighth of the slots may
+        // stay idle.
+        match self.larger(&plan, wanted)?.map(|larger| larger.tasks.len() as u64) {
+            Some(tasks) if tasks >= wanted - wanted / 8 => self.with_tasks(plan, tasks),
+            _ => Ok(plan),
+        }
+    }
+
+    /// The plan with exactly this number of tasks if there is one with fewer tasks than `plan`, or else `plan`.
+    ///
+    /// # Errors
+    /// Same as [`Job::divide`].
+    pub fn with_tasks(&self, plan: TaskPlan, tasks: u64) -> Result<TaskPlan, Error> {
+        Ok(self.larger(&plan, tasks)?.filter(|larger| larger.tasks.len() as u64 == tasks).unwrap_or(plan))
+    }
+
+    /// Divides the input into about `tasks` equal tasks, if the app has few keys and `plan` has more.
+    fn larger(&self, plan: &TaskPlan, tasks: u64) -> Result<Option<TaskPlan>, Error> {
+        let pays = self.job.folds_to_few_keys() && (1..plan.tasks.len() as u64).contains(&tasks);
+        pays.then(|| self.job.divide(self.objects, self.options, plan.bytes.div_ceil(tasks))).transpose()
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use gristmill_engine::apps::WordCount;
+    use gristmill_engine::job::AppJob;
+    use gristmill_engine::task::plan::TASK_BYTES;
+
+    #[test]
+    fn tasks_fill_the_slots_and_follow_from_their_number() {
+        const MIB: u64 = 1 << 20;
+        let (job, options) = (AppJob(WordCount::default()), Options::default());
+        for (inputs, slots, tasks) in [
+            (vec![("a", 0)], 2, 0),
+            (vec![("a", 100 * MIB)], 2, 2),
+            (vec![("a", 1200 * MIB)], 2, 2),
+            (vec![("a", 1200 * MIB)], 100, 19),
+            (vec![("a", 700 * MIB), ("b", 4300 * MIB)], 4, 8),
+            // The compressed file is one task, so larger tasks would leave half of the slots idle.
+            (vec![("a.gz", 1280 * MIB), ("b", 1280 * MIB)], 8, 21),
+        ] {
+            let objects: Vec<Object> = inputs.iter().map(|(name, len)| Object::new(*name, *len)).collect();
+            let division = Division { job: &job, objects: &objects, options: &options };
+            let plain = job.divide(&objects, &options, TASK_BYTES).unwrap();
+            let plan = division.for_slots(plain.clone(), slots).unwrap();
+            assert_eq!(plan.tasks.len() as u64, tasks, "{inputs:?}");
+            assert_eq!(division.with_tasks(plain, tasks).unwrap(), plan, "{inputs:?}");
+        }
+    }
+}

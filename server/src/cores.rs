@@ -1,0 +1,136 @@
+//! Lends the cores of a worker's idle slots to large tasks. Without this, the slots that finish first would wait for
+//! the slowest task of a job.
+//!
+//! A task that borrows has its own thread and one helper. The helper starts only when a core is idle, and keeps it
+//! until the slices of the current step are taken. A task that begins meanwhile does not wait: the system then shares
+//! the cores among the threads.
+
+use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering::Relaxed};
+use std::sync::{Condvar, Mutex, MutexGuard, PoisonError};
+use std::thread;
+use std::time::{Duration, Instant};
+
+use gristmill_engine::exec::Exec;
+
+/// No core is lent for this long after a task began or ended, because the next task may be about to take it.
+const SETTLE: Duration = Duration::from_millis(5);
+
+/// The cores of a worker, one for each slot. As an [`Exec`] it runs slices on the calling thread and on a helper.
+pub(crate) struct Cores {
+    all: usize,
+    usage: Mutex<Usage>,
+    changed: Condvar,
+}
+
+struct Usage {
+    /// Number of tasks and helpers that compute.
+    busy: usize,
+    /// Earliest time at which a core is lent.
+    settled_at: Instant,
+}
+
+impl Cores {
+    pub(crate) fn new(all: usize) -> Self {
+        Self { all, usage: Mutex::new(Usage { busy: 0, settled_at: Instant::now() }), changed: Condvar::new() }
+    }
+
+    fn usage(&self) -> MutexGuard<'_, Usage> {
+        self.usage.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+
+    /// Runs the work of a task, whose core is not lent meanwhile.
+    pub(crate) fn occupy<T>(&self, work: impl FnOnce() -> T) -> T {
+        let settle = |usage: &mut Usage| usage.settled_at = Instant::now() + SETTLE;
+        self.change(|usage| {
+            usage.busy += 1;
+            settle(usage);
+        });
+        let _ended = OnDrop(|| {
+            self.change(|usage| {
+                usage.busy -= 1;
+                settle(usage);
+            });
+        });
+        work()
+    }
+
+    fn change(&self, change: impl FnOnce(&mut Usage)) {
+        change(&mut self.usage());
+        self.changed.notify_all();
+    }
+
+    /// Runs `work` as soon as a core is idle, unless `is_over` is set before.
+    fn help(&self, is_over: &AtomicBool, work: impl FnOnce()) {
+        let mut usage = self.usage();
+        loop {
+            let left = usage.settled_at.saturating_duration_since(Instant::now());
+            usage = match usage.busy < self.all {
+                _ if is_over.load(Relaxed) => return,
+                true if left.is_zero() => break,
+                true => self.changed.wait_timeout(usage, left).unwrap_or_else(PoisonError::into_inner).0,
+                false => self.changed.wait(usage).unwrap_or_else(PoisonError::into_inner),
+            };
+        }
+        usage.busy += 1;
+        drop(usage);
+        let _returned = OnDrop(|| self.change(|usage| usage.busy -= 1));
+        work();
+    }
+}
+
+impl Exec for Cores {
+    fn threads(&self) -> usize {
+        // Not more, because a task divides its memory among its threads, also among those that never start.
+        self.all.clamp(1, 2)
+    }
+
+    fn run(&self, n: usize, slice: &(dyn Fn(usize) + Sync)) {
+        let (next, is_over) = (AtomicUsize::new(0), AtomicBool::new(false));
+        let work = || std::iter::repeat_with(|| next.fetch_add(1, Relaxed)).take_while(|i| *i < n).for_each(slice);
+        if n.min(self.threads()) < 2 {
+            return work();
+        }
+        thread::scope(|scope| {
+            // If the system refuses the thread, this one runs all slices.
+            let helper = thread::Builder::new().name("gristmill-help".into());
+            let _ = helper.spawn_scoped(scope, || self.help(&is_over, work));
+            let _over = OnDrop(|| self.change(|_| is_over.store(true, Relaxed)));
+            work();
+        });
+    }
+}
+
+/// Calls a function when dropped, also after a panic.
+struct OnDrop<F: Fn()>(F);
+
+impl<F: Fn()> Drop for OnDrop<F> {
+    fn drop(&mut self) {
+        (self.0)();
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use std::sync::Barrier;
+
+    use super::*;
+
+    #[test]
+    fn a_helper_runs_slices_only_on_an_idle_core() {
+        let (cores, own) = (Cores::new(2), thread::current().id());
+        let (ran, both) = (AtomicUsize::new(0), Barrier::new(2));
+        cores.occupy(|| {
+            cores.occupy(|| {
+                cores.run(3, &|slice| {
+                    thread::sleep(SETTLE);
+                    assert_eq!((ran.fetch_add(1, Relaxed), thread::current().id()), (slice, own));
+                });
+            });
+            // Neither slice ends before the other has begun.
+            cores.run(2, &|_| {
+                both.wait();
+            });
+        });
+        assert_eq!((ran.into_inner(), cores.usage().busy), (3, 0));
+    }
+}
