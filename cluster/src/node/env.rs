@@ -239,6 +239,11 @@ impl Apps {
         self.entries.keys().map(offer).collect()
     }
 
+    /// Whether these apps are in the build with this digest.
+    pub(crate) fn is_build(&self, build: &str) -> bool {
+        self.build == build
+    }
+
     /// Whether there is an app of this name.
     pub fn has(&self, name: &str) -> bool {
         self.entries.contains_key(name)

@@ -183,6 +183,10 @@ impl<'a> LocalRerun<'a> {
         if spec.map_task_bytes == 0 {
             plan = Division { job: &*job, objects: &listing, options: &options }.with_tasks(plan, maps.into())?;
         }
+        // Small files share tasks only if the master and the workers had the same build.
+        if plan.tasks.len() as u32 != maps {
+            plan.share_tasks(target);
+        }
         // A job that failed early was never divided into tasks, so there is nothing to compare.
         let same = (plan.tasks.len() as u32, plan.parts, plan.bytes) == (maps, parts, status.input_bytes);
         if maps > 0 && !same {

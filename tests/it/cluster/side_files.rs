@@ -107,3 +107,23 @@ fn a_map_task_gets_its_number_of_lines() {
     let refused = failure(&mut cluster, &format!("{job} packed"));
     assert!(refused.contains("cannot be divided by lines"), "{refused}");
 }
+
+/// Each file keeps its own process, variables and order of equal keys.
+#[test]
+fn small_files_share_map_tasks_and_give_the_same_output() {
+    let mut cluster = cluster();
+    for n in 0..520 {
+        cluster.folder.file(&format!("store/small/{n:03}"), format!("header\nk\t{n}a\nk\t{n}b\nk\t{n}c"));
+    }
+    let script =
+        "#!/bin/sh\necho $mapreduce_task_partition of $mapreduce_job_maps $map_input_length\nexec tail -n +2\n";
+    for name in ["skip.sh", "store/skip.sh"] {
+        cluster.folder.file(name, script);
+    }
+    let job = "streaming small/ -mapper skip.sh -reducer skip.sh -file skip.sh";
+    let part = output(&mut cluster, job, "small").remove(0).1;
+    assert!(part.starts_with("0 of 520\t\n") && part.contains("\n519 of 520 27\t\n"), "{part}");
+    let id = cluster.ask("jobs -o name").out;
+    let again = cluster.ask(&format!("debug-task {} map 259", id.trim())).out;
+    assert!(again.starts_with("518 of 520 ") && again.contains("\n519 of 520 "), "{again}");
+}

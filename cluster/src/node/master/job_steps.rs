@@ -152,6 +152,9 @@ impl<E: MasterEnv> StepRunner<E> {
                 let division = Division { job: &*runs, objects: &listing, options: &planning };
                 divided = division.for_slots(divided, slots).map_err(indivisible)?;
             }
+            if env.apps().is_build(&app.build) {
+                divided.share_tasks(target);
+            }
             Ok((divided, runs.lines_per_task()))
         });
         let panicked = || {
