@@ -35,6 +35,7 @@ pub mod output;
 pub(crate) mod pages;
 pub(crate) mod part;
 pub(crate) mod pieces;
+pub(crate) mod prefetch;
 pub(crate) mod ranges;
 pub(crate) mod reading;
 pub(crate) mod reduce;

@@ -86,6 +86,7 @@ impl Arena {
 
     /// Copies a key of less than 4 GiB into the arena, with its length before it. Addresses are below 2^48 on all known
     /// systems.
+    #[inline]
     pub(crate) fn put_key(&mut self, key: &[u8]) -> KeyPtr {
         assert!(u32::try_from(key.len()).is_ok(), "keys have less than 4 GiB");
         let start = self.aligned(key.len() + KEY_HEAD, KEY_HEAD);
@@ -111,16 +112,12 @@ impl Arena {
     }
 
     /// Allocates `len` bytes, aligned to `align` bytes, a power of two up to 64.
+    #[inline]
     fn aligned(&mut self, len: usize, align: usize) -> *mut u8 {
-        let mut at = self.next.next_multiple_of(align);
+        let mut at = (self.next + align - 1) & !(align - 1);
         if at + len > self.end {
-            let block = self.spare.take_if(|spare| len <= spare.bytes()).unwrap_or_else(|| {
-                let size = self.held.clamp(FIRST_BLOCK, LARGEST_BLOCK).max(len);
-                self.held += size;
-                Pages::zeroed(size)
-            });
-            (at, self.end) = (0, block.bytes());
-            self.blocks.push(block);
+            self.add_block(len);
+            at = 0;
         }
         self.next = at + len;
         match self.blocks.last() {
@@ -128,6 +125,18 @@ impl Arena {
             Some(block) => unsafe { block.as_ptr().add(at) },
             None => std::ptr::NonNull::dangling().as_ptr(), // no block yet, so `len` is 0
         }
+    }
+
+    /// Begins a block of at least `len` bytes.
+    #[cold]
+    fn add_block(&mut self, len: usize) {
+        let block = self.spare.take_if(|spare| len <= spare.bytes()).unwrap_or_else(|| {
+            let size = self.held.clamp(FIRST_BLOCK, LARGEST_BLOCK).max(len);
+            self.held += size;
+            Pages::zeroed(size)
+        });
+        self.end = block.bytes();
+        self.blocks.push(block);
     }
 }
 

@@ -8,6 +8,7 @@ pub use super::delimiter::Delimiter;
 use super::doubts::{Doubt, Doubts};
 pub use super::elements::Marks;
 pub use super::format::Format;
+use super::prefetch::{AHEAD, prefetch};
 use super::words::{self, ByteSet, Class, Isa};
 
 /// Number of an input in the sorted list of all inputs of the job.
@@ -209,6 +210,7 @@ impl<'c> Iterator for Records<'c> {
                 self.rest = rest;
                 return Some(record);
             }
+            prefetch(self.rest.as_ptr().addr() + AHEAD);
             let (record, rest) = self.rest.split_at_checked(self.size).unwrap_or((self.rest, &[]));
             self.rest = rest;
             return Some(record);
@@ -249,6 +251,7 @@ impl<'c> Separators<'c> {
                 return None;
             }
             let block = &self.bytes[self.next..];
+            prefetch(block.as_ptr().addr() + AHEAD);
             self.mask = match block.first_chunk() {
                 Some(block) => mask_of(self.byte, block),
                 None => {

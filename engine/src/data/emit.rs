@@ -1,9 +1,9 @@
 //! Emits pairs from `App::map` into the hash table, in batches.
 //!
-//! `emit` loads and hashes the key and prefetches its home entry. The probe waits until the batch is full; by then the
-//! entry is in the cache. All of `App::map` runs inside one function per instruction set, so that the compiler
-//! optimises the emitter, the tokenizer and the app's own loop together. The emitter's buffers live in the [`Mapper`],
-//! which outlives the chunks of a span.
+//! `emit` loads and hashes the key. Once the batch is full, the home entries of all its keys are prefetched, and then
+//! probed. All of `App::map` runs inside one function per instruction set, so that the compiler optimises the emitter,
+//! the tokenizer and the app's own loop together. The emitter's buffers live in the [`Mapper`], which outlives the
+//! chunks of a span.
 
 use std::fmt::Display;
 use std::mem::MaybeUninit;
@@ -12,17 +12,18 @@ use super::arena::Arena;
 use super::chunk::Chunk;
 use super::group::Stored;
 use super::hash::{Placing, Seed, hash_long, hash_short, pack};
-use super::table::{Entry, INLINE, Key, LONG, Slots, Table, first_word};
+use super::prefetch::{LINE, prefetch};
+use super::table::{INLINE, Key, LONG, Slots, Table, first_word};
 use super::words::Isa;
 use crate::app::{App, Emit};
 use crate::error::Error;
 use crate::value::{Stable, Value};
 
-/// Batch size: number of pairs with inline keys that wait for their probe. Enough to hide memory latency, few enough
-/// for the L1 cache.
+/// Batch size: number of pairs with inline keys, and of those with long keys, that wait for their probe. Enough to
+/// hide memory latency, few enough for the L1 cache.
 const BATCH: usize = 128;
-/// Batch size for keys that are not inline.
-const LONG_BATCH: usize = 64;
+/// Number of long keys whose entries are prefetched together.
+const BURST: usize = 8;
 /// Bytes reserved for copies of waiting long keys that do not lie in the chunk.
 const LONG_ROOM: usize = 64 << 10;
 /// Longest probe in the fast path, in entries.
@@ -153,7 +154,7 @@ impl<'j, A: App, M: Slots<Value = Stored<A>>> Mapper<'j, A, M> {
             error: None,
             waiting: Box::new(Waiting {
                 short: [const { MaybeUninit::uninit() }; BATCH],
-                long: Vec::with_capacity(LONG_BATCH),
+                long: Vec::with_capacity(BATCH),
                 long_bytes: Vec::new(),
             }),
         }
@@ -248,8 +249,6 @@ fn run<A: App, M: Slots<Value = Stored<A>>, const ISA: u8>(
     let bytes = chunk.bytes();
     let mut emitter = Emitter::<A, M, ISA> {
         waiting: 0,
-        start: mapper.table.start(),
-        shift: mapper.table.shift(),
         seed: mapper.table.seed,
         loads_from: bytes.as_ptr() as usize,
         loads: bytes.len().saturating_sub(INLINE - 1),
@@ -265,9 +264,7 @@ fn run<A: App, M: Slots<Value = Stored<A>>, const ISA: u8>(
 /// The `impl Emit` that is passed to `App::map`.
 struct Emitter<'m, 'j, 'c, A: App, M: Slots<Value = Stored<A>>, const ISA: u8> {
     waiting: usize,
-    /// Copies of the table's start, shift and seed, so that emitting need not go through the mapper.
-    start: *mut Entry<M::Slot>,
-    shift: u32,
+    /// The seed that the waiting pairs were hashed with.
     seed: Seed,
     /// A key that starts less than `loads` bytes after this address can be read with a 16-byte load that stays within
     /// the chunk.
@@ -304,18 +301,6 @@ impl<A: App, M: Slots<Value = Stored<A>>, const ISA: u8> Emitter<'_, '_, '_, A, 
     }
 
     #[inline(always)]
-    fn prefetch(&self, tag: u64) {
-        #[cfg(target_arch = "x86_64")]
-        // SAFETY: a prefetch never faults.
-        unsafe {
-            use std::arch::x86_64::*;
-            _mm_prefetch::<_MM_HINT_T0>(self.start.wrapping_add((tag >> self.shift) as usize).cast());
-        }
-        #[cfg(not(target_arch = "x86_64"))]
-        let _ = tag;
-    }
-
-    #[inline(always)]
     fn flush(&mut self) {
         match ISA {
             #[cfg(target_arch = "x86_64")]
@@ -339,6 +324,10 @@ impl<A: App, M: Slots<Value = Stored<A>>, const ISA: u8> Emitter<'_, '_, '_, A, 
         }
         let Mapper { table, slots, waiting, .. } = mapper;
         let (start, shift, last) = (table.start(), table.shift(), table.last());
+        for pending in &waiting.short[..n] {
+            // SAFETY: the first `n` were written.
+            prefetch(start.wrapping_add((unsafe { pending.assume_init_ref() }.key.tag >> shift) as usize).addr());
+        }
         let mut used = table.used;
         let mut left = waiting.short[..n].iter();
         let mut careful = self.seed != table.seed;
@@ -379,11 +368,10 @@ impl<A: App, M: Slots<Value = Stored<A>>, const ISA: u8> Emitter<'_, '_, '_, A, 
         self.after();
     }
 
-    /// Updates the copies of the table's fields after a probe, which may have grown or spilled the table.
+    /// Follows a probe, which may have reseeded or spilled the table.
     #[inline(always)]
     fn after(&mut self) {
         let mapper = &mut *self.mapper;
-        (self.start, self.shift) = (mapper.table.start(), mapper.table.shift());
         if self.waiting == 0 && mapper.waiting.long.is_empty() {
             mapper.settled = mapper.earlier.len();
             // Switch to a new seed only now: waiting pairs were hashed with the old one.
@@ -422,16 +410,15 @@ impl<A: App, M: Slots<Value = Stored<A>>, const ISA: u8> Emitter<'_, '_, '_, A, 
         // Store and hash after the flush: it may change the seed, and it frees values that no waiting pair refers to.
         let value = A::Value::store(value, self.stable, &mut self.mapper.values);
         let tag = self.placed(key, hash_long(key, self.seed)) | LONG;
-        self.prefetch(tag);
         let words = [start.expose_provenance() as u64, first_word(key)];
         self.mapper.waiting.long.push(PendingLong { key: Key { words, tag }, len: key.len(), value });
-        if self.mapper.waiting.long.len() == LONG_BATCH {
+        if self.mapper.waiting.long.len() == BATCH {
             self.flush_long();
         }
     }
 
-    /// Probes all waiting pairs with long keys. First prefetches the table's keys that they may equal, so that these
-    /// cache misses overlap.
+    /// Probes all waiting pairs with long keys. Each burst of them takes three steps, with other bursts in between:
+    /// its home entries are prefetched, then the table's keys that it may equal, and then it is added.
     #[inline(never)]
     fn flush_long(&mut self) {
         let n = self.mapper.waiting.long.len();
@@ -441,44 +428,26 @@ impl<A: App, M: Slots<Value = Stored<A>>, const ISA: u8> Emitter<'_, '_, '_, A, 
             mapper.make_room(n);
         }
         let Mapper { table, slots, waiting, .. } = mapper;
-        if table.seed == self.seed {
-            for pending in &waiting.long {
-                prefetch_key(table, &pending.key);
+        let burst = |n: usize| waiting.long.chunks(BURST).nth(n).unwrap_or_default();
+        for step in 0..n.div_ceil(BURST) + 4 {
+            for pending in burst(step) {
+                let home = table.home(pending.key.tag).addr();
+                [home, home + LINE].into_iter().for_each(prefetch);
+            }
+            for pending in burst(step.wrapping_sub(2)) {
+                let key = table.likely_equal(pending.key.tag);
+                [key, key + LINE - 1].into_iter().for_each(prefetch);
+            }
+            for PendingLong { key, len, value } in burst(step.wrapping_sub(4)) {
+                let bytes = std::ptr::with_exposed_provenance::<u8>(key.words[0] as usize);
+                // SAFETY: the key's bytes are in the chunk or in `long_bytes`, which is not touched in between.
+                let bytes = unsafe { std::slice::from_raw_parts(bytes, *len) };
+                table.add(*key, self.seed, bytes, *value, slots);
             }
         }
-        for PendingLong { key, len, value } in waiting.long.drain(..) {
-            let bytes = std::ptr::with_exposed_provenance::<u8>(key.words[0] as usize);
-            // SAFETY: the key's bytes are in the chunk or in `long_bytes`, which is not touched in between.
-            let bytes = unsafe { std::slice::from_raw_parts(bytes, len) };
-            table.add(key, self.seed, bytes, value, slots);
-        }
+        waiting.long.clear();
         waiting.long_bytes.clear();
         self.after();
-    }
-}
-
-/// Prefetches the bytes of the table's key that `key` probably equals.
-fn prefetch_key<S: Copy>(table: &Table<S>, key: &Key) {
-    let mut at = table.home(key.tag);
-    for _ in 0..4 {
-        // SAFETY: four entries from any home on are within the table.
-        let entry = unsafe { &*at };
-        if entry.key.tag == key.tag {
-            #[cfg(target_arch = "x86_64")]
-            // SAFETY: a prefetch never faults.
-            unsafe {
-                use std::arch::x86_64::*;
-                let start = std::ptr::without_provenance::<i8>(entry.key.words[0] as usize);
-                _mm_prefetch::<_MM_HINT_T0>(start);
-                _mm_prefetch::<_MM_HINT_T0>(start.wrapping_add(64));
-            }
-            return;
-        }
-        if entry.is_empty() {
-            return;
-        }
-        // SAFETY: as above.
-        at = unsafe { at.add(1) };
     }
 }
 
@@ -510,7 +479,6 @@ impl<A: App, M: Slots<Value = Stored<A>>, const ISA: u8> Emit<A::Value> for Emit
         let value = A::Value::store(value, self.stable, &mut self.mapper.values);
         let words = self.load(key);
         let key = Key::short(words, key.len(), self.placed(key, hash_short(words, self.seed)));
-        self.prefetch(key.tag);
         let n = self.waiting;
         self.waiting = n + 1;
         // SAFETY: a flush sets `waiting` to zero as soon as it reaches the batch's size.
@@ -565,7 +533,7 @@ fn load_masked(key: &[u8]) -> [u64; 2] {
 
 #[cfg(test)]
 mod tests {
-    use super::super::table::same;
+    use super::super::table::{Entry, same};
     use super::*;
 
     #[test]

@@ -4,12 +4,13 @@
 use super::emit::Spill;
 use super::group::Stored;
 use super::hash::{partition_of, range_start, stable_hash};
-use super::item::{Item, fill_in, sort};
+use super::item::{Item, fill_in, sort, touch_keys};
 use super::output::Output;
+use super::prefetch::{Untouched, touch};
 use super::ranges::Ranges;
 use super::reduce::Reduce;
 use super::runs::{Merged, Order, Runs};
-use super::sort::Sorter;
+use super::sort::{Prefixed, Sorter};
 use super::sort_buffer::{Entry as BufferEntry, ShapeTable, SortBuffer};
 use super::table::{Entry, INLINE, Slots, Table};
 use crate::app::{App, Values};
@@ -42,7 +43,12 @@ impl<A: App, M: Slots<Value = Stored<A>>> Spill<M> for TableSpill<'_, A> {
                 fill_in(&mut items);
                 // A table holds each key only once, so that equal keys need no order.
                 sort(&mut items, &|_| 0);
-                for item in items {
+                let mut untouched = Untouched::default();
+                for (i, item) in items.iter().enumerate() {
+                    if let Some(next) = untouched.at(&items, i) {
+                        touch_keys(next);
+                        next.iter().for_each(|item| touch(&item.kept.key.tag));
+                    }
                     let key = item.bytes(&mut inline);
                     for value in slots.values(item.kept.slot.assume_init_ref()) {
                         value_bytes.clear();
@@ -60,8 +66,10 @@ type EntryItem<'t, S> = Item<&'t Entry<S>>;
 
 /// The entries of a part, which are a contiguous range of a table with the stable hash.
 fn in_range<S: Copy>(table: &Table<S>, part: usize, parts: usize) -> Vec<EntryItem<'_, S>> {
-    let entries = table.range(range_start(part, parts), range_start(part + 1, parts));
-    entries.map(|entry| Item::new(&entry.key, entry)).collect()
+    let mut items = Vec::new();
+    let hashes = (range_start(part, parts), range_start(part + 1, parts));
+    table.each_in(hashes, |entry| items.push(Item::new(&entry.key, entry)));
+    items
 }
 
 /// The entries of each part, for a table that places keys by a secret seed.
@@ -96,8 +104,12 @@ pub(crate) fn spill_log(
     for (range, blocks) in log.ranges().iter().enumerate() {
         // SAFETY: the sort buffer and its input are alive.
         let sorted = unsafe { known.sort(&mut sorter, blocks, ranges.skip(range)) };
+        let mut untouched = Untouched::default();
         for (i, entry) in sorted.iter().enumerate() {
-            known.prefetch(sorted, i);
+            if let Some(next) = untouched.at(sorted, i) {
+                // SAFETY: as above.
+                unsafe { known.touch(next) };
+            }
             // SAFETY: as above.
             let (key, value) = unsafe { known.pair(entry) };
             // A splitter is the first key of its part.
@@ -134,7 +146,8 @@ impl<A: App> MergedValues<'_, A> {
             return false;
         }
         match self.merge.advance() {
-            Ok(true) if self.merge.key() == self.key => {
+            // Neighbouring keys mostly differ in their last bytes, which saves the call that compares all.
+            Ok(true) if self.merge.key().last() == self.key.last() && self.merge.key() == self.key => {
                 self.count += 1;
                 true
             }
@@ -206,18 +219,17 @@ pub(crate) fn reduce_entries<A: App>(
     known: &ShapeTable,
     out: &mut Output<'_>,
 ) {
-    use super::sort::Prefixed;
-    let mut at = 0;
-    while at < entries.len() {
+    let mut values = EntryValues { entries, at: 0, end: 0, known, untouched: Untouched::default() };
+    while values.end < entries.len() {
+        let at = values.end;
         // SAFETY: the sort buffer and its input are alive.
         let key = unsafe { known.key(&entries[at]) };
         // SAFETY: as above.
         let same = |e: &BufferEntry| e.prefix() == entries[at].prefix() && unsafe { known.key(e) } == key;
         let n = 1 + entries[at + 1..].iter().take_while(|e| same(e)).count();
-        let mut values = EntryValues { entries, at, end: at + n, known };
+        (values.at, values.end) = (at, at + n);
         reduce.reduce(key, &mut values, out);
         out.heaviest.see(key, n as u64);
-        at += n;
     }
 }
 
@@ -226,6 +238,7 @@ struct EntryValues<'l> {
     at: usize,
     end: usize,
     known: &'l ShapeTable,
+    untouched: Untouched,
 }
 
 impl<V: Value> Values<V> for EntryValues<'_> {
@@ -234,7 +247,10 @@ impl<V: Value> Values<V> for EntryValues<'_> {
         if self.at == self.end {
             return None;
         }
-        self.known.prefetch(self.entries, self.at);
+        if let Some(next) = self.untouched.at(self.entries, self.at) {
+            // SAFETY: the sort buffer and its input are alive.
+            unsafe { self.known.touch(next) };
+        }
         // SAFETY: the sort buffer and its input are alive.
         let (_, value) = unsafe { self.known.pair(&self.entries[self.at]) };
         self.at += 1;

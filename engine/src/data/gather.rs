@@ -10,8 +10,9 @@ use super::buckets::Buckets;
 use super::emit::Mapper;
 use super::group::{Fold, Group, List, Stored};
 use super::hash::range_start;
-use super::item::{Item, fill_in, first_bytes, sort};
+use super::item::{Item, fill_in, first_bytes, sort, touch_keys};
 use super::output::Output;
+use super::prefetch::Untouched;
 use super::reduce::Reduce;
 use super::scatter::{Scan, Scatter};
 use super::table::{INLINE, Slots, Table};
@@ -23,8 +24,6 @@ use crate::value::Value;
 const EACH: usize = 8;
 /// Number of sampled keys that the buckets are fitted to.
 const SAMPLE: usize = 1 << 14;
-/// Prefetch distance, in keys.
-const AHEAD: usize = 8;
 
 /// Passes the values in the slots of a table to the reducer. Each kind of table has an implementation.
 pub(crate) trait Gather<A: App>: Slots<Value = Stored<A>> + Sync {
@@ -33,6 +32,8 @@ pub(crate) trait Gather<A: App>: Slots<Value = Stored<A>> + Sync {
     fn keep(slot: &Self::Slot, table: usize) -> Self::Kept;
     /// Number of the slot's table, if the order of tables matters; otherwise 0.
     fn table(kept: &Self::Kept) -> usize;
+    /// The slot that was kept.
+    fn slot(kept: &Self::Kept) -> &Self::Slot;
     /// Reduces a key with its values from all tables.
     fn reduce(
         app: &A,
@@ -56,6 +57,10 @@ impl<A: App> Gather<A> for Fold<'_, A> {
         0
     }
     #[inline(always)]
+    fn slot(kept: &Stored<A>) -> &Stored<A> {
+        kept
+    }
+    #[inline(always)]
     fn reduce(
         app: &A,
         reduce: impl Reduce<A>,
@@ -76,25 +81,24 @@ impl<A: App> Gather<A> for Fold<'_, A> {
 /// A list of values and the number of its table.
 #[derive(Clone, Copy)]
 pub(crate) struct KeptList<V> {
-    list: *const List<V>,
+    list: List<V>,
     table: u32,
 }
-
-// SAFETY: points into a table that is alive and no longer written while lists are reduced.
-unsafe impl<V: Sync> Send for KeptList<V> {}
-// SAFETY: as above.
-unsafe impl<V: Sync> Sync for KeptList<V> {}
 
 impl<A: App> Gather<A> for Group<'_, A> {
     type Kept = KeptList<Stored<A>>;
 
     #[inline(always)]
     fn keep(slot: &List<Stored<A>>, table: usize) -> Self::Kept {
-        KeptList { list: slot, table: table as u32 }
+        KeptList { list: *slot, table: table as u32 }
     }
     #[inline(always)]
     fn table(kept: &Self::Kept) -> usize {
         kept.table as usize
+    }
+    #[inline(always)]
+    fn slot(kept: &Self::Kept) -> &List<Stored<A>> {
+        &kept.list
     }
     #[inline(always)]
     fn reduce(
@@ -105,13 +109,11 @@ impl<A: App> Gather<A> for Group<'_, A> {
         tables: &[&Self],
         out: &mut Output<'_>,
     ) {
-        // SAFETY: `keep` took the address of a slot in a table that the caller holds.
-        let list = |i: &Item<Self::Kept>| unsafe { &*i.kept.list };
-        let lists = items.iter().flat_map(|i| tables[i.kept.table as usize].values(list(i)));
+        let lists = items.iter().flat_map(|i| tables[i.kept.table as usize].values(&i.kept.list));
         let Some(first) = items.first() else { return };
-        let current = list(first).last;
+        let current = first.kept.list.last;
         reduce.reduce(key, &mut StoredValues::<A, _> { values: lists, current }, out);
-        out.heaviest.see(key, items.iter().map(|i| list(i).len()).sum());
+        out.heaviest.see(key, items.iter().map(|i| i.kept.list.len()).sum());
     }
 }
 
@@ -148,10 +150,10 @@ impl<A: App, M: Gather<A>> Scan for PartOf<'_, A, M> {
 
     fn scan(&self, mut visit: impl FnMut(Self::Item)) {
         let (low, high) = (range_start(self.part, self.parts), range_start(self.part + 1, self.parts));
-        for entry in self.table.range(low, high) {
+        self.table.each_in((low, high), |entry| {
             // SAFETY: an entry in use has a slot.
             visit(Item::new(&entry.key, M::keep(unsafe { entry.slot.assume_init_ref() }, self.number)));
-        }
+        });
     }
 }
 
@@ -164,8 +166,8 @@ pub(crate) fn scatter_tables<'t, A: App, M: Gather<A> + Send>(
 ) -> Scatter<PartOf<'t, A, M>, impl Fn(&Item<M::Kept>) -> usize + Sync> {
     let used: usize = mappers.iter().map(|m| m.table.used).sum();
     let step = (used / SAMPLE).max(1);
-    let sample: Vec<u64> =
-        mappers.iter().flat_map(|m| m.table.iter().step_by(step)).map(|e| first_bytes(&e.key)).collect();
+    let sampled = mappers.iter().flat_map(|m| m.table.sample(step));
+    let sample: Vec<u64> = sampled.map(|e| first_bytes(&e.key)).collect();
     let fitted = Buckets::fit(&sample, used / parts, EACH);
     let scans: Vec<PartOf<'_, A, M>> = (0..parts)
         .flat_map(|part| {
@@ -195,15 +197,15 @@ pub(crate) fn reduce_group<A: App, M: Gather<A>>(
     unsafe {
         fill_in(group.items);
         group.each_bucket(|bucket| sort(bucket, &M::table));
-        let mut rest = &*group.items;
-        while let Some(first) = rest.first() {
-            if let Some(next) = rest.get(AHEAD) {
-                next.prefetch();
+        let (all, mut at, mut untouched) = (&*group.items, 0, Untouched::default());
+        while let Some(first) = all.get(at) {
+            if let Some(next) = untouched.at(all, at) {
+                touch_keys(next);
+                next.iter().for_each(|item| slots[M::table(&item.kept)].touch(M::slot(&item.kept)));
             }
-            let n = 1 + rest[1..].iter().take_while(|i| i.same(first)).count();
-            let (items, others) = rest.split_at(n);
-            M::reduce(app, reduce, first.bytes(&mut inline), items, slots, out);
-            rest = others;
+            let n = 1 + all[at + 1..].iter().take_while(|i| i.same(first)).count();
+            M::reduce(app, reduce, first.bytes(&mut inline), &all[at..at + n], slots, out);
+            at += n;
         }
     }
 }

@@ -7,6 +7,7 @@
 use std::mem::MaybeUninit;
 
 use super::pages::Pages;
+use super::prefetch::touch;
 use super::table::Slots;
 use crate::app::App;
 use crate::value::Value;
@@ -62,6 +63,7 @@ impl<V> List<V> {
 }
 
 /// A value, or at a node's end the index of the next node.
+#[derive(Clone, Copy)]
 pub(crate) union Unit<V: Copy> {
     value: MaybeUninit<V>,
     next: u32,
@@ -144,6 +146,11 @@ impl<A: App> Slots for Group<'_, A> {
     fn values<'s>(&'s self, list: &'s List<Stored<A>>) -> impl Iterator<Item = Stored<A>> + 's {
         let (left, at) = (list.count, list.head);
         ListValues { nodes: &self.nodes, left, room: FIRST_NODE, size: FIRST_NODE, at, last: Some(list.last) }
+    }
+
+    #[inline(always)]
+    fn touch(&self, list: &List<Stored<A>>) {
+        touch(&self.nodes[list.head as usize]);
     }
 
     fn is_full(&self) -> bool {

@@ -3,21 +3,25 @@
 //! An item holds 16 bytes of its key, which usually decide the order. Where the 16 bytes of long keys are equal, their
 //! next 16 bytes replace them, and so on. Most long keys are therefore read from the arena only once.
 
+use std::hint::select_unpredictable;
+
+use super::arena::KeyPtr;
+use super::prefetch::{LINE, Untouched, touch};
 use super::table::{INLINE, Key, LONG};
 
 /// Rounds of 16 bytes before plain comparison takes over. Bounds the recursion for long common prefixes.
 const ROUNDS: usize = 6;
+const _: () = assert!((ROUNDS + 1) * INLINE < 255, "the length in an item tells whether its key has ended");
 /// Maximum number of items that are sorted by insertion.
 const FEW: usize = 20;
-/// Prefetch distance, in items.
-const AHEAD: usize = 16;
 
 /// A key from a table, with the data that the reducer needs from its slot.
 pub(crate) struct Item<K> {
     /// Sixteen bytes of the key, big-endian, padded with zeros. Initially the key's first 16 bytes; sorting replaces
     /// them by later bytes in long keys.
     words: [u64; 2],
-    /// For an inline key, its length + 1. For a long key, its address shifted left by 8 bits, plus `LONG`.
+    /// For an inline key, its length + 1. For a long key, from the low bits up: `LONG`, its address in 48 bits,
+    /// and from [`fill_in`] on its length, or 255 if it is longer.
     tag: u64,
     pub(crate) kept: K,
 }
@@ -50,6 +54,11 @@ impl<K: Copy> Item<K> {
     }
 
     #[inline(always)]
+    fn address(&self) -> u64 {
+        self.tag << 8 >> 16
+    }
+
+    #[inline(always)]
     fn number(&self) -> u128 {
         u128::from(self.words[0]) << 64 | u128::from(self.words[1])
     }
@@ -59,7 +68,7 @@ impl<K: Copy> Item<K> {
     #[inline(always)]
     unsafe fn long<'a>(&self) -> &'a [u8] {
         // SAFETY: passed on to the caller.
-        unsafe { Key { words: [self.tag >> 8, 0], tag: LONG }.long() }
+        unsafe { KeyPtr(self.address()).key() }
     }
 
     /// The key's bytes. Those of an inline key are copied to `inline`.
@@ -80,12 +89,10 @@ impl<K: Copy> Item<K> {
         ((self.tag & 0xff) as usize).saturating_sub(1).min(INLINE)
     }
 
-    /// # Safety
-    /// The arena of a long key must be alive.
+    /// The key's length, or 255 if it is longer.
     #[inline(always)]
-    unsafe fn len(&self) -> usize {
-        // SAFETY: passed on to the caller.
-        if self.is_long() { unsafe { self.long().len() } } else { self.len_inline() }
+    fn len(&self) -> usize {
+        if self.is_long() { (self.tag >> 56) as usize } else { self.len_inline() }
     }
 
     /// Whether two items of one sorted slice have the same key.
@@ -109,19 +116,23 @@ impl<K: Copy> Item<K> {
             self.tag & 0xff == other.tag & 0xff
         }
     }
+}
 
-    /// Prefetches the start of a long key.
-    #[inline(always)]
-    pub(crate) fn prefetch(&self) {
-        #[cfg(target_arch = "x86_64")]
-        if self.is_long() {
-            use std::arch::x86_64::*;
-            let start = std::ptr::without_provenance::<i8>((self.tag >> 8) as usize);
-            // SAFETY: a prefetch never faults.
-            unsafe {
-                _mm_prefetch::<_MM_HINT_T0>(start);
-                _mm_prefetch::<_MM_HINT_T0>(start.wrapping_add(64));
-            }
+/// Touches the long keys among `items`: at most the first two cache lines of each.
+///
+/// # Safety
+/// The arenas of long keys must be alive.
+#[inline]
+pub(crate) unsafe fn touch_keys<K: Copy>(items: &[Item<K>]) {
+    for item in items {
+        // Without a branch: an item with an inline key stands in for the key.
+        let key = std::ptr::with_exposed_provenance::<u8>(item.address() as usize);
+        let start = select_unpredictable(item.is_long(), key, std::ptr::from_ref(&item.words).cast());
+        let last = select_unpredictable(item.is_long(), ((item.tag >> 56) as usize).clamp(INLINE, LINE), 0);
+        // SAFETY: a long key follows its length in the arena, and has at least as many bytes as the tag says.
+        unsafe {
+            touch(&*start);
+            touch(&*start.add(last));
         }
     }
 }
@@ -141,20 +152,23 @@ pub(crate) unsafe fn fill_in<K: Copy>(items: &mut [Item<K>]) {
     unsafe { take_words(items, 0) }
 }
 
-/// Loads 16 bytes of each long key from byte `done` on, and prefetches keys ahead. Each must have more than `done`
-/// bytes.
+/// Loads 16 bytes of each long key from byte `done` on. Each must have more than `done` bytes.
 ///
 /// # Safety
 /// As above.
 unsafe fn take_words<K: Copy>(items: &mut [Item<K>], done: usize) {
+    let mut untouched = Untouched::default();
     for i in 0..items.len() {
-        if let Some(next) = items.get(i + AHEAD) {
-            next.prefetch();
+        if let Some(next) = untouched.at(items, i) {
+            // SAFETY: passed on to the caller.
+            unsafe { touch_keys(next) };
         }
         let item = &mut items[i];
         if item.is_long() {
             // SAFETY: passed on to the caller.
-            let number = number_at(unsafe { item.long() }, done);
+            let key = unsafe { item.long() };
+            let number = number_at(key, done);
+            item.tag |= (key.len().min(255) as u64) << 56;
             item.words = [(number >> 64) as u64, number as u64];
         }
     }
@@ -232,11 +246,15 @@ fn insert<K: Copy>(items: &mut [Item<K>]) -> bool {
 /// As above.
 unsafe fn resolve<K: Copy>(ties: &mut [Item<K>], place: &dyn Fn(&K) -> usize, round: usize) {
     let done = round * INLINE;
-    // SAFETY: passed on to the caller.
-    let len = |i: &Item<K>| unsafe { i.len() };
     // Keys that end within the compared bytes differ only in length: shorter ones are prefixes of longer ones.
-    ties.sort_unstable_by_key(|i| if len(i) <= done { (len(i), place(&i.kept)) } else { (usize::MAX, 0) });
-    let ended = ties.partition_point(|i| len(i) <= done);
+    let mut ended = 0;
+    for i in 0..ties.len() {
+        if ties[i].len() <= done {
+            ties.swap(ended, i);
+            ended += 1;
+        }
+    }
+    ties[..ended].sort_unstable_by_key(|i| (i.len(), place(&i.kept)));
     let longer = &mut ties[ended..];
     if longer.len() < 2 {
         return;

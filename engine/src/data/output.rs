@@ -72,18 +72,23 @@ impl<'o> Output<'o> {
     /// Appends a number in decimal.
     #[inline]
     pub fn number(&mut self, n: u64) {
-        let mut digits = [0u8; 20];
-        let mut at = digits.len();
-        let mut rest = n;
-        loop {
-            at -= 1;
-            digits[at] = b'0' + (rest % 10) as u8;
-            rest /= 10;
-            if rest == 0 {
-                break;
-            }
+        if n >= 100_000_000 {
+            return self.long_number(n);
         }
-        self.put(&digits[at..]);
+        // All eight digits at once, the first in the low byte: halves of four digits, quarters of two, single digits.
+        let fours = (n / 10_000) | ((n % 10_000) << 32);
+        let hundreds = ((fours * 10_486) >> 20) & 0x7f_0000_007f;
+        let twos = hundreds | ((fours - hundreds * 100) << 16);
+        let tens = ((twos * 103) >> 10) & 0x000f_000f_000f_000f;
+        let digits = tens | ((twos - tens * 10) << 8);
+        let zeros = (digits | 1 << 56).trailing_zeros() / 8;
+        self.put(&((digits | 0x3030_3030_3030_3030) >> (8 * zeros)).to_le_bytes());
+        self.buf.truncate(self.buf.len() - zeros as usize);
+    }
+
+    #[cold]
+    fn long_number(&mut self, n: u64) {
+        self.put(n.to_string().as_bytes());
     }
 
     /// Ends the current record without adding a separator.
@@ -295,6 +300,17 @@ mod tests {
             let want: Vec<(u64, Vec<u8>)> = want.into_iter().map(|(s, i)| (s, i.to_string().into())).collect();
             let got: Vec<(u64, Vec<u8>)> = top.into_best().into_iter().map(|r| (r.score, r.record)).collect();
             assert!(got == want, "the {most} highest ranks");
+        }
+    }
+
+    #[test]
+    fn numbers_are_written_in_decimal() {
+        let borders = (0..20).flat_map(|power| [10u64.pow(power) - 1, 10u64.pow(power)]);
+        let halves = (0..10_000).flat_map(|n| [n, n * 10_000 + 9999 - n]);
+        for n in borders.chain(halves).chain([u64::MAX]) {
+            let mut out = Output::new(&[], None, None);
+            out.pair(b"n", n);
+            assert_eq!(out.buf, format!("n\t{n}\n").as_bytes());
         }
     }
 

@@ -15,6 +15,7 @@ use super::chunk::Chunk;
 use super::emit::Tally;
 use super::output::lock;
 use super::pages::Pages;
+use super::prefetch::{TOUCHED, touch_start};
 use super::ranges::Ranges;
 use super::sort::{Prefixed, Sorter};
 use crate::app::Emit;
@@ -30,8 +31,6 @@ const TURN: u32 = 4;
 /// Shape number of pairs that were copied into the arena.
 const COPIED: u64 = 0xffff;
 const SHAPE_BITS: u32 = 16;
-/// Prefetch distance, in entries. The first bytes of a record are prefetched at twice this distance.
-const AHEAD: usize = 16;
 /// Slots in a thread's cache of shape numbers, indexed by the shape's hash.
 const REMEMBERED: usize = 256;
 
@@ -133,33 +132,20 @@ impl ShapeTable {
         sorter.sort(blocks, &|e: &Entry| -> *const [u8] { unsafe { self.key(e) } }, from)
     }
 
-    /// Prefetches records that will be read soon: the first bytes of a distant record, which may need a page-table
-    /// walk, and the rest of a nearer record.
-    #[inline(always)]
-    pub(crate) fn prefetch(&self, entries: &[Entry], at: usize) {
-        #[cfg(target_arch = "x86_64")]
-        {
-            use std::arch::x86_64::*;
-            let start = |e: &Entry| std::ptr::without_provenance::<i8>((e.place >> SHAPE_BITS) as usize);
-            // SAFETY: a prefetch never faults.
-            unsafe {
-                if let Some(far) = entries.get(at + 2 * AHEAD) {
-                    _mm_prefetch::<_MM_HINT_T0>(start(far));
-                }
-                if let Some(near) = entries.get(at + AHEAD) {
-                    let start = start(near);
-                    let shape = self.0.get((near.place & COPIED) as usize);
-                    let last = shape.map_or(64, |s| s.value_len.saturating_sub(1));
-                    if last >= 64 {
-                        _mm_prefetch::<_MM_HINT_T0>(start.wrapping_add(64));
-                    }
-                    // The hardware's own prefetcher takes over in long records.
-                    _mm_prefetch::<_MM_HINT_T0>(start.wrapping_add(last.min(255)));
-                }
-            }
+    /// Touches the records of entries that will be read soon.
+    ///
+    /// # Safety
+    /// As for [`ShapeTable::key`].
+    #[inline(never)]
+    pub(crate) unsafe fn touch(&self, entries: &[Entry]) {
+        // The records are found first, so that the loop that waits for them is as short as can be.
+        let mut records: [&[u8]; TOUCHED] = [&[]; TOUCHED];
+        for (record, entry) in records.iter_mut().zip(entries) {
+            // SAFETY: passed on to the caller.
+            let (key, value) = unsafe { self.pair(entry) };
+            *record = if value.is_empty() { key } else { value };
         }
-        #[cfg(not(target_arch = "x86_64"))]
-        let _ = (entries, at);
+        records.into_iter().take(entries.len()).for_each(touch_start);
     }
 }
 
@@ -239,18 +225,22 @@ impl SortBuffer {
         self.ranges().into_iter().flatten().flatten()
     }
 
-    #[inline(always)]
-    fn push(&mut self, range: usize, entry: Entry) {
-        let next = &mut self.next[range];
-        if next.is_multiple_of(BLOCK) {
-            *next = Self::block(&mut self.pages, &mut self.owners, range);
+    /// Adds entries to their ranges. Each range is written in another page, so the writes get a tight loop (`prefetch`).
+    #[inline(never)]
+    fn add(&mut self, batch: &[(Entry, usize)]) {
+        let mut places = [std::ptr::null_mut(); TOUCHED];
+        for (place, (_, range)) in places.iter_mut().zip(batch) {
+            let next = &mut self.next[*range];
+            if next.is_multiple_of(BLOCK) {
+                *next = Self::block(&mut self.pages, &mut self.owners, *range);
+            }
+            *place = self.pages[(*next / PAGE) as usize].as_ptr().wrapping_add(turned(*next));
+            *next += 1;
         }
-        // SAFETY: `block` made pages for all entries of the block that `next` is in.
-        unsafe {
-            let page = self.pages.get_unchecked((*next / PAGE) as usize);
-            page.as_ptr().add(turned(*next)).write(entry);
+        for (place, (entry, _)) in places.into_iter().zip(batch) {
+            // SAFETY: `block` made pages for all entries of the block that the place is in.
+            unsafe { place.write(*entry) };
         }
-        *next += 1;
     }
 
     /// Adds a block for a range and returns the number of its first entry.
@@ -266,10 +256,10 @@ impl SortBuffer {
         first
     }
 
-    /// Copies a pair into the arena. If `value_stays`, only the value's address is stored.
+    /// Copies a pair into the arena. If `value_stays`, only the value's address is stored. Returns its place.
     #[cold]
     #[inline(never)]
-    fn copy(&mut self, (prefix, range): (u64, usize), key: &[u8], value: &[u8], value_stays: bool) {
+    fn copy(&mut self, key: &[u8], value: &[u8], value_stays: bool) -> u64 {
         let value_len = if value_stays { 0 } else { value.len() };
         let start = self.arena.room(size_of::<Head>() + key.len() + value_len);
         let address = if value_stays { value.as_ptr().expose_provenance() } else { 0 };
@@ -280,12 +270,11 @@ impl SortBuffer {
             std::ptr::copy_nonoverlapping(key.as_ptr(), at, key.len());
             std::ptr::copy_nonoverlapping(value.as_ptr(), at.add(key.len()), value_len);
         }
-        let place = (start.expose_provenance() as u64) << SHAPE_BITS | COPIED;
-        self.push(range, Entry { prefix, place });
+        (start.expose_provenance() as u64) << SHAPE_BITS | COPIED
     }
 }
 
-/// The `impl Emit` that is passed to `App::map` in a sorting job.
+/// The `impl Emit` that is passed to `App::map` in a sorting job. The sort buffer has all pairs once it is dropped.
 pub(crate) struct SortBufferEmitter<'e, 'c> {
     log: &'e mut SortBuffer,
     tally: &'e mut Tally,
@@ -296,6 +285,8 @@ pub(crate) struct SortBufferEmitter<'e, 'c> {
     last: (Shape, u64),
     remembered: Box<[(Shape, u64); REMEMBERED]>,
     encoded: Vec<u8>,
+    /// Entries that wait to be added to the sort buffer, with their ranges.
+    batch: Vec<(Entry, usize)>,
 }
 
 impl<'e, 'c> SortBufferEmitter<'e, 'c> {
@@ -309,7 +300,18 @@ impl<'e, 'c> SortBufferEmitter<'e, 'c> {
     ) -> Self {
         let none = (Shape { key_at: isize::MIN, key_len: 0, value_len: 0 }, COPIED);
         let remembered = Box::new([none; REMEMBERED]);
-        Self { log, tally, ranges, shapes, chunk, stable, last: none, remembered, encoded: Vec::new() }
+        Self {
+            log,
+            tally,
+            ranges,
+            shapes,
+            chunk,
+            stable,
+            last: none,
+            remembered,
+            encoded: Vec::new(),
+            batch: Vec::with_capacity(TOUCHED),
+        }
     }
 
     #[inline(always)]
@@ -329,38 +331,54 @@ impl<'e, 'c> SortBufferEmitter<'e, 'c> {
         }
         *slot
     }
-}
 
-impl<V: Value> Emit<V> for SortBufferEmitter<'_, '_> {
+    /// The place of a pair, as an entry holds it. Copies what does not lie in stable input.
     #[inline(always)]
-    fn emit(&mut self, key: &[u8], value: V::Ref<'_>) {
-        self.tally.emitted += 1;
-        let (prefix, range) = self.ranges.of(key);
-        let place = V::place(value);
+    fn place<V: Value>(&mut self, key: &[u8], value: V::Ref<'_>) -> u64 {
         if size_of::<V::Stored>() == 0 && self.stable.holds(key) {
             let n = self.number(Shape { key_at: 0, key_len: key.len(), value_len: 0 });
             if n != COPIED {
-                let place = (key.as_ptr().expose_provenance() as u64) << SHAPE_BITS | n;
-                return self.log.push(range, Entry { prefix, place });
+                return (key.as_ptr().expose_provenance() as u64) << SHAPE_BITS | n;
             }
         }
-        if let Some(value) = place {
+        if let Some(value) = V::place(value) {
             let stays = self.stable.holds(value);
             if stays && self.stable.holds(key) {
                 let key_at = (key.as_ptr() as isize).wrapping_sub(value.as_ptr() as isize);
                 let n = self.number(Shape { key_at, key_len: key.len(), value_len: value.len() });
                 if n != COPIED {
-                    let place = (value.as_ptr().expose_provenance() as u64) << SHAPE_BITS | n;
-                    return self.log.push(range, Entry { prefix, place });
+                    return (value.as_ptr().expose_provenance() as u64) << SHAPE_BITS | n;
                 }
             }
-            return self.log.copy((prefix, range), key, value, stays);
+            return self.log.copy(key, value, stays);
         }
-        let mut encoded = std::mem::take(&mut self.encoded);
-        encoded.clear();
-        V::encode(value, &mut encoded);
-        self.log.copy((prefix, range), key, &encoded, false);
-        self.encoded = encoded;
+        self.encoded.clear();
+        V::encode(value, &mut self.encoded);
+        self.log.copy(key, &self.encoded, false)
+    }
+
+    fn flush(&mut self) {
+        self.tally.emitted += self.batch.len() as u64;
+        self.log.add(&self.batch);
+        self.batch.clear();
+    }
+}
+
+impl Drop for SortBufferEmitter<'_, '_> {
+    fn drop(&mut self) {
+        self.flush();
+    }
+}
+
+impl<V: Value> Emit<V> for SortBufferEmitter<'_, '_> {
+    #[inline(always)]
+    fn emit(&mut self, key: &[u8], value: V::Ref<'_>) {
+        let (prefix, range) = self.ranges.of(key);
+        let place = self.place::<V>(key, value);
+        self.batch.push((Entry { prefix, place }, range));
+        if self.batch.len() == TOUCHED {
+            self.flush();
+        }
     }
 
     fn count(&mut self, counter: &'static str, n: u64) {
@@ -398,6 +416,7 @@ mod tests {
         }
         Emit::<()>::emit(&mut emitter, &input[20..24], ());
         Emit::<u32>::emit(&mut emitter, b"number", 258);
+        drop(emitter);
         let known = shapes.known();
         // SAFETY: `known` has the shapes of all entries, and `input` and `log` outlive the pairs.
         let got: Vec<_> = log.entries().map(|e| unsafe { known.pair(e) }).collect();
@@ -420,6 +439,7 @@ mod tests {
                 lengths.push((key, value));
             }
         }
+        drop(emitter);
         let known = shapes.known();
         // SAFETY: `known` has the shapes of all entries, and `input` and `log` outlive the pairs.
         let got = log.entries().map(|e| unsafe { known.pair(e) }).map(|(k, v)| (k.len(), v.len()));

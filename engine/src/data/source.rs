@@ -1,8 +1,8 @@
 //! Loads inputs in chunks: mapped files, small files read whole, remote inputs, and streams (compressed files, pipes).
 //!
 //! All inputs of a job are laid out as numbered units: a chunk of a large file, a group of small files, or a whole
-//! stream. Units are in input order, and any thread can load any unit. A large file is mapped once. If the memory
-//! budget is smaller than the input, the pages of each chunk are released after use.
+//! stream. Units are in input order, and any thread can load any unit. A large file is mapped once, and its
+//! pages are released after use, unless pairs refer to them.
 
 #![expect(clippy::disallowed_methods, clippy::disallowed_types, reason = "inputs are read here")]
 
@@ -42,6 +42,9 @@ const MARGIN: u64 = 16 << 10;
 const SAMPLED_ABREAST: usize = 64;
 /// Maximum number of bytes of a file that the kernel maps at one page fault.
 const HUGE_PAGE: usize = 2 << 20;
+/// Bytes of input that a thread releases at a time if memory is ample. Each release interrupts all threads; pages that
+/// are never released are unmapped by one thread at the end.
+const RELEASED: u64 = 32 << 20;
 
 /// All inputs of a job, laid out in units.
 pub(crate) struct Sources {
@@ -56,7 +59,7 @@ pub(crate) struct Sources {
     /// Mappings that are kept until the job ends, because values refer to the input.
     pinned: Mutex<Vec<(u32, Arc<Mapped>)>>,
     pub(crate) pin: bool,
-    /// Release the pages of mapped input after each chunk.
+    /// Release the pages of mapped input after each chunk, not only every [`RELEASED`] bytes.
     pub(crate) release: bool,
     /// Whether splits begin and end with records.
     exact: bool,
@@ -103,6 +106,8 @@ pub(crate) struct Loader {
     /// `current` is for local files.
     pub(crate) object: Option<(u32, Arc<dyn Mapping>, bool)>,
     pub(crate) last: LastCut,
+    /// The bytes of the current input that were used last and are not yet released.
+    used: Range<u64>,
 }
 
 pub(crate) type Visit<'v> = dyn FnMut(&Loaded<'_>) -> Result<(), Error> + 'v;
@@ -301,10 +306,12 @@ impl Sources {
             self.check(i, &mapped, range.end as u64)?;
             result?;
         }
-        if self.release && !self.pin {
+        loader.used = if loader.used.end == start { loader.used.start..end } else { start..end };
+        if !self.pin && (self.release || end - loader.used.start >= RELEASED) {
             // The search for the chunk's first record touched the page before it, and that fault may have mapped a huge
             // page.
-            mapped.release((start as usize).saturating_sub(HUGE_PAGE)..end as usize);
+            mapped.release((loader.used.start as usize).saturating_sub(HUGE_PAGE)..end as usize);
+            loader.used = end..end;
         }
         Ok(end - start)
     }

@@ -8,6 +8,7 @@
 use super::arena::{Arena, KeyPtr};
 use super::hash::{Seed, hash_long, hash_short};
 use super::pages::Pages;
+use super::prefetch::{AHEAD, prefetch};
 use std::mem::MaybeUninit;
 
 /// Low byte of the tag of a key that is in the arena.
@@ -16,10 +17,12 @@ pub(crate) const LONG: u64 = 0xff;
 pub(crate) const INLINE: usize = 16;
 /// Extra entries after the last home, so that a probe never wraps around.
 const SLACK: usize = 1024;
-/// Probe length that only keys chosen to collide can reach. At half load the longest expected probe is about 90 entries
-/// for 2^26 keys.
+/// Probe length that only keys chosen to collide can reach. In a full table the longest expected probe is about 190
+/// entries for 2^26 keys.
 const HOSTILE: usize = 512;
 const SMALLEST: usize = 1 << 12;
+/// Number of homes from which a table is huge.
+const HUGE: usize = 1 << 24;
 
 /// A key as the table stores it.
 #[derive(Clone, Copy, PartialEq, Eq)]
@@ -98,6 +101,8 @@ pub(crate) trait Slots {
     fn clear(&mut self);
     /// The values of a slot, in the order in which they were added.
     fn values<'s>(&'s self, slot: &'s Self::Slot) -> impl Iterator<Item = Self::Value> + 's;
+    /// Touches the first values of a slot, which will be read soon.
+    fn touch(&self, _: &Self::Slot) {}
     /// Whether the memory for values may be too full for another batch.
     fn is_full(&self) -> bool {
         false
@@ -150,10 +155,11 @@ impl<S: Copy> Table<S> {
         self.seed != Seed::STABLE
     }
 
-    /// Whether `n` more keys keep the table at most half full.
+    /// Whether `n` more keys keep the table at most half full; a huge one, whose memory costs more than its probes, five
+    /// eighths.
     #[inline(always)]
     pub(crate) fn has_room(&self, n: usize) -> bool {
-        self.used + n <= self.homes / 2
+        self.used + n <= self.homes / 8 * if self.homes < HUGE { 4 } else { 5 }
     }
 
     /// Removes all keys.
@@ -169,6 +175,16 @@ impl<S: Copy> Table<S> {
         unsafe { self.entries.as_ptr().add((tag >> self.shift) as usize) }
     }
 
+    /// The address of the long key that a key with this tag probably equals, or else of its home. For prefetching.
+    #[inline(always)]
+    pub(crate) fn likely_equal(&self, tag: u64) -> usize {
+        // SAFETY: the slack follows the last home, and zeroed memory is an empty entry.
+        let near = unsafe { &*self.home(tag).cast::<[Entry<S>; 3]>() };
+        near.iter().fold(near.as_ptr().addr(), |found, e| {
+            std::hint::select_unpredictable(e.key.tag == tag, e.key.words[0] as usize, found)
+        })
+    }
+
     #[inline(always)]
     pub(crate) fn shift(&self) -> u32 {
         self.shift
@@ -180,21 +196,28 @@ impl<S: Copy> Table<S> {
 
     /// All entries in use, in the order of their hashes' top bits.
     pub(crate) fn iter(&self) -> impl Iterator<Item = &Entry<S>> {
-        // SAFETY: zeroed memory is an empty entry.
-        self.entries.iter().map(|e| unsafe { e.assume_init_ref() }).filter(|e| !e.is_empty())
+        self.all().iter().filter(|e| !e.is_empty())
     }
 
-    /// The entries whose 56-bit hash is in `low..high`, roughly in that order. Only for tables with the stable seed.
-    pub(crate) fn range(&self, low: u64, high: u64) -> impl Iterator<Item = &Entry<S>> {
+    /// About one in `step` of the entries in use, from all over the table.
+    pub(crate) fn sample(&self, step: usize) -> impl Iterator<Item = &Entry<S>> {
+        self.all().iter().step_by(step).filter(|e| !e.is_empty())
+    }
+
+    fn all(&self) -> &[Entry<S>] {
+        // SAFETY: zeroed memory is an empty entry.
+        unsafe { self.entries.assume_init_ref() }
+    }
+
+    /// Calls `visit` with the entries whose 56-bit hash is in `low..high`, roughly in that order. Only for tables with
+    /// the stable seed.
+    #[inline]
+    pub(crate) fn each_in<'t>(&'t self, (low, high): (u64, u64), visit: impl FnMut(&'t Entry<S>)) {
         let first = (low << 8 >> self.shift) as usize;
         let last = ((high << 8).wrapping_sub(1) >> self.shift) as usize;
-        // SAFETY: zeroed memory is an empty entry.
-        let entries = self.entries[first..].iter().map(|e| unsafe { e.assume_init_ref() }).enumerate();
         // Keys of the range may lie after its last home, up to the first empty entry.
-        entries
-            .take_while(move |(i, e)| first + i <= last || !e.is_empty())
-            .map(|(_, e)| e)
-            .filter(move |e| !e.is_empty() && (low..high).contains(&e.key.hash()))
+        let end = last + 1 + self.all()[last + 1..].iter().take_while(|e| !e.is_empty()).count();
+        each_where(&self.all()[first..end], |e| !e.is_empty() & (low..high).contains(&e.key.hash()), visit);
     }
 
     /// Moves all entries to a table of at least `homes` homes.
@@ -215,20 +238,24 @@ impl<S: Copy> Table<S> {
     fn rebuild(&mut self, homes: usize, slack: usize, seed: Seed) {
         let mut to = Self::with(homes, slack, seed);
         let mut full = false;
-        for entry in self.iter() {
-            let key = if seed == self.seed { entry.key } else { rehashed(&entry.key, seed) };
-            let mut at = to.home(key.tag);
-            let end = to.last();
-            // SAFETY: `at` stays below `last`, which is within the new table.
-            unsafe {
-                while !(*at).is_empty() && at < end {
-                    at = at.add(1);
+        each_where(
+            self.all(),
+            |entry| !entry.is_empty(),
+            |entry| {
+                let key = if seed == self.seed { entry.key } else { rehashed(&entry.key, seed) };
+                let mut at = to.home(key.tag);
+                let end = to.last();
+                // SAFETY: `at` stays below `last`, which is within the new table.
+                unsafe {
+                    while !(*at).is_empty() && at < end {
+                        at = at.add(1);
+                    }
+                    full |= !(*at).is_empty();
+                    std::ptr::copy_nonoverlapping(entry, at, 1);
+                    (*at).key = key;
                 }
-                full |= !(*at).is_empty();
-                std::ptr::copy_nonoverlapping(entry, at, 1);
-                (*at).key = key;
-            }
-        }
+            },
+        );
         if full {
             // The keys cluster at the end of the table and overflow the slack: retry with more.
             return self.rebuild(homes, slack * 4, seed);
@@ -302,6 +329,21 @@ impl<S: Copy> Table<S> {
             // SAFETY: below `last`.
             at = unsafe { at.add(1) };
             steps += 1;
+        }
+    }
+}
+
+/// Calls `visit` with the wanted entries. They are marked 64 at a time: a branch for each could not be predicted.
+#[inline(always)]
+fn each_where<'t, S>(entries: &'t [Entry<S>], wanted: impl Fn(&Entry<S>) -> bool, mut visit: impl FnMut(&'t Entry<S>)) {
+    for some in entries.chunks(u64::BITS as usize) {
+        let mut marks = some.iter().rev().fold(0u64, |marks, entry| {
+            prefetch(std::ptr::from_ref(entry).addr() + 2 * AHEAD);
+            marks << 1 | u64::from(wanted(entry))
+        });
+        while marks != 0 {
+            visit(&some[marks.trailing_zeros() as usize]);
+            marks &= marks - 1;
         }
     }
 }
@@ -405,7 +447,9 @@ mod tests {
         let mut all = BTreeMap::new();
         for p in 0..7 {
             let (low, high) = (super::super::hash::range_start(p, 7), super::super::hash::range_start(p + 1, 7));
-            let part = content(table.range(low, high));
+            let mut entries = Vec::new();
+            table.each_in((low, high), |entry| entries.push(entry));
+            let part = content(entries.into_iter());
             for key in part.keys() {
                 assert_eq!(partition_of(super::super::hash::stable_hash(key), 7), p as u32);
             }

@@ -128,6 +128,7 @@ mod tests {
         let (mut log, mut tally, shapes) = (SortBuffer::new(ranges), Tally::default(), Shapes::default());
         let mut emitter = SortBufferEmitter::new(&mut log, &mut tally, ranges, &shapes, &chunk, Stable::of(input));
         chunk.records().for_each(|record| Emit::<()>::emit(&mut emitter, record, ()));
+        drop(emitter);
         let known = shapes.known();
         let exec = Threads::new(2).unwrap();
         let division = Division::new(&exec, std::iter::once(&log));

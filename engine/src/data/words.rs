@@ -5,6 +5,8 @@
 //! are collected first and the words handed out afterwards, so that neither loop waits for the other's branches. Every
 //! load stays within the slice: the last partial block is copied out.
 
+use std::mem::MaybeUninit;
+
 /// The instruction set that a map runs with.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub enum Isa {
@@ -125,7 +127,7 @@ const LONGEST: usize = if cfg!(test) { 100_000 } else { u32::MAX as usize };
 struct Edges {
     /// The first `n` are valid: the start of a run, its end, the start of the next run, and so on. Counted from `base`,
     /// so that they fit into 32 bits.
-    found: [u32; GATHER + 128],
+    found: [MaybeUninit<u32>; GATHER + 128],
     n: usize,
     base: usize,
     /// Number of bytes searched so far.
@@ -135,8 +137,9 @@ struct Edges {
 }
 
 impl Edges {
+    #[inline(always)]
     fn new() -> Self {
-        Self { found: [0; GATHER + 128], n: 0, base: 0, done: 0, inside: 0 }
+        Self { found: [MaybeUninit::uninit(); GATHER + 128], n: 0, base: 0, done: 0, inside: 0 }
     }
 
     /// Searches the next bytes. Returns false at the end of `bytes`, or if a run that continues into them is too long.
@@ -144,8 +147,8 @@ impl Edges {
     fn find(&mut self, isa: Isa, class: Class<'_>, bytes: &[u8]) -> bool {
         if self.n % 2 == 1 {
             // The last run of the previous bytes continues.
-            self.base += self.found[self.n - 1] as usize;
-            (self.found[0], self.n) = (0, 1);
+            self.base += self.valid()[self.n - 1] as usize;
+            (self.found[0], self.n) = (MaybeUninit::new(0), 1);
         } else {
             (self.base, self.n) = (self.done, 0);
         }
@@ -174,7 +177,7 @@ impl Edges {
             (_, Class::Set(set)) => self.find_bytewise(&bytes[..end], |b| set.contains(b)),
         }
         if self.done >= bytes.len() && self.n % 2 == 1 {
-            self.found[self.n] = (bytes.len() - self.base) as u32;
+            self.found[self.n].write((bytes.len() - self.base) as u32);
             self.n += 1;
         }
         true
@@ -184,7 +187,7 @@ impl Edges {
         for byte in &bytes[self.done..] {
             let now = u64::from(member(*byte));
             // Write each time and keep it only at an edge: faster than an unpredictable branch.
-            self.found[self.n] = (self.done - self.base) as u32;
+            self.found[self.n].write((self.done - self.base) as u32);
             self.n += (now ^ self.inside) as usize;
             (self.inside, self.done) = (now, self.done + 1);
         }
@@ -193,13 +196,20 @@ impl Edges {
     /// The complete runs among the positions found.
     #[inline(always)]
     fn runs(&self) -> &[[u32; 2]] {
-        self.found[..self.n].as_chunks().0
+        self.valid().as_chunks().0
+    }
+
+    #[inline(always)]
+    fn valid(&self) -> &[u32] {
+        // SAFETY: `n` counts only positions that were written.
+        unsafe { self.found[..self.n].assume_init_ref() }
     }
 }
 
 #[cfg(target_arch = "x86_64")]
 mod x86 {
     use super::{ByteSet, Edges};
+    use crate::data::prefetch::{AHEAD, prefetch};
     use std::arch::x86_64::*;
 
     /// Mask of the letters and digits among 16 bytes: one unsigned compare for both cases of letters, one for digits.
@@ -318,6 +328,36 @@ mod x86 {
         n
     }
 
+    /// Like `positions`, but without branches: looks up the positions for each byte of the mask. May write up to eight
+    /// extra positions.
+    #[inline]
+    #[target_feature(enable = "avx2,popcnt")]
+    unsafe fn positions_avx2(bits: u64, base: u32, out: *mut u32) -> usize {
+        static POSITIONS: [[u8; 8]; 256] = {
+            let mut all = [[0; 8]; 256];
+            let mut i = 0;
+            while i < 256 * 8 {
+                let (byte, bit) = (i / 8, i % 8);
+                if byte >> bit & 1 == 1 {
+                    all[byte][(byte & ((1 << bit) - 1)).count_ones() as usize] = bit as u8;
+                }
+                i += 1;
+            }
+            all
+        };
+        let (mut base, mut n) = (_mm256_set1_epi32(base as i32), 0);
+        for byte in bits.to_le_bytes() {
+            // SAFETY: a row has eight bytes, and the caller has room for the bits and eight more.
+            unsafe {
+                let row = _mm256_cvtepu8_epi32(_mm_loadl_epi64(POSITIONS[usize::from(byte)].as_ptr().cast()));
+                _mm256_storeu_si256(out.add(n).cast(), _mm256_add_epi32(row, base));
+            }
+            base = _mm256_add_epi32(base, _mm256_set1_epi32(8));
+            n += byte.count_ones() as usize;
+        }
+        n
+    }
+
     /// Like `positions`, but compresses the numbers 0 to 63 by the mask. May write up to 64 positions, even if fewer
     /// bits are set.
     #[inline]
@@ -368,6 +408,7 @@ mod x86 {
                     // one edge a byte of this round, one before it, and 64 more.
                     unsafe {
                         let start = bytes.as_ptr().add(done);
+                        prefetch(start.addr() + AHEAD);
                         let mask = if bytes.len() - done >= 64 {
                             $mask(set, start)
                         } else {
@@ -378,7 +419,7 @@ mod x86 {
                         };
                         let changes = mask ^ (mask << 1 | inside);
                         inside = mask >> 63;
-                        n += $positions(changes, (done - base) as u32, found.as_mut_ptr().add(n));
+                        n += $positions(changes, (done - base) as u32, found.as_mut_ptr().add(n).cast());
                     }
                     done += 64;
                 }
@@ -387,7 +428,7 @@ mod x86 {
         };
     }
     finder!(words_sse2, (), "sse2", alnum_sse2, positions);
-    finder!(words_avx2, (), "avx2,bmi1,bmi2,lzcnt,popcnt", alnum_avx2, positions);
+    finder!(words_avx2, (), "avx2,bmi1,bmi2,lzcnt,popcnt", alnum_avx2, positions_avx2);
     finder!(
         words_avx512,
         (),
@@ -395,7 +436,7 @@ mod x86 {
         alnum_avx512,
         positions_avx512
     );
-    finder!(tokens_avx2, ByteSet, "avx2,bmi1,bmi2,lzcnt,popcnt", member_avx2, positions);
+    finder!(tokens_avx2, ByteSet, "avx2,bmi1,bmi2,lzcnt,popcnt", member_avx2, positions_avx2);
     finder!(
         tokens_avx512,
         ByteSet,
