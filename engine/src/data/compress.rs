@@ -11,6 +11,9 @@ mod decode;
 mod detect;
 mod encode;
 mod frames;
+mod gzip;
+mod huffman;
+mod inflate;
 mod lz4;
 mod lzw;
 

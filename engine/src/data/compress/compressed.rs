@@ -41,9 +41,14 @@ impl<'s> Compressed<'s> {
 
     /// The next `len` bytes without consuming them; fewer only at the end of the file.
     pub(super) fn peek(&mut self, len: usize) -> io::Result<&[u8]> {
+        self.at_least(len).map(|bytes| &bytes[..len.min(bytes.len())])
+    }
+
+    /// Like [`Compressed::peek`], but with all further bytes that were read.
+    pub(super) fn at_least(&mut self, len: usize) -> io::Result<&[u8]> {
         debug_assert!(len <= BUFFER_LEN);
         while self.end - self.start < len && self.refill()? > 0 {}
-        Ok(&self.buffer[self.start..self.end.min(self.start + len)])
+        Ok(&self.buffer[self.start..self.end])
     }
 
     /// Consumes `len` bytes; false if the file ends before that.

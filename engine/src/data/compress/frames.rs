@@ -1,17 +1,15 @@
-//! The common interface of all codecs (`Codec`), and the codecs gzip, zlib, zstd and bzip2.
+//! The common interface of all codecs (`Codec`), and the codecs zlib, zstd and bzip2.
 //!
 //! A codec decodes a single frame (gzip: member, bzip2: stream) and stops right after it. `decode.rs` checks the bytes
 //! that follow.
 
-use std::io::{self, BufRead, Read};
-use std::mem;
+use std::io::{self, BufRead};
 
-use flate2::bufread::GzDecoder;
 use flate2::{Decompress, FlushDecompress, Status};
 use zstd::stream::raw::{self, DParameter, Operation};
 
 use super::compressed::Compressed;
-use super::{Compression, ZSTD_WINDOW_LOG_MAX, blocks, lz4, lzw};
+use super::{Compression, ZSTD_WINDOW_LOG_MAX, blocks, gzip, lz4, lzw};
 
 pub(super) trait Codec<'s>: Send {
     fn compressed(&mut self) -> &mut Compressed<'s>;
@@ -26,7 +24,7 @@ pub(super) trait Codec<'s>: Send {
 
 pub(super) fn codec<'s>(kind: Compression, compressed: Compressed<'s>) -> io::Result<Box<dyn Codec<'s> + 's>> {
     Ok(match kind {
-        Compression::Gzip => Box::new(Gzip::new(compressed)),
+        Compression::Gzip => Box::new(gzip::Gzip::new(compressed)),
         Compression::Zstd => Box::new(Zstd::new(compressed)?),
         Compression::Bzip2 => Box::new(Bzip2::new(compressed)),
         Compression::Lz4 => Box::new(lz4::Lz4::new(compressed)),
@@ -35,34 +33,6 @@ pub(super) fn codec<'s>(kind: Compression, compressed: Compressed<'s>) -> io::Re
         Compression::Lz4Blocks => Box::new(blocks::Blocks::new(compressed, blocks::lz4)),
         Compression::Lzw => Box::new(lzw::Lzw::new(compressed)),
     })
-}
-
-struct Gzip<'s>(GzDecoder<Compressed<'s>>);
-
-impl<'s> Gzip<'s> {
-    fn new(compressed: Compressed<'s>) -> Self {
-        // A new decoder parses a header at once. Create it on an empty reader, so that reading starts with the first
-        // frame as for the other codecs.
-        let mut decoder = GzDecoder::new(Compressed::default());
-        *decoder.get_mut() = compressed;
-        Self(decoder)
-    }
-}
-
-impl<'s> Codec<'s> for Gzip<'s> {
-    fn compressed(&mut self) -> &mut Compressed<'s> {
-        self.0.get_mut()
-    }
-
-    fn open_frame(&mut self) -> io::Result<()> {
-        let compressed = mem::take(self.0.get_mut());
-        self.0.reset(compressed);
-        Ok(())
-    }
-
-    fn read_frame(&mut self, out: &mut [u8]) -> io::Result<usize> {
-        self.0.read(out)
-    }
 }
 
 struct Zlib<'s> {

@@ -441,8 +441,8 @@ fn errors_name_the_file_the_offset_and_the_remedy() {
     assert_eq!(
         decode(Compression::Gzip, &file).unwrap_err().to_string(),
         format!(
-            "logs/a: corrupt gzip data near byte {len} of the compressed file: corrupt gzip \
-             stream does not have a matching checksum; check the file with 'gzip -t'"
+            "logs/a: corrupt gzip data near byte {len} of the compressed file: the content \
+             does not match its checksum; check the file with 'gzip -t'"
         )
     );
     assert_eq!(

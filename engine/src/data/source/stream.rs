@@ -16,6 +16,8 @@ use crate::error::Error;
 pub(super) const LONGEST_RECORD: usize = 1 << 30;
 /// Maximum number of buffers that the reading thread may be ahead of the mapping thread.
 const AHEAD: usize = 3;
+/// Bytes by which a buffer grows at a time, so that a short stream needs no whole chunk.
+const GROWTH: usize = 64 << 10;
 
 impl Sources {
     pub(super) fn load_stream(&self, i: u32, stop: &AtomicBool, visit: &mut Visit<'_>) -> Result<u64, Error> {
@@ -112,41 +114,44 @@ impl Cutter<'_> {
         spare: &std::sync::mpsc::Receiver<Vec<u8>>,
         give: &mut dyn FnMut(Vec<u8>) -> bool,
     ) -> Result<(), Error> {
-        let (mut buffer, mut offset, mut format) = (Vec::new(), 0u64, self.format);
+        let (mut buffer, mut len, mut offset, mut format) = (Vec::new(), 0, 0u64, self.format);
         let want = self.chunk.max(64 << 10);
         loop {
-            let before = buffer.len();
-            match (&mut *stream).take((want.max(before)) as u64).read_to_end(&mut buffer) {
-                Ok(0) => break,
-                Ok(_) => {}
+            let before = len;
+            match fill(stream, &mut buffer, &mut len, before.saturating_add(want.max(before))) {
+                Ok(()) if len == before => break,
+                Ok(()) => {}
                 // The pipe is silent for now: process the records that have arrived.
                 Err(e) if e.kind() == std::io::ErrorKind::WouldBlock => {}
                 Err(e) => return Err(self.read_error(offset + before as u64, e)),
             }
-            if offset == 0 && buffer.len() <= LONGEST_RECORD {
-                if !self.format.is_known(&buffer) {
+            let bytes = &buffer[..len];
+            if offset == 0 && len <= LONGEST_RECORD {
+                if !self.format.is_known(bytes) {
                     continue;
                 }
-                format = self.format.of(&buffer);
+                format = self.format.of(bytes);
             }
-            if buffer.len() > LONGEST_RECORD && format.complete(&buffer) == 0 {
+            if len > LONGEST_RECORD && format.complete(bytes) == 0 {
                 return Err(self.read_error(offset, too_long()));
             }
-            let whole = match format.complete(&buffer) {
+            let whole = match format.complete(bytes) {
                 // The receiver of this last buffer reports the quote that is not closed.
-                0 if format.is_broken(&buffer) => break,
+                0 if format.is_broken(bytes) => break,
                 0 => continue,
                 whole => whole,
             };
             let mut next = spare.try_recv().unwrap_or_default();
-            next.clear();
-            next.extend_from_slice(&buffer[whole..]);
+            len -= whole;
+            next.resize(next.len().max(len), 0);
+            next[..len].copy_from_slice(&bytes[whole..]);
             buffer.truncate(whole);
             offset += whole as u64;
             if !give(std::mem::replace(&mut buffer, next)) {
                 return Ok(());
             }
         }
+        buffer.truncate(len);
         if let Format::Fixed(size) = self.format
             && !buffer.is_empty()
         {
@@ -162,4 +167,22 @@ impl Cutter<'_> {
     fn read_error(&self, offset: u64, source: std::io::Error) -> Error {
         Error::Read { name: self.name.into(), offset, source }
     }
+}
+
+/// Reads until the first `len` bytes of `buffer` have become `want`, or the stream ends. Unlike `read_to_end`, it does
+/// not clear the bytes of a used buffer first, which would slow down the thread that sets the pace.
+fn fill(stream: &mut (dyn Read + '_), buffer: &mut Vec<u8>, len: &mut usize, want: usize) -> std::io::Result<()> {
+    while *len < want {
+        if *len == buffer.len() {
+            buffer.resize(want.min(*len + GROWTH), 0);
+        }
+        let end = want.min(buffer.len());
+        match stream.read(&mut buffer[*len..end]) {
+            Ok(0) => break,
+            Ok(n) => *len += n,
+            Err(e) if e.kind() == std::io::ErrorKind::Interrupted => {}
+            Err(e) => return Err(e),
+        }
+    }
+    Ok(())
 }

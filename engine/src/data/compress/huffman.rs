@@ -1,0 +1,171 @@
+//! Lookup tables for the Huffman codes of deflate (RFC 1951, sections 3.2.2 and 3.2.5). `inflate` decodes with them.
+//!
+//! The next bits of the input are an index into a table. Its entry says what the symbol stands for and how many bits it
+//! takes, its extra bits included. The rare codes that are longer than the index take a second lookup.
+
+/// Longest code, in bits.
+const LONGEST: usize = 15;
+
+/// What a code stands for. From the low bits up: 8 bits for the length of the code with its extra bits, 6 for the
+/// length of the code, 2 for flags, and 16 for a value, to which the extra bits are added.
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub(super) struct Entry(u32);
+
+impl Entry {
+    const LITERAL: u32 = 1 << 14;
+    /// Neither a literal nor a length or distance.
+    const RARE: u32 = 1 << 15;
+    /// The value is where the entries for the remaining bits begin.
+    const LINK: u32 = Self::RARE | Self::LITERAL;
+    const INVALID: Self = Self(Self::RARE);
+    const END: Self = Self(Self::RARE | 1 << 16);
+
+    fn new(flags: u32, value: usize, extra_bits: usize) -> Self {
+        Self((value as u32) << 16 | flags | extra_bits as u32)
+    }
+
+    /// A symbol of the alphabet of literals and lengths.
+    pub(super) fn literal_or_length(symbol: usize) -> Self {
+        match symbol {
+            0..256 => Self::new(Self::LITERAL, symbol, 0),
+            256 => Self::END,
+            257..265 => Self::new(0, symbol - 254, 0),
+            265..285 => {
+                let extra_bits = (symbol - 261) / 4;
+                Self::new(0, 3 + ((4 + (symbol - 261) % 4) << extra_bits), extra_bits)
+            }
+            285 => Self::new(0, 258, 0),
+            _ => Self::INVALID,
+        }
+    }
+
+    /// A symbol of the alphabet of distances.
+    pub(super) fn distance(symbol: usize) -> Self {
+        match symbol {
+            0..4 => Self::new(0, symbol + 1, 0),
+            4..30 => Self::new(0, 1 + ((2 + symbol % 2) << (symbol / 2 - 1)), symbol / 2 - 1),
+            _ => Self::INVALID,
+        }
+    }
+
+    /// A symbol that stands for its own number.
+    pub(super) fn plain(symbol: usize) -> Self {
+        Self::new(Self::LITERAL, symbol, 0)
+    }
+
+    /// Only for an entry that is not rare.
+    #[inline(always)]
+    pub(super) fn is_literal(self) -> bool {
+        self.0 & Self::LITERAL != 0
+    }
+
+    #[inline(always)]
+    pub(super) fn is_rare(self) -> bool {
+        self.0 & Self::RARE != 0
+    }
+
+    pub(super) fn ends_block(self) -> bool {
+        self.0 & Self::END.0 == Self::END.0
+    }
+
+    /// Number of bits that the code and its extra bits take.
+    #[inline(always)]
+    pub(super) fn bits(self) -> u32 {
+        self.0 & 0xff
+    }
+
+    /// The value without extra bits.
+    #[inline(always)]
+    pub(super) fn base(self) -> usize {
+        (self.0 >> 16) as usize
+    }
+
+    /// The length or distance. `bits` begin with the code.
+    #[inline(always)]
+    pub(super) fn value(self, bits: u64) -> usize {
+        let own = bits & !u64::MAX.wrapping_shl(self.0);
+        self.base() + own.wrapping_shr(self.0 >> 8) as usize
+    }
+}
+
+/// The table of a code. `SIZE` is a power of two.
+pub(super) struct Table<const SIZE: usize> {
+    first: [Entry; SIZE],
+    second: Vec<Entry>,
+}
+
+impl<const SIZE: usize> Table<SIZE> {
+    const BITS: usize = SIZE.ilog2() as usize;
+
+    pub(super) fn new() -> Self {
+        Self { first: [Entry::INVALID; SIZE], second: Vec::new() }
+    }
+
+    /// The entry for the code that `bits` begin with. If it is rare, ask [`Table::whole`].
+    #[inline(always)]
+    pub(super) fn first(&self, bits: u64) -> Entry {
+        self.first[bits as usize % SIZE]
+    }
+
+    /// The entry for the code that `bits` begin with, however long it is.
+    #[inline]
+    pub(super) fn whole(&self, bits: u64) -> Entry {
+        let first = self.first(bits);
+        if first.0 & Entry::LINK != Entry::LINK {
+            return first;
+        }
+        self.second[first.base() + ((bits as usize % (1 << LONGEST)) >> Self::BITS)]
+    }
+
+    /// Fills the table from the length of each symbol's code: 0 to 15, for at most 288 symbols. Returns false if the
+    /// lengths describe no code. As in zlib, a code may leave bit patterns unused only if no code is longer than one bit.
+    pub(super) fn fill(&mut self, lengths: &[u8], entry: impl Fn(usize) -> Entry) -> bool {
+        let mut counts = [0usize; LONGEST + 1];
+        lengths.iter().for_each(|len| counts[usize::from(*len)] += 1);
+        // The next code of each length, and the next place for its symbol, in the order of codes.
+        let (mut codes, mut places) = ([0; LONGEST + 2], [0; LONGEST + 2]);
+        for len in 1..=LONGEST {
+            codes[len + 1] = (codes[len] + counts[len]) << 1;
+            places[len + 1] = places[len] + counts[len];
+        }
+        let (patterns, used) = (codes[LONGEST + 1] / 2, places[LONGEST + 1]);
+        if patterns > 1 << LONGEST || (patterns < 1 << LONGEST && used > counts[1]) {
+            return false;
+        }
+        let mut ordered = [0u16; 288];
+        for (symbol, len) in lengths.iter().enumerate().filter(|(_, len)| **len > 0) {
+            ordered[places[usize::from(*len)]] = symbol as u16;
+            places[usize::from(*len)] += 1;
+        }
+        self.first[0] = Entry::INVALID;
+        self.second.clear();
+        let mut symbols = ordered.into_iter().map(usize::from);
+        for len in 1..=LONGEST {
+            if len <= Self::BITS {
+                // Shorter codes are found whatever the next bit is.
+                self.first.copy_within(..1 << (len - 1), 1 << (len - 1));
+            }
+            for (code, symbol) in (codes[len]..codes[len] + counts[len]).zip(&mut symbols) {
+                // Codes are stored from their highest bit on, and bytes are read from their lowest.
+                let bits = usize::from((code as u16).reverse_bits() >> (16 - len));
+                self.put(bits, len, Entry(entry(symbol).0 + (len << 8 | len) as u32));
+            }
+        }
+        true
+    }
+
+    fn put(&mut self, bits: usize, len: usize, entry: Entry) {
+        let first = &mut self.first[bits % SIZE];
+        if len <= Self::BITS {
+            *first = entry;
+            return;
+        }
+        let width = 1 << (LONGEST - Self::BITS);
+        if *first == Entry::INVALID {
+            *first = Entry::new(Entry::LINK, self.second.len(), 0);
+            self.second.resize(self.second.len() + width, Entry::INVALID);
+        }
+        let places = self.second[first.base()..][..width].iter_mut();
+        places.skip(bits >> Self::BITS).step_by(1 << (len - Self::BITS)).for_each(|place| *place = entry);
+    }
+}

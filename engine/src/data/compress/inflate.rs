@@ -1,0 +1,323 @@
+//! Decodes a deflate stream (RFC 1951). One thread must decode all of a file, so this sets the pace of a job over one
+//! large `.gz`. `gzip` reads what surrounds the stream.
+//!
+//! Each step decodes into a buffer of fixed size, after the last 32 KiB of the step before. Both the input and the
+//! buffer have slack, so that bits are loaded and matches copied in whole words.
+
+use std::hint::select_unpredictable;
+use std::io::{self, BufRead};
+
+use super::compressed::Compressed;
+use super::huffman::{Entry, Table};
+#[cfg(target_arch = "x86_64")]
+use crate::data::words::Isa;
+
+/// Longest distance of a match, in bytes.
+const WINDOW: usize = 32 << 10;
+/// A step ends once the buffer holds this many bytes. Few enough for the L2 cache.
+const FULL: usize = WINDOW + (128 << 10);
+/// Number of bytes that are copied at a time.
+const WORD: usize = 32;
+/// Where the buffer holds each of the 256 bytes, beyond the end of the last match. A literal is copied from there like a
+/// match, because no processor can predict which of them comes next.
+const LITERALS: usize = FULL + 512;
+const BUFFER: usize = LITERALS + 512;
+/// Bytes of input that a step begins with, unless the file ends. More than the longest header of a block.
+const LOOKAHEAD: usize = 1024;
+
+/// The decoder of one stream.
+pub(super) struct Inflater {
+    #[cfg(target_arch = "x86_64")]
+    isa: Isa,
+    literals: Table<{ 1 << 11 }>,
+    distances: Table<{ 1 << 9 }>,
+    /// Whether the tables hold the codes that the format defines.
+    has_fixed_codes: bool,
+    buffer: Box<[u8; BUFFER]>,
+    /// Number of bytes in the buffer.
+    len: usize,
+    next: Next,
+    /// Whether the current block is the last.
+    is_last: bool,
+    /// Number of bits of the next input byte that were used.
+    used_bits: usize,
+}
+
+/// What the input continues with.
+#[derive(Clone, Copy, PartialEq, Eq)]
+enum Next {
+    Header,
+    /// This many bytes that are not compressed.
+    Stored(usize),
+    Codes,
+    End,
+}
+
+impl Inflater {
+    pub(super) fn new() -> Self {
+        let (literals, distances, mut buffer) = (Table::new(), Table::new(), Box::new([0; BUFFER]));
+        buffer[LITERALS..].iter_mut().zip(0..=255).for_each(|(place, byte)| *place = byte);
+        Self {
+            #[cfg(target_arch = "x86_64")]
+            isa: Isa::best(),
+            literals,
+            distances,
+            has_fixed_codes: false,
+            buffer,
+            len: 0,
+            next: Next::Header,
+            is_last: false,
+            used_bits: 0,
+        }
+    }
+
+    /// Prepares for a stream that begins at the next byte.
+    pub(super) fn reset(&mut self) {
+        (self.len, self.next, self.used_bits) = (0, Next::Header, 0);
+    }
+
+    /// Decodes the next bytes and returns their number. It is 0 only at the end of the stream; the input then continues
+    /// with the byte after it.
+    pub(super) fn decode(&mut self, compressed: &mut Compressed<'_>) -> io::Result<usize> {
+        if self.len >= FULL {
+            self.buffer.copy_within(self.len - WINDOW..self.len, 0);
+            self.len = WINDOW;
+        }
+        let start = self.len;
+        while self.len == start && self.next != Next::End {
+            let input = compressed.at_least(LOOKAHEAD)?;
+            let mut bits = Bits::at(input, self.used_bits);
+            let step = match self.next {
+                Next::Stored(left) => self.stored(&mut bits, left),
+                #[cfg(target_arch = "x86_64")]
+                // SAFETY: an `Isa` is only created on machines that support it.
+                Next::Codes if self.isa >= Isa::Avx2 => unsafe { self.codes_avx2(&mut bits) },
+                Next::Codes => self.codes(&mut bits),
+                Next::Header | Next::End => self.header(&mut bits),
+            };
+            // Beyond the input there were zeros, which may look like anything.
+            let (used, len) = (bits.position(), input.len());
+            if used > 8 * len {
+                compressed.consume(len);
+                return Err(io::ErrorKind::UnexpectedEof.into());
+            }
+            compressed.consume(if step == Ok(Next::End) { used.div_ceil(8) } else { used / 8 });
+            self.next = step.map_err(|cause| io::Error::new(io::ErrorKind::InvalidData, cause))?;
+            self.used_bits = used % 8;
+        }
+        Ok(self.len - start)
+    }
+
+    /// The last `n` bytes that were decoded; at most as many as the last call of [`Inflater::decode`] counted.
+    pub(super) fn last(&self, n: usize) -> &[u8] {
+        &self.buffer[self.len - n..self.len]
+    }
+
+    fn after_block(&self) -> Next {
+        if self.is_last { Next::End } else { Next::Header }
+    }
+
+    fn header(&mut self, bits: &mut Bits<'_>) -> Step {
+        self.is_last = bits.take(1) == 1;
+        let mut lengths = [0; 288 + 32];
+        let kind = bits.take(2);
+        let (literals, distances) = match kind {
+            0 => {
+                bits.take(bits.count % 8);
+                let (len, complement) = (bits.take(16), bits.take(16));
+                return if len ^ complement == 0xffff {
+                    Ok(Next::Stored(len))
+                } else {
+                    Err("invalid length of a block")
+                };
+            }
+            // A log that is flushed after each line has a block for each.
+            1 if self.has_fixed_codes => return Ok(Next::Codes),
+            1 => {
+                for (symbols, len) in [(0..288, 8), (144..256, 9), (256..280, 7), (288..320, 5)] {
+                    lengths[symbols].fill(len);
+                }
+                lengths.split_at(288)
+            }
+            2 => code_lengths(bits, &mut lengths).ok_or(INVALID_LENGTHS)?,
+            _ => return Err("invalid type of a block"),
+        };
+        self.has_fixed_codes = kind == 1;
+        let is_valid = literals[256] > 0
+            && self.literals.fill(literals, Entry::literal_or_length)
+            && self.distances.fill(distances, Entry::distance);
+        if is_valid { Ok(Next::Codes) } else { Err(INVALID_LENGTHS) }
+    }
+
+    fn stored(&mut self, bits: &mut Bits<'_>, left: usize) -> Step {
+        // One byte at least, so that the end of the file is noticed.
+        let n = left.min(FULL - self.len).min(bits.input.len().max(1));
+        if let Some(bytes) = bits.input.get(..n) {
+            self.buffer[self.len..][..n].copy_from_slice(bytes);
+            self.len += n;
+        }
+        *bits = Bits::at(bits.input, 8 * n);
+        Ok(if n < left { Next::Stored(left - n) } else { self.after_block() })
+    }
+
+    #[cfg(target_arch = "x86_64")]
+    #[target_feature(enable = "avx2,bmi1,bmi2")]
+    fn codes_avx2(&mut self, input: &mut Bits<'_>) -> Step {
+        self.codes(input)
+    }
+
+    /// Decodes literals and matches until the block ends, the buffer is full, or the input runs short.
+    #[inline(always)]
+    fn codes(&mut self, input: &mut Bits<'_>) -> Step {
+        let Self { literals, distances, buffer, .. } = self;
+        let (mut bits, mut len, buffer) = (*input, self.len, &mut **buffer);
+        let end = if bits.input.len() < LOOKAHEAD { bits.input.len() + 8 } else { bits.input.len() - 8 };
+        bits.refill();
+        let mut entry = literals.first(bits.word);
+        let step = loop {
+            if len >= FULL || bits.loaded > end {
+                break Ok(Some(Next::Codes));
+            }
+            // A length and a distance take at most 48 of these 56 bits.
+            bits.refill();
+            if entry.is_rare() {
+                entry = literals.whole(bits.word);
+                if entry.is_rare() {
+                    bits.skip(entry.bits());
+                    break if entry.ends_block() { Ok(None) } else { Err("invalid code of a literal or length") };
+                }
+            }
+            let (is_literal, value) = (entry.is_literal(), entry.value(bits.word));
+            bits.skip(entry.bits());
+            // A literal has no distance: this entry takes no bits.
+            entry = select_unpredictable(is_literal, Entry::distance(0), distances.first(bits.word));
+            if entry.is_rare() {
+                entry = distances.whole(bits.word);
+                if entry.is_rare() {
+                    bits.skip(entry.bits());
+                    break Err("invalid code of a distance");
+                }
+            }
+            let distance = entry.value(bits.word);
+            bits.skip(entry.bits());
+            // All 64 bits of the word were loaded, so 16 are left, although fewer are counted.
+            entry = literals.first(bits.word);
+            let from = select_unpredictable(is_literal, LITERALS + value, len.wrapping_sub(distance));
+            let length = select_unpredictable(is_literal, 1, value);
+            if from >= LITERALS + 256 {
+                break Err("a match begins before the data");
+            }
+            if length <= WORD && length <= len.wrapping_sub(from) {
+                buffer.copy_within(from..from + WORD, len);
+            } else {
+                repeat(buffer, from, len, length);
+            }
+            len += length;
+        };
+        (*input, self.len) = (bits, len);
+        Ok(step?.unwrap_or(self.after_block()))
+    }
+}
+
+/// What follows a step, or what is wrong with the input.
+type Step = Result<Next, &'static str>;
+
+const INVALID_LENGTHS: &str = "invalid lengths of codes";
+
+/// Copies a match of `length` bytes, which may overlap its source. May write up to a word beyond it.
+#[inline(always)]
+fn repeat(buffer: &mut [u8; BUFFER], from: usize, mut to: usize, length: usize) {
+    let end = to + length;
+    // Each copy doubles the repetitions that lie between the source and the destination.
+    while to - from < WORD && to < end {
+        buffer.copy_within(from..from + WORD, to);
+        to += to - from;
+    }
+    let distance = to - from;
+    while to < end {
+        buffer.copy_within(to - distance..to - distance + WORD, to);
+        to += WORD;
+    }
+}
+
+/// Reads the lengths of a block's codes for literals and lengths, and for distances (section 3.2.7).
+fn code_lengths<'l>(bits: &mut Bits<'_>, lengths: &'l mut [u8]) -> Option<(&'l [u8], &'l [u8])> {
+    const ORDER: [usize; 19] = [16, 17, 18, 0, 8, 7, 9, 6, 10, 5, 11, 4, 12, 3, 13, 2, 14, 1, 15];
+    let (literals, distances, given) = (257 + bits.take(5), 1 + bits.take(5), 4 + bits.take(4));
+    let (mut own_lengths, mut table) = ([0; ORDER.len()], Table::<{ 1 << 7 }>::new());
+    ORDER[..given].iter().for_each(|symbol| own_lengths[*symbol] = bits.take(3) as u8);
+    if literals > 286 || distances > 30 || !table.fill(&own_lengths, Entry::plain) {
+        return None;
+    }
+    let (lengths, mut at) = (&mut lengths[..literals + distances], 0usize);
+    while at < lengths.len() {
+        bits.refill();
+        let entry = Some(table.first(bits.word)).filter(|entry| !entry.is_rare())?;
+        bits.skip(entry.bits());
+        let (times, len) = match entry.base() {
+            16 => (3 + bits.take(2), lengths[at.checked_sub(1)?]),
+            17 => (3 + bits.take(3), 0),
+            18 => (11 + bits.take(7), 0),
+            len => (1, len as u8),
+        };
+        lengths.get_mut(at..at + times)?.fill(len);
+        at += times;
+    }
+    Some(lengths.split_at(literals))
+}
+
+/// Reads bits, the lowest of each byte first. Zeros follow the input.
+#[derive(Clone, Copy)]
+struct Bits<'i> {
+    input: &'i [u8],
+    /// Number of bytes whose bits were counted in `count`.
+    loaded: usize,
+    /// The next bits.
+    word: u64,
+    count: u32,
+}
+
+impl<'i> Bits<'i> {
+    fn at(input: &'i [u8], position: usize) -> Self {
+        let mut bits = Self { input, loaded: position / 8, word: 0, count: 0 };
+        bits.take(position as u32 % 8);
+        bits
+    }
+
+    /// Number of bits that were used.
+    fn position(&self) -> usize {
+        8 * self.loaded - self.count as usize
+    }
+
+    /// Fills the word, and counts at least 56 of its bits.
+    #[inline(always)]
+    fn refill(&mut self) {
+        let next = match self.input.get(self.loaded..self.loaded.wrapping_add(8)).and_then(<[u8]>::first_chunk) {
+            Some(bytes) => u64::from_le_bytes(*bytes),
+            None => padded(self.input, self.loaded),
+        };
+        self.word |= next << self.count;
+        self.loaded += (63 - self.count as usize) / 8;
+        self.count |= 56;
+    }
+
+    #[inline(always)]
+    fn skip(&mut self, n: u32) {
+        self.word = self.word.wrapping_shr(n);
+        self.count -= n;
+    }
+
+    /// The next `n` bits, at most 16, as a number.
+    fn take(&mut self, n: u32) -> usize {
+        self.refill();
+        let number = self.word as usize % (1 << n);
+        self.skip(n);
+        number
+    }
+}
+
+/// The fewer than eight bytes from `at` on, as a number.
+#[cold]
+fn padded(input: &[u8], at: usize) -> u64 {
+    input.iter().skip(at).rev().fold(0, |word, byte| word << 8 | u64::from(*byte))
+}
