@@ -36,6 +36,9 @@ pub struct Options {
     /// (at most 1 GiB), one group's piece of output, and at most 64 MiB for the order of equal keys in small jobs of
     /// scripts.
     pub memory: u64,
+    /// Bytes of memory beside `memory` that the system can spare for its cache of files. If the whole input fits, a
+    /// sorting job leaves its records there, and only their references count as its memory.
+    pub page_cache: u64,
     /// Nominal size of a chunk in bytes.
     pub chunk: usize,
     /// Maximum number of bad records to skip, up to 100,000.
@@ -56,6 +59,7 @@ impl Default for Options {
             encoding: None,
             compress: None,
             memory: 1 << 30,
+            page_cache: 0,
             chunk: 1 << 20,
             skip_bad_records: 0,
             sync: false,

@@ -5,6 +5,9 @@
 //! The reader groups equal keys.
 
 use std::cmp::Ordering;
+use std::hint::select_unpredictable;
+
+use super::sort::prefix_of;
 
 #[cfg(test)]
 mod tests;
@@ -69,8 +72,17 @@ struct Contender {
     /// The key's first eight bytes as a big-endian number, padded with zeros; `u64::MAX` at the end of the cursor. A
     /// smaller prefix means a smaller key. If prefixes are equal, the keys must be compared.
     prefix: u64,
+    /// The index of the cursor, plus [`ENDED`] at its end.
     cursor: usize,
-    live: bool,
+}
+
+/// Marks the index of a cursor that has no more records.
+const ENDED: usize = 1 << (usize::BITS - 1);
+
+impl Contender {
+    fn is_live(self) -> bool {
+        self.cursor < ENDED
+    }
 }
 
 impl<C: Cursor> Merge<C> {
@@ -82,7 +94,7 @@ impl<C: Cursor> Merge<C> {
     pub fn new(mut cursors: Vec<C>) -> Result<Self, C::Error> {
         let k = cursors.len();
         // Winners of the matches at nodes 1..k, after them the leaves.
-        let mut winners = vec![Contender { prefix: u64::MAX, cursor: 0, live: false }; k];
+        let mut winners = vec![Contender { prefix: u64::MAX, cursor: ENDED }; k];
         for (index, cursor) in cursors.iter_mut().enumerate() {
             winners.push(contend(index, cursor)?);
         }
@@ -107,12 +119,12 @@ impl<C: Cursor> Merge<C> {
         let Some(winner) = self.winner else {
             return Ok(false);
         };
-        if self.spent && winner.live {
+        if self.spent && winner.is_live() {
             let moved = contend(winner.cursor, &mut self.cursors[winner.cursor])?;
             self.winner = Some(self.replay(moved));
         }
         self.spent = true;
-        Ok(self.winner.is_some_and(|winner| winner.live))
+        Ok(self.winner.is_some_and(|winner| winner.is_live()))
     }
 
     /// Key of the current record; empty before the first and at the end.
@@ -129,18 +141,19 @@ impl<C: Cursor> Merge<C> {
 
     #[inline]
     fn current(&self) -> Option<&C> {
-        let winner = self.winner.filter(|winner| self.spent && winner.live)?;
+        let winner = self.winner.filter(|winner| self.spent && winner.is_live())?;
         Some(&self.cursors[winner.cursor])
     }
 
     /// Plays the matches from the leaf of `contender` up to the root and returns the winner.
     #[inline]
     fn replay(&mut self, mut contender: Contender) -> Contender {
-        let mut node = (contender.cursor + self.cursors.len()) / 2;
+        let mut node = (contender.cursor % ENDED + self.cursors.len()) / 2;
         while node > 0 {
-            if beats(&self.cursors, &self.losers[node], &contender) {
-                std::mem::swap(&mut self.losers[node], &mut contender);
-            }
+            let waiting = self.losers[node];
+            let wins = beats(&self.cursors, &waiting, &contender);
+            self.losers[node] = select_unpredictable(wins, contender, waiting);
+            contender = select_unpredictable(wins, waiting, contender);
             node /= 2;
         }
         contender
@@ -169,38 +182,23 @@ impl<C: Cursor> Cursor for Merge<C> {
 /// Advances `cursor` and returns it as a contender.
 #[inline]
 fn contend<C: Cursor>(index: usize, cursor: &mut C) -> Result<Contender, C::Error> {
-    let live = cursor.advance()?;
-    let prefix = if live { prefix(cursor.key()) } else { u64::MAX };
-    Ok(Contender { prefix, cursor: index, live })
+    Ok(match cursor.advance()? {
+        true => Contender { prefix: prefix_of(cursor.key()), cursor: index },
+        false => Contender { prefix: u64::MAX, cursor: index + ENDED },
+    })
 }
 
 /// Whether `a` comes before `b`. No two contenders are equal: ties go to the lower index.
 #[inline]
 fn beats<C: Cursor>(cursors: &[C], a: &Contender, b: &Contender) -> bool {
-    match a.prefix.cmp(&b.prefix) {
-        Ordering::Less => true,
-        Ordering::Greater => false,
-        Ordering::Equal => beats_by_key(cursors, a, b),
-    }
+    if a.prefix == b.prefix { beats_by_key(cursors, a, b) } else { a.prefix < b.prefix }
 }
 
 fn beats_by_key<C: Cursor>(cursors: &[C], a: &Contender, b: &Contender) -> bool {
-    // A key of eight bytes 0xff has the prefix of an ended cursor, hence the flags.
-    if !(a.live && b.live) {
-        return a.live;
+    // A key of eight bytes 0xff has the prefix of an ended cursor, hence the mark.
+    if !(a.is_live() && b.is_live()) {
+        return a.is_live();
     }
     let keys = cursors[a.cursor].key().cmp(cursors[b.cursor].key());
     keys.then(a.cursor.cmp(&b.cursor)) == Ordering::Less
-}
-
-#[inline]
-fn prefix(key: &[u8]) -> u64 {
-    match key.first_chunk() {
-        Some(chunk) => u64::from_be_bytes(*chunk),
-        None => {
-            let mut padded = [0; 8];
-            padded[..key.len()].copy_from_slice(key);
-            u64::from_be_bytes(padded)
-        }
-    }
 }

@@ -4,6 +4,7 @@
 //! crash. Runs record where their data was in the input, so that a merge returns the values of a key in input order.
 //! Segments that a reduce task fetched from map tasks are added as runs too.
 
+use std::io::BufWriter;
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::sync::{Arc, Mutex};
 
@@ -16,6 +17,11 @@ use crate::scratch::{self, Scratch, Temporary};
 /// Maximum number of runs that one merge reads. More runs take several passes; each open run holds two blocks of 64
 /// KiB.
 const FAN_IN: usize = 128;
+/// Bytes of a run that are written at a time. The system caches larger writes in larger pages, which costs less.
+const WRITTEN: usize = 512 << 10;
+/// Bytes of all runs from which merged segments are released. Releasing writes a segment to disk first; smaller runs
+/// may never get there.
+const RELEASED_FROM: u64 = 4 << 30;
 
 /// Position of a run's data in the input: the first unit of its span, and the number of the spill within the span.
 pub(crate) type Order = (u64, u64);
@@ -26,6 +32,8 @@ pub(crate) type Bytes = Arc<dyn ReadAt + Send + Sync>;
 struct Run {
     order: Order,
     file: Bytes,
+    /// The same file, if this job spilled it.
+    spilled: Option<Arc<dyn Temporary>>,
     name: Arc<str>,
     /// Offset and length of each partition's segment.
     segments: Vec<(u64, u64)>,
@@ -46,7 +54,7 @@ pub(crate) struct RunWriter<'r> {
     order: Order,
     name: Arc<str>,
     /// `None` only after an error.
-    segment: Option<segment::Writer<Box<dyn Temporary>>>,
+    segment: Option<segment::Writer<BufWriter<Box<dyn Temporary>>>>,
     partition: u32,
     at: u64,
     segments: Vec<(u64, u64)>,
@@ -69,7 +77,7 @@ impl Runs {
     }
 
     pub(crate) fn create(&self, order: Order) -> Result<RunWriter<'_>, Error> {
-        let file = self.scratch.temporary()?;
+        let file = BufWriter::with_capacity(WRITTEN, self.scratch.temporary()?);
         let name = format!("run {}.{} in {}", order.0, order.1, self.scratch.place("").display()).into();
         let segment = Some(segment::Writer::local(file));
         Ok(RunWriter { runs: self, order, name, segment, partition: 0, at: 0, segments: Vec::new() })
@@ -77,7 +85,7 @@ impl Runs {
 
     /// Adds a segment of `len` bytes as a run. For jobs with a single partition.
     pub(crate) fn add(&self, order: Order, file: Bytes, (at, len): (u64, u64), name: Arc<str>) {
-        lock(&self.all).push(Run { order, file, name, segments: vec![(at, len)] });
+        lock(&self.all).push(Run { order, file, spilled: None, name, segments: vec![(at, len)] });
     }
 
     /// Merges neighbouring runs until at most `FAN_IN` are left. Fails if the job is stopped.
@@ -125,6 +133,18 @@ impl Runs {
         self.merge_of(&runs, partition)
     }
 
+    /// Says that a partition was merged. New parts then push its segments out of the system's cache, and not the segments
+    /// that are still to be read.
+    pub(crate) fn release(&self, partition: u32) {
+        if self.spilled().1 < RELEASED_FROM {
+            return;
+        }
+        for run in lock(&self.all).iter() {
+            let (at, len) = run.segments[partition as usize];
+            run.spilled.iter().for_each(|file| file.release(at..at + len));
+        }
+    }
+
     fn merge_of(&self, runs: &[Run], partition: u32) -> Result<Merged, Error> {
         let open = |run: &Run| {
             let (at, len) = run.segments[partition as usize];
@@ -170,9 +190,16 @@ impl RunWriter<'_> {
         let (file, summary) = segment.finish().map_err(self.runs.failed())?;
         self.segments.push((self.at, summary.bytes));
         self.at += summary.bytes;
+        let file: Arc<dyn Temporary> = file.into_inner().map_err(|e| self.runs.failed()(e.into_error()))?.into();
         self.runs.written.fetch_add(self.at, Ordering::Relaxed);
         self.runs.count.fetch_add(1, Ordering::Relaxed);
-        let run = Run { order: self.order, file: Arc::new(file), name: self.name, segments: self.segments };
+        let run = Run {
+            order: self.order,
+            file: file.clone(),
+            spilled: Some(file),
+            name: self.name,
+            segments: self.segments,
+        };
         lock(&self.runs.all).push(run);
         Ok(())
     }

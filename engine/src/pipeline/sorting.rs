@@ -107,6 +107,7 @@ impl<A: App> Pipeline<'_, A> {
         // Bytes of input that this thread's sort buffers refer to, bytes of its finished buffers, and how often the
         // current buffer was spilled.
         let (mut referred, mut held, mut spills) = (0, 0, 0);
+        let is_cached = self.shared.source.known_bytes() <= self.shared.options.page_cache;
         while !self.shared.stopped()
             && let Some(claim) = self.shared.spans.claim(thread, current.is_none())
         {
@@ -123,7 +124,7 @@ impl<A: App> Pipeline<'_, A> {
             self.shared.map_unit(claim.unit, &mut loader, &mut |loaded| {
                 let mut tally = Tally::default();
                 map_log(self.app, log, &mut tally, &survey.ranges, shapes, loaded);
-                referred += loaded.chunk.bytes().len();
+                referred += if is_cached { 0 } else { loaded.chunk.bytes().len() };
                 let budget = self.shared.share().saturating_sub(held).max(self.shared.share() / 4);
                 // Counted twice, because sorting a heavy range copies its entries.
                 if 2 * log.bytes() + referred > budget {

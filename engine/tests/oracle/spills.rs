@@ -3,10 +3,11 @@
 
 use gristmill_engine::app::{Format, Shuffle};
 use gristmill_engine::data::words::Isa;
+use gristmill_engine::job::{AppJob, Options, Target};
 
 use crate::apps::*;
 use crate::naive::{hashed_parts, records};
-use crate::world::{LEAST_MEMORY, Outcome, Run, Shape, World};
+use crate::world::{LEAST_MEMORY, Outcome, Run, Shape, World, parts};
 
 /// Bytes put before each key. 5000 different keys of this size exceed the memory of all threads together.
 const PAD: usize = 2500;
@@ -121,5 +122,24 @@ fn values_that_the_app_does_not_read_are_skipped() {
             assert!(got.report.spilled_runs >= 2);
             assert_same::<Places>(&got, 3, &want, run);
         }
+    }
+}
+
+/// The references fit into the memory, the records do not.
+#[test]
+fn a_sort_does_not_spill_input_that_fits_the_page_cache() {
+    let line = |i: u32| format!("{:010}:{i:0500}\n", i.wrapping_mul(2_654_435_761)).into_bytes();
+    let inputs = vec![(0..30_000).flat_map(line).collect::<Vec<_>>()];
+    let (world, len) = (World::of(&inputs), inputs[0].len() as u64);
+    let app = || Listing::<SortedTails>::new(Keys::Within);
+    let want: Vec<u8> = wanted(&app(), &inputs).into_iter().flat_map(|(_, bytes)| bytes).collect();
+    for (page_cache, spills) in [(len, false), (len - 1, true)] {
+        let run = Run { threads: 1, chunk: 1 << 20, ..Run::tight() };
+        let options = Options { page_cache, ..world.options(Shape::parts(1), run) };
+        let out = world.output();
+        let target = Target::Folder { path: out.clone(), overwrite: true };
+        let report = world.run_to(&AppJob(app()), &options, run.threads, target).unwrap();
+        assert_eq!(report.spilled_runs > 0, spills);
+        assert!(parts(&out).concat() == want);
     }
 }

@@ -232,7 +232,7 @@ pub fn pool(threads: usize) -> &'static dyn Exec {
     POOLS[threads - 1].get_or_init(|| Threads::new(threads).unwrap())
 }
 
-fn parts(folder: &Path) -> Vec<Vec<u8>> {
+pub fn parts(folder: &Path) -> Vec<Vec<u8>> {
     let read = |part| {
         let mut bytes = Vec::new();
         open_part(folder, part).unwrap().read_to_end(&mut bytes).unwrap();

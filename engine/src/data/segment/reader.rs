@@ -125,7 +125,9 @@ impl<R: ReadAt> Reader<R> {
             return false;
         };
         let suffix = &self.raw[record.suffix.clone()];
-        let order = suffix.cmp(&self.key[record.shared..]);
+        let before = &self.key[record.shared..];
+        // The first byte decides, unless a block begins.
+        let order = suffix.first().cmp(&before.first()).then_with(|| suffix.cmp(before));
         if order == Ordering::Less {
             return false;
         }
