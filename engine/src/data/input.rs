@@ -18,6 +18,7 @@ use std::os::unix::ffi::OsStrExt;
 use std::os::unix::fs::{FileExt, FileTypeExt};
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
+use std::thread;
 
 use super::compress::{Compression, HEAD, detect};
 use super::sample::{ReadSome, read_at};
@@ -30,6 +31,8 @@ const STDIN: &str = "-";
 pub const STDIN_NAME: &str = "standard input";
 /// File size in bytes from which the codec is detected by content, whatever the extension is.
 const LARGE: u64 = 1 << 20;
+/// Number of specs from which a second thread looks up half of them.
+const MANY_SPECS: usize = 1000;
 
 /// One input of a job.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -256,23 +259,40 @@ pub fn list(specs: &[OsString]) -> Result<Vec<Input>, Error> {
 ///
 /// Same as [`list`].
 pub fn listing(specs: &[OsString]) -> Result<Listing, Error> {
+    if specs.iter().filter(|spec| *spec == STDIN).count() > 1 {
+        return Err(Error::StdinTwice);
+    }
+    let (ours, others) = specs.split_at(if specs.len() < MANY_SPECS { specs.len() } else { specs.len() / 2 });
+    let mut listing = thread::scope(|scope| {
+        let spawn = || thread::Builder::new().spawn_scoped(scope, || list_specs(others)).ok();
+        let helper = if others.is_empty() { None } else { spawn() };
+        let mut listing = list_specs(ours)?;
+        let more = match helper {
+            Some(helper) => helper.join().unwrap_or_else(|panic| std::panic::resume_unwind(panic))?,
+            None => list_specs(others)?,
+        };
+        listing.inputs.extend(more.inputs);
+        listing.hidden += more.hidden;
+        listing.repeated.extend(more.repeated);
+        listing.outputs.extend(more.outputs);
+        Ok(listing)
+    })?;
+    // `Path` compares by components, which would put `a/b` before `a-b`.
+    listing.inputs.sort_by(|a, b| bytes(&a.path).cmp(bytes(&b.path)));
+    listing.outputs.sort();
+    listing.repeated.sort();
+    Ok(listing)
+}
+
+fn list_specs(specs: &[OsString]) -> Result<Listing, Error> {
     let mut listing = Listing::default();
-    let mut has_stdin = false;
     for spec in specs {
         if spec == STDIN {
-            if has_stdin {
-                return Err(Error::StdinTwice);
-            }
-            has_stdin = true;
             listing.inputs.push(Input::new(STDIN.into(), 0, Source::Stdin));
         } else {
             list_spec(spec, &mut listing)?;
         }
     }
-    // `Path` compares by components, which would put `a/b` before `a-b`.
-    listing.inputs.sort_by(|a, b| bytes(&a.path).cmp(bytes(&b.path)));
-    listing.outputs.sort();
-    listing.repeated.sort();
     Ok(listing)
 }
 

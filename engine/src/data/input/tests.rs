@@ -11,7 +11,7 @@ use std::process::Command;
 
 use tempfile::TempDir;
 
-use super::{Error, Input, Source, list, listing};
+use super::{Error, Input, MANY_SPECS, Source, list, listing};
 use crate::data::compress::Compression;
 
 /// A folder with the named files, each holding its own name.
@@ -39,6 +39,19 @@ fn names(root: &TempDir, specs: &[&str]) -> Vec<String> {
     let inputs = list_in(root, specs).unwrap();
     let path = |input: &Input| input.path.to_str().unwrap().replacen(&prefix, "", 1);
     inputs.iter().map(path).collect()
+}
+
+#[test]
+fn many_specs_are_all_listed_and_the_first_error_is_told() {
+    let root = tree(&["a", "b/c", "b/_hidden"]);
+    let prefix = root.path().display();
+    let mut specs: Vec<OsString> = (0..MANY_SPECS).map(|n| format!("{prefix}/{}", ["a", "b"][n % 2]).into()).collect();
+    let all = listing(&specs).unwrap();
+    assert_eq!((all.inputs.len(), all.hidden), (MANY_SPECS, MANY_SPECS as u64 / 2));
+    for at in [MANY_SPECS - 1, MANY_SPECS / 2 - 1] {
+        specs[at] = format!("{prefix}/missing{at}").into();
+        assert!(matches!(listing(&specs), Err(Error::Missing { path }) if path == specs[at]));
+    }
 }
 
 #[test]
