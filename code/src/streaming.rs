@@ -92,6 +92,9 @@ struct Flags {
     /// Hadoop setting, such as mapreduce.job.reduces=4; may be given several times
     #[arg(short = 'D', alias = "jobconf", value_name = "NAME=VALUE", allow_hyphen_values = true)]
     define: Vec<String>,
+    /// Let one mapper read many small files, which is faster; only for mappers that treat all lines alike
+    #[arg(long)]
+    combine_files: bool,
     /// Write a folder for each key of the output, with parts that hold its values
     #[arg(long)]
     split_by_key: bool,
@@ -185,7 +188,11 @@ fn job(flags: &Flags, files: Files<'_>, policy: Option<&Policy>) -> Result<Box<d
         reduces: reducer.is_some(),
     };
     let text = Arc::new(settings.text(&classes)?);
-    let (compression, division, notes) = (settings.compression()?, settings.division(&classes)?, settings.notes());
+    let (compression, mut division, notes) = (settings.compression()?, settings.division(&classes)?, settings.notes());
+    division.combines |= flags.combine_files;
+    if division.combines && division.lines.is_some() {
+        return Err("NLineInputFormat gives each mapper lines of one file; leave --combine-files out".into());
+    }
     let scripts = Scripts {
         mapper: code(&flags.mapper, "-mapper")?,
         combiner,

@@ -137,6 +137,9 @@ fn input_formats_divide_the_input_as_in_hadoop() {
     f.file("more", "four\n");
     let combined = ["-inputformat", "CombineTextInputFormat", "-input", "in", "more", "-reducer", "NONE"];
     assert_eq!(f.parts(&[&two[2..], &combined, &mapper].concat()), ["one,two,three,four\n"]);
+    assert_eq!(f.parts(&[&["--combine-files"], &combined[2..], &mapper].concat()), ["one,two,three,four\n"]);
+    let both = f.streaming(&[&["--combine-files", "-output", "no"], &lines[..], &mapper].concat());
+    assert!(both.code == Some(2) && both.err.contains("leave --combine-files out"), "{}", both.err);
 }
 
 #[test]
