@@ -2671,6 +2671,7 @@ pub struct JobSpec {
     #[prost(uint32, tag = "4")]
     pub reducers: u32,
     /// Bytes of input for each map task, 64 KiB to 16 GiB. 0: 64 MiB, or more if the job would have over 20,000 map tasks.
+    /// Apps with few keys, such as wordcount, then get up to 1 GiB, as long as each slot of the cluster gets a task.
     #[prost(uint64, tag = "5")]
     pub map_task_bytes: u64,
     /// How inputs are split into records: "lines", "csv", "json", "xml:NAME", "nul", "whole", "fixed:N" for N bytes each,
