@@ -1,0 +1,180 @@
+#!/usr/bin/env python3
+"""Times whole processes of Gristmill and of its peers in turn, and prints the medians as rows of a table.
+
+The cases and their inputs are described in README.md. They run in the folder of the inputs, which needs room for their outputs.
+"""
+
+import argparse
+import os
+import shlex
+import shutil
+import socket
+import statistics
+import subprocess
+import sys
+import time
+from collections.abc import Iterator
+from contextlib import contextmanager
+from pathlib import Path
+from tempfile import TemporaryDirectory
+from typing import NamedTuple
+
+OUT = "out"
+SORT = "run sort --key 1-10 --input-format fixed:100"
+CAT = "streaming -mapper cat -reducer cat"
+AWK = "streaming -mapper \"awk '{print NF}'\" -reducer cat"
+# Reads each line as one cell.
+DUCKDB = """import duckdb, sys
+lines = f"read_csv('{sys.argv[2]}', columns={{line: 'varchar'}}, header=false, delim=chr(1), quote='', escape='', auto_detect=false, strict_mode=false, ignore_errors=true)"
+duckdb.sql("set threads = 2")
+duckdb.sql(f"copy ({sys.argv[1].format(lines)}) to 'out' (format csv, header false, quote '', escape '', delimiter '\\x01')")
+"""
+
+
+class Run(NamedTuple):
+    seconds: float
+    processor_seconds: float
+    peak_mib: float
+
+
+def duckdb(query: str, file: str) -> str:
+    return shlex.join([sys.executable, "-c", DUCKDB, query, file])
+
+
+def cases(gristmill: str, by_hand: str) -> dict[str, dict[str, str]]:
+    """The commands of each case by their names. The others are compared with the first."""
+
+    def ours(arguments: str) -> str:
+        return f"{gristmill} {arguments} -o {OUT}"
+
+    def gnu_sort(memory: str) -> str:
+        return f"env LC_ALL=C sort --parallel=2 -S {memory} sort10.dat -o {OUT}"
+
+    return {
+        "wordcount": {"by hand": f"{by_hand} wc code.txt {OUT} --cap 2097152", "run": ours("run wordcount code.txt")},
+        "sort": {"by hand": f"{by_hand} sort sort.dat {OUT}", "run": ours(f"{SORT} sort.dat")},
+        "grep": {
+            "by hand": f"{by_hand} grep code.txt {OUT} regex",
+            "run": ours(r"run grep 'spin_(un)?lock_irq(save|restore)?\(' code.txt"),
+        },
+        "index": {"by hand": f"{by_hand} ii files.lst . {OUT}", "run": ours("run index --ids --inputs-from files.lst")},
+        "distinct": {
+            "run": ours("run distinct code.txt"),
+            "DuckDB, ordered": duckdb("select distinct line from {} order by line", "code.txt"),
+            "DuckDB, unordered": duckdb("select distinct line from {}", "code.txt"),
+        },
+        "gzip": {
+            "igzip": "igzip -dc prose.txt.gz",
+            "plain": ours("run wordcount prose.txt"),
+            "gzip": ours("run wordcount prose.txt.gz"),
+        },
+        "small-cat": {
+            "one file": ours(f"run {CAT} joined300"),
+            "300 files": ours(f"run {CAT} small300"),
+            "300 files, --combine-files": ours(f"run {CAT} --combine-files small300"),
+        },
+        "small-awk": {"one file": ours(f"run {AWK} joined300"), "300 files": ours(f"run {AWK} small300")},
+        "cluster": {"run": ours("run wordcount code.txt"), "submit": ours("submit wordcount code.txt")},
+        "cluster-empty": {"submit": ours("submit wordcount empty")},
+        "cluster-small": {"submit": ours(f"submit {CAT} small10000/")},
+        "growth-wordcount": {size: ours(f"run wordcount code{size}.txt") for size in ("1", "3", "10")},
+        "growth-sort": {size: ours(f"{SORT} sort{size}.dat") for size in ("1", "3", "10")},
+        "sort-10": {
+            "run": ours(f"{SORT} sort10.dat"),
+            "GNU sort": gnu_sort("50%"),
+            "DuckDB": duckdb("select line from {} order by line", "sort10.dat"),
+        },
+        "sort-10-spilled": {"run": ours(f"{SORT} sort10.dat --memory 1GiB"), "GNU sort": gnu_sort("1G")},
+    }
+
+
+def make_small_inputs() -> None:
+    Path("empty").touch()
+    for count in (300, 10_000):
+        lines = [f"key{n % 17}\tline {n}\n" for n in range(count)]
+        Path(f"joined{count}").write_text("".join(lines))
+        Path(f"small{count}").mkdir(exist_ok=True)
+        for n, line in enumerate(lines):
+            Path(f"small{count}/{n:05}").write_text(line)
+
+
+def remove_outputs() -> None:
+    for path in [*Path().glob(OUT), *Path().glob(f"{OUT}.[0-9]")]:
+        shutil.rmtree(path) if path.is_dir() else path.unlink()
+    os.sync()
+
+
+def warm(words: list[str]) -> None:
+    """Reads the files among `words` into the page cache."""
+    files = [word for word in words if "/" not in word and os.path.isfile(word)]
+    files += Path("files.lst").read_text().splitlines() if "files.lst" in files else []
+    subprocess.run(["xargs", "-0r", "cat"], input="\0".join(files).encode(), stdout=subprocess.DEVNULL, check=True)
+
+
+def run(command: str) -> Run:
+    words = shlex.split(command)
+    remove_outputs()
+    warm(words)
+    with open("log", "wb") as log:
+        begin = time.perf_counter()
+        process = subprocess.Popen(words, stdout=subprocess.DEVNULL, stderr=log)
+        _, status, usage = os.wait4(process.pid, 0)
+        seconds = time.perf_counter() - begin
+    if status != 0:
+        sys.exit(f"{command} failed: {Path('log').read_text()}")
+    return Run(seconds, usage.ru_utime + usage.ru_stime, usage.ru_maxrss / 1024)
+
+
+@contextmanager
+def cluster(gristmill: str) -> Iterator[None]:
+    """A master and a worker on loopback, whose store is the current folder."""
+    with socket.create_server(("127.0.0.1", 0)) as free:
+        address = os.environ["GRISTMILL_MASTER"] = f"127.0.0.1:{free.getsockname()[1]}"
+    serve = [gristmill, "serve", "--no-login", "--processes", "isolated", "--store", ".", "--listen", address]
+    with TemporaryDirectory() as data, subprocess.Popen([*serve, "--data", data], stderr=subprocess.DEVNULL) as node:
+        try:
+            run(f"{gristmill} submit wordcount empty -o {OUT}")
+            yield
+        finally:
+            node.terminate()
+
+
+def measure(case: str, commands: dict[str, str], rounds: int, warm_up: int) -> None:
+    runs: dict[str, list[Run]] = {name: [] for name in commands}
+    for command in [*commands.values()] * warm_up:
+        run(command)
+    for _ in range(rounds):
+        for name, command in commands.items():
+            runs[name].append(run(command))
+            print(f"{case}, {name}: {runs[name][-1]}", file=sys.stderr)
+    for name, own in runs.items():
+        seconds, processor, peak = map(statistics.median, zip(*own))
+        ratios = [a.seconds / b.seconds for a, b in zip(own, next(iter(runs.values())))]
+        ratio = f"{statistics.median(ratios):.2f} ({min(ratios):.2f} to {max(ratios):.2f})"
+        print(f"| {case} | {name} | {seconds:.3f} | {processor:.2f} | {peak:.0f} | {ratio} |", flush=True)
+    remove_outputs()
+
+
+def main() -> None:
+    parser = argparse.ArgumentParser(description=__doc__)
+    parser.add_argument("gristmill", type=os.path.abspath, help="a release build")
+    parser.add_argument("folder", help="folder with the inputs")
+    parser.add_argument("case", nargs="+", choices=list(cases("", "")))
+    parser.add_argument("--by-hand", type=os.path.abspath, default="by-hand", help="the hand-written programs, as subcommands of one")
+    parser.add_argument("--rounds", type=int, default=5)
+    parser.add_argument("--warm-up", type=int, default=1, help="rounds that are not counted")
+    arguments = parser.parse_args()
+    os.chdir(arguments.folder)
+    make_small_inputs()
+    print("| case | command | seconds | processor seconds | peak, MiB | time relative to the first command |")
+    for case in arguments.case:
+        commands = cases(shlex.quote(arguments.gristmill), shlex.quote(arguments.by_hand))[case]
+        if case.startswith("cluster"):
+            with cluster(arguments.gristmill):
+                measure(case, commands, arguments.rounds, arguments.warm_up)
+        else:
+            measure(case, commands, arguments.rounds, arguments.warm_up)
+
+
+if __name__ == "__main__":
+    main()
