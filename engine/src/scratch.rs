@@ -74,10 +74,9 @@ impl ReadAt for dyn Mapping {
 }
 
 /// A file without a name: written, then read at any offset. It is deleted when dropped or when the process ends.
-pub trait Temporary: Write + ReadAt + Send + Sync {
-    /// Says that these bytes will not be read again, so that the system's cache need not keep them.
-    fn release(&self, _: Range<u64>) {}
-}
+pub trait Temporary: Write + ReadAt + Send + Sync {}
+
+impl<T: Write + ReadAt + Send + Sync> Temporary for T {}
 
 /// A worker's own disk.
 pub trait Scratch: Send + Sync {

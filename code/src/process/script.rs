@@ -69,7 +69,7 @@ pub(crate) struct Running<'a> {
     script: Option<Script>,
     idle: &'a Idle,
     files: &'a Files,
-    /// The name under which messages are logged, and their receiver.
+    /// The attempt's name. The observer logs it with each line of the script's standard error.
     name: String,
     observer: &'a dyn Observer,
 }

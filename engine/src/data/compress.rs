@@ -4,6 +4,7 @@
 //! Formats: gzip (RFC 1952), Zstandard (RFC 8878), bzip2, the LZ4 frame format (lz4/doc/lz4_Frame_format.md, version
 //! 1.6), zlib (RFC 1950), Hadoop's block format for snappy and LZ4, and the LZW of compress(1). A compressed file
 //! cannot be split: one reader decodes it from its first byte to its last. This module does not open files.
+//! Libraries decode most formats; gzip, the most common for large inputs, has a faster decoder here (`gzip`, `inflate`).
 
 mod blocks;
 mod compressed;

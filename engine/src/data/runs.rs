@@ -17,11 +17,8 @@ use crate::scratch::{self, Scratch, Temporary};
 /// Maximum number of runs that one merge reads. More runs take several passes; each open run holds two blocks of 64
 /// KiB.
 const FAN_IN: usize = 128;
-/// Bytes of a run that are written at a time. The system caches larger writes in larger pages, which costs less.
+/// Size of the write buffer of a run, in bytes. Without it, each block of 64 KiB takes up to two system calls.
 const WRITTEN: usize = 512 << 10;
-/// Bytes of all runs from which merged segments are released. Releasing writes a segment to disk first; smaller runs
-/// may never get there.
-const RELEASED_FROM: u64 = 4 << 30;
 
 /// Position of a run's data in the input: the first unit of its span, and the number of the spill within the span.
 pub(crate) type Order = (u64, u64);
@@ -32,8 +29,6 @@ pub(crate) type Bytes = Arc<dyn ReadAt + Send + Sync>;
 struct Run {
     order: Order,
     file: Bytes,
-    /// The same file, if this job spilled it.
-    spilled: Option<Arc<dyn Temporary>>,
     name: Arc<str>,
     /// Offset and length of each partition's segment.
     segments: Vec<(u64, u64)>,
@@ -85,7 +80,7 @@ impl Runs {
 
     /// Adds a segment of `len` bytes as a run. For jobs with a single partition.
     pub(crate) fn add(&self, order: Order, file: Bytes, (at, len): (u64, u64), name: Arc<str>) {
-        lock(&self.all).push(Run { order, file, spilled: None, name, segments: vec![(at, len)] });
+        lock(&self.all).push(Run { order, file, name, segments: vec![(at, len)] });
     }
 
     /// Merges neighbouring runs until at most `FAN_IN` are left. Fails if the job is stopped.
@@ -133,18 +128,6 @@ impl Runs {
         self.merge_of(&runs, partition)
     }
 
-    /// Says that a partition was merged. New parts then push its segments out of the system's cache, and not the segments
-    /// that are still to be read.
-    pub(crate) fn release(&self, partition: u32) {
-        if self.spilled().1 < RELEASED_FROM {
-            return;
-        }
-        for run in lock(&self.all).iter() {
-            let (at, len) = run.segments[partition as usize];
-            run.spilled.iter().for_each(|file| file.release(at..at + len));
-        }
-    }
-
     fn merge_of(&self, runs: &[Run], partition: u32) -> Result<Merged, Error> {
         let open = |run: &Run| {
             let (at, len) = run.segments[partition as usize];
@@ -190,16 +173,10 @@ impl RunWriter<'_> {
         let (file, summary) = segment.finish().map_err(self.runs.failed())?;
         self.segments.push((self.at, summary.bytes));
         self.at += summary.bytes;
-        let file: Arc<dyn Temporary> = file.into_inner().map_err(|e| self.runs.failed()(e.into_error()))?.into();
+        let file = file.into_inner().map_err(|e| self.runs.failed()(e.into_error()))?;
         self.runs.written.fetch_add(self.at, Ordering::Relaxed);
         self.runs.count.fetch_add(1, Ordering::Relaxed);
-        let run = Run {
-            order: self.order,
-            file: file.clone(),
-            spilled: Some(file),
-            name: self.name,
-            segments: self.segments,
-        };
+        let run = Run { order: self.order, file: Arc::new(file), name: self.name, segments: self.segments };
         lock(&self.runs.all).push(run);
         Ok(())
     }

@@ -332,7 +332,8 @@ impl<'e, 'c> SortBufferEmitter<'e, 'c> {
         *slot
     }
 
-    /// The place of a pair, as an entry holds it. Copies what does not lie in stable input.
+    /// The address and shape number for a pair's entry. A pair outside of the input that stays mapped is first copied
+    /// into the arena.
     #[inline(always)]
     fn place<V: Value>(&mut self, key: &[u8], value: V::Ref<'_>) -> u64 {
         if size_of::<V::Stored>() == 0 && self.stable.holds(key) {

@@ -199,7 +199,7 @@ impl<S: Copy> Table<S> {
         self.all().iter().filter(|e| !e.is_empty())
     }
 
-    /// About one in `step` of the entries in use, from all over the table.
+    /// A sample of the keys: looks at every `step`th entry, and skips the empty ones.
     pub(crate) fn sample(&self, step: usize) -> impl Iterator<Item = &Entry<S>> {
         self.all().iter().step_by(step).filter(|e| !e.is_empty())
     }

@@ -164,7 +164,6 @@ impl Shared<'_> {
             None if self.stopped() => Err(Error::Interrupted),
             None => Ok(()),
         })?;
-        self.runs.release(part as u32);
         self.weigh(part, std::mem::take(&mut out.heaviest));
         let (bytes, records) = (std::mem::take(&mut out.buf), out.records);
         if self.top.is_some() {

@@ -273,7 +273,8 @@ impl Job for RunnerJob {
         let all = objects.iter().map(|object| object.len).sum();
         let target = if self.orders_ties(all) { ties::MOST_BYTES } else { self.division.bytes(all, target) };
         let plan = plan::plan_splits(objects, (self.format(options), parts), self.division.combines, options, target)?;
-        // A worker numbers the splits of a shared task by their objects, so no object may have two.
+        // In a shared task, each file's mapper gets the number of its file as its task number. That is right only if no
+        // file is cut into several tasks.
         Ok(TaskPlan { shareable: self.may_share_tasks() && plan.tasks.len() == objects.len(), ..plan })
     }
 

@@ -5,13 +5,10 @@
 
 use std::fs::{self, File};
 use std::io::{self, Read, Write};
-use std::num::NonZero;
 use std::ops::Range;
 use std::os::unix::fs::{FileExt, PermissionsExt};
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
-
-use rustix::fs::{Advice, fadvise};
 
 use super::{Error, Mapping, Scratch, Temporary, check_name};
 use crate::data::segment::ReadAt;
@@ -136,17 +133,6 @@ impl Write for Unnamed {
 impl ReadAt for Unnamed {
     fn read_exact_at(&self, buf: &mut [u8], offset: u64) -> io::Result<()> {
         FileExt::read_exact_at(&self.0, buf, offset)
-    }
-}
-
-impl Temporary for Unnamed {
-    // A hole would free the disk too, but takes long on file systems that are mounted with `discard`.
-    fn release(&self, bytes: Range<u64>) {
-        // No length would mean the rest of the file.
-        if let Some(len) = NonZero::new(bytes.end - bytes.start) {
-            // An error is ignored, since only speed suffers.
-            let _ = fadvise(&self.0, bytes.start, Some(len), Advice::DontNeed);
-        }
     }
 }
 

@@ -162,8 +162,6 @@ impl Write for Unnamed {
     }
 }
 
-impl Temporary for Unnamed {}
-
 impl ReadAt for Unnamed {
     fn read_exact_at(&self, buf: &mut [u8], offset: u64) -> io::Result<()> {
         self.memory.hook(Op::Read, "")?;

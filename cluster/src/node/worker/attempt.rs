@@ -44,7 +44,7 @@ const FETCHED_DELAY: Duration = Duration::from_millis(25);
 /// The plan of a job, which all its attempts on this worker share.
 pub(super) struct Plan {
     file: wire::PlanFile,
-    /// The inputs, as the engine takes them.
+    /// The names and lengths of the plan's inputs, converted once for all attempts.
     listing: Vec<Object>,
 }
 

@@ -9,7 +9,7 @@ use super::decode::GZIP_MAGIC;
 use super::frames::Codec;
 use super::inflate::Inflater;
 
-/// The only method of compression.
+/// The third byte of a header names the method of compression. The format defines only deflate.
 const DEFLATE: u8 = 8;
 /// Flags of a header, which say what follows its first ten bytes.
 const HAS_CRC: u8 = 1 << 1;
