@@ -1,6 +1,11 @@
 //! `run python`: jobs whose functions are in a Python file. Tests the contract of the functions, and the messages about
 //! their errors.
 
+use std::time::Duration;
+
+use rustix::process::Signal;
+
+use crate::process::Process;
 use crate::program::{COUNTS, Ended, Folder, TEXT, ended, gzip, program};
 
 impl Folder {
@@ -311,6 +316,20 @@ fn invalid_files_and_results_are_refused() {
     assert!(done.code == Some(2) && done.err.contains("cannot read none.py"), "{}", done.err);
     let done = f.python("def map(k, v): pass\n", &["in", "--python", "nopython"]);
     assert!(done.code == Some(2) && done.err.contains("cannot start 'nopython'"), "{}", done.err);
+}
+
+#[test]
+fn an_error_is_reported_even_if_the_end_of_its_interpreter_is_noticed_first() {
+    let f = folder("a\n");
+    f.file("job.py", "import time\nprint('loading', flush=True)\ntime.sleep(0.5)\nraise KeyError('late')\n");
+    let mut job = Process::start(&f, "job", "run python job.py in");
+    job.says("loading");
+    // The error and the interpreter's end are both waiting when the job continues.
+    job.signal(Signal::STOP);
+    std::thread::sleep(Duration::from_millis(1500));
+    job.signal(Signal::CONT);
+    job.says("job.py cannot be loaded");
+    assert!(job.has_said("KeyError: 'late'"), "{}", job.said());
 }
 
 #[test]

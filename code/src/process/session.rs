@@ -301,8 +301,8 @@ impl Process {
             self.stderr.parse(&self.buffer[..n], &mut |line| shown.push(line.into()));
         }
         self.stderr.end(&mut |line| shown.push(line.into()));
-        let status = self.stderr.status.take().map_or(String::new(), |status| format!(" (its last status: {status})"));
-        let words: Vec<String> = self.stderr.words.drain(..).collect();
+        let status = self.stderr.status.as_ref().map_or(String::new(), |it| format!(" (its last status: {it})"));
+        let words: Vec<String> = self.stderr.words.iter().cloned().collect();
         let advice = match words.iter().any(|line| is_refusal(line)) {
             true => self.advice,
             false if words.iter().any(|line| line.contains("No such file")) => "; ship missing files with --file",

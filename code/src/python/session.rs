@@ -70,12 +70,12 @@ impl Interpreter {
         match given.and_then(|given| Ok((given, self.process.has_ended()?))) {
             Ok((given, false)) => Ok(given),
             other => {
-                // The last frame may explain the failure better than the exit status.
+                // A frame with the code's error explains more than the exit status, whichever was noticed first.
                 self.process.drain(&mut self.inbox);
                 let mut at = 0;
                 while let Ok(Some(frame)) = first(&self.inbox[at..]) {
                     if frame.kind == b'X' {
-                        return other.map(|(given, _)| given);
+                        return Ok(other.map_or(0, |(given, _)| given));
                     }
                     at += frame.len;
                 }
