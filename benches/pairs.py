@@ -68,15 +68,15 @@ def cases(gristmill: str, by_hand: str) -> dict[str, dict[str, str]]:
             "plain": ours("run wordcount prose.txt"),
             "gzip": ours("run wordcount prose.txt.gz"),
         },
-        "small-cat": {
-            "one file": ours(f"run {CAT} joined300"),
-            "300 files": ours(f"run {CAT} small300"),
-            "300 files, --combine-files": ours(f"run {CAT} --combine-files small300"),
+        "small-cat": {"one file": ours(f"run {CAT} joined300"), "300 files": ours(f"run {CAT} small300")},
+        "small-awk": {
+            "one file": ours(f"run {AWK} joined300"),
+            "300 files": ours(f"run {AWK} small300"),
+            "300 files, --combine-files": ours(f"run {AWK} --combine-files small300"),
         },
-        "small-awk": {"one file": ours(f"run {AWK} joined300"), "300 files": ours(f"run {AWK} small300")},
         "cluster": {"run": ours("run wordcount code.txt"), "submit": ours("submit wordcount code.txt")},
         "cluster-empty": {"submit": ours("submit wordcount empty")},
-        "cluster-small": {"submit": ours(f"submit {CAT} small10000/")},
+        "cluster-small": {"cat": ours(f"submit {CAT} small10000/"), "awk": ours(f"submit {AWK} small10000/")},
         "growth-wordcount": {size: ours(f"run wordcount code{size}.txt") for size in ("1", "3", "10")},
         "growth-sort": {size: ours(f"{SORT} sort{size}.dat") for size in ("1", "3", "10")},
         "sort-10": {

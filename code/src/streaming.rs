@@ -8,6 +8,7 @@
 
 mod aggregate;
 mod conf;
+mod identity;
 mod key_options;
 mod names;
 mod reader;
@@ -242,11 +243,12 @@ fn variables(cmdenv: &[String]) -> Result<Vec<(String, String)>, String> {
     cmdenv.iter().map(pair).collect()
 }
 
-/// The code of a stage: a command, or the built-in `aggregate`.
+/// The code of a stage: a command, or one that is built in.
 #[derive(Clone)]
 enum Code {
     Process(Vec<String>),
     Aggregate,
+    Identity,
 }
 
 impl Code {
@@ -255,12 +257,14 @@ impl Code {
         match words.as_slice() {
             [] => return Err("the command is empty".into()),
             [word] if word.eq_ignore_ascii_case("aggregate") => return Ok(Self::Aggregate),
-            [word] if class(word) == "IdentityMapper" => return Ok(Self::Process(vec!["cat".into()])),
+            [word] if class(word) == "IdentityMapper" => return Ok(Self::Identity),
             _ => {}
         }
         // A command that begins with the path of a shipped file runs the shipped copy.
         if let Some(file) = shipped.iter().find(|file| file.is_meant(&words[0])) {
             words[0] = file.name.clone();
+        } else if identity::is_cat(&words) && shipped.iter().all(|file| file.name != words[0]) {
+            return Ok(Self::Identity);
         }
         Ok(Self::Process(words))
     }
@@ -389,6 +393,7 @@ impl Runner for Scripts {
                 let between = self.text.between.0.as_deref().unwrap_or_default();
                 return Ok(Box::new(Aggregate::new(between, &self.text.reduced.separator, combines)));
             }
+            Some(Code::Identity) => return Ok(Box::new(identity::Identity)),
             Some(Code::Process(words)) => words,
         };
         let here = self.here.get().ok_or_else(|| failed("the files of its job are missing".into()))?;
