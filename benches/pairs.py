@@ -12,6 +12,7 @@ import socket
 import statistics
 import subprocess
 import sys
+import sysconfig
 import time
 from collections.abc import Iterator
 from contextlib import contextmanager
@@ -50,6 +51,8 @@ def cases(gristmill: str, by_hand: str) -> dict[str, dict[str, str]]:
     def gnu_sort(memory: str) -> str:
         return f"env LC_ALL=C sort --parallel=2 -S {memory} sort10.dat -o {OUT}"
 
+    python = shlex.quote(sys.executable)
+    words = shlex.quote(f"{sysconfig.get_path('purelib')}/mrjob/examples/mr_word_freq_count.py")
     return {
         "wordcount": {"by hand": f"{by_hand} wc code.txt {OUT} --cap 2097152", "run": ours("run wordcount code.txt")},
         "sort": {"by hand": f"{by_hand} sort sort.dat {OUT}", "run": ours(f"{SORT} sort.dat")},
@@ -77,6 +80,10 @@ def cases(gristmill: str, by_hand: str) -> dict[str, dict[str, str]]:
         "cluster": {"run": ours("run wordcount code.txt"), "submit": ours("submit wordcount code.txt")},
         "cluster-empty": {"submit": ours("submit wordcount empty")},
         "cluster-small": {"cat": ours(f"submit {CAT} small10000/"), "awk": ours(f"submit {AWK} small10000/")},
+        "mrjob": {
+            "run mrjob": ours(f"run mrjob --python {python} {words} prose.txt"),
+            "mrjob -r local": f"{python} {words} -r local --no-conf --no-bootstrap-mrjob prose.txt -o {OUT}",
+        },
         "growth-wordcount": {size: ours(f"run wordcount code{size}.txt") for size in ("1", "3", "10")},
         "growth-sort": {size: ours(f"{SORT} sort{size}.dat") for size in ("1", "3", "10")},
         "sort-10": {

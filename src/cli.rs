@@ -35,6 +35,7 @@ mod run;
 mod signals;
 mod stdout;
 mod suggest;
+mod then;
 mod tree;
 
 use std::ffi::OsString;
@@ -44,6 +45,8 @@ use std::path::Path;
 use std::process::ExitCode;
 
 use clap::ArgMatches;
+#[cfg(feature = "scripts")]
+use gristmill_code::{python, streaming, streaming::mrjob};
 use gristmill_engine::registry::Entry;
 
 use failure::Failure;
@@ -97,7 +100,7 @@ fn commanded(program: &str, all: &[Entry], arguments: Vec<OsString>) -> Result<(
     let here = here(all);
     #[cfg(feature = "cluster")]
     let (arguments, pushed) = cluster::of_pushed(&here, cluster::of_context(arguments))?;
-    let arguments = gristmill_engine::runner::normalise_flags::command_line(arguments);
+    let arguments = normalised(arguments);
     let mut command = tree::for_arguments(program, all, &here, &arguments)?;
     dashes::check(&command, &arguments)?;
     let matches = command.try_get_matches_from_mut(&arguments);
@@ -105,7 +108,7 @@ fn commanded(program: &str, all: &[Entry], arguments: Vec<OsString>) -> Result<(
     match matches.subcommand() {
         Some(("run", of)) => app_of(&here, of).map_or(Ok(()), |(entry, flags)| {
             let repeated = tree::repeated(&command, entry.name(), &arguments);
-            run::run(program, entry, flags, repeated).map_err(|failure| suggest::of_run(&arguments, failure))
+            then::run(program, &here, (entry, flags), repeated).map_err(|failure| suggest::of_run(&arguments, failure))
         }),
         Some(("cat", of)) => cat::cat(of),
         Some(("apps", _)) => apps::apps(&here),
@@ -123,12 +126,21 @@ fn commanded(program: &str, all: &[Entry], arguments: Vec<OsString>) -> Result<(
     }
 }
 
+/// Rewrites the flags of apps that follow the customs of another tool into the form that clap parses.
+fn normalised(arguments: Vec<OsString>) -> Vec<OsString> {
+    #[cfg(feature = "scripts")]
+    if arguments.get(2).is_some_and(|app| app == mrjob::NAME) && (arguments[1] == "run" || arguments[1] == "submit") {
+        return mrjob::with_arguments(arguments);
+    }
+    gristmill_engine::runner::normalise_flags::command_line(arguments)
+}
+
 /// All apps that this program can run: the apps in `all`, and the apps for user code, such as `streaming`.
 fn here(all: &[Entry]) -> Vec<Entry> {
     #[cfg_attr(not(any(feature = "scripts", feature = "wasm")), expect(unused_mut, reason = "features add apps"))]
     let mut here = all.to_vec();
     #[cfg(feature = "scripts")]
-    here.extend([gristmill_code::streaming::entry(None), gristmill_code::python::entry(None)]);
+    here.extend([streaming::entry(None), python::entry(None), mrjob::entry(None)]);
     #[cfg(feature = "wasm")]
     here.push(gristmill_code::wasm::entry(None));
     here

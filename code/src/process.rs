@@ -83,6 +83,27 @@ impl Place {
         let files = Files::new(parent, shipped, &mut room)?;
         Ok((Self { files, limits }, room))
     }
+
+    /// A command that works in `folder`, without a time limit.
+    pub(crate) fn command(
+        &self,
+        sandbox: &SandboxFlags,
+        words: Vec<String>,
+        environment: Vec<(OsString, OsString)>,
+        folder: &Path,
+    ) -> Command {
+        Command {
+            sandbox: sandbox.sandbox(&words, &environment, folder, self.files.readable()),
+            advice: sandbox.advice(),
+            limits: self.limits,
+            words,
+            environment,
+            folder: folder.into(),
+            prefix: "reporter:".into(),
+            patience: None,
+            codes_count: true,
+        }
+    }
 }
 
 /// The variables of this process's environment that user code inherits.

@@ -1,36 +1,44 @@
-//! `run python`: a Python file with functions `map` and `reduce` as a job.
+//! `run python`: a Python file with functions `map` and `reduce`, or with `steps`, as a job.
 //!
 //! Each thread has an interpreter for the whole job (`session`). It runs `harness.py`, which calls the functions. Input
-//! and output are exchanged in batches (`feeder`), in Python's own format for plain values (`marshal`). Only keys are
-//! decoded: `key` encodes them as bytes that sort in the same order. `wheels` finds the packages that the file imports.
-//! `pack` packs a virtual environment for a cluster, and `environment` chooses the interpreter. The sandbox restricts the
+//! and output are exchanged in batches (`feeder`, `groups`), in Python's own format for plain values (`marshal`). Only
+//! keys are decoded: `key` encodes them as bytes that sort in the same order. `steps` sets up the passes of a file with
+//! steps, and `pairs` is what lies between them.
+//!
+//! `installation` puts the file and its interpreter in place: `wheels` finds the packages that the file imports, `pack`
+//! packs a virtual environment for a cluster, and `environment` chooses the interpreter. The sandbox restricts the
 //! interpreters, and `process` runs them.
 
 mod environment;
 mod feeder;
+mod groups;
+pub(crate) mod installation;
 mod key;
 mod marshal;
 pub mod pack;
+mod pairs;
 mod session;
+mod steps;
 mod wheels;
 
-use std::path::{Path, PathBuf};
-use std::sync::OnceLock;
-use std::sync::atomic::{AtomicBool, Ordering};
+use std::path::Path;
+use std::sync::{Arc, OnceLock};
+use std::time::Duration;
 
 use gristmill_engine::error::Error;
 use gristmill_engine::job::{Context, Job};
 use gristmill_engine::registry::{Entry, Files};
 use gristmill_engine::runner::packed::Meaning;
 use gristmill_engine::runner::{Attempt, Failed, Input, Reduces, Runner, RunnerJob, Session, Shape, Stage, Trouble};
+use gristmill_engine::steps::flags::{InputFlags, PassFlags};
+use gristmill_engine::steps::{Graph, Pass, Steps};
 
-use crate::process::folder::{self, Shipped, TMP};
-use crate::process::session::Process;
-use crate::process::{self, Command, Place, archive};
+use crate::process::{Command, Place};
 use crate::sandbox::flags::{Policy, SandboxFlags};
-use environment::{Python, Source};
 use feeder::Feeder;
 use feeder::value::Values;
+use installation::{Installation, Launcher, Programs, ScriptFlags};
+use pairs::Unmapped;
 use session::{Interpreter, Pool, Task};
 
 /// The app's name.
@@ -39,39 +47,20 @@ pub const NAME: &str = "python";
 /// Name of the shipped file that holds the packed virtual environment of `--python`.
 pub const PACKED: &str = ".python-environment.tar.zst";
 
-/// The program that interpreters run.
-const HARNESS: &str = include_str!("python/harness.py");
-/// The folder for packages from wheels, within the job's files.
-const WHEELS: &str = ".wheels";
-/// Maximum bytes that an interpreter may print when it is asked for its version.
-const PROBE_BYTES: usize = 8 << 10;
+/// The program that interpreters run, and its module.
+const PROGRAMS: Programs =
+    &[("harness.py", include_str!("python/harness.py")), ("gristmill_steps.py", include_str!("python/steps.py"))];
 
 /// Run the functions of a Python file
 ///
 /// The file defines map(key, value), which yields pairs, and optionally reduce(key, values), combine(key, values),
 /// partition(key, parts) and setup(). map gets the input's name as key and a line as value. With --input-format csv, the
-/// value is a row as a dictionary; with json, it is parsed. See docs/python.md for all details.
+/// value is a row as a dictionary; with json, it is parsed. See docs/python.md for all details, and docs/steps.md for
+/// jobs with several steps, joins and iteration.
 #[derive(clap::Args)]
 struct Flags {
-    /// File with the functions
-    #[arg(id = "python.script", value_name = "SCRIPT.py")]
-    script: PathBuf,
-    /// Python interpreter, version 3.8 or newer; submit ships its virtual environment
-    #[arg(long, value_name = "COMMAND", default_value = "python3")]
-    python: String,
-    /// Folder with wheels of the packages that the file imports; nothing is downloaded
-    #[arg(long, value_name = "DIR")]
-    requirements: Option<PathBuf>,
-    /// File to ship, which the functions can import or read from their folder; may be given several times
-    #[arg(long, value_name = "FILE")]
-    file: Vec<PathBuf>,
-    /// Files to ship, separated by commas; FILE#NAME renames a file
-    #[arg(long, value_name = "FILES", value_delimiter = ',')]
-    files: Vec<String>,
-    /// Archives (zip, tar, tar.gz) to unpack beside the file, separated by commas; each becomes a folder with the
-    /// archive's name, or NAME with FILE#NAME. --python may name an interpreter in one
-    #[arg(long, value_name = "FILES", value_delimiter = ',')]
-    archives: Vec<String>,
+    #[command(flatten)]
+    script: ScriptFlags,
     /// Skip the shuffle: the output of map is the result
     #[arg(long)]
     map_only: bool,
@@ -85,171 +74,122 @@ struct Flags {
     #[arg(long, value_name = "SECONDS", default_value_t = 600)]
     timeout: u64,
     #[command(flatten)]
+    _inputs: InputFlags,
+    #[command(flatten)]
+    passes: PassFlags,
+    #[command(flatten)]
     sandbox: SandboxFlags,
 }
 
 /// The app's entry for the registry.
 pub fn entry(policy: Option<Policy>) -> Entry {
-    let build = move |flags: Flags, files: Files<'_>| job(flags, files, policy.as_ref());
-    let named = |flags: &Flags| {
-        let shipped = shipped(flags)?;
-        let paths = shipped.iter().map(|file| &file.path).chain(&flags.requirements);
-        Ok(paths.map(|path| path.to_string_lossy().into_owned()).collect())
+    let build = move |mut flags: Flags, files: Files<'_>| {
+        flags.sandbox = flags.sandbox.under(files, policy.as_ref())?;
+        let installation = Installation::new(&flags.script, PROGRAMS, files)?;
+        let pass = flags.passes.pass.take();
+        Ok(job(Arc::new(File { installation, flags, loaded: OnceLock::new(), pool: Pool::default() }), pass))
     };
-    Entry::with_code::<Flags>(NAME, build, named).with_example("job.py books/ -o out/")
+    Entry::with_code::<Flags>(NAME, build, |flags| flags.script.paths()).with_example("job.py books/ -o out/")
 }
 
-/// File with the functions, and the files that are shipped with it.
-fn shipped(flags: &Flags) -> Result<Vec<Shipped>, String> {
-    let name = file_name(&flags.script);
-    let mut shipped = folder::shipped(&flags.file, &flags.files, &flags.archives)?;
-    if !shipped.iter().any(|file| file.name == name) {
-        shipped.push(Shipped::new(name, flags.script.clone()));
-    }
-    Ok(shipped)
-}
-
-fn file_name(path: &Path) -> String {
-    path.file_name().map(|name| name.to_string_lossy().into_owned()).unwrap_or_default()
-}
-
-fn job(mut flags: Flags, files: Files<'_>, policy: Option<&Policy>) -> Result<Box<dyn Job>, String> {
-    flags.sandbox = flags.sandbox.under(files, policy)?;
-    let mut shipped = shipped(&flags)?;
-    let source = match (environment::shipped_with(&flags.python, &shipped), files) {
-        (Some((file, path)), _) if file.unpack => Source::Archive(path),
-        (_, Files::Copies(all)) => all.get(PACKED).cloned().map_or(Source::Machine, Source::Packed),
-        _ => Source::Machine,
-    };
-    shipped.retain(|file| file.name != PACKED);
-    if let Files::Here = files {
-        // Interpreters work in other folders, so the path must be absolute.
-        if matches!(source, Source::Machine)
-            && flags.python.contains('/')
-            && let Ok(whole) = std::path::absolute(&flags.python)
-        {
-            flags.python = whole.to_string_lossy().into_owned();
-        }
-        let script = flags.script.display();
-        if !std::fs::metadata(&flags.script).map_err(|e| format!("cannot read {script}: {e}"))?.is_file() {
-            return Err(format!("{script} is not a Python file"));
-        }
-    }
-    folder::find(&mut shipped, files)?;
-    let wheels = match (&flags.requirements, files) {
-        (None, _) | (_, Files::Elsewhere) => Vec::new(),
-        (Some(folder), Files::Here) => wheels::below(folder)?,
-        (Some(folder), Files::Copies(all)) => wheels::among(folder, folder::copies_of(folder, all)?)?,
-    };
-    let reduces = if flags.map_only { Reduces::None } else { Reduces::Code };
-    let (name, splits_by_key) = (file_name(&flags.script), flags.split_by_key);
-    let functions = Functions { name, shipped, wheels, source, flags, here: OnceLock::new(), pool: Pool::default() };
-    let mut job = RunnerJob::new(Box::new(functions), Shape::Packed, reduces, None, false);
+/// The job of a file, or of one of its passes.
+fn job(file: Arc<File>, pass: Option<Pass>) -> Box<dyn Job> {
+    let reduces = if file.flags.map_only { Reduces::None } else { Reduces::Code };
+    let splits_by_key = file.flags.split_by_key;
+    let mut job = RunnerJob::new(Box::new(Functions { file, pass: pass.clone() }), Shape::Packed, reduces, None, false);
     job.splits_by_key = splits_by_key;
-    Ok(Box::new(job))
+    pass.iter().for_each(|pass| steps::set_up(&mut job, pass));
+    Box::new(job)
 }
 
-/// The functions of a job, as its runner.
-struct Functions {
-    /// Name of the file.
-    name: String,
-    shipped: Vec<Shipped>,
-    /// Wheels with packages that it imports.
-    wheels: Vec<PathBuf>,
-    source: Source,
+/// The file of a job with its interpreters, which all passes on this machine share.
+struct File {
+    installation: Installation,
     flags: Flags,
-    here: OnceLock<(Place, Python)>,
+    /// Declared before `loaded`, so that interpreters end before their files are removed.
     pool: Pool,
+    loaded: OnceLock<Loaded>,
 }
 
-impl Functions {
-    /// The command of an interpreter that runs the functions in `folder`.
-    fn command(&self, (here, python): &(Place, Python), folder: &Path) -> Command {
-        let files = here.files.shipped();
-        let [harness, script] =
-            [session::harness(&files), files.join(&self.name)].map(|path| path.display().to_string());
-        let mut command = self.sandboxed(here, folder, vec![python.base.clone(), harness, script]);
-        command.words[0].clone_from(&python.program);
-        command
-    }
+/// A file that an interpreter has loaded.
+struct Loaded {
+    place: Place,
+    launcher: Launcher,
+    /// Its steps, if it has some.
+    graph: Option<Graph>,
+}
 
-    /// The command of any interpreter that works in `folder`.
-    fn sandboxed(&self, here: &Place, folder: &Path, words: Vec<String>) -> Command {
-        let mut environment = process::inherited();
-        environment.insert("TMPDIR".into(), folder.join(TMP).into());
-        // With a fixed hash seed, sets have the same order on every machine, and jobs the same result.
-        environment.insert("PYTHONHASHSEED".into(), "0".into());
-        environment.insert("PYTHONDONTWRITEBYTECODE".into(), "1".into());
-        environment.insert("PYTHONUTF8".into(), "1".into());
-        let environment = process::with_path(folder, environment);
-        Command {
-            sandbox: self.flags.sandbox.sandbox(&words, &environment, folder, here.files.readable()),
-            advice: self.flags.sandbox.advice(),
-            limits: here.limits,
-            words,
-            environment,
-            folder: folder.into(),
-            prefix: "reporter:".into(),
-            patience: (self.flags.timeout > 0).then(|| std::time::Duration::from_secs(self.flags.timeout)),
-            codes_count: true,
-        }
+impl File {
+    /// The command of an interpreter that runs the functions in `folder`.
+    fn command(&self, loaded: &Loaded, folder: &Path) -> Command {
+        let (place, environment) = (&loaded.place, installation::environment(folder));
+        let command =
+            loaded.launcher.command(&[], |words| place.command(&self.flags.sandbox, words, environment, folder));
+        Command { patience: (self.flags.timeout > 0).then(|| Duration::from_secs(self.flags.timeout)), ..command }
     }
 
     /// Starts an interpreter.
-    fn interpreter(&self, here: &(Place, Python)) -> Result<Interpreter, Trouble> {
-        let folder = here.0.files.attempt()?;
-        Interpreter::begin(&self.command(here, folder.path()), folder)
+    fn interpreter(&self, loaded: &Loaded) -> Result<Interpreter, Trouble> {
+        let folder = loaded.place.files.attempt()?;
+        Interpreter::begin(&self.command(loaded, folder.path()), folder)
     }
 
-    /// See [`environment::Probe`].
-    fn probe(&self, here: &Place, python: &str, stop: &AtomicBool) -> Result<String, Error> {
-        let folder = here.files.attempt()?;
-        let words = [python, "-I", "-c", environment::PROBE].map(String::from).into();
-        let mut process = match Process::begin(&self.sandboxed(here, folder.path(), words)) {
-            Ok(process) => process,
-            Err(Trouble::Job(error)) => return Err(error),
-            Err(Trouble::Code(_)) => return Ok(String::new()),
-        };
-        let mut out = Vec::new();
-        while !stop.load(Ordering::Relaxed) {
-            match process.finish(&mut out) {
-                Ok(Some(_)) => return Ok(String::from_utf8_lossy(&out).into_owned()),
-                Ok(None) if out.len() <= PROBE_BYTES => {}
-                _ => return Ok(String::new()),
-            }
+    /// Loads the file once before the first task, so that an error in it is not retried for each task.
+    fn load(&self, folder: &Path, context: &Context<'_>) -> Result<&Loaded, Error> {
+        if let Some(loaded) = self.loaded.get() {
+            return Ok(loaded);
         }
-        Err(Error::Interrupted)
+        let (place, launcher) = self.installation.prepare(&self.flags.sandbox, folder, context)?;
+        let mut loaded = Loaded { place, launcher, graph: None };
+        let first = self.interpreter(&loaded).and_then(|mut interpreter| {
+            loaded.graph = interpreter.loaded(context.observer, context.stop)?;
+            Ok(interpreter)
+        });
+        self.pool.put(first.map_err(|trouble| installation::unloaded(&self.installation.name, trouble, context))?);
+        Ok(self.loaded.get_or_init(|| loaded))
+    }
+}
+
+/// The functions of a job or of a pass, as its runner.
+struct Functions {
+    file: Arc<File>,
+    pass: Option<Pass>,
+}
+
+impl Functions {
+    /// Whether an attempt needs no interpreter, because it only passes the pairs of a dataset to the shuffle.
+    fn is_unmapped(&self, attempt: &Attempt<'_>) -> bool {
+        attempt.stage == Stage::Map && self.pass.as_ref().is_some_and(|pass| !steps::maps(pass))
     }
 }
 
 impl Runner for Functions {
     fn prepare(&self, folder: &Path, context: &Context<'_>) -> Result<(), Error> {
-        let observer = context.observer;
-        let (here, mut room) = Place::new(&self.flags.sandbox, &self.shipped, folder, context)?;
-        let path = session::harness(&here.files.shipped());
-        let written = path.parent().map_or(Ok(()), std::fs::create_dir).and_then(|()| std::fs::write(&path, HARNESS));
-        written.map_err(|source| Error::Write { action: "write", path, source })?;
-        for wheel in &self.wheels {
-            archive::unpack("wheel.whl", wheel, &here.files.shipped().join(WHEELS), &mut room)?;
+        let name = &self.file.installation.name;
+        match (&self.file.load(folder, context)?.graph, &self.pass) {
+            (Some(_), None) => Err(Error::Usage(format!(
+                "{name} has steps, which only `run python` and `submit python` can start; write them as steps = \
+                 [step(…), …] in that file itself"
+            ))),
+            (None, Some(_)) => Err(Error::Usage(format!("{name} has no steps"))),
+            _ => Ok(()),
         }
-        let probe = |python: &str| self.probe(&here, python, context.stop);
-        let python = self.source.prepare(&self.flags.python, &here.files.shipped(), &mut room, &probe)?;
-        let here = (here, python);
-        // The functions are loaded once before the first task, so that an error in them is not retried for each task.
-        let loaded = self.interpreter(&here).and_then(|mut interpreter| {
-            interpreter.loaded(observer, context.stop)?;
-            Ok(interpreter)
-        });
-        match loaded {
-            Ok(interpreter) => self.pool.put(interpreter),
-            Err(_) if context.stop.load(Ordering::Relaxed) => return Err(Error::Interrupted),
-            Err(Trouble::Job(error)) => return Err(error),
-            Err(Trouble::Code(Failed { what, words })) => {
-                words.iter().for_each(|line| observer.log(&self.name, line));
-                return Err(Error::Usage(format!("{} cannot be loaded: {what}", self.name)));
-            }
+    }
+
+    fn steps(&self, folder: &Path, context: &Context<'_>) -> Result<Option<Steps>, Error> {
+        let file = self.file.clone();
+        // An error shows when the file is shipped.
+        let text = std::fs::read(&file.flags.script.script).unwrap_or_default();
+        if self.pass.is_some() || !steps::may_be_in(&String::from_utf8_lossy(&text)) {
+            return Ok(None);
         }
-        self.here.set(here).map_err(|_| Error::Usage("a job runs once".into()))
+        let Some(graph) = file.load(folder, context)?.graph.clone() else { return Ok(None) };
+        graph.check().map_err(|e| Error::Usage(format!("{}: {e}", file.installation.name)))?;
+        if file.flags.map_only {
+            return Err(Error::Usage("--map-only does not apply to steps; leave reduce out of a step instead".into()));
+        }
+        let job = Box::new(move |pass: &Pass| Ok(job(file.clone(), Some(pass.clone()))));
+        Ok(Some(Steps { graph, job, flags: Vec::new() }))
     }
 
     fn has(&self, stage: Stage) -> bool {
@@ -258,7 +198,7 @@ impl Runner for Functions {
     }
 
     fn attempts(&self, _: Stage) -> u32 {
-        self.flags.attempts
+        self.file.flags.attempts
     }
 
     fn parses(&self) -> bool {
@@ -270,31 +210,34 @@ impl Runner for Functions {
     }
 
     fn begin<'r>(&'r self, attempt: &Attempt<'r>) -> Result<Box<dyn Session + 'r>, Trouble> {
+        let (file, pass) = (&*self.file, self.pass.as_ref());
         let failed = |what: &str| Failed { what: what.into(), words: Vec::new() };
-        let here = self.here.get().ok_or_else(|| failed("the files of its job are missing"))?;
-        let interpreter = match self.pool.take() {
+        if self.is_unmapped(attempt) {
+            let side = pass.zip(attempt.split).and_then(|(pass, split)| pass.dataset_of(split.name));
+            let side = side.ok_or_else(|| failed("its input is not the result of a step"))?;
+            return Ok(Box::new(Unmapped::new(side, attempt.reduces)));
+        }
+        let loaded = file.loaded.get().ok_or_else(|| failed("the files of its job are missing"))?;
+        let interpreter = match file.pool.take() {
             Some(interpreter) => interpreter,
-            None => self.interpreter(here)?,
+            None => file.interpreter(loaded)?,
         };
-        // Log only the first attempt's messages: later attempts mostly repeat them, and the error holds those of the
-        // last attempt.
-        let observer = if attempt.number == 0 { attempt.observer } else { &() };
-        Ok(Box::new(Task::new(&self.pool, interpreter, attempt, observer)))
+        Ok(Box::new(Task::new(&file.pool, interpreter, attempt, Feeder::new(attempt, pass))))
     }
 
     fn keep(&self, attempt: &Attempt<'_>, input: &mut Input<'_>) -> Option<String> {
-        let here = self.here.get()?;
-        let folder = here.0.files.attempt().ok()?;
-        let mut command = self.command(here, folder.path());
+        let loaded = self.file.loaded.get().filter(|_| !self.is_unmapped(attempt))?;
+        let folder = loaded.place.files.attempt().ok()?;
+        let mut command = self.file.command(loaded, folder.path());
         command.environment.push(("GRISTMILL_AGAIN".into(), "1".into()));
         // The input is kept as frames, as an interpreter reads it.
         let mut frames = |to: &mut dyn std::io::Write| {
-            let mut feeder = Feeder::new(attempt);
+            let mut feeder = Feeder::new(attempt, self.pass.as_ref());
             input(&mut Framed { feeder: &mut feeder, to })?;
-            feeder.finish();
-            to.write_all(&feeder.frames).map_err(|source| Error::Write { action: "keep", path: "input".into(), source })
+            let written = feeder.finish().map_err(std::io::Error::other).and_then(|()| to.write_all(&feeder.frames));
+            written.map_err(|source| Error::Write { action: "keep", path: "input".into(), source })
         };
-        let kept = here.0.files.keep(&command, &mut frames).ok()?;
+        let kept = loaded.place.files.keep(&command, &mut frames).ok()?;
         Some(format!("sh {}", kept.display()))
     }
 }
@@ -318,7 +261,8 @@ impl std::io::Write for Framed<'_> {
     }
 }
 
-/// Parses bytes as if an interpreter had sent them, once as batches of keys with their values and once as a key.
+/// Parses bytes as if an interpreter had sent them, as batches of keys with their values, as pairs of a step, and as a
+/// key. Also reads them as a dataset.
 ///
 /// # Panics
 /// Panics if encoding and decoding changes a key.
@@ -331,6 +275,8 @@ pub fn fuzz(bytes: &[u8]) {
         assert!(key.len() <= bytes.len() && values.len() <= bytes.len() && n <= i32::MAX as usize);
         Some(())
     });
+    let _ = pairs::write(bytes, &mut Vec::new());
+    let _ = Unmapped::new(0, 3).exchange(bytes, &mut Vec::new());
     let (mut sorts, mut key, mut again) = (Vec::new(), Vec::new(), Vec::new());
     if key::encode(bytes, &mut sorts).is_some() {
         key::decode(&sorts, &mut key).expect("an encoded key can be decoded");

@@ -10,6 +10,7 @@ use crate::error::Error;
 use crate::local;
 pub use crate::options::*;
 use crate::scratch::Scratch;
+use crate::steps::Steps;
 use crate::task::{self, MapOutput, MapTask, Object, Objects, PartOutput, ReduceTask, TaskPlan};
 
 /// A job over an app of any type.
@@ -32,6 +33,14 @@ pub trait Job: Send + Sync {
         target: Target,
         context: &Context<'_>,
     ) -> Result<Report, Error>;
+
+    /// The job's steps, if it has some. The caller then runs their passes instead of this job. May run user code.
+    ///
+    /// # Errors
+    /// Fails if the code cannot be loaded, or its steps have a mistake.
+    fn steps(&self, _: &Options, _: &Context<'_>) -> Result<Option<Steps>, Error> {
+        Ok(None)
+    }
 
     /// Maximum number of attempts per task, if the job sets it.
     fn attempts(&self) -> Option<u32> {

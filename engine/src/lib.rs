@@ -24,5 +24,6 @@ pub mod runner;
 pub mod scratch;
 pub mod side_files;
 pub mod sizes;
+pub mod steps;
 pub mod task;
 pub mod value;

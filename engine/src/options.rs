@@ -12,6 +12,7 @@ use crate::data::heavy::HeavyKey;
 use crate::data::output::PartSummary;
 use crate::data::words::Isa;
 use crate::exec::Exec;
+use crate::steps::StepReport;
 
 /// Maximum number of parts of an output.
 pub const MAX_PARTS: u32 = 10_000;
@@ -125,6 +126,10 @@ impl SoFar {
 
 /// Watches a job run. Called from many threads.
 pub trait Observer: Sync {
+    /// A pass of a job with steps begins. `label` names its step and round. Its phases follow.
+    fn step(&self, label: &str) {
+        let _ = label;
+    }
     /// A phase begins. It has about `total` units of work: bytes of input, or groups of keys.
     fn phase(&self, phase: Phase, total: u64) {
         let _ = (phase, total);
@@ -185,6 +190,8 @@ pub struct Report {
     /// The keys with the most values at a reducer, most first. Empty for a folding job that ran on one machine without
     /// spilling, as its reducers get one value per key.
     pub heaviest: Vec<HeavyKey>,
+    /// The result of each step; empty for a job without steps.
+    pub steps: Vec<StepReport>,
 }
 
 /// What a job will do, for display.

@@ -46,6 +46,7 @@ use crate::app::Format;
 pub use crate::data::emit::Bad;
 use crate::error::Error;
 use crate::options::{Context, Observer};
+use crate::steps::Steps;
 
 /// A step of a job that user code can implement.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash, PartialOrd, Ord)]
@@ -94,9 +95,9 @@ pub struct Attempt<'a> {
     pub id: u32,
     /// The mapped range of the input; `None` for a reducer.
     pub split: Option<SplitOf<'a>>,
-    /// Format of the input's records. Mappers of text always read lines. Other mappers read lines unchanged, and
-    /// records of any other format prefixed with their length (32 bits, little-endian). For CSV, see also
-    /// [`Runner::parses`].
+    /// Format of the input's records. Mappers of text read lines, or whole files unchanged. Other mappers read lines
+    /// and datasets unchanged, and records of any other format prefixed with their length (32 bits, little-endian).
+    /// For CSV, see also [`Runner::parses`].
     pub format: Format,
     /// Number of map tasks in the job.
     pub maps: u32,
@@ -140,6 +141,15 @@ pub trait Runner: Send + Sync {
     /// # Errors
     /// Fails if the code is missing or cannot be prepared.
     fn prepare(&self, folder: &Path, context: &Context<'_>) -> Result<(), Error>;
+
+    /// See [`Job::steps`](crate::job::Job::steps). It may use `folder` as [`Runner::prepare`] does.
+    ///
+    /// # Errors
+    /// Fails if the code cannot be loaded, or its steps have a mistake.
+    fn steps(&self, folder: &Path, context: &Context<'_>) -> Result<Option<Steps>, Error> {
+        let _ = (folder, context);
+        Ok(None)
+    }
 
     /// Whether there is code for a stage.
     fn has(&self, stage: Stage) -> bool;

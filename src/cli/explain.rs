@@ -4,7 +4,9 @@
 use std::borrow::Cow;
 use std::path::Path;
 
+use gristmill_engine::data::input::Input;
 use gristmill_engine::job::Plan;
+use gristmill_engine::steps::Graph;
 
 use super::destination::Destination;
 use super::failure::{Failure, one_line};
@@ -22,16 +24,27 @@ struct Json<'e> {
     hidden: u64,
     #[serde(flatten)]
     plan: &'e Plan,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    graph: Option<&'e Graph>,
 }
+
+/// The steps of a job, and the files of each of its inputs.
+pub(crate) type PlannedSteps = (Graph, Vec<Vec<Input>>);
 
 /// Prints a plan for people, or as one line of JSON with the fields of [`Plan`] and more. `hidden` is the number of
 /// files and folders that are skipped because of their names.
-pub(crate) fn explain(app: &str, plan: Plan, hidden: u64, flags: &JobFlags) -> Result<(), Failure> {
+pub(crate) fn explain(
+    app: &str,
+    (plan, steps): (Plan, Option<PlannedSteps>),
+    hidden: u64,
+    flags: &JobFlags,
+) -> Result<(), Failure> {
     let folder = flags.folder();
     let refused = Destination::check(flags).err().map(|e| e.line());
     if flags.json {
         let output = folder.map(Path::to_string_lossy);
-        let json = Json { app, output, refused: refused.as_deref(), hidden, plan: &plan };
+        let graph = steps.as_ref().map(|(graph, _)| graph);
+        let json = Json { app, output, refused: refused.as_deref(), hidden, plan: &plan, graph };
         let line = serde_json::to_string(&json).map_err(|e| Failure::Bug(e.to_string()))?;
         return stdout::print(line + "\n");
     }
@@ -43,8 +56,21 @@ pub(crate) fn explain(app: &str, plan: Plan, hidden: u64, flags: &JobFlags) -> R
         };
         lines.insert(2, ("skipped", format!("{entries} with '_' or '.'")));
     }
+    if let Some(steps) = &steps {
+        // These lines are about a single pass.
+        lines.retain(|(label, _)| !["input", "records", "work", "shuffle"].contains(label));
+        lines.splice(1..1, step_lines(steps, &plan));
+    }
     lines.extend(refused.map(|e| ("refused", e)));
     stdout::print(lines.iter().map(|(label, text)| format!("{label:14}{}\n", one_line(text))).collect::<String>())
+}
+
+fn step_lines((graph, files): &PlannedSteps, plan: &Plan) -> Vec<(&'static str, String)> {
+    let inputs = graph.inputs.iter().zip(files).map(|(input, files)| {
+        let (count, size) = (counted(files.len() as u64, "file"), Size(files.iter().map(|file| file.len).sum()));
+        ("input", format!("{}: {count} of {size}, as {}", input.name, input.format.as_ref().unwrap_or(&plan.format)))
+    });
+    inputs.chain(graph.steps.iter().map(|step| ("step", format!("{}: {step}", step.name)))).collect()
 }
 
 fn lines(app: &str, plan: &Plan, folder: Option<&Path>) -> Vec<(&'static str, String)> {

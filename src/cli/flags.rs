@@ -180,10 +180,18 @@ impl JobFlags {
         self.output.as_deref().filter(|path| *path != Path::new("-"))
     }
 
-    /// Refuses flags that would have no effect.
-    pub(crate) fn check(&self) -> Result<(), Failure> {
-        let needs_folder =
-            [("--compress", self.compress.is_some()), ("--overwrite", self.overwrite), ("--sync", self.sync)];
+    /// Whether the user has given inputs.
+    pub(crate) fn has_inputs(&self) -> bool {
+        !self.input.is_empty() || self.inputs_from.is_some()
+    }
+
+    /// Refuses flags that would have no effect. `keeps_steps`: the job writes other folders than its output.
+    pub(crate) fn check(&self, keeps_steps: bool) -> Result<(), Failure> {
+        let needs_folder = [
+            ("--compress", self.compress.is_some()),
+            ("--overwrite", self.overwrite && !keeps_steps),
+            ("--sync", self.sync),
+        ];
         if let Some((flag, _)) = needs_folder.into_iter().find(|(_, given)| *given && self.folder().is_none()) {
             return Err(Failure::Usage(format!("{flag} needs an output folder; add -o DIR")));
         }

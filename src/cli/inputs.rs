@@ -1,6 +1,7 @@
 //! The inputs of a job: from arguments, from a list in a file, or from standard input. Also the notes that the user
 //! should see about them.
 
+use std::collections::BTreeMap;
 use std::ffi::{OsStr, OsString};
 use std::fs::File;
 use std::io::{self, IsTerminal, Read};
@@ -19,8 +20,32 @@ const STDIN: &str = "-";
 /// Size in bytes from which a note warns that compressed input cannot be split. Smaller input is read quickly anyway.
 const LARGE: u64 = 64 << 20;
 
-/// Lists the inputs that the flags name.
-pub(crate) fn list(flags: &JobFlags) -> Result<Listing, Failure> {
+/// The files of a job's inputs, by the names of `--input`.
+pub(crate) type Named = BTreeMap<String, Vec<Input>>;
+
+/// Lists all inputs: those that have names, or else those that the flags give.
+pub(crate) fn list(flags: &JobFlags, named: &BTreeMap<String, Vec<String>>) -> Result<(Listing, Named), Failure> {
+    if named.is_empty() {
+        return Ok((list_specs(&specs(flags)?, flags)?, Named::new()));
+    }
+    if named.values().flatten().filter(|spec| *spec == STDIN).count() > 1 {
+        return Err(Error::from(input::Error::StdinTwice).into());
+    }
+    let (mut all, mut files) = (Listing::default(), Named::new());
+    for (name, specs) in named {
+        let Listing { inputs, hidden, repeated, outputs } =
+            list_specs(&Vec::from_iter(specs.iter().map(Into::into)), flags)?;
+        all.inputs.extend_from_slice(&inputs);
+        all.hidden += hidden;
+        all.repeated.extend(repeated);
+        all.outputs.extend(outputs);
+        files.insert(name.clone(), inputs);
+    }
+    Ok((all, files))
+}
+
+/// The files, folders and globs that the flags give.
+fn specs(flags: &JobFlags) -> Result<Vec<OsString>, Failure> {
     let mut specs = flags.input.clone();
     match &flags.inputs_from {
         Some(from) => {
@@ -39,6 +64,10 @@ pub(crate) fn list(flags: &JobFlags) -> Result<Listing, Failure> {
         None if specs.is_empty() => specs.push(STDIN.into()),
         None => {}
     }
+    Ok(specs)
+}
+
+fn list_specs(specs: &[OsString], flags: &JobFlags) -> Result<Listing, Failure> {
     let specs = specs.iter().map(|spec| here(spec)).collect::<Result<Vec<_>, _>>()?;
     let listing = listing(&specs, flags)?;
     if let Some(output) = flags.folder().filter(|_| flags.overwrite) {

@@ -38,6 +38,8 @@ pub(crate) struct Watch {
     so_far: Mutex<SoFar>,
     /// The last status before the first phase, such as "compiling app.wasm".
     preparation: Mutex<Option<String>>,
+    /// The current step and round, as the beginning of a line; empty for a job without steps.
+    step: Mutex<String>,
     /// The program's name, if log lines of user code may be printed.
     program: Option<String>,
     /// Whether a bar is on the terminal. Then the thread that draws it prints the log lines.
@@ -48,6 +50,11 @@ pub(crate) struct Watch {
 }
 
 impl Observer for Watch {
+    fn step(&self, label: &str) {
+        *lock(&self.step) = format!("{label}: ");
+        *lock(&self.so_far) = SoFar::default();
+    }
+
     fn phase(&self, phase: Phase, total: u64) {
         let mut begun = lock(&self.begun);
         self.total.store(total, Ordering::Relaxed);
@@ -64,7 +71,11 @@ impl Observer for Watch {
     }
 
     fn note(&self, message: &str) {
-        lock(&self.notes).push(message.into());
+        let mut notes = lock(&self.notes);
+        // Each step may repeat the notes of the one before.
+        if lock(&self.step).is_empty() || !notes.iter().any(|note| note == message) {
+            notes.push(message.into());
+        }
     }
 
     fn so_far(&self, task: &str, counters: &BTreeMap<String, i64>, status: Option<&str>) {
@@ -76,10 +87,11 @@ impl Observer for Watch {
 
     fn log(&self, task: &str, line: &str) {
         let Some(program) = &self.program else { return };
+        let line = format!("{}{task}: {line}", lock(&self.step));
         if self.barred.load(Ordering::Relaxed) {
-            self.note(&format!("{task}: {line}"));
+            lock(&self.notes).push(line);
         } else {
-            say(&format!("{program}: {task}: {line}"));
+            say(&format!("{program}: {line}"));
         }
     }
 }
@@ -109,7 +121,8 @@ impl Watch {
 
     /// What the job does now, as one line.
     fn line(&self, sized: bool) -> String {
-        let line = |now: Now| format!("{} {}{}", name(now.phase), now.text(sized), self.counted());
+        let step = lock(&self.step).clone();
+        let line = |now: Now| format!("{step}{} {}{}", name(now.phase), now.text(sized), self.counted());
         self.now().map_or_else(|| self.preparation(), line).trim_end().into()
     }
 
@@ -272,7 +285,8 @@ fn bar(program: &str, watch: &Watch, ended: &AtomicBool, sized: bool) {
         if !lock(&watch.notes).is_empty() {
             bar.suspend(print_notes);
         }
-        let message = |now: Now| format!("{:8}{}{}", name(now.phase), now.text(sized), watch.counted());
+        let step = lock(&watch.step).clone();
+        let message = |now: Now| format!("{step}{:8}{}{}", name(now.phase), now.text(sized), watch.counted());
         bar.set_position(now.map_or(0, |now| now.done));
         bar.set_message(now.map_or_else(|| watch.preparation(), message));
         bar.tick();

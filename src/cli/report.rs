@@ -7,6 +7,7 @@ use std::time::Duration;
 
 use gristmill_engine::data::output::PartSummary;
 use gristmill_engine::job::Report;
+use gristmill_engine::steps::StepReport;
 
 use gristmill_engine::memory;
 use gristmill_engine::sizes::{Size, counted, grouped};
@@ -18,7 +19,8 @@ Print a report of the job as one line of JSON: to standard output, or to standar
 Fields: app, output (folder or null), inputs, input_bytes (after decompression), compressed_inputs, emitted_pairs, \
 output_records, output_bytes (before compression), parts (of each: records, bytes, crc32c), counters (of the app, by \
 name), bad_records, spilled_runs, spilled_bytes, phases (of each: phase, seconds), seconds (from listing the inputs to \
-the end), threads, memory (bytes that the job could hold), peak_memory (most bytes resident, or null), notes. New \
+the end), threads, memory (bytes that the job could hold), peak_memory (most bytes resident, or null), notes, steps \
+(of each: name, rounds, records, bytes; empty for a job without steps). New \
 fields may be added; existing ones keep their names and meanings. Apart from errors, nothing else is printed.";
 
 /// A job that has ended, with everything that its report contains.
@@ -56,6 +58,7 @@ struct Json<'r> {
     memory: u64,
     peak_memory: Option<u64>,
     notes: &'r [String],
+    steps: &'r [StepReport],
 }
 
 #[derive(Debug, serde::Serialize)]
@@ -88,14 +91,24 @@ impl Done<'_> {
             memory: self.memory,
             peak_memory: memory::peak(),
             notes: &self.notes,
+            steps: &self.report.steps,
         })
     }
 
     /// The report as lines for people.
     pub(crate) fn lines(&self) -> impl Iterator<Item = String> {
         let summary = self.folder.map(|path| summary(self.report, path, self.time));
-        self.notes.iter().cloned().chain(summary).chain(remarks(self.report, self.folder))
+        let steps = self.folder.into_iter().flat_map(|_| step_lines(&self.report.steps));
+        self.notes.iter().cloned().chain(steps).chain(summary).chain(remarks(self.report, self.folder))
     }
+}
+
+/// A line about the result of each step, if there are several.
+pub(crate) fn step_lines(steps: &[StepReport]) -> impl Iterator<Item = String> {
+    steps.iter().filter(|_| steps.len() > 1).map(|step| {
+        let rounds = if step.rounds > 1 { format!(" after {}", counted(step.rounds, "round")) } else { String::new() };
+        format!("step {}: {}, {}{rounds}", step.name, counted(step.records, "record"), Size(step.bytes))
+    })
 }
 
 /// Rounds seconds to microseconds.

@@ -2,6 +2,7 @@
 //! `submit` instead.
 
 use std::ffi::OsString;
+use std::path::Path;
 use std::sync::Arc;
 use std::time::Instant;
 
@@ -10,54 +11,124 @@ use gristmill_engine::data::input::{Input, Listing};
 use gristmill_engine::exec::Threads;
 use gristmill_engine::job::{Context, Job, Observer, Options, Report};
 use gristmill_engine::registry::{Entry, Files};
+use gristmill_engine::steps::Steps;
+use gristmill_engine::steps::flags::Request;
+use gristmill_engine::steps::local::LocalJob;
 
 use super::destination::Destination;
 use super::failure::Failure;
 use super::flags::{JobFlags, ShowProgress};
+use super::inputs::Named;
 use super::progress::{self, ProgressDisplay, Watch};
 use super::report::Done;
 use super::{explain, inputs, limits, say, signals, stdout};
 
-/// A job whose flags and inputs are checked.
-pub(crate) struct PreparedJob {
-    /// When its preparation began.
-    begun: Instant,
+/// A job whose flags are checked. Its inputs need not exist yet.
+pub(crate) struct UnlistedJob {
+    app: String,
     pub(crate) flags: JobFlags,
+    request: Request,
     job: Box<dyn Job>,
-    pub(crate) listing: Listing,
-    options: Options,
-    threads: usize,
+    /// Whether its output is temporary, and only for the next job.
+    pub(crate) is_passed_on: bool,
 }
 
-impl PreparedJob {
-    /// Builds the job of an app from its flags, and lists its inputs.
+impl UnlistedJob {
+    /// Builds the job of an app from its flags.
     pub(crate) fn new(entry: &Entry, matches: &ArgMatches) -> Result<Self, Failure> {
-        let begun = Instant::now();
         let mut flags = JobFlags::from_arg_matches(matches)?;
         // Some apps have an option that adds inputs.
         if let Ok(Some(more)) = matches.try_get_many::<OsString>("job.more-input") {
             flags.input.extend(more.flat_map(|list| inputs::divided(list)));
         }
-        flags.check()?;
+        let request = Request::new(matches, flags.has_inputs()).map_err(Failure::Usage)?;
+        flags.check(request.keep.is_some())?;
         let job = entry.job(matches, Files::Here)?;
-        let listing = if_slow(&flags, "listing the inputs", || inputs::list(&flags)).map_err(or_interrupted)?;
+        Ok(Self { app: entry.name().into(), flags, request, job, is_passed_on: false })
+    }
+
+    /// Whether the user has named inputs.
+    pub(crate) fn has_inputs(&self) -> bool {
+        self.flags.has_inputs() || !self.request.inputs.is_empty()
+    }
+
+    /// Lists the job's inputs.
+    pub(crate) fn list(self) -> Result<PreparedJob, Failure> {
+        let (begun, Self { app, flags, request, job, is_passed_on }) = (Instant::now(), self);
+        let listed = if_slow(&flags, "listing the inputs", || inputs::list(&flags, &request.inputs));
+        let (listing, named) = listed.map_err(or_interrupted)?;
         let (mut options, threads) = (flags.options(), flags.threads(&listing.inputs));
         options.compress = options.compress.or(job.compression());
-        Ok(Self { begun, flags, job, listing, options, threads })
+        Ok(PreparedJob { app, begun, flags, request, job, is_passed_on, listing, named, options, threads })
     }
+}
+
+/// A job whose flags and inputs are checked.
+pub(crate) struct PreparedJob {
+    app: String,
+    /// When the listing of its inputs began.
+    begun: Instant,
+    pub(crate) flags: JobFlags,
+    request: Request,
+    job: Box<dyn Job>,
+    is_passed_on: bool,
+    /// All inputs.
+    pub(crate) listing: Listing,
+    /// The same by their names, if they have names.
+    named: Named,
+    options: Options,
+    threads: usize,
+}
+
+impl PreparedJob {
     /// Runs the job, once: its inputs are removed from the listing. Signals stop it.
-    pub(crate) fn run(&mut self, app: &str, observer: &dyn Observer) -> Result<Report, Failure> {
+    pub(crate) fn run(&mut self, observer: &dyn Observer) -> Result<Report, Failure> {
         limits::raise_open_files();
         signals::listen().map_err(|e| Failure::System("install signal handlers", e))?;
-        let exec = Threads::new(self.threads).map_err(|e| Failure::System("start threads", e))?;
+        let exec = self.exec()?;
         let context = Context { exec: &exec, observer, stop: &signals::STOP };
         let inputs = std::mem::take(&mut self.listing.inputs);
         let run = || {
             let destination = Destination::open(&self.flags)?;
-            let report = self.job.run(app, inputs, &self.options, destination.target()?, &context)?;
+            let (app, options) = (&*self.app, &self.options);
+            let report = match self.steps(&context)? {
+                None => self.job.run(app, inputs, options, destination.target()?, &context)?,
+                Some(steps) => {
+                    let inputs = steps.graph.assign(self.named.clone(), inputs).map_err(Failure::Usage)?;
+                    let keep = self.request.keep.as_ref().map(|folder| (Path::new(folder), self.flags.overwrite));
+                    LocalJob { app, steps: &steps, inputs, options, keep }.run(destination.target()?, &context)?
+                }
+            };
             destination.publish().map(|()| report)
         };
         run().map_err(or_interrupted)
+    }
+
+    fn exec(&self) -> Result<Threads, Failure> {
+        Threads::new(self.threads).map_err(|e| Failure::System("start threads", e))
+    }
+
+    /// The job's steps, if it has some.
+    fn steps(&self, context: &Context<'_>) -> Result<Option<Steps>, Failure> {
+        let steps = self.job.steps(&self.options, context)?;
+        if steps.is_none() {
+            self.request.without_steps().map_err(Failure::Usage)?;
+        }
+        Ok(steps)
+    }
+
+    /// Prints what the job would do.
+    fn explain(&self, program: &str) -> Result<(), Failure> {
+        let Self { app, flags, job, listing, options, threads, .. } = self;
+        let context =
+            Context { exec: &self.exec()?, observer: &Watch::new(program, flags.talks()), stop: &signals::STOP };
+        let steps = if_slow(flags, "loading the job", || self.steps(&context))?;
+        let plan = if_slow(flags, "dividing the inputs", || job.plan(&listing.inputs, options, *threads))?;
+        let steps = steps.map(|Steps { graph, .. }| {
+            let inputs = graph.assign(self.named.clone(), listing.inputs.clone());
+            inputs.map(|inputs| (graph, inputs)).map_err(Failure::Usage)
+        });
+        explain::explain(app, (plan, steps.transpose()?), listing.hidden, flags)
     }
 
     /// Notes for the user about the job and its inputs.
@@ -66,22 +137,12 @@ impl PreparedJob {
     }
 }
 
-/// Runs an app with the given flags. `repeated` is a flag that was given several times.
-pub(crate) fn run(program: &str, entry: &Entry, matches: &ArgMatches, repeated: Option<String>) -> Result<(), Failure> {
-    run_prepared(program, entry.name(), PreparedJob::new(entry, matches)?, repeated)
-}
-
-/// Runs a job and prints its report, or prints its plan if only that is wanted.
-pub(crate) fn run_prepared(
-    program: &str,
-    app: &str,
-    prepared: PreparedJob,
-    repeated: Option<String>,
-) -> Result<(), Failure> {
-    let PreparedJob { flags, job, listing, options, threads, .. } = &prepared;
+/// Runs a job and prints its report, or prints its plan if only that is wanted. `repeated` is a flag that was given
+/// several times.
+pub(crate) fn run_prepared(program: &str, prepared: PreparedJob, repeated: Option<String>) -> Result<(), Failure> {
+    let flags = &prepared.flags;
     if flags.explain {
-        let plan = if_slow(flags, "dividing the inputs", || job.plan(&listing.inputs, options, *threads))?;
-        return explain::explain(app, plan, listing.hidden, flags);
+        return prepared.explain(program);
     }
     let mut notes = prepared.notes();
     notes.extend(repeated.map(|flag| format!("{flag} is given several times; the last one is used")));
@@ -94,16 +155,15 @@ pub(crate) fn run_prepared(
     let watch = Arc::new(watch);
     #[cfg(feature = "ui")]
     if let Some(port) = flags.ui {
-        let page = super::page::Served::begin(program, app, port, &watch)?;
-        return page.end(run_and_report(program, app, prepared, &watch, notes));
+        let page = super::page::Served::begin(program, &prepared.app, port, &watch)?;
+        return page.end(run_and_report(program, prepared, &watch, notes));
     }
-    run_and_report(program, app, prepared, &watch, notes).map(drop)
+    run_and_report(program, prepared, &watch, notes).map(drop)
 }
 
 /// Runs the job, shows its progress, and prints its report. `notes` are those that are not printed yet.
 fn run_and_report(
     program: &str,
-    app: &str,
     mut prepared: PreparedJob,
     watch: &Arc<Watch>,
     mut notes: Vec<String>,
@@ -111,15 +171,15 @@ fn run_and_report(
     let inputs = &prepared.listing.inputs;
     let compressed_inputs = inputs.iter().filter(|input| input.compression.is_some()).count();
     let shown = ProgressDisplay::begin(program, watch, &prepared.flags, inputs.iter().all(Input::is_splittable));
-    let result = prepared.run(app, &**watch);
-    let PreparedJob { begun, flags, options, threads, .. } = &prepared;
+    let result = prepared.run(&**watch);
+    let PreparedJob { app, begun, flags, is_passed_on, options, threads, .. } = &prepared;
     let time = begun.elapsed();
     shown.end();
     let report = result?;
     notes.extend(watch.take_notes());
     let done = Done {
         app,
-        folder: flags.folder(),
+        folder: flags.folder().filter(|_| !is_passed_on),
         report: &report,
         compressed_inputs,
         phases: watch.phases(),

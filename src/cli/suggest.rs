@@ -29,6 +29,10 @@ pub(super) fn of_arguments(command: &Command, apps: &[Entry], arguments: &[OsStr
             "{typed} needs a source and then a destination; see '{program} {typed} --help'"
         ));
     }
+    if let (ErrorKind::UnknownArgument, "mrjob", Some(flag)) = (e.kind(), word(2), e.get(ContextKind::InvalidArg)) {
+        let help = format!("{program} {} mrjob --help", word(1));
+        return Failure::Usage(format!("unknown flag {flag}; give the script's own options after --, or see '{help}'"));
+    }
     let Some(ContextValue::String(name)) = e.get(ContextKind::InvalidSubcommand) else { return e.into() };
     let is_app = |name: &str| apps.iter().any(|entry| entry.name() == name);
     if is_app(name) {

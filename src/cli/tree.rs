@@ -12,7 +12,7 @@ use gristmill_engine::registry::Entry;
 
 use super::failure::{self, Failure};
 use super::flags::JobFlags;
-use super::{cat, completions, man};
+use super::{cat, completions, man, then};
 
 /// The commands that these arguments need. A job gets only the command of its app, because building the whole tree
 /// takes milliseconds.
@@ -73,7 +73,7 @@ fn examples(program: &str, apps: &[Entry]) -> String {
     )
 }
 
-fn run(program: &str, apps: &[Entry]) -> Result<Command, Failure> {
+pub(crate) fn run(program: &str, apps: &[Entry]) -> Result<Command, Failure> {
     let run = Command::new("run")
         .about("Run an app on files")
         .after_help(examples(program, apps))
@@ -94,7 +94,9 @@ fn app(program: &str, entry: &Entry) -> Result<Command, Failure> {
     let ours = JobFlags::augment_args(Command::new("ours"));
     #[cfg(feature = "cluster")]
     let ours = ours.arg(super::cluster::context_flag());
-    let command = beside(entry, ours)?;
+    // An app's own flag of this name takes its place.
+    let has_then = entry.command().get_arguments().any(|theirs| theirs.get_long() == Some("then"));
+    let command = beside(entry, if has_then { ours } else { ours.arg(then::flag()) })?;
     Ok(command.after_help(format!("Example:\n  {program} run {} {}", entry.name(), entry.example())))
 }
 

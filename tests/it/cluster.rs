@@ -27,6 +27,8 @@ mod secrets;
 mod shipped;
 mod side_files;
 mod status;
+#[cfg(feature = "scripts")]
+mod steps;
 mod straggler;
 mod upgrade;
 mod usercode;

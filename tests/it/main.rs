@@ -33,6 +33,8 @@ mod http;
 #[cfg(all(feature = "cluster", feature = "scripts"))]
 mod mistakes;
 #[cfg(feature = "scripts")]
+mod mrjob;
+#[cfg(feature = "scripts")]
 mod old_scripts;
 mod outputs;
 #[cfg(feature = "kubernetes")]
@@ -51,6 +53,8 @@ mod sandbox;
 #[cfg(feature = "scripts")]
 mod scripts;
 mod signals;
+#[cfg(feature = "scripts")]
+mod steps;
 #[cfg(feature = "objects")]
 mod stores;
 #[cfg(feature = "scripts")]
@@ -58,6 +62,7 @@ mod streaming;
 mod telling;
 #[cfg(all(feature = "scripts", feature = "ui"))]
 mod terminal;
+mod then;
 mod tidy;
 #[cfg(feature = "scripts")]
 mod ties;

@@ -347,6 +347,16 @@ fn counters_and_printed_lines_are_shown() {
 }
 
 #[test]
+fn values_that_share_objects_or_contain_themselves_are_not_expanded() {
+    let code = "TABLE, TEXT, RING = list(range(100_000)), 'x' * 1_000_000, []\nRING += [RING] * 100\n\
+        def map(key, line):\n    for _ in range(2000): yield 'k', eval(line)\n\
+        def reduce(key, values): return sum(len(value) for value in values)\n";
+    for (value, sum) in [("TABLE", 200_000_000), ("TEXT, 1", 4000), ("RING", 200_000)] {
+        assert_eq!(folder(value).made(code, &["--task-memory", "300MiB"]), format!("k\t{sum}\n"));
+    }
+}
+
+#[test]
 fn a_group_of_any_size_is_reduced() {
     // Two keys with 40 MB of values each, strings and tuples, which arrive in several frames.
     let f = folder((0..400).map(|n| format!("{n}\n")).collect::<String>());

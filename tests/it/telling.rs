@@ -29,6 +29,7 @@ fn json_report_keeps_its_fields() {
         "bad_records",
         "spilled_runs",
         "spilled_bytes",
+        "steps",
         "phases",
         "seconds",
         "threads",

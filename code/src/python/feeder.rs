@@ -1,22 +1,19 @@
-//! Packs the input of a task into frames for the interpreter: lines or records in batches for a mapper, groups for a
-//! reducer.
+//! Packs the input of a task into frames for the interpreter: lines, records or pairs in batches for a mapper.
+//! `groups` packs those for a reducer.
 
 use std::collections::VecDeque;
 
 use gristmill_engine::app::Format;
-use gristmill_engine::runner::packed::Records;
 use gristmill_engine::runner::{Attempt, Stage};
+use gristmill_engine::steps::{Pass, records};
 use serde_json::json;
 
-use super::key;
+use super::groups::Groups;
 use super::marshal::{begin, mark};
+use super::pairs;
 
 /// Bytes of lines or records in a frame.
 const BATCH: usize = 256 << 10;
-/// Bytes of groups in a frame.
-const GROUPS: usize = 256 << 10;
-/// Bytes of values beyond which a group is divided into several frames.
-const LARGE: usize = 4 << 20;
 /// Longest record in bytes.
 const LONGEST: usize = 256 << 20;
 /// Error for a record that is too long.
@@ -29,11 +26,15 @@ pub(super) mod value {
 
     const KEY: u8 = 1;
     const PICKLED: u8 = 2;
+    /// Position of the side in the same byte, in bits.
+    const SIDE: u8 = 2;
 
     /// Values of one key that were mapped together.
     pub(crate) struct Values<'v> {
         /// The original key, if the record's key does not restore it.
         pub(crate) key: Option<&'v [u8]>,
+        /// Which source of a join they come from, below 64.
+        pub(crate) side: usize,
         /// Whether the values are one pickled list.
         pub(crate) pickled: bool,
         /// Number of values.
@@ -45,7 +46,7 @@ pub(super) mod value {
     impl<'v> Values<'v> {
         pub(crate) fn write(&self, out: &mut Vec<u8>) {
             let key = if self.key.is_some() { KEY } else { 0 };
-            out.push(key | if self.pickled { PICKLED } else { 0 });
+            out.push(key | (self.side as u8) << SIDE | if self.pickled { PICKLED } else { 0 });
             if let Some(key) = self.key {
                 out.extend_from_slice(&(key.len() as u32).to_le_bytes());
                 out.extend_from_slice(key);
@@ -64,7 +65,13 @@ pub(super) mod value {
                     Some(reader.take(len)?)
                 }
             };
-            Some(Self { key, pickled: how & PICKLED != 0, n: reader.len()?, bytes: reader.0 })
+            Some(Self {
+                key,
+                side: usize::from(how >> SIDE),
+                pickled: how & PICKLED != 0,
+                n: reader.len()?,
+                bytes: reader.0,
+            })
         }
     }
 }
@@ -84,41 +91,18 @@ enum Kind {
     Lines,
     /// Length-prefixed records. Holds the offset of the first record in the batch that was not parsed yet.
     Records(usize),
+    /// The pairs of a dataset. Holds the number of those in the batch.
+    Pairs(records::Reader, usize),
     Groups(Groups),
-}
-
-/// Joins records into groups.
-#[derive(Default)]
-struct Groups {
-    records: Records,
-    /// The encoded key of the current group.
-    key: Option<Vec<u8>>,
-    /// The same key in marshal's format.
-    marshalled: Vec<u8>,
-    values: Vec<u8>,
-    pieces: Vec<Piece>,
-    /// Whether the beginning of the current group was sent already.
-    large: bool,
-    /// Complete groups for the next frame, and their number `n`.
-    batch: Vec<u8>,
-    n: usize,
-    /// Whether the values of these groups come in pieces.
-    in_pieces: bool,
-}
-
-/// Values that were mapped together: where their bytes end, their number, and whether they are one pickled list.
-#[derive(Clone, Copy)]
-struct Piece {
-    end: usize,
-    n: usize,
-    pickled: bool,
 }
 
 impl Feeder {
     /// Starts the input of an attempt, with a frame that describes the task.
-    pub(super) fn new(attempt: &Attempt<'_>) -> Self {
+    pub(super) fn new(attempt: &Attempt<'_>, pass: Option<&Pass>) -> Self {
+        let datasets = pass.map_or(0, |pass| pass.reads.len());
         let kind = match (attempt.stage, attempt.format) {
-            (Stage::Reduce, _) => Kind::Groups(Groups::default()),
+            (Stage::Reduce, _) => Kind::Groups(Groups::new(datasets.max(1))),
+            _ if datasets > 0 => Kind::Pairs(records::Reader::default(), 0),
             (_, Format::Lines | Format::Json) => Kind::Lines,
             _ => Kind::Records(0),
         };
@@ -131,7 +115,7 @@ impl Feeder {
         let task = json!({
             "parsed": parsed, "skip": attempt.skip_bad_records,
             "name": name, "parts": attempt.reduces, "map_only": attempt.reduces == 0,
-            "stage": attempt.stage.to_string(), "task": attempt.task, "attempt": attempt.id,
+            "stage": attempt.stage.to_string(), "task": attempt.task, "attempt": attempt.id, "pass": pass,
         });
         let mut feeder = Self { kind, batch: Vec::new(), frames: Vec::new(), given: VecDeque::new() };
         frame(b'T', &[task.to_string().as_bytes()], &mut feeder.frames);
@@ -143,12 +127,21 @@ impl Feeder {
     /// # Errors
     /// Fails if a record is too long or invalid.
     pub(super) fn push(&mut self, bytes: &[u8]) -> Result<(), &'static str> {
-        if let Kind::Groups(groups) = &mut self.kind {
-            let frames = &mut self.frames;
-            let mut records = std::mem::take(&mut groups.records);
-            let done = records.push_each(bytes, |key, value| groups.add(key, value, frames).ok_or(DAMAGED));
-            groups.records = records;
-            return done;
+        match &mut self.kind {
+            Kind::Groups(groups) => return groups.push(bytes, &mut self.frames).ok_or(DAMAGED),
+            Kind::Pairs(reader, n) => {
+                let add = |record: &[u8]| {
+                    pairs::split(record)?;
+                    self.batch.extend_from_slice(record);
+                    *n += 1;
+                    if self.batch.len() >= BATCH {
+                        give_pairs(n, &mut self.batch, &mut self.frames);
+                    }
+                    Some(())
+                };
+                return reader.push(bytes, add).ok_or(DAMAGED);
+            }
+            Kind::Lines | Kind::Records(_) => {}
         }
         self.batch.extend_from_slice(bytes);
         let mut from = 0;
@@ -175,7 +168,7 @@ impl Feeder {
                 *at = 0;
                 Some(whole)
             }
-            Kind::Groups(_) => None,
+            Kind::Pairs(..) | Kind::Groups(_) => None,
         }
     }
 
@@ -189,108 +182,30 @@ impl Feeder {
     }
 
     /// Adds frames with the rest of the input, and the end.
-    pub(super) fn finish(&mut self) {
-        self.give(0, self.batch.len());
-        if let Kind::Groups(groups) = &mut self.kind {
-            groups.close(&mut self.frames);
-            groups.give(&mut self.frames);
+    ///
+    /// # Errors
+    /// Fails if a dataset ends within a record.
+    pub(super) fn finish(&mut self) -> Result<(), &'static str> {
+        match &mut self.kind {
+            Kind::Groups(groups) => groups.finish(&mut self.frames),
+            Kind::Pairs(reader, _) if !reader.is_complete() => return Err(DAMAGED),
+            Kind::Pairs(_, n) => give_pairs(n, &mut self.batch, &mut self.frames),
+            Kind::Lines | Kind::Records(_) => self.give(0, self.batch.len()),
         }
         frame(b'F', &[], &mut self.frames);
+        Ok(())
     }
 }
 
 /// Error for invalid records. Only this program writes them, so they were damaged.
-const DAMAGED: &str = "the stored copy of its input is damaged";
+pub(super) const DAMAGED: &str = "the stored copy of its input is damaged";
 
-impl Groups {
-    fn add(&mut self, key: &[u8], value: &[u8], frames: &mut Vec<u8>) -> Option<()> {
-        let value = value::Values::read(value)?;
-        if self.key.as_deref() != Some(key) {
-            self.close(frames);
-            let own = self.key.get_or_insert_default();
-            own.clear();
-            own.extend_from_slice(key);
-            self.marshalled.clear();
-            match value.key {
-                Some(key) => self.marshalled.extend_from_slice(key),
-                None => key::decode(key, &mut self.marshalled)?,
-            }
-        }
-        self.values.extend_from_slice(value.bytes);
-        self.pieces.push(Piece { end: self.values.len(), n: value.n, pickled: value.pickled });
-        if self.values.len() > LARGE {
-            self.give(frames);
-            let pieces = self.pieces();
-            if self.large {
-                frame(b'V', &[&pieces], frames);
-            } else {
-                let mut group = Vec::new();
-                begin(mark::TUPLE, 2, &mut group);
-                frame(b'B', &[&group, &self.marshalled, &pieces], frames);
-            }
-            self.large = true;
-        }
-        Some(())
-    }
-
-    /// The current values as a list of pieces.
-    fn pieces(&mut self) -> Vec<u8> {
-        let (mut all, mut start) = (Vec::with_capacity(self.values.len() + 5 * self.pieces.len()), 0);
-        begin(mark::LIST, self.pieces.len(), &mut all);
-        for piece in self.pieces.drain(..) {
-            if !piece.pickled {
-                begin(mark::LIST, piece.n, &mut all);
-            }
-            all.extend_from_slice(&self.values[start..piece.end]);
-            start = piece.end;
-        }
-        self.values.clear();
-        all
-    }
-
-    /// Ends the current group.
-    fn close(&mut self, frames: &mut Vec<u8>) {
-        if self.key.is_none() {
-            return;
-        }
-        if self.large {
-            if !self.pieces.is_empty() {
-                let pieces = self.pieces();
-                frame(b'V', &[&pieces], frames);
-            }
-            frame(b'E', &[], frames);
-        } else {
-            let in_pieces = self.pieces.iter().any(|piece| piece.pickled);
-            if in_pieces != self.in_pieces || self.batch.len() > GROUPS {
-                self.give(frames);
-            }
-            self.in_pieces = in_pieces;
-            begin(mark::TUPLE, 2, &mut self.batch);
-            self.batch.extend_from_slice(&self.marshalled);
-            if in_pieces {
-                let pieces = self.pieces();
-                self.batch.extend_from_slice(&pieces);
-            } else {
-                begin(mark::LIST, self.pieces.iter().map(|piece| piece.n).sum(), &mut self.batch);
-                self.batch.extend_from_slice(&self.values);
-                self.values.clear();
-                self.pieces.clear();
-            }
-            self.n += 1;
-        }
-        (self.key, self.large) = (None, false);
-    }
-
-    /// Adds a frame with the complete groups.
-    fn give(&mut self, frames: &mut Vec<u8>) {
-        if self.n > 0 {
-            let mut head = Vec::new();
-            begin(mark::LIST, self.n, &mut head);
-            frame(if self.in_pieces { b'H' } else { b'G' }, &[&head, &self.batch], frames);
-            self.batch.clear();
-            self.n = 0;
-        }
-    }
+/// Moves a batch of `n` pairs into a frame.
+fn give_pairs(n: &mut usize, batch: &mut Vec<u8>, frames: &mut Vec<u8>) {
+    let mut head = Vec::new();
+    begin(mark::LIST, 2 * std::mem::take(n), &mut head);
+    frame(b'M', &[&head, batch], frames);
+    batch.clear();
 }
 
 /// Appends a frame.

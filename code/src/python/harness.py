@@ -2,11 +2,14 @@
 
 A frame consists of the length of its content (32 bits, little-endian), a letter for its kind, and the content.
 In:  T task (JSON), L lines, R records (each after its length; for CSV, the first is the separator with the header, and others
-     are blocks of rows), G groups (a list of keys with lists of values), H groups whose values come in pieces (a list, or
-     bytes that are a pickled list), B V E a group in several frames, F the end of a task.
+     are blocks of rows), M pairs of an earlier step, G groups (a list of keys with lists of values), H groups whose values
+     come in pieces (a list, or bytes that are a pickled list), B V E a group in several frames, F the end of a task. In a
+     join, a group has a tuple with such a list for each source.
 Out: I functions of the file (JSON), P pairs (the part in 32 bits, then a dict from keys to values), Q the same with pickled
-     values, O lines of the output, B a bad record (its offset in 64 bits, the length of the reason in 32 bits, the reason, the
-     record), A a frame of input was processed, K heartbeat, D a task is complete (JSON), X the job's code failed (JSON).
+     values, W pairs for a later step, O lines of the output, B a bad record (its offset in 64 bits, the length of the reason in
+     32 bits, the reason, the record), A a frame of input was processed, K heartbeat, D a task is complete (JSON), X the job's
+     code failed (JSON).
+M and W are a list in which keys and values alternate; a value of type bytes is a pickled list of the real value.
 Other structured content has the format of the module marshal, version 2.
 """
 
@@ -33,7 +36,9 @@ import types
 import warnings
 from collections import defaultdict
 from collections.abc import Sequence
-from itertools import chain
+from itertools import chain, repeat
+
+import gristmill_steps
 
 HEAD = struct.Struct("<IB")
 HASH = struct.pack("<I", 0xFFFFFFFF)
@@ -45,6 +50,9 @@ BYTES = 256 << 10
 MOST = 2**63 - 1
 # Types that marshal preserves. It silently turns some other types into bytes.
 PLAIN = {int, str, float, bool, bytes, type(None)}
+NUMBERS = PLAIN - {str, bytes}
+# The containers that it preserves too. Values with more levels, or more items or characters on a level, are pickled.
+CONTAINERS, LEVELS, MOST_ITEMS = {tuple, list, dict}, 5, 4_000_000
 # Seconds between two heartbeats.
 ALIVE = 1.0
 # Folder for the values of large groups, and maximum bytes of a file there: 1 GiB, or the process's limit if lower.
@@ -142,7 +150,22 @@ class Job:
         module.__file__ = path
         # Pickled values refer to classes by the module's name.
         sys.modules[stem] = module
+        module.step, module.until = gristmill_steps.step, gristmill_steps.until
         exec(code, module.__dict__)
+        self.graph, self.notes = None, []
+        if gristmill_steps.has_steps(module.__dict__):
+            try:
+                self.graph = gristmill_steps.Graph(module.__dict__)
+            except TypeError as error:
+                raise Wrong(error) from None
+        else:
+            self.find_functions(module, name)
+            self.notes = [f"{name} {mistake}" for mistake in reduce_mistakes(source, self.reduce)]
+        setup = self.find(module, "setup")
+        if setup:
+            setup()
+
+    def find_functions(self, module, name):
         self.map_batch = self.find(module, "map_batch")
         self.map = self.find(module, "map", "map_function", "mapper")
         self.combine = self.find(module, "combine", "combine_function", "combiner")
@@ -151,12 +174,13 @@ class Job:
         self.shuffle = self.find(module, "shuffle_function")
         if not (self.map or self.map_batch):
             raise Wrong(f"{name} has no function map(key, value)")
-        self.map = self.map and with_two(self.map, lambda map_, key, value: map_(value))
+        self.map = self.map and with_two(self.map, with_value)
         self.reduce = self.reduce and with_two(self.reduce, lambda reduce, key, values: reduce((key, values)))
-        self.notes = [f"{name} {mistake}" for mistake in reduce_mistakes(source, self.reduce)]
-        setup = self.find(module, "setup")
-        if setup:
-            setup()
+
+    def of_pass(self, pass_):
+        """The functions of a pass, and the key for the records of its input, unless that is the name of their file."""
+        functions, key = self.graph.of_pass(pass_)
+        return functions._replace(map=functions.map and with_two(functions.map, with_value)), key
 
     @staticmethod
     def find(module, *names):
@@ -202,6 +226,10 @@ def with_two(function, other):
     if positional and needed <= 1 and not takes_any and (needed or len(positional) == 1):
         return lambda key, value: other(function, key, value)
     return function
+
+
+def with_value(map_, key, value):
+    return map_(value)
 
 
 def pairs_of(made, what):
@@ -281,6 +309,9 @@ class LargeGroup(Sequence):
         while left:
             left = left[file.write(left) :]
 
+    def is_large(self):
+        return sum(length for _, _, length in self.frames) > WANTED // 4
+
     def load(self, n):
         """The values of frame n."""
         if self.last != n:
@@ -323,6 +354,9 @@ class LargeGroup(Sequence):
             at -= count
         raise IndexError("list index out of range")
 
+    def __reduce__(self):
+        return list, ([value for value in self],)
+
     def __radd__(self, other):
         return other + list(self)
 
@@ -342,6 +376,32 @@ def of_list(name):
 
 for operation in ("repr", "eq", "lt", "le", "gt", "ge", "add", "iadd", "mul", "rmul", "imul", "setitem", "delitem"):
     setattr(LargeGroup, f"__{operation}__", of_list(f"__{operation}__"))
+
+
+def is_plain(values, containers=CONTAINERS):
+    """Whether marshal preserves all of these values, and they are not too large for it."""
+    kinds = set(map(type, values))
+    if kinds <= PLAIN:
+        return True
+    for _ in range(LEVELS):
+        if not kinds <= PLAIN | containers:
+            break
+        # Unlike pickle, marshal repeats an object wherever it is referred to.
+        if not kinds <= NUMBERS and sum(map(operator.length_hint, values)) > MOST_ITEMS:
+            break
+        if kinds <= PLAIN:
+            return True
+        # The items of all containers. Keys of dictionaries may be missing only if all of them are of type str.
+        values = gc.get_referents(*values)
+        kinds = set(map(type, values))
+    return False
+
+
+def pickled(values):
+    try:
+        return pickle.dumps(values, 5)
+    except Exception as error:
+        raise Wrong(f"a value cannot be pickled: {error}") from error
 
 
 def plain_key(key):
@@ -413,6 +473,16 @@ class Task:
     def __init__(self, job, streams, told):
         self.job, self.streams = job, streams
         self.name, self.parts, self.map_only = told["name"], told["parts"], told["map_only"]
+        # The key with which records are mapped; the number of sources of a join, or 1.
+        self.key, self.sides = self.name, 1
+        # Keys and values for a later step that were not sent yet, or None if the task writes lines. Their number at which
+        # they are sent is small until their size is known.
+        self.pairs, self.most_pairs = None, 16
+        pass_ = told["pass"]
+        if pass_:
+            self.job, key = job.of_pass(pass_)
+            self.key, self.sides = key or self.name, max(len(pass_["reads"]), 1)
+            self.pairs = [] if pass_["writes"] == "dataset" else None
         self.groups, self.n, self.most = defaultdict(list), 0, FIRST
         self.lines, self.bytes = [], 0
         # Bytes of input before the current frame; offsets of its records; its content; records left; current key or record.
@@ -501,8 +571,16 @@ class Task:
         self.records, self.data = starts, data
         self.map_values(values)
 
+    def map_pairs(self, pairs):
+        values = pairs[1::2]
+        if bytes in set(map(type, values)):
+            values = [pickle.loads(value)[0] if type(value) is bytes else value for value in values]
+        self.records = []
+        self.each(pairs[::2], values)
+        self.flush()
+
     def map_values(self, values):
-        job, name = self.job, self.name
+        job, name = self.job, self.key
         if job.map_batch:
             self.left = None
             # A frame may have only a header, or empty lines.
@@ -511,18 +589,18 @@ class Task:
         elif job.shuffle and not self.map_only:
             self.shuffled(values)
         else:
-            self.each(values)
+            self.each(repeat(name), values)
         self.flush()
         self.before += len(self.data)
         self.at = None
 
-    def each(self, values):
-        map_, name, groups = self.job.map, self.name, self.groups
+    def each(self, keys, values):
+        map_, groups = self.job.map, self.groups
         self.left = left = iter(values)
         n = 0
-        for value in left:
+        for key, value in zip(keys, left):
             self.at = value
-            made = map_(name, value)
+            made = map_(key, value)
             if made is None:
                 continue
             if made.__class__ is not types.GeneratorType:
@@ -575,7 +653,7 @@ class Task:
                 if values:
                     combined[key] = values
             groups = combined
-        if not set(map(type, groups)) <= PLAIN:
+        if not is_plain(groups, {tuple}):
             plain = defaultdict(list)
             for key, values in groups.items():
                 self.at = key
@@ -600,18 +678,14 @@ class Task:
             self.send(struct.pack("<I", part), groups)
 
     def send(self, part, groups):
-        kind, n = "P", sum(map(len, groups.values()))
-        if not set(map(type, chain.from_iterable(groups.values()))) <= PLAIN:
-            kind, pickled = "Q", {}
-            for key, values in groups.items():
+        kind, values = "P", list(chain.from_iterable(groups.values()))
+        if not is_plain(values):
+            kind = "Q"
+            for key in groups:
                 self.at = key
-                try:
-                    pickled[key] = pickle.dumps(values, 5)
-                except Exception as error:
-                    raise Wrong(f"a value cannot be pickled: {error}") from error
-            groups = pickled
+                groups[key] = pickled(groups[key])
         payload = marshal.dumps(dict(groups), 2)
-        self.most = max(1, min(PAIRS, n * WANTED // len(payload)))
+        self.most = max(1, min(PAIRS, len(values) * WANTED // len(payload)))
         self.streams.write(kind, part, payload)
 
     # Reducing.
@@ -622,17 +696,27 @@ class Task:
 
     def reduce_pieces(self, groups):
         for key, pieces in groups:
-            self.reduce(key, list(unpacked(pieces)))
+            sides = [list(unpacked(side)) for side in self.each_side(pieces)]
+            self.reduce(key, sides if self.sides > 1 else sides[0])
+
+    def each_side(self, values):
+        return values if self.sides > 1 else (values,)
 
     def reduce_stream(self, key, pieces):
         """Reduces a group that arrives in several frames."""
-        values = LargeGroup()
-        values.add(marshal.dumps(pieces, 2))
-        while True:
+        sides = [LargeGroup() for _ in range(self.sides)]
+        kind, payload = "B", b""
+        while kind != "E":
+            if kind == "V" and self.sides == 1:
+                sides[0].add(payload)
+            else:
+                for side, own in zip(sides, self.each_side(marshal.loads(payload) if payload else pieces)):
+                    if own:
+                        side.add(marshal.dumps(own, 2))
             kind, payload = self.streams.read()
-            if kind == "E":
-                return self.reduce(key, values)
-            values.add(payload)
+        # A side with few values is a list, as in any other group.
+        sides = [side if side.is_large() or self.sides == 1 else list(side) for side in sides]
+        self.reduce(key, sides if self.sides > 1 else sides[0])
 
     def reduce(self, key, values):
         self.at = key
@@ -643,6 +727,13 @@ class Task:
             self.write((key, value) for value in values)
 
     def write(self, pairs):
+        if self.pairs is not None:
+            for key, value in pairs:
+                self.pairs += key, value
+                self.n += 1
+                if len(self.pairs) > self.most_pairs:
+                    self.write_pairs()
+            return
         for key, value in pairs:
             made = line(key, value)
             self.lines.append(made)
@@ -651,7 +742,22 @@ class Task:
             if self.bytes > BYTES:
                 self.write_out()
 
+    def write_pairs(self):
+        pairs, self.pairs = self.pairs, []
+        keys, values = pairs[::2], pairs[1::2]
+        # An error can come from any record of the batch.
+        at, self.at = self.at, None
+        if not is_plain(keys, {tuple}):
+            pairs[::2] = map(plain_key, keys)
+        if bytes in set(map(type, values)) or not is_plain(values):
+            pairs[1::2] = (one if type(one) is not bytes and is_plain([one]) else pickled([one]) for one in values)
+        payload = marshal.dumps(pairs, 2)
+        self.most_pairs, self.at = min(FIRST, len(pairs) * BYTES // len(payload)), at
+        self.streams.write("W", payload)
+
     def write_out(self):
+        if self.pairs:
+            self.write_pairs()
         if self.lines:
             self.streams.write("O", "".join(self.lines).encode("utf-8", "gristmill"))
             self.lines, self.bytes = [], 0
@@ -695,11 +801,11 @@ def unpacked(pieces):
 
 
 def without_ours(told):
-    """Removes the frames of this file from a traceback and from those of its causes."""
-    seen = set()
+    """Removes the frames of our files from a traceback and from those of its causes."""
+    seen, ours = set(), (__file__, gristmill_steps.__file__)
     while told is not None and id(told) not in seen:
         seen.add(id(told))
-        told.stack = traceback.StackSummary.from_list([frame for frame in told.stack if frame.filename != __file__])
+        told.stack = traceback.StackSummary.from_list([frame for frame in told.stack if frame.filename not in ours])
         told = told.__cause__ or told.__context__
 
 
@@ -743,9 +849,9 @@ def as_json(value):
     return json.dumps(value, ensure_ascii=False).encode("utf-8", "gristmill-json")
 
 
-def counters_module(counts):
-    """Defines the module `gristmill`, with which the job's code reports counters and its status."""
-    module = types.ModuleType("gristmill", "Counters and status of a job.")
+def define_module(counts, current_task):
+    """Defines the module `gristmill` for the job's code."""
+    module = types.ModuleType("gristmill", "Counters, status and steps of a job.")
 
     def counter(group, name, amount=1):
         """Add to a counter. The sum counts only if the task succeeds."""
@@ -757,7 +863,12 @@ def counters_module(counts):
         sys.stderr.write("reporter:status:" + str(text).replace("\n", " ") + "\n")
         sys.stderr.flush()
 
-    module.counter, module.status = counter, status
+    def input_file():
+        """The name of the file whose records are being mapped."""
+        return current_task().name
+
+    module.counter, module.status, module.input_file = counter, status, input_file
+    module.step, module.until = gristmill_steps.step, gristmill_steps.until
     sys.modules["gristmill"] = module
 
 
@@ -771,6 +882,10 @@ class Again(Streams):
             for key, values in marshal.loads(payload[4:]).items():
                 for value in pickle.loads(values) if kind == "Q" else values:
                     text += f"{key!r}\t{value!r}\n"
+        elif kind == "W":
+            pairs = marshal.loads(payload)
+            for key, value in zip(pairs[::2], pairs[1::2]):
+                text += f"{key!r}\t{pickle.loads(value)[0] if type(value) is bytes else value!r}\n"
         elif kind == "X":
             told = json.loads(text)
             sys.stderr.write("\n".join(told["words"] + [told["what"]]) + "\n")
@@ -792,7 +907,7 @@ def flush():
 def main(path):
     streams = Again() if os.environ.get("GRISTMILL_AGAIN") else Streams()
     counts = defaultdict(int)
-    counters_module(counts)
+    define_module(counts, lambda: task)
     sys.path.insert(0, os.path.dirname(path))
     site = os.path.join(os.path.dirname(path), ".wheels")
     if os.path.isdir(site):
@@ -805,7 +920,7 @@ def main(path):
         gc.freeze()
         gc.set_threshold(100_000, 20, 100)
         streams.live(lambda: task and task.progress())
-        streams.write("I", as_json({"reduces": bool(job.reduce), "notes": job.notes}))
+        streams.write("I", as_json({"notes": job.notes, "graph": job.graph and job.graph.describe()}))
         while True:
             kind, payload = streams.read()
             if kind == "T":
@@ -815,6 +930,8 @@ def main(path):
                 task.map_lines(payload)
             elif kind == "R":
                 task.map_rows(payload) if task.parsed == "csv" else task.map_records(payload)
+            elif kind == "M":
+                task.map_pairs(marshal.loads(payload))
             elif kind == "G":
                 task.reduce_groups(marshal.loads(payload))
             elif kind == "H":
@@ -828,6 +945,8 @@ def main(path):
                 counts.clear()
                 task = None
                 continue
+            if task.pairs:
+                task.write_pairs()
             streams.write("A")
     except BaseException as error:
         flush()

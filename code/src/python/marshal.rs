@@ -25,7 +25,7 @@ pub(super) mod mark {
 #[derive(Clone, Copy, Debug)]
 pub(super) struct Reader<'m>(pub(super) &'m [u8]);
 
-/// Deepest nesting of values. Anything deeper is treated as damaged.
+/// Deepest nesting of dictionaries. Anything deeper is treated as damaged.
 const DEEPEST: usize = 2000;
 
 impl<'m> Reader<'m> {
@@ -59,21 +59,17 @@ impl<'m> Reader<'m> {
     }
 
     fn skip(&mut self) -> Option<()> {
-        // Number of values still to read at each depth; `None` in a dictionary, whose length is unknown.
-        let mut open: Vec<Option<usize>> = vec![Some(1)];
-        while let Some(left) = open.last_mut() {
-            match left {
-                Some(0) => {
-                    open.pop();
-                    continue;
-                }
-                Some(n) => *n -= 1,
-                None => {}
+        // Number of values still to read: within the innermost dictionary, and around each open one. A dictionary has
+        // no length, but a mark at its end.
+        let (mut left, mut around) = (1usize, Vec::new());
+        while left > 0 || !around.is_empty() {
+            let kind = self.byte()?;
+            if left == 0 && kind == mark::NULL {
+                left = around.pop()?;
+                continue;
             }
-            match self.byte()? {
-                mark::NULL if open.last() == Some(&None) => {
-                    open.pop();
-                }
+            left = left.saturating_sub(1);
+            match kind {
                 mark::NONE | mark::TRUE | mark::FALSE => {}
                 mark::INT => drop(self.take(4)?),
                 mark::FLOAT => drop(self.take(8)?),
@@ -86,15 +82,9 @@ impl<'m> Reader<'m> {
                     let len = self.len()?;
                     self.take(len)?;
                 }
-                mark::TUPLE | mark::LIST => {
-                    let len = self.len()?;
-                    open.push(Some(len));
-                }
-                mark::DICT => open.push(None),
+                mark::TUPLE | mark::LIST => left = left.checked_add(self.len()?)?,
+                mark::DICT if around.len() < DEEPEST => around.push(std::mem::take(&mut left)),
                 _ => return None,
-            }
-            if open.len() > DEEPEST {
-                return None;
             }
         }
         Some(())

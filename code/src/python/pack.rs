@@ -13,7 +13,7 @@ use gristmill_engine::sizes::Size;
 use tempfile::NamedTempFile;
 
 use super::environment::{self, CONFIGURATION, FOLDERS};
-use super::{Flags, shipped};
+use super::installation::ScriptFlags;
 use crate::process::folder::Bounded;
 
 /// Maximum depth of folders. Links can form a cycle.
@@ -28,14 +28,14 @@ pub struct Packed {
     pub notes: Vec<String>,
 }
 
-/// Packs the virtual environment that the flags of `python` name, into at most `most_bytes`.
+/// Packs the virtual environment that the flags of `python` or `mrjob` name, into at most `most_bytes`.
 ///
 /// # Errors
 /// Fails if the interpreter has a relative path, which no worker can have, and cannot be shipped.
 pub fn pack(of: &ArgMatches, most_bytes: u64) -> Result<Packed, String> {
-    let flags = Flags::from_arg_matches(of).map_err(|e| e.to_string())?;
+    let flags = ScriptFlags::from_arg_matches(of).map_err(|e| e.to_string())?;
     let (python, path) = (&flags.python, Path::new(&flags.python));
-    if !python.contains('/') || environment::shipped_with(python, &shipped(&flags)?).is_some() {
+    if !python.contains('/') || environment::shipped_with(python, &flags.shipped()?).is_some() {
         return Ok(Packed::default());
     }
     let whole = std::path::absolute(path).map_err(|e| format!("--python {python}: {e}"))?;

@@ -1,30 +1,24 @@
 //! Runs a task in an interpreter: sends frames of input, and handles the frames that it returns. The other side is
 //! `harness.py`, and `feeder` packs the frames of input.
 
-use std::path::{Path, PathBuf};
 use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering};
 use std::sync::{LazyLock, Mutex, MutexGuard, PoisonError};
 
 use gristmill_engine::job::Observer;
-use gristmill_engine::runner::packed::{self, pack};
 use gristmill_engine::runner::{Attempt, Bad, Counters, Failed, Session, Trouble};
+use gristmill_engine::steps::Graph;
 use serde::Deserialize;
 
 use super::feeder::value::Values;
 use super::feeder::{Feeder, first};
-use super::key;
 use super::marshal::Reader;
+use super::pairs::{self, Packer, TOO_LARGE};
 use crate::process::Command;
 use crate::process::folder::Folder;
 use crate::process::session::Process;
 
 /// Maximum bytes of frames that wait for the interpreter to read them.
 const WAITING: usize = 2 << 20;
-/// Maximum bytes of a key and its values in one record.
-const LONGEST: usize = 1 << 30;
-/// Error for pairs that are not accepted.
-const NO_KEY: &str =
-    "its pairs exceed a limit: 16 KiB for integers in keys, 100 levels of tuples, 1 GiB for a key with its values";
 /// Part number which means that the key's hash chooses the part.
 const BY_HASH: u32 = u32::MAX;
 
@@ -42,8 +36,8 @@ impl Interpreter {
         Ok(Self { process: Process::begin(command)?, _folder: folder, inbox: Vec::new() })
     }
 
-    /// Waits for the functions to be loaded, or for `stop`.
-    pub(super) fn loaded(&mut self, observer: &dyn Observer, stop: &AtomicBool) -> Result<(), Failed> {
+    /// Waits for the functions to be loaded, or for `stop`. Returns the file's steps, which are not checked yet.
+    pub(super) fn loaded(&mut self, observer: &dyn Observer, stop: &AtomicBool) -> Result<Option<Graph>, Failed> {
         loop {
             if stop.load(Ordering::Relaxed) {
                 return Err(failed("the job was stopped"));
@@ -51,12 +45,12 @@ impl Interpreter {
             self.exchange(&[])?;
             self.process.take_lines().for_each(|line| observer.log("setup", &line));
             if let Some(frame) = first(&self.inbox).map_err(failed)? {
-                let Loaded { notes } = serde_json::from_slice(frame.payload).unwrap_or_default();
+                let Loaded { notes, graph } = serde_json::from_slice(frame.payload).unwrap_or_default();
                 notes.iter().for_each(|note| observer.note(note));
                 let told = (frame.kind == b'X').then(|| frame.payload.to_vec());
                 let len = frame.len;
                 self.inbox.drain(..len);
-                return told.map_or(Ok(()), |payload| {
+                return told.map_or(Ok(graph), |payload| {
                     let ReportedFailure { what, words, .. } = ReportedFailure::of(&payload);
                     Err(self.process.failed(what, words))
                 });
@@ -91,6 +85,7 @@ impl Interpreter {
 struct Loaded {
     /// Likely mistakes in the file.
     notes: Vec<String>,
+    graph: Option<Graph>,
 }
 
 /// A failure that the code reported.
@@ -171,24 +166,21 @@ pub(super) struct Task<'t> {
     finished: bool,
     counters: Option<Counters>,
     bad: Vec<Bad>,
-    made: Vec<u8>,
+    packer: Packer,
 }
 
 impl<'t> Task<'t> {
-    pub(super) fn new(
-        pool: &'t Pool,
-        mut interpreter: Interpreter,
-        attempt: &Attempt<'t>,
-        observer: &'t dyn Observer,
-    ) -> Self {
+    pub(super) fn new(pool: &'t Pool, mut interpreter: Interpreter, attempt: &Attempt<'t>, feeder: Feeder) -> Self {
         interpreter.process.begin_attempt();
         Self {
             pool,
             interpreter: Some(interpreter),
-            feeder: Feeder::new(attempt),
+            feeder,
             sent: 0,
             name: attempt.to_string(),
-            observer,
+            // Log only the first attempt's messages: later attempts mostly repeat them, and the error holds those of the
+            // last attempt.
+            observer: if attempt.number == 0 { attempt.observer } else { &() },
             logs_traceback: !attempt.job.is_empty(),
             parts: attempt.reduces,
             taken: 0,
@@ -196,7 +188,7 @@ impl<'t> Task<'t> {
             finished: false,
             counters: None,
             bad: Vec::new(),
-            made: Vec::new(),
+            packer: Packer::default(),
         }
     }
 
@@ -235,7 +227,8 @@ impl<'t> Task<'t> {
 
     fn handle_frame(&mut self, kind: u8, payload: &[u8], out: &mut Vec<u8>) -> Result<(), Failed> {
         match kind {
-            b'P' | b'Q' => self.pairs(payload, kind == b'Q', out).ok_or_else(|| failed(NO_KEY)),
+            b'P' | b'Q' => self.pairs(payload, kind == b'Q', out).ok_or_else(|| failed(TOO_LARGE)),
+            b'W' => pairs::write(payload, out).ok_or_else(|| failed("its pairs are invalid")),
             b'O' => {
                 out.extend_from_slice(payload);
                 Ok(())
@@ -274,24 +267,9 @@ impl<'t> Task<'t> {
         if part != BY_HASH && part >= self.parts {
             return None;
         }
-        let parts = self.parts;
-        let (mut record, mut sorted, mut made) = (Vec::new(), Vec::new(), std::mem::take(&mut self.made));
-        Reader(dict).groups(|key, n, bytes| {
-            sorted.clear();
-            let same = key::encode(key, &mut sorted)?;
-            record.clear();
-            packed::number(if part == BY_HASH { packed::part_of(&sorted, parts) } else { part }, parts, &mut record);
-            record.extend_from_slice(&sorted);
-            made.clear();
-            Values { key: (!same).then_some(key), pickled, n, bytes }.write(&mut made);
-            if record.len() + made.len() > LONGEST {
-                return None;
-            }
-            pack(&record, &made, out);
-            Some(())
-        })?;
-        self.made = made;
-        Some(())
+        let part = ((part != BY_HASH).then_some(part), self.parts);
+        Reader(dict)
+            .groups(|key, n, bytes| self.packer.pack(part, key, Values { key: None, side: 0, pickled, n, bytes }, out))
     }
 }
 
@@ -310,7 +288,7 @@ impl Session for Task<'_> {
 
     fn finish(&mut self, out: &mut Vec<u8>) -> Result<Option<Counters>, Failed> {
         if !self.finished {
-            self.feeder.finish();
+            self.feeder.finish().map_err(failed)?;
             self.finished = true;
         }
         self.step(out)?;
@@ -347,10 +325,4 @@ fn bad_record(payload: &[u8]) -> Option<Bad> {
     let (reason, record) = rest.split_at_checked(u32::from_le_bytes(*len) as usize)?;
     let at = usize::try_from(u64::from_le_bytes(*at)).ok()?;
     Some(Bad { at, reason: String::from_utf8_lossy(reason).into_owned(), record: record.to_vec() })
-}
-
-/// Path of the interpreter's program, below the job's files. It has its own folder, since Python prefers files beside a
-/// program to installed modules of the same name.
-pub(super) fn harness(files: &Path) -> PathBuf {
-    files.join(".harness/harness.py")
 }

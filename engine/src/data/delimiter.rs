@@ -38,6 +38,13 @@ impl Delimiter {
         Err(format!("a record delimiter must have 1 to {MOST} bytes, with its escapes"))
     }
 
+    /// The delimiter of one byte.
+    pub(crate) const fn of_byte(byte: u8) -> Self {
+        let mut bytes = [0; MOST];
+        bytes[0] = byte;
+        Self { len: 1, bytes }
+    }
+
     /// The delimiter without escapes.
     pub fn as_bytes(&self) -> &[u8] {
         &self.bytes[..usize::from(self.len)]

@@ -14,7 +14,7 @@ use super::delimiter::Delimiter;
 use super::elements::Marks;
 
 /// UTF-8's byte order mark. Windows programs write it at the start of text files.
-pub(super) const MARK: &[u8] = b"\xef\xbb\xbf";
+pub(crate) const MARK: &[u8] = b"\xef\xbb\xbf";
 
 /// How an input is cut into records.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Default)]
@@ -120,6 +120,11 @@ impl Format {
         matches!(self, Self::Csv(_) | Self::Marked(_))
     }
 
+    /// Whether records are raw bytes, never text.
+    pub(crate) fn is_binary(self) -> bool {
+        matches!(self, Self::Fixed(_)) || self == crate::steps::records::FORMAT
+    }
+
     /// Whether records are lines.
     pub(crate) fn is_lines(self) -> bool {
         matches!(self, Self::Lines | Self::Json)
@@ -170,13 +175,9 @@ impl Format {
         }
     }
 
-    /// The start of an input without its byte order mark, which is not part of the first record. Records of a fixed
-    /// length are binary data and keep it.
+    /// The start of an input without its byte order mark, which is not part of the first record. Binary data keeps it.
     pub(crate) fn unmarked(self, start: &[u8]) -> &[u8] {
-        match self {
-            Self::Fixed(_) => start,
-            _ => start.strip_prefix(MARK).unwrap_or(start),
-        }
+        if self.is_binary() { start } else { start.strip_prefix(MARK).unwrap_or(start) }
     }
 
     /// Length of the complete records at the start of `bytes`, which must begin with a record. 0 if none is complete.

@@ -65,7 +65,7 @@ impl Reading {
             chunk: options.chunk.max(1),
             isa: options.isa,
             encoding: options.encoding,
-            binary: matches!(format, Format::Fixed(_)),
+            binary: format.is_binary(),
             ends_at_cr: false,
             doubts: Arc::default(),
             unchecked: Arc::new(AtomicUsize::new(CHECKED_FIRST)),

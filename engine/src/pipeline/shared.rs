@@ -226,6 +226,7 @@ impl<'r> Shared<'r> {
             spilled_runs,
             spilled_bytes,
             heaviest: lock(&self.heaviest).clone(),
+            steps: Vec::new(),
         };
         let bad = self.bad.lines().map_err(|e| Error::write("list", "the bad records")(e.into()))?;
         Ok(Finished { report, bad })

@@ -25,6 +25,7 @@ use crate::options::{Context, Observer, Options, Phase, Report};
 use crate::pipeline::{Finished, Pipeline, Store, write_error};
 use crate::scratch::{Scratch, Spool};
 use crate::side_files::SideFiles;
+use crate::steps::records;
 use crate::task::{self, ReduceTask, TaskInfo};
 
 /// The user code of a running job or task, with the state that all attempts share.
@@ -282,6 +283,13 @@ impl<'c> Code<'c> {
         mut take: impl FnMut(&[u8]) -> Result<(), Error>,
     ) -> Result<u64, Error> {
         let (mut made, mut count) = (Vec::new(), 0);
+        if self.job.writes_records {
+            written.blocks(|block| {
+                count += records::count(block);
+                take(block)
+            })?;
+            return Ok(count);
+        }
         whole_lines(written, |whole| {
             let (Shape::Text(text), Some(stage)) = (&self.job.shape, of) else {
                 count += memchr::memchr_iter(b'\n', whole).count() as u64;

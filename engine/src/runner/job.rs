@@ -22,9 +22,13 @@ use crate::options::{Context, MAX_ATTEMPTS, MAX_PARTS, MIN_MEMORY, Options, Plan
 use crate::pipeline::{MappingPolicy, check_skipping};
 use crate::scratch::{Folder, Scratch};
 use crate::side_files::{OnScratch, SideFile};
+use crate::steps::{Steps, records};
 use crate::task::{
     self, MapOutput, MapTask, Object, Objects, PartOutput, ReduceTask, TaskInfo, TaskInput, TaskPlan, plan,
 };
+
+/// Maximum number of parts that are chosen by the size of the input.
+const MOST_PARTS_BY_SIZE: u64 = 256;
 
 /// The steps between the mappers and the job's output.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -47,6 +51,14 @@ pub struct RunnerJob {
     pub reduces: Reduces,
     /// Number of parts, if the job sets it; otherwise `Options::reducers` applies, or 1.
     pub parts: Option<u32>,
+    /// Choose the number of parts by the size of the input instead of 1, so that reducers use many cores.
+    pub parts_by_size: bool,
+    /// The input is datasets of [`records`], whatever the options say. Only for [`Shape::Packed`].
+    pub reads_records: bool,
+    /// The code writes the output as [`records`], not as lines. Only for [`Shape::Packed`].
+    pub writes_records: bool,
+    /// Keep the values of a key in input order, also in small jobs of scripts.
+    pub is_stable: bool,
     /// Leave out parts without records.
     pub lazy: bool,
     /// Give each key of the output a folder, with parts that hold its values.
@@ -64,8 +76,22 @@ pub struct RunnerJob {
 impl RunnerJob {
     /// The job over a runner.
     pub fn new(runner: Box<dyn Runner>, shape: Shape, reduces: Reduces, parts: Option<u32>, lazy: bool) -> Self {
-        let (splits_by_key, compression, division, notes, ready) = Default::default();
-        Self { runner, shape, reduces, parts, lazy, splits_by_key, compression, division, notes, ready }
+        Self {
+            runner,
+            shape,
+            reduces,
+            parts,
+            parts_by_size: false,
+            reads_records: false,
+            writes_records: false,
+            is_stable: false,
+            lazy,
+            splits_by_key: false,
+            compression: None,
+            division: Division::default(),
+            notes: Vec::new(),
+            ready: Mutex::new(false),
+        }
     }
 
     /// Prepares the runner at the first call.
@@ -78,8 +104,10 @@ impl RunnerJob {
         Ok(())
     }
 
-    pub(crate) fn parts(&self, options: &Options) -> u32 {
-        self.parts.or(options.reducers).unwrap_or(1)
+    /// Number of parts for `bytes` bytes of input.
+    fn parts(&self, options: &Options, bytes: u64) -> u32 {
+        let by_size = || bytes.div_ceil(super::even_share(bytes)).clamp(1, MOST_PARTS_BY_SIZE) as u32;
+        self.parts.or(options.reducers).unwrap_or_else(|| if self.parts_by_size { by_size() } else { 1 })
     }
 
     /// Format of the input's records.
@@ -89,6 +117,7 @@ impl RunnerJob {
             Shape::Packed => Format::Lines,
         };
         match options.format.unwrap_or(own) {
+            _ if self.reads_records => records::FORMAT,
             Format::Json if !self.runner.parses() => Format::Lines,
             format => format,
         }
@@ -100,7 +129,7 @@ impl RunnerJob {
 
     pub(crate) fn check(&self, options: &Options) -> Result<(), Error> {
         let fail = |m: String| Err(Error::Usage(m));
-        let parts = self.parts(options);
+        let parts = self.parts(options, 0);
         match options.format {
             Some(format @ (Format::Whole | Format::Fixed(_) | Format::Nul)) if matches!(self.shape, Shape::Text(_)) => {
                 fail(format!("scripts read lines, not records of format {format}"))
@@ -213,7 +242,8 @@ impl Job for RunnerJob {
         self.check(options)?;
         let mut sources = Sources::new(inputs.to_vec(), self.reading(options))?;
         let units = self.tasks(&mut sources, threads, &AtomicBool::new(false))?.len() as u64;
-        let parts = if self.reduces == Reduces::None { units as u32 } else { self.parts(options) };
+        let parts =
+            if self.reduces == Reduces::None { units as u32 } else { self.parts(options, sources.known_bytes()) };
         Ok(describe(&sources, (units, parts), self.shuffle(), options, threads))
     }
 
@@ -234,7 +264,7 @@ impl Job for RunnerJob {
         let splits = self.tasks(&mut sources, context.exec.threads(), context.stop)?;
         let parts = match self.reduces {
             Reduces::None => plan::check_parts_of_maps(splits.len()).map(|()| splits.len() as u32)?,
-            _ => self.parts(options),
+            _ => self.parts(options, sources.known_bytes()),
         };
         // All parts are open at once, or wait for their turn on the stream.
         if self.reduces != Reduces::None || matches!(target, Target::Writer(_)) {
@@ -249,6 +279,10 @@ impl Job for RunnerJob {
         code.orders_ties = self.orders_ties(sources.known_bytes());
         let done = code.run(&Local(&sources, &splits), parts, &output)?;
         output.publish(app, Vec::new(), done, context)
+    }
+
+    fn steps(&self, options: &Options, context: &Context<'_>) -> Result<Option<Steps>, Error> {
+        self.runner.steps(&options.scratch, context)
     }
 
     fn attempts(&self) -> Option<u32> {
@@ -269,8 +303,12 @@ impl Job for RunnerJob {
 
     fn divide(&self, objects: &[Object], options: &Options, target: u64) -> Result<TaskPlan, Error> {
         self.check(options)?;
-        let parts = if self.reduces == Reduces::None { 0 } else { self.parts(options) };
         let all = objects.iter().map(|object| object.len).sum();
+        let parts = if self.reduces == Reduces::None { 0 } else { self.parts(options, all) };
+        // The first bytes of a dataset may look like text that must be read from its start.
+        let divisible = |object: &Object| Object { stream: Some(false), ..object.clone() };
+        let datasets = self.reads_records.then(|| Vec::from_iter(objects.iter().map(divisible)));
+        let objects = datasets.as_deref().unwrap_or(objects);
         let target = if self.orders_ties(all) { ties::MOST_BYTES } else { self.division.bytes(all, target) };
         let plan = plan::plan_splits(objects, (self.format(options), parts), self.division.combines, options, target)?;
         // In a shared task, each file's mapper gets the number of its file as its task number. That is right only if no

@@ -86,6 +86,8 @@ impl<'m> Mapped<'m> {
                 let ((input, offset), before) = base;
                 let name = &self.input.names()[input as usize];
                 *place = match code.format() {
+                    // The user does not know the files of a dataset.
+                    _ if code.job.reads_records => String::new(),
                     format if format.is_lines() => {
                         format!(" in {name} near byte {}", (offset + work.read()).saturating_sub(before))
                     }
@@ -121,7 +123,9 @@ impl<'m> Mapped<'m> {
             let at = |offset| (chunk.input(), offset);
             match (&self.code.job.shape, chunk.format()) {
                 (Shape::Text(text), _) => fed_text(&text.fed, chunk, &mut made, take),
-                (Shape::Packed, format) if format.is_lines() => take(at(chunk.offset()), chunk.bytes()),
+                (Shape::Packed, format) if format.is_lines() || self.code.job.reads_records => {
+                    take(at(chunk.offset()), chunk.bytes())
+                }
                 (Shape::Packed, Format::Csv(csv)) if self.code.job.runner.parses() => rows.push(csv, chunk, take),
                 (Shape::Packed, _) => chunk.records().try_for_each(|record| {
                     made.clear();

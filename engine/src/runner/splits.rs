@@ -3,8 +3,9 @@
 use std::sync::atomic::AtomicBool;
 
 use super::text::{Fed, PairFields, lines};
-use crate::data::chunk::{Chunk, Csv, InputId};
+use crate::data::chunk::{Chunk, Csv, Format, InputId};
 use crate::data::csv::Columns;
+use crate::data::format::MARK;
 use crate::data::input_source::InputSource;
 use crate::data::source::{Loader, Sources, Split, Visit};
 use crate::error::Error;
@@ -154,10 +155,15 @@ impl Rows {
 }
 
 /// Passes the records of a chunk to `take` as lines, which mappers of text read. A record that contains line feeds
-/// becomes several lines.
+/// becomes several lines. A whole file is passed on unchanged.
 pub(super) fn fed_text(fed: &Fed, chunk: &Chunk<'_>, made: &mut Vec<u8>, take: &mut TakeAt<'_>) -> Result<(), Error> {
     let (bytes, is_lines) = (chunk.bytes(), chunk.format().is_lines());
     let at = |offset| (chunk.input(), offset);
+    if chunk.format() == Format::Whole {
+        // A chunk begins after the byte order mark.
+        take(at(0), &MARK[..MARK.len().min(chunk.offset() as usize)])?;
+        return take(at(chunk.offset()), bytes);
+    }
     if is_lines && *fed == Fed::Lines && memchr::memchr(b'\r', bytes).is_none() {
         take(at(chunk.offset()), bytes)?;
         // The last line of a file may lack its line feed, but scripts always get one.
@@ -223,7 +229,6 @@ impl Fed {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::app::Format;
 
     /// What a mapper that parses reads of a split, after the lengths of its records.
     fn read(text: &[u8], split: std::ops::Range<usize>, size: usize) -> Vec<String> {

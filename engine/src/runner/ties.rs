@@ -29,7 +29,7 @@ impl RunnerJob {
         let division = &self.division;
         let by_files = !division.combines && division.lines.is_none();
         let whole = bytes <= division.bytes(bytes, MOST_BYTES).clamp(LEAST_SPLIT, MOST_BYTES);
-        matches!(self.shape, Shape::Text(_)) && self.reduces != Reduces::None && by_files && whole
+        matches!(self.shape, Shape::Text(_)) && self.reduces != Reduces::None && !self.is_stable && by_files && whole
     }
 }
 

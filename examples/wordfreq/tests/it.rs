@@ -37,7 +37,7 @@ fn help_and_errors_have_the_name_of_the_program() {
     let apps = text(&wordfreq(&["apps"]).stdout);
     let own: Vec<&str> = apps
         .lines()
-        .filter(|line| !["python ", "streaming ", "wasm "].iter().any(|app| line.starts_with(app)))
+        .filter(|line| !["mrjob ", "python ", "streaming ", "wasm "].iter().any(|app| line.starts_with(app)))
         .collect();
     assert_eq!(own.len(), 1, "{apps}");
     assert_eq!(own[0].split_whitespace().collect::<Vec<_>>(), ["hashtags", "Count", "hashtags"]);

@@ -2,6 +2,8 @@
 //! sandbox itself is in `gristmill_code`. `portable` frees a submission from files that only the user's machine has.
 
 use clap::{ArgMatches, Command};
+#[cfg(feature = "scripts")]
+use gristmill_code::{python, streaming, streaming::mrjob};
 use gristmill_engine::registry::Entry;
 use gristmill_proto::v1 as api;
 
@@ -82,11 +84,13 @@ pub(super) fn of_worker(here: &[Entry], of: &ArgMatches, slots: u32, rest: u64) 
     }
     let chosen = here.iter().filter_map(|entry| match entry.name() {
         #[cfg(feature = "scripts")]
-        gristmill_code::streaming::NAME | gristmill_code::python::NAME if flags.processes == Processes::Never => None,
+        streaming::NAME | python::NAME | mrjob::NAME if flags.processes == Processes::Never => None,
         #[cfg(feature = "scripts")]
-        gristmill_code::streaming::NAME => Some(gristmill_code::streaming::entry(Some(policy.clone()))),
+        streaming::NAME => Some(streaming::entry(Some(policy.clone()))),
         #[cfg(feature = "scripts")]
-        gristmill_code::python::NAME => Some(gristmill_code::python::entry(Some(policy.clone()))),
+        python::NAME => Some(python::entry(Some(policy.clone()))),
+        #[cfg(feature = "scripts")]
+        mrjob::NAME => Some(mrjob::entry(Some(policy.clone()))),
         #[cfg(feature = "wasm")]
         gristmill_code::wasm::NAME => Some(gristmill_code::wasm::entry(Some(memory))),
         _ => Some(entry.clone()),
@@ -110,13 +114,12 @@ pub(super) fn portable(
     (entry, of): (&Entry, &ArgMatches),
     arguments: &mut Vec<String>,
 ) -> Result<Vec<api::AppFile>, Failure> {
-    use gristmill_code::{python, streaming};
     let tell = |note: &String| super::super::say(&format!("{}: {note}", super::super::program()));
     match entry.name() {
         streaming::NAME if entry.brings_code() => {
             streaming::inline_settings(of, arguments).map_err(Failure::Usage)?.iter().for_each(tell);
         }
-        python::NAME if entry.brings_code() => {
+        python::NAME | mrjob::NAME if entry.brings_code() => {
             let packed =
                 python::pack::pack(of, gristmill_cluster::control::limits::FILE_BYTES).map_err(Failure::Usage)?;
             packed.notes.iter().for_each(tell);

@@ -1,10 +1,11 @@
 //! `submit`: sends a job to a cluster, and follows it to its end. An app is either built into this program or was
 //! pushed to the cluster.
 
+mod follow;
 mod local;
+mod steps;
 
 use std::ffi::OsString;
-use std::io::{self, IsTerminal as _};
 
 use clap::parser::ValueSource;
 use clap::{ArgMatches, Args as _, Command, FromArgMatches as _, value_parser};
@@ -22,18 +23,12 @@ use super::super::failure::Failure;
 use super::super::flags::Codec;
 use super::super::{say, stdout, tree};
 use super::at::At;
-use super::bars::Bars;
 use super::bearer::Client;
 use super::call::{WITHIN, block_on, deadline, interrupts, patience};
-use gristmill_engine::sizes::{Size, counted, grouped};
+use follow::Detail;
+pub(super) use follow::watch;
+use gristmill_engine::sizes::Size;
 use gristmill_server::answer;
-use gristmill_server::trace::report::state;
-
-/// Attempts in a row to reconnect while a job is followed.
-const RECONNECTS: u32 = 60;
-
-/// Errors that a retry cannot fix.
-const FATAL: [tonic::Code; 3] = [tonic::Code::NotFound, tonic::Code::PermissionDenied, tonic::Code::Unauthenticated];
 
 /// Text of the error for an app that no worker offers.
 const NOBODY: &str = "no worker offers";
@@ -150,8 +145,8 @@ pub(crate) fn command(program: &str, apps: &[Entry]) -> Result<Command, Failure>
 fn arguments(entry: &Entry, of: &ArgMatches) -> Vec<String> {
     let mut flags = Vec::new();
     let mut values = Vec::new();
-    // Inputs that are named by an app's flag are inputs of the job, not arguments of the app.
-    for arg in entry.command().get_arguments().filter(|arg| arg.get_id() != MORE_INPUT) {
+    // Some flags of apps, such as those that name inputs, are about the job.
+    for arg in entry.command().get_arguments().filter(|arg| !arg.get_id().as_str().starts_with("job.")) {
         let name = arg.get_id().as_str();
         if of.value_source(name) != Some(ValueSource::CommandLine) {
             continue;
@@ -214,8 +209,12 @@ pub(super) fn submit(program: &str, apps: &[Entry], pushed: Option<Pushed>, of: 
     let Some((name, of)) = of.subcommand() else { return Ok(()) };
     let Some(entry) = apps.iter().find(|entry| entry.name() == name) else { return Ok(()) };
     let flags = SubmitFlags::from_arg_matches(of)?;
+    let steps = steps::find(program, (entry, of), &flags, pushed.is_some())?;
     let mut spec = spec((entry, of), &flags, pushed)?;
     spec.then = super::chain::follow(program, apps, &flags.then, &flags.at)?.map(Box::new);
+    if let Some(steps) = steps {
+        return steps.submit(program, entry, spec, flags);
+    }
     let key = flags.submission_key.unwrap_or_else(key);
     submit_spec(program, flags.at, api::SubmitRequest { key, spec: Some(spec) }, flags.detach)
 }
@@ -290,13 +289,16 @@ pub(super) fn follower(apps: &[Entry], of: &ArgMatches, at: &At) -> Result<api::
         let text = "put --then, --detach, --submission-key and cluster flags outside of the quoted arguments of --then";
         return Err(Failure::Usage(text.into()));
     }
+    if steps::find(&super::super::program(), (entry, of), &flags, false)?.is_some() {
+        return Err(Failure::Usage("on a cluster, a job with steps cannot follow --then; submit it on its own".into()));
+    }
     flags.at = at.clone();
     spec((entry, of), &flags, None)
 }
 
 fn refused(request: &api::SubmitRequest, why: &str) -> Failure {
     let app = request.spec.as_ref().and_then(|spec| spec.app.as_ref());
-    let runs = app.is_some_and(|app| ["streaming", "python"].contains(&app.name.as_str()));
+    let runs = app.is_some_and(|app| ["streaming", "python", "mrjob"].contains(&app.name.as_str()));
     let hint = match runs && why.contains(NOBODY) {
         true => "; workers run streaming and python apps only if started with --processes",
         false => "",
@@ -308,17 +310,27 @@ fn refused(request: &api::SubmitRequest, why: &str) -> Failure {
 fn submit_spec(program: &str, at: At, request: api::SubmitRequest, detach: bool) -> Result<(), Failure> {
     let channel = at.channel()?;
     let mut interrupts = interrupts()?;
-    let done = block_on(async {
-        tokio::select! {
-            done = send(program, &channel, &request) => done,
-            _ = interrupts.recv() => Err(Failure::Detached(format!("`{program} jobs` shows whether the job was submitted"))),
-        }
-    })?;
+    let done = submitted(program, &channel, &request, &mut interrupts)?;
     if detach {
         return stdout::print(done.job + "\n");
     }
     say(&format!("{program}: job {} {}", done.job, if done.existed { "was already submitted" } else { "submitted" }));
-    follow(program, &channel, &done.job, false, &mut interrupts)
+    follow::follow(program, &channel, &done.job, Detail::States, &mut interrupts)
+}
+
+/// Submits a job, unless Ctrl-C comes first.
+fn submitted(
+    program: &str,
+    channel: &Client,
+    request: &api::SubmitRequest,
+    interrupts: &mut Signal,
+) -> Result<api::SubmitResponse, Failure> {
+    block_on(async {
+        tokio::select! {
+            done = send(program, channel, request) => done,
+            _ = interrupts.recv() => Err(Failure::Detached(format!("`{program} jobs` shows whether the job was submitted"))),
+        }
+    })
 }
 
 /// Sends a submission. Retries while a leader is elected: the key makes sure that the job is submitted only once.
@@ -357,116 +369,5 @@ async fn send(program: &str, channel: &Client, request: &api::SubmitRequest) -> 
             }
             Err(_) => tokio::time::sleep(std::time::Duration::from_millis(200)).await,
         }
-    }
-}
-
-/// Follows a job to its end, and fails if the job fails. With `tell`, prints every update, not only new states.
-pub(super) fn watch(program: &str, channel: Client, job: &str, tell: bool) -> Result<(), Failure> {
-    // Reports a missing cluster at once, and turns a short id into the whole one. `follow` retries after other errors.
-    let mut client = JobsClient::new(channel.clone());
-    let asked = client.get(answer::request(api::GetJobRequest { job: job.into() }, WITHIN));
-    let job = match block_on(async { Ok(answer::within(deadline(WITHIN)?, asked).await) })? {
-        Err(e @ Error::NotSent(_)) => return Err(Failure::Cluster(e.to_string())),
-        found => found.map_or_else(|_| job.into(), |status| status.id),
-    };
-    follow(program, &channel, &job, tell, &mut interrupts()?)
-}
-
-/// Like [`watch`], for a cluster that has answered before. Ctrl-C ends the command, not the job.
-fn follow(program: &str, channel: &Client, job: &str, tell: bool, interrupts: &mut Signal) -> Result<(), Failure> {
-    let bars = io::stderr().is_terminal().then(Bars::new);
-    let ended = async {
-        let mut client = JobsClient::new(channel.clone());
-        let (mut last, mut lost) = (None, 0);
-        loop {
-            let request = api::WatchJobRequest { job: job.to_string() };
-            let mut failed = match client.watch(request).await {
-                Ok(answers) => {
-                    let mut answers = answers.into_inner();
-                    loop {
-                        match answers.message().await {
-                            Ok(Some(now)) => {
-                                lost = 0;
-                                match &bars {
-                                    Some(bars) => bars.show(&state(&now), &now),
-                                    None => show(program, &now, last.as_ref(), tell),
-                                }
-                                if now.state() >= api::JobState::Completed {
-                                    return Ok(now);
-                                }
-                                last = Some(now);
-                            }
-                            Ok(None) => break None,
-                            Err(status) => break Some(status),
-                        }
-                    }
-                }
-                Err(status) => Some(status),
-            };
-            lost += 1;
-            let fatal = failed.as_ref().is_some_and(|status| FATAL.contains(&status.code()));
-            if fatal || lost > RECONNECTS {
-                let why =
-                    failed.take().map_or_else(|| "the connection was closed".to_string(), |s| s.message().to_string());
-                return Err(Failure::Cluster(why));
-            }
-            tokio::time::sleep(std::time::Duration::from_millis(500)).await;
-        }
-    };
-    let ended = block_on(async {
-        tokio::select! {
-            ended = ended => ended,
-            _ = interrupts.recv() => Err(Failure::Detached(format!(
-                "job {job} keeps running: follow it with `{program} job watch {job}`, or end it with \
-                 `{program} job cancel {job}`"
-            ))),
-        }
-    })?;
-    drop(bars);
-    match (ended.state(), ended.error) {
-        (api::JobState::Completed, _) => {
-            super::notes::print(program, channel.clone(), job)?;
-            let output = ended.spec.map(|spec| spec.output).unwrap_or_default();
-            say(&format!("{program}: wrote {} to {output}", counted(ended.output_records, "record")));
-            let counters: Vec<String> =
-                ended.counters.iter().map(|(name, n)| format!("{name} {}", grouped(*n))).collect();
-            if !counters.is_empty() {
-                say(&format!("{program}: {}", counters.join(", ")));
-            }
-            if ended.next.is_empty() {
-                return Ok(());
-            }
-            say(&format!("{program}: continuing with job {}", ended.next));
-            follow(program, channel, &ended.next, tell, interrupts)
-        }
-        (_, Some(error)) => {
-            let has_code = ended.spec.and_then(|spec| spec.app).is_some_and(|app| !app.files.is_empty());
-            // The masters' advice is part of the replicated state, so it cannot be changed there.
-            let next_step = match has_code {
-                true => error.next_step.replacen("retry the job", "submit it again (a retry runs the old code)", 1),
-                false => error.next_step,
-            };
-            Err(Failure::Job { message: error.message, next_step })
-        }
-        (state, None) => {
-            let state = state.as_str_name().trim_start_matches("JOB_STATE_").to_lowercase();
-            let message = format!("the job ended in state '{state}'");
-            Err(Failure::Job { message, next_step: String::new() })
-        }
-    }
-}
-
-/// Prints a line for each new state, or with `tell` for each update.
-fn show(program: &str, now: &api::JobStatus, last: Option<&api::JobStatus>, tell: bool) {
-    let counts = |counts: Option<&api::TaskCounts>| counts.map_or((0, 0), |c| (c.done, c.total));
-    let ((maps, all_maps), (parts, all_parts)) = (counts(now.maps.as_ref()), counts(now.reduces.as_ref()));
-    let line = format!("{program}: {:<10} map {maps}/{all_maps}, reduce {parts}/{all_parts}", state(now));
-    if tell || last.is_none_or(|last| last.state != now.state) {
-        say(&line);
-    }
-    // Print why the job waits, if the reason has changed.
-    if let Some(waits) = now.notices.first().filter(|waits| last.and_then(|last| last.notices.first()) != Some(*waits))
-    {
-        say(&format!("{program}: waiting: {waits}"));
     }
 }

@@ -10,7 +10,7 @@ use gristmill_engine::registry::Entry;
 use gristmill_engine::runner::normalise_flags::{self, STREAMING};
 
 use super::super::failure::Failure;
-use super::super::run::{self, PreparedJob};
+use super::super::run::{self, PreparedJob, UnlistedJob};
 use super::super::{inputs, say};
 use super::counters;
 use super::log::{JOB, JobLog, STREAM_JOB, record};
@@ -65,18 +65,18 @@ pub(super) fn run(
         flags => flags,
     };
     let matches = here(hdfs, flags).map_err(Failure::Usage).and_then(|flags| parsed(program, tree, hdfs, flags));
-    let mut job = match matches.and_then(|matches| checked(PreparedJob::new(entry, &matches)?)) {
+    let mut job = match matches.and_then(|matches| checked(UnlistedJob::new(entry, &matches)?.list()?)) {
         Ok(job) => job,
         Err(Failure::Arguments(e)) if !e.use_stderr() => return Err(e.into()),
         Err(e) => return Err(not_begun(&e)),
     };
     if job.flags.wants_own_report() {
-        return run::run_prepared(program, entry.name(), job, None);
+        return run::run_prepared(program, job, None);
     }
     let log = JobLog::begin(!job.flags.talks());
     job.notes().iter().for_each(|note| log.info(STREAM_JOB, note));
     let read = job.listing.inputs.iter().map(|input| input.len).sum();
-    let report = job.run(entry.name(), &log).map_err(|e| failed(&log, &e))?;
+    let report = job.run(&log).map_err(|e| failed(&log, &e))?;
     log.info(JOB, &format!("Job {} completed successfully", log.job()));
     log.info(JOB, &counters::text(&report, read));
     let output = job.flags.folder().map(|path| hdfs.url(path)).unwrap_or_default();
@@ -86,7 +86,7 @@ pub(super) fn run(
 
 /// Rejects a job without `-input` or `-output`, or whose output exists, as Hadoop Streaming does.
 fn checked(job: PreparedJob) -> Result<PreparedJob, Failure> {
-    if job.flags.input.is_empty() && job.flags.inputs_from.is_none() {
+    if !job.flags.has_inputs() {
         return Err(Failure::Usage("-input is missing".into()));
     }
     let folder = job.flags.folder().ok_or_else(|| Failure::Usage("-output is missing".into()))?;
@@ -112,6 +112,9 @@ fn parsed(program: &str, tree: &mut Command, hdfs: &Hdfs, flags: Vec<OsString>) 
     let matches = of_app.ok_or_else(|| Failure::Bug("the flags of a job were not parsed".into()))?;
     if let Some(word) = matches.get_one::<OsString>("job.input") {
         return Err(Failure::Usage(format!("unexpected argument {}; name inputs with -input", word.display())));
+    }
+    if matches.contains_id("job.then") {
+        return Err(Failure::Usage("hadoop runs one job at a time; use run streaming for --then".into()));
     }
     #[cfg(feature = "cluster")]
     if matches.contains_id("job.context") {

@@ -83,8 +83,8 @@ fn every_app_is_tested_by_at_least_two_jobs() {
         .lines()
         .take_while(|line| !line.trim().is_empty());
     let mut seen = 0;
-    // Apps with user code are tested in `usercode`.
-    let elsewhere = |app: &&str| !["help", "python", "streaming", "wasm"].contains(app);
+    // Apps with user code are tested in `usercode` and `mrjob`.
+    let elsewhere = |app: &&str| !["help", "mrjob", "python", "streaming", "wasm"].contains(app);
     for app in apps.filter_map(|line| line.split_whitespace().next()).filter(elsewhere) {
         let tested = JOBS.iter().filter(|job| job.split(' ').next() == Some(app)).count();
         assert!(tested >= 2, "JOBS has {tested} jobs of {app}");

@@ -1,0 +1,212 @@
+//! A job's Python file with its interpreter, packages and shipped files: the flags that name them, their copies on
+//! this machine, and commands that run the interpreter in the sandbox. `run python` and `run mrjob` share it.
+
+use std::collections::BTreeMap;
+use std::ffi::OsString;
+use std::path::{Path, PathBuf};
+use std::sync::atomic::{AtomicBool, Ordering};
+
+use gristmill_engine::error::Error;
+use gristmill_engine::job::Context;
+use gristmill_engine::registry::Files;
+use gristmill_engine::runner::{Failed, Trouble};
+
+use super::environment::{self, Python, Source};
+use super::{PACKED, wheels};
+use crate::process::folder::{self, Shipped, TMP};
+use crate::process::session::Process;
+use crate::process::{self, Command, Place, archive};
+use crate::sandbox::flags::SandboxFlags;
+
+/// The folder for packages from wheels, within the job's files.
+const WHEELS: &str = ".wheels";
+/// The folder for our own Python files. They are not beside the job's, since Python prefers files beside a program to
+/// installed modules of the same name.
+const OURS: &str = ".harness";
+/// Maximum bytes that an interpreter may print when it is asked for its version.
+const PROBE_BYTES: usize = 8 << 10;
+
+// A documentation comment here would replace the help of the app.
+#[derive(Clone, Debug, clap::Args)]
+pub(crate) struct ScriptFlags {
+    /// Python file of the job
+    #[arg(id = "python.script", value_name = "SCRIPT.py")]
+    pub(crate) script: PathBuf,
+    /// Python interpreter, version 3.8 or newer; submit ships its virtual environment
+    #[arg(long, value_name = "COMMAND", default_value = "python3")]
+    pub(super) python: String,
+    /// Folder with wheels of the packages that the file imports; nothing is downloaded
+    #[arg(long, value_name = "DIR")]
+    requirements: Option<PathBuf>,
+    /// File to ship, which the code can import or read from its folder; may be given several times
+    #[arg(long, value_name = "FILE")]
+    file: Vec<PathBuf>,
+    /// Files to ship, separated by commas; FILE#NAME renames a file
+    #[arg(long, value_name = "FILES", value_delimiter = ',')]
+    pub(crate) files: Vec<String>,
+    /// Archives (zip, tar, tar.gz) to unpack beside the file, separated by commas; each becomes a folder with the
+    /// archive's name, or NAME with FILE#NAME. --python may name an interpreter in one
+    #[arg(long, value_name = "FILES", value_delimiter = ',')]
+    pub(crate) archives: Vec<String>,
+}
+
+impl ScriptFlags {
+    /// The name of the job's file, without its folder.
+    pub(crate) fn name(&self) -> String {
+        self.script.file_name().map(|name| name.to_string_lossy().into_owned()).unwrap_or_default()
+    }
+
+    /// The job's file, and the files that are shipped with it.
+    pub(crate) fn shipped(&self) -> Result<Vec<Shipped>, String> {
+        let mut shipped = folder::shipped(&self.file, &self.files, &self.archives)?;
+        if !shipped.iter().any(|file| file.name == self.name()) {
+            shipped.push(Shipped::new(self.name(), self.script.clone()));
+        }
+        Ok(shipped)
+    }
+
+    /// The paths of all files and folders that tasks need.
+    pub(crate) fn paths(&self) -> Result<Vec<String>, String> {
+        let shipped = self.shipped()?;
+        let paths = shipped.iter().map(|file| &file.path).chain(&self.requirements);
+        Ok(paths.map(|path| path.to_string_lossy().into_owned()).collect())
+    }
+}
+
+/// Our own Python files, by their names. The first is the program that interpreters run.
+pub(crate) type Programs = &'static [(&'static str, &'static str)];
+
+/// Where the parts of a job's Python code are, before it runs.
+pub(crate) struct Installation {
+    /// Name of the job's file.
+    pub(crate) name: String,
+    programs: Programs,
+    shipped: Vec<Shipped>,
+    /// Wheels with packages that it imports.
+    wheels: Vec<PathBuf>,
+    /// The value of `--python`, and where that interpreter is.
+    python: String,
+    source: Source,
+}
+
+impl Installation {
+    /// Finds the files that the flags name.
+    pub(crate) fn new(flags: &ScriptFlags, programs: Programs, files: Files<'_>) -> Result<Self, String> {
+        let (mut shipped, mut python) = (flags.shipped()?, flags.python.clone());
+        let source = match (environment::shipped_with(&python, &shipped), files) {
+            (Some((file, path)), _) if file.unpack => Source::Archive(path),
+            (_, Files::Copies(all)) => all.get(PACKED).cloned().map_or(Source::Machine, Source::Packed),
+            _ => Source::Machine,
+        };
+        shipped.retain(|file| file.name != PACKED);
+        if let Files::Here = files {
+            // Interpreters work in other folders, so the path must be absolute.
+            if matches!(source, Source::Machine)
+                && python.contains('/')
+                && let Ok(whole) = std::path::absolute(&python)
+            {
+                python = whole.to_string_lossy().into_owned();
+            }
+            let script = flags.script.display();
+            if !std::fs::metadata(&flags.script).map_err(|e| format!("cannot read {script}: {e}"))?.is_file() {
+                return Err(format!("{script} is not a Python file"));
+            }
+        }
+        folder::find(&mut shipped, files)?;
+        let wheels = match (&flags.requirements, files) {
+            (None, _) | (_, Files::Elsewhere) => Vec::new(),
+            (Some(folder), Files::Here) => wheels::below(folder)?,
+            (Some(folder), Files::Copies(all)) => wheels::among(folder, folder::copies_of(folder, all)?)?,
+        };
+        Ok(Self { name: flags.name(), programs, shipped, wheels, python, source })
+    }
+
+    /// Copies everything into a new folder below `folder`, and chooses the interpreter.
+    pub(crate) fn prepare(
+        &self,
+        sandbox: &SandboxFlags,
+        folder: &Path,
+        context: &Context<'_>,
+    ) -> Result<(Place, Launcher), Error> {
+        let (here, mut room) = Place::new(sandbox, &self.shipped, folder, context)?;
+        let files = here.files.shipped();
+        for (name, text) in self.programs {
+            let path = files.join(OURS).join(name);
+            let written = std::fs::create_dir_all(files.join(OURS)).and_then(|()| std::fs::write(&path, text));
+            written.map_err(|source| Error::Write { action: "write", path, source })?;
+        }
+        for wheel in &self.wheels {
+            archive::unpack("wheel.whl", wheel, &files.join(WHEELS), &mut room)?;
+        }
+        let probe = |python: &str| {
+            let folder = here.files.attempt()?;
+            let words = [python, "-I", "-c", environment::PROBE].map(String::from).into();
+            let command = here.command(sandbox, words, environment(folder.path()), folder.path());
+            match output(&command, PROBE_BYTES, context.stop) {
+                Err(Trouble::Job(error)) => Err(error),
+                out => Ok(String::from_utf8_lossy(&out.unwrap_or_default()).into_owned()),
+            }
+        };
+        let python = self.source.prepare(&self.python, &files, &mut room, &probe)?;
+        let program = files.join(OURS).join(self.programs.first().map_or("", |program| program.0));
+        Ok((here, Launcher { python, program, script: files.join(&self.name) }))
+    }
+}
+
+/// Starts our program with the job's interpreter.
+pub(crate) struct Launcher {
+    python: Python,
+    program: PathBuf,
+    /// The copy of the job's file.
+    script: PathBuf,
+}
+
+impl Launcher {
+    /// The command that `build` makes of the words that run our program. Its first argument is the job's file.
+    pub(crate) fn command(&self, arguments: &[String], build: impl FnOnce(Vec<String>) -> Command) -> Command {
+        let [program, script] = [&self.program, &self.script].map(|path| path.display().to_string());
+        let mut command = build([&[self.python.base.clone(), program, script], arguments].concat());
+        command.words[0].clone_from(&self.python.program);
+        command
+    }
+}
+
+/// Variables of every interpreter. With a fixed hash seed, sets have the same order on every machine, and jobs the same
+/// result.
+pub(crate) const VARIABLES: [(&str, &str); 3] =
+    [("PYTHONHASHSEED", "0"), ("PYTHONDONTWRITEBYTECODE", "1"), ("PYTHONUTF8", "1")];
+
+/// The environment of an interpreter that works in `folder`.
+pub(crate) fn environment(folder: &Path) -> Vec<(OsString, OsString)> {
+    let mut all: BTreeMap<OsString, OsString> = process::inherited();
+    all.insert("TMPDIR".into(), folder.join(TMP).into());
+    all.extend(VARIABLES.map(|(name, value)| (name.into(), value.into())));
+    process::with_path(folder, all)
+}
+
+/// Runs a command without input to its end, and returns its output of at most `most` bytes.
+pub(crate) fn output(command: &Command, most: usize, stop: &AtomicBool) -> Result<Vec<u8>, Trouble> {
+    let (mut process, mut out) = (Process::begin(command)?, Vec::new());
+    while !stop.load(Ordering::Relaxed) {
+        let has_ended = process.finish(&mut out)?.is_some();
+        if out.len() > most {
+            return Err(Failed { what: format!("it printed more than {most} bytes"), words: Vec::new() }.into());
+        }
+        if has_ended {
+            return Ok(out);
+        }
+    }
+    Err(Error::Interrupted.into())
+}
+
+/// The error for a job's file that cannot be loaded. Logs the last lines that its interpreter printed.
+pub(crate) fn unloaded(name: &str, trouble: Trouble, context: &Context<'_>) -> Error {
+    match trouble {
+        _ if context.stop.load(Ordering::Relaxed) => Error::Interrupted,
+        Trouble::Job(error) => error,
+        Trouble::Code(Failed { what, words }) => {
+            words.iter().for_each(|line| context.observer.log(name, line));
+            Error::Usage(format!("{name} cannot be loaded: {what}"))
+        }
+    }
+}

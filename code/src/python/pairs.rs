@@ -1,0 +1,137 @@
+//! The pairs between the steps of a job. Each is a record of a dataset: its key and its value in marshal's format. A
+//! value of type bytes stands for a pickled list of the real value.
+//!
+//! [`Unmapped`] passes such pairs to the shuffle without an interpreter.
+
+use gristmill_engine::runner::packed::{self, pack};
+use gristmill_engine::runner::{Counters, Failed, Session};
+use gristmill_engine::steps::records;
+
+use super::feeder::DAMAGED;
+use super::feeder::value::Values;
+use super::key;
+use super::marshal::{Reader, mark};
+
+/// Appends the records of a list in which keys and values alternate; `None` if it is no such list.
+pub(super) fn write(list: &[u8], out: &mut Vec<u8>) -> Option<()> {
+    let mut reader = Reader(list.strip_prefix(&[mark::LIST])?);
+    for _ in 0..reader.len()? / 2 {
+        let start = reader.0;
+        let len = reader.value()?.len() + reader.value()?.len();
+        records::write(&start[..len], out);
+    }
+    reader.0.is_empty().then_some(())
+}
+
+/// The key and the value of a record; `None` if it has anything else.
+pub(super) fn split(record: &[u8]) -> Option<(&[u8], &[u8])> {
+    let mut reader = Reader(record);
+    let pair = (reader.value()?, reader.value()?);
+    reader.0.is_empty().then_some(pair)
+}
+
+/// Turns keys with their values into the packed records of a mapper.
+#[derive(Default)]
+pub(super) struct Packer {
+    sorted: Vec<u8>,
+    key: Vec<u8>,
+    value: Vec<u8>,
+}
+
+/// Maximum bytes of a key and its values in one record.
+const LONGEST: usize = 1 << 30;
+/// Error for pairs that are not accepted.
+pub(super) const TOO_LARGE: &str =
+    "its pairs exceed a limit: 16 KiB for integers in keys, 100 levels of tuples, 1 GiB for a key with its values";
+
+impl Packer {
+    /// Appends a record for one of `parts` parts: `part`, or else the one that the key's hash chooses. `None` if the key
+    /// or the record is too large.
+    pub(super) fn pack(
+        &mut self,
+        (part, parts): (Option<u32>, u32),
+        key: &[u8],
+        values: Values<'_>,
+        out: &mut Vec<u8>,
+    ) -> Option<()> {
+        [&mut self.sorted, &mut self.key, &mut self.value].into_iter().for_each(Vec::clear);
+        let same = key::encode(key, &mut self.sorted)?;
+        packed::number(part.unwrap_or_else(|| packed::part_of(&self.sorted, parts)), parts, &mut self.key);
+        self.key.extend_from_slice(&self.sorted);
+        Values { key: (!same).then_some(key), ..values }.write(&mut self.value);
+        (self.key.len() + self.value.len() <= LONGEST).then(|| pack(&self.key, &self.value, out))
+    }
+}
+
+/// The map task of a pass without a map function.
+pub(super) struct Unmapped {
+    /// Which of the pass's datasets it reads.
+    side: usize,
+    parts: u32,
+    reader: records::Reader,
+    packer: Packer,
+}
+
+impl Unmapped {
+    pub(super) fn new(side: usize, parts: u32) -> Self {
+        Self { side, parts, reader: records::Reader::default(), packer: Packer::default() }
+    }
+}
+
+impl Session for Unmapped {
+    fn exchange(&mut self, input: &[u8], out: &mut Vec<u8>) -> Result<usize, Failed> {
+        let mut what = DAMAGED;
+        let read = self.reader.push(input, |record| {
+            let (key, bytes) = split(record)?;
+            let values = Values { key: None, side: self.side, pickled: bytes.starts_with(&[mark::BYTES]), n: 1, bytes };
+            let packed = self.packer.pack((None, self.parts), key, values, out);
+            if packed.is_none() {
+                what = TOO_LARGE;
+            }
+            packed
+        });
+        read.map(|()| input.len()).ok_or_else(|| Failed { what: what.into(), words: Vec::new() })
+    }
+
+    fn finish(&mut self, _: &mut Vec<u8>) -> Result<Option<Counters>, Failed> {
+        match self.reader.is_complete() {
+            true => Ok(Some(Counters::new())),
+            false => Err(Failed { what: DAMAGED.into(), words: Vec::new() }),
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    /// As `marshal.dumps(["a", 245, None, b"x"], 2)` writes it.
+    const LIST: &[u8] = b"[\x04\0\0\0u\x01\0\0\0ai\xf5\0\0\0Ns\x01\0\0\0x";
+
+    #[test]
+    fn pairs_reach_the_shuffle_with_their_side() {
+        let (mut dataset, mut out, mut got) = (Vec::new(), Vec::new(), Vec::new());
+        write(LIST, &mut dataset).unwrap();
+        let mut task = Unmapped::new(3, 1);
+        for byte in dataset.chunks(1) {
+            assert_eq!(task.exchange(byte, &mut out), Ok(1));
+        }
+        assert!(task.finish(&mut out).is_ok());
+        packed::each(&out, |key, value| {
+            let values = Values::read(value).unwrap();
+            got.push((key::written(key), values.side, values.pickled, values.bytes));
+        });
+        let want = [(b"a".to_vec(), 3, false, &b"i\xf5\0\0\0"[..]), (b"None".to_vec(), 3, true, b"s\x01\0\0\0x")];
+        assert_eq!(got, want);
+    }
+
+    #[test]
+    fn damaged_pairs_fail_the_task() {
+        assert!((0..LIST.len()).all(|n| write(&LIST[..n], &mut Vec::new()).is_none()));
+        for dataset in [&b"N\xf5"[..], b"NNN\xf5", b"NN"] {
+            let mut task = Unmapped::new(0, 1);
+            let done = task.exchange(dataset, &mut Vec::new()).and_then(|_| task.finish(&mut Vec::new()));
+            assert_eq!(done.unwrap_err().what, DAMAGED);
+        }
+    }
+}

@@ -1,0 +1,178 @@
+"""The steps of a job's file: `step` and `until`, with which the file defines them, and the functions of each pass.
+
+This file checks what only Python can see, such as the parameters of functions. The program that runs the passes checks
+names and limits.
+"""
+
+from __future__ import annotations
+
+import inspect
+from typing import Any, Callable, NamedTuple, Optional, Sequence
+
+Function = Optional[Callable[..., Any]]
+
+
+class Until(NamedTuple):
+    condition: Callable[[Any, Any], Any] | str | None
+    most: int
+
+
+def until(condition: Callable[[Any, Any], Any] | str, most: int) -> Until:
+    """Repeat a step for at most `most` rounds. They end when condition(before, after) is true for the values of all keys,
+    or when a round leaves the counter "GROUP:NAME" at zero."""
+    if not callable(condition) and not (isinstance(condition, str) and ":" in condition):
+        raise TypeError(f"until takes a function of two values, or a counter as 'GROUP:NAME', not {condition!r}")
+    if callable(condition) and not takes(condition, 2):
+        raise TypeError("the function of until must take two values: those of a key before and after a round")
+    return Until(condition, most)
+
+
+class Step(NamedTuple):
+    name: str | None
+    inputs: list[str] | None
+    map: Function | dict[str, Function]
+    map_batch: Function
+    combine: Function
+    reduce: Function
+    repeat: Until | None
+
+
+def step(
+    *,
+    name: str | None = None,
+    inputs: str | Sequence[str] | None = None,
+    map: Function | dict[str, Function] = None,
+    map_batch: Function = None,
+    combine: Function = None,
+    reduce: Function = None,
+    repeat: int | Until | None = None,
+) -> Step:
+    """A step of a job. It reads the step before it, or all inputs of the job if it is the first, unless `inputs` names
+    others."""
+    for function in (*(map.values() if isinstance(map, dict) else [map]), map_batch, combine, reduce):
+        if function is not None and not callable(function):
+            raise TypeError(f"step takes functions, not {function!r}")
+    if map and map_batch:
+        raise TypeError("step takes map or map_batch, not both")
+    if combine and not reduce:
+        raise TypeError("a step with combine needs reduce too")
+    if repeat is not None and not isinstance(repeat, Until):
+        repeat = Until(None, repeat)
+    if repeat and not (isinstance(repeat.most, int) and repeat.most > 0):
+        raise TypeError(f"a repeated step needs a number of rounds from 1, not {repeat.most!r}")
+    sources = None if inputs is None else names(inputs)
+    return Step(None if name is None else names(name)[0], sources, map, map_batch, combine, reduce, repeat)
+
+
+def names(given: Any) -> list[str]:
+    listed = list(given) if isinstance(given, (list, tuple, dict)) else [given]
+    if not listed or not all(isinstance(name, str) for name in listed):
+        raise TypeError(f"names of inputs and steps must be strings, not {given!r}")
+    return listed
+
+
+def takes(function: Callable[..., Any], count: int) -> bool:
+    """Whether a function can be called with this many arguments, as far as that is known."""
+    try:
+        signature = inspect.signature(function)
+    except (TypeError, ValueError):
+        return True
+    try:
+        signature.bind(*range(count))
+    except TypeError:
+        return False
+    return True
+
+
+class Functions(NamedTuple):
+    """The functions of a pass. It has the attributes of a job without steps."""
+
+    map: Function = None
+    map_batch: Function = None
+    combine: Function = None
+    reduce: Function = None
+    partition: Function = None
+    shuffle: Function = None
+
+
+def has_steps(file: dict[str, Any]) -> bool:
+    steps = file.get("steps")
+    return isinstance(steps, Step) or isinstance(steps, (list, tuple)) and any(isinstance(one, Step) for one in steps)
+
+
+class Graph:
+    """The inputs and steps of a file. Raises TypeError for a mistake in them."""
+
+    def __init__(self, file: dict[str, Any]) -> None:
+        declared = file.get("inputs")
+        self.is_named = declared is not None
+        self.inputs = names(declared) if self.is_named else ["input"]
+        self.formats = declared if isinstance(declared, dict) else {}
+        if not all(isinstance(format_, (str, type(None))) for format_ in self.formats.values()):
+            raise TypeError("the formats in inputs must be strings, such as 'csv'")
+        if not all(isinstance(one, Step) for one in file["steps"]):
+            raise TypeError("steps must be a list of calls of step")
+        self.steps: list[Step] = []
+        sources = self.inputs
+        for number, one in enumerate(file["steps"], 1):
+            name = one.name or str(number)
+            self.steps.append(one._replace(name=name, inputs=one.inputs or sources))
+            self.check(self.steps[-1])
+            sources = [name]
+
+    def check(self, one: Step) -> None:
+        sources = one.inputs or []
+        unknown = [name for name in one.map if name not in sources] if isinstance(one.map, dict) else []
+        if unknown:
+            raise TypeError(f"step {one.name} has a map function for {unknown[0]!r}, but reads {', '.join(sources)}")
+        if one.map_batch and not set(sources) <= set(self.inputs):
+            raise TypeError(f"step {one.name} reads the pairs of a step, so it needs map instead of map_batch")
+        if one.combine and len(sources) > 1:
+            raise TypeError(f"step {one.name} is a join, which has no combine; combine in a step before it")
+        if one.reduce and not takes(one.reduce, 1 + len(sources)):
+            values = ", ".join(sources) if len(sources) > 1 else "values"
+            raise TypeError(f"the reduce function of step {one.name} must take (key, {values})")
+
+    def describe(self) -> dict[str, Any]:
+        """The graph, as the program that runs the passes reads it."""
+
+        def repeat(given: Until) -> dict[str, Any]:
+            if isinstance(given.condition, str):
+                return {"most": min(int(given.most), 2**63), "until": {"counter": given.condition}}
+            return {"most": min(int(given.most), 2**63), "until": given.condition and "converged"}
+
+        def described(one: Step) -> dict[str, Any]:
+            sources = [{"name": name, "maps": bool(mapper(one, name) or one.map_batch)} for name in one.inputs or []]
+            rounds = one.repeat and repeat(one.repeat)
+            return {"name": one.name, "sources": sources, "reduces": bool(one.reduce), "repeat": rounds}
+
+        inputs = [{"name": name, "format": self.formats.get(name)} for name in self.inputs]
+        return {"inputs": inputs, "steps": [described(one) for one in self.steps]}
+
+    def of_pass(self, pass_: dict[str, Any]) -> tuple[Functions, str | None]:
+        """The functions of a pass, and the key with which records of the job's inputs are mapped, unless that is the name
+        of their file. The reduce function of a join takes the key and a sequence with the values of each source."""
+        one, work = self.steps[pass_["step"]], pass_["work"]
+        if work == "write":
+            return Functions(), None
+        if work == "compare":
+            return Functions(reduce=comparison(one.repeat)), None
+        source, reduce = (one.inputs or [])[pass_["source"]], one.reduce
+        if reduce and len(pass_["reads"]) > 1:
+            return Functions(reduce=lambda key, sides: reduce(key, *sides)), None
+        return Functions(mapper(one, source), one.map_batch, one.combine, reduce), source if self.is_named else None
+
+
+def mapper(one: Step, source: str) -> Function:
+    return one.map.get(source) if isinstance(one.map, dict) else one.map
+
+
+def comparison(repeat: Any) -> Function:
+    """The reduce function that writes a record for each key that a round has changed."""
+
+    def compare(key: Any, sides: Sequence[Sequence[Any]]) -> tuple[None, None] | None:
+        before, after = sides
+        is_same = len(before) == len(after) and all(map(repeat.condition, before, after))
+        return None if is_same else (None, None)
+
+    return compare

@@ -1,0 +1,73 @@
+//! Jobs whose file has `steps`: recognises such a file, and sets up the job of each pass. `steps.py` has the side of
+//! the interpreter, and the engine's `steps` runs the passes.
+
+use gristmill_engine::runner::{Division, Reduces, RunnerJob};
+use gristmill_engine::steps::{Pass, Work, Writes};
+
+/// Bytes of a dataset for each map task. It is the same on one machine and on a cluster, so that `combine` gets the same
+/// batches, and sums of floats the same rounding.
+const TASK_BYTES: u64 = 4 << 20;
+/// How the arguments of a call of `step` may begin.
+const ARGUMENTS: [&str; 8] = ["map", "map_batch", "combine", "reduce", "inputs", "name", "repeat", "**"];
+
+/// Whether the text of a file seems to define steps. Only such a file is loaded to find out: `submit` and `--explain`
+/// must not need the packages that other files import.
+pub(super) fn may_be_in(text: &str) -> bool {
+    let is_argument = |line: &str| {
+        ARGUMENTS.iter().any(|name| {
+            let rest = line.strip_prefix(name);
+            rest.is_some_and(|rest| *name == "**" || rest.trim_start().starts_with('='))
+        })
+    };
+    let is_call = |(at, word): (usize, &str)| {
+        let (before, mut lines) = (&text[..at], text[at + word.len()..].lines().map(str::trim_start));
+        let is_ours = match before.chars().next_back() {
+            Some('.') => text.contains("gristmill"),
+            last => !last.is_some_and(|c| c.is_alphanumeric() || c == '_') && !before.ends_with("def "),
+        };
+        is_ours && lines.find(|line| !line.is_empty() && !line.starts_with('#')).is_some_and(is_argument)
+    };
+    let assigns = |line: &str| {
+        let rest = line.trim_start_matches(['\u{feff}', ' ', '\t']).strip_prefix("steps");
+        rest.is_some_and(|rest| rest.trim_start().starts_with(['=', ':']))
+    };
+    text.split(['\n', '\r']).any(assigns) && text.match_indices("step(").any(is_call)
+}
+
+/// Whether the map tasks of a pass call a function.
+pub(super) fn maps(pass: &Pass) -> bool {
+    matches!(pass.work, Work::Map | Work::MapReduce)
+}
+
+/// Changes a job into one pass.
+pub(super) fn set_up(job: &mut RunnerJob, pass: &Pass) {
+    job.reduces = if pass.work == Work::Map { Reduces::None } else { Reduces::Code };
+    job.reads_records = !pass.reads.is_empty();
+    job.writes_records = pass.writes == Writes::Dataset;
+    job.parts_by_size = job.writes_records;
+    job.splits_by_key &= pass.writes == Writes::Output;
+    if job.reads_records && maps(pass) {
+        job.division = Division { least: Some(TASK_BYTES), most: Some(TASK_BYTES), ..Division::default() };
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::may_be_in;
+
+    #[test]
+    fn only_calls_of_step_make_a_file_worth_loading() {
+        for (text, expected) in [
+            ("steps = [step(map=a)]", true),
+            ("steps: list = [\r\n  gristmill.step(\r\n    # first\r\n    name = 'a', map=a)]", true),
+            ("steps = [step(**one) for one in all]", true),
+            ("steps = 10\noptimizer.step()", false),
+            ("steps = 10\nenv.step(**action)", false),
+            ("steps = 10\ndef step(name=None): pass", false),
+            ("steps = [next_step(name=1)]", false),
+            ("# two steps\nstep(map=a)", false),
+        ] {
+            assert_eq!(may_be_in(text), expected, "{text}");
+        }
+    }
+}

@@ -1,0 +1,260 @@
+"""Runs a script of mrjob as `python job.py` would, but takes over where the script calls `MRJob.run`.
+
+Arguments: the script, a mode, and the script's own arguments. The modes:
+  describe  prints the job's steps and files as JSON
+  task      runs a mapper, combiner or reducer, as Hadoop Streaming would
+  combine   runs a mapper, and its combiner in the same process
+
+mrjob 0.7 no longer has `--steps`, so this calls the methods with which `MRJob` instructs its runners
+(`MRJob._runner_kwargs` in mrjob/job.py).
+"""
+
+from __future__ import annotations
+
+import json
+import os
+import runpy
+import shlex
+import shutil
+import subprocess
+import sys
+from collections import defaultdict
+from itertools import chain, islice
+from typing import Any, Iterator, Tuple
+
+Pair = Tuple[Any, Any]
+
+PARTS = ("mapper", "combiner", "reducer")
+# Settings that sort whole lines, and choose the part by the key alone.
+SORT_VALUES = {
+    "mapreduce.partition.keypartitioner.options": "-k1,1",
+    **{f"stream.{side}": "keyonlytext" for side in ("map.output", "reduce.input", "reduce.output")},
+}
+# Protocols that return strings and numbers as they got them.
+EXACT = {"StandardJSONProtocol", "SimpleJSONProtocol", "ReprProtocol", "PickleProtocol"}
+# The combiner runs after this many pairs of a string and a number, or this many of their keys; both are checked after each
+# batch. For other pairs it runs after this many bytes.
+PAIRS, KEYS, BATCH = 4_000_000, 500_000, 100_000
+BYTES = 16 << 20
+# Maximum number of files beside the script that it finds in the current folder while it is described.
+SIBLINGS = 10_000
+
+
+def describe(job: Any, folder: str) -> dict[str, Any]:
+    """The steps of a job whose script is in this folder, with everything that their tasks need."""
+    from mrjob.conf import combine_jobconfs
+    from mrjob.util import expand_path
+
+    options, given = job.options, {**job._non_option_kwargs(), **job._job_kwargs()}
+    if options.args or options.output_dir:
+        sys.exit("name inputs and the output before --, not after it")
+    if options.setup:
+        sys.exit("--setup is not supported; use --cmdenv, --files or --py-files")
+    files = [*given["upload_files"], *given["upload_dirs"], *(options.py_files or ())]
+    arguments = []
+    for word in given["extra_args"]:
+        if isinstance(word, dict):
+            name = word["name"] or os.path.basename(word["path"])
+            files.append(f"{word['path']}#{name}")
+            word = name
+        arguments.append(word)
+    variables = dict(options.cmdenv or {})
+    if options.py_files:
+        variables["PYTHONPATH"] = ":".join(map(os.path.basename, options.py_files))
+    steps = []
+    for number, step in enumerate(job._steps_desc()):
+        if step["type"] != "streaming":
+            sys.exit(f"step {number + 1} is of type {step['type']}, which needs Hadoop or Spark")
+        settings = combine_jobconfs(SORT_VALUES if given["sort_values"] else {}, given["jobconf"], step.get("jobconf"))
+        steps.append(
+            {
+                **commands(job, number, step, arguments),
+                "settings": [f"{name}={value}" for name, value in settings.items()],
+                "reads_files": bool(step.get("input_manifest")),
+            }
+        )
+    return {
+        "steps": steps,
+        "partitioner": given["partitioner"] or ("KeyFieldBasedPartitioner" if given["sort_values"] else None),
+        "input_format": given["hadoop_input_format"],
+        "output_format": given["hadoop_output_format"],
+        "variables": [f"{name}={value}" for name, value in variables.items() if value is not None],
+        "files": [expand_path(path.rstrip("/")) for path in files] + own_modules(folder),
+        "archives": [expand_path(path) for path in given["upload_archives"]],
+    }
+
+
+def commands(job: Any, number: int, step: dict[str, Any], arguments: list[str]) -> dict[str, Any]:
+    """How the mapper, the combiner and the reducer of a step are started."""
+    from mrjob.job import MRJob
+
+    combines = (
+        step.get("mapper", {}).get("type") == "script"
+        and step.get("combiner") == {"type": "script"}
+        and all(getattr(type(job), name) is getattr(MRJob, name) for name in ("run_mapper", "run_combiner", "combine_pairs"))
+    )
+    started: dict[str, Any] = {}
+    for part in PARTS:
+        if part not in step or (combines and part == "combiner"):
+            continue
+        if step[part]["type"] == "command":
+            command = step[part]["command"]
+            started[part] = {"command": shlex.split(command) if isinstance(command, str) else command}
+        else:
+            mode = "combine" if combines and part == "mapper" else "task"
+            started[part] = {"script": [mode, f"--{part}", f"--step-num={number}", *arguments]}
+    return started
+
+
+def own_modules(folder: str) -> list[str]:
+    """The modules and packages beside the script that it has imported."""
+    found = set()
+    for name, module in list(sys.modules.items()):
+        path = getattr(module, "__file__", None) or ""
+        first = os.path.relpath(path, folder).split(os.sep)[0] if path.startswith(folder + os.sep) else ""
+        # A virtual environment may be in the same folder.
+        if first.split(".")[0] == name.split(".")[0]:
+            found.add(os.path.join(folder, first))
+    return sorted(found)
+
+
+def run_task(job: Any, combines: bool) -> None:
+    number = job.options.step_num
+    part = next(part for part in PARTS if getattr(job.options, f"run_{part}"))
+    step = job._steps_desc()[number]
+    if "pre_filter" in step[part]:
+        # Its exit code does not count, as in a pipeline of the shell.
+        filtered = subprocess.Popen(step[part]["pre_filter"], shell=True, stdout=subprocess.PIPE).stdout
+        assert filtered is not None
+        os.dup2(filtered.fileno(), 0)
+    if part == "mapper" and step.get("input_manifest"):
+        job.options.args = saved_input()
+    if combines:
+        Combiner(job, number).run()
+    else:
+        getattr(job, f"run_{part}")(number)
+
+
+def saved_input() -> list[str]:
+    """Saves the input in a file, for mapper_raw. Returns its path, and the URI of the original."""
+    uri = os.environ["mapreduce_map_input_file"]
+    stem, extension = os.path.splitext(os.path.basename(uri))
+    path = os.path.join(os.environ["TMPDIR"], stem if extension in (".gz", ".bz2") else stem + extension)
+    with open(path, "wb") as file:
+        shutil.copyfileobj(sys.stdin.buffer, file)
+    return [path, uri]
+
+
+class Combiner:
+    """Runs a mapper and its combiner, without the lines and the sort between them.
+
+    The combiner belongs to a second instance of the job, and gets its pairs as the protocol would return them. Encoding is
+    skipped only for pairs that it would not change.
+    """
+
+    def __init__(self, mapper: Any, number: int) -> None:
+        self.mapper, self.number = mapper, number
+        self.job = type(mapper)(["--combiner", *sys.argv[2:]])
+        self.step = self.job.steps()[number]
+        self.decode, self.encode = self.job.pick_protocols(number, "combiner")
+
+    def run(self) -> None:
+        read, encode = self.mapper.pick_protocols(self.number, "mapper")
+        pairs = self.mapper.map_pairs((read(line.rstrip(b"\r\n")) for line in self.mapper.stdin), step_num=self.number)
+        protocol = type(getattr(encode, "__self__", None))
+        if protocol.__module__ == "mrjob.protocol" and protocol.__name__ in EXACT and not self.mapper.sort_values():
+            pairs = self.combine_plain(pairs)
+        lines: dict[bytes, list[bytes]] = defaultdict(list)
+        size = 0
+        for key, value in pairs:
+            line = encode(key, value)
+            lines[line.partition(b"\t")[0]].append(line)
+            size += len(line)
+            if size > BYTES:
+                self.combine_lines(lines)
+                size = 0
+        self.combine_lines(lines)
+
+    def combine_plain(self, pairs: Iterator[Pair]) -> Iterator[Pair]:
+        """Combines pairs of a string and a number. Returns the rest, from the first other pair on."""
+        groups: dict[str, list[Any]] = defaultdict(list)
+        count = 0
+        # The outer loop takes the first pair of each batch, and so notices the end.
+        for first in pairs:
+            for key, value in chain([first], islice(pairs, BATCH)):
+                if type(key) is not str or (type(value) is not int and type(value) is not float):
+                    self.combine_groups(groups)
+                    return chain([(key, value)], pairs)
+                groups[key].append(value)
+            count += BATCH
+            if count >= PAIRS or len(groups) >= KEYS:
+                self.combine_groups(groups)
+                count = 0
+        self.combine_groups(groups)
+        return pairs
+
+    def combine_groups(self, groups: dict[str, list[Any]]) -> None:
+        if groups:
+            self.write(self.combined(groups))
+            groups.clear()
+
+    def combined(self, groups: dict[str, list[Any]]) -> Iterator[Pair]:
+        first, combine, last = (self.step[name] for name in ("combiner_init", "combiner", "combiner_final"))
+        yield from first and first() or ()
+        for key in sorted(groups):
+            yield from combine(key, iter(groups[key])) or ()
+        yield from last and last() or ()
+
+    def combine_lines(self, lines: dict[bytes, list[bytes]]) -> None:
+        if lines:
+            order: Any = sorted if self.mapper.sort_values() else iter
+            pairs = (self.decode(line) for key in sorted(lines) for line in order(lines[key]))
+            self.write(self.job.combine_pairs(pairs, step_num=self.number))
+            lines.clear()
+
+    def write(self, pairs: Iterator[Pair]) -> None:
+        self.job.stdout.writelines(self.encode(key, value) + b"\n" for key, value in pairs)
+
+
+def link_siblings(folder: str) -> None:
+    """Links the files beside the script into the current folder, where its tasks will find those that it ships."""
+    for entry in islice(os.scandir(folder), SIBLINGS):
+        if not os.path.lexists(entry.name):
+            os.symlink(entry.path, entry.name)
+
+
+def main(copy: str, mode: str, *arguments: str) -> None:
+    # In the mode `describe`, the script runs where the user saved it, so that it finds the modules beside it.
+    script = os.environ.pop("GRISTMILL_SCRIPT", copy)
+    folder, shipped = os.path.dirname(script), os.path.dirname(copy)
+    sys.argv = [script, *arguments]
+    sys.path[:1] = [folder, shipped, os.path.join(shipped, ".wheels")]
+    try:
+        from mrjob.job import MRJob
+    except ImportError as error:
+        sys.exit(f"{sys.executable} cannot import mrjob ({error}); install it there, or name another --python")
+    # mrjob's own runners give a URI.
+    for name in ("mapreduce_map_input_file", "map_input_file"):
+        if os.environ.get(name, "").startswith("/"):
+            os.environ[name] = "file://" + os.environ[name]
+    # The script may print while it is described.
+    out = os.dup(1)
+    if mode == "describe":
+        os.dup2(2, 1)
+        link_siblings(folder)
+
+    def execute(job: Any) -> None:
+        if mode == "describe":
+            with open(out, "w") as file:
+                json.dump(describe(job, folder), file)
+        else:
+            run_task(job, mode == "combine")
+        sys.exit()
+
+    MRJob.execute = execute
+    runpy.run_path(script, run_name="__main__")
+    sys.exit("it does not start a job; end it with: if __name__ == '__main__': YourJob.run()")
+
+
+if __name__ == "__main__":
+    main(*sys.argv[1:])

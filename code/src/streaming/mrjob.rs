@@ -1,0 +1,296 @@
+//! `run mrjob`: a script of the Python package mrjob as a job with steps. mrjob is the user's own installation.
+//!
+//! `mrjob.py` runs the script once in the sandbox, to get its `Description`. Each step is then a job of scripts, as
+//! mrjob would start it on Hadoop, but with the results of mrjob's inline runner where the two differ: values stay in
+//! input order, and lines get no tab at their end.
+
+use std::collections::BTreeSet;
+use std::ffi::OsString;
+use std::path::{Path, PathBuf};
+
+use gristmill_engine::error::Error;
+use gristmill_engine::job::{Context, Job};
+use gristmill_engine::registry::{Entry, Files};
+use gristmill_engine::runner::{Attempt, Input, Reduces, Runner, RunnerJob, Session, Shape, Stage, Trouble};
+use gristmill_engine::steps::flags::PassFlags;
+use gristmill_engine::steps::{Graph, NamedInput, Pass, Source, Step, Steps, Work, Writes};
+use serde::{Deserialize, Serialize};
+
+use super::scripts::{self, Code, Kit, Setup};
+use super::settings::{Classes, Settings};
+use crate::process::folder;
+use crate::python::installation::{self, Installation, Programs, ScriptFlags};
+use crate::sandbox::flags::{Policy, SandboxFlags};
+
+/// The app's name.
+pub const NAME: &str = "mrjob";
+
+/// The program that interpreters run. Under the name `mrjob.py` it would hide the package.
+const PROGRAMS: Programs = &[("gristmill_mrjob.py", include_str!("mrjob.py"))];
+/// Maximum bytes of a description.
+const DESCRIPTION_BYTES: usize = 1 << 20;
+
+/// Run a script of mrjob, the Python package, as it is
+///
+/// Its steps, protocols, counters, jobconf and files work as with mrjob's own runners. Give the script's own options, and
+/// mrjob's such as --jobconf and --cmdenv, after --. The interpreter must have mrjob 0.7. See docs/mrjob.md for all
+/// details.
+#[derive(Clone, clap::Args)]
+struct Flags {
+    #[command(flatten)]
+    script: ScriptFlags,
+    /// A word after `--`; see [`with_arguments`]
+    #[arg(long = "argument", hide = true)]
+    arguments: Vec<String>,
+    /// What the script has said about itself
+    #[arg(long, hide = true, value_parser = |text: &str| serde_json::from_str::<Description>(text))]
+    description: Option<Description>,
+    #[command(flatten)]
+    passes: PassFlags,
+    #[command(flatten)]
+    sandbox: SandboxFlags,
+}
+
+/// A job, as its script describes it.
+#[derive(Clone, Serialize, Deserialize)]
+struct Description {
+    steps: Vec<StepDescription>,
+    /// Names of Hadoop's classes. The input format is for the first step, the output format for the last.
+    partitioner: Option<String>,
+    input_format: Option<String>,
+    output_format: Option<String>,
+    /// Environment variables, as `NAME=VALUE`.
+    variables: Vec<String>,
+    /// What to ship, as `PATH` or `PATH#NAME`.
+    files: Vec<String>,
+    archives: Vec<String>,
+}
+
+#[derive(Clone, Default, Serialize, Deserialize)]
+struct StepDescription {
+    mapper: Option<Start>,
+    /// `None` also if the mapper's process runs it.
+    combiner: Option<Start>,
+    reducer: Option<Start>,
+    /// Hadoop's settings, as `NAME=VALUE`.
+    settings: Vec<String>,
+    /// Whether the mapper gets whole files (`mapper_raw`).
+    reads_files: bool,
+}
+
+/// How a mapper, combiner or reducer is started.
+#[derive(Clone, Serialize, Deserialize)]
+#[serde(rename_all = "snake_case")]
+enum Start {
+    /// `mrjob.py` with these arguments.
+    Script(Vec<String>),
+    /// Any program.
+    Command(Vec<String>),
+}
+
+impl Start {
+    fn code(&self) -> Code {
+        match self {
+            Self::Script(arguments) => Code::Python(arguments.clone()),
+            Self::Command(words) => Code::Process(words.clone()),
+        }
+    }
+}
+
+/// The app's entry for the registry.
+pub fn entry(policy: Option<Policy>) -> Entry {
+    let build = move |mut flags: Flags, files: Files<'_>| {
+        flags.sandbox = flags.sandbox.under(files, policy.as_ref())?;
+        if let (Some(description), Some(pass)) = (&flags.description, &flags.passes.pass) {
+            return pass_job(&flags, description, pass, files);
+        }
+        let installation = Installation::new(&flags.script, PROGRAMS, files)?;
+        let runner = Box::new(Undescribed { flags, installation });
+        Ok(Box::new(RunnerJob::new(runner, Shape::Packed, Reduces::Code, None, false)))
+    };
+    let named = |flags: &Flags| match &flags.description {
+        Some(description) => description.with_files(&flags.script).paths(),
+        None => flags.script.paths(),
+    };
+    Entry::with_code::<Flags>(NAME, build, named).with_example("job.py logs/ -o out/ -- --own-option 3")
+}
+
+/// Turns the words after `--` into flags of the app. Otherwise they would be taken for inputs.
+pub fn with_arguments(mut words: Vec<OsString>) -> Vec<OsString> {
+    let Some(at) = words.iter().position(|word| word == "--") else { return words };
+    words.remove(at);
+    for word in &mut words[at..] {
+        *word = [OsString::from("--argument="), std::mem::take(word)].into_iter().collect();
+    }
+    words
+}
+
+/// The job of a pass.
+fn pass_job(flags: &Flags, description: &Description, pass: &Pass, files: Files<'_>) -> Result<Box<dyn Job>, String> {
+    let copy = StepDescription::default();
+    let step = match pass.work {
+        Work::Write => &copy,
+        _ => description.steps.get(pass.step).ok_or("the script has no such step")?,
+    };
+    let classes = Classes {
+        input: description.input_format.as_deref().filter(|_| pass.reads.is_empty()),
+        output: description.output_format.as_deref().filter(|_| pass.writes == Writes::Output),
+        partitioner: description.partitioner.as_deref(),
+        bare: true,
+        reduces: step.reducer.is_some(),
+        ..Classes::default()
+    };
+    let settings = Settings::new(&step.settings)?;
+    let fixed = installation::VARIABLES.map(|(name, value)| format!("{name}={value}"));
+    let mut job = Setup {
+        mapper: step.mapper.as_ref().map_or(Code::Identity, Start::code),
+        combiner: step.combiner.as_ref().map(Start::code),
+        reducer: step.reducer.as_ref().map(Start::code),
+        map_only: pass.work != Work::MapReduce,
+        reads_files: step.reads_files,
+        parts: scripts::reducers(None, &settings)?,
+        settings,
+        variables: &[&fixed[..], &description.variables].concat(),
+        kit: Kit::Python(Installation::new(&description.with_files(&flags.script), PROGRAMS, files)?),
+        sandbox: flags.sandbox.clone(),
+    }
+    .job(&classes)?;
+    (job.is_stable, job.parts_by_size) = (true, true);
+    Ok(Box::new(job))
+}
+
+impl Description {
+    /// The user's flags, and those that ship the script's files.
+    fn with_files(&self, flags: &ScriptFlags) -> ScriptFlags {
+        let mut all = flags.clone();
+        all.files.extend_from_slice(&self.files);
+        all.archives.extend_from_slice(&self.archives);
+        all
+    }
+
+    /// Each step reads the one before it.
+    fn graph(&self) -> Graph {
+        let name = |n: usize| if n == 0 { "input".to_string() } else { n.to_string() };
+        let step = |(n, step): (usize, &StepDescription)| Step {
+            name: name(n + 1),
+            sources: vec![Source { name: name(n), maps: true }],
+            reduces: step.reducer.is_some() || step.combiner.is_some(),
+            repeat: None,
+        };
+        let inputs = vec![NamedInput { name: name(0), format: None }];
+        Graph { inputs, steps: self.steps.iter().enumerate().map(step).collect() }
+    }
+
+    /// Checks the files that the script asks for. They are copied outside of the sandbox, so each must be one that the
+    /// script could read anyway, or that the user has named.
+    fn check_files(&self, flags: &Flags, home: &Path) -> Result<(), String> {
+        let words = flags.arguments.iter().flat_map(|word| word.split(['=', ',', '#']));
+        let named = words.map(String::from).chain(flags.script.paths()?);
+        let named: Vec<PathBuf> = named.filter_map(|path| Path::new(&path).canonicalize().ok()).collect();
+        let mut folders = BTreeSet::new();
+        for file in folder::shipped(&[], &self.files, &self.archives)? {
+            let mut paths = vec![file.path];
+            while let Some(path) = paths.pop() {
+                let failed = |e| format!("cannot ship {}: {e}", path.display());
+                let real = path.canonicalize().map_err(failed)?;
+                if named.contains(&real) {
+                    continue;
+                }
+                if !real.starts_with(home) {
+                    let path = path.display();
+                    return Err(format!(
+                        "it asks for {path}, which is outside of its folder; name it with --files too"
+                    ));
+                }
+                // Links in a folder may lead out of it, or in a circle.
+                if real.is_dir() && folders.insert(real) {
+                    for entry in path.read_dir().map_err(failed)? {
+                        paths.push(entry.map_err(failed)?.path());
+                    }
+                }
+            }
+        }
+        Ok(())
+    }
+}
+
+/// The runner of a whole job. It only describes the steps.
+struct Undescribed {
+    flags: Flags,
+    installation: Installation,
+}
+
+impl Undescribed {
+    fn describe(&self, folder: &Path, context: &Context<'_>) -> Result<Description, Error> {
+        let (Flags { script, arguments, sandbox, .. }, name) = (&self.flags, &self.installation.name);
+        let wrong = |e: String| Error::Usage(format!("{name} cannot be loaded: {e}"));
+        let real = script.script.canonicalize().map_err(|e| wrong(e.to_string()))?;
+        let home = real.parent().unwrap_or(&real);
+        let mut sandbox = sandbox.clone();
+        sandbox.sandbox_read.push(home.into());
+        let (place, launcher) = self.installation.prepare(&sandbox, folder, context)?;
+        let folder = place.files.attempt()?;
+        let mut environment = installation::environment(folder.path());
+        environment.push(("GRISTMILL_SCRIPT".into(), real.clone().into()));
+        let arguments = [&["describe".to_string()], &arguments[..]].concat();
+        let command = launcher.command(&arguments, |words| place.command(&sandbox, words, environment, folder.path()));
+        let printed = installation::output(&command, DESCRIPTION_BYTES, context.stop).map_err(|mut trouble| {
+            // The last line of Python has the cause.
+            if let Trouble::Code(failed) = &mut trouble {
+                failed.what = failed.words.pop().unwrap_or_else(|| failed.what.clone());
+            }
+            installation::unloaded(name, trouble, context)
+        })?;
+        let mut description: Description = serde_json::from_slice(&printed).map_err(|_| {
+            wrong("it ended without describing its steps; to see its options, run it with --help".into())
+        })?;
+        description.check_files(&self.flags, home).map_err(wrong)?;
+        // The user may ship the same file by another path.
+        let own = script.shipped().map_err(wrong)?;
+        let is_new = |file: &String| !own.iter().any(|own| own.is_meant(file) && Path::new(file).ends_with(&own.name));
+        description.files.retain(is_new);
+        description.archives.retain(is_new);
+        Ok(description)
+    }
+}
+
+impl Runner for Undescribed {
+    fn steps(&self, folder: &Path, context: &Context<'_>) -> Result<Option<Steps>, Error> {
+        let (description, flags) = (self.describe(folder, context)?, self.flags.clone());
+        let wrong = |e: String| Error::Usage(format!("{}: {e}", self.installation.name));
+        let graph = description.graph();
+        graph.check().map_err(wrong)?;
+        // Find wrong settings before the first step runs.
+        for (step, of) in graph.steps.iter().enumerate() {
+            let pass = Pass { step, work: Work::MapReduce, source: 0, reads: Vec::new(), writes: Writes::Output };
+            pass_job(&flags, &description, &pass, Files::Here).map_err(|e| wrong(format!("step {}: {e}", of.name)))?;
+        }
+        let for_workers = vec![format!("--description={}", serde_json::json!(description))];
+        let job = Box::new(move |pass: &Pass| pass_job(&flags, &description, pass, Files::Here));
+        Ok(Some(Steps { graph, job, flags: for_workers }))
+    }
+
+    fn prepare(&self, _: &Path, _: &Context<'_>) -> Result<(), Error> {
+        Err(not_described())
+    }
+
+    fn has(&self, _: Stage) -> bool {
+        false
+    }
+
+    fn attempts(&self, _: Stage) -> u32 {
+        scripts::ATTEMPTS
+    }
+
+    fn begin<'r>(&'r self, _: &Attempt<'r>) -> Result<Box<dyn Session + 'r>, Trouble> {
+        Err(not_described().into())
+    }
+
+    fn keep(&self, _: &Attempt<'_>, _: &mut Input<'_>) -> Option<String> {
+        None
+    }
+}
+
+fn not_described() -> Error {
+    Error::Usage("a script of mrjob has steps, which only `run mrjob` and `submit mrjob` can start".into())
+}

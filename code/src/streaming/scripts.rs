@@ -1,0 +1,286 @@
+//! The scripts of a job as its runner: which command runs each stage, and the environment that it gets.
+
+use std::ffi::OsString;
+use std::path::Path;
+use std::sync::{Arc, OnceLock};
+
+use gristmill_engine::app::Format;
+use gristmill_engine::error::Error;
+use gristmill_engine::job::{Context, MAX_PARTS};
+use gristmill_engine::runner::{
+    Attempt, Failed, Input, Reduces, Runner, RunnerJob, Session, Shape, Stage, Text, Trouble,
+};
+
+use super::aggregate::Aggregate;
+use super::settings::{Classes, Settings, class};
+use super::{NAME, identity};
+use crate::process::folder::{OUTPUT, Shipped, TMP};
+use crate::process::script::{Idle, Running, Script};
+use crate::process::{self, Command, Place, words};
+use crate::python::installation::{self, Installation, Launcher};
+use crate::sandbox::flags::SandboxFlags;
+
+/// Attempts per task, unless the job's settings say otherwise.
+pub(super) const ATTEMPTS: u32 = 4;
+
+/// What a job of scripts consists of.
+pub(super) struct Setup<'s> {
+    pub(super) mapper: Code,
+    pub(super) combiner: Option<Code>,
+    pub(super) reducer: Option<Code>,
+    /// Whether there is no shuffle.
+    pub(super) map_only: bool,
+    /// The result of [`reducers`].
+    pub(super) parts: Option<u32>,
+    /// Whether each mapper reads one whole file, unchanged.
+    pub(super) reads_files: bool,
+    pub(super) settings: Settings,
+    /// Environment variables, as `NAME=VALUE`.
+    pub(super) variables: &'s [String],
+    pub(super) kit: Kit,
+    pub(super) sandbox: SandboxFlags,
+}
+
+/// What is shipped with the scripts.
+pub(super) enum Kit {
+    Files(Vec<Shipped>),
+    /// A Python file, with its interpreter and other files.
+    Python(Installation),
+}
+
+impl Setup<'_> {
+    pub(super) fn job(self, classes: &Classes<'_>) -> Result<RunnerJob, String> {
+        let Self { mapper, combiner, reducer, settings, kit, sandbox, .. } = self;
+        let mut text = settings.text(classes)?;
+        if self.reads_files {
+            text.records = Format::Whole;
+        }
+        let (text, compression, division) = (Arc::new(text), settings.compression()?, settings.division(classes)?);
+        let parts = self.parts.filter(|n| *n > 0);
+        let then = match reducer {
+            _ if self.map_only => Reduces::None,
+            None => Reduces::Identity,
+            Some(_) => Reduces::Code,
+        };
+        let scripts = Scripts {
+            mapper,
+            combiner,
+            reducer,
+            text: text.clone(),
+            environment: variables(self.variables)?,
+            patience: settings.patience()?,
+            prefix: settings.get("stream.stderr.reporter.prefix").unwrap_or("reporter:").into(),
+            codes_count: settings.is("stream.non.zero.exit.is.failure", true)?,
+            attempts: [settings.number("mapreduce.map.maxattempts")?, settings.number("mapreduce.reduce.maxattempts")?]
+                .map(|n| n.map_or(ATTEMPTS, |n| n.clamp(1, MOST_ATTEMPTS) as u32)),
+            settings,
+            kit,
+            sandbox,
+            idle: Idle::default(),
+            here: OnceLock::new(),
+        };
+        let mut job = RunnerJob::new(Box::new(scripts), Shape::Text(text), then, parts, false);
+        (job.compression, job.division) = (compression, division);
+        Ok(job)
+    }
+}
+
+/// Number of reducers, if a flag or a setting gives it.
+pub(super) fn reducers(flag: Option<u32>, settings: &Settings) -> Result<Option<u32>, String> {
+    let most = u64::from(MAX_PARTS);
+    match flag.map(u64::from).or(settings.number("mapreduce.job.reduces")?) {
+        Some(n) if n > most => Err(format!("the number of reducers must be 0 to {most}, not {n}")),
+        n => Ok(n.map(|n| n as u32)),
+    }
+}
+
+/// Maximum number of attempts per task that a job can ask for.
+const MOST_ATTEMPTS: u64 = 100;
+
+fn variables(cmdenv: &[String]) -> Result<Vec<(String, String)>, String> {
+    let pair = |text: &String| match text.split_once('=') {
+        Some((name, value)) if !name.is_empty() => Ok((name.to_string(), value.to_string())),
+        _ => Err(format!("-cmdenv {text} is not NAME=VALUE")),
+    };
+    cmdenv.iter().map(pair).collect()
+}
+
+/// The code of a stage: a command, or one that is built in.
+#[derive(Clone)]
+pub(super) enum Code {
+    Process(Vec<String>),
+    /// The program of [`Kit::Python`], with these arguments.
+    Python(Vec<String>),
+    Aggregate,
+    Identity,
+}
+
+impl Code {
+    pub(super) fn new(line: &str, shipped: &[Shipped]) -> Result<Self, String> {
+        let mut words = words::split(line);
+        match words.as_slice() {
+            [] => return Err("the command is empty".into()),
+            [word] if word.eq_ignore_ascii_case("aggregate") => return Ok(Self::Aggregate),
+            [word] if class(word) == "IdentityMapper" => return Ok(Self::Identity),
+            _ => {}
+        }
+        // A command that begins with the path of a shipped file runs the shipped copy.
+        if let Some(file) = shipped.iter().find(|file| file.is_meant(&words[0])) {
+            words[0] = file.name.clone();
+        } else if identity::is_cat(&words) && shipped.iter().all(|file| file.name != words[0]) {
+            return Ok(Self::Identity);
+        }
+        Ok(Self::Process(words))
+    }
+}
+
+/// The scripts of a job.
+struct Scripts {
+    mapper: Code,
+    combiner: Option<Code>,
+    reducer: Option<Code>,
+    text: Arc<Text>,
+    environment: Vec<(String, String)>,
+    patience: Option<std::time::Duration>,
+    prefix: String,
+    codes_count: bool,
+    /// Attempts per map task, and per reduce task.
+    attempts: [u32; 2],
+    settings: Settings,
+    kit: Kit,
+    sandbox: SandboxFlags,
+    /// Declared before `here`, so that supervisors end before the files are removed.
+    idle: Idle,
+    here: OnceLock<(Place, Option<Launcher>)>,
+}
+
+impl Scripts {
+    fn code(&self, stage: Stage) -> Option<&Code> {
+        match stage {
+            Stage::Map => Some(&self.mapper),
+            Stage::Combine => self.combiner.as_ref(),
+            Stage::Reduce => self.reducer.as_ref(),
+        }
+    }
+
+    /// The command of an attempt that works in `folder`; `None` if its stage needs no process.
+    fn command(&self, attempt: &Attempt<'_>, folder: &Path) -> Option<Command> {
+        let (here, launcher) = self.here.get()?;
+        let build = |words| here.command(&self.sandbox, words, self.environment(attempt, folder), folder);
+        let mut command = match self.code(attempt.stage)? {
+            Code::Process(words) => build(words.clone()),
+            Code::Python(arguments) => launcher.as_ref()?.command(arguments, build),
+            Code::Aggregate | Code::Identity => return None,
+        };
+        if let Some(launcher) = launcher {
+            // The code itself has chosen these words and variables, so paths in them must not become readable.
+            let own = |words| here.command(&self.sandbox, words, installation::environment(folder), folder);
+            command.sandbox = launcher.command(&[], own).sandbox;
+        }
+        Some(Command { prefix: self.prefix.clone(), patience: self.patience, codes_count: self.codes_count, ..command })
+    }
+
+    /// Later variables replace earlier ones of the same name. Their order: inherited variables, the job's settings,
+    /// facts about the attempt, the user's variables.
+    fn environment(&self, attempt: &Attempt<'_>, folder: &Path) -> Vec<(OsString, OsString)> {
+        let mut all = process::inherited();
+        let plain = |c: char| if c.is_ascii_alphanumeric() { c } else { '_' };
+        let mut set = |name: &str, value: &str| {
+            // A variable cannot contain NUL.
+            if !value.contains('\0') {
+                all.insert(name.chars().map(plain).collect::<String>().into(), value.into());
+            }
+        };
+        self.settings.iter().for_each(|(name, value)| set(name, value));
+        for (names, value) in self.attempt_facts(attempt, folder) {
+            names.iter().for_each(|name| set(name, &value));
+        }
+        all.insert("TMPDIR".into(), folder.join(TMP).into());
+        all.extend(self.environment.iter().map(|(name, value)| (name.into(), value.into())));
+        process::with_path(folder, all)
+    }
+
+    /// Variables that describe an attempt, under Hadoop's old and new names.
+    fn attempt_facts(&self, attempt: &Attempt<'_>, folder: &Path) -> Vec<(&'static [&'static str], String)> {
+        let of = match attempt.job {
+            "" => format!("local{}_0001", std::process::id()),
+            job => job.replace('-', "_"),
+        };
+        let kind = if attempt.stage == Stage::Reduce { "r" } else { "m" };
+        let task = format!("{of}_{kind}_{:06}", attempt.task);
+        let name = self.settings.get("mapreduce.job.name").unwrap_or(NAME);
+        let mut all: Vec<(&'static [&'static str], String)> = vec![
+            (&["mapreduce_job_id", "mapred_job_id"], format!("job_{of}")),
+            (&["mapreduce_job_name", "mapred_job_name"], name.into()),
+            (&["mapreduce_task_id", "mapred_tip_id"], format!("task_{task}")),
+            (&["mapreduce_task_attempt_id", "mapred_task_id"], format!("attempt_{task}_{}", attempt.id)),
+            (&["mapreduce_task_partition", "mapred_task_partition"], attempt.task.to_string()),
+            (&["mapreduce_task_ismap", "mapred_task_is_map"], (attempt.stage != Stage::Reduce).to_string()),
+            (
+                &["mapreduce_task_output_dir", "mapred_work_output_dir"],
+                folder.join(OUTPUT).to_string_lossy().into_owned(),
+            ),
+            (&["mapreduce_job_maps", "mapred_map_tasks"], attempt.maps.to_string()),
+            (&["mapreduce_job_reduces", "mapred_reduce_tasks"], attempt.reduces.to_string()),
+        ];
+        if let Some(split) = attempt.split {
+            let whole = std::path::absolute(split.name).map(|path| path.to_string_lossy().into_owned());
+            // On a cluster this is a name in the store, not a path.
+            let path = whole.ok().filter(|_| attempt.job.is_empty()).unwrap_or_else(|| split.name.into());
+            all.push((&["mapreduce_map_input_file", "map_input_file"], path));
+            all.push((&["mapreduce_map_input_start", "map_input_start"], split.start.to_string()));
+            all.push((&["mapreduce_map_input_length", "map_input_length"], split.len.to_string()));
+        }
+        all
+    }
+}
+
+impl Runner for Scripts {
+    fn prepare(&self, folder: &Path, context: &Context<'_>) -> Result<(), Error> {
+        let here = match &self.kit {
+            Kit::Files(shipped) => (Place::new(&self.sandbox, shipped, folder, context)?.0, None),
+            Kit::Python(python) => python.prepare(&self.sandbox, folder, context).map(|it| (it.0, Some(it.1)))?,
+        };
+        self.here.set(here).map_err(|_| Error::Usage("a job of scripts runs once".into()))
+    }
+
+    fn has(&self, stage: Stage) -> bool {
+        self.code(stage).is_some()
+    }
+
+    fn attempts(&self, stage: Stage) -> u32 {
+        self.attempts[usize::from(stage == Stage::Reduce)]
+    }
+
+    fn begin<'r>(&'r self, attempt: &Attempt<'r>) -> Result<Box<dyn Session + 'r>, Trouble> {
+        let failed = |what: String| Failed { what, words: Vec::new() };
+        match self.code(attempt.stage) {
+            None => return Err(failed("the job has no script for this stage".into()).into()),
+            Some(Code::Aggregate) => {
+                let combines = attempt.stage == Stage::Combine;
+                let between = self.text.between.0.as_deref().unwrap_or_default();
+                return Ok(Box::new(Aggregate::new(between, &self.text.reduced.separator, combines)));
+            }
+            Some(Code::Identity) => return Ok(Box::new(identity::Identity)),
+            Some(Code::Process(_) | Code::Python(_)) => {}
+        }
+        let missing = || failed("the files of its job are missing".into());
+        let (here, _) = self.here.get().ok_or_else(missing)?;
+        let script = match self.idle.restart(attempt.stage, |folder| self.environment(attempt, folder)) {
+            Some(script) => script,
+            None => {
+                let folder = here.files.attempt()?;
+                Script::begin(attempt.stage, &self.command(attempt, folder.path()).ok_or_else(missing)?, folder)?
+            }
+        };
+        Ok(Box::new(Running::new(script, attempt, &self.idle, &here.files)))
+    }
+
+    fn keep(&self, attempt: &Attempt<'_>, input: &mut Input<'_>) -> Option<String> {
+        let (here, _) = self.here.get()?;
+        let folder = here.files.attempt().ok()?;
+        let command = self.command(attempt, folder.path())?;
+        let kept = here.files.keep(&command, input).ok()?;
+        Some(format!("sh {}", kept.display()))
+    }
+}

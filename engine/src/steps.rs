@@ -1,0 +1,102 @@
+//! Jobs of several steps. A [`Graph`] says what each step reads, and whether it is repeated.
+//!
+//! `driver` turns steps into passes ([`Pass`]) and runs them one after the other. A pass is an ordinary [`Job`], so it
+//! runs on one machine (`local`) or on a cluster, with their retries and limits. Its output is a dataset: a folder of
+//! parts that only later passes read. `records` is the format of datasets that are not text. `flags` has the flags that
+//! apps with steps share.
+
+#![warn(missing_docs)]
+
+mod driver;
+pub mod flags;
+mod graph;
+pub mod local;
+pub mod records;
+
+use serde::{Deserialize, Serialize};
+
+pub use driver::{Call, Executor, Outcome, StepReport, Summary, drive};
+pub use graph::{Graph, MAX_ROUNDS, MAX_SOURCES, MAX_STEPS, NamedInput, Repeat, Source, Step, Until};
+
+use crate::job::Job;
+
+/// Builds the job of a pass, or says what is wrong with it.
+pub type PassJob = Box<dyn Fn(&Pass) -> Result<Box<dyn Job>, String>>;
+
+/// The steps of a job, and the jobs of their passes.
+pub struct Steps {
+    /// The steps, checked by [`Graph::check`].
+    pub graph: Graph,
+    /// Builds the job of a pass on this machine.
+    pub job: PassJob,
+    /// Flags with which the app builds the same job on a cluster, besides its own and [`Pass::flag`].
+    pub flags: Vec<String>,
+}
+
+/// One run of map and reduce, which does a step or a part of it. It is passed to workers in a flag.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Pass {
+    /// Number of the step, from 0.
+    pub step: usize,
+    /// The part of the step that it does.
+    pub work: Work,
+    /// Which of the step's sources it maps, from 0.
+    pub source: usize,
+    /// Names of the folders of the datasets that it reads. Empty if it reads an input of the job.
+    pub reads: Vec<String>,
+    /// What its output is.
+    pub writes: Writes,
+}
+
+/// The part of a step that a pass does.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "snake_case")]
+pub enum Work {
+    /// Maps one source, without a shuffle.
+    Map,
+    /// Maps the only source, and reduces.
+    MapReduce,
+    /// Reduces the pairs of datasets as they are. With several datasets, this is a join.
+    Reduce,
+    /// Writes a record for each key whose values differ between two datasets.
+    Compare,
+    /// Writes a dataset as text.
+    Write,
+}
+
+/// What the output of a pass is.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "snake_case")]
+pub enum Writes {
+    /// A dataset for later passes.
+    Dataset,
+    /// The result of a step as text, for `--keep-steps`.
+    Kept,
+    /// The output of the job.
+    Output,
+}
+
+impl Pass {
+    /// Which of [`Pass::reads`] a part belongs to, by its path.
+    pub fn dataset_of(&self, part: &str) -> Option<usize> {
+        let folder = part.rsplit('/').nth(1)?;
+        self.reads.iter().position(|name| name == folder)
+    }
+
+    /// The flag that makes an app build the job of this pass.
+    pub fn flag(&self) -> String {
+        format!("--pass={}", serde_json::json!(self))
+    }
+}
+
+impl std::str::FromStr for Pass {
+    type Err = String;
+
+    fn from_str(text: &str) -> Result<Self, String> {
+        let pass: Self = serde_json::from_str(text).map_err(|e| e.to_string())?;
+        if pass.reads.len() > MAX_SOURCES {
+            return Err(format!("a pass reads at most {MAX_SOURCES} datasets"));
+        }
+        Ok(pass)
+    }
+}

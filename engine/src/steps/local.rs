@@ -1,0 +1,155 @@
+//! Runs the steps of a job on this machine. Datasets are files in a temporary folder. They are never synced, so they
+//! stay in the system's cache while it has room.
+
+use std::path::{Path, PathBuf};
+
+use super::flags::{KEPT_APART, NO_SKIPPING};
+use super::{Call, Executor, Outcome, Steps, Writes, drive};
+use crate::data::commit;
+use crate::data::input::{self, Input};
+use crate::error::Error;
+use crate::options::{Context, Options, Report, Target};
+use crate::scratch::remove_folder;
+
+/// A job with steps, with its inputs and outputs.
+pub struct LocalJob<'j> {
+    /// The app's name, for manifests.
+    pub app: &'j str,
+    /// The steps.
+    pub steps: &'j Steps,
+    /// The files of each of the graph's inputs.
+    pub inputs: Vec<Vec<Input>>,
+    /// The options. Those that shape the output apply to the last pass, those about inputs to the job's inputs.
+    pub options: &'j Options,
+    /// The folder for the results of the steps, and whether earlier results there may be replaced.
+    pub keep: Option<(&'j Path, bool)>,
+}
+
+impl LocalJob<'_> {
+    /// Runs all steps. The report has the output of the last pass, and the sums of all passes.
+    ///
+    /// # Errors
+    /// Returns the first error. Errors of user code name their step.
+    pub fn run(&self, target: Target, context: &Context<'_>) -> Result<Report, Error> {
+        self.check(&target)?;
+        let scratch = &self.options.scratch;
+        let folder = tempfile::Builder::new().prefix("gristmill-steps-").permissions(private()).tempdir_in(scratch);
+        let folder = folder.map_err(Error::write("create a folder in", scratch))?;
+        let (target, report) = (Some(target), Report::default());
+        let mut passes = Passes { job: self, folder: folder.path(), target, context, report };
+        let summary = drive(&self.steps.graph, self.keep.is_some(), &mut passes)?;
+        Ok(Report { counters: summary.counters, steps: summary.steps, ..passes.report })
+    }
+
+    /// Finds the mistakes that would otherwise show only after some steps have run.
+    fn check(&self, target: &Target) -> Result<(), Error> {
+        let graph = &self.steps.graph;
+        if self.options.skip_bad_records > 0 {
+            return Err(Error::Usage(NO_SKIPPING.into()));
+        }
+        for (input, files) in graph.inputs.iter().zip(&self.inputs) {
+            let pipe = files.iter().find(|file| !file.source.lasts());
+            if let Some(pipe) = pipe.filter(|_| graph.readers(&input.name).count() > 1) {
+                let e = format!("several steps read {}, which can be read only once; save it in a file", pipe.name());
+                return Err(Error::Usage(e));
+            }
+        }
+        let output = match target {
+            Target::Folder { path, overwrite } => commit::check(path, *overwrite).map(|()| Some(path))?,
+            Target::Writer(_) => None,
+        };
+        let Some((keep, overwrite)) = self.keep else { return Ok(()) };
+        let absolute = |path: &Path| std::path::absolute(path).unwrap_or_else(|_| path.into());
+        let inputs: Vec<PathBuf> = self.inputs.iter().flatten().map(|input| absolute(&input.path)).collect();
+        for folder in graph.kept().iter().map(|step| keep.join(&step.name)) {
+            let whole = absolute(&folder);
+            if output.is_some_and(|output| whole.starts_with(absolute(output)))
+                || inputs.iter().any(|input| input.starts_with(&whole))
+            {
+                return Err(Error::Usage(KEPT_APART.into()));
+            }
+            commit::check(&folder, overwrite)?;
+        }
+        Ok(())
+    }
+}
+
+/// Datasets hold the user's data, in a folder that other users share.
+fn private() -> std::fs::Permissions {
+    std::os::unix::fs::PermissionsExt::from_mode(0o700)
+}
+
+/// Runs passes as local jobs.
+struct Passes<'p> {
+    job: &'p LocalJob<'p>,
+    /// Holds the datasets.
+    folder: &'p Path,
+    /// The job's output, until the last pass takes it.
+    target: Option<Target>,
+    context: &'p Context<'p>,
+    report: Report,
+}
+
+impl Passes<'_> {
+    fn pass(&mut self, call: &Call) -> Result<Report, Error> {
+        let LocalJob { app, steps, inputs, options: all, keep } = self.job;
+        let job = (steps.job)(&call.pass).map_err(Error::Usage)?;
+        let mut options = Options { format: None, encoding: None, ..Options::clone(all) };
+        let inputs = match call.input {
+            Some(n) => {
+                options.format = steps.graph.inputs[n].format().map_err(Error::Usage)?.or(all.format);
+                options.encoding = all.encoding;
+                inputs[n].clone()
+            }
+            None => input::list(&Vec::from_iter(call.pass.reads.iter().map(|name| self.folder.join(name).into())))?,
+        };
+        let folder = |path: PathBuf, overwrite| Target::Folder { path, overwrite };
+        let target = match (call.pass.writes, keep, self.target.take_if(|_| call.pass.writes == Writes::Output)) {
+            (_, _, Some(target)) => target,
+            (Writes::Kept, Some((keep, overwrite)), _) => folder(keep.join(&call.folder), *overwrite),
+            _ => folder(self.folder.join(&call.folder), false),
+        };
+        match call.pass.writes {
+            Writes::Output => options.compress = all.compress.or(job.compression()),
+            _ => (options.reducers, options.compress, options.sync) = Default::default(),
+        }
+        job.run(app, inputs, &options, target, self.context)
+    }
+}
+
+impl Executor for Passes<'_> {
+    type Error = Error;
+
+    fn run(&mut self, call: &Call) -> Result<Outcome, Error> {
+        self.context.observer.step(&call.label);
+        let done = self.pass(call).map_err(|e| match e {
+            Error::Code(mut failed) => {
+                failed.task = format!("{}: {}", call.label, failed.task);
+                Error::Code(failed)
+            }
+            Error::Usage(e) => Error::Usage(format!("{}: {e}", call.label)),
+            e => e,
+        })?;
+        let all = &mut self.report;
+        if call.input.is_some() {
+            all.inputs += done.inputs;
+            all.input_bytes += done.input_bytes;
+        }
+        all.emitted += done.emitted;
+        all.spilled_runs += done.spilled_runs;
+        all.spilled_bytes += done.spilled_bytes;
+        // The last pass writes the output.
+        (all.output_records, all.output_bytes) = (done.output_records, done.output_bytes);
+        (all.parts, all.heaviest) = (done.parts, done.heaviest);
+        Ok(Outcome { records: done.output_records, bytes: done.output_bytes, counters: done.counters })
+    }
+
+    fn remove(&mut self, dataset: &str) {
+        // What is left is removed with the whole folder.
+        let _ = remove_folder(&self.folder.join(dataset));
+    }
+
+    fn note(&mut self, message: &str) {
+        self.context.observer.note(message);
+    }
+}

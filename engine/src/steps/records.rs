@@ -1,0 +1,112 @@
+//! The format of datasets that hold typed pairs: records of any bytes, each followed by the byte F5.
+//!
+//! Within a record, F5 is written as F6 00, and F6 as F6 01. So a part can be divided at any offset, like lines. Neither
+//! byte occurs in UTF-8. Only the code that writes and reads a record knows its meaning.
+
+use crate::app::{Delimiter, Format};
+
+const END: u8 = 0xf5;
+const ESCAPE: u8 = 0xf6;
+/// Longest record in bytes.
+const LONGEST: usize = 1 << 30;
+
+/// The format in which jobs read such a dataset.
+pub(crate) const FORMAT: Format = Format::Delimited(Delimiter::of_byte(END));
+
+/// Appends a record.
+pub fn write(mut record: &[u8], out: &mut Vec<u8>) {
+    while let Some(at) = memchr::memchr2(END, ESCAPE, record) {
+        out.extend_from_slice(&record[..at]);
+        out.extend_from_slice(&[ESCAPE, record[at] - END]);
+        record = &record[at + 1..];
+    }
+    out.extend_from_slice(record);
+    out.push(END);
+}
+
+/// Number of records that end in these bytes.
+pub(crate) fn count(bytes: &[u8]) -> u64 {
+    memchr::memchr_iter(END, bytes).count() as u64
+}
+
+/// Reads records that arrive in blocks.
+#[derive(Debug, Default)]
+pub struct Reader {
+    /// The current record so far.
+    record: Vec<u8>,
+    /// Whether the last block ended within an escape.
+    is_escaped: bool,
+}
+
+impl Reader {
+    /// Calls `f` with each record that ends in this block. Returns `None` if the bytes are damaged, or `f` does.
+    pub fn push(&mut self, mut block: &[u8], mut f: impl FnMut(&[u8]) -> Option<()>) -> Option<()> {
+        while let Some((&first, rest)) = block.split_first() {
+            if std::mem::take(&mut self.is_escaped) {
+                self.record.push(*[END, ESCAPE].get(usize::from(first))?);
+                block = rest;
+            }
+            let (plain, rest) = block.split_at(memchr::memchr2(END, ESCAPE, block).unwrap_or(block.len()));
+            if self.record.len() + plain.len() > LONGEST {
+                return None;
+            }
+            self.record.extend_from_slice(plain);
+            match rest.first() {
+                Some(&END) => {
+                    f(&self.record)?;
+                    self.record.clear();
+                }
+                other => self.is_escaped = other.is_some(),
+            }
+            block = rest.get(1..).unwrap_or_default();
+        }
+        Some(())
+    }
+
+    /// Whether the bytes so far end with a whole record.
+    pub fn is_complete(&self) -> bool {
+        self.record.is_empty() && !self.is_escaped
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use proptest::collection::vec;
+    use proptest::prelude::*;
+
+    use super::*;
+
+    fn read<'b>(blocks: impl IntoIterator<Item = &'b [u8]>) -> Option<Vec<Vec<u8>>> {
+        let (mut reader, mut all) = (Reader::default(), Vec::new());
+        for block in blocks {
+            reader.push(block, |record| {
+                all.push(record.to_vec());
+                Some(())
+            })?;
+        }
+        reader.is_complete().then_some(all)
+    }
+
+    #[test]
+    fn damaged_and_truncated_records_are_rejected() {
+        assert_eq!(read([&b"a\xf6\x00\xf6\x01\xf5"[..]]), Some(vec![b"a\xf5\xf6".to_vec()]));
+        for bytes in [&b"a"[..], b"\xf6", b"\xf6\x02\xf5", b"\xf6\xf5"] {
+            assert_eq!(read([bytes]), None, "{bytes:?}");
+        }
+    }
+
+    proptest! {
+        #[test]
+        fn records_survive_any_cut(
+            records in vec(vec(prop_oneof![Just(END), Just(ESCAPE), 0..3u8, any::<u8>()], 0..9), 0..9),
+            size in 1..20usize,
+        ) {
+            let mut bytes = Vec::new();
+            records.iter().for_each(|record| write(record, &mut bytes));
+            prop_assert_eq!(count(&bytes), records.len() as u64);
+            prop_assert_eq!(read(bytes.chunks(size)), Some(records.clone()));
+            let chunk = |start| read([&bytes[FORMAT.cut(&bytes, start, start + size)]]).unwrap();
+            prop_assert_eq!(Vec::from_iter((0..bytes.len()).step_by(size).flat_map(chunk)), records);
+        }
+    }
+}
