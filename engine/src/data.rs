@@ -52,3 +52,4 @@ pub(crate) mod table;
 pub(crate) mod tasks;
 pub(crate) mod window;
 pub mod words;
+pub(crate) mod write_behind;

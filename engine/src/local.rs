@@ -14,6 +14,7 @@ use crate::data::output::lock;
 use crate::data::part::Part;
 use crate::data::reading::Reading;
 use crate::data::source::Sources;
+use crate::data::write_behind::WriteBehind;
 use crate::error::Error;
 use crate::options::{Context, Options, Plan, Report, Target};
 use crate::pipeline::{Finished, MappingPolicy, Pipeline, Store, check, parts};
@@ -106,6 +107,7 @@ pub(crate) struct Output<'o> {
     side_files: AtomicUsize,
     /// The parts of an output that is split by key.
     keyed: Mutex<Vec<PartEntry>>,
+    behind: Option<WriteBehind>,
 }
 
 enum Place {
@@ -128,7 +130,9 @@ impl<'o> Output<'o> {
                 (Place::Folder(Pending::begin(&path, overwrite)?), overwrite.then_some(path))
             }
         };
-        Ok(Self { place, options, lazy: false, replaced, side_files: AtomicUsize::new(0), keyed: Mutex::default() })
+        let (side_files, keyed) = Default::default();
+        let behind = options.write_behind.then(WriteBehind::start).flatten();
+        Ok(Self { place, options, lazy: false, replaced, side_files, keyed, behind })
     }
 
     /// Publishes the output, with these files next to the parts.
@@ -206,7 +210,7 @@ impl Store for Output<'_> {
         let name = part_name(part, self.options.compress);
         let file = pending.create(&name)?;
         match self.options.compress {
-            None => Ok(Part::in_file(file)),
+            None => Ok(Part::in_file(file, self.behind.as_ref())),
             Some(kind) => Ok(Part::to(Encoder::new(kind, file).map_err(Error::write("compress", name))?)),
         }
     }

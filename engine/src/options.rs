@@ -40,6 +40,9 @@ pub struct Options {
     /// Bytes of memory beside `memory` that the system can spare for its cache of files. If the whole input fits, a
     /// sorting job leaves its records there, and only their references count as its memory.
     pub page_cache: u64,
+    /// Drop the parts of an output folder from the system's cache as soon as they are on disk. For outputs that are large
+    /// compared to the machine's memory.
+    pub write_behind: bool,
     /// Nominal size of a chunk in bytes.
     pub chunk: usize,
     /// Maximum number of bad records to skip, up to 100,000.
@@ -61,6 +64,7 @@ impl Default for Options {
             compress: None,
             memory: 1 << 30,
             page_cache: 0,
+            write_behind: false,
             chunk: 1 << 20,
             skip_bad_records: 0,
             sync: false,

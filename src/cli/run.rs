@@ -10,6 +10,7 @@ use clap::{ArgMatches, FromArgMatches};
 use gristmill_engine::data::input::{Input, Listing};
 use gristmill_engine::exec::Threads;
 use gristmill_engine::job::{Context, Job, Observer, Options, Report};
+use gristmill_engine::memory;
 use gristmill_engine::registry::{Entry, Files};
 use gristmill_engine::steps::Steps;
 use gristmill_engine::steps::flags::Request;
@@ -22,6 +23,9 @@ use super::inputs::Named;
 use super::progress::{self, ProgressDisplay, Watch};
 use super::report::Done;
 use super::{explain, inputs, limits, say, signals, stdout};
+
+/// Bytes of input below which the output always stays in the system's cache.
+const LARGE: u64 = 1 << 30;
 
 /// A job whose flags are checked. Its inputs need not exist yet.
 pub(crate) struct UnlistedJob {
@@ -59,6 +63,9 @@ impl UnlistedJob {
         let (listing, named) = listed.map_err(or_interrupted)?;
         let (mut options, threads) = (flags.options(), flags.threads(&listing.inputs));
         options.compress = options.compress.or(job.compression());
+        // By default Linux begins to write dirty pages at a tenth of the memory, so such an output goes to disk anyway.
+        let bytes: u64 = listing.inputs.iter().map(|input| input.len).sum();
+        options.write_behind = !is_passed_on && bytes >= LARGE && bytes > memory::whole() / 10;
         Ok(PreparedJob { app, begun, flags, request, job, is_passed_on, listing, named, options, threads })
     }
 }

@@ -9,12 +9,13 @@ use std::collections::{BTreeMap, VecDeque};
 use std::fs::File;
 use std::io::{self, Write};
 use std::os::unix::fs::FileExt;
-use std::sync::{Mutex, MutexGuard};
+use std::sync::{Arc, Mutex, MutexGuard};
 
 use rustix::fs::{FallocateFlags, fallocate};
 
 use super::compress::Encoder;
 use super::output::{PartSummary, lock};
+use super::write_behind::WriteBehind;
 
 /// File size in bytes from which space is preallocated.
 const ROOM_FROM: u64 = 1 << 20;
@@ -66,7 +67,8 @@ impl Spare {
 /// A part under construction. Pieces are numbered from 0 and may be submitted in any order.
 pub(crate) struct Part<'p> {
     /// A plain file, to which threads write pieces at the same time, each at its offset. Other parts have a sink.
-    file: Option<File>,
+    file: Option<Arc<File>>,
+    behind: Option<&'p WriteBehind>,
     state: Mutex<State<'p>>,
 }
 
@@ -91,18 +93,20 @@ struct Piece {
 }
 
 impl<'p> Part<'p> {
-    pub(crate) fn in_file(file: File) -> Self {
-        Self::new(Some(file), None)
+    pub(crate) fn in_file(file: File, behind: Option<&'p WriteBehind>) -> Self {
+        let file = Arc::new(file);
+        behind.into_iter().for_each(|behind| behind.add(file.clone()));
+        Self { behind, ..Self::new(Some(file), None) }
     }
 
     pub(crate) fn to(sink: impl Sink + 'p) -> Self {
         Self::new(None, Some(Box::new(sink)))
     }
 
-    fn new(file: Option<File>, sink: Option<Box<dyn Sink + 'p>>) -> Self {
+    fn new(file: Option<Arc<File>>, sink: Option<Box<dyn Sink + 'p>>) -> Self {
         let written = PartSummary::default();
         let state = State { sink, next: 0, expected: usize::MAX, early: BTreeMap::new(), written, room: ROOM_FROM };
-        Self { file, state: Mutex::new(state) }
+        Self { file, behind: None, state: Mutex::new(state) }
     }
 
     /// Adds bytes to piece `number`. Pass `records` with its last bytes. Buffers that were written go to `spare`.
@@ -159,6 +163,7 @@ impl<'p> Part<'p> {
         state.make_room(file);
         drop(state);
         file.write_all_at(bytes, at)?;
+        self.behind.into_iter().for_each(|behind| behind.wrote(bytes.len() as u64));
         Ok(lock(&self.state))
     }
 
@@ -220,7 +225,7 @@ mod tests {
     fn pieces_submitted_out_of_order_are_written_in_order() {
         let folder = tempfile::tempdir().unwrap();
         let path = folder.path().join("part");
-        let part = Part::in_file(File::create(&path).unwrap());
+        let part = Part::in_file(File::create(&path).unwrap(), None);
         let spare = Spare::default();
         let submit = |n, bytes: &[u8], records| part.submit(n, bytes.to_vec(), records, &spare).unwrap();
         submit(1, b"c", None);
@@ -238,7 +243,7 @@ mod tests {
     fn unused_preallocated_space_is_released() {
         let folder = tempfile::tempdir().unwrap();
         let path = folder.path().join("part");
-        let part = Part::in_file(File::create(&path).unwrap());
+        let part = Part::in_file(File::create(&path).unwrap(), None);
         let megabyte = vec![7; 1 << 20];
         (0..9).for_each(|_| part.append(&megabyte).unwrap());
         part.append(b"end").unwrap();

@@ -273,6 +273,8 @@ impl Job for RunnerJob {
         let scratch: Arc<dyn Scratch> = Arc::new(Folder::new(&options.scratch));
         let reduces = if self.reduces == Reduces::None { 0 } else { parts };
         let which = TaskInfo { maps: splits.len() as u32, reduces, keep: true, ..TaskInfo::default() };
+        // Writing behind keeps all parts open, and a job that only maps may have more than the limit allows.
+        let options = &Options { write_behind: options.write_behind && reduces > 0, ..options.clone() };
         let mut output = Output::begin(target, options, &scratch, 0)?;
         output.lazy = self.lazy;
         let mut code = Code::begin(self, (which, false), (&scratch, &output), options, context)?;

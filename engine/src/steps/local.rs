@@ -111,7 +111,7 @@ impl Passes<'_> {
         };
         match call.pass.writes {
             Writes::Output => options.compress = all.compress.or(job.compression()),
-            _ => (options.reducers, options.compress, options.sync) = Default::default(),
+            _ => (options.reducers, options.compress, options.sync, options.write_behind) = Default::default(),
         }
         job.run(app, inputs, &options, target, self.context)
     }
