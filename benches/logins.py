@@ -83,7 +83,10 @@ def main(program, rounds):
         change = {"old_password": FIRST, "new_password": PASSWORD}
         assert call("POST", "/v1/auth/password", change, token)[0] == 200
         numbers, tries = iter(range(10**9)), iter(range(10**9))
-        phase = lambda: statistics.median(job(next(numbers), token) for _ in range(JOBS))
+
+        def phase():
+            return statistics.median(job(next(numbers), token) for _ in range(JOBS))
+
         phase()
         for _ in range(rounds):
             quiet = phase()

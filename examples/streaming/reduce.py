@@ -1,5 +1,6 @@
 #!/usr/bin/env python3
 """Sums the numbers of each word. Lines of one word stand together."""
+
 import sys
 from itertools import groupby
 

@@ -11,7 +11,7 @@ BROKEN = [
     ("values.schema.json", '"additionalProperties": false', '"additionalProperties": true', ["refuses", "known"]),
     ("templates/_pools.tpl", "{{- if gt (int $of.min) (int $of.max) }}", "{{- if false }}", ["refuses"]),
     ("values.yaml", "  # Number of masters: 1, 3 or 5. Three tolerate the loss of one, five of two. Default: 3.\n", "", ["commented"]),
-    ("values.yaml", "  clusterToken: \"\"\n", "", ["known"]),
+    ("values.yaml", '  clusterToken: ""\n', "", ["known"]),
     ("templates/masters.yaml", "podManagementPolicy: Parallel", "podManagementPolicy: Paralel", ["words"]),
     ("templates/masters.yaml", "periodSeconds: 5", "perioSeconds: 5", ["valid"]),
     ("templates/_pools.tpl", "  restartPolicy: Never", "  restartPolicy: Sometimes", ["words", "fits"]),

@@ -16,7 +16,6 @@ import tempfile
 
 import kubernetes_validate
 import yaml
-
 from broken import BROKEN
 
 HERE = pathlib.Path(__file__).resolve().parent
@@ -614,7 +613,24 @@ def flags(tools):
                     yield f"{where}: `{' '.join(command)}` has no flag {flag}"
 
 
-CHECKS = [lint, renders, refuses, commented, known, valid, words, restricted, bounded, fits, least, supported, alerts, embedded, definition, flags]
+CHECKS = [
+    lint,
+    renders,
+    refuses,
+    commented,
+    known,
+    valid,
+    words,
+    restricted,
+    bounded,
+    fits,
+    least,
+    supported,
+    alerts,
+    embedded,
+    definition,
+    flags,
+]
 
 
 def run(tools, checks=CHECKS, quiet=False):

@@ -30,7 +30,7 @@ def unpack(pairs):
     while at < len(pairs):
         key, value = HEAD.unpack_from(pairs, at)
         at += 8 + key
-        yield pairs[at - key:at], pairs[at:at + value]
+        yield pairs[at - key : at], pairs[at : at + value]
         at += value
 
 
@@ -60,7 +60,7 @@ def records(batch, lines):
     at = 0
     while at < len(batch):
         (n,) = LENGTH.unpack_from(batch, at)
-        yield batch[at + 4:at + 4 + n]
+        yield batch[at + 4 : at + 4 + n]
         at += 4 + n
 
 
