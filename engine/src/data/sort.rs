@@ -1,6 +1,8 @@
 //! A stable sort of entries that hold eight bytes of a key and refer to the rest. It compares these eight bytes, and
 //! reads the next eight from the key only to break ties. [`Sorter`] sorts the many entries of a key range.
 
+use std::hint::select_unpredictable;
+
 /// An entry that holds eight bytes of its key.
 pub(crate) trait Prefixed {
     fn prefix(&self) -> u64;
@@ -10,11 +12,11 @@ pub(crate) trait Prefixed {
 /// Rounds of eight bytes before plain comparison takes over. Bounds the recursion for long common prefixes.
 const ROUNDS: usize = 6;
 /// Average number of entries in a bucket.
-const EACH: usize = 4;
+const EACH: usize = 1;
 /// Maximum number of entries that are sorted by insertion.
 const FEW: usize = 20;
-/// Maximum number of bits in a bucket's number, so that the histogram fits the L1 cache.
-const BUCKET_BITS: u32 = 13;
+/// Maximum number of bits in a bucket's number, so that the histogram fits the L2 cache beside the entries.
+const BUCKET_BITS: u32 = 14;
 
 /// Sorts the entries of a range. Its buffers are reused.
 pub(crate) struct Sorter<E> {
@@ -61,10 +63,15 @@ impl<E: Prefixed + Copy> Sorter<E> {
         // SAFETY: every entry was written to a different place below `n`, so all `n` are initialised.
         unsafe { self.sorted.set_len(n) };
         let mut start = 0;
-        for end in ends {
-            sort(&mut self.sorted[start..*end as usize], key, from);
-            start = *end as usize;
+        for end in ends.iter().map(|end| *end as usize) {
+            if end - start > FEW {
+                self.sorted[start..end].sort_by_key(Prefixed::prefix);
+            }
+            start = end;
         }
+        // One pass sorts all small buckets, without a branch for each.
+        insert(&mut self.sorted);
+        resolve_all(&mut self.sorted, key, from, 0);
         &mut self.sorted
     }
 }
@@ -84,43 +91,37 @@ where
     K: Fn(&E) -> *const [u8],
 {
     if entries.len() <= FEW {
-        if !insert(entries) {
-            return;
-        }
+        insert(entries);
     } else {
         entries.sort_by_key(Prefixed::prefix);
     }
-    let mut rest = entries;
-    while let Some(first) = rest.first() {
-        let prefix = first.prefix();
-        let n = rest.iter().position(|e| e.prefix() != prefix).unwrap_or(rest.len());
-        let (ties, others) = rest.split_at_mut(n);
-        if n > 1 {
-            resolve(ties, key, from + 8, round + 1);
-        }
-        rest = others;
-    }
+    resolve_all(entries, key, from, round);
 }
 
-/// Sorts a few entries by their prefixes, stably. Returns whether any two prefixes are equal.
+/// Sorts entries by their prefixes, stably. Quick if each is only a few places from its own.
 #[inline]
-fn insert<E: Prefixed + Copy>(entries: &mut [E]) -> bool {
-    let mut ties = false;
+fn insert<E: Prefixed + Copy>(entries: &mut [E]) {
+    let Some(mut greatest) = entries.first().copied() else { return };
     for i in 1..entries.len() {
-        let entry = entries[i];
-        let mut at = i;
-        while at > 0 {
-            let before = entries[at - 1].prefix();
-            if before <= entry.prefix() {
-                ties |= before == entry.prefix();
-                break;
-            }
+        // Most entries move by at most one place, which takes no branch.
+        let is_less = entries[i].prefix() < greatest.prefix();
+        let entry = select_unpredictable(is_less, entries[i], greatest);
+        greatest = select_unpredictable(is_less, greatest, entries[i]);
+        let mut at = i - 1;
+        while at > 0 && entries[at - 1].prefix() > entry.prefix() {
             entries[at] = entries[at - 1];
             at -= 1;
         }
         entries[at] = entry;
     }
-    ties
+    entries[entries.len() - 1] = greatest;
+}
+
+/// Finishes the sort of entries that are in the order of their prefixes.
+fn resolve_all<E: Prefixed + Copy, K: Fn(&E) -> *const [u8]>(entries: &mut [E], key: &K, from: usize, round: usize) {
+    for ties in entries.chunk_by_mut(|a, b| a.prefix() == b.prefix()).filter(|ties| ties.len() > 1) {
+        resolve(ties, key, from + 8, round + 1);
+    }
 }
 
 /// Sorts entries whose first `done` key bytes are equal when padded with zeros.
