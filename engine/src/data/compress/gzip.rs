@@ -2,8 +2,6 @@
 
 use std::io::{self, BufRead, Read};
 
-use flate2::Crc;
-
 use super::compressed::Compressed;
 use super::decode::GZIP_MAGIC;
 use super::frames::Codec;
@@ -25,13 +23,13 @@ pub(super) struct Gzip<'s> {
     inflater: Inflater,
     /// Number of decoded bytes that were not read yet.
     unread: usize,
-    /// The checksum of the member's content so far; `None` once the member has ended.
-    crc: Option<Crc>,
+    /// The checksum and the length, modulo 2^32, of the member's content so far; `None` once the member has ended.
+    content: Option<(crc32fast::Hasher, u32)>,
 }
 
 impl<'s> Gzip<'s> {
     pub(super) fn new(compressed: Compressed<'s>) -> Self {
-        Self { compressed, inflater: Inflater::new(), unread: 0, crc: None }
+        Self { compressed, inflater: Inflater::new(), unread: 0, content: None }
     }
 }
 
@@ -43,22 +41,23 @@ impl<'s> Codec<'s> for Gzip<'s> {
     fn open_frame(&mut self) -> io::Result<()> {
         skip_header(&mut self.compressed)?;
         self.inflater.reset();
-        self.crc = Some(Crc::new());
+        self.content = Some(Default::default());
         Ok(())
     }
 
     fn read_frame(&mut self, out: &mut [u8]) -> io::Result<usize> {
-        let Some(crc) = &mut self.crc else { return Ok(0) };
+        let Some((crc, len)) = &mut self.content else { return Ok(0) };
         if self.unread == 0 {
             self.unread = self.inflater.decode(&mut self.compressed)?;
             crc.update(self.inflater.last(self.unread));
+            *len = len.wrapping_add(self.unread as u32);
         }
         if self.unread == 0 {
             let trailer = u64::from_le_bytes(next(&mut self.compressed)?);
-            if trailer != u64::from(crc.amount()) << 32 | u64::from(crc.sum()) {
+            if trailer != u64::from(*len) << 32 | u64::from(crc.clone().finalize()) {
                 return Err(corrupt("the content does not match its checksum"));
             }
-            self.crc = None;
+            self.content = None;
         }
         let n = self.inflater.last(self.unread).read(out)?;
         self.unread -= n;
@@ -87,12 +86,8 @@ fn skip_header(compressed: &mut Compressed<'_>) -> io::Result<()> {
             _ => return Err(io::ErrorKind::UnexpectedEof.into()),
         }
     }
-    if flags & HAS_CRC != 0 {
-        let mut crc = Crc::new();
-        crc.update(&header);
-        if u16::from_le_bytes(next(compressed)?) != crc.sum() as u16 {
-            return Err(corrupt("the header does not match its checksum"));
-        }
+    if flags & HAS_CRC != 0 && u16::from_le_bytes(next(compressed)?) != crc32fast::hash(&header) as u16 {
+        return Err(corrupt("the header does not match its checksum"));
     }
     Ok(())
 }

@@ -70,8 +70,8 @@ impl Entry {
 
     /// Number of bits that the code and its extra bits take.
     #[inline(always)]
-    pub(super) fn bits(self) -> u32 {
-        self.0 & 0xff
+    pub(super) fn bits(self) -> u8 {
+        self.0 as u8
     }
 
     /// The value without extra bits.
@@ -80,11 +80,10 @@ impl Entry {
         (self.0 >> 16) as usize
     }
 
-    /// The length or distance. `bits` begin with the code.
+    /// The length or distance. `bits` begin with the code; `low_bits` keeps as many as its count's low byte says.
     #[inline(always)]
-    pub(super) fn value(self, bits: u64) -> usize {
-        let own = bits & !u64::MAX.wrapping_shl(self.0);
-        self.base() + own.wrapping_shr(self.0 >> 8) as usize
+    pub(super) fn value(self, bits: u64, low_bits: impl Fn(u64, u32) -> u64) -> usize {
+        self.base() + low_bits(bits, self.0).wrapping_shr(self.0 >> 8) as usize
     }
 }
 

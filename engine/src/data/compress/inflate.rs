@@ -86,17 +86,19 @@ impl Inflater {
         let start = self.len;
         while self.len == start && self.next != Next::End {
             let input = compressed.at_least(LOOKAHEAD)?;
-            let mut bits = Bits::at(input, self.used_bits);
+            // Zeros follow the end of the file, so that its last codes are decoded like all others.
+            let (len, last_bytes) = (input.len(), (input.len() < LOOKAHEAD).then(|| [input, &[0; 16]].concat()));
+            let mut bits = Bits::at(last_bytes.as_deref().unwrap_or(input), self.used_bits);
             let step = match self.next {
                 Next::Stored(left) => self.stored(&mut bits, left),
                 #[cfg(target_arch = "x86_64")]
                 // SAFETY: an `Isa` is only created on machines that support it.
                 Next::Codes if self.isa >= Isa::Avx2 => unsafe { self.codes_avx2(&mut bits) },
-                Next::Codes => self.codes(&mut bits),
+                Next::Codes => self.codes(&mut bits, low_bits),
                 Next::Header | Next::End => self.header(&mut bits),
             };
-            // Beyond the input there were zeros, which may look like anything.
-            let (used, len) = (bits.position(), input.len());
+            // These zeros may look like anything.
+            let used = bits.position();
             if used > 8 * len {
                 compressed.consume(len);
                 return Err(io::ErrorKind::UnexpectedEof.into());
@@ -150,12 +152,9 @@ impl Inflater {
     }
 
     fn stored(&mut self, bits: &mut Bits<'_>, left: usize) -> Step {
-        // One byte at least, so that the end of the file is noticed.
-        let n = left.min(FULL - self.len).min(bits.input.len().max(1));
-        if let Some(bytes) = bits.input.get(..n) {
-            self.buffer[self.len..][..n].copy_from_slice(bytes);
-            self.len += n;
-        }
+        let n = left.min(FULL - self.len).min(bits.input.len());
+        self.buffer[self.len..][..n].copy_from_slice(&bits.input[..n]);
+        self.len += n;
         *bits = Bits::at(bits.input, 8 * n);
         Ok(if n < left { Next::Stored(left - n) } else { self.after_block() })
     }
@@ -163,15 +162,16 @@ impl Inflater {
     #[cfg(target_arch = "x86_64")]
     #[target_feature(enable = "avx2,bmi1,bmi2")]
     fn codes_avx2(&mut self, input: &mut Bits<'_>) -> Step {
-        self.codes(input)
+        // The compiler does not see that the instruction needs no mask for its count.
+        self.codes(input, |word, n| std::arch::x86_64::_bzhi_u64(word, n))
     }
 
     /// Decodes literals and matches until the block ends, the buffer is full, or the input runs short.
     #[inline(always)]
-    fn codes(&mut self, input: &mut Bits<'_>) -> Step {
+    fn codes(&mut self, input: &mut Bits<'_>, low_bits: impl Fn(u64, u32) -> u64 + Copy) -> Step {
         let Self { literals, distances, buffer, .. } = self;
         let (mut bits, mut len, buffer) = (*input, self.len, &mut **buffer);
-        let end = if bits.input.len() < LOOKAHEAD { bits.input.len() + 8 } else { bits.input.len() - 8 };
+        let Some(end) = bits.input.len().checked_sub(8) else { return Ok(Next::Codes) };
         bits.refill();
         let mut entry = literals.first(bits.word);
         let step = loop {
@@ -179,7 +179,7 @@ impl Inflater {
                 break Ok(Some(Next::Codes));
             }
             // A length and a distance take at most 48 of these 56 bits.
-            bits.refill();
+            bits.refill_from(bits.input[bits.loaded..].first_chunk().copied().unwrap_or_default());
             if entry.is_rare() {
                 entry = literals.whole(bits.word);
                 if entry.is_rare() {
@@ -187,7 +187,7 @@ impl Inflater {
                     break if entry.ends_block() { Ok(None) } else { Err("invalid code of a literal or length") };
                 }
             }
-            let (is_literal, value) = (entry.is_literal(), entry.value(bits.word));
+            let (is_literal, value) = (entry.is_literal(), entry.value(bits.word, low_bits));
             bits.skip(entry.bits());
             // A literal has no distance: this entry takes no bits.
             entry = select_unpredictable(is_literal, Entry::distance(0), distances.first(bits.word));
@@ -198,7 +198,7 @@ impl Inflater {
                     break Err("invalid code of a distance");
                 }
             }
-            let distance = entry.value(bits.word);
+            let distance = entry.value(bits.word, low_bits);
             bits.skip(entry.bits());
             // All 64 bits of the word were loaded, so 16 are left, although fewer are counted.
             entry = literals.first(bits.word);
@@ -274,13 +274,13 @@ struct Bits<'i> {
     loaded: usize,
     /// The next bits.
     word: u64,
-    count: u32,
+    count: u8,
 }
 
 impl<'i> Bits<'i> {
     fn at(input: &'i [u8], position: usize) -> Self {
         let mut bits = Self { input, loaded: position / 8, word: 0, count: 0 };
-        bits.take(position as u32 % 8);
+        bits.take((position % 8) as u8);
         bits
     }
 
@@ -292,23 +292,26 @@ impl<'i> Bits<'i> {
     /// Fills the word, and counts at least 56 of its bits.
     #[inline(always)]
     fn refill(&mut self) {
-        let next = match self.input.get(self.loaded..self.loaded.wrapping_add(8)).and_then(<[u8]>::first_chunk) {
-            Some(bytes) => u64::from_le_bytes(*bytes),
-            None => padded(self.input, self.loaded),
-        };
-        self.word |= next << self.count;
-        self.loaded += (63 - self.count as usize) / 8;
+        let rest = self.input.get(self.loaded..).unwrap_or_default();
+        self.refill_from(rest.first_chunk().copied().unwrap_or_else(|| padded(rest)));
+    }
+
+    /// The same with the next eight bytes of the input.
+    #[inline(always)]
+    fn refill_from(&mut self, next: [u8; 8]) {
+        self.word |= u64::from_le_bytes(next) << self.count;
+        self.loaded += usize::from((self.count ^ 63) / 8);
         self.count |= 56;
     }
 
     #[inline(always)]
-    fn skip(&mut self, n: u32) {
-        self.word = self.word.wrapping_shr(n);
+    fn skip(&mut self, n: u8) {
+        self.word = self.word.wrapping_shr(n.into());
         self.count -= n;
     }
 
     /// The next `n` bits, at most 16, as a number.
-    fn take(&mut self, n: u32) -> usize {
+    fn take(&mut self, n: u8) -> usize {
         self.refill();
         let number = self.word as usize % (1 << n);
         self.skip(n);
@@ -316,8 +319,14 @@ impl<'i> Bits<'i> {
     }
 }
 
-/// The fewer than eight bytes from `at` on, as a number.
+/// Fewer than eight bytes, with zeros after them.
 #[cold]
-fn padded(input: &[u8], at: usize) -> u64 {
-    input.iter().skip(at).rev().fold(0, |word, byte| word << 8 | u64::from(*byte))
+fn padded(bytes: &[u8]) -> [u8; 8] {
+    std::array::from_fn(|i| bytes.get(i).copied().unwrap_or(0))
+}
+
+/// The lowest bits of a word. The low byte of `n` is their number, less than 64.
+#[inline(always)]
+fn low_bits(word: u64, n: u32) -> u64 {
+    word & !u64::MAX.wrapping_shl(n)
 }
