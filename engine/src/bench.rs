@@ -7,6 +7,7 @@
 use std::marker::PhantomData;
 
 use crate::app::{App, Chunk, Format, Output, Shuffle};
+use crate::data::drained::Drained;
 use crate::data::emit::{Mapper, Spill, Tally};
 use crate::data::external::reduce_entries;
 use crate::data::gather::{Gather, reduce_group, scatter_tables};
@@ -85,7 +86,7 @@ impl<'j, A: App> Tables<'j, A> {
 struct Never;
 
 impl<M: Slots> Spill<M> for Never {
-    fn spill(&mut self, _: &Table<M::Slot>, _: &M) -> Result<(), Error> {
+    fn spill(&mut self, _: &Table<M::Slot>, _: &Drained<M::Slot>, _: &M) -> Result<(), Error> {
         Err(Error::Usage("the benchmark has more data than a table can hold".into()))
     }
 }
@@ -110,7 +111,7 @@ fn map<'j, A: App, M: Slots<Value = Stored<A>> + 'j>(
 }
 
 fn found<A: App, M: Slots<Value = Stored<A>>>(mapper: &Mapper<'_, A, M>) -> u64 {
-    mapper.table.used as u64 + mapper.tally.counters.iter().map(|(_, n)| n).sum::<u64>()
+    mapper.keys() as u64 + mapper.tally.counters.iter().map(|(_, n)| n).sum::<u64>()
 }
 
 fn reduce<A: App, M: Gather<A> + Send>(app: &A, exec: &dyn Exec, mappers: &[Mapper<'_, A, M>], parts: usize) -> u64 {

@@ -2,8 +2,9 @@
 //!
 //! The path of a record: `input` lists the files, `source` loads them in chunks of whole records (`reading`, `format`),
 //! and an app maps each chunk (`chunk`, `words`). `emit` adds the pairs in batches to a hash `table` of accumulators or
-//! value lists (`group`); a sorting job appends them to a `sort_buffer` instead. `gather` and `scatter` bring equal
-//! keys together and sort them. When memory runs short, `external` spills to `runs` on disk and reduces their merge.
+//! value lists (`group`), which is `drained` if most keys are new; a sorting job appends them to a `sort_buffer`
+//! instead. `gather` and `scatter` bring equal keys together and sort them. When memory runs short, `external` spills
+//! to `runs` on disk and reduces their merge.
 //! Reducers write to an `output`, `part` assembles parts from these, and `commit` publishes them. `heavy` tracks the
 //! keys with the most values.
 
@@ -16,6 +17,7 @@ pub(crate) mod csv;
 pub(crate) mod delimiter;
 pub mod digest;
 pub(crate) mod doubts;
+pub(crate) mod drained;
 pub(crate) mod elements;
 pub(crate) mod emit;
 pub mod encoding;

@@ -38,7 +38,8 @@ pub struct Options {
     /// scripts.
     pub memory: u64,
     /// Bytes of memory beside `memory` that the system can spare for its cache of files. If the whole input fits, a
-    /// sorting job leaves its records there, and only their references count as its memory.
+    /// sorting job leaves its records there, a folding job with many keys its keys, and only their references count as
+    /// its memory.
     pub page_cache: u64,
     /// Drop the parts of an output folder from the system's cache as soon as they are on disk. For outputs that are large
     /// compared to the machine's memory.

@@ -6,7 +6,7 @@ use super::pages::Pages;
 
 const FIRST_BLOCK: usize = 64 << 10;
 const LARGEST_BLOCK: usize = 8 << 20;
-/// Size and alignment of a key's length prefix, in bytes.
+/// Size of the length before a very long key, in bytes.
 const KEY_HEAD: usize = size_of::<u32>();
 
 /// Address and length of bytes in an arena or in pinned input, at most 1 GiB. Packed, because tables and lists hold one
@@ -54,18 +54,48 @@ pub struct Arena {
     held: usize,
 }
 
-/// Address of a key that is stored with its length before it.
+/// Where a key is: its address in 48 bits, which is enough on all known systems, and above them its length in 8.
 #[derive(Clone, Copy, PartialEq, Eq)]
 pub(crate) struct KeyPtr(pub(crate) u64);
 
 impl KeyPtr {
+    /// Stands for this length and all greater ones. Such a key is in an arena, with its length before it.
+    pub(crate) const VERY_LONG: usize = 255;
+
+    /// Refers to a key where it is, unless it is very long.
+    #[inline(always)]
+    pub(crate) fn in_place(key: &[u8]) -> Option<Self> {
+        (key.len() < Self::VERY_LONG).then(|| Self::new(key.as_ptr(), key.len()))
+    }
+
+    #[inline(always)]
+    fn new(start: *const u8, len: usize) -> Self {
+        Self(start.expose_provenance() as u64 | (len.min(Self::VERY_LONG) as u64) << 48)
+    }
+
+    #[inline(always)]
+    pub(crate) fn start(self) -> *const u8 {
+        std::ptr::with_exposed_provenance((self.0 << 16 >> 16) as usize)
+    }
+
+    /// The key's length, at most [`Self::VERY_LONG`].
+    #[inline(always)]
+    pub(crate) fn capped_len(self) -> usize {
+        (self.0 >> 48) as usize
+    }
+
     /// # Safety
-    /// Must come from [`Arena::put_key`] of an arena that is alive for `'a`.
+    /// The key's arena or input must be alive for `'a`.
     #[inline(always)]
     pub(crate) unsafe fn key<'a>(self) -> &'a [u8] {
-        let start = std::ptr::with_exposed_provenance::<u8>(self.0 as usize);
-        // SAFETY: `put_key` wrote the length and the bytes there.
-        unsafe { std::slice::from_raw_parts(start.add(KEY_HEAD), start.cast::<u32>().read() as usize) }
+        // SAFETY: passed on to the caller; `put_key` wrote the length before a very long key.
+        unsafe {
+            let len = match self.capped_len() {
+                Self::VERY_LONG => self.start().sub(KEY_HEAD).cast::<u32>().read() as usize,
+                len => len,
+            };
+            std::slice::from_raw_parts(self.start(), len)
+        }
     }
 }
 
@@ -84,18 +114,22 @@ impl Arena {
         Span::of(unsafe { std::slice::from_raw_parts(start, bytes.len()) })
     }
 
-    /// Copies a key of less than 4 GiB into the arena, with its length before it. Addresses are below 2^48 on all known
-    /// systems.
+    /// Copies a key of less than 4 GiB into the arena.
     #[inline]
     pub(crate) fn put_key(&mut self, key: &[u8]) -> KeyPtr {
         assert!(u32::try_from(key.len()).is_ok(), "keys have less than 4 GiB");
-        let start = self.aligned(key.len() + KEY_HEAD, KEY_HEAD);
         // SAFETY: `aligned` gave that many bytes.
         unsafe {
-            start.cast::<u32>().write(key.len() as u32);
-            std::ptr::copy_nonoverlapping(key.as_ptr(), start.add(KEY_HEAD), key.len());
+            let start = if key.len() < KeyPtr::VERY_LONG {
+                self.aligned(key.len(), 1)
+            } else {
+                let head = self.aligned(KEY_HEAD + key.len(), KEY_HEAD);
+                head.cast::<u32>().write(key.len() as u32);
+                head.add(KEY_HEAD)
+            };
+            std::ptr::copy_nonoverlapping(key.as_ptr(), start, key.len());
+            KeyPtr::new(start, key.len())
         }
-        KeyPtr(start.expose_provenance() as u64)
     }
 
     /// Reuses `pages` as the next block. Cheaper than fresh memory, which the kernel must zero.
@@ -173,9 +207,9 @@ mod tests {
         assert_eq!(arena.bytes(), held + len);
         let key = [2; FIRST_BLOCK - 100];
         let first = arena.put_key(&key);
-        assert_eq!(first.0 as usize, from);
+        assert_eq!(first.start().addr(), from + KEY_HEAD);
         let keys: Vec<KeyPtr> = (0..len / key.len()).map(|_| arena.put_key(&key)).collect();
-        assert!(keys.iter().filter(|k| (from..from + len).contains(&(k.0 as usize))).count() > keys.len() - 3);
+        assert!(keys.iter().filter(|k| (from..from + len).contains(&k.start().addr())).count() > keys.len() - 3);
         assert!(arena.bytes() > held + len);
         // SAFETY: the arena is alive.
         assert!(keys.iter().all(|k| unsafe { k.key() } == key));

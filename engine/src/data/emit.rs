@@ -10,12 +10,13 @@ use std::mem::MaybeUninit;
 
 use super::arena::Arena;
 use super::chunk::Chunk;
+use super::drained::{DRAINED_HOMES, Drained};
 use super::group::Stored;
 use super::hash::{Placing, Seed, hash_long, hash_short, pack};
 use super::prefetch::{LINE, prefetch};
 use super::table::{INLINE, Key, LONG, Slots, Table, first_word};
 use super::words::Isa;
-use crate::app::{App, Emit};
+use crate::app::{App, Emit, Shuffle};
 use crate::error::Error;
 use crate::value::{Stable, Value};
 
@@ -79,7 +80,7 @@ impl Tally {
 
 /// Spills a full table as a sorted run.
 pub(crate) trait Spill<M: Slots> {
-    fn spill(&mut self, table: &Table<M::Slot>, slots: &M) -> Result<(), Error>;
+    fn spill(&mut self, table: &Table<M::Slot>, drained: &Drained<M::Slot>, slots: &M) -> Result<(), Error>;
 }
 
 #[repr(C)]
@@ -102,6 +103,7 @@ pub(crate) struct Mapper<'j, A: App, M: Slots<Value = Stored<A>>> {
     parts: u32,
     placing: Placing,
     pub(crate) table: Table<M::Slot>,
+    pub(crate) drained: Drained<M::Slot>,
     pub(crate) slots: M,
     pub(crate) values: Arena,
     /// Arenas with the values of spilled tables. Pairs that waited during a spill went into the next table and still
@@ -143,6 +145,7 @@ impl<'j, A: App, M: Slots<Value = Stored<A>>> Mapper<'j, A, M> {
             parts,
             placing: Placing::new(if A::PARTITIONS { parts } else { 1 }),
             table: Table::new(),
+            drained: Drained::new(),
             slots,
             values: Arena::default(),
             earlier: Vec::new(),
@@ -173,8 +176,13 @@ impl<'j, A: App, M: Slots<Value = Stored<A>>> Mapper<'j, A, M> {
         }
     }
 
+    /// Number of keys in the table, and of those that were drained from it.
+    pub(crate) fn keys(&self) -> usize {
+        self.table.used + self.drained.len()
+    }
+
     pub(crate) fn bytes(&self) -> usize {
-        self.table.bytes() + self.slots.bytes() + self.values.bytes()
+        self.table.bytes() + self.drained.bytes() + self.slots.bytes() + self.values.bytes()
     }
 
     /// Makes room for `n` more keys: grows the table, or spills it if the budget is used up.
@@ -183,6 +191,9 @@ impl<'j, A: App, M: Slots<Value = Stored<A>>> Mapper<'j, A, M> {
     fn make_room(&mut self, n: usize) {
         if self.bytes() > self.budget || self.slots.is_full() {
             self.spill();
+        }
+        if A::SHUFFLE == Shuffle::Fold && !self.table.has_room(n) && self.drained.pays(&self.table) {
+            self.drained.take(&mut self.table, self.parts as usize);
         }
         while !self.table.has_room(n) {
             let homes = self.next_size();
@@ -199,7 +210,8 @@ impl<'j, A: App, M: Slots<Value = Stored<A>>> Mapper<'j, A, M> {
     fn next_size(&self) -> usize {
         let (now, least) = (self.table.homes(), self.table.homes() * 2);
         let keys = self.table.used as f64 * self.done.clamp(1e-3, 1.0).recip().powf(0.7);
-        let ahead = ((keys * 2.0) as usize).min(now * 64).next_power_of_two().max(least);
+        let most = if A::SHUFFLE == Shuffle::Fold && now < DRAINED_HOMES { DRAINED_HOMES } else { now * 64 };
+        let ahead = ((keys * 2.0) as usize).min(most).next_power_of_two().max(least);
         // Growing ahead must not itself make the table spill.
         let fits = |homes: &usize| self.bytes() + Table::<M::Slot>::bytes_at(*homes) <= self.budget / 2;
         std::iter::successors(Some(ahead), |h| Some(h / 2)).take_while(|h| *h > least).find(fits).unwrap_or(least)
@@ -207,13 +219,14 @@ impl<'j, A: App, M: Slots<Value = Stored<A>>> Mapper<'j, A, M> {
 
     /// Spills everything in the table and starts with an empty one.
     pub(crate) fn spill(&mut self) {
-        if self.table.used == 0 {
+        if self.keys() == 0 {
             return;
         }
         if self.error.is_none() {
-            self.error = self.spill.spill(&self.table, &self.slots).err();
+            self.error = self.spill.spill(&self.table, &self.drained, &self.slots).err();
         }
         self.table.clear();
+        self.drained = Drained::new();
         self.slots.clear();
         self.earlier.drain(..std::mem::take(&mut self.settled));
         self.earlier.push(std::mem::take(&mut self.values));
@@ -283,7 +296,8 @@ impl<A: App, M: Slots<Value = Stored<A>>, const ISA: u8> Emitter<'_, '_, '_, A, 
         if ISA == AVX512 {
             // SAFETY: this emitter runs inside a function that enables the CPU features.
             return unsafe { load_masked(key) };
-        } else if (key.as_ptr() as usize).wrapping_sub(self.loads_from) < self.loads {
+        }
+        if (key.as_ptr() as usize).wrapping_sub(self.loads_from) < self.loads {
             // SAFETY: all sixteen bytes are within the chunk.
             return unsafe { load_within(key) };
         }
@@ -319,6 +333,7 @@ impl<A: App, M: Slots<Value = Stored<A>>, const ISA: u8> Emitter<'_, '_, '_, A, 
         let n = std::mem::take(&mut self.waiting);
         let mapper = &mut *self.mapper;
         mapper.tally.emitted += n as u64;
+        mapper.drained.pairs += n as u64;
         if !mapper.table.has_room(n) || mapper.slots.is_full() || mapper.bytes() > mapper.budget {
             mapper.make_room(n);
         }
@@ -363,7 +378,7 @@ impl<A: App, M: Slots<Value = Stored<A>>, const ISA: u8> Emitter<'_, '_, '_, A, 
         for pending in left {
             // SAFETY: as above.
             let Pending { key, value } = unsafe { pending.assume_init_ref() };
-            table.add(*key, self.seed, &[], *value, slots);
+            table.add(*key, self.seed, (&[], Stable::NONE), *value, slots);
         }
         self.after();
     }
@@ -423,6 +438,7 @@ impl<A: App, M: Slots<Value = Stored<A>>, const ISA: u8> Emitter<'_, '_, '_, A, 
     fn flush_long(&mut self) {
         let n = self.mapper.waiting.long.len();
         self.mapper.tally.emitted += n as u64;
+        self.mapper.drained.pairs += n as u64;
         let mapper = &mut *self.mapper;
         if !mapper.table.has_room(n) || mapper.slots.is_full() || mapper.bytes() > mapper.budget {
             mapper.make_room(n);
@@ -442,7 +458,7 @@ impl<A: App, M: Slots<Value = Stored<A>>, const ISA: u8> Emitter<'_, '_, '_, A, 
                 let bytes = std::ptr::with_exposed_provenance::<u8>(key.words[0] as usize);
                 // SAFETY: the key's bytes are in the chunk or in `long_bytes`, which is not touched in between.
                 let bytes = unsafe { std::slice::from_raw_parts(bytes, *len) };
-                table.add(*key, self.seed, bytes, *value, slots);
+                table.add(*key, self.seed, (bytes, self.stable), *value, slots);
             }
         }
         waiting.long.clear();
@@ -499,26 +515,21 @@ impl<A: App, M: Slots<Value = Stored<A>>, const ISA: u8> Emit<A::Value> for Emit
 
 /// # Safety
 /// Sixteen bytes must be readable at the key's start.
-#[cfg(target_arch = "x86_64")]
 #[inline(always)]
 unsafe fn load_within(key: &[u8]) -> [u64; 2] {
-    use std::arch::x86_64::*;
-    /// The 16 bytes at offset `16 - n` are a mask of `n` bytes: `n` times 0xff, then zeros.
-    const WINDOW: [u8; 32] = {
-        let mut w = [0; 32];
-        let mut i = 0;
-        while i < 16 {
-            w[i] = 0xff;
-            i += 1;
+    /// For each length, the bits of the two words that belong to a key.
+    const MASKS: [[u64; INLINE + 1]; 2] = {
+        let (mut masks, mut len) = ([[0; INLINE + 1]; 2], 1);
+        while len <= INLINE {
+            let mask = u128::MAX >> (8 * (INLINE - len));
+            (masks[0][len], masks[1][len]) = (mask as u64, (mask >> 64) as u64);
+            len += 1;
         }
-        w
+        masks
     };
-    // SAFETY: by contract for the key; the window has 32 bytes and the key at most 16.
-    unsafe {
-        let bytes = _mm_loadu_si128(key.as_ptr().cast());
-        let keep = _mm_loadu_si128(WINDOW.as_ptr().add(16 - key.len()).cast());
-        std::mem::transmute::<__m128i, [u64; 2]>(_mm_and_si128(bytes, keep))
-    }
+    // SAFETY: passed on to the caller.
+    let words = unsafe { key.as_ptr().cast::<[u64; 2]>().read_unaligned() };
+    [u64::from_le(words[0]) & MASKS[0][key.len()], u64::from_le(words[1]) & MASKS[1][key.len()]]
 }
 
 #[cfg(target_arch = "x86_64")]

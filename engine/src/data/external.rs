@@ -1,18 +1,19 @@
 //! Spills tables and sort buffers as sorted runs, and reduces the merged runs. Also reduces the sorted entries of sort
 //! buffers that fit in memory.
 
+use super::drained::Drained;
 use super::emit::Spill;
 use super::group::Stored;
-use super::hash::{partition_of, range_start, stable_hash};
-use super::item::{Item, fill_in, sort, touch_keys};
+use super::hash::{hash_range, partition_of, stable_hash};
+use super::item::{Item, Sort};
 use super::output::Output;
-use super::prefetch::{Untouched, touch};
+use super::prefetch::Untouched;
 use super::ranges::Ranges;
 use super::reduce::Reduce;
 use super::runs::{Merged, Order, Runs};
 use super::sort::{Prefixed, Sorter};
 use super::sort_buffer::{Entry as BufferEntry, ShapeTable, SortBuffer};
-use super::table::{Entry, INLINE, Slots, Table};
+use super::table::{INLINE, Slots, Table};
 use crate::app::{App, Values};
 use crate::error::Error;
 use crate::value::Value;
@@ -27,53 +28,47 @@ pub(crate) struct TableSpill<'j, A> {
 }
 
 impl<A: App, M: Slots<Value = Stored<A>>> Spill<M> for TableSpill<'_, A> {
-    fn spill(&mut self, table: &Table<M::Slot>, slots: &M) -> Result<(), Error> {
+    fn spill(&mut self, table: &Table<M::Slot>, drained: &Drained<M::Slot>, slots: &M) -> Result<(), Error> {
         let mut run = self.runs.create(self.order)?;
         self.order.1 += 1;
         let mut value_bytes = Vec::new();
         let mut inline = [0; INLINE];
         let mut apart = if table.is_reseeded() { apart(self.app, table, self.parts) } else { Vec::new() };
         for part in 0..self.parts {
-            let mut items = match apart.get_mut(part as usize) {
-                Some(items) => std::mem::take(items),
-                None => in_range(table, part as usize, self.parts as usize),
-            };
-            // SAFETY: the table and what its values refer to are alive; an entry in use has a slot.
-            unsafe {
-                fill_in(&mut items);
-                // A table holds each key only once, so that equal keys need no order.
-                sort(&mut items, &|_| 0);
-                let mut untouched = Untouched::default();
-                for (i, item) in items.iter().enumerate() {
-                    if let Some(next) = untouched.at(&items, i) {
-                        touch_keys(next);
-                        next.iter().for_each(|item| touch(&item.kept.key.tag));
-                    }
+            let mut items = apart.get_mut(part as usize).map(std::mem::take).unwrap_or_default();
+            items.reserve(drained.of_part(part as usize).map(<[_]>::len).sum());
+            drained.of_part(part as usize).for_each(|some| items.extend_from_slice(some));
+            if !table.is_reseeded() {
+                table.each_in(hash_range(part as usize, self.parts as usize), |entry| items.push(Item::of(entry)));
+            }
+            let mut pushed = Ok(());
+            let mut push = |item: &Item<M::Slot>| {
+                // SAFETY: the table and what its keys and values refer to are alive.
+                unsafe {
                     let key = item.bytes(&mut inline);
-                    for value in slots.values(item.kept.slot.assume_init_ref()) {
+                    slots.values(&item.kept).try_for_each(|value| {
                         value_bytes.clear();
                         A::Value::encode(A::Value::load(&value), &mut value_bytes);
-                        run.push(part, key, &value_bytes)?;
-                    }
+                        run.push(part, key, &value_bytes)
+                    })
                 }
-            }
+            };
+            let mut visit = |window: &[Item<M::Slot>]| {
+                if pushed.is_ok() {
+                    window.iter().for_each(|item| slots.touch(&item.kept));
+                    pushed = window.iter().try_for_each(&mut push);
+                }
+            };
+            // SAFETY: as above. Only a table that folds is drained, so that equal keys need no order.
+            unsafe { Sort { place: &|_| 0, visit: &mut visit }.buckets(&mut items, &[]) };
+            pushed?;
         }
         run.finish()
     }
 }
 
-type EntryItem<'t, S> = Item<&'t Entry<S>>;
-
-/// The entries of a part, which are a contiguous range of a table with the stable hash.
-fn in_range<S: Copy>(table: &Table<S>, part: usize, parts: usize) -> Vec<EntryItem<'_, S>> {
-    let mut items = Vec::new();
-    let hashes = (range_start(part, parts), range_start(part + 1, parts));
-    table.each_in(hashes, |entry| items.push(Item::new(&entry.key, entry)));
-    items
-}
-
 /// The entries of each part, for a table that places keys by a secret seed.
-fn apart<'t, A: App, S: Copy>(app: &A, table: &'t Table<S>, parts: u32) -> Vec<Vec<EntryItem<'t, S>>> {
+fn apart<A: App, S: Copy>(app: &A, table: &Table<S>, parts: u32) -> Vec<Vec<Item<S>>> {
     let mut apart = vec![Vec::new(); parts as usize];
     let mut inline = [0; INLINE];
     for entry in table.iter() {
@@ -84,7 +79,7 @@ fn apart<'t, A: App, S: Copy>(app: &A, table: &'t Table<S>, parts: u32) -> Vec<V
         } else {
             partition_of(stable_hash(key), parts)
         };
-        apart[part as usize].push(Item::new(&entry.key, entry));
+        apart[part as usize].push(Item::of(entry));
     }
     apart
 }

@@ -7,12 +7,12 @@
 //! Tables are not merged into one hash table: sorting is as fast, and serves folded and grouped values alike.
 
 use super::buckets::Buckets;
+use super::drained::Drained;
 use super::emit::Mapper;
 use super::group::{Fold, Group, List, Stored};
-use super::hash::range_start;
-use super::item::{Item, fill_in, first_bytes, sort, touch_keys};
+use super::hash::hash_range;
+use super::item::{Item, Sort, first_bytes};
 use super::output::Output;
-use super::prefetch::Untouched;
 use super::reduce::Reduce;
 use super::scatter::{Scan, Scatter};
 use super::table::{INLINE, Slots, Table};
@@ -26,7 +26,7 @@ const EACH: usize = 8;
 const SAMPLE: usize = 1 << 14;
 
 /// Passes the values in the slots of a table to the reducer. Each kind of table has an implementation.
-pub(crate) trait Gather<A: App>: Slots<Value = Stored<A>> + Sync {
+pub(crate) trait Gather<A: App>: Slots<Value = Stored<A>, Slot: Send + Sync> + Sync {
     type Kept: Copy + Send + Sync;
 
     fn keep(slot: &Self::Slot, table: usize) -> Self::Kept;
@@ -135,6 +135,7 @@ impl<A: App, I: Iterator<Item = Stored<A>>> Values<A::Value> for StoredValues<A,
 /// One partition of one table.
 pub(crate) struct PartOf<'t, A: App, M: Gather<A>> {
     table: &'t Table<M::Slot>,
+    drained: &'t Drained<M::Slot>,
     number: usize,
     part: usize,
     parts: usize,
@@ -149,11 +150,9 @@ impl<A: App, M: Gather<A>> Scan for PartOf<'_, A, M> {
     }
 
     fn scan(&self, mut visit: impl FnMut(Self::Item)) {
-        let (low, high) = (range_start(self.part, self.parts), range_start(self.part + 1, self.parts));
-        self.table.each_in((low, high), |entry| {
-            // SAFETY: an entry in use has a slot.
-            visit(Item::new(&entry.key, M::keep(unsafe { entry.slot.assume_init_ref() }, self.number)));
-        });
+        let mut keep = |item: &Item<M::Slot>| visit(item.with(M::keep(&item.kept, self.number)));
+        self.drained.of_part(self.part).for_each(|items| items.iter().for_each(&mut keep));
+        self.table.each_in(hash_range(self.part, self.parts), |entry| keep(&Item::of(entry)));
     }
 }
 
@@ -164,15 +163,17 @@ pub(crate) fn scatter_tables<'t, A: App, M: Gather<A> + Send>(
     mappers: &'t [Mapper<'_, A, M>],
     parts: usize,
 ) -> Scatter<PartOf<'t, A, M>, impl Fn(&Item<M::Kept>) -> usize + Sync> {
-    let used: usize = mappers.iter().map(|m| m.table.used).sum();
+    let used: usize = mappers.iter().map(Mapper::keys).sum();
     let step = (used / SAMPLE).max(1);
     let sampled = mappers.iter().flat_map(|m| m.table.sample(step));
-    let sample: Vec<u64> = sampled.map(|e| first_bytes(&e.key)).collect();
+    let mut sample: Vec<u64> = sampled.map(|e| first_bytes(&e.key)).collect();
+    sample.extend(mappers.iter().flat_map(|m| m.drained.sample(step)).map(Item::first_bytes));
     let fitted = Buckets::fit(&sample, used / parts, EACH);
     let scans: Vec<PartOf<'_, A, M>> = (0..parts)
         .flat_map(|part| {
             mappers.iter().enumerate().map(move |(number, m)| PartOf {
                 table: &m.table,
+                drained: &m.drained,
                 number,
                 part,
                 parts,
@@ -193,19 +194,14 @@ pub(crate) fn reduce_group<A: App, M: Gather<A>>(
     out: &mut Output<'_>,
 ) {
     let mut inline = [0; INLINE];
-    // SAFETY: tables are alive with their arenas.
-    unsafe {
-        fill_in(group.items);
-        group.each_bucket(|bucket| sort(bucket, &M::table));
-        let (all, mut at, mut untouched) = (&*group.items, 0, Untouched::default());
-        while let Some(first) = all.get(at) {
-            if let Some(next) = untouched.at(all, at) {
-                touch_keys(next);
-                next.iter().for_each(|item| slots[M::table(&item.kept)].touch(M::slot(&item.kept)));
-            }
-            let n = 1 + all[at + 1..].iter().take_while(|i| i.same(first)).count();
-            M::reduce(app, reduce, first.bytes(&mut inline), &all[at..at + n], slots, out);
-            at += n;
+    let mut visit = |window: &[Item<M::Kept>]| {
+        window.iter().for_each(|item| slots[M::table(&item.kept)].touch(M::slot(&item.kept)));
+        // SAFETY: tables are alive with their arenas and input.
+        for same in window.chunk_by(|a, b| unsafe { a.same(b) }) {
+            // SAFETY: as above.
+            M::reduce(app, reduce, unsafe { same[0].bytes(&mut inline) }, same, slots, out);
         }
-    }
+    };
+    // SAFETY: as above.
+    unsafe { Sort { place: &M::table, visit: &mut visit }.buckets(group.items, &group.ends) }
 }

@@ -98,8 +98,13 @@ pub(crate) fn partition_of(hash: u64, partitions: u32) -> u32 {
 
 /// The first hash of range `i` when the 56-bit hashes are divided into `ranges` equal ranges. [`partition_of`] is its
 /// inverse.
-pub(crate) fn range_start(i: usize, ranges: usize) -> u64 {
+fn range_start(i: usize, ranges: usize) -> u64 {
     ((i as u128) << HASH_BITS).div_ceil(ranges as u128) as u64
+}
+
+/// The first hash of a part, and that of the next.
+pub(crate) fn hash_range(part: usize, parts: usize) -> (u64, u64) {
+    (range_start(part, parts), range_start(part + 1, parts))
 }
 
 /// Maps hashes into the hash range of the part that the app chose for a key, so that a partition is a range of every

@@ -26,6 +26,11 @@ pub(crate) trait InputSource: Sync {
     /// Loads a unit and calls `visit` with each of its chunks, in order. Returns the number of input bytes read.
     fn load(&self, unit: u64, loader: &mut Loader, stop: &AtomicBool, visit: &mut Visit<'_>) -> Result<u64, Error>;
 
+    /// The units that several threads can load at once. Each of their chunks goes to one of the threads.
+    fn shared_units(&self) -> Vec<u64> {
+        Vec::new()
+    }
+
     /// Samples whole records; see [`super::sample`]. Only for sorting jobs.
     fn sample(&self, n: usize, size: usize) -> Result<Vec<Records>, Error> {
         let _ = (n, size);
@@ -68,6 +73,9 @@ impl InputSource for Sources {
     }
     fn load(&self, unit: u64, loader: &mut Loader, stop: &AtomicBool, visit: &mut Visit<'_>) -> Result<u64, Error> {
         self.load(unit, loader, stop, visit)
+    }
+    fn shared_units(&self) -> Vec<u64> {
+        self.shared_units()
     }
     fn sample(&self, n: usize, size: usize) -> Result<Vec<Records>, Error> {
         self.sample(n, size)

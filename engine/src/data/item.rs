@@ -1,27 +1,31 @@
 //! Keys taken out of the tables to be reduced, and the sort that puts them in order.
 //!
 //! An item holds 16 bytes of its key, which usually decide the order. Where the 16 bytes of long keys are equal, their
-//! next 16 bytes replace them, and so on. Most long keys are therefore read from the arena only once.
+//! next 16 bytes replace them, and so on. Long keys lie all over memory, so items are finished in small windows: their
+//! keys are fetched together, and then sorted and reduced while they are in the cache.
 
 use std::hint::select_unpredictable;
+use std::ops::Range;
 
 use super::arena::KeyPtr;
-use super::prefetch::{LINE, Untouched, touch};
-use super::table::{INLINE, Key, LONG};
+use super::prefetch::{LINE, TOUCHED, touch};
+use super::table::{Entry, INLINE, Key, LONG};
 
 /// Rounds of 16 bytes before plain comparison takes over. Bounds the recursion for long common prefixes.
 const ROUNDS: usize = 6;
-const _: () = assert!((ROUNDS + 1) * INLINE < 255, "the length in an item tells whether its key has ended");
+const _: () = assert!((ROUNDS + 1) * INLINE < KeyPtr::VERY_LONG, "an item's length tells whether its key has ended");
 /// Maximum number of items that are sorted by insertion.
 const FEW: usize = 20;
+/// Maximum number of items whose keys stay in the cache, and their pages in the TLB, while they are sorted. Fewer
+/// in tests, so that small cases have large runs.
+const CACHED: usize = if cfg!(test) { 30 } else { 1024 };
 
 /// A key from a table, with the data that the reducer needs from its slot.
 pub(crate) struct Item<K> {
     /// Sixteen bytes of the key, big-endian, padded with zeros. Initially the key's first 16 bytes; sorting replaces
     /// them by later bytes in long keys.
     words: [u64; 2],
-    /// For an inline key, its length + 1. For a long key, from the low bits up: `LONG`, its address in 48 bits,
-    /// and from [`fill_in`] on its length, or 255 if it is longer.
+    /// For an inline key, its length + 1. For a long key `LONG`, and its [`KeyPtr`] in the bits above.
     tag: u64,
     pub(crate) kept: K,
 }
@@ -34,12 +38,26 @@ impl<K: Copy> Clone for Item<K> {
 impl<K: Copy> Copy for Item<K> {}
 
 impl<K: Copy> Item<K> {
-    /// Takes only the first eight bytes of a long key, which are in the table. [`fill_in`] reads more from the arena.
+    /// Takes only the first eight bytes of a long key, which are in the table.
     #[inline(always)]
-    pub(crate) fn new(key: &Key, kept: K) -> Self {
+    fn new(key: &Key, kept: K) -> Self {
         let words = [first_bytes(key), if key.is_long() { 0 } else { key.words[1].swap_bytes() }];
         let tag = if key.is_long() { key.words[0] << 8 | LONG } else { key.tag & 0xff };
         Self { words, tag, kept }
+    }
+
+    /// The key and slot of an entry that a table has shown.
+    #[inline(always)]
+    pub(crate) fn of(entry: &Entry<K>) -> Self {
+        assert!(!entry.is_empty(), "tables show only entries in use");
+        // SAFETY: an entry in use has a slot.
+        Self::new(&entry.key, unsafe { entry.slot.assume_init() })
+    }
+
+    /// The same key with other data.
+    #[inline(always)]
+    pub(crate) fn with<L>(&self, kept: L) -> Item<L> {
+        Item { words: self.words, tag: self.tag, kept }
     }
 
     /// The key's first eight bytes. Valid only until items are sorted.
@@ -54,8 +72,8 @@ impl<K: Copy> Item<K> {
     }
 
     #[inline(always)]
-    fn address(&self) -> u64 {
-        self.tag << 8 >> 16
+    fn pointer(&self) -> KeyPtr {
+        KeyPtr(self.tag >> 8)
     }
 
     #[inline(always)]
@@ -64,17 +82,17 @@ impl<K: Copy> Item<K> {
     }
 
     /// # Safety
-    /// It must be a long key, and its arena alive for `'a`.
+    /// It must be a long key, and its bytes alive for `'a`.
     #[inline(always)]
     unsafe fn long<'a>(&self) -> &'a [u8] {
         // SAFETY: passed on to the caller.
-        unsafe { KeyPtr(self.address()).key() }
+        unsafe { self.pointer().key() }
     }
 
     /// The key's bytes. Those of an inline key are copied to `inline`.
     ///
     /// # Safety
-    /// The arena of a long key must be alive for `'a`.
+    /// The bytes of a long key must be alive for `'a`.
     #[inline(always)]
     pub(crate) unsafe fn bytes<'a>(&self, inline: &'a mut [u8; INLINE]) -> &'a [u8] {
         if self.is_long() {
@@ -89,16 +107,16 @@ impl<K: Copy> Item<K> {
         ((self.tag & 0xff) as usize).saturating_sub(1).min(INLINE)
     }
 
-    /// The key's length, or 255 if it is longer.
+    /// The key's length, at most [`KeyPtr::VERY_LONG`].
     #[inline(always)]
     fn len(&self) -> usize {
-        if self.is_long() { (self.tag >> 56) as usize } else { self.len_inline() }
+        if self.is_long() { self.pointer().capped_len() } else { self.len_inline() }
     }
 
     /// Whether two items of one sorted slice have the same key.
     ///
     /// # Safety
-    /// The arenas of long keys must be alive.
+    /// The bytes of long keys must be alive.
     #[inline(always)]
     pub(crate) unsafe fn same(&self, other: &Self) -> bool {
         // SAFETY: passed on to the caller.
@@ -118,21 +136,20 @@ impl<K: Copy> Item<K> {
     }
 }
 
-/// Touches the long keys among `items`: at most the first two cache lines of each.
+/// Touches the first and the last of these bytes in the long keys among `items`, as far as they have them.
 ///
 /// # Safety
-/// The arenas of long keys must be alive.
+/// The bytes of long keys must be alive.
 #[inline]
-pub(crate) unsafe fn touch_keys<K: Copy>(items: &[Item<K>]) {
+unsafe fn touch_keys<K: Copy>(items: &[Item<K>], bytes: Range<usize>) {
     for item in items {
-        // Without a branch: an item with an inline key stands in for the key.
-        let key = std::ptr::with_exposed_provenance::<u8>(item.address() as usize);
-        let start = select_unpredictable(item.is_long(), key, std::ptr::from_ref(&item.words).cast());
-        let last = select_unpredictable(item.is_long(), ((item.tag >> 56) as usize).clamp(INLINE, LINE), 0);
-        // SAFETY: a long key follows its length in the arena, and has at least as many bytes as the tag says.
+        // Without a branch: an item with an inline key stands in for the key, with a length of 0.
+        let start = select_unpredictable(item.is_long(), item.pointer().start(), item.words.as_ptr().cast());
+        let last = item.pointer().capped_len().saturating_sub(1);
+        // SAFETY: passed on to the caller.
         unsafe {
-            touch(&*start);
-            touch(&*start.add(last));
+            touch(&*start.add(last.min(bytes.start)));
+            touch(&*start.add(last.min(bytes.end - 1)));
         }
     }
 }
@@ -143,34 +160,15 @@ pub(crate) fn first_bytes(key: &Key) -> u64 {
     key.words[usize::from(key.is_long())].swap_bytes()
 }
 
-/// Prepares items for sorting: reads the first 16 bytes of long keys from the arena.
-///
-/// # Safety
-/// The arenas of long keys must be alive.
-pub(crate) unsafe fn fill_in<K: Copy>(items: &mut [Item<K>]) {
-    // SAFETY: passed on to the caller.
-    unsafe { take_words(items, 0) }
-}
-
 /// Loads 16 bytes of each long key from byte `done` on. Each must have more than `done` bytes.
 ///
 /// # Safety
-/// As above.
+/// The bytes of long keys must be alive.
 unsafe fn take_words<K: Copy>(items: &mut [Item<K>], done: usize) {
-    let mut untouched = Untouched::default();
-    for i in 0..items.len() {
-        if let Some(next) = untouched.at(items, i) {
-            // SAFETY: passed on to the caller.
-            unsafe { touch_keys(next) };
-        }
-        let item = &mut items[i];
-        if item.is_long() {
-            // SAFETY: passed on to the caller.
-            let key = unsafe { item.long() };
-            let number = number_at(key, done);
-            item.tag |= (key.len().min(255) as u64) << 56;
-            item.words = [(number >> 64) as u64, number as u64];
-        }
+    for item in items.iter_mut().filter(|item| item.is_long()) {
+        // SAFETY: passed on to the caller.
+        let number = number_at(unsafe { item.long() }, done);
+        item.words = [(number >> 64) as u64, number as u64];
     }
 }
 
@@ -184,38 +182,143 @@ fn number_at(key: &[u8], done: usize) -> u128 {
     last.checked_shl(8 * (INLINE + done).saturating_sub(key.len()) as u32).unwrap_or(0)
 }
 
-/// Sorts items by key, and items with equal keys by `place`. Call [`fill_in`] first.
-///
-/// # Safety
-/// The arenas of long keys must be alive.
-pub(crate) unsafe fn sort<K: Copy>(items: &mut [Item<K>], place: &dyn Fn(&K) -> usize) {
-    // SAFETY: passed on to the caller.
-    unsafe { sort_from(items, place, 0) }
+/// Sorts items by key, and items with equal keys by `place`.
+pub(crate) struct Sort<'s, K> {
+    pub(crate) place: &'s dyn Fn(&K) -> usize,
+    /// Gets all items in order, a window at a time. Equal keys are in the same window.
+    pub(crate) visit: &'s mut dyn FnMut(&[Item<K>]),
 }
 
-/// Sorts items whose keys are equal in all bytes before the 16 bytes that each item holds.
-///
-/// # Safety
-/// As above.
-unsafe fn sort_from<K: Copy>(items: &mut [Item<K>], place: &dyn Fn(&K) -> usize, round: usize) {
-    if items.len() <= FEW {
-        if !insert(items) {
+impl<K: Copy> Sort<'_, K> {
+    /// Sorts buckets, which are in order among each other and end at the indices `ends`.
+    ///
+    /// # Safety
+    /// The bytes of long keys must be alive.
+    pub(crate) unsafe fn buckets(&mut self, items: &mut [Item<K>], ends: &[usize]) {
+        let mut ends = ends.iter().copied();
+        // SAFETY: passed on to the caller.
+        unsafe { self.runs(items, 0, |items, at| ends.find(|end| *end > at).unwrap_or(items.len())) }
+    }
+
+    /// Sorts runs of items, which are in order among each other. `end_of` finds the end of the run that begins at an
+    /// index. The keys of a run are equal in their first `round * 16` bytes, when padded with zeros.
+    ///
+    /// # Safety
+    /// As above.
+    unsafe fn runs(&mut self, items: &mut [Item<K>], round: usize, mut end_of: impl FnMut(&[Item<K>], usize) -> usize) {
+        let (mut at, mut unsorted) = (0, Vec::with_capacity(TOUCHED));
+        while at < items.len() {
+            let (start, mut large) = (at, None);
+            while at < items.len().min(start + TOUCHED) && large.is_none() {
+                match end_of(items, at) {
+                    end if end - at > CACHED => large = Some(end),
+                    end if end - at > 1 => unsorted.push(std::mem::replace(&mut at, end)..end),
+                    end => at = end,
+                }
+            }
+            // SAFETY: passed on to the caller.
+            unsafe {
+                touch_keys(&items[start..at], 0..LINE + 1);
+                if round == 0 {
+                    take_words(&mut items[start..at], 0);
+                    unsorted.drain(..).for_each(|run| self.by_words(&mut items[run], 0));
+                }
+                unsorted.drain(..).for_each(|run| self.ties(&mut items[run], round));
+                (self.visit)(&items[start..at]);
+                if let Some(end) = large {
+                    self.large(&mut items[std::mem::replace(&mut at, end)..end], round);
+                }
+            }
+        }
+    }
+
+    /// Sorts a run whose keys do not fit the cache.
+    ///
+    /// # Safety
+    /// As above.
+    unsafe fn large(&mut self, run: &mut [Item<K>], round: usize) {
+        let (ended, longer) = self.split_ended(run, round);
+        (self.visit)(ended);
+        // SAFETY: passed on to the caller.
+        unsafe {
+            if round > ROUNDS {
+                self.ties(longer, round);
+                return (self.visit)(longer);
+            }
+            for some in longer.chunks_mut(TOUCHED) {
+                touch_keys(some, round * INLINE..(round + 1) * INLINE);
+                take_words(some, round * INLINE);
+            }
+            longer.sort_unstable_by_key(Item::number);
+            self.runs(longer, round + 1, |items, at| at + tied(&items[at..]));
+        }
+    }
+
+    /// Sorts items whose keys are equal in all bytes before the 16 bytes that each item holds.
+    ///
+    /// # Safety
+    /// As above.
+    unsafe fn by_words(&self, items: &mut [Item<K>], round: usize) {
+        if items.len() <= FEW {
+            if !insert(items) {
+                return;
+            }
+        } else {
+            items.sort_unstable_by_key(Item::number);
+        }
+        let mut rest = items;
+        while !rest.is_empty() {
+            let (ties, others) = rest.split_at_mut(tied(rest));
+            if ties.len() > 1 {
+                // SAFETY: passed on to the caller.
+                unsafe { self.ties(ties, round + 1) };
+            }
+            rest = others;
+        }
+    }
+
+    /// Sorts items whose keys are equal in the first `round * 16` bytes, when padded with zeros. `round` is not 0.
+    ///
+    /// # Safety
+    /// As above.
+    unsafe fn ties(&self, ties: &mut [Item<K>], round: usize) {
+        let (done, (_, longer)) = (round * INLINE, self.split_ended(ties, round));
+        if longer.len() < 2 {
             return;
         }
-    } else {
-        items.sort_unstable_by_key(Item::number);
-    }
-    let mut rest = items;
-    while let Some(first) = rest.first() {
-        let words = first.words;
-        let n = rest.iter().position(|i| i.words != words).unwrap_or(rest.len());
-        let (ties, others) = rest.split_at_mut(n);
-        if n > 1 {
-            // SAFETY: passed on to the caller.
-            unsafe { resolve(ties, place, round + 1) };
+        // SAFETY: passed on to the caller; an inline key has no more than `INLINE` bytes, so these are long.
+        unsafe {
+            if round > ROUNDS {
+                let place = |item: &Item<K>| (self.place)(&item.kept);
+                longer.sort_unstable_by(|a, b| {
+                    a.long()[done..].cmp(&b.long()[done..]).then_with(|| place(a).cmp(&place(b)))
+                });
+            } else {
+                take_words(longer, done);
+                self.by_words(longer, round);
+            }
         }
-        rest = others;
     }
+
+    /// Splits ties into the keys that end within the compared bytes, sorted, and the longer ones. The former differ only
+    /// in length: shorter ones are prefixes of longer ones.
+    fn split_ended<'i>(&self, ties: &'i mut [Item<K>], round: usize) -> (&'i mut [Item<K>], &'i mut [Item<K>]) {
+        let mut ended = 0;
+        for i in 0..ties.len() {
+            if ties[i].len() <= round * INLINE {
+                ties.swap(ended, i);
+                ended += 1;
+            }
+        }
+        ties[..ended].sort_unstable_by_key(|item| (item.len(), (self.place)(&item.kept)));
+        ties.split_at_mut(ended)
+    }
+}
+
+/// Number of items at the start that have the same words.
+#[inline(always)]
+fn tied<K: Copy>(items: &[Item<K>]) -> usize {
+    items.iter().position(|item| item.words != items[0].words).unwrap_or(items.len())
 }
 
 /// Sorts a few items by their words. Returns whether any two have equal words.
@@ -238,38 +341,6 @@ fn insert<K: Copy>(items: &mut [Item<K>]) -> bool {
         items[at] = item;
     }
     ties
-}
-
-/// Sorts items whose keys are the same in the first `round * 16` bytes, when padded with zeros.
-///
-/// # Safety
-/// As above.
-unsafe fn resolve<K: Copy>(ties: &mut [Item<K>], place: &dyn Fn(&K) -> usize, round: usize) {
-    let done = round * INLINE;
-    // Keys that end within the compared bytes differ only in length: shorter ones are prefixes of longer ones.
-    let mut ended = 0;
-    for i in 0..ties.len() {
-        if ties[i].len() <= done {
-            ties.swap(ended, i);
-            ended += 1;
-        }
-    }
-    ties[..ended].sort_unstable_by_key(|i| (i.len(), place(&i.kept)));
-    let longer = &mut ties[ended..];
-    if longer.len() < 2 {
-        return;
-    }
-    // SAFETY: passed on to the caller; an inline key has no more than `INLINE` bytes, so these are long.
-    unsafe {
-        if round > ROUNDS {
-            longer.sort_unstable_by(|a, b| {
-                a.long()[done..].cmp(&b.long()[done..]).then_with(|| place(&a.kept).cmp(&place(&b.kept)))
-            });
-        } else {
-            take_words(longer, done);
-            sort_from(longer, place, round);
-        }
-    }
 }
 
 #[cfg(test)]
@@ -295,17 +366,22 @@ mod tests {
         let mut items: Vec<Item<usize>> = keys.iter().enumerate().map(item).collect();
         let mut want: Vec<(&[u8], usize)> = keys.iter().enumerate().map(|(i, k)| (&k[..], keys.len() - i)).collect();
         want.sort();
-        let mut inline = [0; INLINE];
-        // SAFETY: the arena is alive.
-        unsafe {
-            fill_in(&mut items);
-            sort(&mut items, &|i| keys.len() - i);
-            let got: Vec<_> = items.iter().map(|i| (i.bytes(&mut inline).to_vec(), keys.len() - i.kept)).collect();
-            assert!(got.iter().map(|(k, p)| (&k[..], *p)).eq(want.iter().copied()), "{got:?}");
-            for (items, keys) in items.windows(2).zip(got.windows(2)) {
-                assert_eq!(items[0].same(&items[1]), keys[0].0 == keys[1].0, "{keys:?}");
+        // Buckets by the first byte; some are empty.
+        let bucket = |item: &Item<usize>| item.first_bytes() >> 56;
+        items.sort_by_key(bucket);
+        let ends: Vec<usize> = (0..256).map(|b| items.partition_point(|item| bucket(item) <= b)).collect();
+        let (mut got, mut inline) = (Vec::<(Vec<u8>, usize)>::new(), [0; INLINE]);
+        let mut visit = |window: &[Item<usize>]| {
+            for (i, item) in window.iter().enumerate() {
+                // SAFETY: the arena is alive.
+                let (key, is_same) = unsafe { (item.bytes(&mut inline), i > 0 && item.same(&window[i - 1])) };
+                assert_eq!(is_same, got.last().is_some_and(|(last, _)| last == key), "{key:?}");
+                got.push((key.to_vec(), keys.len() - item.kept));
             }
-        }
+        };
+        // SAFETY: as above.
+        unsafe { Sort { place: &|i| keys.len() - i, visit: &mut visit }.buckets(&mut items, &ends) };
+        assert!(got.iter().map(|(k, p)| (&k[..], *p)).eq(want.iter().copied()), "{got:?}");
     }
 
     proptest! {
@@ -323,6 +399,12 @@ mod tests {
     fn keys_that_are_prefixes_of_each_other_are_sorted_by_length() {
         let keys: Vec<Vec<u8>> = (0..300).rev().flat_map(|n| [vec![b'a'; n], vec![b'a'; n], vec![0; n]]).collect();
         check(&keys);
+    }
+
+    #[test]
+    fn many_small_buckets_are_sorted() {
+        let key = |n: u32| [&n.wrapping_mul(2_654_435_761).to_be_bytes()[..], &[7; 20][..n as usize % 20]].concat();
+        check(&(0..1500).map(|n| key(n % 1000)).collect::<Vec<_>>());
     }
 
     #[test]

@@ -154,15 +154,11 @@ impl Reading {
     /// Reads a whole input on the calling thread. Returns its size in bytes, after decompression and conversion.
     pub(crate) fn load(&self, named: Named<'_>, raw: Stream<'_>, visit: &mut Visit<'_>) -> Result<u64, Error> {
         let mut stream = self.open(named, raw)?;
-        let (empty, spare) = std::sync::mpsc::channel();
-        let (mut chunks, mut failed) = (Chunks::new(self, named), None);
-        let cutter = Cutter { format: self.format, chunk: self.chunk, name: named.1 };
-        cutter.cut(&mut *stream, &spare, &mut |bytes| {
-            failed = chunks.give(&bytes, visit).err();
-            let _ = empty.send(bytes);
-            failed.is_none()
-        })?;
-        failed.map_or_else(|| Ok(chunks.finish()), Err)
+        let (mut cutter, mut chunks, mut buffer) = (Cutter::new(self), Chunks::new(self), Vec::new());
+        while let len @ 1.. = cutter.next(&mut stream, &mut buffer, named.1)? {
+            chunks.give(self, named, &buffer[..len], visit)?;
+        }
+        Ok(chunks.finish(self, named.0))
     }
 
     /// The records of an input whose first byte lies in `start..end`, as a range of bytes. `last` remembers where the
@@ -258,39 +254,49 @@ impl Reading {
 }
 
 /// Passes on the chunks of a stream in order, and tracks their offset.
-pub(crate) struct Chunks<'r> {
-    reading: &'r Reading,
-    named: Named<'r>,
+pub(crate) struct Chunks {
     /// For CSV, the start of the stream, which contains the header.
-    start: Vec<u8>,
+    start: Arc<[u8]>,
     /// Bytes of all chunks so far.
     offset: u64,
     /// Whether records have marks, and no chunk had one so far.
     lacks_marks: bool,
 }
 
-impl<'r> Chunks<'r> {
-    pub(crate) fn new(reading: &'r Reading, named: Named<'r>) -> Self {
-        Self { reading, named, start: Vec::new(), offset: 0, lacks_marks: matches!(reading.format, Format::Marked(_)) }
+impl Chunks {
+    pub(crate) fn new(reading: &Reading) -> Self {
+        Self { start: Arc::default(), offset: 0, lacks_marks: matches!(reading.format, Format::Marked(_)) }
     }
 
-    /// Passes the next chunk to `visit`.
-    pub(crate) fn give(&mut self, bytes: &[u8], visit: &mut Visit<'_>) -> Result<(), Error> {
-        if let (0, Format::Csv(csv)) = (self.offset, self.reading.format) {
-            self.start.extend_from_slice(csv.start(bytes));
+    /// Counts the next chunk. Returns its offset and the start of the stream, for [`Reading::give`].
+    pub(crate) fn advance(&mut self, reading: &Reading, bytes: &[u8]) -> (u64, Arc<[u8]>) {
+        if let (0, Format::Csv(csv)) = (self.offset, reading.format) {
+            self.start = csv.start(bytes).into();
         }
-        if let (true, Format::Marked(marks)) = (self.lacks_marks, self.reading.format) {
+        if let (true, Format::Marked(marks)) = (self.lacks_marks, reading.format) {
             self.lacks_marks = !marks.begins_in(bytes);
         }
         let offset = self.offset;
         self.offset += bytes.len() as u64;
-        self.reading.give(self.named, (bytes, offset, Stable::NONE), &self.start, visit)
+        (offset, self.start.clone())
     }
 
-    /// Ends the stream. Returns the bytes of all its chunks.
-    pub(crate) fn finish(self) -> u64 {
+    /// Passes the next chunk to `visit`.
+    pub(crate) fn give(
+        &mut self,
+        reading: &Reading,
+        named: Named<'_>,
+        bytes: &[u8],
+        visit: &mut Visit<'_>,
+    ) -> Result<(), Error> {
+        let (offset, start) = self.advance(reading, bytes);
+        reading.give(named, (bytes, offset, Stable::NONE), &start, visit)
+    }
+
+    /// Ends the stream of an input. Returns the bytes of all its chunks.
+    pub(crate) fn finish(&self, reading: &Reading, input: u32) -> u64 {
         if self.lacks_marks && self.offset > 0 {
-            self.reading.doubts.raise(Doubt::NoRecord, self.named.0);
+            reading.doubts.raise(Doubt::NoRecord, input);
         }
         self.offset
     }

@@ -46,7 +46,7 @@ pub(crate) struct Group<'s, T> {
     pub(crate) part: usize,
     pub(crate) items: &'s mut [T],
     /// The end of each bucket, as an index into `items`.
-    ends: Vec<usize>,
+    pub(crate) ends: Vec<usize>,
 }
 
 impl<S: Scan, B: Fn(&S::Item) -> usize + Sync> Scatter<S, B> {
@@ -203,19 +203,6 @@ impl<T: Copy> Scattered<T> {
     }
 }
 
-impl<T> Group<'_, T> {
-    /// Calls `f` with the items of each bucket that is not empty.
-    pub(crate) fn each_bucket(&mut self, mut f: impl FnMut(&mut [T])) {
-        let mut from = 0;
-        for end in &self.ends {
-            if from < *end {
-                f(&mut self.items[from..*end]);
-            }
-            from = *end;
-        }
-    }
-}
-
 #[cfg(test)]
 mod tests {
     use super::*;
@@ -258,13 +245,14 @@ mod tests {
             let (mut got, mut groups) = (vec![Vec::new(); 3], vec![0; 3]);
             for parts in batches {
                 let mut scattered = scatter.place(&exec, parts, room);
-                for mut group in scattered.groups(20) {
+                for group in scattered.groups(20) {
                     let part = group.part;
                     groups[part] += 1;
-                    group.each_bucket(|bucket| {
+                    for (start, end) in [0].iter().chain(&group.ends).zip(&group.ends) {
+                        let bucket = &group.items[*start..*end];
                         assert!(bucket.iter().all(|n| n >> 8 == bucket[0] >> 8));
                         got[part].extend_from_slice(bucket);
-                    });
+                    }
                 }
                 room = scattered.into_room();
             }

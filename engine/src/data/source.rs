@@ -9,10 +9,11 @@
 mod awaited;
 mod lines;
 pub(crate) mod stream;
+mod turns;
 
 pub(crate) use lines::splits_of_contents;
 
-use std::collections::HashMap;
+use std::collections::{BTreeMap, HashMap};
 use std::fs::File;
 use std::io::{BufReader, Read};
 use std::ops::Range;
@@ -30,6 +31,7 @@ use super::window::Window;
 use crate::error::Error;
 use crate::scratch::Mapping;
 use crate::value::Stable;
+use turns::Turns;
 
 /// Files shorter than this are read, not mapped: mapping, faulting and unmapping cost more than a copy.
 const SMALL: u64 = 256 << 10;
@@ -56,13 +58,15 @@ pub(crate) struct Sources {
     pub(crate) streams: Vec<bool>,
     pieces: Vec<Piece>,
     mapped: Mutex<HashMap<u32, Weak<Mapped>>>,
-    /// Mappings that are kept until the job ends, because values refer to the input.
-    pinned: Mutex<Vec<(u32, Arc<Mapped>)>>,
+    /// Mappings that are kept until the job ends, because pairs refer to the input.
+    pinned: Mutex<BTreeMap<u32, Arc<Mapped>>>,
     pub(crate) pin: bool,
     /// Release the pages of mapped input after each chunk, not only every [`RELEASED`] bytes.
     pub(crate) release: bool,
     /// Whether splits begin and end with records.
     exact: bool,
+    /// The streams that threads take turns at, by their units.
+    turns: BTreeMap<u64, Turns>,
 }
 
 /// Consecutive units of one kind.
@@ -106,6 +110,8 @@ pub(crate) struct Loader {
     /// `current` is for local files.
     pub(crate) object: Option<(u32, Arc<dyn Mapping>, bool)>,
     pub(crate) last: LastCut,
+    /// Asks to keep the local files of the next units mapped until the job ends.
+    pub(crate) pin: bool,
     /// The bytes of the current input that were used last and are not yet released.
     used: Range<u64>,
 }
@@ -144,6 +150,7 @@ impl Sources {
             pin: false,
             release: false,
             exact: false,
+            turns: BTreeMap::new(),
         };
         all.lay_out();
         Ok(all)
@@ -184,6 +191,16 @@ impl Sources {
             self.pieces.push(Piece { first_unit: units, units: n, kind });
             units += n;
         }
+    }
+
+    /// Lets several threads load each compressed file at once. Their chunks are then in no order.
+    pub(crate) fn share_streams(&mut self) {
+        let is_file = |p: &&Piece| matches!(p.kind, Kind::Stream(i) if self.inputs[i as usize].source == Source::File);
+        self.turns = self.pieces.iter().filter(is_file).map(|piece| (piece.first_unit, Turns::default())).collect();
+    }
+
+    pub(crate) fn shared_units(&self) -> Vec<u64> {
+        self.turns.keys().copied().collect()
     }
 
     pub(crate) fn units(&self) -> u64 {
@@ -227,7 +244,10 @@ impl Sources {
                 }
                 Ok(bytes)
             }
-            Kind::Stream(i) => self.load_stream(i, stop, visit),
+            Kind::Stream(i) => match self.turns.get(&unit) {
+                Some(turns) => self.load_in_turns(i, turns, loader, visit),
+                None => self.load_stream(i, stop, visit),
+            },
         }
     }
 
@@ -295,19 +315,23 @@ impl Sources {
             },
         };
         loader.current = Some((i, mapped.clone()));
+        let pin = self.pin || loader.pin;
+        if pin {
+            lock(&self.pinned).entry(i).or_insert_with(|| mapped.clone());
+        }
         let range = match self.exact {
             true => start as usize..end as usize,
             false => self.reading.cut(i, &mapped.map, (start as usize, end as usize), &mut loader.last),
         };
         if !range.is_empty() {
             let bytes = &mapped.map[range.clone()];
-            let stable = if self.pin { Stable::of(bytes) } else { Stable::NONE };
+            let stable = if pin { Stable::of(bytes) } else { Stable::NONE };
             let result = self.reading.give(self.named(i), (bytes, range.start as u64, stable), &mapped.map, visit);
             self.check(i, &mapped, range.end as u64)?;
             result?;
         }
         loader.used = if loader.used.end == start { loader.used.start..end } else { start..end };
-        if !self.pin && (self.release || end - loader.used.start >= RELEASED) {
+        if !pin && (self.release || end - loader.used.start >= RELEASED) {
             // The search for the chunk's first record touched the page before it, and that fault may have mapped a huge
             // page.
             mapped.release((loader.used.start as usize).saturating_sub(HUGE_PAGE)..end as usize);
@@ -401,9 +425,6 @@ impl Sources {
         }
         let Some(mapped) = self.open(i)?.map(Arc::new) else { return Ok(None) };
         all.insert(i, Arc::downgrade(&mapped));
-        if self.pin {
-            lock(&self.pinned).push((i, mapped.clone()));
-        }
         Ok(Some(mapped))
     }
 
@@ -470,7 +491,7 @@ impl Sources {
 
     /// Releases the pages of pinned mappings. The kernel reads them again on the next access.
     pub(crate) fn release_pinned(&self) {
-        for (_, mapped) in lock(&self.pinned).iter() {
+        for mapped in lock(&self.pinned).values() {
             mapped.release(0..mapped.map.len());
         }
     }
@@ -495,9 +516,8 @@ impl Sampled for Sources {
     }
 
     fn stream(&self, i: u32) -> Result<Option<Box<dyn Read + '_>>, Error> {
-        static NEVER: AtomicBool = AtomicBool::new(false);
         match self.inputs[i as usize].source {
-            Source::File => Ok(Some(self.open_stream(i, &NEVER)?)),
+            Source::File => Ok(Some(self.open_file(i)?)),
             Source::Remote(_) => {
                 let head = BufReader::with_capacity(STREAM_HEAD as usize, Sequential::new(Sampled::open(self, i)?));
                 Ok(Some(self.reading.open(self.named(i), Box::new(head))?))

@@ -1,6 +1,6 @@
 //! The combining table: open addressing over huge pages, one per thread and span of input.
 //!
-//! An entry holds a key of at most 16 bytes inline (a longer one is in the arena), 56 bits of its hash with its length,
+//! An entry holds a key of at most 16 bytes inline (a longer one is in the arena, or in pinned input), 56 bits of its hash with its length,
 //! and its slot: the accumulator or list of values that the job keeps for the key. The top bits of the hash give a
 //! key's home, so that entries lie in hash order and a partition is a contiguous range of every table. `emit` probes
 //! the batches of pending pairs.
@@ -9,9 +9,10 @@ use super::arena::{Arena, KeyPtr};
 use super::hash::{Seed, hash_long, hash_short};
 use super::pages::Pages;
 use super::prefetch::{AHEAD, prefetch};
+use crate::value::Stable;
 use std::mem::MaybeUninit;
 
-/// Low byte of the tag of a key that is in the arena.
+/// Low byte of the tag of a key that is not inline.
 pub(crate) const LONG: u64 = 0xff;
 /// Longest key that is kept inline, in bytes.
 pub(crate) const INLINE: usize = 16;
@@ -28,7 +29,7 @@ const HUGE: usize = 1 << 24;
 #[derive(Clone, Copy, PartialEq, Eq)]
 #[repr(C)]
 pub(crate) struct Key {
-    /// Inline: the key's bytes, little-endian, padded with zeros. Long: arena address and first eight bytes.
+    /// Inline: the key's bytes, little-endian, padded with zeros. Long: its [`KeyPtr`] and first eight bytes.
     pub(crate) words: [u64; 2],
     /// Top 56 bits of the hash; below them, length + 1 of an inline key, or [`LONG`]. 0: no key.
     pub(crate) tag: u64,
@@ -65,7 +66,7 @@ impl Key {
     }
 
     /// # Safety
-    /// The arena of a long key must be alive for `'a`.
+    /// The bytes of a long key must be alive for `'a`.
     #[inline(always)]
     pub(crate) unsafe fn long<'a>(&self) -> &'a [u8] {
         // SAFETY: passed on to the caller.
@@ -75,7 +76,7 @@ impl Key {
     /// The key's bytes. Those of an inline key are copied to `inline`.
     ///
     /// # Safety
-    /// The arena of a long key must be alive for `'a`.
+    /// The bytes of a long key must be alive for `'a`.
     #[inline(always)]
     pub(crate) unsafe fn bytes<'a>(&self, inline: &'a mut [u8; INLINE]) -> &'a [u8] {
         if self.is_long() {
@@ -169,6 +170,13 @@ impl<S: Copy> Table<S> {
         self.keys = Arena::default();
     }
 
+    /// Removes all entries, but keeps their memory and their long keys.
+    pub(crate) fn empty(&mut self) {
+        // SAFETY: zeroed memory is an empty entry.
+        unsafe { self.entries.as_ptr().write_bytes(0, self.entries.len()) };
+        self.used = 0;
+    }
+
     #[inline(always)]
     pub(crate) fn home(&self, tag: u64) -> *mut Entry<S> {
         // SAFETY: the top bits of the tag are below `homes`.
@@ -181,7 +189,7 @@ impl<S: Copy> Table<S> {
         // SAFETY: the slack follows the last home, and zeroed memory is an empty entry.
         let near = unsafe { &*self.home(tag).cast::<[Entry<S>; 3]>() };
         near.iter().fold(near.as_ptr().addr(), |found, e| {
-            std::hint::select_unpredictable(e.key.tag == tag, e.key.words[0] as usize, found)
+            std::hint::select_unpredictable(e.key.tag == tag, KeyPtr(e.key.words[0]).start().addr(), found)
         })
     }
 
@@ -285,15 +293,17 @@ impl<S: Copy> Table<S> {
         }
     }
 
-    /// Adds a value. `long` holds the bytes of a long key; `key.words[0]` of such a key is set here.
+    /// Adds a value. `long` holds the bytes of a long key; `key.words[0]` of such a key is set here. They are copied
+    /// unless they lie in `stable`, which must outlive the table.
     ///
     /// This is the slow path, which handles full slack and keys chosen to collide. `hashed` is the seed that the key
     /// was hashed with.
+    #[inline]
     pub(crate) fn add<M: Slots<Slot = S>>(
         &mut self,
         key: Key,
         hashed: Seed,
-        long: &[u8],
+        (long, stable): (&[u8], Stable),
         value: M::Value,
         slots: &mut M,
     ) {
@@ -307,7 +317,8 @@ impl<S: Copy> Table<S> {
             if entry.is_empty() && at != end {
                 entry.key = key;
                 if key.is_long() {
-                    entry.key.words[0] = self.keys.put_key(long).0;
+                    let in_input = KeyPtr::in_place(long).filter(|_| stable.holds(long));
+                    entry.key.words[0] = in_input.unwrap_or_else(|| self.keys.put_key(long)).0;
                 }
                 entry.slot.write(slots.first(value));
                 self.used += 1;
@@ -316,7 +327,7 @@ impl<S: Copy> Table<S> {
                 }
                 return;
             }
-            // SAFETY: long keys of the table are in its own arena.
+            // SAFETY: long keys of the table are in its own arena, or in input that outlives it.
             if entry.key.tag == key.tag && unsafe { same(entry, &key, long) } {
                 // SAFETY: an entry in use has a slot.
                 slots.add(unsafe { entry.slot.assume_init_mut() }, value);
@@ -324,7 +335,7 @@ impl<S: Copy> Table<S> {
             }
             if at == end {
                 self.rebuild(self.homes, self.slack * 4, self.seed);
-                return self.add(key, self.seed, long, value, slots);
+                return self.add(key, self.seed, (long, stable), value, slots);
             }
             // SAFETY: below `last`.
             at = unsafe { at.add(1) };
@@ -378,7 +389,7 @@ pub(crate) fn first_word(key: &[u8]) -> u64 {
 
 #[cfg(test)]
 mod tests {
-    use super::super::hash::{pack, partition_of};
+    use super::super::hash::{hash_range, pack, partition_of};
     use super::*;
     use std::collections::BTreeMap;
 
@@ -416,7 +427,7 @@ mod tests {
             if !table.has_room(1) {
                 table.grow(table.homes() * 2);
             }
-            table.add(key_of(bytes, Seed::STABLE), Seed::STABLE, bytes, i as u64, &mut Sum);
+            table.add(key_of(bytes, Seed::STABLE), Seed::STABLE, (bytes, Stable::NONE), i as u64, &mut Sum);
             *want.entry(bytes.clone()).or_default() += i as u64;
         }
         want
@@ -446,9 +457,8 @@ mod tests {
         assert_eq!(content(table.iter()), want);
         let mut all = BTreeMap::new();
         for p in 0..7 {
-            let (low, high) = (super::super::hash::range_start(p, 7), super::super::hash::range_start(p + 1, 7));
             let mut entries = Vec::new();
-            table.each_in((low, high), |entry| entries.push(entry));
+            table.each_in(hash_range(p, 7), |entry| entries.push(entry));
             let part = content(entries.into_iter());
             for key in part.keys() {
                 assert_eq!(partition_of(super::super::hash::stable_hash(key), 7), p as u32);

@@ -95,9 +95,10 @@ pub(crate) enum Class<'s> {
 pub(crate) fn runs<'c>(isa: Isa, class: Class<'_>, bytes: &'c [u8], mut f: impl FnMut(&'c [u8])) -> &'c [u8] {
     let mut edges = Edges::new();
     while edges.find(isa, class, bytes) {
+        let rest = &bytes[edges.base..];
         for [from, to] in edges.runs() {
             // SAFETY: edges ascend and stay within `bytes`.
-            f(unsafe { bytes.get_unchecked(edges.base + *from as usize..edges.base + *to as usize) });
+            f(unsafe { rest.get_unchecked(*from as usize..*to as usize) });
         }
     }
     bytes.get(edges.base..).unwrap_or_default()

@@ -79,6 +79,11 @@ impl<'r> Shared<'r> {
         (all / self.context.exec.threads() as u64) as usize
     }
 
+    /// Whether the input fits the system's cache, so that pairs can stay in it at no cost of the job's memory.
+    pub(super) fn is_cached(&self) -> bool {
+        self.source.known_bytes() <= self.options.page_cache
+    }
+
     fn fail(&self, error: Error) {
         // Store the error before `stop` is set: other threads then fail as interrupted, which must not replace it.
         lock(&self.failed).get_or_insert(error);

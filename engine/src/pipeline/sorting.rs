@@ -107,7 +107,7 @@ impl<A: App> Pipeline<'_, A> {
         // Bytes of input that this thread's sort buffers refer to, bytes of its finished buffers, and how often the
         // current buffer was spilled.
         let (mut referred, mut held, mut spills) = (0, 0, 0);
-        let is_cached = self.shared.source.known_bytes() <= self.shared.options.page_cache;
+        let is_cached = self.shared.is_cached();
         while !self.shared.stopped()
             && let Some(claim) = self.shared.spans.claim(thread, current.is_none())
         {

@@ -13,6 +13,7 @@ use crate::data::gather::{Gather, reduce_group, scatter_tables};
 use crate::data::output::lock;
 use crate::data::reduce::{CombineOnly, Reducer};
 use crate::data::source::Loader;
+use crate::data::spans::Claim;
 use crate::error::Error;
 use crate::options::Phase;
 
@@ -86,9 +87,14 @@ impl<A: App> Pipeline<'_, A> {
     ) -> Result<(), Error> {
         let mut loader = Loader::default();
         let mut current: Option<(u64, Mapper<'j, A, M>)> = None;
-        let mut held = 0;
+        let (mut held, is_cached) = (0, self.shared.is_cached());
+        // Once all units are claimed, threads help with the shared ones. Each begins at another.
+        let mut shared = self.shared.source.shared_units();
+        let first = shared.len() * thread / self.shared.context.exec.threads();
+        shared.rotate_left(first);
+        let mut shared = shared.into_iter().map(|unit| Claim { unit, fresh: false });
         while !self.shared.stopped()
-            && let Some(claim) = self.shared.spans.claim(thread, current.is_none())
+            && let Some(claim) = self.shared.spans.claim(thread, current.is_none()).or_else(|| shared.next())
         {
             // Folding does not depend on order, so one table is enough for all spans.
             if claim.fresh
@@ -121,6 +127,8 @@ impl<A: App> Pipeline<'_, A> {
                 )
             });
             mapper.done = self.shared.spans.done();
+            // If most keys are new, their copies would take nearly as much memory as the input.
+            loader.pin = is_cached && mapper.drained.len() > 0;
             self.shared.map_unit(claim.unit, &mut loader, &mut |loaded| {
                 mapper.map(&loaded.chunk, loaded.stable);
                 match mapper.error.take() {

@@ -5,7 +5,7 @@ use gristmill_engine::app::{Delimiter, Format};
 use gristmill_engine::data::compress::Compression;
 use gristmill_engine::error::Error;
 
-use crate::apps::{Keys, Listing, Places, SortedPlaces};
+use crate::apps::{Keys, Listing, Places, SortedPlaces, Sum};
 use crate::world::{Outcome, Run, Shape, World, compressed};
 
 /// About 400 KiB of lines, with letters of Latin-1 that are not ASCII.
@@ -33,6 +33,8 @@ fn same(plain: &World, other: &World) {
         let [group, sort] = outputs(plain, run);
         let [other_group, other_sort] = outputs(other, run);
         assert!(group.parts == other_group.parts, "{run:?}");
+        let fold = |world: &World| world.run(Listing::<Sum>::new(Keys::Within), Shape::parts(3), run).unwrap().parts;
+        assert!(fold(plain) == fold(other), "{run:?}");
         // The parts of a sorting job depend on a sample of the stored bytes.
         assert!(sort.all() == other_sort.all(), "{run:?}");
     }
@@ -101,6 +103,7 @@ fn rows_and_elements_do_not_depend_on_chunks_or_on_how_files_are_stored() {
             let made = world.run(Listing::<Places>::new(Keys::Within), shape, run).unwrap();
             (made.report.emitted, made.parts)
         };
+        let fold = |world: &World| world.run(Listing::<Sum>::new(Keys::Within), shape, Run::tight()).unwrap().parts;
         let plain = run(&World::of(&[&text]), Run::PLAIN);
         assert_eq!(plain.0, 9_000, "{format}");
         for chunk in [17, 1000, 40_000] {
@@ -108,7 +111,9 @@ fn rows_and_elements_do_not_depend_on_chunks_or_on_how_files_are_stored() {
         }
         let (packed, wide) = (compressed(Compression::Gzip, text.as_bytes()), utf16(&text, u16::to_le_bytes));
         for stored in [packed, wide] {
-            assert!(run(&World::of(&[stored]), Run::PLAIN) == plain, "{format}");
+            let stored = World::of(&[stored]);
+            assert!(run(&stored, Run::PLAIN) == plain, "{format}");
+            assert!(fold(&stored) == fold(&World::of(&[&text])), "{format}");
         }
     }
 }

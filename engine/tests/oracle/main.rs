@@ -3,9 +3,9 @@
 //!
 //! `world` creates inputs and runs jobs, `naive` is the oracle, `apps` are the test apps. Tests are in `jobs` (random
 //! inputs and configurations), `spills`, `hostile` (keys that collide), `parts` (apps that partition keys themselves),
-//! `failures`, `builtin` (the built-in apps), `contents` (compressed and encoded inputs), `tasks` (jobs divided into
-//! tasks), `code` (user code) and `heavy` (reported keys with the most values). `GRISTMILL_CASES` multiplies the number
-//! of random cases.
+//! `failures`, `builtin` (the built-in apps), `contents` (compressed and encoded inputs), `turns` (threads that
+//! share a compressed file), `many_keys`, `tasks` (jobs divided into tasks), `code` (user code) and `heavy` (reported keys
+//! with the most values). `GRISTMILL_CASES` multiplies the number of random cases.
 
 #![expect(clippy::disallowed_methods, clippy::disallowed_types, reason = "tests make files")]
 #![allow(missing_docs, unreachable_pub)]
@@ -38,8 +38,10 @@ mod failures;
 mod heavy;
 mod hostile;
 mod jobs;
+mod many_keys;
 mod naive;
 mod parts;
 mod spills;
 mod tasks;
+mod turns;
 mod world;

@@ -31,13 +31,13 @@ impl Sources {
                 }
             };
             std::thread::Builder::new().spawn_scoped(scope, reader).map_err(|e| self.open_error(i, e))?;
-            let mut given = Chunks::new(&self.reading, self.named(i));
+            let mut given = Chunks::new(&self.reading);
             for chunk in chunks {
                 let chunk = chunk?;
-                given.give(&chunk, visit)?;
+                given.give(&self.reading, self.named(i), &chunk, visit)?;
                 let _ = empty.send(chunk);
             }
-            Ok(given.finish())
+            Ok(given.finish(&self.reading, i))
         })
     }
 
@@ -49,9 +49,21 @@ impl Sources {
         spare: &std::sync::mpsc::Receiver<Vec<u8>>,
         mut give: impl FnMut(Vec<u8>) -> bool,
     ) -> Result<(), Error> {
-        let mut stream = self.open_stream(i, stop)?;
-        let Reading { format, chunk, .. } = self.reading;
-        Cutter { format, chunk, name: &self.names[i as usize] }.cut(&mut *stream, spare, &mut give)
+        let (mut stream, mut cutter) = (self.open_stream(i, stop)?, Cutter::new(&self.reading));
+        loop {
+            let mut buffer = spare.try_recv().unwrap_or_default();
+            let len = cutter.next(&mut stream, &mut buffer, &self.names[i as usize])?;
+            buffer.truncate(len);
+            if len == 0 || !give(buffer) {
+                return Ok(());
+            }
+        }
+    }
+
+    /// Opens an input that is no pipe, so that reading it never waits for long.
+    pub(super) fn open_file(&self, i: u32) -> Result<Stream<'static>, Error> {
+        static NEVER: AtomicBool = AtomicBool::new(false);
+        self.open_stream(i, &NEVER)
     }
 
     pub(super) fn open_stream<'s>(&self, i: u32, stop: &'s AtomicBool) -> Result<Stream<'s>, Error> {
@@ -96,76 +108,64 @@ pub(super) fn too_long() -> std::io::Error {
     std::io::Error::other("a record exceeds 1 GiB; check --input-format")
 }
 
-/// Cuts streams into chunks.
-pub(crate) struct Cutter<'n> {
-    pub(crate) format: Format,
+/// Cuts a stream into chunks.
+pub(crate) struct Cutter {
+    format: Format,
     /// Target size of a chunk, in bytes.
-    pub(crate) chunk: usize,
-    /// The stream's name in errors.
-    pub(crate) name: &'n str,
+    chunk: usize,
+    /// Bytes of all chunks so far.
+    offset: u64,
+    /// Bytes that were read after the last chunk; `None` once the stream has ended.
+    rest: Option<Vec<u8>>,
 }
 
-impl Cutter<'_> {
-    /// Reads a stream and passes buffers of whole records, about a chunk each, to `give` until `give` returns false.
-    /// `spare` supplies buffers to reuse.
-    pub(crate) fn cut(
-        &self,
-        stream: &mut (dyn Read + '_),
-        spare: &std::sync::mpsc::Receiver<Vec<u8>>,
-        give: &mut dyn FnMut(Vec<u8>) -> bool,
-    ) -> Result<(), Error> {
-        let (mut buffer, mut len, mut offset, mut format) = (Vec::new(), 0, 0u64, self.format);
-        let want = self.chunk.max(64 << 10);
+impl Cutter {
+    pub(crate) fn new(reading: &Reading) -> Self {
+        Self { format: reading.format, chunk: reading.chunk.max(64 << 10), offset: 0, rest: Some(Vec::new()) }
+    }
+
+    /// Reads the next whole records, about a chunk of them, to the start of `buffer`. Returns their bytes, or 0 at the
+    /// end. `name` is the stream's name in errors.
+    pub(crate) fn next(&mut self, stream: &mut dyn Read, buffer: &mut Vec<u8>, name: &str) -> Result<usize, Error> {
+        let Some(mut rest) = self.rest.take() else { return Ok(0) };
+        let failed = |offset, source| Error::Read { name: name.into(), offset, source };
+        let (mut len, mut format) = (rest.len(), self.format);
+        buffer.resize(buffer.len().max(len), 0);
+        buffer[..len].copy_from_slice(&rest);
         loop {
             let before = len;
-            match fill(stream, &mut buffer, &mut len, before.saturating_add(want.max(before))) {
+            match fill(stream, buffer, &mut len, before.saturating_add(self.chunk.max(before))) {
                 Ok(()) if len == before => break,
                 Ok(()) => {}
                 // The pipe is silent for now: process the records that have arrived.
                 Err(e) if e.kind() == std::io::ErrorKind::WouldBlock => {}
-                Err(e) => return Err(self.read_error(offset + before as u64, e)),
+                Err(e) => return Err(failed(self.offset + before as u64, e)),
             }
             let bytes = &buffer[..len];
-            if offset == 0 && len <= LONGEST_RECORD {
+            if self.offset == 0 && len <= LONGEST_RECORD {
                 if !self.format.is_known(bytes) {
                     continue;
                 }
                 format = self.format.of(bytes);
             }
-            if len > LONGEST_RECORD && format.complete(bytes) == 0 {
-                return Err(self.read_error(offset, too_long()));
-            }
-            let whole = match format.complete(bytes) {
+            match format.complete(bytes) {
+                0 if len > LONGEST_RECORD => return Err(failed(self.offset, too_long())),
                 // The receiver of this last buffer reports the quote that is not closed.
                 0 if format.is_broken(bytes) => break,
-                0 => continue,
-                whole => whole,
-            };
-            let mut next = spare.try_recv().unwrap_or_default();
-            len -= whole;
-            next.resize(next.len().max(len), 0);
-            next[..len].copy_from_slice(&bytes[whole..]);
-            buffer.truncate(whole);
-            offset += whole as u64;
-            if !give(std::mem::replace(&mut buffer, next)) {
-                return Ok(());
+                0 => {}
+                whole => {
+                    bytes[whole..].clone_into(&mut rest);
+                    (self.format, self.offset, self.rest) = (format, self.offset + whole as u64, Some(rest));
+                    return Ok(whole);
+                }
             }
         }
-        buffer.truncate(len);
-        if let Format::Fixed(size) = self.format
-            && !buffer.is_empty()
-        {
-            let len = offset + buffer.len() as u64;
-            return Err(Error::Ragged { name: self.name.into(), len, size });
+        match self.format {
+            Format::Fixed(size) if len > 0 => {
+                Err(Error::Ragged { name: name.into(), len: self.offset + len as u64, size })
+            }
+            _ => Ok(len),
         }
-        if !buffer.is_empty() {
-            give(buffer);
-        }
-        Ok(())
-    }
-
-    fn read_error(&self, offset: u64, source: std::io::Error) -> Error {
-        Error::Read { name: self.name.into(), offset, source }
     }
 }
 
