@@ -14,7 +14,7 @@ use super::drained::{DRAINED_HOMES, Drained};
 use super::group::Stored;
 use super::hash::{Placing, Seed, hash_long, hash_short, pack};
 use super::prefetch::{LINE, prefetch};
-use super::table::{INLINE, Key, LONG, Slots, Table, first_word};
+use super::table::{Entry, INLINE, Key, LONG, Slots, Table, first_word};
 use super::words::Isa;
 use crate::app::{App, Emit, Shuffle};
 use crate::error::Error;
@@ -341,35 +341,44 @@ impl<A: App, M: Slots<Value = Stored<A>>, const ISA: u8> Emitter<'_, '_, '_, A, 
         let (start, shift, last) = (table.start(), table.shift(), table.last());
         for pending in &waiting.short[..n] {
             // SAFETY: the first `n` were written.
-            prefetch(start.wrapping_add((unsafe { pending.assume_init_ref() }.key.tag >> shift) as usize).addr());
+            let home = start.wrapping_add((unsafe { pending.assume_init_ref() }.key.tag >> shift) as usize);
+            // The entry after the home too, which may lie in the next cache line.
+            [home.addr(), home.wrapping_add(2).addr() - 1].into_iter().for_each(prefetch);
         }
         let mut used = table.used;
         let mut left = waiting.short[..n].iter();
         let mut careful = self.seed != table.seed;
-        'pairs: while !careful && let Some(pending) = left.as_slice().first() {
+        while !careful && let Some(pending) = left.as_slice().first() {
             // SAFETY: the first `n` were written.
             let Pending { key, value } = unsafe { pending.assume_init_ref() };
             // SAFETY: the top bits of a tag are a home of the table, and probes stop at `last`.
             unsafe {
-                let home = start.add((key.tag >> shift) as usize);
+                let home_of = |key: &Key| start.add((key.tag >> shift) as usize);
+                let is_ours = |at: *mut Entry<M::Slot>| (*at).key.tag == key.tag && (*at).key.words == key.words;
+                let home = home_of(key);
+                if is_ours(home) {
+                    slots.add((*home).slot.assume_init_mut(), *value);
+                    left.next();
+                    continue;
+                }
                 let mut at = home;
-                loop {
-                    let entry = &mut *at;
-                    if entry.key.tag == key.tag && entry.key.words == key.words {
-                        slots.add(entry.slot.assume_init_mut(), *value);
-                        break;
-                    }
-                    if entry.is_empty() {
-                        if at.offset_from_unsigned(home) > NEAR || at == last {
-                            careful = true;
-                            continue 'pairs;
-                        }
-                        entry.key = *key;
-                        entry.slot.write(slots.first(*value));
-                        used += 1;
-                        break;
-                    }
+                while !(*at).is_empty() && !is_ours(at) {
                     at = at.add(1);
+                }
+                if !(*at).is_empty() {
+                    slots.add((*at).slot.assume_init_mut(), *value);
+                    // Frequent keys end up at their homes, where the first branch is predictable. Without the limit,
+                    // chosen keys could push another one ever further from its home.
+                    if at.offset_from_unsigned(home_of(&(*home).key)) <= NEAR {
+                        std::ptr::swap(at, home);
+                    }
+                } else if at.offset_from_unsigned(home) > NEAR || at == last {
+                    careful = true;
+                    continue;
+                } else {
+                    (*at).key = *key;
+                    (*at).slot.write(slots.first(*value));
+                    used += 1;
                 }
             }
             left.next();
@@ -544,7 +553,7 @@ fn load_masked(key: &[u8]) -> [u64; 2] {
 
 #[cfg(test)]
 mod tests {
-    use super::super::table::{Entry, same};
+    use super::super::table::same;
     use super::*;
 
     #[test]
