@@ -1,6 +1,6 @@
 //! `run python`: a Python file with functions `map` and `reduce`, or with `steps`, as a job.
 //!
-//! Each thread has an interpreter for the whole job (`session`). It runs `harness.py`, which calls the functions. Input
+//! Each thread has an interpreter for the whole job (`session`). It runs `harness/`, which calls the functions. Input
 //! and output are exchanged in batches (`feeder`, `groups`), in Python's own format for plain values (`marshal`). Only
 //! keys are decoded: `key` encodes them as bytes that sort in the same order. `steps` sets up the passes of a file with
 //! steps, and `pairs` is what lies between them.
@@ -47,9 +47,18 @@ pub const NAME: &str = "python";
 /// Name of the shipped file that holds the packed virtual environment of `--python`.
 pub const PACKED: &str = ".python-environment.tar.zst";
 
-/// The program that interpreters run, and its module.
-const PROGRAMS: Programs =
-    &[("harness.py", include_str!("python/harness.py")), ("gristmill_steps.py", include_str!("python/steps.py"))];
+/// The program that interpreters run, and its modules.
+const PROGRAMS: Programs = &[
+    ("harness.py", include_str!("python/harness/main.py")),
+    ("gristmill_errors.py", include_str!("python/harness/gristmill_errors.py")),
+    ("gristmill_frames.py", include_str!("python/harness/gristmill_frames.py")),
+    ("gristmill_job.py", include_str!("python/harness/gristmill_job.py")),
+    ("gristmill_large_group.py", include_str!("python/harness/gristmill_large_group.py")),
+    ("gristmill_lines.py", include_str!("python/harness/gristmill_lines.py")),
+    ("gristmill_steps.py", include_str!("python/harness/gristmill_steps.py")),
+    ("gristmill_task.py", include_str!("python/harness/gristmill_task.py")),
+    ("gristmill_values.py", include_str!("python/harness/gristmill_values.py")),
+];
 
 /// Run the functions of a Python file
 ///

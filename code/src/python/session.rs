@@ -1,5 +1,5 @@
 //! Runs a task in an interpreter: sends frames of input, and handles the frames that it returns. The other side is
-//! `harness.py`, and `feeder` packs the frames of input.
+//! `harness/gristmill_frames.py`, and `feeder` packs the frames of input.
 
 use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering};
 use std::sync::{LazyLock, Mutex, MutexGuard, PoisonError};

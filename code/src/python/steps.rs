@@ -1,5 +1,5 @@
-//! Jobs whose file has `steps`: recognises such a file, and sets up the job of each pass. `steps.py` has the side of
-//! the interpreter, and the engine's `steps` runs the passes.
+//! Jobs whose file has `steps`: recognises such a file, and sets up the job of each pass. `gristmill_steps.py` has
+//! the side of the interpreter, and the engine's `steps` runs the passes.
 
 use gristmill_engine::runner::{Division, Reduces, RunnerJob};
 use gristmill_engine::steps::{Pass, Work, Writes};

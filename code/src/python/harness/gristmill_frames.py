@@ -1,0 +1,125 @@
+"""The streams of frames between an interpreter and the program that sends it tasks.
+
+A frame consists of the length of its content (32 bits, little-endian), a letter for its kind, and the content.
+In:  T task (JSON), L lines, R records (each after its length; for CSV, the first is the separator with the header, and others
+     are blocks of rows), M pairs of an earlier step, G groups (a list of keys with lists of values), H groups whose values
+     come in pieces (a list, or bytes that are a pickled list), B V E a group in several frames, F the end of a task. In a
+     join, a group has a tuple with such a list for each source.
+Out: I functions of the file (JSON), P pairs (the part in 32 bits, then a dict from keys to values), Q the same with pickled
+     values, W pairs for a later step, O lines of the output, B a bad record (its offset in 64 bits, the length of the reason in
+     32 bits, the reason, the record), A a frame of input was processed, K heartbeat, D a task is complete (JSON), X the job's
+     code failed (JSON).
+M and W are a list in which keys and values alternate; a value of type bytes is a pickled list of the real value.
+Other structured content has the format of the module marshal, version 2.
+"""
+
+from __future__ import annotations
+
+import codecs
+import json
+import marshal
+import os
+import pickle
+import struct
+import sys
+import threading
+import time
+from typing import Any, Callable
+
+HEAD = struct.Struct("<IB")
+# Target bytes of a frame of pairs.
+WANTED = 4 << 20
+# Seconds between two heartbeats.
+ALIVE = 1.0
+
+
+def as_bytes(error: UnicodeError) -> tuple[bytes, int]:
+    """Error handler of a codec: restores bytes that were not valid UTF-8, and encodes lone surrogates."""
+    if not isinstance(error, UnicodeEncodeError):
+        raise error
+    text = error.object[error.start : error.end]
+    parts = (bytes([ord(c) & 0xFF]) if 0xDC80 <= ord(c) <= 0xDCFF else c.encode("utf-8", "surrogatepass") for c in text)
+    return b"".join(parts), error.end
+
+
+def as_escapes(error: Any) -> tuple[str, int]:
+    """Error handler of a codec: escapes lone surrogates, for JSON."""
+    text = error.object[error.start : error.end]
+    return "".join(f"\\\\u{ord(c):04x}" for c in text), error.end
+
+
+codecs.register_error("gristmill", as_bytes)
+codecs.register_error("gristmill-json", as_escapes)
+
+
+def as_json(value: object) -> bytes:
+    return json.dumps(value, ensure_ascii=False).encode("utf-8", "gristmill-json")
+
+
+class Streams:
+    """The streams of frames. The job's code gets other standard streams, so that it cannot disturb them."""
+
+    def __init__(self) -> None:
+        self.input = os.fdopen(os.dup(0), "rb", 1 << 20)
+        self.output, self.lock = os.dup(1), threading.Lock()
+        nothing = os.open(os.devnull, os.O_RDONLY)
+        os.dup2(nothing, 0)
+        os.close(nothing)
+        # Output that the code prints goes to the log.
+        os.dup2(2, 1)
+        sys.stdout.reconfigure(line_buffering=True)  # type: ignore[union-attr]
+
+    def read(self) -> tuple[str, bytes]:
+        head = self.input.read(HEAD.size)
+        if len(head) < HEAD.size:
+            # The process that sends tasks has ended.
+            os._exit(0)
+        length, kind = HEAD.unpack(head)
+        payload = self.input.read(length)
+        if len(payload) < length:
+            os._exit(0)
+        return chr(kind), payload
+
+    def write(self, kind: str, *payload: bytes) -> None:
+        length = sum(map(len, payload))
+        data = memoryview(b"".join((HEAD.pack(length, ord(kind)), *payload)))
+        with self.lock:
+            while data:
+                data = data[os.write(self.output, data) :]
+
+    def live(self, progress: Callable[[], object]) -> None:
+        """Sends a heartbeat whenever the task has made progress."""
+
+        def tell() -> None:
+            before = None
+            while True:
+                time.sleep(ALIVE)
+                now = progress()
+                if now is not None and now != before:
+                    self.write("K")
+                before = now
+
+        threading.Thread(target=tell, daemon=True).start()
+
+
+class Again(Streams):
+    """Prints the output of a task as text, for the script that repeats a failed task."""
+
+    def write(self, kind: str, *payload: bytes) -> None:
+        content = b"".join(payload)
+        text = content.decode("utf-8", "surrogateescape") if kind in "OX" else ""
+        if kind in "PQ":
+            for key, values in marshal.loads(content[4:]).items():
+                for value in pickle.loads(values) if kind == "Q" else values:
+                    text += f"{key!r}\t{value!r}\n"
+        elif kind == "W":
+            pairs = marshal.loads(content)
+            for key, value in zip(pairs[::2], pairs[1::2]):
+                text += f"{key!r}\t{pickle.loads(value)[0] if type(value) is bytes else value!r}\n"
+        elif kind == "X":
+            told = json.loads(text)
+            sys.stderr.write("\n".join(told["words"] + [told["what"]]) + "\n")
+            return
+        data = text.encode("utf-8", "surrogateescape")
+        while data:
+            data = data[os.write(self.output, data) :]

@@ -1,0 +1,113 @@
+"""Loads a job's file, and finds its functions."""
+
+from __future__ import annotations
+
+import ast
+import builtins
+import inspect
+import os
+import sys
+import types
+import warnings
+from typing import Any, Callable, Iterator
+
+import gristmill_steps
+from gristmill_values import Wrong
+
+
+class Job:
+    """The functions of a file. Older names of functions are accepted too."""
+
+    def __init__(self, path: str) -> None:
+        name = os.path.basename(path)
+        stem = (name[:-3] if name.endswith(".py") else name).replace(".", "_")
+        while stem in sys.modules:
+            stem += "_"
+        with open(path, "rb") as file:
+            source = file.read()
+        code = compile(source, name, "exec")
+        module = types.ModuleType(stem)
+        module.__file__ = path
+        # Pickled values refer to classes by the module's name.
+        sys.modules[stem] = module
+        vars(module).update(step=gristmill_steps.step, until=gristmill_steps.until)
+        exec(code, module.__dict__)
+        self.graph, self.notes = None, []
+        if gristmill_steps.has_steps(module.__dict__):
+            try:
+                self.graph = gristmill_steps.Graph(module.__dict__)
+            except TypeError as error:
+                raise Wrong(error) from None
+        else:
+            self.find_functions(module, name)
+            self.notes = [f"{name} {mistake}" for mistake in reduce_mistakes(source, self.reduce)]
+        setup = self.find(module, "setup")
+        if setup:
+            setup()
+
+    def find_functions(self, module: types.ModuleType, name: str) -> None:
+        self.map_batch = self.find(module, "map_batch")
+        self.map = self.find(module, "map", "map_function", "mapper")
+        self.combine = self.find(module, "combine", "combine_function", "combiner")
+        self.reduce = self.find(module, "reduce", "reduce_function", "reducer")
+        self.partition = self.find(module, "partition", "partition_function", "partitioner")
+        self.shuffle = self.find(module, "shuffle_function")
+        if not (self.map or self.map_batch):
+            raise Wrong(f"{name} has no function map(key, value)")
+        self.map = self.map and with_two(self.map, with_value)
+        self.reduce = self.reduce and with_two(self.reduce, lambda reduce, key, values: reduce((key, values)))
+
+    def of_pass(self, pass_: dict[str, Any]) -> tuple[Any, str | None]:
+        """The functions of a pass, and the key for the records of its input, unless that is the name of their file."""
+        assert self.graph, "only jobs with steps have passes"
+        functions, key = self.graph.of_pass(pass_)
+        return functions._replace(map=functions.map and with_two(functions.map, with_value)), key
+
+    @staticmethod
+    def find(module: types.ModuleType, *names: str) -> Any:
+        for name in names:
+            found = module.__dict__.get(name)
+            # Ignore built-in functions that the file imports, such as functools.reduce.
+            if callable(found) and not isinstance(found, types.BuiltinFunctionType) and found not in BUILTINS:
+                return found
+        return None
+
+
+BUILTINS = {one for one in vars(builtins).values() if isinstance(one, type)}
+
+
+def reduce_mistakes(source: bytes, reduce: object) -> Iterator[str]:
+    """Mistakes about reduce that change the output of a job without an error."""
+    with warnings.catch_warnings():
+        # The compiler has printed them.
+        warnings.simplefilter("ignore")
+        statements = ast.parse(source).body
+    for function in statements:
+        if not isinstance(function, ast.FunctionDef):
+            continue
+        if function.name == "reduce" and not any(map(gives_value, ast.walk(function))):
+            yield "has no return or yield in reduce, so the job writes nothing"
+        elif not reduce and abs(len(function.name) - 6) < 2 and len(set(function.name.lower()) ^ set("reduce")) < 2:
+            yield f"has {function.name} but no function reduce, so the output of map is written as it is"
+
+
+def gives_value(node: ast.AST) -> bool:
+    return isinstance(node, (ast.Yield, ast.YieldFrom)) or (isinstance(node, ast.Return) and node.value is not None)
+
+
+def with_two(function: Callable[..., Any], other: Callable[[Any, Any, Any], Any]) -> Callable[..., Any]:
+    """The function with two arguments. If it takes only one, as in older files, `other` calls it."""
+    try:
+        parameters = inspect.signature(function).parameters.values()
+    except (TypeError, ValueError):
+        return function
+    positional = [p for p in parameters if p.kind in (p.POSITIONAL_ONLY, p.POSITIONAL_OR_KEYWORD)]
+    takes_any = any(p.kind == p.VAR_POSITIONAL for p in parameters)
+    needed = sum(p.default is p.empty for p in positional)
+    if positional and needed <= 1 and not takes_any and (needed or len(positional) == 1):
+        return lambda key, value: other(function, key, value)
+    return function
+
+
+def with_value(map_: Callable[[Any], Any], key: Any, value: Any) -> Any:
+    return map_(value)

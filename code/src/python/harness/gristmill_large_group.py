@@ -1,0 +1,118 @@
+"""The values of a key that do not fit in memory, as a sequence."""
+
+from __future__ import annotations
+
+import marshal
+import operator
+import os
+import resource
+from typing import IO, Any, Callable, Iterator, Sequence
+
+from gristmill_frames import WANTED
+from gristmill_values import Wrong, unpacked
+
+# Folder for the values of large groups, and maximum bytes of a file there: 1 GiB, or the process's limit if lower.
+TEMPORARY = os.path.abspath(os.environ.get("TMPDIR", "."))
+MOST_FILE = min(limit for limit in (1 << 30, resource.getrlimit(resource.RLIMIT_FSIZE)[0]) if limit > 0)
+
+
+class LargeGroup(Sequence[Any]):
+    """The values of a group that may be too large for memory. They are in files, one frame of input after the other, and one
+    frame at a time is in memory. Only the methods and operators that it takes from lists, such as sort and +, bring all of
+    them into memory."""
+
+    # Number of frames that were read back, which shows that a task makes progress.
+    read = 0
+
+    def __init__(self) -> None:
+        self.files: list[IO[bytes]] = []
+        # The file, offset and length of each frame; the number of its values, once they were read.
+        self.frames: list[tuple[IO[bytes], int, int]] = []
+        self.counts: list[int | None] = []
+        self.room = 0
+        # The number of the frame in memory, and its values.
+        self.last: int | None = None
+        self.values: list[Any] = []
+        self.whole: list[Any] | None = None
+
+    def add(self, frame: bytes) -> None:
+        if len(frame) > self.room:
+            # Without a name, the file is deleted when it is closed, even if this process is killed.
+            path = os.path.join(TEMPORARY, ".gristmill-group")
+            self.files.append(open(path, "x+b", buffering=0))
+            os.unlink(path)
+            self.room = MOST_FILE
+        file, left = self.files[-1], memoryview(frame)
+        self.frames.append((file, file.tell(), len(frame)))
+        self.counts.append(None)
+        self.room -= len(frame)
+        while left:
+            left = left[file.write(left) :]
+
+    def is_large(self) -> bool:
+        return sum(length for _, _, length in self.frames) > WANTED // 4
+
+    def load(self, n: int) -> list[Any]:
+        """The values of frame n."""
+        if self.last != n:
+            file, at, length = self.frames[n]
+            frame = b""
+            while len(frame) < length:
+                more = os.pread(file.fileno(), length - len(frame), at + len(frame))
+                if not more:
+                    raise Wrong("the stored values of a large group were cut short")
+                frame += more
+            self.last, self.values = None, []
+            self.values = list(unpacked(marshal.loads(frame)))
+            self.last, self.counts[n] = n, len(self.values)
+            LargeGroup.read += 1
+        return self.values
+
+    def __iter__(self) -> Iterator[Any]:
+        if self.whole is not None:
+            yield from self.whole
+            return
+        for n in range(len(self.frames)):
+            yield from self.load(n)
+
+    def __len__(self) -> int:
+        if self.whole is not None:
+            return len(self.whole)
+        return sum(len(self.load(n)) if count is None else count for n, count in enumerate(self.counts))
+
+    def __getitem__(self, index: Any) -> Any:
+        if self.whole is not None:
+            return self.whole[index]
+        if isinstance(index, slice):
+            return [self[at] for at in range(*index.indices(len(self)))]
+        at = operator.index(index)
+        at += len(self) if at < 0 else 0
+        for n, count in enumerate(self.counts) if at >= 0 else ():
+            count = len(self.load(n)) if count is None else count
+            if at < count:
+                return self.load(n)[at]
+            at -= count
+        raise IndexError("list index out of range")
+
+    def __reduce__(self) -> tuple[Any, ...]:
+        return list, ([value for value in self],)
+
+    def __radd__(self, other: Any) -> Any:
+        return other + list(self)
+
+    def __getattr__(self, name: str) -> Any:
+        if not hasattr(list, name):
+            raise AttributeError(f"'list' object has no attribute '{name}'")
+        if self.whole is None:
+            # Not list(self): it calls len() first, which reads all values too.
+            self.whole = [value for value in self]
+        return getattr(self.whole, name)
+
+
+def of_list(name: str) -> Callable[..., Any]:
+    """An operator of lists. Python looks for operators only in the class, not with __getattr__."""
+    return lambda self, *others: self.__getattr__(name)(*others)
+
+
+for operation in ("repr", "eq", "lt", "le", "gt", "ge", "add", "iadd", "mul", "rmul", "imul", "setitem", "delitem"):
+    setattr(LargeGroup, f"__{operation}__", of_list(f"__{operation}__"))
