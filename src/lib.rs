@@ -39,7 +39,8 @@
 //! }
 //! ```
 //!
-//! `examples/wordfreq` is such a crate, with its test. To add your apps to the built-in ones, chain them:
+//! `examples/wordfreq` is such a crate, with its test. For jobs of several steps, see [`chain`]. To add your apps to the
+//! built-in ones, write
 //! `gristmill::main(gristmill::apps::all().into_iter().chain([…]))`. To run jobs without a command line, use
 //! [`engine::job`].
 
@@ -68,8 +69,8 @@ pub use clap;
 pub use gristmill_engine::app::{
     App, ByteSet, Bytes, Chunk, Emit, Fixed, Format, InputId, Output, Shuffle, Value, Values,
 };
-pub use gristmill_engine::apps;
 pub use gristmill_engine::registry::Entry;
+pub use gristmill_engine::{apps, chain};
 #[cfg(feature = "cluster")]
 pub use gristmill_server as cluster;
 

@@ -168,7 +168,7 @@ struct Functions {
 impl Functions {
     /// Whether an attempt needs no interpreter, because it only passes the pairs of a dataset to the shuffle.
     fn is_unmapped(&self, attempt: &Attempt<'_>) -> bool {
-        attempt.stage == Stage::Map && self.pass.as_ref().is_some_and(|pass| !steps::maps(pass))
+        attempt.stage == Stage::Map && self.pass.as_ref().is_some_and(|pass| !pass.work.maps())
     }
 }
 

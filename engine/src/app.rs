@@ -54,8 +54,8 @@ pub enum Shuffle {
 /// }
 /// ```
 pub trait App: Send + Sync + 'static {
-    /// The type of the values that are emitted with keys: a [`Fixed`] type (an integer, a float, a small tuple) or
-    /// [`Bytes`].
+    /// The type of the values that are emitted with keys: a [`Fixed`] type (an integer, a float, a small tuple),
+    /// [`Bytes`], or a pair of a value and [`Bytes`].
     type Value: Value;
 
     /// How values are grouped. See [`Shuffle`].
@@ -69,7 +69,7 @@ pub trait App: Send + Sync + 'static {
     fn map<E: Emit<Self::Value>>(&self, chunk: &Chunk<'_>, out: &mut E);
 
     /// Merges `value` into `acc` and returns `true`, or returns `false` and leaves `acc` unchanged, so that both values
-    /// are kept. Never called for [`Shuffle::Sort`], nor for values of type [`Bytes`].
+    /// are kept. Never called for [`Shuffle::Sort`], nor for values that are or contain [`Bytes`].
     fn combine(&self, acc: &mut <Self::Value as Value>::Stored, value: <Self::Value as Value>::Stored) -> bool {
         let _ = (acc, value);
         false

@@ -23,6 +23,7 @@ use crate::data::tasks::Division;
 use crate::data::words::Isa;
 use crate::error::Error;
 use crate::exec::Exec;
+use crate::scratch::Memory;
 use crate::value::Stable;
 
 /// Size of a chunk in bytes, as a job has it by default.
@@ -126,7 +127,8 @@ fn each_group<T: Copy>(
     each: usize,
     reduce: impl Fn(&mut crate::data::scatter::Group<'_, T>, &mut Output<'_>),
 ) -> u64 {
-    let mut out = Output::new(&[], Some(b'\n'), None);
+    let scratch = Memory::default();
+    let mut out = Output::new(&[], Some(b'\n'), None, &scratch);
     let mut bytes = 0;
     for mut group in scattered.groups(each) {
         reduce(&mut group, &mut out);
@@ -180,7 +182,8 @@ impl<'i> Logged<'i> {
         let division = Division::new(exec, std::iter::once(&self.log));
         // SAFETY: sort buffer and input are alive: `self` owns the buffer and borrows the input.
         let key = |e: &Entry| -> *const [u8] { unsafe { self.known.key(e) } };
-        let (mut sorter, mut out) = (Sorter::default(), Output::new(&[], Some(b'\n'), None));
+        let scratch = Memory::default();
+        let (mut sorter, mut out) = (Sorter::default(), Output::new(&[], Some(b'\n'), None, &scratch));
         let mut bytes = 0;
         for task in division.tasks(&self.ranges, &[]) {
             let sorted = sorter.sort(&task.blocks, &key, task.skip);

@@ -38,6 +38,7 @@ pub(crate) mod pages;
 pub(crate) mod part;
 pub(crate) mod pieces;
 pub(crate) mod prefetch;
+pub(crate) mod prefixed;
 pub(crate) mod ranges;
 pub(crate) mod reading;
 pub(crate) mod reduce;

@@ -6,11 +6,17 @@
 
 use std::ops::Range;
 
-use crate::app::{Chunk, Format};
+use crate::app::{Bytes, Chunk, Format, Value};
+use crate::chain::Table;
 use crate::data::segment::sealed;
 use crate::data::words::Isa;
 
 pub use sealed::Block;
+
+/// A number and bytes.
+pub type Numbered = (u8, Vec<u8>);
+/// A key and its value.
+pub type Pair = (Vec<u8>, Numbered);
 
 /// The records whose first byte lies in `start..end` of `input`, as a range of bytes.
 pub fn cut(format: Format, input: &[u8], start: usize, end: usize) -> Range<usize> {
@@ -25,6 +31,15 @@ pub fn complete(format: Format, bytes: &[u8]) -> usize {
 /// A chunk whose methods use the instructions of `isa`.
 pub fn chunk(bytes: &[u8], format: Format, isa: Isa) -> Chunk<'_> {
     Chunk::new_with(bytes, format, 0, "fuzz", isa)
+}
+
+/// The pairs of a chain's dataset whose values are a number and bytes, and the values that a lookup finds for each key.
+/// `None` if the dataset is damaged.
+pub fn dataset(bytes: &[u8]) -> Option<Vec<(Pair, Vec<Numbered>)>> {
+    let table = Table::read(&[bytes], 0, |value| <(u8, Bytes)>::decode(value).is_some())?;
+    let (lookup, owned) = (table.typed::<(u8, Bytes)>(), |(n, bytes): (u8, &[u8])| (n, bytes.to_vec()));
+    let found = |(key, value): (&[u8], _)| ((key.to_vec(), owned(value)), lookup.all(key).map(owned).collect());
+    Some(lookup.iter().map(found).collect())
 }
 
 /// A segment of these blocks with valid checksums and these totals in its footer: number of records, number of

@@ -8,6 +8,7 @@ pub mod apps;
 #[cfg(feature = "bench")]
 #[doc(hidden)]
 pub mod bench;
+pub mod chain;
 pub mod data;
 pub mod error;
 pub mod exec;
@@ -16,6 +17,7 @@ pub mod exec;
 pub mod fuzz;
 pub mod job;
 mod local;
+mod map_only;
 pub mod memory;
 mod options;
 mod pipeline;

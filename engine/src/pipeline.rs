@@ -12,8 +12,10 @@
 //!
 //! Each thread maps spans of the input into its own table or sort buffer, and spills it when memory is short. If
 //! nothing was spilled, keys are grouped in memory; else the remaining tables are spilled too and all runs are merged.
+//! `only_map` is the driver for native code without a shuffle.
 
 mod bad;
+mod only_map;
 mod outputs;
 mod reduce;
 mod shared;
@@ -35,7 +37,7 @@ use crate::value::Value;
 pub(crate) use bad::error_of as bad_record_error;
 use outputs::Outputs;
 pub(crate) use outputs::{Store, write_error};
-use shared::Shared;
+pub(crate) use shared::Shared;
 pub(crate) use survey::splitters;
 
 /// Bytes of input per part, if the user sets no number of parts. The number of threads has no influence, so that the

@@ -10,6 +10,7 @@ use std::sync::Arc;
 use clap::{ArgMatches, Args, Command};
 
 use crate::app::App;
+use crate::chain::{Chain, ChainFlags, ChainJob};
 use crate::job::{AppJob, Job};
 
 type Build = Arc<dyn Fn(&ArgMatches, Files<'_>) -> Result<Box<dyn Job>, clap::Error> + Send + Sync>;
@@ -49,6 +50,15 @@ impl Entry {
         build: impl Fn(F) -> Result<Box<dyn Job>, String> + Send + Sync + 'static,
     ) -> Self {
         Self::made::<F>(name, move |flags, _| build(flags), None)
+    }
+
+    /// An app of several steps, which `build` adds to a [`Chain`]. `F` has its flags and its help, as for [`Entry::new`].
+    pub fn chain<F: Args + 'static>(name: &'static str, build: impl Fn(F, &mut Chain) + Send + Sync + 'static) -> Self {
+        Self::with(name, move |flags: ChainFlags<F>| {
+            let mut chain = Chain::default();
+            build(flags.own, &mut chain);
+            Ok(Box::new(ChainJob::new(chain, flags.passes.pass)?))
+        })
     }
 
     /// An app whose flags name its code, which is shipped with the job. `named` lists all files that tasks need.

@@ -78,6 +78,9 @@ pub trait Temporary: Write + ReadAt + Send + Sync {}
 
 impl<T: Write + ReadAt + Send + Sync> Temporary for T {}
 
+/// Writes the content of a file.
+pub type Fill<'f> = dyn FnMut(&mut dyn Write) -> io::Result<()> + 'f;
+
 /// A worker's own disk.
 pub trait Scratch: Send + Sync {
     /// Creates a file, with the folders above it. A file of that name is replaced.
@@ -97,6 +100,16 @@ pub trait Scratch: Send + Sync {
     /// # Errors
     /// Fails if the disk reports an error.
     fn temporary(&self) -> Result<Box<dyn Temporary>, Error>;
+
+    /// Creates a file without a name, lets `write` fill it, and maps it. By default the bytes stay in memory.
+    ///
+    /// # Errors
+    /// Fails if the disk reports an error.
+    fn mapped(&self, write: &mut Fill<'_>) -> Result<Arc<dyn Mapping>, Error> {
+        let mut bytes = Vec::new();
+        write(&mut bytes).map_err(Error::at("write to", self.place("")))?;
+        Ok(Arc::new(bytes))
+    }
 
     /// Maps a file. Nobody may write to it from then on.
     ///

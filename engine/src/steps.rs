@@ -54,7 +54,7 @@ pub struct Pass {
 pub enum Work {
     /// Maps one source, without a shuffle.
     Map,
-    /// Maps the only source, and reduces.
+    /// Maps the only source that is not looked up, and reduces.
     MapReduce,
     /// Reduces the pairs of datasets as they are. With several datasets, this is a join.
     Reduce,
@@ -62,6 +62,13 @@ pub enum Work {
     Compare,
     /// Writes a dataset as text.
     Write,
+}
+
+impl Work {
+    /// Whether it calls a map function.
+    pub fn maps(self) -> bool {
+        matches!(self, Self::Map | Self::MapReduce)
+    }
 }
 
 /// What the output of a pass is.

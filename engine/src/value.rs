@@ -5,8 +5,10 @@
 #![warn(missing_docs)]
 
 use crate::data::arena::{Arena, Span};
+use crate::data::prefixed;
 
-/// A type of values that can be emitted. Implemented for every [`Fixed`] type and for [`Bytes`].
+/// A type of values that can be emitted. Implemented for every [`Fixed`] type, for [`Bytes`], and for pairs
+/// of a value and [`Bytes`].
 pub trait Value: Send + Sync + 'static {
     /// The form in which an app emits a value and gets it back.
     type Ref<'a>: Copy;
@@ -93,11 +95,13 @@ impl<T: Fixed> Value for T {
     unsafe fn load<'a>(stored: &T) -> Self::Ref<'a> {
         *stored
     }
+    #[inline]
     fn encode(value: T, out: &mut Vec<u8>) {
         let at = out.len();
         out.resize(at + T::SIZE, 0);
         value.write(&mut out[at..]);
     }
+    #[inline]
     fn decode(bytes: &[u8]) -> Option<T> {
         (bytes.len() == T::SIZE).then(|| T::read(bytes))
     }
@@ -175,6 +179,36 @@ impl Value for Bytes {
     #[inline(always)]
     fn place<'a>(value: Self::Ref<'a>) -> Option<&'a [u8]> {
         Some(value)
+    }
+}
+
+/// A value and a byte string, as in `(f64, Bytes)` or `(Bytes, Bytes)`. Such values are never combined.
+impl<A: Value> Value for (A, Bytes) {
+    type Ref<'a> = (A::Ref<'a>, &'a [u8]);
+    type Stored = (A::Stored, Span);
+    const REFERS: bool = true;
+
+    #[inline(always)]
+    fn store((a, bytes): Self::Ref<'_>, stable: Stable, arena: &mut Arena) -> Self::Stored {
+        (A::store(a, stable, arena), Bytes::store(bytes, stable, arena))
+    }
+    #[inline(always)]
+    unsafe fn load<'a>((a, bytes): &Self::Stored) -> Self::Ref<'a> {
+        // SAFETY: guaranteed by the caller.
+        unsafe { (A::load(a), Bytes::load(bytes)) }
+    }
+    #[inline]
+    fn encode((a, bytes): Self::Ref<'_>, out: &mut Vec<u8>) {
+        prefixed::put_with(out, |out| A::encode(a, out));
+        out.extend_from_slice(bytes);
+    }
+    #[inline]
+    fn decode(bytes: &[u8]) -> Option<Self::Ref<'_>> {
+        let (a, bytes) = prefixed::split(bytes)?;
+        Some((A::decode(a)?, bytes))
+    }
+    fn decode_stored(_: &[u8]) -> Option<Self::Stored> {
+        None
     }
 }
 

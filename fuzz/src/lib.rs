@@ -7,6 +7,7 @@
 
 mod bytes;
 pub mod chunks;
+pub mod datasets;
 pub mod decompress;
 pub mod flags;
 mod lz4;
@@ -21,8 +22,9 @@ pub mod segments;
 pub type Run = fn(&[u8]);
 
 /// All targets by name.
-pub const TARGETS: [(&str, Run); 8] = [
+pub const TARGETS: [(&str, Run); 9] = [
     ("chunks", chunks::run),
+    ("datasets", datasets::run),
     ("decompress", decompress::run),
     ("flags", flags::run),
     ("messages", messages::run),

@@ -23,6 +23,11 @@ fn chunks() {
 }
 
 #[test]
+fn datasets() {
+    replay("datasets");
+}
+
+#[test]
 fn decompress() {
     replay("decompress");
 }

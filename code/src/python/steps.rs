@@ -34,11 +34,6 @@ pub(super) fn may_be_in(text: &str) -> bool {
     text.split(['\n', '\r']).any(assigns) && text.match_indices("step(").any(is_call)
 }
 
-/// Whether the map tasks of a pass call a function.
-pub(super) fn maps(pass: &Pass) -> bool {
-    matches!(pass.work, Work::Map | Work::MapReduce)
-}
-
 /// Changes a job into one pass.
 pub(super) fn set_up(job: &mut RunnerJob, pass: &Pass) {
     job.reduces = if pass.work == Work::Map { Reduces::None } else { Reduces::Code };
@@ -46,7 +41,7 @@ pub(super) fn set_up(job: &mut RunnerJob, pass: &Pass) {
     job.writes_records = pass.writes == Writes::Dataset;
     job.parts_by_size = job.writes_records;
     job.splits_by_key &= pass.writes == Writes::Output;
-    if job.reads_records && maps(pass) {
+    if job.reads_records && pass.work.maps() {
         job.division = Division { least: Some(TASK_BYTES), most: Some(TASK_BYTES), ..Division::default() };
     }
 }

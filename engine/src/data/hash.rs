@@ -14,8 +14,9 @@ pub(crate) struct Seed(pub(crate) u64, pub(crate) u64);
 impl Seed {
     pub(crate) const STABLE: Self = Self(0x9E37_79B9_7F4A_7C15, 0xD6E8_FEB8_6659_FD93);
 
-    /// Derives a seed that an attacker cannot guess without knowing `secret`.
-    pub(crate) fn secret(secret: u64) -> Self {
+    /// A seed that an attacker cannot guess.
+    pub(crate) fn random() -> Self {
+        let secret = std::hash::BuildHasher::hash_one(&std::collections::hash_map::RandomState::new(), ());
         let a = fold(secret ^ Self::STABLE.0, Self::STABLE.1);
         Self(a | 1, fold(a, secret ^ Self::STABLE.1) | 1)
     }

@@ -5,7 +5,10 @@
 
 use std::sync::Mutex;
 
+use super::emit::Tally;
 use super::heavy::Heaviest;
+use crate::error::Error;
+use crate::scratch::Scratch;
 
 /// Flush threshold of a reducer's output, in bytes. Small enough that the bytes are still in the cache when they are
 /// written.
@@ -27,12 +30,24 @@ pub struct Output<'o> {
     top: Option<Top>,
     /// The keys with the most values among the keys reduced into this output.
     pub(crate) heaviest: Heaviest,
+    pub(crate) tally: Tally,
+    /// An error that fails the job once the reducer has returned.
+    pub(crate) failed: Option<Error>,
+    /// Room for the reducers of chains: buffers that are kept from key to key, and a disk for what does not fit them.
+    pub(crate) buffers: Vec<Vec<u8>>,
+    pub(crate) scratch: &'o dyn Scratch,
 }
 
 impl<'o> Output<'o> {
-    pub(crate) fn new(names: &'o [String], separator: Option<u8>, top: Option<usize>) -> Self {
-        let (buf, top, heaviest) = (Vec::new(), top.map(Top::new), Heaviest::default());
-        Self { buf, records: 0, names, separator, flush: None, top, heaviest }
+    pub(crate) fn new(
+        names: &'o [String],
+        separator: Option<u8>,
+        top: Option<usize>,
+        scratch: &'o dyn Scratch,
+    ) -> Self {
+        let (buf, heaviest, tally, failed, buffers) = Default::default();
+        let top = top.map(Top::new);
+        Self { buf, records: 0, names, separator, flush: None, top, heaviest, tally, failed, buffers, scratch }
     }
 
     /// Passes full buffers to `flush` instead of growing them. Ignored if records are ranked, because ranked records
@@ -129,22 +144,35 @@ impl<'o> Output<'o> {
     }
 
     /// Writes a key-value record for [`crate::task`]: both lengths as 32-bit little-endian integers, then the key and
-    /// the value. A flushed buffer holds only whole records.
+    /// the value.
     pub(crate) fn framed(&mut self, key: &[u8], value: impl FnOnce(&mut Vec<u8>)) {
+        self.whole_record(|buf| {
+            let head = buf.len();
+            buf.extend_from_slice(&(key.len() as u32).to_le_bytes());
+            buf.extend_from_slice(&[0; 4]);
+            buf.extend_from_slice(key);
+            let at = buf.len();
+            value(buf);
+            let len = (buf.len() - at) as u32;
+            buf[head + 4..head + 8].copy_from_slice(&len.to_le_bytes());
+        });
+    }
+
+    /// Writes the record that `write` appends. A flushed buffer holds only whole records.
+    #[inline(always)]
+    pub(crate) fn whole_record(&mut self, write: impl FnOnce(&mut Vec<u8>)) {
         if let Some(flush) = &mut self.flush
             && self.buf.len() >= FLUSH / 2
         {
             flush(&mut self.buf);
         }
-        let head = self.buf.len();
-        self.buf.extend_from_slice(&(key.len() as u32).to_le_bytes());
-        self.buf.extend_from_slice(&[0; 4]);
-        self.buf.extend_from_slice(key);
-        let at = self.buf.len();
-        value(&mut self.buf);
-        let len = (self.buf.len() - at) as u32;
-        self.buf[head + 4..head + 8].copy_from_slice(&len.to_le_bytes());
+        write(&mut self.buf);
         self.records += 1;
+    }
+
+    /// Adds to a counter of the job, as [`Emit::count`](crate::app::Emit::count) does in a map.
+    pub fn count(&mut self, counter: &'static str, n: u64) {
+        self.tally.count(counter, n);
     }
 
     /// Sets the score of the current record, by which [`crate::app::App::top`] ranks it.
@@ -287,6 +315,7 @@ pub fn lock<T>(mutex: &Mutex<T>) -> std::sync::MutexGuard<'_, T> {
 #[cfg(test)]
 mod tests {
     use super::*;
+    use crate::scratch::Memory;
 
     #[test]
     fn top_keeps_the_highest_scores_and_on_ties_the_first() {
@@ -307,8 +336,9 @@ mod tests {
     fn numbers_are_written_in_decimal() {
         let borders = (0..20).flat_map(|power| [10u64.pow(power) - 1, 10u64.pow(power)]);
         let halves = (0..10_000).flat_map(|n| [n, n * 10_000 + 9999 - n]);
+        let scratch = Memory::default();
         for n in borders.chain(halves).chain([u64::MAX]) {
-            let mut out = Output::new(&[], None, None);
+            let mut out = Output::new(&[], None, None, &scratch);
             out.pair(b"n", n);
             assert_eq!(out.buf, format!("n\t{n}\n").as_bytes());
         }
@@ -317,8 +347,9 @@ mod tests {
     #[test]
     fn short_and_long_copies_are_exact() {
         let bytes: Vec<u8> = (0..=255).cycle().take(300).collect();
+        let scratch = Memory::default();
         for n in 0..bytes.len() {
-            let mut out = Output::new(&[], None, None);
+            let mut out = Output::new(&[], None, None, &scratch);
             out.put(&bytes[..n]);
             out.put(&bytes[1..][..n / 2]);
             assert_eq!(out.buf, [&bytes[..n], &bytes[1..][..n / 2]].concat());

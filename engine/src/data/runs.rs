@@ -36,7 +36,7 @@ struct Run {
 
 /// The runs of a job.
 pub(crate) struct Runs {
-    scratch: Arc<dyn Scratch>,
+    pub(crate) scratch: Arc<dyn Scratch>,
     partitions: u32,
     all: Mutex<Vec<Run>>,
     written: AtomicU64,

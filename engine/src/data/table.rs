@@ -239,8 +239,7 @@ impl<S: Copy> Table<S> {
     #[cold]
     #[inline(never)]
     fn reseed(&mut self) {
-        let secret = std::hash::BuildHasher::hash_one(&std::collections::hash_map::RandomState::new(), self.used);
-        self.rebuild(self.homes, self.slack, Seed::secret(secret));
+        self.rebuild(self.homes, self.slack, Seed::random());
     }
 
     fn rebuild(&mut self, homes: usize, slack: usize, seed: Seed) {

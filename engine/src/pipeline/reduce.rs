@@ -103,7 +103,7 @@ impl Shared<'_> {
         };
         let mut out = self.output().flushing(&mut flush);
         reduce(&mut out);
-        self.weigh(at.0, std::mem::take(&mut out.heaviest));
+        self.collect(at.0, &mut out)?;
         if self.top.is_some() {
             lock(best).insert(at, out.into_ranked());
             return Ok(());
@@ -164,7 +164,7 @@ impl Shared<'_> {
             None if self.stopped() => Err(Error::Interrupted),
             None => Ok(()),
         })?;
-        self.weigh(part, std::mem::take(&mut out.heaviest));
+        self.collect(part, &mut out)?;
         let (bytes, records) = (std::mem::take(&mut out.buf), out.records);
         if self.top.is_some() {
             return self.write_top(out.into_ranked(), outputs);

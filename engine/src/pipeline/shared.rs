@@ -12,7 +12,7 @@ use super::{Finished, MOST_IN_MEMORY};
 use crate::data::chunk::Chunk;
 use crate::data::commit::{part_name, totals};
 use crate::data::emit::Tally;
-use crate::data::heavy::{Heaviest, HeavyKey};
+use crate::data::heavy::HeavyKey;
 use crate::data::input_source::InputSource;
 use crate::data::output::{Output, PartSummary, lock};
 use crate::data::part::Spare;
@@ -46,7 +46,7 @@ pub(crate) struct Shared<'r> {
 }
 
 impl<'r> Shared<'r> {
-    pub(super) fn new(
+    pub(crate) fn new(
         options: &'r Options,
         context: &'r Context<'r>,
         source: &'r dyn InputSource,
@@ -200,16 +200,18 @@ impl<'r> Shared<'r> {
         }
     }
 
-    /// Adds the heaviest keys of a part, or of a piece of it.
-    pub(super) fn weigh(&self, part: usize, heaviest: Heaviest) {
-        if !heaviest.is_empty() {
-            heaviest.add_to(part as u32, &mut lock(&self.heaviest));
+    /// Takes the heaviest keys and the counters that a reducer left for a part or a piece of it, and its error.
+    pub(super) fn collect(&self, part: usize, out: &mut Output<'_>) -> Result<(), Error> {
+        if !out.heaviest.is_empty() {
+            std::mem::take(&mut out.heaviest).add_to(part as u32, &mut lock(&self.heaviest));
         }
+        lock(&self.tally).absorb(std::mem::take(&mut out.tally));
+        out.failed.take().map_or(Ok(()), Err)
     }
 
     /// An output for reducers to write into, with a recycled buffer.
     pub(super) fn output(&self) -> Output<'_> {
-        let mut out = Output::new(self.source.names(), self.source.format().separator(), self.top);
+        let mut out = Output::new(self.source.names(), self.source.format().separator(), self.top, &*self.runs.scratch);
         out.buf = self.spare.get();
         out
     }

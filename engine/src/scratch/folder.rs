@@ -4,13 +4,13 @@
 #![expect(clippy::disallowed_methods, clippy::disallowed_types, reason = "this module keeps scratch in files")]
 
 use std::fs::{self, File};
-use std::io::{self, Read, Write};
+use std::io::{self, Read, Seek, Write};
 use std::ops::Range;
 use std::os::unix::fs::{FileExt, PermissionsExt};
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
-use super::{Error, Mapping, Scratch, Temporary, check_name};
+use super::{Error, Fill, Mapping, Scratch, Temporary, check_name};
 use crate::data::segment::ReadAt;
 use crate::data::sigbus::Guard;
 
@@ -76,6 +76,12 @@ impl Scratch for Folder {
     fn temporary(&self) -> Result<Box<dyn Temporary>, Error> {
         let file = tempfile::tempfile_in(&self.dir).map_err(Error::at("create a file in", &self.dir))?;
         Ok(Box::new(Unnamed(file)))
+    }
+
+    fn mapped(&self, write: &mut Fill<'_>) -> Result<Arc<dyn Mapping>, Error> {
+        let mut file = tempfile::tempfile_in(&self.dir).map_err(Error::at("create a file in", &self.dir))?;
+        let written = write(&mut file).and_then(|()| file.rewind());
+        written.and_then(|()| map_open(file)).map_err(Error::at("write to", &self.dir))
     }
 
     fn map(&self, name: &str) -> Result<Arc<dyn Mapping>, Error> {
@@ -176,7 +182,10 @@ fn open_up(path: &Path) {
 /// # Errors
 /// Fails if the file cannot be opened, mapped or read.
 pub fn map_file(path: &Path) -> io::Result<Arc<dyn Mapping>> {
-    let mut file = File::open(path)?;
+    map_open(File::open(path)?)
+}
+
+fn map_open(mut file: File) -> io::Result<Arc<dyn Mapping>> {
     let len = usize::try_from(file.metadata()?.len()).map_err(|_| io::ErrorKind::FileTooLarge)?;
     if len > 0 {
         // SAFETY: others may write to the file while it is mapped. Bytes are read through plain loads that make no

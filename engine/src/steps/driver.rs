@@ -1,12 +1,12 @@
 //! Runs the steps of a graph as passes, one after the other. It decides which passes there are, when a repeated step
 //! ends, and when a dataset is no longer needed. An [`Executor`] does the rest, so the passes are the same everywhere.
 //!
-//! A step with one source is one pass. A step with several maps each of them into a dataset, and joins these in another
+//! A step with one source, or with a second that is only looked up, is one pass. A step with several maps each of them into a dataset, and joins these in another
 //! pass. A repeated step maps all sources but the last only once.
 
 use std::collections::BTreeMap;
 
-use super::{Graph, Pass, Repeat, Step, Until, Work, Writes};
+use super::{Graph, Pass, Repeat, Until, Work, Writes};
 use crate::runner::Counters;
 
 /// Runs passes, and keeps their datasets.
@@ -28,7 +28,7 @@ pub trait Executor {
 }
 
 /// A pass to run.
-#[derive(Debug)]
+#[derive(Clone, Debug)]
 pub struct Call {
     /// The pass.
     pub pass: Pass,
@@ -136,7 +136,10 @@ impl<E: Executor> Driver<'_, E> {
         let sources: Vec<Data> = step.sources.iter().map(|source| data(&source.name)).collect();
         let mut constant = Vec::new();
         for (source, data) in sources[..sources.len() - 1].iter().enumerate() {
-            constant.push(self.mapped(Place { step: n, label: &label }, source, data)?.0);
+            constant.push(match step.only_mapped() {
+                Some(_) => data.clone(),
+                None => self.mapped(Place { step: n, label: &label }, source, data)?.0,
+            });
         }
         let (mut before, mut round) = (sources[sources.len() - 1].clone(), 0);
         let (result, outcome) = loop {
@@ -159,7 +162,7 @@ impl<E: Executor> Driver<'_, E> {
         Ok(result)
     }
 
-    /// Runs one round of a step over its last source, and the mapped others.
+    /// Runs one round of a step over its last source, and the others, which are mapped if they are joined.
     fn round(
         &mut self,
         place: Place<'_>,
@@ -167,9 +170,10 @@ impl<E: Executor> Driver<'_, E> {
         last: &Data,
         writes: Writes,
     ) -> Result<(Data, Outcome), E::Error> {
-        let Step { sources, reduces, .. } = &self.graph.steps[place.step];
-        if constant.is_empty() && sources[0].maps {
-            return self.pass(place, (if *reduces { Work::MapReduce } else { Work::Map }, 0), &[last], writes);
+        let step = &self.graph.steps[place.step];
+        if let Some(source) = step.only_mapped() {
+            let work = if step.reduces { Work::MapReduce } else { Work::Map };
+            return self.pass(place, (work, source), &Vec::from_iter(constant.iter().chain([last])), writes);
         }
         let (mapped, counters) = self.mapped(place, constant.len(), last)?;
         let all: Vec<&Data> = constant.iter().chain([&mapped]).collect();
@@ -312,6 +316,14 @@ mod tests {
         assert_eq!(passes, want);
         assert_eq!(summary.steps[1], StepReport { name: "b".into(), rounds: 2, records: 1, bytes: 6 });
         assert_eq!(summary.counters, [("left".into(), 7)].into());
+    }
+
+    #[test]
+    fn a_round_with_a_lookup_is_one_pass() {
+        let passes = driven("in | a=in* | -b=a* | c=a*,b?!2", None, 9, false).0;
+        let want = "MapReduce input 0 > 1, Map 1 > 2, MapReduce 1+2 > 3, MapReduce 1+3 > 4, rm 3, Write 4 > output, \
+                    rm 1, rm 2";
+        assert_eq!(passes, want);
     }
 
     #[test]

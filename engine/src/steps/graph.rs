@@ -53,6 +53,9 @@ pub struct Source {
     pub name: String,
     /// Whether its records go through a map function.
     pub maps: bool,
+    /// Whether it is held in memory, for the map function of the step's other source to look up keys in.
+    #[serde(default)]
+    pub is_lookup: bool,
 }
 
 /// How often a step runs.
@@ -103,7 +106,7 @@ impl Graph {
         let Some(last) = step.sources.last().filter(|_| step.sources.len() <= MAX_SOURCES) else {
             return Err(format!("must read 1 to {MAX_SOURCES} inputs"));
         };
-        for (n, Source { name, maps }) in step.sources.iter().enumerate() {
+        for (n, Source { name, maps, .. }) in step.sources.iter().enumerate() {
             if !known.contains(name.as_str()) {
                 let known = Vec::from_iter(known.iter().copied()).join(", ");
                 return Err(format!("reads {name:?}, which is neither an input nor an earlier step: {known}"));
@@ -115,9 +118,16 @@ impl Graph {
                 return Err(format!("needs a map function for {name}, which turns its records into pairs"));
             }
         }
+        let is_plain = step.only_mapped().is_some();
+        let reads_input = step.sources.iter().any(|source| self.input(&source.name).is_some());
         match &step.repeat {
-            _ if !step.reduces && step.sources.len() > 1 => Err("needs a reduce function to join its inputs".into()),
-            _ if !step.reduces && !last.maps => Err("needs a map or a reduce function".into()),
+            _ if step.lookup().is_some() && (!is_plain || step.sources.len() > 2 || reads_input) => {
+                Err("looks up keys, so it can map only one result of a step; do the rest in other steps".into())
+            }
+            _ if !step.reduces && !is_plain && step.sources.len() > 1 => {
+                Err("needs a reduce function to join its inputs".into())
+            }
+            _ if !step.reduces && !is_plain => Err("needs a map or a reduce function".into()),
             Some(repeat) if !(1..=MAX_ROUNDS).contains(&repeat.most) => {
                 Err(format!("must have 1 to {MAX_ROUNDS} rounds"))
             }
@@ -187,16 +197,30 @@ impl NamedInput {
     }
 }
 
+impl Step {
+    /// The source that is looked up.
+    fn lookup(&self) -> Option<&Source> {
+        self.sources.iter().find(|source| source.is_lookup)
+    }
+
+    /// The number of the only source that is not looked up, if it is mapped. One pass then does a whole round.
+    pub(super) fn only_mapped(&self) -> Option<usize> {
+        let mut others = self.sources.iter().enumerate().filter(|(_, source)| !source.is_lookup);
+        others.next().filter(|(_, source)| source.maps && others.next().is_none()).map(|(n, _)| n)
+    }
+}
+
 /// What the step does, as `--explain` prints it.
 impl std::fmt::Display for Step {
     fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
         let names = |all: &mut dyn Iterator<Item = &Source>| Vec::from_iter(all.map(|one| &*one.name)).join(", ");
         let (all, mapped) = (names(&mut self.sources.iter()), names(&mut self.sources.iter().filter(|one| one.maps)));
         if !mapped.is_empty() {
-            write!(f, "map {mapped}{}", if self.reduces { "; " } else { "" })?;
+            let with = self.lookup().map(|source| format!(", with {} in memory", source.name)).unwrap_or_default();
+            write!(f, "map {mapped}{with}{}", if self.reduces { "; " } else { "" })?;
         }
         match self.sources.len() {
-            2.. => write!(f, "sort and join {all} by key; reduce")?,
+            2.. if self.lookup().is_none() => write!(f, "sort and join {all} by key; reduce")?,
             _ if !self.reduces => {}
             _ if mapped.is_empty() => write!(f, "sort {all} by key; reduce")?,
             _ => write!(f, "sort by key; reduce")?,
@@ -216,7 +240,7 @@ pub(super) mod tests {
     use super::*;
 
     /// A graph from words such as `in other | a=in*,other* | b=a!3`: the inputs, then each step with its sources. A `*`
-    /// marks a mapped source, a leading `-` a step without reduce, and `!N` N rounds.
+    /// marks a mapped source, a `?` one that is looked up, a leading `-` a step without reduce, and `!N` N rounds.
     pub(in crate::steps) fn graph(text: &str) -> Graph {
         let mut words = text.split('|').map(str::trim);
         let input = |name: &str| NamedInput { name: name.into(), format: None };
@@ -224,7 +248,11 @@ pub(super) mod tests {
         let step = |word: &str| {
             let (word, rounds) = word.split_once('!').map_or((word, None), |(word, n)| (word, n.parse().ok()));
             let (name, sources) = word.split_once('=').unwrap();
-            let source = |word: &str| Source { name: word.trim_end_matches('*').into(), maps: word.ends_with('*') };
+            let source = |word: &str| Source {
+                name: word.trim_end_matches(['*', '?']).into(),
+                maps: word.ends_with('*'),
+                is_lookup: word.ends_with('?'),
+            };
             Step {
                 name: name.trim_start_matches('-').into(),
                 sources: sources.split_terminator(',').map(source).collect(),
@@ -247,6 +275,9 @@ pub(super) mod tests {
             ("in | a=in* | -b=a", "step b needs a map or a reduce function"),
             ("in | a=in* | b=a!0", "step b must have 1 to 10000 rounds"),
             ("in | a=in*!2", "step a is repeated, so its last input must be a step"),
+            ("in | a=in* | b=in*,a?", "step b looks up keys"),
+            ("in | a=in* | b=a* | c=a,b?", "step c looks up keys"),
+            ("in | a=in* | b=a* | c=a* | d=a*,b*,c?", "step d looks up keys"),
             ("in x | a=in*", "no step reads x"),
             ("in | a=in* | b=in*", "no step reads a"),
             ("in | in=in*", "two inputs or steps have the name in"),

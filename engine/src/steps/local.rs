@@ -127,6 +127,9 @@ impl Executor for Passes<'_> {
                 failed.task = format!("{}: {}", call.label, failed.task);
                 Error::Code(failed)
             }
+            Error::Panic { phase, place, message } => {
+                Error::Panic { phase, place: format!("{}, {place}", call.label), message }
+            }
             Error::Usage(e) => Error::Usage(format!("{}: {e}", call.label)),
             e => e,
         })?;

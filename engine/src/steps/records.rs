@@ -40,6 +40,7 @@ pub struct Reader {
 
 impl Reader {
     /// Calls `f` with each record that ends in this block. Returns `None` if the bytes are damaged, or `f` does.
+    #[inline]
     pub fn push(&mut self, mut block: &[u8], mut f: impl FnMut(&[u8]) -> Option<()>) -> Option<()> {
         while let Some((&first, rest)) = block.split_first() {
             if std::mem::take(&mut self.is_escaped) {
@@ -50,13 +51,18 @@ impl Reader {
             if self.record.len() + plain.len() > LONGEST {
                 return None;
             }
-            self.record.extend_from_slice(plain);
             match rest.first() {
+                // Most records are passed on without a copy.
+                Some(&END) if self.record.is_empty() => f(plain)?,
                 Some(&END) => {
+                    self.record.extend_from_slice(plain);
                     f(&self.record)?;
                     self.record.clear();
                 }
-                other => self.is_escaped = other.is_some(),
+                other => {
+                    self.record.extend_from_slice(plain);
+                    self.is_escaped = other.is_some();
+                }
             }
             block = rest.get(1..).unwrap_or_default();
         }

@@ -57,7 +57,7 @@ pub(super) fn find(
         let context = Context { exec: &exec, observer: &Watch::new(program, true), stop: &signals::STOP };
         Ok::<_, Failure>(entry.job(of, Files::Here)?.steps(&Options::default(), &context)?)
     };
-    let steps = if is_pushed || !entry.brings_code() { None } else { if_slow("loading the job", load)? };
+    let steps = if is_pushed { None } else { if_slow("loading the job", load)? };
     let Some(Steps { graph, flags: app_flags, .. }) = steps else {
         return request.without_steps().map(|()| None).map_err(Failure::Usage);
     };

@@ -1,0 +1,208 @@
+//! Jobs of several steps in Rust. A program builds a [`Chain`] from typed functions, and registers it as one app with
+//! [`Entry::chain`](crate::registry::Entry::chain).
+//!
+//! ```
+//! use gristmill_engine::app::Bytes;
+//! use gristmill_engine::chain::{Chain, Pairs};
+//!
+//! /// For each number of occurrences, how many words have it.
+//! fn spectrum(chain: &mut Chain) {
+//!     let text = chain.input("text");
+//!     let words = text.map(|chunk, out: &mut Pairs<u64>| chunk.words(|word| out.emit(word, 1)));
+//!     let counts = chain.fold("counts", words, |sum, n| *sum += n, |word, n, out: &mut Pairs<Bytes>| {
+//!         out.emit(n.to_string().as_bytes(), word);
+//!     });
+//!     chain.reduce("spectrum", counts, |n, words, out: &mut Pairs<u64>| out.emit(n, words.len() as u64));
+//! }
+//! # spectrum(&mut Chain::default());
+//! ```
+//!
+//! Types are checked here, and then erased: `apps` runs the functions on encoded values, `passes` sets them up for each
+//! pass that [`steps`] asks for, and `job` is the chain as callers run it. `source` has what steps read, `pairs` what they
+//! emit, and `group` and `lookup` what their functions get.
+
+#![warn(missing_docs)]
+
+mod apps;
+mod group;
+mod job;
+mod lookup;
+mod pairs;
+mod passes;
+mod rounds;
+mod source;
+
+use std::sync::Arc;
+
+pub use group::{Group, GroupIter};
+pub(crate) use job::{ChainFlags, ChainJob};
+pub use lookup::Lookup;
+#[cfg(feature = "fuzz")]
+pub(crate) use lookup::Table;
+pub use pairs::{Pairs, Show};
+pub use rounds::Rounds;
+pub use source::{Dataset, Input, Source};
+
+use crate::app::{Fixed, Format, Value};
+use crate::job::{AppJob, Job};
+use crate::steps::{self, Graph, NamedInput, Step};
+use apps::{Folding, Mapper, Reduce};
+use pairs::{Type, Writer};
+use source::{Origin, Untyped};
+
+/// The inputs and steps of a job. Steps run in the order in which they are added, and the last one writes the output.
+///
+/// Mistakes that types cannot prevent, such as a name that is used twice, are reported before the job starts.
+#[derive(Default)]
+pub struct Chain {
+    inputs: Vec<NamedInput>,
+    steps: Vec<Code>,
+    /// The first mistake that was made while building.
+    mistake: Option<String>,
+}
+
+/// A step and its functions.
+struct Code {
+    name: String,
+    /// One source, or the two sides of a join.
+    sources: Vec<Untyped>,
+    reducer: Reducer,
+    result: Type,
+    repeat: Option<rounds::Repeat>,
+}
+
+/// What a step does with the pairs of its sources.
+enum Reducer {
+    /// Nothing: they are its result.
+    None,
+    Group(Reduce),
+    /// Builds the job. Only folding needs a pipeline that is compiled for its type.
+    Fold(Box<dyn Fn(Mapper, Writer) -> Box<dyn Job> + Send + Sync>),
+}
+
+impl Chain {
+    /// Adds an input of the job. Users give it files with `--input NAME=INPUT`, and choose its format.
+    pub fn input(&mut self, name: &str) -> Input {
+        self.inputs.push(NamedInput { name: name.into(), format: None });
+        Input(self.inputs.len() - 1)
+    }
+
+    /// Adds an input that always has this format.
+    pub fn input_as(&mut self, name: &str, format: Format) -> Input {
+        self.inputs.push(NamedInput { name: name.into(), format: Some(format.to_string()) });
+        Input(self.inputs.len() - 1)
+    }
+
+    /// Adds a step that only maps. It sorts nothing: its pairs stay in input order.
+    pub fn map<V: Show>(&mut self, name: &str, source: Source<V>) -> Dataset<V> {
+        self.add(name, vec![source.untyped], Reducer::None)
+    }
+
+    /// Adds a step that calls `reduce` with each key and its values, in input order.
+    pub fn reduce<V: Value, W: Show>(
+        &mut self,
+        name: &str,
+        source: impl Into<Source<V>>,
+        reduce: impl Fn(&[u8], Group<'_, V>, &mut Pairs<'_, W>) + Send + Sync + 'static,
+    ) -> Dataset<W> {
+        let reduce: Reduce = Arc::new(move |key, [values, _], out| reduce(key, values.typed(), &mut out.typed()));
+        self.add(name, vec![source.into().untyped], Reducer::Group(reduce))
+    }
+
+    /// Adds a step that combines the values of each key into one, and calls `reduce` with it. It is faster than
+    /// [`Chain::reduce`], and needs memory only for each key.
+    ///
+    /// `combine` must be associative and commutative. Sums of floats are not quite: their last digits vary from run to
+    /// run. For the same bytes in each run, add integers.
+    pub fn fold<V: Fixed, W: Show>(
+        &mut self,
+        name: &str,
+        source: impl Into<Source<V>>,
+        combine: impl Fn(&mut V, V) + Send + Sync + 'static,
+        reduce: impl Fn(&[u8], V, &mut Pairs<'_, W>) + Send + Sync + 'static,
+    ) -> Dataset<W> {
+        let reduce: apps::Finish<V> = Arc::new(move |key, total, out| reduce(key, total, &mut out.typed()));
+        let combine = Arc::new(combine);
+        let job = move |mapper, writer| -> Box<dyn Job> {
+            Box::new(AppJob(Folding { mapper, combine: combine.clone(), reduce: reduce.clone(), writer }))
+        };
+        self.add(name, vec![source.into().untyped], Reducer::Fold(Box::new(job)))
+    }
+
+    /// Adds a step that calls `reduce` with each key of either source, and its values in both. One of the two groups may
+    /// be empty, so this is a full join; `reduce` leaves out what an inner or a left join does not have.
+    ///
+    /// Both sources are sorted. If one of them is small, [`Dataset::map_with`] is faster.
+    pub fn join<L: Value, R: Value, W: Show>(
+        &mut self,
+        name: &str,
+        left: impl Into<Source<L>>,
+        right: impl Into<Source<R>>,
+        reduce: impl Fn(&[u8], Group<'_, L>, Group<'_, R>, &mut Pairs<'_, W>) + Send + Sync + 'static,
+    ) -> Dataset<W> {
+        let reduce: Reduce =
+            Arc::new(move |key, [left, right], out| reduce(key, left.typed(), right.typed(), &mut out.typed()));
+        self.add(name, vec![left.into().untyped, right.into().untyped], Reducer::Group(reduce))
+    }
+
+    /// Repeats a step. `add` adds that one step, which must read the dataset that it is given: `start` in the first
+    /// round, and then the result of the round before. Returns the result of the last round.
+    pub fn repeat<V: Show>(
+        &mut self,
+        start: Dataset<V>,
+        rounds: Rounds<V>,
+        add: impl FnOnce(&mut Self, Dataset<V>) -> Dataset<V>,
+    ) -> Dataset<V> {
+        let before = self.steps.len();
+        let result = add(self, start);
+        match &mut self.steps[before..] {
+            [code] if result.step == before && code.reads().any(|(origin, _)| origin == Origin::Step(start.step)) => {
+                code.repeat = Some(rounds.of(start.step));
+            }
+            _ => {
+                let e =
+                    "the function of repeat must add one step, which reads the given dataset, and return its result";
+                self.mistake.get_or_insert(e.into());
+            }
+        }
+        result
+    }
+
+    fn add<V: Show>(&mut self, name: &str, sources: Vec<Untyped>, reducer: Reducer) -> Dataset<V> {
+        self.steps.push(Code { name: name.into(), sources, reducer, result: Type::of::<V>(), repeat: None });
+        Dataset::new(self.steps.len() - 1)
+    }
+
+    /// The checked graph of the steps.
+    fn graph(&self) -> Result<Graph, String> {
+        self.mistake.clone().map_or(Ok(()), Err)?;
+        let name = |origin| match origin {
+            Origin::Input(n) => self.inputs.get(n).map(|input| input.name.clone()),
+            Origin::Step(n) => self.steps.get(n).map(|code| code.name.clone()),
+        };
+        let source = |(origin, of): (Origin, Option<&Untyped>)| steps::Source {
+            name: name(origin).unwrap_or_default(),
+            maps: of.is_some_and(|source| source.map.is_some()),
+            is_lookup: of.is_none(),
+        };
+        let step = |code: &Code| Step {
+            name: code.name.clone(),
+            sources: code.reads().map(source).collect(),
+            reduces: !matches!(code.reducer, Reducer::None),
+            repeat: code.repeat.as_ref().map(|repeat| repeat.limit.clone()),
+        };
+        let graph = Graph { inputs: self.inputs.clone(), steps: self.steps.iter().map(step).collect() };
+        graph.check().map(|()| graph)
+    }
+}
+
+impl Code {
+    /// What the step reads, each with its source unless it is looked up. The order is that of the graph, in which rounds
+    /// replace the last.
+    fn reads(&self) -> impl Iterator<Item = (Origin, Option<&Untyped>)> {
+        let lookups = self.sources.iter().filter_map(|source| Some((Origin::Step(source.lookup?), None)));
+        let mut all = Vec::from_iter(self.sources.iter().map(|source| (source.origin, Some(source))).chain(lookups));
+        all.sort_by_key(|(origin, _)| self.repeat.as_ref().is_some_and(|repeat| *origin == Origin::Step(repeat.start)));
+        all.into_iter()
+    }
+}

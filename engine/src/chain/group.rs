@@ -1,0 +1,131 @@
+//! The values of a key, as the reduce functions of a chain get them. Unlike the values of an app, they can be read many
+//! times, which joins need. So they are copied: to memory if they are few, else to a mapped file in scratch.
+
+use std::marker::PhantomData;
+use std::ops::Range;
+
+use crate::app::{Bytes, Value, Values};
+use crate::data::prefixed;
+use crate::scratch::{self, Mapping, Scratch};
+
+/// Bytes of a key's values that a thread holds: in its buffer, or as pages of their file.
+const HELD: usize = 1 << 20;
+
+/// An encoded value after its side of the join, 0 or 1.
+pub(super) type Sided = (u8, Bytes);
+
+/// The values of a key, in input order. They can be read any number of times, and may be larger than memory.
+pub struct Group<'g, V> {
+    /// The values, each with its length before it.
+    bytes: &'g [u8],
+    len: usize,
+    /// The file that `bytes` are a part of, unless they are in memory.
+    file: Option<&'g dyn Mapping>,
+    values: PhantomData<fn() -> V>,
+}
+
+impl<V> Clone for Group<'_, V> {
+    fn clone(&self) -> Self {
+        *self
+    }
+}
+
+impl<V> Copy for Group<'_, V> {}
+
+impl<'g, V: Value> Group<'g, V> {
+    /// Number of values.
+    pub fn len(&self) -> usize {
+        self.len
+    }
+
+    /// Whether there are no values, as in a join for a key that only the other source has.
+    pub fn is_empty(&self) -> bool {
+        self.len == 0
+    }
+
+    /// The values.
+    pub fn iter(&self) -> GroupIter<'g, V> {
+        GroupIter { rest: *self, release_below: self.bytes.len().saturating_sub(HELD) }
+    }
+}
+
+impl<'g> Group<'g, Bytes> {
+    /// The same values, decoded.
+    pub(super) fn typed<V>(self) -> Group<'g, V> {
+        Group { bytes: self.bytes, len: self.len, file: self.file, values: PhantomData }
+    }
+}
+
+impl<'g, V: Value> IntoIterator for Group<'g, V> {
+    type Item = V::Ref<'g>;
+    type IntoIter = GroupIter<'g, V>;
+
+    fn into_iter(self) -> Self::IntoIter {
+        self.iter()
+    }
+}
+
+/// Iterator over the values of a [`Group`].
+pub struct GroupIter<'g, V> {
+    rest: Group<'g, V>,
+    /// When fewer bytes than this are left, the pages that were read are released.
+    release_below: usize,
+}
+
+impl<'g, V: Value> Iterator for GroupIter<'g, V> {
+    type Item = V::Ref<'g>;
+
+    #[inline]
+    fn next(&mut self) -> Option<Self::Item> {
+        let (value, rest) = prefixed::split(self.rest.bytes)?;
+        (self.rest.bytes, self.rest.len) = (rest, self.rest.len - 1);
+        if rest.len() < self.release_below {
+            self.release_below = rest.len().saturating_sub(HELD);
+            self.rest.file.into_iter().for_each(|file| file.release(0..file.bytes().len()));
+        }
+        V::decode(value)
+    }
+
+    fn size_hint(&self) -> (usize, Option<usize>) {
+        (self.rest.len, Some(self.rest.len))
+    }
+}
+
+/// Calls `f` with the groups of both sides. Values come in input order, so those of a side are consecutive.
+pub(super) fn gather(
+    values: &mut impl Values<Sided>,
+    (buffer, scratch): (&mut Vec<u8>, &dyn Scratch),
+    f: impl FnOnce([Group<'_, Bytes>; 2]),
+) -> Result<(), scratch::Error> {
+    // The bytes and the number of values of each side, and the bytes of both.
+    let (mut sides, mut all): ([(Range<usize>, usize); 2], usize) = Default::default();
+    // Fills the buffer with the next values. Returns whether there may be more.
+    let mut fill = |buffer: &mut Vec<u8>| {
+        buffer.clear();
+        while buffer.len() < HELD
+            && let Some((side, value)) = values.next()
+        {
+            let (bytes, len) = &mut sides[usize::from(side != 0)];
+            if *len == 0 {
+                bytes.start = all + buffer.len();
+            }
+            prefixed::put(value, buffer);
+            (bytes.end, *len) = (all + buffer.len(), *len + 1);
+        }
+        all += buffer.len();
+        buffer.len() >= HELD
+    };
+    let file = fill(buffer).then(|| {
+        scratch.mapped(&mut |file| {
+            file.write_all(buffer)?;
+            while fill(buffer) {
+                file.write_all(buffer)?;
+            }
+            file.write_all(buffer)
+        })
+    });
+    let file = file.transpose()?;
+    let (file, all) = (file.as_deref(), file.as_deref().map_or(&buffer[..], Mapping::bytes));
+    f(sides.map(|(bytes, len)| Group { bytes: &all[bytes], len, file, values: PhantomData }));
+    Ok(())
+}

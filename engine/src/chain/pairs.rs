@@ -1,0 +1,230 @@
+//! The pairs that the functions of a chain emit, and their way into a shuffle, a dataset or the output.
+//!
+//! In a dataset, each of its [`records`] is a key with its length before it ([`prefixed`]), and then the encoded value.
+
+use std::fmt::Display;
+use std::io::Write as _;
+use std::marker::PhantomData;
+
+use crate::app::{Bytes, Chunk, Emit, Fixed, Output, Value};
+use crate::data::prefixed;
+use crate::error::{CodeFailed, Error, excerpt};
+use crate::steps::records;
+
+/// Receives the pairs of a function of a chain, with values of type `V`.
+pub struct Pairs<'p, V> {
+    out: Out<'p>,
+    values: PhantomData<fn(V)>,
+}
+
+impl<V: Value> Pairs<'_, V> {
+    /// Emits a pair.
+    #[inline(always)]
+    pub fn emit(&mut self, key: &[u8], value: V::Ref<'_>) {
+        let Out { sink, buffer } = &mut self.out;
+        let encoded = V::place(value).unwrap_or_else(|| {
+            buffer.clear();
+            V::encode(value, buffer);
+            buffer
+        });
+        sink.emit(key, encoded);
+    }
+
+    /// Adds to a counter of the job.
+    pub fn count(&mut self, counter: &'static str, n: u64) {
+        self.out.sink.count(counter, n);
+    }
+
+    /// Fails the job because of a record. If it is a slice of an input's chunk, the error has its file and offset.
+    pub fn bad_record(&mut self, record: &[u8], reason: impl Display) {
+        self.out.sink.bad_record(record, &reason);
+    }
+}
+
+impl<V: Value> Emit<V> for Pairs<'_, V> {
+    #[inline(always)]
+    fn emit(&mut self, key: &[u8], value: V::Ref<'_>) {
+        Pairs::emit(self, key, value);
+    }
+    fn count(&mut self, counter: &'static str, n: u64) {
+        Pairs::count(self, counter, n);
+    }
+    fn bad_record(&mut self, record: &[u8], reason: impl Display) {
+        Pairs::bad_record(self, record, reason);
+    }
+}
+
+/// [`Pairs`] without their type.
+pub(super) struct Out<'o> {
+    pub(super) sink: &'o mut dyn Sink,
+    /// Room to encode a value.
+    pub(super) buffer: &'o mut Vec<u8>,
+}
+
+impl<'o> Out<'o> {
+    #[inline(always)]
+    pub(super) fn typed<V>(self) -> Pairs<'o, V> {
+        Pairs { out: self, values: PhantomData }
+    }
+}
+
+/// Receives pairs with encoded values. See [`Emit`].
+pub(super) trait Sink {
+    fn emit(&mut self, key: &[u8], value: &[u8]);
+    fn count(&mut self, counter: &'static str, n: u64);
+    fn bad_record(&mut self, record: &[u8], reason: &dyn Display);
+}
+
+/// A type of values that a step's result can have. Results are written as lines: the key, and the fields of the value.
+///
+/// Numbers and [`Bytes`] are one field, tuples have those of their members, and `()` has none. Bytes are written as they
+/// are, even tabs and line ends.
+pub trait Show: Value {
+    /// Appends the fields of a value, each after a tab.
+    fn show(value: Self::Ref<'_>, line: &mut Vec<u8>);
+}
+
+macro_rules! show_numbers {
+    ($($t:ty),*) => {$(
+        impl Show for $t {
+            fn show(value: $t, line: &mut Vec<u8>) {
+                // Writing to a `Vec` cannot fail.
+                let _ = write!(line, "\t{value}");
+            }
+        }
+    )*};
+}
+show_numbers!(u8, u16, u32, u64, i32, i64, f64);
+
+impl Show for () {
+    fn show((): (), _: &mut Vec<u8>) {}
+}
+
+impl Show for Bytes {
+    fn show(value: &[u8], line: &mut Vec<u8>) {
+        line.push(b'\t');
+        line.extend_from_slice(value);
+    }
+}
+
+impl<A: Fixed, B: Fixed> Show for (A, B)
+where
+    A: for<'a> Show<Ref<'a> = A>,
+    B: for<'a> Show<Ref<'a> = B>,
+{
+    fn show((a, b): (A, B), line: &mut Vec<u8>) {
+        A::show(a, line);
+        B::show(b, line);
+    }
+}
+
+impl<A: Show> Show for (A, Bytes) {
+    fn show((a, bytes): Self::Ref<'_>, line: &mut Vec<u8>) {
+        A::show(a, line);
+        Bytes::show(bytes, line);
+    }
+}
+
+/// Whether bytes are an encoded value of some type.
+pub(super) type IsValid = fn(&[u8]) -> bool;
+
+pub(super) fn is_valid<V: Value>(bytes: &[u8]) -> bool {
+    V::decode(bytes).is_some()
+}
+
+/// The type of the values in a step's result.
+#[derive(Clone, Copy)]
+pub(super) struct Type {
+    pub(super) is_valid: IsValid,
+    show: fn(&[u8], &mut Vec<u8>),
+}
+
+impl Type {
+    pub(super) fn of<V: Show>() -> Self {
+        Self {
+            is_valid: is_valid::<V>,
+            show: |bytes, line| V::decode(bytes).into_iter().for_each(|v| V::show(v, line)),
+        }
+    }
+}
+
+/// Why the bytes of a dataset cannot be read.
+pub(super) const DAMAGED: &str = "the result of an earlier step is damaged, or was written by another program";
+
+/// Calls `f` with each key and encoded value in whole records of a dataset. `None` if they are damaged, or `f` says so.
+#[inline(always)]
+pub(super) fn read_dataset(bytes: &[u8], mut f: impl FnMut(&[u8], &[u8]) -> Option<()>) -> Option<()> {
+    let mut reader = records::Reader::default();
+    reader.push(bytes, |record| prefixed::split(record).and_then(|(key, value)| f(key, value)))?;
+    reader.is_complete().then_some(())
+}
+
+/// Calls `map` with each pair in a chunk of a dataset.
+pub(super) fn map_dataset<V: Value, W: Value>(
+    chunk: &Chunk<'_>,
+    out: Out<'_>,
+    map: impl Fn(&[u8], V::Ref<'_>, &mut Pairs<'_, W>),
+) {
+    let mut out = out.typed();
+    if read_dataset(chunk.bytes(), |key, value| V::decode(value).map(|value| map(key, value, &mut out))).is_none() {
+        out.bad_record(chunk.bytes(), DAMAGED);
+    }
+}
+
+/// How a pass writes its pairs.
+#[derive(Clone, Copy)]
+pub(super) enum Writer {
+    Dataset,
+    Text(Type),
+}
+
+impl Writer {
+    /// Writes the pairs that `emit` emits. `chunk` is what it maps, unless it reduces.
+    #[inline]
+    pub(super) fn write(self, output: &mut Output<'_>, chunk: Option<&Chunk<'_>>, emit: impl FnOnce(Out<'_>)) {
+        let [mut buffer, mut record] = [0, 1].map(|_| output.buffers.pop().unwrap_or_default());
+        emit(Out { sink: &mut Written { writer: self, output, chunk, record: &mut record }, buffer: &mut buffer });
+        output.buffers.extend([record, buffer]);
+    }
+}
+
+/// Writes pairs to an output.
+struct Written<'w, 'o> {
+    writer: Writer,
+    output: &'w mut Output<'o>,
+    chunk: Option<&'w Chunk<'w>>,
+    /// Room for a record before it is escaped.
+    record: &'w mut Vec<u8>,
+}
+
+impl Sink for Written<'_, '_> {
+    fn emit(&mut self, key: &[u8], value: &[u8]) {
+        self.output.whole_record(|part| match self.writer {
+            Writer::Dataset => {
+                self.record.clear();
+                prefixed::put(key, self.record);
+                self.record.extend_from_slice(value);
+                records::write(self.record, part);
+            }
+            Writer::Text(of) => {
+                part.extend_from_slice(key);
+                (of.show)(value, part);
+                part.push(b'\n');
+            }
+        });
+    }
+
+    fn count(&mut self, counter: &'static str, n: u64) {
+        self.output.count(counter, n);
+    }
+
+    fn bad_record(&mut self, record: &[u8], reason: &dyn Display) {
+        let Some(chunk) = self.chunk else {
+            let (task, place, what) = ("reduce".into(), format!(" at '{}'", excerpt(record)), reason.to_string());
+            let failed = CodeFailed { task, attempts: 1, place, what, words: Vec::new(), again: None };
+            self.output.failed.get_or_insert(Error::Code(Box::new(failed)));
+            return;
+        };
+        self.output.tally.bad(chunk, record, reason);
+    }
+}

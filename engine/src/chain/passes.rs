@@ -1,0 +1,64 @@
+//! Sets up the job of each pass of a chain: which functions it calls, and how it writes its pairs.
+
+use std::sync::Arc;
+
+use super::apps::{Grouping, Mapper, Reduce};
+use super::lookup::Table;
+use super::pairs::Writer;
+use super::rounds::IsStable;
+use super::{Chain, Code, Reducer};
+use crate::app::{Chunk, Output};
+use crate::job::{AppJob, Job};
+use crate::map_only::MapJob;
+use crate::steps::{Pass, Work, Writes};
+
+impl Chain {
+    /// The job of a pass, whose map function looks into `table`. `None` if the chain has no such pass.
+    pub(super) fn job(&self, pass: &Pass, table: Table) -> Option<Box<dyn Job>> {
+        let code = self.steps.get(pass.step)?;
+        let writer = if pass.writes == Writes::Dataset { Writer::Dataset } else { Writer::Text(code.result) };
+        let mut mapper = Mapper { pass: pass.clone(), map: None, table, sides: Vec::new() };
+        match pass.work {
+            Work::Map | Work::MapReduce => mapper.map = Some(code.reads().nth(pass.source)?.1?.map.clone()?),
+            Work::Reduce => mapper.sides = code.sides(),
+            Work::Compare | Work::Write => mapper.sides = vec![(0, code.result.is_valid), (1, code.result.is_valid)],
+        }
+        let reduce = match (pass.work, &code.reducer) {
+            (Work::Map, _) => return Some(only_mapping(mapper, writer)),
+            (Work::Write, _) => passing_on(),
+            (Work::Compare, _) => comparing(code.repeat.as_ref()?.is_stable.clone()?),
+            (_, Reducer::Group(reduce)) => reduce.clone(),
+            (_, Reducer::Fold(job)) => return Some(job(mapper, writer)),
+            (_, Reducer::None) => return None,
+        };
+        Some(Box::new(AppJob(Grouping { mapper, reduce, writer })))
+    }
+}
+
+impl Code {
+    /// See [`Mapper::sides`].
+    fn sides(&self) -> Vec<(u8, super::pairs::IsValid)> {
+        let sources = self.reads().filter_map(|(_, source)| source);
+        sources.map(|source| (u8::from(source.origin != self.sources[0].origin), source.is_valid)).collect()
+    }
+}
+
+fn only_mapping(mapper: Mapper, writer: Writer) -> Box<dyn Job> {
+    let format = mapper.format();
+    let map =
+        move |chunk: &Chunk<'_>, out: &mut Output<'_>| writer.write(out, Some(chunk), |out| mapper.map(chunk, out));
+    Box::new(MapJob { format, map: Box::new(map) })
+}
+
+fn passing_on() -> Reduce {
+    Arc::new(|key, [values, _], out| values.iter().for_each(|value| out.sink.emit(key, value)))
+}
+
+/// Emits the keys whose values differ between the two sides.
+fn comparing(is_stable: IsStable) -> Reduce {
+    Arc::new(move |key, [before, after], out| {
+        if before.len() != after.len() || !before.iter().zip(after).all(|(before, after)| is_stable(before, after)) {
+            out.sink.emit(key, &[]);
+        }
+    })
+}

@@ -1,0 +1,56 @@
+//! When a repeated step of a chain ends.
+
+use std::marker::PhantomData;
+use std::sync::Arc;
+
+use crate::app::Value;
+use crate::steps::{self, Until};
+
+/// Whether two encoded values count as the same.
+pub(super) type IsStable = Arc<dyn Fn(&[u8], &[u8]) -> bool + Send + Sync>;
+
+/// How often [`Chain::repeat`](super::Chain::repeat) runs a step whose result has values of type `V`.
+///
+/// If a step has not converged in its last round, the job goes on with a note.
+pub struct Rounds<V> {
+    limit: steps::Repeat,
+    is_stable: Option<IsStable>,
+    values: PhantomData<fn() -> V>,
+}
+
+impl<V: Value> Rounds<V> {
+    /// This many rounds.
+    pub fn exactly(rounds: u64) -> Self {
+        Self::new(rounds, None, None)
+    }
+
+    /// Until a round leaves this [counter](super::Pairs::count) at zero, and at most `most` rounds.
+    pub fn until_zero(counter: &str, most: u64) -> Self {
+        Self::new(most, Some(Until::Counter(counter.into())), None)
+    }
+
+    /// Until no key has appeared or gone in a round and `is_stable` holds for each value before and after it, and at
+    /// most `most` rounds. This takes another shuffle in each round, which a counter does not.
+    pub fn until(is_stable: impl Fn(V::Ref<'_>, V::Ref<'_>) -> bool + Send + Sync + 'static, most: u64) -> Self {
+        let is_stable: IsStable = Arc::new(move |before, after| {
+            V::decode(before).zip(V::decode(after)).is_some_and(|(before, after)| is_stable(before, after))
+        });
+        Self::new(most, Some(Until::Converged), Some(is_stable))
+    }
+
+    fn new(most: u64, until: Option<Until>, is_stable: Option<IsStable>) -> Self {
+        Self { limit: steps::Repeat { most, until }, is_stable, values: PhantomData }
+    }
+
+    pub(super) fn of(self, start: usize) -> Repeat {
+        Repeat { start, limit: self.limit, is_stable: self.is_stable }
+    }
+}
+
+/// [`Rounds`] without their type.
+pub(super) struct Repeat {
+    /// The step whose result the first round reads.
+    pub(super) start: usize,
+    pub(super) limit: steps::Repeat,
+    pub(super) is_stable: Option<IsStable>,
+}

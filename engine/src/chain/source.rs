@@ -1,0 +1,101 @@
+//! What steps read: inputs of the job and results of earlier steps, as they are or through a map function.
+
+use std::marker::PhantomData;
+use std::sync::Arc;
+
+use super::apps::Map;
+use super::lookup::Lookup;
+use super::pairs::{self, IsValid, Pairs};
+use crate::app::{Chunk, Value};
+
+/// An input of the job: files, which a function maps to pairs.
+#[derive(Clone, Copy, Debug)]
+pub struct Input(pub(super) usize);
+
+impl Input {
+    /// The pairs that `map` emits for the chunks of this input. See [`App::map`](crate::app::App::map), which fits here.
+    pub fn map<V: Value>(self, map: impl Fn(&Chunk<'_>, &mut Pairs<'_, V>) + Send + Sync + 'static) -> Source<V> {
+        Source::new(Origin::Input(self.0), Some(Arc::new(move |chunk, _, out| map(chunk, &mut out.typed()))), None)
+    }
+}
+
+/// The result of a step: pairs with values of type `V`. A key may occur several times.
+pub struct Dataset<V> {
+    pub(super) step: usize,
+    values: PhantomData<fn() -> V>,
+}
+
+impl<V> Clone for Dataset<V> {
+    fn clone(&self) -> Self {
+        *self
+    }
+}
+
+impl<V> Copy for Dataset<V> {}
+
+impl<V: Value> Dataset<V> {
+    pub(super) fn new(step: usize) -> Self {
+        Self { step, values: PhantomData }
+    }
+
+    /// The pairs that `map` emits for the pairs of this dataset.
+    pub fn map<W: Value>(
+        self,
+        map: impl Fn(&[u8], V::Ref<'_>, &mut Pairs<'_, W>) + Send + Sync + 'static,
+    ) -> Source<W> {
+        let map: Map = Arc::new(move |chunk, _, out| pairs::map_dataset::<V, W>(chunk, out, &map));
+        Source::new(Origin::Step(self.step), Some(map), None)
+    }
+
+    /// Like [`Dataset::map`], and `map` can look up keys in `other`. This joins two datasets without sorting them.
+    ///
+    /// Each task holds all of `other` in memory, with up to 20 bytes more for each pair. The job fails if that exceeds a
+    /// quarter of its memory, or 4 GiB.
+    pub fn map_with<L: Value, W: Value>(
+        self,
+        other: Dataset<L>,
+        map: impl Fn(&[u8], V::Ref<'_>, Lookup<'_, L>, &mut Pairs<'_, W>) + Send + Sync + 'static,
+    ) -> Source<W> {
+        let map: Map = Arc::new(move |chunk, table, out| {
+            pairs::map_dataset::<V, W>(chunk, out, |key, value, out| map(key, value, table.typed(), out));
+        });
+        Source::new(Origin::Step(self.step), Some(map), Some(other.step))
+    }
+}
+
+/// The pairs that a step reads, with values of type `V`.
+#[must_use = "pass it to a step of the chain"]
+pub struct Source<V> {
+    pub(super) untyped: Untyped,
+    values: PhantomData<fn() -> V>,
+}
+
+impl<V: Value> Source<V> {
+    fn new(origin: Origin, map: Option<Map>, lookup: Option<usize>) -> Self {
+        Self { untyped: Untyped { origin, map, lookup, is_valid: pairs::is_valid::<V> }, values: PhantomData }
+    }
+}
+
+/// The pairs of a dataset as they are.
+impl<V: Value> From<Dataset<V>> for Source<V> {
+    fn from(dataset: Dataset<V>) -> Self {
+        Self::new(Origin::Step(dataset.step), None, None)
+    }
+}
+
+/// An input or a step, by its number in the chain.
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub(super) enum Origin {
+    Input(usize),
+    Step(usize),
+}
+
+/// A [`Source`] without its type.
+pub(super) struct Untyped {
+    pub(super) origin: Origin,
+    pub(super) map: Option<Map>,
+    /// The step in whose result `map` looks up keys.
+    pub(super) lookup: Option<usize>,
+    /// Checks its values, which are those that `map` emits if there is one.
+    pub(super) is_valid: IsValid,
+}

@@ -1,0 +1,62 @@
+//! Byte strings with their length before them: one byte if it is below 255, else that byte and 32 bits, little-endian.
+
+const LONG: u8 = u8::MAX;
+
+/// Appends a string of less than 4 GiB.
+#[inline(always)]
+pub(crate) fn put(bytes: &[u8], out: &mut Vec<u8>) {
+    put_with(out, |out| out.extend_from_slice(bytes));
+}
+
+/// Appends the string that `write` appends.
+#[inline(always)]
+pub(crate) fn put_with(out: &mut Vec<u8>, write: impl FnOnce(&mut Vec<u8>)) {
+    out.push(LONG);
+    let start = out.len();
+    write(out);
+    match u8::try_from(out.len() - start) {
+        Ok(len) if len < LONG => out[start - 1] = len,
+        _ => insert_length(out, start),
+    }
+}
+
+#[cold]
+fn insert_length(out: &mut Vec<u8>, start: usize) {
+    let len = out.len() - start;
+    assert!(u32::try_from(len).is_ok(), "keys and values have less than 4 GiB");
+    out.splice(start..start, (len as u32).to_le_bytes());
+}
+
+/// The string at the start of `bytes`, and the rest. `None` if it is cut short.
+#[inline(always)]
+pub(crate) fn split(bytes: &[u8]) -> Option<(&[u8], &[u8])> {
+    match bytes.split_first()? {
+        (&LONG, rest) => {
+            let (len, rest) = rest.split_first_chunk()?;
+            rest.split_at_checked(u32::from_le_bytes(*len) as usize)
+        }
+        (&len, rest) => rest.split_at_checked(usize::from(len)),
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use proptest::collection::vec;
+    use proptest::prelude::*;
+
+    use super::*;
+
+    proptest! {
+        #[test]
+        fn strings_are_read_back_unless_they_are_cut_short(
+            string in prop_oneof![vec(any::<u8>(), 0..4), vec(any::<u8>(), 253..258)],
+            rest in vec(any::<u8>(), 0..3),
+        ) {
+            let mut bytes = vec![7];
+            put(&string, &mut bytes);
+            prop_assert!((1..bytes.len()).all(|end| split(&bytes[1..end]).is_none()));
+            bytes.extend(&rest);
+            prop_assert_eq!(split(&bytes[1..]), Some((&string[..], &rest[..])));
+        }
+    }
+}

@@ -1,0 +1,126 @@
+//! A job of native code that only maps: each chunk is written to a part, in input order, without a shuffle. Passes of
+//! chains use it.
+
+use std::sync::Arc;
+
+use crate::app::{Chunk, Format, Output, Shuffle};
+use crate::data::input::Input;
+use crate::data::reading::Reading;
+use crate::data::source::Sources;
+use crate::error::Error;
+use crate::job::{Context, Job, Options, Plan, Report, Target};
+use crate::local;
+use crate::pipeline::{MappingPolicy, Shared};
+use crate::runner::even_share;
+use crate::scratch::{Folder, Scratch};
+use crate::task::{self, MapOutput, MapTask, Object, Objects, PartOutput, ReduceTask, TaskInput, TaskPlan, plan};
+
+/// Maximum number of parts on one machine.
+const MOST_PARTS: u64 = 256;
+
+/// Writes the records for a chunk.
+pub(crate) type MapChunk = dyn Fn(&Chunk<'_>, &mut Output<'_>) + Send + Sync;
+
+pub(crate) struct MapJob {
+    /// Format of the input's records, unless the options set one.
+    pub(crate) format: Format,
+    pub(crate) map: Box<MapChunk>,
+}
+
+impl MapJob {
+    fn format(&self, options: &Options) -> Format {
+        options.format.unwrap_or(self.format)
+    }
+
+    /// The inputs on one machine, and their number of parts.
+    fn sources(&self, inputs: Vec<Input>, options: &Options) -> Result<(Sources, u32), Error> {
+        // Parts are runs of whole chunks, and must not depend on an option that only affects the run.
+        let reading =
+            Reading::new(self.format(options), &Options { chunk: Options::default().chunk, ..options.clone() });
+        let mut sources = Sources::new(inputs, reading)?;
+        sources.release = sources.mapped_bytes() > options.memory / 4;
+        let bytes = sources.known_bytes();
+        let parts = bytes.div_ceil(even_share(bytes)).min(sources.units()).clamp(1, MOST_PARTS);
+        Ok((sources, parts as u32))
+    }
+}
+
+fn no_shuffle<T>() -> Result<T, Error> {
+    Err(Error::Usage("this job only maps, so it has no shuffle; report this as a bug".into()))
+}
+
+impl Job for MapJob {
+    fn plan(&self, inputs: &[Input], options: &Options, threads: usize) -> Result<Plan, Error> {
+        let (sources, parts) = self.sources(inputs.to_vec(), options)?;
+        Ok(local::describe(&sources, (sources.units(), parts), self.shuffle(), options, threads))
+    }
+
+    fn run(
+        &self,
+        app: &str,
+        inputs: Vec<Input>,
+        options: &Options,
+        target: Target,
+        context: &Context<'_>,
+    ) -> Result<Report, Error> {
+        let (sources, parts) = self.sources(inputs, options)?;
+        local::check_limit(parts)?;
+        let scratch: Arc<dyn Scratch> = Arc::new(Folder::new(&options.scratch));
+        let output = local::Output::begin(target, options, &scratch, 0)?;
+        let done = Shared::new(options, context, &sources, parts, None, scratch).only_map(&output, &self.map)?;
+        output.publish(app, Vec::new(), done, context)
+    }
+
+    fn shuffle(&self) -> Shuffle {
+        Shuffle::Group
+    }
+
+    fn divide(&self, objects: &[Object], options: &Options, target: u64) -> Result<TaskPlan, Error> {
+        plan::plan_splits(objects, (self.format(options), 0), true, options, target)
+    }
+
+    fn survey(&self, _: &[Object], _: u32, _: &dyn Objects, _: &Options) -> Result<Vec<Vec<u8>>, Error> {
+        no_shuffle()
+    }
+
+    fn map_task(
+        &self,
+        _: MapTask<'_>,
+        _: &dyn Objects,
+        _: &Arc<dyn Scratch>,
+        _: &Options,
+        _: &Context<'_>,
+    ) -> Result<MapOutput, Error> {
+        no_shuffle()
+    }
+
+    fn part_task(
+        &self,
+        task: MapTask<'_>,
+        objects: &dyn Objects,
+        scratch: &Arc<dyn Scratch>,
+        options: &Options,
+        context: &Context<'_>,
+    ) -> Result<PartOutput, Error> {
+        let (reading, held) =
+            (Reading::new(self.format(options), options), MappingPolicy { release: true, pin: false });
+        let input = TaskInput::new((objects, task.inputs), task.ranges, reading, held)?;
+        task::write_part((task.which.number, task.file), scratch, options, context, |store| {
+            Ok(Shared::new(options, context, &input, 1, None, scratch.clone()).only_map(store, &self.map)?.report)
+        })
+    }
+
+    fn reduce_task(
+        &self,
+        _: ReduceTask<'_>,
+        _: &Arc<dyn Scratch>,
+        _: &Options,
+        _: &Context<'_>,
+    ) -> Result<PartOutput, Error> {
+        no_shuffle()
+    }
+
+    fn extra_files(&self, _: &[String]) -> Vec<(String, Vec<u8>)> {
+        Vec::new()
+    }
+}

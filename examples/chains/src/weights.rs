@@ -1,0 +1,58 @@
+//! Word weights (TF-IDF): three steps, of which the last looks up the result of the first.
+
+use std::collections::HashMap;
+
+use gristmill::chain::{Chain, Pairs};
+use gristmill::{Bytes, Chunk, Format, InputId, clap};
+
+/// Find the words that are typical of each file
+///
+/// A word's weight is its share of the file's words, times the logarithm of how rare it is among the files. Prints file,
+/// TAB, weight, TAB, word.
+#[derive(clap::Args)]
+pub struct Flags {
+    /// Number of words for each file
+    #[arg(long, value_name = "N", default_value_t = 3)]
+    top: usize,
+}
+
+/// A word's share of a file and the number of files that have it, and the word.
+type Posting = ((f64, u32), Bytes);
+
+pub fn build(flags: Flags, chain: &mut Chain) {
+    let files = chain.input_as("files", Format::Whole);
+    let names =
+        files.map(|file, out: &mut Pairs<Bytes>| out.emit(&file.input().to_be_bytes(), file.input_name().as_bytes()));
+    let names = chain.map("names", names);
+    let postings = chain.reduce("postings", files.map(shares), |word, files, out: &mut Pairs<Posting>| {
+        for (file, share) in files {
+            out.emit(&file.to_be_bytes(), ((share, files.len() as u32), word));
+        }
+    });
+    let weights = postings.map_with(names, |file, ((share, files), word), names, out: &mut Pairs<(f64, Bytes)>| {
+        let rarity = (names.len() as f64 / f64::from(files)).ln();
+        out.emit(names.get(file).unwrap_or_default(), (share * rarity, word));
+    });
+    chain.reduce("weights", weights, move |name, words, out: &mut Pairs<(f64, Bytes)>| {
+        let mut words = Vec::from_iter(words);
+        let heavier = |a: &(f64, &[u8]), b: &(f64, &[u8])| b.0.total_cmp(&a.0).then(a.1.cmp(b.1));
+        if words.len() > flags.top {
+            words.select_nth_unstable_by(flags.top, heavier);
+            words.truncate(flags.top);
+        }
+        words.sort_unstable_by(heavier);
+        words.into_iter().for_each(|word| out.emit(name, word));
+    });
+}
+
+/// Emits each word of a file with its share of all the file's words.
+fn shares(file: &Chunk<'_>, out: &mut Pairs<(InputId, f64)>) {
+    let (mut counts, mut all) = (HashMap::<&[u8], u32>::new(), 0_u32);
+    file.words(|word| {
+        *counts.entry(word).or_default() += 1;
+        all += 1;
+    });
+    for (word, count) in counts {
+        out.emit(word, (file.input(), f64::from(count) / f64::from(all)));
+    }
+}
