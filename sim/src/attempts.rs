@@ -43,7 +43,9 @@ pub(crate) struct Attempts {
     /// For each attempt: the number of polls that reported it as ended, and the sequence number and time of the last
     /// such poll.
     reported: BTreeMap<AttemptId, (u32, u64, Duration)>,
-    /// The accepted attempt of each reduce task, by job, epoch and partition.
+    /// Jobs without reduce tasks. Their map tasks write the parts.
+    only_map: BTreeSet<u64>,
+    /// The accepted attempt of each task that writes a part, by job, epoch and partition.
     counted: BTreeMap<(u64, u32, u32), AttemptId>,
     /// Attempts that a removed worker first reported as ended in the poll whose answer fenced it. They must never be
     /// accepted.
@@ -56,7 +58,7 @@ pub(crate) fn id(attempt: wire::Attempt) -> AttemptId {
     (attempt.term, attempt.counter)
 }
 
-/// Parses the object name of a reduce attempt's output: job, partition and attempt.
+/// Parses the object name of an attempt's part: job, partition and attempt.
 fn part_of(name: &str) -> Option<(String, u32, AttemptId)> {
     let (job, file) = name.strip_prefix(ROOT)?.rsplit_once('/')?;
     let job = job.rsplit_once('/')?.1;
@@ -73,6 +75,9 @@ impl Attempts {
                 poll.reports.iter().filter_map(|report| self.report(poll.sequence, report)).collect()
             }
             Observation::Answer(incarnation, answer) => {
+                let unreduced =
+                    answer.assignments.iter().filter(|of| of.reduces == 0).filter_map(|of| of.task.as_ref());
+                self.only_map.extend(unreduced.filter(|task| task.stage() == Stage::Map).map(|task| task.job));
                 let tasks = answer.assignments.iter().filter_map(|assignment| assignment.task.as_ref());
                 let mut found: Vec<Violation> = tasks.filter_map(|task| self.assign(*incarnation, task)).collect();
                 found.extend(counted_in(answer).filter_map(|attempt| self.count(attempt)));
@@ -111,6 +116,11 @@ impl Attempts {
         (before != assigned).then(|| violation(5, what))
     }
 
+    /// The stage whose tasks write the parts of a job.
+    fn last_stage(&self, job: u64) -> Stage {
+        if self.only_map.contains(&job) { Stage::Map } else { Stage::Reduce }
+    }
+
     /// Checks that the leader may accept this attempt.
     fn count(&mut self, attempt: AttemptId) -> Option<Violation> {
         let assigned = self.assignment(attempt)?;
@@ -118,7 +128,7 @@ impl Attempts {
             let what = format!("the leader accepts a failed or fenced attempt: {attempt:?}, {assigned:?}");
             return Some(violation(4, what));
         }
-        if assigned.stage != Stage::Reduce {
+        if assigned.stage != self.last_stage(assigned.job) {
             // A finished map may run again, so several of its attempts can be accepted.
             return None;
         }
@@ -172,7 +182,7 @@ impl Attempts {
             return Some(violation(4, format!("{from} is published, but its attempt was never assigned")));
         };
         let number = job.rsplit_once('-').and_then(|(_, number)| number.parse().ok());
-        if (number, assigned.stage, assigned.partition) != (Some(assigned.job), Stage::Reduce, part) {
+        if (number, assigned.stage, assigned.partition) != (Some(assigned.job), self.last_stage(assigned.job), part) {
             return Some(violation(4, format!("{from} is published, but its attempt was assigned as {assigned:?}")));
         }
         if self.dead.contains(&attempt) {

@@ -136,7 +136,7 @@ impl Cluster {
             points,
             machines,
             apps: Arc::new(Apps::new(
-                apps::all().into_iter().chain([run_ids::entry(), count_without::entry()]),
+                apps::all().into_iter().chain([run_ids::entry(), count_without::entry(), crate::word_chain::entry()]),
                 "simulated",
             )),
             forgetful: Mutex::default(),

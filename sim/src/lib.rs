@@ -30,6 +30,7 @@ mod run_ids;
 pub mod runtime;
 pub mod store;
 mod trace;
+mod word_chain;
 mod workload;
 pub mod world;
 

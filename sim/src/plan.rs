@@ -190,6 +190,9 @@ pub struct Plan {
     /// Whether users submit jobs that want the output name of a running job.
     #[serde(default)]
     pub rivals: bool,
+    /// Whether the first user begins with a job of several steps.
+    #[serde(default)]
+    pub steps: bool,
     /// Length of the period in which faults start, in milliseconds.
     pub time: u32,
     pub faults: Vec<Timed>,
@@ -336,10 +339,11 @@ fn plans_of(kinds: u32, time: u32) -> impl Strategy<Value = Plan> {
     let piece = prop_oneof![1 => Just(large()), 1 => 200..1_000_u32];
     let cluster = (masters, 1..8_u8, 1..3_u8, speed, piece, age, any::<bool>());
     let work = (1..4_u8, 1..4_u8, 0..3_u8, any::<bool>());
-    (cluster, work, faults).prop_map(move |(cluster, (users, jobs, quota, rivals), mut faults)| {
+    let steps = prop::bool::weighted(0.25);
+    (cluster, work, faults, steps).prop_map(move |(cluster, (users, jobs, quota, rivals), mut faults, steps)| {
         let (masters, workers, slots, speed, piece, age, copies) = cluster;
         faults.sort_by_key(|timed| timed.at);
-        Plan { masters, workers, slots, speed, piece, age, copies, users, jobs, quota, rivals, time, faults }
+        Plan { masters, workers, slots, speed, piece, age, copies, users, jobs, quota, rivals, steps, time, faults }
     })
 }
 

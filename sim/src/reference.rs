@@ -4,6 +4,9 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use serde::{Deserialize, Serialize};
 
+/// The input of [`App::WordChain`] whose words are counted. It has one more.
+pub(crate) const COUNTED: &str = "in/large";
+
 /// A job's app with its flags.
 #[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 pub(crate) enum App {
@@ -21,6 +24,8 @@ pub(crate) enum App {
     CountWithout(String),
     /// Random output that no reference can predict: see [`crate::run_ids`].
     RunIds,
+    /// Several steps: see [`crate::word_chain`].
+    WordChain,
 }
 
 impl App {
@@ -35,6 +40,7 @@ impl App {
             Self::Index => ("index", Vec::new()),
             Self::CountWithout(word) => ("count-without", flags(&[word])),
             Self::RunIds => ("run-ids", Vec::new()),
+            Self::WordChain => ("word-chain", Vec::new()),
         }
     }
 
@@ -43,6 +49,7 @@ impl App {
         let lines = || inputs.values().flat_map(|text| text.lines());
         let mut result: Vec<String> = match self {
             Self::RunIds => Vec::new(),
+            Self::WordChain => word_chain(inputs),
             Self::WordCount => counted(lines().flat_map(split)),
             Self::Grep(text) => lines().filter(|line| line.contains(text.as_str())).map(String::from).collect(),
             Self::Sort => lines().map(String::from).collect(),
@@ -79,6 +86,22 @@ impl App {
     pub(crate) fn is_ordered(&self) -> bool {
         matches!(self, Self::Sort)
     }
+}
+
+fn word_chain(inputs: &BTreeMap<String, String>) -> Vec<String> {
+    let linked = inputs.iter().filter(|(name, _)| *name != COUNTED).flat_map(|(_, text)| text.lines());
+    let links: Vec<(&str, &str)> = linked.flat_map(|line| split(line).zip(split(line).skip(1))).collect();
+    let mut scores = BTreeMap::<&str, u64>::new();
+    split(&inputs[COUNTED]).for_each(|word| *scores.entry(word).or_default() += 1);
+    for _ in 0..crate::word_chain::ROUNDS {
+        let before = std::mem::take(&mut scores);
+        links.iter().for_each(|(word, next)| *scores.entry(next).or_default() += before.get(word).unwrap_or(&1));
+    }
+    let mut marks = BTreeMap::<&str, u64>::new();
+    links.iter().for_each(|(word, next)| *marks.entry(word).or_insert(next.len() as u64) += 1);
+    let words: BTreeSet<&&str> = scores.keys().chain(marks.keys()).collect();
+    let marked = |word: &str| scores.get(word).unwrap_or(&0) / 16 * 16 + marks.get(word).unwrap_or(&0) % 16;
+    words.into_iter().map(|word| format!("{word}\t{}", marked(word))).collect()
 }
 
 fn counted<'t>(texts: impl Iterator<Item = &'t str>) -> Vec<String> {

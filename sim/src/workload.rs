@@ -2,12 +2,13 @@
 //! job or asks a master that does not lead. All answers are recorded in the [`Ledger`].
 //!
 //! Users behave like the command line: a submission has a key and is repeated until its outcome is known. `session` has
-//! their logins. `administrator` revokes and restores their access meanwhile.
+//! their logins, `steps` their jobs of several steps. `administrator` revokes and restores their access meanwhile.
 
 mod access;
 mod administrator;
 mod refusal;
 mod session;
+mod steps;
 mod submission;
 
 use std::collections::{BTreeMap, BTreeSet};
@@ -110,6 +111,7 @@ pub(crate) struct Users {
     cluster: Arc<Cluster>,
     seed: u64,
     rivals: bool,
+    steps: bool,
     pub(crate) inputs: Arc<BTreeMap<String, String>>,
     /// Cached results, because several invariants need the same ones.
     expected: Arc<Mutex<BTreeMap<submission::ExpectedKey, Arc<Expected>>>>,
@@ -157,6 +159,7 @@ impl Users {
             cluster,
             seed,
             rivals: plan.rivals,
+            steps: plan.steps,
             inputs: Arc::new(texts(seed)),
             expected: Arc::default(),
             ledger: Arc::new(Mutex::new(ledger)),
@@ -203,6 +206,9 @@ impl Users {
                 let mut user = User::new(&users, user_name(user), random);
                 while !users.ledger().is_open {
                     SimRuntime::sleep(POLL_INTERVAL).await;
+                }
+                if users.steps && user.name == user_name(0) {
+                    user.job_with_steps().await;
                 }
                 for n in 0..jobs {
                     user.pause(u64::from(2 * time_ms) / (u64::from(jobs) + 1)).await;
@@ -371,10 +377,9 @@ impl User {
         Some((state, next))
     }
 
-    /// Polls a job until it has ended, and sometimes cancels it. Returns its final state and the id of its follow-up
-    /// job.
-    async fn await_end(&mut self, job: &str) -> (JobState, String) {
-        let cancels_after = (self.roll(5) == 0).then(|| self.roll(6));
+    /// Polls a job until it has ended, and cancels it after this many polls. Returns its final state and the id of its
+    /// follow-up job.
+    async fn await_end(&mut self, job: &str, cancels_after: Option<u64>) -> (JobState, String) {
         for round in 0_u64.. {
             self.pause(400).await;
             if let Some((state, next)) = self.read_status(job).await
@@ -474,7 +479,8 @@ impl User {
     /// Waits for the end of a job and of its follow-up jobs. Returns the final state of the last one.
     async fn follow(&mut self, mut job: String, mut submission: Submission) -> (JobState, String, Submission) {
         loop {
-            let (state, next) = self.await_end(&job).await;
+            let cancels_after = (self.roll(5) == 0).then(|| self.roll(6));
+            let (state, next) = self.await_end(&job, cancels_after).await;
             match state {
                 JobState::Completed if submission.phases == Phases::Reduce => {
                     sometimes("a job reduces another job's segments")

@@ -57,7 +57,7 @@ pub(crate) struct Inner {
 }
 
 /// Runs slices one after the other, on the simulation's thread.
-struct Inline;
+pub(crate) struct Inline;
 
 impl Exec for Inline {
     fn threads(&self) -> usize {

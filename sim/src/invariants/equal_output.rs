@@ -7,7 +7,6 @@ use gristmill_proto::v1::JobState;
 
 use super::{FinishedRun, Manifest, SUCCESS, Violation, objects, violation};
 use crate::reference::App;
-use crate::workload::Phases;
 
 /// Object that lists the records a job skipped.
 const BAD_RECORDS: &str = "_bad/records.jsonl";
@@ -53,8 +52,7 @@ pub(super) fn check(run: &FinishedRun<'_>) -> Vec<Violation> {
         }
         let bytes = |name: &String| output.get(&format!("{}/{name}", job.submission.output));
         let parts: Vec<Option<&Vec<u8>>> = manifest.parts.iter().map(|part| bytes(&part.name)).collect();
-        // Invariant 6 checks `RunIds`. The output of a map-only job is checked through the job that reduces it.
-        if job.submission.app == App::RunIds || job.submission.phases == Phases::Map {
+        if !job.submission.is_predictable() {
             continue;
         }
         let bad = output.get(&format!("{}/{BAD_RECORDS}", job.submission.output)).map_or(0, |bytes| lines_in(bytes));

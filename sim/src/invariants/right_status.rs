@@ -31,7 +31,7 @@ pub(super) fn check(run: &FinishedRun<'_>) -> Vec<Violation> {
             _ => 0,
         };
         let counts = ExpectedCounts {
-            records: (submission.app != App::RunIds && submission.phases != Phases::Map).then_some(lines.len() as u64),
+            records: submission.is_predictable().then_some(lines.len() as u64),
             bad_records: expected.bad_records as u64,
             accepted,
         };

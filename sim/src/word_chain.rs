@@ -1,0 +1,47 @@
+//! Test app of several steps, with each kind of pass: it folds, only maps, looks up keys, joins, compares two rounds and
+//! writes the last. `reference` computes the same with plain code.
+
+use gristmill_engine::app::{Bytes, Chunk};
+use gristmill_engine::chain::{Chain, Pairs, Rounds};
+use gristmill_engine::registry::Entry;
+
+/// Rounds in which words pass their scores on.
+pub(crate) const ROUNDS: u64 = 2;
+
+/// Score the words of one text by those before them in another
+#[derive(clap::Args)]
+struct Flags {}
+
+/// Emits each word with the one after it in its line.
+fn neighbours(chunk: &Chunk<'_>, out: &mut Pairs<'_, Bytes>) {
+    for line in chunk.records() {
+        let words = || line.split(|byte| *byte == b' ').filter(|word| !word.is_empty());
+        words().zip(words().skip(1)).for_each(|(word, next)| out.emit(word, next));
+    }
+}
+
+fn build(_: Flags, chain: &mut Chain) {
+    let (counted, linked) = (chain.input("counted"), chain.input("linked"));
+    let add = |sum: &mut u64, n| *sum += n;
+    let keep = |word: &[u8], sum, out: &mut Pairs<'_, u64>| out.emit(word, sum);
+    let words = counted.map(|chunk, out: &mut Pairs<'_, u64>| chunk.words(|word| out.emit(word, 1)));
+    let counts = chain.fold("counts", words, add, keep);
+    let links = chain.map("links", linked.map(neighbours));
+    let scores = chain.repeat(counts, Rounds::exactly(ROUNDS), |chain, scores| {
+        let passed = links.map_with(scores, |word, next, scores, out: &mut Pairs<'_, u64>| {
+            out.emit(next, scores.get(word).unwrap_or(1));
+        });
+        chain.fold("scores", passed, add, keep)
+    });
+    // The second round changes nothing. The length of the first neighbour shows the order of values.
+    chain.repeat(scores, Rounds::until(|before: u64, after: u64| before == after, 5), |chain, scores| {
+        chain.join("marked", scores, linked.map(neighbours), |word, score, next, out: &mut Pairs<'_, u64>| {
+            let mark = next.iter().next().map_or(0, |first| first.len() + next.len()) as u64;
+            out.emit(word, score.iter().sum::<u64>() / 16 * 16 + mark % 16);
+        })
+    });
+}
+
+pub(crate) fn entry() -> Entry {
+    Entry::chain("word-chain", build)
+}
