@@ -19,17 +19,19 @@
 //!
 //! Types are checked here, and then erased: `apps` runs the functions on encoded values, `passes` sets them up for each
 //! pass that [`steps`] asks for, and `job` is the chain as callers run it. `source` has what steps read, `pairs` what they
-//! emit, and `group` and `lookup` what their functions get.
+//! emit, `dataset` the format of their results, and `group` and `lookup` what their functions get.
 
 #![warn(missing_docs)]
 
 mod apps;
+mod dataset;
 mod group;
 mod job;
 mod lookup;
 mod pairs;
 mod passes;
 mod rounds;
+mod short_bytes;
 mod source;
 
 use std::sync::Arc;

@@ -38,6 +38,9 @@ pub struct Steps {
 pub struct Pass {
     /// Number of the step, from 0.
     pub step: usize,
+    /// Number of the round, from 1; 0 for a pass before or after the rounds.
+    #[serde(default)]
+    pub round: u64,
     /// The part of the step that it does.
     pub work: Work,
     /// Which of the step's sources it maps, from 0.

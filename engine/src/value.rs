@@ -21,9 +21,14 @@ pub trait Value: Send + Sync + 'static {
     fn store(value: Self::Ref<'_>, stable: Stable, arena: &mut Arena) -> Self::Stored;
 
     /// # Safety
-    /// The memory that `stored` refers to (the stable range, the arena) must still be valid for `'a`.
+    /// `stored`, and the memory that it refers to (the stable range, the arena), must stay unchanged for `'a`.
     #[doc(hidden)]
     unsafe fn load<'a>(stored: &Self::Stored) -> Self::Ref<'a>;
+
+    /// Asks for the memory that a stored value refers to, which will be read soon.
+    #[doc(hidden)]
+    #[inline(always)]
+    fn prefetch(_stored: &Self::Stored) {}
 
     /// Appends the value's bytes.
     fn encode(value: Self::Ref<'_>, out: &mut Vec<u8>);
@@ -166,6 +171,10 @@ impl Value for Bytes {
     unsafe fn load<'a>(stored: &Span) -> Self::Ref<'a> {
         // SAFETY: guaranteed by the caller.
         unsafe { stored.bytes() }
+    }
+    #[inline(always)]
+    fn prefetch(stored: &Span) {
+        stored.prefetch();
     }
     fn encode(value: &[u8], out: &mut Vec<u8>) {
         out.extend_from_slice(value);

@@ -48,7 +48,7 @@ pub(crate) fn explain(
         let line = serde_json::to_string(&json).map_err(|e| Failure::Bug(e.to_string()))?;
         return stdout::print(line + "\n");
     }
-    let mut lines = lines(app, &plan, folder);
+    let mut lines = lines(app, &plan, folder, steps.is_some());
     if hidden > 0 {
         let entries = match hidden {
             1 => "1 file or folder whose name begins".into(),
@@ -73,7 +73,7 @@ fn step_lines((graph, files): &PlannedSteps, plan: &Plan) -> Vec<(&'static str, 
     inputs.chain(graph.steps.iter().map(|step| ("step", format!("{}: {step}", step.name)))).collect()
 }
 
-fn lines(app: &str, plan: &Plan, folder: Option<&Path>) -> Vec<(&'static str, String)> {
+fn lines(app: &str, plan: &Plan, folder: Option<&Path>, has_steps: bool) -> Vec<(&'static str, String)> {
     let streams = match plan.streams {
         0 => String::new(),
         n => format!(", {n} of which cannot be split"),
@@ -92,7 +92,8 @@ fn lines(app: &str, plan: &Plan, folder: Option<&Path>) -> Vec<(&'static str, St
         ("work", format!("{} for {}", counted(plan.units, "unit"), counted(plan.threads as u64, "thread"))),
         ("memory", Size(plan.memory).to_string()),
         ("shuffle", shuffle.to_string()),
-        ("output", format!("{} to {output}", counted(u64::from(plan.parts), "part"))),
+        // With steps, the number of parts may depend on their results.
+        ("output", if has_steps { output } else { format!("{} to {output}", counted(u64::from(plan.parts), "part")) }),
         ("instructions", plan.isa.clone()),
     ]
 }

@@ -1,14 +1,18 @@
-//! The two apps that run the passes of a chain with a shuffle: one groups values, one folds them.
+//! The apps that run the passes of a chain with a shuffle: one groups what it maps, one sorts datasets as they are, and
+//! one folds.
 
 use std::fmt::Display;
 use std::marker::PhantomData;
 use std::sync::Arc;
 
-use super::group::{self, Group, Sided};
+use super::dataset::{self, DAMAGED, Pair};
+use super::group::{self, Group};
 use super::lookup::Table;
-use super::pairs::{DAMAGED, IsValid, Out, Sink, Writer, read_dataset};
+use super::pairs::{IsValid, Out, Sink, Writer};
+use super::short_bytes::ShortBytes;
 use crate::app::{App, Bytes, Chunk, Emit, Fixed, Format, Output, Shuffle, Value, Values};
-use crate::steps::{Pass, records};
+use crate::data::hash::{Seed, partition_of, seeded_hash};
+use crate::steps::{Pass, Writes, records};
 
 /// A map function, with the table that it may look into.
 pub(super) type Map = Arc<dyn Fn(&Chunk<'_>, &Table, Out<'_>) + Send + Sync>;
@@ -19,102 +23,94 @@ pub(super) type Finish<V> = Arc<dyn Fn(&[u8], V, Out<'_>) + Send + Sync>;
 
 /// Turns the chunks of a pass into pairs.
 pub(super) struct Mapper {
-    pub(super) pass: Pass,
+    pass: Pass,
+    /// Seed of the hash that divides keys among parts.
+    seed: Seed,
     /// `None` if the pairs of datasets are passed on as they are.
     pub(super) map: Option<Map>,
-    pub(super) table: Table,
+    table: Table,
     /// For each dataset whose pairs are passed on: its side in the reduce function, and the check of its values.
-    pub(super) sides: Vec<(u8, IsValid)>,
+    pub(super) sides: Vec<(usize, IsValid)>,
 }
 
 impl Mapper {
+    pub(super) fn new(pass: &Pass, table: Table) -> Self {
+        let seed = match pass.writes {
+            Writes::Dataset => Seed::of((pass.step as u64) << 40 | (pass.work as u64) << 32 | pass.round),
+            Writes::Kept | Writes::Output => Seed::STABLE,
+        };
+        Self { pass: pass.clone(), seed, map: None, table, sides: Vec::new() }
+    }
+
     pub(super) fn format(&self) -> Format {
         if self.pass.reads.is_empty() { Format::Lines } else { records::FORMAT }
     }
 
-    fn side(&self, chunk: &Chunk<'_>) -> Option<(u8, IsValid)> {
-        self.sides.get(self.pass.dataset_of(chunk.input_name())?).copied()
+    /// The part of a key. Each pass divides a dataset by another hash: if its reader used the same, all keys of a part
+    /// would crowd into one range of its table.
+    #[inline(always)]
+    fn partition(&self, key: &[u8], parts: u32) -> u32 {
+        if parts == 1 { 0 } else { partition_of(seeded_hash(key, self.seed), parts) }
     }
 
-    fn shuffle<V: Shuffles>(&self, chunk: &Chunk<'_>, emit: &mut impl Emit<V>) {
-        let side = self.side(chunk).map_or(0, |(side, _)| side);
-        self.map(chunk, Out { sink: &mut Shuffled { emit, side, values: PhantomData }, buffer: &mut Vec::new() });
+    /// Calls `f` with each pair in a chunk of a dataset, and its side. `None` if the chunk is damaged.
+    #[inline(always)]
+    fn read(&self, chunk: &Chunk<'_>, mut f: impl FnMut(Pair<'_>, usize)) -> Option<()> {
+        let (side, is_valid) = *self.sides.get(self.pass.dataset_of(chunk.input_name())?)?;
+        dataset::read(chunk.bytes(), |pair| is_valid(pair.value()).then(|| f(pair, side)))
     }
 
     pub(super) fn map(&self, chunk: &Chunk<'_>, out: Out<'_>) {
         if let Some(map) = &self.map {
-            return map(chunk, &self.table, out);
-        }
-        let pass_on = |(_, is_valid): (u8, IsValid)| {
-            read_dataset(chunk.bytes(), |key, value| is_valid(value).then(|| out.sink.emit(key, value)))
-        };
-        if self.side(chunk).and_then(pass_on).is_none() {
+            map(chunk, &self.table, out);
+        } else if self.read(chunk, |pair, _| out.sink.emit(pair.key, pair.value())).is_none() {
             out.sink.bad_record(chunk.bytes(), &DAMAGED);
         }
+    }
+
+    fn shuffle<V: Value>(&self, chunk: &Chunk<'_>, emit: &mut impl Emit<V>) {
+        self.map(chunk, Out { sink: &mut Shuffled(emit, PhantomData), buffer: &mut Vec::new() });
     }
 }
 
 /// Passes pairs to a shuffle with values of type `V`.
-struct Shuffled<'s, E, V> {
-    emit: &'s mut E,
-    /// The side of the join that they belong to.
-    side: u8,
-    values: PhantomData<fn(V)>,
-}
+struct Shuffled<'s, E, V>(&'s mut E, PhantomData<fn(V)>);
 
-/// The type of the values in a shuffle.
-trait Shuffles: Value {
-    /// The value for an encoded one, which is valid.
-    fn of(side: u8, encoded: &[u8]) -> Self::Ref<'_>;
-}
-
-impl Shuffles for Sided {
-    #[inline(always)]
-    fn of(side: u8, encoded: &[u8]) -> (u8, &[u8]) {
-        (side, encoded)
-    }
-}
-
-impl<V: Fixed> Shuffles for V {
-    #[inline(always)]
-    fn of(_: u8, encoded: &[u8]) -> V {
-        V::read(&encoded[..V::SIZE])
-    }
-}
-
-impl<V: Shuffles, E: Emit<V>> Sink for Shuffled<'_, E, V> {
+impl<V: Value, E: Emit<V>> Sink for Shuffled<'_, E, V> {
     fn emit(&mut self, key: &[u8], value: &[u8]) {
-        self.emit.emit(key, V::of(self.side, value));
+        if let Some(value) = V::decode(value) {
+            self.0.emit(key, value);
+        }
     }
     fn count(&mut self, counter: &'static str, n: u64) {
-        self.emit.count(counter, n);
+        self.0.count(counter, n);
     }
     fn bad_record(&mut self, record: &[u8], reason: &dyn Display) {
-        self.emit.bad_record(record, reason);
+        self.0.bad_record(record, reason);
     }
 }
 
-/// Groups the values of one source, or of the two sides of a join.
-pub(super) struct Grouping {
+/// The functions of a pass that passes groups of values to its reduce function.
+pub(super) struct Functions {
     pub(super) mapper: Mapper,
     pub(super) reduce: Reduce,
     pub(super) writer: Writer,
 }
 
-impl App for Grouping {
-    type Value = Sided;
-    const SHUFFLE: Shuffle = Shuffle::Group;
-
-    fn map<E: Emit<Sided>>(&self, chunk: &Chunk<'_>, emit: &mut E) {
-        self.mapper.shuffle(chunk, emit);
-    }
-
-    fn reduce<V: Values<Sided>>(&self, key: &[u8], values: &mut V, out: &mut Output<'_>) {
+impl Functions {
+    #[inline(always)]
+    fn reduce<V: for<'v> Value<Ref<'v> = &'v [u8]>>(
+        &self,
+        key: &[u8],
+        values: &mut impl Values<V>,
+        unmarked: impl Fn(&[u8]) -> (usize, &[u8]),
+        out: &mut Output<'_>,
+    ) {
         if out.failed.is_some() {
             return;
         }
         let mut buffer = out.buffers.pop().unwrap_or_default();
-        let gathered = group::gather(values, (&mut buffer, out.scratch), |groups| {
+        let gathered = group::gather(values, unmarked, (&mut buffer, out.scratch), |groups| {
             self.writer.write(out, None, |out| (self.reduce)(key, groups, out));
         });
         out.buffers.push(buffer);
@@ -122,9 +118,53 @@ impl App for Grouping {
             out.failed = Some(e.into());
         }
     }
+}
+
+/// Groups the pairs that a function maps.
+pub(super) struct Grouping(pub(super) Functions);
+
+impl App for Grouping {
+    type Value = ShortBytes;
+    const SHUFFLE: Shuffle = Shuffle::Group;
+    const PARTITIONS: bool = true;
+
+    fn map<E: Emit<ShortBytes>>(&self, chunk: &Chunk<'_>, emit: &mut E) {
+        self.0.mapper.shuffle(chunk, emit);
+    }
+
+    #[inline(always)]
+    fn partition(&self, key: &[u8], parts: u32) -> u32 {
+        self.0.mapper.partition(key, parts)
+    }
+
+    fn reduce<V: Values<ShortBytes>>(&self, key: &[u8], values: &mut V, out: &mut Output<'_>) {
+        self.0.reduce(key, values, |value| (0, value), out);
+    }
 
     fn format(&self) -> Format {
-        self.mapper.format()
+        self.0.mapper.format()
+    }
+}
+
+/// Sorts the pairs of a dataset, or of the two sides of a join. They stay in their files, and take 16 bytes each.
+pub(super) struct Sorting(pub(super) Functions);
+
+impl App for Sorting {
+    type Value = Bytes;
+    const SHUFFLE: Shuffle = Shuffle::Sort;
+
+    fn map<E: Emit<Bytes>>(&self, chunk: &Chunk<'_>, emit: &mut E) {
+        if self.0.mapper.read(chunk, |pair, side| emit.emit(pair.key, pair.marked(side))).is_none() {
+            emit.bad_record(chunk.bytes(), DAMAGED);
+        }
+    }
+
+    fn reduce<V: Values<Bytes>>(&self, key: &[u8], values: &mut V, out: &mut Output<'_>) {
+        self.0.reduce(key, values, dataset::unmarked, out);
+    }
+
+    fn format(&self) -> Format {
+        records::FORMAT
     }
 }
 
@@ -139,6 +179,7 @@ pub(super) struct Folding<V, C> {
 impl<V: Fixed, C: Fn(&mut V, V) + Send + Sync + 'static> App for Folding<V, C> {
     type Value = V;
     const SHUFFLE: Shuffle = Shuffle::Fold;
+    const PARTITIONS: bool = true;
 
     fn map<E: Emit<V>>(&self, chunk: &Chunk<'_>, emit: &mut E) {
         self.mapper.shuffle(chunk, emit);
@@ -150,6 +191,11 @@ impl<V: Fixed, C: Fn(&mut V, V) + Send + Sync + 'static> App for Folding<V, C> {
         true
     }
 
+    #[inline(always)]
+    fn partition(&self, key: &[u8], parts: u32) -> u32 {
+        self.mapper.partition(key, parts)
+    }
+
     fn reduce<S: Values<V>>(&self, key: &[u8], values: &mut S, out: &mut Output<'_>) {
         let Some(mut total) = values.next() else { return };
         values.iter().for_each(|value| (self.combine)(&mut total, value));
@@ -158,5 +204,29 @@ impl<V: Fixed, C: Fn(&mut V, V) + Send + Sync + 'static> App for Folding<V, C> {
 
     fn format(&self) -> Format {
         self.mapper.format()
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use std::collections::BTreeSet;
+
+    use super::*;
+    use crate::data::hash::stable_hash;
+    use crate::steps::Work;
+
+    #[test]
+    fn the_keys_of_a_datasets_part_spread_over_all_parts_of_its_reader() {
+        let mapper = |step, round, writes| {
+            let pass = Pass { step, round, work: Work::MapReduce, source: 0, reads: Vec::new(), writes };
+            Mapper::new(&pass, Table::EMPTY)
+        };
+        let (writer, output) = (mapper(1, 1, Writes::Dataset), mapper(2, 1, Writes::Output));
+        let keys = (0..1000).map(|n| n.to_string().into_bytes());
+        let of_part = Vec::from_iter(keys.filter(|key| writer.partition(key, 8) == 0));
+        assert!(of_part.iter().all(|key| output.partition(key, 8) == partition_of(stable_hash(key), 8)));
+        for reader in [mapper(1, 2, Writes::Dataset), mapper(2, 1, Writes::Dataset), output] {
+            assert_eq!(BTreeSet::from_iter(of_part.iter().map(|key| reader.partition(key, 8))).len(), 8);
+        }
     }
 }

@@ -11,9 +11,6 @@ use crate::scratch::{self, Mapping, Scratch};
 /// Bytes of a key's values that a thread holds: in its buffer, or as pages of their file.
 const HELD: usize = 1 << 20;
 
-/// An encoded value after its side of the join, 0 or 1.
-pub(super) type Sided = (u8, Bytes);
-
 /// The values of a key, in input order. They can be read any number of times, and may be larger than memory.
 pub struct Group<'g, V> {
     /// The values, each with its length before it.
@@ -91,9 +88,12 @@ impl<'g, V: Value> Iterator for GroupIter<'g, V> {
     }
 }
 
-/// Calls `f` with the groups of both sides. Values come in input order, so those of a side are consecutive.
-pub(super) fn gather(
-    values: &mut impl Values<Sided>,
+/// Calls `f` with the groups of both sides. `unmarked` tells the side of a value. Values come in input order, so those of
+/// a side are consecutive.
+#[inline(always)]
+pub(super) fn gather<V: for<'v> Value<Ref<'v> = &'v [u8]>>(
+    values: &mut impl Values<V>,
+    unmarked: impl Fn(&[u8]) -> (usize, &[u8]),
     (buffer, scratch): (&mut Vec<u8>, &dyn Scratch),
     f: impl FnOnce([Group<'_, Bytes>; 2]),
 ) -> Result<(), scratch::Error> {
@@ -103,9 +103,9 @@ pub(super) fn gather(
     let mut fill = |buffer: &mut Vec<u8>| {
         buffer.clear();
         while buffer.len() < HELD
-            && let Some((side, value)) = values.next()
+            && let Some((side, value)) = values.next().map(&unmarked)
         {
-            let (bytes, len) = &mut sides[usize::from(side != 0)];
+            let (bytes, len) = &mut sides[side];
             if *len == 0 {
                 bytes.start = all + buffer.len();
             }

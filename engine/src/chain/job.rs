@@ -6,8 +6,8 @@ use std::io;
 use std::sync::Arc;
 
 use super::Chain;
+use super::dataset::DAMAGED;
 use super::lookup::{self, Table};
-use super::pairs::DAMAGED;
 use super::source::Origin;
 use crate::app::{Format, Shuffle};
 use crate::data::input::Input;
@@ -165,8 +165,14 @@ impl Job for ChainJob {
         Ok(plan)
     }
 
-    fn survey(&self, _: &[Object], _: u32, _: &dyn Objects, _: &Options) -> Result<Vec<Vec<u8>>, Error> {
-        Err(Error::Usage("steps cannot partition by key range".into()))
+    fn survey(
+        &self,
+        inputs: &[Object],
+        parts: u32,
+        objects: &dyn Objects,
+        options: &Options,
+    ) -> Result<Vec<Vec<u8>>, Error> {
+        self.of_pass(Table::EMPTY)?.survey(inputs, parts, objects, options)
     }
 
     fn map_task(

@@ -2,7 +2,7 @@
 
 use std::marker::PhantomData;
 
-use super::pairs::read_dataset;
+use super::dataset;
 use crate::app::Value;
 use crate::data::hash::{Seed, seeded_hash};
 use crate::data::prefixed;
@@ -95,7 +95,8 @@ impl Table {
         let mut bytes = Vec::with_capacity(parts.iter().map(|part| part.len()).sum());
         let (mut entries, seed) = (Vec::with_capacity(pairs), Seed::random());
         for part in parts {
-            read_dataset(part, |key, value| {
+            dataset::read(part, |pair| {
+                let (key, value) = (pair.key, pair.value());
                 let (start, hash) = (u32::try_from(bytes.len()).ok()?, seeded_hash(key, seed) as u32);
                 entries.push(Entry { start, hash, next: NONE });
                 prefixed::put(key, &mut bytes);

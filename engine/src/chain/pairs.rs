@@ -1,15 +1,12 @@
 //! The pairs that the functions of a chain emit, and their way into a shuffle, a dataset or the output.
-//!
-//! In a dataset, each of its [`records`] is a key with its length before it ([`prefixed`]), and then the encoded value.
 
 use std::fmt::Display;
 use std::io::Write as _;
 use std::marker::PhantomData;
 
+use super::dataset::{self, DAMAGED};
 use crate::app::{Bytes, Chunk, Emit, Fixed, Output, Value};
-use crate::data::prefixed;
 use crate::error::{CodeFailed, Error, excerpt};
-use crate::steps::records;
 
 /// Receives the pairs of a function of a chain, with values of type `V`.
 pub struct Pairs<'p, V> {
@@ -148,17 +145,6 @@ impl Type {
     }
 }
 
-/// Why the bytes of a dataset cannot be read.
-pub(super) const DAMAGED: &str = "the result of an earlier step is damaged, or was written by another program";
-
-/// Calls `f` with each key and encoded value in whole records of a dataset. `None` if they are damaged, or `f` says so.
-#[inline(always)]
-pub(super) fn read_dataset(bytes: &[u8], mut f: impl FnMut(&[u8], &[u8]) -> Option<()>) -> Option<()> {
-    let mut reader = records::Reader::default();
-    reader.push(bytes, |record| prefixed::split(record).and_then(|(key, value)| f(key, value)))?;
-    reader.is_complete().then_some(())
-}
-
 /// Calls `map` with each pair in a chunk of a dataset.
 pub(super) fn map_dataset<V: Value, W: Value>(
     chunk: &Chunk<'_>,
@@ -166,7 +152,9 @@ pub(super) fn map_dataset<V: Value, W: Value>(
     map: impl Fn(&[u8], V::Ref<'_>, &mut Pairs<'_, W>),
 ) {
     let mut out = out.typed();
-    if read_dataset(chunk.bytes(), |key, value| V::decode(value).map(|value| map(key, value, &mut out))).is_none() {
+    if dataset::read(chunk.bytes(), |pair| V::decode(pair.value()).map(|value| map(pair.key, value, &mut out)))
+        .is_none()
+    {
         out.bad_record(chunk.bytes(), DAMAGED);
     }
 }
@@ -200,12 +188,7 @@ struct Written<'w, 'o> {
 impl Sink for Written<'_, '_> {
     fn emit(&mut self, key: &[u8], value: &[u8]) {
         self.output.whole_record(|part| match self.writer {
-            Writer::Dataset => {
-                self.record.clear();
-                prefixed::put(key, self.record);
-                self.record.extend_from_slice(value);
-                records::write(self.record, part);
-            }
+            Writer::Dataset => dataset::write(key, value, self.record, part),
             Writer::Text(of) => {
                 part.extend_from_slice(key);
                 (of.show)(value, part);

@@ -2,9 +2,9 @@
 
 use std::sync::Arc;
 
-use super::apps::{Grouping, Mapper, Reduce};
+use super::apps::{Functions, Grouping, Mapper, Reduce, Sorting};
 use super::lookup::Table;
-use super::pairs::Writer;
+use super::pairs::{IsValid, Writer};
 use super::rounds::IsStable;
 use super::{Chain, Code, Reducer};
 use crate::app::{Chunk, Output};
@@ -17,7 +17,7 @@ impl Chain {
     pub(super) fn job(&self, pass: &Pass, table: Table) -> Option<Box<dyn Job>> {
         let code = self.steps.get(pass.step)?;
         let writer = if pass.writes == Writes::Dataset { Writer::Dataset } else { Writer::Text(code.result) };
-        let mut mapper = Mapper { pass: pass.clone(), map: None, table, sides: Vec::new() };
+        let mut mapper = Mapper::new(pass, table);
         match pass.work {
             Work::Map | Work::MapReduce => mapper.map = Some(code.reads().nth(pass.source)?.1?.map.clone()?),
             Work::Reduce => mapper.sides = code.sides(),
@@ -31,15 +31,20 @@ impl Chain {
             (_, Reducer::Fold(job)) => return Some(job(mapper, writer)),
             (_, Reducer::None) => return None,
         };
-        Some(Box::new(AppJob(Grouping { mapper, reduce, writer })))
+        let functions = Functions { mapper, reduce, writer };
+        Some(if pass.work.maps() {
+            Box::new(AppJob(Grouping(functions)))
+        } else {
+            Box::new(AppJob(Sorting(functions)))
+        })
     }
 }
 
 impl Code {
     /// See [`Mapper::sides`].
-    fn sides(&self) -> Vec<(u8, super::pairs::IsValid)> {
+    fn sides(&self) -> Vec<(usize, IsValid)> {
         let sources = self.reads().filter_map(|(_, source)| source);
-        sources.map(|source| (u8::from(source.origin != self.sources[0].origin), source.is_valid)).collect()
+        sources.map(|source| (usize::from(source.origin != self.sources[0].origin), source.is_valid)).collect()
     }
 }
 

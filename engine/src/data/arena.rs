@@ -33,6 +33,12 @@ impl Span {
         Self { start: bytes.as_ptr(), len: bytes.len() as u32 }
     }
 
+    /// Asks for the first cache line of the bytes.
+    #[inline(always)]
+    pub(crate) fn prefetch(self) {
+        super::prefetch::prefetch(self.start.addr());
+    }
+
     /// # Safety
     /// The arena or input must be alive and unchanged for `'a`.
     #[inline(always)]

@@ -145,7 +145,14 @@ impl<A: App> Slots for Group<'_, A> {
 
     fn values<'s>(&'s self, list: &'s List<Stored<A>>) -> impl Iterator<Item = Stored<A>> + 's {
         let (left, at) = (list.count, list.head);
-        ListValues { nodes: &self.nodes, left, room: FIRST_NODE, size: FIRST_NODE, at, last: Some(list.last) }
+        ListValues::<A::Value> {
+            nodes: &self.nodes,
+            left,
+            room: FIRST_NODE,
+            size: FIRST_NODE,
+            at,
+            last: Some(list.last),
+        }
     }
 
     #[inline(always)]
@@ -158,22 +165,22 @@ impl<A: App> Slots for Group<'_, A> {
     }
 }
 
-/// Iterator over a list.
-struct ListValues<'s, V: Copy> {
-    nodes: &'s [MaybeUninit<Unit<V>>],
+/// Iterator over a list. At the start of each node it prefetches the bytes that its values refer to.
+struct ListValues<'s, V: Value> {
+    nodes: &'s [MaybeUninit<Unit<V::Stored>>],
     left: u32,
     /// Values left in the current node, and its size.
     room: u32,
     size: u32,
     at: u32,
-    last: Option<V>,
+    last: Option<V::Stored>,
 }
 
-impl<V: Copy> Iterator for ListValues<'_, V> {
-    type Item = V;
+impl<V: Value> Iterator for ListValues<'_, V> {
+    type Item = V::Stored;
 
     #[inline(always)]
-    fn next(&mut self) -> Option<V> {
+    fn next(&mut self) -> Option<V::Stored> {
         if self.left == 0 {
             return self.last.take();
         }
@@ -182,6 +189,12 @@ impl<V: Copy> Iterator for ListValues<'_, V> {
             self.at = unsafe { self.nodes[self.at as usize].assume_init_ref().next };
             self.size = (self.size * 2).min(LARGEST_NODE);
             self.room = self.size;
+        }
+        if V::REFERS && self.room == self.size {
+            for unit in &self.nodes[self.at as usize..][..self.left.min(self.room) as usize] {
+                // SAFETY: `left` and `room` say that a value was written here.
+                V::prefetch(unsafe { unit.assume_init_ref().value.assume_init_ref() });
+            }
         }
         self.left -= 1;
         self.room -= 1;

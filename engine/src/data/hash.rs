@@ -16,9 +16,13 @@ impl Seed {
 
     /// A seed that an attacker cannot guess.
     pub(crate) fn random() -> Self {
-        let secret = std::hash::BuildHasher::hash_one(&std::collections::hash_map::RandomState::new(), ());
-        let a = fold(secret ^ Self::STABLE.0, Self::STABLE.1);
-        Self(a | 1, fold(a, secret ^ Self::STABLE.1) | 1)
+        Self::of(std::hash::BuildHasher::hash_one(&std::collections::hash_map::RandomState::new(), ()))
+    }
+
+    /// The seed for a number. The hashes of different seeds are independent.
+    pub(crate) fn of(number: u64) -> Self {
+        let a = fold(number ^ Self::STABLE.0, Self::STABLE.1);
+        Self(a | 1, fold(a, number ^ Self::STABLE.1) | 1)
     }
 }
 

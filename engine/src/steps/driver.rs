@@ -89,7 +89,7 @@ pub fn drive<E: Executor>(graph: &Graph, keep: bool, executor: &mut E) -> Result
         if writes == Writes::Dataset && (is_last || keep) {
             let writes = if is_last { Writes::Output } else { Writes::Kept };
             let label = format!("step {}, as text", step.name);
-            driver.pass(Place { step: n, label: &label }, (Work::Write, 0), &[&result], writes)?;
+            driver.pass(Place { step: n, round: 0, label: &label }, (Work::Write, 0), &[&result], writes)?;
         }
         driver.results.insert(&step.name, result);
         for source in step.sources.iter().filter(|source| graph.readers(&source.name).last() == Some(n)) {
@@ -114,6 +114,7 @@ enum Data {
 #[derive(Clone, Copy)]
 struct Place<'p> {
     step: usize,
+    round: u64,
     label: &'p str,
 }
 
@@ -138,16 +139,16 @@ impl<E: Executor> Driver<'_, E> {
         for (source, data) in sources[..sources.len() - 1].iter().enumerate() {
             constant.push(match step.only_mapped() {
                 Some(_) => data.clone(),
-                None => self.mapped(Place { step: n, label: &label }, source, data)?.0,
+                None => self.mapped(Place { step: n, round: 0, label: &label }, source, data)?.0,
             });
         }
         let (mut before, mut round) = (sources[sources.len() - 1].clone(), 0);
         let (result, outcome) = loop {
             round += 1;
             let label = if step.repeat.is_some() { format!("{label}, round {round}") } else { label.clone() };
-            let place = Place { step: n, label: &label };
+            let place = Place { step: n, round, label: &label };
             let (result, outcome) = self.round(place, &constant, &before, writes)?;
-            let ends = self.ends(place, round, [&before, &result], &outcome.counters)?;
+            let ends = self.ends(place, [&before, &result], &outcome.counters)?;
             if round > 1 {
                 self.remove(&before);
             }
@@ -197,8 +198,8 @@ impl<E: Executor> Driver<'_, E> {
     }
 
     /// Whether a step ends after this round. `results` are those before and after it.
-    fn ends(&mut self, place: Place<'_>, round: u64, results: [&Data; 2], of: &Counters) -> Result<bool, E::Error> {
-        let step = &self.graph.steps[place.step];
+    fn ends(&mut self, place: Place<'_>, results: [&Data; 2], of: &Counters) -> Result<bool, E::Error> {
+        let (step, round) = (&self.graph.steps[place.step], place.round);
         let Some(Repeat { most, until }) = &step.repeat else { return Ok(true) };
         let has_converged = match until {
             None => return Ok(round == *most),
@@ -240,7 +241,7 @@ impl<E: Executor> Driver<'_, E> {
             Writes::Kept => self.graph.steps[place.step].name.clone(),
             Writes::Dataset | Writes::Output => self.passes.to_string(),
         };
-        let pass = Pass { step: place.step, work, source, reads, writes };
+        let pass = Pass { step: place.step, round: place.round, work, source, reads, writes };
         let call = Call { pass, number: self.passes, label: place.label.into(), input, folder };
         let outcome = self.executor.run(&call)?;
         add(&mut self.summary.counters, &outcome.counters);

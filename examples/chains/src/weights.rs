@@ -1,7 +1,6 @@
-//! Word weights (TF-IDF): three steps, of which the last looks up the result of the first.
+//! Word weights (TF-IDF): four steps, of which two look up the result of the first.
 
-use std::collections::HashMap;
-
+use foldhash::{HashMap, HashMapExt};
 use gristmill::chain::{Chain, Pairs};
 use gristmill::{Bytes, Chunk, Format, InputId, clap};
 
@@ -31,9 +30,9 @@ pub fn build(flags: Flags, chain: &mut Chain) {
     });
     let weights = postings.map_with(names, |file, ((share, files), word), names, out: &mut Pairs<(f64, Bytes)>| {
         let rarity = (names.len() as f64 / f64::from(files)).ln();
-        out.emit(names.get(file).unwrap_or_default(), (share * rarity, word));
+        out.emit(file, (share * rarity, word));
     });
-    chain.reduce("weights", weights, move |name, words, out: &mut Pairs<(f64, Bytes)>| {
+    let best = chain.reduce("weights", weights, move |file, words, out: &mut Pairs<(f64, Bytes)>| {
         let mut words = Vec::from_iter(words);
         let heavier = |a: &(f64, &[u8]), b: &(f64, &[u8])| b.0.total_cmp(&a.0).then(a.1.cmp(b.1));
         if words.len() > flags.top {
@@ -41,13 +40,17 @@ pub fn build(flags: Flags, chain: &mut Chain) {
             words.truncate(flags.top);
         }
         words.sort_unstable_by(heavier);
-        words.into_iter().for_each(|word| out.emit(name, word));
+        words.into_iter().for_each(|word| out.emit(file, word));
     });
+    let named = best.map_with(names, |file, word, names, out: &mut Pairs<(f64, Bytes)>| {
+        out.emit(names.get(file).unwrap_or_default(), word);
+    });
+    chain.map("named", named);
 }
 
 /// Emits each word of a file with its share of all the file's words.
 fn shares(file: &Chunk<'_>, out: &mut Pairs<(InputId, f64)>) {
-    let (mut counts, mut all) = (HashMap::<&[u8], u32>::new(), 0_u32);
+    let (mut counts, mut all) = (HashMap::<&[u8], u32>::with_capacity(file.bytes().len().min(1 << 20) / 16), 0_u32);
     file.words(|word| {
         *counts.entry(word).or_default() += 1;
         all += 1;
