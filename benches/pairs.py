@@ -30,6 +30,12 @@ lines = f"read_csv('{sys.argv[2]}', columns={{line: 'varchar'}}, header=false, d
 duckdb.sql("set threads = 2")
 duckdb.sql(f"copy ({sys.argv[1].format(lines)}) to 'out' (format csv, header false, quote '', escape '', delimiter '\\x01')")
 """
+DUCKDB_JOIN = """import duckdb, sys
+left, right = (f"read_csv('{name}', columns={{key: 'varchar', rest: 'varchar'}}, header=false, delim=chr(9), quote='', auto_detect=false)" for name in sys.argv[1:])
+duckdb.sql("set threads = 2")
+duckdb.sql(f"copy (select key, l.rest, r.rest from {left} as l join {right} as r using (key)) to 'out' (format csv, header false, delimiter '\t')")
+"""
+STEPS = Path(__file__).resolve().parent / "steps"
 
 
 class Run(NamedTuple):
@@ -42,6 +48,12 @@ def duckdb(query: str, file: str) -> str:
     return shlex.join([sys.executable, "-c", DUCKDB, query, file])
 
 
+def spark(script: str, file: str) -> str:
+    options = "--master local[2] --driver-memory 12g --conf spark.serializer=org.apache.spark.serializer.KryoSerializer"
+    options += " --conf spark.ui.enabled=false --conf spark.driver.host=127.0.0.1"
+    return f"env INPUT={file} SPARK_LOCAL_IP=127.0.0.1 spark-shell {options} -I {shlex.quote(str(STEPS / script))}"
+
+
 def cases(gristmill: str, by_hand: str) -> dict[str, dict[str, str]]:
     """The commands of each case by their names. The others are compared with the first."""
 
@@ -50,6 +62,13 @@ def cases(gristmill: str, by_hand: str) -> dict[str, dict[str, str]]:
 
     def gnu_sort(memory: str) -> str:
         return f"env LC_ALL=C sort --parallel=2 -S {memory} sort10.dat -o {OUT}"
+
+    def pagerank(file: str) -> dict[str, str]:
+        return {"run": ours(f"run pagerank {file}"), "by hand": f"{by_hand} {file} 20 {OUT}"}
+
+    def join(file: str, flags: str) -> dict[str, str]:
+        peer = shlex.join([sys.executable, "-c", DUCKDB_JOIN, "users.tsv", file])
+        return {"run": ours(f"run join --input left=users.tsv --input right={file} {flags}"), "DuckDB": peer}
 
     python = shlex.quote(sys.executable)
     words = shlex.quote(f"{sysconfig.get_path('purelib')}/mrjob/examples/mr_word_freq_count.py")
@@ -92,6 +111,13 @@ def cases(gristmill: str, by_hand: str) -> dict[str, dict[str, str]]:
             "DuckDB": duckdb("select line from {} order by line", "sort10.dat"),
         },
         "sort-10-spilled": {"run": ours(f"{SORT} sort10.dat --memory 1GiB"), "GNU sort": gnu_sort("1G")},
+        # For the program of examples/chains, and steps/pagerank.rs as the hand-written one.
+        "pagerank-includes": {**pagerank("includes.txt"), "Spark": spark("pagerank.scala", "includes.txt")},
+        "pagerank-made": pagerank("edges.txt"),
+        "pagerank-made-spark": {"run": ours("run pagerank edges.txt"), "Spark": spark("pagerank.scala", "edges.txt")},
+        "weights": {"run": ours("run weights --inputs-from files.lst"), "Spark": spark("weights.scala", "files.lst")},
+        "join": join("orders.tsv", ""),
+        "join-skewed": join("skewed.tsv", "--memory 256MiB"),
     }
 
 
@@ -113,6 +139,7 @@ def remove_outputs() -> None:
 
 def warm(words: list[str]) -> None:
     """Reads the files among `words` into the page cache."""
+    words = [word.rpartition("=")[2] for word in words]
     files = [word for word in words if "/" not in word and os.path.isfile(word)]
     files += Path("files.lst").read_text().splitlines() if "files.lst" in files else []
     subprocess.run(["xargs", "-0r", "cat"], input="\0".join(files).encode(), stdout=subprocess.DEVNULL, check=True)
@@ -124,7 +151,7 @@ def run(command: str) -> Run:
     warm(words)
     with open("log", "wb") as log:
         begin = time.perf_counter()
-        process = subprocess.Popen(words, stdout=subprocess.DEVNULL, stderr=log)
+        process = subprocess.Popen(words, stdin=subprocess.DEVNULL, stdout=subprocess.DEVNULL, stderr=log)
         _, status, usage = os.wait4(process.pid, 0)
         seconds = time.perf_counter() - begin
     if status != 0:

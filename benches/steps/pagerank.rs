@@ -1,0 +1,64 @@
+//! PageRank over arrays, on two threads: the hand-written peer of `examples/chains`. Pages are small numbers.
+//!
+//! `pagerank EDGES ROUNDS OUTPUT`
+
+use std::io::{BufWriter, Write};
+
+fn parse(text: &[u8]) -> Vec<[u32; 2]> {
+    let (mut edges, mut page, mut number) = (Vec::with_capacity(text.len() / 12), 0, 0);
+    for byte in text {
+        match byte {
+            b' ' => page = std::mem::take(&mut number),
+            b'\n' => edges.push([page, std::mem::take(&mut number)]),
+            digit => number = number * 10 + u32::from(digit - b'0'),
+        }
+    }
+    edges
+}
+
+fn on_two_threads<T: Send>(first: impl FnOnce() -> T + Send, second: impl FnOnce() -> T) -> [T; 2] {
+    std::thread::scope(|scope| {
+        let (first, second) = (scope.spawn(first), second());
+        [first.join().expect("the thread does not panic"), second]
+    })
+}
+
+fn main() -> Result<(), Box<dyn std::error::Error>> {
+    let [_, input, rounds, output] = &Vec::from_iter(std::env::args())[..] else {
+        return Err("three arguments".into());
+    };
+    let text = std::fs::read(input)?;
+    let middle = text[..text.len() / 2].iter().rposition(|byte| *byte == b'\n').map_or(0, |end| end + 1);
+    let halves = on_two_threads(|| parse(&text[..middle]), || parse(&text[middle..]));
+    let edges = || halves.iter().flatten().map(|edge| edge.map(|page| page as usize));
+    let pages = edges().flatten().max().map_or(0, |last| last + 1);
+    // The sources of the links to each page are `sources[starts[page]..starts[page + 1]]`.
+    let (mut links, mut starts) = (vec![0_u32; pages], vec![0_u32; pages + 1]);
+    for [page, target] in edges() {
+        links[page] += 1;
+        starts[target] += 1;
+    }
+    (1..=pages).for_each(|page| starts[page] += starts[page - 1]);
+    let mut sources = vec![0_u32; starts[pages] as usize];
+    for [page, target] in edges() {
+        starts[target] -= 1;
+        sources[starts[target] as usize] = page as u32;
+    }
+    let (mut ranks, half) = (vec![1.0; pages], starts.partition_point(|start| *start < starts[pages] / 2));
+    for _ in 0..rounds.parse::<u32>()? {
+        let shares = Vec::from_iter(ranks.iter().zip(&links).map(|(rank, links)| rank / f64::from(*links)));
+        let pull = |first: usize, ranks: &mut [f64]| {
+            for (rank, range) in ranks.iter_mut().zip(starts[first..].windows(2)) {
+                let sources = &sources[range[0] as usize..range[1] as usize];
+                *rank = 0.15 + 0.85 * sources.iter().map(|page| shares[*page as usize]).sum::<f64>();
+            }
+        };
+        let (low, high) = ranks.split_at_mut(half);
+        on_two_threads(|| pull(0, low), || pull(half, high));
+    }
+    let mut output = BufWriter::new(std::fs::File::create(output)?);
+    for page in (0..pages).filter(|page| links[*page] > 0 || starts[*page] < starts[page + 1]) {
+        writeln!(output, "{page}\t{}", ranks[page])?;
+    }
+    Ok(output.flush()?)
+}
