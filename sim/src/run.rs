@@ -102,7 +102,7 @@ pub fn run(seed: u64, plan: &Plan) -> Outcome {
     Outcome { hash, violations, time, polls, jobs, restarts, marks: ended.marks, events }
 }
 
-/// Runs until every job has ended and is cleaned up, or until [`BOUND`] has passed since healing.
+/// Runs until every job has ended and is cleaned up, or until its time after healing is used up.
 async fn story(cluster: &Arc<Cluster>, users: &Users, plan: &Plan, watches: &Arc<Mutex<Watches>>) {
     users.put_inputs().await;
     cluster.begin().await;
@@ -119,7 +119,9 @@ async fn story(cluster: &Arc<Cluster>, users: &Users, plan: &Plan, watches: &Arc
     lock(watches).healed();
     let healed = now();
     let rests = || users.ledger().busy == 0 && invariants::is_clean(&FinishedRun { users, cluster });
-    while now() < healed + BOUND {
+    // The ten passes of a job with steps are about as many jobs as the users submit otherwise.
+    let bound = if plan.steps { 2 * BOUND } else { BOUND };
+    while now() < healed + bound {
         // Look twice: a late put can arrive while the list is fetched, and the next sweep deletes its object.
         if rests() && users.list().await && rests() {
             record("all jobs have ended and are cleaned up");
