@@ -1,6 +1,8 @@
 //! Word weights (TF-IDF): four steps, of which two look up the result of the first.
 
-use foldhash::{HashMap, HashMapExt};
+use std::collections::HashMap;
+
+use foldhash::fast::RandomState;
 use gristmill::chain::{Chain, Pairs};
 use gristmill::{Bytes, Chunk, Format, InputId, clap};
 
@@ -50,7 +52,9 @@ pub fn build(flags: Flags, chain: &mut Chain) {
 
 /// Emits each word of a file with its share of all the file's words.
 fn shares(file: &Chunk<'_>, out: &mut Pairs<(InputId, f64)>) {
-    let (mut counts, mut all) = (HashMap::<&[u8], u32>::with_capacity(file.bytes().len().min(1 << 20) / 16), 0_u32);
+    let expected = file.bytes().len().min(1 << 20) / 16;
+    let (mut counts, mut all) =
+        (HashMap::<&[u8], u32, _>::with_capacity_and_hasher(expected, RandomState::default()), 0_u32);
     file.words(|word| {
         *counts.entry(word).or_default() += 1;
         all += 1;
