@@ -17,9 +17,13 @@
 //! # spectrum(&mut Chain::default());
 //! ```
 //!
-//! Types are checked here, and then erased: `apps` runs the functions on encoded values, `passes` sets them up for each
-//! pass that [`steps`] asks for, and `job` is the chain as callers run it. `source` has what steps read, `pairs` what they
-//! emit, `dataset` the format of their results, and `group` and `lookup` what their functions get.
+//! This module checks types, and then erases them. Its parts:
+//!
+//! - `source`, `pairs`, `group`, `lookup` and `rounds`: the types that a chain's functions use.
+//! - `dataset`: the file format of a step's result.
+//! - `apps`: the apps that run the functions on encoded values. `short_bytes` is the value type of one of them.
+//! - `passes`: picks the app and the functions for each pass of [`steps`].
+//! - `job`: the [`Job`] of a chain, which also loads the tables of lookups.
 
 #![warn(missing_docs)]
 
@@ -75,7 +79,7 @@ struct Code {
 
 /// What a step does with the pairs of its sources.
 enum Reducer {
-    /// Nothing: they are its result.
+    /// No shuffle: the mapped pairs are the result.
     None,
     Group(Reduce),
     /// Builds the job. Only folding needs a pipeline that is compiled for its type.
@@ -111,8 +115,8 @@ impl Chain {
         self.add(name, vec![source.into().untyped], Reducer::Group(reduce))
     }
 
-    /// Adds a step that combines the values of each key into one, and calls `reduce` with it. It is faster than
-    /// [`Chain::reduce`], and needs memory only for each key.
+    /// Adds a step that combines the values of each key into one, and calls `reduce` with it. It holds one value for
+    /// each key, where [`Chain::reduce`] holds all.
     ///
     /// `combine` must be associative and commutative. Sums of floats are not quite: their last digits vary from run to
     /// run. For the same bytes in each run, add integers.
@@ -134,7 +138,7 @@ impl Chain {
     /// Adds a step that calls `reduce` with each key of either source, and its values in both. One of the two groups may
     /// be empty, so this is a full join; `reduce` leaves out what an inner or a left join does not have.
     ///
-    /// Both sources are sorted. If one of them is small, [`Dataset::map_with`] is faster.
+    /// Both sources are sorted. If one of them fits in memory, [`Dataset::map_with`] joins without sorting.
     pub fn join<L: Value, R: Value, W: Show>(
         &mut self,
         name: &str,
@@ -199,8 +203,8 @@ impl Chain {
 }
 
 impl Code {
-    /// What the step reads, each with its source unless it is looked up. The order is that of the graph, in which rounds
-    /// replace the last.
+    /// The inputs and datasets that the step reads, each with its source; `None` for a dataset that is looked up. In a
+    /// repeated step the start comes last, because the driver replaces the last source in each round.
     fn reads(&self) -> impl Iterator<Item = (Origin, Option<&Untyped>)> {
         let lookups = self.sources.iter().filter_map(|source| Some((Origin::Step(source.lookup?), None)));
         let mut all = Vec::from_iter(self.sources.iter().map(|source| (source.origin, Some(source))).chain(lookups));

@@ -4,7 +4,7 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use serde::{Deserialize, Serialize};
 
-/// The input of [`App::WordChain`] whose words are counted. It has one more.
+/// The input of [`App::WordChain`] whose words are counted. Its second input gives the links.
 pub(crate) const COUNTED: &str = "in/large";
 
 /// A job's app with its flags.

@@ -119,7 +119,7 @@ async fn story(cluster: &Arc<Cluster>, users: &Users, plan: &Plan, watches: &Arc
     lock(watches).healed();
     let healed = now();
     let rests = || users.ledger().busy == 0 && invariants::is_clean(&FinishedRun { users, cluster });
-    // The ten passes of a job with steps are about as many jobs as the users submit otherwise.
+    // A job with steps adds about ten jobs to the users' nine at most, so the run gets twice the time.
     let bound = if plan.steps { 2 * BOUND } else { BOUND };
     while now() < healed + bound {
         // Look twice: a late put can arrive while the list is fetched, and the next sweep deletes its object.

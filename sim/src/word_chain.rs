@@ -1,5 +1,5 @@
-//! Test app of several steps, with each kind of pass: it folds, only maps, looks up keys, joins, compares two rounds and
-//! writes the last. `reference` computes the same with plain code.
+//! Test app whose steps need every kind of pass: fold, map only, lookup, join, comparison of rounds, and text output.
+//! `reference` computes the same result with plain code.
 
 use gristmill_engine::app::{Bytes, Chunk};
 use gristmill_engine::chain::{Chain, Pairs, Rounds};

@@ -377,8 +377,8 @@ impl User {
         Some((state, next))
     }
 
-    /// Polls a job until it has ended, and cancels it after this many polls. Returns its final state and the id of its
-    /// follow-up job.
+    /// Polls a job until it has ended, and cancels it after `cancels_after` polls. Returns its final state and the
+    /// id of its follow-up job.
     async fn await_end(&mut self, job: &str, cancels_after: Option<u64>) -> (JobState, String) {
         for round in 0_u64.. {
             self.pause(400).await;

@@ -42,7 +42,7 @@ pub(super) fn unmarked(marked: &[u8]) -> (usize, &[u8]) {
     }
 }
 
-/// Appends a pair to a part. `record` is room for it before it is escaped.
+/// Appends a pair to a part. `record` is a reused buffer for the unescaped record.
 #[inline(always)]
 pub(super) fn write(key: &[u8], value: &[u8], record: &mut Vec<u8>, part: &mut Vec<u8>) {
     record.clear();

@@ -1,5 +1,5 @@
 //! The [`Job`] of a chain, or of one of its passes. A pass that looks up keys gets the parts of that dataset among its
-//! inputs. They are loaded here, and kept from the job that does the rest (`passes`).
+//! inputs. They are loaded into a table here, and only the other inputs are mapped.
 
 use std::collections::BTreeMap;
 use std::io;

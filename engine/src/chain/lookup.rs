@@ -68,7 +68,7 @@ pub(crate) struct Table {
     /// The pairs: each key with its length before it, and then its value.
     bytes: Vec<u8>,
     entries: Vec<Entry>,
-    /// The first entry of each bucket. Their number is a power of two, or none.
+    /// The first entry of each bucket. The number of buckets is a power of two, or 0.
     buckets: Vec<u32>,
     seed: Seed,
 }

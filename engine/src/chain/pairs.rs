@@ -54,7 +54,7 @@ impl<V: Value> Emit<V> for Pairs<'_, V> {
 /// [`Pairs`] without their type.
 pub(super) struct Out<'o> {
     pub(super) sink: &'o mut dyn Sink,
-    /// Room to encode a value.
+    /// Reused buffer for encoding a value.
     pub(super) buffer: &'o mut Vec<u8>,
 }
 
@@ -167,7 +167,7 @@ pub(super) enum Writer {
 }
 
 impl Writer {
-    /// Writes the pairs that `emit` emits. `chunk` is what it maps, unless it reduces.
+    /// Calls `emit` and writes its pairs to `output`. `chunk` locates bad records of a map; `None` in a reduce.
     #[inline]
     pub(super) fn write(self, output: &mut Output<'_>, chunk: Option<&Chunk<'_>>, emit: impl FnOnce(Out<'_>)) {
         let [mut buffer, mut record] = [0, 1].map(|_| output.buffers.pop().unwrap_or_default());
@@ -181,7 +181,7 @@ struct Written<'w, 'o> {
     writer: Writer,
     output: &'w mut Output<'o>,
     chunk: Option<&'w Chunk<'w>>,
-    /// Room for a record before it is escaped.
+    /// Reused buffer for the unescaped record.
     record: &'w mut Vec<u8>,
 }
 

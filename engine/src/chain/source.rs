@@ -13,7 +13,7 @@ use crate::app::{Chunk, Value};
 pub struct Input(pub(super) usize);
 
 impl Input {
-    /// The pairs that `map` emits for the chunks of this input. See [`App::map`](crate::app::App::map), which fits here.
+    /// The pairs that `map` emits for the chunks of this input. It may call [`App::map`](crate::app::App::map).
     pub fn map<V: Value>(self, map: impl Fn(&Chunk<'_>, &mut Pairs<'_, V>) + Send + Sync + 'static) -> Source<V> {
         Source::new(Origin::Input(self.0), Some(Arc::new(move |chunk, _, out| map(chunk, &mut out.typed()))), None)
     }
@@ -96,6 +96,6 @@ pub(super) struct Untyped {
     pub(super) map: Option<Map>,
     /// The step in whose result `map` looks up keys.
     pub(super) lookup: Option<usize>,
-    /// Checks its values, which are those that `map` emits if there is one.
+    /// Checks the encoding of the values that reach the step, after `map`.
     pub(super) is_valid: IsValid,
 }

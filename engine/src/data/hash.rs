@@ -19,7 +19,7 @@ impl Seed {
         Self::of(std::hash::BuildHasher::hash_one(&std::collections::hash_map::RandomState::new(), ()))
     }
 
-    /// The seed for a number. The hashes of different seeds are independent.
+    /// Derives a seed from a number, the same in every process.
     pub(crate) fn of(number: u64) -> Self {
         let a = fold(number ^ Self::STABLE.0, Self::STABLE.1);
         Self(a | 1, fold(a, number ^ Self::STABLE.1) | 1)

@@ -33,8 +33,9 @@ pub struct Output<'o> {
     pub(crate) tally: Tally,
     /// An error that fails the job once the reducer has returned.
     pub(crate) failed: Option<Error>,
-    /// Room for the reducers of chains: buffers that are kept from key to key, and a disk for what does not fit them.
+    /// Buffers that the reducers of chains reuse from key to key.
     pub(crate) buffers: Vec<Vec<u8>>,
+    /// Takes the values of a key that exceed those buffers.
     pub(crate) scratch: &'o dyn Scratch,
 }
 

@@ -1,8 +1,8 @@
 //! Runs the steps of a graph as passes, one after the other. It decides which passes there are, when a repeated step
 //! ends, and when a dataset is no longer needed. An [`Executor`] does the rest, so the passes are the same everywhere.
 //!
-//! A step with one source, or with a second that is only looked up, is one pass. A step with several maps each of them into a dataset, and joins these in another
-//! pass. A repeated step maps all sources but the last only once.
+//! A step with one source is one pass, also if it looks up keys in a second. A join maps each source into a dataset, and
+//! joins these in another pass. A repeated join maps all sources but the last only once.
 
 use std::collections::BTreeMap;
 

@@ -53,7 +53,7 @@ pub struct Source {
     pub name: String,
     /// Whether its records go through a map function.
     pub maps: bool,
-    /// Whether it is held in memory, for the map function of the step's other source to look up keys in.
+    /// Whether it is the small side of a broadcast join: loaded into memory instead of being mapped.
     #[serde(default)]
     pub is_lookup: bool,
 }

@@ -47,8 +47,8 @@ fn side(side: u8) -> impl Fn(&Chunk<'_>, &mut Pairs<'_, Bytes>) + Send + Sync {
     }
 }
 
-/// The pairs of the lines that begin with `L` and with `R`. Nine steps lie between the two, so that the folder of the
-/// second sorts before that of the first.
+/// The pairs of the lines that begin with `L` and with `R`. Their folders are `2` and `10`, so a join
+/// reads the right side first.
 fn sides(chain: &mut Chain) -> (Dataset<Bytes>, Dataset<Bytes>) {
     let input = chain.input("in");
     let copy =

@@ -47,7 +47,7 @@ fn graph() -> Option<Graph> {
 }
 
 impl User {
-    /// Runs a job with steps, until it ends or one of its passes is given up.
+    /// Runs a job with steps, pass by pass. Stops at the first pass that is not accepted or does not complete.
     pub(super) async fn job_with_steps(&mut self) {
         let graph = graph().expect("the app has steps");
         let linked = ["in/small", "in/small", "in/skewed", "in/void"][self.roll(4) as usize];
