@@ -32,6 +32,27 @@ fn report(f: &Folder, code: &str, arguments: &str) -> Value {
     serde_json::from_str(&result(f, code, &format!("{arguments} -o out --overwrite --json"))).unwrap()
 }
 
+/// One key has a third of the values, and `reduce` is slower than the engine.
+#[test]
+fn a_skewed_join_of_ten_times_the_size_takes_no_more_memory() {
+    let f = Folder::new();
+    f.file("few", "0 a\n");
+    let code = format!(
+        "import time\ninputs = ['few', 'many']\n{SPLIT}\
+        def join(key, few, many):\n    time.sleep(0.0005)\n    return sum(len(a + b) for b in many for a in few) or None\n\
+        steps = [step(map=split, reduce=join)]"
+    );
+    let peak = |lines: u64| {
+        let line = |n: u64| format!("{} {}\n", if n.is_multiple_of(3) { 0 } else { n }, "x".repeat(19_999));
+        f.file("many", String::from_iter((0..lines).map(line)));
+        let report = report(&f, &code, "--input few=few --input many=many --memory 16MiB --threads 2");
+        assert!(f.out("cat out").starts_with(&format!("0\t{}\n", lines / 3 * 20_000)));
+        report["peak_memory"].as_u64().unwrap() >> 20
+    };
+    let (small, large) = (peak(600), peak(6000));
+    assert!(large < small + 32, "{small} MiB, then {large} MiB");
+}
+
 #[test]
 fn keys_and_values_keep_their_types_from_step_to_step() {
     let f = Folder::new();

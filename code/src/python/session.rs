@@ -199,9 +199,9 @@ impl<'t> Task<'t> {
         interpreter.process.take_lines().for_each(|line| self.observer.log(&self.name, &line));
         if let Ok(given) = stepped {
             self.sent += given;
-            if self.sent == self.feeder.frames.len() {
-                self.feeder.frames.clear();
-                self.sent = 0;
+            // With a slow interpreter some frames always wait. Moving them costs no more than sending the others did.
+            if 2 * self.sent >= self.feeder.frames.len() {
+                self.feeder.frames.drain(..std::mem::take(&mut self.sent));
             }
         }
         let mut inbox = std::mem::take(&mut interpreter.inbox);

@@ -9,6 +9,8 @@ use std::marker::PhantomData;
 use std::mem::MaybeUninit;
 use std::ops::{Deref, DerefMut};
 
+use super::prefetch::LINE;
+
 const HUGE: usize = 2 << 20;
 
 enum Ground {
@@ -34,18 +36,21 @@ unsafe impl<T: Sync> Sync for Pages<T> {}
 impl<T> Pages<T> {
     /// Allocates `len` values. Aborts the process if memory is exhausted, as any failed allocation does.
     pub(crate) fn zeroed(len: usize) -> Self {
-        const { assert!(align_of::<T>() <= 64, "huge pages are aligned, small ones to 64 bytes") };
-        let layout = Layout::from_size_align((len * size_of::<T>()).max(64), 64).unwrap_or(Layout::new::<u64>());
-        if layout.size() < HUGE || cfg!(miri) {
+        const { assert!(align_of::<T>() <= LINE, "huge pages are aligned, small ones to a cache line") };
+        // Aligned by hand: glibc 2.36 does not reuse freed blocks for requests with such an alignment, so the heap would grow
+        // with each spill.
+        let layout = Layout::from_size_align(len * size_of::<T>() + LINE, 1).unwrap_or(Layout::new::<[u8; LINE]>());
+        if layout.size() < HUGE + LINE || cfg!(miri) {
             // SAFETY: the size is not zero.
-            let start = unsafe { alloc_zeroed(layout) };
-            if start.is_null() {
+            let block = unsafe { alloc_zeroed(layout) };
+            if block.is_null() {
                 handle_alloc_error(layout);
             }
-            return Self { start: start.cast(), len, ground: Ground::Allocated(start, layout), owns: PhantomData };
+            let start = block.wrapping_add(block.addr().wrapping_neg() % LINE);
+            return Self { start: start.cast(), len, ground: Ground::Allocated(block, layout), owns: PhantomData };
         }
         // One page more than needed, so that the start can be moved to a boundary of huge pages.
-        let Ok(mut map) = memmap2::MmapOptions::new().len(layout.size() + HUGE).map_anon() else {
+        let Ok(mut map) = memmap2::MmapOptions::new().len(layout.size() - LINE + HUGE).map_anon() else {
             handle_alloc_error(layout)
         };
         // If the kernel ignores the advice, only speed suffers.
