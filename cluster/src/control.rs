@@ -42,6 +42,8 @@
 //! 8. The master asks to retire an ended job ([`master::Effect::Retire`]): its history is written to the store, and the
 //!    files of its attempts are deleted. `ArchiveJob` then replaces the job by a row of at most 200 bytes.
 //!
+//! A job with steps takes steps 2 to 8 once for each of its passes: see [`passes`].
+//!
 //! # How `node/` uses this module
 //!
 //! `node/` wraps [`state::State`] as the log's state machine. For each entry, call [`state::State::apply`] and encode
@@ -67,6 +69,7 @@ pub mod job;
 mod jobs;
 pub mod limits;
 pub mod master;
+pub mod passes;
 pub mod pools;
 mod record;
 pub mod rights;

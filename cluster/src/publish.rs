@@ -37,7 +37,7 @@ pub struct Decision {
     pub files: Vec<(String, Content)>,
     /// Other files of the output that are objects already: those that the tasks of a cluster left.
     pub copies: Vec<(String, Source)>,
-    /// Content of `_SUCCESS`. Its `job` must be the job of this decision.
+    /// Content of `_SUCCESS`. Its `job` must be set, to a job that publishes this output only by this decision.
     pub manifest: Manifest,
 }
 
@@ -253,7 +253,7 @@ pub async fn publish_stepwise<S: Store>(
 fn check(decision: &Decision) -> Result<(), Error> {
     let Decision { manifest, parts, job, .. } = decision;
     let some = !parts.is_empty() || manifest.segments;
-    if manifest.parts.len() == parts.len() && some && manifest.job.as_ref() == Some(job) {
+    if manifest.parts.len() == parts.len() && some && manifest.job.is_some() {
         return Ok(());
     }
     Err(Error::new(Kind::Corrupt, format!("the manifest of job {job} does not match its parts; report this as a bug")))
@@ -267,7 +267,7 @@ async fn is_published<S: Store>(store: &S, decision: &Decision) -> Result<bool, 
         bytes => bytes?,
     };
     match Manifest::from_bytes(&bytes) {
-        Ok(manifest) if manifest.job.as_ref() == Some(&decision.job) => Ok(true),
+        Ok(manifest) if manifest.job == decision.manifest.job => Ok(true),
         // An empty `_SUCCESS` may be this job's, still being copied by Azure: publish again.
         _ if bytes.is_empty() && has_begun(store, decision).await? => Ok(false),
         _ if decision.overwrite => Ok(false),

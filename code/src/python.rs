@@ -177,9 +177,12 @@ impl Runner for Functions {
         let name = &self.file.installation.name;
         match (&self.file.load(folder, context)?.graph, &self.pass) {
             (Some(_), None) => Err(Error::Usage(format!(
-                "{name} has steps, which only `run python` and `submit python` can start; write them as steps = \
-                 [step(…), …] in that file itself"
+                "{name} has steps that were not found when it was submitted or pushed; write them as steps = \
+                 [step(…), …] in that file itself, and use `submit` or `app push`"
             ))),
+            (Some(graph), Some(pass)) if pass.graph.is_some_and(|sum| sum != graph.checksum()) => Err(Error::Usage(
+                format!("{name} has other steps here than where it was submitted or pushed; make them the same"),
+            )),
             (None, Some(_)) => Err(Error::Usage(format!("{name} has no steps"))),
             _ => Ok(()),
         }

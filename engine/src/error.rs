@@ -127,6 +127,23 @@ pub enum Error {
     Interrupted,
 }
 
+impl Error {
+    /// The same error in a job that cannot skip bad records, without the advice to do so.
+    pub fn without_skipping(self) -> Self {
+        let Self::BadRecord { name, offset, reason, excerpt } = self else { return self };
+        let place = format!(" at a bad record in {name} at byte {offset}");
+        let what = format!("{reason}; it begins with '{excerpt}'");
+        Self::Code(Box::new(CodeFailed {
+            task: "map".into(),
+            attempts: 1,
+            place,
+            what,
+            words: Vec::new(),
+            again: None,
+        }))
+    }
+}
+
 /// User code failed in every allowed attempt at a task.
 #[derive(Debug, thiserror::Error)]
 #[error(

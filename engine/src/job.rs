@@ -10,7 +10,7 @@ use crate::error::Error;
 use crate::local;
 pub use crate::options::*;
 use crate::scratch::Scratch;
-use crate::steps::Steps;
+use crate::steps::{Graph, Steps};
 use crate::task::{self, MapOutput, MapTask, Object, Objects, PartOutput, ReduceTask, TaskPlan};
 
 /// A job over an app of any type.
@@ -40,6 +40,11 @@ pub trait Job: Send + Sync {
     /// Fails if the code cannot be loaded, or its steps have a mistake.
     fn steps(&self, _: &Options, _: &Context<'_>) -> Result<Option<Steps>, Error> {
         Ok(None)
+    }
+
+    /// The graph of [`Job::steps`], if it is known without running user code.
+    fn graph(&self) -> Option<Graph> {
+        None
     }
 
     /// Maximum number of attempts per task, if the job sets it.

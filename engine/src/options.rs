@@ -12,7 +12,7 @@ use crate::data::heavy::HeavyKey;
 use crate::data::output::PartSummary;
 use crate::data::words::Isa;
 use crate::exec::Exec;
-use crate::steps::StepReport;
+use crate::steps::{Graph, Progress, StepReport};
 
 /// Maximum number of parts of an output.
 pub const MAX_PARTS: u32 = 10_000;
@@ -134,6 +134,10 @@ pub trait Observer: Sync {
     /// A pass of a job with steps begins. `label` names its step and round. Its phases follow.
     fn step(&self, label: &str) {
         let _ = label;
+    }
+    /// A job with steps begins, or one of its passes has ended.
+    fn steps(&self, graph: &Graph, progress: &Progress) {
+        let _ = (graph, progress);
     }
     /// A phase begins. It has about `total` units of work: bytes of input, or groups of keys.
     fn phase(&self, phase: Phase, total: u64) {

@@ -1,22 +1,22 @@
 //! Jobs of several steps. A [`Graph`] says what each step reads, and whether it is repeated.
 //!
-//! `driver` turns steps into passes ([`Pass`]) and runs them one after the other. A pass is an ordinary [`Job`], so it
+//! [`Progress`] turns steps into passes ([`Pass`]), which run one after the other. A pass is an ordinary [`Job`], so it
 //! runs on one machine (`local`) or on a cluster, with their retries and limits. Its output is a dataset: a folder of
 //! parts that only later passes read. `records` is the format of datasets that are not text. `flags` has the flags that
 //! apps with steps share.
 
 #![warn(missing_docs)]
 
-mod driver;
 pub mod flags;
 mod graph;
 pub mod local;
+mod progress;
 pub mod records;
 
 use serde::{Deserialize, Serialize};
 
-pub use driver::{Call, Executor, Outcome, StepReport, Summary, drive};
 pub use graph::{Graph, MAX_ROUNDS, MAX_SOURCES, MAX_STEPS, NamedInput, Repeat, Source, Step, Until};
+pub use progress::{Call, Outcome, Progress, StepReport};
 
 use crate::job::Job;
 
@@ -49,6 +49,9 @@ pub struct Pass {
     pub reads: Vec<String>,
     /// What its output is.
     pub writes: Writes,
+    /// [`Graph::checksum`] of the job's steps, by which a worker notices that the code has other steps there.
+    #[serde(default)]
+    pub graph: Option<u32>,
 }
 
 /// The part of a step that a pass does.

@@ -96,6 +96,14 @@ spec:
                 maxLength: 64
                 pattern: ^(lines|nul|whole|jsonl?|csv(:.+)?|xml:.+|fixed:[1-9][0-9]{0,9}|delimiter:.+)$
                 type: string
+              inputNames:
+                description: For an app with steps that has several inputs, the name of the input that each of `inputs` belongs to.
+                items:
+                  maxLength: 64
+                  minLength: 1
+                  type: string
+                maxItems: 1000
+                type: array
               inputs:
                 description: |-
                   Names or globs of objects in the cluster's store. A name that ends in '/' selects all objects below it, except those with a
@@ -216,7 +224,8 @@ spec:
                 has(self.requires) == has(oldSelf.requires) && (!has(self.requires) || self.requires ==
                 oldSelf.requires) && has(self.labels) == has(oldSelf.labels) && (!has(self.labels) ||
                 self.labels == oldSelf.labels) && has(self.noBackups) == has(oldSelf.noBackups) &&
-                (!has(self.noBackups) || self.noBackups == oldSelf.noBackups)
+                (!has(self.noBackups) || self.noBackups == oldSelf.noBackups) && has(self.inputNames) ==
+                has(oldSelf.inputNames) && (!has(self.inputNames) || self.inputNames == oldSelf.inputNames)
             - fieldPath: .output
               message: the output lies in one of the inputs; choose another folder
               rule: "!self.inputs.exists(input, self.output == input || self.output + '/' == input || self.output.startsWith(input + '/') || (input.endsWith('/') && self.output.startsWith(input)))"

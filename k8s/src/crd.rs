@@ -95,6 +95,8 @@ impl Resource for MapReduceJob {
 pub struct MapReduceJobSpec {
     pub app: AppSpec,
     pub inputs: Vec<String>,
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub input_names: Vec<String>,
     pub output: String,
     #[serde(skip_serializing_if = "Option::is_none")]
     pub reducers: Option<i32>,

@@ -142,6 +142,9 @@ struct Campaign {
     /// Give each run three masters, eight workers and 20 simulated seconds
     #[arg(long)]
     large: bool,
+    /// Skip the seeds that have no job with steps: three of four
+    #[arg(long)]
+    steps: bool,
     /// Concurrent runs
     #[arg(long, value_name = "N", default_value_t = std::thread::available_parallelism().map_or(1, usize::from))]
     threads: usize,
@@ -224,6 +227,9 @@ fn campaign(of: &Campaign) -> Result<ExitCode, String> {
                 return Ok(());
             }
             let (mut case, begun) = (Case::of(seed, of.swarm, of.large), cpu_time());
+            if of.steps && !case.plan.steps {
+                continue;
+            }
             let outcome = case.run();
             let mut progress = progress.lock().map_err(|e| e.to_string())?;
             progress.next = progress.next.max(seed + 1);

@@ -12,7 +12,7 @@ use serde::{Deserialize, Serialize};
 pub(crate) use crate::runtime::sometimes;
 
 /// All marks except the engine's fault points, which are their own marks.
-const MARKS: [&str; 49] = [
+const MARKS: [&str; 50] = [
     "the leader changes",
     "leadership is transferred",
     "a worker is fenced",
@@ -32,6 +32,7 @@ const MARKS: [&str; 49] = [
     "a job is retried",
     "a follow-up job starts",
     "a job with steps completes",
+    "a job with steps is cancelled",
     "a job reduces another job's segments",
     "bad records are skipped",
     "a job has too many bad records",

@@ -190,7 +190,7 @@ pub struct Plan {
     /// Whether users submit jobs that want the output name of a running job.
     #[serde(default)]
     pub rivals: bool,
-    /// Whether the first user begins with a job of several steps.
+    /// Whether the first job of the first user has steps.
     #[serde(default)]
     pub steps: bool,
     /// Length of the period in which faults start, in milliseconds.

@@ -2,13 +2,12 @@
 //! job or asks a master that does not lead. All answers are recorded in the [`Ledger`].
 //!
 //! Users behave like the command line: a submission has a key and is repeated until its outcome is known. `session` has
-//! their logins, `steps` their jobs of several steps. `administrator` revokes and restores their access meanwhile.
+//! their logins. `administrator` revokes and restores their access meanwhile.
 
 mod access;
 mod administrator;
 mod refusal;
 mod session;
-mod steps;
 mod submission;
 
 use std::collections::{BTreeMap, BTreeSet};
@@ -28,6 +27,7 @@ use crate::count_without;
 use crate::marks::sometimes;
 use crate::plan::Plan;
 use crate::random::{Stream, below, stream};
+use crate::reference::App;
 use crate::runtime::{NodeId, OUTSIDE, SimRuntime, now, record, spawn_on};
 use crate::world::World;
 use session::{Failed, MasterCall, Pass};
@@ -206,9 +206,6 @@ impl Users {
                 let mut user = User::new(&users, user_name(user), random);
                 while !users.ledger().is_open {
                     SimRuntime::sleep(POLL_INTERVAL).await;
-                }
-                if users.steps && user.name == user_name(0) {
-                    user.job_with_steps().await;
                 }
                 for n in 0..jobs {
                     user.pause(u64::from(2 * time_ms) / (u64::from(jobs) + 1)).await;
@@ -410,7 +407,10 @@ impl User {
         if self.pass.is_some() && self.roll(3) == 0 {
             self.log_out().await;
         }
-        let submission = Submission::of(&mut self.random, &self.name, n);
+        let mut submission = Submission::of(&mut self.random, &self.name, n);
+        if self.users.steps && n == 0 && self.name == user_name(0) {
+            submission = submission.with_steps(&mut self.random);
+        }
         let key = format!("key{n}");
         let submit = {
             let request = api::SubmitRequest { key: key.clone(), spec: Some(submission.spec()) };
@@ -479,12 +479,16 @@ impl User {
     /// Waits for the end of a job and of its follow-up jobs. Returns the final state of the last one.
     async fn follow(&mut self, mut job: String, mut submission: Submission) -> (JobState, String, Submission) {
         loop {
-            let cancels_after = (self.roll(5) == 0).then(|| self.roll(6));
+            // The passes of a job with steps take about ten times as long.
+            let polls = if submission.app == App::WordChain { 60 } else { 6 };
+            let cancels_after = (self.roll(5) == 0).then(|| self.roll(polls));
             let (state, next) = self.await_end(&job, cancels_after).await;
             match state {
                 JobState::Completed if submission.phases == Phases::Reduce => {
                     sometimes("a job reduces another job's segments")
                 }
+                JobState::Completed if submission.app == App::WordChain => sometimes("a job with steps completes"),
+                JobState::Cancelled if submission.app == App::WordChain => sometimes("a job with steps is cancelled"),
                 JobState::Completed if submission.skip > 0 => sometimes("bad records are skipped"),
                 JobState::Cancelled => sometimes("a job is cancelled"),
                 JobState::Failed => sometimes("a job fails"),

@@ -26,6 +26,7 @@ mod pool;
 mod report;
 mod result;
 mod shell;
+mod steps;
 mod submit;
 mod table;
 

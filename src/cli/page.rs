@@ -10,7 +10,9 @@ use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::thread::{self, ThreadId};
 use std::time::Duration;
 
+use gristmill_cluster::control::passes;
 use gristmill_engine::job::{Phase, Report};
+use gristmill_engine::steps::{Graph, Progress};
 use gristmill_proto::v1 as api;
 use gristmill_proto::v1::job_event::Kind;
 use tokio::runtime::Runtime;
@@ -45,11 +47,18 @@ struct Inner {
     /// Bytes of input that were known before the job, and bytes that mappers have received.
     known_bytes: u64,
     mapped_bytes: u64,
+    steps: Vec<api::StepStatus>,
 }
 
 impl Pieces {
     fn lock(&self) -> MutexGuard<'_, Inner> {
         self.0.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+
+    /// A pass begins, whose input is counted anew, or the job has ended.
+    pub(crate) fn steps(&self, graph: &Graph, progress: &Progress) {
+        let mut inner = self.lock();
+        (inner.steps, inner.mapped_bytes) = (passes::statuses(graph, progress), 0);
     }
 
     pub(crate) fn phase(&self, phase: Phase, total: u64) {
@@ -127,8 +136,9 @@ impl JobPage {
     fn status(&self) -> api::JobStatus {
         let app = Some(api::App { name: self.app.clone(), ..Default::default() });
         let spec = Some(api::JobSpec { app, ..Default::default() });
-        let begun =
-            api::JobStatus { spec, submitted_ms: self.begun_ms, started_ms: self.begun_ms, ..Default::default() };
+        let steps = self.watch.pieces.iter().flat_map(|pieces| pieces.lock().steps.clone()).collect();
+        let (submitted_ms, started_ms) = (self.begun_ms, self.begun_ms);
+        let begun = api::JobStatus { spec, submitted_ms, started_ms, steps, ..Default::default() };
         let Some((phase, done, total)) = self.watch.reached() else {
             let notices = vec![self.watch.preparation()];
             return api::JobStatus { state: api::JobState::Queued.into(), notices, ..begun };

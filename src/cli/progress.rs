@@ -55,6 +55,11 @@ impl Observer for Watch {
         *lock(&self.so_far) = SoFar::default();
     }
 
+    #[cfg(feature = "ui")]
+    fn steps(&self, graph: &gristmill_engine::steps::Graph, progress: &gristmill_engine::steps::Progress) {
+        self.pieces.iter().for_each(|pieces| pieces.steps(graph, progress));
+    }
+
     fn phase(&self, phase: Phase, total: u64) {
         let mut begun = lock(&self.begun);
         self.total.store(total, Ordering::Relaxed);

@@ -117,3 +117,20 @@ fn the_page_does_not_count_input_as_done_while_it_is_mapped() {
     run.signal(Signal::INT);
     run.ended();
 }
+
+#[test]
+fn the_page_shows_the_steps_of_a_job() {
+    let f = folder();
+    let steps = "steps = [step(name='first', map=lambda _, line: [(line, 1)]), step(name='endless', map=map)]";
+    f.file("map.py", format!("{ENDLESS_MAP}\n{steps}\ndel map"));
+    let mut run = Process::start(&f, "run", "run python map.py in.txt -o out --ui --temp-dir .");
+    run.says("in map");
+    let said = run.said();
+    let at = said.split("http://").nth(1).and_then(|rest| rest.split('/').next()).unwrap();
+    let (_, page) = http(at, "GET", "/", "", "");
+    for part in ["<g class=\"done\"><title>first", "<g class=\"running\"><title>endless", "<canvas"] {
+        assert!(page.contains(part), "{part}: {page}");
+    }
+    run.signal(Signal::INT);
+    run.ended();
+}

@@ -5,13 +5,15 @@
 //! this build does not understand. Skipping it would silently make this node differ from the other masters, so it
 //! returns [`Halt`], after which the node must exit.
 //!
-//! Submission is in `submit`, the ends of jobs in `end`, workers in `workers`, tasks in `tasks`, users in `access`,
-//! their sessions in `sessions`, pools of workers in `pools`, and the audit log in `audit`. `restored` is not a
-//! command: it turns a backup's state into the initial state of a new cluster, before there is a log.
+//! Submission is in `submit`, the passes of jobs with steps in `passes`, the ends of jobs in `end`, workers in
+//! `workers`, tasks in `tasks`, users in `access`, their sessions in `sessions`, pools of workers in `pools`, and the
+//! audit log in `audit`. `restored` is not a command: it turns a backup's state into the initial state of a new cluster,
+//! before there is a log.
 
 mod access;
 mod audit;
 mod end;
+mod passes;
 mod pools;
 mod restored;
 mod sessions;
@@ -145,6 +147,7 @@ impl State {
             Action::SubmitJob(submit) => self.submit(step, submit),
             Action::RetryJob(retry) => self.retry(step, &retry),
             Action::PlanJob(plan) => self.jobs.plan(step, plan),
+            Action::StartPass(start) => self.jobs.start_pass(step, start),
             Action::CancelJob(cancel) => self.jobs.cancel(step, cancel),
             Action::JobPublished(published) => self.jobs.published(step, published.job),
             Action::FailJob(fail) => self.jobs.fail(step, fail),
@@ -187,6 +190,15 @@ impl State {
         }
         self.level = level;
         ACCEPTED
+    }
+}
+
+/// The feature level that a node needs to apply a command.
+pub(crate) fn level(action: &Action) -> u32 {
+    match action {
+        Action::StartPass(_) => limits::STEPS_LEVEL,
+        Action::SubmitJob(wire::SubmitJob { spec: Some(spec), .. }) => super::spec::level(spec),
+        _ => 1,
     }
 }
 

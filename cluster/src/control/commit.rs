@@ -56,6 +56,11 @@ pub fn plan(cluster: u64, job: u64, plan: &Digest) -> String {
     format!("{}plan-{:032x}", scratch(cluster, job), u128::from_be_bytes(*plan))
 }
 
+/// Folder of the datasets of a job with steps, after it has begun anew `restarts` times.
+pub fn datasets(cluster: u64, job: u64, restarts: u32) -> String {
+    format!("{}datasets/{restarts}", scratch(cluster, job))
+}
+
 /// Name of the key boundaries that a survey found.
 pub fn survey(cluster: u64, job: u64, attempt: AttemptId) -> String {
     format!("{}survey.{}-{}", scratch(cluster, job), attempt.term, attempt.counter)
@@ -139,6 +144,8 @@ fn file_digest(result: &super::task::Result) -> Digest {
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Publication {
     pub job: u64,
+    /// The job that the manifest names: `job`, or its parent.
+    pub owner: u64,
     pub output: String,
     /// Whether to replace an existing output of that name.
     pub overwrite: bool,
@@ -190,6 +197,7 @@ impl Publication {
         let results = (0..).zip(tasks).filter_map(|(partition, task)| Some((partition, task.result.as_deref()?)));
         (job.state == JobState::Committing).then(|| Self {
             job: job.id,
+            owner: job.parent().unwrap_or(job.id),
             output: super::spec::output(&job.spec).to_string(),
             overwrite: job.spec.overwrite,
             app: job.spec.app.as_ref().map(|app| app.name.clone()).unwrap_or_default(),

@@ -48,7 +48,7 @@ pub fn events(cluster: u64, job: &Job, from_ms: u64) -> Vec<JobEvent> {
         events.extend(new.flat_map(|result| done_events(stage, partition, result)));
     }
     let new = job.incidents.iter().filter(|incident| is_new(incident.given_ms, incident.at_ms));
-    events.extend(new.flat_map(|incident| incident_events(incident)));
+    events.extend(new.flat_map(|incident| incident_events(cluster, incident)));
     if job.decided_ms > 0 {
         events.push(event(job.decided_ms, Kind::Committed, "committed"));
     }
@@ -104,7 +104,7 @@ fn done_events(stage: Stage, partition: u32, result: &TaskResult) -> impl Iterat
     assigned(stage, partition, result.attempt, &result.info).into_iter().chain([done])
 }
 
-fn incident_events(incident: &wire::Incident) -> impl Iterator<Item = JobEvent> + use<> {
+fn incident_events(cluster: u64, incident: &wire::Incident) -> impl Iterator<Item = JobEvent> + use<> {
     let wire::Incident { at_ms, given_ms, backup, partition, .. } = *incident;
     let info = AttemptInfo { worker: incident.worker.as_str().into(), given_ms, ended_ms: at_ms, backup };
     let attempt = incident.attempt.map(AttemptId::from);
@@ -120,13 +120,15 @@ fn incident_events(incident: &wire::Incident) -> impl Iterator<Item = JobEvent> 
         Incident::Epoch => (Kind::Epoch, format!("{task} produced different output than before: reducers start again")),
         Incident::WorkerLost => (Kind::WorkerLost, format!("worker lost; its finished map tasks: {}", incident.tasks)),
         Incident::WorkerLeaves => (Kind::WorkerLeaves, "worker leaves".into()),
+        Incident::Pass => (Kind::Pass, incident.detail.clone()),
         Incident::Unspecified => (Kind::Unspecified, "an event of a later release".into()),
     };
     // For incidents about segments and epochs, the start of the attempt is reported with its `Done` event.
     let begins = matches!(kind, Kind::Failed | Kind::Stopped | Kind::Gone);
     let assigned_event =
         attempt.filter(|_| begins).and_then(|attempt| assigned(incident.stage(), partition, attempt, &info));
-    let event = JobEvent { time_ms: at_ms, kind: kind.into(), what, detail: incident.detail.clone(), ..about };
+    let detail = if kind == Kind::Pass { job_name(cluster, incident.pass) } else { incident.detail.clone() };
+    let event = JobEvent { time_ms: at_ms, kind: kind.into(), what, detail, ..about };
     assigned_event.into_iter().chain([event])
 }
 

@@ -56,6 +56,10 @@ pub struct Job {
     pub incidents: Vector<Arc<wire::Incident>>,
     /// Number of older incidents that were dropped.
     pub incidents_left_out: u64,
+    /// The passes of a job with steps, which has no tasks of its own.
+    pub passes: Option<Arc<wire::Passes>>,
+    /// Set if the job is a pass of another.
+    pub pass: Option<Arc<wire::Pass>>,
     /// Number of maps that have never finished. Computed from `maps`.
     pub(super) maps_undone: u32,
     /// Number of maps without output: never finished, or output lost. Computed from `maps`.
@@ -71,6 +75,8 @@ impl Job {
         Self {
             id,
             principal,
+            passes: super::spec::steps(&spec).map(|_| Arc::default()),
+            pass: None,
             spec,
             state: JobState::Queued,
             submitted_ms: now_ms,
@@ -119,7 +125,7 @@ impl Job {
 
     /// Whether results of tasks can still change the job.
     pub fn is_open(&self) -> bool {
-        matches!(self.state, JobState::Mapping | JobState::Shuffling | JobState::Reducing)
+        self.passes.is_none() && matches!(self.state, JobState::Mapping | JobState::Shuffling | JobState::Reducing)
     }
 
     /// Whether the job is in a final state.
@@ -258,12 +264,17 @@ impl Job {
 
     /// The status for clients. It lacks the running tasks, which only the leader knows.
     pub fn status(&self, cluster: u64) -> JobStatus {
+        self.status_during(cluster, None)
+    }
+
+    /// Like [`Job::status`]. `pass` is the status of the job's running pass, if it has one.
+    pub(super) fn status_during(&self, cluster: u64, pass: Option<JobStatus>) -> JobStatus {
         let name = |job: u64| if job == 0 { String::new() } else { job_name(cluster, job) };
         let half = self.phase() == Phase::Map;
         let last = if self.ends_with_maps() { &self.maps } else { &self.reduces };
         let results = || last.iter().filter_map(|task| task.result.as_ref());
         let bytes = |r: &Arc<super::task::Result>| if half { r.done.length } else { r.done.output_bytes };
-        JobStatus {
+        let own = JobStatus {
             id: name(self.id),
             spec: Some(JobSpec::clone(&self.spec)),
             state: self.state.into(),
@@ -284,7 +295,10 @@ impl Job {
             shuffle_ppm: counts(&self.reduces, false).progress_ppm,
             notices: Vec::new(),
             heaviest: self.heaviest.to_vec(),
-        }
+            parent: name(self.parent().unwrap_or(0)),
+            ..JobStatus::default()
+        };
+        self.with_steps(cluster, own, pass)
     }
 }
 

@@ -7,7 +7,7 @@ use gristmill_proto::internal::v1 as wire;
 use imbl::{OrdMap, OrdSet};
 
 use super::ids::Digest;
-use super::job::Job;
+use super::job::{Job, JobState};
 use super::{limits, spec};
 
 /// All jobs of the cluster.
@@ -47,19 +47,23 @@ impl Jobs {
         above.next().or_else(below).map(|(name, job)| (name.as_ref(), *job))
     }
 
-    /// Adds an unfinished job to its user's count, and claims its output and the outputs of the jobs after it in the
-    /// chain.
+    /// Adds an unfinished job to its user's count, unless it is a pass, and makes its [`claims`].
     pub(super) fn enter(&mut self, job: &Job) {
-        for spec in spec::chain(&job.spec) {
-            self.outputs.insert(spec::output(spec).into(), job.id);
+        for output in claims(job) {
+            self.outputs.insert(output.into(), job.id);
         }
-        *self.live_of_user.entry(job.principal.clone()).or_default() += 1;
+        if job.pass.is_none() {
+            *self.live_of_user.entry(job.principal.clone()).or_default() += 1;
+        }
     }
 
     /// Reverses `enter` when a job ends.
     pub(super) fn leave(&mut self, job: &Job) {
-        for spec in spec::chain(&job.spec) {
-            self.outputs.remove(spec::output(spec));
+        for output in claims(job) {
+            self.outputs.remove(output);
+        }
+        if job.pass.is_some() {
+            return;
         }
         match self.live_of(&job.principal).checked_sub(1).filter(|left| *left > 0) {
             Some(left) => self.live_of_user.insert(job.principal.clone(), left),
@@ -69,8 +73,25 @@ impl Jobs {
 
     /// Claims the output of a completed job, until the job is archived.
     pub(super) fn hold_output(&mut self, job: &Job) {
-        self.outputs.insert(spec::output(&job.spec).into(), job.id);
+        self.outputs.extend(claims(job).take(1).map(|output| (Arc::<str>::from(output), job.id)));
     }
+
+    /// Removes a job with all that it holds.
+    pub(super) fn remove(&mut self, id: u64) -> Option<Arc<Job>> {
+        let job = self.unarchived.remove(&id)?;
+        if !job.has_ended() {
+            self.leave(&job);
+        } else if let Some(output) = claims(&job).next().filter(|_| job.state == JobState::Completed) {
+            self.outputs.remove(output);
+        }
+        Some(job)
+    }
+}
+
+/// The output names that a job claims: its own, and those of the jobs after it in the chain. That of a last pass is
+/// claimed by its parent.
+fn claims(job: &Job) -> impl Iterator<Item = &str> {
+    spec::chain(&job.spec).filter(|_| !job.is_last_pass()).map(spec::output)
 }
 
 /// The keys of submissions. A repeated submission returns the job of the first one.

@@ -4,12 +4,14 @@ use gristmill_engine::data::heavy;
 
 /// The highest feature level whose commands this build understands. Once there is a release, raise it with every new
 /// command, and with every change in the effect of a command.
-pub const LEVEL: u32 = 1;
+pub const LEVEL: u32 = 2;
+/// The feature level from which masters run jobs with steps.
+pub const STEPS_LEVEL: u32 = 2;
 /// How long a submission key is remembered, in milliseconds. Meanwhile, a repeated submission returns the first job.
 pub const KEY_MS: u64 = 24 * 60 * 60 * 1000;
 /// Maximum submission keys that are remembered.
 pub const KEYS: usize = 2 << 20;
-/// Maximum jobs that have not been archived.
+/// Maximum jobs that have not been archived. Passes count, but start beyond it too.
 pub const JOBS: usize = 20_000;
 /// Maximum unfinished jobs of one user.
 pub const JOBS_OF_A_USER: u32 = 5_000;

@@ -41,6 +41,8 @@ pub(super) fn job(job: &Job) -> Kind {
         decided_ms: job.decided_ms,
         incidents_left_out: job.incidents_left_out,
         heaviest: job.heaviest.to_vec(),
+        passes: job.passes.as_deref().cloned(),
+        pass: job.pass.as_deref().cloned(),
     })
 }
 
@@ -201,6 +203,7 @@ fn read_job(record: wire::JobRecord) -> Result<Job, Damage> {
     job.decided_ms = record.decided_ms;
     job.incidents_left_out = record.incidents_left_out;
     job.heaviest = Arc::new(record.heaviest);
+    (job.passes, job.pass) = (record.passes.map(Arc::new), record.pass.map(Arc::new));
     Ok(job)
 }
 

@@ -30,6 +30,16 @@ pub(super) fn output(spec: &JobSpec) -> &str {
     spec.output.trim_end_matches('/')
 }
 
+/// The description of a job's steps, if it has some.
+pub(super) fn steps(spec: &JobSpec) -> Option<&str> {
+    spec.app.as_ref().map(|app| app.steps.as_str()).filter(|steps| !steps.is_empty())
+}
+
+/// The feature level that a job and the jobs after it need.
+pub(crate) fn level(spec: &JobSpec) -> u32 {
+    if chain(spec).any(|spec| steps(spec).is_some()) { limits::STEPS_LEVEL } else { 1 }
+}
+
 /// Checks the specs of a job and of the jobs after it in the chain.
 pub(super) fn check(spec: &JobSpec) -> Decision<()> {
     if spec.encoded_len() > limits::SPEC_BYTES {
@@ -98,6 +108,9 @@ fn check_one(spec: &JobSpec, follows: bool) -> Decision<()> {
     ];
     if let Some((_, message)) = bounds.into_iter().find(|(holds, _)| !holds) {
         return invalid(message.into(), "correct the job's spec");
+    }
+    if !spec.keep_steps.is_empty() {
+        check_output(spec.keep_steps.trim_end_matches('/'))?;
     }
     check_output(output(spec))
 }

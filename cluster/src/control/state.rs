@@ -9,6 +9,7 @@
 use std::sync::Arc;
 
 use gristmill_proto::internal::v1 as wire;
+use gristmill_proto::v1::JobStatus;
 
 use super::accounts::Access;
 use super::ids::{AttemptId, TaskId, digest};
@@ -93,6 +94,16 @@ impl State {
     /// All jobs that have not been archived, oldest first.
     pub fn jobs(&self) -> impl Iterator<Item = &Arc<Job>> {
         self.jobs.unarchived.values()
+    }
+
+    /// The latest pass of a job with steps, until it is archived.
+    pub fn pass_of(&self, job: &Job) -> Option<&Arc<Job>> {
+        self.jobs.pass_of(job)
+    }
+
+    /// The status of a job, with the finished tasks of its running pass.
+    pub fn status(&self, job: &Job) -> JobStatus {
+        job.status_during(self.cluster, self.pass_of(job).map(|pass| pass.status(self.cluster)))
     }
 
     /// A live worker.

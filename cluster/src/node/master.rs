@@ -1,10 +1,10 @@
 //! A master: a member of the replicated log. While it leads, it passes events to a [`Master`] and carries out the
 //! returned effects. Other masters answer with the leader's address, and the transport forwards the request.
 //!
-//! `job_steps` plans, publishes and archives jobs. `api` serves clients, and `workers` the polls of workers. `access`
-//! and `users` manage accounts, `passwords` and `gate` check passwords and tokens, `first_user` creates the first
-//! account, `audit` keeps the audit log. `pools` creates and removes workers, `backup` stores the state, `notes` and
-//! `metrics` inform operators.
+//! `job_steps` plans, publishes and archives jobs. `api` and `submit` serve clients, and `workers` the polls of workers.
+//! `access` and `users` manage accounts, `passwords` and `gate` check passwords and tokens, `first_user` creates the
+//! first account, `audit` keeps the audit log. `pools` creates and removes workers, `backup` stores the state, `notes`
+//! and `metrics` inform operators.
 
 mod access;
 mod admission;
@@ -21,6 +21,7 @@ mod notes;
 mod passwords;
 mod pools;
 mod split_phases;
+mod submit;
 mod users;
 mod workers;
 
@@ -426,8 +427,12 @@ impl<E: MasterEnv> Inner<E> {
     async fn propose(self: &Arc<Self>, who: &Principal, action: wire::command::Action) -> Result<Outcome, CallError> {
         use gristmill_raft::Error::{NotLeader, Refused};
         let (now_ms, principal, from) = (self.env.wall_ms(), who.name.to_string(), who.from.to_string());
-        let (session, account, action) = (who.session, who.is_account(), Some(action));
-        let command = wire::Command { now_ms, principal, level: 1, session, from, account, action };
+        let (session, account, level) = (who.session, who.is_account(), crate::control::apply::level(&action));
+        if level > self.state().level().max(1) {
+            let why = format!("this needs feature level {level}, which the cluster gets once all masters are upgraded");
+            return Err(CallError::Refused(why));
+        }
+        let command = wire::Command { now_ms, principal, level, session, from, account, action: Some(action) };
         let reply = match self.log.propose(command.encode_to_vec()).await {
             Ok(reply) => reply,
             Err(NotLeader { leader }) => {

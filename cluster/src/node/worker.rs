@@ -359,9 +359,12 @@ impl<E: Env> Inner<E> {
         controls: attempt_table::Controls,
     ) {
         let task = assignment.task;
+        // The logs of all passes of a job are in one place.
+        let logged =
+            task.map(|task| if assignment.parent == 0 { task } else { proto::Task { job: assignment.parent, ..task } });
         let (log, cluster, name) = (controls.log.clone(), assignment.cluster, self.options.name.clone());
         let (given_ms, begun) = (assignment.given_ms, clock::now::<E::Rt>());
-        if let Some(task) = task {
+        if let Some(task) = logged {
             drop(E::Rt::spawn(log.clone().follow(self.env.clone(), cluster, task, name.clone())));
         }
         let worker = self.clone();
@@ -380,7 +383,7 @@ impl<E: Env> Inner<E> {
             _ => None,
         };
         log.end(self.env.wall_ms(), error.map(|error| format!("failed: {error}")).as_deref());
-        if let Some(task) = &task {
+        if let Some(task) = &logged {
             // Store the log before the result is reported, so that whoever sees the failure finds the reason.
             log.store(&self.env, cluster, task, &name).await;
         }

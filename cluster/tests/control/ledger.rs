@@ -57,6 +57,9 @@ impl Ledger {
         for job in after.jobs() {
             self.check_job(job);
         }
+        // A pass leaves no row in the archive.
+        let is_archived = |pass: &Job| pass.parent().is_some() && pass.has_ended() && after.job(pass.id).is_none();
+        self.jobs.retain(|job, _| !before.job(*job).is_some_and(|job| is_archived(job)));
         for (job, state) in &self.jobs {
             let kept = after.job(*job).is_some() || after.archived(*job).is_some();
             assert!(kept, "1: job {job} is lost; its last state was {state:?}");

@@ -14,6 +14,7 @@ mod metrics;
 mod missing;
 mod model;
 mod pace;
+mod passes;
 mod pools;
 mod restored;
 mod rights;

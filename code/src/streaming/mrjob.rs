@@ -262,8 +262,8 @@ impl Runner for Undescribed {
         graph.check().map_err(wrong)?;
         // Find wrong settings before the first step runs.
         for (step, of) in graph.steps.iter().enumerate() {
-            let pass =
-                Pass { step, round: 1, work: Work::MapReduce, source: 0, reads: Vec::new(), writes: Writes::Output };
+            let (work, writes) = (Work::MapReduce, Writes::Output);
+            let pass = Pass { step, round: 1, work, source: 0, reads: Vec::new(), writes, graph: None };
             pass_job(&flags, &description, &pass, Files::Here).map_err(|e| wrong(format!("step {}: {e}", of.name)))?;
         }
         let for_workers = vec![format!("--description={}", serde_json::json!(description))];

@@ -218,7 +218,7 @@ mod tests {
     #[test]
     fn the_keys_of_a_datasets_part_spread_over_all_parts_of_its_reader() {
         let mapper = |step, round, writes| {
-            let pass = Pass { step, round, work: Work::MapReduce, source: 0, reads: Vec::new(), writes };
+            let pass = Pass { step, round, work: Work::MapReduce, source: 0, reads: Vec::new(), writes, graph: None };
             Mapper::new(&pass, Table::EMPTY)
         };
         let (writer, output) = (mapper(1, 1, Writes::Dataset), mapper(2, 1, Writes::Output));

@@ -51,9 +51,7 @@ impl ChainJob {
                 Some(job) => return Ok(job),
                 None => "the app has no such step here; run the same program on all machines",
             },
-            None => {
-                "this app has several steps, which `submit` starts one after the other; submit it with that command"
-            }
+            None => "this app has steps, which the cluster's masters do not know; upgrade them",
         };
         Err(Error::Usage(e.into()))
     }
@@ -142,6 +140,10 @@ impl Job for ChainJob {
         Ok(self.pass.is_none().then(|| self.all_steps()))
     }
 
+    fn graph(&self) -> Option<Graph> {
+        self.pass.is_none().then(|| self.graph.clone())
+    }
+
     fn shuffle(&self) -> Shuffle {
         self.of_pass(Table::EMPTY).map_or(Shuffle::Group, |job| job.shuffle())
     }
@@ -194,7 +196,8 @@ impl Job for ChainJob {
         options: &Options,
         context: &Context<'_>,
     ) -> Result<PartOutput, Error> {
-        self.for_task(task, objects, options)?.part_task(task, objects, scratch, options, context)
+        let job = self.for_task(task, objects, options)?;
+        job.part_task(task, objects, scratch, options, context).map_err(Error::without_skipping)
     }
 
     fn reduce_task(

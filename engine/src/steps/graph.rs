@@ -139,6 +139,11 @@ impl Graph {
         }
     }
 
+    /// A checksum of all that the graph says.
+    pub fn checksum(&self) -> u32 {
+        crc32c::crc32c(self.to_string().as_bytes())
+    }
+
     /// The number of the input with this name.
     pub(super) fn input(&self, name: &str) -> Option<usize> {
         self.inputs.iter().position(|input| input.name == name)
@@ -172,6 +177,23 @@ impl Graph {
             named.remove(name).ok_or_else(|| wrong(format!("input {name} is missing")))
         };
         self.inputs.iter().map(files).collect()
+    }
+}
+
+/// The graph as JSON.
+impl std::fmt::Display for Graph {
+    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
+        f.write_str(&serde_json::to_string(self).map_err(|_| std::fmt::Error)?)
+    }
+}
+
+/// Parses and checks JSON.
+impl std::str::FromStr for Graph {
+    type Err = String;
+
+    fn from_str(text: &str) -> Result<Self, String> {
+        let graph: Self = serde_json::from_str(text).map_err(|e| format!("the steps are described wrongly: {e}"))?;
+        graph.check().map(|()| graph)
     }
 }
 

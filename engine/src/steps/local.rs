@@ -4,7 +4,7 @@
 use std::path::{Path, PathBuf};
 
 use super::flags::{KEPT_APART, NO_SKIPPING};
-use super::{Call, Executor, Outcome, Steps, Writes, drive};
+use super::{Call, Outcome, Progress, Steps, Writes};
 use crate::data::commit;
 use crate::data::input::{self, Input};
 use crate::error::Error;
@@ -37,8 +37,18 @@ impl LocalJob<'_> {
         let folder = folder.map_err(Error::write("create a folder in", scratch))?;
         let (target, report) = (Some(target), Report::default());
         let mut passes = Passes { job: self, folder: folder.path(), target, context, report };
-        let summary = drive(&self.steps.graph, self.keep.is_some(), &mut passes)?;
-        Ok(Report { counters: summary.counters, steps: summary.steps, ..passes.report })
+        let (graph, mut progress) = (&self.steps.graph, Progress::new(self.keep.is_some()));
+        context.observer.steps(graph, &progress);
+        while let Some(call) = progress.next(graph) {
+            for dataset in progress.take_obsolete(graph) {
+                // What is left is removed with the whole folder.
+                let _ = remove_folder(&folder.path().join(dataset));
+            }
+            progress.advance(graph, &passes.run(&call)?);
+            context.observer.steps(graph, &progress);
+        }
+        progress.notes.values().for_each(|note| context.observer.note(note));
+        Ok(Report { counters: progress.counters, steps: progress.steps, ..passes.report })
     }
 
     /// Finds the mistakes that would otherwise show only after some steps have run.
@@ -115,14 +125,11 @@ impl Passes<'_> {
         }
         job.run(app, inputs, &options, target, self.context)
     }
-}
 
-impl Executor for Passes<'_> {
-    type Error = Error;
-
+    /// Runs a pass, and adds it to the report.
     fn run(&mut self, call: &Call) -> Result<Outcome, Error> {
         self.context.observer.step(&call.label);
-        let done = self.pass(call).map_err(|e| match e {
+        let done = self.pass(call).map_err(|e| match e.without_skipping() {
             Error::Code(mut failed) => {
                 failed.task = format!("{}: {}", call.label, failed.task);
                 Error::Code(failed)
@@ -144,15 +151,7 @@ impl Executor for Passes<'_> {
         // The last pass writes the output.
         (all.output_records, all.output_bytes) = (done.output_records, done.output_bytes);
         (all.parts, all.heaviest) = (done.parts, done.heaviest);
-        Ok(Outcome { records: done.output_records, bytes: done.output_bytes, counters: done.counters })
-    }
-
-    fn remove(&mut self, dataset: &str) {
-        // What is left is removed with the whole folder.
-        let _ = remove_folder(&self.folder.join(dataset));
-    }
-
-    fn note(&mut self, message: &str) {
-        self.context.observer.note(message);
+        let Report { input_bytes, output_records: records, output_bytes: bytes, counters, .. } = done;
+        Ok(Outcome { input_bytes, records, bytes, counters })
     }
 }

@@ -68,6 +68,7 @@ fn the_definition_has_the_fields_of_the_types() {
     let spec = MapReduceJobSpec {
         app: AppSpec { name: Some("grep".into()), pushed: Some("mine@3".into()), arguments: vec!["x".into()] },
         inputs: vec!["in/".into()],
+        input_names: vec!["text".into()],
         output: "out".into(),
         reducers: Some(1),
         map_task_bytes: Some(65_536),
@@ -229,6 +230,7 @@ fn only_three_fields_can_change() {
         (json!({}), json!({"requires": ["python"]}), false),
         (json!({}), json!({"labels": {"a": "b"}}), false),
         (json!({}), json!({"noBackups": true}), false),
+        (json!({}), json!({"inputNames": ["text"]}), false),
     ];
     for (before, after, allowed) in &table {
         let result = validate(&object(after), Some(&object(before)));

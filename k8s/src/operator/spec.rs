@@ -41,6 +41,8 @@ pub(super) fn job(spec: &MapReduceJobSpec) -> JobSpec {
         no_backups: spec.no_backups,
         requires: spec.requires.clone(),
         encoding: spec.encoding.clone().unwrap_or_default(),
+        input_names: spec.input_names.clone(),
+        keep_steps: String::new(),
     }
 }
 
@@ -69,7 +71,7 @@ mod tests {
             "reducers": 7, "mapTaskBytes": 65_536, "format": "fixed:100", "encoding": "latin-1", "compress": "zstd", "phase": "map",
             "skipBadRecords": 9, "overwrite": true, "priority": -3, "maxAttempts": 2, "requires": ["python"],
             "labels": {"team": "search"}, "noBackups": true, "suspend": true, "activeDeadlineSeconds": 1,
-            "ttlSecondsAfterFinished": 1,
+            "ttlSecondsAfterFinished": 1, "inputNames": ["left", "right"],
         });
         let translated = job(&serde_json::from_value(spec).unwrap());
         let app = App { pushed: "mine@3".into(), arguments: vec!["--key".into(), "1-10".into()], ..App::default() };
@@ -91,6 +93,8 @@ mod tests {
             no_backups: true,
             requires: vec!["python".into()],
             encoding: "latin-1".into(),
+            input_names: vec!["left".into(), "right".into()],
+            keep_steps: String::new(),
         };
         assert_eq!(translated, wanted);
     }

@@ -163,7 +163,9 @@ fn of(job: &JobStatus) -> (Phase, String, String) {
 /// Whether a planned job has workers: a task runs, or some tasks have ended and no notice says why the others wait.
 fn has_workers(job: &JobStatus) -> bool {
     let any = |is: fn(&TaskCounts) -> bool| [&job.maps, &job.reduces].into_iter().flatten().any(is);
-    any(|counts| counts.running > 0) || (job.notices.is_empty() && any(|counts| counts.done > 0 || counts.failures > 0))
+    let has_begun =
+        any(|counts| counts.done > 0 || counts.failures > 0) || job.steps.iter().any(|step| step.rounds > 0);
+    any(|counts| counts.running > 0) || (job.notices.is_empty() && has_begun)
 }
 
 fn failure(reason: Reason) -> &'static str {
@@ -179,8 +181,12 @@ fn failure(reason: Reason) -> &'static str {
     }
 }
 
-/// The progress as text, such as "map 45% reduce 0%". A job with a single phase shows only this phase.
+/// The progress as text, such as "map 45% reduce 0%". A job with a single phase shows only this phase, and one
+/// with steps how many are done.
 fn progress(job: &JobStatus) -> String {
+    if !job.steps.is_empty() {
+        return format!("steps {}/{}", job.steps.iter().filter(|step| step.done).count(), job.steps.len());
+    }
     let whole = job.state() == JobState::Completed;
     let percent = |counts: Option<&TaskCounts>| match counts {
         _ if whole => 100,

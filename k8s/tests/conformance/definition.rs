@@ -175,6 +175,7 @@ pub(crate) async fn only_three_fields_can_change(world: &World) {
         json!({"requires": ["python"]}),
         json!({"labels": {"a": "b"}}),
         json!({"noBackups": true}),
+        json!({"inputNames": ["text"]}),
         json!({"suspend": true, "reducers": 4}),
     ];
     for change in refuses {

@@ -1161,6 +1161,9 @@ pub struct Assignment {
     /// reports, so that the next leader knows it.
     #[prost(uint64, tag = "11")]
     pub given_ms: u64,
+    /// If the job is a pass: the job with steps, among whose logs those of the task are stored.
+    #[prost(uint64, tag = "12")]
+    pub parent: u64,
     #[prost(oneof = "assignment::Kind", tags = "6, 7, 8")]
     pub kind: ::core::option::Option<assignment::Kind>,
 }
@@ -1409,7 +1412,7 @@ pub struct Command {
     pub account: bool,
     #[prost(
         oneof = "command::Action",
-        tags = "10, 11, 12, 13, 14, 15, 16, 17, 18, 19, 20, 21, 22, 23, 30, 31, 32, 33, 34, 35, 36, 37, 38, 39, 40, 41, 42, 43, 44"
+        tags = "10, 11, 12, 13, 14, 15, 16, 17, 18, 19, 20, 21, 22, 23, 24, 30, 31, 32, 33, 34, 35, 36, 37, 38, 39, 40, 41, 42, 43, 44"
     )]
     pub action: ::core::option::Option<command::Action>,
 }
@@ -1445,6 +1448,8 @@ pub mod command {
         WorkerDrained(super::WorkerDrained),
         #[prost(message, tag = "23")]
         TaskChanges(super::TaskChanges),
+        #[prost(message, tag = "24")]
+        StartPass(super::StartPass),
         #[prost(message, tag = "30")]
         AddUser(super::AddUser),
         #[prost(message, tag = "31")]
@@ -1523,6 +1528,57 @@ pub struct PlanJob {
     pub survey: bool,
     #[prost(uint64, tag = "6")]
     pub input_bytes: u64,
+}
+/// Starts the next pass of a job with steps, as a job of its own. Needs feature level 2.
+#[derive(Clone, PartialEq, ::prost::Message)]
+pub struct StartPass {
+    /// Number of the pass, from 1.
+    #[prost(uint64, tag = "1")]
+    pub number: u64,
+    #[prost(message, optional, tag = "2")]
+    pub pass: ::core::option::Option<Pass>,
+    #[prost(message, optional, tag = "3")]
+    pub spec: ::core::option::Option<super::super::v1::JobSpec>,
+    /// The engine's `steps::Progress` before the pass, as JSON. Only leaders read it.
+    #[prost(string, tag = "4")]
+    pub progress: ::prost::alloc::string::String,
+}
+/// What makes a job a pass.
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct Pass {
+    /// The job with steps.
+    #[prost(uint64, tag = "1")]
+    pub parent: u64,
+    /// Its step and round, for people.
+    #[prost(string, tag = "2")]
+    pub label: ::prost::alloc::string::String,
+    /// It writes the output of `parent`, which completes with it.
+    #[prost(bool, tag = "3")]
+    pub is_last: bool,
+    /// Folders in the store with datasets that neither this pass nor a later one reads.
+    #[prost(string, repeated, tag = "4")]
+    pub obsolete: ::prost::alloc::vec::Vec<::prost::alloc::string::String>,
+}
+/// The passes of a job with steps.
+#[derive(Clone, PartialEq, ::prost::Message)]
+pub struct Passes {
+    /// Number of passes that were started.
+    #[prost(uint64, tag = "1")]
+    pub started: u64,
+    /// The job of the latest pass, and its label. 0: none.
+    #[prost(uint64, tag = "2")]
+    pub latest: u64,
+    #[prost(string, tag = "3")]
+    pub label: ::prost::alloc::string::String,
+    /// As in the latest StartPass.
+    #[prost(string, tag = "4")]
+    pub progress: ::prost::alloc::string::String,
+    /// Status of the latest pass without its spec, once it has ended.
+    #[prost(message, optional, tag = "5")]
+    pub ended: ::core::option::Option<super::super::v1::JobStatus>,
+    /// How often the steps began anew, because the cluster was restored from a backup.
+    #[prost(uint32, tag = "6")]
+    pub restarts: u32,
 }
 /// Cancels a job. Rejected once the output is decided.
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
@@ -1931,6 +1987,12 @@ pub struct JobRecord {
     /// Keys with the most values in finished parts. At most 10.
     #[prost(message, repeated, tag = "16")]
     pub heaviest: ::prost::alloc::vec::Vec<super::super::v1::HeavyKey>,
+    /// Set if the job has steps.
+    #[prost(message, optional, tag = "17")]
+    pub passes: ::core::option::Option<Passes>,
+    /// Set if the job is a pass.
+    #[prost(message, optional, tag = "18")]
+    pub pass: ::core::option::Option<Pass>,
 }
 /// Incidents of the last JobRecord, in order.
 #[derive(Clone, PartialEq, ::prost::Message)]
@@ -1970,6 +2032,9 @@ pub struct Incident {
     /// For KIND_WORKER_LOST: number of finished maps whose segments were lost.
     #[prost(uint32, tag = "11")]
     pub tasks: u32,
+    /// For KIND_PASS: the job of the pass.
+    #[prost(uint64, tag = "12")]
+    pub pass: u64,
 }
 /// Nested message and enum types in `Incident`.
 pub mod incident {
@@ -2003,6 +2068,8 @@ pub mod incident {
         WorkerLost = 7,
         /// A worker is about to end, and hands over its tasks and segments.
         WorkerLeaves = 8,
+        /// A job with steps started a pass. `detail` has its label.
+        Pass = 9,
     }
     impl Kind {
         /// String value of the enum field names used in the ProtoBuf definition.
@@ -2020,6 +2087,7 @@ pub mod incident {
                 Self::Epoch => "KIND_EPOCH",
                 Self::WorkerLost => "KIND_WORKER_LOST",
                 Self::WorkerLeaves => "KIND_WORKER_LEAVES",
+                Self::Pass => "KIND_PASS",
             }
         }
         /// Creates an enum from field names used in the ProtoBuf definition.
@@ -2034,6 +2102,7 @@ pub mod incident {
                 "KIND_EPOCH" => Some(Self::Epoch),
                 "KIND_WORKER_LOST" => Some(Self::WorkerLost),
                 "KIND_WORKER_LEAVES" => Some(Self::WorkerLeaves),
+                "KIND_PASS" => Some(Self::Pass),
                 _ => None,
             }
         }

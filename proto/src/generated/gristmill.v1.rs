@@ -2716,6 +2716,13 @@ pub struct JobSpec {
     /// Encoding of text inputs that do not begin with a byte order mark, such as "latin-1" or "utf-16le". Empty: UTF-8.
     #[prost(string, tag = "17")]
     pub encoding: ::prost::alloc::string::String,
+    /// For an app with steps that has several inputs: for each of `inputs`, the name of the app's input that it belongs to.
+    #[prost(string, repeated, tag = "18")]
+    pub input_names: ::prost::alloc::vec::Vec<::prost::alloc::string::String>,
+    /// For an app with steps: folder in the store below which the result of each step but the last is written, as text.
+    /// Empty: they are not kept.
+    #[prost(string, tag = "19")]
+    pub keep_steps: ::prost::alloc::string::String,
 }
 /// An app with its flags.
 #[derive(Clone, PartialEq, ::prost::Message)]
@@ -2740,6 +2747,10 @@ pub struct App {
     /// command again as it was typed. At most 256.
     #[prost(string, repeated, tag = "6")]
     pub flags: ::prost::alloc::vec::Vec<::prost::alloc::string::String>,
+    /// Description of the app's steps. Masters fill it in for apps in Rust. For Python it comes from `gristmill submit` or
+    /// `gristmill app push`, which load the code. Its format is not part of this API. Empty: the app has no steps.
+    #[prost(string, tag = "7")]
+    pub steps: ::prost::alloc::string::String,
 }
 /// A file of an app. The cluster stores it under its digest.
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
@@ -2916,6 +2927,61 @@ pub struct JobStatus {
     /// Keys with the most values in finished parts, most values first. At most 10.
     #[prost(message, repeated, tag = "22")]
     pub heaviest: ::prost::alloc::vec::Vec<HeavyKey>,
+    /// The steps of a job that has some, in order. It runs them as passes, one after the other. Each pass is a job that is
+    /// not listed. Tasks, output figures and notices above are those of the latest pass.
+    #[prost(message, repeated, tag = "23")]
+    pub steps: ::prost::alloc::vec::Vec<StepStatus>,
+    /// The latest pass of a job with steps.
+    #[prost(message, optional, tag = "24")]
+    pub pass: ::core::option::Option<PassStatus>,
+    /// If this job is a pass: id of the job with steps that it belongs to.
+    #[prost(string, tag = "25")]
+    pub parent: ::prost::alloc::string::String,
+}
+/// A step of a job.
+#[derive(Clone, PartialEq, ::prost::Message)]
+pub struct StepStatus {
+    #[prost(string, tag = "1")]
+    pub name: ::prost::alloc::string::String,
+    /// What it does, as `run --explain` prints it.
+    #[prost(string, tag = "2")]
+    pub description: ::prost::alloc::string::String,
+    /// The inputs of the job and the earlier steps that it reads.
+    #[prost(message, repeated, tag = "3")]
+    pub sources: ::prost::alloc::vec::Vec<StepSource>,
+    /// Whether its last round has ended.
+    #[prost(bool, tag = "4")]
+    pub done: bool,
+    /// Rounds that have ended.
+    #[prost(uint64, tag = "5")]
+    pub rounds: u64,
+    /// Records and bytes of its result, once it is done.
+    #[prost(uint64, tag = "6")]
+    pub records: u64,
+    #[prost(uint64, tag = "7")]
+    pub bytes: u64,
+    /// For the user, such as that it has not converged. May be empty.
+    #[prost(string, tag = "8")]
+    pub note: ::prost::alloc::string::String,
+}
+/// An input of a job or a step, as a step reads it.
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct StepSource {
+    #[prost(string, tag = "1")]
+    pub name: ::prost::alloc::string::String,
+    /// Its size. Absent: not known yet.
+    #[prost(uint64, optional, tag = "2")]
+    pub bytes: ::core::option::Option<u64>,
+}
+/// One run of map and reduce, which does a step or a part of it.
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct PassStatus {
+    /// Id of its job.
+    #[prost(string, tag = "1")]
+    pub job: ::prost::alloc::string::String,
+    /// Its step and round, such as "step ranks, round 3".
+    #[prost(string, tag = "2")]
+    pub label: ::prost::alloc::string::String,
 }
 /// A key with many values.
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
@@ -3002,7 +3068,8 @@ impl Phase {
         }
     }
 }
-/// State of a job. It only moves forward, and skips states in which there is nothing to do.
+/// State of a job. It only moves forward, and skips states in which there is nothing to do. A job with steps is
+/// JOB_STATE_MAPPING from its first pass to its end.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash, PartialOrd, Ord, ::prost::Enumeration)]
 #[repr(i32)]
 pub enum JobState {
@@ -3264,6 +3331,8 @@ pub mod job_event {
         LeftOut = 16,
         /// A worker with tasks or segments of the job is about to end, and hands them over. `detail` has the reason.
         WorkerLeaves = 17,
+        /// A job with steps started a pass. `what` has its step and round, and `detail` the id of its job.
+        Pass = 18,
     }
     impl Kind {
         /// String value of the enum field names used in the ProtoBuf definition.
@@ -3290,6 +3359,7 @@ pub mod job_event {
                 Self::Cancelled => "KIND_CANCELLED",
                 Self::LeftOut => "KIND_LEFT_OUT",
                 Self::WorkerLeaves => "KIND_WORKER_LEAVES",
+                Self::Pass => "KIND_PASS",
             }
         }
         /// Creates an enum from field names used in the ProtoBuf definition.
@@ -3313,6 +3383,7 @@ pub mod job_event {
                 "KIND_CANCELLED" => Some(Self::Cancelled),
                 "KIND_LEFT_OUT" => Some(Self::LeftOut),
                 "KIND_WORKER_LEAVES" => Some(Self::WorkerLeaves),
+                "KIND_PASS" => Some(Self::Pass),
                 _ => None,
             }
         }

@@ -42,8 +42,9 @@ impl Master {
         request: api::LogsRequest,
     ) -> Result<Response<Answers<api::LogLine>>, Status> {
         // Check that the job exists and that the caller may see it.
-        self.job(&received, &who, request.job.clone()).await?;
-        let mut logs = self.node.logs(&request.job, &request.task).map_err(of_api)?;
+        let job = self.job(&received, &who, request.job.clone()).await?;
+        let mut logs =
+            self.node.logs(if job.parent.is_empty() { &job.id } else { &job.parent }, &request.task).map_err(of_api)?;
         let (send, receive) = tokio::sync::mpsc::channel(64);
         let master = self.clone();
         tokio::spawn(async move {

@@ -5,6 +5,7 @@
 
 use std::collections::BTreeMap;
 
+use gristmill_engine::sizes::{Size, counted};
 use gristmill_proto::v1 as api;
 use serde::Serialize;
 
@@ -98,7 +99,21 @@ pub struct Failed {
 
 /// A job's state as text, such as "completed".
 pub fn state(job: &api::JobStatus) -> String {
+    if job.state() == api::JobState::Mapping && !job.steps.is_empty() {
+        return "running".into();
+    }
     job.state().as_str_name().trim_start_matches("JOB_STATE_").to_lowercase()
+}
+
+/// How far a step has come, such as "3 records, 102 bytes after 19 rounds". Empty before its first round has ended.
+pub fn step_result(step: &api::StepStatus) -> String {
+    let result = format!("{}, {}", counted(step.records, "record"), Size(step.bytes));
+    match (step.done, step.rounds) {
+        (false, 0) => String::new(),
+        (false, rounds) => format!("{} so far", counted(rounds, "round")),
+        (true, ..2) => result,
+        (true, rounds) => format!("{result} after {}", counted(rounds, "round")),
+    }
 }
 
 /// The name of a job's app. For a pushed app, the name under which it was pushed.

@@ -9,6 +9,7 @@ mod failures;
 mod figures;
 pub mod history;
 mod result;
+mod steps;
 #[cfg(test)]
 mod tests;
 
@@ -58,13 +59,16 @@ impl View<'_> {
 pub(crate) fn sections(view: &View<'_>) -> Sections {
     let (trouble, failures) = failures::sections(view);
     let command = view.command.map_or_else(|| command(view.job), String::from);
+    // On a cluster, the tasks of a job with steps are on the pages of its passes.
+    let tasks = (view.job.steps.is_empty() || view.command.is_some()).then(timeline).unwrap_or_default();
     vec![
         ("state", heading(view.job, view.visitor, "")),
         ("result", result::result(view)),
         ("trouble", trouble),
         ("facts", facts(view)),
+        ("steps", steps::steps(view.job)),
         ("bars", bars::bars(view.job)),
-        ("tasks", timeline()),
+        ("tasks", tasks),
         ("rates", curves::curves(view)),
         ("failures", failures),
         ("figures", figures::figures(&Report::of(view.job, view.trace))),
@@ -109,6 +113,8 @@ fn facts(view: &View<'_>) -> Markup {
             @if job.input_bytes > 0 { (fact("Input size", html! { (size(job.input_bytes)) })) }
             @if job.state() != api::JobState::Completed { (fact("Output", html! { (spec.output) })) }
             (fact("Submitted", html! { (time(job.submitted_ms)) @if !job.principal.is_empty() { " by " (job.principal) } }))
+            @if let Some(pass) = &job.pass { (fact("Latest pass", html! { (link(view, &pass.job)) " " (pass.label) })) }
+            (fact("Pass of", link(view, &job.parent)))
             (fact("Retry of", link(view, &job.retry_of)))
             (fact("Next job", link(view, &job.next)))
             (fact("Labels", html! { @for (key, value) in &spec.labels { span.badge { (key) "=" (value) } " " } }))
@@ -128,7 +134,7 @@ fn link(view: &View<'_>, id: &str) -> Markup {
 
 fn actions(job: &api::JobStatus) -> Markup {
     let at = |what| format!("/ui/jobs/{}/{what}", job.id);
-    let again = matches!(job.state(), api::JobState::Failed | api::JobState::Cancelled);
+    let again = matches!(job.state(), api::JobState::Failed | api::JobState::Cancelled) && job.parent.is_empty();
     html! {
         @if job.state() < api::JobState::Committing { (button(&at("cancel"), "Cancel", Some("Cancel this job?"))) }
         @if again { (button(&at("retry"), "Retry", None)) }
@@ -189,8 +195,8 @@ pub fn alone(job: &api::JobStatus, trace: &Trace) -> String {
     let view = View { job, trace, now_ms, visitor: None, preview: None, command: None };
     // Escape `<`, so that the data cannot end the script element.
     let tasks = tasks(job, trace, (0, now_ms), 0..trace.attempts().len() as u32).replace('<', "\\u003c");
-    let draw =
-        "timeline(document.getElementById('timeline')).add(JSON.parse(document.getElementById('data').textContent));";
+    let draw = "const canvas = document.getElementById('timeline');
+if (canvas) timeline(canvas).add(JSON.parse(document.getElementById('data').textContent));";
     let script = format!("{}\n{draw}\n", assets::TIMELINE);
     let digest = |text: &str| STANDARD.encode(Sha256::digest(text.as_bytes()));
     let policy = format!(

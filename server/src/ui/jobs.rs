@@ -84,8 +84,11 @@ pub(super) fn inputs(spec: &api::JobSpec) -> Markup {
     }
 }
 
-/// Progress of the whole job, in percent. Maps and reduces count as one half each.
+/// Progress of the whole job, in percent. Maps and reduces count as one half each, and all steps the same.
 fn percent(job: &api::JobStatus) -> u32 {
+    if let Some(percent) = (100 * job.steps.iter().filter(|step| step.done).count()).checked_div(job.steps.len()) {
+        return percent as u32;
+    }
     let ppm = |counts: Option<&api::TaskCounts>| counts.filter(|counts| counts.total > 0).map(|c| c.progress_ppm);
     let stages: Vec<u32> = [job.maps.as_ref(), job.reduces.as_ref()].into_iter().filter_map(ppm).collect();
     stages.iter().sum::<u32>() / (10_000 * stages.len().max(1) as u32)

@@ -41,6 +41,10 @@ impl Watch {
         // Stores that publish by renaming also rename a job's folder before they delete it.
         let (Change::Deleted(name) | Change::Renamed { to: name, .. }) = change else { return None };
         let job = commit::job_of(CLUSTER, &format!("{name}/"))?;
+        // Datasets go once no pass reads them. A pass that lacks one fails its job, or gives a wrong output.
+        if name.as_str().starts_with(&commit::datasets(CLUSTER, job, 0)) {
+            return None;
+        }
         let what = || format!("an object of job {job} was deleted before the job's history was stored: {change:?}");
         (!self.histories.contains_key(&job)).then(|| violation(21, what()))
     }

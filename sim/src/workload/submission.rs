@@ -4,7 +4,6 @@
 use std::collections::BTreeMap;
 use std::fmt;
 
-use gristmill_engine::steps::{Call, Pass, Writes};
 use gristmill_proto::v1 as api;
 use rand_pcg::Pcg64Mcg;
 
@@ -53,8 +52,6 @@ pub(crate) struct Submission {
     priority: i32,
     /// Its follow-up job.
     pub(crate) then: Option<Box<Self>>,
-    /// If it is a pass of a job with steps: that pass and what it reads. `inputs` are then those of all passes.
-    pass: Option<(Pass, Vec<String>)>,
 }
 
 impl Submission {
@@ -93,7 +90,6 @@ impl Submission {
             reducers: roll(4) as u32,
             priority: roll(3) as i32,
             then: None,
-            pass: None,
         };
         // A follow-up job reads this output, so no other job may replace it.
         let read = format!("out/{user}-{n}");
@@ -112,35 +108,19 @@ impl Submission {
         }
     }
 
-    /// A pass of [`App::WordChain`] over the input `linked`. The names of all its outputs begin with `prefix`.
-    pub(super) fn of_pass(call: &Call, linked: &str, prefix: &str, reducers: u32) -> Self {
+    /// A job of [`App::WordChain`] with the same outputs. It keeps a follow-up job that reads its lines.
+    pub(super) fn with_steps(self, random: &mut Pcg64Mcg) -> Self {
+        let linked = ["in/small", "in/small", "in/skewed", "in/void"][below(random, 4) as usize];
         let inputs = vec![COUNTED.to_string(), linked.into()];
-        // Invariants expect all outputs in one folder.
-        let pass = Pass { reads: call.pass.reads.iter().map(|name| format!("{prefix}{name}")).collect(), ..call.pass };
-        let reads = match call.input {
-            Some(n) => vec![inputs[n].clone()],
-            None => pass.reads.iter().map(|dataset| format!("out/{dataset}/")).collect(),
-        };
-        Self {
-            app: App::WordChain,
-            phases: Phases::Both,
-            before: None,
-            inputs,
-            output: format!("out/{prefix}{}", call.folder),
-            overwrite: false,
-            skip: 0,
-            reducers,
-            priority: 0,
-            then: None,
-            pass: Some((pass, reads)),
-        }
+        let then = self.then.filter(|then| then.before.is_some());
+        let then = then.map(|then| Box::new(Self { before: Some(App::WordChain), inputs: inputs.clone(), ..*then }));
+        Self { app: App::WordChain, phases: Phases::Both, inputs, skip: 0, then, ..self }
     }
 
-    /// Whether the reference knows the lines of its output. Invariant 6 checks [`App::RunIds`]; segments and datasets are
-    /// checked through the jobs that read them.
+    /// Whether the reference knows the lines of its output. Invariant 6 checks [`App::RunIds`]; segments are checked
+    /// through the jobs that read them.
     pub(crate) fn is_predictable(&self) -> bool {
-        let writes_dataset = self.pass.as_ref().is_some_and(|(pass, _)| pass.writes == Writes::Dataset);
-        self.app != App::RunIds && self.phases != Phases::Map && !writes_dataset
+        self.app != App::RunIds && self.phases != Phases::Map
     }
 
     /// The same job without a follow-up, replacing the output of `other`.
@@ -156,9 +136,8 @@ impl Submission {
 
     /// The request that submits it.
     pub(crate) fn spec(&self) -> api::JobSpec {
-        let (name, mut arguments) = self.app.command();
-        arguments.extend(self.pass.iter().map(|(pass, _)| pass.flag()));
-        let inputs = self.pass.as_ref().map_or(&self.inputs, |(_, reads)| reads);
+        let (name, arguments) = self.app.command();
+        let input_names = if self.app == App::WordChain { vec!["counted".into(), "linked".into()] } else { Vec::new() };
         let phase = match self.phases {
             Phases::Both => api::Phase::Unspecified,
             Phases::Map => api::Phase::Map,
@@ -167,7 +146,8 @@ impl Submission {
         let follows = self.before.is_some() || self.phases == Phases::Reduce;
         api::JobSpec {
             app: Some(api::App { name: name.into(), arguments, ..Default::default() }),
-            inputs: if follows { Vec::new() } else { inputs.clone() },
+            inputs: if follows { Vec::new() } else { self.inputs.clone() },
+            input_names,
             output: self.output.clone(),
             reducers: self.reducers,
             map_task_bytes: MAP_TASK,
@@ -225,9 +205,6 @@ impl fmt::Display for Submission {
             (None, Phases::Both) => {}
             (None, phases) => write!(f, " ({phases:?} phase only)")?,
         }
-        self.pass
-            .iter()
-            .try_for_each(|(pass, reads)| write!(f, " (step {}, {:?} of {reads:?})", pass.step, pass.work))?;
         write!(f, ", inputs {:?}, output {}", self.inputs, self.output)?;
         self.then.as_ref().map_or(Ok(()), |then| write!(f, ", then {:?}", then.app))
     }

@@ -244,6 +244,16 @@ pub(super) fn flags_alone(
     }
 }
 
+/// The description of a Python app's steps. An app that cannot be loaded here is pushed without: it may have none, and
+/// need packages that only workers have.
+#[cfg(feature = "scripts")]
+fn steps_of(program: &str, here: &[Entry], (kind, flags): (&str, &[String]), files: &[PathBuf]) -> String {
+    let entry = here.iter().find(|entry| entry.name() == kind && kind == gristmill_code::python::NAME);
+    let steps = entry.map_or(Ok(None), |entry| super::steps::load_pushed(entry, flags, files));
+    let steps = steps.inspect_err(|e| say(&format!("{program}: cannot look for steps, so none can run: {}", e.line())));
+    steps.ok().flatten().map(|steps| steps.graph.to_string()).unwrap_or_default()
+}
+
 fn push(program: &str, here: &[Entry], channel: Client, of: &ArgMatches) -> Result<(), Failure> {
     let name = of.get_one::<String>("name").cloned().unwrap_or_default();
     let files: Vec<PathBuf> = of.get_many::<PathBuf>("file").into_iter().flatten().cloned().collect();
@@ -260,8 +270,12 @@ fn push(program: &str, here: &[Entry], channel: Client, of: &ArgMatches) -> Resu
     }
     let names: Vec<&str> = found.iter().map(|(name, _)| name.as_str()).collect();
     let arguments = flags_alone(here, &kind, flags, &names)?;
+    #[cfg(feature = "scripts")]
+    let steps = steps_of(program, here, (&kind, &arguments), &files);
+    #[cfg(not(feature = "scripts"))]
+    let steps = String::new();
     let files = send(channel.clone(), &found)?;
-    let app = Some(api::App { name: kind, arguments, files, ..Default::default() });
+    let app = Some(api::App { name: kind, arguments, files, steps, ..Default::default() });
     let request = answer::request(api::PushAppRequest { name: name.clone(), app }, WITHIN);
     let mut client = AppsClient::new(channel);
     let done = block_on(async { answered_within(WITHIN, client.push(request)).await })?;

@@ -13,7 +13,7 @@ use super::call::{WITHIN, answered, block_on};
 use super::table::{format, output, table};
 use gristmill_engine::sizes::{Size, counted};
 use gristmill_server::answer;
-use gristmill_server::trace::report::{app, state};
+use gristmill_server::trace::report::{app, state, step_result};
 
 pub(super) fn commands(program: &str, all: Command) -> Command {
     let id =
@@ -83,6 +83,7 @@ fn as_json(job: &api::JobStatus) -> Value {
     };
     let spec = job.spec.clone().unwrap_or_default();
     let heavy = |h: &api::HeavyKey| json!({"key": String::from_utf8_lossy(&h.key), "values": h.values, "part": h.part});
+    let step = |s: &api::StepStatus| json!({"name": s.name, "done": s.done, "rounds": s.rounds, "records": s.records, "bytes": s.bytes, "note": s.note});
     json!({
         "id": job.id, "app": app(job), "state": state(job), "user": job.principal, "inputs": spec.inputs,
         "output": spec.output, "submitted_ms": job.submitted_ms, "started_ms": job.started_ms, "ended_ms": job.ended_ms,
@@ -94,6 +95,8 @@ fn as_json(job: &api::JobStatus) -> Value {
         }),
         "retry_of": job.retry_of, "next": job.next, "notices": job.notices,
         "heaviest": job.heaviest.iter().map(heavy).collect::<Vec<_>>(),
+        "steps": job.steps.iter().map(step).collect::<Vec<_>>(), "parent": job.parent,
+        "pass": job.pass.as_ref().map(|pass| json!({"job": pass.job, "label": pass.label})),
     })
 }
 
@@ -143,6 +146,10 @@ fn state_text(job: &api::JobStatus) -> String {
     if job.bad_records > 0 {
         rows.push(("bad records", job.bad_records.to_string()));
     }
+    let step = |step: &api::StepStatus| format!("{}: {}", step.name, step_result(step));
+    rows.extend(job.steps.iter().filter(|step| step.rounds > 0).map(|one| ("step", step(one))));
+    rows.extend(job.pass.iter().map(|pass| ("latest pass", format!("{}: job {}", pass.label, pass.job))));
+    rows.push(("pass of", job.parent.clone()));
     let counters = job.counters.iter().map(|(name, n)| format!("{name}={n}")).collect::<Vec<_>>();
     rows.push(("counters", counters.join(" ")));
     rows.extend(job.notices.iter().map(|waits| ("waits", waits.clone())));

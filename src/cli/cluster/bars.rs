@@ -33,7 +33,8 @@ impl Bars {
     pub(super) fn show(&self, state: &str, job: &api::JobStatus) {
         let counters = job.counters.iter().map(|(name, n)| format!(", {name} {n}"));
         let waits = job.notices.first().map(|waits| format!("; waiting: {waits}")).unwrap_or_default();
-        self.head.set_message(format!("{} is {state}{}{waits}", job.id, counters.collect::<String>()));
+        let pass = job.pass.as_ref().map(|pass| format!(" {}", pass.label)).unwrap_or_default();
+        self.head.set_message(format!("{} is {state}{pass}{}{waits}", job.id, counters.collect::<String>()));
         let (maps, reduces) = (job.maps.unwrap_or_default(), job.reduces.unwrap_or_default());
         let fetching = counted(reduces.total.into(), "reducer");
         let all =

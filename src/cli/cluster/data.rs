@@ -116,12 +116,6 @@ async fn page(
     Ok((page.files, Some(page.next_page_token).filter(|token| !token.is_empty())))
 }
 
-/// Whether there may be a file or folder of this name.
-pub(super) fn exists(channel: Client, name: &str) -> Result<bool, Failure> {
-    let (files, more) = block_on(async { page(&mut DataClient::new(channel), name, String::new()).await })?;
-    Ok(!files.is_empty() || more.is_some())
-}
-
 /// All files that match a pattern.
 pub(super) async fn list(client: &mut DataClient<Client>, pattern: &str) -> Result<Vec<api::FileInfo>, Failure> {
     let (mut all, mut next) = (Vec::new(), Some(String::new()));

@@ -3,17 +3,18 @@
 
 mod follow;
 mod local;
-mod steps;
 
 use std::ffi::OsString;
 
 use clap::parser::ValueSource;
 use clap::{ArgMatches, Args as _, Command, FromArgMatches as _, value_parser};
+use gristmill_cluster::control::passes::Steps;
 use gristmill_cluster::node;
 use gristmill_engine::app::Format;
 use gristmill_engine::data::encoding::Encoding;
 use gristmill_engine::job::MAX_PARTS;
 use gristmill_engine::registry::{Entry, Files};
+use gristmill_engine::steps::flags::Request;
 use gristmill_proto::v1 as api;
 use gristmill_proto::v1::jobs_client::JobsClient;
 use gristmill_raft::net::Error;
@@ -178,6 +179,8 @@ pub(crate) struct Pushed {
     files: Vec<api::AppFile>,
     /// Its own flags.
     flags: Vec<String>,
+    /// The description of its steps.
+    steps: String,
 }
 
 /// Replaces `submit NAME` of a pushed app by `submit KIND FLAGS`, before clap parses the arguments.
@@ -202,19 +205,15 @@ pub(crate) fn of_pushed(
     let flags = super::app::flags_alone(here, &app.name, app.arguments, &files);
     let flags = flags.map_err(|e| Failure::Usage(format!("{called} cannot be run: {}; push it again", e.line())))?;
     arguments.splice(2..3, std::iter::once(app.name).chain(flags.iter().cloned()).map(OsString::from));
-    Ok((arguments, Some(Pushed { called, files: app.files, flags })))
+    Ok((arguments, Some(Pushed { called, files: app.files, flags, steps: app.steps })))
 }
 
 pub(super) fn submit(program: &str, apps: &[Entry], pushed: Option<Pushed>, of: &ArgMatches) -> Result<(), Failure> {
     let Some((name, of)) = of.subcommand() else { return Ok(()) };
     let Some(entry) = apps.iter().find(|entry| entry.name() == name) else { return Ok(()) };
     let flags = SubmitFlags::from_arg_matches(of)?;
-    let steps = steps::find(program, (entry, of), &flags, pushed.is_some())?;
     let mut spec = spec((entry, of), &flags, pushed)?;
     spec.then = super::chain::follow(program, apps, &flags.then, &flags.at)?.map(Box::new);
-    if let Some(steps) = steps {
-        return steps.submit(program, entry, spec, flags);
-    }
     let key = flags.submission_key.unwrap_or_else(key);
     submit_spec(program, flags.at, api::SubmitRequest { key, spec: Some(spec) }, flags.detach)
 }
@@ -228,27 +227,32 @@ fn spec(
     // Report wrong flags before anything is sent.
     let job = entry.job(of, if pushed.is_some() { Files::Elsewhere } else { Files::Here })?;
     job.notes().iter().for_each(|note| say(&format!("{}: {note}", super::super::program())));
-    let mut arguments = arguments(entry, of);
-    let (called, there, own) = match pushed {
-        Some(pushed) => (pushed.called, pushed.files, Some(pushed.flags)),
-        // Not for a pushed app: its flags must not make this machine upload anything.
-        None => (String::new(), super::code::portable(&flags.at, (entry, of), &mut arguments)?, None),
-    };
-    let added = |own: Vec<String>| {
-        let mut added: Vec<String> = arguments.iter().filter(|word| !own.contains(word)).cloned().collect();
+    let request = Request::new(of, !flags.input.is_empty()).map_err(Failure::Usage)?;
+    let mut app = api::App { name: entry.name().into(), arguments: arguments(entry, of), ..Default::default() };
+    // The steps of an app may need more flags, which name more files.
+    let mut with_steps = None;
+    if let Some(pushed) = pushed {
+        app.flags = app.arguments.iter().filter(|word| !pushed.flags.contains(word)).cloned().collect();
         // Remove a trailing `--` that no arguments follow.
-        added.pop_if(|last| last == "--");
-        added
-    };
-    let app = api::App {
-        name: entry.name().into(),
-        flags: own.map(added).unwrap_or_default(),
-        arguments,
-        files: super::app::bring(&flags.at, (entry, of), there)?,
-        pushed: called,
-        ..Default::default()
-    };
-    let mut inputs = flags.input.clone();
+        app.flags.pop_if(|last| last == "--");
+        (app.pushed, app.files, app.steps) = (pushed.called, pushed.files, pushed.steps);
+    } else {
+        // Not for a pushed app: its flags must not make this machine run or upload anything.
+        if let Some(steps) = super::steps::load(entry, of)? {
+            app.steps = steps.graph.to_string();
+            app.arguments.splice(..0, steps.flags);
+            with_steps = Some(entry.command().no_binary_name(true).try_get_matches_from(&app.arguments)?);
+        }
+        app.files = super::code::portable(&flags.at, (entry, of), &mut app.arguments)?;
+    }
+    if app.steps.is_empty() {
+        request.without_steps().map_err(Failure::Usage)?;
+    }
+    app.files = super::app::bring(&flags.at, (entry, with_steps.as_ref().unwrap_or(of)), app.files)?;
+    let named =
+        request.inputs.iter().flat_map(|(name, inputs)| inputs.iter().map(|input| (name.clone(), input.clone())));
+    let (input_names, mut inputs): (Vec<String>, Vec<String>) = named.unzip();
+    inputs.extend_from_slice(&flags.input);
     if let Ok(Some(more)) = of.try_get_many::<OsString>(MORE_INPUT) {
         let more = more.flat_map(|list| super::super::inputs::divided(list));
         inputs.extend(more.map(|input| input.to_string_lossy().into_owned()));
@@ -259,9 +263,11 @@ fn spec(
         Some(_) => api::Phase::Reduce,
         None => api::Phase::Unspecified,
     };
-    Ok(api::JobSpec {
+    let spec = api::JobSpec {
         app: Some(app),
         inputs,
+        input_names,
+        keep_steps: request.keep.unwrap_or_default(),
         output: flags.output.trim_end_matches('/').into(),
         reducers: flags.reducers.unwrap_or(0),
         map_task_bytes: flags.map_task_size.as_ref().map_or(0, |size| size.0),
@@ -276,7 +282,9 @@ fn spec(
         no_backups: flags.no_backups,
         requires: flags.require.clone(),
         ..Default::default()
-    })
+    };
+    Steps::of(&spec).map_err(Failure::Usage)?;
+    Ok(spec)
 }
 
 /// The spec of a job in `--then`, which has the arguments of a `submit`.
@@ -288,9 +296,6 @@ pub(super) fn follower(apps: &[Entry], of: &ArgMatches, at: &At) -> Result<api::
     if ours.into_iter().any(|id| of.value_source(id) == Some(ValueSource::CommandLine)) {
         let text = "put --then, --detach, --submission-key and cluster flags outside of the quoted arguments of --then";
         return Err(Failure::Usage(text.into()));
-    }
-    if steps::find(&super::super::program(), (entry, of), &flags, false)?.is_some() {
-        return Err(Failure::Usage("on a cluster, a job with steps cannot follow --then; submit it on its own".into()));
     }
     flags.at = at.clone();
     spec((entry, of), &flags, None)

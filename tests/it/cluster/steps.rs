@@ -1,25 +1,38 @@
 //! Python jobs with steps on a cluster. Their outputs equal those of a local run, even if nodes or the command die.
 
-use rustix::process::Signal;
+use std::collections::{BTreeMap, BTreeSet};
 
-use super::nodes::{Cluster, parts, run_local, texts};
+use rustix::process::Signal;
+use serde_json::{Value, json};
+
+use super::api::{JSON, http};
+use super::nodes::{Cluster, parts, run_local};
 use crate::process::Process;
-use crate::program::{BRIEF, Folder};
+use crate::program::{Folder, ended, until};
 use crate::steps::{RANK, as_lines, links};
 
 const PROCESSES: &str = "--processes isolated";
 
-/// Five steps, each of which counts its records and takes a while.
-const FIVE: &str = "import gristmill, time
-def setup(): time.sleep(0.2)
-def rotate(key, value):
-    gristmill.counter('mapped', 'records')
-    words = value.split()
-    yield words[0], ' '.join(words[1:] + words[:1])
-def some(key, values):
-    for value in values[::2]: yield key, value
-steps = [step(map=rotate, reduce=some) for _ in range(5)]
+/// Five steps with three map tasks each, which log their step. Reducers take a while.
+const FIVE: &str = "import gristmill, sys, time
+def rotate(number):
+    def map(key, value):
+        gristmill.counter('mapped', 'records')
+        words = value.split()
+        if int(words[0]) % 50 == 0: print(number, file=sys.stderr)
+        yield words[0], ' '.join(words[1:3] + words[:1] + words[3:])
+    return map
+def keep(key, values):
+    if key == '0': time.sleep(0.5)
+    for value in values: yield key, value
+steps = [step(map=rotate(number), reduce=keep) for number in range(1, 6)]
 ";
+
+/// The input of [`FIVE`], with this many bytes in each of its 1,000 lines.
+fn numbers(folder: &Folder, bytes: usize) {
+    let line = |n: usize| format!("{n} {} {} {}\n", n * 7 % 1000, n * 13 % 1000, "x".repeat(bytes));
+    folder.file("store/numbers", String::from_iter((0..1000).map(line)));
+}
 
 /// Saves the job's file, both beside the store and in it.
 fn save(folder: &Folder, code: &str) {
@@ -29,24 +42,16 @@ fn save(folder: &Folder, code: &str) {
 
 /// Checks that `out` in the store equals the output of a local run, and that nothing is left of the steps.
 #[track_caller]
-fn is_as_local(folder: &Folder, arguments: &str) {
-    run_local(folder, &format!("run python job.py {arguments} -o ../local"));
-    let (got, want) = (parts(&folder.path().join("store/out")), parts(&folder.path().join("local")));
+fn is_as_local(cluster: &mut Cluster, arguments: &str) {
+    run_local(&cluster.folder, &format!("run python job.py {arguments} -o ../local"));
+    let [got, want] = ["store/out", "local"].map(|folder| parts(&cluster.folder.path().join(folder)));
     assert!(got == want && !want[0].1.is_empty());
-    is_cleared(folder);
+    cluster.wait_until_cleared();
 }
 
-#[track_caller]
-fn is_cleared(folder: &Folder) {
-    let left = super::nodes::files(&folder.path().join("store"));
-    assert!(!left.iter().any(|path| path.to_string_lossy().contains("/_steps-")), "{left:?}");
-}
-
-fn start(cluster: &Cluster, arguments: &str) -> Process {
-    let at = cluster.client().addresses().join(",");
-    let mut command = cluster.folder.gristmill(&format!("submit python job.py {arguments} -o out --at {at}"));
-    command.env("GRISTMILL_WAIT", "60");
-    Process::of(command, cluster.folder.path().join("submit.log"))
+fn shown(cluster: &mut Cluster, command: &str) -> Value {
+    let done = cluster.ask(&format!("{command} -o json"));
+    serde_json::from_str(&done.out).unwrap_or_else(|e| panic!("{e}: {done:?}"))
 }
 
 #[test]
@@ -57,7 +62,7 @@ fn joins_and_rounds_give_the_bytes_of_a_local_run() {
     let flags = "--input input=links --reducers 2 --compress gzip";
     let done = cluster.ask(&format!("submit python job.py {flags} -o out --keep-steps kept"));
     assert!(done.code == Some(0) && done.err.contains("step 3: 6,000 records"), "{}", done.err);
-    is_as_local(&cluster.folder, &format!("{flags} --keep-steps ../kept"));
+    is_as_local(&mut cluster, &format!("{flags} --keep-steps ../kept"));
     for step in ["links", "first", "3"] {
         let kept = |folder: &str| parts(&cluster.folder.path().join(folder).join(step));
         assert!(kept("store/kept") == kept("kept"), "{step}");
@@ -65,41 +70,94 @@ fn joins_and_rounds_give_the_bytes_of_a_local_run() {
 }
 
 #[test]
-fn a_worker_and_the_leader_die_in_each_step() {
-    let mut cluster = Cluster::with(Folder::timed(BRIEF), 1, 2, PROCESSES);
-    texts(&cluster.folder, 2000);
+fn a_worker_and_the_leader_die_in_each_step_and_only_lost_maps_run_again() {
+    let mut cluster = Cluster::with(Folder::new(), 3, 2, PROCESSES);
+    numbers(&cluster.folder, 10_000);
     save(&cluster.folder, FIVE);
-    let mut submit = start(&cluster, "books/");
+    let job = cluster.submit("python job.py numbers -o out --map-task-size 4MiB --no-backups");
     for step in 1..=5 {
-        submit.says(&format!("step {step}: job"));
-        cluster.workers[step % 2].kill();
-        cluster.elect_anew();
-        cluster.workers[step % 2].spawn(cluster.folder.path());
+        let masters = shown(&mut cluster, "cluster status")["masters"].as_array().unwrap().clone();
+        let leader = &masters.iter().find(|master| master["role"] == "leader").unwrap()["address"];
+        let leader = cluster.masters.iter().position(|master| master.address == *leader).unwrap();
+        until("a finished map of the step", || {
+            let now = shown(&mut cluster, &format!("job show {job}"));
+            let is_mapped = now["pass"]["label"] == format!("step {step}") && now["maps"]["done"] != 0;
+            is_mapped || now["steps"][step - 1]["done"] == true || now["ended_ms"] != 0
+        });
+        for node in [&mut cluster.workers[0], &mut cluster.masters[leader]] {
+            node.kill();
+            node.spawn(cluster.folder.path());
+        }
     }
-    assert_eq!(submit.ended(), Some(0), "{}", submit.said());
-    is_as_local(&cluster.folder, "books");
-    // No step ran twice, and each record counts once.
-    assert_eq!(submit.said().matches(": job ").count(), 5, "{}", submit.said());
-    let local = cluster.folder.run("run python job.py store/books").err;
-    assert!(local.contains("mapped:records") && submit.has_said(local.trim()), "{local}: {}", submit.said());
+    cluster.complete(&job);
+    is_as_local(&mut cluster, "numbers");
+    assert_eq!(shown(&mut cluster, &format!("job show {job}"))["counters"], json!({"mapped:records": 5000}));
+    // The attempts of each map, which begin with their term and counter.
+    let mut attempts = BTreeMap::<_, BTreeSet<(Vec<u64>, String)>>::new();
+    for line in cluster.ask(&format!("job logs {job} -o json")).out.lines() {
+        let line: BTreeMap<String, Value> = serde_json::from_str(line).unwrap();
+        let text = |name: &str| line[name].as_str().unwrap().to_string();
+        let attempt = text("attempt").split('.').map(|number| number.parse().unwrap()).collect();
+        if let Ok(step) = text("line").parse::<u8>() {
+            attempts.entry((step, text("task"))).or_default().insert((attempt, text("worker")));
+        }
+    }
+    let lost = Vec::from_iter(attempts.values().flat_map(|all| all.iter().rev().skip(1)));
+    println!("{} of {} maps ran again", lost.len(), attempts.len());
+    assert!(attempts.len() == 15 && lost.iter().all(|(_, worker)| worker == "w1"), "{attempts:?}");
 }
 
 #[test]
-fn an_interrupted_command_continues_with_its_key() {
-    let cluster = Cluster::with(Folder::new(), 1, 1, PROCESSES);
-    texts(&cluster.folder, 100);
+fn the_job_outlives_its_command_and_is_listed_once() {
+    let mut cluster = Cluster::with(Folder::new(), 1, 1, PROCESSES);
+    numbers(&cluster.folder, 1);
     save(&cluster.folder, FIVE);
-    let mut first = start(&cluster, "books/");
-    first.says("step 3: job");
-    first.signal(Signal::INT);
-    assert_eq!(first.ended(), Some(130), "{}", first.said());
-    let before = first.said();
-    let key = before.split("--submission-key ").nth(1).unwrap().lines().next().unwrap();
-    let mut second = start(&cluster, &format!("books/ --submission-key {key}"));
-    assert_eq!(second.ended(), Some(0), "{}", second.said());
-    let jobs = |log: &str| Vec::from_iter(log.lines().filter(|line| line.contains(": job ")).take(3).map(String::from));
-    assert_eq!(jobs(&second.said()), jobs(&before));
-    is_as_local(&cluster.folder, "books");
+    let command = format!("submit python job.py numbers -o out --at {}", cluster.masters[0].address);
+    let mut submit = Process::start(&cluster.folder, "submit", &command);
+    submit.says(": job ");
+    submit.signal(Signal::KILL);
+    until("the job's end", || shown(&mut cluster, "jobs")[0]["state"] == "completed");
+    is_as_local(&mut cluster, "numbers");
+    let [job] = &shown(&mut cluster, "jobs").as_array().unwrap().clone()[..] else { panic!("passes are listed") };
+    let (job, pass) = (job["id"].as_str().unwrap(), job["pass"]["job"].as_str().unwrap());
+    assert_eq!(cluster.ask(&format!("job result {job}")).out, cluster.folder.out("cat local"));
+    assert_eq!(shown(&mut cluster, &format!("job show {pass}"))["parent"], job);
+    assert!(cluster.ask(&format!("job retry {pass}")).err.contains(&format!("is a pass of job {job}")));
+    let page = http(&cluster.masters[0].address, "GET", &format!("/ui/jobs/{job}"), "", "").1;
+    assert_eq!(page.matches("class=\"bytes\"").count(), 5, "{page}");
+}
+
+#[test]
+fn a_pushed_app_with_steps_runs_through_the_api_and_after_another_job() {
+    let mut cluster = Cluster::with(Folder::new(), 1, 1, PROCESSES);
+    let code = "inputs = ['a', 'b']\ndef one(name, line): yield line.split()[0], name\n\
+        steps = [step(map=one, reduce=lambda key, a, b: len(a) * 10 + len(b))]";
+    cluster.folder.file("apps/both.py", code);
+    cluster
+        .folder
+        .file("job.py", "steps = [step(map=lambda _, line: [(line[0], 1)]), step(reduce=lambda _, n: sum(n))]");
+    cluster.folder.file("store/a", "x\ny\nx\n");
+    cluster.folder.file("store/b", "y\n");
+    assert_eq!(cluster.ask("app push both apps/both.py").code, Some(0));
+    let at = cluster.masters[0].address.clone();
+    let mut submit = cluster.folder.gristmill(&format!("submit both --input b=b --input a=a -o pushed --at {at}"));
+    let done = ended(submit.args(["--then", "python job.py -o then"]).output().unwrap());
+    assert_eq!(done.code, Some(0), "{done:?}");
+    let pushed: Value = serde_json::from_str(&http(&at, "GET", "/v1/pushed?name=both", "", "").1).unwrap();
+    let spec =
+        json!({"app": pushed["apps"][0]["app"], "inputs": ["b", "a"], "inputNames": ["b", "a"], "output": "api"});
+    let (_, job) = http(&at, "POST", "/v1/jobs", JSON, &json!({"key": "k", "spec": spec}).to_string());
+    cluster.complete(serde_json::from_str::<Value>(&job).unwrap()["job"].as_str().expect(&job));
+    let outputs = ["pushed", "api", "then"].map(|name| cluster.folder.out(&format!("cat store/{name}")));
+    assert_eq!(outputs, ["x\t20\ny\t11\n", "x\t20\ny\t11\n", "x\t1\ny\t1\n"]);
+
+    let mut other = spec;
+    other["app"]["steps"] = other["app"]["steps"].as_str().unwrap().replace("\"1\"", "\"2\"").into();
+    other["output"] = "other".into();
+    let (_, job) = http(&at, "POST", "/v1/jobs", JSON, &json!({"key": "other", "spec": other}).to_string());
+    let job = serde_json::from_str::<Value>(&job).unwrap()["job"].as_str().expect(&job).to_string();
+    let done = cluster.ask(&format!("job watch {job}"));
+    assert!(done.code == Some(3) && done.err.contains("both.py has other steps here"), "{done:?}");
 }
 
 #[test]
@@ -107,13 +165,15 @@ fn failures_name_their_step_and_leave_nothing() {
     let mut cluster = Cluster::with(Folder::new(), 1, 1, PROCESSES);
     cluster.folder.file("store/in", "a\n");
     cluster.folder.file("store/taken/file", "");
+    cluster.folder.file("store/old/1/file", "");
     let code = "inputs = ['a', 'b']\ndef one(key, line): yield line, 1\n\
         steps = [step(inputs='a', map=one), step(name='bad', inputs=['1', 'b'], map=one, reduce=lambda *_: 1 / 0)]";
     save(&cluster.folder, code);
     for (flags, code, message) in [
         ("--input b=none -o out", 1, "no object in the store matches none"),
         ("--input b=in -o taken", 5, "output taken exists"),
-        ("--input b=in -o out --detach", 2, "cannot --detach"),
+        ("--input b=in -o out --keep-steps old", 5, "output old/1 exists"),
+        ("--input b=in -o out --keep-steps .gristmill/kept", 1, "is reserved"),
         ("-o out", 2, "input b is missing"),
     ] {
         let done = cluster.ask(&format!("submit python job.py --input a=in {flags}"));
@@ -124,8 +184,5 @@ fn failures_name_their_step_and_leave_nothing() {
         done.code == Some(3) && done.err.contains("gristmill: step bad: ") && done.err.contains("ZeroDivision"),
         "{done:?}"
     );
-    is_cleared(&cluster.folder);
-    assert_eq!(cluster.ask("app push two job.py").code, Some(0));
-    let done = cluster.ask("submit two in -o out --max-attempts 1");
-    assert!(done.code == Some(3) && done.err.contains("job.py has steps"), "{done:?}");
+    cluster.wait_until_cleared();
 }

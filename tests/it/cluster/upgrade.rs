@@ -1,9 +1,10 @@
 //! A rolling upgrade: masters of an old and a new build in one cluster, while jobs run. The new build is the same
 //! program with a higher feature level.
 
+use gristmill_cluster::control::limits::{LEVEL, STEPS_LEVEL};
 use rustix::process::Signal;
 
-use super::nodes::{Cluster, parts, run_local, texts};
+use super::nodes::{Cluster, Node, parts, run_local, texts};
 use super::outputs::Watch;
 use crate::program::{Folder, until};
 
@@ -19,20 +20,21 @@ fn level(cluster: &mut Cluster) -> u64 {
 fn the_feature_level_rises_with_the_last_master_and_locks_out_old_builds() {
     let folder = Folder::timed("election=300,lease=10000,level=500");
     let mut cluster = Cluster::on(folder, None, 3, 2);
+    let (old, new) = (u64::from(LEVEL), u64::from(LEVEL) + 1);
     texts(&cluster.folder, 60_000);
     run_local(&cluster.folder, "run index books/ --reducers 3 -q -o ../ref");
     let (store, folder) = (cluster.folder.path().join("store"), cluster.folder.path().to_path_buf());
     let watch = Watch::of(store.join("out"));
     let mut jobs = Vec::new();
     for master in 0..3 {
-        assert_eq!(level(&mut cluster), 1, "before master {master} is upgraded");
+        assert_eq!(level(&mut cluster), old, "before master {master} is upgraded");
         jobs.push(cluster.submit(&format!("{JOB} -o out/{master}")));
         cluster.masters[master].signal(Signal::TERM);
         assert_eq!(cluster.masters[master].wait(), Some(0), "a master must exit with 0 after SIGTERM");
-        cluster.masters[master].set("GRISTMILL_LEVEL", "2");
+        cluster.masters[master].set("GRISTMILL_LEVEL", &new.to_string());
         cluster.masters[master].begin(&folder);
     }
-    until("feature level 2", || level(&mut cluster) == 2);
+    until("the new feature level", || level(&mut cluster) == new);
     jobs.push(cluster.submit(&format!("{JOB} -o out/3")));
     for (n, job) in jobs.iter().enumerate() {
         cluster.complete(job);
@@ -43,15 +45,30 @@ fn the_feature_level_rises_with_the_last_master_and_locks_out_old_builds() {
     }
     // The old build must refuse to start, and say why.
     cluster.masters[2].kill();
-    cluster.masters[2].set("GRISTMILL_LEVEL", "1");
+    cluster.masters[2].set("GRISTMILL_LEVEL", &old.to_string());
     cluster.masters[2].spawn(&folder);
     assert_eq!(cluster.masters[2].wait(), Some(1));
     assert!(
         cluster.masters[2]
-            .has_said("needs feature level 2, but this release has 1; run a newer release on this master")
+            .has_said(&format!("needs feature level {new}, but this release has {old}; run a newer release"))
     );
-    cluster.masters[2].set("GRISTMILL_LEVEL", "2");
+    cluster.masters[2].set("GRISTMILL_LEVEL", &new.to_string());
     cluster.masters[2].begin(&folder);
     cluster.wait_until_cleared();
     watch.end();
+}
+
+/// A master of the release before steps would run such a job as one without.
+#[test]
+fn a_job_with_steps_is_refused_below_its_feature_level() {
+    let folder = Folder::new();
+    let mut node = Node::start(&folder, "serve", "data", "--processes isolated");
+    node.kill();
+    std::fs::remove_dir_all(&node.data).unwrap();
+    node.set("GRISTMILL_LEVEL", &(STEPS_LEVEL - 1).to_string());
+    node.begin(folder.path());
+    folder.file("store/in", "a\n");
+    folder.file("job.py", "steps = [step(map=lambda _, line: [(line, 1)])]");
+    let done = folder.run(&format!("submit python job.py in -o out --at {}", node.address));
+    assert!(done.code == Some(1) && done.err.contains("once all masters are upgraded"), "{done:?}");
 }

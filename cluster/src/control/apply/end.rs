@@ -15,7 +15,6 @@ use super::{ACCEPTED, ALREADY, Change, Decision, Step, refused};
 use crate::control::job::{Job, JobState};
 use crate::control::jobs::Jobs;
 use crate::control::limits;
-use crate::control::spec;
 use crate::control::task::cut;
 
 impl Jobs {
@@ -24,7 +23,7 @@ impl Jobs {
         let job = self.unarchived.get(&id).ok_or_else(|| no_job(id))?;
         match job.state {
             JobState::Cancelled => return Ok(ALREADY),
-            JobState::Committing => {
+            _ if self.is_committing(job) => {
                 let message = format!("the output of job {id} is being published");
                 return Err(refused(Code::State, message, "wait until the job has ended"));
             }
@@ -58,7 +57,7 @@ impl Jobs {
         if job.has_ended() {
             return Ok(ALREADY);
         }
-        if job.state == JobState::Committing && !fail.unpublishable {
+        if self.is_committing(job) && !fail.unpublishable {
             return Err(refused(Code::State, format!("the output of job {} is already decided", fail.job), ""));
         }
         self.end(step, fail.job, JobState::Failed, Some(fail.error.unwrap_or_default()));
@@ -83,6 +82,7 @@ impl Jobs {
             self.hold_output(&job);
             self.begin_next(step, &job);
         }
+        self.pass_on_end(step, &job);
     }
 
     pub(super) fn archive_job(&mut self, step: &mut Step, archive: &wire::ArchiveJob) -> Decision<Outcome> {
@@ -90,7 +90,7 @@ impl Jobs {
             return Ok(ALREADY);
         }
         let job = self.unarchived.get(&archive.job).ok_or_else(|| no_job(archive.job))?;
-        if !job.has_ended() || archive.history.len() != 16 {
+        if !job.has_ended() || self.pass_of(job).is_some() || archive.history.len() != 16 {
             return Err(refused(Code::State, format!("job {} cannot be archived yet", job.id), ""));
         }
         let row = wire::ArchiveRecord {
@@ -103,12 +103,11 @@ impl Jobs {
             history: archive.history.clone(),
             reason: job.error.as_ref().map_or(0, |error| error.reason),
         };
-        if job.state == JobState::Completed {
-            let output = spec::output(&job.spec).to_string();
-            self.outputs.remove(output.as_str());
+        match job.parent() {
+            Some(parent) => step.changes.push(Change::Job(parent)),
+            None => self.keep_row(row),
         }
-        self.unarchived.remove(&archive.job);
-        self.keep_row(row);
+        self.remove(archive.job);
         step.changes.push(Change::Job(archive.job));
         Ok(ACCEPTED)
     }

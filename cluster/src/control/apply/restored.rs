@@ -46,7 +46,8 @@ impl State {
             self.workers.remove_worker(&mut step, &mut self.jobs, remove);
         }
         let open: Vec<u64> = self.jobs().filter(|job| !job.has_ended()).map(|job| job.id).collect();
-        open.into_iter().for_each(|job| self.jobs.has_ended_since(&mut step, job, ended));
+        open.iter().for_each(|job| self.jobs.has_ended_since(&mut step, *job, ended));
+        open.iter().for_each(|job| self.jobs.restart_passes(*job));
         self.applied = step.index;
         step.index
     }
@@ -57,8 +58,8 @@ impl Jobs {
     /// first later job without a stored history.
     fn has_ended_since(&mut self, step: &mut Step, id: u64, ended: &BTreeMap<u64, Ended>) {
         let Some(mut found) = ended.get(&id) else { return };
-        let Some(job) = self.unarchived.remove(&id) else { return };
-        self.leave(&job);
+        let Some(job) = self.remove(id).filter(|job| job.pass.is_none()) else { return };
+        job.passes.iter().for_each(|passes| drop(self.remove(passes.latest)));
         let mut job = Job::clone(&job);
         loop {
             self.keep_row(row(&job, found));

@@ -58,16 +58,7 @@ impl State {
         spec::check(&spec)?;
         self.access.check_quota(step, self.jobs.live_of(&step.principal))?;
         self.jobs.check_limits(step)?;
-        for spec in spec::chain(&spec) {
-            if let Some((taken, job)) = self.jobs.overlapping(spec::output(spec)) {
-                let message = format!("output {:?} overlaps with {taken:?} of job {job}", spec.output);
-                return Err(refused(
-                    Code::Conflict,
-                    message,
-                    "choose another folder, or wait until that job has ended",
-                ));
-            }
-        }
+        self.jobs.check_unclaimed(&spec)?;
         self.workers.pin_builds(&mut spec)?;
         self.access.count_submission(step);
         self.jobs.keys.remember(key, Key { spec: content, job: step.index, at_ms: step.now_ms });
@@ -132,7 +123,19 @@ impl Jobs {
         }
     }
 
-    fn insert(&mut self, step: &mut Step, job: Job) {
+    /// Checks that no other job claims the output of a job, or of those after it in the chain.
+    pub(super) fn check_unclaimed(&self, spec: &JobSpec) -> Decision<()> {
+        for spec in spec::chain(spec) {
+            if let Some((taken, job)) = self.overlapping(spec::output(spec)) {
+                let message = format!("output {:?} overlaps with {taken:?} of job {job}", spec.output);
+                let advice = "choose another folder, or wait until that job has ended";
+                return Err(refused(Code::Conflict, message, advice));
+            }
+        }
+        Ok(())
+    }
+
+    pub(super) fn insert(&mut self, step: &mut Step, job: Job) {
         step.changes.push(Change::Job(job.id));
         self.unarchived.insert(job.id, Arc::new(job));
     }
@@ -153,7 +156,7 @@ impl Jobs {
 
     pub(super) fn plan(&mut self, step: &mut Step, plan: wire::PlanJob) -> Decision<Outcome> {
         let job = self.get_mut(plan.job).ok_or_else(|| no_job(plan.job))?;
-        if job.state != JobState::Queued {
+        if job.state != JobState::Queued || job.passes.is_some() {
             return Ok(ALREADY);
         }
         let maps = plan.maps <= limits::MAPS && (job.phase() != Phase::Reduce || plan.maps == 0);

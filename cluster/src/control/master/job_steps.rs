@@ -1,5 +1,5 @@
 //! The steps of a job besides its tasks: plan, publish, retire, archive. A job runs one step at a time, and the state
-//! determines which.
+//! determines which. These are the leader's steps, not the user's: a job with such steps starts passes in place of a plan.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -21,6 +21,7 @@ const MAX_DOUBLINGS: u32 = 6;
 /// A step of a job.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum Step {
+    ProposePass,
     Plan,
     ProposePlan,
     LoadPlan,
@@ -30,6 +31,15 @@ enum Step {
     Retire,
     ProposeArchive,
     ProposeFailure,
+}
+
+/// What decides the next step of a job, besides its record.
+#[derive(Clone, Copy)]
+struct Situation {
+    /// Its tasks can run, but this leader does not have its plan.
+    lacks_plan: bool,
+    /// It has a pass that is not archived.
+    has_pass: bool,
 }
 
 /// The steps of one job: the current one, and the results of earlier ones.
@@ -58,9 +68,8 @@ impl JobSteps {
         self.error.as_ref().map(|(_, why)| format!("retrying: {why}"))
     }
 
-    /// The step that the job needs now. `lacks_plan` is set if its tasks can run, but this leader does not have its
-    /// plan.
-    fn needed(&self, job: &Job, lacks_plan: bool) -> Option<Step> {
+    /// The step that the job needs now.
+    fn needed(&self, job: &Job, Situation { lacks_plan, has_pass }: Situation) -> Option<Step> {
         if let Some((_, unpublishable)) = &self.fatal
             && !job.has_ended()
             && (*unpublishable || job.state != JobState::Committing)
@@ -68,6 +77,8 @@ impl JobSteps {
             return Some(Step::ProposeFailure);
         }
         match job.state {
+            _ if has_pass => None,
+            JobState::Queued | JobState::Mapping if job.passes.is_some() => Some(Step::ProposePass),
             JobState::Queued => Some(if self.plan.is_some() { Step::ProposePlan } else { Step::Plan }),
             JobState::Committing => Some(if self.published { Step::ProposePublished } else { Step::Publish }),
             _ if job.has_ended() => Some(if self.history.is_some() { Step::ProposeArchive } else { Step::Retire }),
@@ -78,12 +89,12 @@ impl JobSteps {
 
     /// Starts the step that the job needs now. Returns `None` if there is none, if the step is already running, or if
     /// its retry delay has not passed.
-    fn start(&mut self, job: &Job, lacks_plan: bool, now: Duration) -> Option<Step> {
+    fn start(&mut self, job: &Job, situation: Situation, now: Duration) -> Option<Step> {
         if job.has_ended() {
             // Free the plan, which may list the inputs of 100,000 maps: no further step needs it.
             self.plan = None;
         }
-        let needed = self.needed(job, lacks_plan);
+        let needed = self.needed(job, situation);
         if needed != self.current {
             (self.current, self.under_way, self.retry_at) = (needed, false, Duration::ZERO);
             (self.failures, self.error) = (0, None);
@@ -128,7 +139,7 @@ impl JobSteps {
             Step::ProposeFailure => self.fatal.clone().map(|(error, unpublishable)| {
                 Action::FailJob(wire::FailJob { job, error: Some(error), unpublishable })
             }),
-            Step::Plan | Step::LoadPlan | Step::Judge | Step::Publish | Step::Retire => None,
+            Step::ProposePass | Step::Plan | Step::LoadPlan | Step::Judge | Step::Publish | Step::Retire => None,
         }
     }
 }
@@ -162,8 +173,15 @@ impl Master {
         };
         let lacks_plan = self.scheduler.job(id).is_some_and(|job| job.plan.is_none());
         let steps = self.job_steps.entry(id).or_default();
-        let Some(step) = steps.start(&job, lacks_plan, self.now.mono) else { return };
+        let situation = Situation { lacks_plan, has_pass: self.state.pass_of(&job).is_some() };
+        let Some(step) = steps.start(&job, situation, self.now.mono) else { return };
         match step {
+            Step::ProposePass => match job.next_pass(self.state.cluster()) {
+                Ok(pass) => self.outbox.propose(self.now, Proposal::JobStep(id), Action::StartPass(pass)),
+                Err(message) => {
+                    self.fail(id, JobError { reason: Reason::Arguments.into(), message, ..Default::default() }, false);
+                }
+            },
             Step::Plan => self.outbox.add(Effect::Plan(job)),
             Step::LoadPlan => self.outbox.add(Effect::LoadPlan(job)),
             Step::Judge => self.outbox.add(Effect::Judge(job)),

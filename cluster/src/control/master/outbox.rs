@@ -12,6 +12,7 @@ use gristmill_proto::internal::v1::task_change::What;
 use prost::Message as _;
 
 use super::{Effect, Now, Proposed};
+use crate::control::apply;
 use crate::control::ids::AttemptId;
 use crate::control::limits::CHANGES;
 
@@ -118,8 +119,8 @@ impl Outbox {
         self.last_ticket += 1;
         let ticket = self.last_ticket;
         self.in_flight.insert(ticket, proposal);
-        let (now_ms, principal, action) = (now.wall_ms, "system".to_string(), Some(action));
-        let command = wire::Command { now_ms, principal, level: 1, action, ..Default::default() };
+        let (now_ms, principal, level) = (now.wall_ms, "system".to_string(), apply::level(&action));
+        let command = wire::Command { now_ms, principal, level, action: Some(action), ..Default::default() };
         self.add(Effect::Propose { ticket, command: Box::new(command), pause });
     }
 

@@ -69,9 +69,12 @@ impl Master {
     /// The status of a job, including its running tasks and the reasons why it waits.
     pub fn status(&self, id: u64) -> Option<JobStatus> {
         let job = self.state.job(id)?;
-        let mut status = job.status(self.state.cluster());
-        self.scheduler.add_progress(job, &mut status);
-        status.notices = self.notices(id);
+        let pass = self.state.pass_of(job).and_then(|pass| self.status(pass.id));
+        let mut status = job.status_during(self.state.cluster(), pass);
+        if job.passes.is_none() {
+            self.scheduler.add_progress(job, &mut status);
+        }
+        status.notices.extend(self.notices(id));
         Some(status)
     }
 
@@ -108,7 +111,7 @@ impl Master {
     /// but not with archived jobs.
     pub fn metrics(&self) -> ClusterMetrics {
         let mut metrics = ClusterMetrics { slots: self.fleet.slots(), ..ClusterMetrics::default() };
-        for job in self.state.jobs() {
+        for job in self.state.jobs().filter(|job| job.pass.is_none()) {
             *metrics.jobs.entry(job.state).or_default() += 1;
         }
         for (_, running) in self.scheduler.attempts() {

@@ -5,6 +5,7 @@ use gristmill_proto::v1 as api;
 
 use super::api::{ApiError, Code, refused};
 use super::{MasterEnv, MasterNode};
+use crate::control::passes::Steps;
 use crate::store::{Error, Kind, Name, Pattern, Store as _};
 use gristmill_engine::data::commit::SUCCESS;
 
@@ -30,12 +31,17 @@ impl<E: MasterEnv> MasterNode<E> {
                 Err(_) => {}
             }
         }
-        match self.is_taken(job).await {
-            Ok(Some((why, advice))) => Err(refused(Code::Output, format!("output {} {why}", job.output), advice)),
-            Ok(None) => Ok(()),
-            Err(e) if e.kind == Kind::Denied => Err(refused(Code::Denied, format!("output {}: {e}", job.output), "")),
-            Err(_) => Ok(()),
+        let steps = Steps::of(job).unwrap_or_default();
+        for output in Vec::from_iter(steps.iter().flat_map(Steps::kept).chain([job.output.clone()])) {
+            match self.is_taken(&output, job.overwrite).await {
+                Ok(Some((why, advice))) => return Err(refused(Code::Output, format!("output {output} {why}"), advice)),
+                Err(e) if e.kind == Kind::Denied => {
+                    return Err(refused(Code::Denied, format!("output {output}: {e}"), ""));
+                }
+                Ok(None) | Err(_) => {}
+            }
         }
+        Ok(())
     }
 
     /// Whether an input matches any object. Looks at one page of the listing only; if there are more pages, assumes a
@@ -59,13 +65,13 @@ impl<E: MasterEnv> MasterNode<E> {
     }
 
     /// The reason why a job may not write to its output, with advice; `None` if it may.
-    async fn is_taken(&self, job: &api::JobSpec) -> Result<Option<(&'static str, &'static str)>, Error> {
+    async fn is_taken(&self, output: &str, overwrite: bool) -> Result<Option<(&'static str, &'static str)>, Error> {
         let store = self.inner.env.store();
-        let Ok(output) = Name::new(job.output.as_str()) else { return Ok(None) };
+        let Ok(output) = Name::new(output) else { return Ok(None) };
         if store.list(&output.below(), None).await?.objects.is_empty() {
             return Ok(None);
         }
-        if !job.overwrite {
+        if !overwrite {
             return Ok(Some(("exists", "choose another name or pass --overwrite")));
         }
         match store.head(&output.join(SUCCESS)?).await {

@@ -1,7 +1,7 @@
 //! The client API of a master, independent of the transport: requests and responses are the messages of `gristmill.v1`.
 //!
 //! Only the leader serves writes and linearizable reads. Other masters return [`ApiError::NotLeader`], and the
-//! transport forwards the request to the leader.
+//! transport forwards the request to the leader. Submissions are in `submit`.
 
 use std::cmp::Reverse;
 use std::collections::{BTreeMap, BTreeSet};
@@ -14,25 +14,13 @@ use gristmill_proto::internal::v1::command::Action;
 use gristmill_proto::internal::v1::reply::Outcome;
 use gristmill_proto::v1 as api;
 use gristmill_raft::net::Peer;
-use gristmill_raft::runtime::{AsyncRuntime, Instant as _};
+use gristmill_raft::runtime::AsyncRuntime;
 
 use super::{ELECTION_WAIT, MasterEnv, MasterNode};
-use crate::control::commit;
 use crate::control::ids::{job_name, job_of_name};
 use crate::control::job::Job;
 use crate::control::rights::{Principal, Right};
-use crate::node::clock;
-use crate::node::point::Point;
 use crate::node::rpc::CallError;
-use crate::node::spec;
-use crate::store::Pattern;
-use gristmill_engine::data::compress::Compression;
-use gristmill_engine::registry::Files;
-
-/// How long a submission waits for the archiving of a completed job that still holds the output name.
-const MAX_ARCHIVE_WAIT: Duration = Duration::from_secs(10);
-/// Interval at which a waiting submission checks again if no change is signalled.
-const CHECK_INTERVAL: Duration = Duration::from_millis(200);
 
 /// Machine-readable kind of an error.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -121,30 +109,6 @@ pub(super) fn sees(who: &Principal, owner: &str) -> bool {
     who.may(Right::JobsRead, Right::JobsReadAny, owner)
 }
 
-/// Checks that all inputs are valid patterns, and that `who` may submit jobs, read all inputs and write the output.
-fn may_run(who: &Principal, spec: &api::JobSpec) -> Result<(), ApiError> {
-    if !who.rights.has(Right::JobsSubmit) {
-        return Err(refused(Code::Denied, "submitting jobs needs the right jobs.submit", "ask an administrator"));
-    }
-    let below = || match &*who.prefix {
-        "" => "ask an administrator".to_string(),
-        prefix => format!("your own files are below {prefix}, files that everybody may read below shared/"),
-    };
-    let denied = |what: String| refused(Code::Denied, what, &below());
-    for input in &spec.inputs {
-        let pattern =
-            Pattern::new(input).map_err(|e| refused(Code::Invalid, e.text, "correct the name of the input"))?;
-        // All matches of a pattern begin with its prefix.
-        if !who.may_read(pattern.prefix()) {
-            return Err(denied(format!("you may not read {input}")));
-        }
-    }
-    match who.may_write(&spec.output) {
-        true => Ok(()),
-        false => Err(denied(format!("you may not write {}", spec.output))),
-    }
-}
-
 impl<E: MasterEnv> MasterNode<E> {
     /// Initializes the cluster if it is not initialized yet.
     ///
@@ -166,101 +130,6 @@ impl<E: MasterEnv> MasterNode<E> {
     pub fn fingerprint(&self) -> (u64, [u8; 16]) {
         let state = self.inner.state();
         (state.applied(), state.digest())
-    }
-
-    /// `Jobs.Submit`.
-    ///
-    /// # Errors
-    /// Fails if the job is rejected or the outcome is unknown.
-    pub async fn submit(&self, who: &Principal, request: api::SubmitRequest) -> Result<api::SubmitResponse, ApiError> {
-        let mut spec = request.spec.ok_or_else(|| refused(Code::Invalid, "the submission has no job", ""))?;
-        let mut each = Some(&mut spec);
-        while let Some(one) = each {
-            may_run(who, one)?;
-            let compression = self.check(one).await?;
-            if let (api::Compression::Unspecified, Some(kind)) = (one.compress(), compression) {
-                one.set_compress(spec::codec(kind));
-            }
-            each = one.then.as_deref_mut();
-        }
-        self.confirm().await?;
-        self.wait_until_archived(&spec.output).await;
-        // If another job claims the output, the proposal below is rejected with that job's id.
-        let is_new = || self.inner.state().job_of_key(&who.name, &request.key).is_none();
-        if is_new() && self.inner.state().claim(&spec.output).is_none() {
-            match self.check_store(&spec).await {
-                // An earlier attempt with this key may have been accepted meanwhile, and written the output.
-                Err(refused) if is_new() => return Err(refused),
-                _ => {}
-            }
-        }
-        let submit = wire::SubmitJob { key: request.key, spec: Some(spec), retry_of: 0 };
-        self.submitted(who, Action::SubmitJob(submit)).await
-    }
-
-    /// Waits while a completed job that is not archived yet holds the output name, for at most [`MAX_ARCHIVE_WAIT`].
-    /// After this time the submission is rejected with the id of the completed job.
-    async fn wait_until_archived(&self, output: &str) {
-        let begun = clock::now::<E::Rt>();
-        while begun.elapsed() < MAX_ARCHIVE_WAIT {
-            let state = self.inner.state();
-            let holder = state.claim(output).and_then(|job| state.job(job));
-            if holder.is_none_or(|job| !job.has_ended()) {
-                return;
-            }
-            self.changed(CHECK_INTERVAL).await;
-        }
-    }
-
-    /// Rejects jobs that are certain to fail: invalid options or flags, reserved names, an unknown app. Returns the
-    /// codec of the output if the app's own flags set one.
-    async fn check(&self, job: &api::JobSpec) -> Result<Option<Compression>, ApiError> {
-        let app = job.app.clone().unwrap_or_default();
-        let advice = format!("see `gristmill run {} --help`", app.name);
-        let invalid = |e: String| refused(Code::Invalid, e, &advice);
-        spec::options(job, 1 << 30).map_err(invalid)?;
-        let is_reserved = |name: &String| name.starts_with(commit::ROOT);
-        if job.inputs.iter().any(is_reserved) || is_reserved(&job.output) {
-            return Err(refused(
-                Code::Invalid,
-                format!("{}/ is reserved for the cluster", commit::ROOT),
-                "choose another folder",
-            ));
-        }
-        // The leader runs the app's code to split the inputs into tasks.
-        if !self.inner.env.apps().has(&app.name) {
-            let what = format!("the leader's build has no app '{}'", app.name);
-            return Err(refused(Code::Invalid, what, "see `gristmill apps`, or run masters of a build that has it"));
-        }
-        // Parsing the flags runs the app's own code, which may panic.
-        let env = self.inner.env.clone();
-        let build = move || env.apps().job(&app.name, &app.arguments, Files::Elsewhere);
-        let checked = self.inner.env.blocking(move || build().map(|job| job.compression()));
-        checked.await.unwrap_or_else(|| Err("the app panicked while it read its flags".into())).map_err(invalid)
-    }
-
-    /// The job that `who` submitted with this key in the last 24 hours.
-    ///
-    /// # Errors
-    /// Fails if this master does not lead.
-    pub async fn job_of_key(&self, who: &Principal, key: &str) -> Result<Option<String>, ApiError> {
-        self.confirm().await?;
-        let state = self.inner.state();
-        Ok(state.job_of_key(&who.name, key).map(|job| job_name(state.cluster(), job)))
-    }
-
-    async fn submitted(&self, who: &Principal, action: Action) -> Result<api::SubmitResponse, ApiError> {
-        match self.inner.propose(who, action).await? {
-            Outcome::Submitted(done) => {
-                self.inner.env.reached(Point::Submitted);
-                let job = job_name(self.inner.state().cluster(), done.job);
-                Ok(api::SubmitResponse { job, existed: done.already })
-            }
-            Outcome::Refused(no) => Err(no.into()),
-            _ => {
-                Err(refused(Code::Unknown, "unexpected reply to the command", "submit the job again with the same key"))
-            }
-        }
     }
 
     /// The number in a job's id. The number alone is a short id.
@@ -285,7 +154,7 @@ impl<E: MasterEnv> MasterNode<E> {
         }
         let state = self.inner.state();
         if let Some(now) = state.job(number) {
-            return Ok(now.status(state.cluster()));
+            return Ok(state.status(now));
         }
         // Read the history in the store: it has more details than the archive row, and is kept longer.
         Ok(self.archived_history(job, number).await?.status.unwrap_or_default())
@@ -344,8 +213,8 @@ impl<E: MasterEnv> MasterNode<E> {
                 && (request.user.is_empty() || principal == request.user)
                 && (request.states.is_empty() || request.states.contains(&state))
         };
-        let live = state.jobs().filter(|job| wanted(job.id, &job.principal, job.state.into()));
-        let mut found: Vec<(u64, api::JobStatus)> = live.map(|job| (job.id, job.status(cluster))).collect();
+        let live = state.jobs().filter(|job| job.pass.is_none() && wanted(job.id, &job.principal, job.state.into()));
+        let mut found: Vec<(u64, api::JobStatus)> = live.map(|job| (job.id, state.status(job))).collect();
         let rows = state.archive().filter(|row| wanted(row.id, &row.principal, row.state));
         found.extend(rows.map(|row| (row.id, archived(cluster, row))));
         found.sort_by_key(|(id, _)| Reverse(*id));
@@ -397,7 +266,7 @@ impl<E: MasterEnv> MasterNode<E> {
     }
 
     /// The status of a job that `who` may cancel and retry.
-    async fn changeable(&self, who: &Principal, job: &str) -> Result<api::JobStatus, ApiError> {
+    pub(super) async fn changeable(&self, who: &Principal, job: &str) -> Result<api::JobStatus, ApiError> {
         self.confirm().await?;
         let status = self.status_of(job).await?;
         match who.may(Right::JobsCancel, Right::JobsCancelAny, &status.principal) {
@@ -408,34 +277,6 @@ impl<E: MasterEnv> MasterNode<E> {
             }
             false => Err(no_job(job)),
         }
-    }
-
-    /// `Jobs.Retry`.
-    ///
-    /// # Errors
-    /// Fails if the job neither failed nor was cancelled, `who` may not run it, or this master does not lead.
-    pub async fn retry(&self, who: &Principal, job: &str, key: String) -> Result<api::SubmitResponse, ApiError> {
-        let status = self.changeable(who, job).await?;
-        // The new job belongs to the caller, who needs the rights to run it.
-        let chain = std::iter::successors(status.spec.as_ref(), |spec| spec.then.as_deref());
-        chain.into_iter().try_for_each(|spec| may_run(who, spec))?;
-        let number = self.number(job)?;
-        if self.inner.state().job(number).is_some() {
-            let retry = wire::RetryJob { job: number, key: key.clone() };
-            match self.submitted(who, Action::RetryJob(retry)).await {
-                // The job was archived in the meantime.
-                Err(ApiError::Refused { code: Code::NotFound, .. }) => {}
-                done => return done,
-            }
-        }
-        // Archived jobs have their spec only in the history.
-        if !matches!(status.state(), api::JobState::Failed | api::JobState::Cancelled) {
-            let advice = "submit it again with another output";
-            return Err(refused(Code::State, format!("job {job} has neither failed nor been cancelled"), advice));
-        }
-        let mut spec = status.spec.unwrap_or_default();
-        crate::control::spec::forget_builds(&mut spec);
-        self.submitted(who, Action::SubmitJob(wire::SubmitJob { key, spec: Some(spec), retry_of: number })).await
     }
 
     /// `Cluster.Status`. Log and snapshot sizes are set for this master only; other masters report their own.
@@ -456,6 +297,7 @@ impl<E: MasterEnv> MasterNode<E> {
         };
         let voters = metrics.voters.iter().map(|peer| master(peer, true));
         let masters = voters.chain(metrics.learners.iter().map(|peer| master(peer, false))).collect();
+        let jobs = || state.jobs().filter(|job| job.pass.is_none());
         let queued = |job: &&Arc<Job>| job.state == api::JobState::Queued;
         let slots = state.workers().filter_map(|worker| worker.info.as_ref()).map(|info| info.slots).sum();
         let busy = self.inner.leading().as_ref().map_or(0, |leading| leading.master.running().count());
@@ -467,8 +309,8 @@ impl<E: MasterEnv> MasterNode<E> {
             workers: state.workers().count() as u32,
             slots,
             busy_slots: busy as u32,
-            queued_jobs: state.jobs().filter(queued).count() as u32,
-            running_jobs: state.jobs().filter(|job| !queued(job) && !job.has_ended()).count() as u32,
+            queued_jobs: jobs().filter(queued).count() as u32,
+            running_jobs: jobs().filter(|job| !queued(job) && !job.has_ended()).count() as u32,
             state_digest: state.digest().iter().map(|byte| format!("{byte:02x}")).collect(),
             version: env!("CARGO_PKG_VERSION").into(),
             feature_level: state.level(),

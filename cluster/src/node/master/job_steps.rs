@@ -79,6 +79,10 @@ impl<E: MasterEnv> StepRunner<E> {
     /// Lists the inputs, divides them into map tasks, and stores the plan.
     pub(super) async fn plan(&self, job: &Job) -> Result<Plan, StepError> {
         self.env.reached(Point::Planning);
+        for dataset in job.pass.iter().flat_map(|pass| &pass.obsolete) {
+            // What is left is deleted when the whole job ends.
+            let _ = self.delete_folder(dataset).await;
+        }
         let file = match job.phase() {
             Phase::Reduce => self.plan_half(job).await?,
             _ => self.plan_whole(job).await?,
@@ -94,6 +98,13 @@ impl<E: MasterEnv> StepRunner<E> {
         objects::put(&self.env, &name, Arc::new(bytes)).await.map_err(step_failed(Reason::Output))?;
         self.env.reached(Point::PlanStored);
         Ok(plan_of(&file, digest))
+    }
+
+    async fn delete_folder(&self, folder: &str) -> Result<(), store::Error> {
+        for (name, _) in store::list_all(self.env.store(), &format!("{folder}/")).await? {
+            self.env.store().delete(&name, None).await?;
+        }
+        Ok(())
     }
 
     async fn plan_whole(&self, job: &Job) -> Result<wire::PlanFile, StepError> {
@@ -280,7 +291,8 @@ impl<E: MasterEnv> StepRunner<E> {
         let unreadable = || {
             StepError::Later("the stored bad records do not exceed the job's limit, but the reported ones do".into())
         };
-        let message = error.ok_or_else(unreadable)?.to_string();
+        let error = error.ok_or_else(unreadable)?;
+        let message = if job.pass.is_some() { error.without_skipping() } else { error }.to_string();
         Ok(JobError { reason: Reason::BadRecord.into(), message, next_step: String::new() })
     }
 
@@ -316,7 +328,7 @@ impl<E: MasterEnv> StepRunner<E> {
 
     /// Collects the parts of an output, its other files and its manifest.
     async fn decision(&self, cluster: u64, publication: &Publication) -> Result<publish::Decision, StepError> {
-        let Publication { job, output, overwrite, app, counters, compress, objects, bad, segments, attempts } =
+        let Publication { job, owner, output, overwrite, app, counters, compress, objects, bad, segments, attempts } =
             publication;
         let unnamed = |e: store::Error| never(Reason::Output, e.to_string(), "");
         let compress = spec::compression(*compress);
@@ -351,7 +363,7 @@ impl<E: MasterEnv> StepRunner<E> {
         let kept = self.read_all(&bad.0).await?;
         files.extend(task::bad_records(kept.iter().map(Vec::as_slice)));
         let manifest = Manifest::new(app, parts, totals(counters.clone()), bad.1);
-        let (job_name, segments) = (Some(ids::job_name(cluster, *job)), *segments);
+        let (job_name, segments) = (Some(ids::job_name(cluster, *owner)), *segments);
         let manifest = Manifest { job: job_name, segments, ..manifest };
         Ok(publish::Decision {
             cluster: format!("{cluster:016x}"),

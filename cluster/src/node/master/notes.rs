@@ -12,7 +12,7 @@ use gristmill_proto::v1::job_error::Reason;
 
 use crate::control::apply::Change;
 use crate::control::ids::{AttemptId, job_name};
-use crate::control::job::Job;
+use crate::control::job::{Job, JobState};
 use crate::control::state::State;
 use crate::node::env::{Leaving, Note};
 
@@ -23,7 +23,7 @@ pub(super) struct StartedJobs(BTreeSet<u64>);
 impl StartedJobs {
     /// The initial set of a new leader. It has every planned job, because earlier leaders may have assigned its tasks.
     pub(super) fn of(state: &State) -> Self {
-        Self(state.jobs().filter(|job| job.plan.is_some()).map(|job| job.id).collect())
+        Self(state.jobs().filter(|job| job.state != JobState::Queued).map(|job| job.id).collect())
     }
 
     /// Notes about jobs whose first task is assigned in this poll answer.
@@ -31,9 +31,10 @@ impl StartedJobs {
         let mut notes = Vec::new();
         for assignment in &answer.assignments {
             let Some(job) = assignment.task.and_then(|task| state.job(task.job)) else { continue };
+            let job = job.parent().and_then(|parent| state.job(parent)).unwrap_or(job);
             if self.0.insert(job.id) {
                 let waited = Duration::from_millis(assignment.given_ms.saturating_sub(job.submitted_ms));
-                notes.push(Note::JobBegun { job: assignment.job_name.clone(), waited });
+                notes.push(Note::JobBegun { job: job_name(state.cluster(), job.id), waited });
             }
         }
         notes
@@ -75,7 +76,7 @@ pub(super) fn between(before: &State, after: &State, changes: &[Change]) -> Vec<
 
 fn of_job(cluster: u64, before: Option<&Job>, now: &Job, notes: &mut Vec<Note>) {
     let name = || job_name(cluster, now.id);
-    if before.is_none() {
+    if before.is_none() && now.pass.is_none() {
         notes.push(Note::JobSubmitted { job: name(), user: now.principal.clone(), app: now.app_name().to_string() });
     }
     let known = |job: &Job| job.incidents_left_out + job.incidents.len() as u64;
@@ -91,7 +92,7 @@ fn of_job(cluster: u64, before: Option<&Job>, now: &Job, notes: &mut Vec<Note>) 
             cause: incident.cause(),
         });
     }
-    if now.has_ended() && !before.is_some_and(Job::has_ended) {
+    if now.has_ended() && now.pass.is_none() && !before.is_some_and(Job::has_ended) {
         let reason = now.error.as_ref().map_or(Reason::Unspecified, |error| error.reason());
         let took = Duration::from_millis(now.ended_ms.saturating_sub(now.submitted_ms));
         notes.push(Note::JobEnded { job: name(), state: now.state, reason, took });

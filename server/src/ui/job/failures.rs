@@ -152,7 +152,7 @@ fn failure(view: &View<'_>, cause: &[&Attempt], last: &Attempt) -> Markup {
             }
         } } } }
         @if left_out > 0 { p.hint { "Not shown: " (counted(left_out, "earlier attempt")) "." } }
-        @if last.stage != Stage::Survey {
+        @if last.stage != Stage::Survey && view.job.parent.is_empty() {
             p.hint.command { "To run it again on your machine: " code { "gristmill debug-task " (view.job.id) " " (last.task_name()) } }
         }
     }

@@ -26,7 +26,7 @@ pub(super) fn command(job: &api::JobStatus) -> String {
     let mut spec = Some(&spec);
     let mut first = true;
     while let Some(one) = spec {
-        let these = of_spec(one, first);
+        let these = of_spec(one);
         match first {
             true => words.extend(these),
             false => words.extend(["--then".into(), line(these.iter().map(String::as_str))]),
@@ -36,12 +36,14 @@ pub(super) fn command(job: &api::JobStatus) -> String {
     line(words.iter().map(String::as_str))
 }
 
-fn of_spec(spec: &api::JobSpec, first: bool) -> Vec<String> {
+fn of_spec(spec: &api::JobSpec) -> Vec<String> {
     let app = spec.app.clone().unwrap_or_default();
     let mut words = match app.pushed.is_empty() {
         true => [vec![app.name], app.arguments].concat(),
         false => [vec![app.pushed], app.flags].concat(),
     };
+    // `submit` adds what mrjob's script says about itself.
+    words.retain(|word| !word.starts_with("--description=") || app.steps.is_empty());
     // Only values may follow `--`, so the job's flags go before it.
     let values = words.iter().position(|word| word == "--").map(|at| words.split_off(at)).unwrap_or_default();
     let mut flag = |name: &str, value: String| words.extend([name.to_string(), value]);
@@ -53,6 +55,10 @@ fn of_spec(spec: &api::JobSpec, first: bool) -> Vec<String> {
         ("--max-attempts", spec.max_attempts.into()),
     ];
     numbers.into_iter().filter(|(_, n)| *n > 0).for_each(|(name, n)| flag(name, n.to_string()));
+    spec.input_names.iter().zip(&spec.inputs).for_each(|(name, input)| flag("--input", format!("{name}={input}")));
+    if !spec.keep_steps.is_empty() {
+        flag("--keep-steps", spec.keep_steps.clone());
+    }
     if spec.priority != 0 {
         flag("--priority", spec.priority.to_string());
     }
@@ -75,8 +81,7 @@ fn of_spec(spec: &api::JobSpec, first: bool) -> Vec<String> {
     for (name, set) in [("--overwrite", spec.overwrite), ("--no-backups", spec.no_backups)] {
         words.extend(set.then(|| name.to_string()));
     }
-    // A job that follows another job reads the output of that job.
-    let inputs = if first || !spec.inputs.is_empty() { spec.inputs.clone() } else { Vec::new() };
+    let inputs = if spec.input_names.is_empty() { spec.inputs.clone() } else { Vec::new() };
     [words, values, inputs].concat()
 }
 
@@ -94,7 +99,11 @@ pub(super) fn events(view: &View<'_>) -> Markup {
                 tr {
                     td { (time(event.time_ms)) } td { (event.what) } td { (event.worker) }
                     // The job's error is at the top of the page.
-                    td.text { @if event.kind() != Kind::FailedJob { (event.detail) } }
+                    td.text { @match event.kind() {
+                        Kind::FailedJob => {}
+                        Kind::Pass => (super::link(view, &event.detail)),
+                        _ => (event.detail),
+                    } }
                 }
             } } } }
         }

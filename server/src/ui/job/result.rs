@@ -17,7 +17,8 @@ pub(crate) enum Preview {
 
 pub(super) fn result(view: &View<'_>) -> Markup {
     let job = view.job;
-    if job.state() != api::JobState::Completed {
+    // The output of a pass is deleted, or is shown with its parent.
+    if job.state() != api::JobState::Completed || !job.parent.is_empty() {
         return html! {};
     }
     let output = job.spec.as_ref().map_or("", |spec| &spec.output);

@@ -72,7 +72,7 @@ fn a_standalone_page_sends_no_requests_and_runs_only_its_own_script() {
         html.contains(&format!("script-src &#39;sha256-{digest}&#39;"))
             || html.contains(&format!("script-src 'sha256-{digest}'"))
     );
-    assert!(script.contains("timeline(document"), "{script}");
+    assert!(script.contains("timeline(canvas).add("), "{script}");
 }
 
 #[test]

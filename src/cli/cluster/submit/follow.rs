@@ -7,7 +7,7 @@ use gristmill_proto::v1 as api;
 use gristmill_proto::v1::jobs_client::JobsClient;
 use gristmill_raft::net::Error;
 use gristmill_server::answer;
-use gristmill_server::trace::report::state;
+use gristmill_server::trace::report::{state, step_result};
 use tokio::signal::unix::Signal;
 
 use super::super::bars::Bars;
@@ -26,7 +26,6 @@ const FATAL: [tonic::Code; 3] = [tonic::Code::NotFound, tonic::Code::PermissionD
 /// Which changes of a job are printed where there is no terminal. Reasons why it waits always are.
 #[derive(Clone, Copy, PartialEq, Eq)]
 pub(super) enum Detail {
-    Nothing,
     States,
     Updates,
 }
@@ -52,17 +51,11 @@ pub(super) fn follow(
     interrupts: &mut Signal,
 ) -> Result<(), Failure> {
     let done = completed(program, channel, job, detail, interrupts)?;
-    finish(program, channel, done, detail, interrupts)
-}
-
-/// Prints the result of a completed job, and follows the next one of its chain.
-pub(super) fn finish(
-    program: &str,
-    channel: &Client,
-    done: api::JobStatus,
-    detail: Detail,
-    interrupts: &mut Signal,
-) -> Result<(), Failure> {
+    for step in &done.steps {
+        let result = (done.steps.len() > 1).then(|| format!("step {}: {}", step.name, step_result(step)));
+        let note = (!step.note.is_empty()).then(|| step.note.clone());
+        note.into_iter().chain(result).for_each(|line| say(&format!("{program}: {line}")));
+    }
     let output = done.spec.map(|spec| spec.output).unwrap_or_default();
     say(&format!("{program}: wrote {} to {output}", counted(done.output_records, "record")));
     let counters: Vec<String> = done.counters.iter().map(|(name, n)| format!("{name} {}", grouped(*n))).collect();
@@ -77,7 +70,7 @@ pub(super) fn finish(
 }
 
 /// Waits for the end of a job, and fails unless it has completed. Ctrl-C ends the command, not the job.
-pub(super) fn completed(
+fn completed(
     program: &str,
     channel: &Client,
     job: &str,
@@ -157,7 +150,10 @@ fn show(program: &str, now: &api::JobStatus, last: Option<&api::JobStatus>, deta
     let counts = |counts: Option<&api::TaskCounts>| counts.map_or((0, 0), |c| (c.done, c.total));
     let ((maps, all_maps), (parts, all_parts)) = (counts(now.maps.as_ref()), counts(now.reduces.as_ref()));
     let line = format!("{program}: {:<10} map {maps}/{all_maps}, reduce {parts}/{all_parts}", state(now));
-    if detail == Detail::Updates || (detail == Detail::States && last.is_none_or(|last| last.state != now.state)) {
+    if let Some(pass) = now.pass.as_ref().filter(|_| last.is_none_or(|last| last.pass != now.pass)) {
+        say(&format!("{program}: {}: job {}", pass.label, pass.job));
+    }
+    if detail == Detail::Updates || (now.steps.is_empty() && last.is_none_or(|last| last.state != now.state)) {
         say(&line);
     }
     // Print why the job waits, if the reason has changed.

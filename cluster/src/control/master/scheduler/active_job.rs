@@ -346,6 +346,7 @@ impl ActiveJob {
             plan: self.plan.as_ref().map(|plan| Bytes::copy_from_slice(&plan.digest)).unwrap_or_default(),
             kind: Some(kind),
             given_ms,
+            parent: record.parent().unwrap_or(0),
         }
     }
 

@@ -1,0 +1,107 @@
+//! Starts the passes of a job with steps, and ends the job with its last pass or with one that fails. The leader chooses
+//! the passes (`control/passes.rs`), so a later release may choose others without a new feature level.
+
+use std::sync::Arc;
+
+use gristmill_proto::internal::v1 as wire;
+use gristmill_proto::internal::v1::refused::Code;
+use gristmill_proto::internal::v1::reply::Outcome;
+use gristmill_proto::v1::{JobError, JobSpec, JobStatus, job_error::Reason};
+
+use super::submit::no_job;
+use super::{ACCEPTED, ALREADY, Change, Decision, Step, refused};
+use crate::control::ids::job_name;
+use crate::control::job::{Job, JobState};
+use crate::control::jobs::Jobs;
+use crate::control::spec;
+
+impl Jobs {
+    /// The latest pass of a job with steps, until it is archived.
+    pub(in crate::control) fn pass_of(&self, job: &Job) -> Option<&Arc<Job>> {
+        self.unarchived.get(&job.passes.as_ref()?.latest)
+    }
+
+    /// Whether the output of a job is decided, and being published.
+    pub(super) fn is_committing(&self, job: &Job) -> bool {
+        self.pass_of(job).filter(|pass| pass.is_last_pass()).map_or(job.state, |pass| pass.state)
+            == JobState::Committing
+    }
+
+    pub(super) fn start_pass(&mut self, step: &mut Step, start: wire::StartPass) -> Decision<Outcome> {
+        let (pass, spec) = (start.pass.unwrap_or_default(), start.spec.unwrap_or_default());
+        let id = pass.parent;
+        let parent = self.unarchived.get(&id).ok_or_else(|| no_job(id))?;
+        let Some(before) = parent.passes.clone().filter(|_| spec::steps(&spec).is_none() && spec.then.is_none()) else {
+            return Err(refused(Code::Invalid, format!("the pass of job {id} is invalid"), ""));
+        };
+        if parent.has_ended() || start.number != before.started + 1 || self.pass_of(parent).is_some() {
+            return Ok(ALREADY);
+        }
+        let principal = parent.principal.clone();
+        if let Err((reason, wire::Refused { message, next_step, .. })) = self.check_pass(&pass, &spec) {
+            let error = JobError { reason: reason.into(), message: format!("{}: {message}", pass.label), next_step };
+            self.end(step, id, JobState::Failed, Some(error));
+            return Ok(ACCEPTED);
+        }
+        let Some(parent) = self.get_mut(id) else { return Err(no_job(id)) };
+        let (started, latest, progress) = (start.number, step.index, start.progress);
+        let (label, restarts) = (pass.label.clone(), before.restarts);
+        let (at_ms, kind, detail) = (step.now_ms, wire::incident::Kind::Pass.into(), label.clone());
+        parent.add_incident(wire::Incident { at_ms, kind, detail, pass: latest, ..Default::default() });
+        parent.passes = Some(Arc::new(wire::Passes { started, latest, label, progress, ended: None, restarts }));
+        if parent.state == JobState::Queued {
+            parent.started_ms = step.now_ms;
+            parent.set_state(JobState::Mapping);
+        }
+        step.changes.push(Change::Job(id));
+        let job = Job { pass: Some(Arc::new(pass)), ..Job::new(latest, principal, Arc::new(spec), step.now_ms) };
+        self.enter(&job);
+        self.insert(step, job);
+        Ok(ACCEPTED)
+    }
+
+    fn check_pass(&self, pass: &wire::Pass, spec: &JobSpec) -> Result<(), (Reason, wire::Refused)> {
+        spec::check(spec).map_err(|refused| (Reason::Arguments, refused))?;
+        // The parent has claimed the output of the last pass.
+        if pass.is_last { Ok(()) } else { self.check_unclaimed(spec).map_err(|refused| (Reason::Output, refused)) }
+    }
+
+    /// Passes the end of a job on: from a pass to its parent, and from a job with steps to its pass.
+    pub(super) fn pass_on_end(&mut self, step: &mut Step, job: &Job) {
+        // A pass that is committing goes on: its output is decided.
+        if let Some(pass) = self.pass_of(job).filter(|pass| pass.state < JobState::Committing) {
+            return self.end(step, pass.id, JobState::Cancelled, job.error.as_deref().cloned());
+        }
+        let Some((pass, parent)) = job.pass.as_ref().and_then(|pass| Some((pass, self.get_mut(pass.parent)?))) else {
+            return;
+        };
+        let Some(passes) = &mut parent.passes else { return };
+        Arc::make_mut(passes).ended = Some(JobStatus { spec: None, ..job.status(step.cluster) });
+        step.changes.push(Change::Job(pass.parent));
+        if parent.has_ended() || (job.state == JobState::Completed && !pass.is_last) {
+            return;
+        }
+        parent.decided_ms = if pass.is_last { job.decided_ms } else { 0 };
+        let mut error = job.error.as_deref().cloned();
+        if let Some(error) = error.as_mut().filter(|_| job.state == JobState::Failed) {
+            error.message = format!("{}: {}", pass.label, error.message);
+            // The usual advice repeats the task or skips records, which a pass cannot.
+            if matches!(error.reason(), Reason::TaskFailed | Reason::BadRecord) {
+                let logs = format!("see `gristmill job logs {}`", job_name(step.cluster, pass.parent));
+                error.next_step = format!("correct the cause and retry the job; {logs}");
+            }
+        }
+        self.end(step, pass.parent, job.state, error);
+    }
+
+    /// Makes the steps of a restored job begin anew, unless it has a pass that can go on. Otherwise the old cluster may
+    /// have deleted the datasets that the next pass reads.
+    pub(super) fn restart_passes(&mut self, id: u64) {
+        let goes_on = |job: &Arc<Job>| job.has_ended() || self.pass_of(job).is_some_and(|pass| !pass.has_ended());
+        let Some(job) = self.unarchived.get(&id).filter(|job| !goes_on(job)) else { return };
+        let Some(wire::Passes { started, latest, restarts, .. }) = job.passes.as_deref().cloned() else { return };
+        let passes = wire::Passes { started, restarts: restarts.saturating_add(1), ..Default::default() };
+        self.get_mut(id).into_iter().for_each(|job| job.passes = Some(Arc::new(passes.clone())));
+        self.remove(latest);
+    }
+}

@@ -1,0 +1,186 @@
+//! Jobs with steps. Such a job has no tasks. The leader starts its passes one after the other (`StartPass`), each as a
+//! job that is not listed and has the whole job as its parent. This file derives the next pass and the job's status from
+//! its record; `apply/passes.rs` has the effects on the state.
+//!
+//! A pass starts only when the one before is archived, and the parent is archived last. So no late publisher outlives
+//! the parent's claim on the output, and the datasets of a pass stay until its history is stored. They are in the
+//! parent's scratch folder, so whatever ends the job also deletes them.
+
+use std::collections::BTreeMap;
+
+use gristmill_engine::data::commit::totals;
+use gristmill_engine::steps::flags::{KEPT_APART, NO_SKIPPING};
+use gristmill_engine::steps::{Call, Graph, Outcome, Progress, Source, Step, Writes};
+use gristmill_proto::internal::v1 as wire;
+use gristmill_proto::v1::{JobSpec, JobState, JobStatus, PassStatus, Phase, StepSource, StepStatus};
+
+use super::ids::job_name;
+use super::job::Job;
+use super::{commit, limits, spec};
+
+/// The steps of a job, and what they read and keep.
+pub struct Steps<'s> {
+    spec: &'s JobSpec,
+    graph: Graph,
+    /// The patterns of each of the graph's inputs.
+    inputs: Vec<Vec<String>>,
+}
+
+impl<'s> Steps<'s> {
+    /// The steps of a spec; `None` if it has none.
+    ///
+    /// # Errors
+    /// Says what is wrong with the steps, or with the rest of the spec for a job with steps.
+    pub fn of(spec: &'s JobSpec) -> Result<Option<Self>, String> {
+        let Some(graph) = spec::steps(spec) else {
+            let is_plain = spec.input_names.is_empty() && spec.keep_steps.is_empty();
+            return if is_plain { Ok(None) } else { Err("only a job with steps can name inputs or keep steps".into()) };
+        };
+        let (graph, mut named): (Graph, BTreeMap<_, Vec<_>>) = (graph.parse()?, BTreeMap::new());
+        for (name, input) in spec.input_names.iter().zip(&spec.inputs) {
+            named.entry(name.clone()).or_default().push(input.clone());
+        }
+        let steps = Self { spec, inputs: graph.assign(named, spec.inputs.clone())?, graph };
+        let is_within = |name: &str, folder: &str| below(name, "").starts_with(&below(folder, ""));
+        let is_apart =
+            |kept: String| !is_within(&kept, &spec.output) && !spec.inputs.iter().any(|input| is_within(input, &kept));
+        let rules = [
+            ([0, spec.inputs.len()].contains(&spec.input_names.len()), "give a name for each input, or for none"),
+            (spec.phase() == Phase::Unspecified, "--phase does not apply to a job with steps"),
+            (spec.skip_bad_records == 0, NO_SKIPPING),
+            (steps.kept().all(is_apart), KEPT_APART),
+        ];
+        rules.into_iter().find(|(holds, _)| !holds).map_or(Ok(Some(steps)), |(_, rule)| Err(rule.into()))
+    }
+
+    /// The outputs with the results of steps.
+    pub fn kept(&self) -> impl Iterator<Item = String> {
+        let kept = self.graph.kept().iter().filter(|_| !self.spec.keep_steps.is_empty());
+        kept.map(|step| below(&self.spec.keep_steps, &step.name))
+    }
+
+    /// The progress after the latest pass, or before it unless it has completed.
+    fn progress(&self, passes: &wire::Passes) -> Result<Progress, String> {
+        if passes.latest == 0 {
+            return Ok(Progress::new(!self.spec.keep_steps.is_empty()));
+        }
+        let unreadable = |e| format!("cannot read the progress of the job's steps: {e}");
+        let mut progress: Progress = serde_json::from_str(&passes.progress).map_err(unreadable)?;
+        if let Some(pass) = passes.ended.as_ref().filter(|pass| pass.state() == JobState::Completed) {
+            let JobStatus { input_bytes, output_records: records, output_bytes: bytes, .. } = *pass;
+            let counters = totals(pass.counters.clone());
+            progress.advance(&self.graph, &Outcome { input_bytes, records, bytes, counters });
+            progress.counters = progress.counters.into_iter().take(limits::COUNTERS).collect();
+        }
+        Ok(progress)
+    }
+
+    /// The spec of a pass. `datasets` is the folder of the job's datasets.
+    fn spec(&self, Call { pass, input, folder, .. }: &Call, datasets: &str) -> JobSpec {
+        let mut spec = self.spec.clone();
+        (spec.then, spec.input_names, spec.keep_steps) = Default::default();
+        let app = spec.app.get_or_insert_default();
+        app.steps.clear();
+        app.arguments.insert(0, pass.flag());
+        match *input {
+            Some(n) => {
+                spec.inputs.clone_from(&self.inputs[n]);
+                spec.format = self.graph.inputs[n].format.clone().unwrap_or(spec.format);
+            }
+            None => {
+                spec.inputs = pass.reads.iter().map(|name| below(datasets, name) + "/").collect();
+                (spec.format, spec.encoding) = Default::default();
+            }
+        }
+        if pass.writes != Writes::Output {
+            spec.output = below(if pass.writes == Writes::Kept { &self.spec.keep_steps } else { datasets }, folder);
+            (spec.reducers, spec.compress) = Default::default();
+        }
+        spec
+    }
+}
+
+/// The status of each step, on a cluster or on one machine.
+pub fn statuses(graph: &Graph, progress: &Progress) -> Vec<StepStatus> {
+    let source = |Source { name, .. }: &Source| {
+        let result = progress.steps.iter().find(|report| report.name == *name).map(|report| report.bytes);
+        StepSource { name: name.clone(), bytes: result.or(progress.input_bytes.get(name).copied()) }
+    };
+    let status = |(n, step): (usize, &Step)| StepStatus {
+        name: step.name.clone(),
+        description: step.to_string(),
+        sources: step.sources.iter().map(source).collect(),
+        done: n < progress.steps.len(),
+        rounds: progress.rounds(n),
+        records: progress.steps.get(n).map_or(0, |report| report.records),
+        bytes: progress.steps.get(n).map_or(0, |report| report.bytes),
+        note: progress.notes.get(&n).cloned().unwrap_or_default(),
+    };
+    graph.steps.iter().enumerate().map(status).collect()
+}
+
+fn below(folder: &str, name: &str) -> String {
+    format!("{}/{name}", folder.trim_end_matches('/'))
+}
+
+impl Job {
+    /// The job with steps that this job is a pass of.
+    pub fn parent(&self) -> Option<u64> {
+        self.pass.as_ref().map(|pass| pass.parent)
+    }
+
+    /// Whether this job is the pass that writes the output of its parent.
+    pub(super) fn is_last_pass(&self) -> bool {
+        self.pass.as_ref().is_some_and(|pass| pass.is_last)
+    }
+
+    fn steps(&self) -> Result<(Steps<'_>, &wire::Passes, Progress), String> {
+        let (steps, passes) = Steps::of(&self.spec)?.zip(self.passes.as_deref()).ok_or("the job has no steps")?;
+        let progress = steps.progress(passes)?;
+        Ok((steps, passes, progress))
+    }
+
+    /// The command that starts the next pass of a job with steps, whose latest pass has completed.
+    pub(super) fn next_pass(&self, cluster: u64) -> Result<wire::StartPass, String> {
+        let (steps, passes, mut progress) = self.steps()?;
+        let call = progress.next(&steps.graph).ok_or("no pass of the job has written its output")?;
+        let datasets = commit::datasets(cluster, self.id, passes.restarts);
+        let obsolete = progress.take_obsolete(&steps.graph).iter().map(|name| below(&datasets, name)).collect();
+        let (spec, is_last) = (steps.spec(&call, &datasets), call.pass.writes == Writes::Output);
+        Ok(wire::StartPass {
+            number: passes.started + 1,
+            pass: Some(wire::Pass { parent: self.id, label: call.label, is_last, obsolete }),
+            spec: Some(spec),
+            progress: serde_json::json!(progress).to_string(),
+        })
+    }
+
+    /// Adds steps and passes to the status of a job that has some. `running` is the status of its latest pass, unless
+    /// that has ended.
+    pub(super) fn with_steps(&self, cluster: u64, own: JobStatus, running: Option<JobStatus>) -> JobStatus {
+        let Some((steps, passes, progress)) = self.passes.as_ref().and_then(|_| self.steps().ok()) else { return own };
+        let mut counters =
+            BTreeMap::from_iter(progress.counters.iter().map(|(name, n)| (name.clone(), n.unsigned_abs())));
+        let latest = running.or_else(|| passes.ended.clone()).unwrap_or_default();
+        for (name, n) in latest.counters.iter().filter(|_| latest.state() != JobState::Completed) {
+            let sum = counters.entry(name.clone()).or_default();
+            *sum = sum.saturating_add(*n);
+        }
+        let pass = PassStatus { job: job_name(cluster, passes.latest), label: passes.label.clone() };
+        let JobStatus { maps, reduces, output_records, output_bytes, shuffle_ppm, notices, heaviest, .. } = latest;
+        JobStatus {
+            maps: maps.or(own.maps),
+            reduces: reduces.or(own.reduces),
+            input_bytes: progress.input_bytes.values().copied().fold(0, u64::saturating_add),
+            counters: counters.into_iter().take(limits::COUNTERS).collect(),
+            output_records,
+            output_bytes,
+            shuffle_ppm,
+            notices,
+            heaviest,
+            steps: statuses(&steps.graph, &progress),
+            pass: (passes.latest != 0).then_some(pass),
+            ..own
+        }
+    }
+}

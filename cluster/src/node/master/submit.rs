@@ -1,0 +1,185 @@
+//! The calls that create jobs: `Jobs.Submit` and `Jobs.Retry`. They check rights and flags before they propose a command.
+//! `admission` has the checks against the store.
+
+use std::time::Duration;
+
+use gristmill_engine::registry::Files;
+use gristmill_proto::internal::v1 as wire;
+use gristmill_proto::internal::v1::command::Action;
+use gristmill_proto::internal::v1::reply::Outcome;
+use gristmill_proto::v1 as api;
+use gristmill_raft::runtime::Instant as _;
+
+use super::api::{ApiError, Code, refused};
+use super::{MasterEnv, MasterNode};
+use crate::control::commit;
+use crate::control::ids::job_name;
+use crate::control::passes::Steps;
+use crate::control::rights::{Principal, Right};
+use crate::node::point::Point;
+use crate::node::{clock, spec};
+use crate::store::Pattern;
+
+/// How long a submission waits for the archiving of a completed job that still holds the output name.
+const MAX_ARCHIVE_WAIT: Duration = Duration::from_secs(10);
+/// Interval at which a waiting submission checks again if no change is signalled.
+const CHECK_INTERVAL: Duration = Duration::from_millis(200);
+
+/// Checks that all inputs are valid patterns, and that `who` may submit jobs, read all inputs and write the output.
+fn may_run(who: &Principal, spec: &api::JobSpec) -> Result<(), ApiError> {
+    if !who.rights.has(Right::JobsSubmit) {
+        return Err(refused(Code::Denied, "submitting jobs needs the right jobs.submit", "ask an administrator"));
+    }
+    let below = || match &*who.prefix {
+        "" => "ask an administrator".to_string(),
+        prefix => format!("your own files are below {prefix}, files that everybody may read below shared/"),
+    };
+    let denied = |what: String| refused(Code::Denied, what, &below());
+    for input in &spec.inputs {
+        let pattern =
+            Pattern::new(input).map_err(|e| refused(Code::Invalid, e.text, "correct the name of the input"))?;
+        // All matches of a pattern begin with its prefix.
+        if !who.may_read(pattern.prefix()) {
+            return Err(denied(format!("you may not read {input}")));
+        }
+    }
+    let kept = (!spec.keep_steps.is_empty()).then(|| format!("{}/", spec.keep_steps.trim_end_matches('/')));
+    match [spec.output.clone()].into_iter().chain(kept).find(|output| !who.may_write(output)) {
+        None => Ok(()),
+        Some(output) => Err(denied(format!("you may not write {output}"))),
+    }
+}
+
+impl<E: MasterEnv> MasterNode<E> {
+    /// `Jobs.Submit`.
+    ///
+    /// # Errors
+    /// Fails if the job is rejected or the outcome is unknown.
+    pub async fn submit(&self, who: &Principal, request: api::SubmitRequest) -> Result<api::SubmitResponse, ApiError> {
+        let mut spec = request.spec.ok_or_else(|| refused(Code::Invalid, "the submission has no job", ""))?;
+        let mut each = Some(&mut spec);
+        while let Some(one) = each {
+            may_run(who, one)?;
+            self.complete(one).await?;
+            each = one.then.as_deref_mut();
+        }
+        self.confirm().await?;
+        self.wait_until_archived(&spec.output).await;
+        // If another job claims the output, the proposal below is rejected with that job's id.
+        let is_new = || self.inner.state().job_of_key(&who.name, &request.key).is_none();
+        if is_new() && self.inner.state().claim(&spec.output).is_none() {
+            match self.check_store(&spec).await {
+                // An earlier attempt with this key may have been accepted meanwhile, and written the output.
+                Err(refused) if is_new() => return Err(refused),
+                _ => {}
+            }
+        }
+        let submit = wire::SubmitJob { key: request.key, spec: Some(spec), retry_of: 0 };
+        self.submitted(who, Action::SubmitJob(submit)).await
+    }
+
+    /// Waits while a completed job that is not archived yet holds the output name, for at most [`MAX_ARCHIVE_WAIT`].
+    /// After this time the submission is rejected with the id of the completed job.
+    async fn wait_until_archived(&self, output: &str) {
+        let begun = clock::now::<E::Rt>();
+        while begun.elapsed() < MAX_ARCHIVE_WAIT {
+            let state = self.inner.state();
+            let holder = state.claim(output).and_then(|job| state.job(job));
+            if holder.is_none_or(|job| !job.has_ended()) {
+                return;
+            }
+            self.changed(CHECK_INTERVAL).await;
+        }
+    }
+
+    /// Adds what the app says about the job: the codec of the output, and its steps. Rejects jobs that are certain to
+    /// fail: invalid options, flags or steps, reserved names, an unknown app.
+    async fn complete(&self, job: &mut api::JobSpec) -> Result<(), ApiError> {
+        let app = job.app.clone().unwrap_or_default();
+        let advice = format!("see `gristmill run {} --help`", app.name);
+        let invalid = |e: String| refused(Code::Invalid, e, &advice);
+        spec::options(job, 1 << 30).map_err(invalid)?;
+        let is_reserved = |name: &String| name.starts_with(commit::ROOT);
+        if job.inputs.iter().any(is_reserved) || is_reserved(&job.output) || is_reserved(&job.keep_steps) {
+            return Err(refused(
+                Code::Invalid,
+                format!("{}/ is reserved for the cluster", commit::ROOT),
+                "choose another folder",
+            ));
+        }
+        // The leader runs the app's code to split the inputs into tasks.
+        if !self.inner.env.apps().has(&app.name) {
+            let what = format!("the leader's build has no app '{}'", app.name);
+            return Err(refused(Code::Invalid, what, "see `gristmill apps`, or run masters of a build that has it"));
+        }
+        // Parsing the flags runs the app's own code, which may panic.
+        let env = self.inner.env.clone();
+        let build = move || env.apps().job(&app.name, &app.arguments, Files::Elsewhere);
+        let built = self.inner.env.blocking(move || build().map(|job| (job.compression(), job.graph()))).await;
+        let built = built.unwrap_or_else(|| Err("the app panicked while it read its flags".into()));
+        let (compression, graph) = built.map_err(invalid)?;
+        if let (api::Compression::Unspecified, Some(kind)) = (job.compress(), compression) {
+            job.set_compress(spec::codec(kind));
+        }
+        if let Some(graph) = graph {
+            job.app.get_or_insert_default().steps = graph.to_string();
+        }
+        Steps::of(job).map(drop).map_err(|e| refused(Code::Invalid, e, ""))
+    }
+
+    /// The job that `who` submitted with this key in the last 24 hours.
+    ///
+    /// # Errors
+    /// Fails if this master does not lead.
+    pub async fn job_of_key(&self, who: &Principal, key: &str) -> Result<Option<String>, ApiError> {
+        self.confirm().await?;
+        let state = self.inner.state();
+        Ok(state.job_of_key(&who.name, key).map(|job| job_name(state.cluster(), job)))
+    }
+
+    async fn submitted(&self, who: &Principal, action: Action) -> Result<api::SubmitResponse, ApiError> {
+        match self.inner.propose(who, action).await? {
+            Outcome::Submitted(done) => {
+                self.inner.env.reached(Point::Submitted);
+                let job = job_name(self.inner.state().cluster(), done.job);
+                Ok(api::SubmitResponse { job, existed: done.already })
+            }
+            Outcome::Refused(no) => Err(no.into()),
+            _ => {
+                Err(refused(Code::Unknown, "unexpected reply to the command", "submit the job again with the same key"))
+            }
+        }
+    }
+
+    /// `Jobs.Retry`.
+    ///
+    /// # Errors
+    /// Fails if the job neither failed nor was cancelled, `who` may not run it, or this master does not lead.
+    pub async fn retry(&self, who: &Principal, job: &str, key: String) -> Result<api::SubmitResponse, ApiError> {
+        let status = self.changeable(who, job).await?;
+        if !status.parent.is_empty() {
+            let message = format!("job {job} is a pass of job {}", status.parent);
+            return Err(refused(Code::State, message, "retry that job"));
+        }
+        // The new job belongs to the caller, who needs the rights to run it.
+        let chain = std::iter::successors(status.spec.as_ref(), |spec| spec.then.as_deref());
+        chain.into_iter().try_for_each(|spec| may_run(who, spec))?;
+        let number = self.number(job)?;
+        if self.inner.state().job(number).is_some() {
+            let retry = wire::RetryJob { job: number, key: key.clone() };
+            match self.submitted(who, Action::RetryJob(retry)).await {
+                // The job was archived in the meantime.
+                Err(ApiError::Refused { code: Code::NotFound, .. }) => {}
+                done => return done,
+            }
+        }
+        // Archived jobs have their spec only in the history.
+        if !matches!(status.state(), api::JobState::Failed | api::JobState::Cancelled) {
+            let advice = "submit it again with another output";
+            return Err(refused(Code::State, format!("job {job} has neither failed nor been cancelled"), advice));
+        }
+        let mut spec = status.spec.unwrap_or_default();
+        crate::control::spec::forget_builds(&mut spec);
+        self.submitted(who, Action::SubmitJob(wire::SubmitJob { key, spec: Some(spec), retry_of: number })).await
+    }
+}

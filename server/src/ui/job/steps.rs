@@ -1,0 +1,162 @@
+//! The steps of a job, as a graph and as a table.
+//!
+//! The graph is an arc diagram: inputs and steps stand in one row, in the order in which they run, so no edge crosses a
+//! box. Each edge has the bytes that go along it.
+
+use std::collections::BTreeSet;
+
+use gristmill_proto::v1 as api;
+use maud::{Markup, html};
+
+use crate::trace::report::step_result;
+use crate::ui::size;
+
+/// Width and height of a box, and the distance between the left sides of two boxes, in pixels.
+const WIDTH: usize = 120;
+const HEIGHT: usize = 40;
+const PITCH: usize = 210;
+/// Distance between the tops of two arcs, in pixels.
+const RISE: usize = 22;
+/// Characters of a name that fit into its box.
+const NAME_CHARS: usize = 14;
+
+/// An input of the job, or a step.
+struct Node<'n> {
+    name: &'n str,
+    step: Option<&'n api::StepStatus>,
+}
+
+struct Edge {
+    from: usize,
+    to: usize,
+    bytes: Option<u64>,
+}
+
+/// Each input stands before the first step that reads it.
+fn graph(steps: &[api::StepStatus]) -> (Vec<Node<'_>>, Vec<Edge>) {
+    let (mut nodes, mut edges) = (Vec::<Node<'_>>::new(), Vec::new());
+    for step in steps {
+        let mut sources = Vec::new();
+        for api::StepSource { name, bytes } in &step.sources {
+            let from = nodes.iter().position(|node| node.name == name).unwrap_or_else(|| {
+                nodes.push(Node { name, step: None });
+                nodes.len() - 1
+            });
+            sources.push((from, *bytes));
+        }
+        edges.extend(sources.into_iter().map(|(from, bytes)| Edge { from, to: nodes.len(), bytes }));
+        nodes.push(Node { name: &step.name, step: Some(step) });
+    }
+    (nodes, edges)
+}
+
+/// The state of a step, as a class of the style sheet.
+fn state(job: &api::JobStatus, step: &api::StepStatus) -> &'static str {
+    let is_current = job.steps.iter().find(|step| !step.done).is_some_and(|current| current.name == step.name);
+    match job.state() {
+        _ if step.done => "done",
+        api::JobState::Failed if is_current => "failed",
+        api::JobState::Cancelled if is_current => "cancelled",
+        api::JobState::Failed | api::JobState::Cancelled => "skipped",
+        state if is_current && state != api::JobState::Queued => "running",
+        _ => "waiting",
+    }
+}
+
+pub(super) fn steps(job: &api::JobStatus) -> Markup {
+    html! {
+        @if !job.steps.is_empty() {
+            h2 { "Steps" }
+            div.scrolls { (drawn(job)) }
+            div.scrolls { table {
+                thead { tr { th { "Step" } th { "State" } th { "Does" } th { "Result" } } }
+                tbody { @for step in &job.steps {
+                    @let state = state(job, step);
+                    tr {
+                        th scope="row" { (step.name) }
+                        td { span class=(format!("badge {state}")) { (state) } }
+                        td.text { (step.description) @if !step.note.is_empty() { small { (step.note) } } }
+                        td { (step_result(step)) }
+                    }
+                } }
+            } }
+        }
+    }
+}
+
+fn drawn(job: &api::JobStatus) -> Markup {
+    let (nodes, edges) = graph(&job.steps);
+    // Longer arcs are higher.
+    let spans = BTreeSet::from_iter(edges.iter().map(|edge| edge.to - edge.from).filter(|span| *span > 1));
+    let top = (spans.len() + 1) * RISE;
+    let (width, height) = (nodes.len() * PITCH - (PITCH - WIDTH) + 2, top + HEIGHT + 2);
+    html! {
+        svg.graph width=(width) height=(height) viewBox=(format!("-1 0 {width} {height}")) role="img"
+            aria-label="Graph of the steps; the table below has the same" {
+            marker #arrow viewBox="0 0 8 8" refX="8" refY="4" markerWidth="7" markerHeight="7" orient="auto" {
+                path d="M0 0L8 4L0 8Z" {}
+            }
+            @for edge in &edges { (arrow(edge, top, spans.range(..=edge.to - edge.from).count() * RISE)) }
+            @for (n, Node { name, step }) in nodes.iter().enumerate() {
+                g class=(step.map_or("input", |step| state(job, step))) {
+                    title { (name) }
+                    rect x=(n * PITCH) y=(top) width=(WIDTH) height=(HEIGHT) rx=(if step.is_some() { 6 } else { HEIGHT / 2 }) {}
+                    text x=(n * PITCH + WIDTH / 2) y=(top + HEIGHT / 2 + 5) { (shortened(name)) }
+                }
+            }
+        }
+    }
+}
+
+/// An edge between boxes whose upper side is at `top`: straight, or an arc of the height `rise`.
+fn arrow(Edge { from, to, bytes }: &Edge, top: usize, rise: usize) -> Markup {
+    let (left, right) = (from * PITCH + WIDTH, to * PITCH);
+    let (path, y) = match rise {
+        0 => (format!("M{left} {}H{right}", top + HEIGHT / 2), top + HEIGHT / 2),
+        _ => {
+            let (start, end, y) = (left - WIDTH / 4, right + WIDTH / 4, top - rise);
+            (format!("M{start} {top}Q{start} {y} {left} {y}H{right}Q{end} {y} {end} {top}"), y)
+        }
+    };
+    html! {
+        path.edge d=(path) marker-end="url(#arrow)" {}
+        @if let Some(bytes) = bytes { text.bytes x=((left + right) / 2) y=(y - 6) { (size(*bytes)) } }
+    }
+}
+
+fn shortened(name: &str) -> String {
+    match name.chars().nth(NAME_CHARS) {
+        Some(_) => name.chars().take(NAME_CHARS - 1).chain(['…']).collect(),
+        None => name.into(),
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn inputs_stand_before_their_first_reader_and_edges_have_their_bytes() {
+        let step = |name: &str, done, sources: &[(&str, Option<u64>)]| api::StepStatus {
+            name: name.into(),
+            done,
+            sources: sources
+                .iter()
+                .map(|(name, bytes)| api::StepSource { name: (*name).into(), bytes: *bytes })
+                .collect(),
+            ..Default::default()
+        };
+        let all = vec![
+            step("links", true, &[("edges", Some(7))]),
+            step("ranks", false, &[("links", Some(9)), ("seeds", None)]),
+            step("shown", false, &[("ranks", None), ("edges", Some(7))]),
+        ];
+        let (nodes, edges) = graph(&all);
+        assert_eq!(Vec::from_iter(nodes.iter().map(|node| node.name)), ["edges", "links", "seeds", "ranks", "shown"]);
+        let edges = Vec::from_iter(edges.iter().map(|edge| (edge.from, edge.to, edge.bytes)));
+        assert_eq!(edges, [(0, 1, Some(7)), (1, 3, Some(9)), (2, 3, None), (3, 4, None), (0, 4, Some(7))]);
+        let job = api::JobStatus { state: api::JobState::Failed.into(), steps: all, ..Default::default() };
+        assert_eq!(Vec::from_iter(job.steps.iter().map(|step| state(&job, step))), ["done", "failed", "skipped"]);
+        assert_eq!(steps(&job).0.matches(&format!(">{}</text>", size(7))).count(), 2);
+    }
+}
