@@ -17,6 +17,8 @@ use crate::task::{self, MapOutput, MapTask, Object, Objects, PartOutput, ReduceT
 
 /// Maximum number of parts on one machine.
 const MOST_PARTS: u64 = 256;
+/// Minimum number of parts that no user sees, if the input has as many chunks.
+const LEAST_HIDDEN_PARTS: u64 = 8;
 
 /// Writes the records for a chunk.
 pub(crate) type MapChunk = dyn Fn(&Chunk<'_>, &mut Output<'_>) + Send + Sync;
@@ -25,6 +27,8 @@ pub(crate) struct MapJob {
     /// Format of the input's records, unless the options set one.
     pub(crate) format: Format,
     pub(crate) map: Box<MapChunk>,
+    /// Whether no user sees the parts, so that even a small input may be divided among threads.
+    pub(crate) is_hidden: bool,
 }
 
 impl MapJob {
@@ -40,7 +44,8 @@ impl MapJob {
         let mut sources = Sources::new(inputs, reading)?;
         sources.release = sources.mapped_bytes() > options.memory / 4;
         let bytes = sources.known_bytes();
-        let parts = bytes.div_ceil(even_share(bytes)).min(sources.units()).clamp(1, MOST_PARTS);
+        let least = if self.is_hidden { LEAST_HIDDEN_PARTS } else { 1 };
+        let parts = bytes.div_ceil(even_share(bytes)).max(least).min(sources.units()).clamp(1, MOST_PARTS);
         Ok((sources, parts as u32))
     }
 }

@@ -42,14 +42,14 @@ pub(super) fn unmarked(marked: &[u8]) -> (usize, &[u8]) {
     }
 }
 
-/// Appends a pair to a part. `record` is a reused buffer for the unescaped record.
+/// Appends a pair to a part.
 #[inline(always)]
-pub(super) fn write(key: &[u8], value: &[u8], record: &mut Vec<u8>, part: &mut Vec<u8>) {
-    record.clear();
-    prefixed::put(key, record);
-    record.extend_from_slice(&SIDES);
-    record.extend_from_slice(value);
-    records::write(record, part);
+pub(super) fn write(key: &[u8], value: &[u8], part: &mut Vec<u8>) {
+    records::write_with(part, |record| {
+        prefixed::put(key, record);
+        record.extend_from_slice(&SIDES);
+        prefixed::append(value, record);
+    });
 }
 
 /// Calls `f` with each pair in whole records of a part. `None` if they are damaged, or `f` says so.
@@ -57,7 +57,7 @@ pub(super) fn write(key: &[u8], value: &[u8], record: &mut Vec<u8>, part: &mut V
 pub(super) fn read(bytes: &[u8], mut f: impl FnMut(Pair<'_>) -> Option<()>) -> Option<()> {
     let mut reader = records::Reader::default();
     reader.push(bytes, |record| {
-        let (key, marked) = prefixed::split(record).filter(|(_, marked)| marked.starts_with(&SIDES))?;
+        let (key, marked) = prefixed::split(record).filter(|(_, marked)| marked.first_chunk() == Some(&SIDES))?;
         f(Pair { key, marked })
     })?;
     reader.is_complete().then_some(())

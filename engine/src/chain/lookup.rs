@@ -1,18 +1,20 @@
 //! A dataset in memory, in which map functions look up keys: the small side of a broadcast join.
 
+mod dense;
+mod hashed;
+
 use std::marker::PhantomData;
 
-use super::dataset;
 use crate::app::Value;
-use crate::data::hash::{Seed, seeded_hash};
-use crate::data::prefixed;
+use dense::Dense;
+use hashed::Hashed;
 
 /// Most bytes of a table, whose offsets have 32 bits.
 pub(super) const MOST_BYTES: u64 = u32::MAX as u64;
-/// The end of a bucket's list.
-const NONE: u32 = u32::MAX;
 
 /// The pairs of a dataset by their keys, with values of type `V`.
+///
+/// Lookups are quickest if the keys are distinct big-endian numbers with few gaps, and all values have the same size.
 pub struct Lookup<'l, V> {
     table: &'l Table,
     values: PhantomData<fn() -> V>,
@@ -28,99 +30,117 @@ impl<V> Copy for Lookup<'_, V> {}
 
 impl<'l, V: Value> Lookup<'l, V> {
     /// The first value of a key.
-    #[inline]
+    #[inline(always)]
     pub fn get(self, key: &[u8]) -> Option<V::Ref<'l>> {
-        self.all(key).next()
+        match self.table {
+            Table::Dense(table) => V::decode(table.get(key)?),
+            Table::Hashed(table) => V::decode(table.all(key).next()?),
+        }
     }
 
     /// All values of a key, in the order of the dataset.
     #[inline]
     pub fn all(self, key: &[u8]) -> impl Iterator<Item = V::Ref<'l>> {
-        let Table { entries, buckets, seed, .. } = self.table;
-        let hash = seeded_hash(key, *seed) as u32;
-        let entry = |n: u32| entries.get(n as usize).map(|entry| (n as usize, entry));
-        let first = buckets.get(hash as usize & buckets.len().wrapping_sub(1)).copied().and_then(entry);
-        let bucket = std::iter::successors(first, move |(_, before)| entry(before.next));
-        let pairs = bucket.filter(move |(_, entry)| entry.hash == hash).filter_map(move |(n, _)| self.table.pair(n));
-        pairs.filter(move |(found, _)| *found == key).filter_map(|(_, value)| V::decode(value))
+        let (only, all) = match self.table {
+            Table::Dense(table) => (table.get(key), None),
+            Table::Hashed(table) => (None, Some(table.all(key))),
+        };
+        only.into_iter().chain(all.into_iter().flatten()).filter_map(V::decode)
     }
 
     /// All pairs, in the order of the dataset.
     pub fn iter(self) -> impl Iterator<Item = (&'l [u8], V::Ref<'l>)> {
-        let pairs = (0..self.len()).filter_map(move |n| self.table.pair(n));
+        let pairs = (0..self.len()).filter_map(move |n| match self.table {
+            Table::Dense(table) => table.pair(n),
+            Table::Hashed(table) => table.pair(n),
+        });
         pairs.filter_map(|(key, value)| Some((key, V::decode(value)?)))
     }
 
     /// Number of pairs.
     pub fn len(self) -> usize {
-        self.table.entries.len()
+        match self.table {
+            Table::Dense(table) => table.len(),
+            Table::Hashed(table) => table.len(),
+        }
     }
 
     /// Whether the dataset has no pairs.
     pub fn is_empty(self) -> bool {
-        self.table.entries.is_empty()
+        self.len() == 0
     }
 }
 
-/// A [`Lookup`] without its type: a hash table with chaining. Pairs stay in the order of the dataset, so that a map over
-/// another dataset in that order reads them from start to end.
-pub(crate) struct Table {
-    /// The pairs: each key with its length before it, and then its value.
-    bytes: Vec<u8>,
-    entries: Vec<Entry>,
-    /// The first entry of each bucket. The number of buckets is a power of two, or 0.
-    buckets: Vec<u32>,
-    seed: Seed,
-}
-
-struct Entry {
-    /// Offset of the pair. It ends where the next begins.
-    start: u32,
-    hash: u32,
-    /// The next entry of its bucket.
-    next: u32,
+/// A [`Lookup`] without its type.
+#[expect(private_interfaces, reason = "only fuzz targets name the table outside of chains")]
+pub(crate) enum Table {
+    Dense(Dense),
+    Hashed(Hashed),
 }
 
 impl Table {
-    pub(super) const EMPTY: Self =
-        Self { bytes: Vec::new(), entries: Vec::new(), buckets: Vec::new(), seed: Seed::STABLE };
+    pub(super) const EMPTY: Self = Self::Hashed(Hashed::EMPTY);
 
-    /// Bytes of memory for a dataset with this many bytes and pairs.
+    /// Most bytes of memory for a dataset with this many bytes and pairs.
     pub(super) fn size(bytes: u64, pairs: u64) -> u64 {
-        bytes + pairs * size_of::<Entry>() as u64 + pairs.next_power_of_two() * size_of::<u32>() as u64
+        Hashed::size(bytes, pairs)
     }
 
     /// Reads the parts of a dataset with this many pairs, and at most [`MOST_BYTES`]. `None` if they are damaged.
     pub(crate) fn read(parts: &[&[u8]], pairs: usize, is_valid: fn(&[u8]) -> bool) -> Option<Self> {
-        let mut bytes = Vec::with_capacity(parts.iter().map(|part| part.len()).sum());
-        let (mut entries, seed) = (Vec::with_capacity(pairs), Seed::random());
-        for part in parts {
-            dataset::read(part, |pair| {
-                let (key, value) = (pair.key, pair.value());
-                let (start, hash) = (u32::try_from(bytes.len()).ok()?, seeded_hash(key, seed) as u32);
-                entries.push(Entry { start, hash, next: NONE });
-                prefixed::put(key, &mut bytes);
-                bytes.extend_from_slice(value);
-                is_valid(value).then_some(())
-            })?;
-        }
-        let mut buckets = vec![NONE; entries.len().next_power_of_two()];
-        let mask = buckets.len() - 1;
-        // From the last to the first, so that each list is in order.
-        for (n, entry) in entries.iter_mut().enumerate().rev() {
-            entry.next = std::mem::replace(&mut buckets[entry.hash as usize & mask], n as u32);
-        }
-        Some(Self { bytes, entries, buckets, seed })
+        let most = Self::size(parts.iter().map(|part| part.len() as u64).sum(), pairs as u64);
+        let dense = Dense::read(parts, pairs, is_valid, most).map(Self::Dense);
+        dense.or_else(|| Hashed::read(parts, pairs, is_valid).map(Self::Hashed))
     }
 
     pub(crate) fn typed<V>(&self) -> Lookup<'_, V> {
         Lookup { table: self, values: PhantomData }
     }
+}
 
-    /// The key and the encoded value of an entry.
-    #[inline]
-    fn pair(&self, n: usize) -> Option<(&[u8], &[u8])> {
-        let end = self.entries.get(n + 1).map_or(self.bytes.len(), |next| next.start as usize);
-        prefixed::split(&self.bytes[self.entries[n].start as usize..end])
+#[cfg(test)]
+mod tests {
+    use proptest::collection::vec;
+    use proptest::prelude::*;
+
+    use super::super::dataset;
+    use super::*;
+    use crate::app::Bytes;
+
+    fn table(pairs: &[(Vec<u8>, Vec<u8>)]) -> Table {
+        let mut part = Vec::new();
+        pairs.iter().for_each(|(key, value)| dataset::write(key, value, &mut part));
+        Table::read(&[&part], pairs.len(), |_| true).unwrap()
+    }
+
+    #[test]
+    fn only_distinct_numbers_with_few_gaps_index_an_array() {
+        let is_dense = |keys: &[u32]| {
+            let pairs = Vec::from_iter(keys.iter().map(|key| (key.to_be_bytes().to_vec(), vec![7; 8])));
+            matches!(table(&pairs), Table::Dense(_))
+        };
+        assert!(is_dense(&[u32::MAX, u32::MAX - 3, u32::MAX - 1]));
+        assert!(!is_dense(&[1, 2, 1]) && !is_dense(&[1, 2, 30]) && !is_dense(&[]));
+    }
+
+    proptest! {
+        #[test]
+        fn a_lookup_finds_what_a_search_finds(
+            (first, key_len, value_len) in (prop_oneof![Just(0), Just(u64::MAX - 40), any::<u64>()], 0..10usize, 0..3usize),
+            offsets in prop_oneof![vec(0..40u64, 0..9), Just(Vec::from_iter(0..40)).prop_shuffle()],
+            (kept, odd) in (0..41usize, 0..200usize),
+        ) {
+            let key = |offset: u64| u128::from(first.wrapping_add(offset)).to_be_bytes()[16 - key_len..].to_vec();
+            let value = |n: usize| vec![0xf0 + n as u8 % 9; value_len + usize::from(n == odd)];
+            let pairs = Vec::from_iter(offsets.iter().take(kept).enumerate().map(|(n, offset)| (key(*offset), value(n))));
+            let table = table(&pairs);
+            let lookup = table.typed::<Bytes>();
+            prop_assert_eq!(&Vec::from_iter(lookup.iter().map(|(key, value)| (key.to_vec(), value.to_vec()))), &pairs);
+            for key in (0..140).map(|n: u64| key(n.wrapping_sub(2))).flat_map(|key| [[&[0], &key[..]].concat(), key]) {
+                let want = Vec::from_iter(pairs.iter().filter(|pair| pair.0 == key).map(|pair| &pair.1[..]));
+                prop_assert_eq!(lookup.get(&key), want.first().copied());
+                prop_assert_eq!(Vec::from_iter(lookup.all(&key)), want);
+            }
+        }
     }
 }

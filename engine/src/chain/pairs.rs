@@ -170,9 +170,9 @@ impl Writer {
     /// Calls `emit` and writes its pairs to `output`. `chunk` locates bad records of a map; `None` in a reduce.
     #[inline]
     pub(super) fn write(self, output: &mut Output<'_>, chunk: Option<&Chunk<'_>>, emit: impl FnOnce(Out<'_>)) {
-        let [mut buffer, mut record] = [0, 1].map(|_| output.buffers.pop().unwrap_or_default());
-        emit(Out { sink: &mut Written { writer: self, output, chunk, record: &mut record }, buffer: &mut buffer });
-        output.buffers.extend([record, buffer]);
+        let mut buffer = output.buffers.pop().unwrap_or_default();
+        emit(Out { sink: &mut Written { writer: self, output, chunk }, buffer: &mut buffer });
+        output.buffers.push(buffer);
     }
 }
 
@@ -181,14 +181,12 @@ struct Written<'w, 'o> {
     writer: Writer,
     output: &'w mut Output<'o>,
     chunk: Option<&'w Chunk<'w>>,
-    /// Reused buffer for the unescaped record.
-    record: &'w mut Vec<u8>,
 }
 
 impl Sink for Written<'_, '_> {
     fn emit(&mut self, key: &[u8], value: &[u8]) {
         self.output.whole_record(|part| match self.writer {
-            Writer::Dataset => dataset::write(key, value, self.record, part),
+            Writer::Dataset => dataset::write(key, value, part),
             Writer::Text(of) => {
                 part.extend_from_slice(key);
                 (of.show)(value, part);

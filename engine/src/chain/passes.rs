@@ -52,7 +52,7 @@ fn only_mapping(mapper: Mapper, writer: Writer) -> Box<dyn Job> {
     let format = mapper.format();
     let map =
         move |chunk: &Chunk<'_>, out: &mut Output<'_>| writer.write(out, Some(chunk), |out| mapper.map(chunk, out));
-    Box::new(MapJob { format, map: Box::new(map) })
+    Box::new(MapJob { format, map: Box::new(map), is_hidden: matches!(writer, Writer::Dataset) })
 }
 
 fn passing_on() -> Reduce {

@@ -1,11 +1,24 @@
 //! Byte strings with their length before them: one byte if it is below 255, else that byte and 32 bits, little-endian.
 
+use super::hash::pack;
+
 const LONG: u8 = u8::MAX;
 
 /// Appends a string of less than 4 GiB.
 #[inline(always)]
 pub(crate) fn put(bytes: &[u8], out: &mut Vec<u8>) {
-    put_with(out, |out| out.extend_from_slice(bytes));
+    put_with(out, |out| append(bytes, out));
+}
+
+/// Appends bytes without their length. A few bytes take two stores instead of a call of `memcpy`.
+#[inline(always)]
+pub(crate) fn append(bytes: &[u8], out: &mut Vec<u8>) {
+    if bytes.len() > 16 {
+        return out.extend_from_slice(bytes);
+    }
+    let len = out.len() + bytes.len();
+    out.extend_from_slice(pack(bytes).map(u64::to_le_bytes).as_flattened());
+    out.truncate(len);
 }
 
 /// Appends the string that `write` appends.

@@ -3,6 +3,8 @@
 //! Within a record, F5 is written as F6 00, and F6 as F6 01. So a part can be divided at any offset, like lines. Neither
 //! byte occurs in UTF-8. Only the code that writes and reads a record knows its meaning.
 
+use std::ops::Range;
+
 use crate::app::{Delimiter, Format};
 
 const END: u8 = 0xf5;
@@ -13,15 +15,59 @@ const LONGEST: usize = 1 << 30;
 /// The format in which jobs read such a dataset.
 pub(crate) const FORMAT: Format = Format::Delimited(Delimiter::of_byte(END));
 
-/// Appends a record.
-pub fn write(mut record: &[u8], out: &mut Vec<u8>) {
-    while let Some(at) = memchr::memchr2(END, ESCAPE, record) {
-        out.extend_from_slice(&record[..at]);
-        out.extend_from_slice(&[ESCAPE, record[at] - END]);
-        record = &record[at + 1..];
+/// Words at the start of a search that are tested one by one. For short records that is quicker than a call of `memchr`.
+const NEAR_WORDS: usize = 4;
+
+/// The top bit of each byte of a word that is [`END`] or [`ESCAPE`], and maybe of bytes above such a byte.
+#[inline(always)]
+fn specials(word: u64) -> u64 {
+    const ONES: u64 = u64::MAX / 0xff;
+    let zeros = |word: u64| word.wrapping_sub(ONES) & !word & (ONES << 7);
+    zeros(word ^ (ONES * u64::from(END))) | zeros(word ^ (ONES * u64::from(ESCAPE)))
+}
+
+/// Offset of the first [`END`] or [`ESCAPE`].
+#[inline(always)]
+fn find_special(bytes: &[u8]) -> Option<usize> {
+    let mut at = 0;
+    for word in bytes.as_chunks().0.iter().take(NEAR_WORDS) {
+        match specials(u64::from_le_bytes(*word)) {
+            0 => at += word.len(),
+            found => return Some(at + found.trailing_zeros() as usize / 8),
+        }
     }
-    out.extend_from_slice(record);
-    out.push(END);
+    memchr::memchr2(END, ESCAPE, &bytes[at..]).map(|far| at + far)
+}
+
+/// Appends a record.
+pub fn write(record: &[u8], out: &mut Vec<u8>) {
+    write_with(out, |out| out.extend_from_slice(record));
+}
+
+/// Appends the record that `write` appends.
+#[inline(always)]
+pub(crate) fn write_with(out: &mut Vec<u8>, write: impl FnOnce(&mut Vec<u8>)) {
+    let start = out.len();
+    write(out);
+    let end = out.len();
+    // With more bytes after it, the search tests whole words.
+    out.extend_from_slice(&[END; 8]);
+    match find_special(&out[start..]).map(|at| start + at) {
+        Some(first) if first < end => escape(out, first..end),
+        _ => out.truncate(end + 1),
+    }
+}
+
+/// Escapes the end of a record, and ends it.
+fn escape(out: &mut Vec<u8>, Range { mut start, end }: Range<usize>) {
+    let (first, escaped) = (start, out.len());
+    while let Some(at) = find_special(&out[start..escaped]).map(|at| start + at).filter(|at| *at < end) {
+        out.extend_from_within(start..at);
+        out.extend_from_slice(&[ESCAPE, out[at] - END]);
+        start = at + 1;
+    }
+    out.extend_from_within(start..=end);
+    out.drain(first..escaped);
 }
 
 /// Number of records that end in these bytes.
@@ -47,7 +93,7 @@ impl Reader {
                 self.record.push(*[END, ESCAPE].get(usize::from(first))?);
                 block = rest;
             }
-            let (plain, rest) = block.split_at(memchr::memchr2(END, ESCAPE, block).unwrap_or(block.len()));
+            let (plain, rest) = block.split_at(find_special(block).unwrap_or(block.len()));
             if self.record.len() + plain.len() > LONGEST {
                 return None;
             }
@@ -104,10 +150,12 @@ mod tests {
     proptest! {
         #[test]
         fn records_survive_any_cut(
-            records in vec(vec(prop_oneof![Just(END), Just(ESCAPE), 0..3u8, any::<u8>()], 0..9), 0..9),
+            records in vec(vec(prop_oneof![Just(END), Just(ESCAPE), 0..3u8, 0xf3..0xf9u8, any::<u8>()], 0..9), 0..9),
+            (long, at) in (0..80usize, 0..80usize),
             size in 1..20usize,
         ) {
-            let mut bytes = Vec::new();
+            let (mut bytes, mut records) = (Vec::new(), records);
+            records.push(Vec::from_iter((0..long).map(|n| if n == at { END } else { END - 1 })));
             records.iter().for_each(|record| write(record, &mut bytes));
             prop_assert_eq!(count(&bytes), records.len() as u64);
             prop_assert_eq!(read(bytes.chunks(size)), Some(records.clone()));

@@ -1,17 +1,15 @@
-//! PageRank: a repeated step. The links are parsed and grouped once, and each round looks up the ranks in memory.
+//! PageRank: a repeated step. The links are parsed and grouped once. A round sorts nothing: each page looks up the shares
+//! of the pages that link to it.
 
-use gristmill::chain::{Chain, Pairs, Rounds};
+use gristmill::chain::{Chain, Lookup, Pairs, Rounds};
 use gristmill::{Bytes, Chunk, clap};
 
 /// The share of a page's rank that it passes on.
 const DAMPING: f64 = 0.85;
-/// Shares are added as integers, so that each run gives the same bytes. A rank of 1 has this many units, which leaves room
-/// for ranks up to 16 million.
-const UNITS: f64 = (1_u64 << 40) as f64;
 
 /// Rank pages by the links to them
 ///
-/// Each line has two names: a page, and a page that it links to. Prints page, TAB, rank.
+/// Each line has two numbers: a page, and a page that it links to. Prints page, TAB, rank.
 #[derive(clap::Args)]
 pub struct Flags {
     /// Number of rounds
@@ -19,37 +17,48 @@ pub struct Flags {
     rounds: u64,
 }
 
+/// The number of links among which a page divides its rank, at least 1, and the keys of the pages that link to it.
+type Page = (u32, Bytes);
+
 pub fn build(flags: Flags, chain: &mut Chain) {
-    let edges = chain.input("edges").map(parse);
-    let links = chain.reduce("links", edges, |page, targets, out: &mut Pairs<(u32, Bytes)>| {
-        out.emit(page, (targets.len() as u32, &Vec::from_iter(targets).join(&b' ')));
+    let edges = chain.input("links").map(parse);
+    let edges = chain.map("edges", edges);
+    let ones = edges.map(|_, page, out: &mut Pairs<u32>| out.emit(&page.to_be_bytes(), 1));
+    let degrees = chain.fold("degrees", ones, |sum, n| *sum += n, |page, n, out: &mut Pairs<u32>| out.emit(page, n));
+    let pages = chain.join("pages", degrees, edges, |page, degree, sources, out: &mut Pairs<Page>| {
+        let sources = Vec::from_iter(sources.iter().map(u32::to_be_bytes));
+        out.emit(page, (degree.iter().next().unwrap_or(1), sources.as_flattened()));
     });
-    let first = chain.map("first", links.map(|page, _, out: &mut Pairs<f64>| out.emit(page, 1.0)));
-    chain.repeat(first, Rounds::exactly(flags.rounds), |chain, ranks| {
-        let shares = links.map_with(ranks, |page, (count, targets), ranks, out: &mut Pairs<u64>| {
-            let share = (ranks.get(page).unwrap_or_default() / f64::from(count) * UNITS).round() as u64;
-            targets.split(|byte| *byte == b' ').for_each(|target| out.emit(target, share));
-            // A page that nothing links to keeps a rank.
-            out.emit(page, 0);
+    let first = pages.map(|page, (degree, _), out: &mut Pairs<f64>| out.emit(page, 1.0 / f64::from(degree)));
+    let first = chain.map("first", first);
+    let shares = chain.repeat(first, Rounds::exactly(flags.rounds), |chain, shares| {
+        let next = pages.map_with(shares, |page, (degree, sources), shares, out: &mut Pairs<f64>| {
+            out.emit(page, rank(sources, shares) / f64::from(degree));
         });
-        chain.fold(
-            "ranks",
-            shares,
-            |sum, share| *sum += share,
-            |page, sum, out| {
-                out.emit(page, 1.0 - DAMPING + DAMPING * sum as f64 / UNITS);
-            },
-        )
+        chain.map("shares", next)
     });
+    let ranks = pages.map_with(shares, |key, (degree, _), shares, out: &mut Pairs<f64>| {
+        let page = key.try_into().map_or(0, u32::from_be_bytes);
+        out.emit(page.to_string().as_bytes(), shares.get(key).unwrap_or_default() * f64::from(degree));
+    });
+    chain.map("ranks", ranks);
 }
 
-fn parse(chunk: &Chunk<'_>, out: &mut Pairs<Bytes>) {
+fn rank(sources: &[u8], shares: Lookup<'_, f64>) -> f64 {
+    let received: f64 = sources.as_chunks::<4>().0.iter().filter_map(|source| shares.get(source)).sum();
+    1.0 - DAMPING + DAMPING * received
+}
+
+/// Emits the page of each link under its target. Keys are big-endian, so that lookups can index an array with them.
+fn parse(chunk: &Chunk<'_>, out: &mut Pairs<u32>) {
+    let digit = |number: u32, byte: &u8| number.checked_mul(10)?.checked_add(char::from(*byte).to_digit(10)?);
     for line in chunk.records() {
-        let mut names = line.split(u8::is_ascii_whitespace).filter(|name| !name.is_empty());
-        match (names.next(), names.next(), names.next()) {
-            (Some(page), Some(target), None) => out.emit(page, target),
+        let words = line.split(u8::is_ascii_whitespace).filter(|word| !word.is_empty());
+        let mut numbers = words.map(|word| word.iter().try_fold(0, digit));
+        match (numbers.next(), numbers.next(), numbers.next()) {
+            (Some(Some(page)), Some(Some(target)), None) => out.emit(&target.to_be_bytes(), page),
             (None, ..) => {}
-            _ => out.bad_record(line, "it does not have two names"),
+            _ => out.bad_record(line, "it does not have two numbers below 2^32"),
         }
     }
 }

@@ -66,9 +66,9 @@ fn ranks_are_those_of_a_plain_program() {
     let (links, text) = links();
     let mut counts = BTreeMap::<u32, f64>::new();
     links.iter().for_each(|(page, _)| *counts.entry(*page).or_default() += 1.0);
-    let mut want: BTreeMap<u32, f64> = counts.keys().map(|page| (*page, 1.0)).collect();
+    let mut want: BTreeMap<u32, f64> = links.iter().flat_map(|(page, target)| [(*page, 1.0), (*target, 1.0)]).collect();
     for _ in 0..5 {
-        let mut next: BTreeMap<u32, f64> = counts.keys().map(|page| (*page, 0.15)).collect();
+        let mut next: BTreeMap<u32, f64> = want.keys().map(|page| (*page, 0.15)).collect();
         links
             .iter()
             .for_each(|(page, target)| *next.entry(*target).or_insert(0.15) += 0.85 * want[page] / counts[page]);
@@ -81,22 +81,26 @@ fn ranks_are_those_of_a_plain_program() {
     }
 }
 
+/// The whole message for a bad link. It does not advise skipping it, which a job with steps cannot.
+const BAD: &str = "map failed at a bad record in in/bad at byte 4: it does not have two numbers below 2^32; \
+                   it begins with '3 4294967296'";
+
 #[test]
 fn steps_are_explained_and_kept_and_mistakes_named() {
-    let folder = Folder::with(&[("in/links", "a b\na c\n"), ("in/bad", "a b\nc\n")]);
+    let folder = Folder::with(&[("in/links", "1 2\n1 3\n"), ("in/bad", "1 2\n3 4294967296\n")]);
     let help = folder.run("run pagerank --help").unwrap();
     assert!(help.starts_with("Rank pages") && help.contains("--rounds <N>") && help.contains("--keep-steps"), "{help}");
     let plan = folder.run("run pagerank in/links --explain").unwrap();
-    assert!(plan.contains("ranks: map links, with first in memory; sort by key; reduce; repeat"), "{plan}");
+    assert!(plan.contains("shares: map pages, with first in memory; repeat"), "{plan}");
     folder.run("run pagerank in/links --keep-steps kept").unwrap();
-    assert_eq!(folder.run("cat kept/links").unwrap(), "a\t2\tb c\n");
+    assert_eq!(folder.run("cat kept/degrees").unwrap(), "\0\0\0\x01\t2\n");
     for (line, message) in [
-        ("run pagerank in/bad", "bad record in in/bad at byte 4: it does not have two names"),
-        ("run pagerank in/links --rounds 0", "step ranks must have 1 to 10000 rounds"),
+        ("run pagerank in/bad", &*format!("step edges: {BAD}")),
+        ("run pagerank in/links --rounds 0", "step shares must have 1 to 10000 rounds"),
         ("run join --input left=in/links", "input right is missing"),
     ] {
         let e = folder.run(line).unwrap_err();
-        assert!(e.contains(message), "{e}");
+        assert!(e.contains(message) && !e.contains("skip"), "{e}");
     }
 }
 
@@ -127,4 +131,7 @@ fn a_cluster_gives_the_bytes_of_one_machine() {
         folder.run(&format!("submit {job} -o out --overwrite --at 127.0.0.1:{port}")).unwrap();
         assert_eq!(folder.run("cat out").unwrap(), folder.run(&format!("run {job}")).unwrap(), "{job}");
     }
+    fs::write(folder.0.path().join("in/bad"), "1 2\n3 4294967296\n").unwrap();
+    let e = folder.run(&format!("submit pagerank in/bad -o bad --at 127.0.0.1:{port}")).unwrap_err();
+    assert!(e.contains("chains: step edges: map 0") && e.contains(BAD) && !e.contains("skip"), "{e}");
 }

@@ -1,0 +1,81 @@
+//! A table for any pairs: a hash table with chaining. Pairs stay in the order of the dataset, so that a map over another
+//! dataset in that order reads them from start to end.
+
+use crate::chain::dataset;
+use crate::data::hash::{Seed, seeded_hash};
+use crate::data::prefixed;
+
+/// The end of a bucket's list.
+const NONE: u32 = u32::MAX;
+
+pub(super) struct Hashed {
+    /// The pairs: each key with its length before it, and then its value.
+    bytes: Vec<u8>,
+    entries: Vec<Entry>,
+    /// The first entry of each bucket. The number of buckets is a power of two, or 0.
+    buckets: Vec<u32>,
+    seed: Seed,
+}
+
+struct Entry {
+    /// Offset of the pair. It ends where the next begins.
+    start: u32,
+    hash: u32,
+    /// The next entry of its bucket.
+    next: u32,
+}
+
+impl Hashed {
+    pub(super) const EMPTY: Self =
+        Self { bytes: Vec::new(), entries: Vec::new(), buckets: Vec::new(), seed: Seed::STABLE };
+
+    /// Bytes of memory for a dataset with this many bytes and pairs.
+    pub(super) fn size(bytes: u64, pairs: u64) -> u64 {
+        bytes + pairs * size_of::<Entry>() as u64 + pairs.next_power_of_two() * size_of::<u32>() as u64
+    }
+
+    /// Reads the parts of a dataset with this many pairs, and less than 4 GiB. `None` if they are damaged.
+    pub(super) fn read(parts: &[&[u8]], pairs: usize, is_valid: fn(&[u8]) -> bool) -> Option<Self> {
+        let mut bytes = Vec::with_capacity(parts.iter().map(|part| part.len()).sum());
+        let (mut entries, seed) = (Vec::with_capacity(pairs), Seed::random());
+        for part in parts {
+            dataset::read(part, |pair| {
+                let (key, value) = (pair.key, pair.value());
+                let (start, hash) = (u32::try_from(bytes.len()).ok()?, seeded_hash(key, seed) as u32);
+                entries.push(Entry { start, hash, next: NONE });
+                prefixed::put(key, &mut bytes);
+                bytes.extend_from_slice(value);
+                is_valid(value).then_some(())
+            })?;
+        }
+        let mut buckets = vec![NONE; entries.len().next_power_of_two()];
+        let mask = buckets.len() - 1;
+        // From the last to the first, so that each list is in order.
+        for (n, entry) in entries.iter_mut().enumerate().rev() {
+            entry.next = std::mem::replace(&mut buckets[entry.hash as usize & mask], n as u32);
+        }
+        Some(Self { bytes, entries, buckets, seed })
+    }
+
+    /// The encoded values of a key.
+    #[inline]
+    pub(super) fn all(&self, key: &[u8]) -> impl Iterator<Item = &[u8]> {
+        let hash = seeded_hash(key, self.seed) as u32;
+        let entry = |n: u32| self.entries.get(n as usize).map(|entry| (n as usize, entry));
+        let first = self.buckets.get(hash as usize & self.buckets.len().wrapping_sub(1)).copied().and_then(entry);
+        let bucket = std::iter::successors(first, move |(_, before)| entry(before.next));
+        let pairs = bucket.filter(move |(_, entry)| entry.hash == hash).filter_map(move |(n, _)| self.pair(n));
+        pairs.filter(move |(found, _)| *found == key).map(|(_, value)| value)
+    }
+
+    pub(super) fn len(&self) -> usize {
+        self.entries.len()
+    }
+
+    /// The key and the encoded value of an entry.
+    #[inline]
+    pub(super) fn pair(&self, n: usize) -> Option<(&[u8], &[u8])> {
+        let end = self.entries.get(n + 1).map_or(self.bytes.len(), |next| next.start as usize);
+        prefixed::split(&self.bytes[self.entries[n].start as usize..end])
+    }
+}
