@@ -84,6 +84,8 @@ pub(crate) fn title(job: &api::JobStatus) -> String {
 
 /// The top of all pages of a job: its name, state and buttons, and the tabs, of which `tab` is open.
 pub(super) fn heading(job: &api::JobStatus, visitor: Option<&Visitor>, tab: &str) -> Markup {
+    // The tasks and segments of a job with steps are those of its passes.
+    let tabs = TABS.into_iter().filter(|(end, _)| job.steps.is_empty() || ["", "/log"].contains(end));
     html! {
         div.title {
             h1 { (jobs::name(job)) @if !job.id.is_empty() { " " span.id { "#" (short_id(&job.id)) } } }
@@ -91,7 +93,7 @@ pub(super) fn heading(job: &api::JobStatus, visitor: Option<&Visitor>, tab: &str
             @if visitor.is_some_and(|visitor| visitor.may_to("jobs.cancel", &job.principal)) { div.actions { (actions(job)) } }
         }
         @if visitor.is_some() {
-            nav.tabs aria-label="Pages of the job" { @for (end, name) in TABS {
+            nav.tabs aria-label="Pages of the job" { @for (end, name) in tabs {
                 a href=(format!("/ui/jobs/{}{end}", job.id)) aria-current=[(end == tab).then_some("page")] { (name) }
             } }
         }

@@ -5,7 +5,7 @@
 use std::collections::BTreeSet;
 use std::sync::Arc;
 
-use futures_util::stream::{self, StreamExt as _};
+use futures_util::stream::{self, StreamExt as _, TryStreamExt as _};
 use gristmill_proto::internal::v1 as wire;
 use gristmill_proto::v1::{JobError, Phase, job_error::Reason};
 use gristmill_raft::runtime::AsyncRuntime as _;
@@ -36,8 +36,8 @@ use gristmill_engine::task::{self, Object, Range, TaskPlan};
 
 /// Maximum objects in a plan. A job with more input objects must merge them first.
 const MAX_OBJECTS: usize = 1_000_000;
-/// Maximum inputs whose first bytes are read at the same time.
-const MAX_READS: usize = 64;
+/// Maximum concurrent calls to the store by one step.
+const MAX_CALLS: usize = 64;
 /// Maximum bytes of input of a job that is divided by lines. The leader reads all of it.
 const MAX_DIVIDED_BY_LINES: u64 = 256 << 20;
 /// Task memory passed to the engine for planning. It does not affect the plan.
@@ -101,10 +101,9 @@ impl<E: MasterEnv> StepRunner<E> {
     }
 
     async fn delete_folder(&self, folder: &str) -> Result<(), store::Error> {
-        for (name, _) in store::list_all(self.env.store(), &format!("{folder}/")).await? {
-            self.env.store().delete(&name, None).await?;
-        }
-        Ok(())
+        let objects = store::list_all(self.env.store(), &format!("{folder}/")).await?;
+        let deletions = Vec::from_iter(objects.iter().map(|(name, _)| self.env.store().delete(name, None)));
+        stream::iter(deletions).buffer_unordered(MAX_CALLS).try_collect().await
     }
 
     async fn plan_whole(&self, job: &Job) -> Result<wire::PlanFile, StepError> {
@@ -208,7 +207,7 @@ impl<E: MasterEnv> StepRunner<E> {
             .filter_map(|(number, object)| Some((number, Name::new(object.name.as_str()).ok()?)))
             .map(|(number, name)| async move { (number, self.env.store().get(&name, 0..HEAD as u64).await) })
             .collect();
-        let mut heads = stream::iter(heads).buffer_unordered(MAX_READS);
+        let mut heads = stream::iter(heads).buffer_unordered(MAX_CALLS);
         while let Some((number, head)) = heads.next().await {
             if let Ok(head) = head {
                 listing[number].look(&head, options);

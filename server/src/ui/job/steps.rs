@@ -18,7 +18,7 @@ const PITCH: usize = 210;
 /// Distance between the tops of two arcs, in pixels.
 const RISE: usize = 22;
 /// Characters of a name that fit into its box.
-const NAME_CHARS: usize = 14;
+const NAME_CHARS: usize = 12;
 
 /// An input of the job, or a step.
 struct Node<'n> {

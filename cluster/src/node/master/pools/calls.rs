@@ -124,8 +124,11 @@ impl<E: MasterEnv> Calls<'_, E> {
             ..Default::default()
         });
         let file = Arc::new(wire::LogFile { lines: lines.collect() }.encode_to_vec());
+        let state = self.node.state();
         for job in jobs {
-            let name = commit::log_of_pod(self.node.state().cluster(), *job, uid);
+            // The logs of a pass are with those of its parent.
+            let job = state.job(*job).and_then(|job| job.parent()).unwrap_or(*job);
+            let name = commit::log_of_pod(state.cluster(), job, uid);
             if let Err(e) = objects::put(&self.node.env, &name, file.clone()).await {
                 self.node.env.note(Note::Trouble { what: format!("cannot store the log of {task}: {e}") });
             }
