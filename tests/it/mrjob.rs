@@ -77,8 +77,11 @@ fn the_examples_of_mrjob_give_the_results_of_its_own_runners() {
         ("inline", "most_used_word", &input, ""),
         ("inline", "next_word_stats", &input, ""),
         ("inline", "count_lines_by_file", &input, ""),
+        ("inline", "count_lines_right", &input, ""),
         ("inline", "log_sampler", &input, "--sample-size 99"),
         ("inline", "text_classifier", &documents, "--min-df 1 --max-ngram-size 1"),
+        // The inline runner refuses commands.
+        ("local", "words_containing_u_freq_count", &input, ""),
         ("local", "grep", &input, "-e rye"),
     ] {
         s.same(runner, &format!("{examples}/mr_{name}.py"), input, options);

@@ -547,7 +547,8 @@ fn incomplete_snapshot_is_refused() {
     let level = limits::LEVEL + 1;
     let head = wire::HeadRecord { level, ..Default::default() };
     let record = wire::Record { kind: Some(wire::record::Kind::Head(head)) }.encode_length_delimited_to_vec();
-    assert!(State::restore(&mut record.as_slice()).unwrap_err().to_string().contains("feature level 2"));
+    let e = State::restore(&mut record.as_slice()).unwrap_err().to_string();
+    assert!(e.contains(&format!("feature level {level}")), "{e}");
 }
 
 #[test]
