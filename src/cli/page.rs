@@ -55,7 +55,7 @@ impl Pieces {
         self.0.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
-    /// A pass begins, whose input is counted anew, or the job has ended.
+    /// Updates the status of the steps, and resets the count of mapped bytes for the next pass.
     pub(crate) fn steps(&self, graph: &Graph, progress: &Progress) {
         let mut inner = self.lock();
         (inner.steps, inner.mapped_bytes) = (passes::statuses(graph, progress), 0);

@@ -140,7 +140,7 @@ impl Job {
         Ok((steps, passes, progress))
     }
 
-    /// The command that starts the next pass of a job with steps, whose latest pass has completed.
+    /// The command that starts the next pass. Call it only while no pass of the job is running.
     pub(super) fn next_pass(&self, cluster: u64) -> Result<wire::StartPass, String> {
         let (steps, passes, mut progress) = self.steps()?;
         let call = progress.next(&steps.graph).ok_or("no pass of the job has written its output")?;

@@ -85,7 +85,7 @@ fn passes_run_in_order_as_one_job_of_their_user() {
     assert_eq!((status.state(), status.input_bytes, steps), (JobState::Completed, 20, vec![(true, 1), (true, 2)]));
     let passes = history::events(CLUSTER, &done, 0).into_iter().filter(|event| event.kind() == Kind::Pass);
     assert_eq!(Vec::from_iter(passes.map(|event| event.what)), PASSES);
-    // The last pass may still publish, so the job keeps its output.
+    // Until its last pass is archived, the job cannot be archived and keeps its claim on the output name.
     let early = world.commit("system", Action::ArchiveJob(wire::ArchiveJob { job, history: vec![7; 16].into() }));
     assert!(matches!(early, Outcome::Refused(_)) && world.state().claim("out/a") == Some(job));
     assert_eq!(reach(&mut world, done.next, PASSES[0], JobState::Queued).spec.inputs, ["out/a/"]);

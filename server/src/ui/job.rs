@@ -84,7 +84,7 @@ pub(crate) fn title(job: &api::JobStatus) -> String {
 
 /// The top of all pages of a job: its name, state and buttons, and the tabs, of which `tab` is open.
 pub(super) fn heading(job: &api::JobStatus, visitor: Option<&Visitor>, tab: &str) -> Markup {
-    // The tasks and segments of a job with steps are those of its passes.
+    // A job with steps has no tasks or segments of its own, so it lacks these two tabs.
     let tabs = TABS.into_iter().filter(|(end, _)| job.steps.is_empty() || ["", "/log"].contains(end));
     html! {
         div.title {

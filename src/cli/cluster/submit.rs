@@ -179,7 +179,7 @@ pub(crate) struct Pushed {
     files: Vec<api::AppFile>,
     /// Its own flags.
     flags: Vec<String>,
-    /// The description of its steps.
+    /// The graph of its steps as JSON; empty if it has none.
     steps: String,
 }
 
@@ -229,7 +229,7 @@ fn spec(
     job.notes().iter().for_each(|note| say(&format!("{}: {note}", super::super::program())));
     let request = Request::new(of, !flags.input.is_empty()).map_err(Failure::Usage)?;
     let mut app = api::App { name: entry.name().into(), arguments: arguments(entry, of), ..Default::default() };
-    // The steps of an app may need more flags, which name more files.
+    // Loading a script of mrjob adds a flag that lists the files it needs. These must be uploaded too.
     let mut with_steps = None;
     if let Some(pushed) = pushed {
         app.flags = app.arguments.iter().filter(|word| !pushed.flags.contains(word)).cloned().collect();

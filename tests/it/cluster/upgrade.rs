@@ -58,7 +58,7 @@ fn the_feature_level_rises_with_the_last_master_and_locks_out_old_builds() {
     watch.end();
 }
 
-/// A master of the release before steps would run such a job as one without.
+/// Masters of feature level 1 ignore `App.steps`, so the job must not reach their log.
 #[test]
 fn a_job_with_steps_is_refused_below_its_feature_level() {
     let folder = Folder::new();

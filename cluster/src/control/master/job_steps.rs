@@ -1,5 +1,5 @@
 //! The steps of a job besides its tasks: plan, publish, retire, archive. A job runs one step at a time, and the state
-//! determines which. These are the leader's steps, not the user's: a job with such steps starts passes in place of a plan.
+//! determines which. They differ from the steps that a user writes, which run as passes (`control/passes.rs`).
 
 use std::sync::Arc;
 use std::time::Duration;

@@ -36,7 +36,7 @@ use gristmill_engine::task::{self, Object, Range, TaskPlan};
 
 /// Maximum objects in a plan. A job with more input objects must merge them first.
 const MAX_OBJECTS: usize = 1_000_000;
-/// Maximum concurrent calls to the store by one step.
+/// Maximum concurrent reads or deletions in the store while one job is planned.
 const MAX_CALLS: usize = 64;
 /// Maximum bytes of input of a job that is divided by lines. The leader reads all of it.
 const MAX_DIVIDED_BY_LINES: u64 = 256 << 20;
