@@ -219,9 +219,7 @@ pub(crate) fn reduce_entries<A: App>(
         let at = values.end;
         // SAFETY: the sort buffer and its input are alive.
         let key = unsafe { known.key(&entries[at]) };
-        // SAFETY: as above.
-        let same = |e: &BufferEntry| e.prefix() == entries[at].prefix() && unsafe { known.key(e) } == key;
-        let n = 1 + entries[at + 1..].iter().take_while(|e| same(e)).count();
+        let n = 1 + entries[at + 1..].iter().take_while(|e| e.prefix() == entries[at].prefix()).count();
         (values.at, values.end) = (at, at + n);
         reduce.reduce(key, &mut values, out);
         out.heaviest.see(key, n as u64);

@@ -6,7 +6,9 @@
 //! correct.
 
 use super::buckets::Buckets;
+use super::hash::pack;
 use super::sort::prefix_of;
+use super::table::INLINE;
 
 /// Longest common prefix of keys that is skipped, in bytes.
 const LONGEST_COMMON: usize = 256;
@@ -51,14 +53,20 @@ impl Ranges {
     }
 
     fn of_rest(&self, key: &[u8]) -> (u64, usize) {
-        match key.strip_prefix(self.common.as_slice()) {
-            Some(rest) => {
+        match key.split_at_checked(self.common.len()).filter(|(start, _)| self.is_common(start)) {
+            Some((_, rest)) => {
                 let prefix = prefix_of(rest);
                 (prefix, self.buckets.of(prefix) + 1)
             }
             None if key < self.common.as_slice() => (prefix_of(key), 0),
             None => (prefix_of(key), self.count() - 1),
         }
+    }
+
+    /// Short prefixes take no call of `memcmp`.
+    #[inline(always)]
+    fn is_common(&self, start: &[u8]) -> bool {
+        if start.len() <= INLINE { pack(start) == pack(&self.common) } else { start == self.common }
     }
 
     /// Length of the prefix that all keys of a range are known to have in common, in bytes.

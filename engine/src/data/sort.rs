@@ -3,6 +3,8 @@
 
 use std::hint::select_unpredictable;
 
+use super::hash::pack;
+
 /// An entry that holds eight bytes of its key.
 pub(crate) trait Prefixed {
     fn prefix(&self) -> u64;
@@ -11,91 +13,115 @@ pub(crate) trait Prefixed {
 
 /// Rounds of eight bytes before plain comparison takes over. Bounds the recursion for long common prefixes.
 const ROUNDS: usize = 6;
-/// Average number of entries in a bucket.
-const EACH: usize = 1;
 /// Maximum number of entries that are sorted by insertion.
 const FEW: usize = 20;
-/// Maximum number of bits in a bucket's number, so that the histogram fits the L2 cache beside the entries.
-const BUCKET_BITS: u32 = 14;
+/// Maximum number of bits in a digit of the radix sort, so that its counts fit the L1 cache.
+const DIGIT_BITS: u32 = 11;
+/// Number of bits in the index of an entry that is sorted by two digits.
+const INDEX_BITS: u32 = 17;
 
 /// Sorts the entries of a range. Its buffers are reused.
 pub(crate) struct Sorter<E> {
+    unsorted: Vec<E>,
+    /// Indexes into `unsorted`: by the low digit, with the high one above them, and then by both.
+    by_low: Vec<u32>,
+    by_both: Vec<u32>,
     sorted: Vec<E>,
-    ends: Vec<u32>,
 }
 
 impl<E> Default for Sorter<E> {
     fn default() -> Self {
-        Self { sorted: Vec::new(), ends: Vec::new() }
+        Self { unsorted: Vec::new(), by_low: Vec::new(), by_both: Vec::new(), sorted: Vec::new() }
     }
 }
 
 impl<E: Prefixed + Copy> Sorter<E> {
-    /// Sorts the entries of `blocks`, fewer than 2^32, as [`sort`] does. First distributes them over small buckets by
-    /// the bits in which their prefixes differ.
+    /// Sorts the entries of `blocks`, fewer than 2^32, stably by the raw bytes of their keys. The first `from` bytes of
+    /// all keys must be equal, and each prefix must hold the eight bytes after them, big-endian, padded with zeros.
+    /// Afterwards prefixes hold no key bytes: they are equal exactly if the keys are.
     pub(crate) fn sort<K: Fn(&E) -> *const [u8]>(&mut self, blocks: &[&[E]], key: &K, from: usize) -> &mut [E] {
         let n: usize = blocks.iter().map(|b| b.len()).sum();
         let all = || blocks.iter().copied().flatten();
-        self.sorted.clear();
-        self.sorted.reserve(n);
-        let bits = (n / EACH).max(1).ilog2().min(BUCKET_BITS);
         let (low, high) = all().map(Prefixed::prefix).fold((u64::MAX, 0), |(l, h), p| (l.min(p), h.max(p)));
-        if bits < 2 || low == high {
-            blocks.iter().for_each(|b| self.sorted.extend_from_slice(b));
-            sort(&mut self.sorted, key, from);
+        if n <= FEW || low == high {
+            concat(blocks, n, &mut self.sorted);
+            sort_from(&mut self.sorted, key, from, 0);
             return &mut self.sorted;
         }
-        let shift = (high - low).leading_zeros();
-        let bucket = |e: &E| ((e.prefix() - low) << shift >> (64 - bits)) as usize;
-        self.ends.clear();
-        self.ends.resize(1 << bits, 0);
-        let ends = &mut self.ends[..1 << bits];
-        all().for_each(|e| ends[bucket(e)] += 1);
-        let mut at = 0;
-        // `ends` holds the start of each bucket first, and its end once the bucket is filled.
-        ends.iter_mut().for_each(|end| at += std::mem::replace(end, at));
-        let room = self.sorted.spare_capacity_mut();
-        for e in all() {
-            let at = &mut ends[bucket(e)];
-            room[*at as usize].write(*e);
-            *at += 1;
+        // A radix sort by the first bits in which the prefixes differ. Text uses few values of each byte, so it takes far
+        // more bits than the number of entries has to set most of them apart.
+        let (bits, shift) = ((n.ilog2() / 2 + 4).min(DIGIT_BITS), (high - low).leading_zeros());
+        let top = |e: &E, bits: u32| ((e.prefix() - low) << shift >> (64 - bits)) as u32;
+        let sorted_bits = if n <= 1 << INDEX_BITS {
+            // Indexes move instead of entries, because they fit the cache.
+            concat(blocks, n, &mut self.unsorted);
+            let digits = || self.unsorted.iter().zip(0..).map(|(e, index)| (top(e, 2 * bits), index));
+            distribute(
+                || digits().map(|(both, index)| (both, both >> bits << INDEX_BITS | index)),
+                bits,
+                &mut self.by_low,
+            );
+            let high_digits = || self.by_low.iter().map(|both| (both >> INDEX_BITS, both % (1 << INDEX_BITS)));
+            distribute(high_digits, bits, &mut self.by_both);
+            self.sorted.clear();
+            self.sorted.extend(self.by_both.iter().map(|index| self.unsorted[*index as usize]));
+            2 * bits
+        } else {
+            distribute(|| all().map(|e| (top(e, bits), *e)), bits, &mut self.sorted);
+            bits
+        };
+        for run in self.sorted.chunk_by_mut(|a, b| top(a, sorted_bits) == top(b, sorted_bits)) {
+            if run.len() == 1 { mark_equal(run) } else { sort_from(run, key, from, 0) }
         }
-        // SAFETY: every entry was written to a different place below `n`, so all `n` are initialised.
-        unsafe { self.sorted.set_len(n) };
-        let mut start = 0;
-        for end in ends.iter().map(|end| *end as usize) {
-            if end - start > FEW {
-                self.sorted[start..end].sort_by_key(Prefixed::prefix);
-            }
-            start = end;
-        }
-        // One pass sorts all small buckets, without a branch for each.
-        insert(&mut self.sorted);
-        resolve_all(&mut self.sorted, key, from, 0);
         &mut self.sorted
     }
 }
 
-/// Sorts `entries` by the raw bytes of their keys, stably. The first `from` bytes of all keys must be equal, and each
-/// prefix must hold the eight bytes after them, big-endian, padded with zeros. Afterwards, prefixes no longer hold key
-/// bytes; they only show that entries with different prefixes have different keys.
-pub(crate) fn sort<E: Prefixed + Copy, K>(entries: &mut [E], key: &K, from: usize)
-where
-    K: Fn(&E) -> *const [u8],
-{
-    sort_from(entries, key, from, 0)
+/// Replaces the contents of `to` by the `n` entries of `blocks`.
+fn concat<E: Copy>(blocks: &[&[E]], n: usize, to: &mut Vec<E>) {
+    to.clear();
+    to.reserve(n);
+    blocks.iter().for_each(|block| to.extend_from_slice(block));
 }
 
-fn sort_from<E: Prefixed + Copy, K>(entries: &mut [E], key: &K, from: usize, round: usize)
-where
-    K: Fn(&E) -> *const [u8],
-{
+/// Replaces the contents of `to` by items, sorted stably by the lowest `bits` bits of their numbers. Both calls of
+/// `numbered` must give the same.
+#[inline(always)]
+fn distribute<T, I: Iterator<Item = (u32, T)>>(numbered: impl Fn() -> I, bits: u32, to: &mut Vec<T>) {
+    let mut places = [0_u32; 1 << DIGIT_BITS];
+    let mask = (1 << bits.min(DIGIT_BITS)) - 1;
+    numbered().for_each(|(number, _)| places[number as usize & mask] += 1);
+    let mut n = 0;
+    places[..=mask].iter_mut().for_each(|place| n += std::mem::replace(place, n));
+    to.clear();
+    to.reserve(n as usize);
+    let room = to.spare_capacity_mut();
+    numbered().for_each(|(number, item)| {
+        let place = &mut places[number as usize & mask];
+        room[*place as usize].write(item);
+        *place += 1;
+    });
+    // SAFETY: every item was written to a different place below `n`, so all `n` are initialised.
+    unsafe { to.set_len(n as usize) };
+}
+
+/// Gives entries with equal keys a prefix that no others of their slice get.
+#[inline(always)]
+fn mark_equal<E: Prefixed>(entries: &mut [E]) {
+    let mark = entries.as_ptr().addr() as u64;
+    entries.iter_mut().for_each(|e| e.set_prefix(mark));
+}
+
+/// Sorts entries whose prefixes hold the key bytes at `from`, after `round` rounds of eight equal bytes.
+fn sort_from<E: Prefixed + Copy, K: Fn(&E) -> *const [u8]>(entries: &mut [E], key: &K, from: usize, round: usize) {
     if entries.len() <= FEW {
         insert(entries);
     } else {
         entries.sort_by_key(Prefixed::prefix);
     }
-    resolve_all(entries, key, from, round);
+    for ties in entries.chunk_by_mut(|a, b| a.prefix() == b.prefix()) {
+        if ties.len() == 1 { mark_equal(ties) } else { resolve(ties, key, from + 8, round + 1) }
+    }
 }
 
 /// Sorts entries by their prefixes, stably. Quick if each is only a few places from its own.
@@ -117,35 +143,25 @@ fn insert<E: Prefixed + Copy>(entries: &mut [E]) {
     entries[entries.len() - 1] = greatest;
 }
 
-/// Finishes the sort of entries that are in the order of their prefixes.
-fn resolve_all<E: Prefixed + Copy, K: Fn(&E) -> *const [u8]>(entries: &mut [E], key: &K, from: usize, round: usize) {
-    for ties in entries.chunk_by_mut(|a, b| a.prefix() == b.prefix()).filter(|ties| ties.len() > 1) {
-        resolve(ties, key, from + 8, round + 1);
-    }
-}
-
 /// Sorts entries whose first `done` key bytes are equal when padded with zeros.
 fn resolve<E: Prefixed + Copy, K: Fn(&E) -> *const [u8]>(ties: &mut [E], key: &K, done: usize, round: usize) {
     // SAFETY: `key` gives slices that live as long as the entries.
     let bytes = |e: &E| unsafe { &*key(e) };
     // Keys that end within the compared bytes differ only in length: shorter ones are prefixes of longer ones.
     let class = |e: &E| bytes(e).len().min(done + 1);
-    if !ties.iter().map(class).is_sorted() {
-        ties.sort_by_key(class);
+    let first = class(&ties[0]);
+    let mut longer = ties;
+    if longer.iter().any(|e| class(e) != first) {
+        longer.sort_by_key(class);
+        let ended;
+        (ended, longer) = longer.split_at_mut(longer.partition_point(|e| class(e) <= done));
+        ended.chunk_by_mut(|a, b| class(a) == class(b)).for_each(mark_equal);
+    } else if first <= done {
+        return mark_equal(longer);
     }
-    let ended = ties.iter().position(|e| class(e) > done).unwrap_or(ties.len());
-    // These keys differ only by length, so the length becomes the prefix.
-    for e in &mut ties[..ended] {
-        e.set_prefix(bytes(e).len() as u64);
-    }
-    let longer = &mut ties[ended..];
     if round > ROUNDS {
         longer.sort_by(|a, b| bytes(a)[done..].cmp(&bytes(b)[done..]));
-        // Equal prefixes make the reader compare whole keys.
-        for e in longer {
-            e.set_prefix(u64::MAX);
-        }
-        return;
+        return longer.chunk_by_mut(|a, b| bytes(a)[done..] == bytes(b)[done..]).for_each(mark_equal);
     }
     for e in longer.iter_mut() {
         e.set_prefix(prefix_of(&bytes(e)[done..]));
@@ -158,11 +174,7 @@ fn resolve<E: Prefixed + Copy, K: Fn(&E) -> *const [u8]>(ties: &mut [E], key: &K
 pub(crate) fn prefix_of(key: &[u8]) -> u64 {
     match key.first_chunk::<8>() {
         Some(first) => u64::from_be_bytes(*first),
-        None => {
-            let mut padded = [0; 8];
-            padded[..key.len()].copy_from_slice(key);
-            u64::from_be_bytes(padded)
-        }
+        None => pack(key)[0].swap_bytes(),
     }
 }
 
@@ -182,25 +194,20 @@ mod tests {
         }
     }
 
-    /// Sorts keys whose first `from` bytes are equal, both as one slice and in blocks.
+    /// Sorts keys whose first `from` bytes are equal, in blocks.
     fn check(keys: &[Vec<u8>], from: usize) {
         let entry = |(i, k)| -> Entry<'_> {
             let k: &Vec<u8> = k;
             Entry(prefix_of(&k[from..]), k, i)
         };
-        let mut entries: Vec<Entry<'_>> = keys.iter().enumerate().map(entry).collect();
+        let entries: Vec<Entry<'_>> = keys.iter().enumerate().map(entry).collect();
         let mut want = entries.clone();
         want.sort_by_key(|e| e.1);
-        let blocks: Vec<&[Entry<'_>]> = entries.chunks(7).collect();
         let mut sorter = Sorter::default();
-        let sorted = sorter.sort(&blocks, &|e| e.1, from).to_vec();
-        sort(&mut entries, &|e| e.1, from);
-        let places = |entries: &[Entry<'_>]| entries.iter().map(|e| e.2).collect::<Vec<_>>();
-        for got in [entries, sorted] {
-            assert_eq!(places(&got), places(&want));
-            for pair in got.windows(2) {
-                assert!(pair[0].0 == pair[1].0 || pair[0].1 != pair[1].1, "{:?}", (pair[0].1, pair[1].1));
-            }
+        let got = sorter.sort(&Vec::from_iter(entries.chunks(7)), &|e| e.1, from);
+        assert!(got.iter().map(|e| e.2).eq(want.iter().map(|e| e.2)));
+        for pair in got.windows(2) {
+            assert_eq!(pair[0].0 == pair[1].0, pair[0].1 == pair[1].1, "{:?}", (pair[0].1, pair[1].1));
         }
     }
 
@@ -214,6 +221,13 @@ mod tests {
             check(&keys, 0);
             let keys: Vec<Vec<u8>> = keys.iter().map(|k| [b"common", &k[..]].concat()).collect();
             check(&keys, 6);
+        }
+    }
+
+    #[test]
+    fn ranges_of_one_digit_and_of_two_are_sorted() {
+        for n in [1 << INDEX_BITS, (1 << INDEX_BITS) + 1] {
+            check(&Vec::from_iter((0..n).map(|i| (i * 7919 % 100_003).to_string().into_bytes())), 0);
         }
     }
 

@@ -21,12 +21,14 @@ use crate::value::Stable;
 /// Approximate bytes of input in one range. Small enough to sort its entries in the CPU's cache, and large enough that
 /// a sort buffer writes to few ranges at once.
 const RANGE_BYTES: u64 = 2 << 20;
+/// Approximate number of entries in one range, if records are short.
+const RANGE_ENTRIES: u64 = 20_000;
 /// Maximum number of ranges. A sort buffer writes to all of them at once, and each takes at least 4 KiB.
 const MOST_RANGES: u64 = 4096;
 /// Number of records to sample for dividing a job into parts.
 const SPLIT_SAMPLE: usize = 4096;
-/// Number of records to sample for each range, if there are no parts to divide.
-const RANGE_SAMPLE: u64 = 2;
+/// Number of records to sample for each [`RANGE_BYTES`], if there are no parts to divide.
+const RANGE_SAMPLE: u64 = 16;
 
 /// Initial size, in bytes, of the pieces of input that are searched for records to sample.
 const PIECE: usize = 4 << 10;
@@ -46,14 +48,15 @@ impl<A: App> Pipeline<'_, A> {
     pub(super) fn survey(&self) -> Result<Survey, Error> {
         let known = self.shared.source.known_bytes();
         // A sort buffer is spilled before it exceeds its share of memory, so the ranges are sized for that share.
-        let most = (known.min(self.shared.share() as u64) / RANGE_BYTES).min(MOST_RANGES);
+        let held = known.min(self.shared.share() as u64);
         let records = match self.shared.splitters {
             None if self.shared.parts > 1 => split_sample(self.shared.parts),
-            _ => (most * RANGE_SAMPLE) as usize,
+            _ => SPLIT_SAMPLE.min((held / RANGE_BYTES * RANGE_SAMPLE) as usize),
         };
         let sample = Sample::take(self.app, self.shared.source, self.shared.options.isa, records)?;
         let keys = &sample.keys;
-        let n = (keys.len() as u128 * u128::from(known) / u128::from(sample.bytes.max(1))) as u64;
+        let entries = |bytes| (keys.len() as u128 * u128::from(bytes) / u128::from(sample.bytes.max(1))) as u64;
+        let (n, most) = (entries(known), (held / RANGE_BYTES).max(entries(held) / RANGE_ENTRIES).min(MOST_RANGES));
         let ranges = if most < 2 { Ranges::one() } else { Ranges::fit(keys, n as usize, (n / most) as usize) };
         let splitters = match self.shared.splitters {
             Some(given) => given.to_vec(),
