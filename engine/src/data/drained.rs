@@ -13,6 +13,8 @@ use super::table::Table;
 
 /// Number of homes of a table that is drained. It fits the L3 cache.
 pub(crate) const DRAINED_HOMES: usize = 1 << 18;
+/// A table that has grown for a stretch of input with few new keys is drained again up to this size.
+pub(crate) const MOST_DRAINED_HOMES: usize = 1 << 20;
 /// A table is drained only if at least one of this many pairs had a new key.
 const PAIRS_PER_KEY: u64 = 4;
 /// Keys whose hash is below this are sampled: one of 256.
@@ -48,7 +50,7 @@ impl<S: Copy> Drained<S> {
 
     /// Whether a full table should be drained rather than grown.
     pub(crate) fn pays(&self, table: &Table<S>) -> bool {
-        table.homes() == DRAINED_HOMES
+        (DRAINED_HOMES..=MOST_DRAINED_HOMES).contains(&table.homes())
             && !table.is_reseeded()
             && self.pairs <= PAIRS_PER_KEY * table.used as u64
             && 2 * self.repeats <= self.sample.len()
@@ -57,7 +59,7 @@ impl<S: Copy> Drained<S> {
     /// Takes all keys out of a table with the stable seed.
     pub(crate) fn take(&mut self, table: &mut Table<S>, parts: usize) {
         table.each_in((0, SAMPLED), |entry| self.repeats += usize::from(!self.sample.insert(entry.key.hash())));
-        let (mut items, mut starts, mut len) = (Pages::zeroed(DRAINED_HOMES / 2), vec![0], 0);
+        let (mut items, mut starts, mut len) = (Pages::zeroed(table.homes() / 2), vec![0], 0);
         for part in 0..parts {
             table.each_in(hash_range(part, parts), |entry| {
                 items[len].write(Item::of(entry));
@@ -65,7 +67,7 @@ impl<S: Copy> Drained<S> {
             });
             starts.push(len as u32);
         }
-        table.empty();
+        table.empty(DRAINED_HOMES);
         self.bytes += 2 * items.bytes() + size_of_val(&starts[..]);
         (self.len, self.pairs) = (self.len + len, 0);
         self.drains.push((items, starts));
@@ -128,6 +130,13 @@ mod tests {
     fn a_table_that_combines_much_grows() {
         let (drains, homes, _) = map((0..FULL * 6).map(|n| n / 5), false);
         assert_eq!((drains, homes), (0, 2 * DRAINED_HOMES));
+    }
+
+    #[test]
+    fn a_table_that_has_grown_is_drained_again_once_most_keys_are_new() {
+        let (new, repeated) = (|from: usize| (from..).take(FULL * 3 / 2), (0..FULL * 4).map(|n| n % 9));
+        let (drains, homes, _) = map(new(0).chain(repeated).chain(new(1 << 30)).chain(new(1 << 31)), true);
+        assert_eq!((drains, homes), (3, DRAINED_HOMES));
     }
 
     #[test]

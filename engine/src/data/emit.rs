@@ -10,7 +10,7 @@ use std::mem::MaybeUninit;
 
 use super::arena::Arena;
 use super::chunk::Chunk;
-use super::drained::{DRAINED_HOMES, Drained};
+use super::drained::{DRAINED_HOMES, Drained, MOST_DRAINED_HOMES};
 use super::group::Stored;
 use super::hash::{Placing, Seed, hash_long, hash_short, pack};
 use super::prefetch::{LINE, prefetch};
@@ -210,7 +210,9 @@ impl<'j, A: App, M: Slots<Value = Stored<A>>> Mapper<'j, A, M> {
     fn next_size(&self) -> usize {
         let (now, least) = (self.table.homes(), self.table.homes() * 2);
         let keys = self.table.used as f64 * self.done.clamp(1e-3, 1.0).recip().powf(0.7);
-        let most = if A::SHUFFLE == Shuffle::Fold && now < DRAINED_HOMES { DRAINED_HOMES } else { now * 64 };
+        let may_drain = A::SHUFFLE == Shuffle::Fold
+            && (now < DRAINED_HOMES || (self.drained.len() > 0 && now < MOST_DRAINED_HOMES));
+        let most = if may_drain { least.max(DRAINED_HOMES) } else { now * 64 };
         let ahead = ((keys * 2.0) as usize).min(most).next_power_of_two().max(least);
         // Growing ahead must not itself make the table spill.
         let fits = |homes: &usize| self.bytes() + Table::<M::Slot>::bytes_at(*homes) <= self.budget / 2;
@@ -344,6 +346,12 @@ impl<A: App, M: Slots<Value = Stored<A>>, const ISA: u8> Emitter<'_, '_, '_, A, 
             let home = start.wrapping_add((unsafe { pending.assume_init_ref() }.key.tag >> shift) as usize);
             // The entry after the home too, which may lie in the next cache line.
             [home.addr(), home.wrapping_add(2).addr() - 1].into_iter().for_each(prefetch);
+        }
+        if A::SHUFFLE == Shuffle::Group {
+            for pending in &waiting.short[..n] {
+                // SAFETY: as above, and the top bits of a tag are a home of the table.
+                slots.prefetch_end(unsafe { &(*table.home(pending.assume_init_ref().key.tag)).slot });
+            }
         }
         let mut used = table.used;
         let mut left = waiting.short[..n].iter();

@@ -109,8 +109,19 @@ impl<A: App> Gather<A> for Group<'_, A> {
         tables: &[&Self],
         out: &mut Output<'_>,
     ) {
-        let lists = items.iter().flat_map(|i| tables[i.kept.table as usize].values(&i.kept.list));
-        let Some(first) = items.first() else { return };
+        let Some((first, others)) = items.split_first() else { return };
+        let mut others = others.iter().map(|i| tables[i.kept.table as usize].values(&i.kept.list));
+        let mut list = tables[first.kept.table as usize].values(&first.kept.list);
+        // Not `flat_map`, which takes a call for each value.
+        let lists = std::iter::from_fn(
+            #[inline(always)]
+            || loop {
+                match list.next() {
+                    None => list = others.next()?,
+                    value => return value,
+                }
+            },
+        );
         let current = first.kept.list.last;
         reduce.reduce(key, &mut StoredValues::<A, _> { values: lists, current }, out);
         out.heaviest.see(key, items.iter().map(|i| i.kept.list.len()).sum());

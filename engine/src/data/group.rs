@@ -7,7 +7,7 @@
 use std::mem::MaybeUninit;
 
 use super::pages::Pages;
-use super::prefetch::touch;
+use super::prefetch::{prefetch, touch};
 use super::table::Slots;
 use crate::app::App;
 use crate::value::Value;
@@ -156,6 +156,13 @@ impl<A: App> Slots for Group<'_, A> {
     }
 
     #[inline(always)]
+    fn prefetch_end(&self, list: &MaybeUninit<List<Stored<A>>>) {
+        // SAFETY: the field is a number, which was written or is zero.
+        let tail = unsafe { (&raw const (*list.as_ptr()).tail).read() };
+        prefetch(self.nodes.as_ptr().wrapping_add(tail as usize).addr());
+    }
+
+    #[inline(always)]
     fn touch(&self, list: &List<Stored<A>>) {
         touch(&self.nodes[list.head as usize]);
     }
@@ -165,7 +172,7 @@ impl<A: App> Slots for Group<'_, A> {
     }
 }
 
-/// Iterator over a list. At the start of each node it prefetches the bytes that its values refer to.
+/// Iterator over a list. At the start of each node it prefetches the next, and the bytes that its values refer to.
 struct ListValues<'s, V: Value> {
     nodes: &'s [MaybeUninit<Unit<V::Stored>>],
     left: u32,
@@ -189,6 +196,11 @@ impl<V: Value> Iterator for ListValues<'_, V> {
             self.at = unsafe { self.nodes[self.at as usize].assume_init_ref().next };
             self.size = (self.size * 2).min(LARGEST_NODE);
             self.room = self.size;
+        }
+        if self.room == self.size && self.left > self.room {
+            // SAFETY: as above.
+            let next = unsafe { self.nodes[(self.at + self.size) as usize].assume_init_ref().next };
+            prefetch(self.nodes.as_ptr().wrapping_add(next as usize).addr());
         }
         if V::REFERS && self.room == self.size {
             for unit in &self.nodes[self.at as usize..][..self.left.min(self.room) as usize] {

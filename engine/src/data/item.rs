@@ -2,13 +2,13 @@
 //!
 //! An item holds 16 bytes of its key, which usually decide the order. Where the 16 bytes of long keys are equal, their
 //! next 16 bytes replace them, and so on. Long keys lie all over memory, so items are finished in small windows: their
-//! keys are fetched together, and then sorted and reduced while they are in the cache.
+//! keys are fetched together while the window before is finished, and then sorted and reduced in the cache.
 
 use std::hint::select_unpredictable;
 use std::ops::Range;
 
 use super::arena::KeyPtr;
-use super::prefetch::{LINE, TOUCHED, touch};
+use super::prefetch::{LINE, TOUCHED, prefetch, touch};
 use super::table::{Entry, INLINE, Key, LONG};
 
 /// Rounds of 16 bytes before plain comparison takes over. Bounds the recursion for long common prefixes.
@@ -16,6 +16,8 @@ const ROUNDS: usize = 6;
 const _: () = assert!((ROUNDS + 1) * INLINE < KeyPtr::VERY_LONG, "an item's length tells whether its key has ended");
 /// Maximum number of items that are sorted by insertion.
 const FEW: usize = 20;
+/// Number of items in a window, unless its last run is longer.
+const WINDOW: usize = 32;
 /// Maximum number of items whose keys stay in the cache, and their pages in the TLB, while they are sorted. Fewer
 /// in tests, so that small cases have large runs.
 const CACHED: usize = if cfg!(test) { 30 } else { 1024 };
@@ -154,6 +156,16 @@ unsafe fn touch_keys<K: Copy>(items: &[Item<K>], bytes: Range<usize>) {
     }
 }
 
+/// Asks for the first cache lines of the long keys among `items`.
+#[inline]
+fn prefetch_keys<K: Copy>(items: &[Item<K>]) {
+    for item in items {
+        let start = select_unpredictable(item.is_long(), item.pointer().start(), item.words.as_ptr().cast()).addr();
+        let last = item.pointer().capped_len().saturating_sub(1);
+        [0, LINE, 2 * LINE].into_iter().for_each(|offset| prefetch(start + last.min(offset)));
+    }
+}
+
 /// The first eight bytes of a key, as a number with the same sort order.
 #[inline(always)]
 pub(crate) fn first_bytes(key: &Key) -> u64 {
@@ -206,19 +218,20 @@ impl<K: Copy> Sort<'_, K> {
     /// # Safety
     /// As above.
     unsafe fn runs(&mut self, items: &mut [Item<K>], round: usize, mut end_of: impl FnMut(&[Item<K>], usize) -> usize) {
-        let (mut at, mut unsorted) = (0, Vec::with_capacity(TOUCHED));
+        let (mut at, mut fetched, mut unsorted) = (0, 0, Vec::with_capacity(WINDOW));
         while at < items.len() {
             let (start, mut large) = (at, None);
-            while at < items.len().min(start + TOUCHED) && large.is_none() {
+            while at < items.len().min(start + WINDOW) && large.is_none() {
                 match end_of(items, at) {
                     end if end - at > CACHED => large = Some(end),
                     end if end - at > 1 => unsorted.push(std::mem::replace(&mut at, end)..end),
                     end => at = end,
                 }
             }
+            let ahead = if large.is_some() { at } else { items.len().min(at + WINDOW) };
+            prefetch_keys(items.get(start.max(std::mem::replace(&mut fetched, ahead))..ahead).unwrap_or_default());
             // SAFETY: passed on to the caller.
             unsafe {
-                touch_keys(&items[start..at], 0..LINE + 1);
                 if round == 0 {
                     take_words(&mut items[start..at], 0);
                     unsorted.drain(..).for_each(|run| self.by_words(&mut items[run], 0));

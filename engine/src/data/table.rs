@@ -102,6 +102,8 @@ pub(crate) trait Slots {
     fn clear(&mut self);
     /// The values of a slot, in the order in which they were added.
     fn values<'s>(&'s self, slot: &'s Self::Slot) -> impl Iterator<Item = Self::Value> + 's;
+    /// Asks for the memory that the next value of a slot goes to. The slot's bytes are zero if its entry is empty.
+    fn prefetch_end(&self, _: &MaybeUninit<Self::Slot>) {}
     /// Touches the first values of a slot, which will be read soon.
     fn touch(&self, _: &Self::Slot) {}
     /// Whether the memory for values may be too full for another batch.
@@ -170,8 +172,12 @@ impl<S: Copy> Table<S> {
         self.keys = Arena::default();
     }
 
-    /// Removes all entries, but keeps their memory and their long keys.
-    pub(crate) fn empty(&mut self) {
+    /// Removes all entries, but keeps their long keys. Leaves this many homes.
+    pub(crate) fn empty(&mut self, homes: usize) {
+        if homes != self.homes {
+            *self = Self { keys: std::mem::take(&mut self.keys), ..Self::with(homes, self.slack, self.seed) };
+            return;
+        }
         // SAFETY: zeroed memory is an empty entry.
         unsafe { self.entries.as_ptr().write_bytes(0, self.entries.len()) };
         self.used = 0;
