@@ -14,9 +14,12 @@ use super::segment::{self, ReadAt};
 use crate::error::Error;
 use crate::scratch::{self, Scratch, Temporary};
 
-/// Maximum number of runs that one merge reads. More runs take several passes; each open run holds two blocks of 64
-/// KiB.
+/// Maximum number of runs that one merge reads. More runs take several passes.
 const FAN_IN: usize = 128;
+/// A merge reads this many runs however little memory it has.
+const LEAST_FAN_IN: usize = 8;
+/// Bytes that a merge holds for each run: two blocks.
+const OPEN_RUN: usize = 128 << 10;
 /// Size of the write buffer of a run, in bytes. Without it, each block of 64 KiB takes up to two system calls.
 const WRITTEN: usize = 512 << 10;
 
@@ -83,19 +86,20 @@ impl Runs {
         lock(&self.all).push(Run { order, file, name, segments: vec![(at, len)] });
     }
 
-    /// Merges neighbouring runs until at most `FAN_IN` are left. Fails if the job is stopped.
-    pub(crate) fn reduce_to_fan_in(&self, stopped: &dyn Fn() -> bool) -> Result<(), Error> {
+    /// Merges neighbouring runs until a merge of the rest takes at most `memory` bytes. Fails if the job is stopped.
+    pub(crate) fn reduce_to_fan_in(&self, memory: usize, stopped: &dyn Fn() -> bool) -> Result<(), Error> {
+        let fan_in = (memory / OPEN_RUN).clamp(LEAST_FAN_IN, FAN_IN);
         loop {
             let mut runs = std::mem::take(&mut *lock(&self.all));
             runs.sort_by_key(|r| r.order);
-            let mut excess = runs.len().saturating_sub(FAN_IN);
+            let mut excess = runs.len().saturating_sub(fan_in);
             if excess == 0 {
                 *lock(&self.all) = runs;
                 return Ok(());
             }
             // Merge as few runs as possible, so that most data is not copied again.
             while excess > 0 && runs.len() > 1 {
-                let some: Vec<Run> = runs.drain(..FAN_IN.min(excess + 1).min(runs.len())).collect();
+                let some: Vec<Run> = runs.drain(..fan_in.min(excess + 1).min(runs.len())).collect();
                 self.merge_into_one(&some, stopped)?;
                 excess -= some.len() - 1;
             }
@@ -197,8 +201,10 @@ mod tests {
             writer.push(1, n.to_string().as_bytes(), b"").unwrap();
             writer.finish().unwrap();
         }
-        runs.reduce_to_fan_in(&|| false).unwrap();
-        assert_eq!(lock(&runs.all).len(), FAN_IN);
+        for (memory, left) in [(usize::MAX, FAN_IN), (5 << 20, 40), (0, LEAST_FAN_IN)] {
+            runs.reduce_to_fan_in(memory, &|| false).unwrap();
+            assert_eq!(lock(&runs.all).len(), left);
+        }
         let mut merge = runs.merge(0).unwrap();
         for n in 0..all {
             assert!(merge.advance().unwrap());
@@ -223,7 +229,7 @@ mod tests {
         }
         let asked = AtomicU64::new(0);
         let stopped = || asked.fetch_add(1, Ordering::Relaxed) == 50;
-        assert!(matches!(runs.reduce_to_fan_in(&stopped), Err(Error::Interrupted)));
+        assert!(matches!(runs.reduce_to_fan_in(usize::MAX, &stopped), Err(Error::Interrupted)));
         assert_eq!(asked.into_inner(), 51);
     }
 }

@@ -143,9 +143,10 @@ impl Shared<'_> {
 
     fn reduce_runs(&self, outputs: &Outputs<'_>, reduce: &ReducePart<'_>) -> Result<(), Error> {
         self.context.observer.phase(Phase::Shuffle, 1);
-        self.runs.reduce_to_fan_in(&|| self.stopped())?;
-        self.begin_reduce(outputs, &vec![1; self.parts as usize], self.parts as usize)?;
         let exec: &dyn Exec = if outputs.store.in_order() { &Inline } else { self.context.exec };
+        let merges = exec.threads().min(self.parts as usize);
+        self.runs.reduce_to_fan_in(self.share() * self.context.exec.threads() / merges, &|| self.stopped())?;
+        self.begin_reduce(outputs, &vec![1; self.parts as usize], self.parts as usize)?;
         self.each_part(exec, &|part| self.reduce_part(part, outputs, reduce))
     }
 
