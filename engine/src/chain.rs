@@ -43,11 +43,11 @@ use std::sync::Arc;
 pub use group::{Group, GroupIter};
 pub(crate) use job::{ChainFlags, ChainJob};
 pub use lookup::Lookup;
-#[cfg(feature = "fuzz")]
-pub(crate) use lookup::Table;
 pub use pairs::{Pairs, Show};
 pub use rounds::Rounds;
 pub use source::{Dataset, Input, Source};
+#[cfg(feature = "fuzz")]
+pub(crate) use {dataset::slices, lookup::Table};
 
 use crate::app::{Fixed, Format, Value};
 use crate::job::{AppJob, Job};

@@ -46,6 +46,7 @@ pub(crate) mod runs;
 pub(crate) mod sample;
 pub(crate) mod scatter;
 pub mod segment;
+pub(crate) mod separators;
 pub(crate) mod sigbus;
 pub(crate) mod sort;
 pub(crate) mod sort_buffer;

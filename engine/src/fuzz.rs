@@ -7,9 +7,10 @@
 use std::ops::Range;
 
 use crate::app::{Bytes, Chunk, Format, Value};
-use crate::chain::Table;
+use crate::chain::{Table, slices};
 use crate::data::segment::sealed;
 use crate::data::words::Isa;
+use crate::exec::Inline;
 
 pub use sealed::Block;
 
@@ -36,7 +37,7 @@ pub fn chunk(bytes: &[u8], format: Format, isa: Isa) -> Chunk<'_> {
 /// The pairs of a chain's dataset whose values are a number and bytes, and the values that a lookup finds for each key.
 /// `None` if the dataset is damaged.
 pub fn dataset(bytes: &[u8]) -> Option<Vec<(Pair, Vec<Numbered>)>> {
-    let table = Table::read(&[bytes], 0, |value| <(u8, Bytes)>::decode(value).is_some())?;
+    let table = Table::read(&slices(&[bytes]), |value| <(u8, Bytes)>::decode(value).is_some(), &Inline)?;
     let (lookup, owned) = (table.typed::<(u8, Bytes)>(), |(n, bytes): (u8, &[u8])| (n, bytes.to_vec()));
     let found = |(key, value): (&[u8], _)| ((key.to_vec(), owned(value)), lookup.all(key).map(owned).collect());
     Some(lookup.iter().map(found).collect())

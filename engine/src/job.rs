@@ -47,6 +47,11 @@ pub trait Job: Send + Sync {
         None
     }
 
+    /// Whether its output is never more than plain parts, so that they can be held in memory.
+    fn writes_only_parts(&self) -> bool {
+        false
+    }
+
     /// Maximum number of attempts per task, if the job sets it.
     fn attempts(&self) -> Option<u32> {
         None

@@ -17,8 +17,11 @@ use crate::task::{self, MapOutput, MapTask, Object, Objects, PartOutput, ReduceT
 
 /// Maximum number of parts on one machine.
 const MOST_PARTS: u64 = 256;
-/// Minimum number of parts that no user sees, if the input has as many chunks.
+/// Minimum number of parts that no user sees, if the input has as many units and threads cannot share parts.
 const LEAST_HIDDEN_PARTS: u64 = 8;
+/// Number of chunks that a small input is cut into, and their least size in bytes.
+const SMALL_CHUNKS: u64 = 16;
+const LEAST_CHUNK: u64 = 32 << 10;
 
 /// Writes the records for a chunk.
 pub(crate) type MapChunk = dyn Fn(&Chunk<'_>, &mut Output<'_>) + Send + Sync;
@@ -39,15 +42,25 @@ impl MapJob {
     /// The inputs on one machine, and their number of parts.
     fn sources(&self, inputs: Vec<Input>, options: &Options) -> Result<(Sources, u32), Error> {
         // Parts are runs of whole chunks, and must not depend on an option that only affects the run.
-        let reading =
-            Reading::new(self.format(options), &Options { chunk: Options::default().chunk, ..options.clone() });
-        let mut sources = Sources::new(inputs, reading)?;
+        let bytes: u64 = inputs.iter().map(|input| input.len).sum();
+        let chunk = even_chunk(bytes);
+        let mut sources =
+            Sources::new(inputs, Reading::new(self.format(options), &Options { chunk, ..options.clone() }))?;
         sources.release = sources.mapped_bytes() > options.memory / 4;
-        let bytes = sources.known_bytes();
-        let least = if self.is_hidden { LEAST_HIDDEN_PARTS } else { 1 };
+        let least = if self.is_hidden && !shares_parts(&sources) { LEAST_HIDDEN_PARTS } else { 1 };
         let parts = bytes.div_ceil(even_share(bytes)).max(least).min(sources.units()).clamp(1, MOST_PARTS);
         Ok((sources, parts as u32))
     }
+}
+
+/// Bytes of a chunk, so that even a small input keeps all threads busy.
+pub(crate) fn even_chunk(input_bytes: u64) -> usize {
+    (input_bytes / SMALL_CHUNKS).clamp(LEAST_CHUNK, Options::default().chunk as u64) as usize
+}
+
+/// Whether the input is so small that threads may map the chunks of one part at once, and hold their output.
+fn shares_parts(sources: &Sources) -> bool {
+    sources.reading.chunk < Options::default().chunk && !sources.streams.contains(&true)
 }
 
 fn no_shuffle<T>() -> Result<T, Error> {
@@ -72,7 +85,11 @@ impl Job for MapJob {
         local::check_limit(parts)?;
         let scratch: Arc<dyn Scratch> = Arc::new(Folder::new(&options.scratch));
         let output = local::Output::begin(target, options, &scratch, 0)?;
-        let done = Shared::new(options, context, &sources, parts, None, scratch).only_map(&output, &self.map)?;
+        let done = Shared::new(options, context, &sources, parts, None, scratch).only_map(
+            &output,
+            &self.map,
+            shares_parts(&sources),
+        )?;
         output.publish(app, Vec::new(), done, context)
     }
 
@@ -111,7 +128,9 @@ impl Job for MapJob {
             (Reading::new(self.format(options), options), MappingPolicy { release: true, pin: false });
         let input = TaskInput::new((objects, task.inputs), task.ranges, reading, held)?;
         task::write_part((task.which.number, task.file), scratch, options, context, |store| {
-            Ok(Shared::new(options, context, &input, 1, None, scratch.clone()).only_map(store, &self.map)?.report)
+            Ok(Shared::new(options, context, &input, 1, None, scratch.clone())
+                .only_map(store, &self.map, false)?
+                .report)
         })
     }
 

@@ -3,6 +3,7 @@
 use std::collections::BTreeMap;
 use std::io::Write;
 use std::path::PathBuf;
+use std::sync::Arc;
 use std::sync::atomic::AtomicBool;
 
 use crate::app::Format;
@@ -12,7 +13,7 @@ use crate::data::heavy::HeavyKey;
 use crate::data::output::PartSummary;
 use crate::data::words::Isa;
 use crate::exec::Exec;
-use crate::steps::{Graph, Progress, StepReport};
+use crate::steps::{Graph, Held, Progress, StepReport};
 
 /// Maximum number of parts of an output.
 pub const MAX_PARTS: u32 = 10_000;
@@ -86,6 +87,8 @@ pub enum Target {
     },
     /// All parts one after the other, in order.
     Writer(Box<dyn Write + Send>),
+    /// Parts for a later pass, in memory. Only for jobs that [write only parts](crate::job::Job::writes_only_parts).
+    Held(Arc<Held>),
 }
 
 /// A phase of a job's run.

@@ -33,6 +33,17 @@ pub trait Value: Send + Sync + 'static {
     /// Appends the value's bytes.
     fn encode(value: Self::Ref<'_>, out: &mut Vec<u8>);
 
+    /// Calls `f` with the value's bytes, which it may write to `buffer` first.
+    #[doc(hidden)]
+    #[inline(always)]
+    fn with_encoded(value: Self::Ref<'_>, buffer: &mut Vec<u8>, f: impl FnOnce(&[u8])) {
+        f(Self::place(value).unwrap_or_else(|| {
+            buffer.clear();
+            Self::encode(value, buffer);
+            buffer
+        }));
+    }
+
     /// Reads a value back from exactly the bytes that [`Value::encode`] wrote; `None` if the bytes are invalid.
     fn decode(bytes: &[u8]) -> Option<Self::Ref<'_>>;
 
@@ -105,6 +116,16 @@ impl<T: Fixed> Value for T {
         let at = out.len();
         out.resize(at + T::SIZE, 0);
         value.write(&mut out[at..]);
+    }
+    #[inline(always)]
+    fn with_encoded(value: T, buffer: &mut Vec<u8>, f: impl FnOnce(&[u8])) {
+        let mut on_stack = [0; 32];
+        let bytes = on_stack.get_mut(..T::SIZE).unwrap_or_else(|| {
+            buffer.resize(T::SIZE, 0);
+            buffer
+        });
+        value.write(bytes);
+        f(bytes);
     }
     #[inline]
     fn decode(bytes: &[u8]) -> Option<T> {

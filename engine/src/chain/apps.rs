@@ -8,7 +8,7 @@ use std::sync::Arc;
 use super::dataset::{self, DAMAGED, Pair};
 use super::group::{self, Group};
 use super::lookup::Table;
-use super::pairs::{IsValid, Out, Sink, Writer};
+use super::pairs::{IsValid, Out, Sink, To, Writer};
 use super::short_bytes::ShortBytes;
 use crate::app::{App, Bytes, Chunk, Emit, Fixed, Format, Output, Shuffle, Value, Values};
 use crate::data::hash::{Seed, partition_of, seeded_hash};
@@ -60,16 +60,19 @@ impl Mapper {
         dataset::read(chunk.bytes(), |pair| is_valid(pair.value()).then(|| f(pair, side)))
     }
 
-    pub(super) fn map(&self, chunk: &Chunk<'_>, out: Out<'_>) {
+    pub(super) fn map(&self, chunk: &Chunk<'_>, mut out: Out<'_>) {
         if let Some(map) = &self.map {
             map(chunk, &self.table, out);
-        } else if self.read(chunk, |pair, _| out.sink.emit(pair.key, pair.value())).is_none() {
-            out.sink.bad_record(chunk.bytes(), &DAMAGED);
+        } else if self.read(chunk, |pair, _| out.to.emit(pair.key, pair.value())).is_none() {
+            out.to.sink.bad_record(chunk.bytes(), &DAMAGED);
         }
     }
 
     fn shuffle<V: Value>(&self, chunk: &Chunk<'_>, emit: &mut impl Emit<V>) {
-        self.map(chunk, Out { sink: &mut Shuffled(emit, PhantomData), buffer: &mut Vec::new() });
+        self.map(
+            chunk,
+            Out { to: To { sink: &mut Shuffled(emit, PhantomData), dataset: None }, buffer: &mut Vec::new() },
+        );
     }
 }
 

@@ -5,6 +5,7 @@
 //! the 0, the second side's at the 1.
 
 use crate::data::prefixed;
+use crate::map_only::even_chunk;
 use crate::steps::records;
 
 const SIDES: [u8; 2] = [0, 1];
@@ -45,20 +46,52 @@ pub(super) fn unmarked(marked: &[u8]) -> (usize, &[u8]) {
 /// Appends a pair to a part.
 #[inline(always)]
 pub(super) fn write(key: &[u8], value: &[u8], part: &mut Vec<u8>) {
-    records::write_with(part, |record| {
-        prefixed::put(key, record);
-        record.extend_from_slice(&SIDES);
-        prefixed::append(value, record);
-    });
+    match u8::try_from(key.len()) {
+        Ok(len) if len < prefixed::LONG => records::write_fields([&[len], key, &SIDES, value], part),
+        _ => write_with_long_key(key, value, part),
+    }
+}
+
+#[inline(never)]
+fn write_with_long_key(key: &[u8], value: &[u8], part: &mut Vec<u8>) {
+    let mut with_length = Vec::new();
+    prefixed::put(key, &mut with_length);
+    records::write_fields([&with_length, &SIDES, value, &[]], part);
 }
 
 /// Calls `f` with each pair in whole records of a part. `None` if they are damaged, or `f` says so.
 #[inline(always)]
 pub(super) fn read(bytes: &[u8], mut f: impl FnMut(Pair<'_>) -> Option<()>) -> Option<()> {
-    let mut reader = records::Reader::default();
-    reader.push(bytes, |record| {
-        let (key, marked) = prefixed::split(record).filter(|(_, marked)| marked.first_chunk() == Some(&SIDES))?;
-        f(Pair { key, marked })
-    })?;
-    reader.is_complete().then_some(())
+    records::read(
+        bytes,
+        #[inline(always)]
+        |record| {
+            let (key, marked) = prefixed::split(record).filter(|(_, marked)| marked.first_chunk() == Some(&SIDES))?;
+            f(Pair { key, marked })
+        },
+    )
+}
+
+/// What `f` makes of the first pair of a part. `None` if it has none, or is damaged.
+pub(super) fn first<T>(bytes: &[u8], f: impl Fn(Pair<'_>) -> T) -> Option<T> {
+    let mut first = None;
+    read(bytes, |pair| {
+        first = Some(f(pair));
+        None
+    });
+    first
+}
+
+/// Whole records of a part, and their number.
+pub(crate) struct Slice<'s> {
+    pub(super) bytes: &'s [u8],
+    pub(super) pairs: usize,
+}
+
+/// Cuts parts into slices that threads can read at once.
+pub(crate) fn slices<'p>(parts: &[&'p [u8]]) -> Vec<Slice<'p>> {
+    let size = even_chunk(parts.iter().map(|part| part.len() as u64).sum());
+    let cut =
+        |part: &'p [u8]| (0..part.len()).step_by(size).map(move |at| &part[records::FORMAT.cut(part, at, at + size)]);
+    parts.iter().copied().flat_map(cut).map(|bytes| Slice { bytes, pairs: records::count(bytes) as usize }).collect()
 }

@@ -6,7 +6,7 @@ use std::io;
 use std::sync::Arc;
 
 use super::Chain;
-use super::dataset::DAMAGED;
+use super::dataset::{self, DAMAGED};
 use super::lookup::{self, Table};
 use super::source::Origin;
 use crate::app::{Format, Shuffle};
@@ -14,11 +14,11 @@ use crate::data::input::Input;
 use crate::error::Error;
 use crate::job::{Context, Job, Options, Plan, Report, Target};
 use crate::map_only::MapJob;
-use crate::scratch::{Mapping, Scratch, map_file};
+use crate::scratch::{Mapping, Scratch};
 use crate::sizes::Size;
 use crate::steps::flags::{InputFlags, PassFlags};
 use crate::steps::local::LocalJob;
-use crate::steps::{Graph, Pass, Steps, records};
+use crate::steps::{Graph, Pass, Steps};
 use crate::task::{MapOutput, MapTask, Object, Objects, PartOutput, Range, ReduceTask, TaskPlan};
 
 // No documentation comment: clap would take it for the help of the app.
@@ -76,6 +76,7 @@ impl ChainJob {
         &self,
         parts: impl Iterator<Item = (&'p str, io::Result<Arc<dyn Mapping>>)>,
         options: &Options,
+        context: &Context<'_>,
     ) -> Result<Box<dyn Job>, Error> {
         let Some((step, _)) = self.lookup() else { return self.of_pass(Table::EMPTY) };
         let code = &self.chain.steps[step];
@@ -84,25 +85,31 @@ impl ChainJob {
         let mappings: Vec<Arc<dyn Mapping>> = parts.map(open).collect::<Result<_, _>>()?;
         let parts: Vec<&[u8]> = mappings.iter().map(|part| part.bytes()).collect();
         let (bytes, most) =
-            (parts.iter().map(|part| part.len() as u64).sum(), lookup::MOST_BYTES.min(options.memory / 4));
-        let pairs = if bytes <= most { parts.iter().map(|part| records::count(part)).sum() } else { 0 };
-        if Table::size(bytes, pairs) > most {
+            (parts.iter().map(|part| part.len() as u64).sum::<u64>(), lookup::MOST_BYTES.min(options.memory / 4));
+        let slices = (bytes <= most).then(|| dataset::slices(&parts));
+        let Some(slices) = slices.filter(|slices| Table::size(slices) <= most) else {
             let (name, most) = (&code.name, Size(most));
             return Err(Error::Usage(format!(
                 "the result of step {name} is too large to look up keys in: it needs more than {most}, a quarter of the \
                  memory and at most 4 GiB; raise --memory, or join it instead"
             )));
-        }
-        let table = Table::read(&parts, pairs as usize, code.result.is_valid);
+        };
+        let table = Table::read(&slices, code.result.is_valid, context.exec);
         let table = table.filter(|_| mappings.iter().all(|part| part.is_intact()));
         let damaged = || Error::Open { name: format!("step {}", code.name), source: io::Error::other(DAMAGED) };
         self.of_pass(table.ok_or_else(damaged)?)
     }
 
-    fn for_task(&self, task: MapTask<'_>, objects: &dyn Objects, options: &Options) -> Result<Box<dyn Job>, Error> {
+    fn for_task(
+        &self,
+        task: MapTask<'_>,
+        objects: &dyn Objects,
+        options: &Options,
+        context: &Context<'_>,
+    ) -> Result<Box<dyn Job>, Error> {
         let is_looked_up = self.is_looked_up();
         let parts = (0..).zip(task.inputs).filter(|(_, object)| is_looked_up(&object.name));
-        self.loaded(parts.map(|(n, object)| (object.name.as_str(), objects.map(n))), options)
+        self.loaded(parts.map(|(n, object)| (object.name.as_str(), objects.map(n))), options, context)
     }
 
     fn all_steps(&self) -> Steps {
@@ -132,8 +139,8 @@ impl Job for ChainJob {
         let is_looked_up = self.is_looked_up();
         let (parts, inputs): (Vec<_>, Vec<_>) = inputs.into_iter().partition(|input| is_looked_up(&input.name()));
         let names: Vec<String> = parts.iter().map(|part| part.name().to_string()).collect();
-        let parts = names.iter().zip(&parts).map(|(name, part)| (name.as_str(), map_file(&part.path)));
-        self.loaded(parts, options)?.run(app, inputs, options, target, context)
+        let parts = names.iter().zip(&parts).map(|(name, part)| (name.as_str(), part.map()));
+        self.loaded(parts, options, context)?.run(app, inputs, options, target, context)
     }
 
     fn steps(&self, _: &Options, _: &Context<'_>) -> Result<Option<Steps>, Error> {
@@ -142,6 +149,10 @@ impl Job for ChainJob {
 
     fn graph(&self) -> Option<Graph> {
         self.pass.is_none().then(|| self.graph.clone())
+    }
+
+    fn writes_only_parts(&self) -> bool {
+        true
     }
 
     fn shuffle(&self) -> Shuffle {
@@ -185,7 +196,7 @@ impl Job for ChainJob {
         options: &Options,
         context: &Context<'_>,
     ) -> Result<MapOutput, Error> {
-        self.for_task(task, objects, options)?.map_task(task, objects, scratch, options, context)
+        self.for_task(task, objects, options, context)?.map_task(task, objects, scratch, options, context)
     }
 
     fn part_task(
@@ -196,7 +207,7 @@ impl Job for ChainJob {
         options: &Options,
         context: &Context<'_>,
     ) -> Result<PartOutput, Error> {
-        let job = self.for_task(task, objects, options)?;
+        let job = self.for_task(task, objects, options, context)?;
         job.part_task(task, objects, scratch, options, context).map_err(Error::without_skipping)
     }
 

@@ -5,7 +5,10 @@ mod hashed;
 
 use std::marker::PhantomData;
 
+use super::dataset::Slice;
+use super::pairs::IsValid;
 use crate::app::Value;
+use crate::exec::Exec;
 use dense::Dense;
 use hashed::Hashed;
 
@@ -81,16 +84,15 @@ pub(crate) enum Table {
 impl Table {
     pub(super) const EMPTY: Self = Self::Hashed(Hashed::EMPTY);
 
-    /// Most bytes of memory for a dataset with this many bytes and pairs.
-    pub(super) fn size(bytes: u64, pairs: u64) -> u64 {
-        Hashed::size(bytes, pairs)
+    /// Most bytes of memory for a dataset.
+    pub(super) fn size(slices: &[Slice<'_>]) -> u64 {
+        Hashed::size(slices)
     }
 
-    /// Reads the parts of a dataset with this many pairs, and at most [`MOST_BYTES`]. `None` if they are damaged.
-    pub(crate) fn read(parts: &[&[u8]], pairs: usize, is_valid: fn(&[u8]) -> bool) -> Option<Self> {
-        let most = Self::size(parts.iter().map(|part| part.len() as u64).sum(), pairs as u64);
-        let dense = Dense::read(parts, pairs, is_valid, most).map(Self::Dense);
-        dense.or_else(|| Hashed::read(parts, pairs, is_valid).map(Self::Hashed))
+    /// Reads a dataset of at most [`MOST_BYTES`]. `None` if it is damaged.
+    pub(crate) fn read(slices: &[Slice<'_>], is_valid: IsValid, exec: &dyn Exec) -> Option<Self> {
+        let dense = Dense::read(slices, is_valid, Self::size(slices), exec).map(Self::Dense);
+        dense.or_else(|| Hashed::read(slices, is_valid).map(Self::Hashed))
     }
 
     pub(crate) fn typed<V>(&self) -> Lookup<'_, V> {
@@ -106,11 +108,14 @@ mod tests {
     use super::super::dataset;
     use super::*;
     use crate::app::Bytes;
+    use crate::exec::Inline;
 
     fn table(pairs: &[(Vec<u8>, Vec<u8>)]) -> Table {
-        let mut part = Vec::new();
-        pairs.iter().for_each(|(key, value)| dataset::write(key, value, &mut part));
-        Table::read(&[&part], pairs.len(), |_| true).unwrap()
+        let mut parts = [Vec::new(), Vec::new(), Vec::new()];
+        for (n, (key, value)) in pairs.iter().enumerate() {
+            dataset::write(key, value, &mut parts[n * 3 / pairs.len()]);
+        }
+        Table::read(&dataset::slices(&parts.each_ref().map(Vec::as_slice)), |_| true, &Inline).unwrap()
     }
 
     #[test]
@@ -126,8 +131,8 @@ mod tests {
     proptest! {
         #[test]
         fn a_lookup_finds_what_a_search_finds(
-            (first, key_len, value_len) in (prop_oneof![Just(0), Just(u64::MAX - 40), any::<u64>()], 0..10usize, 0..3usize),
-            offsets in prop_oneof![vec(0..40u64, 0..9), Just(Vec::from_iter(0..40)).prop_shuffle()],
+            (first, key_len, value_len) in (prop_oneof![Just(0), Just(u64::MAX - 40), any::<u64>()], prop_oneof![0..10usize, Just(4)], prop_oneof![0..3usize, Just(8)]),
+            offsets in prop_oneof![vec(0..40u64, 0..9), Just(Vec::from_iter(0..40)), Just(Vec::from_iter(0..40)).prop_shuffle()],
             (kept, odd) in (0..41usize, 0..200usize),
         ) {
             let key = |offset: u64| u128::from(first.wrapping_add(offset)).to_be_bytes()[16 - key_len..].to_vec();

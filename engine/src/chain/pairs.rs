@@ -6,6 +6,7 @@ use std::marker::PhantomData;
 
 use super::dataset::{self, DAMAGED};
 use crate::app::{Bytes, Chunk, Emit, Fixed, Output, Value};
+use crate::data::output::is_full;
 use crate::error::{CodeFailed, Error, excerpt};
 
 /// Receives the pairs of a function of a chain, with values of type `V`.
@@ -18,23 +19,23 @@ impl<V: Value> Pairs<'_, V> {
     /// Emits a pair.
     #[inline(always)]
     pub fn emit(&mut self, key: &[u8], value: V::Ref<'_>) {
-        let Out { sink, buffer } = &mut self.out;
-        let encoded = V::place(value).unwrap_or_else(|| {
-            buffer.clear();
-            V::encode(value, buffer);
-            buffer
-        });
-        sink.emit(key, encoded);
+        let Out { to, buffer } = &mut self.out;
+        V::with_encoded(
+            value,
+            buffer,
+            #[inline(always)]
+            |encoded| to.emit(key, encoded),
+        );
     }
 
     /// Adds to a counter of the job.
     pub fn count(&mut self, counter: &'static str, n: u64) {
-        self.out.sink.count(counter, n);
+        self.out.to.sink.count(counter, n);
     }
 
     /// Fails the job because of a record. If it is a slice of an input's chunk, the error has its file and offset.
     pub fn bad_record(&mut self, record: &[u8], reason: impl Display) {
-        self.out.sink.bad_record(record, &reason);
+        self.out.to.sink.bad_record(record, &reason);
     }
 }
 
@@ -53,7 +54,7 @@ impl<V: Value> Emit<V> for Pairs<'_, V> {
 
 /// [`Pairs`] without their type.
 pub(super) struct Out<'o> {
-    pub(super) sink: &'o mut dyn Sink,
+    pub(super) to: To<'o>,
     /// Reused buffer for encoding a value.
     pub(super) buffer: &'o mut Vec<u8>,
 }
@@ -65,11 +66,38 @@ impl<'o> Out<'o> {
     }
 }
 
+/// Where pairs with encoded values go.
+pub(super) struct To<'t> {
+    pub(super) sink: &'t mut dyn Sink,
+    /// Takes the pairs in place of `sink`, if they go to a dataset. That code is inlined, and knows the size of values.
+    pub(super) dataset: Option<&'t mut Unflushed>,
+}
+
+/// The end of a dataset's part, and the number of pairs that were added to it.
+pub(super) struct Unflushed {
+    bytes: Vec<u8>,
+    pairs: u64,
+}
+
+impl To<'_> {
+    #[inline(always)]
+    pub(super) fn emit(&mut self, key: &[u8], value: &[u8]) {
+        let Some(Unflushed { bytes, pairs }) = self.dataset else { return self.sink.emit(key, value) };
+        dataset::write(key, value, bytes);
+        *pairs += 1;
+        if is_full(bytes) {
+            self.sink.flush(bytes);
+        }
+    }
+}
+
 /// Receives pairs with encoded values. See [`Emit`].
 pub(super) trait Sink {
     fn emit(&mut self, key: &[u8], value: &[u8]);
     fn count(&mut self, counter: &'static str, n: u64);
     fn bad_record(&mut self, record: &[u8], reason: &dyn Display);
+    /// Takes the bytes of an [`Unflushed`].
+    fn flush(&mut self, _: &mut Vec<u8>) {}
 }
 
 /// A type of values that a step's result can have. Results are written as lines: the key, and the fields of the value.
@@ -171,7 +199,15 @@ impl Writer {
     #[inline]
     pub(super) fn write(self, output: &mut Output<'_>, chunk: Option<&Chunk<'_>>, emit: impl FnOnce(Out<'_>)) {
         let mut buffer = output.buffers.pop().unwrap_or_default();
-        emit(Out { sink: &mut Written { writer: self, output, chunk }, buffer: &mut buffer });
+        let mut unflushed = Unflushed { bytes: Vec::new(), pairs: 0 };
+        let dataset = matches!(self, Self::Dataset).then(|| {
+            std::mem::swap(&mut unflushed.bytes, &mut output.buf);
+            &mut unflushed
+        });
+        emit(Out { to: To { sink: &mut Written { writer: self, output, chunk }, dataset }, buffer: &mut buffer });
+        if matches!(self, Self::Dataset) {
+            (output.buf, output.records) = (unflushed.bytes, output.records + unflushed.pairs);
+        }
         output.buffers.push(buffer);
     }
 }
@@ -185,14 +221,17 @@ struct Written<'w, 'o> {
 
 impl Sink for Written<'_, '_> {
     fn emit(&mut self, key: &[u8], value: &[u8]) {
-        self.output.whole_record(|part| match self.writer {
-            Writer::Dataset => dataset::write(key, value, part),
-            Writer::Text(of) => {
+        if let Writer::Text(of) = self.writer {
+            self.output.whole_record(|part| {
                 part.extend_from_slice(key);
                 (of.show)(value, part);
                 part.push(b'\n');
-            }
-        });
+            });
+        }
+    }
+
+    fn flush(&mut self, bytes: &mut Vec<u8>) {
+        self.output.flush(bytes);
     }
 
     fn count(&mut self, counter: &'static str, n: u64) {

@@ -56,14 +56,14 @@ fn only_mapping(mapper: Mapper, writer: Writer) -> Box<dyn Job> {
 }
 
 fn passing_on() -> Reduce {
-    Arc::new(|key, [values, _], out| values.iter().for_each(|value| out.sink.emit(key, value)))
+    Arc::new(|key, [values, _], mut out| values.iter().for_each(|value| out.to.emit(key, value)))
 }
 
 /// Emits the keys whose values differ between the two sides.
 fn comparing(is_stable: IsStable) -> Reduce {
-    Arc::new(move |key, [before, after], out| {
+    Arc::new(move |key, [before, after], mut out| {
         if before.len() != after.len() || !before.iter().zip(after).all(|(before, after)| is_stable(before, after)) {
-            out.sink.emit(key, &[]);
+            out.to.emit(key, &[]);
         }
     })
 }

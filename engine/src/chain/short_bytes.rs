@@ -1,23 +1,40 @@
 //! Byte strings as the values of a shuffle, for steps that group what they map.
 
+use std::hint::select_unpredictable;
+
 use crate::app::{Bytes, Value};
-use crate::data::arena::{Arena, Span};
+use crate::data::arena::Arena;
 use crate::data::hash::pack;
+use crate::data::prefetch::prefetch;
 use crate::value::Stable;
 
 /// Most bytes of a value that is stored in place.
-const INLINE: usize = 14;
+const INLINE: usize = 15;
+/// The last byte of a value that is not stored in place.
+const ELSEWHERE: u64 = 0xff;
 
 /// Like [`Bytes`], but short values are stored in place, so that reducers do not miss the cache for each of them.
 pub(super) enum ShortBytes {}
 
+/// Two little-endian words. The last byte is the length of a value in the bytes before it. If it is [`ELSEWHERE`], the
+/// words are the value's address and length. An enum would be copied in pieces, which stalls the loads after it.
 #[derive(Clone, Copy)]
-pub(super) enum Stored {
-    Inline { len: u8, bytes: [u8; INLINE] },
-    Elsewhere(Span),
-}
+pub(super) struct Stored([u64; 2]);
 
-const _: () = assert!(size_of::<Stored>() == 16);
+impl Stored {
+    #[inline(always)]
+    fn new([low, high]: [u64; 2], last_byte: u64) -> Self {
+        Self([low, high | last_byte << 56].map(u64::to_le))
+    }
+
+    /// The address and length of the value.
+    #[inline(always)]
+    fn place(&self) -> (*const u8, usize) {
+        let [low, high] = self.0.map(u64::from_le);
+        let elsewhere = (std::ptr::with_exposed_provenance(low as usize), high as u32 as usize);
+        select_unpredictable(high >> 56 == ELSEWHERE, elsewhere, (self.0.as_ptr().cast(), (high >> 56) as usize))
+    }
+}
 
 impl Value for ShortBytes {
     type Ref<'a> = &'a [u8];
@@ -26,29 +43,24 @@ impl Value for ShortBytes {
 
     #[inline(always)]
     fn store(value: &[u8], stable: Stable, arena: &mut Arena) -> Stored {
-        if value.len() > INLINE {
-            return Stored::Elsewhere(Bytes::store(value, stable, arena));
+        if value.len() <= INLINE {
+            return Stored::new(pack(value), value.len() as u64);
         }
-        let [low, high] = pack(value);
-        let [bytes @ .., _, _] = (u128::from(low) | u128::from(high) << 64).to_le_bytes();
-        Stored::Inline { len: value.len() as u8, bytes }
+        // SAFETY: the bytes are `value`, or were just copied to the arena.
+        let stored = unsafe { Bytes::store(value, stable, arena).bytes() };
+        Stored::new([stored.as_ptr().expose_provenance() as u64, stored.len() as u64], ELSEWHERE)
     }
 
     #[inline(always)]
     unsafe fn load<'a>(stored: &Stored) -> Self::Ref<'a> {
-        let span = match stored {
-            Stored::Inline { len, bytes } => Span::of(&bytes[..usize::from(*len)]),
-            Stored::Elsewhere(span) => *span,
-        };
+        let (start, len) = stored.place();
         // SAFETY: the caller keeps `stored` and what it refers to alive.
-        unsafe { span.bytes() }
+        unsafe { std::slice::from_raw_parts(start, len) }
     }
 
     #[inline(always)]
     fn prefetch(stored: &Stored) {
-        if let Stored::Elsewhere(span) = stored {
-            span.prefetch();
-        }
+        prefetch(stored.place().0.addr());
     }
 
     fn encode(value: &[u8], out: &mut Vec<u8>) {

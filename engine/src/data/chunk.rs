@@ -9,6 +9,7 @@ use super::doubts::{Doubt, Doubts};
 pub use super::elements::Marks;
 pub use super::format::Format;
 use super::prefetch::{AHEAD, prefetch};
+use super::separators::Separators;
 use super::words::{self, ByteSet, Class, Isa};
 
 /// Number of an input in the sorted list of all inputs of the job.
@@ -180,7 +181,7 @@ impl<'c> Chunk<'c> {
             Format::Lines | Format::Json | Format::Nul => 0,
             Format::Delimited(_) | Format::Csv(_) | Format::Marked(_) => usize::MAX,
         };
-        let separators = Separators::of(self.format.separator().unwrap_or(0), self.bytes);
+        let separators = Separators::of([self.format.separator().unwrap_or(0)], self.bytes);
         Records { rest: self.bytes, size, format: self.format, separators }
     }
 }
@@ -193,7 +194,7 @@ pub struct Records<'c> {
     /// shorter.
     size: usize,
     format: Format,
-    separators: Separators<'c>,
+    separators: Separators<'c, 1>,
 }
 
 impl<'c> Iterator for Records<'c> {
@@ -221,73 +222,9 @@ impl<'c> Iterator for Records<'c> {
         let record = &self.rest[..at];
         self.rest = &self.rest[at + 1..];
         match record {
-            [line @ .., b'\r'] if self.separators.byte == b'\n' => Some(line),
+            [line @ .., b'\r'] if self.separators.wanted == [b'\n'] => Some(line),
             _ => Some(record),
         }
-    }
-}
-
-/// Finds the positions of a byte, 64 bytes at a time. Most records are short, and one search per record would cost more
-/// than the record.
-#[derive(Debug)]
-struct Separators<'c> {
-    bytes: &'c [u8],
-    byte: u8,
-    mask: u64,
-    /// Offset of the next 64 bytes.
-    next: usize,
-}
-
-impl<'c> Separators<'c> {
-    #[inline(always)]
-    fn of(byte: u8, bytes: &'c [u8]) -> Self {
-        Self { bytes, byte, mask: 0, next: 0 }
-    }
-
-    #[inline(always)]
-    fn next(&mut self) -> Option<usize> {
-        while self.mask == 0 {
-            if self.next >= self.bytes.len() {
-                return None;
-            }
-            let block = &self.bytes[self.next..];
-            prefetch(block.as_ptr().addr() + AHEAD);
-            self.mask = match block.first_chunk() {
-                Some(block) => mask_of(self.byte, block),
-                None => {
-                    let mut last = [!self.byte; 64];
-                    last[..block.len()].copy_from_slice(block);
-                    mask_of(self.byte, &last)
-                }
-            };
-            self.next += 64;
-        }
-        let at = self.next - 64 + self.mask.trailing_zeros() as usize;
-        self.mask &= self.mask - 1;
-        Some(at)
-    }
-}
-
-/// Bit `i` is set where `block[i]` is `byte`.
-#[inline(always)]
-fn mask_of(byte: u8, block: &[u8; 64]) -> u64 {
-    #[cfg(target_arch = "x86_64")]
-    {
-        use std::arch::x86_64::*;
-        let mut mask = 0u64;
-        for (i, quarter) in block.as_chunks::<16>().0.iter().enumerate() {
-            // SAFETY: SSE2 is part of x86-64, and `quarter` has 16 bytes.
-            let bits = unsafe {
-                let same = _mm_cmpeq_epi8(_mm_loadu_si128(quarter.as_ptr().cast()), _mm_set1_epi8(byte as i8));
-                _mm_movemask_epi8(same) as u32
-            };
-            mask |= u64::from(bits) << (16 * i);
-        }
-        mask
-    }
-    #[cfg(not(target_arch = "x86_64"))]
-    {
-        block.iter().enumerate().fold(0, |mask, (i, b)| mask | u64::from(*b == byte) << i)
     }
 }
 

@@ -88,6 +88,7 @@ pub fn stable_hash(key: &[u8]) -> u64 {
     seeded_hash(key, Seed::STABLE)
 }
 
+#[inline]
 pub(crate) fn seeded_hash(key: &[u8], seed: Seed) -> u64 {
     if key.len() <= 16 { hash_short(pack(key), seed) } else { hash_long(key, seed) }
 }

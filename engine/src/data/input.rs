@@ -21,7 +21,8 @@ use std::sync::Arc;
 use std::thread;
 
 use super::compress::{Compression, HEAD, detect};
-use super::sample::{ReadSome, read_at};
+use super::sample::{ReadSome, Sequential, read_at};
+use crate::scratch::{Mapping, map_file};
 use glob::Glob;
 pub use remote::{ReadRemote, Remote};
 
@@ -62,12 +63,14 @@ pub enum Source {
     Stdin,
     /// An input that is not on this machine: like a file, but never mapped.
     Remote(Remote),
+    /// Bytes in memory: a part that an earlier pass of the job wrote.
+    Memory(Arc<Vec<u8>>),
 }
 
 impl Source {
     /// Whether the length is known, and any part can be read more than once.
     pub(crate) fn lasts(&self) -> bool {
-        matches!(self, Self::File | Self::Remote(_))
+        matches!(self, Self::File | Self::Remote(_) | Self::Memory(_))
     }
 }
 
@@ -110,7 +113,16 @@ impl Input {
     pub fn reader(&self) -> io::Result<Box<dyn Read + Send>> {
         match &self.source {
             Source::Remote(remote) => Ok(remote.reader()),
+            Source::Memory(bytes) => Ok(Box::new(Sequential::new(read_memory(bytes.clone())))),
             _ => Ok(Box::new(File::open(&self.path)?)),
+        }
+    }
+
+    /// All bytes of a file, or of an input in memory.
+    pub(crate) fn map(&self) -> io::Result<Arc<dyn Mapping>> {
+        match &self.source {
+            Source::Memory(bytes) => Ok(bytes.clone()),
+            _ => map_file(&self.path),
         }
     }
 
@@ -129,17 +141,24 @@ impl Input {
 
     /// Opens a file or a remote input for reads at any offset.
     pub(crate) fn open(&self) -> io::Result<ReadSome<'_>> {
-        if let Source::Remote(Remote(bytes)) = &self.source {
-            return Ok(Box::new(|buf, at| bytes.read_at(buf, at)));
-        }
-        let file = File::open(&self.path)?;
-        Ok(Box::new(move |buf, at| file.read_at(buf, at)))
+        Ok(match &self.source {
+            Source::Remote(Remote(bytes)) => Box::new(|buf, at| bytes.read_at(buf, at)),
+            Source::Memory(bytes) => read_memory(bytes.clone()),
+            _ => {
+                let file = File::open(&self.path)?;
+                Box::new(move |buf, at| file.read_at(buf, at))
+            }
+        })
     }
 
     fn new(path: PathBuf, len: u64, source: Source) -> Self {
         let compression = Compression::of(&path);
         Self { path, len, compression, source }
     }
+}
+
+fn read_memory(bytes: Arc<Vec<u8>>) -> ReadSome<'static> {
+    Box::new(move |buf, at| bytes.get(at as usize..).unwrap_or_default().read(buf))
 }
 
 fn spelt_out(path: &[u8]) -> String {

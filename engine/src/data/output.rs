@@ -17,6 +17,12 @@ const FLUSH: usize = 512 << 10;
 /// Takes the bytes of a full buffer and leaves it empty.
 type Flush<'f> = dyn FnMut(&mut Vec<u8>) + 'f;
 
+/// Whether a buffer of whole records is due to be flushed.
+#[inline(always)]
+pub(crate) fn is_full(buf: &[u8]) -> bool {
+    buf.len() >= FLUSH / 2
+}
+
 /// Where [`crate::app::App::reduce`] writes. [`Output::put`] appends to the current record and [`Output::end`] ends it;
 /// [`Output::pair`], [`Output::line`] and [`Output::record`] do both.
 pub struct Output<'o> {
@@ -77,7 +83,7 @@ impl<'o> Output<'o> {
     #[inline(never)]
     fn full(&mut self, n: usize) {
         match &mut self.flush {
-            Some(flush) if self.buf.len() >= FLUSH / 2 => {
+            Some(flush) if is_full(&self.buf) => {
                 flush(&mut self.buf);
                 self.buf.reserve(n.max(FLUSH));
             }
@@ -163,12 +169,17 @@ impl<'o> Output<'o> {
     #[inline(always)]
     pub(crate) fn whole_record(&mut self, write: impl FnOnce(&mut Vec<u8>)) {
         if let Some(flush) = &mut self.flush
-            && self.buf.len() >= FLUSH / 2
+            && is_full(&self.buf)
         {
             flush(&mut self.buf);
         }
         write(&mut self.buf);
         self.records += 1;
+    }
+
+    /// Passes on whole records from a buffer that was taken out of this output.
+    pub(crate) fn flush(&mut self, buf: &mut Vec<u8>) {
+        self.flush.iter_mut().for_each(|flush| flush(buf));
     }
 
     /// Adds to a counter of the job, as [`Emit::count`](crate::app::Emit::count) does in a map.

@@ -2,12 +2,19 @@
 
 use super::hash::pack;
 
-const LONG: u8 = u8::MAX;
+/// Stands for this length and all greater ones.
+pub(crate) const LONG: u8 = u8::MAX;
 
 /// Appends a string of less than 4 GiB.
 #[inline(always)]
 pub(crate) fn put(bytes: &[u8], out: &mut Vec<u8>) {
-    put_with(out, |out| append(bytes, out));
+    match u8::try_from(bytes.len()) {
+        Ok(len) if len < LONG => {
+            out.push(len);
+            append(bytes, out);
+        }
+        _ => put_with(out, |out| out.extend_from_slice(bytes)),
+    }
 }
 
 /// Appends bytes without their length. A few bytes take two stores instead of a call of `memcpy`.

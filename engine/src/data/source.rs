@@ -307,6 +307,14 @@ impl Sources {
         loader: &mut Loader,
         visit: &mut Visit<'_>,
     ) -> Result<u64, Error> {
+        if let Source::Memory(all) = &self.inputs[i as usize].source {
+            let range = self.cut(i, all, start..end, loader);
+            let bytes = &all[range.clone()];
+            if !bytes.is_empty() {
+                self.reading.give(self.named(i), (bytes, range.start as u64, Stable::of(bytes)), all, visit)?;
+            }
+            return Ok(end - start);
+        }
         let mapped = match &loader.current {
             Some((current, mapped)) if *current == i => mapped.clone(),
             _ => match self.map(i)? {
@@ -319,10 +327,7 @@ impl Sources {
         if pin {
             lock(&self.pinned).entry(i).or_insert_with(|| mapped.clone());
         }
-        let range = match self.exact {
-            true => start as usize..end as usize,
-            false => self.reading.cut(i, &mapped.map, (start as usize, end as usize), &mut loader.last),
-        };
+        let range = self.cut(i, &mapped.map, start..end, loader);
         if !range.is_empty() {
             let bytes = &mapped.map[range.clone()];
             let stable = if pin { Stable::of(bytes) } else { Stable::NONE };
@@ -338,6 +343,12 @@ impl Sources {
             loader.used = end..end;
         }
         Ok(end - start)
+    }
+
+    /// The records that begin in a range of an input, of which these are all bytes.
+    fn cut(&self, i: u32, all: &[u8], Range { start, end }: Range<u64>, loader: &mut Loader) -> Range<usize> {
+        let (start, end) = (start as usize, end as usize);
+        if self.exact { start..end } else { self.reading.cut(i, all, (start, end), &mut loader.last) }
     }
 
     /// Reads chunks into memory instead of mapping them. For remote inputs, and when no more mappings can be guarded.
@@ -517,7 +528,7 @@ impl Sampled for Sources {
 
     fn stream(&self, i: u32) -> Result<Option<Box<dyn Read + '_>>, Error> {
         match self.inputs[i as usize].source {
-            Source::File => Ok(Some(self.open_file(i)?)),
+            Source::File | Source::Memory(_) => Ok(Some(self.open_file(i)?)),
             Source::Remote(_) => {
                 let head = BufReader::with_capacity(STREAM_HEAD as usize, Sequential::new(Sampled::open(self, i)?));
                 Ok(Some(self.reading.open(self.named(i), Box::new(head))?))

@@ -1,15 +1,23 @@
-//! Runs the steps of a job on this machine. Datasets are files in a temporary folder. They are never synced, so they
-//! stay in the system's cache while it has room.
+//! Runs the steps of a job on this machine. Small datasets of native code are [`Held`] in memory. The others are files in a
+//! temporary folder. They are never synced, so they stay in the system's cache while it has room.
 
+use std::collections::BTreeMap;
 use std::path::{Path, PathBuf};
+use std::sync::{Arc, Mutex, PoisonError};
 
 use super::flags::{KEPT_APART, NO_SKIPPING};
-use super::{Call, Outcome, Progress, Steps, Writes};
+use super::{Call, Held, Outcome, Progress, Steps, Writes};
 use crate::data::commit;
-use crate::data::input::{self, Input};
+use crate::data::input::{self, Input, Source};
+use crate::data::output::lock;
 use crate::error::Error;
+use crate::map_only::even_chunk;
 use crate::options::{Context, Options, Report, Target};
+use crate::runner::even_share;
 use crate::scratch::remove_folder;
+
+/// Most bytes of all datasets in memory. They also take at most a sixteenth of the job's memory.
+const MOST_HELD: u64 = 64 << 20;
 
 /// A job with steps, with its inputs and outputs.
 pub struct LocalJob<'j> {
@@ -32,15 +40,23 @@ impl LocalJob<'_> {
     /// Returns the first error. Errors of user code name their step.
     pub fn run(&self, target: Target, context: &Context<'_>) -> Result<Report, Error> {
         self.check(&target)?;
+        // On a thread of `exec`: from another one, each phase of a short pass would wait for two threads to wake up.
+        let (target, done) = (Mutex::new(Some(target)), Mutex::new(Err(Error::Interrupted)));
+        context.exec.run(1, &|_| *lock(&done) = self.run_passes(lock(&target).take(), context));
+        done.into_inner().unwrap_or_else(PoisonError::into_inner)
+    }
+
+    fn run_passes(&self, target: Option<Target>, context: &Context<'_>) -> Result<Report, Error> {
         let scratch = &self.options.scratch;
         let folder = tempfile::Builder::new().prefix("gristmill-steps-").permissions(private()).tempdir_in(scratch);
         let folder = folder.map_err(Error::write("create a folder in", scratch))?;
-        let (target, report) = (Some(target), Report::default());
-        let mut passes = Passes { job: self, folder: folder.path(), target, context, report };
+        let report = Report::default();
+        let mut passes = Passes { job: self, folder: folder.path(), held: BTreeMap::new(), target, context, report };
         let (graph, mut progress) = (&self.steps.graph, Progress::new(self.keep.is_some()));
         context.observer.steps(graph, &progress);
         while let Some(call) = progress.next(graph) {
             for dataset in progress.take_obsolete(graph) {
+                passes.held.remove(&dataset);
                 // What is left is removed with the whole folder.
                 let _ = remove_folder(&folder.path().join(dataset));
             }
@@ -66,7 +82,7 @@ impl LocalJob<'_> {
         }
         let output = match target {
             Target::Folder { path, overwrite } => commit::check(path, *overwrite).map(|()| Some(path))?,
-            Target::Writer(_) => None,
+            Target::Writer(_) | Target::Held(_) => None,
         };
         let Some((keep, overwrite)) = self.keep else { return Ok(()) };
         let absolute = |path: &Path| std::path::absolute(path).unwrap_or_else(|_| path.into());
@@ -94,6 +110,8 @@ struct Passes<'p> {
     job: &'p LocalJob<'p>,
     /// Holds the datasets.
     folder: &'p Path,
+    /// The parts of the datasets that were written to a [`Held`], by name.
+    held: BTreeMap<String, Vec<Input>>,
     /// The job's output, until the last pass takes it.
     target: Option<Target>,
     context: &'p Context<'p>,
@@ -111,19 +129,47 @@ impl Passes<'_> {
                 options.encoding = all.encoding;
                 inputs[n].clone()
             }
-            None => input::list(&Vec::from_iter(call.pass.reads.iter().map(|name| self.folder.join(name).into())))?,
+            None => self.parts(&call.pass.reads)?,
         };
+        let (room, bytes) = (self.room(), inputs.iter().map(|input| input.len).sum());
+        options.chunk = options.chunk.min(even_chunk(bytes));
+        // The output of a pass is seldom much smaller than its input, and plain files are quicker for large parts.
+        let holds = job.writes_only_parts() && bytes <= room;
+        let held = Arc::new(Held::new(self.folder.join(&call.folder), room, bytes.min(even_share(bytes)) as usize));
         let folder = |path: PathBuf, overwrite| Target::Folder { path, overwrite };
         let target = match (call.pass.writes, keep, self.target.take_if(|_| call.pass.writes == Writes::Output)) {
             (_, _, Some(target)) => target,
             (Writes::Kept, Some((keep, overwrite)), _) => folder(keep.join(&call.folder), *overwrite),
-            _ => folder(self.folder.join(&call.folder), false),
+            _ if holds => Target::Held(held.clone()),
+            _ => folder(held.folder.clone(), false),
         };
         match call.pass.writes {
             Writes::Output => options.compress = all.compress.or(job.compression()),
             _ => (options.reducers, options.compress, options.sync, options.write_behind) = Default::default(),
         }
-        job.run(app, inputs, &options, target, self.context)
+        let is_held = matches!(target, Target::Held(_));
+        let report = job.run(app, inputs, &options, target, self.context)?;
+        self.held.extend(is_held.then(|| (call.folder.clone(), held.take())));
+        Ok(report)
+    }
+
+    /// The parts of these datasets, in the order of [`input::list`].
+    fn parts(&self, datasets: &[String]) -> Result<Vec<Input>, Error> {
+        let mut parts = Vec::new();
+        for name in datasets {
+            parts.extend(
+                self.held.get(name).cloned().map_or_else(|| input::list(&[self.folder.join(name).into()]), Ok)?,
+            );
+        }
+        parts.sort_by(|a, b| a.path.as_os_str().cmp(b.path.as_os_str()));
+        Ok(parts)
+    }
+
+    /// Bytes that further datasets may take in memory.
+    fn room(&self) -> u64 {
+        let in_memory =
+            |part: &Input| if let Source::Memory(bytes) = &part.source { bytes.capacity() as u64 } else { 0 };
+        MOST_HELD.min(self.job.options.memory / 16).saturating_sub(self.held.values().flatten().map(in_memory).sum())
     }
 
     /// Runs a pass, and adds it to the report.

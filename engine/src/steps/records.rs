@@ -3,20 +3,23 @@
 //! Within a record, F5 is written as F6 00, and F6 as F6 01. So a part can be divided at any offset, like lines. Neither
 //! byte occurs in UTF-8. Only the code that writes and reads a record knows its meaning.
 
+use std::mem::MaybeUninit;
 use std::ops::Range;
 
 use crate::app::{Delimiter, Format};
+use crate::data::hash::pack;
+use crate::data::separators::Separators;
 
 const END: u8 = 0xf5;
 const ESCAPE: u8 = 0xf6;
-/// Longest record in bytes.
+/// Longest record in bytes, with its escapes.
 const LONGEST: usize = 1 << 30;
 
 /// The format in which jobs read such a dataset.
 pub(crate) const FORMAT: Format = Format::Delimited(Delimiter::of_byte(END));
 
-/// Words at the start of a search that are tested one by one. For short records that is quicker than a call of `memchr`.
-const NEAR_WORDS: usize = 4;
+/// Bytes that are copied and tested at once.
+const BLOCK: usize = 16;
 
 /// The top bit of each byte of a word that is [`END`] or [`ESCAPE`], and maybe of bytes above such a byte.
 #[inline(always)]
@@ -26,48 +29,61 @@ fn specials(word: u64) -> u64 {
     zeros(word ^ (ONES * u64::from(END))) | zeros(word ^ (ONES * u64::from(ESCAPE)))
 }
 
-/// Offset of the first [`END`] or [`ESCAPE`].
-#[inline(always)]
-fn find_special(bytes: &[u8]) -> Option<usize> {
-    let mut at = 0;
-    for word in bytes.as_chunks().0.iter().take(NEAR_WORDS) {
-        match specials(u64::from_le_bytes(*word)) {
-            0 => at += word.len(),
-            found => return Some(at + found.trailing_zeros() as usize / 8),
-        }
-    }
-    memchr::memchr2(END, ESCAPE, &bytes[at..]).map(|far| at + far)
-}
-
 /// Appends a record.
 pub fn write(record: &[u8], out: &mut Vec<u8>) {
-    write_with(out, |out| out.extend_from_slice(record));
+    write_fields([record, &[], &[], &[]], out);
 }
 
-/// Appends the record that `write` appends.
+/// Appends a record that consists of these fields.
 #[inline(always)]
-pub(crate) fn write_with(out: &mut Vec<u8>, write: impl FnOnce(&mut Vec<u8>)) {
-    let start = out.len();
-    write(out);
-    let end = out.len();
-    // With more bytes after it, the search tests whole words.
-    out.extend_from_slice(&[END; 8]);
-    match find_special(&out[start..]).map(|at| start + at) {
-        Some(first) if first < end => escape(out, first..end),
-        _ => out.truncate(end + 1),
+pub(crate) fn write_fields([a, b, c, d]: [&[u8]; 4], out: &mut Vec<u8>) {
+    let (start, len) = (out.len(), a.len() + b.len() + c.len() + d.len());
+    out.reserve(len + BLOCK + 1);
+    let room = out.spare_capacity_mut();
+    let has_special = copy(a, room)
+        | copy(b, &mut room[a.len()..])
+        | copy(c, &mut room[a.len() + b.len()..])
+        | copy(d, &mut room[len - d.len()..]);
+    room[len].write(END);
+    // SAFETY: the fields and the end were written one after the other.
+    unsafe { out.set_len(start + len + 1) };
+    if has_special {
+        escape(out, start..start + len);
     }
 }
 
-/// Escapes the end of a record, and ends it.
-fn escape(out: &mut Vec<u8>, Range { mut start, end }: Range<usize>) {
-    let (first, escaped) = (start, out.len());
-    while let Some(at) = find_special(&out[start..escaped]).map(|at| start + at).filter(|at| *at < end) {
-        out.extend_from_within(start..at);
-        out.extend_from_slice(&[ESCAPE, out[at] - END]);
-        start = at + 1;
+/// Copies bytes to the start of `room`, which must have [`BLOCK`] bytes more. Returns whether one must be escaped. They are
+/// tested on their way, because a load of bytes that several stores have just written stalls.
+#[inline(always)]
+fn copy(bytes: &[u8], room: &mut [MaybeUninit<u8>]) -> bool {
+    let Some(last) = bytes.last_chunk::<BLOCK>() else {
+        let words = pack(bytes);
+        room[..BLOCK].write_copy_of_slice(words.map(u64::to_le_bytes).as_flattened());
+        return specials(words[0]) | specials(words[1]) != 0;
+    };
+    let mut copy_at = |at: usize, block: &[u8; BLOCK]| {
+        room[at..][..BLOCK].write_copy_of_slice(block);
+        block.iter().fold(false, |any, byte| any | matches!(*byte, END | ESCAPE))
+    };
+    let whole = bytes.as_chunks().0.iter().enumerate().fold(false, |any, (n, block)| any | copy_at(n * BLOCK, block));
+    whole | copy_at(bytes.len() - BLOCK, last)
+}
+
+/// Escapes the last record, which lies in this range and is ended.
+#[inline(never)]
+fn escape(out: &mut Vec<u8>, Range { start, end }: Range<usize>) {
+    let mut extra = out[start..end].iter().filter(|byte| matches!(**byte, END | ESCAPE)).count();
+    out.resize(end + 1 + extra, END);
+    // From the end, so that each byte moves once.
+    let mut end = end;
+    while extra > 0
+        && let Some(at) = memchr::memrchr2(END, ESCAPE, &out[start..end]).map(|at| start + at)
+    {
+        let code = out[at] - END;
+        out.copy_within(at + 1..end, at + 1 + extra);
+        out[at + extra - 1..][..2].copy_from_slice(&[ESCAPE, code]);
+        (end, extra) = (at, extra - 1);
     }
-    out.extend_from_within(start..=end);
-    out.drain(first..escaped);
 }
 
 /// Number of records that end in these bytes.
@@ -75,49 +91,52 @@ pub(crate) fn count(bytes: &[u8]) -> u64 {
     memchr::memchr_iter(END, bytes).count() as u64
 }
 
+/// Calls `f` with each record of `bytes`. `None` if they are damaged or cut short, or `f` says so.
+#[inline(always)]
+pub(crate) fn read(bytes: &[u8], mut f: impl FnMut(&[u8]) -> Option<()>) -> Option<()> {
+    let (mut specials, mut start, mut unescaped) = (Separators::of([END, ESCAPE], bytes), 0, Vec::new());
+    while let Some(at) = specials.next() {
+        let mut record = bytes.get(std::mem::replace(&mut start, at + 1)..at)?;
+        if bytes[at] == ESCAPE {
+            unescaped.extend_from_slice(record);
+            unescaped.push(*[END, ESCAPE].get(usize::from(*bytes.get(start)?))?);
+            start += 1;
+            continue;
+        }
+        if !unescaped.is_empty() {
+            unescaped.extend_from_slice(record);
+            record = &unescaped;
+        }
+        f(record)?;
+        unescaped.clear();
+    }
+    (start == bytes.len() && unescaped.is_empty()).then_some(())
+}
+
 /// Reads records that arrive in blocks.
 #[derive(Debug, Default)]
 pub struct Reader {
-    /// The current record so far.
-    record: Vec<u8>,
-    /// Whether the last block ended within an escape.
-    is_escaped: bool,
+    /// The start of a record that the last block has cut, as it is stored.
+    cut: Vec<u8>,
 }
 
 impl Reader {
     /// Calls `f` with each record that ends in this block. Returns `None` if the bytes are damaged, or `f` does.
-    #[inline]
     pub fn push(&mut self, mut block: &[u8], mut f: impl FnMut(&[u8]) -> Option<()>) -> Option<()> {
-        while let Some((&first, rest)) = block.split_first() {
-            if std::mem::take(&mut self.is_escaped) {
-                self.record.push(*[END, ESCAPE].get(usize::from(first))?);
-                block = rest;
-            }
-            let (plain, rest) = block.split_at(find_special(block).unwrap_or(block.len()));
-            if self.record.len() + plain.len() > LONGEST {
-                return None;
-            }
-            match rest.first() {
-                // Most records are passed on without a copy.
-                Some(&END) if self.record.is_empty() => f(plain)?,
-                Some(&END) => {
-                    self.record.extend_from_slice(plain);
-                    f(&self.record)?;
-                    self.record.clear();
-                }
-                other => {
-                    self.record.extend_from_slice(plain);
-                    self.is_escaped = other.is_some();
-                }
-            }
-            block = rest.get(1..).unwrap_or_default();
+        let cut = block.split_off(memchr::memrchr(END, block).map_or(0, |end| end + 1)..)?;
+        if !self.cut.is_empty() && !block.is_empty() {
+            self.cut.extend_from_slice(block.split_off(..=memchr::memchr(END, block)?)?);
+            read(&self.cut, &mut f)?;
+            self.cut.clear();
         }
-        Some(())
+        read(block, &mut f)?;
+        self.cut.extend_from_slice(cut);
+        (self.cut.len() <= LONGEST).then_some(())
     }
 
     /// Whether the bytes so far end with a whole record.
     pub fn is_complete(&self) -> bool {
-        self.record.is_empty() && !self.is_escaped
+        self.cut.is_empty()
     }
 }
 
@@ -128,7 +147,7 @@ mod tests {
 
     use super::*;
 
-    fn read<'b>(blocks: impl IntoIterator<Item = &'b [u8]>) -> Option<Vec<Vec<u8>>> {
+    fn records_of<'b>(blocks: impl IntoIterator<Item = &'b [u8]>) -> Option<Vec<Vec<u8>>> {
         let (mut reader, mut all) = (Reader::default(), Vec::new());
         for block in blocks {
             reader.push(block, |record| {
@@ -141,9 +160,9 @@ mod tests {
 
     #[test]
     fn damaged_and_truncated_records_are_rejected() {
-        assert_eq!(read([&b"a\xf6\x00\xf6\x01\xf5"[..]]), Some(vec![b"a\xf5\xf6".to_vec()]));
+        assert_eq!(records_of([&b"a\xf6\x00\xf6\x01\xf5"[..]]), Some(vec![b"a\xf5\xf6".to_vec()]));
         for bytes in [&b"a"[..], b"\xf6", b"\xf6\x02\xf5", b"\xf6\xf5"] {
-            assert_eq!(read([bytes]), None, "{bytes:?}");
+            assert_eq!(records_of([bytes]), None, "{bytes:?}");
         }
     }
 
@@ -158,8 +177,8 @@ mod tests {
             records.push(Vec::from_iter((0..long).map(|n| if n == at { END } else { END - 1 })));
             records.iter().for_each(|record| write(record, &mut bytes));
             prop_assert_eq!(count(&bytes), records.len() as u64);
-            prop_assert_eq!(read(bytes.chunks(size)), Some(records.clone()));
-            let chunk = |start| read([&bytes[FORMAT.cut(&bytes, start, start + size)]]).unwrap();
+            prop_assert_eq!(records_of(bytes.chunks(size)), Some(records.clone()));
+            let chunk = |start| records_of([&bytes[FORMAT.cut(&bytes, start, start + size)]]).unwrap();
             prop_assert_eq!(Vec::from_iter((0..bytes.len()).step_by(size).flat_map(chunk)), records);
         }
     }

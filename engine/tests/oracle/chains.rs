@@ -269,3 +269,32 @@ fn a_step_that_only_maps_keeps_the_order_of_several_parts() {
     }
     assert_eq!(parts.len(), 1, "parts do not depend on the run");
 }
+
+#[test]
+fn a_dataset_that_outgrows_its_memory_is_read_like_one_that_fits() {
+    fn build(chain: &mut Chain) {
+        let copies = numbers(chain).map(|_, sum, out: &mut Pairs<u64>| {
+            (0..200_000_u32).for_each(|n| out.emit(&n.to_be_bytes(), sum + u64::from(n)));
+        });
+        let copies = chain.map("copies", copies);
+        chain.reduce("sums", copies, |key, values, out: &mut Pairs<u64>| out.emit(key, values.iter().sum()));
+    }
+    let line = |n: u32| [&n.to_be_bytes()[..], format!("\t{}\n", 7 + 2 * n).as_bytes()].concat();
+    let want = Vec::from_iter((0..200_000).flat_map(line));
+    assert!([Run::PLAIN, Run::tight()].into_iter().all(|how| run(build, b"3\n4\n", how).1 == want));
+}
+
+#[test]
+fn threads_that_share_a_part_keep_the_order_of_its_chunks() {
+    let text = Vec::from_iter((0..90_000).flat_map(|n| format!("L{n} {n}\n").into_bytes()));
+    let build = |chain: &mut Chain| {
+        let lines = chain.input("in").map(|chunk, out: &mut Pairs<Bytes>| {
+            out.count("chunks", 1);
+            side(b'L')(chunk, out);
+        });
+        chain.map("lines", lines);
+    };
+    let (report, got) = run(build, &text, Run { threads: 4, ..Run::PLAIN });
+    assert!(got.into_iter().eq((0..90_000).flat_map(|n| format!("{n}\t{n}\n").into_bytes())));
+    assert!(report.parts.len() == 1 && report.counters["chunks"] >= 16, "{report:?}");
+}

@@ -51,14 +51,20 @@ fn rank(sources: &[u8], shares: Lookup<'_, f64>) -> f64 {
 
 /// Emits the page of each link under its target. Keys are big-endian, so that lookups can index an array with them.
 fn parse(chunk: &Chunk<'_>, out: &mut Pairs<u32>) {
-    let digit = |number: u32, byte: &u8| number.checked_mul(10)?.checked_add(char::from(*byte).to_digit(10)?);
-    for line in chunk.records() {
-        let words = line.split(u8::is_ascii_whitespace).filter(|word| !word.is_empty());
-        let mut numbers = words.map(|word| word.iter().try_fold(0, digit));
-        match (numbers.next(), numbers.next(), numbers.next()) {
-            (Some(Some(page)), Some(Some(target)), None) => out.emit(&target.to_be_bytes(), page),
-            (None, ..) => {}
+    for line in chunk.records().map(<[u8]>::trim_ascii).filter(|line| !line.is_empty()) {
+        let link = number(line).and_then(|(page, rest)| Some((page, number(rest.trim_ascii_start())?)));
+        match link {
+            Some((page, (target, []))) => out.emit(&target.to_be_bytes(), page),
             _ => out.bad_record(line, "it does not have two numbers below 2^32"),
         }
     }
+}
+
+/// The number at the start of a text, and the rest.
+fn number(text: &[u8]) -> Option<(u32, &[u8])> {
+    let (mut number, mut rest) = (0_u32, text);
+    while let [digit @ b'0'..=b'9', more @ ..] = rest {
+        (number, rest) = (number.checked_mul(10)?.checked_add(u32::from(digit - b'0'))?, more);
+    }
+    (rest.len() < text.len()).then_some((number, rest))
 }

@@ -1,22 +1,27 @@
 //! A table whose keys are numbers close to each other, and index an array of values: a perfect hash join. A lookup takes
 //! one load, and those of a loop overlap.
 
-use memmap2::MmapMut;
+use std::mem::MaybeUninit;
+use std::sync::Mutex;
 
-use crate::chain::dataset;
-use crate::data::prefixed;
+use crate::chain::dataset::{self, Pair, Slice};
+use crate::chain::pairs::IsValid;
+use crate::data::output::lock;
+use crate::data::pages::Pages;
+use crate::exec::{Exec, in_order};
 
 /// Pairs with distinct keys of one length, up to eight bytes, and values of one length.
 pub(super) struct Dense {
     /// The keys in the order of the dataset.
-    keys: Vec<u8>,
+    keys: Pages<u8>,
+    len: usize,
     key_len: usize,
     /// The lowest key, as a big-endian number.
     first: u64,
     /// A bit for each number from `first` on: whether it is a key.
     present: Vec<u64>,
     /// The value of each such number.
-    values: MmapMut,
+    values: Pages<u8>,
     value_len: usize,
 }
 
@@ -28,57 +33,117 @@ fn number(key: &[u8]) -> u64 {
     }
 }
 
-impl Dense {
-    /// Reads the parts of a dataset with this many pairs, within `most` bytes of memory. `None` if its pairs are not of this kind, or damaged.
-    pub(super) fn read(parts: &[&[u8]], pairs: usize, is_valid: fn(&[u8]) -> bool, most: u64) -> Option<Self> {
-        let (mut keys, mut ordered, mut lengths) =
-            (Vec::with_capacity(8 * pairs), Vec::with_capacity(parts.iter().map(|part| part.len()).sum()), None);
-        let (mut first, mut last) = (u64::MAX, 0);
-        for part in parts {
-            dataset::read(part, |pair| {
+/// The memory for the pairs of a slice.
+struct Room<'r> {
+    keys: &'r mut [MaybeUninit<u8>],
+    values: &'r mut [MaybeUninit<u8>],
+    /// The next key, while each is one more than the one before.
+    next: Option<u64>,
+    is_full: bool,
+}
+
+impl Room<'_> {
+    /// Copies the pairs of a slice. They fill the room only if they are valid and have these lengths.
+    #[inline(always)]
+    fn fill(&mut self, slice: &[u8], (key_len, value_len): (usize, usize), is_valid: IsValid) {
+        let (mut keys, mut values, mut next) = (&mut *self.keys, &mut *self.values, self.next);
+        let read = dataset::read(
+            slice,
+            #[inline(always)]
+            |pair| {
                 let (key, value) = (pair.key, pair.value());
-                let is_like_first = *lengths.get_or_insert((key.len(), value.len())) == (key.len(), value.len());
-                (first, last) = (first.min(number(key)), last.max(number(key)));
-                prefixed::append(key, &mut keys);
-                prefixed::append(value, &mut ordered);
-                (is_like_first && (1..=8).contains(&key.len()) && last - first < most && is_valid(value)).then_some(())
-            })?;
+                (key.len() == key_len && value.len() == value_len && is_valid(value)).then_some(())?;
+                keys.split_off_mut(..key_len)?.write_copy_of_slice(key);
+                values.split_off_mut(..value_len)?.write_copy_of_slice(value);
+                next = next.filter(|next| *next == number(key)).and_then(|next| next.checked_add(1));
+                Some(())
+            },
+        );
+        (self.is_full, self.next) = (read.is_some() && keys.is_empty(), next);
+    }
+}
+
+impl Dense {
+    /// Reads a dataset within `most` bytes of memory. `None` if its pairs are not of this kind, or damaged.
+    pub(super) fn read(slices: &[Slice<'_>], is_valid: IsValid, most: u64, exec: &dyn Exec) -> Option<Self> {
+        let facts = |pair: Pair<'_>| (number(pair.key), pair.key.len(), pair.value().len());
+        let (first, key_len, value_len) = slices.iter().find_map(|slice| dataset::first(slice.bytes, facts))?;
+        let n: usize = slices.iter().map(|slice| slice.pairs).sum();
+        let bytes =
+            n.checked_mul(key_len + value_len).filter(|bytes| (1..=8).contains(&key_len) && *bytes as u64 <= most)?;
+        let (mut keys, mut values) = (Pages::zeroed(n * key_len), Pages::zeroed(n * value_len));
+        let (mut keys_left, mut values_left, mut before) = (&mut keys[..], &mut values[..], 0);
+        let mut rooms = Vec::new();
+        for slice in slices {
+            let (keys, values) = (
+                keys_left.split_off_mut(..slice.pairs * key_len)?,
+                values_left.split_off_mut(..slice.pairs * value_len)?,
+            );
+            rooms.push(Mutex::new(Room { keys, values, next: first.checked_add(before), is_full: false }));
+            before += slice.pairs as u64;
         }
-        let ((key_len, value_len), range) = (lengths?, usize::try_from(last - first + 1).ok()?);
-        let bytes = range.checked_mul(value_len)?;
-        if bytes.saturating_add(range / 8 + keys.len() + ordered.len()) as u64 > most {
-            return None;
-        }
-        let (mut present, mut values) = (vec![0; range.div_ceil(64)], MmapMut::map_anon(bytes).ok()?);
-        // If the kernel ignores the advice, only speed suffers.
-        #[cfg(target_os = "linux")]
-        let _ = values.advise(memmap2::Advice::HugePage);
-        for (n, key) in keys.chunks_exact(key_len).enumerate() {
-            let at = (number(key) - first) as usize;
+        in_order(exec, slices.len(), &|i| match (key_len, value_len) {
+            // The most common lengths get code of their own.
+            (4, 8) => lock(&rooms[i]).fill(slices[i].bytes, (4, 8), is_valid),
+            lengths => lock(&rooms[i]).fill(slices[i].bytes, lengths, is_valid),
+        });
+        rooms.iter().all(|room| lock(room).is_full).then_some(())?;
+        let is_consecutive = rooms.iter().all(|room| lock(room).next.is_some());
+        let present = Vec::from_iter((0..n).step_by(64).map(|at| u64::MAX >> (at + 64).saturating_sub(n)));
+        let in_order = Self { keys, len: n, key_len, first, present, values, value_len };
+        if is_consecutive { Some(in_order) } else { in_order.indexed(most - bytes as u64) }
+    }
+
+    /// Moves the values from the order of the dataset to the places of their keys, within `most` more bytes.
+    fn indexed(self, most: u64) -> Option<Self> {
+        let numbers = || self.keys().chunks_exact(self.key_len).map(number);
+        let (first, last) = numbers().fold((u64::MAX, 0), |(first, last), key| (first.min(key), last.max(key)));
+        let range = usize::try_from((last - first).checked_add(1)?).ok()?;
+        let bytes = range.checked_mul(self.value_len).filter(|bytes| bytes.saturating_add(range / 8) as u64 <= most)?;
+        let (mut present, mut values) = (vec![0; range.div_ceil(64)], Pages::zeroed(bytes));
+        for (n, key) in numbers().enumerate() {
+            let at = (key - first) as usize;
             if present[at / 64] >> (at % 64) & 1 == 1 {
                 return None;
             }
             present[at / 64] |= 1 << (at % 64);
-            values[at * value_len..][..value_len].copy_from_slice(&ordered[n * value_len..][..value_len]);
+            match (&mut values[at * self.value_len..], self.value(n)?) {
+                // A constant length spares the call of `memcpy`.
+                (room, value @ [_, _, _, _, _, _, _, _]) => room[..8].write_copy_of_slice(value),
+                (room, value) => room[..value.len()].write_copy_of_slice(value),
+            };
         }
-        Some(Self { keys, key_len, first, present, values, value_len })
+        Some(Self { first, present, values, ..self })
+    }
+
+    fn keys(&self) -> &[u8] {
+        // SAFETY: `read` wrote this many keys.
+        unsafe { self.keys[..self.len * self.key_len].assume_init_ref() }
+    }
+
+    /// The value in a place, if one is present.
+    #[inline(always)]
+    fn value(&self, at: usize) -> Option<&[u8]> {
+        let is_present = self.present.get(at / 64)? >> (at % 64) & 1 == 1;
+        // SAFETY: a value was written to each place that is present.
+        is_present.then(|| unsafe {
+            self.values.get_unchecked(at * self.value_len..(at + 1) * self.value_len).assume_init_ref()
+        })
     }
 
     /// The encoded value of a key.
     #[inline(always)]
     pub(super) fn get(&self, key: &[u8]) -> Option<&[u8]> {
-        let at = usize::try_from(number(key).wrapping_sub(self.first)).ok().filter(|_| key.len() == self.key_len)?;
-        let is_present = self.present.get(at / 64)? >> (at % 64) & 1 == 1;
-        is_present.then(|| &self.values[at * self.value_len..][..self.value_len])
+        self.value(usize::try_from(number(key).wrapping_sub(self.first)).ok().filter(|_| key.len() == self.key_len)?)
     }
 
     pub(super) fn len(&self) -> usize {
-        self.keys.len() / self.key_len
+        self.len
     }
 
     /// The key and the encoded value of pair number `n`.
     pub(super) fn pair(&self, n: usize) -> Option<(&[u8], &[u8])> {
-        let key = self.keys.chunks_exact(self.key_len).nth(n)?;
+        let key = self.keys().chunks_exact(self.key_len).nth(n)?;
         Some((key, self.get(key)?))
     }
 }

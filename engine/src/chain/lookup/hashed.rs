@@ -1,7 +1,8 @@
 //! A table for any pairs: a hash table with chaining. Pairs stay in the order of the dataset, so that a map over another
 //! dataset in that order reads them from start to end.
 
-use crate::chain::dataset;
+use crate::chain::dataset::{self, Slice};
+use crate::chain::pairs::IsValid;
 use crate::data::hash::{Seed, seeded_hash};
 use crate::data::prefixed;
 
@@ -25,21 +26,27 @@ struct Entry {
     next: u32,
 }
 
+/// The bytes and the pairs of a dataset.
+fn totals(slices: &[Slice<'_>]) -> (usize, usize) {
+    slices.iter().fold((0, 0), |(bytes, pairs), slice| (bytes + slice.bytes.len(), pairs + slice.pairs))
+}
+
 impl Hashed {
     pub(super) const EMPTY: Self =
         Self { bytes: Vec::new(), entries: Vec::new(), buckets: Vec::new(), seed: Seed::STABLE };
 
-    /// Bytes of memory for a dataset with this many bytes and pairs.
-    pub(super) fn size(bytes: u64, pairs: u64) -> u64 {
-        bytes + pairs * size_of::<Entry>() as u64 + pairs.next_power_of_two() * size_of::<u32>() as u64
+    /// Bytes of memory for a dataset.
+    pub(super) fn size(slices: &[Slice<'_>]) -> u64 {
+        let (bytes, pairs) = totals(slices);
+        (bytes + pairs * size_of::<Entry>() + pairs.next_power_of_two() * size_of::<u32>()) as u64
     }
 
-    /// Reads the parts of a dataset with this many pairs, and less than 4 GiB. `None` if they are damaged.
-    pub(super) fn read(parts: &[&[u8]], pairs: usize, is_valid: fn(&[u8]) -> bool) -> Option<Self> {
-        let mut bytes = Vec::with_capacity(parts.iter().map(|part| part.len()).sum());
-        let (mut entries, seed) = (Vec::with_capacity(pairs), Seed::random());
-        for part in parts {
-            dataset::read(part, |pair| {
+    /// Reads a dataset of less than 4 GiB. `None` if it is damaged.
+    pub(super) fn read(slices: &[Slice<'_>], is_valid: IsValid) -> Option<Self> {
+        let (bytes, pairs) = totals(slices);
+        let (mut bytes, mut entries, seed) = (Vec::with_capacity(bytes), Vec::with_capacity(pairs), Seed::random());
+        for slice in slices {
+            dataset::read(slice.bytes, |pair| {
                 let (key, value) = (pair.key, pair.value());
                 let (start, hash) = (u32::try_from(bytes.len()).ok()?, seeded_hash(key, seed) as u32);
                 entries.push(Entry { start, hash, next: NONE });
@@ -57,15 +64,25 @@ impl Hashed {
         Some(Self { bytes, entries, buckets, seed })
     }
 
-    /// The encoded values of a key.
-    #[inline]
+    /// The encoded values of a key. All of it is inlined: a call would make the caller's loop keep its floats in memory.
+    #[inline(always)]
     pub(super) fn all(&self, key: &[u8]) -> impl Iterator<Item = &[u8]> {
         let hash = seeded_hash(key, self.seed) as u32;
-        let entry = |n: u32| self.entries.get(n as usize).map(|entry| (n as usize, entry));
-        let first = self.buckets.get(hash as usize & self.buckets.len().wrapping_sub(1)).copied().and_then(entry);
-        let bucket = std::iter::successors(first, move |(_, before)| entry(before.next));
-        let pairs = bucket.filter(move |(_, entry)| entry.hash == hash).filter_map(move |(n, _)| self.pair(n));
-        pairs.filter(move |(found, _)| *found == key).map(|(_, value)| value)
+        let mut next = self.buckets.get(hash as usize & self.buckets.len().wrapping_sub(1)).copied().unwrap_or(NONE);
+        std::iter::from_fn(
+            #[inline(always)]
+            move || loop {
+                let n = next as usize;
+                let entry = self.entries.get(n)?;
+                next = entry.next;
+                if entry.hash == hash
+                    && let Some((found, value)) = self.pair(n)
+                    && found == key
+                {
+                    return Some(value);
+                }
+            },
+        )
     }
 
     pub(super) fn len(&self) -> usize {
@@ -73,7 +90,7 @@ impl Hashed {
     }
 
     /// The key and the encoded value of an entry.
-    #[inline]
+    #[inline(always)]
     pub(super) fn pair(&self, n: usize) -> Option<(&[u8], &[u8])> {
         let end = self.entries.get(n + 1).map_or(self.bytes.len(), |next| next.start as usize);
         prefixed::split(&self.bytes[self.entries[n].start as usize..end])

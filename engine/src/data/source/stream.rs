@@ -69,7 +69,7 @@ impl Sources {
     pub(super) fn open_stream<'s>(&self, i: u32, stop: &'s AtomicBool) -> Result<Stream<'s>, Error> {
         let input = &self.inputs[i as usize];
         let raw: std::io::Result<Stream<'s>> = match &input.source {
-            Source::File | Source::Remote(_) => input.reader().map(|bytes| bytes as _),
+            Source::File | Source::Remote(_) | Source::Memory(_) => input.reader().map(|bytes| bytes as _),
             Source::Stdin => Awaited::stdin(stop).map(|pipe| Box::new(pipe.pausing()) as _),
             Source::Stream => Awaited::open(&input.path, stop).map(|pipe| Box::new(pipe.pausing()) as _),
         };
