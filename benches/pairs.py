@@ -177,8 +177,9 @@ def measure(case: str, commands: dict[str, str], rounds: int, warm_up: int) -> N
     runs: dict[str, list[Run]] = {name: [] for name in commands}
     for command in [*commands.values()] * warm_up:
         run(command)
-    for _ in range(rounds):
-        for name, command in commands.items():
+    for number in range(rounds):
+        # Every other round is reversed, because a run leaves the machine's memory in a state that affects the next.
+        for name, command in list(commands.items())[:: -1 if number % 2 else 1]:
             runs[name].append(run(command))
             print(f"{case}, {name}: {runs[name][-1]}", file=sys.stderr)
     for name, own in runs.items():
