@@ -3,6 +3,7 @@
 
 #![warn(missing_docs)]
 
+use std::ptr::copy_nonoverlapping;
 use std::sync::Mutex;
 
 use super::emit::Tally;
@@ -210,26 +211,31 @@ impl<'o> Output<'o> {
     }
 }
 
-/// Copies bytes. For 16 to 128 bytes it avoids a call: it copies 16 at a time, and the last copy may overlap the one
-/// before.
+/// Copies bytes. For 16 to 128 bytes it avoids a call: it copies the first and the last ones, which may overlap.
 ///
 /// # Safety
 /// As for [`std::ptr::copy_nonoverlapping`].
 #[inline(always)]
 unsafe fn copy(from: *const u8, to: *mut u8, n: usize) {
-    type Word = [u8; 16];
-    // SAFETY: every word lies within the `n` bytes.
+    // SAFETY: both ends lie within the `n` bytes.
     unsafe {
-        if !(size_of::<Word>()..=8 * size_of::<Word>()).contains(&n) {
-            return std::ptr::copy_nonoverlapping(from, to, n);
+        match n {
+            65..=128 => copy_ends::<64>(from, to, n),
+            33..=64 => copy_ends::<32>(from, to, n),
+            16..=32 => copy_ends::<16>(from, to, n),
+            _ => copy_nonoverlapping(from, to, n),
         }
-        let mut at = 0;
-        while at + size_of::<Word>() < n {
-            to.add(at).cast::<Word>().write_unaligned(from.add(at).cast::<Word>().read_unaligned());
-            at += size_of::<Word>();
-        }
-        let last = n - size_of::<Word>();
-        to.add(last).cast::<Word>().write_unaligned(from.add(last).cast::<Word>().read_unaligned());
+    }
+}
+
+/// # Safety
+/// As above, and `n` must be at least `N`.
+#[inline(always)]
+unsafe fn copy_ends<const N: usize>(from: *const u8, to: *mut u8, n: usize) {
+    // SAFETY: passed on to the caller.
+    unsafe {
+        copy_nonoverlapping(from, to, N);
+        copy_nonoverlapping(from.add(n - N), to.add(n - N), N);
     }
 }
 

@@ -32,13 +32,24 @@ pub(crate) fn touch<T: Copy>(value: &T) {
     unsafe { std::ptr::read_volatile(value) };
 }
 
-/// Touches the first cache lines of `bytes`. The hardware's own prefetcher takes over in the rest.
+/// Touches the first cache lines of at most [`TOUCHED`] records. The hardware's own prefetcher takes over in the rest.
 #[inline(always)]
-pub(crate) fn touch_start(bytes: &[u8]) {
-    let start = &bytes[..bytes.len().min(3 * LINE)];
-    if let [first, .., last] | [first @ last] = start {
-        [first, &start[start.len() / 2], last].into_iter().for_each(touch);
+pub(crate) fn touch_starts<'r>(records: impl Iterator<Item = &'r [u8]>) {
+    // The bytes are found first: each instruction in the loop that waits for them lowers the number of misses that overlap.
+    let (mut bytes, mut n) = ([[&0; 3]; TOUCHED], 0);
+    for (bytes, record) in bytes.iter_mut().zip(records) {
+        let start = &record[..record.len().min(3 * LINE)];
+        if let [first, .., last] | [first @ last] = start {
+            *bytes = [first, &start[start.len() / 2], last];
+        }
+        n += 1;
     }
+    touch_all(&bytes[..n]);
+}
+
+#[inline(never)]
+fn touch_all(bytes: &[[&u8; 3]]) {
+    bytes.iter().for_each(|three| three.iter().copied().for_each(touch));
 }
 
 /// Tells a loop over a slice which items to touch.

@@ -15,7 +15,7 @@ use super::chunk::Chunk;
 use super::emit::Tally;
 use super::output::lock;
 use super::pages::Pages;
-use super::prefetch::{TOUCHED, touch_start};
+use super::prefetch::{TOUCHED, touch_starts};
 use super::ranges::Ranges;
 use super::sort::{Prefixed, Sorter};
 use crate::app::Emit;
@@ -138,14 +138,9 @@ impl ShapeTable {
     /// As for [`ShapeTable::key`].
     #[inline(never)]
     pub(crate) unsafe fn touch(&self, entries: &[Entry]) {
-        // The records are found first, so that the loop that waits for them is as short as can be.
-        let mut records: [&[u8]; TOUCHED] = [&[]; TOUCHED];
-        for (record, entry) in records.iter_mut().zip(entries) {
-            // SAFETY: passed on to the caller.
-            let (key, value) = unsafe { self.pair(entry) };
-            *record = if value.is_empty() { key } else { value };
-        }
-        records.into_iter().take(entries.len()).for_each(touch_start);
+        // SAFETY: passed on to the caller.
+        let pairs = entries.iter().map(|entry| unsafe { self.pair(entry) });
+        touch_starts(pairs.map(|(key, value)| if value.is_empty() { key } else { value }));
     }
 }
 
