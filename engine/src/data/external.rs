@@ -18,6 +18,9 @@ use crate::app::{App, Values};
 use crate::error::Error;
 use crate::value::Value;
 
+/// Number of keys that a merge reduces between two checks.
+const UNCHECKED_KEYS: u64 = 16;
+
 /// Spills the tables of one span.
 pub(crate) struct TableSpill<'j, A> {
     pub(crate) runs: &'j Runs,
@@ -171,14 +174,14 @@ impl<A: App> Values<A::Value> for MergedValues<'_, A> {
     }
 }
 
-/// Reduces all keys of a merge.
+/// Reduces all keys of a merge. Calls `check` now and then, and ends with its error.
 pub(crate) fn reduce_merge<A: App>(
     reduce: impl Reduce<A>,
     mut merge: Merged,
     out: &mut Output<'_>,
-    each_key: &mut dyn FnMut() -> Result<(), Error>,
+    check: &mut dyn FnMut() -> Result<(), Error>,
 ) -> Result<(), Error> {
-    let mut key = Vec::new();
+    let (mut key, mut keys) = (Vec::new(), 0);
     let mut more = merge.advance()?;
     while more {
         key.clear();
@@ -202,7 +205,10 @@ pub(crate) fn reduce_merge<A: App>(
             return Err(e);
         }
         out.heaviest.see(&key, count);
-        each_key()?;
+        keys += 1;
+        if keys % UNCHECKED_KEYS == 0 {
+            check()?;
+        }
     }
     Ok(())
 }

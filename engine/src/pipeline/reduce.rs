@@ -25,17 +25,17 @@ pub(super) type Best = Mutex<BTreeMap<(usize, usize), Vec<Ranked>>>;
 impl<A: App> Pipeline<'_, A> {
     /// Reduces the spilled runs, with one thread per part.
     pub(super) fn reduce_runs(&self, outputs: &Outputs<'_>) -> Result<(), Error> {
-        self.shared.reduce_runs(outputs, &|merged, out, each_key| match self.combines_only {
-            false => reduce_merge(Reducer(self.app), merged, out, each_key),
-            true => reduce_merge(CombineOnly(self.app), merged, out, each_key),
+        self.shared.reduce_runs(outputs, &|merged, out, check| match self.combines_only {
+            false => reduce_merge(Reducer(self.app), merged, out, check),
+            true => reduce_merge(CombineOnly(self.app), merged, out, check),
         })
     }
 }
 
-/// Called after each key.
-type EachKey<'f> = dyn FnMut() -> Result<(), Error> + 'f;
+/// Called between keys; fails if the part should be given up.
+type Check<'f> = dyn FnMut() -> Result<(), Error> + 'f;
 /// Reduces all keys of a part.
-type ReducePart<'f> = dyn Fn(Merged, &mut Output<'_>, &mut EachKey<'_>) -> Result<(), Error> + Sync + 'f;
+type ReducePart<'f> = dyn Fn(Merged, &mut Output<'_>, &mut Check<'_>) -> Result<(), Error> + Sync + 'f;
 
 impl Shared<'_> {
     /// Reduces groups of keys on all threads, each into a piece of its part.

@@ -132,7 +132,7 @@ impl<R: ReadAt> Reader<R> {
             return false;
         }
         self.key.truncate(record.shared);
-        self.key.extend_from_slice(suffix);
+        append_range(&self.raw, record.suffix, &mut self.key);
         self.at = record.value.end;
         self.left -= 1;
         self.seen.add_record(order == Ordering::Greater, self.key.len() + record.value.len());
@@ -286,6 +286,19 @@ struct Record {
     shared: usize,
     suffix: Range<usize>,
     value: Range<usize>,
+}
+
+/// Appends a range of `bytes`. If the range is short and others follow it, that takes no branch on its length.
+#[inline(always)]
+fn append_range(bytes: &[u8], range: Range<usize>, out: &mut Vec<u8>) {
+    match bytes[range.start..].first_chunk::<32>().filter(|block| range.len() <= block.len()) {
+        Some(block) => {
+            let len = out.len() + range.len();
+            out.extend_from_slice(block);
+            out.truncate(len);
+        }
+        None => out.extend_from_slice(&bytes[range]),
+    }
 }
 
 /// Decodes the three lengths at `at`. Returns the offset after them, and the lengths.
