@@ -76,7 +76,8 @@ pub trait App: Send + Sync + 'static {
     }
 
     /// Whether the number of distinct keys grows much more slowly than the input, as that of words does. On a cluster
-    /// an app with [`Shuffle::Fold`] then gets larger map tasks, which are slower if most keys are new.
+    /// an app with [`Shuffle::Fold`] then gets larger map tasks and no compression of their output, which is slower if most
+    /// keys are new.
     fn has_few_keys(&self) -> bool {
         false
     }

@@ -8,6 +8,7 @@ use std::sync::Mutex;
 
 use super::emit::Tally;
 use super::heavy::Heaviest;
+use super::prefixed;
 use crate::error::Error;
 use crate::scratch::Scratch;
 
@@ -153,12 +154,12 @@ impl<'o> Output<'o> {
 
     /// Writes a key-value record for [`crate::task`]: both lengths as 32-bit little-endian integers, then the key and
     /// the value.
+    #[inline(always)]
     pub(crate) fn framed(&mut self, key: &[u8], value: impl FnOnce(&mut Vec<u8>)) {
         self.whole_record(|buf| {
             let head = buf.len();
-            buf.extend_from_slice(&(key.len() as u32).to_le_bytes());
-            buf.extend_from_slice(&[0; 4]);
-            buf.extend_from_slice(key);
+            buf.extend_from_slice(&u64::from(key.len() as u32).to_le_bytes());
+            prefixed::append(key, buf);
             let at = buf.len();
             value(buf);
             let len = (buf.len() - at) as u32;

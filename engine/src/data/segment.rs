@@ -202,6 +202,19 @@ fn fit(buf: &mut Vec<u8>, len: usize) -> Result<(), TryReserveError> {
     Ok(())
 }
 
+/// Appends a range of `bytes`. If the range is short and others follow it, that takes no branch on its length.
+#[inline(always)]
+fn append_range(bytes: &[u8], range: std::ops::Range<usize>, out: &mut Vec<u8>) {
+    match bytes[range.start..].first_chunk::<32>().filter(|block| range.len() <= block.len()) {
+        Some(block) => {
+            let len = out.len() + range.len();
+            out.extend_from_slice(block);
+            out.truncate(len);
+        }
+        None => out.extend_from_slice(&bytes[range]),
+    }
+}
+
 /// Frees the excess capacity of an outsized allocation.
 fn trim(buf: &mut Vec<u8>) {
     if buf.len() <= KEEP && buf.capacity() > KEEP {

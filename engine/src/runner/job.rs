@@ -335,7 +335,7 @@ impl Job for RunnerJob {
         context: &Context<'_>,
     ) -> Result<MapOutput, Error> {
         let (made, side_files) = self.over(task, objects, scratch, options, context, |code, input| {
-            task::write_segments(task, scratch, context, |store| code.run(input, task.parts, store))
+            task::write_segments(task, true, scratch, context, |store| code.run(input, task.parts, store))
         })?;
         Ok(MapOutput { side_files, ..made })
     }

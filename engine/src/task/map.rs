@@ -90,18 +90,21 @@ pub(crate) fn map<A: App>(
     let held = MappingPolicy::new::<A>(task.ranges.iter().map(|r| r.end - r.start).sum(), options);
     let input = TaskInput::new((objects, task.inputs), task.ranges, Reading::new(format, options), held)?;
     let run = Pipeline::new(app, options, context, &input, task.parts, scratch.clone()).of_map_task(task.splitters);
-    write_segments(task, scratch, context, |store| run.run(store))
+    // The segments of an app with few keys are small beside its input, so that LZ4 would cost more than it saves.
+    let compresses = !(A::SHUFFLE == Shuffle::Fold && app.has_few_keys());
+    write_segments(task, compresses, scratch, context, |store| run.run(store))
 }
 
 /// Runs a map task that writes its parts as segments.
 pub(crate) fn write_segments(
     task: MapTask<'_>,
+    compresses: bool,
     scratch: &Arc<dyn Scratch>,
     context: &Context<'_>,
     run: impl FnOnce(&dyn Store) -> Result<Finished, Error>,
 ) -> Result<MapOutput, Error> {
     removing_on_failure(&[task.file, &bad_file(task.file)], scratch, || {
-        let file = SegmentFile::create(scratch, task.file, task.parts)?;
+        let file = SegmentFile::create(scratch, task.file, task.parts, compresses)?;
         let Finished { report, bad } = run(&file)?;
         let (segments, file_digest) = file.finish()?;
         let bad = write_bad(task.file, &bad, report.bad_records, &**scratch)?;

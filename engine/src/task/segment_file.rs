@@ -34,14 +34,15 @@ pub(super) struct SegmentFile {
     file: Arc<InOrder<File>>,
     /// Name for errors.
     name: String,
+    compresses: bool,
     entries: Mutex<Vec<Option<SegmentEntry>>>,
 }
 
 impl SegmentFile {
-    pub(super) fn create(scratch: &Arc<dyn Scratch>, name: &str, parts: u32) -> Result<Self, Error> {
+    pub(super) fn create(scratch: &Arc<dyn Scratch>, name: &str, parts: u32, compresses: bool) -> Result<Self, Error> {
         let file = InOrder::new(Digesting::new(scratch.create(name)?), scratch.clone(), WAITING);
         let entries = Mutex::new(vec![None; parts as usize]);
-        Ok(Self { file, name: scratch.place(name).display().to_string(), entries })
+        Ok(Self { file, name: scratch.place(name).display().to_string(), compresses, entries })
     }
 
     /// All segments, and the digest of the whole file.
@@ -83,37 +84,19 @@ type Segment = segment::Writer<Digesting<Turn<File>>>;
 
 impl Pairs<'_> {
     fn segment(&mut self) -> &mut Segment {
-        self.segment.get_or_insert_with(|| segment::Writer::new(Digesting::new(self.file.file.part(self.part))))
+        let start = if self.file.compresses { segment::Writer::new } else { segment::Writer::plain };
+        self.segment.get_or_insert_with(|| start(Digesting::new(self.file.file.part(self.part))))
     }
 }
 
 impl Write for Pairs<'_> {
     fn write(&mut self, bytes: &[u8]) -> io::Result<usize> {
-        let segment = self.segment();
-        let mut rest = bytes;
-        while !rest.is_empty() {
-            let ([key, value], pairs) =
-                rest.split_first_chunk::<8>().map(|(head, pairs)| (lengths(head), pairs)).ok_or_else(torn)?;
-            let (key, pairs) = pairs.split_at_checked(key).ok_or_else(torn)?;
-            let (value, pairs) = pairs.split_at_checked(value).ok_or_else(torn)?;
-            segment.push(key, value)?;
-            rest = pairs;
-        }
-        Ok(bytes.len())
+        self.segment().push_framed(bytes).map(|()| bytes.len())
     }
 
     fn flush(&mut self) -> io::Result<()> {
         Ok(())
     }
-}
-
-fn lengths(head: &[u8; 8]) -> [usize; 2] {
-    let [a, b, c, d, e, f, g, h] = *head;
-    [u32::from_le_bytes([a, b, c, d]), u32::from_le_bytes([e, f, g, h])].map(|n| n as usize)
-}
-
-fn torn() -> io::Error {
-    io::Error::other("a key-value pair is incomplete; report this as a bug")
 }
 
 impl Sink for Pairs<'_> {
@@ -138,7 +121,7 @@ mod tests {
             .map(|order| {
                 let scratch = Memory::default();
                 let all: Arc<dyn Scratch> = Arc::new(scratch.clone());
-                let segments = SegmentFile::create(&all, "map", 4).unwrap();
+                let segments = SegmentFile::create(&all, "map", 4, true).unwrap();
                 for part in order {
                     let pairs = segments.open(part).unwrap();
                     // Part 2 does not compress, and exceeds the limit for parts that wait in memory.

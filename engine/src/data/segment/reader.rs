@@ -6,8 +6,8 @@ use std::{cmp::Ordering, collections::TryReserveError, ops::Range, sync::Arc};
 use lz4_flex::block::decompress_into;
 
 use super::{
-    Error, FIELDS_LEN, FOOTER_LEN, Fault, HEADER_LEN, Header, MAX_BLOCK, Part, ReadAt, Summary, Totals, block_crc, fit,
-    trim, u32_at,
+    Error, FIELDS_LEN, FOOTER_LEN, Fault, HEADER_LEN, Header, MAX_BLOCK, Part, ReadAt, Summary, Totals, append_range,
+    block_crc, fit, trim, u32_at,
 };
 use crate::data::merge::Cursor;
 
@@ -286,19 +286,6 @@ struct Record {
     shared: usize,
     suffix: Range<usize>,
     value: Range<usize>,
-}
-
-/// Appends a range of `bytes`. If the range is short and others follow it, that takes no branch on its length.
-#[inline(always)]
-fn append_range(bytes: &[u8], range: Range<usize>, out: &mut Vec<u8>) {
-    match bytes[range.start..].first_chunk::<32>().filter(|block| range.len() <= block.len()) {
-        Some(block) => {
-            let len = out.len() + range.len();
-            out.extend_from_slice(block);
-            out.truncate(len);
-        }
-        None => out.extend_from_slice(&bytes[range]),
-    }
 }
 
 /// Decodes the three lengths at `at`. Returns the offset after them, and the lengths.

@@ -249,6 +249,18 @@ proptest! {
     #![proptest_config(ProptestConfig { cases: 128, failure_persistence: None, ..Default::default() })]
 
     #[test]
+    fn framed_pairs_give_the_same_bytes_as_single_ones(records in some_records(), batch in 1..5usize) {
+        let framed = |(key, value): &Record| {
+            [&(key.len() as u32).to_le_bytes()[..], &(value.len() as u32).to_le_bytes(), key, value].concat()
+        };
+        let mut writer = Writer::new(Vec::new());
+        for some in records.chunks(batch) {
+            writer.push_framed(&Vec::from_iter(some.iter().flat_map(framed))).unwrap();
+        }
+        prop_assert!(writer.finish().unwrap() == write(&records));
+    }
+
+    #[test]
     fn adjacent_segments_round_trip(segments in vec(some_records(), 0..4)) {
         let mut file = b"something before".to_vec();
         let mut ranges = Vec::new();
@@ -310,4 +322,13 @@ proptest! {
             assert_refused(&bad, &records, "flips");
         }
     }
+}
+
+#[test]
+fn a_plain_segment_is_not_compressed() {
+    let mut writer = Writer::plain(Vec::new());
+    writer.push(b"key", &[0; 9000]).unwrap();
+    let (bytes, summary) = writer.finish().unwrap();
+    assert!(bytes.len() > 9000);
+    assert_eq!(read_range(&bytes, 0, summary.bytes).0, [(b"key".to_vec(), vec![0; 9000])]);
 }

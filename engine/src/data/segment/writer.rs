@@ -6,7 +6,8 @@ use std::io::{self, Write};
 use lz4_flex::block::{CompressTable, compress_into, compress_into_with_table, get_maximum_output_size};
 
 use super::{
-    BLOCK_TARGET, FIELDS_LEN, HEADER_LEN, Header, MAX_BLOCK, MAX_LENGTHS, Summary, Totals, block_crc, fit, trim,
+    BLOCK_TARGET, FIELDS_LEN, HEADER_LEN, Header, MAX_BLOCK, MAX_LENGTHS, Summary, Totals, append_range, block_crc,
+    fit, trim, u32_at,
 };
 
 /// Writes one segment to `W`, from its current position on.
@@ -38,6 +39,8 @@ enum Effort {
     /// A half, for segments that stay on this machine, whose disk is about as fast as LZ4. After a block that shrinks
     /// less, the next ones are stored without trying.
     Local,
+    /// No block is compressed.
+    Never,
 }
 
 /// Number of blocks that a local segment stores uncompressed after a block that compressed poorly.
@@ -52,6 +55,11 @@ impl<W: Write> Writer<W> {
     /// Starts a segment that this machine will read back. Blocks are compressed only if that saves half of their bytes.
     pub fn local(sink: W) -> Self {
         Self::with(sink, Effort::Local)
+    }
+
+    /// Starts a segment whose blocks are not compressed.
+    pub(crate) fn plain(sink: W) -> Self {
+        Self::with(sink, Effort::Never)
     }
 
     fn with(sink: W, effort: Effort) -> Self {
@@ -79,32 +87,51 @@ impl<W: Write> Writer<W> {
     #[inline]
     pub fn push(&mut self, key: &[u8], value: &[u8]) -> io::Result<()> {
         let common = common_prefix(&self.last_key, key);
-        let new_key = common < key.len() || common < self.last_key.len();
-        debug_assert!(
-            self.totals.records == 0 || self.last_key[common..] <= key[common..],
-            "keys must be pushed in order"
-        );
+        debug_assert!(self.totals.records == 0 || *self.last_key <= *key, "keys must be pushed in order");
+        let shared = self.begin_record(key, value, common, self.last_key.len())?;
+        self.raw.reserve(key.len() - shared + value.len());
+        self.raw.extend_from_slice(&key[shared..]);
+        self.raw.extend_from_slice(value);
+        self.last_key.truncate(common);
+        self.last_key.extend_from_slice(&key[common..]);
+        Ok(())
+    }
 
-        let mut shared = common;
+    /// Like [`Writer::push`] for each pair that [`Output::framed`](crate::app::Output) wrote to `bytes`. It is quicker,
+    /// because it may read beyond the end of a key. After an error the writer is unusable.
+    pub(crate) fn push_framed(&mut self, mut bytes: &[u8]) -> io::Result<()> {
+        let torn = || io::Error::other("a key-value pair is incomplete; report this as a bug");
+        let last_key = std::mem::take(&mut self.last_key);
+        // The key before, with the bytes after it, and its length.
+        let (mut before, mut before_len) = (&last_key[..], last_key.len());
+        while !bytes.is_empty() {
+            let (head, from_key) = bytes.split_first_chunk::<8>().ok_or_else(torn)?;
+            let (key, rest) = from_key.split_at_checked(u32_at(head, 0) as usize).ok_or_else(torn)?;
+            let (value, rest) = rest.split_at_checked(u32_at(head, 4) as usize).ok_or_else(torn)?;
+            debug_assert!(before[..before_len] <= *key, "keys must be pushed in order");
+            let most = key.len().min(before_len);
+            let common = common_prefix(before, &from_key[..from_key.len().min(most + 8)]).min(most);
+            let shared = self.begin_record(key, value, common, before_len)?;
+            append_range(from_key, shared..key.len() + value.len(), &mut self.raw);
+            (before, before_len, bytes) = (from_key, key.len(), rest);
+        }
+        self.last_key = before[..before_len].to_vec();
+        Ok(())
+    }
+
+    /// Counts a record and writes its lengths. Its key has `common` bytes in common with the one before. Returns how many
+    /// of them the record leaves out.
+    #[inline(always)]
+    fn begin_record(&mut self, key: &[u8], value: &[u8], common: usize, before_len: usize) -> io::Result<usize> {
         if !self.has_room(key.len() - common, value.len()) {
             check_size(key, value)?;
             self.close_block()?;
         }
-        if self.records == 0 {
-            shared = 0;
-        }
-
-        let suffix = &key[shared..];
-        self.raw.reserve(MAX_LENGTHS + suffix.len() + value.len());
-        put_lengths(&mut self.raw, [shared, suffix.len(), value.len()]);
-        self.raw.extend_from_slice(suffix);
-        self.raw.extend_from_slice(value);
+        let shared = if self.records == 0 { 0 } else { common };
+        put_lengths(&mut self.raw, [shared, key.len() - shared, value.len()]);
         self.records += 1;
-        self.totals.add_record(new_key, key.len() + value.len());
-
-        self.last_key.truncate(common);
-        self.last_key.extend_from_slice(&key[common..]);
-        Ok(())
+        self.totals.add_record(common < key.len() || common < before_len, key.len() + value.len());
+        Ok(shared)
     }
 
     /// Writes the last block and the footer, and returns the sink without flushing it.
@@ -134,11 +161,12 @@ impl<W: Write> Writer<W> {
             self.pass_over -= 1;
             return Ok(None);
         }
-        let packed_len = self.table.compress(&self.raw, &mut self.packed[HEADER_LEN..])?;
         let (saved, pass_over) = match self.effort {
             Effort::Always => (raw_len.div_ceil(16), 0),
             Effort::Local => (raw_len.div_ceil(2), PASS_OVER),
+            Effort::Never => return Ok(None),
         };
+        let packed_len = self.table.compress(&self.raw, &mut self.packed[HEADER_LEN..])?;
         if packed_len + saved <= raw_len {
             return Ok(Some(packed_len));
         }
