@@ -112,7 +112,8 @@ def cases(gristmill: str, by_hand: str) -> dict[str, dict[str, str]]:
         },
         "sort-10-spilled": {"run": ours(f"{SORT} sort10.dat --memory 1GiB"), "GNU sort": gnu_sort("1G")},
         # For the program of examples/chains, and steps/pagerank.rs as the hand-written one.
-        "pagerank-includes": {**pagerank("includes.txt"), "Spark": spark("pagerank.scala", "includes.txt")},
+        "pagerank-includes": pagerank("includes.txt"),
+        "pagerank-includes-spark": {"run": ours("run pagerank includes.txt"), "Spark": spark("pagerank.scala", "includes.txt")},
         "pagerank-made": pagerank("edges.txt"),
         "pagerank-made-spark": {"run": ours("run pagerank edges.txt"), "Spark": spark("pagerank.scala", "edges.txt")},
         "weights": {"run": ours("run weights --inputs-from files.lst"), "Spark": spark("weights.scala", "files.lst")},
