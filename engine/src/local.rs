@@ -20,7 +20,7 @@ use crate::options::{Context, Options, Plan, Report, Target};
 use crate::pipeline::{Finished, MappingPolicy, Pipeline, Store, check, parts};
 use crate::scratch::{Folder, Scratch};
 use crate::side_files::{self, Content, MAX_FILES, SideFiles};
-use crate::steps::Held;
+use crate::steps::MemoryDataset;
 
 /// File in the output that lists the skipped bad records.
 pub(crate) const BAD_RECORDS: &str = "_bad/records.jsonl";
@@ -90,7 +90,7 @@ pub(crate) fn run<A: App>(
     }
     let parts = parts(app, options, sources.known_bytes());
     match target {
-        Target::Writer(_) | Target::Held(_) => refuse_extra_files(app, &sources.names)?,
+        Target::Writer(_) | Target::Memory(_) => refuse_extra_files(app, &sources.names)?,
         Target::Folder { .. } => check_limit(parts)?,
     }
     let scratch: Arc<dyn Scratch> = Arc::new(Folder::new(&options.scratch));
@@ -118,7 +118,7 @@ pub(crate) struct Output<'o> {
 enum Place {
     Folder(Pending),
     Stream(Arc<InOrder<Box<dyn Write + Send>>>),
-    Held(Arc<Held>),
+    Memory(Arc<MemoryDataset>),
 }
 
 impl<'o> Output<'o> {
@@ -132,7 +132,7 @@ impl<'o> Output<'o> {
     ) -> Result<Self, Error> {
         let (place, replaced) = match target {
             Target::Writer(writer) => (Place::Stream(InOrder::new(writer, scratch.clone(), most)), None),
-            Target::Held(held) => (Place::Held(held), None),
+            Target::Memory(held) => (Place::Memory(held), None),
             Target::Folder { path, overwrite } => {
                 (Place::Folder(Pending::begin(&path, overwrite)?), overwrite.then_some(path))
             }
@@ -152,7 +152,7 @@ impl<'o> Output<'o> {
     ) -> Result<Report, Error> {
         let pending = match self.place {
             Place::Folder(pending) => pending,
-            Place::Held(_) => return Ok(report),
+            Place::Memory(_) => return Ok(report),
             Place::Stream(stream) => {
                 stream.finish(|_| ()).map_err(Error::Stdout)?;
                 return Ok(report);
@@ -213,7 +213,7 @@ impl Store for Output<'_> {
     fn open(&self, part: usize) -> Result<Part<'_>, Error> {
         let pending = match &self.place {
             Place::Stream(stream) => return Ok(Part::to(stream.part(part))),
-            Place::Held(held) => return Ok(Part::to(held.part(part))),
+            Place::Memory(held) => return Ok(Part::to(held.part(part))),
             Place::Folder(pending) => pending,
         };
         let name = part_name(part, self.options.compress);
@@ -227,7 +227,7 @@ impl Store for Output<'_> {
     fn error(&self, part: usize, e: io::Error) -> Error {
         match &self.place {
             Place::Stream(_) => Error::Stdout(e),
-            Place::Held(held) => Error::write("write", held.folder.join(part_name(part, None)))(e),
+            Place::Memory(held) => Error::write("write", held.folder.join(part_name(part, None)))(e),
             Place::Folder(pending) => {
                 Error::write("write", pending.target().join(part_name(part, self.options.compress)))(e)
             }

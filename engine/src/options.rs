@@ -13,7 +13,7 @@ use crate::data::heavy::HeavyKey;
 use crate::data::output::PartSummary;
 use crate::data::words::Isa;
 use crate::exec::Exec;
-use crate::steps::{Graph, Held, Progress, StepReport};
+use crate::steps::{Graph, MemoryDataset, Progress, StepReport};
 
 /// Maximum number of parts of an output.
 pub const MAX_PARTS: u32 = 10_000;
@@ -88,7 +88,7 @@ pub enum Target {
     /// All parts one after the other, in order.
     Writer(Box<dyn Write + Send>),
     /// Parts for a later pass, in memory. Only for jobs that [write only parts](crate::job::Job::writes_only_parts).
-    Held(Arc<Held>),
+    Memory(Arc<MemoryDataset>),
 }
 
 /// A phase of a job's run.

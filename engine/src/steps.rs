@@ -2,22 +2,22 @@
 //!
 //! [`Progress`] turns steps into passes ([`Pass`]), which run one after the other. A pass is an ordinary [`Job`], so it
 //! runs on one machine (`local`) or on a cluster, with their retries and limits. Its output is a dataset: a folder of
-//! parts that only later passes read, or parts that are `held` in memory. `records` is the format of datasets that are not text. `flags` has the flags that
+//! parts that only later passes read, or parts that stay in `memory`. `records` is the format of datasets that are not text. `flags` has the flags that
 //! apps with steps share.
 
 #![warn(missing_docs)]
 
 pub mod flags;
 mod graph;
-mod held;
 pub mod local;
+mod memory;
 mod progress;
 pub mod records;
 
 use serde::{Deserialize, Serialize};
 
 pub use graph::{Graph, MAX_ROUNDS, MAX_SOURCES, MAX_STEPS, NamedInput, Repeat, Source, Step, Until};
-pub use held::Held;
+pub use memory::MemoryDataset;
 pub use progress::{Call, Outcome, Progress, StepReport};
 
 use crate::job::Job;

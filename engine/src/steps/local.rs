@@ -1,4 +1,4 @@
-//! Runs the steps of a job on this machine. Small datasets of native code are [`Held`] in memory. The others are files in a
+//! Runs the steps of a job on this machine. Small datasets of native code stay in a [`MemoryDataset`]. The others are files in a
 //! temporary folder. They are never synced, so they stay in the system's cache while it has room.
 
 use std::collections::BTreeMap;
@@ -6,7 +6,7 @@ use std::path::{Path, PathBuf};
 use std::sync::{Arc, Mutex, PoisonError};
 
 use super::flags::{KEPT_APART, NO_SKIPPING};
-use super::{Call, Held, Outcome, Progress, Steps, Writes};
+use super::{Call, MemoryDataset, Outcome, Progress, Steps, Writes};
 use crate::data::commit;
 use crate::data::input::{self, Input, Source};
 use crate::data::output::lock;
@@ -82,7 +82,7 @@ impl LocalJob<'_> {
         }
         let output = match target {
             Target::Folder { path, overwrite } => commit::check(path, *overwrite).map(|()| Some(path))?,
-            Target::Writer(_) | Target::Held(_) => None,
+            Target::Writer(_) | Target::Memory(_) => None,
         };
         let Some((keep, overwrite)) = self.keep else { return Ok(()) };
         let absolute = |path: &Path| std::path::absolute(path).unwrap_or_else(|_| path.into());
@@ -110,7 +110,7 @@ struct Passes<'p> {
     job: &'p LocalJob<'p>,
     /// Holds the datasets.
     folder: &'p Path,
-    /// The parts of the datasets that were written to a [`Held`], by name.
+    /// The parts of the datasets that were written to a [`MemoryDataset`], by name.
     held: BTreeMap<String, Vec<Input>>,
     /// The job's output, until the last pass takes it.
     target: Option<Target>,
@@ -135,19 +135,20 @@ impl Passes<'_> {
         options.chunk = options.chunk.min(even_chunk(bytes));
         // The output of a pass is seldom much smaller than its input, and plain files are quicker for large parts.
         let holds = job.writes_only_parts() && bytes <= room;
-        let held = Arc::new(Held::new(self.folder.join(&call.folder), room, bytes.min(even_share(bytes)) as usize));
+        let held =
+            Arc::new(MemoryDataset::new(self.folder.join(&call.folder), room, bytes.min(even_share(bytes)) as usize));
         let folder = |path: PathBuf, overwrite| Target::Folder { path, overwrite };
         let target = match (call.pass.writes, keep, self.target.take_if(|_| call.pass.writes == Writes::Output)) {
             (_, _, Some(target)) => target,
             (Writes::Kept, Some((keep, overwrite)), _) => folder(keep.join(&call.folder), *overwrite),
-            _ if holds => Target::Held(held.clone()),
+            _ if holds => Target::Memory(held.clone()),
             _ => folder(held.folder.clone(), false),
         };
         match call.pass.writes {
             Writes::Output => options.compress = all.compress.or(job.compression()),
             _ => (options.reducers, options.compress, options.sync, options.write_behind) = Default::default(),
         }
-        let is_held = matches!(target, Target::Held(_));
+        let is_held = matches!(target, Target::Memory(_));
         let report = job.run(app, inputs, &options, target, self.context)?;
         self.held.extend(is_held.then(|| (call.folder.clone(), held.take())));
         Ok(report)

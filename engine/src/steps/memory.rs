@@ -16,7 +16,7 @@ use crate::data::output::{PartSummary, lock};
 use crate::data::part::Sink;
 
 /// The parts of a dataset while a pass writes them.
-pub struct Held {
+pub struct MemoryDataset {
     pub(crate) folder: PathBuf,
     /// Bytes that may still be held.
     room: AtomicU64,
@@ -25,13 +25,13 @@ pub struct Held {
     closed: Mutex<Vec<Input>>,
 }
 
-impl Held {
+impl MemoryDataset {
     pub(super) fn new(folder: PathBuf, room: u64, expected: usize) -> Self {
         Self { folder, room: room.into(), expected, closed: Mutex::default() }
     }
 
     pub(crate) fn part(&self, number: usize) -> impl Sink {
-        HeldPart {
+        MemoryPart {
             of: self,
             path: self.folder.join(part_name(number, None)),
             bytes: Vec::with_capacity(self.expected),
@@ -45,15 +45,15 @@ impl Held {
     }
 }
 
-struct HeldPart<'h> {
-    of: &'h Held,
+struct MemoryPart<'h> {
+    of: &'h MemoryDataset,
     path: PathBuf,
     /// Empty once there is a file.
     bytes: Vec<u8>,
     file: Option<File>,
 }
 
-impl Write for HeldPart<'_> {
+impl Write for MemoryPart<'_> {
     fn write(&mut self, bytes: &[u8]) -> io::Result<usize> {
         if let Some(file) = &mut self.file {
             return file.write(bytes);
@@ -73,7 +73,7 @@ impl Write for HeldPart<'_> {
     }
 }
 
-impl Sink for HeldPart<'_> {
+impl Sink for MemoryPart<'_> {
     fn close(self: Box<Self>, given: PartSummary) -> io::Result<PartSummary> {
         let source = if self.file.is_some() { Source::File } else { Source::Memory(Arc::new(self.bytes)) };
         lock(&self.of.closed).push(Input { path: self.path, len: given.bytes, compression: None, source });
@@ -91,7 +91,7 @@ mod tests {
     #[test]
     fn a_part_that_does_not_fit_becomes_a_file_and_frees_its_room() {
         let folder = tempfile::tempdir().unwrap();
-        let held = Held::new(folder.path().join("dataset"), 5, 0);
+        let held = MemoryDataset::new(folder.path().join("dataset"), 5, 0);
         for (number, writes) in [["abc", "def", "g"], ["hi", "jk", "l"]].into_iter().enumerate() {
             let part = Part::to(held.part(number));
             writes.iter().for_each(|bytes| part.append(bytes.as_bytes()).unwrap());
