@@ -47,7 +47,7 @@ pub trait Job: Send + Sync {
         None
     }
 
-    /// Whether its output is never more than plain parts, so that they can be held in memory.
+    /// Whether the job writes no files besides its parts. Only such a job can write to [`Target::Memory`].
     fn writes_only_parts(&self) -> bool {
         false
     }

@@ -58,7 +58,8 @@ pub(crate) fn even_chunk(input_bytes: u64) -> usize {
     (input_bytes / SMALL_CHUNKS).clamp(LEAST_CHUNK, Options::default().chunk as u64) as usize
 }
 
-/// Whether the input is so small that threads may map the chunks of one part at once, and hold their output.
+/// Whether several threads may work on one part. A chunk's output then waits in memory for the chunks before it, so the
+/// input must be small.
 fn shares_parts(sources: &Sources) -> bool {
     sources.reading.chunk < Options::default().chunk && !sources.streams.contains(&true)
 }

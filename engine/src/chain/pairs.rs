@@ -73,7 +73,7 @@ pub(super) struct To<'t> {
     pub(super) dataset: Option<&'t mut Unflushed>,
 }
 
-/// The end of a dataset's part, and the number of pairs that were added to it.
+/// The buffer of a dataset's part while a function writes to it, and the number of pairs that the function wrote.
 pub(super) struct Unflushed {
     bytes: Vec<u8>,
     pairs: u64,
@@ -96,7 +96,7 @@ pub(super) trait Sink {
     fn emit(&mut self, key: &[u8], value: &[u8]);
     fn count(&mut self, counter: &'static str, n: u64);
     fn bad_record(&mut self, record: &[u8], reason: &dyn Display);
-    /// Takes the bytes of an [`Unflushed`].
+    /// Writes the buffered pairs of a dataset to its part, and empties the buffer.
     fn flush(&mut self, _: &mut Vec<u8>) {}
 }
 
@@ -212,7 +212,7 @@ impl Writer {
     }
 }
 
-/// Writes pairs to an output.
+/// Writes pairs to an output as text. Those of a dataset bypass it ([`To::dataset`]), and it only flushes them.
 struct Written<'w, 'o> {
     writer: Writer,
     output: &'w mut Output<'o>,

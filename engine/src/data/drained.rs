@@ -11,7 +11,7 @@ use super::item::Item;
 use super::pages::Pages;
 use super::table::Table;
 
-/// Number of homes of a table that is drained. It fits the L3 cache.
+/// Number of homes from which a table may be drained, and which it has afterwards. It fits the L3 cache.
 pub(crate) const DRAINED_HOMES: usize = 1 << 18;
 /// A table that has grown for a stretch of input with few new keys is drained again up to this size.
 pub(crate) const MOST_DRAINED_HOMES: usize = 1 << 20;

@@ -1,5 +1,5 @@
-//! A stable sort of entries that hold eight bytes of a key and refer to the rest. It compares these eight bytes, and
-//! reads the next eight from the key only to break ties. [`Sorter`] sorts the many entries of a key range.
+//! A stable sort of entries that hold eight bytes of a key and refer to the rest. It orders them by these eight
+//! bytes, first with a radix sort, and reads the next eight from the key only to break ties.
 
 use std::hint::select_unpredictable;
 

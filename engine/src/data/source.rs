@@ -345,7 +345,7 @@ impl Sources {
         Ok(end - start)
     }
 
-    /// The records that begin in a range of an input, of which these are all bytes.
+    /// The bytes of the records that begin in a range of input `i`. `all` is the whole input.
     fn cut(&self, i: u32, all: &[u8], Range { start, end }: Range<u64>, loader: &mut Loader) -> Range<usize> {
         let (start, end) = (start as usize, end as usize);
         if self.exact { start..end } else { self.reading.cut(i, all, (start, end), &mut loader.last) }

@@ -83,7 +83,7 @@ impl Dense {
             before += slice.pairs as u64;
         }
         in_order(exec, slices.len(), &|i| match (key_len, value_len) {
-            // The most common lengths get code of their own.
+            // With constant lengths, 32-bit keys and 64-bit values are copied without a call of `memcpy`.
             (4, 8) => lock(&rooms[i]).fill(slices[i].bytes, (4, 8), is_valid),
             lengths => lock(&rooms[i]).fill(slices[i].bytes, lengths, is_valid),
         });
