@@ -17,6 +17,7 @@ mod huffman;
 mod inflate;
 mod lz4;
 mod lzw;
+mod phrase;
 
 use std::ffi::OsStr;
 use std::fmt;

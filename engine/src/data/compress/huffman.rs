@@ -1,4 +1,5 @@
-//! Lookup tables for the Huffman codes of deflate (RFC 1951, sections 3.2.2 and 3.2.5). `inflate` decodes with them.
+//! Lookup tables for the Huffman codes of deflate (RFC 1951, sections 3.2.2 and 3.2.5). `inflate` decodes with them
+//! what is no `phrase`.
 //!
 //! The next bits of the input are an index into a table. Its entry says what the symbol stands for and how many bits it
 //! takes, its extra bits included. The rare codes that are longer than the index take a second lookup.
@@ -74,6 +75,11 @@ impl Entry {
         self.0 as u8
     }
 
+    /// Number of bits of the code alone.
+    pub(super) fn code_bits(self) -> usize {
+        (self.0 >> 8) as usize % 64
+    }
+
     /// The value without extra bits.
     #[inline(always)]
     pub(super) fn base(self) -> usize {
@@ -87,29 +93,39 @@ impl Entry {
     }
 }
 
+/// The symbols of a code that are not rare, by the length of their codes. Each has its bits and its entry.
+#[derive(Default)]
+pub(super) struct Code([[Vec<(usize, Entry)>; 2]; LONGEST + 1]);
+
+impl Code {
+    pub(super) fn literals(&self, len: usize) -> &[(usize, Entry)] {
+        &self.0[len][1]
+    }
+
+    /// The lengths or the distances.
+    pub(super) fn numbers(&self, len: usize) -> &[(usize, Entry)] {
+        &self.0[len][0]
+    }
+}
+
 /// The table of a code. `SIZE` is a power of two.
 pub(super) struct Table<const SIZE: usize> {
     first: [Entry; SIZE],
     second: Vec<Entry>,
+    pub(super) code: Code,
 }
 
 impl<const SIZE: usize> Table<SIZE> {
     const BITS: usize = SIZE.ilog2() as usize;
 
     pub(super) fn new() -> Self {
-        Self { first: [Entry::INVALID; SIZE], second: Vec::new() }
+        Self { first: [Entry::INVALID; SIZE], second: Vec::new(), code: Code::default() }
     }
 
-    /// The entry for the code that `bits` begin with. If it is rare, ask [`Table::whole`].
+    /// The entry for the code that `bits` begin with.
     #[inline(always)]
-    pub(super) fn first(&self, bits: u64) -> Entry {
-        self.first[bits as usize % SIZE]
-    }
-
-    /// The entry for the code that `bits` begin with, however long it is.
-    #[inline]
-    pub(super) fn whole(&self, bits: u64) -> Entry {
-        let first = self.first(bits);
+    pub(super) fn get(&self, bits: u64) -> Entry {
+        let first = self.first[bits as usize % SIZE];
         if first.0 & Entry::LINK != Entry::LINK {
             return first;
         }
@@ -138,6 +154,7 @@ impl<const SIZE: usize> Table<SIZE> {
         }
         self.first[0] = Entry::INVALID;
         self.second.clear();
+        self.code.0.iter_mut().flatten().for_each(Vec::clear);
         let mut symbols = ordered.into_iter().map(usize::from);
         for len in 1..=LONGEST {
             if len <= Self::BITS {
@@ -147,7 +164,11 @@ impl<const SIZE: usize> Table<SIZE> {
             for (code, symbol) in (codes[len]..codes[len] + counts[len]).zip(&mut symbols) {
                 // Codes are stored from their highest bit on, and bytes are read from their lowest.
                 let bits = usize::from((code as u16).reverse_bits() >> (16 - len));
-                self.put(bits, len, Entry(entry(symbol).0 + (len << 8 | len) as u32));
+                let entry = Entry(entry(symbol).0 + (len << 8 | len) as u32);
+                self.put(bits, len, entry);
+                if !entry.is_rare() {
+                    self.code.0[len][usize::from(entry.is_literal())].push((bits, entry));
+                }
             }
         }
         true

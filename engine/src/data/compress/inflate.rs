@@ -4,11 +4,12 @@
 //! Each step decodes into a buffer of fixed size, after the last 32 KiB of the step before. Both the input and the
 //! buffer have slack, so that bits are loaded and matches copied in whole words.
 
-use std::hint::select_unpredictable;
+use std::hint::{cold_path, select_unpredictable};
 use std::io::{self, BufRead};
 
 use super::compressed::Compressed;
 use super::huffman::{Entry, Table};
+use super::phrase::Phrases;
 #[cfg(target_arch = "x86_64")]
 use crate::data::words::Isa;
 
@@ -18,10 +19,8 @@ const WINDOW: usize = 32 << 10;
 const FULL: usize = WINDOW + (128 << 10);
 /// Number of bytes that are copied at a time.
 const WORD: usize = 32;
-/// Where the buffer holds each of the 256 bytes, beyond the end of the last match. A literal is copied from there like a
-/// match, because no processor can predict which of them comes next.
-const LITERALS: usize = FULL + 512;
-const BUFFER: usize = LITERALS + 512;
+/// Has room for the last match, and for the word that is copied beyond its end.
+const BUFFER: usize = FULL + 512;
 /// Bytes of input that a step begins with, unless the file ends. More than the longest header of a block.
 const LOOKAHEAD: usize = 1024;
 
@@ -31,6 +30,11 @@ pub(super) struct Inflater {
     isa: Isa,
     literals: Table<{ 1 << 11 }>,
     distances: Table<{ 1 << 9 }>,
+    phrases: Phrases,
+    /// The code in which a header gives the lengths of the others.
+    lengths: Table<{ 1 << 7 }>,
+    /// Number of bytes that were decoded since the tables were filled.
+    coded: usize,
     /// Whether the tables hold the codes that the format defines.
     has_fixed_codes: bool,
     buffer: Box<[u8; BUFFER]>,
@@ -55,15 +59,16 @@ enum Next {
 
 impl Inflater {
     pub(super) fn new() -> Self {
-        let (literals, distances, mut buffer) = (Table::new(), Table::new(), Box::new([0; BUFFER]));
-        buffer[LITERALS..].iter_mut().zip(0..=255).for_each(|(place, byte)| *place = byte);
         Self {
             #[cfg(target_arch = "x86_64")]
             isa: Isa::best(),
-            literals,
-            distances,
+            literals: Table::new(),
+            distances: Table::new(),
+            phrases: Phrases::new(),
+            lengths: Table::new(),
+            coded: 0,
             has_fixed_codes: false,
-            buffer,
+            buffer: Box::new([0; BUFFER]),
             len: 0,
             next: Next::Header,
             is_last: false,
@@ -107,6 +112,7 @@ impl Inflater {
             self.next = step.map_err(|cause| io::Error::new(io::ErrorKind::InvalidData, cause))?;
             self.used_bits = used % 8;
         }
+        self.coded = self.coded.saturating_add(self.len - start);
         Ok(self.len - start)
     }
 
@@ -141,14 +147,23 @@ impl Inflater {
                 }
                 lengths.split_at(288)
             }
-            2 => code_lengths(bits, &mut lengths).ok_or(INVALID_LENGTHS)?,
+            2 => code_lengths(bits, &mut self.lengths, &mut lengths).ok_or(INVALID_LENGTHS)?,
             _ => return Err("invalid type of a block"),
         };
         self.has_fixed_codes = kind == 1;
         let is_valid = literals[256] > 0
             && self.literals.fill(literals, Entry::literal_or_length)
             && self.distances.fill(distances, Entry::distance);
-        if is_valid { Ok(Next::Codes) } else { Err(INVALID_LENGTHS) }
+        if !is_valid {
+            return Err(INVALID_LENGTHS);
+        }
+        // A block is likely to be as long as the one before. The first may take all input, and the fixed codes any blocks.
+        let bytes = match std::mem::take(&mut self.coded) {
+            before @ 1.. if !self.has_fixed_codes => before,
+            _ => 4 * bits.input.len(),
+        };
+        self.phrases.fill(&self.literals.code, &self.distances.code, bytes);
+        Ok(Next::Codes)
     }
 
     fn stored(&mut self, bits: &mut Bits<'_>, left: usize) -> Step {
@@ -169,50 +184,48 @@ impl Inflater {
     /// Decodes literals and matches until the block ends, the buffer is full, or the input runs short.
     #[inline(always)]
     fn codes(&mut self, input: &mut Bits<'_>, low_bits: impl Fn(u64, u32) -> u64 + Copy) -> Step {
-        let Self { literals, distances, buffer, .. } = self;
+        let Self { literals, distances, phrases, buffer, .. } = self;
         let (mut bits, mut len, buffer) = (*input, self.len, &mut **buffer);
         let Some(end) = bits.input.len().checked_sub(8) else { return Ok(Next::Codes) };
         bits.refill();
-        let mut entry = literals.first(bits.word);
+        let mut phrase = phrases.get(bits.word);
         let step = loop {
             if len >= FULL || bits.loaded > end {
                 break Ok(Some(Next::Codes));
             }
-            // A length and a distance take at most 48 of these 56 bits.
+            // A length and a distance take at most 48 of these 56 bits. All 64 are loaded, so the next index is left.
             bits.refill_from(bits.input[bits.loaded..].first_chunk().copied().unwrap_or_default());
-            if entry.is_rare() {
-                entry = literals.whole(bits.word);
-                if entry.is_rare() {
-                    bits.skip(entry.bits());
-                    break if entry.ends_block() { Ok(None) } else { Err("invalid code of a literal or length") };
-                }
+            // No processor can predict whether literals or a match come next, so both are written: the match over the
+            // literals, or else any bytes behind them.
+            let distance = phrase.distance(bits.word, low_bits);
+            let (to, distance) = select_unpredictable(phrase.is_literal(), (len + 2, len), (len, distance));
+            let next = phrases.get(bits.word >> phrase.bits());
+            if (phrase.length()..=len).contains(&distance) {
+                bits.skip(phrase.bits());
+                buffer[len..][..2].copy_from_slice(&phrase.literals());
+                buffer.copy_within(len - distance..len - distance + WORD, to);
+                (len, phrase) = (len + phrase.length(), next);
+                continue;
             }
-            let (is_literal, value) = (entry.is_literal(), entry.value(bits.word, low_bits));
-            bits.skip(entry.bits());
-            // A literal has no distance: this entry takes no bits.
-            entry = select_unpredictable(is_literal, Entry::distance(0), distances.first(bits.word));
+            // The phrase is rare, overlaps its source, or begins before the data.
+            cold_path();
+            let (entry, length) = bits.symbol(literals, low_bits);
             if entry.is_rare() {
-                entry = distances.whole(bits.word);
+                break if entry.ends_block() { Ok(None) } else { Err("invalid code of a literal or length") };
+            }
+            if entry.is_literal() {
+                buffer[len] = length as u8;
+                len += 1;
+            } else {
+                let (entry, distance) = bits.symbol(distances, low_bits);
                 if entry.is_rare() {
-                    bits.skip(entry.bits());
                     break Err("invalid code of a distance");
                 }
-            }
-            let distance = entry.value(bits.word, low_bits);
-            bits.skip(entry.bits());
-            // All 64 bits of the word were loaded, so 16 are left, although fewer are counted.
-            entry = literals.first(bits.word);
-            let from = select_unpredictable(is_literal, LITERALS + value, len.wrapping_sub(distance));
-            let length = select_unpredictable(is_literal, 1, value);
-            if from >= LITERALS + 256 {
-                break Err("a match begins before the data");
-            }
-            if length <= WORD && length <= len.wrapping_sub(from) {
-                buffer.copy_within(from..from + WORD, len);
-            } else {
+                let Some(from) = len.checked_sub(distance) else { break Err("a match begins before the data") };
                 repeat(buffer, from, len, length);
+                len += length;
             }
-            len += length;
+            phrase = phrases.get(bits.word);
         };
         (*input, self.len) = (bits, len);
         Ok(step?.unwrap_or(self.after_block()))
@@ -241,10 +254,14 @@ fn repeat(buffer: &mut [u8; BUFFER], from: usize, mut to: usize, length: usize) 
 }
 
 /// Reads the lengths of a block's codes for literals and lengths, and for distances (section 3.2.7).
-fn code_lengths<'l>(bits: &mut Bits<'_>, lengths: &'l mut [u8]) -> Option<(&'l [u8], &'l [u8])> {
+fn code_lengths<'l>(
+    bits: &mut Bits<'_>,
+    table: &mut Table<{ 1 << 7 }>,
+    lengths: &'l mut [u8],
+) -> Option<(&'l [u8], &'l [u8])> {
     const ORDER: [usize; 19] = [16, 17, 18, 0, 8, 7, 9, 6, 10, 5, 11, 4, 12, 3, 13, 2, 14, 1, 15];
     let (literals, distances, given) = (257 + bits.take(5), 1 + bits.take(5), 4 + bits.take(4));
-    let (mut own_lengths, mut table) = ([0; ORDER.len()], Table::<{ 1 << 7 }>::new());
+    let mut own_lengths = [0; ORDER.len()];
     ORDER[..given].iter().for_each(|symbol| own_lengths[*symbol] = bits.take(3) as u8);
     if literals > 286 || distances > 30 || !table.fill(&own_lengths, Entry::plain) {
         return None;
@@ -252,9 +269,8 @@ fn code_lengths<'l>(bits: &mut Bits<'_>, lengths: &'l mut [u8]) -> Option<(&'l [
     let (lengths, mut at) = (&mut lengths[..literals + distances], 0usize);
     while at < lengths.len() {
         bits.refill();
-        let entry = Some(table.first(bits.word)).filter(|entry| !entry.is_rare())?;
-        bits.skip(entry.bits());
-        let (times, len) = match entry.base() {
+        let (_, symbol) = Some(bits.symbol(table, low_bits)).filter(|(entry, _)| !entry.is_rare())?;
+        let (times, len) = match symbol {
             16 => (3 + bits.take(2), lengths[at.checked_sub(1)?]),
             17 => (3 + bits.take(3), 0),
             18 => (11 + bits.take(7), 0),
@@ -308,6 +324,15 @@ impl<'i> Bits<'i> {
     fn skip(&mut self, n: u8) {
         self.word = self.word.wrapping_shr(n.into());
         self.count -= n;
+    }
+
+    /// The entry of the next code, and its value with the extra bits. The word must hold them.
+    #[inline(always)]
+    fn symbol<const SIZE: usize>(&mut self, table: &Table<SIZE>, low_bits: impl Fn(u64, u32) -> u64) -> (Entry, usize) {
+        let entry = table.get(self.word);
+        let value = entry.value(self.word, low_bits);
+        self.skip(entry.bits());
+        (entry, value)
     }
 
     /// The next `n` bits, at most 16, as a number.
