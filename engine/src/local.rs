@@ -84,8 +84,7 @@ pub(crate) fn run<A: App>(
     let mut sources = Sources::new(inputs, Reading::new(format, options))?;
     let held = MappingPolicy::new::<A>(sources.mapped_bytes(), options);
     (sources.release, sources.pin) = (held.release, held.pin);
-    // Two threads are busy already: one decompresses, one maps. A second table would only add work.
-    if A::SHUFFLE == Shuffle::Fold && context.exec.threads() > 2 {
+    if A::SHUFFLE == Shuffle::Fold && context.exec.threads() > 1 {
         sources.share_streams();
     }
     let parts = parts(app, options, sources.known_bytes());
