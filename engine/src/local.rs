@@ -96,6 +96,7 @@ pub(crate) fn run<A: App>(
     // No memory limit: parts wait only if all data fits in memory.
     let output = Output::begin(target, options, &scratch, usize::MAX)?;
     let done = Pipeline::new(app, options, context, &sources, parts, scratch).run(&output)?;
+    sources.release_pinned_on(context.exec);
     output.publish(name, app.extra_files(&sources.names), done, context)
 }
 

@@ -29,6 +29,7 @@ use super::sample::{ReadSome, Records, STREAM_HEAD, Sampled, Sequential, Stretch
 use super::sigbus::Guard;
 use super::window::Window;
 use crate::error::Error;
+use crate::exec::{Exec, in_order};
 use crate::scratch::Mapping;
 use crate::value::Stable;
 use turns::Turns;
@@ -44,8 +45,7 @@ const MARGIN: u64 = 16 << 10;
 const SAMPLED_ABREAST: usize = 64;
 /// Maximum number of bytes of a file that the kernel maps at one page fault.
 const HUGE_PAGE: usize = 2 << 20;
-/// Bytes of input that a thread releases at a time if memory is ample. Each release interrupts all threads; pages that
-/// are never released are unmapped by one thread at the end.
+/// Bytes of input that a thread releases at a time if memory is ample. Each release interrupts all threads.
 const RELEASED: u64 = 32 << 20;
 
 /// All inputs of a job, laid out in units.
@@ -505,6 +505,17 @@ impl Sources {
         for mapped in lock(&self.pinned).values() {
             mapped.release(0..mapped.map.len());
         }
+    }
+
+    /// The same on all threads, for the end of a job. Unmapping would do it on one.
+    pub(crate) fn release_pinned_on(&self, exec: &dyn Exec) {
+        let (pinned, step) = (lock(&self.pinned), RELEASED as usize);
+        let starts = pinned.values().flat_map(|mapped| (0..mapped.map.len()).step_by(step).map(move |at| (mapped, at)));
+        let starts: Vec<_> = starts.collect();
+        in_order(exec, starts.len(), &|i| {
+            let (mapped, start) = starts[i];
+            mapped.release(start..mapped.map.len().min(start + step));
+        });
     }
 }
 
