@@ -10,6 +10,7 @@ use std::fs::File;
 use std::io::{self, Write};
 use std::os::unix::fs::FileExt;
 use std::sync::{Arc, Mutex, MutexGuard};
+use std::thread::{self, ThreadId};
 
 use rustix::fs::{FallocateFlags, fallocate};
 
@@ -41,9 +42,10 @@ impl<W: Sink> Sink for Encoder<W> {
     }
 }
 
-/// Pool of buffers for reuse: the page faults of a fresh buffer of a megabyte cost as much as filling it.
+/// Pool of buffers for reuse: the page faults of a fresh buffer of a megabyte cost as much as filling it. A thread gets
+/// back the buffer that it used last, because writing to one in the cache of another core can take even longer.
 #[derive(Default)]
-pub(crate) struct Spare(Mutex<Vec<Vec<u8>>>);
+pub(crate) struct Spare(Mutex<Vec<(ThreadId, Vec<u8>)>>);
 
 impl Spare {
     /// Maximum number of buffers that are kept. Each thread uses one, and a few more wait to be written.
@@ -52,14 +54,16 @@ impl Spare {
     const LARGEST: usize = 8 << 20;
 
     pub(crate) fn get(&self) -> Vec<u8> {
-        lock(&self.0).pop().unwrap_or_default()
+        let (mut all, own) = (lock(&self.0), thread::current().id());
+        let at = all.iter().rposition(|(user, _)| *user == own).or(all.len().checked_sub(1));
+        at.map_or(Vec::new(), |at| all.remove(at).1)
     }
 
     pub(crate) fn put(&self, mut buffer: Vec<u8>) {
         let mut all = lock(&self.0);
         if all.len() < Self::MOST && buffer.capacity() <= Self::LARGEST {
             buffer.clear();
-            all.push(buffer);
+            all.push((thread::current().id(), buffer));
         }
     }
 }
@@ -237,6 +241,15 @@ mod tests {
         let summary = part.finish().unwrap();
         assert_eq!((summary.records, summary.bytes, summary.crc32c), (6, 5, crc32c::crc32c(b"abcde")));
         assert_eq!(std::fs::read(&path).unwrap(), b"abcde");
+    }
+
+    #[test]
+    fn a_thread_gets_its_own_buffer_before_that_of_another() {
+        let spare = Spare::default();
+        spare.put(Vec::with_capacity(1));
+        spare.put(Vec::with_capacity(2));
+        thread::scope(|scope| _ = scope.spawn(|| spare.put(Vec::with_capacity(3))));
+        assert_eq!([(); 4].map(|()| spare.get().capacity()), [2, 1, 3, 0]);
     }
 
     #[test]

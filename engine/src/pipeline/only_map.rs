@@ -42,9 +42,10 @@ impl Shared<'_> {
     ) -> Result<(), Error> {
         let failed = RefCell::new(None);
         let mut flush = |buf: &mut Vec<u8>| {
-            if let Err(e) = outputs.submit(at, std::mem::replace(buf, self.spare.get()), None, &self.spare) {
+            if let Err(e) = outputs.submit(at, std::mem::take(buf), None, &self.spare) {
                 failed.borrow_mut().get_or_insert(e);
             }
+            *buf = self.spare.get();
         };
         let (mut out, mut loader) = (self.output().flushing(&mut flush), Loader::default());
         for unit in units {

@@ -96,10 +96,10 @@ impl Shared<'_> {
     ) -> Result<(), Error> {
         let mut failed = None;
         let mut flush = |buf: &mut Vec<u8>| {
-            let full = std::mem::replace(buf, self.spare.get());
-            if let Err(e) = outputs.submit(at, full, None, &self.spare) {
+            if let Err(e) = outputs.submit(at, std::mem::take(buf), None, &self.spare) {
                 failed.get_or_insert(e);
             }
+            *buf = self.spare.get();
         };
         let mut out = self.output().flushing(&mut flush);
         reduce(&mut out);
