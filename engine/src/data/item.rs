@@ -8,7 +8,7 @@ use std::hint::select_unpredictable;
 use std::ops::Range;
 
 use super::arena::KeyPtr;
-use super::prefetch::{LINE, TOUCHED, prefetch, touch};
+use super::prefetch::{LINE, TOUCHED, prefetch, touch_bytes};
 use super::table::{Entry, INLINE, Key, LONG};
 
 /// Rounds of 16 bytes before plain comparison takes over. Bounds the recursion for long common prefixes.
@@ -144,16 +144,13 @@ impl<K: Copy> Item<K> {
 /// The bytes of long keys must be alive.
 #[inline]
 unsafe fn touch_keys<K: Copy>(items: &[Item<K>], bytes: Range<usize>) {
-    for item in items {
+    touch_bytes(items.iter().map(|item| {
         // Without a branch: an item with an inline key stands in for the key, with a length of 0.
         let start = select_unpredictable(item.is_long(), item.pointer().start(), item.words.as_ptr().cast());
         let last = item.pointer().capped_len().saturating_sub(1);
         // SAFETY: passed on to the caller.
-        unsafe {
-            touch(&*start.add(last.min(bytes.start)));
-            touch(&*start.add(last.min(bytes.end - 1)));
-        }
-    }
+        [bytes.start, bytes.end - 1].map(|at| unsafe { &*start.add(last.min(at)) })
+    }));
 }
 
 /// Asks for the first cache lines of the long keys among `items`.

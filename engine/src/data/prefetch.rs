@@ -35,21 +35,26 @@ pub(crate) fn touch<T: Copy>(value: &T) {
 /// Touches the first cache lines of at most [`TOUCHED`] records. The hardware's own prefetcher takes over in the rest.
 #[inline(always)]
 pub(crate) fn touch_starts<'r>(records: impl Iterator<Item = &'r [u8]>) {
+    touch_bytes(records.map(|record| match &record[..record.len().min(3 * LINE)] {
+        start @ ([first, .., last] | [first @ last]) => [first, &start[start.len() / 2], last],
+        [] => [&0; 3],
+    }));
+}
+
+/// Touches `N` bytes of each of at most [`TOUCHED`] items.
+#[inline(always)]
+pub(crate) fn touch_bytes<'b, const N: usize>(items: impl Iterator<Item = [&'b u8; N]>) {
     // The bytes are found first: each instruction in the loop that waits for them lowers the number of misses that overlap.
-    let (mut bytes, mut n) = ([[&0; 3]; TOUCHED], 0);
-    for (bytes, record) in bytes.iter_mut().zip(records) {
-        let start = &record[..record.len().min(3 * LINE)];
-        if let [first, .., last] | [first @ last] = start {
-            *bytes = [first, &start[start.len() / 2], last];
-        }
-        n += 1;
+    let (mut bytes, mut n) = ([[&0; N]; TOUCHED], 0);
+    for (bytes, item) in bytes.iter_mut().zip(items) {
+        (*bytes, n) = (item, n + 1);
     }
     touch_all(&bytes[..n]);
 }
 
 #[inline(never)]
-fn touch_all(bytes: &[[&u8; 3]]) {
-    bytes.iter().for_each(|three| three.iter().copied().for_each(touch));
+fn touch_all<const N: usize>(bytes: &[[&u8; N]]) {
+    bytes.iter().for_each(|some| some.iter().copied().for_each(touch));
 }
 
 /// Tells a loop over a slice which items to touch.
