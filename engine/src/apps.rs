@@ -33,6 +33,6 @@ pub fn all() -> Vec<Entry> {
         Entry::with("reverse-links", ReverseLinks::job).with_example("site/ -o links/"),
         Entry::new::<TermVector>("term-vector").with_example("--terms 5 books/"),
         Entry::with("top", TopWords::job).with_example("--k 20 books/"),
-        Entry::new::<Distinct>("distinct").with_example("visitors.txt -o unique/"),
+        Entry::with("distinct", |flags: Distinct| Ok(flags.job())).with_example("visitors.txt -o unique/"),
     ]
 }

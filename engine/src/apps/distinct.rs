@@ -1,7 +1,7 @@
-//! The app `distinct`: removes duplicate records. Each record is a key with a count, so that equal records fold into
-//! one.
+//! The app `distinct`: removes duplicate records. Each record is a key, so that equal records fold into one.
 
-use crate::app::{App, Chunk, Emit, Output, Shuffle, Values};
+use crate::app::{App, Chunk, Emit, Fixed, Output, Shuffle, Values};
+use crate::job::{AppJob, Job};
 
 /// Keep one of each distinct record
 ///
@@ -12,6 +12,12 @@ pub struct Distinct {
     /// Print how often each record occurs, after the record and a TAB
     #[arg(long, short)]
     pub count: bool,
+}
+
+impl Distinct {
+    pub(super) fn job(self) -> Box<dyn Job> {
+        if self.count { Box::new(AppJob(self)) } else { Box::new(AppJob(Uncounted)) }
+    }
 }
 
 impl App for Distinct {
@@ -41,5 +47,60 @@ impl App for Distinct {
         // Records that end in NUL may hold line feeds, so the count ends in NUL too.
         out.put(&[out.separator().unwrap_or(b'\n')]);
         out.end();
+    }
+}
+
+/// [`Distinct`] without counts, which would take a quarter of the memory of its tables.
+struct Uncounted;
+
+/// Takes no memory, but is written as a count, because a job's tasks may run on releases that count in any case.
+#[derive(Clone, Copy)]
+struct Seen;
+
+impl Fixed for Seen {
+    const SIZE: usize = u64::SIZE;
+
+    fn write(self, out: &mut [u8]) {
+        1u64.write(out);
+    }
+
+    fn read(_: &[u8]) -> Self {
+        Self
+    }
+}
+
+impl App for Uncounted {
+    type Value = Seen;
+    const SHUFFLE: Shuffle = Shuffle::Fold;
+
+    #[inline]
+    fn map<E: Emit<Seen>>(&self, chunk: &Chunk<'_>, out: &mut E) {
+        for record in chunk.records() {
+            out.emit(record, Seen);
+        }
+    }
+
+    #[inline]
+    fn combine(&self, _: &mut Seen, _: Seen) -> bool {
+        true
+    }
+
+    #[inline]
+    fn reduce<V: Values<Seen>>(&self, key: &[u8], _: &mut V, out: &mut Output<'_>) {
+        out.record(key);
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::value::Value;
+
+    #[test]
+    fn tasks_with_and_without_counts_read_each_others_values() {
+        let mut written = Vec::new();
+        Seen::encode(Seen, &mut written);
+        assert_eq!(u64::decode(&written), Some(1));
+        assert!(Seen::decode(&7u64.to_le_bytes()).is_some());
     }
 }

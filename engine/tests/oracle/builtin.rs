@@ -14,7 +14,7 @@ use crate::naive::{Record, hashed_parts, records};
 use crate::world::{Outcome, Run, Shape, World, any_run, cases};
 
 /// The job that a command line with these flags starts.
-fn job(app: &str, flags: &[String]) -> Box<dyn Job> {
+pub fn job(app: &str, flags: &[String]) -> Box<dyn Job> {
     let entry = gristmill_engine::apps::all().into_iter().find(|entry| entry.name() == app).unwrap();
     let args = [app.to_string()].into_iter().chain(flags.iter().cloned());
     entry.job(&entry.command().try_get_matches_from(args).unwrap(), Files::Here).unwrap()

@@ -2,9 +2,9 @@
 
 use std::collections::BTreeMap;
 
-use gristmill_engine::apps::Distinct;
-use gristmill_engine::job::{AppJob, Options, Target};
+use gristmill_engine::job::{Options, Target};
 
+use crate::builtin::job;
 use crate::naive::hashed_parts;
 use crate::world::{Run, Shape, World, parts};
 
@@ -18,14 +18,19 @@ fn drained_keys_are_counted_in_memory_in_the_input_and_in_runs() {
         text.extend([&line, "\n"]);
         *counts.entry(line).or_default() += 1;
     }
-    let record = |(line, count): (String, u64)| (line.clone().into_bytes(), format!("{line}\t{count}\n").into_bytes());
-    let want = hashed_parts(3, counts.into_iter().map(record));
     let world = World::of(&[text]);
-    for (memory, page_cache, spills) in [(1 << 30, 0, false), (1 << 30, 1 << 30, false), (44 << 20, 1 << 30, true)] {
-        let options = Options { page_cache, ..world.options(Shape::parts(3), Run { memory, ..Run::PLAIN }) };
-        let target = Target::Folder { path: world.output(), overwrite: true };
-        let report = world.run_to(&AppJob(Distinct { count: true }), &options, 1, target).unwrap();
-        assert!(parts(&world.output()) == want, "{options:?}");
-        assert_eq!(report.spilled_runs > 0, spills, "{options:?}");
+    // Keys without counts are smaller, and spill only with less memory.
+    for (flags, tight) in [(vec!["--count".to_string()], 44 << 20), (Vec::new(), 34 << 20)] {
+        let ending = |count: &u64| if flags.is_empty() { "\n".to_string() } else { format!("\t{count}\n") };
+        let record =
+            |(line, count): (&String, &u64)| (line.clone().into_bytes(), (line.clone() + &ending(count)).into_bytes());
+        let want = hashed_parts(3, counts.iter().map(record));
+        for (memory, page_cache, spills) in [(1 << 30, 0, false), (1 << 30, 1 << 30, false), (tight, 1 << 30, true)] {
+            let options = Options { page_cache, ..world.options(Shape::parts(3), Run { memory, ..Run::PLAIN }) };
+            let target = Target::Folder { path: world.output(), overwrite: true };
+            let report = world.run_to(&*job("distinct", &flags), &options, 1, target).unwrap();
+            assert!(parts(&world.output()) == want, "{flags:?} {options:?}");
+            assert_eq!(report.spilled_runs > 0, spills, "{flags:?} {options:?}");
+        }
     }
 }
