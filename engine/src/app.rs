@@ -93,6 +93,12 @@ pub trait App: Send + Sync + 'static {
     /// result must not depend on which values were combined before.
     fn reduce<V: Values<Self::Value>>(&self, key: &[u8], values: &mut V, out: &mut Output<'_>);
 
+    /// Whether [`App::reduce`] only passes each value to [`Output::record`], or the key in place of an empty value. With
+    /// [`Shuffle::Sort`] the engine may then copy records of one length without calling it, which is quicker.
+    fn is_identity(&self) -> bool {
+        false
+    }
+
     /// The format of the input's records, unless the user sets one.
     fn format(&self) -> Format {
         Format::Lines

@@ -5,8 +5,8 @@
 //! value lists (`group`), which is `drained` if most keys are new; a sorting job appends them to a `sort_buffer`
 //! instead. `gather` and `scatter` bring equal keys together and sort them. When memory runs short, `external` spills
 //! to `runs` on disk and reduces their merge.
-//! Reducers write to an `output`, `part` assembles parts from these, and `commit` publishes them. `heavy` tracks the
-//! keys with the most values.
+//! Reducers write to an `output`, or `identity` does it for them. `part` assembles parts from these, and `commit`
+//! publishes them. `heavy` tracks the keys with the most values.
 
 pub(crate) mod arena;
 pub(crate) mod buckets;
@@ -27,6 +27,7 @@ pub(crate) mod gather;
 pub(crate) mod group;
 pub mod hash;
 pub mod heavy;
+pub(crate) mod identity;
 pub(crate) mod in_order;
 pub mod input;
 pub(crate) mod input_source;

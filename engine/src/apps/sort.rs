@@ -184,6 +184,10 @@ impl App for SortWhole {
             out.record(record);
         }
     }
+
+    fn is_identity(&self) -> bool {
+        true
+    }
 }
 
 /// Sorts by parts of the record.
@@ -269,6 +273,10 @@ impl App for SortBy {
                 return;
             }
         }
+    }
+
+    fn is_identity(&self) -> bool {
+        !self.unique && !self.header
     }
 }
 

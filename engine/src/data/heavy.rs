@@ -44,9 +44,15 @@ impl Heaviest {
     /// Counts a key that the engine reduced, with its number of values.
     #[inline(always)]
     pub(crate) fn see(&mut self, key: &[u8], values: u64) {
-        if values > self.bar && !self.said {
+        if self.would_keep(values) {
             self.keep(key, values);
         }
+    }
+
+    /// Whether [`Heaviest::see`] has any use for a key with this many values.
+    #[inline(always)]
+    pub(crate) fn would_keep(&self, values: u64) -> bool {
+        values > self.bar && !self.said
     }
 
     /// Counts a key that the app reports itself. `key` is called only if the key is kept. From then on, keys that the

@@ -70,14 +70,20 @@ impl<'o> Output<'o> {
     /// Appends to the current record.
     #[inline(always)]
     pub fn put(&mut self, bytes: &[u8]) {
-        if self.buf.capacity() - self.buf.len() < bytes.len() {
-            self.full(bytes.len());
-        }
+        self.reserve(bytes.len());
         // SAFETY: the buffer has room for `bytes`, and `bytes` cannot overlap its unused end.
         unsafe {
             let at = self.buf.len();
             copy(bytes.as_ptr(), self.buf.as_mut_ptr().add(at), bytes.len());
             self.buf.set_len(at + bytes.len());
+        }
+    }
+
+    /// Makes room for `n` more bytes.
+    #[inline(always)]
+    pub(super) fn reserve(&mut self, n: usize) {
+        if self.buf.capacity() - self.buf.len() < n {
+            self.full(n);
         }
     }
 
@@ -217,7 +223,7 @@ impl<'o> Output<'o> {
 /// # Safety
 /// As for [`std::ptr::copy_nonoverlapping`].
 #[inline(always)]
-unsafe fn copy(from: *const u8, to: *mut u8, n: usize) {
+pub(super) unsafe fn copy(from: *const u8, to: *mut u8, n: usize) {
     // SAFETY: both ends lie within the `n` bytes.
     unsafe {
         match n {

@@ -42,6 +42,14 @@ pub(crate) struct Entry {
     place: u64,
 }
 
+impl Entry {
+    /// The address of the pair's value, or of its key if the value is `()`. Not so for a pair in the arena.
+    #[inline(always)]
+    pub(crate) fn address(&self) -> *const u8 {
+        std::ptr::with_exposed_provenance((self.place >> SHAPE_BITS) as usize)
+    }
+}
+
 impl Prefixed for Entry {
     #[inline(always)]
     fn prefix(&self) -> u64 {
@@ -104,7 +112,7 @@ impl ShapeTable {
     /// As for [`ShapeTable::key`].
     #[inline(always)]
     pub(crate) unsafe fn pair<'a>(&self, entry: &Entry) -> (&'a [u8], &'a [u8]) {
-        let start = std::ptr::with_exposed_provenance::<u8>((entry.place >> SHAPE_BITS) as usize);
+        let start = entry.address();
         // SAFETY: `SortBufferEmitter::emit` made the entry of two slices that the caller keeps alive.
         unsafe {
             match self.0.get((entry.place & COPIED) as usize) {
@@ -114,6 +122,17 @@ impl ShapeTable {
                 ),
                 None => copied(start),
             }
+        }
+    }
+
+    /// The length of the values at the addresses of all entries, or of the keys if the values are empty; `None` unless all
+    /// have one shape.
+    pub(crate) fn common_len(&self, entries: &[Entry]) -> Option<usize> {
+        let number = |entry: &Entry| (entry.place & COPIED) as usize;
+        let first = number(entries.first()?);
+        match *self.0.get(first).filter(|_| entries.iter().all(|entry| number(entry) == first))? {
+            Shape { value_len: 0, key_at, key_len } => (key_at == 0).then_some(key_len),
+            Shape { value_len, .. } => Some(value_len),
         }
     }
 

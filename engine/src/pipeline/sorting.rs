@@ -9,6 +9,7 @@ use super::survey::Survey;
 use crate::app::App;
 use crate::data::emit::Tally;
 use crate::data::external::{reduce_entries, spill_log};
+use crate::data::identity::copy_entries;
 use crate::data::output::lock;
 use crate::data::ranges::Ranges;
 use crate::data::reduce::{CombineOnly, Reducer};
@@ -67,7 +68,7 @@ impl<A: App> Pipeline<'_, A> {
         };
         let tasks: Vec<(usize, Task<'t>)> = tasks.into_iter().map(number).collect();
         self.shared.begin_reduce(outputs, &pieces, tasks.len())?;
-        let best = Mutex::default();
+        let (best, is_identity) = (Mutex::default(), self.app.is_identity() && self.shared.top.is_none());
         self.shared.each_task(&counts, outputs, &|i, sorter: &mut Sorter<Entry>| {
             let (first, task) = &tasks[i];
             // SAFETY: sort buffers and input are alive.
@@ -80,6 +81,8 @@ impl<A: App> Pipeline<'_, A> {
                 // Pieces of earlier tasks can precede this task's piece only in its first part.
                 let piece = if part == *task.parts.start() { *first } else { 0 };
                 self.shared.piece((part, piece), outputs, &best, &mut |out| match self.combines_only {
+                    // SAFETY: as above.
+                    false if is_identity && unsafe { copy_entries(now, known, out) } => {}
                     false => reduce_entries(Reducer(self.app), now, known, out),
                     true => reduce_entries(CombineOnly(self.app), now, known, out),
                 })?;

@@ -8,6 +8,7 @@ use gristmill_engine::data::heavy::{HeavyKey, OF_A_JOB, OF_A_PART};
 use gristmill_engine::job::AppJob;
 
 use crate::apps::*;
+use crate::builtin::job;
 use crate::naive::{grouped, part_of, records};
 use crate::tasks;
 use crate::world::{Run, Shape, World};
@@ -71,6 +72,15 @@ fn grouping_jobs_report_their_heaviest_keys() {
 fn sorting_jobs_report_their_heaviest_keys() {
     check::<SortedPlaces>(Keys::Within, 1, &RUNS);
     check::<SortedTails>(Keys::Made, 1, &RUNS);
+}
+
+#[test]
+fn a_sort_that_copies_its_records_reports_its_heaviest_keys() {
+    // Large enough to be mapped, so that its records stay where they are.
+    let world = World::of(&[["aa\n".repeat(30_000), "bb\n".repeat(70_000)].concat()]);
+    let report = world.run_job(&*job("sort", &[]), Shape::parts(1), Run::PLAIN).unwrap().report;
+    let heaviest: Vec<_> = report.heaviest.iter().map(|heavy| (&heavy.key[..], heavy.values)).collect();
+    assert_eq!(heaviest, [(&b"bb"[..], 70_000), (b"aa", 30_000)]);
 }
 
 #[test]
