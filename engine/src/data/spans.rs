@@ -55,9 +55,10 @@ impl Spans {
         Some(Claim { unit, fresh })
     }
 
-    /// The share of all units that has been claimed, 0 to 1.
+    /// The share of the input that is mapped, roughly: 0 to 1. The last claimed unit counts as a quarter, because it may
+    /// be a whole stream.
     pub(crate) fn done(&self) -> f64 {
-        self.claimed.load(Ordering::Relaxed) as f64 / self.units.max(1) as f64
+        (self.claimed.load(Ordering::Relaxed) as f64 - 0.75).max(0.0) / self.units.max(1) as f64
     }
 }
 
