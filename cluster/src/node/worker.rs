@@ -200,7 +200,7 @@ impl<E: Env> Worker<E> {
         self.inner.has_report.raise();
     }
 
-    /// Number of running tasks, and their maximum.
+    /// Number of slots in use, and of all.
     pub fn load(&self) -> (u32, u32) {
         (self.inner.attempts().busy(), self.inner.options.slots)
     }

@@ -40,6 +40,9 @@ use gristmill_engine::task::{MapOutput, MapTask, Object, PartOutput, Range, Redu
 /// How long a reducer runs before it reports that it has fetched all segments. A quicker one reports only its end,
 /// which saves a poll and a log entry.
 const FETCHED_DELAY: Duration = Duration::from_millis(25);
+/// Sizes of parts, in bytes, that are stored while their slot runs the next task. A smaller one is not worth another
+/// poll, and a larger one takes processor time and memory.
+const OVERLAPPED_PARTS: std::ops::Range<u64> = 256 << 10..16 << 20;
 
 /// The plan of a job, which all its attempts on this worker share.
 pub(super) struct Plan {
@@ -415,6 +418,10 @@ impl<E: Env> Inner<E> {
         });
         let (made, extras) = self.reporting_fetched(made).await.ok_or_else(panicked)?.map_err(of_engine)?;
         self.log_spilled(controls, made.spilled_runs);
+        if OVERLAPPED_PARTS.contains(&made.bytes) {
+            controls.only_waits.store(true, Relaxed);
+            self.has_report.raise();
+        }
         // Publishing finds these files by their prefix. Every attempt writes the same files.
         for (extra, bytes) in extras {
             let name = format!("{}{extra}", commit::extras(assignment.cluster, task.job));

@@ -11,6 +11,7 @@ use std::sync::{Arc, Mutex, PoisonError};
 use gristmill_proto::internal::v1 as proto;
 
 use super::tasklog::TaskLog;
+use crate::control::limits::SLOTS;
 
 /// Id of an attempt, as a pair that can be sorted: the leader's term and a counter.
 pub(crate) type Id = (u64, u64);
@@ -35,6 +36,8 @@ pub(crate) struct Controls {
     pub(crate) progress: Arc<AtomicU32>,
     /// All segments have been fetched.
     pub(crate) fetched: Arc<AtomicBool>,
+    /// All that is left is to wait for the store, so the slot can take the next task.
+    pub(crate) only_waits: Arc<AtomicBool>,
     /// Counters of the user code so far.
     pub(crate) counters: Arc<Mutex<Vec<proto::Counter>>>,
     pub(crate) log: TaskLog,
@@ -110,9 +113,12 @@ impl AttemptTable {
         self.incarnation
     }
 
-    /// Number of running attempts.
+    /// Number of slots in use. Beside these attempts, as many as there are slots may wait for the store, as far as a poll
+    /// has room for them.
     pub(crate) fn busy(&self) -> u32 {
-        u32::try_from(self.running.len()).unwrap_or(u32::MAX)
+        let waiting = self.running.values().filter(|attempt| attempt.controls.only_waits.load(Relaxed)).count();
+        let beside = waiting.min(self.slots.min(SLOTS.saturating_sub(self.slots)) as usize);
+        u32::try_from(self.running.len() - beside).unwrap_or(u32::MAX)
     }
 
     /// Creates the next poll.
@@ -131,7 +137,7 @@ impl AttemptTable {
         proto::Poll {
             incarnation: self.incarnation,
             sequence: self.sequence,
-            free_slots: self.slots.saturating_sub(self.running.len() as u32),
+            free_slots: self.slots.saturating_sub(self.busy()),
             running,
             reports: self.reports.values().take(MAX_REPORTS).cloned().collect(),
             missing: self
@@ -338,6 +344,20 @@ mod tests {
             poll_and_apply(&mut table, proto::PollAnswer { discard: settled.clone(), settled, ..Default::default() });
         assert_eq!(orders.discard, [task]);
         assert!(table.poll().reports.is_empty());
+    }
+
+    #[test]
+    fn each_slot_can_leave_one_attempt_that_only_waits() {
+        for (slots, free) in [(2, [2, 2, 1, 0]), (SLOTS - 1, [SLOTS - 1, SLOTS - 2, SLOTS - 3, SLOTS - 4])] {
+            let mut table = AttemptTable::new(5, slots);
+            let free_after = |counter| {
+                let assignments = vec![assigned(task(proto::Stage::Reduce, counter))];
+                let orders = poll_and_apply(&mut table, proto::PollAnswer { assignments, ..Default::default() });
+                orders.begin[0].1.only_waits.store(true, Relaxed);
+                table.poll().free_slots
+            };
+            assert_eq!([1, 2, 3, 4].map(free_after), free);
+        }
     }
 
     #[test]
