@@ -122,6 +122,12 @@ pub trait Emit<V: Value> {
     /// Emits a pair. The key may have up to 1 GiB and any lifetime: the engine copies the bytes that it must keep.
     fn emit(&mut self, key: &[u8], value: V::Ref<'_>);
 
+    /// Emits each of [`Chunk::words`] with the same value. Quicker than a call of [`Emit::emit`] for each.
+    #[inline(always)]
+    fn emit_words(&mut self, chunk: &Chunk<'_>, value: V::Ref<'_>) {
+        chunk.words(|word| self.emit(word, value));
+    }
+
     /// Adds to a counter of the job, which is reported at its end.
     fn count(&mut self, counter: &'static str, n: u64);
 

@@ -26,8 +26,7 @@ impl App for Index {
 
     #[inline]
     fn map<E: Emit<u32>>(&self, chunk: &Chunk<'_>, out: &mut E) {
-        let document = chunk.input();
-        self.words.each(chunk, |word| out.emit(word, document));
+        self.words.emit(chunk, chunk.input(), out);
     }
 
     #[inline]

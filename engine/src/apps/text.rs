@@ -3,7 +3,7 @@
 
 use unicode_segmentation::UnicodeSegmentation;
 
-use crate::app::{ByteSet, Chunk};
+use crate::app::{ByteSet, Chunk, Emit, Fixed};
 
 /// What counts as a word.
 #[derive(Clone, Debug, Default, clap::Args)]
@@ -18,6 +18,15 @@ pub struct Words {
 }
 
 impl Words {
+    /// Emits each word of a chunk with the same value.
+    #[inline(always)]
+    pub fn emit<V: Fixed>(&self, chunk: &Chunk<'_>, value: V, out: &mut impl Emit<V>) {
+        match (self.unicode, self.ignore_case) {
+            (false, false) => out.emit_words(chunk, value),
+            _ => self.each(chunk, |word| out.emit(word, value)),
+        }
+    }
+
     /// Calls `f` with each word of a chunk.
     #[inline(always)]
     pub fn each(&self, chunk: &Chunk<'_>, mut f: impl FnMut(&[u8])) {

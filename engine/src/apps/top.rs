@@ -39,7 +39,7 @@ impl App for TopWords {
         if self.records {
             chunk.records().for_each(|record| out.emit(record, 1));
         } else {
-            self.words.each(chunk, |word| out.emit(word, 1));
+            self.words.emit(chunk, 1, out);
         }
     }
 

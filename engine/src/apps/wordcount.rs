@@ -21,7 +21,7 @@ impl App for WordCount {
 
     #[inline]
     fn map<E: Emit<u64>>(&self, chunk: &Chunk<'_>, out: &mut E) {
-        self.words.each(chunk, |word| out.emit(word, 1));
+        self.words.emit(chunk, 1, out);
     }
 
     #[inline]

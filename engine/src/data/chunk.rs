@@ -140,8 +140,25 @@ impl<'c> Chunk<'c> {
     /// Calls `f` with each maximal run of ASCII letters and digits within a record.
     #[inline(always)]
     pub fn words(&self, f: impl FnMut(&'c [u8])) {
-        let crosses = matches!(self.format, Format::Fixed(_) | Format::Delimited(_) | Format::Marked(_));
-        self.runs(Class::Words, !crosses, f);
+        self.runs(Class::Words, self.separates_words(), f);
+    }
+
+    /// Passes on the first words, many at a time. Returns the bytes that are left for [`Chunk::words_of_each_record`].
+    #[inline(always)]
+    pub(crate) fn word_batches(&self, f: impl FnMut(words::Batch<'c, '_>)) -> &'c [u8] {
+        if self.separates_words() { words::batches(self.isa, Class::Words, self.bytes, f) } else { self.bytes }
+    }
+
+    pub(crate) fn words_of_each_record(&self, left: &'c [u8], f: &mut dyn FnMut(&'c [u8])) {
+        if !left.is_empty() {
+            self.runs_of_each_record(left, Class::Words, f);
+        }
+    }
+
+    /// Whether no word can cross from one record into the next.
+    #[inline(always)]
+    fn separates_words(&self) -> bool {
+        !matches!(self.format, Format::Fixed(_) | Format::Delimited(_) | Format::Marked(_))
     }
 
     /// Calls `f` with each maximal run of bytes of `set` within a record.

@@ -5,6 +5,9 @@
 //! the tokenizer and the app's own loop together. The emitter's buffers live in the [`Mapper`], which outlives the
 //! chunks of a span.
 
+mod load;
+mod words;
+
 use std::fmt::Display;
 use std::mem::MaybeUninit;
 
@@ -297,11 +300,11 @@ impl<A: App, M: Slots<Value = Stored<A>>, const ISA: u8> Emitter<'_, '_, '_, A, 
         #[cfg(target_arch = "x86_64")]
         if ISA == AVX512 {
             // SAFETY: this emitter runs inside a function that enables the CPU features.
-            return unsafe { load_masked(key) };
+            return unsafe { load::load_masked(key) };
         }
         if (key.as_ptr() as usize).wrapping_sub(self.loads_from) < self.loads {
             // SAFETY: all sixteen bytes are within the chunk.
-            return unsafe { load_within(key) };
+            return unsafe { load::load_within(key) };
         }
         pack(key)
     }
@@ -521,6 +524,18 @@ impl<A: App, M: Slots<Value = Stored<A>>, const ISA: u8> Emit<A::Value> for Emit
         }
     }
 
+    #[inline(always)]
+    fn emit_words(&mut self, chunk: &Chunk<'_>, value: <A::Value as Value>::Ref<'_>) {
+        if const { A::PARTITIONS || A::Value::REFERS } {
+            return chunk.words(|word| self.emit(word, value));
+        }
+        let left = chunk.word_batches(
+            #[inline(always)]
+            |batch| self.emit_batch(batch, value),
+        );
+        chunk.words_of_each_record(left, &mut |word| self.emit(word, value));
+    }
+
     fn count(&mut self, counter: &'static str, n: u64) {
         self.mapper.tally.count(counter, n);
     }
@@ -530,56 +545,10 @@ impl<A: App, M: Slots<Value = Stored<A>>, const ISA: u8> Emit<A::Value> for Emit
     }
 }
 
-/// # Safety
-/// Sixteen bytes must be readable at the key's start.
-#[inline(always)]
-unsafe fn load_within(key: &[u8]) -> [u64; 2] {
-    /// For each length, the bits of the two words that belong to a key.
-    const MASKS: [[u64; INLINE + 1]; 2] = {
-        let (mut masks, mut len) = ([[0; INLINE + 1]; 2], 1);
-        while len <= INLINE {
-            let mask = u128::MAX >> (8 * (INLINE - len));
-            (masks[0][len], masks[1][len]) = (mask as u64, (mask >> 64) as u64);
-            len += 1;
-        }
-        masks
-    };
-    // SAFETY: passed on to the caller.
-    let words = unsafe { key.as_ptr().cast::<[u64; 2]>().read_unaligned() };
-    [u64::from_le(words[0]) & MASKS[0][key.len()], u64::from_le(words[1]) & MASKS[1][key.len()]]
-}
-
-#[cfg(target_arch = "x86_64")]
-#[inline]
-#[target_feature(enable = "avx512f,avx512bw,avx512vl,bmi2")]
-fn load_masked(key: &[u8]) -> [u64; 2] {
-    use std::arch::x86_64::*;
-    let mask = _bzhi_u32(0xffff, key.len() as u32) as u16;
-    // SAFETY: a masked load touches only the key's own bytes; both types are 16 plain bytes.
-    unsafe { std::mem::transmute::<__m128i, [u64; 2]>(_mm_maskz_loadu_epi8(mask, key.as_ptr().cast())) }
-}
-
 #[cfg(test)]
 mod tests {
     use super::super::table::same;
     use super::*;
-
-    #[test]
-    #[cfg(target_arch = "x86_64")]
-    fn all_ways_to_load_a_key_agree() {
-        let bytes: Vec<u8> = (1..=48).collect();
-        for at in 0..16 {
-            for n in 0..=16 {
-                let key = &bytes[at..at + n];
-                // SAFETY: 32 more bytes follow.
-                assert_eq!(unsafe { load_within(key) }, pack(key));
-                if Isa::available().contains(&Isa::Avx512) {
-                    // SAFETY: just checked.
-                    assert_eq!(unsafe { load_masked(key) }, pack(key));
-                }
-            }
-        }
-    }
 
     #[test]
     fn same_compares_the_whole_key() {

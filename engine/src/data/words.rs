@@ -93,15 +93,59 @@ pub(crate) enum Class<'s> {
 /// Kept small, because it is compiled again for each app and instruction set. [`Edges::find`] is compiled once.
 #[inline(always)]
 pub(crate) fn runs<'c>(isa: Isa, class: Class<'_>, bytes: &'c [u8], mut f: impl FnMut(&'c [u8])) -> &'c [u8] {
+    batches(
+        isa,
+        class,
+        bytes,
+        #[inline(always)]
+        |batch| {
+            for run in batch.iter() {
+                f(run);
+            }
+        },
+    )
+}
+
+/// Like [`runs`], but passes on many at a time.
+#[inline(always)]
+pub(crate) fn batches<'c>(isa: Isa, class: Class<'_>, bytes: &'c [u8], mut f: impl FnMut(Batch<'c, '_>)) -> &'c [u8] {
     let mut edges = Edges::new();
     while edges.find(isa, class, bytes) {
-        let rest = &bytes[edges.base..];
-        for [from, to] in edges.runs() {
-            // SAFETY: edges ascend and stay within `bytes`.
-            f(unsafe { rest.get_unchecked(*from as usize..*to as usize) });
-        }
+        f(Batch { bytes: &bytes[edges.base..], runs: edges.runs() });
     }
     bytes.get(edges.base..).unwrap_or_default()
+}
+
+/// Consecutive runs.
+#[derive(Clone, Copy)]
+pub(crate) struct Batch<'c, 'e> {
+    bytes: &'c [u8],
+    /// The start and the end of each.
+    runs: &'e [[u32; 2]],
+}
+
+impl<'c> Batch<'c, '_> {
+    #[inline(always)]
+    pub(crate) fn len(self) -> usize {
+        self.runs.len()
+    }
+
+    #[inline(always)]
+    pub(crate) fn iter(self) -> impl Iterator<Item = &'c [u8]> {
+        // SAFETY: edges ascend and stay within `bytes`.
+        self.runs.iter().map(move |[from, to]| unsafe { self.bytes.get_unchecked(*from as usize..*to as usize) })
+    }
+
+    /// Without the first `n` runs.
+    #[inline(always)]
+    pub(crate) fn skip(self, n: usize) -> Self {
+        Self { runs: &self.runs[n..], ..self }
+    }
+
+    /// Number of runs, from the first on, that begin at least `n` bytes before the end of the searched bytes.
+    pub(crate) fn with_room(self, n: usize) -> usize {
+        self.runs.iter().rposition(|[from, _]| *from as usize + n <= self.bytes.len()).map_or(0, |last| last + 1)
+    }
 }
 
 /// Calls `f` with each maximal run of bytes of `class`, of any length. Slow: tests one byte at a time.
