@@ -1,5 +1,5 @@
-//! Lookup tables for the Huffman codes of deflate (RFC 1951, sections 3.2.2 and 3.2.5). `inflate` decodes with them
-//! what is no `phrase`.
+//! Lookup tables for the Huffman codes of deflate (RFC 1951, sections 3.2.2 and 3.2.5). `inflate` uses them
+//! for the codes that the table of `phrase` lacks.
 //!
 //! The next bits of the input are an index into a table. Its entry says what the symbol stands for and how many bits it
 //! takes, its extra bits included. The rare codes that are longer than the index take a second lookup.
