@@ -43,7 +43,7 @@ impl<W: Sink> Sink for Encoder<W> {
 }
 
 /// Pool of buffers for reuse: the page faults of a fresh buffer of a megabyte cost as much as filling it. A thread gets
-/// back the buffer that it used last, because writing to one in the cache of another core can take even longer.
+/// back the buffer that it used last, which may still be in its core's cache.
 #[derive(Default)]
 pub(crate) struct Spare(Mutex<Vec<(ThreadId, Vec<u8>)>>);
 

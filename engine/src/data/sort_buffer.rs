@@ -125,8 +125,8 @@ impl ShapeTable {
         }
     }
 
-    /// The length of the values at the addresses of all entries, or of the keys if the values are empty; `None` unless all
-    /// have one shape.
+    /// The length of every entry's record, if all entries have one shape. The record begins at [`Entry::address`]: it is
+    /// the value, or the key if the value is empty.
     pub(crate) fn common_len(&self, entries: &[Entry]) -> Option<usize> {
         let number = |entry: &Entry| (entry.place & COPIED) as usize;
         let first = number(entries.first()?);

@@ -3,7 +3,7 @@
 
 use super::huffman::{Code, Entry};
 
-/// Number of bits in an index.
+/// Number of input bits that select an entry of the table.
 const BITS: usize = 12;
 /// Longest match of a phrase, in bytes.
 const LONGEST_MATCH: usize = 31;
@@ -15,8 +15,8 @@ const LONGEST_MATCH: usize = 31;
 pub(super) struct Phrase(u32);
 
 impl Phrase {
-    /// Stands for what must be decoded code by code: long codes, long matches, the end of a block, and faults.
-    /// It looks like a match that overlaps its source, which must be decoded that way too.
+    /// The entry for input that is no phrase: a long code, a long match, the end of a block, or a fault. It has length 1
+    /// and distance 0, so the check for matches that overlap their source also sends it to the slow path.
     const RARE: Self = Self(1 << 10);
     const LITERALS: u32 = 1 << 15;
 
@@ -60,7 +60,7 @@ impl Phrase {
     }
 }
 
-/// The phrases of a block.
+/// The table for one block of deflate: the phrase that each pattern of [`BITS`] input bits begins with.
 pub(super) struct Phrases([Phrase; 1 << BITS]);
 
 impl Phrases {
