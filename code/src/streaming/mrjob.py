@@ -11,6 +11,7 @@ mrjob 0.7 no longer has `--steps`, so this calls the methods with which `MRJob` 
 
 from __future__ import annotations
 
+import gc
 import json
 import os
 import runpy
@@ -20,7 +21,7 @@ import subprocess
 import sys
 from collections import defaultdict
 from itertools import chain, islice
-from typing import Any, Iterator, Tuple
+from typing import Any, Callable, Iterable, Iterator, Tuple
 
 Pair = Tuple[Any, Any]
 
@@ -122,6 +123,10 @@ def run_task(job: Any, combines: bool) -> None:
     number = job.options.step_num
     part = next(part for part in PARTS if getattr(job.options, f"run_{part}"))
     step = job._steps_desc()[number]
+    speed_up_json()
+    # Tasks make many small objects without cycles, so collect garbage rarely.
+    gc.freeze()
+    gc.set_threshold(100_000, 20, 100)
     if "pre_filter" in step[part]:
         # Its exit code does not count, as in a pipeline of the shell.
         filtered = subprocess.Popen(step[part]["pre_filter"], shell=True, stdout=subprocess.PIPE).stdout
@@ -133,6 +138,29 @@ def run_task(job: Any, combines: bool) -> None:
         Combiner(job, number).run()
     else:
         getattr(job, f"run_{part}")(number)
+
+
+def speed_up_json() -> None:
+    """Lets the default protocol call the C functions of `json` directly. For short values, their wrappers take most of the time."""
+    from mrjob.protocol import StandardJSONProtocol as Protocol
+
+    loads, dumps = Protocol._loads, Protocol._dumps
+    scan, quoted = json.JSONDecoder().scan_once, json.encoder.encode_basestring_ascii  # type: ignore[attr-defined]
+
+    def quick_loads(protocol: Any, data: bytes) -> Any:
+        text = data.decode()
+        try:
+            value, end = scan(text, 0)
+        except StopIteration:
+            end = -1
+        return value if end == len(text) else loads(protocol, data)
+
+    def quick_dumps(protocol: Any, value: Any) -> Any:
+        if type(value) is str:
+            return quoted(value).encode()
+        return b"%d" % value if type(value) is int else dumps(protocol, value)
+
+    Protocol._loads, Protocol._dumps = quick_loads, quick_dumps
 
 
 def saved_input() -> list[str]:
@@ -160,7 +188,7 @@ class Combiner:
 
     def run(self) -> None:
         read, encode = self.mapper.pick_protocols(self.number, "mapper")
-        pairs = self.mapper.map_pairs((read(line.rstrip(b"\r\n")) for line in self.mapper.stdin), step_num=self.number)
+        pairs: Iterator[Pair] = chain.from_iterable(self.mapped(read))
         protocol = type(getattr(encode, "__self__", None))
         if protocol.__module__ == "mrjob.protocol" and protocol.__name__ in EXACT and not self.mapper.sort_values():
             pairs = self.combine_plain(pairs)
@@ -174,6 +202,21 @@ class Combiner:
                 self.combine_lines(lines)
                 size = 0
         self.combine_lines(lines)
+
+    def mapped(self, read: Callable[[bytes], Pair]) -> Iterator[Iterable[Pair]]:
+        """The results of the mapper's calls. `MRJob.map_pairs` would pass each pair through a generator of its own."""
+        from mrjob.job import MRJob
+
+        step, lines = self.mapper.steps()[self.number], self.mapper.stdin
+        if step["mapper_raw"] or type(self.mapper).map_pairs is not MRJob.map_pairs:
+            yield self.mapper.map_pairs((read(line.rstrip(b"\r\n")) for line in lines), step_num=self.number)
+            return
+        first, mapper, last = (step[name] for name in ("mapper_init", "mapper", "mapper_final"))
+        yield first and first() or ()
+        for line in lines:
+            key, value = read(line.rstrip(b"\r\n"))
+            yield mapper(key, value) or ()
+        yield last and last() or ()
 
     def combine_plain(self, pairs: Iterator[Pair]) -> Iterator[Pair]:
         """Combines pairs of a string and a number. Returns the rest, from the first other pair on."""
