@@ -6,6 +6,7 @@
 
 use std::collections::BTreeMap;
 
+use gristmill_engine::data::commit::part_name;
 use gristmill_proto::v1::Compression;
 
 use super::ids::{AttemptId, Digest, job_name, job_of_name};
@@ -59,6 +60,11 @@ pub fn plan(cluster: u64, job: u64, plan: &Digest) -> String {
 /// Folder of the datasets of a job with steps, after it has begun anew `restarts` times.
 pub fn datasets(cluster: u64, job: u64, restarts: u32) -> String {
     format!("{}datasets/{restarts}", scratch(cluster, job))
+}
+
+/// Name under which a pass of the job `parent` publishes a part, if its `output` is a dataset.
+pub fn dataset_part(cluster: u64, parent: u64, output: &str, part: u32) -> Option<String> {
+    output.starts_with(&scratch(cluster, parent)).then(|| format!("{output}/{}", part_name(part as usize, None)))
 }
 
 /// Name of the key boundaries that a survey found.

@@ -4,6 +4,7 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use gristmill_cluster::control::apply::Ended;
+use gristmill_cluster::control::ids::Stage;
 use gristmill_cluster::control::job::{Job, JobState};
 use gristmill_cluster::control::master::Proposed;
 use gristmill_cluster::control::passes::Steps;
@@ -192,5 +193,27 @@ fn mistakes_of_a_spec_are_named() {
     ] {
         let e = Steps::of(&spec).err().unwrap();
         assert!(e.contains(message), "{e}");
+    }
+}
+
+#[test]
+fn a_map_runs_on_the_worker_that_wrote_its_part() {
+    for (parts, writes) in [("parts=4", Stage::Reduce), ("parts=0", Stage::Map)] {
+        let (mut world, mut spec) = (World::new(4, 1), with_steps("out"));
+        spec.app.get_or_insert_default().arguments = vec!["maps=4".into(), parts.into()];
+        let job = world.accepted("ann", "k", spec);
+        // For each pass, the worker of each task.
+        let mut passes = BTreeMap::<u64, BTreeMap<_, _>>::new();
+        while world.state().job(job).is_some() {
+            world.calm_round();
+            for (_, task, worker, _) in world.master.running() {
+                passes.entry(task.job).or_default().insert((task.stage, task.partition), worker);
+            }
+        }
+        assert_eq!(passes.len(), PASSES.len());
+        for (before, pass) in passes.values().zip(passes.values().skip(1)) {
+            let is_local = |map: u32| pass[&(Stage::Map, map)] == before[&(writes, 3 - map)];
+            assert!((0..4).all(is_local), "{parts}: {passes:?}");
+        }
     }
 }

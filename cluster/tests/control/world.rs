@@ -409,8 +409,12 @@ pub fn plan(job: u64, spec: &JobSpec) -> Plan {
     let flags = &spec.app.as_ref().unwrap().arguments;
     let number = |name: &str| flags.iter().find_map(|flag| flag.strip_prefix(name)?.parse::<u32>().ok());
     let maps = if spec.phase() == gristmill_proto::v1::Phase::Reduce { 0 } else { number("maps=").unwrap_or(2) };
-    let input =
-        |map| vec![wire::InputRange { name: format!("in/{}", map / 2), end: 10, size: 10, ..Default::default() }];
+    // The maps of a pass read the parts of its dataset from the last to the first.
+    let name = |map| match spec.inputs.first().filter(|input| input.contains("/datasets/")) {
+        Some(dataset) => format!("{dataset}part-{:05}", maps - 1 - map),
+        None => format!("in/{}", map / 2),
+    };
+    let input = |map| vec![wire::InputRange { name: name(map), end: 10, size: 10, ..Default::default() }];
     Plan {
         digest: hash(&[&[job, 99]], &[]),
         maps: (0..maps).map(input).collect(),

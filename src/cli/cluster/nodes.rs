@@ -142,7 +142,7 @@ fn working(command: Command) -> Command {
                 .value_name("SIZE")
                 .value_parser(value_parser!(Size))
                 .default_value("32GiB")
-                .help("Disk space to cache inputs from a bucket, besides those that running tasks read"),
+                .help("Disk space to cache inputs and results of steps from a bucket, besides those that running tasks read"),
         )
         .arg(
             Arg::new("name")

@@ -14,6 +14,8 @@ use crate::control::workers::has_all;
 
 /// Number of recently fetched input objects that are remembered for each worker.
 const MAX_CACHED_OBJECTS: usize = 8;
+/// Number of recently written or read parts of its own that are remembered for each worker.
+const MAX_OWN_PARTS: usize = 256;
 /// Number of failures, without a success in between, after which a worker is set aside. This is the larger of two
 /// counts: tasks that failed because of the worker, and jobs with any failed task. The second one counts jobs instead
 /// of tasks, because the tasks of a broken app fail on every worker.
@@ -73,6 +75,8 @@ pub(super) struct Worker {
     pub(super) lists_read: BTreeMap<u64, wire::SegmentsKnown>,
     /// Digests (`ids::tag`) of the input objects that the worker has cached, last fetched first.
     pub(super) cached_objects: VecDeque<u64>,
+    /// Digests of the parts of datasets that the worker has written, last used first.
+    pub(super) own_parts: VecDeque<u64>,
     pub(super) draining: bool,
     /// Jobs whose tasks the worker ran when it first asked to drain.
     pub(super) jobs_before_drain: BTreeSet<u64>,
@@ -123,6 +127,13 @@ impl Worker {
     }
 }
 
+/// Moves a tag to the front of a list that has at most `limit` tags.
+fn remember(tags: &mut VecDeque<u64>, tag: u64, limit: usize) {
+    tags.retain(|other| *other != tag);
+    tags.push_front(tag);
+    tags.truncate(limit);
+}
+
 impl Fleet {
     pub(super) fn get(&self, incarnation: u64) -> Option<&Worker> {
         self.workers.get(&incarnation)
@@ -171,6 +182,7 @@ impl Fleet {
             answer: wire::PollAnswer::default(),
             lists_read: BTreeMap::new(),
             cached_objects: VecDeque::new(),
+            own_parts: VecDeque::new(),
             draining: record.draining,
             jobs_before_drain: BTreeSet::new(),
             retiring: false,
@@ -221,16 +233,23 @@ impl Fleet {
         Some(changed)
     }
 
-    /// Adds an assignment to a worker's next answer. `object` is the digest (`ids::tag`) of the input that the worker
-    /// will fetch for it, if any.
-    pub(super) fn assign(&mut self, id: u64, assignment: wire::Assignment, object: Option<u64>, now: Duration) {
+    /// Adds an assignment to a worker's next answer. `reads` and `writes` are the digests (`ids::tag`) of the task's input,
+    /// and of the part of a dataset that it makes.
+    pub(super) fn assign(
+        &mut self,
+        id: u64,
+        assignment: wire::Assignment,
+        (reads, writes): (Option<u64>, Option<u64>),
+        now: Duration,
+    ) {
         self.update(id, now, |worker| {
             worker.free = worker.free.saturating_sub(1);
-            if let Some(object) = object {
-                worker.cached_objects.retain(|cached| *cached != object);
-                worker.cached_objects.push_front(object);
-                worker.cached_objects.truncate(MAX_CACHED_OBJECTS);
+            match reads {
+                Some(part) if worker.own_parts.contains(&part) => remember(&mut worker.own_parts, part, MAX_OWN_PARTS),
+                Some(object) => remember(&mut worker.cached_objects, object, MAX_CACHED_OBJECTS),
+                None => {}
             }
+            writes.into_iter().for_each(|part| remember(&mut worker.own_parts, part, MAX_OWN_PARTS));
             worker.answer.assignments.push(assignment);
         });
         self.answer_now(id);

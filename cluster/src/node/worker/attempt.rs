@@ -24,7 +24,7 @@ use crate::node::env::Env;
 use crate::node::objects::{self, Inputs};
 use crate::node::point::Point;
 use crate::node::{NOTE, clock, index, side_files, spec, spool};
-use crate::store;
+use crate::store::{self, Name, Store as _};
 use gristmill_engine::data::compress;
 use gristmill_engine::data::heavy::HeavyKey;
 use gristmill_engine::data::output::lock;
@@ -328,7 +328,7 @@ impl<E: Env> Inner<E> {
             MapResult::Segments(made) => made,
             MapResult::Part(made) => {
                 objects::all_unchanged(&self.env, &planned).await.map_err(of_store)?;
-                return self.put_part(assignment.cluster, task, paths::segments(&attempt), made).await;
+                return self.put_part(assignment, task, paths::segments(&attempt), made).await;
             }
         };
         self.log_spilled(controls, made.spilled_runs);
@@ -427,7 +427,7 @@ impl<E: Env> Inner<E> {
             let name = format!("{}{extra}", commit::extras(assignment.cluster, task.job));
             objects::put(&self.env, &name, Arc::new(bytes)).await.map_err(of_store)?;
         }
-        let done = self.put_part(assignment.cluster, task, file, made).await?;
+        let done = self.put_part(assignment, task, file, made).await?;
         Ok(wire::Done { fetched_after_ms, ..done })
     }
 
@@ -446,17 +446,28 @@ impl<E: Env> Inner<E> {
         side_files::upload(&self.env, &folder, files).await.map_err(of_store)
     }
 
-    /// Uploads a finished part, and the side files of its task.
+    /// The name of a part, if it belongs to a dataset that the next step cannot read in place.
+    fn fetched_later(&self, assignment: &wire::Assignment, part: u32) -> Option<String> {
+        let spec = JobSpec::decode(assignment.spec.clone()).ok()?;
+        let name = commit::dataset_part(assignment.cluster, assignment.parent, &spec.output, part)?;
+        self.env.store().local_path(&Name::new(name.as_str()).ok()?).is_none().then_some(name)
+    }
+
+    /// Uploads a finished part, and the side files of its task. A part of a dataset is also kept for the next step.
     async fn put_part(
         &self,
-        cluster: u64,
+        assignment: &wire::Assignment,
         task: &wire::Task,
         file: String,
         made: PartOutput,
     ) -> Result<wire::Done, wire::Failure> {
+        let cluster = assignment.cluster;
         let name = commit::part(cluster, task.job, task.partition, task.attempt.unwrap_or_default().into());
         let bytes = spool::map(&self.env, file).await.map_err(of_scratch)?;
-        objects::put(&self.env, &name, bytes).await.map_err(of_store)?;
+        objects::put(&self.env, &name, bytes.clone()).await.map_err(of_store)?;
+        if let Some(name) = self.fetched_later(assignment, task.partition) {
+            self.inputs.keep(&self.env, name, bytes).await;
+        }
         self.put_side_files(cluster, task, &made.side_files).await?;
         self.env.reached(Point::Uploaded);
         let parts = || made.side_files.iter().filter_map(|side| side.part).chain([made.summary]);

@@ -13,6 +13,7 @@ use prost::Message as _;
 
 use super::map_outputs::MapOutputs;
 use super::map_queue::MapQueue;
+use crate::control::commit;
 use crate::control::ids::{AttemptId, Digest, Stage, TaskId, job_name, tag};
 use crate::control::job::Job;
 use crate::control::master::fleet::Worker;
@@ -129,10 +130,8 @@ impl ActiveJob {
         };
         let plan = plan.filter(|plan| plan.digest == *agreed.plan && plan.maps.len() == self.record.maps.len());
         let Some(plan) = plan.or_else(|| (agreed.maps == 0).then(empty)) else { return false };
-        let first_input = |inputs: &Vec<wire::InputRange>| {
-            let input = inputs.first();
-            input.map_or(0, |input| tag(&[input.name.as_bytes(), input.version.as_bytes()]))
-        };
+        let first_input =
+            |inputs: &Vec<wire::InputRange>| inputs.first().map_or(0, |input| tag(&[input.name.as_bytes()]));
         self.maps_wait = MapQueue::new(plan.maps.iter().map(first_input));
         self.plan = Some(plan);
         true
@@ -299,7 +298,7 @@ impl ActiveJob {
         if self.is_surveyed() && !self.maps_wait.is_empty() {
             let mut waiting = std::mem::take(&mut self.maps_wait);
             let may_run = |map| !self.avoids(Stage::Map, map, worker, rules);
-            let map = waiting.take(worker.cached_objects.iter().copied(), may_run);
+            let map = waiting.take(worker.own_parts.iter().chain(&worker.cached_objects).copied(), may_run);
             self.maps_wait = waiting;
             if let Some(map) = map {
                 return Some(task(Stage::Map, map));
@@ -316,9 +315,14 @@ impl ActiveJob {
         self.stragglers.iter().find(runs_once_elsewhere).copied()
     }
 
-    /// Digest (`ids::tag`) of the input object that a map task reads.
-    pub(crate) fn object_of(&self, task: TaskId) -> Option<u64> {
-        if task.stage == Stage::Map { self.maps_wait.tag(task.partition) } else { None }
+    /// Digests (`ids::tag`) of the input object that a task reads, and of the part of a dataset that it writes.
+    pub(crate) fn objects_of(&self, task: TaskId) -> (Option<u64>, Option<u64>) {
+        let record = &self.record;
+        let reads = self.maps_wait.tag(task.partition).filter(|_| task.stage == Stage::Map);
+        let last_stage = if record.ends_with_maps() { Stage::Map } else { Stage::Reduce };
+        let parent = record.parent().filter(|_| task.stage == last_stage);
+        let part = parent.and_then(|job| commit::dataset_part(self.cluster, job, &record.spec.output, task.partition));
+        (reads, part.map(|name| tag(&[name.as_bytes()])))
     }
 
     /// The message that assigns a task to a worker.

@@ -1,7 +1,7 @@
 //! Map tasks of a job that wait for a slot, grouped by the input object that they read.
 //!
-//! A worker preferably gets a task whose input object it has cached. Otherwise it gets a task of the object with the
-//! fewest assigned tasks, so that not every worker fetches every object.
+//! A worker preferably gets a task whose input object it has written or cached. Otherwise it gets a task of the object
+//! with the fewest assigned tasks, so that not every worker fetches every object.
 
 use std::collections::{BTreeMap, BTreeSet};
 
