@@ -3,7 +3,7 @@
 //! Each thread has an interpreter for the whole job (`session`). It runs `harness/`, which calls the functions. Input
 //! and output are exchanged in batches (`feeder`, `groups`), in Python's own format for plain values (`marshal`). Only
 //! keys are decoded: `key` encodes them as bytes that sort in the same order. `steps` sets up the passes of a file with
-//! steps, and `pairs` is what lies between them.
+//! steps, `pairs` is what lies between them, and `probe` joins them without sorting.
 //!
 //! `installation` puts the file and its interpreter in place: `wheels` finds the packages that the file imports, `pack`
 //! packs a virtual environment for a cluster, and `environment` chooses the interpreter. The sandbox restricts the
@@ -17,6 +17,7 @@ mod key;
 mod marshal;
 pub mod pack;
 mod pairs;
+mod probe;
 mod session;
 mod steps;
 mod wheels;
@@ -25,13 +26,14 @@ use std::path::Path;
 use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 
+use gristmill_engine::data::multimap::Multimap;
 use gristmill_engine::error::Error;
 use gristmill_engine::job::{Context, Job};
 use gristmill_engine::registry::{Entry, Files};
 use gristmill_engine::runner::packed::Meaning;
 use gristmill_engine::runner::{Attempt, Failed, Input, Reduces, Runner, RunnerJob, Session, Shape, Stage, Trouble};
 use gristmill_engine::steps::flags::{InputFlags, PassFlags};
-use gristmill_engine::steps::{Graph, Pass, Steps};
+use gristmill_engine::steps::{Graph, Join, Load, LookupJob, Pass, Steps};
 
 use crate::process::{Command, Place};
 use crate::sandbox::flags::{Policy, SandboxFlags};
@@ -39,6 +41,7 @@ use feeder::Feeder;
 use feeder::value::Values;
 use installation::{Installation, Launcher, Programs, ScriptFlags};
 use pairs::Unmapped;
+use probe::Probe;
 use session::{Interpreter, Pool, Task};
 
 /// The app's name.
@@ -103,9 +106,20 @@ pub fn entry(policy: Option<Policy>) -> Entry {
 
 /// The job of a file, or of one of its passes.
 fn job(file: Arc<File>, pass: Option<Pass>) -> Box<dyn Job> {
+    let unloaded = job_with(file.clone(), pass.clone(), None);
+    let Some((dataset, pass)) = pass.and_then(|pass| Some((pass.broadcast()?, pass))) else { return unloaded };
+    let own = pass.clone();
+    let load: Load = Box::new(move |parts, _, _| {
+        Ok(probe::table(parts).map(|table| job_with(file.clone(), Some(own.clone()), Some(Arc::new(table)))))
+    });
+    Box::new(LookupJob::new(&pass, dataset, unloaded, load))
+}
+
+fn job_with(file: Arc<File>, pass: Option<Pass>, table: Option<Arc<Multimap>>) -> Box<dyn Job> {
     let reduces = if file.flags.map_only { Reduces::None } else { Reduces::Code };
     let splits_by_key = file.flags.split_by_key;
-    let mut job = RunnerJob::new(Box::new(Functions { file, pass: pass.clone() }), Shape::Packed, reduces, None, false);
+    let functions = Box::new(Functions { file, pass: pass.clone(), table });
+    let mut job = RunnerJob::new(functions, Shape::Packed, reduces, None, false);
     job.splits_by_key = splits_by_key;
     pass.iter().for_each(|pass| steps::set_up(&mut job, pass));
     Box::new(job)
@@ -163,9 +177,17 @@ impl File {
 struct Functions {
     file: Arc<File>,
     pass: Option<Pass>,
+    /// The small side of a join.
+    table: Option<Arc<Multimap>>,
 }
 
 impl Functions {
+    fn feeder(&self, attempt: &Attempt<'_>, loaded: &Loaded) -> Feeder {
+        let step = loaded.graph.as_ref().zip(self.pass.as_ref()).and_then(|(graph, pass)| graph.steps.get(pass.step));
+        let keeps_unmatched = step.is_some_and(|step| step.join != Some(Join::Inner));
+        Feeder::new(attempt, self.pass.as_ref(), self.table.clone().map(|table| Probe::new(table, keeps_unmatched)))
+    }
+
     /// Whether an attempt needs no interpreter, because it only passes the pairs of a dataset to the shuffle.
     fn is_unmapped(&self, attempt: &Attempt<'_>) -> bool {
         attempt.stage == Stage::Map && self.pass.as_ref().is_some_and(|pass| !pass.work.maps())
@@ -234,7 +256,7 @@ impl Runner for Functions {
             Some(interpreter) => interpreter,
             None => file.interpreter(loaded)?,
         };
-        Ok(Box::new(Task::new(&file.pool, interpreter, attempt, Feeder::new(attempt, pass))))
+        Ok(Box::new(Task::new(&file.pool, interpreter, attempt, self.feeder(attempt, loaded))))
     }
 
     fn keep(&self, attempt: &Attempt<'_>, input: &mut Input<'_>) -> Option<String> {
@@ -244,7 +266,7 @@ impl Runner for Functions {
         command.environment.push(("GRISTMILL_AGAIN".into(), "1".into()));
         // The input is kept as frames, as an interpreter reads it.
         let mut frames = |to: &mut dyn std::io::Write| {
-            let mut feeder = Feeder::new(attempt, self.pass.as_ref());
+            let mut feeder = self.feeder(attempt, loaded);
             input(&mut Framed { feeder: &mut feeder, to })?;
             let written = feeder.finish().map_err(std::io::Error::other).and_then(|()| to.write_all(&feeder.frames));
             written.map_err(|source| Error::Write { action: "keep", path: "input".into(), source })
@@ -262,10 +284,10 @@ struct Framed<'f> {
 
 impl std::io::Write for Framed<'_> {
     fn write(&mut self, bytes: &[u8]) -> std::io::Result<usize> {
-        self.feeder.push(bytes).map_err(std::io::Error::other)?;
+        let taken = self.feeder.push(bytes).map_err(std::io::Error::other)?;
         self.to.write_all(&self.feeder.frames)?;
         self.feeder.frames.clear();
-        Ok(bytes.len())
+        Ok(taken)
     }
 
     fn flush(&mut self) -> std::io::Result<()> {
@@ -288,6 +310,7 @@ pub fn fuzz(bytes: &[u8]) {
         Some(())
     });
     let _ = pairs::write(bytes, &mut Vec::new());
+    let _ = probe::table(&[bytes]);
     let _ = Unmapped::new(0, 3).exchange(bytes, &mut Vec::new());
     let (mut sorts, mut key, mut again) = (Vec::new(), Vec::new(), Vec::new());
     if key::encode(bytes, &mut sorts).is_some() {

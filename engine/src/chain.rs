@@ -20,10 +20,11 @@
 //! This module checks types, and then erases them. Its parts:
 //!
 //! - `source`, `pairs`, `group`, `lookup` and `rounds`: the types that a chain's functions use.
+//! - `join`: inner and left joins.
 //! - `dataset`: the file format of a step's result.
 //! - `apps`: the apps that run the functions on encoded values. `short_bytes` is the value type of one of them.
 //! - `passes`: picks the app and the functions for each pass of [`steps`].
-//! - `job`: the [`Job`] of a chain, which also loads the tables of lookups.
+//! - `job`: the [`Job`] of a whole chain.
 
 #![warn(missing_docs)]
 
@@ -31,6 +32,7 @@ mod apps;
 mod dataset;
 mod group;
 mod job;
+mod join;
 mod lookup;
 mod pairs;
 mod passes;
@@ -41,7 +43,7 @@ mod source;
 use std::sync::Arc;
 
 pub use group::{Group, GroupIter};
-pub(crate) use job::{ChainFlags, ChainJob};
+pub(crate) use job::ChainFlags;
 pub use lookup::Lookup;
 pub use pairs::{Pairs, Show};
 pub use rounds::Rounds;
@@ -52,7 +54,7 @@ pub(crate) use {dataset::slices, lookup::Table};
 use crate::app::{Fixed, Format, Value};
 use crate::job::{AppJob, Job};
 use crate::steps::{self, Graph, NamedInput, Step};
-use apps::{Folding, Mapper, Reduce};
+use apps::{Folding, Map, Mapper, Reduce};
 use pairs::{Type, Writer};
 use source::{Origin, Untyped};
 
@@ -73,6 +75,8 @@ struct Code {
     /// One source, or the two sides of a join.
     sources: Vec<Untyped>,
     reducer: Reducer,
+    /// For each side of a join that may be read while the other is looked up, the function that does it.
+    probes: Vec<Map>,
     result: Type,
     repeat: Option<rounds::Repeat>,
 }
@@ -136,9 +140,9 @@ impl Chain {
     }
 
     /// Adds a step that calls `reduce` with each key of either source, and its values in both. One of the two groups may
-    /// be empty, so this is a full join; `reduce` leaves out what an inner or a left join does not have.
+    /// be empty, so this is a full join.
     ///
-    /// Both sources are sorted. If one of them fits in memory, [`Dataset::map_with`] joins without sorting.
+    /// Both sources are sorted. [`Chain::inner_join`] and [`Chain::left_join`] spare that if one is small.
     pub fn join<L: Value, R: Value, W: Show>(
         &mut self,
         name: &str,
@@ -175,7 +179,8 @@ impl Chain {
     }
 
     fn add<V: Show>(&mut self, name: &str, sources: Vec<Untyped>, reducer: Reducer) -> Dataset<V> {
-        self.steps.push(Code { name: name.into(), sources, reducer, result: Type::of::<V>(), repeat: None });
+        let result = Type::of::<V>();
+        self.steps.push(Code { name: name.into(), sources, reducer, probes: Vec::new(), result, repeat: None });
         Dataset::new(self.steps.len() - 1)
     }
 
@@ -196,6 +201,7 @@ impl Chain {
             sources: code.reads().map(source).collect(),
             reduces: !matches!(code.reducer, Reducer::None),
             repeat: code.repeat.as_ref().map(|repeat| repeat.limit.clone()),
+            join: code.join(),
         };
         let graph = Graph { inputs: self.inputs.clone(), steps: self.steps.iter().map(step).collect() };
         graph.check().map(|()| graph)

@@ -34,6 +34,7 @@ pub(crate) mod input_source;
 pub(crate) mod item;
 pub(crate) mod key_encoding;
 pub mod merge;
+pub mod multimap;
 pub mod output;
 pub(crate) mod pages;
 pub(crate) mod part;

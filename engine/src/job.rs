@@ -163,6 +163,10 @@ impl<A: App> Job for AppJob<A> {
         local::run(&self.0, app, inputs, options, target, context)
     }
 
+    fn writes_only_parts(&self) -> bool {
+        self.0.extra_files(&[]).is_empty()
+    }
+
     fn shuffle(&self) -> Shuffle {
         A::SHUFFLE
     }

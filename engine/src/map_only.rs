@@ -58,8 +58,8 @@ pub(crate) fn even_chunk(input_bytes: u64) -> usize {
     (input_bytes / SMALL_CHUNKS).clamp(LEAST_CHUNK, Options::default().chunk as u64) as usize
 }
 
-/// Whether several threads may work on one part. A chunk's output then waits in memory for the chunks before it, so the
-/// input must be small.
+/// Whether several threads may work on one part. A chunk's output then waits for the chunks before it, so the input must
+/// be small.
 fn shares_parts(sources: &Sources) -> bool {
     sources.reading.chunk < Options::default().chunk && !sources.streams.contains(&true)
 }
@@ -92,6 +92,10 @@ impl Job for MapJob {
             shares_parts(&sources),
         )?;
         output.publish(app, Vec::new(), done, context)
+    }
+
+    fn writes_only_parts(&self) -> bool {
+        true
     }
 
     fn shuffle(&self) -> Shuffle {
@@ -133,6 +137,7 @@ impl Job for MapJob {
                 .only_map(store, &self.map, false)?
                 .report)
         })
+        .map_err(Error::without_skipping)
     }
 
     fn reduce_task(

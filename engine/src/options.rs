@@ -35,8 +35,8 @@ pub struct Options {
     /// Codec of the parts: gzip, zstd, bzip2 or zlib.
     pub compress: Option<Compression>,
     /// Bytes of memory that the engine may hold. This excludes the output of one chunk between two checks, one record
-    /// (at most 1 GiB), one group's piece of output, and at most 64 MiB for the order of equal keys in small jobs of
-    /// scripts.
+    /// (at most 1 GiB), one group's piece of output, and at most 64 MiB each for the order of equal keys in small jobs of
+    /// scripts and for the small side of a join.
     pub memory: u64,
     /// Bytes of memory beside `memory` that the system can spare for its cache of files. If the whole input fits, a
     /// sorting job leaves its records there, a folding job with many keys its keys, and only their references count as

@@ -10,7 +10,7 @@ use std::sync::Arc;
 use clap::{ArgMatches, Args, Command};
 
 use crate::app::App;
-use crate::chain::{Chain, ChainFlags, ChainJob};
+use crate::chain::{Chain, ChainFlags};
 use crate::job::{AppJob, Job};
 
 type Build = Arc<dyn Fn(&ArgMatches, Files<'_>) -> Result<Box<dyn Job>, clap::Error> + Send + Sync>;
@@ -57,7 +57,7 @@ impl Entry {
         Self::with(name, move |flags: ChainFlags<F>| {
             let mut chain = Chain::default();
             build(flags.own, &mut chain);
-            Ok(Box::new(ChainJob::new(chain, flags.passes.pass)?))
+            chain.into_job(flags.passes.pass)
         })
     }
 

@@ -2,14 +2,18 @@
 //!
 //! [`Progress`] turns steps into passes ([`Pass`]), which run one after the other. A pass is an ordinary [`Job`], so it
 //! runs on one machine (`local`) or on a cluster, with their retries and limits. Its output is a dataset: a folder of
-//! parts that only later passes read, or parts that stay in `memory`. `records` is the format of datasets that are not text. `flags` has the flags that
+//! parts that only later passes read, or parts that stay in `memory`. `records` is the format of datasets that are not text.
+//!
+//! `join` decides which side of a join is sent to all maps, and `lookup` loads it for them. `flags` has the flags that
 //! apps with steps share.
 
 #![warn(missing_docs)]
 
 pub mod flags;
 mod graph;
+mod join;
 pub mod local;
+mod lookup;
 mod memory;
 mod progress;
 pub mod records;
@@ -17,6 +21,8 @@ pub mod records;
 use serde::{Deserialize, Serialize};
 
 pub use graph::{Graph, MAX_ROUNDS, MAX_SOURCES, MAX_STEPS, NamedInput, Repeat, Source, Step, Until};
+pub use join::Join;
+pub use lookup::{Load, LookupJob};
 pub use memory::MemoryDataset;
 pub use progress::{Call, Outcome, Progress, StepReport};
 
@@ -70,12 +76,19 @@ pub enum Work {
     Compare,
     /// Writes a dataset as text.
     Write,
+    /// Joins two datasets without a shuffle: reads one, and looks up its keys in the other.
+    Probe,
 }
 
 impl Work {
-    /// Whether it calls a map function.
+    /// Whether its map tasks call a function of the step.
     pub fn maps(self) -> bool {
-        matches!(self, Self::Map | Self::MapReduce)
+        matches!(self, Self::Map | Self::MapReduce | Self::Probe)
+    }
+
+    /// Whether it has a shuffle.
+    pub fn shuffles(self) -> bool {
+        !matches!(self, Self::Map | Self::Probe)
     }
 }
 
@@ -96,6 +109,11 @@ impl Pass {
     pub fn dataset_of(&self, part: &str) -> Option<usize> {
         let folder = part.rsplit('/').nth(1)?;
         self.reads.iter().position(|name| name == folder)
+    }
+
+    /// Which of [`Pass::reads`] is looked up, if the pass is a [`Work::Probe`].
+    pub fn broadcast(&self) -> Option<usize> {
+        (self.work == Work::Probe).then_some(usize::from(self.source == 0))
     }
 
     /// The flag that makes an app build the job of this pass.

@@ -93,9 +93,10 @@ fn word_chain(inputs: &BTreeMap<String, String>) -> Vec<String> {
     let links: Vec<(&str, &str)> = linked.flat_map(|line| split(line).zip(split(line).skip(1))).collect();
     let mut scores = BTreeMap::<&str, u64>::new();
     split(&inputs[COUNTED]).for_each(|word| *scores.entry(word).or_default() += 1);
+    let passing = Vec::from_iter(links.iter().filter(|(word, _)| scores.get(word).is_some_and(|n| n % 4 != 0)));
     for _ in 0..crate::word_chain::ROUNDS {
         let before = std::mem::take(&mut scores);
-        links.iter().for_each(|(word, next)| *scores.entry(next).or_default() += before.get(word).unwrap_or(&1));
+        passing.iter().for_each(|(word, next)| *scores.entry(next).or_default() += before.get(word).unwrap_or(&1));
     }
     let mut marks = BTreeMap::<&str, u64>::new();
     links.iter().for_each(|(word, next)| *marks.entry(word).or_insert(next.len() as u64) += 1);

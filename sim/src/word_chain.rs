@@ -1,5 +1,5 @@
-//! Test app whose steps need every kind of pass: fold, map only, lookup, join, comparison of rounds, and text output.
-//! `reference` computes the same result with plain code.
+//! Test app whose steps need every kind of pass: fold, map only, lookup, broadcast and sorted join, comparison of rounds,
+//! and text output. `reference` computes the same result with plain code.
 
 use gristmill_engine::app::{Bytes, Chunk};
 use gristmill_engine::chain::{Chain, Pairs, Rounds};
@@ -26,7 +26,13 @@ fn build(_: Flags, chain: &mut Chain) {
     let keep = |word: &[u8], sum, out: &mut Pairs<'_, u64>| out.emit(word, sum);
     let words = counted.map(|chunk, out: &mut Pairs<'_, u64>| chunk.words(|word| out.emit(word, 1)));
     let counts = chain.fold("counts", words, add, keep);
-    let links = chain.map("links", linked.map(neighbours));
+    // Either source may be the smaller one.
+    let links =
+        chain.inner_join("links", linked.map(neighbours), counts, |word, next, n, out: &mut Pairs<'_, Bytes>| {
+            if n % 4 != 0 {
+                out.emit(word, next);
+            }
+        });
     let scores = chain.repeat(counts, Rounds::exactly(ROUNDS), |chain, scores| {
         let passed = links.map_with(scores, |word, next, scores, out: &mut Pairs<'_, u64>| {
             out.emit(next, scores.get(word).unwrap_or(1));

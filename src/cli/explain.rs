@@ -6,7 +6,7 @@ use std::path::Path;
 
 use gristmill_engine::data::input::Input;
 use gristmill_engine::job::Plan;
-use gristmill_engine::steps::Graph;
+use gristmill_engine::steps::{Graph, Step};
 
 use super::destination::Destination;
 use super::failure::{Failure, one_line};
@@ -70,7 +70,24 @@ fn step_lines((graph, files): &PlannedSteps, plan: &Plan) -> Vec<(&'static str, 
         let (count, size) = (counted(files.len() as u64, "file"), Size(files.iter().map(|file| file.len).sum()));
         ("input", format!("{}: {count} of {size}, as {}", input.name, input.format.as_ref().unwrap_or(&plan.format)))
     });
-    inputs.chain(graph.steps.iter().map(|step| ("step", format!("{}: {step}", step.name)))).collect()
+    let step = |step: &Step| {
+        let likely = likely_join(step, graph, files).map(|how| format!("; by the size of the files, probably {how}"));
+        ("step", format!("{}: {step}{}", step.name, likely.unwrap_or_default()))
+    };
+    inputs.chain(graph.steps.iter().map(step)).collect()
+}
+
+/// How a join of two inputs runs if their pairs are as large as their files. `None` if a size says nothing.
+fn likely_join(step: &Step, graph: &Graph, files: &[Vec<Input>]) -> Option<String> {
+    let bytes = |side: usize| {
+        let name = &step.sources.get(side)?.name;
+        let (_, files) = graph.inputs.iter().zip(files).find(|(input, _)| input.name == *name)?;
+        files.iter().map(|file| (file.len > 0 && file.compression.is_none()).then_some(file.len)).sum::<Option<u64>>()
+    };
+    Some(match step.join?.broadcast([bytes(0)?, bytes(1)?]) {
+        Some(side) => format!("{} in memory", step.sources[side].name),
+        None => "both sorted".into(),
+    })
 }
 
 fn lines(app: &str, plan: &Plan, folder: Option<&Path>, has_steps: bool) -> Vec<(&'static str, String)> {

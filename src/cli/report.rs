@@ -20,7 +20,8 @@ Fields: app, output (folder or null), inputs, input_bytes (after decompression),
 output_records, output_bytes (before compression), parts (of each: records, bytes, crc32c), counters (of the app, by \
 name), bad_records, spilled_runs, spilled_bytes, phases (of each: phase, seconds), seconds (from listing the inputs to \
 the end), threads, memory (bytes that the job could hold), peak_memory (most bytes resident, or null), notes, steps \
-(of each: name, rounds, records, bytes; empty for a job without steps). New \
+(of each: name, rounds, records, bytes, and broadcast if a side of its join was in memory; empty for a job without \
+steps). New \
 fields may be added; existing ones keep their names and meanings. Apart from errors, nothing else is printed.";
 
 /// A job that has ended, with everything that its report contains.
@@ -103,11 +104,12 @@ impl Done<'_> {
     }
 }
 
-/// A line about the result of each step, if there are several.
-pub(crate) fn step_lines(steps: &[StepReport]) -> impl Iterator<Item = String> {
-    steps.iter().filter(|_| steps.len() > 1).map(|step| {
+/// A line about the result of each step, unless the summary says it all.
+fn step_lines(steps: &[StepReport]) -> impl Iterator<Item = String> {
+    steps.iter().filter(|step| steps.len() > 1 || step.broadcast.is_some()).map(|step| {
         let rounds = if step.rounds > 1 { format!(" after {}", counted(step.rounds, "round")) } else { String::new() };
-        format!("step {}: {}, {}{rounds}", step.name, counted(step.records, "record"), Size(step.bytes))
+        let with = step.broadcast.as_ref().map(|name| format!(", with {name} in memory")).unwrap_or_default();
+        format!("step {}: {}, {}{rounds}{with}", step.name, counted(step.records, "record"), Size(step.bytes))
     })
 }
 

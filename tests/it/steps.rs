@@ -92,6 +92,57 @@ steps = [step(inputs=['left', 'right', 'empty'], map=split, reduce=join)]";
     assert_eq!(got, want);
 }
 
+/// A join of lines such as `1 a`. A number after that pads the value to this many MiB. Keys are of two types that compare
+/// equal, and values are pickled.
+pub(crate) fn join(how: &str) -> String {
+    format!(
+        "inputs = ['left', 'right']
+def split(side, line):
+    key, value, *pad = line.split()
+    yield (float if side == 'left' else int)(key), (frozenset(value), 'x' * sum(int(n) << 20 for n in pad))
+def both(key, *values):
+    return None, ''.join(min(value[0]) if value else '-' for value in values)
+steps = [step(name='both', map=split, join=both, how='{how}')]"
+    )
+}
+
+#[test]
+fn a_join_function_gets_the_same_pairs_whether_a_side_is_in_memory_or_both_are_sorted() {
+    let f = Folder::new();
+    for (how, pads, broadcast, want) in [
+        ("inner", [0, 1], json!("left"), "bw ax cx ay cy"),
+        ("inner", [1, 0], json!("right"), "ax ay bw cx cy"),
+        ("inner", [65, 65], json!(null), "bw ax ay cx cy"),
+        ("left", [0, 1], json!("right"), "ax ay bw cx cy d-"),
+        ("left", [0, 65], json!(null), "bw ax ay cx cy d-"),
+        ("right", [1, 0], json!("left"), "bw ax cx -z ay cy"),
+        ("right", [65, 0], json!(null), "bw ax ay cx cy -z"),
+    ] {
+        f.file("l", format!("2 a\n1 b\n2 c\n3 d {}\n", pads[0]));
+        f.file("r", format!("1 w\n2 x\n4 z {}\n2 y\n", pads[1]));
+        let report = report(&f, &join(how), "--input left=l --input right=r");
+        let got = f.out("cat out").trim_end().replace('\n', " ");
+        assert_eq!((&report["steps"][0]["broadcast"], &*got), (&broadcast, want), "{how} {pads:?}");
+    }
+}
+
+#[test]
+fn a_broadcast_join_with_ten_times_the_matches_takes_no_more_memory() {
+    let f = Folder::new();
+    f.file("few", format!("0 {}\n", "x".repeat(200_000)));
+    let code = format!(
+        "inputs = ['many', 'few']\n{SPLIT}steps = [step(map=split, how='left', join=lambda key, a, b: len(b))]"
+    );
+    let peak = |lines: usize| {
+        f.file("many", "0 a\n".repeat(lines));
+        let report = report(&f, &code, "--input few=few --input many=many");
+        assert!(f.out("cat out") == "0\t200000\n".repeat(lines));
+        report["peak_memory"].as_u64().unwrap() >> 20
+    };
+    let (small, large) = (peak(100), peak(1000));
+    assert!(large < small + 32, "{small} MiB, then {large} MiB");
+}
+
 #[test]
 fn the_example_joins_two_logs() {
     let f = Folder::new();
@@ -259,6 +310,11 @@ fn mistakes_are_found_before_any_step_runs() {
         ("steps = [step(map=fail), step(inputs='one', map=fail)]", "in", "job.py: step 2 reads \"one\", which is"),
         ("inputs = {'a': 'cvs'}\nsteps = [step(map=fail)]", "in", "the format of input a: 'cvs' is not"),
         ("inputs = ['a', 'b']\nsteps = [step(map=fail, reduce=fail)]", "in", "step 1 must take (key, a, b)"),
+        ("steps = [step(map=fail, join=print)]", "in", "step 1 has a join function, so it must read two inputs"),
+        ("inputs = ['a', 'b']\nsteps = [step(map=fail, join=fail)]", "in", "take a key, and a value of each of a, b"),
+        ("steps = [step(join=print, reduce=print)]", "in", "a step with join has no combine or reduce"),
+        ("steps = [step(join=print, how='outer')]", "in", "for a full join use reduce"),
+        ("steps = [step(how='left', reduce=print)]", "in", "a step with how needs join too"),
         (two, "in", "input a is missing; the job takes --input a=INPUT --input b=INPUT"),
         (two, "--input a=in in", "some inputs have no name"),
         (two, "--input a=- --input b=-", "standard input is named twice"),

@@ -108,7 +108,10 @@ pub fn statuses(graph: &Graph, progress: &Progress) -> Vec<StepStatus> {
     };
     let status = |(n, step): (usize, &Step)| StepStatus {
         name: step.name.clone(),
-        description: step.to_string(),
+        description: match progress.steps.get(n).and_then(|report| report.broadcast.as_ref()) {
+            Some(name) => format!("{step}; {name} was in memory"),
+            None => step.to_string(),
+        },
         sources: step.sources.iter().map(source).collect(),
         done: n < progress.steps.len(),
         rounds: progress.rounds(n),

@@ -2,8 +2,8 @@
 //! connections between nodes that can be cut.
 //!
 //! `world` provides the cluster, and `gated` an app that blocks where a test wants it to. `leadership` tests masters
-//! that lose their quorum, `work` workers, `access` users, and `notes` the events that nodes report for logs and
-//! metrics.
+//! that lose their quorum, `work` workers, `steps` the results of steps, `access` users, and `notes` the events that
+//! nodes report for logs and metrics.
 
 #![allow(missing_docs, unreachable_pub)]
 #![allow(clippy::disallowed_methods, reason = "tests use the real clock")]
@@ -12,5 +12,6 @@ mod access;
 mod gated;
 mod leadership;
 mod notes;
+mod steps;
 mod work;
 mod world;

@@ -28,7 +28,7 @@ use gristmill_raft::runtime::AsyncRuntime as _;
 pub use gristmill_raft::tokio::TokioRuntime as Rt;
 use prost::Message as _;
 
-use super::gated;
+use super::{gated, steps};
 
 /// Time limit of a test.
 const PATIENCE: Duration = Duration::from_secs(100);
@@ -311,7 +311,7 @@ impl Cluster {
                 }
                 None
             })),
-            apps: Arc::new(Apps::new(apps::all().into_iter().chain([gated::entry()]), "b1")),
+            apps: Arc::new(Apps::new(apps::all().into_iter().chain([gated::entry(), steps::entry()]), "b1")),
             notes: self.notes.clone(),
         }
     }

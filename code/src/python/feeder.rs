@@ -11,6 +11,7 @@ use serde_json::json;
 use super::groups::Groups;
 use super::marshal::{begin, mark};
 use super::pairs;
+use super::probe::Probe;
 
 /// Bytes of lines or records in a frame.
 const BATCH: usize = 256 << 10;
@@ -91,18 +92,18 @@ enum Kind {
     Lines,
     /// Length-prefixed records. Holds the offset of the first record in the batch that was not parsed yet.
     Records(usize),
-    /// The pairs of a dataset. Holds the number of those in the batch.
-    Pairs(records::Reader, usize),
+    /// The pairs of a dataset. Holds the number of those in the batch, and what joins them.
+    Pairs(records::Reader, usize, Option<Probe>),
     Groups(Groups),
 }
 
 impl Feeder {
     /// Starts the input of an attempt, with a frame that describes the task.
-    pub(super) fn new(attempt: &Attempt<'_>, pass: Option<&Pass>) -> Self {
+    pub(super) fn new(attempt: &Attempt<'_>, pass: Option<&Pass>, probe: Option<Probe>) -> Self {
         let datasets = pass.map_or(0, |pass| pass.reads.len());
         let kind = match (attempt.stage, attempt.format) {
             (Stage::Reduce, _) => Kind::Groups(Groups::new(datasets.max(1))),
-            _ if datasets > 0 => Kind::Pairs(records::Reader::default(), 0),
+            _ if datasets > 0 => Kind::Pairs(records::Reader::default(), 0, probe),
             (_, Format::Lines | Format::Json) => Kind::Lines,
             _ => Kind::Records(0),
         };
@@ -122,24 +123,35 @@ impl Feeder {
         feeder
     }
 
-    /// Adds input.
+    /// Adds input. Returns how many bytes were taken: a join stops after a frame, because a pair may have many matches.
     ///
     /// # Errors
     /// Fails if a record is too long or invalid.
-    pub(super) fn push(&mut self, bytes: &[u8]) -> Result<(), &'static str> {
+    pub(super) fn push(&mut self, bytes: &[u8]) -> Result<usize, &'static str> {
         match &mut self.kind {
-            Kind::Groups(groups) => return groups.push(bytes, &mut self.frames).ok_or(DAMAGED),
-            Kind::Pairs(reader, n) => {
-                let add = |record: &[u8]| {
-                    pairs::split(record)?;
-                    self.batch.extend_from_slice(record);
-                    *n += 1;
-                    if self.batch.len() >= BATCH {
-                        give_pairs(n, &mut self.batch, &mut self.frames);
-                    }
-                    Some(())
-                };
-                return reader.push(bytes, add).ok_or(DAMAGED);
+            Kind::Groups(groups) => return groups.push(bytes, &mut self.frames).map(|()| bytes.len()).ok_or(DAMAGED),
+            Kind::Pairs(reader, n, probe) => {
+                let (mut taken, before) = (0, self.frames.len());
+                while taken < bytes.len() && self.frames.len() == before {
+                    let block = if probe.is_some() { records::first(&bytes[taken..]) } else { bytes };
+                    let add = |record: &[u8]| {
+                        let (key, value) = pairs::split(record)?;
+                        match probe {
+                            Some(probe) => *n += usize::from(probe.join(key, value, &mut self.batch)),
+                            None => {
+                                self.batch.extend_from_slice(record);
+                                *n += 1;
+                            }
+                        }
+                        if self.batch.len() >= BATCH {
+                            give_pairs(n, &mut self.batch, &mut self.frames);
+                        }
+                        Some(())
+                    };
+                    reader.push(block, add).ok_or(DAMAGED)?;
+                    taken += block.len();
+                }
+                return Ok(taken);
             }
             Kind::Lines | Kind::Records(_) => {}
         }
@@ -150,7 +162,7 @@ impl Feeder {
             from += whole;
         }
         self.batch.drain(..from);
-        if self.batch.len() > LONGEST { Err(TOO_LONG) } else { Ok(()) }
+        if self.batch.len() > LONGEST { Err(TOO_LONG) } else { Ok(bytes.len()) }
     }
 
     /// Length of the next batch after `from`, if it is complete. A batch ends with the first record that ends at or
@@ -188,8 +200,8 @@ impl Feeder {
     pub(super) fn finish(&mut self) -> Result<(), &'static str> {
         match &mut self.kind {
             Kind::Groups(groups) => groups.finish(&mut self.frames),
-            Kind::Pairs(reader, _) if !reader.is_complete() => return Err(DAMAGED),
-            Kind::Pairs(_, n) => give_pairs(n, &mut self.batch, &mut self.frames),
+            Kind::Pairs(reader, ..) if !reader.is_complete() => return Err(DAMAGED),
+            Kind::Pairs(_, n, _) => give_pairs(n, &mut self.batch, &mut self.frames),
             Kind::Lines | Kind::Records(_) => self.give(0, self.batch.len()),
         }
         frame(b'F', &[], &mut self.frames);

@@ -276,8 +276,7 @@ impl<'t> Task<'t> {
 impl Session for Task<'_> {
     fn exchange(&mut self, input: &[u8], out: &mut Vec<u8>) -> Result<usize, Failed> {
         let room = WAITING.saturating_sub(self.feeder.frames.len() - self.sent);
-        let taken = input.len().min(room);
-        self.feeder.push(&input[..taken]).map_err(failed)?;
+        let taken = self.feeder.push(&input[..input.len().min(room)]).map_err(failed)?;
         self.taken += taken as u64;
         // Without a full frame to send, there is no reason to wait for the interpreter.
         if !self.feeder.frames.is_empty() {

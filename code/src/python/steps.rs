@@ -2,13 +2,14 @@
 //! the side of the interpreter, and the engine's `steps` runs the passes.
 
 use gristmill_engine::runner::{Division, Reduces, RunnerJob};
-use gristmill_engine::steps::{Pass, Work, Writes};
+use gristmill_engine::steps::{Pass, Writes};
 
 /// Bytes of a dataset for each map task. It is the same on one machine and on a cluster, so that `combine` gets the same
 /// batches, and sums of floats the same rounding.
 const TASK_BYTES: u64 = 4 << 20;
 /// How the arguments of a call of `step` may begin.
-const ARGUMENTS: [&str; 8] = ["map", "map_batch", "combine", "reduce", "inputs", "name", "repeat", "**"];
+const ARGUMENTS: [&str; 10] =
+    ["map", "map_batch", "combine", "reduce", "join", "how", "inputs", "name", "repeat", "**"];
 
 /// Whether the text of a file seems to define steps. Only such a file is loaded to find out: `submit` and `--explain`
 /// must not need the packages that other files import.
@@ -36,7 +37,7 @@ pub(super) fn may_be_in(text: &str) -> bool {
 
 /// Changes a job into one pass.
 pub(super) fn set_up(job: &mut RunnerJob, pass: &Pass) {
-    job.reduces = if pass.work == Work::Map { Reduces::None } else { Reduces::Code };
+    job.reduces = if pass.work.shuffles() { Reduces::Code } else { Reduces::None };
     job.reads_records = !pass.reads.is_empty();
     job.writes_records = pass.writes == Writes::Dataset;
     job.parts_by_size = job.writes_records;

@@ -176,6 +176,7 @@ impl Description {
             sources: vec![Source { name: name(n), maps: true, is_lookup: false }],
             reduces: step.reducer.is_some() || step.combiner.is_some(),
             repeat: None,
+            join: None,
         };
         let inputs = vec![NamedInput { name: name(0), format: None }];
         Graph { inputs, steps: self.steps.iter().enumerate().map(step).collect() }

@@ -5,14 +5,15 @@ use std::fmt::Display;
 use std::marker::PhantomData;
 use std::sync::Arc;
 
-use super::dataset::{self, DAMAGED, Pair};
+use super::dataset::{self, Pair};
 use super::group::{self, Group};
 use super::lookup::Table;
 use super::pairs::{IsValid, Out, Sink, To, Writer};
 use super::short_bytes::ShortBytes;
 use crate::app::{App, Bytes, Chunk, Emit, Fixed, Format, Output, Shuffle, Value, Values};
 use crate::data::hash::{Seed, partition_of, seeded_hash};
-use crate::steps::{Pass, Writes, records};
+use crate::steps::records::{self, DAMAGED};
+use crate::steps::{Pass, Writes};
 
 /// A map function, with the table that it may look into.
 pub(super) type Map = Arc<dyn Fn(&Chunk<'_>, &Table, Out<'_>) + Send + Sync>;

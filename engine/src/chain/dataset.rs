@@ -10,9 +10,6 @@ use crate::steps::records;
 
 const SIDES: [u8; 2] = [0, 1];
 
-/// Why the bytes of a dataset cannot be read.
-pub(super) const DAMAGED: &str = "the result of an earlier step is damaged, or was written by another program";
-
 /// A pair of a dataset.
 #[derive(Clone, Copy)]
 pub(super) struct Pair<'p> {

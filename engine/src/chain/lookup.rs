@@ -1,16 +1,15 @@
 //! A dataset in memory, in which map functions look up keys: the small side of a broadcast join.
 
 mod dense;
-mod hashed;
 
 use std::marker::PhantomData;
 
-use super::dataset::Slice;
+use super::dataset::{self, Slice};
 use super::pairs::IsValid;
 use crate::app::Value;
+use crate::data::multimap::{Builder, Multimap};
 use crate::exec::Exec;
 use dense::Dense;
-use hashed::Hashed;
 
 /// Most bytes of a table, whose offsets have 32 bits.
 pub(super) const MOST_BYTES: u64 = u32::MAX as u64;
@@ -78,21 +77,22 @@ impl<'l, V: Value> Lookup<'l, V> {
 #[expect(private_interfaces, reason = "only fuzz targets name the table outside of chains")]
 pub(crate) enum Table {
     Dense(Dense),
-    Hashed(Hashed),
+    Hashed(Multimap),
 }
 
 impl Table {
-    pub(super) const EMPTY: Self = Self::Hashed(Hashed::EMPTY);
+    pub(super) const EMPTY: Self = Self::Hashed(Multimap::EMPTY);
 
     /// Most bytes of memory for a dataset.
     pub(super) fn size(slices: &[Slice<'_>]) -> u64 {
-        Hashed::size(slices)
+        let (pairs, bytes) = totals(slices);
+        Multimap::size(pairs as u64, bytes as u64)
     }
 
     /// Reads a dataset of at most [`MOST_BYTES`]. `None` if it is damaged.
     pub(crate) fn read(slices: &[Slice<'_>], is_valid: IsValid, exec: &dyn Exec) -> Option<Self> {
         let dense = Dense::read(slices, is_valid, Self::size(slices), exec).map(Self::Dense);
-        dense.or_else(|| Hashed::read(slices, is_valid).map(Self::Hashed))
+        dense.or_else(|| hashed(slices, is_valid).map(Self::Hashed))
     }
 
     pub(crate) fn typed<V>(&self) -> Lookup<'_, V> {
@@ -100,12 +100,26 @@ impl Table {
     }
 }
 
+/// The pairs and the bytes of a dataset.
+fn totals(slices: &[Slice<'_>]) -> (usize, usize) {
+    slices.iter().fold((0, 0), |(pairs, bytes), slice| (pairs + slice.pairs, bytes + slice.bytes.len()))
+}
+
+/// The table of any dataset. `None` if it is damaged.
+fn hashed(slices: &[Slice<'_>], is_valid: IsValid) -> Option<Multimap> {
+    let (pairs, bytes) = totals(slices);
+    let mut table = Builder::with_capacity(pairs, bytes);
+    for slice in slices {
+        dataset::read(slice.bytes, |pair| table.push(pair.key, pair.value()).filter(|()| is_valid(pair.value())))?;
+    }
+    Some(table.finish())
+}
+
 #[cfg(test)]
 mod tests {
     use proptest::collection::vec;
     use proptest::prelude::*;
 
-    use super::super::dataset;
     use super::*;
     use crate::app::Bytes;
     use crate::exec::Inline;

@@ -4,10 +4,11 @@ use std::fmt::Display;
 use std::io::Write as _;
 use std::marker::PhantomData;
 
-use super::dataset::{self, DAMAGED};
+use super::dataset;
 use crate::app::{Bytes, Chunk, Emit, Fixed, Output, Value};
 use crate::data::output::is_full;
 use crate::error::{CodeFailed, Error, excerpt};
+use crate::steps::records::DAMAGED;
 
 /// Receives the pairs of a function of a chain, with values of type `V`.
 pub struct Pairs<'p, V> {

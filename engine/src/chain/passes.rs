@@ -1,30 +1,71 @@
-//! Sets up the job of each pass of a chain: which functions it calls, and how it writes its pairs.
+//! Sets up the job of each pass of a chain: which functions it calls, what it looks up, and how it writes its pairs.
 
 use std::sync::Arc;
 
 use super::apps::{Functions, Grouping, Mapper, Reduce, Sorting};
-use super::lookup::Table;
+use super::lookup::{self, Table};
 use super::pairs::{IsValid, Writer};
 use super::rounds::IsStable;
-use super::{Chain, Code, Reducer};
+use super::source::Origin;
+use super::{Chain, Code, Reducer, dataset};
 use crate::app::{Chunk, Output};
+use crate::error::Error;
 use crate::job::{AppJob, Job};
 use crate::map_only::MapJob;
-use crate::steps::{Pass, Work, Writes};
+use crate::sizes::Size;
+use crate::steps::{Load, LookupJob, Pass, Work, Writes};
+
+/// The dataset in which a pass looks up keys.
+struct LookedUp {
+    /// Its number among those that the pass reads.
+    dataset: usize,
+    is_valid: IsValid,
+    /// The step whose result it is, if the chain has chosen it. Only then can it be too large.
+    step: Option<String>,
+}
 
 impl Chain {
-    /// The job of a pass, whose map function looks into `table`. `None` if the chain has no such pass.
-    pub(super) fn job(&self, pass: &Pass, table: Table) -> Option<Box<dyn Job>> {
+    /// The job of a pass.
+    pub(super) fn job(self: &Arc<Self>, pass: &Pass) -> Result<Box<dyn Job>, String> {
+        let unloaded = self.job_with(pass, Table::EMPTY);
+        let unloaded = unloaded.ok_or("the app has no such step here; run the same program on all machines")?;
+        let Some(LookedUp { dataset, is_valid, step }) = self.looked_up(pass) else { return Ok(unloaded) };
+        let (chain, own) = (self.clone(), pass.clone());
+        let load: Load = Box::new(move |parts, options, exec| {
+            let slices = dataset::slices(parts);
+            let most = lookup::MOST_BYTES.min(options.memory / 4);
+            match step.as_ref().filter(|_| Table::size(&slices) > most) {
+                Some(step) => Err(too_large(step, Size(most))),
+                None => Ok(Table::read(&slices, is_valid, exec).and_then(|table| chain.job_with(&own, table))),
+            }
+        });
+        Ok(Box::new(LookupJob::new(pass, dataset, unloaded, load)))
+    }
+
+    fn looked_up(&self, pass: &Pass) -> Option<LookedUp> {
+        let code = self.steps.get(pass.step).filter(|_| pass.work.maps())?;
+        if let Some(dataset) = pass.broadcast() {
+            return Some(LookedUp { dataset, is_valid: code.sides().get(dataset)?.1, step: None });
+        }
+        let (dataset, (origin, _)) = code.reads().enumerate().find(|(_, (_, source))| source.is_none())?;
+        let Origin::Step(step) = origin else { return None };
+        let Code { name, result, .. } = self.steps.get(step)?;
+        Some(LookedUp { dataset, is_valid: result.is_valid, step: Some(name.clone()) })
+    }
+
+    /// The job of a pass whose map function looks into `table`. `None` if the chain has no such pass.
+    fn job_with(&self, pass: &Pass, table: Table) -> Option<Box<dyn Job>> {
         let code = self.steps.get(pass.step)?;
         let writer = if pass.writes == Writes::Dataset { Writer::Dataset } else { Writer::Text(code.result) };
         let mut mapper = Mapper::new(pass, table);
         match pass.work {
             Work::Map | Work::MapReduce => mapper.map = Some(code.reads().nth(pass.source)?.1?.map.clone()?),
+            Work::Probe => mapper.map = Some(code.probes.get(code.sides().get(pass.source)?.0)?.clone()),
             Work::Reduce => mapper.sides = code.sides(),
             Work::Compare | Work::Write => mapper.sides = vec![(0, code.result.is_valid), (1, code.result.is_valid)],
         }
         let reduce = match (pass.work, &code.reducer) {
-            (Work::Map, _) => return Some(only_mapping(mapper, writer)),
+            (Work::Map | Work::Probe, _) => return Some(only_mapping(mapper, writer)),
             (Work::Write, _) => passing_on(),
             (Work::Compare, _) => comparing(code.repeat.as_ref()?.is_stable.clone()?),
             (_, Reducer::Group(reduce)) => reduce.clone(),
@@ -42,10 +83,17 @@ impl Chain {
 
 impl Code {
     /// See [`Mapper::sides`].
-    fn sides(&self) -> Vec<(usize, IsValid)> {
+    pub(super) fn sides(&self) -> Vec<(usize, IsValid)> {
         let sources = self.reads().filter_map(|(_, source)| source);
         sources.map(|source| (usize::from(source.origin != self.sources[0].origin), source.is_valid)).collect()
     }
+}
+
+fn too_large(step: &str, most: Size) -> Error {
+    Error::Usage(format!(
+        "the result of step {step} is too large to look up keys in: it needs more than {most}, a quarter of the memory \
+         and at most 4 GiB; raise --memory, or join it instead"
+    ))
 }
 
 fn only_mapping(mapper: Mapper, writer: Writer) -> Box<dyn Job> {

@@ -49,18 +49,24 @@ impl<V: Value> Dataset<V> {
 
     /// Like [`Dataset::map`], and `map` can look up keys in `other`. This joins two datasets without sorting them.
     ///
-    /// Each task holds all of `other` in memory, with up to 20 bytes more for each pair. The job fails if that exceeds a
-    /// quarter of its memory, or 4 GiB.
+    /// Each machine holds all of `other` in memory, with 20 bytes more for each pair. The job fails if that exceeds a
+    /// quarter of a task's memory, or 4 GiB.
     pub fn map_with<L: Value, W: Value>(
         self,
         other: Dataset<L>,
         map: impl Fn(&[u8], V::Ref<'_>, Lookup<'_, L>, &mut Pairs<'_, W>) + Send + Sync + 'static,
     ) -> Source<W> {
-        let map: Map = Arc::new(move |chunk, table, out| {
-            pairs::map_dataset::<V, W>(chunk, out, |key, value, out| map(key, value, table.typed(), out));
-        });
-        Source::new(Origin::Step(self.step), Some(map), Some(other.step))
+        Source::new(Origin::Step(self.step), Some(looking_up::<V, L, W>(map)), Some(other.step))
     }
+}
+
+/// Maps a dataset with values of type `V`, and looks up keys in one with values of type `L`.
+pub(super) fn looking_up<V: Value, L: Value, W: Value>(
+    map: impl Fn(&[u8], V::Ref<'_>, Lookup<'_, L>, &mut Pairs<'_, W>) + Send + Sync + 'static,
+) -> Map {
+    Arc::new(move |chunk, table, out| {
+        pairs::map_dataset::<V, W>(chunk, out, |key, value, out| map(key, value, table.typed(), out));
+    })
 }
 
 /// The pairs that a step reads, with values of type `V`.

@@ -1,20 +1,28 @@
 //! Runs native code that only maps. Each part is a run of consecutive units, and is written in pieces, each by one thread.
 
 use std::cell::RefCell;
+use std::collections::BTreeMap;
 use std::ops::Range;
+use std::sync::atomic::{AtomicU64, Ordering};
+use std::sync::{Arc, Mutex};
 
 use super::Finished;
 use super::outputs::{Outputs, Store};
 use super::shared::Shared;
 use crate::data::commit::part_name;
+use crate::data::output::lock;
 use crate::data::source::Loader;
 use crate::error::Error;
 use crate::map_only::MapChunk;
 use crate::options::Phase;
+use crate::scratch::Spool;
+
+/// Takes the next bytes of a piece. The last ones come with its number of records.
+type WritePiece<'w> = dyn FnMut(Vec<u8>, Option<u64>) -> Result<(), Error> + 'w;
 
 impl Shared<'_> {
-    /// Maps all input into parts. With `shares_parts`, each unit is a piece, whose output waits in memory for those before
-    /// it. Otherwise a part is one piece.
+    /// Maps all input into parts. With `shares_parts`, each unit is a piece, whose output waits for those before it: in
+    /// its share of a quarter of the memory, and beyond that on scratch. Otherwise a part is one piece.
     pub(crate) fn only_map(&self, store: &dyn Store, map: &MapChunk, shares_parts: bool) -> Result<Finished, Error> {
         let outputs = &Outputs::open(store, self.parts)?;
         self.context.observer.phase(Phase::Map, self.source.known_bytes());
@@ -26,23 +34,40 @@ impl Shared<'_> {
             outputs.expect(part, own.len())?;
             pieces.extend(own.into_iter().enumerate().map(|(piece, units)| ((part, piece), units)));
         }
+        let share = self.options.memory as usize / 4 / pieces.len().max(1);
+        let (overflows, spilled) = (Mutex::new(BTreeMap::new()), Arc::<AtomicU64>::default());
         self.each((self.context.exec, pieces.len()), "map", &|i| part_name(pieces[i].0.0, None), &|i| {
-            self.map_piece(pieces[i].0, pieces[i].1.clone(), outputs, map)
+            let (at @ (_, piece), units) = pieces[i].clone();
+            let mut room = if piece == 0 { usize::MAX } else { share };
+            let (mut overflow, mut unwritten) = (Spool::new(self.runs.scratch.clone(), 0, spilled.clone()), None);
+            self.map_piece(units, map, &mut |bytes, records| {
+                if overflow.len() == 0 && bytes.len() <= room {
+                    room -= bytes.len();
+                    return outputs.submit(at, bytes, records, &self.spare);
+                }
+                unwritten = records;
+                overflow.write(&bytes)?;
+                self.spare.put(bytes);
+                Ok(())
+            })?;
+            lock(&overflows).extend(unwritten.map(|records| (at, (overflow, records))));
+            Ok(())
         })?;
+        for (at, (overflow, records)) in std::mem::take(&mut *lock(&overflows)) {
+            overflow.blocks(|block| outputs.submit(at, block.to_vec(), None, &self.spare))?;
+            outputs.submit(at, Vec::new(), Some(records), &self.spare)?;
+        }
         self.context.observer.phase(Phase::Commit, 1);
-        self.finished((0..self.parts as usize).map(|part| outputs.finish(part)).collect::<Result<_, _>>()?)
+        let parts = (0..self.parts as usize).map(|part| outputs.finish(part));
+        let mut done = self.finished(parts.collect::<Result<_, _>>()?)?;
+        done.report.spilled_bytes += spilled.load(Ordering::Relaxed);
+        Ok(done)
     }
 
-    fn map_piece(
-        &self,
-        at: (usize, usize),
-        units: Range<u64>,
-        outputs: &Outputs<'_>,
-        map: &MapChunk,
-    ) -> Result<(), Error> {
+    fn map_piece(&self, units: Range<u64>, map: &MapChunk, write: &mut WritePiece<'_>) -> Result<(), Error> {
         let failed = RefCell::new(None);
         let mut flush = |buf: &mut Vec<u8>| {
-            if let Err(e) = outputs.submit(at, std::mem::take(buf), None, &self.spare) {
+            if let Err(e) = write(std::mem::take(buf), None) {
                 failed.borrow_mut().get_or_insert(e);
             }
             *buf = self.spare.get();
@@ -56,6 +81,8 @@ impl Shared<'_> {
                 failed.take().map_or(Ok(std::mem::take(&mut out.tally)), Err)
             })?;
         }
-        outputs.submit(at, std::mem::take(&mut out.buf), Some(out.records), &self.spare)
+        let (rest, records) = (std::mem::take(&mut out.buf), out.records);
+        drop(out);
+        write(rest, Some(records))
     }
 }

@@ -307,10 +307,6 @@ impl Job for RunnerJob {
         self.check(options)?;
         let all = objects.iter().map(|object| object.len).sum();
         let parts = if self.reduces == Reduces::None { 0 } else { self.parts(options, all) };
-        // The first bytes of a dataset may look like text that must be read from its start.
-        let divisible = |object: &Object| Object { stream: Some(false), ..object.clone() };
-        let datasets = self.reads_records.then(|| Vec::from_iter(objects.iter().map(divisible)));
-        let objects = datasets.as_deref().unwrap_or(objects);
         let target = if self.orders_ties(all) { ties::MOST_BYTES } else { self.division.bytes(all, target) };
         let plan = plan::plan_splits(objects, (self.format(options), parts), self.division.combines, options, target)?;
         // In a shared task, each file's mapper gets the number of its file as its task number. That is right only if no

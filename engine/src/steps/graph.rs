@@ -4,6 +4,7 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use serde::{Deserialize, Serialize};
 
+use super::Join;
 use crate::app::Format;
 
 /// Maximum number of steps of a job.
@@ -44,6 +45,9 @@ pub struct Step {
     pub reduces: bool,
     /// If set, each further round reads the result of the round before in place of the last source.
     pub repeat: Option<Repeat>,
+    /// If set, its function gets one value of each of its two sources, instead of all values of a key.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub join: Option<Join>,
 }
 
 /// An input of the job or an earlier step, as a step reads it.
@@ -123,6 +127,9 @@ impl Graph {
         match &step.repeat {
             _ if step.lookup().is_some() && (!is_plain || step.sources.len() > 2 || reads_input) => {
                 Err("looks up keys, so it can map only one result of a step; do the rest in other steps".into())
+            }
+            _ if step.join.is_some() && (step.sources.len() != 2 || is_plain) => {
+                Err("has a join function, so it must read two inputs".into())
             }
             _ if !step.reduces && !is_plain && step.sources.len() > 1 => {
                 Err("needs a reduce function to join its inputs".into())
@@ -241,8 +248,9 @@ impl std::fmt::Display for Step {
             let with = self.lookup().map(|source| format!(", with {} in memory", source.name)).unwrap_or_default();
             write!(f, "map {mapped}{with}{}", if self.reduces { "; " } else { "" })?;
         }
-        match self.sources.len() {
-            2.. if self.lookup().is_none() => write!(f, "sort and join {all} by key; reduce")?,
+        match (&self.sources[..], self.join) {
+            ([left, right], Some(join)) => f.write_str(&join.describe([&left.name, &right.name]))?,
+            ([_, _, ..], _) if self.lookup().is_none() => write!(f, "sort and join {all} by key; reduce")?,
             _ if !self.reduces => {}
             _ if mapped.is_empty() => write!(f, "sort {all} by key; reduce")?,
             _ => write!(f, "sort by key; reduce")?,
@@ -280,6 +288,7 @@ pub(super) mod tests {
                 sources: sources.split_terminator(',').map(source).collect(),
                 reduces: !name.starts_with('-'),
                 repeat: rounds.map(|most| Repeat { most, until: None }),
+                join: None,
             }
         };
         Graph { inputs, steps: words.map(step).collect() }

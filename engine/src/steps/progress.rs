@@ -2,7 +2,8 @@
 //! ends, and when a dataset is no longer needed, for one machine and for clusters alike.
 //!
 //! A step with one source is one pass, also if it looks up keys in a second. A join maps each source into a dataset, and
-//! joins these in another pass. A repeated join maps all sources but the last only once.
+//! joins these in another pass, which their sizes may spare the shuffle. A repeated join maps all sources but the last only
+//! once.
 //!
 //! Clusters store a [`Progress`] between passes, and later releases continue from it.
 
@@ -11,6 +12,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use serde::{Deserialize, Serialize};
 
 use super::{Graph, Pass, Repeat, Step, Until, Work, Writes};
+use crate::data::multimap::Multimap;
 use crate::runner::Counters;
 
 /// A pass to run.
@@ -50,6 +52,9 @@ pub struct StepReport {
     pub records: u64,
     /// Number of bytes.
     pub bytes: u64,
+    /// The source of a join that was in memory in the last round, so that nothing was sorted.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub broadcast: Option<String>,
 }
 
 /// The state of a job with steps between two passes. All methods need the same checked graph.
@@ -70,6 +75,9 @@ pub struct Progress {
     round: Round,
     /// The datasets that were written and not yet found to be obsolete.
     stored: BTreeSet<String>,
+    /// Bytes that each of them would take in memory, if the job has a [`Step::join`].
+    #[serde(default)]
+    sizes: BTreeMap<String, u64>,
 }
 
 /// The current round of a step.
@@ -83,6 +91,9 @@ struct Round {
     result: (u64, u64),
     /// What it has changed, by the measure of [`Until`]. `None` if nothing has measured it.
     changes: Option<i64>,
+    /// See [`StepReport::broadcast`].
+    #[serde(default)]
+    broadcast: Option<String>,
 }
 
 /// What a pass reads.
@@ -123,6 +134,12 @@ impl Progress {
         self.input_bytes.extend(input.map(|n| (graph.inputs[n].name.clone(), outcome.input_bytes)));
         if pass.writes == Writes::Dataset {
             self.stored.insert(folder.clone());
+            if graph.steps.iter().any(|step| step.join.is_some()) {
+                self.sizes.insert(folder.clone(), Multimap::size(outcome.records, outcome.bytes));
+            }
+        }
+        if let Some(side) = pass.broadcast() {
+            round.broadcast = Some(step.sources[side].name.clone());
         }
         if pass.work == Work::Compare {
             round.changes = Some((outcome.records > 0).into());
@@ -142,13 +159,14 @@ impl Progress {
 
     /// `writes`: what the last pass has written. `is_last`: whether no step follows.
     fn end_round(&mut self, step: &Step, writes: Writes, is_last: bool) {
-        let Round { before, result: (records, bytes), changes, .. } = std::mem::take(&mut self.round);
+        let Round { before, result: (records, bytes), changes, broadcast, .. } = std::mem::take(&mut self.round);
         if self.step < self.steps.len() {
             self.step += 1;
         } else if self.repeats(step, before.saturating_add(1), changes) {
             self.round.before = before + 1;
         } else {
-            self.steps.push(StepReport { name: step.name.clone(), rounds: before.saturating_add(1), records, bytes });
+            let (name, rounds) = (step.name.clone(), before.saturating_add(1));
+            self.steps.push(StepReport { name, rounds, records, bytes, broadcast });
             let needs_text = writes == Writes::Dataset && (is_last || self.keeps);
             self.step += usize::from(!needs_text);
         }
@@ -181,6 +199,7 @@ impl Progress {
             Data::Input(_) => None,
         });
         let needed = BTreeSet::from_iter(of_round.chain(results));
+        self.sizes.retain(|name, _| needed.contains(name));
         self.stored.extract_if(.., |name| !needed.contains(name)).collect()
     }
 
@@ -188,7 +207,7 @@ impl Progress {
     fn calls(&self, graph: &Graph) -> Vec<Call> {
         let Some(step) = graph.steps.get(self.step) else { return Vec::new() };
         let is_last = self.step + 1 == graph.steps.len();
-        let mut calls = Calls { graph, step: self.step, all: Vec::new() };
+        let mut calls = Calls { graph, step: self.step, sizes: &self.sizes, all: Vec::new() };
         if let Some(report) = self.steps.get(self.step) {
             let (result, label) = (result(self.step, report.rounds), format!("step {}, as text", step.name));
             let writes = if is_last { Writes::Output } else { Writes::Kept };
@@ -222,6 +241,7 @@ fn result(step: usize, round: u64) -> String {
 struct Calls<'c> {
     graph: &'c Graph,
     step: usize,
+    sizes: &'c BTreeMap<String, u64>,
     all: Vec<Call>,
 }
 
@@ -248,11 +268,21 @@ impl Calls<'_> {
                 self.add(label, (Work::Map, n), &[unmapped], (Writes::Dataset, mapped));
             }
         }
-        self.add(label(round, ""), work, &sources, (writes, folder.clone()));
+        let (work, with) = match self.broadcast(step, &sources) {
+            Some(side) => ((Work::Probe, 1 - side), format!(", with {} in memory", step.sources[side].name)),
+            None => (work, String::new()),
+        };
+        self.add(label(round, &with), work, &sources, (writes, folder.clone()));
         if let (Some(Repeat { until: Some(Until::Converged), .. }), Some(before)) = (&step.repeat, before) {
             let changes = (Writes::Dataset, format!("{folder}-changes"));
             self.add(label(round, ", comparison"), (Work::Compare, 0), &[before, Data::Dataset(folder)], changes);
         }
+    }
+
+    /// The source that a join looks up. `None` also until both datasets are written.
+    fn broadcast(&self, step: &Step, sources: &[Data]) -> Option<usize> {
+        let [Data::Dataset(left), Data::Dataset(right)] = sources else { return None };
+        step.join?.broadcast([*self.sizes.get(left)?, *self.sizes.get(right)?])
     }
 
     fn add(

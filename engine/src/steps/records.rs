@@ -18,6 +18,9 @@ const LONGEST: usize = 1 << 30;
 /// The format in which jobs read such a dataset.
 pub(crate) const FORMAT: Format = Format::Delimited(Delimiter::of_byte(END));
 
+/// Why the bytes of a dataset cannot be read.
+pub(crate) const DAMAGED: &str = "the result of an earlier step is damaged, or was written by another program";
+
 /// Bytes that are copied and tested at once.
 const BLOCK: usize = 16;
 
@@ -87,8 +90,13 @@ fn escape(out: &mut Vec<u8>, Range { start, end }: Range<usize>) {
 }
 
 /// Number of records that end in these bytes.
-pub(crate) fn count(bytes: &[u8]) -> u64 {
+pub fn count(bytes: &[u8]) -> u64 {
     memchr::memchr_iter(END, bytes).count() as u64
+}
+
+/// The bytes up to the first end of a record, or all if there is none.
+pub fn first(bytes: &[u8]) -> &[u8] {
+    memchr::memchr(END, bytes).map_or(bytes, |end| &bytes[..=end])
 }
 
 /// Calls `f` with each record of `bytes`. `None` if they are damaged or cut short, or `f` says so.

@@ -10,6 +10,7 @@ use crate::data::source::{Split, splits_of_contents};
 use crate::error::Error;
 use crate::options::{MAX_PARTS, Options};
 use crate::pipeline;
+use crate::steps::records;
 
 /// Default bytes of input per map task.
 pub const TASK_BYTES: u64 = 64 << 20;
@@ -211,7 +212,9 @@ pub fn divide(objects: &[Object], format: Format, chunk: u64, target: u64) -> Ve
     // Bytes that still fit into the last task.
     let mut room = 0;
     for (number, object) in objects.iter().enumerate() {
-        let splits = format != Format::Whole && !object.is_stream();
+        // The first bytes of a dataset may look like text that must be read from its start.
+        let is_stream = if format == records::FORMAT { object.compression().is_some() } else { object.is_stream() };
+        let splits = format != Format::Whole && !is_stream;
         // An empty file is no valid compressed data: it gets a task, so that reading it reports the error.
         if object.len == 0 && object.compression().is_none() {
             continue;
@@ -237,6 +240,11 @@ pub fn divide(objects: &[Object], format: Format, chunk: u64, target: u64) -> Ve
             }
         }
     }
+    // The worker that wrote a part of a dataset has a copy of it. A task over two parts would have to fetch one.
+    let ranges = tasks.iter().map(Vec::len).sum::<usize>() as u64;
+    if format == records::FORMAT && ranges <= MAX_PARTS.into() && total / ranges.max(1) >= target / 8 {
+        return tasks.into_iter().flatten().map(|range| vec![range]).collect();
+    }
     tasks
 }
 
@@ -253,6 +261,13 @@ mod tests {
             };
             all.into_iter().enumerate().map(name).collect()
         })
+    }
+
+    #[test]
+    fn a_task_reads_one_part_of_a_dataset_unless_they_are_small() {
+        let parts = Vec::from_iter((0..3).map(|n| Object { stream: Some(true), ..Object::new(n.to_string(), 30) }));
+        let ranges = |target| Vec::from_iter(divide(&parts, records::FORMAT, 10, target).iter().map(Vec::len));
+        assert_eq!((ranges(40), ranges(400)), (vec![1; 5], vec![3]));
     }
 
     proptest! {

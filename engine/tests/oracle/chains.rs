@@ -110,6 +110,54 @@ proptest! {
         }
         prop_assert_eq!(run(build, &text(&left, &right), how).1, joined(&left, &right));
     }
+
+    #[test]
+    fn an_inner_join_has_the_order_of_its_larger_source(left in pairs(), right in pairs(), how in any_run(4000)) {
+        fn build(chain: &mut Chain) {
+            let (left, right) = sides(chain);
+            chain.inner_join("joined", left, right, |key, l, r, out: &mut Pairs<(Bytes, Bytes)>| out.emit(key, (l, r)));
+        }
+        let (report, got) = run(build, &text(&left, &right), how);
+        let want = match report.steps[4].broadcast.as_deref() {
+            Some("right") => joined(&left, &right),
+            _ => right.chunks(1).flat_map(|right| joined(&left, right)).collect(),
+        };
+        prop_assert_eq!(got, want);
+    }
+}
+
+#[test]
+fn a_join_sorts_only_if_no_source_that_it_may_broadcast_is_small() {
+    /// The numbers in lines such as `Lkey 7`, each padded to this many MiB.
+    fn padded(chain: &mut Chain) -> [Source<(u64, Bytes)>; 2] {
+        let pad = |key: &[u8], n: &[u8], out: &mut Pairs<(u64, Bytes)>| {
+            let n: u64 = str::from_utf8(n).unwrap().parse().unwrap();
+            out.emit(key, (n, &vec![0; (n as usize) << 20]));
+        };
+        <[_; 2]>::from(sides(chain)).map(|side| side.map(pad))
+    }
+    let inner: Build = |chain| {
+        let [left, right] = padded(chain);
+        chain.inner_join("both", left, right, |key, l, r, out: &mut Pairs<(u64, u64)>| out.emit(key, (l.0, r.0)));
+    };
+    let outer: Build = |chain| {
+        let [left, right] = padded(chain);
+        chain.left_join("both", left, right, |key, l, r, out: &mut Pairs<(u64, u64)>| {
+            out.emit(key, (l.0, r.map_or(99, |r| r.0)));
+        });
+    };
+    for (build, pads, broadcast, want) in [
+        (inner, [0, 65], Some("left"), "a 1 3, b 2 4, b 2 5"),
+        (inner, [65, 0], Some("right"), "b 2 4, b 2 5, a 1 3"),
+        (inner, [65, 65], None, "a 1 3, b 2 4, b 2 5"),
+        (outer, [0, 9], Some("right"), "b 2 4, b 2 5, c 0 99, a 1 3"),
+        (outer, [0, 65], None, "a 1 3, b 2 4, b 2 5, c 0 99"),
+    ] {
+        let text = format!("Lb 2\nLc {}\nLa 1\nRa 3\nRb 4\nRd {}\nRb 5\n", pads[0], pads[1]);
+        let (report, got) = run(build, text.as_bytes(), Run::PLAIN);
+        let got = String::from_utf8(got).unwrap().trim_end().replace('\t', " ").replace('\n', ", ");
+        assert_eq!((report.steps[4].broadcast.as_deref(), &*got), (broadcast, want), "{pads:?}");
+    }
 }
 
 #[test]
@@ -171,7 +219,22 @@ fn rounds_replace_their_start_wherever_a_step_reads_it() {
         let ones = chain.map("ones", constant.map(|key, _, out: &mut Pairs<u64>| out.emit(key, 1)));
         chain.repeat(ones, Rounds::exactly(3), |chain, before| add(chain, before, constant));
     }
-    let builds: [Build; 4] = [
+    let builds: [Build; 6] = [
+        |chain| {
+            doubled(chain, |chain, before, constant| {
+                chain.inner_join("next", before, constant, |key, b, c, out: &mut Pairs<u64>| out.emit(key, 2 * b + c))
+            })
+        },
+        |chain| {
+            doubled(chain, |chain, before, constant| {
+                // Only the left source has the key 3.
+                let some =
+                    constant.map(|key, c, out: &mut Pairs<u64>| out.emit(if c == 3 { b"other" } else { key }, c));
+                chain.left_join("next", before, some, |key, b, c, out: &mut Pairs<u64>| {
+                    out.emit(key, 2 * b + c.unwrap_or(3));
+                })
+            })
+        },
         |chain| {
             doubled(chain, |chain, before, constant| {
                 chain.join("next", before, constant, |key, b, c, out: &mut Pairs<u64>| {
@@ -297,4 +360,41 @@ fn threads_that_share_a_part_keep_the_order_of_its_chunks() {
     let (report, got) = run(build, &text, Run { threads: 4, ..Run::PLAIN });
     assert!(got.into_iter().eq((0..90_000).flat_map(|n| format!("{n}\t{n}\n").into_bytes())));
     assert!(report.parts.len() == 1 && report.counters["chunks"] >= 16, "{report:?}");
+}
+
+#[test]
+fn output_that_waits_for_earlier_chunks_goes_to_disk_beyond_memory() {
+    let text = Vec::from_iter((0..20_000).flat_map(|n| format!("L{n} {n}\n").into_bytes()));
+    let build = |chain: &mut Chain| {
+        let long = chain.input("in").map(|chunk, out: &mut Pairs<Bytes>| {
+            chunk.records().for_each(|line| out.emit(line, &[b'x'; 1000]));
+        });
+        chain.map("long", long);
+    };
+    let want = Vec::from_iter((0..20_000).flat_map(|n| format!("L{n} {n}\t{}\n", "x".repeat(1000)).into_bytes()));
+    for (how, spills) in [(Run::PLAIN, false), (Run::tight(), true)] {
+        let (report, got) = run(build, &text, Run { threads: 4, ..how });
+        assert!(got == want && report.output_records == 20_000);
+        assert_eq!(report.spilled_bytes > 8 << 20, spills, "{report:?}");
+    }
+}
+
+#[test]
+fn only_large_datasets_become_files() {
+    for (copies, files) in [(1, 0), (200_000, 1)] {
+        let (world, how) = (World::of(&[b"7\n"]), Run::tight());
+        let scratch = world.options(Shape::parts(1), how).scratch;
+        let entry = Entry::chain("test", move |_: NoFlags, chain| {
+            let copies =
+                numbers(chain).map(move |key, n, out: &mut Pairs<u64>| (0..copies).for_each(|_| out.emit(key, n)));
+            let (copies, scratch) = (chain.map("copies", copies), scratch.clone());
+            chain.reduce("files", copies, move |key, _, out: &mut Pairs<u64>| {
+                let mut folders = std::fs::read_dir(&scratch).unwrap().map(|entry| entry.unwrap().path());
+                let datasets = folders.find(|path| path.to_string_lossy().contains("gristmill-steps-")).unwrap();
+                out.emit(key, std::fs::read_dir(datasets).unwrap().count() as u64);
+            });
+        });
+        let job = entry.job(&entry.command().get_matches_from(["test"]), Files::Here).unwrap();
+        assert_eq!(world.stream(&*job, Shape::parts(1), how).1, format!("7\t{files}\n").into_bytes());
+    }
 }

@@ -1,4 +1,4 @@
-//! A join of two logs, in which both sides may be larger than memory.
+//! A join of two logs. Both may be larger than memory; if one is small, nothing is sorted.
 
 use gristmill::chain::{Chain, Pairs};
 use gristmill::{Bytes, Chunk, clap};
@@ -15,14 +15,15 @@ pub struct Flags {
 
 pub fn build(flags: Flags, chain: &mut Chain) {
     let (left, right) = (chain.input("left").map(by_key), chain.input("right").map(by_key));
-    chain.join("joined", left, right, move |key, lefts, rights, out: &mut Pairs<(Bytes, Bytes)>| {
-        for left in lefts {
-            rights.iter().for_each(|right| out.emit(key, (left, right)));
-            if flags.keep_left && rights.is_empty() {
-                out.emit(key, (left, b""));
-            }
-        }
-    });
+    if flags.keep_left {
+        chain.left_join("joined", left, right, |key, left, right, out: &mut Pairs<(Bytes, Bytes)>| {
+            out.emit(key, (left, right.unwrap_or_default()));
+        });
+    } else {
+        chain.inner_join("joined", left, right, |key, left, right, out: &mut Pairs<(Bytes, Bytes)>| {
+            out.emit(key, (left, right));
+        });
+    }
 }
 
 fn by_key(chunk: &Chunk<'_>, out: &mut Pairs<Bytes>) {

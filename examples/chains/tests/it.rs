@@ -39,9 +39,9 @@ const JOIN: &str = "join --input left=in/users --input right=in/orders";
 #[test]
 fn logs_are_joined_in_input_order() {
     let folder = Folder::with(&LOGS);
-    let inner = "ann\tOslo\t5\nann\tOslo\t1\nann\tBern\t5\nann\tBern\t1\nbo\tLima\t2\n";
-    assert_eq!(folder.run(&format!("run {JOIN}")).unwrap(), inner);
-    assert_eq!(folder.run(&format!("run {JOIN} --keep-left")).unwrap(), format!("{inner}cy\tRome\t\n"));
+    let (first, last) = ("ann\tOslo\t5\nann\tOslo\t1\nbo\tLima\t2\n", "ann\tBern\t5\nann\tBern\t1\n");
+    assert_eq!(folder.run(&format!("run {JOIN}")).unwrap(), format!("{first}{last}"));
+    assert_eq!(folder.run(&format!("run {JOIN} --keep-left")).unwrap(), format!("{first}cy\tRome\t\n{last}"));
 }
 
 #[test]

@@ -7,7 +7,10 @@ names and limits.
 from __future__ import annotations
 
 import inspect
-from typing import Any, Callable, NamedTuple, Optional, Sequence
+import pickle
+from typing import Any, Callable, Iterator, NamedTuple, Optional, Sequence
+
+from gristmill_values import outputs
 
 Function = Optional[Callable[..., Any]]
 
@@ -34,6 +37,8 @@ class Step(NamedTuple):
     map_batch: Function
     combine: Function
     reduce: Function
+    join: Function
+    how: str
     repeat: Until | None
 
 
@@ -45,15 +50,23 @@ def step(
     map_batch: Function = None,
     combine: Function = None,
     reduce: Function = None,
+    join: Function = None,
+    how: str = "inner",
     repeat: int | Until | None = None,
 ) -> Step:
     """A step of a job. It reads the step before it, or all inputs of the job if it is the first, unless `inputs` names
     others."""
-    for function in (*(map.values() if isinstance(map, dict) else [map]), map_batch, combine, reduce):
+    for function in (*(map.values() if isinstance(map, dict) else [map]), map_batch, combine, reduce, join):
         if function is not None and not callable(function):
             raise TypeError(f"step takes functions, not {function!r}")
     if map and map_batch:
         raise TypeError("step takes map or map_batch, not both")
+    if join and (combine or reduce):
+        raise TypeError("a step with join has no combine or reduce; add another step for them")
+    if how not in ("inner", "left", "right"):
+        raise TypeError(f"how must be 'inner', 'left' or 'right', not {how!r}; for a full join use reduce")
+    if how != "inner" and not join:
+        raise TypeError("a step with how needs join too")
     if combine and not reduce:
         raise TypeError("a step with combine needs reduce too")
     if repeat is not None and not isinstance(repeat, Until):
@@ -61,7 +74,7 @@ def step(
     if repeat and not (isinstance(repeat.most, int) and repeat.most > 0):
         raise TypeError(f"a repeated step needs a number of rounds from 1, not {repeat.most!r}")
     sources = None if inputs is None else names(inputs)
-    return Step(None if name is None else names(name)[0], sources, map, map_batch, combine, reduce, repeat)
+    return Step(None if name is None else names(name)[0], sources, map, map_batch, combine, reduce, join, how, repeat)
 
 
 def names(given: Any) -> list[str]:
@@ -129,6 +142,8 @@ class Graph:
             raise TypeError(f"step {one.name} reads the pairs of a step, so it needs map instead of map_batch")
         if one.combine and len(sources) > 1:
             raise TypeError(f"step {one.name} is a join, which has no combine; combine in a step before it")
+        if one.join and len(sources) == 2 and not takes(one.join, 3):
+            raise TypeError(f"the join function of step {one.name} must take a key, and a value of each of {', '.join(sources)}")
         if one.reduce and not takes(one.reduce, 1 + len(sources)):
             values = ", ".join(sources) if len(sources) > 1 else "values"
             raise TypeError(f"the reduce function of step {one.name} must take (key, {values})")
@@ -143,8 +158,8 @@ class Graph:
 
         def described(one: Step) -> dict[str, Any]:
             sources = [{"name": name, "maps": bool(mapper(one, name) or one.map_batch)} for name in one.inputs or []]
-            rounds = one.repeat and repeat(one.repeat)
-            return {"name": one.name, "sources": sources, "reduces": bool(one.reduce), "repeat": rounds}
+            rounds, join = one.repeat and repeat(one.repeat), one.how if one.join else None
+            return {"name": one.name, "sources": sources, "reduces": bool(one.reduce or join), "repeat": rounds, "join": join}
 
         inputs = [{"name": name, "format": self.formats.get(name)} for name in self.inputs]
         return {"inputs": inputs, "steps": [described(one) for one in self.steps]}
@@ -157,6 +172,10 @@ class Graph:
             return Functions(), None
         if work == "compare":
             return Functions(reduce=comparison(one.repeat)), None
+        if one.join and work == "probe":
+            return Functions(map=probing(one.join, pass_["source"])), None
+        if one.join and work == "reduce":
+            return Functions(reduce=nested_loops(one.join, one.how)), None
         source, reduce = (one.inputs or [])[pass_["source"]], one.reduce
         if reduce and len(pass_["reads"]) > 1:
             return Functions(reduce=lambda key, sides: reduce(key, *sides)), None
@@ -165,6 +184,32 @@ class Graph:
 
 def mapper(one: Step, source: str) -> Function:
     return one.map.get(source) if isinstance(one.map, dict) else one.map
+
+
+def nested_loops(join: Callable[..., Any], how: str) -> Function:
+    """The reduce function of a join whose sources are sorted."""
+
+    def reduce(key: Any, sides: Sequence[Sequence[Any]]) -> Iterator[tuple[Any, Any]]:
+        lefts, rights = sides
+        for left in lefts or ([None] if how == "right" else []):
+            for right in rights or ([None] if how == "left" else []):
+                yield from outputs(key, join(key, left, right))
+
+    return reduce
+
+
+def probing(join: Callable[..., Any], source: int) -> Function:
+    """The map function of a join that reads this source. It gets each value with its matches in the other one."""
+
+    def restored(value: Any) -> Any:
+        return pickle.loads(value)[0] if type(value) is bytes else value
+
+    def probe(key: Any, found: tuple[Any, list[Any]]) -> Iterator[tuple[Any, Any]]:
+        value = restored(found[0])
+        for match in map(restored, found[1] or [None]):
+            yield from outputs(key, join(key, match, value) if source else join(key, value, match))
+
+    return probe
 
 
 def comparison(repeat: Any) -> Function:

@@ -43,7 +43,7 @@ fn a_repeated_join_maps_its_constant_source_once() {
                 rm 0-1, rm 1-1-map1, Map 1-1 > 1-2-map1, Reduce 1-0-map0+1-2-map1 > 1-2, rm 1-0-map0, rm 1-1, \
                 rm 1-2-map1, Write 1-2 > output, rm 1-2";
     assert_eq!(passes, want);
-    assert_eq!(progress.steps[1], StepReport { name: "b".into(), rounds: 2, records: 1, bytes: 6 });
+    assert_eq!(progress.steps[1], StepReport { name: "b".into(), rounds: 2, records: 1, bytes: 6, broadcast: None });
     assert_eq!(progress.counters, [("left".into(), 7)].into());
     assert_eq!(progress.input_bytes, [("x".into(), 20), ("y".into(), 10)].into());
 }
@@ -54,6 +54,28 @@ fn a_round_with_a_lookup_is_one_pass() {
     let want = "MapReduce input 0 > 0-1, Map 0-1 > 1-1, MapReduce 0-1+1-1 > 2-1, rm 1-1, MapReduce 0-1+2-1 > 2-2, \
                 rm 0-1, rm 2-1, Write 2-2 > output, rm 2-2";
     assert_eq!(passes, want);
+}
+
+#[test]
+fn each_round_of_a_join_broadcasts_the_source_that_is_smaller_then() {
+    let mut graph = graph("x y | a=y* | b=x*,a!3");
+    graph.steps[1].join = Some(crate::steps::Join::Inner);
+    let (mut progress, mut labels) = (Progress::new(false), Vec::new());
+    // The bytes of a, of the mapped x, and of the result of each round.
+    for bytes in [5, 70 << 20, 80 << 20, 7, 9] {
+        progress = serde_json::from_str(&serde_json::json!(progress).to_string()).unwrap();
+        progress.take_obsolete(&graph);
+        let Call { pass, label, .. } = progress.next(&graph).unwrap();
+        labels.push(format!("{:?} {} {label}", pass.work, pass.source));
+        progress.advance(&graph, &Outcome { bytes, ..Outcome::default() });
+    }
+    let want = [
+        "Probe 0 step b, round 1, with a in memory",
+        "Reduce 0 step b, round 2",
+        "Probe 0 step b, round 3, with a in memory",
+    ];
+    assert_eq!(labels[2..], want);
+    assert_eq!(progress.steps[1].broadcast.as_deref(), Some("a"));
 }
 
 #[test]

@@ -1,0 +1,64 @@
+//! A join whose small side is in memory. Keys are looked up here, so all interpreters share one table, and get only the
+//! pairs that the join keeps.
+
+use std::sync::Arc;
+
+use gristmill_engine::data::multimap::{Builder, Multimap};
+use gristmill_engine::steps::records;
+
+use super::marshal::{begin, mark};
+use super::{key, pairs};
+
+/// The values in these parts of a dataset, by their keys. `None` if they are damaged.
+pub(super) fn table(parts: &[&[u8]]) -> Option<Multimap> {
+    let pairs = parts.iter().map(|part| records::count(part) as usize).sum();
+    let mut table = Builder::with_capacity(pairs, parts.iter().map(|part| part.len()).sum());
+    let mut encoded = Vec::new();
+    for part in parts {
+        let mut reader = records::Reader::default();
+        reader.push(part, |record| {
+            let (key, value) = pairs::split(record)?;
+            table.push(comparable(key, &mut encoded), value)
+        })?;
+        reader.is_complete().then_some(())?;
+    }
+    Some(table.finish())
+}
+
+/// Bytes that are equal for keys that a shuffle would group, such as 1 and 1.0.
+fn comparable<'e>(key: &[u8], encoded: &'e mut Vec<u8>) -> &'e [u8] {
+    encoded.clear();
+    if key::encode(key, encoded).is_none() {
+        // It is beyond the limits of a shuffle, and equals only itself. No encoding begins with this byte.
+        *encoded = [&[u8::MAX], key].concat();
+    }
+    encoded
+}
+
+/// Looks up the keys of a task's pairs.
+pub(super) struct Probe {
+    table: Arc<Multimap>,
+    keeps_unmatched: bool,
+    encoded: Vec<u8>,
+}
+
+impl Probe {
+    pub(super) fn new(table: Arc<Multimap>, keeps_unmatched: bool) -> Self {
+        Self { table, keeps_unmatched, encoded: Vec::new() }
+    }
+
+    /// Appends a key, and a tuple of its value and the list of its matches. Returns whether the join keeps the pair.
+    pub(super) fn join(&mut self, key: &[u8], value: &[u8], out: &mut Vec<u8>) -> bool {
+        let encoded = comparable(key, &mut self.encoded);
+        let matches = self.table.all(encoded).count();
+        if matches == 0 && !self.keeps_unmatched {
+            return false;
+        }
+        out.extend_from_slice(key);
+        begin(mark::TUPLE, 2, out);
+        out.extend_from_slice(value);
+        begin(mark::LIST, matches, out);
+        self.table.all(encoded).for_each(|value| out.extend_from_slice(value));
+        true
+    }
+}

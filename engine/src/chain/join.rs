@@ -1,0 +1,75 @@
+//! Inner and left joins. Each has its function in two forms: for sorted groups, and for lookups in a small source. The
+//! driver of the steps chooses by size.
+
+use std::sync::Arc;
+
+use super::source::looking_up;
+use super::{Chain, Code, Dataset, Pairs, Show, Source};
+use crate::app::Value;
+use crate::steps::Join;
+
+impl Chain {
+    /// Adds a step that calls `join` with each two values of the sources that have the same key.
+    ///
+    /// If a source takes at most 64 MiB in memory, the smaller one is held there and nothing is sorted: calls come in the
+    /// order of the other source. Otherwise this is a [`Chain::join`], and they come in the order of their keys.
+    pub fn inner_join<L: Value, R: Value, W: Show>(
+        &mut self,
+        name: &str,
+        left: impl Into<Source<L>>,
+        right: impl Into<Source<R>>,
+        join: impl Fn(&[u8], L::Ref<'_>, R::Ref<'_>, &mut Pairs<'_, W>) + Send + Sync + 'static,
+    ) -> Dataset<W> {
+        let sorted = Arc::new(join);
+        let (of_left, of_right) = (sorted.clone(), sorted.clone());
+        let joined = self.join::<L, R, W>(name, left, right, move |key, lefts, rights, out| {
+            lefts.iter().for_each(|left| rights.iter().for_each(|right| sorted(key, left, right, out)));
+        });
+        self.steps[joined.step].probes = vec![
+            looking_up::<L, R, W>(move |key, left, rights, out| {
+                rights.all(key).for_each(|right| of_left(key, left, right, out));
+            }),
+            looking_up::<R, L, W>(move |key, right, lefts, out| {
+                lefts.all(key).for_each(|left| of_right(key, left, right, out));
+            }),
+        ];
+        joined
+    }
+
+    /// Like [`Chain::inner_join`], and also calls `join` with each left value that has no match. Only the right source can
+    /// be held in memory.
+    pub fn left_join<L: Value, R: Value, W: Show>(
+        &mut self,
+        name: &str,
+        left: impl Into<Source<L>>,
+        right: impl Into<Source<R>>,
+        join: impl Fn(&[u8], L::Ref<'_>, Option<R::Ref<'_>>, &mut Pairs<'_, W>) + Send + Sync + 'static,
+    ) -> Dataset<W> {
+        let sorted = Arc::new(join);
+        let of_left = sorted.clone();
+        let joined = self.join::<L, R, W>(name, left, right, move |key, lefts, rights, out| {
+            lefts.iter().for_each(|left| or_none(rights.iter()).for_each(|right| sorted(key, left, right, out)));
+        });
+        self.steps[joined.step].probes = vec![looking_up::<L, R, W>(move |key, left, rights, out| {
+            or_none(rights.all(key)).for_each(|right| of_left(key, left, right, out));
+        })];
+        joined
+    }
+}
+
+/// The matches, or one `None` if there are none.
+fn or_none<T>(mut matches: impl Iterator<Item = T>) -> impl Iterator<Item = Option<T>> {
+    std::iter::once(matches.next()).chain(matches.map(Some))
+}
+
+impl Code {
+    /// The step's join, for the order in which [`Code::reads`] has its sources.
+    pub(super) fn join(&self) -> Option<Join> {
+        match self.probes.len() {
+            0 => None,
+            1 if self.sides()[0].0 == 0 => Some(Join::Left),
+            1 => Some(Join::Right),
+            _ => Some(Join::Inner),
+        }
+    }
+}

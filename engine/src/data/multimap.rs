@@ -1,0 +1,101 @@
+//! Pairs of byte strings in memory, by their keys: a hash table with chaining, for broadcast joins. Pairs stay in the order
+//! in which they were added, so that lookups in that order read them from start to end.
+
+use super::hash::{Seed, seeded_hash};
+use super::prefixed;
+
+/// The end of a bucket's list.
+const NONE: u32 = u32::MAX;
+
+/// Pairs by their keys. A key may have several values. All pairs together have less than 4 GiB.
+pub struct Multimap {
+    /// The pairs: each key with its length before it, and then its value.
+    bytes: Vec<u8>,
+    entries: Vec<Entry>,
+    /// The first entry of each bucket. The number of buckets is a power of two, or 0.
+    buckets: Vec<u32>,
+    seed: Seed,
+}
+
+struct Entry {
+    /// Offset of the pair. It ends where the next begins.
+    start: u32,
+    hash: u32,
+    /// The next entry of its bucket.
+    next: u32,
+}
+
+/// Collects the pairs of a [`Multimap`].
+pub struct Builder(Multimap);
+
+impl Builder {
+    /// Has room for this many pairs, of this many bytes together.
+    pub fn with_capacity(pairs: usize, bytes: usize) -> Self {
+        let (bytes, entries) = (Vec::with_capacity(bytes), Vec::with_capacity(pairs));
+        Self(Multimap { bytes, entries, buckets: Vec::new(), seed: Seed::random() })
+    }
+
+    /// Adds a pair. `None` if the table is full.
+    #[inline]
+    pub fn push(&mut self, key: &[u8], value: &[u8]) -> Option<()> {
+        let Multimap { bytes, entries, seed, .. } = &mut self.0;
+        let (start, hash) = (u32::try_from(bytes.len()).ok()?, seeded_hash(key, *seed) as u32);
+        entries.push(Entry { start, hash, next: NONE });
+        prefixed::put(key, bytes);
+        bytes.extend_from_slice(value);
+        Some(())
+    }
+
+    /// Indexes the pairs.
+    pub fn finish(mut self) -> Multimap {
+        let mut buckets = vec![NONE; self.0.entries.len().next_power_of_two()];
+        let mask = buckets.len() - 1;
+        // From the last to the first, so that each list is in order.
+        for (n, entry) in self.0.entries.iter_mut().enumerate().rev() {
+            entry.next = std::mem::replace(&mut buckets[entry.hash as usize & mask], n as u32);
+        }
+        Multimap { buckets, ..self.0 }
+    }
+}
+
+impl Multimap {
+    pub(crate) const EMPTY: Self =
+        Self { bytes: Vec::new(), entries: Vec::new(), buckets: Vec::new(), seed: Seed::STABLE };
+
+    /// Most bytes of memory for this many pairs, of this many bytes together. There are up to two buckets for each.
+    pub(crate) fn size(pairs: u64, bytes: u64) -> u64 {
+        pairs.saturating_mul((size_of::<Entry>() + 2 * size_of::<u32>()) as u64).saturating_add(bytes)
+    }
+
+    /// The values of a key. All of it is inlined: a call would make the caller's loop keep its floats in memory.
+    #[inline(always)]
+    pub fn all(&self, key: &[u8]) -> impl Iterator<Item = &[u8]> {
+        let hash = seeded_hash(key, self.seed) as u32;
+        let mut next = self.buckets.get(hash as usize & self.buckets.len().wrapping_sub(1)).copied().unwrap_or(NONE);
+        std::iter::from_fn(
+            #[inline(always)]
+            move || loop {
+                let n = next as usize;
+                let entry = self.entries.get(n)?;
+                next = entry.next;
+                if entry.hash == hash
+                    && let Some((found, value)) = self.pair(n)
+                    && found == key
+                {
+                    return Some(value);
+                }
+            },
+        )
+    }
+
+    pub(crate) fn len(&self) -> usize {
+        self.entries.len()
+    }
+
+    /// The key and the value of an entry.
+    #[inline(always)]
+    pub(crate) fn pair(&self, n: usize) -> Option<(&[u8], &[u8])> {
+        let end = self.entries.get(n + 1).map_or(self.bytes.len(), |next| next.start as usize);
+        prefixed::split(&self.bytes[self.entries[n].start as usize..end])
+    }
+}

@@ -1,0 +1,162 @@
+//! The [`Job`] of a pass that looks up keys in a dataset. The parts of that dataset are among its inputs. They are loaded
+//! here, and only the other inputs are mapped.
+
+use std::io;
+use std::sync::{Arc, OnceLock};
+
+use super::Pass;
+use super::records::DAMAGED;
+use crate::app::Shuffle;
+use crate::data::input::Input;
+use crate::error::Error;
+use crate::exec::Exec;
+use crate::job::{Context, Job, Options, Plan, Report, Target};
+use crate::scratch::{Mapping, Scratch};
+use crate::task::{MapOutput, MapTask, Object, Objects, PartOutput, Range, ReduceTask, TaskPlan};
+
+/// Builds the job that looks up keys in these parts of a dataset. `None` if they are damaged.
+pub type Load = Box<dyn Fn(&[&[u8]], &Options, &dyn Exec) -> Result<Option<Box<dyn Job>>, Error> + Send + Sync>;
+
+/// The job of a pass that looks up keys.
+pub struct LookupJob {
+    pass: Pass,
+    /// Which of [`Pass::reads`] is looked up.
+    dataset: usize,
+    /// The same job with nothing to look up. It plans and reduces.
+    unloaded: Box<dyn Job>,
+    load: Load,
+    /// The job that all map tasks of a worker share.
+    loaded: OnceLock<Box<dyn Job>>,
+}
+
+impl LookupJob {
+    /// The job of a pass that looks up keys in one of [`Pass::reads`]. `unloaded` is that job with an empty table.
+    pub fn new(pass: &Pass, dataset: usize, unloaded: Box<dyn Job>, load: Load) -> Self {
+        Self { pass: pass.clone(), dataset, unloaded, load, loaded: OnceLock::new() }
+    }
+
+    fn is_looked_up(&self, part: &str) -> bool {
+        self.pass.dataset_of(part) == Some(self.dataset)
+    }
+
+    /// The job with the table of these parts, which have names and contents.
+    fn load(
+        &self,
+        parts: impl Iterator<Item = (String, io::Result<Arc<dyn Mapping>>)>,
+        options: &Options,
+        context: &Context<'_>,
+    ) -> Result<Box<dyn Job>, Error> {
+        let parts = parts.map(|(name, part)| part.map_err(|source| Error::Open { name, source }));
+        let parts: Vec<Arc<dyn Mapping>> = parts.collect::<Result<_, _>>()?;
+        let job = (self.load)(&Vec::from_iter(parts.iter().map(|part| part.bytes())), options, context.exec)?;
+        job.filter(|_| parts.iter().all(|part| part.is_intact()))
+            .ok_or_else(|| Error::Open { name: "the pairs to look up".into(), source: io::Error::other(DAMAGED) })
+    }
+
+    /// The job with its table, and the ranges that a task maps.
+    fn for_task(
+        &self,
+        task: MapTask<'_>,
+        objects: &dyn Objects,
+        options: &Options,
+        context: &Context<'_>,
+    ) -> Result<(&dyn Job, Vec<Range>), Error> {
+        let is_mapped = |range: &Range| {
+            task.inputs.get(range.object as usize).is_none_or(|object| !self.is_looked_up(&object.name))
+        };
+        let ranges = task.ranges.iter().copied().filter(is_mapped).collect();
+        if let Some(job) = self.loaded.get() {
+            return Ok((&**job, ranges));
+        }
+        // Tasks that begin together each load it. To wait here could block a thread that the loading task needs.
+        let parts = (0..).zip(task.inputs).filter(|(_, object)| self.is_looked_up(&object.name));
+        let job = self.load(parts.map(|(n, object)| (object.name.clone(), objects.map(n))), options, context)?;
+        Ok((&**self.loaded.get_or_init(|| job), ranges))
+    }
+}
+
+impl Job for LookupJob {
+    fn plan(&self, inputs: &[Input], options: &Options, threads: usize) -> Result<Plan, Error> {
+        self.unloaded.plan(inputs, options, threads)
+    }
+
+    fn run(
+        &self,
+        app: &str,
+        inputs: Vec<Input>,
+        options: &Options,
+        target: Target,
+        context: &Context<'_>,
+    ) -> Result<Report, Error> {
+        let (parts, inputs): (Vec<_>, Vec<_>) = inputs.into_iter().partition(|input| self.is_looked_up(&input.name()));
+        let parts = parts.iter().map(|part| (part.name().to_string(), part.map()));
+        self.load(parts, options, context)?.run(app, inputs, options, target, context)
+    }
+
+    fn writes_only_parts(&self) -> bool {
+        self.unloaded.writes_only_parts()
+    }
+
+    fn attempts(&self) -> Option<u32> {
+        self.unloaded.attempts()
+    }
+
+    fn shuffle(&self) -> Shuffle {
+        self.unloaded.shuffle()
+    }
+
+    fn divide(&self, objects: &[Object], options: &Options, target: u64) -> Result<TaskPlan, Error> {
+        let (looked_up, mapped): (Vec<_>, Vec<_>) =
+            (0..).zip(objects).partition(|(_, object): &(u32, &Object)| self.is_looked_up(&object.name));
+        let listing = Vec::from_iter(mapped.iter().map(|(_, object)| Object::clone(object)));
+        let mut plan = self.unloaded.divide(&listing, options, target)?;
+        for ranges in &mut plan.tasks {
+            ranges.iter_mut().for_each(|range| range.object = mapped[range.object as usize].0);
+            // Workers fetch the objects of a task's ranges, so it gets an empty range of each that is looked up.
+            ranges.extend(looked_up.iter().map(|(object, _)| Range { object: *object, start: 0, end: 0 }));
+        }
+        Ok(plan)
+    }
+
+    fn survey(&self, _: &[Object], _: u32, _: &dyn Objects, _: &Options) -> Result<Vec<Vec<u8>>, Error> {
+        Err(Error::Usage("a pass that looks up keys has no ranges of keys; report this as a bug".into()))
+    }
+
+    fn map_task(
+        &self,
+        task: MapTask<'_>,
+        objects: &dyn Objects,
+        scratch: &Arc<dyn Scratch>,
+        options: &Options,
+        context: &Context<'_>,
+    ) -> Result<MapOutput, Error> {
+        let (job, ranges) = self.for_task(task, objects, options, context)?;
+        job.map_task(MapTask { ranges: &ranges, ..task }, objects, scratch, options, context)
+    }
+
+    fn part_task(
+        &self,
+        task: MapTask<'_>,
+        objects: &dyn Objects,
+        scratch: &Arc<dyn Scratch>,
+        options: &Options,
+        context: &Context<'_>,
+    ) -> Result<PartOutput, Error> {
+        let (job, ranges) = self.for_task(task, objects, options, context)?;
+        job.part_task(MapTask { ranges: &ranges, ..task }, objects, scratch, options, context)
+    }
+
+    fn reduce_task(
+        &self,
+        task: ReduceTask<'_>,
+        scratch: &Arc<dyn Scratch>,
+        options: &Options,
+        context: &Context<'_>,
+    ) -> Result<PartOutput, Error> {
+        self.unloaded.reduce_task(task, scratch, options, context)
+    }
+
+    fn extra_files(&self, _: &[String]) -> Vec<(String, Vec<u8>)> {
+        Vec::new()
+    }
+}
