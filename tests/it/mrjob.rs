@@ -71,6 +71,14 @@ fn the_examples_of_mrjob_give_the_results_of_its_own_runners() {
     let mut documents: Vec<String> = documents.map(|entry| entry.unwrap().path().display().to_string()).collect();
     documents.sort();
     let documents = documents.join(" ");
+    let page = |url: &str, text: &str| {
+        let head = "WARC/1.0\r\nWARC-Type: conversion\r\nContent-Type: text/plain";
+        format!("{head}\r\nWARC-Target-URI: {url}\r\nContent-Length: {}\r\n\r\n{text}\r\n\r\n", text.len())
+    };
+    let pages = page("http://a.example/", "212-555-0100, or 212-555-0101") + &page("http://b.example/", "212 555 0100");
+    s.f.file("pages.wet", pages);
+    s.f.file("line", "one line, and so one task\n");
+    let [pages, line] = ["pages.wet", "line"].map(|name| s.f.path().join(name).display().to_string());
     for (runner, name, input, options) in [
         ("inline", "word_freq_count", &input, ""),
         ("inline", "wc", &input, ""),
@@ -78,6 +86,8 @@ fn the_examples_of_mrjob_give_the_results_of_its_own_runners() {
         ("inline", "next_word_stats", &input, ""),
         ("inline", "count_lines_by_file", &input, ""),
         ("inline", "count_lines_right", &input, ""),
+        ("inline", "count_lines_wrong", &line, ""),
+        ("inline", "phone_to_url", &pages, ""),
         ("inline", "log_sampler", &input, "--sample-size 99"),
         ("inline", "text_classifier", &documents, "--min-df 1 --max-ngram-size 1"),
         // The inline runner refuses commands.
@@ -135,6 +145,26 @@ def reducer(self, key, values): yield key, sorted(values)"
         );
         assert!(s.same("inline", "code/job.py", "in", "").contains("True)"));
     }
+}
+
+#[test]
+fn json_is_read_and_written_as_mrjob_does_it() {
+    let Some(s) = Scripts::new() else { return };
+    s.f.file(
+        "pairs",
+        "\"a\"\t 1 \n\"\\u00e9\"\t[NaN, -0, 1e3]\n\"é\\t\"\ttrue\nnull\t123456789012345678901234567890\n",
+    );
+    s.save(
+        "",
+        "INPUT_PROTOCOL = protocol.JSONProtocol
+def mapper(self, key, value): yield key, value
+def combiner(self, key, values): yield key, next(values)
+def mapper_final(self): yield 'last', -7
+def reducer(self, key, values): yield key, next(values)",
+    );
+    assert_eq!(s.same("inline", "code/job.py", "pairs", "").lines().count(), 5);
+    s.f.file("pairs", "\"a\"\t1 2\n");
+    assert!(s.run("code/job.py pairs").err.contains("Extra data"));
 }
 
 #[test]
