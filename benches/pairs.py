@@ -5,9 +5,12 @@ The cases and their inputs are described in README.md. They run in the folder of
 """
 
 import argparse
+import hashlib
+import math
 import os
 import shlex
 import shutil
+import signal
 import socket
 import statistics
 import subprocess
@@ -15,9 +18,10 @@ import sys
 import sysconfig
 import time
 from collections.abc import Iterator
-from contextlib import contextmanager
+from contextlib import contextmanager, nullcontext
 from pathlib import Path
 from tempfile import TemporaryDirectory
+from threading import Timer
 from typing import NamedTuple
 
 OUT = "out"
@@ -36,12 +40,15 @@ duckdb.sql("set threads = 2")
 duckdb.sql(f"copy (select key, l.rest, r.rest from {left} as l join {right} as r using (key)) to 'out' (format csv, header false, delimiter '\t')")
 """
 STEPS = Path(__file__).resolve().parent / "steps"
+# Cases whose commands must write the same lines.
+COMPARED = ("mrjob", "join-small")
 
 
 class Run(NamedTuple):
     seconds: float
     processor_seconds: float
     peak_mib: float
+    was_stopped: bool
 
 
 def duckdb(query: str, file: str) -> str:
@@ -50,7 +57,7 @@ def duckdb(query: str, file: str) -> str:
 
 def spark(script: str, file: str) -> str:
     options = "--master local[2] --driver-memory 12g --conf spark.serializer=org.apache.spark.serializer.KryoSerializer"
-    options += " --conf spark.ui.enabled=false --conf spark.driver.host=127.0.0.1"
+    options += f" --conf spark.ui.enabled=false --conf spark.driver.host=127.0.0.1 --conf spark.local.dir={OUT}.0"
     return f"env INPUT={file} SPARK_LOCAL_IP=127.0.0.1 spark-shell {options} -I {shlex.quote(str(STEPS / script))}"
 
 
@@ -66,9 +73,9 @@ def cases(gristmill: str, by_hand: str) -> dict[str, dict[str, str]]:
     def pagerank(file: str) -> dict[str, str]:
         return {"run": ours(f"run pagerank {file}"), "by hand": f"{by_hand} {file} 20 {OUT}"}
 
-    def join(file: str, flags: str) -> dict[str, str]:
-        peer = shlex.join([sys.executable, "-c", DUCKDB_JOIN, "users.tsv", file])
-        return {"run": ours(f"run join --input left=users.tsv --input right={file} {flags}"), "DuckDB": peer}
+    def join(left: str, right: str, flags: str = "") -> dict[str, str]:
+        peer = shlex.join([sys.executable, "-c", DUCKDB_JOIN, left, right])
+        return {"run": ours(f"run join --input left={left} --input right={right} {flags}"), "DuckDB": peer}
 
     python = shlex.quote(sys.executable)
     words = shlex.quote(f"{sysconfig.get_path('purelib')}/mrjob/examples/mr_word_freq_count.py")
@@ -115,10 +122,11 @@ def cases(gristmill: str, by_hand: str) -> dict[str, dict[str, str]]:
         "pagerank-includes": pagerank("includes.txt"),
         "pagerank-includes-spark": {"run": ours("run pagerank includes.txt"), "Spark": spark("pagerank.scala", "includes.txt")},
         "pagerank-made": pagerank("edges.txt"),
-        "pagerank-made-spark": {"run": ours("run pagerank edges.txt"), "Spark": spark("pagerank.scala", "edges.txt")},
+        "pagerank-made-spark": {**pagerank("edges.txt"), "Spark": spark("pagerank.scala", "edges.txt")},
         "weights": {"run": ours("run weights --inputs-from files.lst"), "Spark": spark("weights.scala", "files.lst")},
-        "join": join("orders.tsv", ""),
-        "join-skewed": join("skewed.tsv", "--memory 256MiB"),
+        "join": join("users.tsv", "orders.tsv"),
+        "join-small": join("few-users.tsv", "orders.tsv"),
+        "join-skewed": join("users.tsv", "skewed.tsv", "--memory 256MiB"),
     }
 
 
@@ -146,18 +154,37 @@ def warm(words: list[str]) -> None:
     subprocess.run(["xargs", "-0r", "cat"], input="\0".join(files).encode(), stdout=subprocess.DEVNULL, check=True)
 
 
-def run(command: str) -> Run:
+def run(command: str, most_seconds: float = math.inf) -> Run:
     words = shlex.split(command)
     remove_outputs()
     warm(words)
+    # With this variable, peers in Python would make a system call for each line.
+    environment = {name: value for name, value in os.environ.items() if name != "PYTHONUNBUFFERED"}
     with open("log", "wb") as log:
         begin = time.perf_counter()
-        process = subprocess.Popen(words, stdin=subprocess.DEVNULL, stdout=subprocess.DEVNULL, stderr=log)
-        _, status, usage = os.wait4(process.pid, 0)
-        seconds = time.perf_counter() - begin
-    if status != 0:
+        process = subprocess.Popen(
+            words, stdin=subprocess.DEVNULL, stdout=subprocess.DEVNULL, stderr=log, env=environment, start_new_session=True
+        )
+        stop = Timer(most_seconds, os.killpg, (process.pid, signal.SIGKILL))
+        if most_seconds < math.inf:
+            stop.start()
+        try:
+            _, status, usage = os.wait4(process.pid, 0)
+        except KeyboardInterrupt:
+            os.killpg(process.pid, signal.SIGKILL)
+            raise
+        finally:
+            seconds = time.perf_counter() - begin
+            stop.cancel()
+    if status != 0 and seconds < most_seconds:
         sys.exit(f"{command} failed: {Path('log').read_text()}")
-    return Run(seconds, usage.ru_utime + usage.ru_stime, usage.ru_maxrss / 1024)
+    return Run(seconds, usage.ru_utime + usage.ru_stime, usage.ru_maxrss / 1024, status != 0)
+
+
+def output_digest() -> str:
+    """A digest of the output's lines, whatever their order."""
+    files = list(Path(OUT).glob("part-*")) or [Path(OUT)]
+    return hashlib.sha256(b"\n".join(sorted(line for file in files for line in file.read_bytes().splitlines()))).hexdigest()
 
 
 @contextmanager
@@ -174,21 +201,27 @@ def cluster(gristmill: str) -> Iterator[None]:
             node.terminate()
 
 
-def measure(case: str, commands: dict[str, str], rounds: int, warm_up: int) -> None:
+def measure(case: str, commands: dict[str, str], rounds: int, warm_up: int, stop_at: float) -> None:
     runs: dict[str, list[Run]] = {name: [] for name in commands}
+    first, digests = next(iter(runs.values())), set()
     for command in [*commands.values()] * warm_up:
         run(command)
     for number in range(rounds):
         # Every other round is reversed, because a run leaves the machine's memory in a state that affects the next.
         for name, command in list(commands.items())[:: -1 if number % 2 else 1]:
-            runs[name].append(run(command))
+            runs[name].append(run(command, stop_at * first[-1].seconds if first else math.inf))
             print(f"{case}, {name}: {runs[name][-1]}", file=sys.stderr)
+            if case in COMPARED:
+                digests.add(output_digest())
     for name, own in runs.items():
-        seconds, processor, peak = map(statistics.median, zip(*own))
-        ratios = [a.seconds / b.seconds for a, b in zip(own, next(iter(runs.values())))]
+        seconds, processor, peak, _ = map(statistics.median, zip(*own))
+        ratios = [a.seconds / b.seconds for a, b in zip(own, first)]
         ratio = f"{statistics.median(ratios):.2f} ({min(ratios):.2f} to {max(ratios):.2f})"
-        print(f"| {case} | {name} | {seconds:.3f} | {processor:.2f} | {peak:.0f} | {ratio} |", flush=True)
+        stopped = ", stopped" if any(one.was_stopped for one in own) else ""
+        print(f"| {case} | {name}{stopped} | {seconds:.3f} | {processor:.2f} | {peak:.0f} | {ratio} |", flush=True)
     remove_outputs()
+    if len(digests) > 1:
+        sys.exit(f"the outputs of {case} differ")
 
 
 def main() -> None:
@@ -199,17 +232,15 @@ def main() -> None:
     parser.add_argument("--by-hand", type=os.path.abspath, default="by-hand", help="the hand-written programs, as subcommands of one")
     parser.add_argument("--rounds", type=int, default=5)
     parser.add_argument("--warm-up", type=int, default=1, help="rounds that are not counted")
+    parser.add_argument("--stop-at", type=float, default=math.inf, help="stop a peer at this many times the first command's time")
     arguments = parser.parse_args()
     os.chdir(arguments.folder)
     make_small_inputs()
     print("| case | command | seconds | processor seconds | peak, MiB | time relative to the first command |")
     for case in arguments.case:
         commands = cases(shlex.quote(arguments.gristmill), shlex.quote(arguments.by_hand))[case]
-        if case.startswith("cluster"):
-            with cluster(arguments.gristmill):
-                measure(case, commands, arguments.rounds, arguments.warm_up)
-        else:
-            measure(case, commands, arguments.rounds, arguments.warm_up)
+        with cluster(arguments.gristmill) if case.startswith("cluster") else nullcontext():
+            measure(case, commands, arguments.rounds, arguments.warm_up, arguments.stop_at)
 
 
 if __name__ == "__main__":

@@ -25,10 +25,10 @@ def write_includes() -> None:
                 print(page, target, file=edges)
 
 
-def write_log(name: str, key: str) -> None:
-    """10 million lines of 100 bytes."""
+def write_log(name: str, key: str, lines: int = 10_000_000) -> None:
+    """Lines of 100 bytes."""
     rest = f"rpad(n || ' ' || md5('{name}' || n) || ' ' || md5(n || '{name}'), 86, '.')"
-    write(name, f"select 'user' || lpad(({key})::varchar, 8, '0'), {rest} from range(10000000) as lines(n)", "\t")
+    write(name, f"select 'user' || lpad(({key})::varchar, 8, '0'), {rest} from range({lines}) as lines(n)", "\t")
 
 
 if __name__ == "__main__":
@@ -37,5 +37,6 @@ if __name__ == "__main__":
     target = "(hash(n || 'a') % 5000000) * (hash(n || 'b') % 5000000) // 5000000"
     write("edges.txt", f"select hash(n) % 5000000, {target} from range(50000000) as edges(n)", " ")
     write_log("users.tsv", "n * 7000003 % 10000000")
+    write_log("few-users.tsv", "n * 7000003 % 10000000", 400_000)
     write_log("orders.tsv", "hash(n) % 10000000")
     write_log("skewed.tsv", "if(n % 3 = 0, 0, hash(n) % 10000000)")
