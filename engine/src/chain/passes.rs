@@ -33,7 +33,8 @@ impl Chain {
         let (chain, own) = (self.clone(), pass.clone());
         let load: Load = Box::new(move |parts, options, exec| {
             let slices = dataset::slices(parts);
-            let most = lookup::MOST_BYTES.min(options.memory / 4);
+            // At least a quarter of the job's memory, of which datasets may have another.
+            let most = lookup::MOST_BYTES.min(options.memory / 3);
             match step.as_ref().filter(|_| Table::size(&slices) > most) {
                 Some(step) => Err(too_large(step, Size(most))),
                 None => Ok(Table::read(&slices, is_valid, exec).and_then(|table| chain.job_with(&own, table))),
@@ -91,8 +92,8 @@ impl Code {
 
 fn too_large(step: &str, most: Size) -> Error {
     Error::Usage(format!(
-        "the result of step {step} is too large to look up keys in: it needs more than {most}, a quarter of the memory \
-         and at most 4 GiB; raise --memory, or join it instead"
+        "the result of step {step} is too large to look up keys in: it needs more than {most}, a third of the pass's \
+         memory and at most 4 GiB; raise --memory, or join it instead"
     ))
 }
 

@@ -50,7 +50,7 @@ impl<V: Value> Dataset<V> {
     /// Like [`Dataset::map`], and `map` can look up keys in `other`. This joins two datasets without sorting them.
     ///
     /// Each machine holds all of `other` in memory, with 20 bytes more for each pair. The job fails if that exceeds a
-    /// quarter of a task's memory, or 4 GiB.
+    /// third of the memory that datasets leave to the pass, or 4 GiB. That is at least a quarter of the job's.
     pub fn map_with<L: Value, W: Value>(
         self,
         other: Dataset<L>,

@@ -13,6 +13,21 @@ use super::prefetch::LINE;
 
 const HUGE: usize = 2 << 20;
 
+/// Asks for huge pages for a vector of at least four of them, which spares most page faults while it is filled.
+pub(crate) fn prefer_huge_pages(bytes: &mut Vec<u8>) {
+    const PAGE: usize = 4096;
+    if cfg!(miri) || bytes.capacity() < 4 * HUGE {
+        return;
+    }
+    // From the start of the page: advice for less would split the allocator's mapping, which `mremap` cannot grow then.
+    let before = bytes.as_ptr().addr() % PAGE;
+    #[cfg(target_os = "linux")]
+    // SAFETY: the advice changes no contents, and the kernel checks the range. If it is ignored, only speed suffers.
+    unsafe {
+        libc::madvise(bytes.as_mut_ptr().wrapping_sub(before).cast(), before + bytes.capacity(), libc::MADV_HUGEPAGE);
+    }
+}
+
 enum Ground {
     /// Kept only to be unmapped on drop.
     Mapped(#[expect(dead_code, reason = "unmapped when dropped")] memmap2::MmapMut),
@@ -123,6 +138,16 @@ impl<T> Drop for Pages<T> {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn advice_keeps_the_contents_of_a_growing_vector() {
+        let mut bytes = Vec::new();
+        for round in 0..6 {
+            bytes.resize(bytes.len() + 2 * HUGE + 1, round);
+            prefer_huge_pages(&mut bytes);
+        }
+        assert!(bytes.chunks(2 * HUGE + 1).zip(0..).all(|(chunk, round)| chunk.iter().all(|byte| *byte == round)));
+    }
 
     #[test]
     fn memory_is_zero_aligned_and_writable() {

@@ -1,5 +1,5 @@
-//! Runs the steps of a job on this machine. Small datasets of native code stay in a [`MemoryDataset`]. The others are files in a
-//! temporary folder. They are never synced, so they stay in the system's cache while it has room.
+//! Runs the steps of a job on this machine. Datasets of native code stay in a [`MemoryDataset`] while they fit. The others are
+//! files in a temporary folder. They are never synced, so they stay in the system's cache while it has room.
 
 use std::collections::BTreeMap;
 use std::path::{Path, PathBuf};
@@ -12,12 +12,14 @@ use crate::data::input::{self, Input, Source};
 use crate::data::output::lock;
 use crate::error::Error;
 use crate::map_only::even_chunk;
-use crate::options::{Context, Options, Report, Target};
+use crate::options::{Context, MIN_MEMORY, Options, Report, Target};
 use crate::runner::even_share;
 use crate::scratch::remove_folder;
 
-/// Most bytes of all datasets in memory. They also take at most a sixteenth of the job's memory.
-const MOST_HELD: u64 = 64 << 20;
+/// Most bytes of all datasets in memory: a quarter of the job's memory, if that leaves enough for a pass.
+fn most_held(memory: u64) -> u64 {
+    (memory / 4).min(memory.saturating_sub(MIN_MEMORY))
+}
 
 /// A job with steps, with its inputs and outputs.
 pub struct LocalJob<'j> {
@@ -131,9 +133,10 @@ impl Passes<'_> {
             }
             None => self.parts(&call.pass.reads)?,
         };
-        let (room, bytes) = (self.room(), inputs.iter().map(|input| input.len).sum());
+        let (in_memory, bytes) = (self.in_memory(), inputs.iter().map(|input| input.len).sum());
+        let room = most_held(all.memory).saturating_sub(in_memory);
         options.chunk = options.chunk.min(even_chunk(bytes));
-        // The output of a pass is seldom much smaller than its input, and plain files are quicker for large parts.
+        // The output of a pass is seldom much smaller than its input.
         let holds = job.writes_only_parts() && bytes <= room;
         let held =
             Arc::new(MemoryDataset::new(self.folder.join(&call.folder), room, bytes.min(even_share(bytes)) as usize));
@@ -149,6 +152,7 @@ impl Passes<'_> {
             _ => (options.reducers, options.compress, options.sync, options.write_behind) = Default::default(),
         }
         let is_held = matches!(target, Target::Memory(_));
+        options.memory -= in_memory + if is_held { room } else { 0 };
         let report = job.run(app, inputs, &options, target, self.context)?;
         self.held.extend(is_held.then(|| (call.folder.clone(), held.take())));
         Ok(report)
@@ -166,11 +170,10 @@ impl Passes<'_> {
         Ok(parts)
     }
 
-    /// Bytes that further datasets may take in memory.
-    fn room(&self) -> u64 {
-        let in_memory =
-            |part: &Input| if let Source::Memory(bytes) = &part.source { bytes.capacity() as u64 } else { 0 };
-        MOST_HELD.min(self.job.options.memory / 16).saturating_sub(self.held.values().flatten().map(in_memory).sum())
+    /// Bytes of the datasets in memory.
+    fn in_memory(&self) -> u64 {
+        let parts = self.held.values().flatten();
+        parts.filter(|part| matches!(part.source, Source::Memory(_))).map(|part| part.len).sum()
     }
 
     /// Runs a pass, and adds it to the report.

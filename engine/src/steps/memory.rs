@@ -1,4 +1,5 @@
 //! A dataset that stays in memory on one machine. For a small one, files would cost more than the pass that writes them.
+//! The system would write a large one to disk, however soon it is deleted.
 //!
 //! Its parts have the names and bytes that they would have in a folder. A part that does not fit becomes a file there.
 
@@ -13,6 +14,7 @@ use std::sync::{Arc, Mutex};
 use crate::data::commit::part_name;
 use crate::data::input::{Input, Source};
 use crate::data::output::{PartSummary, lock};
+use crate::data::pages::prefer_huge_pages;
 use crate::data::part::Sink;
 
 /// The parts of a dataset while a pass writes them.
@@ -31,12 +33,7 @@ impl MemoryDataset {
     }
 
     pub(crate) fn part(&self, number: usize) -> impl Sink {
-        MemoryPart {
-            of: self,
-            path: self.folder.join(part_name(number, None)),
-            bytes: Vec::with_capacity(self.expected),
-            file: None,
-        }
+        MemoryPart { of: self, path: self.folder.join(part_name(number, None)), bytes: Vec::new(), file: None }
     }
 
     /// Takes the complete parts, in no order.
@@ -59,6 +56,10 @@ impl Write for MemoryPart<'_> {
             return file.write(bytes);
         }
         if self.of.room.fetch_update(Relaxed, Relaxed, |room| room.checked_sub(bytes.len() as u64)).is_ok() {
+            if self.bytes.spare_capacity_mut().len() < bytes.len() {
+                self.bytes.reserve(bytes.len().max(self.of.expected));
+                prefer_huge_pages(&mut self.bytes);
+            }
             return self.bytes.write(bytes);
         }
         fs::create_dir_all(&self.of.folder)?;

@@ -304,7 +304,7 @@ fn failures_name_their_step() {
         let (left, right) = sides(chain);
         chain.map("both", left.map_with(right, |_, _, _, _: &mut Pairs<()>| ()));
     };
-    // With its index, but not without, this exceeds a quarter of 16 MiB.
+    // With its index, but not without, this exceeds a third of 16 MiB.
     let e = failure(of_lookup, &b"Rk v\n".repeat(300_000)).to_string();
     assert!(e.starts_with("step both: the result of step right is too large to look up keys in"), "{e}");
     let rejecting = |chain: &mut Chain| {
@@ -344,7 +344,8 @@ fn a_dataset_that_outgrows_its_memory_is_read_like_one_that_fits() {
     }
     let line = |n: u32| [&n.to_be_bytes()[..], format!("\t{}\n", 7 + 2 * n).as_bytes()].concat();
     let want = Vec::from_iter((0..200_000).flat_map(line));
-    assert!([Run::PLAIN, Run::tight()].into_iter().all(|how| run(build, b"3\n4\n", how).1 == want));
+    let runs = [Run::PLAIN, Run::tight(), Run { memory: 17 << 20, ..Run::tight() }];
+    assert!(runs.into_iter().all(|how| run(build, b"3\n4\n", how).1 == want));
 }
 
 #[test]
@@ -380,9 +381,10 @@ fn output_that_waits_for_earlier_chunks_goes_to_disk_beyond_memory() {
 }
 
 #[test]
-fn only_large_datasets_become_files() {
-    for (copies, files) in [(1, 0), (200_000, 1)] {
-        let (world, how) = (World::of(&[b"7\n"]), Run::tight());
+fn only_datasets_beyond_their_share_of_memory_become_files() {
+    for (copies, files) in [(1, 0), (200_000, 0), (400_000, 1)] {
+        // A pair takes 13 bytes, and datasets may have 4 MiB.
+        let (world, how) = (World::of(&[b"7\n"]), Run { memory: 20 << 20, ..Run::tight() });
         let scratch = world.options(Shape::parts(1), how).scratch;
         let entry = Entry::chain("test", move |_: NoFlags, chain| {
             let copies =
