@@ -59,20 +59,25 @@ pub(crate) fn explain(
     if let Some(steps) = &steps {
         // These lines are about a single pass.
         lines.retain(|(label, _)| !["input", "records", "work", "shuffle"].contains(label));
-        lines.splice(1..1, step_lines(steps, &plan));
+        let has_reducers = flags.reducers.is_some_and(|n| n > 1 || folder.is_some());
+        lines.splice(1..1, step_lines(steps, &plan, has_reducers));
     }
     lines.extend(refused.map(|e| ("refused", e)));
     stdout::print(lines.iter().map(|(label, text)| format!("{label:14}{}\n", one_line(text))).collect::<String>())
 }
 
-fn step_lines((graph, files): &PlannedSteps, plan: &Plan) -> Vec<(&'static str, String)> {
+fn step_lines((graph, files): &PlannedSteps, plan: &Plan, has_reducers: bool) -> Vec<(&'static str, String)> {
     let inputs = graph.inputs.iter().zip(files).map(|(input, files)| {
         let (count, size) = (counted(files.len() as u64, "file"), Size(files.iter().map(|file| file.len).sum()));
         ("input", format!("{}: {count} of {size}, as {}", input.name, input.format.as_ref().unwrap_or(&plan.format)))
     });
     let step = |step: &Step| {
-        let likely = likely_join(step, graph, files).map(|how| format!("; by the size of the files, probably {how}"));
-        ("step", format!("{}: {step}{}", step.name, likely.unwrap_or_default()))
+        let writes_output = graph.steps.last() == Some(step) && step.repeat.is_none();
+        let choice = match step.join {
+            Some(_) if has_reducers && writes_output => Some("; with --reducers, both sorted".into()),
+            _ => likely_join(step, graph, files).map(|how| format!("; by the size of the files, probably {how}")),
+        };
+        ("step", format!("{}: {step}{}", step.name, choice.unwrap_or_default()))
     };
     inputs.chain(graph.steps.iter().map(step)).collect()
 }

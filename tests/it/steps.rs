@@ -124,6 +124,10 @@ fn a_join_function_gets_the_same_pairs_whether_a_side_is_in_memory_or_both_are_s
         let got = f.out("cat out").trim_end().replace('\n', " ");
         assert_eq!((&report["steps"][0]["broadcast"], &*got), (&broadcast, want), "{how} {pads:?}");
     }
+    f.file("l", "1 a\n");
+    let arguments = "--input left=l --input right=r --reducers 3";
+    assert_eq!(report(&f, &join("inner"), arguments)["parts"].as_array().unwrap().len(), 3);
+    assert!(result(&f, &join("inner"), &format!("{arguments} --explain")).contains("with --reducers, both sorted\n"));
 }
 
 #[test]

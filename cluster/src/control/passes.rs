@@ -62,7 +62,7 @@ impl<'s> Steps<'s> {
     /// The progress after the latest pass, or before it unless it has completed.
     fn progress(&self, passes: &wire::Passes) -> Result<Progress, String> {
         if passes.latest == 0 {
-            return Ok(Progress::new(!self.spec.keep_steps.is_empty()));
+            return Ok(Progress::new(!self.spec.keep_steps.is_empty()).with_reducers(self.spec.reducers != 0));
         }
         let unreadable = |e| format!("cannot read the progress of the job's steps: {e}");
         let mut progress: Progress = serde_json::from_str(&passes.progress).map_err(unreadable)?;

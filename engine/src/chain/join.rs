@@ -12,7 +12,8 @@ impl Chain {
     /// Adds a step that calls `join` with each two values of the sources that have the same key.
     ///
     /// If a source takes at most 64 MiB in memory, the smaller one is held there and nothing is sorted: calls come in the
-    /// order of the other source. Otherwise this is a [`Chain::join`], and they come in the order of their keys.
+    /// order of the other source. Otherwise, and in the last step of a job with `--reducers`, this is a [`Chain::join`]: they
+    /// come in the order of their keys.
     pub fn inner_join<L: Value, R: Value, W: Show>(
         &mut self,
         name: &str,

@@ -20,7 +20,7 @@ struct LookedUp {
     /// Its number among those that the pass reads.
     dataset: usize,
     is_valid: IsValid,
-    /// The step whose result it is, if the chain has chosen it. Only then can it be too large.
+    /// For `map_with`, the step whose result it is. The side that a join broadcasts is never too large.
     step: Option<String>,
 }
 

@@ -52,9 +52,11 @@ impl LocalJob<'_> {
         let scratch = &self.options.scratch;
         let folder = tempfile::Builder::new().prefix("gristmill-steps-").permissions(private()).tempdir_in(scratch);
         let folder = folder.map_err(Error::write("create a folder in", scratch))?;
+        // A stream has one reducer unless the user has asked for more.
+        let has_reducers = self.options.reducers.is_some_and(|n| n > 1 || !matches!(target, Some(Target::Writer(_))));
         let report = Report::default();
         let mut passes = Passes { job: self, folder: folder.path(), held: BTreeMap::new(), target, context, report };
-        let (graph, mut progress) = (&self.steps.graph, Progress::new(self.keep.is_some()));
+        let (graph, mut progress) = (&self.steps.graph, Progress::new(self.keep.is_some()).with_reducers(has_reducers));
         context.observer.steps(graph, &progress);
         while let Some(call) = progress.next(graph) {
             for dataset in progress.take_obsolete(graph) {

@@ -70,6 +70,9 @@ pub struct Progress {
     pub notes: BTreeMap<usize, String>,
     /// Whether the result of each step but the last is also written as text.
     keeps: bool,
+    /// Whether the user has set the number of parts of the output, which only a shuffle can give it.
+    #[serde(default)]
+    has_reducers: bool,
     /// The current step. If it is among `steps`, its result is being written as text.
     step: usize,
     round: Round,
@@ -109,6 +112,11 @@ impl Progress {
     /// The start of a job. With `keeps`, the result of each step but the last is also written as text.
     pub fn new(keeps: bool) -> Self {
         Self { keeps, ..Self::default() }
+    }
+
+    /// The same start. With `has_reducers`, a join that writes the output sorts its sources, however small they are.
+    pub fn with_reducers(self, has_reducers: bool) -> Self {
+        Self { has_reducers, ..self }
     }
 
     /// The pass to run; `None` after the last.
@@ -207,7 +215,7 @@ impl Progress {
     fn calls(&self, graph: &Graph) -> Vec<Call> {
         let Some(step) = graph.steps.get(self.step) else { return Vec::new() };
         let is_last = self.step + 1 == graph.steps.len();
-        let mut calls = Calls { graph, step: self.step, sizes: &self.sizes, all: Vec::new() };
+        let mut calls = Calls { graph, progress: self, all: Vec::new() };
         if let Some(report) = self.steps.get(self.step) {
             let (result, label) = (result(self.step, report.rounds), format!("step {}, as text", step.name));
             let writes = if is_last { Writes::Output } else { Writes::Kept };
@@ -240,14 +248,13 @@ fn result(step: usize, round: u64) -> String {
 /// Collects passes of a step.
 struct Calls<'c> {
     graph: &'c Graph,
-    step: usize,
-    sizes: &'c BTreeMap<String, u64>,
+    progress: &'c Progress,
     all: Vec<Call>,
 }
 
 impl Calls<'_> {
     fn add_round(&mut self, round: u64, mut sources: Vec<Data>, writes: Writes) {
-        let (step, folder) = (&self.graph.steps[self.step], result(self.step, round));
+        let (step, folder) = (&self.graph.steps[self.progress.step], result(self.progress.step, round));
         let label = |round: u64, more: &str| match step.repeat {
             Some(_) if round > 0 => (round, format!("step {}, round {round}{more}", step.name)),
             _ => (round, format!("step {}{more}", step.name)),
@@ -261,14 +268,14 @@ impl Calls<'_> {
         for (n, source) in joined {
             let is_constant = n + 1 < sources.len();
             let of_round = if is_constant { 0 } else { round };
-            let mapped = format!("{}-map{n}", result(self.step, of_round));
+            let mapped = format!("{}-map{n}", result(self.progress.step, of_round));
             let unmapped = std::mem::replace(&mut sources[n], Data::Dataset(mapped.clone()));
             if round == 1 || !is_constant {
                 let label = label(of_round, &format!(", map of {}", source.name));
                 self.add(label, (Work::Map, n), &[unmapped], (Writes::Dataset, mapped));
             }
         }
-        let (work, with) = match self.broadcast(step, &sources) {
+        let (work, with) = match self.broadcast(step, &sources, writes) {
             Some(side) => ((Work::Probe, 1 - side), format!(", with {} in memory", step.sources[side].name)),
             None => (work, String::new()),
         };
@@ -280,9 +287,11 @@ impl Calls<'_> {
     }
 
     /// The source that a join looks up. `None` also until both datasets are written.
-    fn broadcast(&self, step: &Step, sources: &[Data]) -> Option<usize> {
+    fn broadcast(&self, step: &Step, sources: &[Data], writes: Writes) -> Option<usize> {
+        let Progress { sizes, has_reducers, .. } = self.progress;
+        let join = step.join.filter(|_| !(*has_reducers && writes == Writes::Output))?;
         let [Data::Dataset(left), Data::Dataset(right)] = sources else { return None };
-        step.join?.broadcast([*self.sizes.get(left)?, *self.sizes.get(right)?])
+        join.broadcast([*sizes.get(left)?, *sizes.get(right)?])
     }
 
     fn add(
@@ -299,7 +308,8 @@ impl Calls<'_> {
                 Data::Dataset(name) => reads.push(name.clone()),
             }
         }
-        let pass = Pass { step: self.step, round, work, source, reads, writes, graph: Some(self.graph.checksum()) };
+        let pass =
+            Pass { step: self.progress.step, round, work, source, reads, writes, graph: Some(self.graph.checksum()) };
         self.all.push(Call { pass, label, input, folder });
     }
 }
