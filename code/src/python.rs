@@ -67,8 +67,11 @@ const PROGRAMS: Programs = &[
 ///
 /// The file defines map(key, value), which yields pairs, and optionally reduce(key, values), combine(key, values),
 /// partition(key, parts) and setup(). map gets the input's name as key and a line as value. With --input-format csv, the
-/// value is a row as a dictionary; with json, it is parsed. See docs/python.md for all details, and docs/steps.md for
-/// jobs with several steps, joins and iteration.
+/// value is a row as a dictionary; with json, it is parsed. See docs/python.md for all details.
+///
+/// A job of several steps defines steps = [step(map=f, reduce=g), ...] instead. To join two inputs, define
+/// inputs = ["a", "b"] and steps = [step(map=f, join=g)], and run it with --input a=INPUT --input b=INPUT. g(key, a, b)
+/// gets each two values with the same key; how="left" also keeps those of a without a match. See docs/steps.md.
 #[derive(clap::Args)]
 struct Flags {
     #[command(flatten)]

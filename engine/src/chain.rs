@@ -75,7 +75,8 @@ struct Code {
     /// One source, or the two sides of a join.
     sources: Vec<Untyped>,
     reducer: Reducer,
-    /// For each side of a join that may be read while the other is looked up, the function that does it.
+    /// Map functions of a broadcast join: the first reads the left source, the second the right. A left join has only the
+    /// first, and other steps have none.
     probes: Vec<Map>,
     result: Type,
     repeat: Option<rounds::Repeat>,

@@ -82,7 +82,7 @@ fn step_lines((graph, files): &PlannedSteps, plan: &Plan, has_reducers: bool) ->
     inputs.chain(graph.steps.iter().map(step)).collect()
 }
 
-/// How a join of two inputs runs if their pairs are as large as their files. `None` if a size says nothing.
+/// How a join of two inputs runs if their pairs are as large as their files. `None` for pipes, and for empty or compressed files.
 fn likely_join(step: &Step, graph: &Graph, files: &[Vec<Input>]) -> Option<String> {
     let bytes = |side: usize| {
         let name = &step.sources.get(side)?.name;

@@ -16,6 +16,10 @@ use crate::publish::ENDED;
 /// Folder in the store for everything that is not an output.
 pub const ROOT: &str = ".gristmill";
 
+/// Maximum number of dataset parts that a worker keeps after writing them, and that the leader remembers for it. Each
+/// holds a file open on the worker.
+pub(crate) const MAX_OWN_PARTS: usize = 256;
+
 /// Folder of all scratch objects of a job's attempts; deleted at the job's end.
 pub fn scratch(cluster: u64, job: u64) -> String {
     format!("{}{}/", scratch_root(cluster), job_name(cluster, job))

@@ -19,14 +19,12 @@ use super::objects::{self, patiently};
 use super::paths;
 use super::signal::Signal;
 use super::spool::Spool;
+use crate::control::commit::MAX_OWN_PARTS;
 use crate::store::{self, Error, Kind, Name, Store as _};
 use gristmill_engine::data::commit::{Manifest, SUCCESS};
 use gristmill_engine::scratch::{self, Mapping};
 
-/// Maximum number of this worker's own parts that are kept. Each holds an open file.
-const MAX_OWN_PARTS: usize = 256;
-
-/// Name, version and length of an object. An own part has no version until it is found to be the published one.
+/// Name, version and length of an object. A part that this worker wrote has no version until its checksum is verified.
 type Key = (String, Option<String>, u64);
 
 /// The cached objects of one worker.
@@ -46,7 +44,7 @@ struct Entries {
 }
 
 struct Entry {
-    /// `None` for an own part. Its file has no name any more, and goes with the mapping.
+    /// `None` for a part that this worker wrote: its attempt unlinks the file, and dropping the mapping frees the space.
     file: Option<String>,
     used: u64,
     /// `None` while the object is being fetched.
@@ -155,7 +153,7 @@ impl<Rt: AsyncRuntime> Cache<Rt> {
         }
     }
 
-    /// If this worker has written an object of this name, keeps it under `key` if it is the published one, else drops it.
+    /// Verifies this worker's copy of a part against the manifest. A matching copy is cached under `key`; any other is dropped.
     async fn check_own_part<E: Env<Rt = Rt>>(&self, env: &E, key: &Key) {
         let unchecked = (key.0.clone(), None, key.2);
         let Some(part) = self.lock().entries.get(&unchecked).and_then(|entry| entry.mapping.clone()) else { return };

@@ -92,7 +92,7 @@ enum Kind {
     Lines,
     /// Length-prefixed records. Holds the offset of the first record in the batch that was not parsed yet.
     Records(usize),
-    /// The pairs of a dataset. Holds the number of those in the batch, and what joins them.
+    /// The pairs of a dataset. Holds the number of pairs in the batch, and the lookup of a broadcast join.
     Pairs(records::Reader, usize, Option<Probe>),
     Groups(Groups),
 }

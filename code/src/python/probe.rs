@@ -25,11 +25,11 @@ pub(super) fn table(parts: &[&[u8]]) -> Option<Multimap> {
     Some(table.finish())
 }
 
-/// Bytes that are equal for keys that a shuffle would group, such as 1 and 1.0.
+/// Encodes a key as the shuffle does, so that 1 and 1.0 match.
 fn comparable<'e>(key: &[u8], encoded: &'e mut Vec<u8>) -> &'e [u8] {
     encoded.clear();
     if key::encode(key, encoded).is_none() {
-        // It is beyond the limits of a shuffle, and equals only itself. No encoding begins with this byte.
+        // The key is too large or too deep to encode, so compare its raw bytes. No encoded key begins with 0xff.
         *encoded = [&[u8::MAX], key].concat();
     }
     encoded

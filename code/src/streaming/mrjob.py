@@ -141,7 +141,7 @@ def run_task(job: Any, combines: bool) -> None:
 
 
 def speed_up_json() -> None:
-    """Lets the default protocol call the C functions of `json` directly. For short values, their wrappers take most of the time."""
+    """Lets the default protocol call the C functions of `json` directly. Their Python wrappers are slow for short values."""
     from mrjob.protocol import StandardJSONProtocol as Protocol
 
     loads, dumps = Protocol._loads, Protocol._dumps

@@ -64,7 +64,7 @@ fn or_none<T>(mut matches: impl Iterator<Item = T>) -> impl Iterator<Item = Opti
 }
 
 impl Code {
-    /// The step's join, for the order in which [`Code::reads`] has its sources.
+    /// The kind of join. A repeated step may swap its sources ([`Code::reads`]), which turns a left join into a right one.
     pub(super) fn join(&self) -> Option<Join> {
         match self.probes.len() {
             0 => None,

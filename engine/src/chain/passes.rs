@@ -33,7 +33,7 @@ impl Chain {
         let (chain, own) = (self.clone(), pass.clone());
         let load: Load = Box::new(move |parts, options, exec| {
             let slices = dataset::slices(parts);
-            // At least a quarter of the job's memory, of which datasets may have another.
+            // Datasets leave a pass at least three quarters of the job's memory, so this is at least a quarter of it.
             let most = lookup::MOST_BYTES.min(options.memory / 3);
             match step.as_ref().filter(|_| Table::size(&slices) > most) {
                 Some(step) => Err(too_large(step, Size(most))),

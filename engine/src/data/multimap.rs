@@ -67,7 +67,7 @@ impl Multimap {
         pairs.saturating_mul((size_of::<Entry>() + 2 * size_of::<u32>()) as u64).saturating_add(bytes)
     }
 
-    /// The values of a key. All of it is inlined: a call would make the caller's loop keep its floats in memory.
+    /// The values of a key. The iterator is inlined: a call would make the caller's loop keep its floats in memory.
     #[inline(always)]
     pub fn all(&self, key: &[u8]) -> impl Iterator<Item = &[u8]> {
         let hash = seeded_hash(key, self.seed) as u32;

@@ -13,7 +13,7 @@ use super::prefetch::LINE;
 
 const HUGE: usize = 2 << 20;
 
-/// Asks for huge pages for a vector of at least four of them, which spares most page faults while it is filled.
+/// Requests huge pages for a vector with a capacity of at least 8 MiB. Filling it then causes fewer page faults.
 pub(crate) fn prefer_huge_pages(bytes: &mut Vec<u8>) {
     const PAGE: usize = 4096;
     if cfg!(miri) || bytes.capacity() < 4 * HUGE {

@@ -17,7 +17,7 @@ use crate::map_only::MapChunk;
 use crate::options::Phase;
 use crate::scratch::Spool;
 
-/// Takes the next bytes of a piece. The last ones come with its number of records.
+/// Appends bytes to a piece. The last call passes the piece's number of records.
 type WritePiece<'w> = dyn FnMut(Vec<u8>, Option<u64>) -> Result<(), Error> + 'w;
 
 impl Shared<'_> {

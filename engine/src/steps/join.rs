@@ -13,11 +13,11 @@ const MOST_BROADCAST: u64 = 64 << 20;
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
 pub enum Join {
-    /// None.
+    /// Keeps no unmatched pair.
     Inner,
-    /// Those of the first source.
+    /// Keeps the unmatched pairs of the first source.
     Left,
-    /// Those of the second source.
+    /// Keeps the unmatched pairs of the second source.
     Right,
 }
 
@@ -28,7 +28,8 @@ impl Join {
         (bytes[side] <= MOST_BROADCAST).then_some(side)
     }
 
-    /// No task sees all keys of the source that is read, so none could tell which broadcast pairs have no match.
+    /// The only source that an outer join may broadcast. A task sees only some keys of the other source, so it cannot tell
+    /// which broadcast pairs have no match.
     fn only_broadcast(self) -> Option<usize> {
         match self {
             Self::Inner => None,

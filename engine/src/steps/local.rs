@@ -52,7 +52,7 @@ impl LocalJob<'_> {
         let scratch = &self.options.scratch;
         let folder = tempfile::Builder::new().prefix("gristmill-steps-").permissions(private()).tempdir_in(scratch);
         let folder = folder.map_err(Error::write("create a folder in", scratch))?;
-        // A stream has one reducer unless the user has asked for more.
+        // The command line sets one reducer for standard output by default, so there only more than one is a request.
         let has_reducers = self.options.reducers.is_some_and(|n| n > 1 || !matches!(target, Some(Target::Writer(_))));
         let report = Report::default();
         let mut passes = Passes { job: self, folder: folder.path(), held: BTreeMap::new(), target, context, report };

@@ -39,7 +39,7 @@ impl LookupJob {
         self.pass.dataset_of(part) == Some(self.dataset)
     }
 
-    /// The job with the table of these parts, which have names and contents.
+    /// Loads the table from the dataset's parts, each a name and its content, and builds the job over it.
     fn load(
         &self,
         parts: impl Iterator<Item = (String, io::Result<Arc<dyn Mapping>>)>,
@@ -68,7 +68,7 @@ impl LookupJob {
         if let Some(job) = self.loaded.get() {
             return Ok((&**job, ranges));
         }
-        // Tasks that begin together each load it. To wait here could block a thread that the loading task needs.
+        // Tasks that begin together each load the table: a waiting task could block a thread that the loading one needs.
         let parts = (0..).zip(task.inputs).filter(|(_, object)| self.is_looked_up(&object.name));
         let job = self.load(parts.map(|(n, object)| (object.name.clone(), objects.map(n))), options, context)?;
         Ok((&**self.loaded.get_or_init(|| job), ranges))
@@ -112,7 +112,7 @@ impl Job for LookupJob {
         let mut plan = self.unloaded.divide(&listing, options, target)?;
         for ranges in &mut plan.tasks {
             ranges.iter_mut().for_each(|range| range.object = mapped[range.object as usize].0);
-            // Workers fetch the objects of a task's ranges, so it gets an empty range of each that is looked up.
+            // A worker fetches only objects that a task's ranges name, so add an empty range for each part of the table.
             ranges.extend(looked_up.iter().map(|(object, _)| Range { object: *object, start: 0, end: 0 }));
         }
         Ok(plan)

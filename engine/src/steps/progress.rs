@@ -2,8 +2,8 @@
 //! ends, and when a dataset is no longer needed, for one machine and for clusters alike.
 //!
 //! A step with one source is one pass, also if it looks up keys in a second. A join maps each source into a dataset, and
-//! joins these in another pass, which their sizes may spare the shuffle. A repeated join maps all sources but the last only
-//! once.
+//! joins these in another pass: without a shuffle if it can broadcast one. A repeated join maps all sources but the last
+//! only once.
 //!
 //! Clusters store a [`Progress`] between passes, and later releases continue from it.
 
@@ -70,7 +70,7 @@ pub struct Progress {
     pub notes: BTreeMap<usize, String>,
     /// Whether the result of each step but the last is also written as text.
     keeps: bool,
-    /// Whether the user has set the number of parts of the output, which only a shuffle can give it.
+    /// Whether the user has set the output's number of parts. Only a shuffle can produce that number.
     #[serde(default)]
     has_reducers: bool,
     /// The current step. If it is among `steps`, its result is being written as text.
@@ -78,7 +78,7 @@ pub struct Progress {
     round: Round,
     /// The datasets that were written and not yet found to be obsolete.
     stored: BTreeSet<String>,
-    /// Bytes that each of them would take in memory, if the job has a [`Step::join`].
+    /// Bytes that each stored dataset would take as a lookup table. Empty unless the job has a [`Step::join`].
     #[serde(default)]
     sizes: BTreeMap<String, u64>,
 }
@@ -114,7 +114,7 @@ impl Progress {
         Self { keeps, ..Self::default() }
     }
 
-    /// The same start. With `has_reducers`, a join that writes the output sorts its sources, however small they are.
+    /// Sets whether the job has `--reducers`. If so, a join that writes the output sorts its sources, however small they are.
     pub fn with_reducers(self, has_reducers: bool) -> Self {
         Self { has_reducers, ..self }
     }
@@ -286,7 +286,7 @@ impl Calls<'_> {
         }
     }
 
-    /// The source that a join looks up. `None` also until both datasets are written.
+    /// The source that a join broadcasts. `None` if the join sorts, or if a source is not mapped yet.
     fn broadcast(&self, step: &Step, sources: &[Data], writes: Writes) -> Option<usize> {
         let Progress { sizes, has_reducers, .. } = self.progress;
         let join = step.join.filter(|_| !(*has_reducers && writes == Writes::Output))?;

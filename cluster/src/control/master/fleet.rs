@@ -8,14 +8,13 @@ use std::time::Duration;
 
 use gristmill_proto::internal::v1 as wire;
 
+use crate::control::commit::MAX_OWN_PARTS;
 use crate::control::ids::{AttemptId, TaskId, tag};
 use crate::control::state::Settled;
 use crate::control::workers::has_all;
 
 /// Number of recently fetched input objects that are remembered for each worker.
 const MAX_CACHED_OBJECTS: usize = 8;
-/// Number of recently written or read parts of its own that are remembered for each worker.
-const MAX_OWN_PARTS: usize = 256;
 /// Number of failures, without a success in between, after which a worker is set aside. This is the larger of two
 /// counts: tasks that failed because of the worker, and jobs with any failed task. The second one counts jobs instead
 /// of tasks, because the tasks of a broken app fail on every worker.
@@ -75,7 +74,7 @@ pub(super) struct Worker {
     pub(super) lists_read: BTreeMap<u64, wire::SegmentsKnown>,
     /// Digests (`ids::tag`) of the input objects that the worker has cached, last fetched first.
     pub(super) cached_objects: VecDeque<u64>,
-    /// Digests of the parts of datasets that the worker has written, last used first.
+    /// Name digests (`ids::tag`) of the dataset parts that the worker has written, most recently used first.
     pub(super) own_parts: VecDeque<u64>,
     pub(super) draining: bool,
     /// Jobs whose tasks the worker ran when it first asked to drain.

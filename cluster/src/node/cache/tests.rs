@@ -196,7 +196,7 @@ fn objects_that_changed_since_planning_are_rejected() {
 fn unused_objects_are_removed_if_the_disk_is_full() {
     run(async {
         let written = AtomicUsize::new(0);
-        // The second file does not fit the first time.
+        // The disk is full at the first write of the second object.
         let disk = Disk::failing(move |op, _| match op {
             Op::Write(_) if written.fetch_add(1, Relaxed) == 1 => Some(std::io::ErrorKind::StorageFull.into()),
             _ => None,

@@ -446,7 +446,7 @@ impl<E: Env> Inner<E> {
         side_files::upload(&self.env, &folder, files).await.map_err(of_store)
     }
 
-    /// The name of a part, if it belongs to a dataset that the next step cannot read in place.
+    /// The published name of a dataset part that the next step would have to fetch. `None` for outputs, and for folder stores.
     fn fetched_later(&self, assignment: &wire::Assignment, part: u32) -> Option<String> {
         let spec = JobSpec::decode(assignment.spec.clone()).ok()?;
         let name = commit::dataset_part(assignment.cluster, assignment.parent, &spec.output, part)?;
