@@ -44,7 +44,7 @@
 //! `gristmill::main(gristmill::apps::all().into_iter().chain([…]))`. To run jobs without a command line, use
 //! [`engine::job`].
 
-// Only `cli::closed` may use unsafe code.
+// Only `cli::output::closed_stdout` may use unsafe code.
 #![deny(unsafe_code)]
 #![warn(missing_docs)]
 

@@ -7,7 +7,7 @@ use criterion::{BenchmarkId, Criterion, Throughput};
 use gristmill_engine::app::{App, ByteSet, Chunk, Emit, Format, Output, Shuffle, Values};
 use gristmill_engine::apps::WordCount;
 use gristmill_engine::bench::{Logged, Tables, cut, partition};
-use gristmill_engine::data::words::Isa;
+use gristmill_engine::mem::isa::Isa;
 
 use crate::input;
 

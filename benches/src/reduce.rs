@@ -7,8 +7,8 @@ use criterion::{Criterion, Throughput};
 use gristmill_engine::app::{App, Bytes, Chunk, Emit, Format, Output, Shuffle, Values};
 use gristmill_engine::apps::WordCount;
 use gristmill_engine::bench::{Logged, Tables};
-use gristmill_engine::data::words::Isa;
 use gristmill_engine::exec::Exec;
+use gristmill_engine::mem::isa::Isa;
 
 use crate::input;
 use crate::map::{CountLines, WordLines};

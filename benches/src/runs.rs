@@ -4,8 +4,8 @@
 use std::hint::black_box;
 
 use criterion::{BatchSize, BenchmarkId, Criterion, Throughput};
-use gristmill_engine::data::merge::Merge;
-use gristmill_engine::data::segment::{Reader, Writer};
+use gristmill_engine::spill::merge::Merge;
+use gristmill_engine::spill::segment::{Reader, Writer};
 
 use crate::input;
 

@@ -8,9 +8,9 @@
 
 use std::fmt::Display;
 
-pub use crate::data::chunk::{Chunk, Csv, Delimiter, Format, InputId, Marks};
-pub use crate::data::output::Output;
-pub use crate::data::words::ByteSet;
+pub use crate::format::chunk::{Chunk, Csv, Delimiter, Format, InputId, Marks};
+pub use crate::format::words::ByteSet;
+pub use crate::output::Output;
 pub use crate::value::{Bytes, Fixed, Value};
 
 /// How the engine groups the values of a key.
@@ -26,6 +26,9 @@ pub enum Shuffle {
     /// choice when most keys are distinct, as in sorting. Values are not combined.
     Sort,
 }
+
+/// How tables store the values of an app.
+pub(crate) type Stored<A> = <<A as App>::Value as Value>::Stored;
 
 /// A MapReduce program.
 ///

@@ -6,24 +6,25 @@
 
 use std::marker::PhantomData;
 
-use crate::app::{App, Chunk, Format, Output, Shuffle};
-use crate::data::drained::Drained;
-use crate::data::emit::{Mapper, Spill, Tally};
-use crate::data::external::reduce_entries;
-use crate::data::gather::{Gather, reduce_group, scatter_tables};
-use crate::data::group::{Fold, Group, Stored};
-use crate::data::hash::{partition_of, stable_hash};
-use crate::data::ranges::Ranges;
-use crate::data::reduce::Reducer;
-use crate::data::scatter::Scattered;
-use crate::data::sort::Sorter;
-use crate::data::sort_buffer::{Entry, ShapeTable, Shapes, SortBuffer, SortBufferEmitter};
-use crate::data::table::{Slots, Table};
-use crate::data::tasks::Division;
-use crate::data::words::Isa;
+use crate::app::{App, Chunk, Format, Output, Shuffle, Stored};
+use crate::combine::emit::{Mapper, Spill};
+use crate::combine::gather::{Gather, reduce_group, scatter_tables};
+use crate::combine::overflow::Drained;
+use crate::combine::slots::{Fold, Group};
+use crate::combine::table::{Slots, Table};
 use crate::error::Error;
 use crate::exec::Exec;
+use crate::mem::hash::{partition_of, stable_hash};
+use crate::mem::isa::Isa;
+use crate::reduce::Reducer;
 use crate::scratch::Memory;
+use crate::sort::buffer::{Entry, ShapeTable, Shapes, SortBuffer, SortBufferEmitter};
+use crate::sort::radix::Sorter;
+use crate::sort::ranges::Ranges;
+use crate::sort::scatter::Scattered;
+use crate::sort::work::Division;
+use crate::spill::reduce::reduce_entries;
+use crate::stats::Tally;
 use crate::value::Stable;
 
 /// Size of a chunk in bytes, as a job has it by default.
@@ -125,7 +126,7 @@ fn reduce<A: App, M: Gather<A> + Send>(app: &A, exec: &dyn Exec, mappers: &[Mapp
 fn each_group<T: Copy>(
     mut scattered: Scattered<T>,
     each: usize,
-    reduce: impl Fn(&mut crate::data::scatter::Group<'_, T>, &mut Output<'_>),
+    reduce: impl Fn(&mut crate::sort::scatter::Group<'_, T>, &mut Output<'_>),
 ) -> u64 {
     let scratch = Memory::default();
     let mut out = Output::new(&[], Some(b'\n'), None, &scratch);

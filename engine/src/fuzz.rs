@@ -8,9 +8,9 @@ use std::ops::Range;
 
 use crate::app::{Bytes, Chunk, Format, Value};
 use crate::chain::{Table, slices};
-use crate::data::segment::sealed;
-use crate::data::words::Isa;
 use crate::exec::Inline;
+use crate::mem::isa::Isa;
+use crate::spill::segment::sealed;
 
 pub use sealed::Block;
 

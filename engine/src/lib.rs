@@ -2,6 +2,11 @@
 //!
 //! A [`job::Job`] runs an [`app::App`] over files, on the threads of an [`exec::Exec`]. The crate is
 //! synchronous and leaves time, progress display and command lines to its callers.
+//!
+//! The way of a record: [`input`] lists files and loads them, through a [`codec`] if they are compressed. Their
+//! [`format`](mod@format) cuts them into chunks of records, which the app maps. Its pairs go into the hash tables of
+//! `combine`, or the buffers of `sort`, and if memory runs short they [`spill`] to disk. The app reduces them into
+//! [`output`]. `pipeline` drives all of this, for a whole [`job`] or for one [`task`] of a cluster.
 
 pub mod app;
 pub mod apps;
@@ -9,23 +14,35 @@ pub mod apps;
 #[doc(hidden)]
 pub mod bench;
 pub mod chain;
-pub mod data;
+pub mod codec;
+mod combine;
+mod compat;
 pub mod error;
 pub mod exec;
+pub mod format;
 #[cfg(feature = "fuzz")]
 #[doc(hidden)]
 pub mod fuzz;
+mod graph;
+pub mod input;
 pub mod job;
-mod local;
-mod map_only;
-pub mod memory;
+pub mod mem;
 mod options;
+pub mod output;
 mod pipeline;
+mod reduce;
 pub mod registry;
+mod report;
 pub mod runner;
 pub mod scratch;
-pub mod side_files;
 pub mod sizes;
+mod sort;
+pub mod spill;
+pub mod stats;
 pub mod steps;
+pub mod sync;
 pub mod task;
 pub mod value;
+
+#[doc(hidden)]
+pub use compat::*;

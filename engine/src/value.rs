@@ -4,8 +4,8 @@
 
 #![warn(missing_docs)]
 
-use crate::data::arena::{Arena, Span};
-use crate::data::prefixed;
+use crate::mem::arena::{Arena, Span};
+use crate::mem::prefixed;
 
 /// A type of values that can be emitted. Implemented for every [`Fixed`] type, for [`Bytes`], and for pairs
 /// of a value and [`Bytes`].

@@ -5,8 +5,8 @@
 //! Input: format, record length, chunk size (two bytes), text.
 
 use gristmill_engine::app::{ByteSet, Delimiter, Format};
-use gristmill_engine::data::words::Isa;
 use gristmill_engine::fuzz;
+use gristmill_engine::mem::isa::Isa;
 
 use crate::bytes::Bytes;
 

@@ -6,14 +6,14 @@
 
 use std::io::{self, Cursor, Read, Write};
 
-use gristmill_engine::data::compress::{Compression, Decoder};
+use gristmill_engine::codec::{Compression, Decoder};
 
 use crate::bytes::Bytes;
 use crate::lz4;
 use crate::memory::largest_while;
 
 /// Maximum bytes to decode, as content can be a thousand times as large as its file.
-const MOST: u64 = 1 << 20;
+const MAX_CONTENT: u64 = 1 << 20;
 /// Largest allocation of a decoder in addition to its output, in bytes. zstd's window is not allocated by Rust, and the
 /// codec limits it.
 const LARGEST: usize = 16 << 20;
@@ -65,11 +65,11 @@ fn compare(kind: Compression, file: Vec<u8>, step: usize) -> io::Result<Vec<u8>>
     let largest = largest_while(|| got = decode(kind, file.clone(), step));
     assert!(largest <= LARGEST, "{kind}: one allocation of {largest} bytes");
     // zstd's checks depend on whether the whole content fits into the buffer, so decode with three buffer sizes.
-    let theirs = [step, 64, MOST as usize].map(|step| reference(kind, &file, step));
+    let theirs = [step, 64, MAX_CONTENT as usize].map(|step| reference(kind, &file, step));
     match &got {
         Ok(got) => {
             let agrees = theirs.iter().any(|theirs| theirs.as_ref().is_ok_and(|theirs| theirs == got));
-            let cut = got.len() as u64 == MOST;
+            let cut = got.len() as u64 == MAX_CONTENT;
             assert!(agrees || cut || is_padded(kind, &file), "{kind}: accepted {}", file.escape_ascii());
         }
         Err(e) => {
@@ -83,8 +83,8 @@ fn compare(kind: Compression, file: Vec<u8>, step: usize) -> io::Result<Vec<u8>>
 fn decode(kind: Compression, file: Vec<u8>, step: usize) -> io::Result<Vec<u8>> {
     let mut decoder = Decoder::new(kind, Box::new(Cursor::new(file)), "fuzz".into())?;
     let (mut content, mut buffer) = (Vec::new(), vec![0; step]);
-    while content.len() < MOST as usize {
-        let room = step.min(MOST as usize - content.len());
+    while content.len() < MAX_CONTENT as usize {
+        let room = step.min(MAX_CONTENT as usize - content.len());
         match decoder.read(&mut buffer[..room]) {
             Ok(0) => {
                 assert_eq!(decoder.read(&mut buffer)?, 0, "a decoder returns no bytes after the end");
@@ -106,12 +106,12 @@ fn reference(kind: Compression, file: &[u8], step: usize) -> io::Result<Vec<u8>>
         Compression::Gzip => Box::new(flate2::read::MultiGzDecoder::new(file)),
         Compression::Zstd => Box::new(zstd::Decoder::new(file)?),
         Compression::Bzip2 => Box::new(bzip2::read::MultiBzDecoder::new(file)),
-        Compression::Lz4 => return lz4::content(file, MOST as usize).ok_or(io::ErrorKind::InvalidData.into()),
+        Compression::Lz4 => return lz4::content(file, MAX_CONTENT as usize).ok_or(io::ErrorKind::InvalidData.into()),
         _ => return Err(io::ErrorKind::Unsupported.into()),
     };
     let (mut content, mut buffer) = (Vec::new(), vec![0; step]);
-    while content.len() < MOST as usize {
-        let room = step.min(MOST as usize - content.len());
+    while content.len() < MAX_CONTENT as usize {
+        let room = step.min(MAX_CONTENT as usize - content.len());
         match decoder.read(&mut buffer[..room])? {
             0 => break,
             n => content.extend_from_slice(&buffer[..n]),

@@ -8,20 +8,19 @@ use std::sync::OnceLock;
 use std::sync::atomic::AtomicBool;
 
 use gristmill_engine::app::Format;
-use gristmill_engine::apps;
-use gristmill_engine::data::input;
-use gristmill_engine::data::words::Isa;
 use gristmill_engine::error::Error;
 use gristmill_engine::exec::Threads;
 use gristmill_engine::job::{Context, Job, Options, Target};
+use gristmill_engine::mem::isa::Isa;
 use gristmill_engine::registry::{Entry, Files};
+use gristmill_engine::{apps, input};
 
 use crate::bytes::Bytes;
 
 /// Longest argument in bytes. Longer expressions take long to compile, and find no more bugs.
 const LONGEST: usize = 80;
 /// Maximum number of arguments.
-const MOST: usize = 12;
+const MAX_ARGUMENTS: usize = 12;
 
 /// Parses the arguments, and runs the job if they are valid.
 pub fn run(data: &[u8]) {
@@ -55,7 +54,7 @@ fn apps() -> &'static [Entry] {
 /// The job, if the arguments are valid.
 fn parse(app: &Entry, data: &mut Bytes<'_>) -> Option<Box<dyn Job>> {
     let mut args = Vec::new();
-    while !data.is_empty() && args.len() < MOST {
+    while !data.is_empty() && args.len() < MAX_ARGUMENTS {
         let arg = data.until(b'\n');
         if arg.is_empty() {
             break;

@@ -4,8 +4,8 @@
 //! Input: format, chunk size, text.
 
 use gristmill_engine::app::{Csv, Format, Marks};
-use gristmill_engine::data::words::Isa;
 use gristmill_engine::fuzz;
+use gristmill_engine::mem::isa::Isa;
 
 use crate::bytes::Bytes;
 use crate::chunks::{Records, cut, streamed};

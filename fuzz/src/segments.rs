@@ -3,9 +3,9 @@
 //!
 //! Input: number of the case, then its own input.
 
-use gristmill_engine::data::merge::Merge;
-use gristmill_engine::data::segment::{Error, Fault, Reader, Summary, Writer};
 use gristmill_engine::fuzz::{self, Block};
+use gristmill_engine::spill::merge::Merge;
+use gristmill_engine::spill::segment::{Error, Fault, Reader, Summary, Writer};
 
 use crate::bytes::Bytes;
 use crate::memory::largest_while;

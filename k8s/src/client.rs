@@ -47,11 +47,11 @@ pub async fn connect() -> Result<Client, Error> {
     // kube reads this file itself; here only its existence matters.
     let own = std::env::home_dir().is_some_and(|home| home.join(".kube").join("config").exists());
     let config = match (named, in_pod) {
-        (false, true) => Config::incluster().map_err(|e| Error::Account(chain(&e)))?,
+        (false, true) => Config::incluster().map_err(|e| Error::Account(with_causes(&e)))?,
         (false, false) if !own => return Err(Error::Nowhere),
         _ => {
             let options = KubeConfigOptions::default();
-            Config::from_kubeconfig(&options).await.map_err(|e| Error::Kubeconfig(chain(&e)))?
+            Config::from_kubeconfig(&options).await.map_err(|e| Error::Kubeconfig(with_causes(&e)))?
         }
     };
     of_config(config)
@@ -62,9 +62,9 @@ pub async fn connect() -> Result<Client, Error> {
 /// # Errors
 /// The file cannot be read or used.
 pub async fn connect_by(file: &Path) -> Result<Client, Error> {
-    let read = Kubeconfig::read_from(file).map_err(|e| Error::Kubeconfig(chain(&e)))?;
+    let read = Kubeconfig::read_from(file).map_err(|e| Error::Kubeconfig(with_causes(&e)))?;
     let config = Config::from_custom_kubeconfig(read, &KubeConfigOptions::default()).await;
-    of_config(config.map_err(|e| Error::Kubeconfig(chain(&e)))?)
+    of_config(config.map_err(|e| Error::Kubeconfig(with_causes(&e)))?)
 }
 
 /// Makes a client with this crate's timeouts and `User-Agent`.
@@ -95,12 +95,12 @@ pub fn describe(error: &kube::Error) -> String {
             format!("{} ({})", line(&status.message), status.code)
         }
         kube::Error::Api(status) => format!("{} ({})", status.reason, status.code),
-        other => chain(other),
+        other => with_causes(other),
     }
 }
 
 /// Joins an error and its causes in one line, and skips causes whose text is already part of it.
-pub(crate) fn chain(error: &(dyn std::error::Error + 'static)) -> String {
+pub(crate) fn with_causes(error: &(dyn std::error::Error + 'static)) -> String {
     let mut text = line(&error.to_string());
     let mut cause = error.source();
     // Bounded, in case an error is its own cause.
@@ -138,8 +138,8 @@ mod tests {
 
     #[test]
     fn errors_are_joined_in_one_line_without_repetition() {
-        assert_eq!(chain(&Outer(Down)), "no answer: it is down");
-        assert_eq!(chain(&Repeats(Down)), "no answer: it is down");
+        assert_eq!(with_causes(&Outer(Down)), "no answer: it is down");
+        assert_eq!(with_causes(&Repeats(Down)), "no answer: it is down");
         let status = kube::core::Status::failure("pods is\nforbidden", "Forbidden").with_code(403);
         assert_eq!(describe(&kube::Error::Api(status.boxed())), "pods is forbidden (403)");
     }

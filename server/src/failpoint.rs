@@ -14,7 +14,7 @@ use gristmill_cluster::node::point::Point;
 use rustix::process::{Signal, getpid, kill_process};
 
 use super::boot::Times;
-use super::listener::Bounds;
+use crate::net::listener::Bounds;
 
 /// Variable that replaces the build's feature level.
 const LEVEL: &str = "GRISTMILL_LEVEL";

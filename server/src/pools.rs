@@ -21,11 +21,11 @@ use gristmill_proto::v1::apps_server::Apps as _;
 use tokio::task::JoinHandle;
 use tonic::{Code, Request, Status};
 
-use super::answer;
-use super::apps::Apps;
-use super::data::Data;
-use super::services::of_api;
 use super::world::World;
+use crate::api::apps::Apps;
+use crate::api::data::Data;
+use crate::api::services::of_api;
+use crate::net::grpc_status;
 
 /// Environment variable with the name of the pod that this process runs in.
 const POD_NAME: &str = "POD_NAME";
@@ -302,7 +302,7 @@ fn refused(status: &Status) -> Refused {
         Code::InvalidArgument => (false, "Invalid"),
         Code::NotFound => (false, "NotFound"),
         Code::PermissionDenied | Code::Unauthenticated => (false, "Denied"),
-        _ if answer::output_exists(status) => (false, "OutputExists"),
+        _ if grpc_status::output_exists(status) => (false, "OutputExists"),
         // Another job has reserved the output for now.
         Code::AlreadyExists => (true, "OutputTaken"),
         Code::ResourceExhausted => (true, "LimitReached"),

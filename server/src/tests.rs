@@ -16,12 +16,13 @@ use tokio::time::{Instant, sleep, timeout};
 use tokio_stream::StreamExt as _;
 use tonic::service::Routes;
 
-use super::channels::Channels;
-use super::connector::Connector;
-use super::listener::{Bounds, Listener};
-use super::transport::Transport;
-use super::wire::Wire;
-use super::{admin, peers};
+use crate::api::admin;
+use crate::net::channels::Channels;
+use crate::net::connector::Connector;
+use crate::net::listener::{Bounds, Listener};
+use crate::net::peers;
+use crate::net::transport::Transport;
+use crate::net::wire::Wire;
 
 const SOON: Duration = Duration::from_secs(100);
 const BRIEF: Duration = Duration::from_millis(300);

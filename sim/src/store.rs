@@ -13,8 +13,8 @@ use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
 use gristmill_cluster::store::{Error, Kind, Memory, Meta, Name, Page, Publish, Store, Version};
-use gristmill_engine::data::output::lock;
 use gristmill_engine::scratch::Mapping;
+use gristmill_engine::sync::lock;
 use openraft_rt::AsyncRuntime as _;
 use rand_pcg::Pcg64Mcg;
 use serde::{Deserialize, Serialize};

@@ -7,13 +7,13 @@ use std::io::{self, Read};
 use std::path::{Path, PathBuf};
 use std::sync::OnceLock;
 
-use gristmill_engine::data::commit::{Manifest, SUCCESS};
-use gristmill_engine::data::input::{self, Input};
 use gristmill_engine::error::Error;
+use gristmill_engine::input::{self, Input};
+use gristmill_engine::output::commit::{Manifest, SUCCESS};
 use gristmill_server::store::{Output, Readers, inputs};
 use tokio::runtime::{Builder, Handle, Runtime};
 
-use super::failure::Failure;
+use super::output::failure::Failure;
 use super::signals;
 
 /// Threads that download and upload. They also encrypt and decrypt, so one thread would limit fast networks.

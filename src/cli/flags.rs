@@ -10,15 +10,16 @@ use std::path::{Path, PathBuf};
 use clap::ValueHint;
 use clap::builder::{OsStringValueParser, TypedValueParser as _};
 use gristmill_engine::app::Format;
-use gristmill_engine::data::compress::Compression;
-use gristmill_engine::data::encoding::Encoding;
-use gristmill_engine::data::input::Input;
+use gristmill_engine::codec::Compression;
+use gristmill_engine::codec::charset::Encoding;
+use gristmill_engine::input::Input;
 use gristmill_engine::job::{MAX_PARTS, Options};
 use rustix::fs::Access;
 
-use super::failure::Failure;
-use super::{location, report};
-use gristmill_engine::memory;
+use super::location;
+use super::output::failure::Failure;
+use super::output::report;
+use gristmill_engine::mem::limit;
 use gristmill_engine::sizes::Size;
 
 const INPUT: &str = "Input";
@@ -246,8 +247,8 @@ impl JobFlags {
         options.format = self.input_format;
         options.encoding = self.encoding;
         options.compress = self.compress.map(Compression::from);
-        options.memory = self.memory.map_or_else(memory::half, |size| size.0);
-        options.page_cache = if self.memory.is_none() { memory::whole().saturating_sub(options.memory) } else { 0 };
+        options.memory = self.memory.map_or_else(limit::half, |size| size.0);
+        options.page_cache = if self.memory.is_none() { limit::whole().saturating_sub(options.memory) } else { 0 };
         options.chunk = usize::try_from(self.chunk_size.0).unwrap_or(usize::MAX);
         options.skip_bad_records = self.skip_bad_records;
         options.sync = self.sync;

@@ -8,12 +8,12 @@ use std::io::{self, IsTerminal, Read};
 use std::os::unix::ffi::{OsStrExt, OsStringExt};
 use std::path::{Path, PathBuf};
 
-use gristmill_engine::data::input::{self, Input, Listing, Source};
 use gristmill_engine::error::Error;
+use gristmill_engine::input::{self, Input, Listing, Source};
 
-use super::failure::Failure;
 use super::flags::JobFlags;
 use super::location;
+use super::output::failure::Failure;
 
 const STDIN: &str = "-";
 
@@ -213,7 +213,7 @@ mod tests {
     fn large_unsplittable_inputs_are_noted() {
         let input = |name: &str, len| {
             let path = PathBuf::from(name);
-            let compression = gristmill_engine::data::compress::Compression::of(&path);
+            let compression = gristmill_engine::codec::Compression::of(&path);
             Input { path, len, compression, source: Source::File }
         };
         let told = |inputs: &[(&str, u64)]| {

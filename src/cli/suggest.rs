@@ -5,11 +5,11 @@ use std::path::Path;
 
 use clap::Command;
 use clap::error::{ContextKind, ContextValue, ErrorKind};
-use gristmill_engine::data::input;
 use gristmill_engine::error::Error;
+use gristmill_engine::input;
 use gristmill_engine::registry::Entry;
 
-use super::failure::Failure;
+use super::output::failure::Failure;
 
 /// Commands of other tools, each after its parent here, and what they are called here.
 const OTHER_NAMES: [(&str, &str, &str); 4] =

@@ -10,9 +10,10 @@ use clap::error::{ContextKind, ContextValue, ErrorKind};
 use clap::{Args, Command};
 use gristmill_engine::registry::Entry;
 
-use super::failure::{self, Failure};
+use super::commands::run::then;
+use super::commands::{cat, completions, man};
 use super::flags::JobFlags;
-use super::{cat, completions, man, then};
+use super::output::failure::{self, Failure};
 
 /// The commands that these arguments need. A job gets only the command of its app, because building the whole tree
 /// takes milliseconds.
@@ -27,7 +28,7 @@ pub(crate) fn for_arguments(
     let job = match (word(1), named.len()) {
         (Some("run"), 1) => run(program, &named)?,
         #[cfg(feature = "cluster")]
-        (Some("submit"), 1) => super::cluster::submit_command(program, &named)?,
+        (Some("submit"), 1) => super::commands::cluster::submit_command(program, &named)?,
         _ => return command(program, apps, here),
     };
     Ok(root(program, apps).subcommand(job))
@@ -40,9 +41,10 @@ pub(crate) fn command(program: &str, apps: &[Entry], here: &[Entry]) -> Result<C
         Command::new("apps").about("List the apps that run offers").after_help(format!("Example:\n  {program} apps"));
     let all = root(program, apps).subcommand(run(program, here)?).subcommand(cat::command(program)).subcommand(list);
     #[cfg(feature = "scripts")]
-    let all = all.subcommand(super::hadoop::command(program));
+    let all = all.subcommand(super::commands::hadoop::command(program));
     #[cfg(feature = "cluster")]
-    let all = super::cluster::commands(program, here, all)?.subcommand(super::raft::command(program));
+    let all =
+        super::commands::cluster::commands(program, here, all)?.subcommand(super::commands::raft::command(program));
     Ok(all.subcommand(completions::command(program)).subcommand(man::command(program)))
 }
 
@@ -93,7 +95,7 @@ pub(crate) fn run(program: &str, apps: &[Entry]) -> Result<Command, Failure> {
 fn app(program: &str, entry: &Entry) -> Result<Command, Failure> {
     let ours = JobFlags::augment_args(Command::new("ours"));
     #[cfg(feature = "cluster")]
-    let ours = ours.arg(super::cluster::context_flag());
+    let ours = ours.arg(super::commands::cluster::context_flag());
     // An app's own flag of this name takes its place.
     let has_then = entry.command().get_arguments().any(|theirs| theirs.get_long() == Some("then"));
     let command = beside(entry, if has_then { ours } else { ours.arg(then::flag()) })?;

@@ -216,7 +216,7 @@ fn bad_records_are_handled_as_in_a_local_run() {
     assert_eq!((&shown["bad_records"], &shown["counters"]["lines"]), (&Value::from(6), &Value::from(450_000)));
 }
 
-/// The second job reads the output of the first. If a job of a chain fails, a retry submits it with the jobs after it.
+/// The second job reads the output of the first. If a job of a sequence fails, a retry submits it with the jobs after it.
 #[test]
 fn chained_jobs_run_one_after_the_other() {
     let folder = Folder::new();
@@ -232,7 +232,7 @@ fn chained_jobs_run_one_after_the_other() {
     let submit = [&["submit", "faulty", "in/", "-o", "late/1"][..], &then].concat();
     let failed = node.ask(&folder, &submit);
     assert_eq!(failed.code, Some(3), "{failed:?}");
-    assert!(!folder.path().join("store/late").exists(), "a failed chain leaves no output");
+    assert!(!folder.path().join("store/late").exists(), "a failed sequence leaves no output");
     let job = node.job(&folder);
     fs::write(folder.path().join("store/in/poison.txt"), "oats\n").unwrap();
     let again = node.told(&folder, &format!("job retry {job}"));

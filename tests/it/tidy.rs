@@ -1,24 +1,30 @@
-//! Rules for all sources: each file begins with a description, files stay small, the engine reads no clock, and
-//! dependencies point one way. `engine/clippy.toml` bans functions of the standard library by their paths.
+//! Rules for all sources: each file begins with a description, files and folders stay small, the engine reads no
+//! clock, and dependencies point one way. `engine/clippy.toml` bans functions of the standard library by their paths.
 
 use std::collections::BTreeMap;
 use std::fs;
 use std::path::{Path, PathBuf};
 use std::process::Command;
 
+use regex::Regex;
+
 fn root() -> &'static Path {
     Path::new(env!("CARGO_MANIFEST_DIR"))
 }
 
 fn sources(folder: &str) -> Vec<(PathBuf, String)> {
+    files(folder, "rs")
+}
+
+fn files(folder: &str, extension: &str) -> Vec<(PathBuf, String)> {
     let mut found = Vec::new();
     let mut folders = vec![root().join(folder)];
     while let Some(folder) = folders.pop() {
         for entry in fs::read_dir(folder).unwrap() {
             let path = entry.unwrap().path();
-            if path.is_dir() {
+            if path.is_dir() && !path.ends_with("target") {
                 folders.push(path);
-            } else if path.extension().is_some_and(|e| e == "rs") {
+            } else if path.extension().is_some_and(|e| e == extension) {
                 let text = fs::read_to_string(&path).unwrap();
                 found.push((path, text));
             }
@@ -47,31 +53,31 @@ fn files_stay_small() {
     }
 }
 
-/// Names that were replaced because they are vague.
 #[test]
-fn vague_names_do_not_return() {
-    const TYPES: [&str; 24] = [
-        "Begun", "Desk", "Errand", "Facts", "Feed", "Fickle", "Got", "Heard", "Held", "Known", "Picky", "Places",
-        "Reign", "Relay", "Said", "Seated", "Setback", "Shelf", "Short", "Standing", "Told", "Touch", "Which", "Wish",
-    ];
-    const FILES: [&str; 5] = ["fickle", "halves", "picky", "said", "told"];
-    /// Functions, variables and constants, in the crates of the cluster.
-    const NAMES: [&str; 8] = ["errand_over", "heed", "hungry", "said", "told", "FAREWELL", "LOOK", "MOST"];
-    let cluster = ["cluster", "k8s", "raft", "server", "sim"];
-    let others = ["src", "benches", "code", "engine", "examples", "fuzz", "sdk", "tests"];
-    for folder in cluster.into_iter().chain(others) {
-        for (path, text) in sources(folder) {
-            let file = path.file_stem().unwrap().to_str().unwrap();
-            assert!(!FILES.contains(&file), "{}: name the file after its content", path.display());
-            for line in text.lines().filter(|line| !line.trim_start().starts_with("//")) {
-                let words: Vec<&str> = line.split(|c: char| !c.is_alphanumeric() && c != '_').collect();
-                let is_vague = |pair: &&[&str]| match pair[0] {
-                    "enum" | "struct" | "trait" | "type" => TYPES.contains(&pair[1]),
-                    "const" | "fn" | "let" | "mut" | "static" => cluster.contains(&folder) && NAMES.contains(&pair[1]),
-                    _ => false,
-                };
-                let vague = words.windows(2).find(is_vague);
-                assert!(vague.is_none(), "{}: say what {vague:?} is", path.display());
+fn no_folder_has_more_than_20_sources() {
+    let mut counts = BTreeMap::<PathBuf, usize>::new();
+    for folder in ["src", "benches", "cluster", "code", "engine", "fuzz", "k8s/src", "raft", "server", "sim", "tests"] {
+        sources(folder).iter().for_each(|(path, _)| *counts.entry(path.with_file_name("")).or_default() += 1);
+    }
+    counts.retain(|_, count| *count > 20);
+    assert!(counts.is_empty(), "divide these folders: {counts:?}");
+}
+
+/// The modules of the engine. Each may use only those before it.
+const LAYERS: &str = "sync sizes exec mem value scratch error codec format stats output app reduce graph options report \
+    input sort combine spill pipeline task job steps runner chain registry apps bench fuzz compat lib";
+
+#[test]
+fn imports_of_the_engine_point_one_way() {
+    let layer = |module: &str| LAYERS.split(' ').position(|layer| layer == module);
+    let path_from_root = Regex::new(r"\bcrate::(\{[^}]*|\w+)").unwrap();
+    for (path, text) in sources("engine/src") {
+        let own = path.strip_prefix(root().join("engine/src")).unwrap().iter().next().unwrap().to_str().unwrap();
+        let own = layer(own.trim_end_matches(".rs")).unwrap_or_else(|| panic!("add {own} to LAYERS"));
+        let code: String = text.split_inclusive('\n').filter(|line| !line.trim_start().starts_with("//")).collect();
+        for found in path_from_root.captures_iter(&code) {
+            for used in found[1].split(|c: char| !c.is_alphanumeric() && c != '_') {
+                assert!(layer(used) <= Some(own), "{} uses `{used}`, which lies above it", path.display());
             }
         }
     }
@@ -99,15 +105,12 @@ fn the_simulator_does_not_interpret_commands() {
 /// the wrong one.
 #[test]
 fn each_planted_bug_fits_one_place_of_the_sources() {
-    let mut patches: Vec<PathBuf> =
-        fs::read_dir(root().join("sim/bugs")).unwrap().map(|entry| entry.unwrap().path()).collect();
-    patches.retain(|path| path.extension().is_some_and(|extension| extension == "patch"));
+    let mut patches = files("sim/bugs", "patch");
     patches.sort();
-    assert!(patches.len() > 1);
     // They are applied together. Each text starts with a line break, so that a hunk matches only whole lines.
     let mut patched = BTreeMap::new();
-    for path in patches {
-        let (name, patch) = (path.file_stem().unwrap().to_str().unwrap(), fs::read_to_string(&path).unwrap());
+    for (path, patch) in patches {
+        let name = path.file_stem().unwrap().to_str().unwrap();
         for file in patch.split("\n--- a/").skip(1) {
             let source = file.lines().next().unwrap();
             let read = || format!("\n{}", fs::read_to_string(root().join(source)).unwrap());

@@ -5,14 +5,14 @@ use std::fs;
 use std::os::unix::fs::PermissionsExt as _;
 use std::time::Duration;
 
-use gristmill::cluster::channels::{Channels, Lane};
-use gristmill::cluster::connector::Connector;
+use gristmill::cluster::net::channels::{Channels, Lane};
+use gristmill::cluster::net::connector::Connector;
+use gristmill::cluster::net::wire::Wire;
 use gristmill::cluster::proto::internal::v1 as node;
 use gristmill::cluster::proto::v1::ListJobsRequest;
 use gristmill::cluster::proto::v1::jobs_client::JobsClient;
-use gristmill::cluster::roles::Roles;
+use gristmill::cluster::tls::roles::Roles;
 use gristmill::cluster::tls::{Files, Tls};
-use gristmill::cluster::wire::Wire;
 use node::admin_client::AdminClient;
 use node::masters_client::MastersClient;
 use node::peer_client::PeerClient;

@@ -6,7 +6,7 @@
 
 use std::collections::BTreeMap;
 
-use gristmill_engine::data::commit::part_name;
+use gristmill_engine::output::commit::part_name;
 use gristmill_proto::v1::Compression;
 
 use super::ids::{AttemptId, Digest, job_name, job_of_name};

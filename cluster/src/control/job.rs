@@ -48,7 +48,7 @@ pub struct Job {
     pub error: Option<Arc<JobError>>,
     /// The job of which this is a retry; 0: none.
     pub retry_of: u64,
-    /// The next job of the chain; 0 if it has not started.
+    /// The next job of the sequence; 0 if it has not started.
     pub next: u64,
     /// When the job's output was decided; 0 if it has not been decided.
     pub decided_ms: u64,

@@ -19,7 +19,7 @@ pub(super) struct Jobs {
     pub(super) keys: Keys,
     // The fields below are derived from `unarchived`.
     /// Claimed output names, each with its job. A job that has not ended claims its own output and those of the jobs
-    /// after it in the chain. A completed job claims its output until it is archived.
+    /// after it in the sequence. A completed job claims its output until it is archived.
     pub(super) outputs: OrdMap<Arc<str>, u64>,
     /// Number of jobs that have not ended, by user.
     pub(super) live_of_user: OrdMap<Arc<str>, u32>,
@@ -88,10 +88,10 @@ impl Jobs {
     }
 }
 
-/// The output names that a job claims: its own, and those of the jobs after it in the chain. That of a last pass is
+/// The output names that a job claims: its own, and those of the jobs after it in the sequence. That of a last pass is
 /// claimed by its parent.
 fn claims(job: &Job) -> impl Iterator<Item = &str> {
-    spec::chain(&job.spec).filter(|_| !job.is_last_pass()).map(spec::output)
+    spec::sequence(&job.spec).filter(|_| !job.is_last_pass()).map(spec::output)
 }
 
 /// The keys of submissions. A repeated submission returns the job of the first one.

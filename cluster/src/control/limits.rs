@@ -1,6 +1,6 @@
 //! Limits of the replicated state. `apply` enforces them on every master, so changing one needs a new feature level.
 
-use gristmill_engine::data::heavy;
+use gristmill_engine::stats::heavy;
 
 /// The highest feature level whose commands this build understands. Once there is a release, raise it with every new
 /// command, and with every change in the effect of a command.
@@ -63,10 +63,12 @@ pub const NAME_BYTES: usize = 1 << 10;
 pub const SHORT_NAME_BYTES: usize = 64;
 /// Maximum length of a worker's name or a submission key, in bytes.
 pub const LONG_NAME_BYTES: usize = 128;
-/// Maximum size of an encoded job spec, including the jobs chained after it, in bytes.
+/// Maximum size of an encoded job spec, including the follow-up jobs, in bytes.
 pub const SPEC_BYTES: usize = 64 << 10;
-/// Maximum jobs in a chain.
-pub const CHAIN: usize = 16;
+/// Maximum jobs in a sequence: a job and its follow-up jobs (`then`).
+pub const SEQUENCE: usize = 16;
+#[doc(hidden)]
+pub use SEQUENCE as CHAIN;
 /// Maximum input names and patterns of a job.
 pub const INPUTS: usize = 1_000;
 /// Maximum flags of an app.

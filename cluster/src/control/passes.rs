@@ -8,7 +8,7 @@
 
 use std::collections::BTreeMap;
 
-use gristmill_engine::data::commit::totals;
+use gristmill_engine::output::commit::totals;
 use gristmill_engine::steps::flags::{KEPT_APART, NO_SKIPPING};
 use gristmill_engine::steps::{Call, Graph, Outcome, Progress, Source, Step, Writes};
 use gristmill_proto::internal::v1 as wire;

@@ -1,4 +1,4 @@
-//! Checks the specs of a job and of the jobs chained after it, on submission. Determines the output names that they
+//! Checks the specs of a job and of its follow-up jobs, on submission. Determines the output names that they
 //! claim.
 
 use std::collections::BTreeSet;
@@ -10,8 +10,8 @@ use prost::Message as _;
 use super::apply::{Decision, refused};
 use super::limits;
 
-/// The specs of a job and of the jobs after it in the chain.
-pub(super) fn chain(spec: &JobSpec) -> impl Iterator<Item = &JobSpec> {
+/// The specs of a job and of the jobs after it in the sequence.
+pub(super) fn sequence(spec: &JobSpec) -> impl Iterator<Item = &JobSpec> {
     std::iter::successors(Some(spec), |spec| spec.then.as_deref())
 }
 
@@ -37,10 +37,10 @@ pub(super) fn steps(spec: &JobSpec) -> Option<&str> {
 
 /// The feature level that a job and the jobs after it need.
 pub(crate) fn level(spec: &JobSpec) -> u32 {
-    if chain(spec).any(|spec| steps(spec).is_some()) { limits::STEPS_LEVEL } else { 1 }
+    if sequence(spec).any(|spec| steps(spec).is_some()) { limits::STEPS_LEVEL } else { 1 }
 }
 
-/// Checks the specs of a job and of the jobs after it in the chain.
+/// Checks the specs of a job and of the jobs after it in the sequence.
 pub(super) fn check(spec: &JobSpec) -> Decision<()> {
     if spec.encoded_len() > limits::SPEC_BYTES {
         return invalid(
@@ -48,11 +48,14 @@ pub(super) fn check(spec: &JobSpec) -> Decision<()> {
             "use fewer inputs or flags",
         );
     }
-    if chain(spec).nth(limits::CHAIN).is_some() {
-        return invalid(format!("the chain has more than {} jobs", limits::CHAIN), "submit the last ones separately");
+    if sequence(spec).nth(limits::SEQUENCE).is_some() {
+        return invalid(
+            format!("the sequence has more than {} jobs", limits::SEQUENCE),
+            "submit the last ones separately",
+        );
     }
     let mut outputs: Vec<&str> = Vec::new();
-    for (position, spec) in chain(spec).enumerate() {
+    for (position, spec) in sequence(spec).enumerate() {
         check_one(spec, position > 0)?;
         if let Some(taken) = outputs.iter().find(|taken| overlap(taken, output(spec))) {
             let message = format!("outputs {taken:?} and {:?} of the same submission overlap", output(spec));

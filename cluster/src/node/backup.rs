@@ -299,14 +299,14 @@ pub async fn begin_anew<E: Env>(env: &E, Loaded { info, mut state }: Loaded) -> 
     Ok(Beginning { state, term: generation << TERM_BITS, index, ended: ended.len() })
 }
 
-/// Outcomes of jobs that ended after the backup: its unfinished jobs, and the later jobs of their chains.
+/// Outcomes of jobs that ended after the backup: its unfinished jobs, and the later jobs of their sequences.
 async fn ended_since<E: Env>(env: &E, state: &State) -> Result<BTreeMap<u64, Ended>, Error> {
     let mut ended = BTreeMap::new();
     let open: Vec<u64> = state.jobs().filter(|job| !job.has_ended()).map(|job| job.id).collect();
     for open in open {
         let mut next = Some(open);
-        // The maximum length of a chain.
-        for _ in 0..limits::CHAIN {
+        // The maximum length of a sequence.
+        for _ in 0..limits::SEQUENCE {
             let Some(job) = next else { break };
             let name = commit::history(state.cluster(), job);
             let bytes = match objects::whole(env, &name).await {

@@ -186,10 +186,10 @@ pub enum Note {
         /// The generated password, if none was configured. This note is the only place that contains it.
         password: Option<Secret>,
     },
-    /// A step of a job that the leader carries out failed, and will be retried.
+    /// An operation of the leader on a job failed, and will be retried.
     StepError {
         job: String,
-        /// The step, as a phrase that goes before "job", such as "publishing".
+        /// The operation, as a phrase that goes before "job", such as "publishing".
         doing: &'static str,
         /// The error, in one line.
         why: String,

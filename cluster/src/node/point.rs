@@ -1,7 +1,7 @@
 //! Points in the work of masters and workers at which tests and the simulator can kill a node, to check that a job
 //! survives a crash there. In production they do nothing.
 
-use crate::publish::Step;
+use crate::publish::Operation;
 
 /// A point in the work of a node, which each job reaches.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
@@ -23,11 +23,11 @@ pub enum Point {
     ReduceReported,
     /// An output is committed, and its publishing has not begun.
     Publishing,
-    /// The next step of publishing writes `_SUCCESS` or another small file.
+    /// The next operation of publishing writes `_SUCCESS` or another small file.
     PublishPut,
-    /// The next step of publishing copies a part.
+    /// The next operation of publishing copies a part.
     PublishCopy,
-    /// The next step of publishing makes the output visible, or deletes the output that it replaced.
+    /// The next operation of publishing makes the output visible, or deletes the output that it replaced.
     PublishLast,
     /// An output is published, and the log has no record of it yet.
     Published,
@@ -87,12 +87,12 @@ impl Point {
         }
     }
 
-    /// The point before a step of publishing.
-    pub(crate) fn before(step: &Step) -> Self {
-        match step {
-            Step::Put(..) => Self::PublishPut,
-            Step::Copy(..) | Step::ReplaceByCopy(..) => Self::PublishCopy,
-            Step::Replace(..) | Step::Rename(..) | Step::Delete(..) => Self::PublishLast,
+    /// The point before an operation of publishing.
+    pub(crate) fn before(operation: &Operation) -> Self {
+        match operation {
+            Operation::Put(..) => Self::PublishPut,
+            Operation::Copy(..) | Operation::ReplaceByCopy(..) => Self::PublishCopy,
+            Operation::Replace(..) | Operation::Rename(..) | Operation::Delete(..) => Self::PublishLast,
         }
     }
 }

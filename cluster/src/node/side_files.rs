@@ -5,10 +5,10 @@
 use std::collections::BTreeSet;
 use std::sync::Arc;
 
-use gristmill_engine::data::commit::PartEntry;
-use gristmill_engine::data::digest::Digest;
-use gristmill_engine::data::output::PartSummary;
-use gristmill_engine::side_files::{self, MAX_FILES, SideFile};
+use gristmill_engine::mem::digest::Digest;
+use gristmill_engine::output::PartSummary;
+use gristmill_engine::output::commit::PartEntry;
+use gristmill_engine::output::side_files::{self, MAX_FILES, SideFile};
 use serde::{Deserialize, Serialize};
 
 use super::env::Env;

@@ -5,7 +5,7 @@ use gristmill_proto::internal::v1 as wire;
 use gristmill_proto::v1::{Compression as Codec, JobSpec};
 
 use gristmill_engine::app::Format;
-use gristmill_engine::data::compress::Compression;
+use gristmill_engine::codec::Compression;
 use gristmill_engine::job::Options;
 use gristmill_engine::task::Object;
 

@@ -13,8 +13,8 @@ use std::task::{Context, Poll, Waker};
 use super::*;
 use crate::store::conformance::now;
 use crate::store::{Folder, Memory, Page};
-use gristmill_engine::data::commit::PartEntry;
-use gristmill_engine::data::output::PartSummary;
+use gristmill_engine::output::PartSummary;
+use gristmill_engine::output::commit::PartEntry;
 
 const PARTS: u32 = 3;
 const OUT: &str = "results/out";

@@ -6,8 +6,8 @@ use std::ops::{Bound, Range};
 use std::sync::{Arc, Mutex};
 
 use super::{Error, Kind, Meta, Name, PAGE, Page, Publish, Store, Version};
-use gristmill_engine::data::output::lock;
 use gristmill_engine::scratch::Mapping;
+use gristmill_engine::sync::lock;
 
 /// A store in memory. Clones share it.
 #[derive(Clone)]

@@ -5,10 +5,9 @@
 #![allow(clippy::disallowed_methods, reason = "tests read sources and measure their own memory")]
 
 mod access;
-mod chains;
+mod follow_ups;
 mod history;
-mod job_steps;
-mod ledger;
+mod lifecycle;
 mod maps;
 mod metrics;
 mod missing;
@@ -22,5 +21,4 @@ mod rules;
 mod size;
 mod state;
 mod tidy;
-mod worker;
 mod world;

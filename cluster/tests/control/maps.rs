@@ -42,7 +42,7 @@ fn map_only_job_keeps_its_parts_when_a_worker_dies() {
     assert!(publication.objects.iter().all(|object| world.store.contains_key(&object.from)));
     let status = of.status(CLUSTER);
     assert_eq!((status.output_records, status.counters["tasks"]), (3, 3));
-    assert!(world.job_steps.iter().any(|effect| matches!(effect, Effect::Publish(of) if of.job == job)));
+    assert!(world.lifecycles.iter().any(|effect| matches!(effect, Effect::Publish(of) if of.job == job)));
     assert_eq!(world.task(job, Stage::Reduce, 0), []);
 }
 

@@ -32,7 +32,7 @@ enum Op {
     Refused,
     Elect(u8),
     Restore,
-    JobStep(u8, bool),
+    Operation(u8, bool),
     Replay(u16),
     LoseAnswer,
 }
@@ -56,7 +56,7 @@ fn op() -> impl Strategy<Value = Op> {
         1 => Just(Op::Refused),
         1 => any::<u8>().prop_map(Op::Elect),
         1 => Just(Op::Restore),
-        10 => any::<(u8, bool)>().prop_map(|(n, again)| Op::JobStep(n, again)),
+        10 => any::<(u8, bool)>().prop_map(|(n, again)| Op::Operation(n, again)),
         2 => any::<u16>().prop_map(Op::Replay),
         1 => Just(Op::LoseAnswer),
     ]
@@ -141,8 +141,8 @@ fn apply(world: &mut World, op: Op) {
         Op::Elect(n) if n % 4 == 3 => world.lead_again(),
         Op::Elect(n) => world.elect(|nth| n >> (nth % 8) & 1 == 0),
         Op::Restore => world.restore(),
-        Op::JobStep(n, again) => {
-            let nth = usize::from(n) % world.job_steps.len().max(1);
+        Op::Operation(n, again) => {
+            let nth = usize::from(n) % world.lifecycles.len().max(1);
             world.job_step(nth, again);
         }
         Op::Replay(n) => {

@@ -41,7 +41,7 @@ fn reach(world: &mut World, job: u64, label: &str, state: JobState) -> Arc<Job> 
         match pass(world, job) {
             Some(pass) if pass.state == state && pass.pass.as_ref().unwrap().label == label => return pass,
             _ if !world.proposals.is_empty() => world.propose(Proposed::Applied, true),
-            _ if !world.job_steps.is_empty() => world.job_step(0, false),
+            _ if !world.lifecycles.is_empty() => world.job_step(0, false),
             _ => {
                 world.step(0);
                 world.finish(0, 0);
@@ -141,7 +141,7 @@ fn a_job_fails_with_its_pass_or_if_a_kept_output_is_claimed() {
     let mut world = World::new(1, 2);
     let other = world.job("kept/a", "maps=1");
     // Without its plan the other job keeps its claim.
-    world.job_steps.clear();
+    world.lifecycles.clear();
     let job = world.accepted("ann", "k", JobSpec { keep_steps: "kept".into(), ..with_steps("out/a") });
     (0..100).for_each(|_| world.calm_round());
     let row = world.state().archived(job).unwrap();

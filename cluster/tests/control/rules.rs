@@ -18,8 +18,8 @@ use super::world::{World, config, spec};
 
 /// Commits all proposals and carries out all effects. Meanwhile, workers neither poll nor run tasks.
 pub fn settle(world: &mut World) {
-    while !world.proposals.is_empty() || world.job_steps.iter().any(|e| !matches!(e, Effect::Sweep { .. })) {
-        (0..world.job_steps.len()).for_each(|_| world.job_step(0, false));
+    while !world.proposals.is_empty() || world.lifecycles.iter().any(|e| !matches!(e, Effect::Sweep { .. })) {
+        (0..world.lifecycles.len()).for_each(|_| world.job_step(0, false));
         while !world.proposals.is_empty() {
             world.propose(Proposed::Applied, true);
         }

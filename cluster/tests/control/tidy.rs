@@ -14,7 +14,7 @@ fn sources(folder: &Path, found: &mut Vec<PathBuf>) {
 #[test]
 fn control_is_pure_and_its_files_are_short() {
     let source = Path::new(env!("CARGO_MANIFEST_DIR")).join("src");
-    let mut files = vec![source.join("control.rs")];
+    let mut files = Vec::new();
     sources(&source.join("control"), &mut files);
     assert!(files.len() > 20);
     for path in files {

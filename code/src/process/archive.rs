@@ -14,7 +14,7 @@ use std::path::{Component, Path, PathBuf};
 use std::rc::Rc;
 use std::sync::atomic::{AtomicBool, Ordering};
 
-use gristmill_engine::data::compress::{Compression, Decoder};
+use gristmill_engine::codec::{Compression, Decoder};
 use gristmill_engine::error::Error;
 
 use crate::sandbox::SYSTEM;

@@ -29,7 +29,7 @@ const RESERVED: [&str; 4] = [TMP, OUTPUT, ".harness", ".wheels"];
 const SHIPPED: &str = "files";
 
 /// Maximum bytes saved of a failed attempt's input.
-const MOST_KEPT: u64 = 1 << 30;
+const MAX_KEPT: u64 = 1 << 30;
 
 /// A file shipped with a job.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -276,7 +276,7 @@ impl Files {
         let folder = private().prefix("gristmill-failed-").tempdir_in(&self.keep).map_err(written)?;
         let files = folder.path().join("files");
         let file = fs::File::create_new(folder.path().join("input")).map_err(written)?;
-        let mut to = BufWriter::new(Bounded { file, left: MOST_KEPT });
+        let mut to = BufWriter::new(Bounded { file, left: MAX_KEPT });
         input(&mut to)?;
         to.flush().map_err(written)?;
         let copy = || {

@@ -7,17 +7,17 @@ use std::ffi::OsString;
 use std::path::Path;
 use std::sync::Mutex;
 
-use gristmill_engine::data::output::lock;
 use gristmill_engine::error::Error;
 use gristmill_engine::job::Observer;
-use gristmill_engine::runner::{Attempt, Counters, Failed, Session, Stage, TakeFile, Trouble};
+use gristmill_engine::runner::{Attempt, AttemptError, Counters, Failed, Session, Stage, TakeFile};
+use gristmill_engine::sync::lock;
 
 use super::folder::{Files, Folder, OUTPUT};
 use super::session::Process;
 use super::{Command, side_files};
 
 /// Maximum number of a job's supervisors that wait for another attempt.
-const MOST_IDLE: usize = 64;
+const MAX_IDLE: usize = 64;
 
 /// The process of a stage with its folder. Dropping it ends the process, and then removes the folder.
 pub(crate) struct Script {
@@ -28,7 +28,7 @@ pub(crate) struct Script {
 
 impl Script {
     /// Starts a command, which works in `folder`, below a new supervisor.
-    pub(crate) fn begin(stage: Stage, command: &Command, folder: Folder) -> Result<Self, Trouble> {
+    pub(crate) fn begin(stage: Stage, command: &Command, folder: Folder) -> Result<Self, AttemptError> {
         Ok(Self { stage, process: Process::begin(command)?, folder })
     }
 }
@@ -55,7 +55,7 @@ impl Idle {
 
     fn put(&self, script: Script) {
         let mut all = lock(&self.0);
-        let oldest = (all.len() == MOST_IDLE).then(|| all.remove(0));
+        let oldest = (all.len() == MAX_IDLE).then(|| all.remove(0));
         all.push(script);
         // Ending a supervisor takes time, so the lock is released first.
         drop(all);

@@ -8,7 +8,7 @@ use std::os::unix::ffi::OsStrExt;
 use std::time::{Duration, Instant};
 
 use gristmill_engine::error::Error;
-use gristmill_engine::runner::{Counters, Failed, Trouble};
+use gristmill_engine::runner::{AttemptError, Counters, Failed};
 use rustix::event::{PollFd, PollFlags, Timespec};
 use rustix::io::Errno;
 use rustix::pipe::PipeFlags;
@@ -66,7 +66,7 @@ impl Process {
     ///
     /// # Errors
     /// Fails if the machine cannot start the supervisor. A missing program is reported later.
-    pub(crate) fn begin(command: &Command) -> Result<Self, Trouble> {
+    pub(crate) fn begin(command: &Command) -> Result<Self, AttemptError> {
         let program = command.words.first().ok_or_else(|| failed("its command is empty"))?;
         let unstarted =
             |source| Error::Write { action: "start a supervisor for", path: command.folder.clone(), source };

@@ -9,7 +9,7 @@ use gristmill_engine::error::Error;
 use gristmill_engine::runner::TakeFile;
 
 /// Maximum number of files and folders that a task may leave.
-const MOST: usize = 10_000;
+const MAX_FILES: usize = 10_000;
 
 /// Passes all files below `folder` to `take`, in the order of their paths. No process may write there any more.
 ///
@@ -38,8 +38,8 @@ fn list(folder: &Path, prefix: &str, names: &mut Vec<String>) -> io::Result<()> 
         let (name, kind) = (entry.file_name(), entry.file_type()?);
         let name = name.to_str().ok_or_else(|| io::Error::other(format!("the name {name:?} is not UTF-8")))?;
         let path = format!("{prefix}{name}");
-        if names.len() == MOST {
-            return Err(io::Error::other(format!("a task may leave at most {MOST} files there")));
+        if names.len() == MAX_FILES {
+            return Err(io::Error::other(format!("a task may leave at most {MAX_FILES} files there")));
         }
         match kind {
             kind if kind.is_dir() => list(&entry.path(), &format!("{path}/"), names)?,

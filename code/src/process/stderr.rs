@@ -12,7 +12,7 @@ const KEPT: usize = 20;
 /// Number of lines of an attempt that are shown. Later ones are only kept for the error.
 const SHOWN: u64 = 1000;
 /// Maximum number of counters of an attempt.
-const MOST_COUNTERS: usize = 1000;
+const MAX_COUNTERS: usize = 1000;
 /// Longest name of a counter, in characters.
 const LONGEST_NAME: usize = 256;
 
@@ -83,7 +83,7 @@ impl StderrLog {
         let [group, name, amount] = fields[..] else { return false };
         let Ok(amount) = amount.trim().parse::<i64>() else { return false };
         let name: String = format!("{}:{}", group.trim(), name.trim()).chars().take(LONGEST_NAME).collect();
-        if self.counters.len() < MOST_COUNTERS || self.counters.contains_key(&name) {
+        if self.counters.len() < MAX_COUNTERS || self.counters.contains_key(&name) {
             let sum = self.counters.entry(name).or_default();
             *sum = sum.saturating_add(amount);
         }
@@ -146,6 +146,6 @@ mod tests {
         assert_eq!((shown.len() as u64, said.words.len()), (SHOWN + 1, KEPT));
         assert_eq!(said.words.back().map(String::as_str), Some("line 4999"));
         let counters: Vec<u8> = (0..5000).flat_map(|i| format!("reporter:counter:g,{i},1\n").into_bytes()).collect();
-        assert_eq!(parse_all(&[&counters]).0.counters.len(), MOST_COUNTERS);
+        assert_eq!(parse_all(&[&counters]).0.counters.len(), MAX_COUNTERS);
     }
 }

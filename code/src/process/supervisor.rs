@@ -35,7 +35,7 @@ const LOOK: Duration = Duration::from_millis(20);
 /// Interval between measurements of the folder's size.
 const MEASURE: Duration = Duration::from_millis(500);
 /// Maximum number of files in a task's folder. With more, the task exceeds its limit of bytes, whatever their size.
-const MOST_FILES: usize = 1_000_000;
+const MAX_FILES: usize = 1_000_000;
 /// Timeout for killed processes to disappear.
 const GONE: Duration = Duration::from_secs(30);
 /// Processes that the code's user may start elsewhere while a task runs, if other code has the same user.
@@ -262,7 +262,7 @@ fn bytes_in(folder: &Path) -> u64 {
             }
             bytes += metadata.blocks() * 512;
             files += 1;
-            if files > MOST_FILES {
+            if files > MAX_FILES {
                 return u64::MAX;
             }
         }

@@ -15,13 +15,13 @@ pub(crate) struct Use {
 }
 
 /// Maximum number of processes to look at, which is more than a task can have.
-const MOST: usize = 100_000;
+const MAX_PROCESSES: usize = 100_000;
 
 /// All descendants of this process, parents before children.
 pub(crate) fn descendants() -> Vec<Pid> {
     let mut all = children(&[rustix::process::getpid()]);
     let mut from = 0;
-    while from < all.len() && all.len() < MOST {
+    while from < all.len() && all.len() < MAX_PROCESSES {
         let next = children(&all[from..]);
         from = all.len();
         all.extend(next);

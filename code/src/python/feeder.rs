@@ -4,8 +4,9 @@
 use std::collections::VecDeque;
 
 use gristmill_engine::app::Format;
+use gristmill_engine::format::records;
 use gristmill_engine::runner::{Attempt, Stage};
-use gristmill_engine::steps::{Pass, records};
+use gristmill_engine::steps::Pass;
 use serde_json::json;
 
 use super::groups::Groups;

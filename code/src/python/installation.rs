@@ -9,7 +9,7 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use gristmill_engine::error::Error;
 use gristmill_engine::job::Context;
 use gristmill_engine::registry::Files;
-use gristmill_engine::runner::{Failed, Trouble};
+use gristmill_engine::runner::{AttemptError, Failed};
 
 use super::environment::{self, Python, Source};
 use super::{PACKED, wheels};
@@ -143,7 +143,7 @@ impl Installation {
             let words = [python, "-I", "-c", environment::PROBE].map(String::from).into();
             let command = here.command(sandbox, words, environment(folder.path()), folder.path());
             match output(&command, PROBE_BYTES, context.stop) {
-                Err(Trouble::Job(error)) => Err(error),
+                Err(AttemptError::Job(error)) => Err(error),
                 out => Ok(String::from_utf8_lossy(&out.unwrap_or_default()).into_owned()),
             }
         };
@@ -185,7 +185,7 @@ pub(crate) fn environment(folder: &Path) -> Vec<(OsString, OsString)> {
 }
 
 /// Runs a command without input to its end, and returns its output of at most `most` bytes.
-pub(crate) fn output(command: &Command, most: usize, stop: &AtomicBool) -> Result<Vec<u8>, Trouble> {
+pub(crate) fn output(command: &Command, most: usize, stop: &AtomicBool) -> Result<Vec<u8>, AttemptError> {
     let (mut process, mut out) = (Process::begin(command)?, Vec::new());
     while !stop.load(Ordering::Relaxed) {
         let has_ended = process.finish(&mut out)?.is_some();
@@ -200,11 +200,11 @@ pub(crate) fn output(command: &Command, most: usize, stop: &AtomicBool) -> Resul
 }
 
 /// The error for a job's file that cannot be loaded. Logs the last lines that its interpreter printed.
-pub(crate) fn unloaded(name: &str, trouble: Trouble, context: &Context<'_>) -> Error {
+pub(crate) fn unloaded(name: &str, trouble: AttemptError, context: &Context<'_>) -> Error {
     match trouble {
         _ if context.stop.load(Ordering::Relaxed) => Error::Interrupted,
-        Trouble::Job(error) => error,
-        Trouble::Code(Failed { what, words }) => {
+        AttemptError::Job(error) => error,
+        AttemptError::Code(Failed { what, words }) => {
             words.iter().for_each(|line| context.observer.log(name, line));
             Error::Usage(format!("{name} cannot be loaded: {what}"))
         }

@@ -8,7 +8,7 @@ use std::os::unix::fs::PermissionsExt as _;
 use std::path::Path;
 
 use clap::{ArgMatches, FromArgMatches as _};
-use gristmill_engine::data::compress::{Compression, Encoder};
+use gristmill_engine::codec::{Compression, Encoder};
 use gristmill_engine::sizes::Size;
 use tempfile::NamedTempFile;
 

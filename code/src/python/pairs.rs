@@ -3,9 +3,9 @@
 //!
 //! [`Unmapped`] passes such pairs to the shuffle without an interpreter.
 
+use gristmill_engine::format::records;
 use gristmill_engine::runner::packed::{self, pack};
 use gristmill_engine::runner::{Counters, Failed, Session};
-use gristmill_engine::steps::records;
 
 use super::feeder::DAMAGED;
 use super::feeder::value::Values;

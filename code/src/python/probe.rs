@@ -3,8 +3,8 @@
 
 use std::sync::Arc;
 
-use gristmill_engine::data::multimap::{Builder, Multimap};
-use gristmill_engine::steps::records;
+use gristmill_engine::format::records;
+use gristmill_engine::mem::multimap::{Builder, Multimap};
 
 use super::marshal::{begin, mark};
 use super::{key, pairs};

@@ -5,7 +5,7 @@ use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering};
 use std::sync::{LazyLock, Mutex, MutexGuard, PoisonError};
 
 use gristmill_engine::job::Observer;
-use gristmill_engine::runner::{Attempt, Bad, Counters, Failed, Session, Trouble};
+use gristmill_engine::runner::{Attempt, AttemptError, Bad, Counters, Failed, Session};
 use gristmill_engine::steps::Graph;
 use serde::Deserialize;
 
@@ -32,7 +32,7 @@ pub(super) struct Interpreter {
 
 impl Interpreter {
     /// Starts an interpreter. It has not loaded the functions yet.
-    pub(super) fn begin(command: &Command, folder: Folder) -> Result<Self, Trouble> {
+    pub(super) fn begin(command: &Command, folder: Folder) -> Result<Self, AttemptError> {
         Ok(Self { process: Process::begin(command)?, _folder: folder, inbox: Vec::new() })
     }
 

@@ -7,7 +7,7 @@ use std::path::{Path, PathBuf};
 use gristmill_engine::registry::Files;
 
 use super::{Limits, Sandbox};
-use gristmill_engine::memory;
+use gristmill_engine::mem::limit;
 use gristmill_engine::sizes::Size;
 
 const HEADING: &str = "Sandbox";
@@ -17,7 +17,7 @@ const PROCESSES: u64 = 512;
 /// Default limit for the bytes that a task may write.
 const SCRATCH: u64 = 10 << 30;
 /// Minimum memory that a task gets by default, in bytes.
-const LEAST_MEMORY: u64 = 512 << 20;
+const MIN_MEMORY: u64 = 512 << 20;
 
 // A documentation comment here would replace the help of the app.
 #[derive(Clone, Debug, clap::Args)]
@@ -118,7 +118,7 @@ impl SandboxFlags {
 
     /// The limits of a task, if `threads` tasks run at a time.
     pub(crate) fn limits(&self, threads: usize) -> Limits {
-        let share = || (memory::whole() / threads.max(1) as u64).max(LEAST_MEMORY);
+        let share = || (limit::whole() / threads.max(1) as u64).max(MIN_MEMORY);
         Limits {
             memory: self.task_memory.map_or_else(share, |size| size.0),
             scratch: self.task_scratch.map_or(SCRATCH, |size| size.0),

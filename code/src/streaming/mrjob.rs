@@ -11,7 +11,7 @@ use std::path::{Path, PathBuf};
 use gristmill_engine::error::Error;
 use gristmill_engine::job::{Context, Job};
 use gristmill_engine::registry::{Entry, Files};
-use gristmill_engine::runner::{Attempt, Input, Reduces, Runner, RunnerJob, Session, Shape, Stage, Trouble};
+use gristmill_engine::runner::{Attempt, AttemptError, Input, Reduces, Runner, RunnerJob, Session, Shape, Stage};
 use gristmill_engine::steps::flags::PassFlags;
 use gristmill_engine::steps::{Graph, NamedInput, Pass, Source, Step, Steps, Work, Writes};
 use serde::{Deserialize, Serialize};
@@ -105,7 +105,7 @@ pub fn entry(policy: Option<Policy>) -> Entry {
             return pass_job(&flags, description, pass, files);
         }
         let installation = Installation::new(&flags.script, PROGRAMS, files)?;
-        let runner = Box::new(Undescribed { flags, installation });
+        let runner = Box::new(LazyMrjob { flags, installation });
         Ok(Box::new(RunnerJob::new(runner, Shape::Packed, Reduces::Code, None, false)))
     };
     let named = |flags: &Flags| match &flags.description {
@@ -216,12 +216,12 @@ impl Description {
 }
 
 /// The runner of a whole job. It only describes the steps.
-struct Undescribed {
+struct LazyMrjob {
     flags: Flags,
     installation: Installation,
 }
 
-impl Undescribed {
+impl LazyMrjob {
     fn describe(&self, folder: &Path, context: &Context<'_>) -> Result<Description, Error> {
         let (Flags { script, arguments, sandbox, .. }, name) = (&self.flags, &self.installation.name);
         let wrong = |e: String| Error::Usage(format!("{name} cannot be loaded: {e}"));
@@ -237,7 +237,7 @@ impl Undescribed {
         let command = launcher.command(&arguments, |words| place.command(&sandbox, words, environment, folder.path()));
         let printed = installation::output(&command, DESCRIPTION_BYTES, context.stop).map_err(|mut trouble| {
             // The last line of Python has the cause.
-            if let Trouble::Code(failed) = &mut trouble {
+            if let AttemptError::Code(failed) = &mut trouble {
                 failed.what = failed.words.pop().unwrap_or_else(|| failed.what.clone());
             }
             installation::unloaded(name, trouble, context)
@@ -255,7 +255,7 @@ impl Undescribed {
     }
 }
 
-impl Runner for Undescribed {
+impl Runner for LazyMrjob {
     fn steps(&self, folder: &Path, context: &Context<'_>) -> Result<Option<Steps>, Error> {
         let (description, flags) = (self.describe(folder, context)?, self.flags.clone());
         let wrong = |e: String| Error::Usage(format!("{}: {e}", self.installation.name));
@@ -284,7 +284,7 @@ impl Runner for Undescribed {
         scripts::ATTEMPTS
     }
 
-    fn begin<'r>(&'r self, _: &Attempt<'r>) -> Result<Box<dyn Session + 'r>, Trouble> {
+    fn begin<'r>(&'r self, _: &Attempt<'r>) -> Result<Box<dyn Session + 'r>, AttemptError> {
         Err(not_described().into())
     }
 

@@ -8,7 +8,7 @@ use gristmill_engine::app::Format;
 use gristmill_engine::error::Error;
 use gristmill_engine::job::{Context, MAX_PARTS};
 use gristmill_engine::runner::{
-    Attempt, Failed, Input, Reduces, Runner, RunnerJob, Session, Shape, Stage, Text, Trouble,
+    Attempt, AttemptError, Failed, Input, Reduces, Runner, RunnerJob, Session, Shape, Stage, Text,
 };
 
 use super::aggregate::Aggregate;
@@ -72,7 +72,7 @@ impl Setup<'_> {
             prefix: settings.get("stream.stderr.reporter.prefix").unwrap_or("reporter:").into(),
             codes_count: settings.is("stream.non.zero.exit.is.failure", true)?,
             attempts: [settings.number("mapreduce.map.maxattempts")?, settings.number("mapreduce.reduce.maxattempts")?]
-                .map(|n| n.map_or(ATTEMPTS, |n| n.clamp(1, MOST_ATTEMPTS) as u32)),
+                .map(|n| n.map_or(ATTEMPTS, |n| n.clamp(1, MAX_ATTEMPTS) as u32)),
             settings,
             kit,
             sandbox,
@@ -95,7 +95,7 @@ pub(super) fn reducers(flag: Option<u32>, settings: &Settings) -> Result<Option<
 }
 
 /// Maximum number of attempts per task that a job can ask for.
-const MOST_ATTEMPTS: u64 = 100;
+const MAX_ATTEMPTS: u64 = 100;
 
 fn variables(cmdenv: &[String]) -> Result<Vec<(String, String)>, String> {
     let pair = |text: &String| match text.split_once('=') {
@@ -252,7 +252,7 @@ impl Runner for Scripts {
         self.attempts[usize::from(stage == Stage::Reduce)]
     }
 
-    fn begin<'r>(&'r self, attempt: &Attempt<'r>) -> Result<Box<dyn Session + 'r>, Trouble> {
+    fn begin<'r>(&'r self, attempt: &Attempt<'r>) -> Result<Box<dyn Session + 'r>, AttemptError> {
         let failed = |what: String| Failed { what, words: Vec::new() };
         match self.code(attempt.stage) {
             None => return Err(failed("the job has no script for this stage".into()).into()),

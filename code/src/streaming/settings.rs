@@ -5,7 +5,7 @@ use std::collections::BTreeMap;
 use std::time::Duration;
 
 use gristmill_engine::app::{Delimiter, Format};
-use gristmill_engine::data::compress::Compression;
+use gristmill_engine::codec::Compression;
 use gristmill_engine::runner::{
     Between, Comparator, Division, Fed, Fields, KeySpec, PairFields, Partition, Text, Written,
 };

@@ -29,9 +29,9 @@ const ENTRIES: usize = 1 << 20;
 /// Interval at which time limits of calls are checked.
 const TICK: Duration = Duration::from_millis(20);
 /// Maximum number of counters of a task, and maximum bytes of a counter's name.
-const MOST_COUNTERS: (usize, usize) = (1000, 256);
+const MAX_COUNTERS: (usize, usize) = (1000, 256);
 /// Maximum number of lines that a task can log, and maximum bytes of a line.
-const MOST_LINES: (usize, usize) = (1000, 4 << 10);
+const MAX_LINES: (usize, usize) = (1000, 4 << 10);
 
 /// Limits of a task.
 #[derive(Clone, Copy, Debug)]
@@ -59,7 +59,7 @@ pub(super) struct HostState {
 
 impl HostState {
     fn log(&mut self, mut line: String) {
-        let (lines, bytes) = MOST_LINES;
+        let (lines, bytes) = MAX_LINES;
         if self.said < lines {
             line.truncate(line.floor_char_boundary(bytes));
             self.lines.push(line);
@@ -70,7 +70,7 @@ impl HostState {
     }
 
     fn count(&mut self, group: &str, name: &str, amount: i64) {
-        let (most, bytes) = MOST_COUNTERS;
+        let (most, bytes) = MAX_COUNTERS;
         let mut name = format!("{group}:{name}");
         name.truncate(name.floor_char_boundary(bytes));
         if self.counters.len() < most || self.counters.contains_key(&name) {
@@ -211,7 +211,7 @@ fn offer(linker: &mut Linker<HostState>) -> wasmtime::Result<()> {
     })?;
     host.func_wrap("status", |mut store, (text,): (String,)| {
         let state: &mut HostState = store.data_mut();
-        state.status = Some(text.chars().take(MOST_LINES.1).collect());
+        state.status = Some(text.chars().take(MAX_LINES.1).collect());
         Ok(())
     })?;
     host.func_wrap("log", |mut store, (line,): (String,)| {
@@ -263,9 +263,9 @@ fn exported(module: &[u8]) -> Result<Vec<String>, wasmparser::BinaryReaderError>
 
 /// Puts a message into one line and shortens it, since errors of compilers are long.
 pub(super) fn one_line(text: &str) -> String {
-    const MOST: usize = 500;
+    const MAX_BYTES: usize = 500;
     let text = text.split_whitespace().collect::<Vec<_>>().join(" ");
-    let end = text.floor_char_boundary(MOST);
+    let end = text.floor_char_boundary(MAX_BYTES);
     if end < text.len() { format!("{}…", &text[..end]) } else { text }
 }
 

@@ -11,8 +11,8 @@ use super::lookup::Table;
 use super::pairs::{IsValid, Out, Sink, To, Writer};
 use super::short_bytes::ShortBytes;
 use crate::app::{App, Bytes, Chunk, Emit, Fixed, Format, Output, Shuffle, Value, Values};
-use crate::data::hash::{Seed, partition_of, seeded_hash};
-use crate::steps::records::{self, DAMAGED};
+use crate::format::records::{self, DAMAGED};
+use crate::mem::hash::{Seed, partition_of, seeded_hash};
 use crate::steps::{Pass, Writes};
 
 /// A map function, with the table that it may look into.
@@ -216,7 +216,7 @@ mod tests {
     use std::collections::BTreeSet;
 
     use super::*;
-    use crate::data::hash::stable_hash;
+    use crate::mem::hash::stable_hash;
     use crate::steps::Work;
 
     #[test]

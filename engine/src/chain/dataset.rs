@@ -4,9 +4,9 @@
 //! The two bytes let a join tell its sides apart without copying values: the first side's slices of the dataset begin at
 //! the 0, the second side's at the 1.
 
-use crate::data::prefixed;
-use crate::map_only::even_chunk;
-use crate::steps::records;
+use crate::format::records;
+use crate::job::map_only::even_chunk;
+use crate::mem::prefixed;
 
 const SIDES: [u8; 2] = [0, 1];
 

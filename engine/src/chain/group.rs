@@ -5,7 +5,7 @@ use std::marker::PhantomData;
 use std::ops::Range;
 
 use crate::app::{Bytes, Value, Values};
-use crate::data::prefixed;
+use crate::mem::prefixed;
 use crate::scratch::{self, Mapping, Scratch};
 
 /// Bytes of a key's values that a thread holds: in its buffer, or as pages of their file.

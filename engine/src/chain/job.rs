@@ -5,10 +5,10 @@ use std::sync::Arc;
 
 use super::Chain;
 use crate::app::{Format, Shuffle};
-use crate::data::input::Input;
 use crate::error::Error;
+use crate::input::Input;
+use crate::job::map_only::MapJob;
 use crate::job::{Context, Job, Options, Plan, Report, Target};
-use crate::map_only::MapJob;
 use crate::scratch::Scratch;
 use crate::steps::flags::{InputFlags, PassFlags};
 use crate::steps::local::LocalJob;

@@ -6,9 +6,9 @@ use std::marker::PhantomData;
 
 use super::dataset;
 use crate::app::{Bytes, Chunk, Emit, Fixed, Output, Value};
-use crate::data::output::is_full;
 use crate::error::{CodeFailed, Error, excerpt};
-use crate::steps::records::DAMAGED;
+use crate::format::records::DAMAGED;
+use crate::output::is_full;
 
 /// Receives the pairs of a function of a chain, with values of type `V`.
 pub struct Pairs<'p, V> {

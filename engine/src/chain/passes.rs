@@ -10,8 +10,8 @@ use super::source::Origin;
 use super::{Chain, Code, Reducer, dataset};
 use crate::app::{Chunk, Output};
 use crate::error::Error;
+use crate::job::map_only::MapJob;
 use crate::job::{AppJob, Job};
-use crate::map_only::MapJob;
 use crate::sizes::Size;
 use crate::steps::{Load, LookupJob, Pass, Work, Writes};
 
@@ -34,7 +34,7 @@ impl Chain {
         let load: Load = Box::new(move |parts, options, exec| {
             let slices = dataset::slices(parts);
             // Datasets leave a pass at least three quarters of the job's memory, so this is at least a quarter of it.
-            let most = lookup::MOST_BYTES.min(options.memory / 3);
+            let most = lookup::MAX_BYTES.min(options.memory / 3);
             match step.as_ref().filter(|_| Table::size(&slices) > most) {
                 Some(step) => Err(too_large(step, Size(most))),
                 None => Ok(Table::read(&slices, is_valid, exec).and_then(|table| chain.job_with(&own, table))),

@@ -3,9 +3,9 @@
 use std::hint::select_unpredictable;
 
 use crate::app::{Bytes, Value};
-use crate::data::arena::Arena;
-use crate::data::hash::pack;
-use crate::data::prefetch::prefetch;
+use crate::mem::arena::Arena;
+use crate::mem::hash::pack;
+use crate::mem::prefetch::prefetch;
 use crate::value::Stable;
 
 /// Most bytes of a value that is stored in place.

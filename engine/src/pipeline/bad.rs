@@ -9,9 +9,9 @@ use std::sync::Mutex;
 use std::sync::atomic::{AtomicU64, Ordering};
 
 use crate::app::Chunk;
-use crate::data::emit::Bad;
-use crate::data::output::lock;
 use crate::error::{Error, excerpt};
+use crate::stats::Bad;
+use crate::sync::lock;
 
 /// A position in the input, for comparisons: unit, input, offset, and number within its chunk.
 type Place = (u64, u32, u64, usize);

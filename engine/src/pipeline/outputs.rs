@@ -3,11 +3,11 @@
 
 use std::io;
 
-use crate::data::output::PartSummary;
-use crate::data::part::{Part, Spare};
 use crate::error::Error;
+use crate::output::PartSummary;
+use crate::output::part::{Part, Spare};
 
-/// The destination of parts. A folder and standard output are in [`crate::local`], the files of tasks in
+/// The destination of parts. A folder and standard output are in [`crate::job::local`], the files of tasks in
 /// [`crate::task`]. User code that reduces is a store in front of another (`runner::code`).
 pub(crate) trait Store: Sync {
     /// Opens a part. Each is opened once.

@@ -8,16 +8,17 @@ use super::Pipeline;
 use super::outputs::Outputs;
 use super::shared::Shared;
 use crate::app::App;
-use crate::data::commit::part_name;
-use crate::data::external::reduce_merge;
-use crate::data::output::{Output, Ranked, Top, lock};
-use crate::data::pieces::Pieces;
-use crate::data::reduce::{CombineOnly, Reducer};
-use crate::data::runs::Merged;
-use crate::data::scatter::Group;
 use crate::error::Error;
 use crate::exec::{Exec, Inline};
-use crate::options::Phase;
+use crate::output::commit::part_name;
+use crate::output::pieces::Pieces;
+use crate::output::{Output, Ranked, Top};
+use crate::reduce::{CombineOnly, Reducer};
+use crate::report::Phase;
+use crate::sort::scatter::Group;
+use crate::spill::reduce::reduce_merge;
+use crate::spill::runs::Merged;
+use crate::sync::lock;
 
 /// The best records of each piece, for apps that keep only the best.
 pub(super) type Best = Mutex<BTreeMap<(usize, usize), Vec<Ranked>>>;

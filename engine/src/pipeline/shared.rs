@@ -8,21 +8,23 @@ use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::sync::{Arc, Mutex, PoisonError};
 
 use super::bad::BadRecords;
-use super::{Finished, MOST_IN_MEMORY};
-use crate::data::chunk::Chunk;
-use crate::data::commit::{part_name, totals};
-use crate::data::emit::Tally;
-use crate::data::heavy::HeavyKey;
-use crate::data::input_source::InputSource;
-use crate::data::output::{Output, PartSummary, lock};
-use crate::data::part::Spare;
-use crate::data::runs::Runs;
-use crate::data::source::{Loaded, Loader};
-use crate::data::spans::Spans;
+use super::{Finished, MAX_IN_MEMORY};
 use crate::error::Error;
 use crate::exec::{Exec, in_order};
-use crate::options::{Context, Options, Report};
+use crate::format::chunk::Chunk;
+use crate::input::load::{Loaded, Loader};
+use crate::input::source::InputSource;
+use crate::input::spans::Spans;
+use crate::options::Options;
+use crate::output::commit::{part_name, totals};
+use crate::output::part::Spare;
+use crate::output::{Output, PartSummary};
+use crate::report::{Context, Report};
 use crate::scratch::Scratch;
+use crate::spill::runs::Runs;
+use crate::stats::Tally;
+use crate::stats::heavy::HeavyKey;
+use crate::sync::lock;
 
 pub(crate) struct Shared<'r> {
     pub(super) options: &'r Options,
@@ -75,7 +77,7 @@ impl<'r> Shared<'r> {
 
     /// Bytes that each thread may hold during the map phase.
     pub(super) fn share(&self) -> usize {
-        let all = (self.options.memory * 6 / 10).min(MOST_IN_MEMORY);
+        let all = (self.options.memory * 6 / 10).min(MAX_IN_MEMORY);
         (all / self.context.exec.threads() as u64) as usize
     }
 

@@ -7,19 +7,19 @@ use super::Pipeline;
 use super::outputs::Outputs;
 use super::survey::Survey;
 use crate::app::App;
-use crate::data::emit::Tally;
-use crate::data::external::{reduce_entries, spill_log};
-use crate::data::identity::copy_entries;
-use crate::data::output::lock;
-use crate::data::ranges::Ranges;
-use crate::data::reduce::{CombineOnly, Reducer};
-use crate::data::runs::Order;
-use crate::data::sort::Sorter;
-use crate::data::sort_buffer::{Entry, ShapeTable, Shapes, SortBuffer, SortBufferEmitter};
-use crate::data::source::{Loaded, Loader};
-use crate::data::tasks::{Division, Task};
 use crate::error::Error;
-use crate::options::Phase;
+use crate::input::load::{Loaded, Loader};
+use crate::reduce::{CombineOnly, Reducer};
+use crate::report::Phase;
+use crate::sort::buffer::{Entry, ShapeTable, Shapes, SortBuffer, SortBufferEmitter};
+use crate::sort::copy_fixed::copy_entries;
+use crate::sort::radix::Sorter;
+use crate::sort::ranges::Ranges;
+use crate::sort::work::{Division, Task};
+use crate::spill::reduce::{reduce_entries, spill_log};
+use crate::spill::runs::Order;
+use crate::stats::Tally;
+use crate::sync::lock;
 
 impl<A: App> Pipeline<'_, A> {
     /// Maps all input into sort buffers, sorts and reduces them, in memory if they fit.

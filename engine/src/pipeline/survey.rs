@@ -8,14 +8,14 @@ use super::Pipeline;
 use super::shared::panic_message;
 use super::sorting::map_log;
 use crate::app::{App, Chunk};
-use crate::data::emit::Tally;
-use crate::data::input_source::InputSource;
-use crate::data::ranges::Ranges;
-use crate::data::sample::Records;
-use crate::data::sort_buffer::{Shapes, SortBuffer};
-use crate::data::source::Loaded;
-use crate::data::words::Isa;
 use crate::error::Error;
+use crate::input::load::Loaded;
+use crate::input::sample::Records;
+use crate::input::source::InputSource;
+use crate::mem::isa::Isa;
+use crate::sort::buffer::{Shapes, SortBuffer};
+use crate::sort::ranges::Ranges;
+use crate::stats::Tally;
 use crate::value::Stable;
 
 /// Approximate bytes of input in one range. Small enough to sort its entries in the CPU's cache, and large enough that
@@ -24,7 +24,7 @@ const RANGE_BYTES: u64 = 2 << 20;
 /// Approximate number of entries in one range, if records are short.
 const RANGE_ENTRIES: u64 = 20_000;
 /// Maximum number of ranges. A sort buffer writes to all of them at once, and each takes at least 4 KiB.
-const MOST_RANGES: u64 = 4096;
+const MAX_RANGES: u64 = 4096;
 /// Number of records to sample for dividing a job into parts.
 const SPLIT_SAMPLE: usize = 4096;
 /// Number of records to sample for each [`RANGE_BYTES`], if there are no parts to divide.
@@ -33,7 +33,7 @@ const RANGE_SAMPLE: u64 = 16;
 /// Initial size, in bytes, of the pieces of input that are searched for records to sample.
 const PIECE: usize = 4 << 10;
 /// Largest size of a piece in bytes, for apps that emit nothing from smaller ones.
-const MOST_PIECE: usize = 16 << 20;
+const MAX_PIECE: usize = 16 << 20;
 /// Maximum total bytes of all enlarged pieces, as an app may emit nothing at all.
 const LARGER_PIECES: usize = 64 << 20;
 
@@ -56,7 +56,7 @@ impl<A: App> Pipeline<'_, A> {
         let sample = Sample::take(self.app, self.shared.source, self.shared.options.isa, records)?;
         let keys = &sample.keys;
         let entries = |bytes| (keys.len() as u128 * u128::from(bytes) / u128::from(sample.bytes.max(1))) as u64;
-        let (n, most) = (entries(known), (held / RANGE_BYTES).max(entries(held) / RANGE_ENTRIES).min(MOST_RANGES));
+        let (n, most) = (entries(known), (held / RANGE_BYTES).max(entries(held) / RANGE_ENTRIES).min(MAX_RANGES));
         let ranges = if most < 2 { Ranges::one() } else { Ranges::fit(keys, n as usize, (n / most) as usize) };
         let splitters = match self.shared.splitters {
             Some(given) => given.to_vec(),
@@ -91,7 +91,7 @@ impl Sample {
     fn take<A: App>(app: &A, feed: &dyn InputSource, isa: Isa, records: usize) -> Result<Self, Error> {
         let mut sample = Self::default();
         let mut size = PIECE;
-        while records > 0 && sample.keys.is_empty() && size <= MOST_PIECE {
+        while records > 0 && sample.keys.is_empty() && size <= MAX_PIECE {
             let pieces = if size == PIECE { records } else { records.min(LARGER_PIECES / size) };
             sample = Self::of_pieces(app, feed, isa, pieces, size)?;
             size *= 64;
@@ -145,8 +145,8 @@ mod tests {
 
     use super::*;
     use crate::app::{Emit, Format, Output, Shuffle, Values};
-    use crate::data::output::lock;
-    use crate::data::source::{Loader, Visit};
+    use crate::input::load::{Loader, Visit};
+    use crate::sync::lock;
 
     /// Emits nothing.
     struct Nothing;

@@ -7,15 +7,15 @@ use super::Pipeline;
 use super::outputs::Outputs;
 use super::reduce::Best;
 use crate::app::{App, Shuffle};
-use crate::data::emit::Mapper;
-use crate::data::external::TableSpill;
-use crate::data::gather::{Gather, reduce_group, scatter_tables};
-use crate::data::output::lock;
-use crate::data::reduce::{CombineOnly, Reducer};
-use crate::data::source::Loader;
-use crate::data::spans::Claim;
+use crate::combine::emit::Mapper;
+use crate::combine::gather::{Gather, reduce_group, scatter_tables};
 use crate::error::Error;
-use crate::options::Phase;
+use crate::input::load::Loader;
+use crate::input::spans::Claim;
+use crate::reduce::{CombineOnly, Reducer};
+use crate::report::Phase;
+use crate::spill::reduce::TableSpill;
+use crate::sync::lock;
 
 /// Number of keys that are reduced into one piece of a part.
 const PIECE_KEYS: usize = 1 << 14;

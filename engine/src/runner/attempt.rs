@@ -7,27 +7,27 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use super::text::{LONGEST_LINE, Shape};
 use super::{Attempt, Bad, Counters, Failed, Runner, Session, TakeFile};
 use crate::error::{CodeFailed, Error, last_words};
-use crate::options::Context;
+use crate::report::Context;
 
 /// Output is passed on in blocks of at least this many bytes.
 const BLOCK: usize = 256 << 10;
 
 /// Why an attempt ended early.
 #[derive(Debug)]
-pub enum Trouble {
+pub enum AttemptError {
     /// The code failed. The task may be retried.
     Code(Failed),
     /// Anything else. The job fails.
     Job(Error),
 }
 
-impl From<Failed> for Trouble {
+impl From<Failed> for AttemptError {
     fn from(failed: Failed) -> Self {
         Self::Code(failed)
     }
 }
 
-impl From<Error> for Trouble {
+impl From<Error> for AttemptError {
     fn from(error: Error) -> Self {
         Self::Job(error)
     }
@@ -64,7 +64,7 @@ impl<'w> Work<'w> {
         attempt: &Attempt<'w>,
         (context, halt, progress): (&'w Context<'w>, &'w AtomicBool, &'w dyn Fn(u64)),
         shape: &Shape,
-    ) -> Result<Self, Trouble> {
+    ) -> Result<Self, AttemptError> {
         check_running(context, halt)?;
         let session = runner.begin(attempt)?;
         let line = matches!(shape, Shape::Text(_)).then_some(0);
@@ -81,7 +81,7 @@ impl<'w> Work<'w> {
         }
     }
 
-    fn hand_on(&mut self, least: usize, take: &mut Take<'_>) -> Result<(), Trouble> {
+    fn hand_on(&mut self, least: usize, take: &mut Take<'_>) -> Result<(), AttemptError> {
         if self.out.len() >= least {
             if let Some(line) = &mut self.line {
                 *line = match memchr::memrchr(b'\n', &self.out) {
@@ -91,7 +91,7 @@ impl<'w> Work<'w> {
             }
             if self.line > Some(LONGEST_LINE) {
                 let what = format!("it wrote a line of more than {} MiB", LONGEST_LINE >> 20);
-                return Err(Trouble::Code(Failed { what, words: Vec::new() }));
+                return Err(AttemptError::Code(Failed { what, words: Vec::new() }));
             }
             take(&self.out)?;
             self.out.clear();
@@ -100,10 +100,10 @@ impl<'w> Work<'w> {
     }
 
     /// Sends input to the code.
-    pub(crate) fn give(&mut self, mut bytes: &[u8], take: &mut Take<'_>) -> Result<(), Trouble> {
+    pub(crate) fn give(&mut self, mut bytes: &[u8], take: &mut Take<'_>) -> Result<(), AttemptError> {
         while !bytes.is_empty() {
             check_running(self.context, self.halt)?;
-            let n = self.session.exchange(bytes, &mut self.out).map_err(Trouble::Code)?;
+            let n = self.session.exchange(bytes, &mut self.out).map_err(AttemptError::Code)?;
             self.given += n as u64;
             bytes = &bytes[n..];
             self.tell();
@@ -114,10 +114,10 @@ impl<'w> Work<'w> {
     }
 
     /// Waits for the code to end, after all input was sent. Then passes the files that it left to `files`.
-    pub(crate) fn finish(&mut self, take: &mut Take<'_>, files: &mut TakeFile<'_>) -> Result<Counters, Trouble> {
+    pub(crate) fn finish(&mut self, take: &mut Take<'_>, files: &mut TakeFile<'_>) -> Result<Counters, AttemptError> {
         loop {
             check_running(self.context, self.halt)?;
-            let ended = self.session.finish(&mut self.out).map_err(Trouble::Code)?;
+            let ended = self.session.finish(&mut self.out).map_err(AttemptError::Code)?;
             match &ended {
                 // Report the final counters now, because the session no longer returns them.
                 Some(counters) => self.context.observer.so_far(&self.task, counters, None),
@@ -153,15 +153,15 @@ impl<'w> Work<'w> {
 pub(crate) fn until_done<'r, T>(
     runner: &'r dyn Runner,
     (mut attempt, most): (Attempt<'r>, u32),
-    mut once: impl FnMut(&Attempt<'r>, &mut String) -> Result<T, Trouble>,
+    mut once: impl FnMut(&Attempt<'r>, &mut String) -> Result<T, AttemptError>,
     mut input: Option<impl FnMut(&mut dyn Write) -> Result<(), Error>>,
 ) -> Result<T, Error> {
     loop {
         let mut place = String::new();
         let failed = match once(&attempt, &mut place) {
             Ok(done) => return Ok(done),
-            Err(Trouble::Job(error)) => return Err(error),
-            Err(Trouble::Code(failed)) => failed,
+            Err(AttemptError::Job(error)) => return Err(error),
+            Err(AttemptError::Code(failed)) => failed,
         };
         attempt.number += 1;
         attempt.id = attempt.id.wrapping_add(1);

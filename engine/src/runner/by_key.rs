@@ -8,13 +8,13 @@ use std::io::{self, Write};
 use std::ops::Range;
 
 use super::keys::find;
-use crate::data::commit::part_name;
-use crate::data::compress::{Compression, Encoder};
-use crate::data::output::PartSummary;
-use crate::data::segment::ReadAt as _;
+use crate::codec::{Compression, Encoder};
 use crate::error::{Error, excerpt};
+use crate::output::PartSummary;
+use crate::output::commit::part_name;
+use crate::output::side_files::SideFiles;
+use crate::scratch::ReadAt as _;
 use crate::scratch::{self, Scratch, Temporary};
-use crate::side_files::SideFiles;
 
 /// Maximum number of different keys in a part.
 const MAX_KEYS: usize = 10_000;
@@ -167,8 +167,8 @@ mod tests {
     use proptest::prelude::*;
 
     use super::*;
+    use crate::output::side_files::OnScratch;
     use crate::scratch::Memory;
-    use crate::side_files::OnScratch;
 
     #[test]
     fn folders_stay_inside_the_output_and_visible() {

@@ -7,29 +7,30 @@ use std::io::{self, Read, Write};
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::sync::{Arc, Mutex};
 
-use super::attempt::{Trouble, Work, until_done};
+use super::attempt::{AttemptError, Work, until_done};
 use super::by_key::ByKey;
 use super::job::{Reduces, RunnerJob};
 use super::mapped::Mapped;
 use super::splits::Splits;
 use super::text::{Fields, Shape, Text, lines, whole_lines};
 use super::{Attempt, Counters, SplitOf, Stage};
-use crate::data::chunk::Format;
-use crate::data::commit::SUCCESS;
-use crate::data::output::{PartSummary, lock};
-use crate::data::part::{Part, Sink};
-use crate::data::source::Loader;
 use crate::error::{Error, excerpt};
-use crate::local::BAD_RECORDS;
-use crate::options::{Context, Observer, Options, Phase, Report};
+use crate::format::chunk::Format;
+use crate::format::records;
+use crate::input::load::Loader;
+use crate::options::Options;
+use crate::output::PartSummary;
+use crate::output::commit::{BAD_RECORDS, SUCCESS};
+use crate::output::part::{Part, Sink};
+use crate::output::side_files::SideFiles;
 use crate::pipeline::{Finished, Pipeline, Store, write_error};
+use crate::report::{Context, Observer, Phase, Report};
 use crate::scratch::{Scratch, Spool};
-use crate::side_files::SideFiles;
-use crate::steps::records;
+use crate::sync::lock;
 use crate::task::{self, ReduceTask, TaskInfo};
 
 /// The user code of a running job or task, with the state that all attempts share.
-pub(crate) struct Code<'c> {
+pub(crate) struct UserCodeRun<'c> {
     pub(super) job: &'c RunnerJob,
     pub(super) scratch: &'c Arc<dyn Scratch>,
     pub(super) options: &'c Options,
@@ -56,7 +57,7 @@ pub(crate) struct Code<'c> {
     files: &'c dyn SideFiles,
 }
 
-impl<'c> Code<'c> {
+impl<'c> UserCodeRun<'c> {
     /// Prepares the code of a job, or of a task of a cluster's job.
     pub(crate) fn begin(
         job: &'c RunnerJob,
@@ -308,7 +309,7 @@ impl<'c> Code<'c> {
 
 /// Forwards what the pipeline reports. User code reports its own progress: bytes that were mapped and parts that were
 /// reduced.
-impl Observer for Code<'_> {
+impl Observer for UserCodeRun<'_> {
     fn phase(&self, phase: Phase, total: u64) {
         let reduces = phase == Phase::Reduce && self.job.reduces == Reduces::Code;
         self.advances.store(reduces || phase == Phase::Map, Ordering::Relaxed);
@@ -346,9 +347,9 @@ fn key_before(input: &Spool, text: &Text, offset: u64) -> Result<Option<String>,
 }
 
 /// Stores a failure of the code in `failed`, and returns an error that stops the reading of input.
-pub(super) fn aside(trouble: Trouble, failed: &mut Option<Trouble>) -> Error {
+pub(super) fn aside(trouble: AttemptError, failed: &mut Option<AttemptError>) -> Error {
     match trouble {
-        Trouble::Job(error) => error,
+        AttemptError::Job(error) => error,
         code => {
             *failed = Some(code);
             Error::Interrupted
@@ -356,10 +357,10 @@ pub(super) fn aside(trouble: Trouble, failed: &mut Option<Trouble>) -> Error {
     }
 }
 
-pub(super) fn settled<T>(read: Result<T, Error>, failed: Option<Trouble>) -> Result<T, Trouble> {
+pub(super) fn settled<T>(read: Result<T, Error>, failed: Option<AttemptError>) -> Result<T, AttemptError> {
     match (read, failed) {
         // The input could not be read: fail the job instead of retrying the code.
-        (Err(error), _) if !matches!(error, Error::Interrupted) => Err(Trouble::Job(error)),
+        (Err(error), _) if !matches!(error, Error::Interrupted) => Err(AttemptError::Job(error)),
         (_, Some(trouble)) => Err(trouble),
         (read, None) => Ok(read?),
     }
@@ -371,7 +372,7 @@ pub(super) fn write_to(to: &mut dyn Write, bytes: &[u8]) -> Result<(), Error> {
 
 /// A store that passes the pairs of each part to user code when the part is complete.
 pub(super) struct PerPart<'p> {
-    pub(super) code: &'p Code<'p>,
+    pub(super) code: &'p UserCodeRun<'p>,
     /// Most bytes of a part's pairs to hold in memory.
     pub(super) most: u64,
     /// Run the code only once all parts are complete, on all threads.

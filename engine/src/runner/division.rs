@@ -2,8 +2,8 @@
 
 use std::sync::atomic::AtomicBool;
 
-use crate::data::source::{Sources, Split};
 use crate::error::Error;
+use crate::input::load::{Sources, Split};
 
 /// Maximum bytes per map task if the job sets the number of tasks: the size of Hadoop's blocks.
 const BLOCK: u64 = 128 << 20;

@@ -3,32 +3,34 @@
 use std::sync::atomic::AtomicBool;
 use std::sync::{Arc, Mutex};
 
-use super::code::Code;
+use super::code::UserCodeRun;
 use super::division::Division;
-use super::splits::{Local, OfTask, Splits};
-use super::text::{Pairs, Shape, Then};
+use super::splits::{Local, Splits, TaskSplits};
+use super::text::{AfterSort, Shape, ShuffleApp};
 use super::{Runner, Stage, ties};
 use crate::app::{Format, Shuffle};
-use crate::data::compress::Compression;
-use crate::data::input::Input;
-use crate::data::output::lock;
-use crate::data::reading::Reading;
-use crate::data::source::{Sources, Split};
+use crate::codec::Compression;
 use crate::error::Error;
 use crate::exec::Inline;
-use crate::job::Job;
-use crate::local::{Output, check_limit, describe};
-use crate::options::{Context, MAX_ATTEMPTS, MAX_PARTS, MIN_MEMORY, Options, Plan, Report, Target};
+use crate::format::records;
+use crate::input::Input;
+use crate::input::decode::ReadOptions;
+use crate::input::load::{Sources, Split};
+use crate::job::local::{Output, check_limit, describe};
+use crate::job::{Job, Target};
+use crate::options::{MAX_ATTEMPTS, MAX_PARTS, MIN_MEMORY, Options};
+use crate::output::side_files::{OnScratch, SideFile};
 use crate::pipeline::{MappingPolicy, check_skipping};
+use crate::report::{Context, Plan, Report};
 use crate::scratch::{Folder, Scratch};
-use crate::side_files::{OnScratch, SideFile};
-use crate::steps::{Steps, records};
+use crate::steps::Steps;
+use crate::sync::lock;
 use crate::task::{
     self, MapOutput, MapTask, Object, Objects, PartOutput, ReduceTask, TaskInfo, TaskInput, TaskPlan, plan,
 };
 
 /// Maximum number of parts that are chosen by the size of the input.
-const MOST_PARTS_BY_SIZE: u64 = 256;
+const MAX_PARTS_BY_SIZE: u64 = 256;
 
 /// The steps between the mappers and the job's output.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -106,7 +108,7 @@ impl RunnerJob {
 
     /// Number of parts for `bytes` bytes of input.
     fn parts(&self, options: &Options, bytes: u64) -> u32 {
-        let by_size = || bytes.div_ceil(super::even_share(bytes)).clamp(1, MOST_PARTS_BY_SIZE) as u32;
+        let by_size = || bytes.div_ceil(crate::task::plan::even_share(bytes)).clamp(1, MAX_PARTS_BY_SIZE) as u32;
         self.parts.or(options.reducers).unwrap_or_else(|| if self.parts_by_size { by_size() } else { 1 })
     }
 
@@ -123,8 +125,8 @@ impl RunnerJob {
         }
     }
 
-    fn reading(&self, options: &Options) -> Reading {
-        Reading::for_code(self.format(options), options)
+    fn reading(&self, options: &Options) -> ReadOptions {
+        ReadOptions::for_code(self.format(options), options)
     }
 
     pub(crate) fn check(&self, options: &Options) -> Result<(), Error> {
@@ -161,11 +163,11 @@ impl RunnerJob {
     fn tasks(&self, sources: &mut Sources, threads: usize, stop: &AtomicBool) -> Result<Vec<Vec<Split>>, Error> {
         let all = sources.known_bytes();
         if self.orders_ties(all) {
-            return self.division.divide(sources, ties::MOST_BYTES, stop);
+            return self.division.divide(sources, ties::MAX_BYTES, stop);
         }
         let share = match self.reduces {
             // Each task makes a part, and the number of parts must not depend on the machine.
-            Reduces::None => super::even_share(all),
+            Reduces::None => crate::task::plan::even_share(all),
             _ => self.runner.split_bytes(all, threads.max(1) as u64),
         };
         let bytes = self.division.bytes(all, share).max(all / u64::from(MAX_PARTS / 2));
@@ -180,7 +182,7 @@ impl RunnerJob {
         scratch: &Arc<dyn Scratch>,
         options: &Options,
         context: &Context<'_>,
-        run: impl FnOnce(&Code<'_>, &dyn Splits) -> Result<T, Error>,
+        run: impl FnOnce(&UserCodeRun<'_>, &dyn Splits) -> Result<T, Error>,
     ) -> Result<(T, Vec<SideFile>), Error> {
         self.check(options)?;
         // Code gets a copy of all input, so nothing needs to stay mapped.
@@ -197,9 +199,9 @@ impl RunnerJob {
             context.exec = &Inline;
         }
         OnScratch::during(scratch, task.file, |files| {
-            let mut code = Code::begin(self, (which, true), (scratch, files), options, &context)?;
+            let mut code = UserCodeRun::begin(self, (which, true), (scratch, files), options, &context)?;
             code.orders_ties = self.orders_ties(task.inputs.iter().map(|object| object.len).sum());
-            run(&code, &OfTask(&input, &splits))
+            run(&code, &TaskSplits(&input, &splits))
         })
     }
 
@@ -215,18 +217,18 @@ impl RunnerJob {
     }
 
     /// The app that groups keys, in `parts` parts.
-    pub(crate) fn pairs(&self, parts: u32) -> Pairs {
+    pub(crate) fn pairs(&self, parts: u32) -> ShuffleApp {
         match &self.shape {
             Shape::Text(text) => {
                 let combines = self.runner.has(Stage::Combine);
                 let fields = if combines { &text.reduced } else { &text.mapped };
                 let then = match self.reduces {
-                    Reduces::Code => Then::Script(text.between.clone()),
-                    _ => Then::Output(text.written.clone()),
+                    Reduces::Code => AfterSort::Script(text.between.clone()),
+                    _ => AfterSort::Output(text.written.clone()),
                 };
-                Pairs::of_text(text.clone(), fields.clone(), then, parts, combines)
+                ShuffleApp::of_text(text.clone(), fields.clone(), then, parts, combines)
             }
-            Shape::Packed => Pairs::packed(parts, self.runner.meaning()),
+            Shape::Packed => ShuffleApp::packed(parts, self.runner.meaning()),
         }
     }
 
@@ -277,7 +279,7 @@ impl Job for RunnerJob {
         let options = &Options { write_behind: options.write_behind && reduces > 0, ..options.clone() };
         let mut output = Output::begin(target, options, &scratch, 0)?;
         output.lazy = self.lazy;
-        let mut code = Code::begin(self, (which, false), (&scratch, &output), options, context)?;
+        let mut code = UserCodeRun::begin(self, (which, false), (&scratch, &output), options, context)?;
         code.orders_ties = self.orders_ties(sources.known_bytes());
         let done = code.run(&Local(&sources, &splits), parts, &output)?;
         output.publish(app, Vec::new(), done, context)
@@ -307,7 +309,7 @@ impl Job for RunnerJob {
         self.check(options)?;
         let all = objects.iter().map(|object| object.len).sum();
         let parts = if self.reduces == Reduces::None { 0 } else { self.parts(options, all) };
-        let target = if self.orders_ties(all) { ties::MOST_BYTES } else { self.division.bytes(all, target) };
+        let target = if self.orders_ties(all) { ties::MAX_BYTES } else { self.division.bytes(all, target) };
         let plan = plan::plan_splits(objects, (self.format(options), parts), self.division.combines, options, target)?;
         // In a shared task, each file's mapper gets the number of its file as its task number. That is right only if no
         // file is cut into several tasks.
@@ -364,7 +366,7 @@ impl Job for RunnerJob {
             which.maps = task.inputs.len() as u32;
         }
         let (made, side_files) = OnScratch::during(scratch, task.file, |files| {
-            let code = Code::begin(self, (which, true), (scratch, files), options, context)?;
+            let code = UserCodeRun::begin(self, (which, true), (scratch, files), options, context)?;
             task::write_part((task.part, task.file), scratch, options, context, |store| code.reduce(task, store))
         })?;
         Ok(PartOutput { side_files, ..made })

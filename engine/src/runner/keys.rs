@@ -8,7 +8,7 @@
 //! Sources: Hadoop's `HashPartitioner` over `Text.hashCode`, `KeyFieldBasedPartitioner`, `KeyFieldBasedComparator` and
 //! `KeyFieldHelper`.
 
-use crate::data::key_encoding::{Number, invert, text};
+use crate::sort::key_encoding::{Number, invert, text};
 
 /// A byte range of a key, in Hadoop's syntax `-k f[.c][nr][,f[.c][nr]]`.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -188,7 +188,7 @@ pub(crate) fn part_before(key: &[u8], width: usize) -> u32 {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::data::key_encoding::tests::ascends;
+    use crate::sort::key_encoding::tests::ascends;
 
     fn spec(first: (usize, usize), last: Option<(usize, Option<usize>)>, flags: &str) -> KeySpec {
         KeySpec {

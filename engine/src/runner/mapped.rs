@@ -9,26 +9,28 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, Mutex, PoisonError};
 
 use super::attempt::{Work, until_done};
-use super::code::{Code, PerPart, RunPart, aside, settled, write_to};
+use super::code::{PerPart, RunPart, UserCodeRun, aside, settled, write_to};
 use super::packed::{pack, whole_records};
 use super::splits::{Rows, Splits, TakeAt, fed_text, offset_of};
-use super::text::{Pairs, Shape, Text, Then, whole_lines};
+use super::text::{AfterSort, Shape, ShuffleApp, Text, whole_lines};
 use super::{Attempt, Bad, Counters, SplitOf, Stage, ties};
-use crate::data::chunk::{Chunk, Format, InputId};
-use crate::data::input_source::InputSource;
-use crate::data::output::{PartSummary, lock};
-use crate::data::source::{Loaded, Loader, Split, Visit};
-use crate::data::words::Isa;
 use crate::error::Error;
 use crate::exec::Inline;
-use crate::options::{Context, MIN_MEMORY, Options};
+use crate::format::chunk::{Chunk, Format, InputId};
+use crate::input::load::{Loaded, Loader, Split, Visit};
+use crate::input::source::InputSource;
+use crate::mem::isa::Isa;
+use crate::options::{MIN_MEMORY, Options};
+use crate::output::PartSummary;
 use crate::pipeline::Pipeline;
+use crate::report::Context;
 use crate::scratch::Spool;
+use crate::sync::lock;
 use crate::value::Stable;
 
 /// The input source of a job whose mappers are user code.
 pub(super) struct Mapped<'m> {
-    code: &'m Code<'m>,
+    code: &'m UserCodeRun<'m>,
     input: &'m dyn Splits,
     /// Bad records that mappers reported, by split.
     bad: Mutex<BTreeMap<u64, Vec<Bad>>>,
@@ -37,7 +39,7 @@ pub(super) struct Mapped<'m> {
 }
 
 impl<'m> Mapped<'m> {
-    pub(super) fn new(code: &'m Code<'m>, input: &'m dyn Splits) -> Self {
+    pub(super) fn new(code: &'m UserCodeRun<'m>, input: &'m dyn Splits) -> Self {
         Self { code, input, bad: Mutex::default(), sorting: Mutex::default() }
     }
 
@@ -153,9 +155,9 @@ impl<'m> Mapped<'m> {
     }
 
     /// The app that groups a mapper's lines for a combiner.
-    fn mapped_pairs(&self, text: &Arc<Text>) -> Pairs {
-        let then = Then::Script(text.between.clone());
-        Pairs::of_text(text.clone(), text.mapped.clone(), then, self.code.which.reduces, false)
+    fn mapped_pairs(&self, text: &Arc<Text>) -> ShuffleApp {
+        let then = AfterSort::Script(text.between.clone());
+        ShuffleApp::of_text(text.clone(), text.mapped.clone(), then, self.code.which.reduces, false)
     }
 
     /// Runs a mapper's output through the combiner, sorted by part and key. Returns packed records: what the combiner
@@ -217,7 +219,7 @@ impl<'m> Mapped<'m> {
     /// Sorts a mapper's output by part and key, and calls `run` with the lines of one part after the other.
     fn each_part(&self, written: &Spool, text: &Arc<Text>, run: &RunPart<'_>) -> Result<(), Error> {
         let (code, parts) = (self.code, self.code.which.reduces);
-        let source = Lone { written, names: self.input.names() };
+        let source = SingleSplit { written, names: self.input.names() };
         let app = self.mapped_pairs(text);
         // Each thread gets at least this minimum, so many threads may exceed a small `--memory` together.
         let options = Options { memory: code.share().max(MIN_MEMORY), ..code.options.clone() };
@@ -285,12 +287,12 @@ impl InputSource for Mapped<'_> {
 }
 
 /// The output of one mapper, as input for the sort before a combiner.
-struct Lone<'l> {
+struct SingleSplit<'l> {
     written: &'l Spool,
     names: &'l [String],
 }
 
-impl InputSource for Lone<'_> {
+impl InputSource for SingleSplit<'_> {
     fn names(&self) -> &[String] {
         self.names
     }

@@ -3,12 +3,12 @@
 use std::sync::atomic::AtomicBool;
 
 use super::text::{Fed, PairFields, lines};
-use crate::data::chunk::{Chunk, Csv, Format, InputId};
-use crate::data::csv::Columns;
-use crate::data::format::MARK;
-use crate::data::input_source::InputSource;
-use crate::data::source::{Loader, Sources, Split, Visit};
 use crate::error::Error;
+use crate::format::MARK;
+use crate::format::chunk::{Chunk, Csv, Format, InputId};
+use crate::format::csv::Columns;
+use crate::input::load::{Loader, Sources, Split, Visit};
+use crate::input::source::InputSource;
 use crate::task::{Range, TaskInput};
 
 /// Converted lines are sent to a mapper in blocks of about this many bytes.
@@ -73,9 +73,9 @@ impl Splits for Local<'_> {
 }
 
 /// The splits of a map task in a cluster's job, each with its ranges. There is one, unless small files share the task.
-pub(crate) struct OfTask<'t>(pub(crate) &'t TaskInput<'t>, pub(crate) &'t [&'t [Range]]);
+pub(crate) struct TaskSplits<'t>(pub(crate) &'t TaskInput<'t>, pub(crate) &'t [&'t [Range]]);
 
-impl Splits for OfTask<'_> {
+impl Splits for TaskSplits<'_> {
     fn names(&self) -> &[String] {
         self.0.names()
     }

@@ -1,6 +1,6 @@
 //! Text records, as scripts read and write them: lines that are divided into key and value at a separator.
 //!
-//! [`Text`] holds the settings that Hadoop Streaming defines. [`Pairs`] is the app that splits lines into pairs, groups
+//! [`Text`] holds the settings that Hadoop Streaming defines. [`ShuffleApp`] is the app that splits lines into pairs, groups
 //! them by key and joins them to lines again. The scripts themselves run before and after it ([`super::code`]).
 
 use std::sync::Arc;
@@ -8,9 +8,9 @@ use std::sync::Arc;
 use super::keys::{Comparator, Partition, find, part_before, width};
 use super::packed::{self, Meaning};
 use crate::app::{App, Bytes, Chunk, Emit, Format, Output, Shuffle, Values};
-use crate::data::heavy::KEY_BYTES;
 use crate::error::Error;
 use crate::scratch::Spool;
+use crate::stats::heavy::KEY_BYTES;
 
 /// Longest line that a script may write, in bytes. It bounds the memory.
 pub(crate) const LONGEST_LINE: usize = 256 << 20;
@@ -205,7 +205,7 @@ pub enum Shape {
 }
 
 /// The format in which the pairs of a key are written.
-pub(crate) enum Then {
+pub(crate) enum AfterSort {
     /// Lines for a script.
     Script(Between),
     /// Lines of the output.
@@ -213,7 +213,7 @@ pub(crate) enum Then {
 }
 
 /// The app that groups pairs by key.
-pub(crate) enum Pairs {
+pub(crate) enum ShuffleApp {
     /// Pairs from lines.
     Text(TextPairs),
     /// Pairs from packed records. Each key starts with the number of its part.
@@ -229,16 +229,16 @@ pub(crate) enum Pairs {
 pub(crate) struct TextPairs {
     text: Arc<Text>,
     fields: Fields,
-    then: Then,
+    then: AfterSort,
     parts: u32,
     width: usize,
     /// Whether the input is packed records, made from the output of a combiner.
     packed: bool,
 }
 
-impl Pairs {
+impl ShuffleApp {
     /// Pairs from lines that are divided at `fields`, in `parts` parts.
-    pub(crate) fn of_text(text: Arc<Text>, fields: Fields, then: Then, parts: u32, packed: bool) -> Self {
+    pub(crate) fn of_text(text: Arc<Text>, fields: Fields, then: AfterSort, parts: u32, packed: bool) -> Self {
         Self::Text(TextPairs { text, fields, then, parts, width: width(parts), packed })
     }
 
@@ -288,14 +288,14 @@ impl TextPairs {
 
     fn write(&self, key: &[u8], value: &[u8], line: &mut Vec<u8>) {
         match &self.then {
-            Then::Script(Between(between)) => {
+            AfterSort::Script(Between(between)) => {
                 line.extend_from_slice(key);
                 if let Some(separator) = between {
                     line.extend_from_slice(separator);
                     line.extend_from_slice(value);
                 }
             }
-            Then::Output(written) => {
+            AfterSort::Output(written) => {
                 let bare = written.bare || written.key_only;
                 written.pair(key, (!value.is_empty() || !bare).then_some(value), line);
             }
@@ -303,7 +303,7 @@ impl TextPairs {
     }
 }
 
-impl App for Pairs {
+impl App for ShuffleApp {
     type Value = Bytes;
     const SHUFFLE: Shuffle = Shuffle::Group;
     const PARTITIONS: bool = true;

@@ -7,18 +7,18 @@
 
 use super::job::{Reduces, RunnerJob};
 use super::quicksort;
-use super::text::{Pairs, Shape, lines, whole_lines};
+use super::text::{Shape, ShuffleApp, lines, whole_lines};
 use crate::error::Error;
 use crate::scratch::Spool;
 
 /// Maximum bytes of the job's input, and of a mapper's output. Hadoop sorts that much without spilling.
-pub(super) const MOST_BYTES: u64 = 16 << 20;
+pub(super) const MAX_BYTES: u64 = 16 << 20;
 /// Maximum number of lines of a mapper's output. It bounds the time of the sort.
-const MOST_LINES: usize = 1 << 20;
+const MAX_LINES: usize = 1 << 20;
 /// Maximum bytes of these lines together with their encoded keys, which may repeat fields.
-const MOST_HELD: usize = 3 * MOST_BYTES as usize;
+const MAX_HELD: usize = 3 * MAX_BYTES as usize;
 /// No setting makes a map task smaller than this many bytes.
-const LEAST_SPLIT: u64 = 256 << 10;
+const MIN_SPLIT: u64 = 256 << 10;
 /// Sorted lines are written in blocks of about this many bytes.
 const BLOCK: usize = 256 << 10;
 
@@ -28,7 +28,7 @@ impl RunnerJob {
     pub(super) fn orders_ties(&self, bytes: u64) -> bool {
         let division = &self.division;
         let by_files = !division.combines && division.lines.is_none();
-        let whole = bytes <= division.bytes(bytes, MOST_BYTES).clamp(LEAST_SPLIT, MOST_BYTES);
+        let whole = bytes <= division.bytes(bytes, MAX_BYTES).clamp(MIN_SPLIT, MAX_BYTES);
         matches!(self.shape, Shape::Text(_)) && self.reduces != Reduces::None && !self.is_stable && by_files && whole
     }
 }
@@ -44,7 +44,7 @@ struct Entry {
 }
 
 /// Sorts the lines of a mapper as Hadoop does, by the keys that `pairs` gives them. Leaves too many lines as they are.
-pub(super) fn sort(written: &mut Spool, pairs: &Pairs) -> Result<(), Error> {
+pub(super) fn sort(written: &mut Spool, pairs: &ShuffleApp) -> Result<(), Error> {
     let Some((mut index, held)) = indexed(written, pairs)? else {
         return Ok(());
     };
@@ -70,8 +70,8 @@ pub(super) fn sort(written: &mut Spool, pairs: &Pairs) -> Result<(), Error> {
 type Index = (Vec<Entry>, Vec<u8>);
 
 /// Reads all lines into memory; `None` if they exceed a bound.
-fn indexed(written: &Spool, pairs: &Pairs) -> Result<Option<Index>, Error> {
-    if written.len() > MOST_BYTES {
+fn indexed(written: &Spool, pairs: &ShuffleApp) -> Result<Option<Index>, Error> {
+    if written.len() > MAX_BYTES {
         return Ok(None);
     }
     let (mut index, mut held, mut key, mut fits) = (Vec::new(), Vec::new(), Vec::new(), true);
@@ -79,7 +79,7 @@ fn indexed(written: &Spool, pairs: &Pairs) -> Result<Option<Index>, Error> {
         lines(block, |line| {
             if fits {
                 pairs.key_of(line, &mut key);
-                fits = index.len() < MOST_LINES && held.len() + key.len() + line.len() < MOST_HELD;
+                fits = index.len() < MAX_LINES && held.len() + key.len() + line.len() < MAX_HELD;
             }
             if fits {
                 let head = (0..8).fold(0, |head, n| head << 8 | u64::from(key.get(n).copied().unwrap_or(0)));

@@ -10,9 +10,8 @@ use std::os::unix::fs::{FileExt, PermissionsExt};
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
-use super::{Error, Fill, Mapping, Scratch, Temporary, check_name};
-use crate::data::segment::ReadAt;
-use crate::data::sigbus::Guard;
+use super::{Error, Fill, Mapping, ReadAt, Scratch, Temporary, check_name};
+use crate::mem::sigbus::Guard;
 
 /// Scratch below a folder.
 #[derive(Clone, Debug)]

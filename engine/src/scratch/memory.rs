@@ -6,9 +6,8 @@ use std::io::{self, Write};
 use std::path::PathBuf;
 use std::sync::{Arc, Mutex};
 
-use super::{Error, Mapping, Scratch, Temporary, check_name};
-use crate::data::output::lock;
-use crate::data::segment::ReadAt;
+use super::{Error, Mapping, ReadAt, Scratch, Temporary, check_name};
+use crate::sync::lock;
 
 /// An operation on a file, for the hook that makes calls fail.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]

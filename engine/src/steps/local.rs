@@ -7,14 +7,16 @@ use std::sync::{Arc, Mutex, PoisonError};
 
 use super::flags::{KEPT_APART, NO_SKIPPING};
 use super::{Call, MemoryDataset, Outcome, Progress, Steps, Writes};
-use crate::data::commit;
-use crate::data::input::{self, Input, Source};
-use crate::data::output::lock;
 use crate::error::Error;
-use crate::map_only::even_chunk;
-use crate::options::{Context, MIN_MEMORY, Options, Report, Target};
-use crate::runner::even_share;
+use crate::input::{self, Input, Source};
+use crate::job::Target;
+use crate::job::map_only::even_chunk;
+use crate::options::{MIN_MEMORY, Options};
+use crate::output::commit;
+use crate::report::{Context, Report};
 use crate::scratch::remove_folder;
+use crate::sync::lock;
+use crate::task::plan::even_share;
 
 /// Most bytes of all datasets in memory: a quarter of the job's memory, if that leaves enough for a pass.
 fn most_held(memory: u64) -> u64 {

@@ -5,11 +5,11 @@ use std::io;
 use std::sync::{Arc, OnceLock};
 
 use super::Pass;
-use super::records::DAMAGED;
 use crate::app::Shuffle;
-use crate::data::input::Input;
 use crate::error::Error;
 use crate::exec::Exec;
+use crate::format::records::DAMAGED;
+use crate::input::Input;
 use crate::job::{Context, Job, Options, Plan, Report, Target};
 use crate::scratch::{Mapping, Scratch};
 use crate::task::{MapOutput, MapTask, Object, Objects, PartOutput, Range, ReduceTask, TaskPlan};

@@ -9,15 +9,15 @@ use std::sync::{Arc, Mutex, Weak};
 
 use super::Objects;
 use super::plan::{Object, Range};
-use crate::data::chunk::Format;
-use crate::data::input_source::InputSource;
-use crate::data::output::lock;
-use crate::data::reading::{Named, Reading};
-use crate::data::sample::{ReadSome, Records, Sampled, Sequential, Stretch, sample};
-use crate::data::source::{Loader, Visit};
 use crate::error::Error;
+use crate::format::chunk::Format;
+use crate::input::decode::{Named, ReadOptions};
+use crate::input::load::{Loader, Visit};
+use crate::input::sample::{ReadSome, Records, Sampled, Sequential, Stretch, sample};
+use crate::input::source::InputSource;
 use crate::pipeline::MappingPolicy;
 use crate::scratch::Mapping;
+use crate::sync::lock;
 use crate::value::Stable;
 
 /// Maximum number of ranges in one unit.
@@ -29,7 +29,7 @@ pub(crate) struct TaskInput<'t> {
     listing: &'t [Object],
     names: Vec<String>,
     ranges: &'t [Range],
-    reading: Reading,
+    reading: ReadOptions,
     held: MappingPolicy,
     /// Whether each range consists of whole records, so that it is one chunk as it is.
     pub(crate) exact: bool,
@@ -51,7 +51,7 @@ impl<'t> TaskInput<'t> {
     pub(crate) fn new(
         (objects, listing): (&'t dyn Objects, &'t [Object]),
         ranges: &'t [Range],
-        reading: Reading,
+        reading: ReadOptions,
         held: MappingPolicy,
     ) -> Result<Self, Error> {
         let wrong = |r: &&Range| listing.get(r.object as usize).is_none_or(|o| r.start > r.end || r.end > o.len);
@@ -155,7 +155,7 @@ impl<'t> TaskInput<'t> {
     }
 }
 
-fn lay_out(listing: &[Object], ranges: &[Range], reading: &Reading) -> Vec<Unit> {
+fn lay_out(listing: &[Object], ranges: &[Range], reading: &ReadOptions) -> Vec<Unit> {
     let chunk = reading.chunk as u64;
     let mut units = Vec::new();
     let mut bytes = 0;
@@ -213,7 +213,7 @@ impl InputSource for TaskInput<'_> {
             input: r.object,
             start: r.start,
             end: r.end,
-            stream: Reading::is_packed_by_name(&self.names[r.object as usize]),
+            stream: ReadOptions::is_packed_by_name(&self.names[r.object as usize]),
         };
         let stretches: Vec<Stretch> = self.ranges.iter().map(stretch).collect();
         sample(&stretches, &self.reading, (n, size), self)

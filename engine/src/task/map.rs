@@ -10,13 +10,14 @@ use super::plan::{Object, Range};
 use super::segment_file::{SegmentEntry, SegmentFile};
 use super::{Objects, TaskInfo, counted_up, removing_on_failure};
 use crate::app::{App, Shuffle};
-use crate::data::digest::{Digest, Digester};
-use crate::data::reading::Reading;
 use crate::error::Error;
-use crate::options::{Context, MAX_PARTS, Options};
+use crate::input::decode::ReadOptions;
+use crate::mem::digest::{Digest, Digester};
+use crate::options::{MAX_PARTS, Options};
+use crate::output::side_files::SideFile;
 use crate::pipeline::{Finished, MappingPolicy, Pipeline, Store, check};
+use crate::report::Context;
 use crate::scratch::{self, Scratch};
-use crate::side_files::SideFile;
 
 /// The input of a map task.
 #[derive(Clone, Copy)]
@@ -88,7 +89,7 @@ pub(crate) fn map<A: App>(
     check_task(app, task, options)?;
     let format = options.format.unwrap_or(app.format());
     let held = MappingPolicy::new::<A>(task.ranges.iter().map(|r| r.end - r.start).sum(), options);
-    let input = TaskInput::new((objects, task.inputs), task.ranges, Reading::new(format, options), held)?;
+    let input = TaskInput::new((objects, task.inputs), task.ranges, ReadOptions::new(format, options), held)?;
     let run = Pipeline::new(app, options, context, &input, task.parts, scratch.clone()).of_map_task(task.splitters);
     // The segments of an app with few keys are small beside its input, so that LZ4 would cost more than it saves.
     let compresses = !(A::SHUFFLE == Shuffle::Fold && app.has_few_keys());

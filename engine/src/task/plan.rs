@@ -4,13 +4,13 @@
 use std::path::Path;
 
 use crate::app::{App, Format, Shuffle};
-use crate::data::compress::Compression;
-use crate::data::reading::Reading;
-use crate::data::source::{Split, splits_of_contents};
+use crate::codec::Compression;
 use crate::error::Error;
+use crate::format::records;
+use crate::input::decode::ReadOptions;
+use crate::input::load::{Split, splits_of_contents};
 use crate::options::{MAX_PARTS, Options};
 use crate::pipeline;
-use crate::steps::records;
 
 /// Default bytes of input per map task.
 pub const TASK_BYTES: u64 = 64 << 20;
@@ -19,7 +19,7 @@ pub const MAX_TASKS: u64 = 20_000;
 /// Maximum number of ranges of one task. Bounds the size of the message from master to worker.
 pub const MAX_RANGES: usize = 4096;
 /// Minimum number of map tasks that are left when small files share tasks, so that slow code still runs on many slots.
-const LEAST_SHARED_TASKS: usize = 256;
+const MIN_SHARED_TASKS: usize = 256;
 
 /// An input of a job: its name in the store and in results, and its length when it was listed.
 #[derive(Clone, Debug, PartialEq, Eq, serde::Serialize, serde::Deserialize)]
@@ -41,9 +41,9 @@ impl Object {
         Self { name: name.into(), len, stream: None }
     }
 
-    /// Decides by the first [`HEAD`](crate::data::compress::HEAD) bytes whether the object must be read from its start.
+    /// Decides by the first [`HEAD`](crate::codec::HEAD) bytes whether the object must be read from its start.
     pub fn look(&mut self, head: &[u8], options: &Options) {
-        let reading = Reading::new(options.format.unwrap_or_default(), options);
+        let reading = ReadOptions::new(options.format.unwrap_or_default(), options);
         // Ignore unsupported formats here: the task reports them, unless its app reads whole files or raw bytes.
         self.stream = reading.is_stream(&self.name, head).ok();
     }
@@ -96,7 +96,7 @@ impl TaskPlan {
         if !std::mem::take(&mut self.shareable) {
             return;
         }
-        let most = (self.tasks.len() / LEAST_SHARED_TASKS).min(MAX_RANGES);
+        let most = (self.tasks.len() / MIN_SHARED_TASKS).min(MAX_RANGES);
         // Bytes that still fit into the last task.
         let mut room = 0;
         for range in std::mem::take(&mut self.tasks).into_iter().flatten() {
@@ -117,7 +117,7 @@ impl TaskPlan {
     /// # Errors
     /// Fails if an object is compressed or not UTF-8, or if there would be too many tasks.
     pub fn divide_by_lines(&mut self, objects: &[(String, Vec<u8>)], lines: u64, of: &Options) -> Result<(), Error> {
-        let splits = splits_of_contents(objects, lines, &Reading::for_code(self.format, of))?;
+        let splits = splits_of_contents(objects, lines, &ReadOptions::for_code(self.format, of))?;
         if self.parts == 0 {
             check_parts_of_maps(splits.len())?;
         }
@@ -163,6 +163,12 @@ fn check(objects: &[Object], format: Format) -> Result<(), Error> {
         }
     }
     Ok(())
+}
+
+/// Bytes of input per map task, for `all` bytes in total. It does not depend on the machine, so that code which keeps
+/// state within a task gives the same result everywhere.
+pub(crate) fn even_share(all: u64) -> u64 {
+    (all / 32).clamp(4 << 20, 64 << 20)
 }
 
 /// Like [`plan`], but each task gets one range of one input, and an empty input gets a task too. With `combines`, a

@@ -3,15 +3,16 @@
 use std::io::{self, Write};
 use std::sync::{Arc, Mutex};
 
-use crate::data::commit::part_name;
-use crate::data::digest::{Digest, Digesting};
-use crate::data::in_order::{InOrder, Turn, WAITING};
-use crate::data::output::{PartSummary, lock};
-use crate::data::part::{Part, Sink};
-use crate::data::segment;
 use crate::error::Error;
+use crate::mem::digest::{Digest, Digesting};
+use crate::output::PartSummary;
+use crate::output::commit::part_name;
+use crate::output::in_order::{InOrder, Turn, WAITING};
+use crate::output::part::{Part, Sink};
 use crate::pipeline::Store;
 use crate::scratch::{self, Scratch};
+use crate::spill::segment;
+use crate::sync::lock;
 
 /// Position, size and digest of a part's segment in the file of its map task.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, serde::Serialize, serde::Deserialize)]

@@ -6,8 +6,8 @@ use super::Objects;
 use super::input::TaskInput;
 use super::plan::{Object, Range};
 use crate::app::{App, Shuffle};
-use crate::data::reading::Reading;
 use crate::error::Error;
+use crate::input::decode::ReadOptions;
 use crate::options::Options;
 use crate::pipeline::{MappingPolicy, check, splitters};
 
@@ -27,6 +27,6 @@ pub(crate) fn survey<A: App>(
     let ranges: Vec<Range> = inputs.iter().enumerate().map(whole).collect();
     let format = options.format.unwrap_or(app.format());
     let held = MappingPolicy { release: false, pin: false };
-    let input = TaskInput::new((objects, inputs), &ranges, Reading::new(format, options), held)?;
+    let input = TaskInput::new((objects, inputs), &ranges, ReadOptions::new(format, options), held)?;
     splitters(app, &input, options.isa, parts)
 }

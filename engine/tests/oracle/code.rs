@@ -7,17 +7,17 @@ use std::sync::atomic::{AtomicBool, AtomicU32, Ordering};
 use std::sync::{Arc, Mutex};
 
 use gristmill_engine::app::{Delimiter, Format};
-use gristmill_engine::data::compress::Compression;
+use gristmill_engine::codec::Compression;
 use gristmill_engine::error::Error;
 use gristmill_engine::job::{AppJob, Context, Job, Observer, Target};
 use gristmill_engine::runner::{
-    Attempt, Bad, Counters, Division, Failed, Fed, Input, Reduces, Runner, RunnerJob, Session, Shape as Records, Stage,
-    TakeFile, Text, Trouble,
+    Attempt, AttemptError, Bad, Counters, Division, Failed, Fed, Input, Reduces, Runner, RunnerJob, Session,
+    Shape as Records, Stage, TakeFile, Text,
 };
 
 use crate::apps::{Keys, Listing, Places};
 use crate::tasks::map_only;
-use crate::world::{LEAST_MEMORY, Run, Shape, World, pool};
+use crate::world::{Run, SMALL_MEMORY, Shape, World, pool};
 
 /// Turns all input of an attempt into its output.
 type Code = fn(&str) -> String;
@@ -69,7 +69,7 @@ impl Runner for Functions {
     fn parses(&self) -> bool {
         true
     }
-    fn begin<'r>(&'r self, attempt: &Attempt<'r>) -> Result<Box<dyn Session + 'r>, Trouble> {
+    fn begin<'r>(&'r self, attempt: &Attempt<'r>) -> Result<Box<dyn Session + 'r>, AttemptError> {
         let code = match attempt.stage {
             Stage::Map => self.map,
             Stage::Combine => self.combine.unwrap(),
@@ -169,7 +169,7 @@ fn jobs_without_a_reducer_write_the_output_of_the_mappers() {
 fn failed_attempts_are_retried_and_leave_nothing_in_the_output() {
     let world = World::of(&texts());
     let shape = Shape::parts(2);
-    let run = Run { threads: 1, memory: LEAST_MEMORY, ..Run::PLAIN };
+    let run = Run { threads: 1, memory: SMALL_MEMORY, ..Run::PLAIN };
     let want = world.run_job(&count().job(Reduces::Code, false), shape, run).unwrap().all();
     let fails = |n| Functions { failures: AtomicU32::new(n), ..count() }.job(Reduces::Code, false);
     assert_eq!(world.run_job(&fails(1), shape, run).unwrap().all(), want);

@@ -2,7 +2,7 @@
 //! local jobs and in tasks.
 
 use gristmill_engine::app::{Delimiter, Format};
-use gristmill_engine::data::compress::Compression;
+use gristmill_engine::codec::Compression;
 use gristmill_engine::error::Error;
 
 use crate::apps::{Keys, Listing, Places, SortedPlaces, Sum};

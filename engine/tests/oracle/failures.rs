@@ -8,7 +8,7 @@ use std::sync::Once;
 use std::sync::atomic::{AtomicBool, Ordering};
 
 use gristmill_engine::app::{App, Chunk, Emit, Output, Shuffle, Values};
-use gristmill_engine::data::compress::Compression;
+use gristmill_engine::codec::Compression;
 use gristmill_engine::error::Error;
 use gristmill_engine::job::{AppJob, Context, Job, Observer, Phase, Report, Target};
 
@@ -338,7 +338,7 @@ fn an_output_to_be_replaced_survives_failures() {
 fn run_over(
     world: &World,
     job: &dyn Job,
-    inputs: Vec<gristmill_engine::data::input::Input>,
+    inputs: Vec<gristmill_engine::input::Input>,
     run: Run,
     observer: &dyn Observer,
     overwrite: bool,

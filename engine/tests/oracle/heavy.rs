@@ -4,8 +4,8 @@
 use std::cmp::Reverse;
 
 use gristmill_engine::app::Format;
-use gristmill_engine::data::heavy::{HeavyKey, OF_A_JOB, OF_A_PART};
 use gristmill_engine::job::AppJob;
+use gristmill_engine::stats::heavy::{HeavyKey, OF_A_JOB, OF_A_PART};
 
 use crate::apps::*;
 use crate::builtin::job;

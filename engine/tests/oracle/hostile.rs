@@ -2,7 +2,7 @@
 //! right output, with each key in its own part.
 
 use gristmill_engine::app::Format;
-use gristmill_engine::data::hash::stable_hash;
+use gristmill_engine::mem::hash::stable_hash;
 
 use crate::apps::*;
 use crate::naive::{hashed_parts, part_of, records};

@@ -2,13 +2,13 @@
 //! Inputs, formats, threads, chunk sizes and memory limits are random.
 
 use gristmill_engine::app::{Format, Shuffle};
-use gristmill_engine::data::compress::Compression;
-use gristmill_engine::data::words::Isa;
+use gristmill_engine::codec::Compression;
+use gristmill_engine::mem::isa::Isa;
 use proptest::prelude::*;
 
 use crate::apps::*;
 use crate::naive::{hashed_parts, records};
-use crate::world::{LEAST_MEMORY, Outcome, Run, Shape, World, any_run, cases};
+use crate::world::{Outcome, Run, SMALL_MEMORY, Shape, World, any_run, cases};
 
 /// Random bytes with many separators and recurring keys.
 fn text() -> impl Strategy<Value = Vec<u8>> {
@@ -160,7 +160,7 @@ fn streams_get_all_parts_in_order() {
                 check_stream::<LongTails>(&world, Keys::Made, parts, run),
                 check_stream::<SortedLong>(&world, Keys::Made, parts, run),
             ];
-            assert_eq!(spilled.map(|bytes| bytes > 0), [run.memory == LEAST_MEMORY; 2]);
+            assert_eq!(spilled.map(|bytes| bytes > 0), [run.memory == SMALL_MEMORY; 2]);
             check_stream::<SortedKeys>(&world, Keys::Within, parts, run);
         }
     }

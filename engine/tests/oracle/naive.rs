@@ -51,7 +51,7 @@ fn ended_by(separator: u8, bytes: &[u8]) -> (usize, usize) {
 
 /// The part that a key belongs to: the top 56 bits of its hash, in equal ranges.
 pub fn part_of(key: &[u8], parts: u32) -> usize {
-    let hash = u128::from(gristmill_engine::data::hash::stable_hash(key) >> 8);
+    let hash = u128::from(gristmill_engine::mem::hash::stable_hash(key) >> 8);
     (hash * u128::from(parts) / (1 << 56)) as usize
 }
 

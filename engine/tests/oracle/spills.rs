@@ -2,12 +2,12 @@
 //! matter how fast it is. Their output must equal the oracle's output and that of a job in memory.
 
 use gristmill_engine::app::{Format, Shuffle};
-use gristmill_engine::data::words::Isa;
 use gristmill_engine::job::{AppJob, Options, Target};
+use gristmill_engine::mem::isa::Isa;
 
 use crate::apps::*;
 use crate::naive::{hashed_parts, records};
-use crate::world::{LEAST_MEMORY, Outcome, Run, Shape, World, parts};
+use crate::world::{Outcome, Run, SMALL_MEMORY, Shape, World, parts};
 
 /// Bytes put before each key. 5000 different keys of this size exceed the memory of all threads together.
 const PAD: usize = 2500;
@@ -22,7 +22,7 @@ pub fn inputs() -> Vec<Vec<u8>> {
 
 /// Configurations that differ in the number of runs and in the threads that write them.
 pub fn tight() -> impl Iterator<Item = Run> {
-    let run = |(threads, chunk)| Run { threads, chunk, memory: LEAST_MEMORY, isa: Isa::best() };
+    let run = |(threads, chunk)| Run { threads, chunk, memory: SMALL_MEMORY, isa: Isa::best() };
     [(1, 1 << 20), (2, 10_000), (8, 3000)].into_iter().map(run)
 }
 
@@ -94,7 +94,7 @@ fn pairs_that_wait_during_several_spills_keep_their_values() {
 fn values_are_copied_from_input_that_is_released() {
     let line = |i: u32| format!("{}:{:0100}\n", i.wrapping_mul(2_654_435_761) % 50, i).into_bytes();
     let inputs = vec![(0..70_000).flat_map(line).collect::<Vec<_>>()];
-    assert!(inputs[0].len() as u64 > LEAST_MEMORY / 3);
+    assert!(inputs[0].len() as u64 > SMALL_MEMORY / 3);
     check::<Tails>(Keys::Within, &inputs, 2, [Run { threads: 2, chunk: 100_000, ..Run::tight() }].into_iter());
 }
 

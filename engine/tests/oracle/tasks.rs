@@ -10,13 +10,13 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 
 use gristmill_engine::app::Shuffle;
-use gristmill_engine::data::commit::{Manifest, PartEntry, SUCCESS};
-use gristmill_engine::data::digest::Digest;
-use gristmill_engine::data::heavy::HeavyKey;
-use gristmill_engine::data::input::Input;
 use gristmill_engine::error::Error;
+use gristmill_engine::input::Input;
 use gristmill_engine::job::{AppJob, Context, Job, Options, Target};
+use gristmill_engine::mem::digest::Digest;
+use gristmill_engine::output::commit::{Manifest, PartEntry, SUCCESS};
 use gristmill_engine::scratch::{Mapping, Memory, Scratch, Slice};
+use gristmill_engine::stats::heavy::HeavyKey;
 use gristmill_engine::task::{
     self, MapOutput, MapTask, Object, Objects, PartOutput, ReduceTask, Segment, SegmentBytes, TaskInfo, TaskPlan,
 };

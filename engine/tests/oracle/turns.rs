@@ -4,7 +4,7 @@ use std::sync::{Condvar, Mutex};
 use std::time::Duration;
 
 use gristmill_engine::app::{App, Chunk, Emit, Output, Shuffle, Values};
-use gristmill_engine::data::compress::Compression;
+use gristmill_engine::codec::Compression;
 use gristmill_engine::error::Error;
 use gristmill_engine::job::{AppJob, Target};
 

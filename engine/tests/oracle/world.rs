@@ -9,14 +9,14 @@ use std::sync::atomic::AtomicBool;
 use std::sync::{Arc, Mutex, OnceLock, PoisonError};
 
 use gristmill_engine::app::{App, Format};
-use gristmill_engine::data::commit::{Manifest, open_part};
-use gristmill_engine::data::compress::Compression;
-use gristmill_engine::data::encoding::Encoding;
-use gristmill_engine::data::input::{self, Input, ReadRemote};
-use gristmill_engine::data::words::Isa;
+use gristmill_engine::codec::Compression;
+use gristmill_engine::codec::charset::Encoding;
 use gristmill_engine::error::Error;
 use gristmill_engine::exec::{Exec, Threads};
+use gristmill_engine::input::{self, Input, ReadRemote};
 use gristmill_engine::job::{AppJob, Context, Job, Options, Report, Target};
+use gristmill_engine::mem::isa::Isa;
+use gristmill_engine::output::commit::{Manifest, open_part};
 use proptest::prelude::*;
 use proptest::test_runner::Config;
 
@@ -35,7 +35,7 @@ pub struct Run {
     pub isa: Isa,
 }
 
-pub const LEAST_MEMORY: u64 = 16 << 20;
+pub const SMALL_MEMORY: u64 = 16 << 20;
 
 impl Run {
     /// The simplest configuration: one thread, portable code, everything in memory.
@@ -43,7 +43,7 @@ impl Run {
     /// The configuration that is most likely to reveal errors: several threads, small chunks, the smallest memory
     /// limit.
     pub fn tight() -> Self {
-        Self { threads: 4, chunk: 4 << 10, memory: LEAST_MEMORY, isa: Isa::best() }
+        Self { threads: 4, chunk: 4 << 10, memory: SMALL_MEMORY, isa: Isa::best() }
     }
 }
 
@@ -52,7 +52,7 @@ pub fn any_run(most: usize) -> impl Strategy<Value = Run> {
     let least = most / 3000 + 1;
     let chunk = prop_oneof![least..least + 20, least..least + 3000, Just(1 << 20)];
     let isa = prop::sample::select(Isa::available());
-    let memory = prop::sample::select(vec![LEAST_MEMORY, 64 << 20, 1 << 30]);
+    let memory = prop::sample::select(vec![SMALL_MEMORY, 64 << 20, 1 << 30]);
     (1usize..5, chunk, memory, isa).prop_map(|(threads, chunk, memory, isa)| Run { threads, chunk, memory, isa })
 }
 

@@ -17,7 +17,7 @@ use kube::Api;
 use kube::runtime::watcher::{self, DefaultBackoff, Event, watcher};
 use tokio::time::{Instant, timeout_at};
 
-use crate::client::{chain, describe};
+use crate::client::{describe, with_causes};
 use crate::pod::{engine_view, selector};
 use crate::reason::reason;
 
@@ -164,7 +164,7 @@ fn describe_watch_error(error: &watcher::Error) -> String {
     match error {
         watcher::Error::InitialListFailed(e) => format!("cannot list them: {}", describe(e)),
         watcher::Error::WatchStartFailed(e) | watcher::Error::WatchFailed(e) => describe(e),
-        other => chain(other),
+        other => with_causes(other),
     }
 }
 

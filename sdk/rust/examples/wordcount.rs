@@ -11,11 +11,11 @@ struct WordCount {
 }
 
 /// Maximum number of words whose counts are held at a time.
-const MOST: usize = 500_000;
+const MAX_WORDS: usize = 500_000;
 
 impl App for WordCount {
     fn begin(_: Task<'_>) -> Result<Self, String> {
-        Ok(Self { words: Sums::new(MOST) })
+        Ok(Self { words: Sums::new(MAX_WORDS) })
     }
 
     fn map(&mut self, records: &[u8], out: &mut Pairs) -> Result<(), String> {

@@ -12,13 +12,14 @@ use tonic::service::Routes;
 
 use super::membership::{self, Membership};
 use super::process::Process;
-use super::{Error, MasterPart, Times};
-use crate::data::Data;
-use crate::listener::Listener;
+use super::{Error, MasterPart, Times, folder, restore};
+use crate::api::data::Data;
+use crate::api::{admin, apps, health, masters, services};
 use crate::metrics::Synced;
-use crate::transport::Transport;
+use crate::net::listener::Listener;
+use crate::net::peers;
+use crate::net::transport::Transport;
 use crate::world::World;
-use crate::{admin, apps, folder, health, masters_service, peers, restore, services};
 
 /// A started master, which may still have to create or join its cluster.
 pub(super) struct Master {
@@ -89,7 +90,7 @@ impl Master {
             .add_service(peers::service(node.log().clone()))
             .add_service(admin::service(node.log().clone(), begun_with))
             .add_service(offers.workers())
-            .add_service(masters_service::service(world.level(), node.clone()));
+            .add_service(masters::service(world.level(), node.clone()));
         Ok((Self { node, membership, apps, operator }, routes))
     }
 }

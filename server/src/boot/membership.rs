@@ -5,14 +5,14 @@ use std::time::Duration;
 use gristmill_cluster::node::master::MasterNode;
 use gristmill_raft::net::{self, Peer};
 
+use super::folder::{self, Stage};
+use super::form_cluster::Turn;
 use super::process::Process;
 use super::{Error, MasterPart};
-use crate::admin;
-use crate::channels::Channels;
-use crate::finder::Finder;
-use crate::folder::{self, Stage};
-use crate::form_cluster::Turn;
-use crate::listener::Listener;
+use crate::api::admin;
+use crate::client::Finder;
+use crate::net::channels::Channels;
+use crate::net::listener::Listener;
 use crate::world::World;
 
 /// Timeout for a new master to join its cluster.

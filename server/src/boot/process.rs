@@ -10,16 +10,17 @@ use gristmill_engine::scratch;
 use tokio::task::JoinSet;
 use tonic::service::Routes;
 
-use super::{Common, Error, Notes, Times};
-use crate::channels::Channels;
-use crate::connector::Connector;
-use crate::health::{self, Ready};
-use crate::listener::Listener;
+use super::{Common, Error, Notes, Times, folder};
+use crate::api::health::{self, Ready};
 use crate::metrics::{Metrics, Page};
+use crate::net::address;
+use crate::net::channels::Channels;
+use crate::net::connector::Connector;
+use crate::net::listener::Listener;
+use crate::net::wire::Wire;
 use crate::store::Shared;
-use crate::wire::Wire;
+use crate::tls::renew;
 use crate::world::World;
-use crate::{address, folder, renew};
 
 pub(super) struct Process {
     pub(super) common: Common,

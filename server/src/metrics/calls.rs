@@ -16,8 +16,8 @@ use hyper::body::{Body as HttpBody, Bytes, Frame, SizeHint};
 use tonic::Code;
 use tonic::service::Routes;
 
-use super::super::services::PASSED_ON;
 use super::Metrics;
+use crate::api::services::PASSED_ON;
 
 /// Prefix of the names of calls that clients make.
 const PUBLIC: &str = "gristmill.v1.";

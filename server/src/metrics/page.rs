@@ -21,9 +21,9 @@ use prometheus::{Encoder as _, Error, Registry, TEXT_FORMAT, TextEncoder};
 use tonic::service::Routes;
 
 use super::super::boot::SCRATCH;
-use super::super::wire::Wire;
 use super::super::world::World;
 use super::{Metrics, PATH, process, table};
+use crate::net::wire::Wire;
 
 /// States of unfinished jobs. The page shows each of them, even if no job is in that state.
 const OPEN: [JobState; 5] =

@@ -10,14 +10,14 @@ use std::sync::Arc;
 use bytes::Bytes;
 use gristmill_cluster::node::patiently;
 use gristmill_cluster::store::{Error, Kind, Meta, Name, Pattern, list_inputs};
-use gristmill_engine::data::compress::{Compression, HEAD};
-use gristmill_engine::data::input::{self, Input, ReadRemote};
+use gristmill_engine::codec::{Compression, HEAD};
+use gristmill_engine::input::{self, Input, ReadRemote};
 use gristmill_raft::tokio::TokioRuntime;
 use tokio::runtime::Handle;
 use tokio::task::JoinSet;
 
-use super::ahead::{Download, ReadAhead, Readers, io_error, stopped, unless_stopped};
 use super::objects::{Limits, Objects};
+use super::read_ahead::{Download, ReadAhead, Readers, io_error, stopped, unless_stopped};
 use super::{Location, variables};
 
 /// The first bytes of objects of at least this size, in bytes, are downloaded when the inputs are listed: the engine

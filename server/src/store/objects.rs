@@ -26,7 +26,7 @@ use object_store::{
 
 use super::answers::OddKeys;
 use super::signed::Signed;
-use super::{Location, copied, failure, open, signed};
+use super::{Location, azure_copy, failure, open, signed};
 
 /// Prefix of objects that are still being uploaded or copied. Listings hide them.
 pub(super) const STAGED: &str = ".gristmill-staged/";
@@ -445,7 +445,7 @@ impl Objects {
             e => e,
         })?;
         if let Client::Azure(client) = &self.0.client {
-            return copied::wait(client, target, size, self.0.limits.tries).await;
+            return azure_copy::wait(client, target, size, self.0.limits.tries).await;
         }
         Ok(())
     }

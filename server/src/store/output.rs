@@ -1,27 +1,26 @@
 //! The output, in a bucket, of a job that runs without a cluster. The job writes it to a temporary folder. Its files
 //! are then uploaded, and published like the output of a cluster's job.
 
-use std::fs;
-use std::io;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering};
+use std::{fs, io};
 
 use gristmill_cluster::node::patiently;
 use gristmill_cluster::publish::{self, Content, Decision, Source};
 use gristmill_cluster::store::{Error, Kind, Name, Store};
-use gristmill_engine::data::commit::{Manifest, PartEntry, SUCCESS, part_name};
-use gristmill_engine::data::digest::Digest;
-use gristmill_engine::data::output::PartSummary;
 use gristmill_engine::error;
+use gristmill_engine::mem::digest::Digest;
+use gristmill_engine::output::PartSummary;
+use gristmill_engine::output::commit::{Manifest, PartEntry, SUCCESS, part_name};
 use gristmill_engine::scratch::{Folder, Mapping, Scratch as _, map_file};
 use gristmill_raft::tokio::TokioRuntime;
 use tempfile::TempDir;
 use tokio::runtime::Handle;
 use tokio::task::JoinSet;
 
-use super::ahead::{io_error, stopped, unless_stopped};
 use super::inputs::divided;
+use super::read_ahead::{io_error, stopped, unless_stopped};
 use super::{Location, Shared};
 
 /// Stands for the cluster's id in the names of temporary objects, because there is no cluster.

@@ -16,11 +16,11 @@ use tokio::time::timeout;
 use tokio_stream::StreamExt as _;
 use tonic::{Code, Status};
 
-use super::super::http;
-use super::super::listener::bounds;
 use super::pages::file_route;
-use super::visit::{Call, Visit, Web};
+use super::session::{Call, Visit, Web};
 use super::{document, forwarded, query, submit, to};
+use crate::api::http;
+use crate::net::listener::bounds;
 use crate::ui::{Page, Visitor, access, data, encoded};
 
 /// Reads the fields of a form.

@@ -16,10 +16,10 @@ use tonic::service::Routes;
 use super::live::{Snapshot, Subject, followed};
 use super::{asset, document, guarded, http, refused};
 use crate::dates::now_ms;
-use crate::listener::{Error, Listener};
+use crate::net::listener::{Error, Listener};
+use crate::net::wire::Wire;
 use crate::trace::Trace;
 use crate::ui::{Page, Visitor, job};
-use crate::wire::Wire;
 
 /// A job that runs in this process.
 pub trait Job: Send + Sync + 'static {

@@ -14,7 +14,7 @@ use tokio_stream::StreamExt as _;
 use tonic::{Code, Status};
 
 use super::live::{Snapshot, Subject, followed};
-use super::visit::Visit;
+use super::session::Visit;
 use super::{as_file, document, forwarded, query, submit, to};
 use crate::dates::now_ms;
 use crate::trace::Trace;

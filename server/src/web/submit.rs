@@ -2,8 +2,7 @@
 
 use std::path::Path;
 
-use axum::http::Method;
-use axum::http::StatusCode;
+use axum::http::{Method, StatusCode};
 use axum::response::Response;
 use bytes::Bytes;
 use gristmill_cluster::control::commit::hex;
@@ -14,7 +13,7 @@ use sha2::{Digest as _, Sha256};
 use tonic::{Code, Status};
 
 use super::actions::whole;
-use super::visit::Visit;
+use super::session::Visit;
 use super::{document, forwarded, to};
 use crate::ui::submit::{Form, sections};
 use crate::ui::{Page, encoded};

@@ -168,7 +168,7 @@ impl Submission {
         all.iter().filter(|(name, _)| named(name)).map(|(name, text)| (name.clone(), text.clone())).collect()
     }
 
-    /// Input of this job, if the first job of the chain reads `texts`.
+    /// Input of this job, if the first job of the sequence reads `texts`.
     fn read(&self, texts: BTreeMap<String, String>) -> BTreeMap<String, String> {
         match &self.before {
             Some(before) => {

@@ -7,7 +7,7 @@ use std::time::{Duration, Instant};
 use base64::Engine as _;
 use base64::engine::general_purpose::URL_SAFE_NO_PAD;
 use bytes::Bytes;
-use gristmill::cluster::raw::Raw;
+use gristmill::cluster::net::raw::Raw;
 use gristmill::engine::auth::token::{Claims, SigningKey, sign};
 use gristmill::engine::control::rights::CALLS;
 use serde_json::{Value, json};

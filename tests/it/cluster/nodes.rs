@@ -12,7 +12,7 @@ use std::time::{Duration, Instant};
 use rustix::net::{AddressFamily, SocketFlags, SocketType, bind, socket_with, sockopt};
 use rustix::process::{Pid, Signal};
 
-use super::net::Net;
+use super::faults::net::Net;
 use crate::process::{Process, is_stopped};
 use crate::program::{CLOCK, Ended, Folder, NO_BUCKETS, Running, program, until};
 

@@ -11,7 +11,7 @@ use serde_json::{Value, json};
 use tokio::task::JoinSet;
 use tonic::transport::Channel;
 
-use super::mill::{NAMESPACE, name, until};
+use super::harness::{NAMESPACE, name, until};
 use crate::process::Process;
 use crate::program::Folder;
 

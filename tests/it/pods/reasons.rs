@@ -5,14 +5,14 @@ use std::time::Duration;
 
 use serde_json::Value;
 
-use super::mill::{Choice, IMAGE, Mill, NAMESPACE, measured};
+use super::harness::{Choice, IMAGE, Installation, NAMESPACE, measured};
 
 /// Waits until a job shows this text, and returns how long that took. Users are promised two seconds; machines that run
 /// tests may be slower.
-fn shown(mill: &mut Mill, job: &str, word: &str) -> Duration {
+fn shown(cluster: &mut Installation, job: &str, word: &str) -> Duration {
     let mut last = Value::Null;
     let took = measured(&format!("{word} on the job"), || {
-        last = mill.job(job)["notices"].clone();
+        last = cluster.job(job)["notices"].clone();
         last.to_string().contains(word)
     });
     println!("{word} is shown on the job after {:.2} s: {last}", took.as_secs_f64());
@@ -20,10 +20,10 @@ fn shown(mill: &mut Mill, job: &str, word: &str) -> Duration {
 }
 
 /// Waits until a job's history has an event of this kind with this text, and returns the event.
-fn told(mill: &mut Mill, job: &str, kind: &str, word: &str) -> Value {
+fn told(cluster: &mut Installation, job: &str, kind: &str, word: &str) -> Value {
     let mut found = Value::Null;
     let took = measured(&format!("{word} in the job's history"), || {
-        let events = mill.events(job, kind).into_iter();
+        let events = cluster.events(job, kind).into_iter();
         found = events.filter(|event| event["detail"].to_string().contains(word)).collect();
         found[0].is_object()
     });
@@ -33,48 +33,48 @@ fn told(mill: &mut Mill, job: &str, kind: &str, word: &str) -> Value {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn jobs_show_why_pods_do_not_start() {
-    let mut mill = Mill::of(Choice::SMALL).await;
-    mill.texts(2, 3);
-    mill.kubelet.unschedulable("app.kubernetes.io/component=worker", "0/3 nodes are available: 3 Insufficient cpu.");
-    let job = mill.slow("out");
-    shown(&mut mill, &job, "Unschedulable: 0/3 nodes are available: 3 Insufficient cpu.");
-    mill.kubelet.bad_image(IMAGE);
-    mill.kubelet.schedulable();
-    shown(&mut mill, &job, "ErrImagePull");
-    shown(&mut mill, &job, "ImagePullBackOff");
-    mill.kubelet.good_image(IMAGE);
-    mill.complete(&job, "out");
-    mill.settles();
+    let mut cluster = Installation::of(Choice::SMALL).await;
+    cluster.texts(2, 3);
+    cluster.kubelet.unschedulable("app.kubernetes.io/component=worker", "0/3 nodes are available: 3 Insufficient cpu.");
+    let job = cluster.slow("out");
+    shown(&mut cluster, &job, "Unschedulable: 0/3 nodes are available: 3 Insufficient cpu.");
+    cluster.kubelet.bad_image(IMAGE);
+    cluster.kubelet.schedulable();
+    shown(&mut cluster, &job, "ErrImagePull");
+    shown(&mut cluster, &job, "ImagePullBackOff");
+    cluster.kubelet.good_image(IMAGE);
+    cluster.complete(&job, "out");
+    cluster.settles();
     // The master's own pod uses up this quota.
-    mill.server.quota(Some(1));
-    let job = mill.slow("more");
-    shown(&mut mill, &job, "exceeded quota");
-    mill.server.quota(None);
-    mill.complete(&job, "more");
-    assert_eq!(mill.job(&job)["notices"], Value::Array(Vec::new()));
+    cluster.server.quota(Some(1));
+    let job = cluster.slow("more");
+    shown(&mut cluster, &job, "exceeded quota");
+    cluster.server.quota(None);
+    cluster.complete(&job, "more");
+    assert_eq!(cluster.job(&job)["notices"], Value::Array(Vec::new()));
 }
 
 #[tokio::test(flavor = "multi_thread")]
 async fn ended_pods_show_their_reason_and_do_not_count_as_failed_tasks() {
-    let mut mill = Mill::of(Choice::SMALL).await;
-    mill.texts(12, 15);
-    let job = mill.slow("out");
-    mill.registers(3);
-    let worker = mill.busy();
-    mill.kubelet.oom(NAMESPACE, &worker);
-    assert_eq!(told(&mut mill, &job, "gone", "OOMKilled")["worker"], *worker);
-    let worker = mill.busy();
-    mill.kubelet.evict(NAMESPACE, &worker, "The node was low on resource: ephemeral-storage.");
-    let evicted = told(&mut mill, &job, "gone", "Evicted");
+    let mut cluster = Installation::of(Choice::SMALL).await;
+    cluster.texts(12, 15);
+    let job = cluster.slow("out");
+    cluster.registers(3);
+    let worker = cluster.busy();
+    cluster.kubelet.oom(NAMESPACE, &worker);
+    assert_eq!(told(&mut cluster, &job, "gone", "OOMKilled")["worker"], *worker);
+    let worker = cluster.busy();
+    cluster.kubelet.evict(NAMESPACE, &worker, "The node was low on resource: ephemeral-storage.");
+    let evicted = told(&mut cluster, &job, "gone", "Evicted");
     assert!(evicted["detail"].to_string().contains("ephemeral-storage"), "{evicted}");
-    let worker = mill.busy();
+    let worker = cluster.busy();
     // Pause the worker until its master has heard why the pod ends. If the worker drained earlier, no reason would be
     // recorded.
-    mill.kubelet.stall(NAMESPACE, &worker);
-    mill.kubelet.preempt(NAMESPACE, &worker);
-    assert_eq!(told(&mut mill, &job, "worker_leaves", "PreemptionByScheduler")["worker"], *worker);
-    mill.kubelet.go_on(NAMESPACE, &worker);
-    mill.complete(&job, "out");
-    let shown = mill.job(&job);
+    cluster.kubelet.stall(NAMESPACE, &worker);
+    cluster.kubelet.preempt(NAMESPACE, &worker);
+    assert_eq!(told(&mut cluster, &job, "worker_leaves", "PreemptionByScheduler")["worker"], *worker);
+    cluster.kubelet.go_on(NAMESPACE, &worker);
+    cluster.complete(&job, "out");
+    let shown = cluster.job(&job);
     assert_eq!((&shown["maps"]["failures"], &shown["reduces"]["failures"]), (&0.into(), &0.into()), "{shown}");
 }

@@ -10,7 +10,7 @@ use gristmill_proto::internal::v1::refused::Code;
 use gristmill_proto::internal::v1::reply::Outcome;
 use imbl::OrdMap;
 
-use super::{ACCEPTED, ALREADY, Decision, Step, refused};
+use super::{ACCEPTED, ALREADY, ApplyContext, Decision, refused};
 use crate::control::accounts::Access;
 use crate::control::limits;
 use crate::control::rights::{self, Right, Rights};
@@ -65,7 +65,7 @@ fn check_account(account: &str) -> Decision<()> {
 }
 
 impl Access {
-    pub(super) fn add_user(&mut self, step: &Step, add: wire::AddUser) -> Decision<Outcome> {
+    pub(super) fn add_user(&mut self, cx: &ApplyContext, add: wire::AddUser) -> Decision<Outcome> {
         let mut user = add.user.unwrap_or_default();
         check_name(&user.name)?;
         if add.first && self.has_administrator() {
@@ -85,41 +85,41 @@ impl Access {
         if user.prefix.is_empty() {
             user.prefix = format!("{}/", user.name);
         }
-        self.check_prefix(step, &user)?;
+        self.check_prefix(cx, &user)?;
         if !add.first && !add.registers {
-            self.check_gives(step, &user.role)?;
+            self.check_gives(cx, &user.role)?;
         }
         self.check_binds(&user.name, &user.service_account)?;
         if let Some(key) = add.key.filter(|_| self.keys.is_empty()) {
-            self.insert_key(key, step.now_ms);
+            self.insert_key(key, cx.now_ms);
         }
-        user.created_ms = step.now_ms;
+        user.created_ms = cx.now_ms;
         self.insert_user(user);
         Ok(ACCEPTED)
     }
 
-    pub(super) fn change_user(&mut self, step: &Step, change: wire::ChangeUser) -> Decision<Outcome> {
+    pub(super) fn change_user(&mut self, cx: &ApplyContext, change: wire::ChangeUser) -> Decision<Outcome> {
         let before = self.users.get(change.name.as_str()).cloned();
         let before = before.ok_or_else(|| no_user(&change.name))?;
         let mut user = (*before).clone();
-        self.check_verifier(step, &user, &change)?;
+        self.check_verifier(cx, &user, &change)?;
         if let Some(role) = change.role {
-            self.check_gives(step, &role)?;
-            self.check_takes(step, &user.role)?;
+            self.check_gives(cx, &role)?;
+            self.check_takes(cx, &user.role)?;
             user.role = role;
         }
         if change.disabled.is_some() || change.quota.is_some() || change.prefix.is_some() {
-            self.check_takes(step, &user.role)?;
+            self.check_takes(cx, &user.role)?;
         }
         user.disabled = change.disabled.unwrap_or(user.disabled);
         user.quota = change.quota.or(user.quota);
         if let Some(prefix) = change.prefix {
             user.prefix = prefix;
-            self.check_prefix(step, &user)?;
+            self.check_prefix(cx, &user)?;
         }
         if let Some(account) = change.service_account {
             // The service account gets all rights of the user, while the caller's token may have fewer.
-            self.check_takes(step, &user.role)?;
+            self.check_takes(cx, &user.role)?;
             self.check_binds(&user.name, &account)?;
             user.service_account = account;
         }
@@ -141,26 +141,26 @@ impl Access {
     /// Checks that the caller may set the user's password. The caller needs either the current password and a login
     /// session of the user, or all rights of the user's role. The rights are checked even for the caller's own user,
     /// because a machine token may have fewer.
-    fn check_verifier(&self, step: &Step, user: &wire::UserRecord, change: &wire::ChangeUser) -> Decision<()> {
+    fn check_verifier(&self, cx: &ApplyContext, user: &wire::UserRecord, change: &wire::ChangeUser) -> Decision<()> {
         if change.verifier.is_none() && change.must_change.is_none() {
             return Ok(());
         }
         let of_session = |session: &Arc<wire::SessionRecord>| session.user == user.name && !session.token;
         let own = change.keep_session != 0
-            && change.keep_session == step.session
-            && self.sessions.get(&step.session).is_some_and(of_session);
+            && change.keep_session == cx.session
+            && self.sessions.get(&cx.session).is_some_and(of_session);
         if own || change.same_password {
             return if change.shown == user.verifier { Ok(()) } else { Err(super::sessions::session_ended()) };
         }
-        self.check_takes(step, &user.role)
+        self.check_takes(cx, &user.role)
     }
 
     /// Checks that a prefix is valid and does not overlap another user's. Only callers who may read and write all files
     /// can set a prefix other than the user's name.
-    fn check_prefix(&self, step: &Step, user: &wire::UserRecord) -> Decision<()> {
+    fn check_prefix(&self, cx: &ApplyContext, user: &wire::UserRecord) -> Decision<()> {
         check_prefix(&user.prefix)?;
         if user.prefix != format!("{}/", user.name) {
-            self.check_has(step, Rights::these(&[Right::DataReadAny, Right::DataWriteAny]))?;
+            self.check_has(cx, Rights::these(&[Right::DataReadAny, Right::DataWriteAny]))?;
         }
         let mixed = |other: &&Arc<wire::UserRecord>| {
             let within = other.prefix.starts_with(&user.prefix) || user.prefix.starts_with(&other.prefix);
@@ -175,9 +175,9 @@ impl Access {
         }
     }
 
-    pub(super) fn remove_user(&mut self, step: &Step, name: &str) -> Decision<Outcome> {
+    pub(super) fn remove_user(&mut self, cx: &ApplyContext, name: &str) -> Decision<Outcome> {
         let user = self.users.get(name).cloned().ok_or_else(|| no_user(name))?;
-        self.check_takes(step, &user.role)?;
+        self.check_takes(cx, &user.role)?;
         self.check_admin_remains(name, None)?;
         self.end_sessions_of(name, 0);
         self.release_account(name);
@@ -201,28 +201,26 @@ impl Access {
     }
 
     /// Checks that a role exists and that the caller has all its rights, since nobody can grant rights that they lack.
-    fn check_gives(&self, step: &Step, role: &str) -> Decision<()> {
+    fn check_gives(&self, cx: &ApplyContext, role: &str) -> Decision<()> {
         if !role.is_empty() && !self.has_role(role) {
             return Err(refused(Code::NotFound, format!("role {role:?} does not exist"), "see `gristmill role ls`"));
         }
-        self.check_has(step, self.rights_of(role))
+        self.check_has(cx, self.rights_of(role))
     }
 
     /// Checks that the caller has all rights of a role. Required to take the role from a user, and to set the password
     /// of a user who has it.
-    pub(super) fn check_takes(&self, step: &Step, role: &str) -> Decision<()> {
-        self.check_has(step, self.rights_of(role))
+    pub(super) fn check_takes(&self, cx: &ApplyContext, role: &str) -> Decision<()> {
+        self.check_has(cx, self.rights_of(role))
     }
 
-    fn check_has(&self, step: &Step, needed: Rights) -> Decision<()> {
-        let held = match &*step.principal {
+    fn check_has(&self, cx: &ApplyContext, needed: Rights) -> Decision<()> {
+        let held = match &*cx.principal {
             rights::SYSTEM | rights::ANONYMOUS => Rights::ALL,
             // A service account has no session. Its user may have been disabled.
-            name if step.account && step.session == 0 => {
-                self.by_account(name).map(|who| who.rights).unwrap_or_default()
-            }
+            name if cx.account && cx.session == 0 => self.by_account(name).map(|who| who.rights).unwrap_or_default(),
             // A machine token may have fewer rights than its user.
-            _ => self.principal(step.session, step.now_ms).map(|who| who.rights).unwrap_or_default(),
+            _ => self.principal(cx.session, cx.now_ms).map(|who| who.rights).unwrap_or_default(),
         };
         match needed.names().find(|name| !Right::of(name).is_some_and(|right| held.has(right))) {
             Some(lacks) => {
@@ -245,7 +243,7 @@ impl Access {
         Ok(())
     }
 
-    pub(super) fn put_role(&mut self, step: &Step, role: &wire::RoleRecord) -> Decision<Outcome> {
+    pub(super) fn put_role(&mut self, cx: &ApplyContext, role: &wire::RoleRecord) -> Decision<Outcome> {
         check_name(&role.name)?;
         if rights::built_in(&role.name).is_some() {
             return Err(refused(Code::Conflict, format!("role {} is built in", role.name), "choose another name"));
@@ -253,8 +251,8 @@ impl Access {
         let rights = Rights::of(role.rights.iter().map(String::as_str)).map_err(|name| {
             refused(Code::Invalid, format!("right {name:?} does not exist"), "see `gristmill role rights`")
         })?;
-        self.check_has(step, rights)?;
-        self.check_has(step, self.rights_of(&role.name))?;
+        self.check_has(cx, rights)?;
+        self.check_has(cx, self.rights_of(&role.name))?;
         let whole = self.rights_of(&role.name) == Rights::ALL && rights != Rights::ALL;
         let manages = |user: &&Arc<wire::UserRecord>| {
             !user.disabled && user.role != role.name && self.rights_of(&user.role) == Rights::ALL
@@ -274,12 +272,12 @@ impl Access {
         }
     }
 
-    pub(super) fn remove_role(&mut self, step: &Step, name: &str) -> Decision<Outcome> {
+    pub(super) fn remove_role(&mut self, cx: &ApplyContext, name: &str) -> Decision<Outcome> {
         if !self.roles.contains_key(name) {
             let message = format!("role {name:?} does not exist or is built in");
             return Err(refused(Code::NotFound, message, "see `gristmill role ls`"));
         }
-        self.check_takes(step, name)?;
+        self.check_takes(cx, name)?;
         if let Some(user) = self.users.values().find(|user| user.role == name) {
             let message = format!("user {} has the role {name}", user.name);
             return Err(refused(Code::State, message, "give all its users another role first"));
@@ -288,12 +286,12 @@ impl Access {
         Ok(ACCEPTED)
     }
 
-    pub(super) fn rotate_keys(&mut self, step: &Step, rotate: wire::RotateKeys) -> Decision<Outcome> {
+    pub(super) fn rotate_keys(&mut self, cx: &ApplyContext, rotate: wire::RotateKeys) -> Decision<Outcome> {
         let key = rotate.key.unwrap_or_default();
         if key.kid.is_empty() || key.public.len() != 32 || self.keys.contains_key(key.kid.as_str()) {
             return Err(refused(Code::Invalid, "the signing key is invalid".into(), "try again"));
         }
-        self.forget_ended(step.now_ms);
+        self.forget_ended(cx.now_ms);
         if rotate.at_once {
             self.keys = OrdMap::new();
         }
@@ -305,12 +303,12 @@ impl Access {
                 "wait an hour until old keys have expired, or withdraw them with --at-once",
             ));
         }
-        let until = step.now_ms.saturating_add(limits::KEY_OVERLAP_MS);
+        let until = cx.now_ms.saturating_add(limits::KEY_OVERLAP_MS);
         let signing = self.signing_key().map(|key| wire::SigningKeyRecord { expires_ms: until, ..key.clone() });
         if let Some(before) = signing {
             self.keys.insert(before.kid.as_str().into(), Arc::new(before));
         }
-        self.insert_key(key, step.now_ms);
+        self.insert_key(key, cx.now_ms);
         Ok(ACCEPTED)
     }
 

@@ -9,7 +9,7 @@ use gristmill_proto::internal::v1::command::Action;
 use gristmill_proto::internal::v1::reply::Outcome;
 use gristmill_proto::v1 as api;
 
-use super::{ACCEPTED, Decision, Step};
+use super::{ACCEPTED, ApplyContext, Decision};
 use crate::control::accounts::{Access, EVENTS_OF_A_COMMAND};
 use crate::control::ids::job_name;
 use crate::control::limits;
@@ -78,20 +78,20 @@ fn changed(change: &wire::ChangeUser) -> String {
 
 impl Access {
     /// Records a user's command and its outcome.
-    pub(super) fn write_down(&mut self, step: &Step, (action, target): (&str, String), outcome: &Outcome) {
+    pub(super) fn write_down(&mut self, cx: &ApplyContext, (action, target): (&str, String), outcome: &Outcome) {
         let refused = match outcome {
             Outcome::Refused(no) => no.message.clone(),
             _ => String::new(),
         };
         // Logins have no session yet, so the system principal proposes them. Leave the user empty; `target` names who
         // logged in.
-        let user = if *step.principal == *SYSTEM { String::new() } else { step.principal.to_string() };
+        let user = if *cx.principal == *SYSTEM { String::new() } else { cx.principal.to_string() };
         self.note(bounded(api::AuditEvent {
-            id: step.index.saturating_mul(EVENTS_OF_A_COMMAND),
-            time_ms: step.now_ms,
+            id: cx.index.saturating_mul(EVENTS_OF_A_COMMAND),
+            time_ms: cx.now_ms,
             user,
-            session: if step.session == 0 { String::new() } else { format!("{:x}", step.session) },
-            from: step.from.to_string(),
+            session: if cx.session == 0 { String::new() } else { format!("{:x}", cx.session) },
+            from: cx.from.to_string(),
             action: action.to_string(),
             target,
             refused,
@@ -99,9 +99,9 @@ impl Access {
         }));
     }
 
-    pub(super) fn note_audit(&mut self, step: &Step, note: wire::NoteAudit) -> Decision<Outcome> {
+    pub(super) fn note_audit(&mut self, cx: &ApplyContext, note: wire::NoteAudit) -> Decision<Outcome> {
         for (n, event) in (0..).zip(note.events.into_iter().take(limits::AUDIT_EVENTS)) {
-            let id = step.index.saturating_mul(EVENTS_OF_A_COMMAND).saturating_add(n);
+            let id = cx.index.saturating_mul(EVENTS_OF_A_COMMAND).saturating_add(n);
             self.note(bounded(api::AuditEvent { id, times: event.times.max(1), ..event }));
         }
         Ok(ACCEPTED)

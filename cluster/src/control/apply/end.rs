@@ -11,14 +11,14 @@ use gristmill_proto::internal::v1::reply::Outcome;
 use gristmill_proto::v1::{JobError, job_error::Reason};
 
 use super::submit::no_job;
-use super::{ACCEPTED, ALREADY, Change, Decision, Step, refused};
+use super::{ACCEPTED, ALREADY, ApplyContext, Change, Decision, refused};
 use crate::control::job::{Job, JobState};
 use crate::control::jobs::Jobs;
 use crate::control::limits;
 use crate::control::task::cut;
 
 impl Jobs {
-    pub(super) fn cancel(&mut self, step: &mut Step, cancel: wire::CancelJob) -> Decision<Outcome> {
+    pub(super) fn cancel(&mut self, cx: &mut ApplyContext, cancel: wire::CancelJob) -> Decision<Outcome> {
         let id = cancel.job;
         let job = self.unarchived.get(&id).ok_or_else(|| no_job(id))?;
         match job.state {
@@ -32,27 +32,27 @@ impl Jobs {
             }
             _ => {}
         }
-        let by = format!("cancelled by {}", step.principal);
+        let by = format!("cancelled by {}", cx.principal);
         let reason = cut(cancel.reason, limits::NEXT_STEP_BYTES);
         let message = if reason.is_empty() { by } else { format!("{by}: {reason}") };
         let error = JobError { reason: Reason::Cancelled.into(), message, next_step: String::new() };
-        self.end(step, id, JobState::Cancelled, Some(error));
+        self.end(cx, id, JobState::Cancelled, Some(error));
         Ok(ACCEPTED)
     }
 
-    pub(super) fn published(&mut self, step: &mut Step, id: u64) -> Decision<Outcome> {
+    pub(super) fn published(&mut self, cx: &mut ApplyContext, id: u64) -> Decision<Outcome> {
         let job = self.unarchived.get(&id).ok_or_else(|| no_job(id))?;
         match job.state {
             JobState::Completed => Ok(ALREADY),
             JobState::Committing => {
-                self.end(step, id, JobState::Completed, None);
+                self.end(cx, id, JobState::Completed, None);
                 Ok(ACCEPTED)
             }
             _ => Err(refused(Code::State, format!("the output of job {id} is not decided yet"), "")),
         }
     }
 
-    pub(super) fn fail(&mut self, step: &mut Step, fail: wire::FailJob) -> Decision<Outcome> {
+    pub(super) fn fail(&mut self, cx: &mut ApplyContext, fail: wire::FailJob) -> Decision<Outcome> {
         let job = self.unarchived.get(&fail.job).ok_or_else(|| no_job(fail.job))?;
         if job.has_ended() {
             return Ok(ALREADY);
@@ -60,32 +60,32 @@ impl Jobs {
         if self.is_committing(job) && !fail.unpublishable {
             return Err(refused(Code::State, format!("the output of job {} is already decided", fail.job), ""));
         }
-        self.end(step, fail.job, JobState::Failed, Some(fail.error.unwrap_or_default()));
+        self.end(cx, fail.job, JobState::Failed, Some(fail.error.unwrap_or_default()));
         Ok(ACCEPTED)
     }
 
-    /// Ends a job: frees the outputs that it claimed, and starts the next job of the chain if this job completed. A
+    /// Ends a job: frees the outputs that it claimed, and starts the next job of the sequence if this job completed. A
     /// completed job keeps the claim on its own output until it is archived. Until then, a delayed publisher may still
     /// find the source objects and write that output again.
-    pub(super) fn end(&mut self, step: &mut Step, id: u64, state: JobState, error: Option<JobError>) {
+    pub(super) fn end(&mut self, cx: &mut ApplyContext, id: u64, state: JobState, error: Option<JobError>) {
         let Some(job) = self.get_mut(id) else { return };
         job.set_state(state);
-        job.ended_ms = step.now_ms;
+        job.ended_ms = cx.now_ms;
         job.error = error.map(|error| Arc::new(bounded(error)));
         if state == JobState::Completed && job.spec.then.is_some() {
-            job.next = step.index;
+            job.next = cx.index;
         }
         let job: Job = job.clone();
-        step.changes.push(Change::Job(id));
+        cx.changes.push(Change::Job(id));
         self.leave(&job);
         if state == JobState::Completed {
             self.hold_output(&job);
-            self.begin_next(step, &job);
+            self.begin_next(cx, &job);
         }
-        self.pass_on_end(step, &job);
+        self.pass_on_end(cx, &job);
     }
 
-    pub(super) fn archive_job(&mut self, step: &mut Step, archive: &wire::ArchiveJob) -> Decision<Outcome> {
+    pub(super) fn archive_job(&mut self, cx: &mut ApplyContext, archive: &wire::ArchiveJob) -> Decision<Outcome> {
         if self.archive.contains_key(&archive.job) {
             return Ok(ALREADY);
         }
@@ -104,11 +104,11 @@ impl Jobs {
             reason: job.error.as_ref().map_or(0, |error| error.reason),
         };
         match job.parent() {
-            Some(parent) => step.changes.push(Change::Job(parent)),
+            Some(parent) => cx.changes.push(Change::Job(parent)),
             None => self.keep_row(row),
         }
         self.remove(archive.job);
-        step.changes.push(Change::Job(archive.job));
+        cx.changes.push(Change::Job(archive.job));
         Ok(ACCEPTED)
     }
 

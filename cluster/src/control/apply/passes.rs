@@ -9,7 +9,7 @@ use gristmill_proto::internal::v1::reply::Outcome;
 use gristmill_proto::v1::{JobError, JobSpec, JobStatus, job_error::Reason};
 
 use super::submit::no_job;
-use super::{ACCEPTED, ALREADY, Change, Decision, Step, refused};
+use super::{ACCEPTED, ALREADY, ApplyContext, Change, Decision, refused};
 use crate::control::ids::job_name;
 use crate::control::job::{Job, JobState};
 use crate::control::jobs::Jobs;
@@ -27,7 +27,7 @@ impl Jobs {
             == JobState::Committing
     }
 
-    pub(super) fn start_pass(&mut self, step: &mut Step, start: wire::StartPass) -> Decision<Outcome> {
+    pub(super) fn start_pass(&mut self, cx: &mut ApplyContext, start: wire::StartPass) -> Decision<Outcome> {
         let (pass, spec) = (start.pass.unwrap_or_default(), start.spec.unwrap_or_default());
         let id = pass.parent;
         let parent = self.unarchived.get(&id).ok_or_else(|| no_job(id))?;
@@ -40,23 +40,23 @@ impl Jobs {
         let principal = parent.principal.clone();
         if let Err((reason, wire::Refused { message, next_step, .. })) = self.check_pass(&pass, &spec) {
             let error = JobError { reason: reason.into(), message: format!("{}: {message}", pass.label), next_step };
-            self.end(step, id, JobState::Failed, Some(error));
+            self.end(cx, id, JobState::Failed, Some(error));
             return Ok(ACCEPTED);
         }
         let Some(parent) = self.get_mut(id) else { return Err(no_job(id)) };
-        let (started, latest, progress) = (start.number, step.index, start.progress);
+        let (started, latest, progress) = (start.number, cx.index, start.progress);
         let (label, restarts) = (pass.label.clone(), before.restarts);
-        let (at_ms, kind, detail) = (step.now_ms, wire::incident::Kind::Pass.into(), label.clone());
+        let (at_ms, kind, detail) = (cx.now_ms, wire::incident::Kind::Pass.into(), label.clone());
         parent.add_incident(wire::Incident { at_ms, kind, detail, pass: latest, ..Default::default() });
         parent.passes = Some(Arc::new(wire::Passes { started, latest, label, progress, ended: None, restarts }));
         if parent.state == JobState::Queued {
-            parent.started_ms = step.now_ms;
+            parent.started_ms = cx.now_ms;
             parent.set_state(JobState::Mapping);
         }
-        step.changes.push(Change::Job(id));
-        let job = Job { pass: Some(Arc::new(pass)), ..Job::new(latest, principal, Arc::new(spec), step.now_ms) };
+        cx.changes.push(Change::Job(id));
+        let job = Job { pass: Some(Arc::new(pass)), ..Job::new(latest, principal, Arc::new(spec), cx.now_ms) };
         self.enter(&job);
-        self.insert(step, job);
+        self.insert(cx, job);
         Ok(ACCEPTED)
     }
 
@@ -67,17 +67,17 @@ impl Jobs {
     }
 
     /// Passes the end of a job on: from a pass to its parent, and from a job with steps to its pass.
-    pub(super) fn pass_on_end(&mut self, step: &mut Step, job: &Job) {
+    pub(super) fn pass_on_end(&mut self, cx: &mut ApplyContext, job: &Job) {
         // A pass that is committing goes on: its output is decided.
         if let Some(pass) = self.pass_of(job).filter(|pass| pass.state < JobState::Committing) {
-            return self.end(step, pass.id, JobState::Cancelled, job.error.as_deref().cloned());
+            return self.end(cx, pass.id, JobState::Cancelled, job.error.as_deref().cloned());
         }
         let Some((pass, parent)) = job.pass.as_ref().and_then(|pass| Some((pass, self.get_mut(pass.parent)?))) else {
             return;
         };
         let Some(passes) = &mut parent.passes else { return };
-        Arc::make_mut(passes).ended = Some(JobStatus { spec: None, ..job.status(step.cluster) });
-        step.changes.push(Change::Job(pass.parent));
+        Arc::make_mut(passes).ended = Some(JobStatus { spec: None, ..job.status(cx.cluster) });
+        cx.changes.push(Change::Job(pass.parent));
         if parent.has_ended() || (job.state == JobState::Completed && !pass.is_last) {
             return;
         }
@@ -87,11 +87,11 @@ impl Jobs {
             error.message = format!("{}: {}", pass.label, error.message);
             // The usual advice repeats the task or skips records, which a pass cannot.
             if matches!(error.reason(), Reason::TaskFailed | Reason::BadRecord) {
-                let logs = format!("see `gristmill job logs {}`", job_name(step.cluster, pass.parent));
+                let logs = format!("see `gristmill job logs {}`", job_name(cx.cluster, pass.parent));
                 error.next_step = format!("correct the cause and retry the job; {logs}");
             }
         }
-        self.end(step, pass.parent, job.state, error);
+        self.end(cx, pass.parent, job.state, error);
     }
 
     /// Makes the steps of a restored job begin anew, unless it has a pass that can go on. Otherwise the old cluster may

@@ -7,26 +7,26 @@ use gristmill_proto::internal::v1 as wire;
 use gristmill_proto::internal::v1::refused::Code;
 use gristmill_proto::internal::v1::reply::Outcome;
 
-use super::{ACCEPTED, ALREADY, Change, Decision, Step, refused};
+use super::{ACCEPTED, ALREADY, ApplyContext, Change, Decision, refused};
 use crate::control::limits;
 use crate::control::workers::Workers;
 
 impl Workers {
     /// Stores what the leader learned about a pool. Keeps the users' settings.
-    pub(super) fn learn_pool(&mut self, step: &mut Step, learned: wire::PoolRecord) -> Decision<Outcome> {
+    pub(super) fn learn_pool(&mut self, cx: &mut ApplyContext, learned: wire::PoolRecord) -> Decision<Outcome> {
         let known = self.pool(&learned.name).cloned().unwrap_or_default();
-        self.put_pool(step, wire::PoolRecord { min: known.min, max: known.max, idle_ms: known.idle_ms, ..learned })
+        self.put_pool(cx, wire::PoolRecord { min: known.min, max: known.max, idle_ms: known.idle_ms, ..learned })
     }
 
     /// Overrides the settings of a known pool.
-    pub(super) fn set_pool(&mut self, step: &mut Step, set: &wire::SetPool) -> Decision<Outcome> {
+    pub(super) fn set_pool(&mut self, cx: &mut ApplyContext, set: &wire::SetPool) -> Decision<Outcome> {
         let known = self.pool(&set.name).cloned();
         let missing = || refused(Code::NotFound, format!("pool {} does not exist", set.name), "");
         let known = known.ok_or_else(missing)?;
-        self.put_pool(step, wire::PoolRecord { min: set.min, max: set.max, idle_ms: set.idle_ms, ..known })
+        self.put_pool(cx, wire::PoolRecord { min: set.min, max: set.max, idle_ms: set.idle_ms, ..known })
     }
 
-    fn put_pool(&mut self, step: &mut Step, pool: wire::PoolRecord) -> Decision<Outcome> {
+    fn put_pool(&mut self, cx: &mut ApplyContext, pool: wire::PoolRecord) -> Decision<Outcome> {
         check(&pool)?;
         if self.pool(&pool.name) == Some(&pool) {
             return Ok(ALREADY);
@@ -39,12 +39,12 @@ impl Workers {
             ));
         }
         self.pools.insert(pool.name.as_str().into(), Arc::new(pool));
-        step.changes.push(Change::Pools);
+        cx.changes.push(Change::Pools);
         Ok(ACCEPTED)
     }
 
-    pub(super) fn remove_pool(&mut self, step: &mut Step, name: &str) -> Outcome {
-        step.changes.push(Change::Pools);
+    pub(super) fn remove_pool(&mut self, cx: &mut ApplyContext, name: &str) -> Outcome {
+        cx.changes.push(Change::Pools);
         if self.pools.remove(name).is_some() { ACCEPTED } else { ALREADY }
     }
 }

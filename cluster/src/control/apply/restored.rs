@@ -12,7 +12,7 @@ use bytes::Bytes;
 use gristmill_proto::internal::v1 as wire;
 use gristmill_proto::v1::JobStatus;
 
-use super::Step;
+use super::ApplyContext;
 use crate::control::ids::{Digest, job_of_name};
 use crate::control::job::{Job, JobState};
 use crate::control::jobs::Jobs;
@@ -39,24 +39,25 @@ impl State {
         self.now_ms = self.now_ms.max(now_ms);
         let (cluster, now_ms, principal, from) = (self.cluster, self.now_ms, SYSTEM.into(), "".into());
         let changes = Vec::new();
-        let mut step = Step { index: first, cluster, now_ms, principal, session: 0, from, account: false, changes };
+        let mut cx =
+            ApplyContext { index: first, cluster, now_ms, principal, session: 0, from, account: false, changes };
         let workers: Vec<u64> = self.workers.live.keys().copied().collect();
         for incarnation in workers {
             let remove = wire::RemoveWorker { incarnation, why: REMOVAL_REASON.into() };
-            self.workers.remove_worker(&mut step, &mut self.jobs, remove);
+            self.workers.remove_worker(&mut cx, &mut self.jobs, remove);
         }
         let open: Vec<u64> = self.jobs().filter(|job| !job.has_ended()).map(|job| job.id).collect();
-        open.iter().for_each(|job| self.jobs.has_ended_since(&mut step, *job, ended));
+        open.iter().for_each(|job| self.jobs.has_ended_since(&mut cx, *job, ended));
         open.iter().for_each(|job| self.jobs.restart_passes(*job));
-        self.applied = step.index;
-        step.index
+        self.applied = cx.index;
+        cx.index
     }
 }
 
 impl Jobs {
-    /// Archives a job that ended after the backup was taken, and the later jobs of its chain that ended too. Starts the
+    /// Archives a job that ended after the backup was taken, and the later jobs of its sequence that ended too. Starts the
     /// first later job without a stored history.
-    fn has_ended_since(&mut self, step: &mut Step, id: u64, ended: &BTreeMap<u64, Ended>) {
+    fn has_ended_since(&mut self, cx: &mut ApplyContext, id: u64, ended: &BTreeMap<u64, Ended>) {
         let Some(mut found) = ended.get(&id) else { return };
         let Some(job) = self.remove(id).filter(|job| job.pass.is_none()) else { return };
         job.passes.iter().for_each(|passes| drop(self.remove(passes.latest)));
@@ -65,7 +66,7 @@ impl Jobs {
             self.keep_row(row(&job, found));
             let then = job.spec.then.clone().filter(|_| found.status.state() == JobState::Completed);
             let Some(then) = then else { return };
-            let next = job_of_name(step.cluster, &found.status.next);
+            let next = job_of_name(cx.cluster, &found.status.next);
             match next.and_then(|next| Some((next, ended.get(&next)?))) {
                 Some((next, following)) => {
                     job = Job::new(next, job.principal.clone(), Arc::new(*then), following.status.submitted_ms);
@@ -73,8 +74,8 @@ impl Jobs {
                 }
                 None => {
                     // Each job needs a log index of its own as its id.
-                    step.index += 1;
-                    return self.begin_next(step, &job);
+                    cx.index += 1;
+                    return self.begin_next(cx, &job);
                 }
             }
         }

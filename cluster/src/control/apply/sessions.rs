@@ -8,7 +8,7 @@ use gristmill_proto::internal::v1::refused::Code;
 use gristmill_proto::internal::v1::reply::Outcome;
 
 use super::access::no_user;
-use super::{ACCEPTED, ALREADY, Decision, Step, refused};
+use super::{ACCEPTED, ALREADY, ApplyContext, Decision, refused};
 use crate::auth::random_token;
 use crate::control::accounts::Access;
 use crate::control::limits;
@@ -21,17 +21,17 @@ pub(super) fn session_ended() -> wire::Refused {
 }
 
 impl Access {
-    pub(super) fn open_session(&mut self, step: &Step, open: wire::OpenSession) -> Decision<Outcome> {
+    pub(super) fn open_session(&mut self, cx: &ApplyContext, open: wire::OpenSession) -> Decision<Outcome> {
         let mut session = open.session.unwrap_or_default();
         let user = self.users.get(session.user.as_str()).ok_or_else(|| no_user(&session.user))?;
         // The user may have been disabled, or the password changed, while this password was being checked.
         if user.disabled || (!session.token && user.verifier != open.verifier) {
             return Err(session_ended());
         }
-        if session.token && *step.principal != *SYSTEM {
+        if session.token && *cx.principal != *SYSTEM {
             // The caller's session may have ended. A machine token cannot create tokens, as they would outlive it.
-            let parent = self.sessions.get(&step.session).filter(|parent| parent.user == session.user);
-            if !parent.is_some_and(|parent| !parent.token && parent.expires_ms > step.now_ms) {
+            let parent = self.sessions.get(&cx.session).filter(|parent| parent.user == session.user);
+            if !parent.is_some_and(|parent| !parent.token && parent.expires_ms > cx.now_ms) {
                 return Err(session_ended());
             }
         }
@@ -42,7 +42,7 @@ impl Access {
             let message = format!("role {:?} does not exist", session.role);
             return Err(refused(Code::NotFound, message, "see `gristmill role ls`"));
         }
-        let now_ms = step.now_ms;
+        let now_ms = cx.now_ms;
         self.forget_ended(now_ms);
         let alike = self.sessions_of(&session.user).filter(|other| other.token == session.token);
         let alike: Vec<u64> = alike.map(|other| other.id).collect();
@@ -65,18 +65,18 @@ impl Access {
             true => now_ms.saturating_add(holds_ms.clamp(*limits::TOKEN_MS.start(), *limits::TOKEN_MS.end())),
             false => now_ms.saturating_add(limits::SESSION_MS),
         };
-        (session.id, session.created_ms, session.used_ms) = (step.index, now_ms, now_ms);
+        (session.id, session.created_ms, session.used_ms) = (cx.index, now_ms, now_ms);
         session.before = bytes::Bytes::new();
         session.label = cut(session.label, limits::LONG_NAME_BYTES);
         self.insert_session(session);
-        Ok(Outcome::Opened(step.index))
+        Ok(Outcome::Opened(cx.index))
     }
 
     /// Exchanges a refresh token for the next one. Each token works once. The previous token works for another minute,
     /// since the answer with the new token may have been lost. Using it later means that it was stolen, and ends the
     /// session.
-    pub(super) fn refresh_session(&mut self, step: &Step, refresh: wire::RefreshSession) -> Decision<Outcome> {
-        let now_ms = step.now_ms;
+    pub(super) fn refresh_session(&mut self, cx: &ApplyContext, refresh: wire::RefreshSession) -> Decision<Outcome> {
+        let now_ms = cx.now_ms;
         let principal = self.principal(refresh.session, now_ms);
         let session = self.sessions.get(&refresh.session).filter(|session| !session.token && principal.is_ok());
         let mut session = wire::SessionRecord::clone(session.ok_or_else(session_ended)?);
@@ -99,10 +99,10 @@ impl Access {
         Ok(Outcome::Opened(refresh.session))
     }
 
-    pub(super) fn end_sessions(&mut self, step: &Step, end: &wire::EndSessions) -> Decision<Outcome> {
+    pub(super) fn end_sessions(&mut self, cx: &ApplyContext, end: &wire::EndSessions) -> Decision<Outcome> {
         let role = self.users.get(end.user.as_str()).map(|user| user.role.clone()).unwrap_or_default();
-        if *step.principal != *end.user {
-            self.check_takes(step, &role)?;
+        if *cx.principal != *end.user {
+            self.check_takes(cx, &role)?;
         }
         let ended = match end.session {
             0 => self.end_sessions_of(&end.user, 0),

@@ -1,4 +1,4 @@
-//! New jobs: submitted, retried, or started because the job before them in a chain completed. Also stores the numbers
+//! New jobs: submitted, retried, or started because the job before them in a sequence completed. Also stores the numbers
 //! of tasks once a job is planned.
 
 use std::sync::Arc;
@@ -10,7 +10,7 @@ use gristmill_proto::v1::{JobSpec, Phase};
 use imbl::Vector;
 use prost::Message as _;
 
-use super::{ACCEPTED, ALREADY, Change, Decision, Step, refused};
+use super::{ACCEPTED, ALREADY, ApplyContext, Change, Decision, refused};
 use crate::control::accounts::Access;
 use crate::control::ids::{Digest, digest};
 use crate::control::job::{Job, JobState};
@@ -25,14 +25,14 @@ use crate::control::workers::Workers;
 const MINUTE_MS: u64 = 60_000;
 
 impl State {
-    pub(super) fn submit(&mut self, step: &mut Step, submit: wire::SubmitJob) -> Decision<Outcome> {
+    pub(super) fn submit(&mut self, cx: &mut ApplyContext, submit: wire::SubmitJob) -> Decision<Outcome> {
         let Some(spec) = submit.spec else {
             return Err(refused(Code::Invalid, "the submission has no job".into(), ""));
         };
-        self.submit_spec(step, &submit.key, spec, submit.retry_of)
+        self.submit_spec(cx, &submit.key, spec, submit.retry_of)
     }
 
-    pub(super) fn retry(&mut self, step: &mut Step, retry: &wire::RetryJob) -> Decision<Outcome> {
+    pub(super) fn retry(&mut self, cx: &mut ApplyContext, retry: &wire::RetryJob) -> Decision<Outcome> {
         let job = self.jobs.unarchived.get(&retry.job).ok_or_else(|| no_job(retry.job))?;
         if !matches!(job.state, JobState::Failed | JobState::Cancelled) {
             let message = format!("job {} has neither failed nor been cancelled", job.id);
@@ -41,32 +41,32 @@ impl State {
         let mut spec = JobSpec::clone(&job.spec);
         // The builds pinned for the old job may no longer be offered by any worker.
         spec::forget_builds(&mut spec);
-        self.submit_spec(step, &retry.key, spec, retry.job)
+        self.submit_spec(cx, &retry.key, spec, retry.job)
     }
 
-    fn submit_spec(&mut self, step: &mut Step, key: &str, mut spec: JobSpec, of: u64) -> Decision<Outcome> {
+    fn submit_spec(&mut self, cx: &mut ApplyContext, key: &str, mut spec: JobSpec, of: u64) -> Decision<Outcome> {
         if key.is_empty() || key.len() > limits::LONG_NAME_BYTES {
             let message = format!("a submission's key must have 1 to {} bytes", limits::LONG_NAME_BYTES);
             return Err(refused(Code::Invalid, message, ""));
         }
-        let key = digest(&[step.principal.as_bytes(), key.as_bytes()]);
+        let key = digest(&[cx.principal.as_bytes(), key.as_bytes()]);
         let content = digest(&[&spec.encode_to_vec(), &of.to_be_bytes()]);
-        self.jobs.keys.forget_old(step.now_ms);
+        self.jobs.keys.forget_old(cx.now_ms);
         if let Some(job) = self.jobs.keys.earlier_job(key, content)? {
             return Ok(Outcome::Submitted(wire::Submitted { job, already: true }));
         }
         spec::check(&spec)?;
-        self.access.check_quota(step, self.jobs.live_of(&step.principal))?;
-        self.jobs.check_limits(step)?;
+        self.access.check_quota(cx, self.jobs.live_of(&cx.principal))?;
+        self.jobs.check_limits(cx)?;
         self.jobs.check_unclaimed(&spec)?;
         self.workers.pin_builds(&mut spec)?;
-        self.access.count_submission(step);
-        self.jobs.keys.remember(key, Key { spec: content, job: step.index, at_ms: step.now_ms });
-        let mut job = Job::new(step.index, step.principal.clone(), Arc::new(spec), step.now_ms);
+        self.access.count_submission(cx);
+        self.jobs.keys.remember(key, Key { spec: content, job: cx.index, at_ms: cx.now_ms });
+        let mut job = Job::new(cx.index, cx.principal.clone(), Arc::new(spec), cx.now_ms);
         job.retry_of = of;
         self.jobs.enter(&job);
-        self.jobs.insert(step, job);
-        Ok(Outcome::Submitted(wire::Submitted { job: step.index, already: false }))
+        self.jobs.insert(cx, job);
+        Ok(Outcome::Submitted(wire::Submitted { job: cx.index, already: false }))
     }
 }
 
@@ -85,8 +85,8 @@ impl Keys {
 }
 
 impl Workers {
-    /// Pins the app builds of a job and of the jobs after it in the chain. Rejects an app that no worker offers now, at
-    /// submission, instead of when its turn in the chain comes.
+    /// Pins the app builds of a job and of the jobs after it in the sequence. Rejects an app that no worker offers now, at
+    /// submission, instead of when its turn in the sequence comes.
     fn pin_builds(&self, spec: &mut JobSpec) -> Decision<()> {
         self.pin_build(spec)?;
         spec.then.as_deref_mut().map_or(Ok(()), |then| self.pin_builds(then))
@@ -110,8 +110,8 @@ impl Workers {
 }
 
 impl Jobs {
-    fn check_limits(&self, step: &Step) -> Decision<()> {
-        let mine = self.live_of(&step.principal);
+    fn check_limits(&self, cx: &ApplyContext) -> Decision<()> {
+        let mine = self.live_of(&cx.principal);
         let limits = [
             (mine < limits::JOBS_OF_A_USER, format!("you already have {mine} unfinished jobs")),
             (self.unarchived.len() < limits::JOBS, format!("the cluster already has {} jobs", self.unarchived.len())),
@@ -123,9 +123,9 @@ impl Jobs {
         }
     }
 
-    /// Checks that no other job claims the output of a job, or of those after it in the chain.
+    /// Checks that no other job claims the output of a job, or of those after it in the sequence.
     pub(super) fn check_unclaimed(&self, spec: &JobSpec) -> Decision<()> {
-        for spec in spec::chain(spec) {
+        for spec in spec::sequence(spec) {
             if let Some((taken, job)) = self.overlapping(spec::output(spec)) {
                 let message = format!("output {:?} overlaps with {taken:?} of job {job}", spec.output);
                 let advice = "choose another folder, or wait until that job has ended";
@@ -135,26 +135,26 @@ impl Jobs {
         Ok(())
     }
 
-    pub(super) fn insert(&mut self, step: &mut Step, job: Job) {
-        step.changes.push(Change::Job(job.id));
+    pub(super) fn insert(&mut self, cx: &mut ApplyContext, job: Job) {
+        cx.changes.push(Change::Job(job.id));
         self.unarchived.insert(job.id, Arc::new(job));
     }
 
-    /// Starts the next job of a chain. Its id is the log index of the command that completed the previous job. It
-    /// starts even if its user was removed after submitting the chain.
-    pub(super) fn begin_next(&mut self, step: &mut Step, before: &Job) {
+    /// Starts the next job of a sequence. Its id is the log index of the command that completed the previous job. It
+    /// starts even if its user was removed after submitting the sequence.
+    pub(super) fn begin_next(&mut self, cx: &mut ApplyContext, before: &Job) {
         let Some(spec) = before.spec.then.as_deref() else { return };
         let mut spec = spec.clone();
         if spec.inputs.is_empty() {
             spec.inputs.push(format!("{}/", spec::output(&before.spec)));
         }
         // The job waits if no worker offers its app at the moment.
-        let job = Job::new(step.index, before.principal.clone(), Arc::new(spec), step.now_ms);
+        let job = Job::new(cx.index, before.principal.clone(), Arc::new(spec), cx.now_ms);
         self.enter(&job);
-        self.insert(step, job);
+        self.insert(cx, job);
     }
 
-    pub(super) fn plan(&mut self, step: &mut Step, plan: wire::PlanJob) -> Decision<Outcome> {
+    pub(super) fn plan(&mut self, cx: &mut ApplyContext, plan: wire::PlanJob) -> Decision<Outcome> {
         let job = self.get_mut(plan.job).ok_or_else(|| no_job(plan.job))?;
         if job.state != JobState::Queued || job.passes.is_some() {
             return Ok(ALREADY);
@@ -174,11 +174,11 @@ impl Jobs {
         }
         job.survey = (plan.survey && plan.maps > 0).then(TaskRecord::default);
         job.plan = Some(plan);
-        job.started_ms = step.now_ms;
+        job.started_ms = cx.now_ms;
         job.recount();
         job.set_state(JobState::Mapping);
-        job.advance(step.now_ms);
-        step.changes.push(Change::Job(job.id));
+        job.advance(cx.now_ms);
+        cx.changes.push(Change::Job(job.id));
         Ok(ACCEPTED)
     }
 }
@@ -186,21 +186,21 @@ impl Jobs {
 impl Access {
     /// Checks the user's quota, and that the user and the session still exist. `unfinished` is the number of the user's
     /// jobs that have not ended.
-    fn check_quota(&self, step: &Step, unfinished: u32) -> Decision<()> {
-        if !self.is_here(&step.principal) {
-            let message = format!("user {} no longer exists", step.principal);
+    fn check_quota(&self, cx: &ApplyContext, unfinished: u32) -> Decision<()> {
+        if !self.is_here(&cx.principal) {
+            let message = format!("user {} no longer exists", cx.principal);
             return Err(refused(Code::Denied, message, "ask an administrator"));
         }
         // The session may have ended after the call was authorized.
-        if step.session != 0 && self.principal(step.session, step.now_ms).is_err() {
+        if cx.session != 0 && self.principal(cx.session, cx.now_ms).is_err() {
             return Err(super::sessions::session_ended());
         }
-        let quota = self.quota(&step.principal);
+        let quota = self.quota(&cx.principal);
         if quota.jobs > 0 && unfinished >= quota.jobs {
             let message = format!("your quota is {} unfinished jobs", quota.jobs);
             return Err(refused(Code::Limit, message, "wait until one has ended, or ask an administrator for more"));
         }
-        let this_minute = self.user(&step.principal).map_or(0, |user| submissions(user, step.now_ms));
+        let this_minute = self.user(&cx.principal).map_or(0, |user| submissions(user, cx.now_ms));
         if quota.submissions_a_minute > 0 && this_minute >= quota.submissions_a_minute {
             let message = format!("your quota is {} submissions a minute", quota.submissions_a_minute);
             return Err(refused(Code::Limit, message, "wait a minute, or ask an administrator for more"));
@@ -208,14 +208,14 @@ impl Access {
         Ok(())
     }
 
-    fn count_submission(&mut self, step: &Step) {
-        let Some(user) = self.users.get(&step.principal).filter(|user| user.quota.is_some()) else { return };
-        let (mut user, before) = (wire::UserRecord::clone(user), submissions(user, step.now_ms));
+    fn count_submission(&mut self, cx: &ApplyContext) {
+        let Some(user) = self.users.get(&cx.principal).filter(|user| user.quota.is_some()) else { return };
+        let (mut user, before) = (wire::UserRecord::clone(user), submissions(user, cx.now_ms));
         if before == 0 {
-            user.minute_ms = step.now_ms;
+            user.minute_ms = cx.now_ms;
         }
         user.submissions = before + 1;
-        self.users.insert(step.principal.clone(), Arc::new(user));
+        self.users.insert(cx.principal.clone(), Arc::new(user));
     }
 }
 

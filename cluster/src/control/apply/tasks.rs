@@ -12,7 +12,7 @@ use gristmill_proto::internal::v1::reply::Outcome;
 use gristmill_proto::internal::v1::task_change::What;
 use gristmill_proto::v1::{JobError, job_error::Reason};
 
-use super::{Change, Step};
+use super::{ApplyContext, Change};
 use crate::control::ids::{AttemptId, Stage, TaskId, job_name, tag};
 use crate::control::job::{Job, JobState};
 use crate::control::jobs::Jobs;
@@ -23,13 +23,18 @@ use wire::Verdict;
 use wire::incident::Kind as Incident;
 
 impl Jobs {
-    pub(super) fn change_tasks(&mut self, step: &mut Step, workers: &Workers, changes: wire::TaskChanges) -> Outcome {
+    pub(super) fn change_tasks(
+        &mut self,
+        cx: &mut ApplyContext,
+        workers: &Workers,
+        changes: wire::TaskChanges,
+    ) -> Outcome {
         let changes = changes.changes.into_iter().take(limits::CHANGES);
-        let verdicts = changes.map(|change| self.change_task(step, workers, change).into()).collect();
+        let verdicts = changes.map(|change| self.change_task(cx, workers, change).into()).collect();
         Outcome::Changes(wire::ChangesCounted { verdicts })
     }
 
-    fn change_task(&mut self, step: &mut Step, workers: &Workers, change: wire::TaskChange) -> Verdict {
+    fn change_task(&mut self, cx: &mut ApplyContext, workers: &Workers, change: wire::TaskChange) -> Verdict {
         let read = change.task.as_ref().and_then(TaskId::read);
         let (Some((task, attempt, epoch)), Some(what)) = (read, change.what) else { return Verdict::Invalid };
         let name = workers.name_of(change.worker);
@@ -49,35 +54,35 @@ impl Jobs {
         }
         let needs_no_worker = matches!(what, What::Lost(_) | What::Gone(_));
         let Some(worker) = name.or(needs_no_worker.then(Arc::default)) else { return Verdict::Dead };
-        let info = AttemptInfo { worker, given_ms: change.given_ms, ended_ms: step.now_ms, backup: change.backup };
+        let info = AttemptInfo { worker, given_ms: change.given_ms, ended_ms: cx.now_ms, backup: change.backup };
         let was = job.state;
         let Some(job) = self.get_mut(task.job) else { return Verdict::Late };
         let verdict = match what {
             What::Done(done) => {
-                let verdict = job.task_done(step, task, attempt, (change.worker, info), done);
+                let verdict = job.task_done(cx, task, attempt, (change.worker, info), done);
                 if let (Verdict::Counted, Some(beside)) = (verdict, change.beside) {
-                    job.attempt_stopped(step, task, workers.name_of(beside.worker), beside);
+                    job.attempt_stopped(cx, task, workers.name_of(beside.worker), beside);
                 }
                 verdict
             }
-            What::Failure(failure) => match job.task_failed(step, task, attempt, info, failure) {
+            What::Failure(failure) => match job.task_failed(cx, task, attempt, info, failure) {
                 Ok(None) => Verdict::Counted,
                 Ok(Some(error)) => {
-                    self.end(step, task.job, JobState::Failed, Some(error));
+                    self.end(cx, task.job, JobState::Failed, Some(error));
                     Verdict::Counted
                 }
                 Err(verdict) => verdict,
             },
-            What::Lost(_) => job.segments_lost(step, task, attempt),
+            What::Lost(_) => job.segments_lost(cx, task, attempt),
             What::Moved(_) => job.segments_moved(task, attempt, (change.worker, info)),
             What::Fetched(_) => job.segments_fetched(task),
             What::Gone(gone) => job.attempt_gone(task, attempt, info, gone),
         };
         if verdict == Verdict::Counted {
-            step.changes.push(Change::Task(task));
+            cx.changes.push(Change::Task(task));
         }
         if self.unarchived.get(&task.job).is_some_and(|job| job.state != was) {
-            step.changes.push(Change::Job(task.job));
+            cx.changes.push(Change::Job(task.job));
         }
         verdict
     }
@@ -86,7 +91,7 @@ impl Jobs {
 impl Job {
     fn task_done(
         &mut self,
-        step: &mut Step,
+        cx: &mut ApplyContext,
         id: TaskId,
         attempt: AttemptId,
         (worker, info): (u64, AttemptInfo),
@@ -123,7 +128,7 @@ impl Job {
                 result.epoch = self.epoch;
                 let detail = format!("epoch {}", self.epoch);
                 self.add_incident(wire::Incident { detail, ..incident(Incident::Epoch, id, attempt, &result.info) });
-                step.changes.push(Change::Job(id.job));
+                cx.changes.push(Change::Job(id.job));
             }
             None => {}
         }
@@ -145,21 +150,21 @@ impl Job {
             }
             Stage::Survey | Stage::Unspecified => {}
         }
-        self.advance(step.now_ms);
+        self.advance(cx.now_ms);
         Verdict::Counted
     }
 
     /// Records a failed attempt. Returns the error that ends the job if the task must not be retried.
     fn task_failed(
         &mut self,
-        step: &Step,
+        cx: &ApplyContext,
         id: TaskId,
         attempt: AttemptId,
         info: AttemptInfo,
         failure: wire::Failure,
     ) -> Result<Option<JobError>, Verdict> {
         let worker = tag(&[info.worker.as_bytes()]);
-        let name = job_name(step.cluster, id.job);
+        let name = job_name(cx.cluster, id.job);
         let max_attempts = self.max_attempts();
         let record = self.task_mut(id).ok_or(Verdict::Invalid)?;
         if record.counted(attempt) {
@@ -190,7 +195,7 @@ impl Job {
         Ok(ends)
     }
 
-    fn segments_lost(&mut self, step: &mut Step, id: TaskId, attempt: AttemptId) -> Verdict {
+    fn segments_lost(&mut self, cx: &mut ApplyContext, id: TaskId, attempt: AttemptId) -> Verdict {
         let Some(record) = self.task(id.stage, id.partition) else { return Verdict::Late };
         if id.stage != Stage::Map {
             return Verdict::Invalid;
@@ -202,18 +207,18 @@ impl Job {
             return Verdict::Repeated;
         }
         let info = record.result.as_ref().map(|result| result.info.clone()).unwrap_or_default();
-        self.lose_segments(step, id.partition);
-        self.add_incident(wire::Incident { at_ms: step.now_ms, ..incident(Incident::Lost, id, attempt, &info) });
+        self.lose_segments(cx, id.partition);
+        self.add_incident(wire::Incident { at_ms: cx.now_ms, ..incident(Incident::Lost, id, attempt, &info) });
         Verdict::Counted
     }
 
     /// Marks a finished map's segments as lost.
-    pub(super) fn lose_segments(&mut self, step: &mut Step, partition: u32) {
+    pub(super) fn lose_segments(&mut self, cx: &mut ApplyContext, partition: u32) {
         let task = TaskId { job: self.id, stage: Stage::Map, partition };
         let Some(result) = self.task_mut(task).and_then(|record| record.result.as_mut()) else { return };
         Arc::make_mut(result).place = Place::Lost;
         self.maps_missing += 1;
-        step.changes.push(Change::Task(task));
+        cx.changes.push(Change::Task(task));
     }
 
     fn segments_moved(&mut self, id: TaskId, attempt: AttemptId, (worker, info): (u64, AttemptInfo)) -> Verdict {
@@ -244,9 +249,9 @@ impl Job {
     }
 
     /// Records in the history that the other attempt of a finished task was stopped.
-    fn attempt_stopped(&mut self, step: &Step, id: TaskId, worker: Option<Arc<str>>, beside: wire::Rival) {
+    fn attempt_stopped(&mut self, cx: &ApplyContext, id: TaskId, worker: Option<Arc<str>>, beside: wire::Rival) {
         let wire::Rival { given_ms, backup, .. } = beside;
-        let info = AttemptInfo { worker: worker.unwrap_or_default(), given_ms, ended_ms: step.now_ms, backup };
+        let info = AttemptInfo { worker: worker.unwrap_or_default(), given_ms, ended_ms: cx.now_ms, backup };
         self.add_incident(incident(Incident::Stopped, id, beside.attempt.unwrap_or_default().into(), &info));
     }
 

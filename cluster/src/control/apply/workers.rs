@@ -8,7 +8,7 @@ use gristmill_proto::internal::v1 as wire;
 use gristmill_proto::internal::v1::refused::Code;
 use gristmill_proto::internal::v1::reply::Outcome;
 
-use super::{ACCEPTED, ALREADY, Change, Decision, Step, refused};
+use super::{ACCEPTED, ALREADY, ApplyContext, Change, Decision, refused};
 use crate::control::jobs::Jobs;
 use crate::control::limits;
 use crate::control::task::cut;
@@ -17,27 +17,42 @@ use crate::control::workers::Workers;
 impl Workers {
     /// Registers a worker. Removes an earlier incarnation of the same name, since only one worker of a name can be
     /// live.
-    pub(super) fn register(&mut self, step: &mut Step, jobs: &mut Jobs, info: wire::Register) -> Decision<Outcome> {
+    pub(super) fn register(
+        &mut self,
+        cx: &mut ApplyContext,
+        jobs: &mut Jobs,
+        info: wire::Register,
+    ) -> Decision<Outcome> {
         check(&info)?;
         if let Some(before) = self.names.get(info.name.as_str()).copied() {
-            self.end(step, jobs, before, "it registered again");
+            self.end(cx, jobs, before, "it registered again");
         }
         if self.live.len() >= limits::WORKERS {
             let message = format!("the cluster already has {} workers", limits::WORKERS);
             return Err(refused(Code::Limit, message, "use fewer workers with more slots"));
         }
-        let incarnation = step.index;
+        let incarnation = cx.index;
         self.insert(wire::WorkerRecord { incarnation, info: Some(info), draining: false });
-        step.changes.push(Change::Worker(incarnation));
+        cx.changes.push(Change::Worker(incarnation));
         Ok(Outcome::Registered(wire::Registered { incarnation, refused: String::new() }))
     }
 
-    pub(super) fn remove_worker(&mut self, step: &mut Step, jobs: &mut Jobs, remove: wire::RemoveWorker) -> Outcome {
+    pub(super) fn remove_worker(
+        &mut self,
+        cx: &mut ApplyContext,
+        jobs: &mut Jobs,
+        remove: wire::RemoveWorker,
+    ) -> Outcome {
         let why = cut(remove.why, limits::INCIDENT_BYTES);
-        if self.end(step, jobs, remove.incarnation, &why).is_some() { ACCEPTED } else { ALREADY }
+        if self.end(cx, jobs, remove.incarnation, &why).is_some() { ACCEPTED } else { ALREADY }
     }
 
-    pub(super) fn drain(&mut self, step: &mut Step, jobs: &mut Jobs, drain: wire::DrainWorker) -> Decision<Outcome> {
+    pub(super) fn drain(
+        &mut self,
+        cx: &mut ApplyContext,
+        jobs: &mut Jobs,
+        drain: wire::DrainWorker,
+    ) -> Decision<Outcome> {
         let incarnation = drain.incarnation;
         let worker = self.live.get_mut(&incarnation).ok_or_else(|| no_worker(incarnation))?;
         if worker.draining && drain.why.is_empty() {
@@ -46,16 +61,21 @@ impl Workers {
         let worker = Arc::make_mut(worker);
         let name = worker.info.as_ref().map(|info| info.name.clone()).unwrap_or_default();
         if !std::mem::replace(&mut worker.draining, true) {
-            step.changes.push(Change::Worker(incarnation));
+            cx.changes.push(Change::Worker(incarnation));
         }
         if !drain.why.is_empty() {
             let concerned = drain.jobs.into_iter().take(limits::DRAINED_JOBS).collect();
-            jobs.note_leaving(step, (incarnation, name), &cut(drain.why, limits::INCIDENT_BYTES), concerned);
+            jobs.note_leaving(cx, (incarnation, name), &cut(drain.why, limits::INCIDENT_BYTES), concerned);
         }
         Ok(ACCEPTED)
     }
 
-    pub(super) fn worker_drained(&mut self, step: &mut Step, jobs: &mut Jobs, incarnation: u64) -> Decision<Outcome> {
+    pub(super) fn worker_drained(
+        &mut self,
+        cx: &mut ApplyContext,
+        jobs: &mut Jobs,
+        incarnation: u64,
+    ) -> Decision<Outcome> {
         if self.drained.contains_key(&incarnation) {
             return Ok(ALREADY);
         }
@@ -67,7 +87,7 @@ impl Workers {
             let message = format!("worker {incarnation} has segments that jobs still need");
             return Err(refused(Code::State, message, ""));
         }
-        let uid = self.end(step, jobs, incarnation, "").unwrap_or_default();
+        let uid = self.end(cx, jobs, incarnation, "").unwrap_or_default();
         self.drained.insert(incarnation, uid);
         while self.drained.len() > limits::DRAINED {
             let Some(oldest) = self.drained.get_min().map(|(incarnation, _)| *incarnation) else { break };
@@ -78,10 +98,10 @@ impl Workers {
 
     /// Removes an incarnation and returns the UID of its pod. Its segments are lost to the jobs that may still need
     /// them, and `why` is recorded in the histories of these jobs.
-    fn end(&mut self, step: &mut Step, jobs: &mut Jobs, incarnation: u64, why: &str) -> Option<Arc<str>> {
+    fn end(&mut self, cx: &mut ApplyContext, jobs: &mut Jobs, incarnation: u64, why: &str) -> Option<Arc<str>> {
         let info = self.remove(incarnation)?;
-        step.changes.push(Change::Worker(incarnation));
-        jobs.lose_worker(step, incarnation, &info.name, why);
+        cx.changes.push(Change::Worker(incarnation));
+        jobs.lose_worker(cx, incarnation, &info.name, why);
         Some(info.uid.into())
     }
 }
@@ -96,14 +116,14 @@ impl Jobs {
     /// on the worker, and the jobs with segments on it.
     fn note_leaving(
         &mut self,
-        step: &Step,
+        cx: &ApplyContext,
         (incarnation, worker): (u64, String),
         why: &str,
         mut concerned: BTreeSet<u64>,
     ) {
         concerned.extend(self.with_maps_on(incarnation));
         let kind = wire::incident::Kind::WorkerLeaves.into();
-        let incident = wire::Incident { at_ms: step.now_ms, kind, worker, detail: why.into(), ..Default::default() };
+        let incident = wire::Incident { at_ms: cx.now_ms, kind, worker, detail: why.into(), ..Default::default() };
         for job in concerned {
             let Some(job) = self.get_mut(job).filter(|job| job.is_open()) else { continue };
             let is_same = |before: &Arc<wire::Incident>| {
@@ -116,14 +136,14 @@ impl Jobs {
     }
 
     /// Marks the segments on a worker as lost, and records why in the histories of the jobs that may need them.
-    fn lose_worker(&mut self, step: &mut Step, incarnation: u64, worker: &str, why: &str) {
+    fn lose_worker(&mut self, cx: &mut ApplyContext, incarnation: u64, worker: &str, why: &str) {
         let concerned: Vec<u64> = self.with_maps_on(incarnation).collect();
         for job in concerned {
             let Some(job) = self.get_mut(job) else { continue };
             let maps: Vec<u32> = job.maps_on(incarnation).collect();
             let tasks = u32::try_from(maps.len()).unwrap_or(u32::MAX);
-            maps.into_iter().for_each(|map| job.lose_segments(step, map));
-            let (at_ms, kind) = (step.now_ms, wire::incident::Kind::WorkerLost.into());
+            maps.into_iter().for_each(|map| job.lose_segments(cx, map));
+            let (at_ms, kind) = (cx.now_ms, wire::incident::Kind::WorkerLost.into());
             let (worker, detail) = (worker.to_string(), why.to_string());
             job.add_incident(wire::Incident { at_ms, kind, worker, tasks, detail, ..wire::Incident::default() });
         }

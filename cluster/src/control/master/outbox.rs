@@ -54,8 +54,8 @@ enum ChangeKind {
 #[derive(Debug)]
 pub(super) enum Proposal {
     TaskChanges(Vec<wire::TaskChange>),
-    /// The current step of this job.
-    JobStep(u64),
+    /// The current operation of this job.
+    Operation(u64),
     Worker,
 }
 
@@ -124,7 +124,7 @@ impl Outbox {
         self.add(Effect::Propose { ticket, command: Box::new(command), pause });
     }
 
-    /// Handles the outcome of a proposal. Returns the job whose current step has ended, if any.
+    /// Handles the outcome of a proposal. Returns the job whose current operation has ended, if any.
     pub(super) fn proposed(&mut self, ticket: u64, outcome: Proposed) -> Option<u64> {
         let proposal = self.in_flight.remove(&ticket)?;
         if outcome == Proposed::NotLeader {
@@ -132,7 +132,7 @@ impl Outbox {
         }
         match proposal {
             Proposal::TaskChanges(batch) => self.batch_proposed(&batch, outcome),
-            Proposal::JobStep(job) => return Some(job),
+            Proposal::Operation(job) => return Some(job),
             Proposal::Worker => {}
         }
         None

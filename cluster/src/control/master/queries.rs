@@ -7,7 +7,7 @@ use std::time::Duration;
 use gristmill_proto::v1::{JobEvent, JobState, JobStatus};
 
 use super::Master;
-use super::job_steps::JobSteps;
+use super::lifecycle::Lifecycle;
 use super::pool::{Demand, PodWorker};
 use crate::control::history;
 use crate::control::ids::{AttemptId, Stage, TaskId};
@@ -150,10 +150,10 @@ impl Master {
         })
     }
 
-    /// Why a job waits: the error of a step that is being retried, or the reason why workers are missing.
+    /// Why a job waits: the error of an operation that is being retried, or the reason why workers are missing.
     pub(super) fn notices(&self, job: u64) -> Vec<String> {
-        let of_step = self.job_steps.get(&job).and_then(JobSteps::waits_for);
-        of_step.into_iter().chain(self.notices_of_workers(job)).take(MAX_NOTICES).collect()
+        let of_operation = self.lifecycles.get(&job).and_then(Lifecycle::waits_for);
+        of_operation.into_iter().chain(self.notices_of_workers(job)).take(MAX_NOTICES).collect()
     }
 
     fn notices_of_workers(&self, id: u64) -> Vec<String> {

@@ -75,7 +75,7 @@ impl Master {
         job.record = record.clone();
         let mut changes_all = job.epoch.replace(record.epoch) != Some(record.epoch);
         if job.plan.is_none() && record.plan.is_some() {
-            let plan = self.job_steps.get_mut(&id).and_then(|steps| steps.plan.take());
+            let plan = self.lifecycles.get_mut(&id).and_then(|lifecycle| lifecycle.plan.take());
             changes_all |= job.attach_plan(plan);
         }
         if changes_all {

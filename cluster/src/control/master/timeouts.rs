@@ -1,5 +1,5 @@
 //! Handles everything that depends on time: expires leases, answers polls without news, finds stragglers for backup
-//! attempts, takes slots from reducers that wait for maps, and retries failed steps.
+//! attempts, takes slots from reducers that wait for maps, and retries failed operations.
 
 use std::time::Duration;
 
@@ -24,7 +24,7 @@ impl Master {
             self.fail_if_unserved(id);
             self.scheduler.update_runnable(id, now);
         }
-        let jobs: Vec<u64> = self.job_steps.keys().copied().collect();
+        let jobs: Vec<u64> = self.lifecycles.keys().copied().collect();
         jobs.into_iter().for_each(|job| self.run_next_step(job));
         if self.swept_at.is_none_or(|swept_at| now >= swept_at + self.config.sweep) {
             self.swept_at = Some(now);

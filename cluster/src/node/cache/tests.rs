@@ -12,9 +12,9 @@ use super::super::env::{Apps, Note};
 use super::super::rpc::{CallError, Method, Net};
 use super::*;
 use crate::store::{Memory, Meta, Page, Publish, Store, Version};
-use gristmill_engine::data::commit::PartEntry;
-use gristmill_engine::data::output::PartSummary;
 use gristmill_engine::exec::Exec;
+use gristmill_engine::output::PartSummary;
+use gristmill_engine::output::commit::PartEntry;
 use gristmill_engine::scratch::{Memory as Disk, Op, Scratch};
 
 /// A store that counts reads, and waits in each.

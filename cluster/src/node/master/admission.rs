@@ -7,7 +7,7 @@ use super::api::{ApiError, Code, refused};
 use super::{MasterEnv, MasterNode};
 use crate::control::passes::Steps;
 use crate::store::{Error, Kind, Name, Pattern, Store as _};
-use gristmill_engine::data::commit::SUCCESS;
+use gristmill_engine::output::commit::SUCCESS;
 
 impl<E: MasterEnv> MasterNode<E> {
     /// Rejects a job whose inputs are missing or forbidden, or whose output exists. Other store errors are ignored

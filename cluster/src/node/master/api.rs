@@ -176,7 +176,7 @@ impl<E: MasterEnv> MasterNode<E> {
         }
     }
 
-    /// Digests of the app files that unfinished jobs need, including the later jobs of their chains.
+    /// Digests of the app files that unfinished jobs need, including the later jobs of their sequences.
     ///
     /// # Errors
     /// Fails if this master does not lead.

@@ -9,13 +9,13 @@ use gristmill_proto::v1::job_error::Reason;
 use prost::Message as _;
 
 use super::MasterEnv;
-use super::job_steps::{StepRunner, never, step_failed};
+use super::lifecycle::{Operations, never, step_failed};
 use crate::control::commit::Publication;
 use crate::control::job::Job;
-use crate::control::master::StepError;
+use crate::control::master::EffectError;
 use crate::node::{index, objects};
 use crate::store::{Kind, Name};
-use gristmill_engine::data::commit::{Manifest, SUCCESS};
+use gristmill_engine::output::commit::{Manifest, SUCCESS};
 
 /// Name of the segment index in the output of a `--phase map` job.
 const INDEX: &str = "_segments";
@@ -27,13 +27,13 @@ pub(super) fn segments_name(n: usize) -> String {
     format!("segments-{n:05}")
 }
 
-impl<E: MasterEnv> StepRunner<E> {
+impl<E: MasterEnv> Operations<E> {
     /// Creates the segment index of a `--phase map` job: its name and content.
-    pub(super) async fn index_of(&self, publication: &Publication) -> Result<(String, Vec<u8>), StepError> {
+    pub(super) async fn index_of(&self, publication: &Publication) -> Result<(String, Vec<u8>), EffectError> {
         let state = self.state();
         let job = state
             .job(publication.job)
-            .ok_or_else(|| StepError::Later("the job is not in this master's state".into()))?;
+            .ok_or_else(|| EffectError::Later("the job is not in this master's state".into()))?;
         let digest = job.plan.as_ref().map(|plan| plan.plan.clone()).unwrap_or_default();
         let plan = self.plan_file(job).await?;
         let mut index = wire::StoredHalf { spec: Some((*job.spec).clone()), plan: digest, ..Default::default() };
@@ -43,7 +43,7 @@ impl<E: MasterEnv> StepRunner<E> {
             let bytes = objects::whole(&self.env, &format!("{}.index", object.from))
                 .await
                 .map_err(step_failed(Reason::Output))?;
-            let damaged = || StepError::Later(format!("{}.index is damaged", object.from));
+            let damaged = || EffectError::Later(format!("{}.index is damaged", object.from));
             let of_map = index::decode(&bytes).ok_or_else(damaged)?;
             index.maps.push(of_map);
         }
@@ -51,7 +51,7 @@ impl<E: MasterEnv> StepRunner<E> {
     }
 
     /// Plans a `--phase reduce` job, which reads the segments of an earlier map job.
-    pub(super) async fn plan_half(&self, job: &Job) -> Result<wire::PlanFile, StepError> {
+    pub(super) async fn plan_half(&self, job: &Job) -> Result<wire::PlanFile, EffectError> {
         let folder = job.spec.inputs.first().map(|input| input.trim_end_matches('/')).unwrap_or_default();
         let input = |why: String| never(Reason::Input, why, "name the output of a `--phase map` job");
         let folder = Name::new(folder).map_err(|e| input(e.to_string()))?;
@@ -83,7 +83,7 @@ impl<E: MasterEnv> StepRunner<E> {
     }
 
     /// Checks that this job has the same app, flags, format and number of reducers as the map job.
-    fn same_job(&self, job: &Job, folder: &Name, index: &wire::StoredHalf) -> Result<(), StepError> {
+    fn same_job(&self, job: &Job, folder: &Name, index: &wire::StoredHalf) -> Result<(), EffectError> {
         let first = index.spec.clone().unwrap_or_default();
         let app = |spec: &gristmill_proto::v1::JobSpec| {
             let app = spec.app.clone().unwrap_or_default();

@@ -162,8 +162,8 @@ impl<E: MasterEnv> MasterNode<E> {
             return Err(refused(Code::State, message, "retry that job"));
         }
         // The new job belongs to the caller, who needs the rights to run it.
-        let chain = std::iter::successors(status.spec.as_ref(), |spec| spec.then.as_deref());
-        chain.into_iter().try_for_each(|spec| may_run(who, spec))?;
+        let sequence = std::iter::successors(status.spec.as_ref(), |spec| spec.then.as_deref());
+        sequence.into_iter().try_for_each(|spec| may_run(who, spec))?;
         let number = self.number(job)?;
         if self.inner.state().job(number).is_some() {
             let retry = wire::RetryJob { job: number, key: key.clone() };

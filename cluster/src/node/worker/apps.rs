@@ -17,9 +17,9 @@ use crate::control::commit;
 use crate::node::env::Env;
 use crate::node::{objects, spool};
 use crate::store::{Error, Kind};
-use gristmill_engine::data::output::lock;
 use gristmill_engine::job::Job;
 use gristmill_engine::registry;
+use gristmill_engine::sync::lock;
 
 /// Total size of cached app files above which unused files are deleted.
 const MAX_BYTES: u64 = 4 << 30;

@@ -25,17 +25,16 @@ use crate::node::objects::{self, Inputs};
 use crate::node::point::Point;
 use crate::node::{NOTE, clock, index, side_files, spec, spool};
 use crate::store::{self, Name, Store as _};
-use gristmill_engine::data::compress;
-use gristmill_engine::data::heavy::HeavyKey;
-use gristmill_engine::data::output::lock;
 use gristmill_engine::error::Error;
 use gristmill_engine::exec::Exec;
-use gristmill_engine::job::{Context, Job, Observer, Options, Phase, SoFar};
-use gristmill_engine::scratch;
-use gristmill_engine::side_files::SideFile;
+use gristmill_engine::job::{Context, Job, LiveCounters, Observer, Options, Phase};
+use gristmill_engine::output::side_files::SideFile;
 use gristmill_engine::sizes::counted;
+use gristmill_engine::stats::heavy::HeavyKey;
+use gristmill_engine::sync::lock;
 use gristmill_engine::task::plan::TASK_BYTES;
 use gristmill_engine::task::{MapOutput, MapTask, Object, PartOutput, Range, ReduceTask, TaskInfo};
+use gristmill_engine::{codec, scratch};
 
 /// How long a reducer runs before it reports that it has fetched all segments. A quicker one reports only its end,
 /// which saves a poll and a log entry.
@@ -84,9 +83,9 @@ fn of_engine(e: Error) -> wire::Failure {
         Error::Interrupted => Cause::Returned,
         Error::Scratch(_) | Error::Write { .. } | Error::Segment(_) | Error::Open { .. } => Cause::Worker,
         // Damaged data cannot be read on any worker, so do not blame this worker.
-        Error::Read { source, .. } => match source.get_ref().and_then(|e| e.downcast_ref::<compress::Error>()) {
+        Error::Read { source, .. } => match source.get_ref().and_then(|e| e.downcast_ref::<codec::Error>()) {
             None if source.kind() == std::io::ErrorKind::InvalidData => Cause::App,
-            None | Some(compress::Error::Read { .. }) => Cause::Worker,
+            None | Some(codec::Error::Read { .. }) => Cause::Worker,
             Some(_) => Cause::App,
         },
         Error::Shrank { .. } => Cause::InputChanged,
@@ -116,7 +115,7 @@ struct Meter {
     log: Box<dyn Fn(&str) + Send + Sync>,
     progress: Arc<AtomicU32>,
     counters: Arc<Mutex<Vec<wire::Counter>>>,
-    so_far: Mutex<SoFar>,
+    so_far: Mutex<LiveCounters>,
     /// Progress of the whole task at the beginning and at the end of the metered work, in parts per million.
     share: (u32, u32),
     total: AtomicU64,
@@ -161,7 +160,7 @@ impl Observer for Meter {
         let mut so_far = lock(&self.so_far);
         let before = so_far.status.clone();
         // A map and its combiner report separately.
-        so_far.hear(task, counted, status);
+        so_far.update(task, counted, status);
         let up = so_far.counters().into_iter().filter_map(|(name, n)| Some((name, u64::try_from(n).ok()?)));
         *lock(&self.counters) = counters(up.collect());
         if let Some((_, status)) = so_far.status.as_ref().filter(|_| so_far.status != before) {

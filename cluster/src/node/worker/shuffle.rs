@@ -12,8 +12,7 @@ use std::sync::{Arc, Mutex, PoisonError};
 use std::time::Duration;
 
 use bytes::Bytes;
-use futures_util::StreamExt as _;
-use futures_util::stream;
+use futures_util::{StreamExt as _, stream};
 use gristmill_proto::internal::v1 as wire;
 use gristmill_raft::net::BoxStream;
 use gristmill_raft::runtime::AsyncRuntime;
@@ -28,9 +27,9 @@ use crate::node::rpc::{CallError, Method, Net as _};
 use crate::node::spool::Spool;
 use crate::node::{index, objects};
 use crate::store::{self, Name, Store as _};
-use gristmill_engine::data::digest::{Digest, Digester};
-use gristmill_engine::data::output::lock;
+use gristmill_engine::mem::digest::{Digest, Digester};
 use gristmill_engine::scratch::{self, Mapping, Scratch, Slice};
+use gristmill_engine::sync::lock;
 use gristmill_engine::task::{Segment, SegmentBytes};
 
 /// Maximum segments in one request.

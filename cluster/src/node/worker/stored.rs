@@ -13,7 +13,7 @@ use crate::node::env::Env;
 use crate::node::objects;
 use crate::node::spool::Spool;
 use crate::store::{Name, READ, Store as _};
-use gristmill_engine::data::digest::{Digest, Digester};
+use gristmill_engine::mem::digest::{Digest, Digester};
 use gristmill_engine::scratch::Slice;
 use gristmill_engine::task::{Segment, SegmentBytes};
 

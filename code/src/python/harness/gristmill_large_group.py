@@ -13,7 +13,7 @@ from gristmill_values import Wrong, unpacked
 
 # Folder for the values of large groups, and maximum bytes of a file there: 1 GiB, or the process's limit if lower.
 TEMPORARY = os.path.abspath(os.environ.get("TMPDIR", "."))
-MOST_FILE = min(limit for limit in (1 << 30, resource.getrlimit(resource.RLIMIT_FSIZE)[0]) if limit > 0)
+MAX_FILE = min(limit for limit in (1 << 30, resource.getrlimit(resource.RLIMIT_FSIZE)[0]) if limit > 0)
 
 
 class LargeGroup(Sequence[Any]):
@@ -41,7 +41,7 @@ class LargeGroup(Sequence[Any]):
             path = os.path.join(TEMPORARY, ".gristmill-group")
             self.files.append(open(path, "x+b", buffering=0))
             os.unlink(path)
-            self.room = MOST_FILE
+            self.room = MAX_FILE
         file, left = self.files[-1], memoryview(frame)
         self.frames.append((file, file.tell(), len(frame)))
         self.counts.append(None)

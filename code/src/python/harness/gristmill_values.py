@@ -12,7 +12,7 @@ PLAIN = {int, str, float, bool, bytes, type(None)}
 NUMBERS = PLAIN - {str, bytes}
 # The containers that it preserves too. Values with more levels, or more items or characters on a level, are pickled.
 CONTAINERS: set[type] = {tuple, list, dict}
-LEVELS, MOST_ITEMS = 5, 4_000_000
+LEVELS, MAX_ITEMS = 5, 4_000_000
 
 
 class Wrong(Exception):
@@ -77,7 +77,7 @@ def is_plain(values: Iterable[Any], containers: set[type] = CONTAINERS) -> bool:
         if not kinds <= PLAIN | containers:
             break
         # Unlike pickle, marshal repeats an object wherever it is referred to.
-        if not kinds <= NUMBERS and sum(map(operator.length_hint, values)) > MOST_ITEMS:
+        if not kinds <= NUMBERS and sum(map(operator.length_hint, values)) > MAX_ITEMS:
             break
         if kinds <= PLAIN:
             return True

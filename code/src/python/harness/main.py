@@ -21,7 +21,7 @@ from gristmill_job import Job
 from gristmill_task import Task
 
 # Highest value of a counter: it has 64 bits.
-MOST = 2**63 - 1
+MAX_COUNT = 2**63 - 1
 
 
 def define_module(counts: dict[str, int], current_task: Callable[[], Any]) -> None:
@@ -31,7 +31,7 @@ def define_module(counts: dict[str, int], current_task: Callable[[], Any]) -> No
     def counter(group: object, name: object, amount: int = 1) -> None:
         """Add to a counter. The sum counts only if the task succeeds."""
         name = f"{group}:{name}".encode("utf-8", "backslashreplace").decode()
-        counts[name] = max(-MOST, min(MOST, counts[name] + int(amount)))
+        counts[name] = max(-MAX_COUNT, min(MAX_COUNT, counts[name] + int(amount)))
 
     def status(text: object) -> None:
         """Report the progress of the task, as text."""

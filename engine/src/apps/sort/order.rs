@@ -5,7 +5,7 @@ use std::borrow::Cow;
 use std::str::FromStr;
 
 use super::version;
-use crate::data::key_encoding::{Number, digits, invert, text};
+use crate::sort::key_encoding::{Number, digits, invert, text};
 
 /// The order of a key: the interpretation of its text, and the direction.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
@@ -166,7 +166,7 @@ fn exponent(text: &[u8]) -> Option<i64> {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::data::key_encoding;
+    use crate::sort::key_encoding;
 
     #[track_caller]
     fn ascends(order: &str, groups: &[&str]) {

@@ -4,8 +4,8 @@ use std::borrow::Cow;
 
 use super::{Part, Separator, SortBy};
 use crate::app::{Bytes, Chunk, Csv, Emit, Format};
-use crate::data::csv::Columns;
-use crate::data::doubts::Doubt;
+use crate::format::csv::Columns;
+use crate::format::warnings::InputWarning;
 
 /// Bytes at the start of a chunk of lines that are searched for quotes.
 const SEARCHED: usize = 64 << 10;
@@ -18,7 +18,7 @@ impl SortBy {
     pub(super) fn map_rows<E: Emit<Bytes>>(&self, csv: Csv, chunk: &Chunk<'_>, out: &mut E) {
         let columns = self.columns(csv, chunk);
         let (mut made, mut number, mut missing) = (Vec::new(), Vec::new(), 0);
-        let mut check_numbers = chunk.may_raise(Doubt::OddNumbers);
+        let mut check_numbers = chunk.may_raise(InputWarning::OddNumbers);
         if self.header {
             chunk.check_header(columns);
         }
@@ -26,7 +26,7 @@ impl SortBy {
             if self.header && !chunk.follows_header(row) {
                 match chunk.is_header(row) {
                     true => out.emit(b"", row),
-                    false => chunk.raise(Doubt::Titles),
+                    false => chunk.raise(InputWarning::Titles),
                 }
                 continue;
             }
@@ -40,7 +40,7 @@ impl SortBy {
                 let key = key.unwrap_or_default();
                 let key = self.with_plain_number(*order, &key, &mut number);
                 if check_numbers && matches!(part, Part::Field(_)) && order.misreads(key) {
-                    chunk.raise(Doubt::OddNumbers);
+                    chunk.raise(InputWarning::OddNumbers);
                     check_numbers = false;
                 }
                 order.encode(key, &mut made);
@@ -81,8 +81,9 @@ impl SortBy {
             |line: &[u8]| fields().any(|(n, _)| columns.cells(line).nth(n).as_deref() != self.separator.field(line, n));
         let start = &chunk.bytes()[..chunk.bytes().len().min(SEARCHED)];
         let quotes = memchr::memchr_iter(b'"', start).take(2 * EXAMINED);
-        if chunk.may_raise(Doubt::QuotedFields) && quotes.map(|at| line_around(chunk.bytes(), at)).any(is_quoted) {
-            return chunk.raise(Doubt::QuotedFields);
+        if chunk.may_raise(InputWarning::QuotedFields) && quotes.map(|at| line_around(chunk.bytes(), at)).any(is_quoted)
+        {
+            return chunk.raise(InputWarning::QuotedFields);
         }
         let mut number = Vec::new();
         let has_odd_number = |line: &[u8]| {
@@ -92,8 +93,8 @@ impl SortBy {
             })
         };
         let lines = chunk.records().skip(usize::from(self.header && chunk.begins_input()));
-        if chunk.may_raise(Doubt::OddNumbers) && lines.take(EXAMINED).any(has_odd_number) {
-            chunk.raise(Doubt::OddNumbers);
+        if chunk.may_raise(InputWarning::OddNumbers) && lines.take(EXAMINED).any(has_odd_number) {
+            chunk.raise(InputWarning::OddNumbers);
         }
     }
 }

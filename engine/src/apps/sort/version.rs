@@ -4,7 +4,7 @@
 //! A name alternates between text and numbers. In text, `~` sorts before the end of the name, so that `1.0~rc1` comes
 //! before `1.0`; letters come next, then all other characters. Names are first compared without their extensions.
 
-use crate::data::key_encoding::{Number, digits};
+use crate::sort::key_encoding::{Number, digits};
 
 /// Marks the end of a name. Only `~` has a lower code.
 const END: u8 = 2;

@@ -6,9 +6,9 @@ use std::sync::Mutex;
 
 use crate::chain::dataset::{self, Pair, Slice};
 use crate::chain::pairs::IsValid;
-use crate::data::output::lock;
-use crate::data::pages::Pages;
 use crate::exec::{Exec, in_order};
+use crate::mem::huge_pages::Pages;
+use crate::sync::lock;
 
 /// Pairs with distinct keys of one length, up to eight bytes, and values of one length.
 pub(super) struct Dense {

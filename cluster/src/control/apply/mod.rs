@@ -1,0 +1,216 @@
+//! Applies commands to the replicated state, one after the other and identically on every master. Nothing else writes
+//! it.
+//!
+//! `apply` is total: an invalid command changes nothing, and its reply says why. The one exception is a command that
+//! this build does not understand. Skipping it would silently make this node differ from the other masters, so it
+//! returns [`Halt`], after which the node must exit.
+//!
+//! Submission is in `submit`, the passes of jobs with steps in `passes`, the ends of jobs in `end`, workers in
+//! `workers`, tasks in `tasks`, users in `access`, their sessions in `sessions`, pools of workers in `pools`, and the
+//! audit log in `audit`. `restored` is not a command: it turns a backup's state into the initial state of a new cluster,
+//! before there is a log.
+
+mod access;
+mod audit;
+mod end;
+mod passes;
+mod pools;
+mod restored;
+mod sessions;
+mod submit;
+mod tasks;
+mod workers;
+
+use std::sync::Arc;
+
+use gristmill_proto::internal::v1 as wire;
+use gristmill_proto::internal::v1::command::Action;
+use gristmill_proto::internal::v1::refused::Code;
+use gristmill_proto::internal::v1::reply::Outcome;
+use prost::Message as _;
+
+pub(crate) use audit::bounded;
+pub use restored::Ended;
+
+use super::ids::TaskId;
+use super::limits;
+use super::state::State;
+
+/// Why the node must exit at once, without taking a snapshot.
+#[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
+pub enum Halt {
+    /// The entry is not a valid command, or a later release added the command.
+    #[error(
+        "this release (feature level {}) does not know the command at log index {index}; \
+         run a newer release on this master",
+        limits::LEVEL
+    )]
+    Unknown {
+        /// Log index of the command.
+        index: u64,
+    },
+    /// The command needs a higher feature level than this build has.
+    #[error(
+        "the command at log index {index} needs feature level {level}, but this release has {}; \
+         run a newer release on this master",
+        limits::LEVEL
+    )]
+    Level {
+        /// Log index of the command.
+        index: u64,
+        /// Feature level that the command needs.
+        level: u32,
+    },
+}
+
+/// Result of applying a command.
+#[derive(Clone, Debug, PartialEq)]
+pub struct Applied {
+    /// Reply to the proposer.
+    pub reply: wire::Reply,
+    /// Changed parts of the state, for the leader.
+    pub changes: Vec<Change>,
+}
+
+/// A part of the state that was changed.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Change {
+    /// A job was created or archived, or its state or epoch changed.
+    Job(u64),
+    /// A task's result or failures changed.
+    Task(TaskId),
+    /// A worker registered, began to drain, or was removed.
+    Worker(u64),
+    /// The record of a pool changed.
+    Pools,
+}
+
+/// The outcome of a command, or the reason why it was rejected.
+pub(super) type Decision<T> = Result<T, wire::Refused>;
+
+pub(super) fn refused(code: Code, message: String, next_step: &str) -> wire::Refused {
+    wire::Refused { code: code.into(), message, next_step: next_step.into() }
+}
+
+const ACCEPTED: Outcome = Outcome::Accepted(wire::Accepted { already: false });
+const ALREADY: Outcome = Outcome::Accepted(wire::Accepted { already: true });
+
+/// The command that is being applied.
+struct ApplyContext {
+    index: u64,
+    /// The cluster's id; 0 before the first command.
+    cluster: u64,
+    /// The latest time in any command, in milliseconds since 1970.
+    now_ms: u64,
+    principal: Arc<str>,
+    /// Session of the principal, and the address that the call came from.
+    session: u64,
+    from: Arc<str>,
+    /// Whether the principal authenticated as a service account.
+    account: bool,
+    changes: Vec<Change>,
+}
+
+impl State {
+    /// Applies the command at `index` of the log.
+    ///
+    /// # Errors
+    /// [`Halt`]: this build does not understand the command. The state is unchanged, and must not be used any more.
+    pub fn apply(&mut self, index: u64, command: &[u8]) -> Result<Applied, Halt> {
+        let command = wire::Command::decode(command).map_err(|_| Halt::Unknown { index })?;
+        if command.level > self.understands.0 {
+            return Err(Halt::Level { index, level: command.level });
+        }
+        let action = command.action.ok_or(Halt::Unknown { index })?;
+        understood(index, &action, self.understands.0)?;
+        // Time never goes back, so a leader whose clock is far ahead advances it permanently.
+        self.now_ms = self.now_ms.max(command.now_ms);
+        self.applied = index;
+        let principal = super::task::cut(command.principal, limits::SHORT_NAME_BYTES).into();
+        let from = super::task::cut(command.from, limits::LONG_NAME_BYTES).into();
+        let (session, account) = (command.session, command.account);
+        let (cluster, now_ms) = (self.cluster, self.now_ms);
+        let mut cx = ApplyContext { index, cluster, now_ms, principal, session, from, account, changes: Vec::new() };
+        let audited = audit::audited(cluster, &action);
+        let outcome = self.act(&mut cx, action).unwrap_or_else(Outcome::Refused);
+        if let Some(audited) = audited {
+            self.access.write_down(&cx, audited, &outcome);
+        }
+        Ok(Applied { reply: wire::Reply { outcome: Some(outcome) }, changes: cx.changes })
+    }
+
+    /// Dispatches a command to the part of the state that it changes. Submissions change several parts.
+    fn act(&mut self, cx: &mut ApplyContext, action: Action) -> Decision<Outcome> {
+        match action {
+            Action::InitCluster(init) => Ok(self.init(&init)),
+            Action::RaiseLevel(raise) => Ok(self.raise(raise.level)),
+            Action::SubmitJob(submit) => self.submit(cx, submit),
+            Action::RetryJob(retry) => self.retry(cx, &retry),
+            Action::PlanJob(plan) => self.jobs.plan(cx, plan),
+            Action::StartPass(start) => self.jobs.start_pass(cx, start),
+            Action::CancelJob(cancel) => self.jobs.cancel(cx, cancel),
+            Action::JobPublished(published) => self.jobs.published(cx, published.job),
+            Action::FailJob(fail) => self.jobs.fail(cx, fail),
+            Action::ArchiveJob(archive) => self.jobs.archive_job(cx, &archive),
+            Action::RegisterWorker(info) => self.workers.register(cx, &mut self.jobs, info),
+            Action::RemoveWorker(remove) => Ok(self.workers.remove_worker(cx, &mut self.jobs, remove)),
+            Action::DrainWorker(drain) => self.workers.drain(cx, &mut self.jobs, drain),
+            Action::WorkerDrained(drained) => self.workers.worker_drained(cx, &mut self.jobs, drained.incarnation),
+            Action::TaskChanges(changes) => Ok(self.jobs.change_tasks(cx, &self.workers, changes)),
+            Action::AddUser(add) => self.access.add_user(cx, add),
+            Action::ChangeUser(change) => self.access.change_user(cx, change),
+            Action::RemoveUser(remove) => self.access.remove_user(cx, &remove.name),
+            Action::OpenSession(open) => self.access.open_session(cx, open),
+            Action::RefreshSession(refresh) => self.access.refresh_session(cx, refresh),
+            Action::EndSessions(end) => self.access.end_sessions(cx, &end),
+            Action::PutRole(role) => self.access.put_role(cx, &role),
+            Action::RemoveRole(role) => self.access.remove_role(cx, &role.name),
+            Action::RotateKeys(rotate) => self.access.rotate_keys(cx, rotate),
+            Action::SetPolicy(policy) => self.access.set_policy(policy),
+            Action::NoteAudit(note) => self.access.note_audit(cx, note),
+            Action::ArchiveAudit(archive) => self.access.archive_audit(archive.upto),
+            Action::LearnPool(pool) => self.workers.learn_pool(cx, pool),
+            Action::SetPool(set) => self.workers.set_pool(cx, &set),
+            Action::RemovePool(remove) => Ok(self.workers.remove_pool(cx, &remove.name)),
+        }
+    }
+
+    fn init(&mut self, init: &wire::InitCluster) -> Outcome {
+        if self.cluster != 0 {
+            return ALREADY;
+        }
+        self.cluster = init.cluster.max(1);
+        self.level = init.level.max(1);
+        ACCEPTED
+    }
+
+    fn raise(&mut self, level: u32) -> Outcome {
+        if level <= self.level {
+            return ALREADY;
+        }
+        self.level = level;
+        ACCEPTED
+    }
+}
+
+/// The feature level that a node needs to apply a command.
+pub(crate) fn level(action: &Action) -> u32 {
+    match action {
+        Action::StartPass(_) => limits::STEPS_LEVEL,
+        Action::SubmitJob(wire::SubmitJob { spec: Some(spec), .. }) => super::spec::level(spec),
+        _ => 1,
+    }
+}
+
+/// Checks that this build knows all fields of a command.
+fn understood(index: u64, action: &Action, up_to: u32) -> Result<(), Halt> {
+    let known = match action {
+        Action::TaskChanges(changes) => changes.changes.iter().all(|change| change.what.is_some()),
+        Action::InitCluster(wire::InitCluster { level, .. }) | Action::RaiseLevel(wire::RaiseLevel { level }) => {
+            let level = *level;
+            return if level > up_to { Err(Halt::Level { index, level }) } else { Ok(()) };
+        }
+        _ => true,
+    };
+    if known { Ok(()) } else { Err(Halt::Unknown { index }) }
+}

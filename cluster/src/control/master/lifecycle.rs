@@ -1,0 +1,289 @@
+//! The life of a job besides its tasks: plan, publish, retire, archive. A job runs one of these operations at a time, and
+//! the state determines which.
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use gristmill_proto::internal::v1 as wire;
+use gristmill_proto::internal::v1::command::Action;
+use gristmill_proto::v1::{JobError, Phase, job_error::Reason};
+
+use super::outbox::Proposal;
+use super::{Effect, EffectError, Master, Plan};
+use crate::control::commit::Publication;
+use crate::control::ids::Digest;
+use crate::control::job::{Job, JobState};
+use crate::control::limits;
+
+/// Maximum number of times that a retry delay is doubled.
+const MAX_DOUBLINGS: u32 = 6;
+
+/// An operation of a job.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+enum Operation {
+    ProposePass,
+    Plan,
+    ProposePlan,
+    LoadPlan,
+    Judge,
+    Publish,
+    ProposePublished,
+    Retire,
+    ProposeArchive,
+    ProposeFailure,
+}
+
+/// What decides the next operation of a job, besides its record.
+#[derive(Clone, Copy)]
+struct Situation {
+    /// Its tasks can run, but this leader does not have its plan.
+    lacks_plan: bool,
+    /// It has a pass that is not archived.
+    has_pass: bool,
+}
+
+/// The operations of one job: the current one, and the results of earlier ones.
+#[derive(Debug, Default)]
+pub(super) struct Lifecycle {
+    current: Option<Operation>,
+    under_way: bool,
+    /// Earliest time at which the current operation may start again.
+    retry_at: Duration,
+    /// Number of times that the current operation has failed.
+    failures: u32,
+    /// When the current operation first failed with a temporary error, and the latest such error.
+    error: Option<(Duration, String)>,
+    /// The plan that was created or loaded, until the `ActiveJob` takes it.
+    pub(super) plan: Option<Arc<Plan>>,
+    /// The error with which the job must fail, and whether the cause is that its decided output cannot be published.
+    fatal: Option<(JobError, bool)>,
+    published: bool,
+    /// Digest of the stored history.
+    history: Option<Digest>,
+}
+
+impl Lifecycle {
+    /// Why the job waits; `None` unless an operation is being retried.
+    pub(super) fn waits_for(&self) -> Option<String> {
+        self.error.as_ref().map(|(_, why)| format!("retrying: {why}"))
+    }
+
+    /// The operation that the job needs now.
+    fn needed(&self, job: &Job, Situation { lacks_plan, has_pass }: Situation) -> Option<Operation> {
+        if let Some((_, unpublishable)) = &self.fatal
+            && !job.has_ended()
+            && (*unpublishable || job.state != JobState::Committing)
+        {
+            return Some(Operation::ProposeFailure);
+        }
+        match job.state {
+            _ if has_pass => None,
+            JobState::Queued | JobState::Mapping if job.passes.is_some() => Some(Operation::ProposePass),
+            JobState::Queued => Some(if self.plan.is_some() { Operation::ProposePlan } else { Operation::Plan }),
+            JobState::Committing => Some(if self.published { Operation::ProposePublished } else { Operation::Publish }),
+            _ if job.has_ended() => {
+                Some(if self.history.is_some() { Operation::ProposeArchive } else { Operation::Retire })
+            }
+            _ if job.is_spoilt() => Some(Operation::Judge),
+            _ => lacks_plan.then_some(Operation::LoadPlan),
+        }
+    }
+
+    /// Starts the operation that the job needs now. Returns `None` if there is none, if the operation is already running, or if
+    /// its retry delay has not passed.
+    fn start(&mut self, job: &Job, situation: Situation, now: Duration) -> Option<Operation> {
+        if job.has_ended() {
+            // Free the plan, which may list the inputs of 100,000 maps: no further operation needs it.
+            self.plan = None;
+        }
+        let needed = self.needed(job, situation);
+        if needed != self.current {
+            (self.current, self.under_way, self.retry_at) = (needed, false, Duration::ZERO);
+            (self.failures, self.error) = (0, None);
+        }
+        let operation = needed.filter(|_| !self.under_way && now >= self.retry_at)?;
+        self.under_way = true;
+        Some(operation)
+    }
+
+    /// Ends the current operation. If the job still needs it, it starts again after a delay, which doubles with each
+    /// failure.
+    fn end(&mut self, succeeded: bool, now: Duration, retry: Duration) {
+        self.under_way = false;
+        self.retry_at = now + retry * (1 << self.failures.min(MAX_DOUBLINGS));
+        self.failures += u32::from(!succeeded);
+    }
+
+    /// Records a temporary error of the current operation. Returns for how long the operation has been failing.
+    fn record_error(&mut self, why: String, now: Duration) -> Duration {
+        let since = self.error.as_ref().map_or(now, |(since, _)| *since);
+        self.error = Some((since, why));
+        now.saturating_sub(since)
+    }
+
+    /// The command that an operation proposes.
+    fn command(&self, job: u64, operation: Operation) -> Option<Action> {
+        match operation {
+            Operation::ProposePlan => self.plan.as_ref().map(|plan| {
+                Action::PlanJob(wire::PlanJob {
+                    job,
+                    plan: bytes::Bytes::copy_from_slice(&plan.digest),
+                    maps: u32::try_from(plan.maps.len()).unwrap_or(u32::MAX),
+                    reduces: plan.reduces,
+                    survey: plan.survey,
+                    input_bytes: plan.input_bytes,
+                })
+            }),
+            Operation::ProposePublished => Some(Action::JobPublished(wire::JobPublished { job })),
+            Operation::ProposeArchive => self.history.map(|history| {
+                Action::ArchiveJob(wire::ArchiveJob { job, history: bytes::Bytes::copy_from_slice(&history) })
+            }),
+            Operation::ProposeFailure => self.fatal.clone().map(|(error, unpublishable)| {
+                Action::FailJob(wire::FailJob { job, error: Some(error), unpublishable })
+            }),
+            Operation::ProposePass
+            | Operation::Plan
+            | Operation::LoadPlan
+            | Operation::Judge
+            | Operation::Publish
+            | Operation::Retire => None,
+        }
+    }
+}
+
+/// Checks a new plan against the limits of jobs.
+fn check_plan(plan: &Plan, phase: Phase) -> Result<(), JobError> {
+    let (maps, reduces) = (plan.maps.len(), plan.reduces);
+    let error = |reason: Reason, message: String, next_step: &str| {
+        Err(JobError { reason: reason.into(), message, next_step: next_step.into() })
+    };
+    if reduces == 0 && phase != Phase::Unspecified {
+        return error(Reason::Arguments, "a map-only job cannot be split into phases".into(), "leave --phase out");
+    }
+    if reduces == 0 && maps > limits::PARTS as usize {
+        let message = format!("the output would have {maps} parts, one for each map task");
+        return error(Reason::Input, message, "make map tasks larger, or use fewer inputs: at most 10000 parts");
+    }
+    if maps > limits::MAPS as usize || reduces > limits::PARTS {
+        let message = format!("the job would need {maps} map tasks and {reduces} reducers");
+        return error(Reason::Input, message, "make map tasks larger, or use at most 10000 reducers");
+    }
+    Ok(())
+}
+
+impl Master {
+    /// Starts the next operation of a job, unless the operation is already running or its retry delay has not passed.
+    pub(super) fn run_next_step(&mut self, id: u64) {
+        let Some(job) = self.state.job(id).cloned() else {
+            self.lifecycles.remove(&id);
+            return;
+        };
+        let lacks_plan = self.scheduler.job(id).is_some_and(|job| job.plan.is_none());
+        let lifecycle = self.lifecycles.entry(id).or_default();
+        let situation = Situation { lacks_plan, has_pass: self.state.pass_of(&job).is_some() };
+        let Some(operation) = lifecycle.start(&job, situation, self.now.mono) else { return };
+        match operation {
+            Operation::ProposePass => match job.next_pass(self.state.cluster()) {
+                Ok(pass) => self.outbox.propose(self.now, Proposal::Operation(id), Action::StartPass(pass)),
+                Err(message) => {
+                    self.fail(id, JobError { reason: Reason::Arguments.into(), message, ..Default::default() }, false);
+                }
+            },
+            Operation::Plan => self.outbox.add(Effect::Plan(job)),
+            Operation::LoadPlan => self.outbox.add(Effect::LoadPlan(job)),
+            Operation::Judge => self.outbox.add(Effect::Judge(job)),
+            Operation::Publish => {
+                let publication = Publication::of(self.state.cluster(), &job);
+                publication.into_iter().for_each(|publication| self.outbox.add(Effect::Publish(publication)));
+            }
+            Operation::Retire => self.outbox.add(Effect::Retire(job)),
+            Operation::ProposePlan
+            | Operation::ProposePublished
+            | Operation::ProposeArchive
+            | Operation::ProposeFailure => {
+                if let Some(action) = lifecycle.command(id, operation) {
+                    self.outbox.propose(self.now, Proposal::Operation(id), action);
+                }
+            }
+        }
+    }
+
+    /// Ends the current operation of a job, and starts the next one.
+    pub(super) fn end_step(&mut self, job: u64, succeeded: bool) {
+        let Some(lifecycle) = self.lifecycles.get_mut(&job) else { return };
+        lifecycle.end(succeeded, self.now.mono, self.config.retry);
+        self.run_next_step(job);
+    }
+
+    /// Handles a failed operation of a job. A permanent error fails the job. After a temporary error, the job shows the
+    /// error, and the operation is retried for at most [`Config::outage`](super::Config::outage).
+    fn step_failed(&mut self, job: u64, error: EffectError, unpublishable: bool) {
+        let why = match error {
+            EffectError::Never(error) => return self.fail(job, error, unpublishable),
+            EffectError::Later(why) => why,
+        };
+        let outage = self.config.outage;
+        let Some(lifecycle) = self.lifecycles.get_mut(&job) else { return };
+        if lifecycle.record_error(why.clone(), self.now.mono) >= outage {
+            let message = format!("retried for {} minutes: {why}", outage.as_secs() / 60);
+            let next_step = "correct the cause, then retry the job".to_string();
+            let reason = if unpublishable { Reason::Output } else { Reason::Input };
+            self.fail(job, JobError { reason: reason.into(), message, next_step }, unpublishable);
+        }
+    }
+
+    /// Makes a job fail with this error.
+    pub(super) fn fail(&mut self, job: u64, error: JobError, unpublishable: bool) {
+        self.lifecycles.entry(job).or_default().fatal.get_or_insert((error, unpublishable));
+        self.run_next_step(job);
+    }
+
+    pub(super) fn planned(&mut self, id: u64, result: Result<Plan, EffectError>) {
+        let succeeded = result.is_ok();
+        let job = self.state.job(id);
+        let phase = job.map_or(Phase::Unspecified, |job| job.phase());
+        let agreed = job.and_then(|job| job.plan.as_ref()).map(|plan| plan.plan.clone());
+        match result.map(|plan| (check_plan(&plan, phase), plan)) {
+            Ok((Err(error), _)) => self.fail(id, error, false),
+            Ok((Ok(()), plan)) => {
+                let lifecycle = self.lifecycles.get_mut(&id);
+                if let Some(lifecycle) = lifecycle.filter(|_| agreed.is_none_or(|digest| *digest == plan.digest)) {
+                    lifecycle.plan = Some(Arc::new(plan));
+                }
+            }
+            Err(error) => self.step_failed(id, error, false),
+        }
+        self.end_step(id, succeeded);
+        self.sync_job(id);
+    }
+
+    pub(super) fn judged(&mut self, job: u64, result: Result<JobError, EffectError>) {
+        let succeeded = result.is_ok();
+        match result {
+            Ok(error) => self.fail(job, error, false),
+            Err(error) => self.step_failed(job, error, false),
+        }
+        self.end_step(job, succeeded);
+    }
+
+    pub(super) fn published(&mut self, job: u64, result: Result<(), EffectError>) {
+        let succeeded = result.is_ok();
+        match result {
+            Ok(()) => {
+                if let Some(lifecycle) = self.lifecycles.get_mut(&job) {
+                    lifecycle.published = true;
+                }
+            }
+            Err(error) => self.step_failed(job, error, true),
+        }
+        self.end_step(job, succeeded);
+    }
+
+    pub(super) fn retired(&mut self, job: u64, result: Result<Digest, EffectError>) {
+        let history = result.ok();
+        if let Some(lifecycle) = self.lifecycles.get_mut(&job) {
+            lifecycle.history = lifecycle.history.or(history);
+        }
+        self.end_step(job, history.is_some());
+    }
+}

@@ -1,0 +1,294 @@
+//! The leader: inputs and the time go in, effects come out.
+//!
+//! A [`Master`] does no I/O and has no clock. A node creates it on becoming leader and drops it when deposed. It
+//! proposes what workers report, assigns tasks, and says what to plan, publish and retire. It is level-triggered: all
+//! it does follows from the [`State`] and the latest polls of the workers. So a lost effect is repeated, and a new
+//! leader continues where the old one stopped. Every effect may be carried out any number of times.
+//!
+//! The leader has four parts, each with fields of its own: the `scheduler` (active jobs and their running attempts),
+//! the `fleet` (workers, and the next answer to each), the `lifecycle` (planning, publishing and archiving of jobs),
+//! and the `outbox` (effects and proposals). The functions of [`Master`] connect them: `sync` handles changes of the
+//! state, `poll` the polls of workers, `assign` assignments, `leave` workers that leave, and `timeouts` leases, delays
+//! and time limits. `queries` answers read-only queries.
+
+mod assign;
+mod config;
+mod fleet;
+mod leave;
+mod lifecycle;
+mod missing_segments;
+mod outbox;
+mod poll;
+pub mod pool;
+mod queries;
+mod scheduler;
+mod sync;
+mod timeouts;
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::sync::Arc;
+use std::time::Duration;
+
+use gristmill_proto::internal::v1 as wire;
+use gristmill_proto::v1::JobError;
+
+use super::apply::Change;
+use super::commit::Publication;
+use super::ids::Digest;
+use super::job::Job;
+use super::state::State;
+use fleet::Fleet;
+use lifecycle::Lifecycle;
+use missing_segments::MissingSegments;
+use outbox::Outbox;
+use scheduler::Scheduler;
+
+pub use config::Config;
+pub use queries::{ClusterMetrics, WorkerView, Workers};
+pub use scheduler::{Backups, Plan};
+
+/// A period of leadership. A node may lead the same term more than once, if it gave up in between.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub struct Leadership {
+    pub term: u64,
+    /// Number of earlier leaderships of this node in the same term.
+    pub earlier: u64,
+    /// Number of attempts that it assigned during those earlier leaderships.
+    pub assigned_before: u64,
+}
+
+impl Leadership {
+    /// Number of a job's first list of map outputs. Differs between leaderships, so that workers notice a new list.
+    fn first_list(self) -> u64 {
+        (self.term << 32) + (self.earlier << 16)
+    }
+}
+
+impl From<u64> for Leadership {
+    /// The first leadership of a term.
+    fn from(term: u64) -> Self {
+        Self { term, ..Self::default() }
+    }
+}
+
+/// The time at which an input arrives, by two clocks.
+#[derive(Clone, Copy, Debug, Default)]
+pub struct Now {
+    /// Monotonic, from an arbitrary start. Leases and timeouts use only this.
+    pub mono: Duration,
+    /// The wall clock in milliseconds since 1970, for commands.
+    pub wall_ms: u64,
+}
+
+/// An input of the leader.
+#[expect(clippy::large_enum_variant, reason = "inputs are handled one at a time and never stored")]
+#[derive(Clone, Debug)]
+pub enum Input {
+    /// Commands were applied on this node, no matter who proposed them. Pass these inputs in log order; one input may
+    /// cover several commands.
+    Applied {
+        /// The state after the commands.
+        state: State,
+        /// The parts of the state that the commands changed.
+        changes: Vec<Change>,
+    },
+    /// A worker polls. Exactly one [`Effect::Answer`] with the same sequence number follows, at once or later.
+    Poll(wire::Poll),
+    /// The worker no longer waits for the answer to this poll.
+    PollClosed {
+        incarnation: u64,
+        /// Sequence number of the poll.
+        sequence: u64,
+    },
+    /// The result of [`Effect::Plan`] or [`Effect::LoadPlan`]. The plan's object is in the store.
+    Planned {
+        job: u64,
+        /// The plan.
+        result: Result<Plan, EffectError>,
+    },
+    /// The result of [`Effect::Judge`].
+    Judged {
+        job: u64,
+        /// The error that ends the job. It names the first bad record beyond the limit.
+        result: Result<JobError, EffectError>,
+    },
+    /// The result of [`Effect::Publish`].
+    Published {
+        job: u64,
+        /// `Ok` if the whole output is published.
+        result: Result<(), EffectError>,
+    },
+    /// The result of [`Effect::Retire`].
+    Retired {
+        job: u64,
+        /// The digest of the stored history.
+        result: Result<Digest, EffectError>,
+    },
+    /// The result of [`Effect::Propose`].
+    Proposed {
+        /// Ticket of the proposal.
+        ticket: u64,
+        outcome: Proposed,
+    },
+    /// News from the code that manages the pods of workers.
+    Pools(pool::News),
+    /// Sent every [`Config::tick`], to check timeouts.
+    Tick,
+}
+
+/// The outcome of a proposal.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Proposed {
+    /// The command was applied. Its reply may still be an error.
+    Applied,
+    /// The command was not applied and never will be.
+    Refused,
+    /// The command may have been applied, or may still be applied later.
+    Unknown,
+    NotLeader,
+}
+
+#[doc(hidden)]
+pub use EffectError as StepError;
+
+/// Why an operation of a job failed.
+#[derive(Clone, Debug, PartialEq)]
+pub enum EffectError {
+    /// A temporary error: the operation is retried.
+    Later(String),
+    /// A permanent error: the job fails. Publishing fails permanently only if another object already has the output's
+    /// name.
+    Never(JobError),
+}
+
+/// An effect to carry out for the leader. All effects except answers may be carried out late, twice, or after the
+/// leader was deposed.
+#[derive(Clone, Debug)]
+pub enum Effect {
+    /// Propose a command to the log and report the outcome.
+    Propose {
+        /// Ticket for [`Input::Proposed`].
+        ticket: u64,
+        command: Box<wire::Command>,
+        /// Minimum delay before the outcome is reported, so that more changes gather in the meantime.
+        pause: Duration,
+    },
+    /// Answer a worker's poll.
+    Answer {
+        incarnation: u64,
+        /// The answer, with the sequence number of the poll.
+        answer: wire::PollAnswer,
+    },
+    /// List a job's inputs, split them, and put the plan into the store.
+    Plan(Arc<Job>),
+    /// Read a job's plan from the store.
+    LoadPlan(Arc<Job>),
+    /// Find the first bad record beyond a job's limit.
+    Judge(Arc<Job>),
+    /// Publish a decided output.
+    Publish(Publication),
+    /// Store a job's history, then delete the scratch objects of its attempts.
+    Retire(Arc<Job>),
+    /// Delete what zombies wrote to the store after their jobs were retired: the objects of all jobs with ids up to
+    /// `upto`, except those in `keep`.
+    Sweep {
+        /// The newest job whose objects may be deleted.
+        upto: u64,
+        /// Jobs that are not archived.
+        keep: BTreeSet<u64>,
+    },
+    /// This node no longer leads: drop the master.
+    StepDown,
+}
+
+/// The leader of a cluster.
+#[derive(Debug)]
+pub struct Master {
+    config: Config,
+    leadership: Leadership,
+    /// Number of the last attempt that was assigned in this term.
+    last_attempt: u64,
+    now: Now,
+    state: State,
+    fleet: Fleet,
+    scheduler: Scheduler,
+    lifecycles: BTreeMap<u64, Lifecycle>,
+    missing_segments: MissingSegments,
+    /// Current problems of the pools of workers.
+    pool_notices: Vec<pool::Notices>,
+    /// When the store was last swept.
+    swept_at: Option<Duration>,
+    outbox: Outbox,
+}
+
+impl Master {
+    /// Starts to lead. `state` must include every command that was committed in earlier terms: the node waits until the
+    /// first entry of this term has been applied.
+    pub fn lead(now: Now, leadership: impl Into<Leadership>, state: State, config: Config) -> (Self, Vec<Effect>) {
+        let leadership = leadership.into();
+        let mut master = Self {
+            config,
+            leadership,
+            last_attempt: leadership.assigned_before,
+            now,
+            state,
+            fleet: Fleet::default(),
+            scheduler: Scheduler::default(),
+            lifecycles: BTreeMap::new(),
+            missing_segments: MissingSegments::default(),
+            pool_notices: Vec::new(),
+            swept_at: None,
+            outbox: Outbox::default(),
+        };
+        let workers: Vec<u64> = master.state.workers().map(|worker| worker.incarnation).collect();
+        let jobs: Vec<u64> = master.state.jobs().map(|job| job.id).collect();
+        workers.into_iter().for_each(|worker| master.sync_worker(worker));
+        jobs.into_iter().for_each(|job| master.sync_job(job));
+        // Attempts that the previous leader assigned may still run. Start no tasks until all workers have polled or a
+        // lease has passed.
+        for id in master.scheduler.job_ids() {
+            if let Some(job) = master.scheduler.job_mut(id) {
+                job.held_until = now.mono + master.config.lease;
+            }
+            master.scheduler.update_runnable(id, now.mono);
+        }
+        let effects = master.finish();
+        (master, effects)
+    }
+
+    /// Handles an input and returns the effects to carry out.
+    pub fn handle(&mut self, now: Now, input: Input) -> Vec<Effect> {
+        self.now = Now { mono: self.now.mono.max(now.mono), wall_ms: now.wall_ms };
+        match input {
+            Input::Applied { state, changes } => self.applied(state, &changes),
+            Input::Poll(poll) => self.poll(poll),
+            Input::PollClosed { incarnation, sequence } => self.poll_closed(incarnation, sequence),
+            Input::Planned { job, result } => self.planned(job, result),
+            Input::Judged { job, result } => self.judged(job, result),
+            Input::Published { job, result } => self.published(job, result),
+            Input::Retired { job, result } => self.retired(job, result),
+            Input::Proposed { ticket, outcome } => {
+                if let Some(job) = self.outbox.proposed(ticket, outcome) {
+                    self.end_step(job, outcome == Proposed::Applied);
+                }
+            }
+            Input::Pools(news) => self.pool_news(news),
+            Input::Tick => self.tick(),
+        }
+        self.finish()
+    }
+
+    /// Assigns tasks and sends what the last input led to.
+    fn finish(&mut self) -> Vec<Effect> {
+        self.assign_tasks();
+        self.outbox.propose_changes(self.now);
+        self.send_answers();
+        self.outbox.take_effects()
+    }
+
+    /// The next period of leadership, if this node leads the same term again.
+    pub fn next_leadership(&self) -> Leadership {
+        let Leadership { term, earlier, .. } = self.leadership;
+        Leadership { term, earlier: earlier + 1, assigned_before: self.last_attempt }
+    }
+}

@@ -1,0 +1,80 @@
+//! The control plane: the cluster's replicated state, and how its leader acts on it. It is synchronous and pure: no
+//! network, clock, threads or randomness. `node/` carries out its effects, in production and in the simulator alike.
+//!
+//! It has two halves:
+//!
+//! - [`state::State`] is replicated. Only [`apply`] writes it, identically on every master at the same log index.
+//! - [`master::Master`] exists only on the leader. Inputs and the time go in ([`master::Input`]), effects come out
+//!   ([`master::Effect`]). It derives its work from the state, and keeps in memory only what a new leader can rebuild:
+//!   heartbeats, progress, assignments. Its parts, such as the `scheduler`, are in `master/`.
+//!
+//! # The life of a job
+//!
+//! 1. A client's request becomes a `SubmitJob` command, which any master proposes. `apply` checks the spec
+//!    (`spec`) and returns the existing job if the key was used in the last 24 hours. Otherwise it claims the outputs
+//!    of the job and of its follow-up jobs (`then`), pins the app's build to one that a worker offers, and creates the job:
+//!    *queued*. The job's id is the log index of the command.
+//! 2. The leader's node passes applied changes to its master. The master asks for a plan ([`master::Effect::Plan`]):
+//!    the inputs are listed and split, and the plan is stored under its digest. The master proposes `PlanJob` with the
+//!    digest and the numbers of tasks: *mapping*. The plan itself never enters the log; a new leader reads it from the
+//!    store ([`master::Effect::LoadPlan`]).
+//! 3. Workers register (`RegisterWorker`; its log index is the worker's incarnation) and poll. A poll is held open
+//!    until there is news. When tasks are waiting, the scheduler picks the user with the fewest running attempts, then
+//!    the job by priority and age, then a task that suits the worker: the survey first, then maps, preferably of an
+//!    object that the worker has cached, then reduces, then backup attempts for stragglers. The answer carries the task
+//!    under an attempt id that is never reused: (term, counter).
+//! 4. A worker reports the end of an attempt in every poll until an answer says that it is settled. The master collects
+//!    reports while one `TaskChanges` command is in flight, and proposes them together. In `apply`, the first
+//!    completion of a task wins, provided that the attempt belongs to the job's epoch and has not failed, and that its
+//!    worker is alive. A map's segments stay on the worker; the state records the attempt, the worker and one digest.
+//! 5. Reducers start before all maps are done, on a limited share of the slots. Each poll answer lists the maps whose
+//!    segments became available since the last one ([`gristmill_proto::internal::v1::SegmentUpdate`]). Once every map
+//!    has been done, the job is *shuffling*; when some reducer has fetched all segments, *reducing*.
+//! 6. Failures: a failed task is retried on another worker, and after four failures of a task the job fails. A worker
+//!    whose lease expires is removed (`RemoveWorker`), and its maps are *lost* to the jobs that may need them. Lost
+//!    maps run again, unless every unfinished part already has its segments. If the new output has the same digest, it
+//!    replaces the lost one. A different digest raises the job's epoch, which voids all reduce attempts, finished ones
+//!    included.
+//! 7. When the last part is done, the same `apply` moves the job to *committing*: the output is decided, as a list of
+//!    attempts and digests, and the job can no longer be cancelled. The master asks to publish it
+//!    ([`master::Effect::Publish`]) until that succeeds, and proposes `JobPublished`: *completed*. The same command
+//!    submits the next follow-up job.
+//! 8. The master asks to retire an ended job ([`master::Effect::Retire`]): its history is written to the store, and the
+//!    files of its attempts are deleted. `ArchiveJob` then replaces the job by a row of at most 200 bytes.
+//!
+//! A job with steps goes through 2 to 8 once for each of its passes: see [`passes`].
+//!
+//! # How `node/` uses this module
+//!
+//! `node/` wraps [`state::State`] as the log's state machine. For each entry, call [`state::State::apply`] and encode
+//! the reply. On the leader, also collect the changes, and after each batch pass them to [`master::Input::Applied`]
+//! with a clone of the state. On [`apply::Halt`], exit the process without a snapshot: this state lacks a command that
+//! the other masters have. [`state::State::snapshot`] is cheap, iterating over it is not.
+//!
+//! On becoming leader, wait until the first entry of the term is applied, then call [`master::Master::lead`]. From then
+//! on, pass in one input at a time under one lock, and never hold that lock while carrying out an effect. When deposed,
+//! drop the master and answer the waiting polls with an error. The node itself proposes submissions, cancellations and
+//! registrations; the [`master::Master`] sees them as applied changes.
+//!
+//! An effect may be carried out twice, late, or by a deposed leader. This is safe because [`master::Effect::Publish`]
+//! acts only on a decided job, whose source objects are deleted once the job is retired; because each attempt writes
+//! objects of its own ([`commit`]); and because [`master::Effect::Sweep`] deletes what zombies leave behind.
+
+pub mod accounts;
+pub mod apply;
+pub mod commit;
+pub mod history;
+pub mod ids;
+pub mod job;
+mod jobs;
+pub mod limits;
+pub mod master;
+pub mod passes;
+pub mod pools;
+mod record;
+pub mod rights;
+pub mod snapshot;
+pub(crate) mod spec;
+pub mod state;
+pub mod task;
+mod workers;

@@ -1,0 +1,279 @@
+//! Cache of store objects on a worker's scratch disk. Each object is fetched once for all attempts that read it.
+//!
+//! An object is identified by name, version and length, so a cached object is never out of date. Attempts wait for an
+//! object that is already being fetched. If space is needed, unused objects are removed, least recently used first.
+//! Objects in use stay, even beyond the limit.
+//!
+//! The parts of datasets that this worker writes are kept too, so that the next step need not fetch them. Another attempt
+//! may have won, so such a part is used only if it has the checksum that the dataset's manifest lists.
+
+use std::collections::BTreeMap;
+use std::ops::Range;
+use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+
+use gristmill_proto::internal::v1 as wire;
+use gristmill_raft::runtime::AsyncRuntime;
+
+use super::env::Env;
+use super::objects::{self, patiently};
+use super::paths;
+use super::signal::Signal;
+use super::spool::Spool;
+use crate::control::commit::MAX_OWN_PARTS;
+use crate::store::{self, Error, Kind, Name, Store as _};
+use gristmill_engine::output::commit::{Manifest, SUCCESS};
+use gristmill_engine::scratch::{self, Mapping};
+
+/// Name, version and length of an object. A part that this worker wrote has no version until its checksum is verified.
+type Key = (String, Option<String>, u64);
+
+/// The cached objects of one worker.
+pub(crate) struct Cache<Rt: AsyncRuntime> {
+    /// Maximum size of all cached objects, in bytes. Objects in use may exceed it.
+    limit: u64,
+    kept: Mutex<Entries>,
+    /// Raised when a fetch has succeeded or failed.
+    settled: Signal<Rt>,
+}
+
+#[derive(Default)]
+struct Entries {
+    entries: BTreeMap<Key, Entry>,
+    /// Counter that orders uses for eviction and gives each file a unique name.
+    clock: u64,
+}
+
+struct Entry {
+    /// `None` for a part that this worker wrote: its attempt unlinks the file, and dropping the mapping frees the space.
+    file: Option<String>,
+    used: u64,
+    /// `None` while the object is being fetched.
+    mapping: Option<Arc<Counted>>,
+}
+
+/// A mapping with its own reference count, because scratch may hold references to the inner mapping.
+struct Counted(Arc<dyn Mapping>);
+
+impl Mapping for Counted {
+    fn bytes(&self) -> &[u8] {
+        self.0.bytes()
+    }
+    fn is_intact(&self) -> bool {
+        self.0.is_intact()
+    }
+    fn release(&self, range: Range<usize>) {
+        self.0.release(range);
+    }
+}
+
+impl Entries {
+    fn tick(&mut self) -> u64 {
+        self.clock += 1;
+        self.clock
+    }
+
+    fn bytes(&self) -> u64 {
+        self.entries.keys().map(|(_, _, len)| len).sum()
+    }
+
+    /// Removes unused objects until `bytes` are free below `limit`, and returns their files.
+    fn make_room(&mut self, bytes: u64, limit: u64) -> Vec<String> {
+        let mut files = Vec::new();
+        while self.bytes().saturating_add(bytes) > limit {
+            let Some(entry) = self.remove_oldest(|_| true) else { break };
+            files.extend(entry.file);
+        }
+        files
+    }
+
+    /// Removes the least recently used of the selected objects that no attempt uses.
+    fn remove_oldest(&mut self, selects: impl Fn(&Entry) -> bool) -> Option<Entry> {
+        let is_idle = |entry: &Entry| entry.mapping.as_ref().is_some_and(|mapping| Arc::strong_count(mapping) == 1);
+        let all = self.entries.iter().filter(|(_, entry)| is_idle(entry) && selects(entry));
+        let key = all.min_by_key(|(_, entry)| entry.used)?.0.clone();
+        self.entries.remove(&key)
+    }
+}
+
+/// A fetch in progress. If it is dropped, another attempt may fetch the object.
+struct Fetching<'c, Rt: AsyncRuntime> {
+    cache: &'c Cache<Rt>,
+    key: Key,
+    file: String,
+}
+
+impl<Rt: AsyncRuntime> Drop for Fetching<'_, Rt> {
+    fn drop(&mut self) {
+        let mut kept = self.cache.lock();
+        let is_this_fetch = |entry: &Entry| entry.file.as_ref() == Some(&self.file) && entry.mapping.is_none();
+        if kept.entries.get(&self.key).is_some_and(is_this_fetch) {
+            kept.entries.remove(&self.key);
+        }
+        drop(kept);
+        self.cache.settled.raise();
+    }
+}
+
+impl<Rt: AsyncRuntime> Cache<Rt> {
+    /// An empty cache of at most `limit` bytes.
+    pub(crate) fn new(limit: u64) -> Self {
+        Self { limit, kept: Mutex::default(), settled: Signal::default() }
+    }
+
+    fn lock(&self) -> MutexGuard<'_, Entries> {
+        self.kept.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+
+    /// Forgets all objects. The caller deletes the files.
+    pub(crate) fn clear(&self) {
+        self.lock().entries.clear();
+        self.settled.raise();
+    }
+
+    /// Keeps a part of a dataset that this worker has written, and that will be published under this name.
+    pub(crate) async fn keep<E: Env<Rt = Rt>>(&self, env: &E, name: String, part: Arc<dyn Mapping>) {
+        let len = part.bytes().len();
+        if len as u64 > self.limit {
+            return;
+        }
+        part.release(0..len);
+        let files = {
+            let mut kept = self.lock();
+            let is_own = |entry: &Entry| entry.file.is_none();
+            if kept.entries.values().filter(|entry| is_own(entry)).count() >= MAX_OWN_PARTS {
+                kept.remove_oldest(is_own);
+            }
+            let files = kept.make_room(len as u64, self.limit);
+            let entry = Entry { file: None, used: kept.tick(), mapping: Some(Arc::new(Counted(part))) };
+            kept.entries.insert((name, None, len as u64), entry);
+            files
+        };
+        if !files.is_empty() {
+            remove(env, files).await;
+        }
+    }
+
+    /// Verifies this worker's copy of a part against the manifest. A matching copy is cached under `key`; any other is dropped.
+    async fn check_own_part<E: Env<Rt = Rt>>(&self, env: &E, key: &Key) {
+        let unchecked = (key.0.clone(), None, key.2);
+        let Some(part) = self.lock().entries.get(&unchecked).and_then(|entry| entry.mapping.clone()) else { return };
+        let (published, own) = (published_checksum(env, &key.0).await, part.clone());
+        let own = env.blocking(move || Some(crc32c::crc32c(own.bytes())).filter(|_| own.is_intact())).await.flatten();
+        let mut kept = self.lock();
+        // A later attempt may have replaced the entry meanwhile.
+        let is_checked = |entry: &Entry| entry.mapping.as_ref().is_some_and(|mapping| Arc::ptr_eq(mapping, &part));
+        if let Some(entry) = kept.entries.remove(&unchecked).filter(is_checked)
+            && published.is_some()
+            && published == own
+        {
+            kept.entries.entry(key.clone()).or_insert(entry);
+        }
+    }
+
+    /// Content of a planned object. Fetches the object if it is not cached.
+    ///
+    /// # Errors
+    /// [`Kind::Changed`] if the object has changed since the job was planned, [`Kind::Scratch`] if the disk fails, and
+    /// errors of the store.
+    pub(crate) async fn get<E: Env<Rt = Rt>>(
+        &self,
+        env: &E,
+        name: &Name,
+        object: &wire::PlannedObject,
+    ) -> Result<Arc<dyn Mapping>, Error> {
+        let key = (object.name.clone(), Some(object.version.clone()), object.size);
+        self.check_own_part(env, &key).await;
+        let mut settled = self.settled.listen();
+        let (fetching, room) = loop {
+            {
+                let mut kept = self.lock();
+                let now = kept.tick();
+                match kept.entries.get_mut(&key) {
+                    Some(Entry { mapping: Some(mapping), used, .. }) => {
+                        *used = now;
+                        return Ok(mapping.clone());
+                    }
+                    Some(_) => {}
+                    None => {
+                        let room = kept.make_room(object.size, self.limit);
+                        let file = format!("{}{now}", paths::INPUTS);
+                        let entry = Entry { file: Some(file.clone()), used: now, mapping: None };
+                        kept.entries.insert(key.clone(), entry);
+                        break (Fetching { cache: self, key, file }, room);
+                    }
+                }
+            }
+            settled.wait().await;
+        };
+        remove(env, room).await;
+        let mut fetched = self.fetch(env, name, object, &fetching).await;
+        if matches!(&fetched, Err(e) if e.kind == Kind::Scratch) {
+            // The disk may be full of unused objects.
+            let (room, has_freed) = {
+                let mut kept = self.lock();
+                let before = kept.entries.len();
+                (kept.make_room(u64::MAX, self.limit), kept.entries.len() < before)
+            };
+            if has_freed {
+                remove(env, room).await;
+                fetched = self.fetch(env, name, object, &fetching).await;
+            }
+        }
+        if fetched.is_err() {
+            remove(env, vec![fetching.file.clone()]).await;
+        }
+        fetched
+    }
+
+    async fn fetch<E: Env<Rt = Rt>>(
+        &self,
+        env: &E,
+        name: &Name,
+        object: &wire::PlannedObject,
+        fetching: &Fetching<'_, Rt>,
+    ) -> Result<Arc<dyn Mapping>, Error> {
+        objects::unchanged(env, name, object).await?;
+        let mapping = patiently::<Rt, _, _>(|| write(env, name, object.size, &fetching.file)).await?;
+        let mapping = Arc::new(Counted(mapping));
+        // If the version is still the same, all bytes are of that version.
+        objects::unchanged(env, name, object).await?;
+        let mut kept = self.lock();
+        // If the cache was cleared meanwhile, the entry is gone: this attempt keeps its mapping, and the caller of
+        // `clear` deletes the file.
+        let is_this_fetch = |entry: &&mut Entry| entry.file.as_ref() == Some(&fetching.file);
+        if let Some(entry) = kept.entries.get_mut(&fetching.key).filter(is_this_fetch) {
+            entry.mapping = Some(mapping.clone());
+        }
+        Ok(mapping)
+    }
+}
+
+/// The CRC-32C of a part, from the manifest beside it.
+async fn published_checksum<E: Env>(env: &E, name: &str) -> Option<u32> {
+    let (folder, file) = name.rsplit_once('/')?;
+    let manifest = objects::whole(env, &format!("{folder}/{SUCCESS}")).await.ok()?;
+    let part = Manifest::from_bytes(&manifest).ok()?.parts.into_iter().find(|part| part.name == file)?;
+    Some(part.summary.crc32c)
+}
+
+async fn write<E: Env>(env: &E, name: &Name, len: u64, file: &str) -> Result<Arc<dyn Mapping>, Error> {
+    let on_scratch = |e: scratch::Error| Error::new(Kind::Scratch, e.to_string());
+    let mut spool = Spool::create(env, file.to_string()).await.map_err(on_scratch)?;
+    while spool.len() < len {
+        let bytes = env.store().get(name, spool.len()..len.min(spool.len() + store::READ)).await?;
+        if bytes.is_empty() {
+            return Err(objects::changed(name));
+        }
+        spool.write(env, bytes.into()).await.map_err(on_scratch)?;
+    }
+    spool.map(env).await.map_err(on_scratch)
+}
+
+/// Removes files. A file that cannot be removed now is deleted at the worker's next start.
+async fn remove<E: Env>(env: &E, files: Vec<String>) {
+    let scratch = env.scratch().clone();
+    env.blocking(move || files.iter().for_each(|file| drop(scratch.remove(file)))).await;
+}
+
+#[cfg(test)]
+mod tests;

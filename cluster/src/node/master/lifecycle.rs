@@ -1,0 +1,396 @@
+//! The operations of a job that the leader carries out in the store: planning, publishing, archiving. Each operation is
+//! idempotent, even if several masters carry it out at the same time. `control/master/lifecycles.rs` decides which operation
+//! is next.
+
+use std::collections::BTreeSet;
+use std::sync::Arc;
+
+use futures_util::stream::{self, StreamExt as _, TryStreamExt as _};
+use gristmill_proto::internal::v1 as wire;
+use gristmill_proto::v1::{JobError, Phase, job_error::Reason};
+use gristmill_raft::runtime::AsyncRuntime as _;
+use prost::Message as _;
+use rand::Rng as _;
+
+use super::split_phases::{MAX_SEGMENTS, segments_name};
+use super::{Log, MasterEnv};
+use crate::control::commit::{self, Publication};
+use crate::control::history;
+use crate::control::ids::{self, Digest};
+use crate::control::job::Job;
+use crate::control::master::{EffectError, Plan};
+use crate::control::state::State;
+use crate::node::env::Note;
+use crate::node::point::Point;
+use crate::node::task_size::{self, Division};
+use crate::node::{objects, side_files, spec};
+use crate::publish;
+use crate::store::{self, Kind, Name, Store as _};
+use gristmill_engine::codec::HEAD;
+use gristmill_engine::job::Options;
+use gristmill_engine::output::PartSummary;
+use gristmill_engine::output::commit::{Manifest, PartEntry, part_name, totals};
+use gristmill_engine::registry::Files;
+use gristmill_engine::task::plan::TASK_BYTES;
+use gristmill_engine::task::{self, Object, Range, TaskPlan};
+
+/// Maximum objects in a plan. A job with more input objects must merge them first.
+const MAX_OBJECTS: usize = 1_000_000;
+/// Maximum concurrent reads or deletions in the store while one job is planned.
+const MAX_CALLS: usize = 64;
+/// Maximum bytes of input of a job that is divided by lines. The leader reads all of it.
+const MAX_DIVIDED_BY_LINES: u64 = 256 << 20;
+/// Task memory passed to the engine for planning. It does not affect the plan.
+const PLANNING_MEMORY: u64 = 1 << 30;
+
+pub(super) fn never(reason: Reason, message: impl Into<String>, next_step: &str) -> EffectError {
+    EffectError::Never(JobError { reason: reason.into(), message: message.into(), next_step: next_step.into() })
+}
+
+fn indivisible(e: gristmill_engine::error::Error) -> EffectError {
+    never(Reason::Input, e.to_string(), "")
+}
+
+/// Treats every store error as temporary, because no job waits for this operation.
+fn later(e: store::Error) -> EffectError {
+    EffectError::Later(e.to_string())
+}
+
+/// Converts a store error in an operation that a job waits for. A permanent error fails the job.
+pub(super) fn step_failed(reason: Reason) -> impl Fn(store::Error) -> EffectError {
+    move |e| match e.kind {
+        Kind::Retryable => later(e),
+        _ => never(reason, e.text, ""),
+    }
+}
+
+/// Carries out the operations of jobs.
+pub(super) struct Operations<E: MasterEnv> {
+    pub(super) env: E,
+    pub(super) log: Log<E>,
+}
+
+impl<E: MasterEnv> Operations<E> {
+    /// The state on this node, which may be out of date.
+    pub(super) fn state(&self) -> State {
+        self.log.read_stale(|replica| replica.state.clone())
+    }
+
+    /// Lists the inputs, divides them into map tasks, and stores the plan.
+    pub(super) async fn plan(&self, job: &Job) -> Result<Plan, EffectError> {
+        self.env.reached(Point::Planning);
+        for dataset in job.pass.iter().flat_map(|pass| &pass.obsolete) {
+            // What is left is deleted when the whole job ends.
+            let _ = self.delete_folder(dataset).await;
+        }
+        let file = match job.phase() {
+            Phase::Reduce => self.plan_half(job).await?,
+            _ => self.plan_whole(job).await?,
+        };
+        if job.phase() == Phase::Map && file.maps.len() as u64 * u64::from(file.reduces) > MAX_SEGMENTS {
+            let (maps, parts) = (file.maps.len(), file.reduces);
+            let message = format!("{maps} map tasks with {parts} parts each have more than {MAX_SEGMENTS} segments");
+            return Err(never(Reason::Input, message, "make map tasks larger, or use fewer reducers"));
+        }
+        let bytes = file.encode_to_vec();
+        let digest = ids::digest(&[&bytes]);
+        let name = commit::plan(self.state().cluster(), job.id, &digest);
+        objects::put(&self.env, &name, Arc::new(bytes)).await.map_err(step_failed(Reason::Output))?;
+        self.env.reached(Point::PlanStored);
+        Ok(plan_of(&file, digest))
+    }
+
+    async fn delete_folder(&self, folder: &str) -> Result<(), store::Error> {
+        let objects = store::list_all(self.env.store(), &format!("{folder}/")).await?;
+        let deletions = Vec::from_iter(objects.iter().map(|(name, _)| self.env.store().delete(name, None)));
+        stream::iter(deletions).buffer_unordered(MAX_CALLS).try_collect().await
+    }
+
+    async fn plan_whole(&self, job: &Job) -> Result<wire::PlanFile, EffectError> {
+        let mut file = wire::PlanFile::default();
+        for pattern in &job.spec.inputs {
+            let found = self.list(pattern).await?;
+            if found.is_empty() {
+                let message = format!("no object in the store matches {pattern}");
+                return Err(never(
+                    Reason::Input,
+                    message,
+                    "upload the files with `gristmill data put`, or correct the name",
+                ));
+            }
+            let object = |(name, meta): (Name, store::Meta)| wire::PlannedObject {
+                name: name.as_str().to_string(),
+                version: meta.version.0,
+                size: meta.len,
+            };
+            file.objects.extend(found.into_iter().map(object));
+            if file.objects.len() > MAX_OBJECTS {
+                let message = format!("the inputs have more than {MAX_OBJECTS} objects");
+                return Err(never(Reason::Input, message, "select fewer objects, or merge small ones"));
+            }
+        }
+        // Local runs number their inputs in the same order, whatever the order of the patterns.
+        file.objects.sort_by(|a, b| a.name.cmp(&b.name));
+        let divided = self.divide(job, &file).await?;
+        let range = |r: &Range| wire::PlannedRange { object: r.object, start: r.start, length: r.end - r.start };
+        let task = |ranges: &Vec<Range>| wire::PlannedTask { ranges: ranges.iter().map(range).collect() };
+        file.maps = divided.tasks.iter().map(task).collect();
+        (file.reduces, file.survey) = (divided.parts, divided.survey);
+        Ok(file)
+    }
+
+    /// Divides the inputs into map tasks. This runs the app's own code, which may panic.
+    async fn divide(&self, job: &Job, file: &wire::PlanFile) -> Result<TaskPlan, EffectError> {
+        let arguments = |e: String| never(Reason::Arguments, e, "see `gristmill run APP --help`");
+        let app = job.spec.app.clone().unwrap_or_default();
+        if !self.env.apps().has(&app.name) {
+            // A master of another build accepted the job. A later leader may have the app.
+            return Err(EffectError::Later(format!(
+                "this master's build has no app '{}'; transfer leadership to a master that has it",
+                app.name
+            )));
+        }
+        let options = spec::options(&job.spec, PLANNING_MEMORY).map_err(arguments)?;
+        let target = if job.spec.map_task_bytes == 0 { TASK_BYTES } else { job.spec.map_task_bytes };
+        let (mut listing, env) = (spec::listing(file), self.env.clone());
+        self.detect_contents(&mut listing, &options, target).await;
+        let (planning, slots) = (options.clone(), task_size::slots(&job.spec, &self.state()));
+        let divided = self.env.offload(0, move |_| {
+            let runs = env.apps().job(&app.name, &app.arguments, Files::Elsewhere).map_err(arguments)?;
+            let mut divided = runs.divide(&listing, &planning, target).map_err(indivisible)?;
+            if let Some(slots) = slots {
+                let division = Division { job: &*runs, objects: &listing, options: &planning };
+                divided = division.for_slots(divided, slots).map_err(indivisible)?;
+            }
+            if env.apps().is_build(&app.build) {
+                divided.share_tasks(target);
+            }
+            Ok((divided, runs.lines_per_task()))
+        });
+        let panicked = || {
+            Err(never(
+                Reason::Arguments,
+                "the app panicked while its job was planned; see the master's log",
+                "check the app's flags",
+            ))
+        };
+        let (mut divided, lines) = divided.await.unwrap_or_else(panicked)?;
+        let Some(lines) = lines else { return Ok(divided) };
+        let contents = self.contents(file, divided.bytes).await?;
+        let divided =
+            self.env.offload(0, move |_| divided.divide_by_lines(&contents, lines, &options).map(|()| divided));
+        let lost = || EffectError::Later("the division of the input into lines was interrupted".into());
+        divided.await.ok_or_else(lost)?.map_err(indivisible)
+    }
+
+    /// The names and contents of all inputs, which have `bytes` bytes.
+    async fn contents(&self, file: &wire::PlanFile, bytes: u64) -> Result<Vec<(String, Vec<u8>)>, EffectError> {
+        if bytes > MAX_DIVIDED_BY_LINES {
+            let most = MAX_DIVIDED_BY_LINES >> 20;
+            let message = format!("a job with a number of lines for each map task may read at most {most} MiB");
+            return Err(never(Reason::Input, message, "leave NLineInputFormat out, or select less input"));
+        }
+        let mut all = Vec::new();
+        for object in &file.objects {
+            let content = objects::whole(&self.env, &object.name).await.map_err(step_failed(Reason::Input))?;
+            all.push((object.name.clone(), content));
+        }
+        Ok(all)
+    }
+
+    /// Reads the first bytes of objects that are large enough for several tasks, to recognise contents that cannot be
+    /// split, such as compressed data. If an object cannot be read now, its name decides. If the name is misleading,
+    /// one task later reads the whole object, and the tasks for its other ranges read nothing.
+    async fn detect_contents(&self, listing: &mut [Object], options: &Options, target: u64) {
+        let large = listing.iter().enumerate().filter(|(_, object)| object.len > target);
+        let heads: Vec<_> = large
+            .filter_map(|(number, object)| Some((number, Name::new(object.name.as_str()).ok()?)))
+            .map(|(number, name)| async move { (number, self.env.store().get(&name, 0..HEAD as u64).await) })
+            .collect();
+        let mut heads = stream::iter(heads).buffer_unordered(MAX_CALLS);
+        while let Some((number, head)) = heads.next().await {
+            if let Ok(head) = head {
+                listing[number].look(&head, options);
+            }
+        }
+    }
+
+    /// The objects that match one input pattern of a job.
+    async fn list(&self, pattern: &str) -> Result<Vec<(Name, store::Meta)>, EffectError> {
+        let found = objects::patiently::<E::Rt, _, _>(|| store::list_inputs(self.env.store(), pattern)).await;
+        found.map_err(step_failed(Reason::Input))
+    }
+
+    pub(super) async fn load_plan(&self, job: &Job) -> Result<Plan, EffectError> {
+        let file = self.plan_file(job).await?;
+        let digest = job.plan.as_ref().and_then(|plan| Digest::try_from(&plan.plan[..]).ok());
+        Ok(plan_of(&file, digest.unwrap_or_default()))
+    }
+
+    pub(super) async fn plan_file(&self, job: &Job) -> Result<wire::PlanFile, EffectError> {
+        let digest = job.plan.as_ref().and_then(|plan| Digest::try_from(&plan.plan[..]).ok());
+        let digest = digest.ok_or_else(|| EffectError::Later("the job has no plan".into()))?;
+        let name = commit::plan(self.state().cluster(), job.id, &digest);
+        objects::message(&self.env, &name, &digest).await.map_err(step_failed(Reason::Input))
+    }
+
+    /// Stores the history of an ended job, then deletes the objects that its attempts left in the store.
+    pub(super) async fn retire(&self, job: &Job) -> Result<Digest, EffectError> {
+        let cluster = self.state().cluster();
+        let (status, events) = (Some(job.status(cluster)), history::events(cluster, job, 0));
+        let history = wire::HistoryFile { status, events }.encode_to_vec();
+        let digest = ids::digest(&[&history]);
+        objects::put(&self.env, &commit::history(cluster, job.id), Arc::new(history)).await.map_err(later)?;
+        self.env.reached(Point::HistoryStored);
+        let (cluster, id) = (format!("{cluster:016x}"), ids::job_name(cluster, job.id));
+        let store = self.env.store();
+        objects::patiently::<E::Rt, _, _>(|| publish::clear(store, &cluster, &id)).await.map_err(later)?;
+        self.env.reached(Point::Cleared);
+        Ok(digest)
+    }
+
+    /// Deletes objects that late attempts wrote after their job was archived.
+    pub(super) async fn sweep(&self, upto: u64, keep: &BTreeSet<u64>) {
+        let cluster = self.state().cluster();
+        // List only scratch objects, because there may be many histories and logs.
+        for root in commit::all_scratch(cluster) {
+            let listed = objects::patiently::<E::Rt, _, _>(|| store::list_all(self.env.store(), &root)).await;
+            let swept = match listed {
+                Ok(found) => self.sweep_found(cluster, found, upto, keep).await,
+                Err(e) => Err(e),
+            };
+            if let Err(e) = swept {
+                self.env.note(Note::Trouble {
+                    what: format!("cannot delete leftover objects of ended jobs from the store: {e}"),
+                });
+            }
+        }
+    }
+
+    async fn sweep_found(
+        &self,
+        cluster: u64,
+        found: Vec<(Name, store::Meta)>,
+        upto: u64,
+        keep: &BTreeSet<u64>,
+    ) -> Result<(), store::Error> {
+        for (name, _) in &found {
+            let job = commit::job_of(cluster, name.as_str());
+            if job.is_some_and(|job| job <= upto && !keep.contains(&job)) {
+                objects::patiently::<E::Rt, _, _>(|| self.env.store().delete(name, None)).await?;
+            }
+        }
+        Ok(())
+    }
+
+    /// The error of a job with too many bad records, with the same message as in a local run.
+    pub(super) async fn judge(&self, job: &Job) -> Result<JobError, EffectError> {
+        let met = self.read_all(&commit::all_bad_records(self.state().cluster(), job)).await?;
+        let error = task::too_many_bad_records(met.iter().map(Vec::as_slice), job.spec.skip_bad_records);
+        let unreadable = || {
+            EffectError::Later("the stored bad records do not exceed the job's limit, but the reported ones do".into())
+        };
+        let error = error.ok_or_else(unreadable)?;
+        let message = if job.pass.is_some() { error.without_skipping() } else { error }.to_string();
+        Ok(JobError { reason: Reason::BadRecord.into(), message, next_step: String::new() })
+    }
+
+    /// Reads whole objects, in order.
+    async fn read_all(&self, names: &[String]) -> Result<Vec<Vec<u8>>, EffectError> {
+        let mut all = Vec::new();
+        for name in names {
+            all.push(objects::whole(&self.env, name).await.map_err(step_failed(Reason::Output))?);
+        }
+        Ok(all)
+    }
+
+    /// Publishes an output after its commit.
+    pub(super) async fn publish(&self, publication: &Publication) -> Result<(), EffectError> {
+        self.env.reached(Point::Publishing);
+        let cluster = self.state().cluster();
+        let decision = self.decision(cluster, publication).await?;
+        let call = format!("{:016x}", E::Rt::thread_rng().next_u64());
+        let before = |operation: &publish::Operation| self.env.reached(Point::before(operation));
+        let published = publish::publish_stepwise(self.env.store(), &decision, &call, before).await;
+        if published.is_ok() {
+            self.env.reached(Point::Published);
+        }
+        published.map_err(|e| match e.kind {
+            Kind::Retryable => later(e),
+            kind => {
+                let taken = "submit the job again with another output, or with --overwrite";
+                let advice = if kind == Kind::AlreadyExists { taken } else { "" };
+                never(Reason::Output, format!("the output cannot be published: {e}"), advice)
+            }
+        })
+    }
+
+    /// Collects the parts of an output, its other files and its manifest.
+    async fn decision(&self, cluster: u64, publication: &Publication) -> Result<publish::Decision, EffectError> {
+        let Publication { job, owner, output, overwrite, app, counters, compress, objects, bad, segments, attempts } =
+            publication;
+        let unnamed = |e: store::Error| never(Reason::Output, e.to_string(), "");
+        let compress = spec::compression(*compress);
+        let part = |(n, object): (usize, &commit::Object)| PartEntry {
+            name: if *segments { segments_name(n) } else { part_name(n, compress) },
+            summary: PartSummary { records: object.records, bytes: object.bytes, crc32c: object.crc32c },
+        };
+        let mut parts: Vec<_> = objects.iter().enumerate().map(part).collect();
+        let source = |object: &commit::Object| {
+            let (len, digest) = (object.length, gristmill_engine::mem::digest::Digest(object.digest));
+            Name::new(object.from.as_str()).map(|key| publish::Source { key, len, digest })
+        };
+        let mut sources = objects.iter().map(source).collect::<Result<Vec<_>, _>>().map_err(unnamed)?;
+        let prefix = commit::extras(cluster, *job);
+        let extras = objects::patiently::<E::Rt, _, _>(|| store::list_all(self.env.store(), &prefix)).await;
+        let of_tasks = commit::all_side_files(cluster, *job);
+        let extras = extras.map_err(step_failed(Reason::Output))?.into_iter().map(|(name, _)| name.to_string());
+        let (listed, extras): (BTreeSet<_>, _) = extras.partition(|name| name.starts_with(&of_tasks));
+        let mut files = Vec::new();
+        for name in extras {
+            let bytes = objects::whole(&self.env, &name).await.map_err(step_failed(Reason::Output))?;
+            files.push((name[prefix.len()..].to_string(), bytes));
+        }
+        let side = side_files::collect(&self.env, (cluster, *job), attempts, &listed).await;
+        let side = side.map_err(step_failed(Reason::Output))?;
+        if !side.parts.is_empty() {
+            (parts, sources) = side.parts.into_iter().unzip();
+        }
+        if *segments {
+            files.push(self.index_of(publication).await?);
+        }
+        let kept = self.read_all(&bad.0).await?;
+        files.extend(task::bad_records(kept.iter().map(Vec::as_slice)));
+        let manifest = Manifest::new(app, parts, totals(counters.clone()), bad.1);
+        let (job_name, segments) = (Some(ids::job_name(cluster, *owner)), *segments);
+        let manifest = Manifest { job: job_name, segments, ..manifest };
+        Ok(publish::Decision {
+            cluster: format!("{cluster:016x}"),
+            job: ids::job_name(cluster, *job),
+            output: Name::new(output.as_str()).map_err(unnamed)?,
+            overwrite: *overwrite,
+            parts: sources,
+            copies: side.files,
+            files: files.into_iter().map(|(name, bytes)| (name, bytes.into())).collect(),
+            manifest,
+        })
+    }
+}
+
+fn plan_of(file: &wire::PlanFile, digest: Digest) -> Plan {
+    let range = |r: &wire::PlannedRange| {
+        let object = file.objects.get(r.object as usize).cloned().unwrap_or_default();
+        wire::InputRange {
+            name: object.name,
+            version: object.version,
+            input: r.object,
+            start: r.start,
+            end: r.start.saturating_add(r.length),
+            size: object.size,
+        }
+    };
+    let maps = file.maps.iter().map(|task| task.ranges.iter().map(range).collect()).collect();
+    let stored = file.segments.iter().flat_map(|segments| &segments.slots).map(|slot| slot.length);
+    let input_bytes = file.objects.iter().map(|object| object.size).chain(stored).fold(0, u64::saturating_add);
+    Plan { digest, maps, reduces: file.reduces, survey: file.survey, input_bytes }
+}

@@ -1,0 +1,454 @@
+//! Publishes a job's output after its commit, and deletes the job's other objects when it has ended.
+//!
+//! Any number of callers may [`publish`] the same output, also at the same time, and each may stop at any [`Operation`]:
+//! readers see the whole output or none of it, and the next caller finishes the work.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::fmt;
+use std::sync::Arc;
+
+use crate::store::{self, Error, Kind, Meta, Name, Publish, Store, Version, list_all};
+use gristmill_engine::mem::digest::{Digest, Digester};
+use gristmill_engine::output::commit::{Manifest, SUCCESS};
+use gristmill_engine::scratch::Mapping;
+
+/// Folder in which all clusters keep their own objects.
+const HOME: &str = ".gristmill";
+/// Folder below a cluster's folder. In stores that publish by renaming, the objects of an ended job are moved there
+/// before they are deleted.
+pub(crate) const ENDED: &str = ".ended";
+/// Maximum size of an object that replaces another, in bytes. No store copies conditionally, so it goes through memory.
+const MAX_REPLACING: u64 = 256 << 20;
+
+/// The result of a job's commit. It selects the parts of the output from the objects that reduce attempts have written
+/// under unique names ([`attempt_key`]).
+#[derive(Clone, Debug)]
+pub struct Decision {
+    pub cluster: String,
+    /// The job's id, unique in the cluster for ever.
+    pub job: String,
+    /// Folder of the output.
+    pub output: Name,
+    /// Whether an existing output is replaced.
+    pub overwrite: bool,
+    /// The objects that become the output's parts, in the order of the manifest's parts.
+    pub parts: Vec<Source>,
+    /// Other files of the output, with their content: the app's extra files, bad records, and files that scripts wrote.
+    pub files: Vec<(String, Content)>,
+    /// Other files of the output that are objects already: those that the tasks of a cluster left.
+    pub copies: Vec<(String, Source)>,
+    /// Content of `_SUCCESS`. Its `job` must be set, to a job that publishes this output only by this decision.
+    pub manifest: Manifest,
+}
+
+/// The content of a file: bytes in memory, or a mapped file. Clones share it.
+#[derive(Clone)]
+pub struct Content(pub Arc<dyn Mapping>);
+
+impl Content {
+    fn summary(&self) -> (u64, Digest) {
+        let bytes = self.0.bytes();
+        (bytes.len() as u64, Digest::of(bytes))
+    }
+}
+
+impl From<Vec<u8>> for Content {
+    fn from(bytes: Vec<u8>) -> Self {
+        Self(Arc::new(bytes))
+    }
+}
+
+impl fmt::Debug for Content {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        write!(f, "{} bytes", self.0.bytes().len())
+    }
+}
+
+/// An object written by a reduce attempt.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct Source {
+    pub key: Name,
+    pub len: u64,
+    /// Digest reported by the attempt. Checked only if an object with the target's name already exists; a fresh copy
+    /// is not verified.
+    pub digest: Digest,
+}
+
+/// The folder of everything that a job leaves in the store, except its output.
+///
+/// # Errors
+/// Fails if `cluster` or `job` is not valid in a name.
+pub fn home(cluster: &str, job: &str) -> Result<Name, Error> {
+    Name::new(format!("{HOME}/{cluster}/{job}"))
+}
+
+/// The name under which a reduce attempt writes its part, unique to the attempt.
+///
+/// # Errors
+/// Fails if an argument is not valid in a name.
+pub fn attempt_key(cluster: &str, job: &str, part: u32, attempt: &str) -> Result<Name, Error> {
+    home(cluster, job)?.join(&format!("parts/{part:05}-{attempt}"))
+}
+
+/// Objects of the old output when its replacement began.
+type Replaced = Vec<(Name, Meta)>;
+
+#[doc(hidden)]
+pub use {Operation as Step, operations as steps};
+
+/// An operation of publishing. Any caller may repeat it at any later time.
+#[derive(Clone, Debug)]
+pub enum Operation {
+    /// Put these bytes. An existing object must have the same bytes.
+    Put(Name, Content),
+    /// Copy an object. An existing target must have the same bytes.
+    Copy(Source, Name),
+    /// Replace this version by these bytes. If the object has another version, it must already have the same bytes.
+    Replace(Name, Version, Content),
+    /// Like `Replace`, with the bytes of an object.
+    ReplaceByCopy(Name, Version, Source),
+    /// Rename a folder. If the flag is set, exchange it with the existing target folder.
+    Rename(Name, Name, bool),
+    /// Delete this version.
+    Delete(Name, Version),
+}
+
+/// The operations that publish an output. `call` names the folder in which a call that publishes by renaming prepares the
+/// output, so it must be unique.
+///
+/// - [`Publish::Rename`]: the output is put together in that folder, by links, and renamed into place. An output to be
+///   replaced is exchanged with it in the same operation.
+/// - [`Publish::Copy`]: parts are copied into place in create-only mode, `_SUCCESS` last. Readers must look for
+///   `_SUCCESS` and read only the parts that it lists. An output to be replaced stays whole until then: the new parts
+///   have names that it does not use, `_SUCCESS` replaces exactly the old version, and then the old parts are deleted
+///   by version. If the old output were deleted first, a late delete could hit the new one.
+///
+/// # Errors
+/// Fails if a name is not valid.
+pub fn operations(decision: &Decision, way: Publish, call: &str, replaced: &Replaced) -> Result<Vec<Operation>, Error> {
+    match way {
+        Publish::Rename => rename_operations(decision, call),
+        Publish::Copy => copy_operations(decision, replaced),
+    }
+}
+
+fn rename_operations(decision: &Decision, call: &str) -> Result<Vec<Operation>, Error> {
+    let folder = home(&decision.cluster, &decision.job)?.join(&format!("publish/{call}"))?;
+    let mut operations = Vec::new();
+    for (name, bytes) in &decision.files {
+        operations.push(Operation::Put(folder.join(name)?, bytes.clone()));
+    }
+    operations.push(Operation::Put(folder.join(SUCCESS)?, encoded(&decision.manifest)?.into()));
+    // Copies come last: if the sources are already deleted, the files above never become an output.
+    for (name, source) in &decision.copies {
+        operations.push(Operation::Copy(source.clone(), folder.join(name)?));
+    }
+    for (source, part) in decision.parts.iter().zip(&decision.manifest.parts) {
+        operations.push(Operation::Copy(source.clone(), folder.join(&part.name)?));
+    }
+    operations.push(Operation::Rename(folder, decision.output.clone(), decision.overwrite));
+    Ok(operations)
+}
+
+fn copy_operations(decision: &Decision, replaced: &Replaced) -> Result<Vec<Operation>, Error> {
+    let ready = home(&decision.cluster, &decision.job)?.join("ready")?;
+    let output = &decision.output;
+    let versions: BTreeMap<&Name, &Version> = replaced.iter().map(|(name, meta)| (name, &meta.version)).collect();
+    let old = |name: &Name| versions.get(name).map(|version| (*version).clone());
+    let mut manifest = decision.manifest.clone();
+    if !replaced.is_empty() {
+        manifest.parts.iter_mut().for_each(|part| part.name = renamed(&part.name, &decision.job));
+    }
+    let success = (SUCCESS.to_string(), Content::from(encoded(&manifest)?));
+    let files: Vec<&(String, Content)> = decision.files.iter().chain([&success]).collect();
+    let mut operations = Vec::new();
+    for (name, bytes) in &files {
+        operations.push(Operation::Put(ready.join(name)?, bytes.clone()));
+    }
+    for (source, part) in decision.parts.iter().zip(&manifest.parts) {
+        operations.push(Operation::Copy(source.clone(), output.join(&part.name)?));
+    }
+    let mut kept = BTreeSet::new();
+    for (name, source) in &decision.copies {
+        let to = output.join(name)?;
+        operations.push(match old(&to) {
+            Some(_) if source.len > MAX_REPLACING => {
+                let most = MAX_REPLACING >> 20;
+                let text = format!("a file of more than {most} MiB cannot replace {to}; remove the old output first");
+                return Err(Error::new(Kind::Denied, text));
+            }
+            Some(version) => Operation::ReplaceByCopy(to.clone(), version, source.clone()),
+            None => Operation::Copy(source.clone(), to.clone()),
+        });
+        kept.insert(to);
+    }
+    for (name, bytes) in &files {
+        let to = output.join(name)?;
+        operations.push(match old(&to) {
+            Some(version) => Operation::Replace(to.clone(), version, bytes.clone()),
+            None => {
+                let (len, digest) = bytes.summary();
+                Operation::Copy(Source { key: ready.join(name)?, len, digest }, to.clone())
+            }
+        });
+        kept.insert(to);
+    }
+    let gone = replaced.iter().filter(|(name, _)| !kept.contains(name));
+    operations.extend(gone.map(|(name, meta)| Operation::Delete(name.clone(), meta.version.clone())));
+    Ok(operations)
+}
+
+/// Name of a part beside the part that it replaces: the job's id is inserted before the extension, which names the
+/// codec.
+fn renamed(part: &str, job: &str) -> String {
+    let (folder, name) = part.split_at(part.rfind('/').map_or(0, |slash| slash + 1));
+    match name.split_once('.') {
+        Some((stem, extension)) => format!("{folder}{stem}-{job}.{extension}"),
+        None => format!("{part}-{job}"),
+    }
+}
+
+fn encoded(manifest: &Manifest) -> Result<Vec<u8>, Error> {
+    manifest.to_bytes().map_err(|e| Error::new(Kind::Corrupt, format!("cannot encode {SUCCESS}: {e}")))
+}
+
+/// Publishes an output after its commit. `call` must be unique among all calls for this job.
+///
+/// # Errors
+/// [`Kind::Retryable`]: call again, with another `call`. [`Kind::AlreadyExists`] and [`Kind::Denied`]: something else
+/// is at the output's place. [`Kind::NotFound`]: the job has ended.
+pub async fn publish<S: Store>(store: &S, decision: &Decision, call: &str) -> Result<(), Error> {
+    publish_stepwise(store, decision, call, |_| {}).await
+}
+
+/// Like [`publish`], but calls `before` with each operation before running it.
+///
+/// # Errors
+/// Same as [`publish`].
+pub async fn publish_stepwise<S: Store>(
+    store: &S,
+    decision: &Decision,
+    call: &str,
+    before: impl Fn(&Operation),
+) -> Result<(), Error> {
+    check(decision)?;
+    if is_published(store, decision).await? {
+        return finish_replacing(store, decision).await;
+    }
+    let replaced = match decision.overwrite {
+        true => replaced(store, decision).await?,
+        false => Replaced::new(),
+    };
+    for operation in operations(decision, store.publish(), call, &replaced)? {
+        before(&operation);
+        if let Err(e) = run(store, &operation).await {
+            // Another caller may have published the output first.
+            let settled = matches!(e.kind, Kind::NotFound | Kind::AlreadyExists | Kind::Changed);
+            if settled && is_published(store, decision).await? {
+                return finish_replacing(store, decision).await;
+            }
+            return Err(e);
+        }
+    }
+    Ok(())
+}
+
+fn check(decision: &Decision) -> Result<(), Error> {
+    let Decision { manifest, parts, job, .. } = decision;
+    let some = !parts.is_empty() || manifest.segments;
+    if manifest.parts.len() == parts.len() && some && manifest.job.is_some() {
+        return Ok(());
+    }
+    Err(Error::new(Kind::Corrupt, format!("the manifest of job {job} does not match its parts; report this as a bug")))
+}
+
+/// Whether the output is in place and belongs to this job.
+async fn is_published<S: Store>(store: &S, decision: &Decision) -> Result<bool, Error> {
+    let name = decision.output.join(SUCCESS)?;
+    let bytes = match content(store, &name).await {
+        Err(e) if e.kind == Kind::NotFound => return Ok(false),
+        bytes => bytes?,
+    };
+    match Manifest::from_bytes(&bytes) {
+        Ok(manifest) if manifest.job == decision.manifest.job => Ok(true),
+        // An empty `_SUCCESS` may be this job's, still being copied by Azure: publish again.
+        _ if bytes.is_empty() && has_begun(store, decision).await? => Ok(false),
+        _ if decision.overwrite => Ok(false),
+        _ => Err(occupied(decision)),
+    }
+}
+
+/// Whether an earlier call has begun to copy this output, in stores that publish by copying. Such a call first writes
+/// a copy of `_SUCCESS` into the job's folder.
+async fn has_begun<S: Store>(store: &S, decision: &Decision) -> Result<bool, Error> {
+    if store.publish() == Publish::Rename {
+        return Ok(false);
+    }
+    let aside = home(&decision.cluster, &decision.job)?.join("ready")?.join(SUCCESS)?;
+    match store.head(&aside).await {
+        Err(e) if e.kind == Kind::NotFound => Ok(false),
+        there => there.map(|_| true),
+    }
+}
+
+fn occupied(decision: &Decision) -> Error {
+    let output = &decision.output;
+    Error::new(Kind::AlreadyExists, format!("output {output} exists; choose another name or pass --overwrite"))
+}
+
+/// Objects of the old output. In stores that copy, the list is saved before the first copy, so that no caller mistakes
+/// new parts for old ones.
+async fn replaced<S: Store>(store: &S, decision: &Decision) -> Result<Replaced, Error> {
+    let note = home(&decision.cluster, &decision.job)?.join("replaced")?;
+    if store.publish() == Publish::Copy
+        && let Some(noted) = noted(store, &note).await?
+    {
+        return Ok(noted);
+    }
+    let there = list_all(store, &decision.output.below()).await?;
+    let success = decision.output.join(SUCCESS)?;
+    if !there.is_empty() && !there.iter().any(|(name, _)| *name == success) {
+        let output = &decision.output;
+        let text = format!(
+            "{output} is not the output of a job (it has no {SUCCESS}), so --overwrite leaves it alone; remove it yourself"
+        );
+        return Err(Error::new(Kind::Denied, text));
+    }
+    if store.publish() == Publish::Rename {
+        return Ok(there);
+    }
+    let json =
+        serde_json::to_vec(&there).map_err(|e| Error::new(Kind::Corrupt, format!("cannot encode {note}: {e}")))?;
+    match store.put(&note, Arc::new(json)).await {
+        Err(e) if e.kind == Kind::AlreadyExists => {}
+        done => done?,
+    }
+    noted(store, &note)
+        .await?
+        .ok_or_else(|| Error::new(Kind::NotFound, format!("{note} was deleted, because the job has ended")))
+}
+
+async fn noted<S: Store>(store: &S, note: &Name) -> Result<Option<Replaced>, Error> {
+    match content(store, note).await {
+        Err(e) if e.kind == Kind::NotFound => Ok(None),
+        bytes => {
+            let noted = serde_json::from_slice(&bytes?);
+            noted.map(Some).map_err(|e| Error::new(Kind::Corrupt, format!("cannot decode {note}: {e}")))
+        }
+    }
+}
+
+/// Deletes the remaining parts of the old output, in case the caller that published the new output stopped before
+/// deleting them.
+async fn finish_replacing<S: Store>(store: &S, decision: &Decision) -> Result<(), Error> {
+    if !decision.overwrite || store.publish() == Publish::Rename {
+        return Ok(());
+    }
+    let note = home(&decision.cluster, &decision.job)?.join("replaced")?;
+    let Some(replaced) = noted(store, &note).await? else { return Ok(()) };
+    for operation in copy_operations(decision, &replaced)? {
+        if let Operation::Delete(..) = operation {
+            run(store, &operation).await?;
+        }
+    }
+    Ok(())
+}
+
+async fn run<S: Store>(store: &S, operation: &Operation) -> Result<(), Error> {
+    match operation {
+        Operation::Put(to, bytes) => {
+            let done = store.put(to, bytes.0.clone()).await;
+            unless_same(store, done, to, bytes.summary()).await
+        }
+        Operation::Copy(from, to) => {
+            let done = store.copy(&from.key, to).await;
+            unless_same(store, done, to, (from.len, from.digest)).await
+        }
+        Operation::ReplaceByCopy(to, version, from) => {
+            let done = store.replace(to, version, Arc::new(content(store, &from.key).await?)).await;
+            unless_same(store, done, to, (from.len, from.digest)).await
+        }
+        Operation::Replace(to, version, bytes) => {
+            let done = store.replace(to, version, bytes.0.clone()).await;
+            unless_same(store, done, to, bytes.summary()).await
+        }
+        Operation::Rename(from, to, exchange) => store.rename(from, to, *exchange).await,
+        Operation::Delete(name, version) => store.delete(name, Some(version)).await,
+    }
+}
+
+/// Accepts an existing object if it has the wanted length and digest.
+async fn unless_same<S: Store>(
+    store: &S,
+    done: Result<(), Error>,
+    name: &Name,
+    want: (u64, Digest),
+) -> Result<(), Error> {
+    match done {
+        Err(e) if matches!(e.kind, Kind::AlreadyExists | Kind::Changed) => {
+            let mut digester = Digester::default();
+            let len = store.head(name).await?.len;
+            if len == want.0 {
+                let each = |bytes: &[u8]| {
+                    digester.update(bytes);
+                    Ok(())
+                };
+                store::read(store, name, each).await?;
+            }
+            if (len, digester.finish()) == want { Ok(()) } else { Err(e) }
+        }
+        done => done,
+    }
+}
+
+async fn content<S: Store>(store: &S, name: &Name) -> Result<Vec<u8>, Error> {
+    let mut all = Vec::new();
+    let each = |bytes: &[u8]| {
+        all.extend_from_slice(bytes);
+        Ok(())
+    };
+    store::read(store, name, each).await?;
+    Ok(all)
+}
+
+/// Deletes everything that an ended job left in the store, except its output. Only after that may another job use the
+/// output's name.
+///
+/// A publisher that wakes up later finds nothing to copy or rename, because every operation that makes an output visible
+/// takes its bytes from the job's own folder. It may still leave other objects there, so this can be called any number
+/// of times.
+///
+/// # Errors
+/// Fails if the store fails; call again.
+pub async fn clear<S: Store>(store: &S, cluster: &str, job: &str) -> Result<(), Error> {
+    let home = home(cluster, job)?;
+    match store.publish() {
+        Publish::Rename => {
+            // Move the folder in one operation, so that no publisher can rename half of it into place.
+            let ended = Name::new(format!("{HOME}/{cluster}/{ENDED}/{job}"))?;
+            delete_below(store, &ended).await?;
+            match store.rename(&home, &ended, false).await {
+                Err(e) if e.kind == Kind::NotFound => Ok(()),
+                done => {
+                    done?;
+                    delete_below(store, &ended).await
+                }
+            }
+        }
+        Publish::Copy => {
+            // Delete `_SUCCESS` first, so that no publisher copies it beside parts that are already deleted.
+            store.delete(&home.join("ready")?.join(SUCCESS)?, None).await?;
+            delete_below(store, &home).await
+        }
+    }
+}
+
+async fn delete_below<S: Store>(store: &S, folder: &Name) -> Result<(), Error> {
+    for (name, _) in list_all(store, &folder.below()).await? {
+        store.delete(&name, None).await?;
+    }
+    Ok(())
+}
+
+#[cfg(test)]
+mod tests;

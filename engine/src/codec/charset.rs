@@ -1,0 +1,179 @@
+//! Text encodings: finds them by name, byte order mark or content, and converts text to UTF-8, which apps expect.
+
+use std::fmt;
+use std::io::{self, Read};
+use std::str::FromStr;
+use std::sync::Arc;
+use std::sync::atomic::{AtomicU32, Ordering};
+
+use encoding_rs::{CoderResult, Decoder, UTF_8, UTF_16BE, UTF_16LE};
+
+/// Bytes that a [`Recoded`] stream converts at a time.
+const BLOCK: usize = 64 << 10;
+
+/// A text encoding of the WHATWG Encoding Standard.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct Encoding(&'static encoding_rs::Encoding);
+
+impl Encoding {
+    /// The encoding whose byte order mark begins `head`.
+    pub(crate) fn marked(head: &[u8]) -> Option<Self> {
+        encoding_rs::Encoding::for_bom(head).map(|(encoding, _)| Self(encoding))
+    }
+
+    /// Detects UTF-16 without a byte order mark: every other byte at the start is NUL, as in ASCII text.
+    pub(crate) fn guessed(head: &[u8]) -> Option<Self> {
+        /// Minimum and maximum number of characters to examine. Fewer may be binary data; later ones need not be ASCII.
+        const MIN_PAIRS: usize = 4;
+        const MAX_PAIRS: usize = 32;
+        let pairs = head.as_chunks::<2>().0;
+        let pairs = &pairs[..pairs.len().min(MAX_PAIRS)];
+        let nul_at =
+            |at: usize| pairs.len() >= MIN_PAIRS && pairs.iter().all(|pair| pair[at] == 0 && pair[1 - at] != 0);
+        if nul_at(1) { Some(Self(UTF_16LE)) } else { nul_at(0).then_some(Self(UTF_16BE)) }
+    }
+
+    pub(crate) fn is_utf8(self) -> bool {
+        self.0 == UTF_8
+    }
+}
+
+impl FromStr for Encoding {
+    type Err = String;
+
+    /// Accepts the labels of the Encoding Standard, and variants with a hyphen such as `latin-1` and `cp-1252`.
+    fn from_str(name: &str) -> Result<Self, String> {
+        let joined = name.replacen('-', "", 1);
+        let labelled = |name: &str| encoding_rs::Encoding::for_label_no_replacement(name.as_bytes());
+        [name, &joined].into_iter().find_map(labelled).map(Self).ok_or_else(|| {
+            format!(
+                "unknown encoding '{name}'; write a name such as latin-1, windows-1252, iso-8859-2, koi8-r, shift_jis, \
+                 gb18030 or utf-16le, or convert the input with iconv"
+            )
+        })
+    }
+}
+
+impl fmt::Display for Encoding {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.pad(&self.0.name().to_ascii_lowercase())
+    }
+}
+
+/// Converts a stream of text to UTF-8, and removes a byte order mark.
+pub(crate) struct Recoded<R> {
+    inner: R,
+    decoder: Decoder,
+    raw: Vec<u8>,
+    /// `raw[start..]` is not converted yet.
+    start: usize,
+    text: Vec<u8>,
+    /// Bytes of `text` that were returned.
+    given: usize,
+    ended: bool,
+    /// This input's number, and the lowest number of any input with bytes that its encoding does not define.
+    malformed: (u32, Arc<AtomicU32>),
+}
+
+impl<R: Read> Recoded<R> {
+    pub(crate) fn new(encoding: Encoding, inner: R, malformed: (u32, Arc<AtomicU32>)) -> Self {
+        let decoder = encoding.0.new_decoder_with_bom_removal();
+        let (raw, text) = (Vec::new(), Vec::new());
+        Self { inner, decoder, raw, start: 0, text, given: 0, ended: false, malformed }
+    }
+
+    fn convert_more(&mut self) -> io::Result<()> {
+        if self.start == self.raw.len() {
+            self.raw.clear();
+            self.start = 0;
+            self.ended = self.inner.by_ref().take(BLOCK as u64).read_to_end(&mut self.raw)? == 0;
+        }
+        self.text.resize(BLOCK, 0);
+        self.given = 0;
+        let (result, read, written, malformed) =
+            self.decoder.decode_to_utf8(&self.raw[self.start..], &mut self.text, self.ended);
+        self.text.truncate(written);
+        self.start += read;
+        // If the buffer was too small, the decoder has more output and must be called again.
+        self.ended &= result == CoderResult::InputEmpty;
+        if malformed {
+            self.malformed.1.fetch_min(self.malformed.0, Ordering::Relaxed);
+        }
+        Ok(())
+    }
+}
+
+impl<R: Read> Read for Recoded<R> {
+    fn read(&mut self, out: &mut [u8]) -> io::Result<usize> {
+        while self.given == self.text.len() {
+            if self.ended || out.is_empty() {
+                return Ok(0);
+            }
+            self.convert_more()?;
+        }
+        let ready = &self.text[self.given..];
+        let len = ready.len().min(out.len());
+        out[..len].copy_from_slice(&ready[..len]);
+        self.given += len;
+        Ok(len)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use proptest::prelude::*;
+
+    #[test]
+    fn common_names_of_encodings_are_accepted() {
+        let named = |name: &str| name.parse::<Encoding>().map(|encoding| encoding.to_string());
+        for (name, encoding) in [
+            ("latin-1", "windows-1252"),
+            ("latin1", "windows-1252"),
+            ("ISO-8859-1", "windows-1252"),
+            ("cp-1251", "windows-1251"),
+            ("Shift_JIS", "shift_jis"),
+            ("utf-16", "utf-16le"),
+            ("UTF8", "utf-8"),
+        ] {
+            assert_eq!(named(name).as_deref(), Ok(encoding), "{name}");
+        }
+        for name in ["", "latin", "cp437", "hz-gb-2312"] {
+            assert!(named(name).unwrap_err().contains("unknown encoding"), "{name}");
+        }
+    }
+
+    #[test]
+    fn utf16_without_a_byte_order_mark_is_detected_in_ascii_text() {
+        let guess = |bytes: &[u8]| Encoding::guessed(bytes).map(|encoding| encoding.to_string());
+        assert_eq!(guess(b"a\0b\0c\0\n\0").as_deref(), Some("utf-16le"));
+        assert_eq!(guess(b"\0a\0b\0c\0\n").as_deref(), Some("utf-16be"));
+        for other in [b"a\0b\0" as &[u8], b"abcdefgh", b"a\0b\0cd\0\0", b"\0\0\0\0\0\0\0\0", b""] {
+            assert_eq!(guess(other), None, "{other:?}");
+        }
+    }
+
+    proptest! {
+        #[test]
+        fn utf16_is_converted_from_reads_of_any_size(text in "\\PC{0,300}", step in 1usize..9, big in any::<bool>()) {
+            let unit = |unit: u16| if big { unit.to_be_bytes() } else { unit.to_le_bytes() };
+            let bytes: Vec<u8> = std::iter::once(0xfeff).chain(text.encode_utf16()).flat_map(unit).collect();
+            let encoding = Encoding::marked(&bytes).unwrap();
+            let malformed = Arc::new(AtomicU32::new(9));
+            let pieces = bytes.chunks(step).fold(Box::new(io::empty()) as Box<dyn Read>, |all, piece| Box::new(all.chain(piece)));
+            let mut got = String::new();
+            Recoded::new(encoding, pieces, (1, malformed.clone())).read_to_string(&mut got).unwrap();
+            prop_assert_eq!(got, text);
+            prop_assert_eq!(malformed.load(Ordering::Relaxed), 9);
+        }
+    }
+
+    #[test]
+    fn an_odd_byte_at_the_end_of_utf16_is_replaced_and_recorded() {
+        let malformed = Arc::new(AtomicU32::new(9));
+        let mut got = String::new();
+        let utf16 = Encoding::marked(b"\xff\xfe").unwrap();
+        Recoded::new(utf16, &b"\xff\xfea\0b"[..], (1, malformed.clone())).read_to_string(&mut got).unwrap();
+        assert_eq!((got.as_str(), malformed.load(Ordering::Relaxed)), ("a\u{fffd}", 1));
+    }
+}

@@ -1,0 +1,176 @@
+//! The common interface of all codecs (`Codec`), and the codecs zlib, zstd and bzip2.
+//!
+//! A codec decodes a single frame (gzip: member, bzip2: stream) and stops right after it. `decode.rs` checks the bytes
+//! that follow.
+
+use std::io::{self, BufRead};
+
+use flate2::{Decompress, FlushDecompress, Status};
+use zstd::stream::raw::{self, DParameter, Operation};
+
+use super::input_buffer::Compressed;
+use super::{Compression, ZSTD_WINDOW_LOG_MAX, blocks, gzip, lz4, lzw};
+
+pub(super) trait Codec<'s>: Send {
+    fn compressed(&mut self) -> &mut Compressed<'s>;
+
+    /// Prepares for a frame that starts at the next compressed byte.
+    fn open_frame(&mut self) -> io::Result<()>;
+
+    /// Decodes into `out`, which is not empty. Returns 0 once the frame has ended and its checksums match. A file that
+    /// ends within the frame gives `UnexpectedEof`.
+    fn read_frame(&mut self, out: &mut [u8]) -> io::Result<usize>;
+}
+
+pub(super) fn codec<'s>(kind: Compression, compressed: Compressed<'s>) -> io::Result<Box<dyn Codec<'s> + 's>> {
+    Ok(match kind {
+        Compression::Gzip => Box::new(gzip::Gzip::new(compressed)),
+        Compression::Zstd => Box::new(Zstd::new(compressed)?),
+        Compression::Bzip2 => Box::new(Bzip2::new(compressed)),
+        Compression::Lz4 => Box::new(lz4::Lz4::new(compressed)),
+        Compression::Deflate => Box::new(Zlib::new(compressed)),
+        Compression::Snappy => Box::new(blocks::Blocks::new(compressed, blocks::snappy)),
+        Compression::Lz4Blocks => Box::new(blocks::Blocks::new(compressed, blocks::lz4)),
+        Compression::Lzw => Box::new(lzw::Lzw::new(compressed)),
+    })
+}
+
+struct Zlib<'s> {
+    decoder: Decompress,
+    compressed: Compressed<'s>,
+    ended: bool,
+}
+
+impl<'s> Zlib<'s> {
+    fn new(compressed: Compressed<'s>) -> Self {
+        Self { decoder: Decompress::new(true), compressed, ended: true }
+    }
+}
+
+impl<'s> Codec<'s> for Zlib<'s> {
+    fn compressed(&mut self) -> &mut Compressed<'s> {
+        &mut self.compressed
+    }
+
+    fn open_frame(&mut self) -> io::Result<()> {
+        self.decoder.reset(true);
+        self.ended = false;
+        Ok(())
+    }
+
+    fn read_frame(&mut self, out: &mut [u8]) -> io::Result<usize> {
+        while !self.ended {
+            let input = self.compressed.fill_buf()?;
+            let at_end = input.is_empty();
+            let (taken, given) = (self.decoder.total_in(), self.decoder.total_out());
+            let status = self.decoder.decompress(input, out, FlushDecompress::None);
+            let status = status.map_err(|error| io::Error::new(io::ErrorKind::InvalidData, error))?;
+            // Both counts are bounded by the slices lent above.
+            self.compressed.consume((self.decoder.total_in() - taken) as usize);
+            self.ended = status == Status::StreamEnd;
+            let given = self.decoder.total_out() - given;
+            if given > 0 {
+                return Ok(given as usize);
+            }
+            if at_end && !self.ended {
+                return Err(io::ErrorKind::UnexpectedEof.into());
+            }
+        }
+        Ok(0)
+    }
+}
+
+struct Zstd<'s> {
+    decoder: raw::Decoder<'static>,
+    compressed: Compressed<'s>,
+    ended: bool,
+}
+
+impl<'s> Zstd<'s> {
+    fn new(compressed: Compressed<'s>) -> io::Result<Self> {
+        let mut decoder = raw::Decoder::new()?;
+        decoder.set_parameter(DParameter::WindowLogMax(ZSTD_WINDOW_LOG_MAX))?;
+        Ok(Self { decoder, compressed, ended: true })
+    }
+}
+
+impl<'s> Codec<'s> for Zstd<'s> {
+    fn compressed(&mut self) -> &mut Compressed<'s> {
+        &mut self.compressed
+    }
+
+    fn open_frame(&mut self) -> io::Result<()> {
+        self.ended = false;
+        self.decoder.reinit()
+    }
+
+    fn read_frame(&mut self, out: &mut [u8]) -> io::Result<usize> {
+        while !self.ended {
+            let input = self.compressed.fill_buf()?;
+            let at_end = input.is_empty();
+            let step = self.decoder.run_on_buffers(input, out)?;
+            self.compressed.consume(step.bytes_read);
+            self.ended = step.remaining == 0;
+            if step.bytes_written > 0 {
+                return Ok(step.bytes_written);
+            }
+            if at_end && !self.ended {
+                return Err(io::ErrorKind::UnexpectedEof.into());
+            }
+        }
+        Ok(0)
+    }
+}
+
+struct Bzip2<'s> {
+    decoder: bzip2::Decompress,
+    compressed: Compressed<'s>,
+    ended: bool,
+}
+
+impl<'s> Bzip2<'s> {
+    fn new(compressed: Compressed<'s>) -> Self {
+        Self { decoder: bzip2::Decompress::new(false), compressed, ended: true }
+    }
+
+    /// Decodes once. Returns the number of compressed bytes read, the number of bytes written, and the status.
+    fn step(decoder: &mut bzip2::Decompress, input: &[u8], out: &mut [u8]) -> io::Result<(u64, u64, bzip2::Status)> {
+        let (taken, given) = (decoder.total_in(), decoder.total_out());
+        let status =
+            decoder.decompress(input, out).map_err(|error| io::Error::new(io::ErrorKind::InvalidData, error))?;
+        Ok((decoder.total_in() - taken, decoder.total_out() - given, status))
+    }
+}
+
+impl<'s> Codec<'s> for Bzip2<'s> {
+    fn compressed(&mut self) -> &mut Compressed<'s> {
+        &mut self.compressed
+    }
+
+    fn open_frame(&mut self) -> io::Result<()> {
+        self.decoder = bzip2::Decompress::new(false);
+        self.ended = false;
+        Ok(())
+    }
+
+    fn read_frame(&mut self, out: &mut [u8]) -> io::Result<usize> {
+        while !self.ended {
+            let input = self.compressed.fill_buf()?;
+            let at_end = input.is_empty();
+            let (taken, given, status) = Self::step(&mut self.decoder, input, out)?;
+            // Both counts are bounded by the slices lent above.
+            self.compressed.consume(taken as usize);
+            self.ended = status == bzip2::Status::StreamEnd;
+            if status == bzip2::Status::MemNeeded {
+                return Err(io::ErrorKind::OutOfMemory.into());
+            }
+            if given > 0 {
+                return Ok(given as usize);
+            }
+            if at_end && !self.ended {
+                return Err(io::ErrorKind::UnexpectedEof.into());
+            }
+        }
+        Ok(0)
+    }
+}

@@ -1,0 +1,357 @@
+//! Decodes a deflate stream (RFC 1951). One thread must decode all of a file, so this sets the pace of a job over one
+//! large `.gz`. `gzip` reads what surrounds the stream.
+//!
+//! Each step decodes into a buffer of fixed size, after the last 32 KiB of the step before. Both the input and the
+//! buffer have slack, so that bits are loaded and matches copied in whole words.
+
+use std::hint::{cold_path, select_unpredictable};
+use std::io::{self, BufRead};
+
+use super::huffman::{Entry, Table};
+use super::input_buffer::Compressed;
+use super::phrase::Phrases;
+#[cfg(target_arch = "x86_64")]
+use crate::mem::isa::Isa;
+
+/// Longest distance of a match, in bytes.
+const WINDOW: usize = 32 << 10;
+/// A step ends once the buffer holds this many bytes. Few enough for the L2 cache.
+const FULL: usize = WINDOW + (128 << 10);
+/// Number of bytes that are copied at a time.
+const WORD: usize = 32;
+/// Has room for the last match, and for the word that is copied beyond its end.
+const BUFFER: usize = FULL + 512;
+/// Bytes of input that a step begins with, unless the file ends. More than the longest header of a block.
+const LOOKAHEAD: usize = 1024;
+
+/// The decoder of one stream.
+pub(super) struct Inflater {
+    #[cfg(target_arch = "x86_64")]
+    isa: Isa,
+    literals: Table<{ 1 << 11 }>,
+    distances: Table<{ 1 << 9 }>,
+    phrases: Phrases,
+    /// The code in which a header gives the lengths of the others.
+    lengths: Table<{ 1 << 7 }>,
+    /// Number of bytes that were decoded since the tables were filled.
+    coded: usize,
+    /// Whether the tables hold the codes that the format defines.
+    has_fixed_codes: bool,
+    buffer: Box<[u8; BUFFER]>,
+    /// Number of bytes in the buffer.
+    len: usize,
+    next: Next,
+    /// Whether the current block is the last.
+    is_last: bool,
+    /// Number of bits of the next input byte that were used.
+    used_bits: usize,
+}
+
+/// What the input continues with.
+#[derive(Clone, Copy, PartialEq, Eq)]
+enum Next {
+    Header,
+    /// This many bytes that are not compressed.
+    Stored(usize),
+    Codes,
+    End,
+}
+
+impl Inflater {
+    pub(super) fn new() -> Self {
+        Self {
+            #[cfg(target_arch = "x86_64")]
+            isa: Isa::best(),
+            literals: Table::new(),
+            distances: Table::new(),
+            phrases: Phrases::new(),
+            lengths: Table::new(),
+            coded: 0,
+            has_fixed_codes: false,
+            buffer: Box::new([0; BUFFER]),
+            len: 0,
+            next: Next::Header,
+            is_last: false,
+            used_bits: 0,
+        }
+    }
+
+    /// Prepares for a stream that begins at the next byte.
+    pub(super) fn reset(&mut self) {
+        (self.len, self.next, self.used_bits) = (0, Next::Header, 0);
+    }
+
+    /// Decodes the next bytes and returns their number. It is 0 only at the end of the stream; the input then continues
+    /// with the byte after it.
+    pub(super) fn decode(&mut self, compressed: &mut Compressed<'_>) -> io::Result<usize> {
+        if self.len >= FULL {
+            self.buffer.copy_within(self.len - WINDOW..self.len, 0);
+            self.len = WINDOW;
+        }
+        let start = self.len;
+        while self.len == start && self.next != Next::End {
+            let input = compressed.at_least(LOOKAHEAD)?;
+            // Zeros follow the end of the file, so that its last codes are decoded like all others.
+            let (len, last_bytes) = (input.len(), (input.len() < LOOKAHEAD).then(|| [input, &[0; 16]].concat()));
+            let mut bits = Bits::at(last_bytes.as_deref().unwrap_or(input), self.used_bits);
+            let step = match self.next {
+                Next::Stored(left) => self.stored(&mut bits, left),
+                #[cfg(target_arch = "x86_64")]
+                // SAFETY: an `Isa` is only created on machines that support it.
+                Next::Codes if self.isa >= Isa::Avx2 => unsafe { self.codes_avx2(&mut bits) },
+                Next::Codes => self.codes(&mut bits, low_bits),
+                Next::Header | Next::End => self.header(&mut bits),
+            };
+            // These zeros may look like anything.
+            let used = bits.position();
+            if used > 8 * len {
+                compressed.consume(len);
+                return Err(io::ErrorKind::UnexpectedEof.into());
+            }
+            compressed.consume(if step == Ok(Next::End) { used.div_ceil(8) } else { used / 8 });
+            self.next = step.map_err(|cause| io::Error::new(io::ErrorKind::InvalidData, cause))?;
+            self.used_bits = used % 8;
+        }
+        self.coded = self.coded.saturating_add(self.len - start);
+        Ok(self.len - start)
+    }
+
+    /// The last `n` bytes that were decoded; at most as many as the last call of [`Inflater::decode`] counted.
+    pub(super) fn last(&self, n: usize) -> &[u8] {
+        &self.buffer[self.len - n..self.len]
+    }
+
+    fn after_block(&self) -> Next {
+        if self.is_last { Next::End } else { Next::Header }
+    }
+
+    fn header(&mut self, bits: &mut Bits<'_>) -> Step {
+        self.is_last = bits.take(1) == 1;
+        let mut lengths = [0; 288 + 32];
+        let kind = bits.take(2);
+        let (literals, distances) = match kind {
+            0 => {
+                bits.take(bits.count % 8);
+                let (len, complement) = (bits.take(16), bits.take(16));
+                return if len ^ complement == 0xffff {
+                    Ok(Next::Stored(len))
+                } else {
+                    Err("invalid length of a block")
+                };
+            }
+            // A log that is flushed after each line has a block for each.
+            1 if self.has_fixed_codes => return Ok(Next::Codes),
+            1 => {
+                for (symbols, len) in [(0..288, 8), (144..256, 9), (256..280, 7), (288..320, 5)] {
+                    lengths[symbols].fill(len);
+                }
+                lengths.split_at(288)
+            }
+            2 => code_lengths(bits, &mut self.lengths, &mut lengths).ok_or(INVALID_LENGTHS)?,
+            _ => return Err("invalid type of a block"),
+        };
+        self.has_fixed_codes = kind == 1;
+        let is_valid = literals[256] > 0
+            && self.literals.fill(literals, Entry::literal_or_length)
+            && self.distances.fill(distances, Entry::distance);
+        if !is_valid {
+            return Err(INVALID_LENGTHS);
+        }
+        // A block is likely to be as long as the one before. The first may take all input, and the fixed codes any blocks.
+        let bytes = match std::mem::take(&mut self.coded) {
+            before @ 1.. if !self.has_fixed_codes => before,
+            _ => 4 * bits.input.len(),
+        };
+        self.phrases.fill(&self.literals.code, &self.distances.code, bytes);
+        Ok(Next::Codes)
+    }
+
+    fn stored(&mut self, bits: &mut Bits<'_>, left: usize) -> Step {
+        let n = left.min(FULL - self.len).min(bits.input.len());
+        self.buffer[self.len..][..n].copy_from_slice(&bits.input[..n]);
+        self.len += n;
+        *bits = Bits::at(bits.input, 8 * n);
+        Ok(if n < left { Next::Stored(left - n) } else { self.after_block() })
+    }
+
+    #[cfg(target_arch = "x86_64")]
+    #[target_feature(enable = "avx2,bmi1,bmi2")]
+    fn codes_avx2(&mut self, input: &mut Bits<'_>) -> Step {
+        // The compiler does not see that the instruction needs no mask for its count.
+        self.codes(input, |word, n| std::arch::x86_64::_bzhi_u64(word, n))
+    }
+
+    /// Decodes literals and matches until the block ends, the buffer is full, or the input runs short.
+    #[inline(always)]
+    fn codes(&mut self, input: &mut Bits<'_>, low_bits: impl Fn(u64, u32) -> u64 + Copy) -> Step {
+        let Self { literals, distances, phrases, buffer, .. } = self;
+        let (mut bits, mut len, buffer) = (*input, self.len, &mut **buffer);
+        let Some(end) = bits.input.len().checked_sub(8) else { return Ok(Next::Codes) };
+        bits.refill();
+        let mut phrase = phrases.get(bits.word);
+        let step = loop {
+            if len >= FULL || bits.loaded > end {
+                break Ok(Some(Next::Codes));
+            }
+            // A length and a distance take at most 48 of these 56 bits. All 64 are loaded, so the next index is left.
+            bits.refill_from(bits.input[bits.loaded..].first_chunk().copied().unwrap_or_default());
+            // No processor can predict whether literals or a match come next, so both are written: the match over the
+            // literals, or else any bytes behind them.
+            let distance = phrase.distance(bits.word, low_bits);
+            let (to, distance) = select_unpredictable(phrase.is_literal(), (len + 2, len), (len, distance));
+            let next = phrases.get(bits.word >> phrase.bits());
+            if (phrase.length()..=len).contains(&distance) {
+                bits.skip(phrase.bits());
+                buffer[len..][..2].copy_from_slice(&phrase.literals());
+                buffer.copy_within(len - distance..len - distance + WORD, to);
+                (len, phrase) = (len + phrase.length(), next);
+                continue;
+            }
+            // The phrase is rare, overlaps its source, or begins before the data.
+            cold_path();
+            let (entry, length) = bits.symbol(literals, low_bits);
+            if entry.is_rare() {
+                break if entry.ends_block() { Ok(None) } else { Err("invalid code of a literal or length") };
+            }
+            if entry.is_literal() {
+                buffer[len] = length as u8;
+                len += 1;
+            } else {
+                let (entry, distance) = bits.symbol(distances, low_bits);
+                if entry.is_rare() {
+                    break Err("invalid code of a distance");
+                }
+                let Some(from) = len.checked_sub(distance) else { break Err("a match begins before the data") };
+                repeat(buffer, from, len, length);
+                len += length;
+            }
+            phrase = phrases.get(bits.word);
+        };
+        (*input, self.len) = (bits, len);
+        Ok(step?.unwrap_or(self.after_block()))
+    }
+}
+
+/// What follows a step, or what is wrong with the input.
+type Step = Result<Next, &'static str>;
+
+const INVALID_LENGTHS: &str = "invalid lengths of codes";
+
+/// Copies a match of `length` bytes, which may overlap its source. May write up to a word beyond it.
+#[inline(always)]
+fn repeat(buffer: &mut [u8; BUFFER], from: usize, mut to: usize, length: usize) {
+    let end = to + length;
+    // Each copy doubles the repetitions that lie between the source and the destination.
+    while to - from < WORD && to < end {
+        buffer.copy_within(from..from + WORD, to);
+        to += to - from;
+    }
+    let distance = to - from;
+    while to < end {
+        buffer.copy_within(to - distance..to - distance + WORD, to);
+        to += WORD;
+    }
+}
+
+/// Reads the lengths of a block's codes for literals and lengths, and for distances (section 3.2.7).
+fn code_lengths<'l>(
+    bits: &mut Bits<'_>,
+    table: &mut Table<{ 1 << 7 }>,
+    lengths: &'l mut [u8],
+) -> Option<(&'l [u8], &'l [u8])> {
+    const ORDER: [usize; 19] = [16, 17, 18, 0, 8, 7, 9, 6, 10, 5, 11, 4, 12, 3, 13, 2, 14, 1, 15];
+    let (literals, distances, given) = (257 + bits.take(5), 1 + bits.take(5), 4 + bits.take(4));
+    let mut own_lengths = [0; ORDER.len()];
+    ORDER[..given].iter().for_each(|symbol| own_lengths[*symbol] = bits.take(3) as u8);
+    if literals > 286 || distances > 30 || !table.fill(&own_lengths, Entry::plain) {
+        return None;
+    }
+    let (lengths, mut at) = (&mut lengths[..literals + distances], 0usize);
+    while at < lengths.len() {
+        bits.refill();
+        let (_, symbol) = Some(bits.symbol(table, low_bits)).filter(|(entry, _)| !entry.is_rare())?;
+        let (times, len) = match symbol {
+            16 => (3 + bits.take(2), lengths[at.checked_sub(1)?]),
+            17 => (3 + bits.take(3), 0),
+            18 => (11 + bits.take(7), 0),
+            len => (1, len as u8),
+        };
+        lengths.get_mut(at..at + times)?.fill(len);
+        at += times;
+    }
+    Some(lengths.split_at(literals))
+}
+
+/// Reads bits, the lowest of each byte first. Zeros follow the input.
+#[derive(Clone, Copy)]
+struct Bits<'i> {
+    input: &'i [u8],
+    /// Number of bytes whose bits were counted in `count`.
+    loaded: usize,
+    /// The next bits.
+    word: u64,
+    count: u8,
+}
+
+impl<'i> Bits<'i> {
+    fn at(input: &'i [u8], position: usize) -> Self {
+        let mut bits = Self { input, loaded: position / 8, word: 0, count: 0 };
+        bits.take((position % 8) as u8);
+        bits
+    }
+
+    /// Number of bits that were used.
+    fn position(&self) -> usize {
+        8 * self.loaded - self.count as usize
+    }
+
+    /// Fills the word, and counts at least 56 of its bits.
+    #[inline(always)]
+    fn refill(&mut self) {
+        let rest = self.input.get(self.loaded..).unwrap_or_default();
+        self.refill_from(rest.first_chunk().copied().unwrap_or_else(|| padded(rest)));
+    }
+
+    /// The same with the next eight bytes of the input.
+    #[inline(always)]
+    fn refill_from(&mut self, next: [u8; 8]) {
+        self.word |= u64::from_le_bytes(next) << self.count;
+        self.loaded += usize::from((self.count ^ 63) / 8);
+        self.count |= 56;
+    }
+
+    #[inline(always)]
+    fn skip(&mut self, n: u8) {
+        self.word = self.word.wrapping_shr(n.into());
+        self.count -= n;
+    }
+
+    /// The entry of the next code, and its value with the extra bits. The word must hold them.
+    #[inline(always)]
+    fn symbol<const SIZE: usize>(&mut self, table: &Table<SIZE>, low_bits: impl Fn(u64, u32) -> u64) -> (Entry, usize) {
+        let entry = table.get(self.word);
+        let value = entry.value(self.word, low_bits);
+        self.skip(entry.bits());
+        (entry, value)
+    }
+
+    /// The next `n` bits, at most 16, as a number.
+    fn take(&mut self, n: u8) -> usize {
+        self.refill();
+        let number = self.word as usize % (1 << n);
+        self.skip(n);
+        number
+    }
+}
+
+/// Fewer than eight bytes, with zeros after them.
+#[cold]
+fn padded(bytes: &[u8]) -> [u8; 8] {
+    std::array::from_fn(|i| bytes.get(i).copied().unwrap_or(0))
+}
+
+/// The lowest bits of a word. The low byte of `n` is their number, less than 64.
+#[inline(always)]
+fn low_bits(word: u64, n: u32) -> u64 {
+    word & !u64::MAX.wrapping_shl(n)
+}

@@ -1,0 +1,164 @@
+//! The LZW format of compress(1), `.Z`. Codes have 9 to 16 bits and are packed in groups of eight, lowest bit first.
+//! When the size of codes changes, the rest of the group is padding. The format has neither an end mark nor a checksum.
+
+use std::io::{self, Read};
+
+use super::decode::LZW_MAGIC;
+use super::frames::Codec;
+use super::input_buffer::Compressed;
+
+/// Initial and maximum size of codes, in bits.
+const BITS_MIN: u32 = 9;
+const BITS_MAX: u32 = 16;
+/// The code that clears the table, if the file's header enables it.
+const CLEAR: u16 = 256;
+/// Minimum number of bytes that are decoded at a time.
+const BATCH: usize = 16 << 10;
+
+pub(super) struct Lzw<'s> {
+    compressed: Compressed<'s>,
+    /// Maximum size of this file's codes, in bits.
+    most: u32,
+    clears: bool,
+    bits: u32,
+    /// The table: the string of a code is the string of its prefix code, then its last byte.
+    prefixes: Vec<u16>,
+    last_bytes: Vec<u8>,
+    /// The previous code and the first byte of its string.
+    before: Option<(u16, u8)>,
+    /// The current group of up to eight codes, still packed, and the number of codes already read from it.
+    group: Vec<u8>,
+    taken: usize,
+    content: Vec<u8>,
+    /// Bytes of `content` that were returned.
+    given: usize,
+}
+
+impl<'s> Lzw<'s> {
+    pub(super) fn new(compressed: Compressed<'s>) -> Self {
+        let (most, bits) = (BITS_MAX, BITS_MIN);
+        let (prefixes, last_bytes, group, content) = Default::default();
+        Self {
+            compressed,
+            most,
+            clears: false,
+            bits,
+            prefixes,
+            last_bytes,
+            before: None,
+            group,
+            taken: 0,
+            content,
+            given: 0,
+        }
+    }
+
+    fn empty_table(&mut self) {
+        let first = usize::from(CLEAR) + usize::from(self.clears);
+        self.prefixes.resize(first, 0);
+        self.last_bytes = (0..first).map(|byte| byte as u8).collect();
+        self.before = None;
+        self.resize(BITS_MIN);
+    }
+
+    fn resize(&mut self, bits: u32) {
+        self.bits = bits;
+        self.group.clear();
+        self.taken = 0;
+    }
+
+    /// The next code; `None` at the end of the file.
+    fn code(&mut self) -> io::Result<Option<u16>> {
+        let bits = self.bits as usize;
+        if (self.taken + 1) * bits > self.group.len() * 8 {
+            // Only the last group of a file can be short.
+            if !self.group.is_empty() && self.group.len() < bits {
+                return Ok(None);
+            }
+            self.resize(self.bits);
+            self.compressed.by_ref().take(bits as u64).read_to_end(&mut self.group)?;
+            if self.group.len() * 8 < bits {
+                return Ok(None);
+            }
+        }
+        let at = self.taken * bits;
+        self.taken += 1;
+        let bytes = self.group[at / 8..].iter().take(3).rev().fold(0u32, |sum, byte| sum << 8 | u32::from(*byte));
+        Ok(Some((bytes >> (at % 8) & ((1 << bits) - 1)) as u16))
+    }
+
+    /// Appends the string of a code, and adds the next code to the table.
+    fn expand(&mut self, code: u16) -> io::Result<()> {
+        let from = self.content.len();
+        let known = self.prefixes.len();
+        let mut at = code;
+        match self.before {
+            // The code is not in the table yet: its string is the previous string, followed by the first byte of that.
+            Some((before, first)) if usize::from(code) == known => {
+                self.content.push(first);
+                at = before;
+            }
+            _ if usize::from(code) >= known || (self.before.is_none() && code >= CLEAR) => {
+                return Err(io::Error::new(io::ErrorKind::InvalidData, format!("code {code} is not defined")));
+            }
+            _ => {}
+        }
+        while at >= CLEAR {
+            self.content.push(self.last_bytes[usize::from(at)]);
+            at = self.prefixes[usize::from(at)];
+        }
+        let first = at as u8;
+        self.content.push(first);
+        self.content[from..].reverse();
+        if let Some((before, _)) = self.before
+            && known < 1 << self.most
+        {
+            self.prefixes.push(before);
+            self.last_bytes.push(first);
+        }
+        self.before = Some((code, first));
+        Ok(())
+    }
+}
+
+impl<'s> Codec<'s> for Lzw<'s> {
+    fn compressed(&mut self) -> &mut Compressed<'s> {
+        &mut self.compressed
+    }
+
+    fn open_frame(&mut self) -> io::Result<()> {
+        let mut header = [0; 3];
+        self.compressed.read_exact(&mut header)?;
+        let flags = header[2];
+        self.most = u32::from(flags & 31);
+        self.clears = flags & 0x80 != 0;
+        if !header.starts_with(LZW_MAGIC) || !(BITS_MIN..=BITS_MAX).contains(&self.most) || flags & 0x60 != 0 {
+            return Err(io::Error::new(io::ErrorKind::InvalidData, "invalid header"));
+        }
+        self.prefixes.clear();
+        self.empty_table();
+        Ok(())
+    }
+
+    fn read_frame(&mut self, out: &mut [u8]) -> io::Result<usize> {
+        if self.given == self.content.len() {
+            self.content.clear();
+            self.given = 0;
+            while self.content.len() < BATCH {
+                if self.prefixes.len() >= 1 << self.bits && self.bits < self.most {
+                    self.resize(self.bits + 1);
+                }
+                match self.code()? {
+                    None => break,
+                    Some(CLEAR) if self.clears => self.empty_table(),
+                    Some(code) => self.expand(code)?,
+                }
+            }
+        }
+        let ready = &self.content[self.given..];
+        let len = ready.len().min(out.len());
+        out[..len].copy_from_slice(&ready[..len]);
+        self.given += len;
+        Ok(len)
+    }
+}

@@ -1,0 +1,235 @@
+//! Compressed inputs and outputs. `detect()` finds the codec of a file by its first bytes, a streaming [`Decoder`]
+//! reports truncated files, and an [`Encoder`] writes outputs. [`charset`] converts other encodings of text to UTF-8.
+//!
+//! Formats: gzip (RFC 1952), Zstandard (RFC 8878), bzip2, the LZ4 frame format (lz4/doc/lz4_Frame_format.md, version
+//! 1.6), zlib (RFC 1950), Hadoop's block format for snappy and LZ4, and the LZW of compress(1). A compressed file
+//! cannot be split: one reader decodes it from its first byte to its last. This module does not open files.
+//! Libraries decode most formats; gzip, the most common for large inputs, has a faster decoder here (`gzip`, `inflate`).
+
+mod blocks;
+pub mod charset;
+mod decode;
+mod detect;
+mod encode;
+mod frames;
+mod gzip;
+mod huffman;
+mod inflate;
+mod input_buffer;
+mod lz4;
+mod lzw;
+mod phrase;
+
+use std::ffi::OsStr;
+use std::fmt;
+use std::io;
+use std::path::Path;
+use std::str::FromStr;
+use std::sync::Arc;
+
+pub use decode::Decoder;
+pub(crate) use detect::may_be_marked;
+pub use detect::{Foreign, HEAD, detect};
+pub use encode::Encoder;
+
+/// Largest zstd window that a [`Decoder`] accepts: 2^27 bytes = 128 MiB. `zstd -d` has the same limit unless it is
+/// given `--long=28` or more.
+pub const ZSTD_WINDOW_LOG_MAX: u32 = 27;
+
+/// A codec, chosen by a file's first bytes or by a job's settings.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
+pub enum Compression {
+    /// RFC 1952.
+    Gzip,
+    /// RFC 8878.
+    Zstd,
+    /// As written by bzip2 1.0.
+    Bzip2,
+    /// The LZ4 frame format.
+    Lz4,
+    /// RFC 1950, which Hadoop's default codec writes.
+    Deflate,
+    /// Snappy in Hadoop's block format.
+    Snappy,
+    /// LZ4 in Hadoop's block format.
+    Lz4Blocks,
+    /// As written by compress(1).
+    Lzw,
+}
+
+impl Compression {
+    /// All codecs that have a name of their own, in display order. `Lz4Blocks` shares the name of `Lz4`.
+    pub const ALL: [Self; 7] = [Self::Gzip, Self::Zstd, Self::Bzip2, Self::Lz4, Self::Deflate, Self::Snappy, Self::Lzw];
+
+    /// The codec that a path's last extension names, ignoring ASCII case; `None` if it names none. The content may
+    /// differ: see `detect()`.
+    pub fn of(path: &Path) -> Option<Self> {
+        const EXTENSIONS: [(&str, Compression); 11] = [
+            ("gz", Compression::Gzip),
+            ("gzip", Compression::Gzip),
+            ("zst", Compression::Zstd),
+            ("zstd", Compression::Zstd),
+            ("bz2", Compression::Bzip2),
+            ("lz4", Compression::Lz4),
+            ("deflate", Compression::Deflate),
+            ("zlib", Compression::Deflate),
+            ("snappy", Compression::Snappy),
+            ("sz", Compression::Snappy),
+            ("z", Compression::Lzw),
+        ];
+        let extension = path.extension()?;
+        let of = EXTENSIONS.iter().find(|(name, _)| extension.eq_ignore_ascii_case(OsStr::new(name)));
+        of.map(|(_, kind)| *kind)
+    }
+
+    /// The extension of files written with this codec, without the dot.
+    pub fn extension(self) -> &'static str {
+        match self {
+            Self::Gzip => "gz",
+            Self::Zstd => "zst",
+            Self::Bzip2 => "bz2",
+            Self::Lz4 | Self::Lz4Blocks => "lz4",
+            Self::Deflate => "deflate",
+            Self::Snappy => "snappy",
+            Self::Lzw => "Z",
+        }
+    }
+
+    /// Name of the codec, and of its command line tool if it has one.
+    pub fn name(self) -> &'static str {
+        match self {
+            Self::Gzip => "gzip",
+            Self::Zstd => "zstd",
+            Self::Bzip2 => "bzip2",
+            Self::Lz4 | Self::Lz4Blocks => "lz4",
+            Self::Deflate => "deflate",
+            Self::Snappy => "snappy",
+            Self::Lzw => "compress",
+        }
+    }
+
+    /// The command that decompresses.
+    pub(crate) fn unpacker(self) -> &'static str {
+        match self {
+            Self::Gzip | Self::Lzw => "gzip -d",
+            Self::Zstd => "zstd -d",
+            Self::Bzip2 => "bzip2 -d",
+            Self::Lz4 => "lz4 -d",
+            Self::Deflate | Self::Snappy | Self::Lz4Blocks => "hadoop fs -text",
+        }
+    }
+
+    /// Advice for a damaged file.
+    fn remedy(self) -> String {
+        match self {
+            Self::Gzip | Self::Zstd | Self::Bzip2 | Self::Lz4 => format!("check the file with '{self} -t'"),
+            Self::Lzw => "check the file with 'gzip -t'".into(),
+            Self::Deflate | Self::Snappy | Self::Lz4Blocks => "write or copy the file again".into(),
+        }
+    }
+}
+
+impl fmt::Display for Compression {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.pad(self.name())
+    }
+}
+
+/// A codec name that is not in [`Compression::ALL`].
+#[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
+#[error("unknown compression {0:?}; choose gzip, zstd, bzip2, lz4, deflate, snappy or compress")]
+pub struct UnknownCompression(pub String);
+
+impl FromStr for Compression {
+    type Err = UnknownCompression;
+
+    fn from_str(name: &str) -> Result<Self, UnknownCompression> {
+        Self::ALL.into_iter().find(|c| c.name() == name).ok_or_else(|| UnknownCompression(name.to_owned()))
+    }
+}
+
+/// Why a compressed input could not be read to its end.
+///
+/// A [`Decoder`] returns it inside an [`io::Error`]. To get it back, use `error.get_ref().and_then(|e|
+/// e.downcast_ref::<compress::Error>())`.
+#[derive(Clone, Debug, thiserror::Error)]
+#[expect(missing_docs, reason = "the error messages explain the fields")]
+pub enum Error {
+    /// A header, a block or a checksum is wrong.
+    #[error(
+        "{name}: corrupt {compression} data near byte {offset} of the compressed file: {cause}; {}",
+        compression.remedy()
+    )]
+    Corrupt {
+        name: Arc<str>,
+        compression: Compression,
+        /// Compressed bytes consumed when the damage was detected. It lies at or before this offset.
+        offset: u64,
+        /// The codec's message. Text, because the codecs share no error type.
+        cause: String,
+    },
+
+    /// The file ends inside a member, or holds none at all.
+    #[error(
+        "{name}: truncated {compression} data: the compressed file ends at byte {offset}, \
+         before its content does; write or copy the file again"
+    )]
+    Truncated {
+        name: Arc<str>,
+        compression: Compression,
+        /// Length of the compressed file in bytes.
+        offset: u64,
+    },
+
+    /// Something other than the codec's data follows the last complete member.
+    #[error(
+        "{name}: trailing garbage at byte {offset} of the compressed file, after complete \
+         {compression} data; cut the file there or write it again"
+    )]
+    TrailingGarbage {
+        name: Arc<str>,
+        compression: Compression,
+        /// Offset of the end of the complete data, in compressed bytes.
+        offset: u64,
+    },
+
+    /// The data may be valid but uses a feature that is not supported.
+    #[error("{name}: {feature} near byte {offset} of the compressed file; {advice}")]
+    Unsupported {
+        name: Arc<str>,
+        /// Compressed bytes consumed before the feature was found.
+        offset: u64,
+        feature: &'static str,
+        advice: &'static str,
+    },
+
+    /// The compressed bytes could not be read, so nothing is known of their content.
+    #[error("{name}: read failed at byte {offset} of the compressed file; check where it is stored")]
+    Read {
+        name: Arc<str>,
+        /// Compressed bytes consumed before the failure.
+        offset: u64,
+        #[source]
+        source: Arc<io::Error>,
+    },
+}
+
+impl Error {
+    fn kind(&self) -> io::ErrorKind {
+        match self {
+            Self::Corrupt { .. } | Self::TrailingGarbage { .. } => io::ErrorKind::InvalidData,
+            Self::Truncated { .. } => io::ErrorKind::UnexpectedEof,
+            Self::Unsupported { .. } => io::ErrorKind::Unsupported,
+            Self::Read { source, .. } => source.kind(),
+        }
+    }
+}
+
+impl From<Error> for io::Error {
+    fn from(error: Error) -> Self {
+        Self::new(error.kind(), error)
+    }
+}
+
+#[cfg(test)]
+mod tests;

@@ -1,0 +1,517 @@
+//! Emits pairs from `App::map` into the hash table, in batches.
+//!
+//! `emit` loads and hashes the key. Once the batch is full, the home entries of all its keys are prefetched, and then
+//! probed. All of `App::map` runs inside one function per instruction set, so that the compiler optimises the emitter,
+//! the tokenizer and the app's own loop together. The emitter's buffers live in the [`Mapper`], which outlives the
+//! chunks of a span.
+
+mod load;
+mod words;
+
+use std::fmt::Display;
+use std::mem::MaybeUninit;
+
+use super::overflow::{DRAINED_HOMES, Drained, MAX_DRAINED_HOMES};
+use super::table::{Entry, Key, LONG, Slots, Table, first_word};
+use crate::app::{App, Emit, Shuffle, Stored};
+use crate::error::Error;
+use crate::format::chunk::Chunk;
+use crate::mem::arena::Arena;
+use crate::mem::hash::{INLINE, Placing, Seed, hash_long, hash_short, pack};
+use crate::mem::isa::Isa;
+use crate::mem::prefetch::{LINE, prefetch};
+use crate::stats::Tally;
+use crate::value::{Stable, Value};
+
+/// Batch size: number of pairs with inline keys, and of those with long keys, that wait for their probe. Enough to
+/// hide memory latency, few enough for the L1 cache.
+const BATCH: usize = 128;
+/// Number of long keys whose entries are prefetched together.
+const BURST: usize = 8;
+/// Bytes reserved for copies of waiting long keys that do not lie in the chunk.
+const LONG_ROOM: usize = 64 << 10;
+/// Longest probe in the fast path, in entries.
+const NEAR: usize = 500;
+
+/// Spills a full table as a sorted run.
+pub(crate) trait Spill<M: Slots> {
+    fn spill(&mut self, table: &Table<M::Slot>, drained: &Drained<M::Slot>, slots: &M) -> Result<(), Error>;
+}
+
+#[repr(C)]
+struct Pending<V> {
+    key: Key,
+    value: V,
+}
+
+struct PendingLong<V> {
+    /// `words[0]` is the address of the key's bytes.
+    key: Key,
+    len: usize,
+    value: V,
+}
+
+/// Maps the chunks of one span of input into the span's table.
+pub(crate) struct Mapper<'j, A: App, M: Slots<Value = Stored<A>>> {
+    app: &'j A,
+    isa: Isa,
+    parts: u32,
+    placing: Placing,
+    pub(crate) table: Table<M::Slot>,
+    pub(crate) drained: Drained<M::Slot>,
+    pub(crate) slots: M,
+    pub(crate) values: Arena,
+    /// Arenas with the values of spilled tables. Pairs that waited during a spill went into the next table and still
+    /// refer to these values.
+    earlier: Vec<Arena>,
+    /// Number of arenas in `earlier` that no waiting pair refers to. The next spill frees them.
+    settled: usize,
+    /// Bytes that the table may hold before it is spilled.
+    budget: usize,
+    /// Share of the input mapped so far, 0 to 1. Predicts how large the table will grow.
+    pub(crate) done: f64,
+    pub(crate) tally: Tally,
+    spill: Box<dyn Spill<M> + Send + 'j>,
+    pub(crate) error: Option<Error>,
+    waiting: Box<Waiting<Stored<A>>>,
+}
+
+struct Waiting<V> {
+    short: [MaybeUninit<Pending<V>>; BATCH],
+    long: Vec<PendingLong<V>>,
+    long_bytes: Vec<u8>,
+}
+
+// SAFETY: waiting pairs are flushed before the chunk ends, on the thread that added them, so no address crosses
+// threads.
+unsafe impl<V: Send> Send for Waiting<V> {}
+
+impl<'j, A: App, M: Slots<Value = Stored<A>>> Mapper<'j, A, M> {
+    pub(crate) fn new(
+        app: &'j A,
+        slots: M,
+        (isa, parts): (Isa, u32),
+        budget: usize,
+        spill: Box<dyn Spill<M> + Send + 'j>,
+    ) -> Self {
+        Self {
+            app,
+            isa,
+            parts,
+            placing: Placing::new(if A::PARTITIONS { parts } else { 1 }),
+            table: Table::new(),
+            drained: Drained::new(),
+            slots,
+            values: Arena::default(),
+            earlier: Vec::new(),
+            settled: 0,
+            budget: if A::Value::REFERS { budget / 2 } else { budget },
+            done: 1.0,
+            tally: Tally::default(),
+            spill,
+            error: None,
+            waiting: Box::new(Waiting {
+                short: [const { MaybeUninit::uninit() }; BATCH],
+                long: Vec::with_capacity(BATCH),
+                long_bytes: Vec::new(),
+            }),
+        }
+    }
+
+    /// Maps one chunk. `stable` is the range of its bytes that outlive the mapper.
+    pub(crate) fn map(&mut self, chunk: &Chunk<'_>, stable: Stable) {
+        match self.isa {
+            #[cfg(target_arch = "x86_64")]
+            // SAFETY: an `Isa` is only created on machines that support it.
+            Isa::Avx512 => unsafe { map_avx512(self, chunk, stable) },
+            #[cfg(target_arch = "x86_64")]
+            // SAFETY: as above.
+            Isa::Avx2 => unsafe { map_avx2(self, chunk, stable) },
+            _ => run::<A, M, BASELINE>(self, chunk, stable),
+        }
+    }
+
+    /// Number of keys in the table, and of those that were drained from it.
+    pub(crate) fn keys(&self) -> usize {
+        self.table.used + self.drained.len()
+    }
+
+    pub(crate) fn bytes(&self) -> usize {
+        self.table.bytes() + self.drained.bytes() + self.slots.bytes() + self.values.bytes()
+    }
+
+    /// Makes room for `n` more keys: grows the table, or spills it if the budget is used up.
+    #[cold]
+    #[inline(never)]
+    fn make_room(&mut self, n: usize) {
+        if self.bytes() > self.budget || self.slots.is_full() {
+            self.spill();
+        }
+        if A::SHUFFLE == Shuffle::Fold && !self.table.has_room(n) && self.drained.pays(&self.table) {
+            self.drained.take(&mut self.table, self.parts as usize);
+        }
+        while !self.table.has_room(n) {
+            let homes = self.next_size();
+            if self.bytes() + Table::<M::Slot>::bytes_at(homes) <= self.budget || self.table.used < BATCH {
+                self.table.grow(homes);
+            } else {
+                self.spill();
+            }
+        }
+    }
+
+    /// Doubles the table, or grows it further if the remaining input is likely to hold many more keys: the number of
+    /// distinct keys grows roughly as the 0.7th power of the input (Heaps' law).
+    fn next_size(&self) -> usize {
+        let (now, least) = (self.table.homes(), self.table.homes() * 2);
+        let keys = self.table.used as f64 * self.done.clamp(1e-3, 1.0).recip().powf(0.7);
+        let may_drain =
+            A::SHUFFLE == Shuffle::Fold && (now < DRAINED_HOMES || (self.drained.len() > 0 && now < MAX_DRAINED_HOMES));
+        let most = if may_drain { least.max(DRAINED_HOMES) } else { now * 64 };
+        let ahead = ((keys * 2.0) as usize).min(most).next_power_of_two().max(least);
+        // Growing ahead must not itself make the table spill.
+        let fits = |homes: &usize| self.bytes() + Table::<M::Slot>::bytes_at(*homes) <= self.budget / 2;
+        std::iter::successors(Some(ahead), |h| Some(h / 2)).take_while(|h| *h > least).find(fits).unwrap_or(least)
+    }
+
+    /// Spills everything in the table and starts with an empty one.
+    pub(crate) fn spill(&mut self) {
+        if self.keys() == 0 {
+            return;
+        }
+        if self.error.is_none() {
+            self.error = self.spill.spill(&self.table, &self.drained, &self.slots).err();
+        }
+        self.table.clear();
+        self.drained = Drained::new();
+        self.slots.clear();
+        self.earlier.drain(..std::mem::take(&mut self.settled));
+        self.earlier.push(std::mem::take(&mut self.values));
+    }
+}
+
+/// No instructions beyond the target's baseline.
+const BASELINE: u8 = 0;
+#[cfg(target_arch = "x86_64")]
+const AVX2: u8 = 1;
+#[cfg(target_arch = "x86_64")]
+const AVX512: u8 = 2;
+
+#[cfg(target_arch = "x86_64")]
+#[target_feature(enable = "avx512f,avx512bw,avx512vl,avx512vbmi,avx512vbmi2,avx2,bmi1,bmi2,lzcnt,popcnt")]
+fn map_avx512<A: App, M: Slots<Value = Stored<A>>>(mapper: &mut Mapper<'_, A, M>, chunk: &Chunk<'_>, stable: Stable) {
+    run::<A, M, AVX512>(mapper, chunk, stable)
+}
+
+#[cfg(target_arch = "x86_64")]
+#[target_feature(enable = "avx2,bmi1,bmi2,lzcnt,popcnt")]
+fn map_avx2<A: App, M: Slots<Value = Stored<A>>>(mapper: &mut Mapper<'_, A, M>, chunk: &Chunk<'_>, stable: Stable) {
+    run::<A, M, AVX2>(mapper, chunk, stable)
+}
+
+#[inline(always)]
+fn run<A: App, M: Slots<Value = Stored<A>>, const ISA: u8>(
+    mapper: &mut Mapper<'_, A, M>,
+    chunk: &Chunk<'_>,
+    stable: Stable,
+) {
+    let app = mapper.app;
+    let bytes = chunk.bytes();
+    let mut emitter = Emitter::<A, M, ISA> {
+        waiting: 0,
+        seed: mapper.table.seed,
+        loads_from: bytes.as_ptr() as usize,
+        loads: bytes.len().saturating_sub(INLINE - 1),
+        chunk,
+        stable,
+        mapper,
+    };
+    app.map(chunk, &mut emitter);
+    emitter.flush();
+    emitter.flush_long();
+}
+
+/// The `impl Emit` that is passed to `App::map`.
+struct Emitter<'m, 'j, 'c, A: App, M: Slots<Value = Stored<A>>, const ISA: u8> {
+    waiting: usize,
+    /// The seed that the waiting pairs were hashed with.
+    seed: Seed,
+    /// A key that starts less than `loads` bytes after this address can be read with a 16-byte load that stays within
+    /// the chunk.
+    loads_from: usize,
+    loads: usize,
+    chunk: &'m Chunk<'c>,
+    stable: Stable,
+    mapper: &'m mut Mapper<'j, A, M>,
+}
+
+impl<A: App, M: Slots<Value = Stored<A>>, const ISA: u8> Emitter<'_, '_, '_, A, M, ISA> {
+    /// The key's bytes in two words, padded with zeros.
+    #[inline(always)]
+    fn load(&self, key: &[u8]) -> [u64; 2] {
+        #[cfg(target_arch = "x86_64")]
+        if ISA == AVX512 {
+            // SAFETY: this emitter runs inside a function that enables the CPU features.
+            return unsafe { load::load_masked(key) };
+        }
+        if (key.as_ptr() as usize).wrapping_sub(self.loads_from) < self.loads {
+            // SAFETY: all sixteen bytes are within the chunk.
+            return unsafe { load::load_within(key) };
+        }
+        pack(key)
+    }
+
+    /// The hash that decides where a key is stored. If the app partitions keys itself, the hash is mapped into the
+    /// range of the key's part. In a table with a secret seed, parts are not ranges.
+    #[inline(always)]
+    fn placed(&self, key: &[u8], hash: u64) -> u64 {
+        if const { A::PARTITIONS } && self.seed == Seed::STABLE {
+            return self.mapper.placing.within(self.mapper.app.partition(key, self.mapper.parts), hash);
+        }
+        hash
+    }
+
+    #[inline(always)]
+    fn flush(&mut self) {
+        match ISA {
+            #[cfg(target_arch = "x86_64")]
+            // SAFETY: this emitter runs inside a function that enables the CPU features.
+            AVX512 => unsafe { flush_avx512(self) },
+            #[cfg(target_arch = "x86_64")]
+            // SAFETY: as above.
+            AVX2 => unsafe { flush_avx2(self) },
+            _ => flush_plain(self),
+        }
+    }
+
+    /// Probes all waiting pairs with inline keys.
+    #[inline(always)]
+    fn probe(&mut self) {
+        let n = std::mem::take(&mut self.waiting);
+        let mapper = &mut *self.mapper;
+        mapper.tally.emitted += n as u64;
+        mapper.drained.pairs += n as u64;
+        if !mapper.table.has_room(n) || mapper.slots.is_full() || mapper.bytes() > mapper.budget {
+            mapper.make_room(n);
+        }
+        let Mapper { table, slots, waiting, .. } = mapper;
+        let (start, shift, last) = (table.start(), table.shift(), table.last());
+        for pending in &waiting.short[..n] {
+            // SAFETY: the first `n` were written.
+            let home = start.wrapping_add((unsafe { pending.assume_init_ref() }.key.tag >> shift) as usize);
+            // The entry after the home too, which may lie in the next cache line.
+            [home.addr(), home.wrapping_add(2).addr() - 1].into_iter().for_each(prefetch);
+        }
+        if A::SHUFFLE == Shuffle::Group {
+            for pending in &waiting.short[..n] {
+                // SAFETY: as above, and the top bits of a tag are a home of the table.
+                slots.prefetch_end(unsafe { &(*table.home(pending.assume_init_ref().key.tag)).slot });
+            }
+        }
+        let mut used = table.used;
+        let mut left = waiting.short[..n].iter();
+        let mut careful = self.seed != table.seed;
+        while !careful && let Some(pending) = left.as_slice().first() {
+            // SAFETY: the first `n` were written.
+            let Pending { key, value } = unsafe { pending.assume_init_ref() };
+            // SAFETY: the top bits of a tag are a home of the table, and probes stop at `last`.
+            unsafe {
+                let home_of = |key: &Key| start.add((key.tag >> shift) as usize);
+                let is_ours = |at: *mut Entry<M::Slot>| (*at).key.tag == key.tag && (*at).key.words == key.words;
+                let home = home_of(key);
+                if is_ours(home) {
+                    slots.add((*home).slot.assume_init_mut(), *value);
+                    left.next();
+                    continue;
+                }
+                let mut at = home;
+                while !(*at).is_empty() && !is_ours(at) {
+                    at = at.add(1);
+                }
+                if !(*at).is_empty() {
+                    slots.add((*at).slot.assume_init_mut(), *value);
+                    // Frequent keys end up at their homes, where the first branch is predictable. Without the limit,
+                    // chosen keys could push another one ever further from its home.
+                    if at.offset_from_unsigned(home_of(&(*home).key)) <= NEAR {
+                        std::ptr::swap(at, home);
+                    }
+                } else if at.offset_from_unsigned(home) > NEAR || at == last {
+                    careful = true;
+                    continue;
+                } else {
+                    (*at).key = *key;
+                    (*at).slot.write(slots.first(*value));
+                    used += 1;
+                }
+            }
+            left.next();
+        }
+        table.used = used;
+        for pending in left {
+            // SAFETY: as above.
+            let Pending { key, value } = unsafe { pending.assume_init_ref() };
+            table.add(*key, self.seed, (&[], Stable::NONE), *value, slots);
+        }
+        self.after();
+    }
+
+    /// Follows a probe, which may have reseeded or spilled the table.
+    #[inline(always)]
+    fn after(&mut self) {
+        let mapper = &mut *self.mapper;
+        if self.waiting == 0 && mapper.waiting.long.is_empty() {
+            mapper.settled = mapper.earlier.len();
+            // Switch to a new seed only now: waiting pairs were hashed with the old one.
+            self.seed = mapper.table.seed;
+        } else if mapper.earlier.len() > mapper.settled {
+            self.settle();
+        }
+    }
+
+    /// Flushes the batch that still has waiting pairs, so that the next spill can free the values they refer to.
+    #[cold]
+    #[inline(never)]
+    fn settle(&mut self) {
+        if self.waiting > 0 { self.flush() } else { self.flush_long() }
+    }
+
+    /// Emits a pair whose key has more than 16 bytes.
+    #[inline(never)]
+    fn emit_long(&mut self, key: &[u8], value: <A::Value as Value>::Ref<'_>) {
+        let within =
+            (key.as_ptr() as usize).wrapping_sub(self.chunk.bytes().as_ptr() as usize) < self.chunk.bytes().len();
+        let mut start = key.as_ptr();
+        if !within {
+            let room = &mut self.mapper.waiting.long_bytes;
+            room.reserve_exact(LONG_ROOM.saturating_sub(room.len()));
+            if room.capacity() - room.len() < key.len() {
+                // Waiting pairs point into `long_bytes`: flush them before it is reallocated.
+                self.flush_long();
+                self.mapper.waiting.long_bytes.reserve_exact(key.len());
+            }
+            let room = &mut self.mapper.waiting.long_bytes;
+            let at = room.len();
+            room.extend_from_slice(key);
+            start = room[at..].as_ptr();
+        }
+        // Store and hash after the flush: it may change the seed, and it frees values that no waiting pair refers to.
+        let value = A::Value::store(value, self.stable, &mut self.mapper.values);
+        let tag = self.placed(key, hash_long(key, self.seed)) | LONG;
+        let words = [start.expose_provenance() as u64, first_word(key)];
+        self.mapper.waiting.long.push(PendingLong { key: Key { words, tag }, len: key.len(), value });
+        if self.mapper.waiting.long.len() == BATCH {
+            self.flush_long();
+        }
+    }
+
+    /// Probes all waiting pairs with long keys. Each burst of them takes three steps, with other bursts in between:
+    /// its home entries are prefetched, then the table's keys that it may equal, and then it is added.
+    #[inline(never)]
+    fn flush_long(&mut self) {
+        let n = self.mapper.waiting.long.len();
+        self.mapper.tally.emitted += n as u64;
+        self.mapper.drained.pairs += n as u64;
+        let mapper = &mut *self.mapper;
+        if !mapper.table.has_room(n) || mapper.slots.is_full() || mapper.bytes() > mapper.budget {
+            mapper.make_room(n);
+        }
+        let Mapper { table, slots, waiting, .. } = mapper;
+        let burst = |n: usize| waiting.long.chunks(BURST).nth(n).unwrap_or_default();
+        for step in 0..n.div_ceil(BURST) + 4 {
+            for pending in burst(step) {
+                let home = table.home(pending.key.tag).addr();
+                [home, home + LINE].into_iter().for_each(prefetch);
+            }
+            for pending in burst(step.wrapping_sub(2)) {
+                let key = table.likely_equal(pending.key.tag);
+                [key, key + LINE - 1].into_iter().for_each(prefetch);
+            }
+            for PendingLong { key, len, value } in burst(step.wrapping_sub(4)) {
+                let bytes = std::ptr::with_exposed_provenance::<u8>(key.words[0] as usize);
+                // SAFETY: the key's bytes are in the chunk or in `long_bytes`, which is not touched in between.
+                let bytes = unsafe { std::slice::from_raw_parts(bytes, *len) };
+                table.add(*key, self.seed, (bytes, self.stable), *value, slots);
+            }
+        }
+        waiting.long.clear();
+        waiting.long_bytes.clear();
+        self.after();
+    }
+}
+
+#[cfg(target_arch = "x86_64")]
+#[inline(never)]
+#[target_feature(enable = "avx512f,avx512bw,avx512vl,avx512vbmi,avx512vbmi2,avx2,bmi1,bmi2,lzcnt,popcnt")]
+fn flush_avx512<A: App, M: Slots<Value = Stored<A>>, const ISA: u8>(emitter: &mut Emitter<'_, '_, '_, A, M, ISA>) {
+    emitter.probe()
+}
+
+#[cfg(target_arch = "x86_64")]
+#[inline(never)]
+#[target_feature(enable = "avx2,bmi1,bmi2,lzcnt,popcnt")]
+fn flush_avx2<A: App, M: Slots<Value = Stored<A>>, const ISA: u8>(emitter: &mut Emitter<'_, '_, '_, A, M, ISA>) {
+    emitter.probe()
+}
+
+#[inline(never)]
+fn flush_plain<A: App, M: Slots<Value = Stored<A>>, const ISA: u8>(emitter: &mut Emitter<'_, '_, '_, A, M, ISA>) {
+    emitter.probe()
+}
+
+impl<A: App, M: Slots<Value = Stored<A>>, const ISA: u8> Emit<A::Value> for Emitter<'_, '_, '_, A, M, ISA> {
+    #[inline(always)]
+    fn emit(&mut self, key: &[u8], value: <A::Value as Value>::Ref<'_>) {
+        if key.len() > INLINE {
+            return self.emit_long(key, value);
+        }
+        let value = A::Value::store(value, self.stable, &mut self.mapper.values);
+        let words = self.load(key);
+        let key = Key::short(words, key.len(), self.placed(key, hash_short(words, self.seed)));
+        let n = self.waiting;
+        self.waiting = n + 1;
+        // SAFETY: a flush sets `waiting` to zero as soon as it reaches the batch's size.
+        unsafe { self.mapper.waiting.short.get_unchecked_mut(n).write(Pending { key, value }) };
+        if n + 1 == BATCH {
+            self.flush();
+        }
+    }
+
+    #[inline(always)]
+    fn emit_words(&mut self, chunk: &Chunk<'_>, value: <A::Value as Value>::Ref<'_>) {
+        if const { A::PARTITIONS || A::Value::REFERS } {
+            return chunk.words(|word| self.emit(word, value));
+        }
+        let left = chunk.word_batches(
+            #[inline(always)]
+            |batch| self.emit_batch(batch, value),
+        );
+        chunk.words_of_each_record(left, &mut |word| self.emit(word, value));
+    }
+
+    fn count(&mut self, counter: &'static str, n: u64) {
+        self.mapper.tally.count(counter, n);
+    }
+
+    fn bad_record(&mut self, record: &[u8], reason: impl Display) {
+        self.mapper.tally.bad(self.chunk, record, reason);
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::super::table::same;
+    use super::*;
+
+    #[test]
+    fn same_compares_the_whole_key() {
+        let mut arena = Arena::default();
+        let long = b"a key of more than sixteen bytes";
+        let key = Key { words: [arena.put_key(long).0, first_word(long)], tag: LONG | 1 << 20 };
+        let entry = Entry { key, slot: MaybeUninit::new(0u64) };
+        // SAFETY: the arena is alive.
+        unsafe {
+            assert!(same(&entry, &key, long));
+            assert!(!same(&entry, &key, b"a key of more than sixteen bytez"));
+        }
+    }
+}

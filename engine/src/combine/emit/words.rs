@@ -1,0 +1,41 @@
+//! Emits many words with one value. Unlike a loop around `emit`, this keeps the emitter's state in registers, and checks
+//! once for all words whether they can be loaded whole.
+
+use super::load::load_within;
+use super::{BATCH, Emitter, Pending};
+use crate::app::{App, Emit, Stored};
+use crate::combine::table::{Key, Slots};
+use crate::format::words::Batch;
+use crate::mem::hash::{INLINE, hash_short};
+use crate::value::Value;
+
+impl<A: App, M: Slots<Value = Stored<A>>, const ISA: u8> Emitter<'_, '_, '_, A, M, ISA> {
+    /// Only for apps that leave partitions to the hash, and whose values refer to nothing.
+    #[inline(always)]
+    pub(super) fn emit_batch(&mut self, mut batch: Batch<'_, '_>, value: <A::Value as Value>::Ref<'_>) {
+        let stored = A::Value::store(value, self.stable, &mut self.mapper.values);
+        let mut loadable = batch.with_room(INLINE);
+        while batch.len() > 0 {
+            let (seed, room) = (self.seed, &mut self.mapper.waiting.short[self.waiting..]);
+            let (most, mut n) = (room.len().min(loadable), 0);
+            for (pending, word) in room[..most].iter_mut().zip(batch.iter()) {
+                if word.len() > INLINE {
+                    break;
+                }
+                // SAFETY: the word is among those that have room.
+                let words = unsafe { load_within(word) };
+                pending.write(Pending { key: Key::short(words, word.len(), hash_short(words, seed)), value: stored });
+                n += 1;
+            }
+            self.waiting += n;
+            if self.waiting == BATCH {
+                self.flush();
+            } else if let Some(word) = batch.skip(n).iter().next() {
+                // It is long, or near the end of the chunk.
+                self.emit(word, value);
+                n += 1;
+            }
+            (batch, loadable) = (batch.skip(n), loadable.saturating_sub(n));
+        }
+    }
+}

@@ -1,0 +1,425 @@
+//! Keys taken out of the tables to be reduced, and the sort that puts them in order.
+//!
+//! An item holds 16 bytes of its key, which usually decide the order. Where the 16 bytes of long keys are equal, their
+//! next 16 bytes replace them, and so on. Long keys lie all over memory, so items are finished in small windows: their
+//! keys are fetched together while the window before is finished, and then sorted and reduced in the cache.
+
+use std::hint::select_unpredictable;
+use std::ops::Range;
+
+use super::table::{Entry, Key, LONG};
+use crate::mem::arena::KeyPtr;
+use crate::mem::hash::INLINE;
+use crate::mem::prefetch::{LINE, TOUCHED, prefetch, touch_bytes};
+
+/// Rounds of 16 bytes before plain comparison takes over. Bounds the recursion for long common prefixes.
+const ROUNDS: usize = 6;
+const _: () = assert!((ROUNDS + 1) * INLINE < KeyPtr::VERY_LONG, "an item's length tells whether its key has ended");
+/// Maximum number of items that are sorted by insertion.
+const FEW: usize = 20;
+/// Number of items in a window, unless its last run is longer.
+const WINDOW: usize = 32;
+/// Maximum number of items whose keys stay in the cache, and their pages in the TLB, while they are sorted. Fewer
+/// in tests, so that small cases have large runs.
+const CACHED: usize = if cfg!(test) { 30 } else { 1024 };
+
+/// A key from a table, with the data that the reducer needs from its slot.
+pub(crate) struct Item<K> {
+    /// Sixteen bytes of the key, big-endian, padded with zeros. Initially the key's first 16 bytes; sorting replaces
+    /// them by later bytes in long keys.
+    words: [u64; 2],
+    /// For an inline key, its length + 1. For a long key `LONG`, and its [`KeyPtr`] in the bits above.
+    tag: u64,
+    pub(crate) kept: K,
+}
+
+impl<K: Copy> Clone for Item<K> {
+    fn clone(&self) -> Self {
+        *self
+    }
+}
+impl<K: Copy> Copy for Item<K> {}
+
+impl<K: Copy> Item<K> {
+    /// Takes only the first eight bytes of a long key, which are in the table.
+    #[inline(always)]
+    fn new(key: &Key, kept: K) -> Self {
+        let words = [first_bytes(key), if key.is_long() { 0 } else { key.words[1].swap_bytes() }];
+        let tag = if key.is_long() { key.words[0] << 8 | LONG } else { key.tag & 0xff };
+        Self { words, tag, kept }
+    }
+
+    /// The key and slot of an entry that a table has shown.
+    #[inline(always)]
+    pub(crate) fn of(entry: &Entry<K>) -> Self {
+        assert!(!entry.is_empty(), "tables show only entries in use");
+        // SAFETY: an entry in use has a slot.
+        Self::new(&entry.key, unsafe { entry.slot.assume_init() })
+    }
+
+    /// The same key with other data.
+    #[inline(always)]
+    pub(crate) fn with<L>(&self, kept: L) -> Item<L> {
+        Item { words: self.words, tag: self.tag, kept }
+    }
+
+    /// The key's first eight bytes. Valid only until items are sorted.
+    #[inline(always)]
+    pub(crate) fn first_bytes(&self) -> u64 {
+        self.words[0]
+    }
+
+    #[inline(always)]
+    fn is_long(&self) -> bool {
+        self.tag & 0xff == LONG
+    }
+
+    #[inline(always)]
+    fn pointer(&self) -> KeyPtr {
+        KeyPtr(self.tag >> 8)
+    }
+
+    #[inline(always)]
+    fn number(&self) -> u128 {
+        u128::from(self.words[0]) << 64 | u128::from(self.words[1])
+    }
+
+    /// # Safety
+    /// It must be a long key, and its bytes alive for `'a`.
+    #[inline(always)]
+    unsafe fn long<'a>(&self) -> &'a [u8] {
+        // SAFETY: passed on to the caller.
+        unsafe { self.pointer().key() }
+    }
+
+    /// The key's bytes. Those of an inline key are copied to `inline`.
+    ///
+    /// # Safety
+    /// The bytes of a long key must be alive for `'a`.
+    #[inline(always)]
+    pub(crate) unsafe fn bytes<'a>(&self, inline: &'a mut [u8; INLINE]) -> &'a [u8] {
+        if self.is_long() {
+            // SAFETY: passed on to the caller.
+            return unsafe { self.long() };
+        }
+        *inline = self.number().to_be_bytes();
+        &inline[..self.len_inline()]
+    }
+
+    fn len_inline(&self) -> usize {
+        ((self.tag & 0xff) as usize).saturating_sub(1).min(INLINE)
+    }
+
+    /// The key's length, at most [`KeyPtr::VERY_LONG`].
+    #[inline(always)]
+    fn len(&self) -> usize {
+        if self.is_long() { self.pointer().capped_len() } else { self.len_inline() }
+    }
+
+    /// Whether two items of one sorted slice have the same key.
+    ///
+    /// # Safety
+    /// The bytes of long keys must be alive.
+    #[inline(always)]
+    pub(crate) unsafe fn same(&self, other: &Self) -> bool {
+        // SAFETY: passed on to the caller.
+        self.words == other.words && unsafe { self.same_rest(other) }
+    }
+
+    /// # Safety
+    /// As above.
+    #[inline(never)]
+    unsafe fn same_rest(&self, other: &Self) -> bool {
+        if self.is_long() && other.is_long() {
+            // SAFETY: passed on to the caller.
+            unsafe { self.long() == other.long() }
+        } else {
+            self.tag & 0xff == other.tag & 0xff
+        }
+    }
+}
+
+/// Touches the first and the last of these bytes in the long keys among `items`, as far as they have them.
+///
+/// # Safety
+/// The bytes of long keys must be alive.
+#[inline]
+unsafe fn touch_keys<K: Copy>(items: &[Item<K>], bytes: Range<usize>) {
+    touch_bytes(items.iter().map(|item| {
+        // Without a branch: an item with an inline key stands in for the key, with a length of 0.
+        let start = select_unpredictable(item.is_long(), item.pointer().start(), item.words.as_ptr().cast());
+        let last = item.pointer().capped_len().saturating_sub(1);
+        // SAFETY: passed on to the caller.
+        [bytes.start, bytes.end - 1].map(|at| unsafe { &*start.add(last.min(at)) })
+    }));
+}
+
+/// Asks for the first cache lines of the long keys among `items`.
+#[inline]
+fn prefetch_keys<K: Copy>(items: &[Item<K>]) {
+    for item in items {
+        let start = select_unpredictable(item.is_long(), item.pointer().start(), item.words.as_ptr().cast()).addr();
+        let last = item.pointer().capped_len().saturating_sub(1);
+        [0, LINE, 2 * LINE].into_iter().for_each(|offset| prefetch(start + last.min(offset)));
+    }
+}
+
+/// The first eight bytes of a key, as a number with the same sort order.
+#[inline(always)]
+pub(crate) fn first_bytes(key: &Key) -> u64 {
+    key.words[usize::from(key.is_long())].swap_bytes()
+}
+
+/// Loads 16 bytes of each long key from byte `done` on. Each must have more than `done` bytes.
+///
+/// # Safety
+/// The bytes of long keys must be alive.
+unsafe fn take_words<K: Copy>(items: &mut [Item<K>], done: usize) {
+    for item in items.iter_mut().filter(|item| item.is_long()) {
+        // SAFETY: passed on to the caller.
+        let number = number_at(unsafe { item.long() }, done);
+        item.words = [(number >> 64) as u64, number as u64];
+    }
+}
+
+/// Sixteen bytes of a long key from byte `done` on, padded with zeros, as a number with the same sort order.
+#[inline(always)]
+fn number_at(key: &[u8], done: usize) -> u128 {
+    if let Some(bytes) = key.get(done..).and_then(<[u8]>::first_chunk) {
+        return u128::from_be_bytes(*bytes);
+    }
+    let last = key.last_chunk().map_or(0, |last| u128::from_be_bytes(*last));
+    last.checked_shl(8 * (INLINE + done).saturating_sub(key.len()) as u32).unwrap_or(0)
+}
+
+/// Sorts items by key, and items with equal keys by `place`.
+pub(crate) struct Sort<'s, K> {
+    pub(crate) place: &'s dyn Fn(&K) -> usize,
+    /// Gets all items in order, a window at a time. Equal keys are in the same window.
+    pub(crate) visit: &'s mut dyn FnMut(&[Item<K>]),
+}
+
+impl<K: Copy> Sort<'_, K> {
+    /// Sorts buckets, which are in order among each other and end at the indices `ends`.
+    ///
+    /// # Safety
+    /// The bytes of long keys must be alive.
+    pub(crate) unsafe fn buckets(&mut self, items: &mut [Item<K>], ends: &[usize]) {
+        let mut ends = ends.iter().copied();
+        // SAFETY: passed on to the caller.
+        unsafe { self.runs(items, 0, |items, at| ends.find(|end| *end > at).unwrap_or(items.len())) }
+    }
+
+    /// Sorts runs of items, which are in order among each other. `end_of` finds the end of the run that begins at an
+    /// index. The keys of a run are equal in their first `round * 16` bytes, when padded with zeros.
+    ///
+    /// # Safety
+    /// As above.
+    unsafe fn runs(&mut self, items: &mut [Item<K>], round: usize, mut end_of: impl FnMut(&[Item<K>], usize) -> usize) {
+        let (mut at, mut fetched, mut unsorted) = (0, 0, Vec::with_capacity(WINDOW));
+        while at < items.len() {
+            let (start, mut large) = (at, None);
+            while at < items.len().min(start + WINDOW) && large.is_none() {
+                match end_of(items, at) {
+                    end if end - at > CACHED => large = Some(end),
+                    end if end - at > 1 => unsorted.push(std::mem::replace(&mut at, end)..end),
+                    end => at = end,
+                }
+            }
+            let ahead = if large.is_some() { at } else { items.len().min(at + WINDOW) };
+            prefetch_keys(items.get(start.max(std::mem::replace(&mut fetched, ahead))..ahead).unwrap_or_default());
+            // SAFETY: passed on to the caller.
+            unsafe {
+                if round == 0 {
+                    take_words(&mut items[start..at], 0);
+                    unsorted.drain(..).for_each(|run| self.by_words(&mut items[run], 0));
+                }
+                unsorted.drain(..).for_each(|run| self.ties(&mut items[run], round));
+                (self.visit)(&items[start..at]);
+                if let Some(end) = large {
+                    self.large(&mut items[std::mem::replace(&mut at, end)..end], round);
+                }
+            }
+        }
+    }
+
+    /// Sorts a run whose keys do not fit the cache.
+    ///
+    /// # Safety
+    /// As above.
+    unsafe fn large(&mut self, run: &mut [Item<K>], round: usize) {
+        let (ended, longer) = self.split_ended(run, round);
+        (self.visit)(ended);
+        // SAFETY: passed on to the caller.
+        unsafe {
+            if round > ROUNDS {
+                self.ties(longer, round);
+                return (self.visit)(longer);
+            }
+            for some in longer.chunks_mut(TOUCHED) {
+                touch_keys(some, round * INLINE..(round + 1) * INLINE);
+                take_words(some, round * INLINE);
+            }
+            longer.sort_unstable_by_key(Item::number);
+            self.runs(longer, round + 1, |items, at| at + tied(&items[at..]));
+        }
+    }
+
+    /// Sorts items whose keys are equal in all bytes before the 16 bytes that each item holds.
+    ///
+    /// # Safety
+    /// As above.
+    unsafe fn by_words(&self, items: &mut [Item<K>], round: usize) {
+        if items.len() <= FEW {
+            if !insert(items) {
+                return;
+            }
+        } else {
+            items.sort_unstable_by_key(Item::number);
+        }
+        let mut rest = items;
+        while !rest.is_empty() {
+            let (ties, others) = rest.split_at_mut(tied(rest));
+            if ties.len() > 1 {
+                // SAFETY: passed on to the caller.
+                unsafe { self.ties(ties, round + 1) };
+            }
+            rest = others;
+        }
+    }
+
+    /// Sorts items whose keys are equal in the first `round * 16` bytes, when padded with zeros. `round` is not 0.
+    ///
+    /// # Safety
+    /// As above.
+    unsafe fn ties(&self, ties: &mut [Item<K>], round: usize) {
+        let (done, (_, longer)) = (round * INLINE, self.split_ended(ties, round));
+        if longer.len() < 2 {
+            return;
+        }
+        // SAFETY: passed on to the caller; an inline key has no more than `INLINE` bytes, so these are long.
+        unsafe {
+            if round > ROUNDS {
+                let place = |item: &Item<K>| (self.place)(&item.kept);
+                longer.sort_unstable_by(|a, b| {
+                    a.long()[done..].cmp(&b.long()[done..]).then_with(|| place(a).cmp(&place(b)))
+                });
+            } else {
+                take_words(longer, done);
+                self.by_words(longer, round);
+            }
+        }
+    }
+
+    /// Splits ties into the keys that end within the compared bytes, sorted, and the longer ones. The former differ only
+    /// in length: shorter ones are prefixes of longer ones.
+    fn split_ended<'i>(&self, ties: &'i mut [Item<K>], round: usize) -> (&'i mut [Item<K>], &'i mut [Item<K>]) {
+        let mut ended = 0;
+        for i in 0..ties.len() {
+            if ties[i].len() <= round * INLINE {
+                ties.swap(ended, i);
+                ended += 1;
+            }
+        }
+        ties[..ended].sort_unstable_by_key(|item| (item.len(), (self.place)(&item.kept)));
+        ties.split_at_mut(ended)
+    }
+}
+
+/// Number of items at the start that have the same words.
+#[inline(always)]
+fn tied<K: Copy>(items: &[Item<K>]) -> usize {
+    items.iter().position(|item| item.words != items[0].words).unwrap_or(items.len())
+}
+
+/// Sorts a few items by their words. Returns whether any two have equal words.
+#[inline]
+fn insert<K: Copy>(items: &mut [Item<K>]) -> bool {
+    let mut ties = false;
+    for i in 1..items.len() {
+        let item = items[i];
+        let number = item.number();
+        let mut at = i;
+        while at > 0 {
+            let before = items[at - 1].number();
+            if before <= number {
+                ties |= before == number;
+                break;
+            }
+            items[at] = items[at - 1];
+            at -= 1;
+        }
+        items[at] = item;
+    }
+    ties
+}
+
+#[cfg(test)]
+mod tests {
+    use super::super::table::first_word;
+    use super::*;
+    use crate::mem::arena::Arena;
+    use crate::mem::hash::{Seed, hash_short, pack};
+    use proptest::prelude::*;
+
+    fn key_of(bytes: &[u8], arena: &mut Arena) -> Key {
+        if bytes.len() <= INLINE {
+            let words = pack(bytes);
+            return Key::short(words, bytes.len(), hash_short(words, Seed::STABLE));
+        }
+        Key { words: [arena.put_key(bytes).0, first_word(bytes)], tag: LONG }
+    }
+
+    /// Compares with a standard sort. Places count down, so that items with equal keys must be reversed.
+    fn check(keys: &[Vec<u8>]) {
+        let mut arena = Arena::default();
+        let item = |(i, bytes): (usize, &Vec<u8>)| Item::new(&key_of(bytes, &mut arena), i);
+        let mut items: Vec<Item<usize>> = keys.iter().enumerate().map(item).collect();
+        let mut want: Vec<(&[u8], usize)> = keys.iter().enumerate().map(|(i, k)| (&k[..], keys.len() - i)).collect();
+        want.sort();
+        // Buckets by the first byte; some are empty.
+        let bucket = |item: &Item<usize>| item.first_bytes() >> 56;
+        items.sort_by_key(bucket);
+        let ends: Vec<usize> = (0..256).map(|b| items.partition_point(|item| bucket(item) <= b)).collect();
+        let (mut got, mut inline) = (Vec::<(Vec<u8>, usize)>::new(), [0; INLINE]);
+        let mut visit = |window: &[Item<usize>]| {
+            for (i, item) in window.iter().enumerate() {
+                // SAFETY: the arena is alive.
+                let (key, is_same) = unsafe { (item.bytes(&mut inline), i > 0 && item.same(&window[i - 1])) };
+                assert_eq!(is_same, got.last().is_some_and(|(last, _)| last == key), "{key:?}");
+                got.push((key.to_vec(), keys.len() - item.kept));
+            }
+        };
+        // SAFETY: as above.
+        unsafe { Sort { place: &|i| keys.len() - i, visit: &mut visit }.buckets(&mut items, &ends) };
+        assert!(got.iter().map(|(k, p)| (&k[..], *p)).eq(want.iter().copied()), "{got:?}");
+    }
+
+    proptest! {
+        #[test]
+        fn matches_a_standard_sort(
+            keys in prop::collection::vec((0usize..200, prop::collection::vec(prop_oneof![Just(0), Just(1), Just(0xff)], 0..6)), 0..200)
+        ) {
+            // Long common prefixes of zeros, where padding and lengths matter.
+            let keys: Vec<Vec<u8>> = keys.into_iter().map(|(n, tail)| [vec![0; n], tail].concat()).collect();
+            check(&keys);
+        }
+    }
+
+    #[test]
+    fn keys_that_are_prefixes_of_each_other_are_sorted_by_length() {
+        let keys: Vec<Vec<u8>> = (0..300).rev().flat_map(|n| [vec![b'a'; n], vec![b'a'; n], vec![0; n]]).collect();
+        check(&keys);
+    }
+
+    #[test]
+    fn many_small_buckets_are_sorted() {
+        let key = |n: u32| [&n.wrapping_mul(2_654_435_761).to_be_bytes()[..], &[7; 20][..n as usize % 20]].concat();
+        check(&(0..1500).map(|n| key(n % 1000)).collect::<Vec<_>>());
+    }
+
+    #[test]
+    fn equal_keys_of_a_mebibyte_are_sorted() {
+        check(&[vec![7; 1 << 20], vec![7; (1 << 20) - 1], vec![7; 1 << 20]]);
+    }
+}

@@ -1,0 +1,257 @@
+//! The values that tables store for a key: an accumulator ([`Fold`]) or a list of values in input order ([`Group`]).
+//!
+//! A list keeps its last value in the table's entry, where the next value may be combined with it. The other values are
+//! in nodes in one region of memory. Nodes hold 4 values, then 8, and so on up to 256; each ends with the index of the
+//! next.
+
+use std::mem::MaybeUninit;
+
+use super::table::Slots;
+use crate::app::{App, Stored};
+use crate::mem::huge_pages::Pages;
+use crate::mem::prefetch::{prefetch, touch};
+use crate::value::Value;
+
+/// Keeps one accumulator per key.
+pub(crate) struct Fold<'a, A>(pub(crate) &'a A);
+
+impl<A: App> Slots for Fold<'_, A> {
+    type Value = Stored<A>;
+    type Slot = Stored<A>;
+
+    #[inline(always)]
+    fn first(&mut self, value: Stored<A>) -> Stored<A> {
+        value
+    }
+    #[inline(always)]
+    fn add(&mut self, slot: &mut Stored<A>, value: Stored<A>) {
+        self.0.combine(slot, value);
+    }
+    fn bytes(&self) -> usize {
+        0
+    }
+    fn clear(&mut self) {}
+    fn values<'s>(&'s self, slot: &'s Stored<A>) -> impl Iterator<Item = Stored<A>> + 's {
+        std::iter::once(*slot)
+    }
+}
+
+const FIRST_NODE: u32 = 4;
+const LARGEST_NODE: u32 = 256;
+/// Number of units kept free for one batch of values, each of which may begin a node.
+const RESERVE: usize = 128 * (LARGEST_NODE as usize + 1);
+
+/// A list of values: the last is stored here, all others in nodes.
+#[derive(Clone, Copy)]
+pub(crate) struct List<V> {
+    pub(crate) last: V,
+    /// Number of values in nodes.
+    count: u32,
+    head: u32,
+    /// Index of the unit for the next value.
+    tail: u32,
+}
+
+impl<V> List<V> {
+    /// Number of values.
+    #[inline(always)]
+    pub(crate) fn len(&self) -> u64 {
+        u64::from(self.count) + 1
+    }
+}
+
+/// A value, or at a node's end the index of the next node.
+#[derive(Clone, Copy)]
+pub(crate) union Unit<V: Copy> {
+    value: MaybeUninit<V>,
+    next: u32,
+}
+
+/// Keeps a list of values per key.
+pub(crate) struct Group<'a, A: App> {
+    app: &'a A,
+    nodes: Pages<Unit<Stored<A>>>,
+    used: usize,
+}
+
+impl<'a, A: App> Group<'a, A> {
+    /// Reserves about `limit` bytes of address space for nodes. Physical memory is allocated only as nodes are used.
+    pub(crate) fn new(app: &'a A, limit: usize) -> Self {
+        let units = (limit / size_of::<Unit<Stored<A>>>()).max(4 * RESERVE).min(u32::MAX as usize);
+        Self { app, nodes: Pages::zeroed(units), used: 0 }
+    }
+
+    /// Allocates a node and returns the index of its first unit.
+    #[inline(always)]
+    fn node(&mut self, size: u32) -> u32 {
+        let at = self.used;
+        self.used += size as usize + 1;
+        at as u32
+    }
+}
+
+/// The size of the next node, if a list with `count` values in nodes has filled its last one. Sizes are 4, 8, .. 256
+/// and then always 256, so that nodes are full at the counts 0, 4, 12, .. 508, 764 and so on. Plus 4, these are the
+/// powers of two up to 512, then multiples of 256.
+#[inline(always)]
+fn next_node(count: u32) -> Option<u32> {
+    let n = count + FIRST_NODE;
+    if n < 2 * LARGEST_NODE {
+        n.is_power_of_two().then_some(n.min(LARGEST_NODE))
+    } else {
+        n.is_multiple_of(LARGEST_NODE).then_some(LARGEST_NODE)
+    }
+}
+
+impl<A: App> Slots for Group<'_, A> {
+    type Value = Stored<A>;
+    type Slot = List<Stored<A>>;
+
+    #[inline(always)]
+    fn first(&mut self, value: Stored<A>) -> List<Stored<A>> {
+        List { last: value, count: 0, head: 0, tail: 0 }
+    }
+
+    #[inline(always)]
+    fn add(&mut self, list: &mut List<Stored<A>>, value: Stored<A>) {
+        if self.app.combine(&mut list.last, value) {
+            return;
+        }
+        if let Some(size) = next_node(list.count) {
+            let node = self.node(size);
+            if list.count == 0 {
+                list.head = node;
+            } else {
+                self.nodes[list.tail as usize].write(Unit { next: node });
+            }
+            list.tail = node;
+        }
+        self.nodes[list.tail as usize].write(Unit { value: MaybeUninit::new(list.last) });
+        list.tail += 1;
+        list.count += 1;
+        list.last = value;
+    }
+
+    fn bytes(&self) -> usize {
+        self.used * size_of::<Unit<Stored<A>>>()
+    }
+
+    fn clear(&mut self) {
+        self.nodes.clear();
+        self.used = 0;
+    }
+
+    fn values<'s>(&'s self, list: &'s List<Stored<A>>) -> impl Iterator<Item = Stored<A>> + 's {
+        let (left, at) = (list.count, list.head);
+        ListValues::<A::Value> {
+            nodes: &self.nodes,
+            left,
+            room: FIRST_NODE,
+            size: FIRST_NODE,
+            at,
+            last: Some(list.last),
+        }
+    }
+
+    #[inline(always)]
+    fn prefetch_end(&self, list: &MaybeUninit<List<Stored<A>>>) {
+        // SAFETY: the field is a number, which was written or is zero.
+        let tail = unsafe { (&raw const (*list.as_ptr()).tail).read() };
+        prefetch(self.nodes.as_ptr().wrapping_add(tail as usize).addr());
+    }
+
+    #[inline(always)]
+    fn touch(&self, list: &List<Stored<A>>) {
+        touch(&self.nodes[list.head as usize]);
+    }
+
+    fn is_full(&self) -> bool {
+        self.used + RESERVE > self.nodes.len()
+    }
+}
+
+/// Iterator over a list. At the start of each node it prefetches the next, and the bytes that its values refer to.
+struct ListValues<'s, V: Value> {
+    nodes: &'s [MaybeUninit<Unit<V::Stored>>],
+    left: u32,
+    /// Values left in the current node, and its size.
+    room: u32,
+    size: u32,
+    at: u32,
+    last: Option<V::Stored>,
+}
+
+impl<V: Value> Iterator for ListValues<'_, V> {
+    type Item = V::Stored;
+
+    #[inline(always)]
+    fn next(&mut self) -> Option<V::Stored> {
+        if self.left == 0 {
+            return self.last.take();
+        }
+        if self.room == 0 {
+            // SAFETY: a node that is full and followed by more values ends in the index of the next.
+            self.at = unsafe { self.nodes[self.at as usize].assume_init_ref().next };
+            self.size = (self.size * 2).min(LARGEST_NODE);
+            self.room = self.size;
+        }
+        if self.room == self.size && self.left > self.room {
+            // SAFETY: as above.
+            let next = unsafe { self.nodes[(self.at + self.size) as usize].assume_init_ref().next };
+            prefetch(self.nodes.as_ptr().wrapping_add(next as usize).addr());
+        }
+        if V::REFERS && self.room == self.size {
+            for unit in &self.nodes[self.at as usize..][..self.left.min(self.room) as usize] {
+                // SAFETY: `left` and `room` say that a value was written here.
+                V::prefetch(unsafe { unit.assume_init_ref().value.assume_init_ref() });
+            }
+        }
+        self.left -= 1;
+        self.room -= 1;
+        // SAFETY: `left` says that a value was written here.
+        let value = unsafe { self.nodes[self.at as usize].assume_init_ref().value.assume_init() };
+        self.at += 1;
+        Some(value)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::app::{Chunk, Emit, Output, Shuffle, Values};
+
+    struct Distinct;
+    impl App for Distinct {
+        type Value = u32;
+        const SHUFFLE: Shuffle = Shuffle::Group;
+        fn map<E: Emit<u32>>(&self, _: &Chunk<'_>, _: &mut E) {}
+        fn combine(&self, acc: &mut u32, value: u32) -> bool {
+            *acc == value
+        }
+        fn reduce<V: Values<u32>>(&self, _: &[u8], _: &mut V, _: &mut Output<'_>) {}
+    }
+
+    #[test]
+    fn lists_of_every_length_keep_their_order() {
+        let mut group = Group::new(&Distinct, 1 << 22);
+        let mut lists = Vec::new();
+        // Interleaved, so that nodes of different lists alternate.
+        for n in 0..1500u32 {
+            for (i, list) in lists.iter_mut().enumerate() {
+                if n % (i as u32 + 1) == 0 {
+                    group.add(list, n);
+                    group.add(list, n); // combined away
+                }
+            }
+            if n % 100 == 0 {
+                lists.push(group.first(n));
+            }
+        }
+        for (i, list) in lists.iter().enumerate() {
+            let first = i as u32 * 100;
+            let want: Vec<u32> =
+                std::iter::once(first).chain((first + 1..1500).filter(|n| n % (i as u32 + 1) == 0)).collect();
+            assert_eq!(group.values(list).collect::<Vec<_>>(), want, "list {i}");
+        }
+    }
+}

@@ -1,0 +1,484 @@
+//! The combining table: open addressing over huge pages, one per thread and span of input.
+//!
+//! An entry holds a key of at most 16 bytes inline (a longer one is in the arena, or in pinned input), 56 bits of its hash with its length,
+//! and its slot: the accumulator or list of values that the job keeps for the key. The top bits of the hash give a
+//! key's home, so that entries lie in hash order and a partition is a contiguous range of every table. `emit` probes
+//! the batches of pending pairs.
+
+use crate::mem::arena::{Arena, KeyPtr};
+use crate::mem::hash::{INLINE, Seed, hash_long, hash_short};
+use crate::mem::huge_pages::Pages;
+use crate::mem::prefetch::{AHEAD, prefetch};
+use crate::value::Stable;
+use std::mem::MaybeUninit;
+
+/// Low byte of the tag of a key that is not inline.
+pub(crate) const LONG: u64 = 0xff;
+/// Extra entries after the last home, so that a probe never wraps around.
+const SLACK: usize = 1024;
+/// Probe length that only keys chosen to collide can reach. In a full table the longest expected probe is about 190
+/// entries for 2^26 keys.
+const HOSTILE: usize = 512;
+const SMALLEST: usize = 1 << 12;
+/// Number of homes from which a table is huge.
+const HUGE: usize = 1 << 24;
+
+/// A key as the table stores it.
+#[derive(Clone, Copy, PartialEq, Eq)]
+#[repr(C)]
+pub(crate) struct Key {
+    /// Inline: the key's bytes, little-endian, padded with zeros. Long: its [`KeyPtr`] and first eight bytes.
+    pub(crate) words: [u64; 2],
+    /// Top 56 bits of the hash; below them, length + 1 of an inline key, or [`LONG`]. 0: no key.
+    pub(crate) tag: u64,
+}
+
+#[repr(C)]
+pub(crate) struct Entry<S> {
+    pub(crate) key: Key,
+    pub(crate) slot: MaybeUninit<S>,
+}
+
+impl<S> Entry<S> {
+    #[inline(always)]
+    pub(crate) fn is_empty(&self) -> bool {
+        self.key.tag == 0
+    }
+}
+
+impl Key {
+    #[inline(always)]
+    pub(crate) fn short(words: [u64; 2], len: usize, hash: u64) -> Self {
+        Self { words, tag: (hash & !0xff) | (len as u64 + 1) }
+    }
+
+    #[inline(always)]
+    pub(crate) fn is_long(&self) -> bool {
+        self.tag & 0xff == LONG
+    }
+
+    /// The 56 bits of the hash.
+    #[inline(always)]
+    pub(crate) fn hash(&self) -> u64 {
+        self.tag >> 8
+    }
+
+    /// # Safety
+    /// The bytes of a long key must be alive for `'a`.
+    #[inline(always)]
+    pub(crate) unsafe fn long<'a>(&self) -> &'a [u8] {
+        // SAFETY: passed on to the caller.
+        unsafe { KeyPtr(self.words[0]).key() }
+    }
+
+    /// The key's bytes. Those of an inline key are copied to `inline`.
+    ///
+    /// # Safety
+    /// The bytes of a long key must be alive for `'a`.
+    #[inline(always)]
+    pub(crate) unsafe fn bytes<'a>(&self, inline: &'a mut [u8; INLINE]) -> &'a [u8] {
+        if self.is_long() {
+            // SAFETY: passed on to the caller.
+            return unsafe { self.long() };
+        }
+        inline[..8].copy_from_slice(&self.words[0].to_le_bytes());
+        inline[8..].copy_from_slice(&self.words[1].to_le_bytes());
+        &inline[..((self.tag & 0xff) as usize).saturating_sub(1).min(INLINE)]
+    }
+}
+
+/// Stores the values of each key, as one accumulator or as a list.
+pub(crate) trait Slots {
+    type Value: Copy;
+    type Slot: Copy;
+
+    fn first(&mut self, value: Self::Value) -> Self::Slot;
+    fn add(&mut self, slot: &mut Self::Slot, value: Self::Value);
+    /// Bytes of memory held outside the table.
+    fn bytes(&self) -> usize;
+    /// Drops all values, after the table was spilled.
+    fn clear(&mut self);
+    /// The values of a slot, in the order in which they were added.
+    fn values<'s>(&'s self, slot: &'s Self::Slot) -> impl Iterator<Item = Self::Value> + 's;
+    /// Asks for the memory that the next value of a slot goes to. The slot's bytes are zero if its entry is empty.
+    fn prefetch_end(&self, _: &MaybeUninit<Self::Slot>) {}
+    /// Touches the first values of a slot, which will be read soon.
+    fn touch(&self, _: &Self::Slot) {}
+    /// Whether the memory for values may be too full for another batch.
+    fn is_full(&self) -> bool {
+        false
+    }
+}
+
+pub(crate) struct Table<S> {
+    entries: Pages<Entry<S>>,
+    /// Number of homes, a power of two.
+    homes: usize,
+    slack: usize,
+    shift: u32,
+    pub(crate) used: usize,
+    pub(crate) keys: Arena,
+    pub(crate) seed: Seed,
+}
+
+// SAFETY: the entries are plain data (`Slots::Slot` is `Copy`) that point into memory owned beside them.
+unsafe impl<S: Copy> Send for Table<S> {}
+// SAFETY: as above; shared access only reads.
+unsafe impl<S: Copy> Sync for Table<S> {}
+
+impl<S: Copy> Table<S> {
+    pub(crate) fn new() -> Self {
+        Self::with(SMALLEST, SLACK, Seed::STABLE)
+    }
+
+    fn with(homes: usize, slack: usize, seed: Seed) -> Self {
+        let homes = homes.max(SMALLEST).next_power_of_two();
+        let mut entries = Pages::zeroed(homes + slack);
+        entries.touch();
+        Self { entries, homes, slack, shift: u64::BITS - homes.trailing_zeros(), used: 0, keys: Arena::default(), seed }
+    }
+
+    /// Bytes of memory of a table with `homes` homes, without long keys.
+    pub(crate) fn bytes_at(homes: usize) -> usize {
+        (homes + SLACK) * size_of::<Entry<S>>()
+    }
+
+    pub(crate) fn bytes(&self) -> usize {
+        self.entries.bytes() + self.keys.bytes()
+    }
+
+    pub(crate) fn homes(&self) -> usize {
+        self.homes
+    }
+
+    /// Whether keys are placed by a random hash because some were chosen to collide.
+    pub(crate) fn is_reseeded(&self) -> bool {
+        self.seed != Seed::STABLE
+    }
+
+    /// Whether `n` more keys keep the table at most half full; a huge one, whose memory costs more than its probes, five
+    /// eighths.
+    #[inline(always)]
+    pub(crate) fn has_room(&self, n: usize) -> bool {
+        self.used + n <= self.homes / 8 * if self.homes < HUGE { 4 } else { 5 }
+    }
+
+    /// Removes all keys.
+    pub(crate) fn clear(&mut self) {
+        self.entries.clear();
+        self.used = 0;
+        self.keys = Arena::default();
+    }
+
+    /// Removes all entries, but keeps their long keys. Leaves this many homes.
+    pub(crate) fn empty(&mut self, homes: usize) {
+        if homes != self.homes {
+            *self = Self { keys: std::mem::take(&mut self.keys), ..Self::with(homes, self.slack, self.seed) };
+            return;
+        }
+        // SAFETY: zeroed memory is an empty entry.
+        unsafe { self.entries.as_ptr().write_bytes(0, self.entries.len()) };
+        self.used = 0;
+    }
+
+    #[inline(always)]
+    pub(crate) fn home(&self, tag: u64) -> *mut Entry<S> {
+        // SAFETY: the top bits of the tag are below `homes`.
+        unsafe { self.entries.as_ptr().add((tag >> self.shift) as usize) }
+    }
+
+    /// The address of the long key that a key with this tag probably equals, or else of its home. For prefetching.
+    #[inline(always)]
+    pub(crate) fn likely_equal(&self, tag: u64) -> usize {
+        // SAFETY: the slack follows the last home, and zeroed memory is an empty entry.
+        let near = unsafe { &*self.home(tag).cast::<[Entry<S>; 3]>() };
+        near.iter().fold(near.as_ptr().addr(), |found, e| {
+            std::hint::select_unpredictable(e.key.tag == tag, KeyPtr(e.key.words[0]).start().addr(), found)
+        })
+    }
+
+    #[inline(always)]
+    pub(crate) fn shift(&self) -> u32 {
+        self.shift
+    }
+
+    pub(crate) fn start(&self) -> *mut Entry<S> {
+        self.entries.as_ptr()
+    }
+
+    /// All entries in use, in the order of their hashes' top bits.
+    pub(crate) fn iter(&self) -> impl Iterator<Item = &Entry<S>> {
+        self.all().iter().filter(|e| !e.is_empty())
+    }
+
+    /// A sample of the keys: looks at every `step`th entry, and skips the empty ones.
+    pub(crate) fn sample(&self, step: usize) -> impl Iterator<Item = &Entry<S>> {
+        self.all().iter().step_by(step).filter(|e| !e.is_empty())
+    }
+
+    fn all(&self) -> &[Entry<S>] {
+        // SAFETY: zeroed memory is an empty entry.
+        unsafe { self.entries.assume_init_ref() }
+    }
+
+    /// Calls `visit` with the entries whose 56-bit hash is in `low..high`, roughly in that order. Only for tables with
+    /// the stable seed.
+    #[inline]
+    pub(crate) fn each_in<'t>(&'t self, (low, high): (u64, u64), visit: impl FnMut(&'t Entry<S>)) {
+        let first = (low << 8 >> self.shift) as usize;
+        let last = ((high << 8).wrapping_sub(1) >> self.shift) as usize;
+        // Keys of the range may lie after its last home, up to the first empty entry.
+        let end = last + 1 + self.all()[last + 1..].iter().take_while(|e| !e.is_empty()).count();
+        each_where(&self.all()[first..end], |e| !e.is_empty() & (low..high).contains(&e.key.hash()), visit);
+    }
+
+    /// Moves all entries to a table of at least `homes` homes.
+    #[cold]
+    #[inline(never)]
+    pub(crate) fn grow(&mut self, homes: usize) {
+        self.rebuild(homes, self.slack, self.seed);
+    }
+
+    /// Rebuilds the table with a secret random seed, as a defence against keys chosen to collide.
+    #[cold]
+    #[inline(never)]
+    fn reseed(&mut self) {
+        self.rebuild(self.homes, self.slack, Seed::random());
+    }
+
+    fn rebuild(&mut self, homes: usize, slack: usize, seed: Seed) {
+        let mut to = Self::with(homes, slack, seed);
+        let mut full = false;
+        each_where(
+            self.all(),
+            |entry| !entry.is_empty(),
+            |entry| {
+                let key = if seed == self.seed { entry.key } else { rehashed(&entry.key, seed) };
+                let mut at = to.home(key.tag);
+                let end = to.last();
+                // SAFETY: `at` stays below `last`, which is within the new table.
+                unsafe {
+                    while !(*at).is_empty() && at < end {
+                        at = at.add(1);
+                    }
+                    full |= !(*at).is_empty();
+                    std::ptr::copy_nonoverlapping(entry, at, 1);
+                    (*at).key = key;
+                }
+            },
+        );
+        if full {
+            // The keys cluster at the end of the table and overflow the slack: retry with more.
+            return self.rebuild(homes, slack * 4, seed);
+        }
+        to.used = self.used;
+        to.keys = std::mem::take(&mut self.keys);
+        let old = std::mem::replace(self, to).entries;
+        // Long keys will soon need about as much memory again: reuse the memory of the old table.
+        if self.keys.bytes() > old.bytes() / 2 {
+            self.keys.take_over(old.into_bytes());
+        }
+    }
+
+    /// The last entry. It stays empty and ends every probe.
+    #[inline(always)]
+    pub(crate) fn last(&self) -> *mut Entry<S> {
+        // SAFETY: the table has `homes + slack` entries.
+        unsafe { self.entries.as_ptr().add(self.homes + self.slack - 1) }
+    }
+
+    /// Rehashes a key if the table was reseeded after the key was hashed.
+    fn current(&self, key: &Key, long: &[u8]) -> Key {
+        match (self.is_reseeded(), key.is_long()) {
+            (false, _) => *key,
+            (true, false) => rehashed(key, self.seed),
+            (true, true) => Key { words: key.words, tag: hash_long(long, self.seed) | LONG },
+        }
+    }
+
+    /// Adds a value. `long` holds the bytes of a long key; `key.words[0]` of such a key is set here. They are copied
+    /// unless they lie in `stable`, which must outlive the table.
+    ///
+    /// This is the slow path, which handles full slack and keys chosen to collide. `hashed` is the seed that the key
+    /// was hashed with.
+    #[inline]
+    pub(crate) fn add<M: Slots<Slot = S>>(
+        &mut self,
+        key: Key,
+        hashed: Seed,
+        (long, stable): (&[u8], Stable),
+        value: M::Value,
+        slots: &mut M,
+    ) {
+        let key = if hashed == self.seed { key } else { self.current(&key, long) };
+        let mut at = self.home(key.tag);
+        let end = self.last();
+        let mut steps = 0;
+        loop {
+            // SAFETY: `at` is at most `last`.
+            let entry = unsafe { &mut *at };
+            if entry.is_empty() && at != end {
+                entry.key = key;
+                if key.is_long() {
+                    let in_input = KeyPtr::in_place(long).filter(|_| stable.holds(long));
+                    entry.key.words[0] = in_input.unwrap_or_else(|| self.keys.put_key(long)).0;
+                }
+                entry.slot.write(slots.first(value));
+                self.used += 1;
+                if steps > HOSTILE && !self.is_reseeded() {
+                    self.reseed();
+                }
+                return;
+            }
+            // SAFETY: long keys of the table are in its own arena, or in input that outlives it.
+            if entry.key.tag == key.tag && unsafe { same(entry, &key, long) } {
+                // SAFETY: an entry in use has a slot.
+                slots.add(unsafe { entry.slot.assume_init_mut() }, value);
+                return;
+            }
+            if at == end {
+                self.rebuild(self.homes, self.slack * 4, self.seed);
+                return self.add(key, self.seed, (long, stable), value, slots);
+            }
+            // SAFETY: below `last`.
+            at = unsafe { at.add(1) };
+            steps += 1;
+        }
+    }
+}
+
+/// Calls `visit` with the wanted entries. They are marked 64 at a time: a branch for each could not be predicted.
+#[inline(always)]
+fn each_where<'t, S>(entries: &'t [Entry<S>], wanted: impl Fn(&Entry<S>) -> bool, mut visit: impl FnMut(&'t Entry<S>)) {
+    for some in entries.chunks(u64::BITS as usize) {
+        let mut marks = some.iter().rev().fold(0u64, |marks, entry| {
+            prefetch(std::ptr::from_ref(entry).addr() + 2 * AHEAD);
+            marks << 1 | u64::from(wanted(entry))
+        });
+        while marks != 0 {
+            visit(&some[marks.trailing_zeros() as usize]);
+            marks &= marks - 1;
+        }
+    }
+}
+
+/// # Safety
+/// The arena of `entry` must be alive.
+#[inline(always)]
+pub(crate) unsafe fn same<S>(entry: &Entry<S>, key: &Key, long: &[u8]) -> bool {
+    if key.is_long() {
+        // SAFETY: passed on to the caller; equal tags, so the entry's key is long too.
+        entry.key.words[1] == key.words[1] && unsafe { entry.key.long() } == long
+    } else {
+        entry.key.words == key.words
+    }
+}
+
+fn rehashed(key: &Key, seed: Seed) -> Key {
+    let hash = if key.is_long() {
+        // SAFETY: keys are rehashed only while their arena is alive.
+        hash_long(unsafe { key.long() }, seed)
+    } else {
+        hash_short(key.words, seed)
+    };
+    Key { words: key.words, tag: (hash & !0xff) | (key.tag & 0xff) }
+}
+
+/// First eight bytes of a long key, little-endian.
+#[inline(always)]
+pub(crate) fn first_word(key: &[u8]) -> u64 {
+    key.first_chunk().map_or(0, |c| u64::from_le_bytes(*c))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::mem::hash::{hash_range, pack, partition_of};
+    use std::collections::BTreeMap;
+
+    struct Sum;
+    impl Slots for Sum {
+        type Value = u64;
+        type Slot = u64;
+        fn first(&mut self, value: u64) -> u64 {
+            value
+        }
+        fn add(&mut self, slot: &mut u64, value: u64) {
+            *slot += value;
+        }
+        fn bytes(&self) -> usize {
+            0
+        }
+        fn clear(&mut self) {}
+        fn values<'s>(&'s self, slot: &'s u64) -> impl Iterator<Item = u64> + 's {
+            std::iter::once(*slot)
+        }
+    }
+
+    fn key_of(bytes: &[u8], seed: Seed) -> Key {
+        if bytes.len() <= INLINE {
+            let words = pack(bytes);
+            Key::short(words, bytes.len(), hash_short(words, seed))
+        } else {
+            Key { words: [0, first_word(bytes)], tag: hash_long(bytes, seed) | LONG }
+        }
+    }
+
+    fn fill(table: &mut Table<u64>, keys: &[Vec<u8>]) -> BTreeMap<Vec<u8>, u64> {
+        let mut want = BTreeMap::new();
+        for (i, bytes) in keys.iter().enumerate() {
+            if !table.has_room(1) {
+                table.grow(table.homes() * 2);
+            }
+            table.add(key_of(bytes, Seed::STABLE), Seed::STABLE, (bytes, Stable::NONE), i as u64, &mut Sum);
+            *want.entry(bytes.clone()).or_default() += i as u64;
+        }
+        want
+    }
+
+    fn content<'a>(entries: impl Iterator<Item = &'a Entry<u64>>) -> BTreeMap<Vec<u8>, u64> {
+        let mut inline = [0; INLINE];
+        // SAFETY: entries in use, arena alive.
+        entries.map(|e| unsafe { (e.key.bytes(&mut inline).to_vec(), e.slot.assume_init()) }).collect()
+    }
+
+    #[test]
+    fn keys_of_all_lengths_with_nul_bytes_are_distinct() {
+        let keys: Vec<Vec<u8>> = (0..40).flat_map(|n| [vec![0; n], vec![b'a'; n], vec![0; n]]).collect();
+        let mut table = Table::new();
+        let want = fill(&mut table, &keys);
+        assert_eq!(content(table.iter()), want);
+        assert_eq!(table.used, want.len());
+    }
+
+    #[test]
+    fn growth_and_ranges_keep_every_key() {
+        let keys: Vec<Vec<u8>> =
+            (0..20_000u32).map(|i| format!("{:0w$}", i % 7000, w = i as usize % 24).into_bytes()).collect();
+        let mut table = Table::new();
+        let want = fill(&mut table, &keys);
+        assert_eq!(content(table.iter()), want);
+        let mut all = BTreeMap::new();
+        for p in 0..7 {
+            let mut entries = Vec::new();
+            table.each_in(hash_range(p, 7), |entry| entries.push(entry));
+            let part = content(entries.into_iter());
+            for key in part.keys() {
+                assert_eq!(partition_of(crate::mem::hash::stable_hash(key), 7), p as u32);
+            }
+            all.extend(part);
+        }
+        assert_eq!(all, want);
+    }
+
+    #[test]
+    fn hostile_keys_are_placed_by_a_random_hash() {
+        // Inline keys whose first word cancels the seed all hash to zero.
+        let keys: Vec<Vec<u8>> =
+            (0..2000u64).map(|i| [Seed::STABLE.0.to_le_bytes(), (i + (1 << 60)).to_le_bytes()].concat()).collect();
+        let mut table = Table::new();
+        let want = fill(&mut table, &keys);
+        assert!(table.is_reseeded());
+        assert_eq!(content(table.iter()), want);
+    }
+}

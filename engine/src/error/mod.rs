@@ -1,0 +1,202 @@
+//! Errors of a job. Each is one line that says what failed, where, and what to do. It wraps the errors of
+//! listing inputs, of segments, and of scratch space.
+
+pub(crate) mod input;
+pub(crate) mod segment;
+
+use std::io;
+use std::path::PathBuf;
+
+use crate::scratch;
+
+/// Why a job did not produce its output.
+#[derive(Debug, thiserror::Error)]
+#[non_exhaustive]
+pub enum Error {
+    /// The inputs that the user named cannot be listed.
+    #[error(transparent)]
+    Input(#[from] input::Error),
+    /// Opening an input failed.
+    #[error("cannot open {name}: {source}")]
+    Open {
+        /// The input's name.
+        name: String,
+        /// The system's error.
+        source: io::Error,
+    },
+    /// An input in a known but unsupported format.
+    #[error("{name} is {format}, which is not read; unpack it first with '{unpacker}'")]
+    Foreign {
+        /// The input's name.
+        name: String,
+        /// The format.
+        format: &'static str,
+        /// The command that unpacks it.
+        unpacker: &'static str,
+    },
+    /// Reading an input failed.
+    #[error("cannot read {name} near byte {offset}: {source}")]
+    Read {
+        /// The input's name.
+        name: String,
+        /// Offset in the (decompressed) input, in bytes.
+        offset: u64,
+        /// The error of the system or the codec.
+        source: io::Error,
+    },
+    /// An input became shorter than it was when the job began.
+    #[error("{name} shrank while it was read: byte {offset} is gone; run the job again when nothing writes to it")]
+    Shrank {
+        /// The input's name.
+        name: String,
+        /// First offset that was expected and is missing.
+        offset: u64,
+    },
+    /// An input of fixed-length records ends within one.
+    #[error(
+        "{name} has {len} bytes, which is not a multiple of the record length {size}: the last record is cut short; \
+         correct --input-format or the file"
+    )]
+    Ragged {
+        /// The input's name.
+        name: String,
+        /// Its length in bytes.
+        len: u64,
+        /// Length of a record in bytes.
+        size: usize,
+    },
+    /// A record that the app cannot map.
+    #[error(
+        "bad record in {name} at byte {offset}: {reason}; it begins with '{excerpt}' (--skip-bad-records N skips up \
+         to N)"
+    )]
+    BadRecord {
+        /// The input's name.
+        name: String,
+        /// Offset of the record in the (decompressed) input, in bytes.
+        offset: u64,
+        /// The app's reason.
+        reason: String,
+        /// The record's first bytes, escaped.
+        excerpt: String,
+    },
+    /// The app panicked.
+    #[error("the app panicked in {phase} ({place}): {message}")]
+    Panic {
+        /// `map` or `reduce`.
+        phase: &'static str,
+        /// The input and offset, or the part.
+        place: String,
+        /// The panic's message.
+        message: String,
+    },
+    /// User code outside of the engine failed in every allowed attempt.
+    #[error(transparent)]
+    Code(Box<CodeFailed>),
+    /// The output exists, and the job may not overwrite it.
+    #[error("output {} exists; choose another name or pass --overwrite", .0.display())]
+    OutputExists(PathBuf),
+    /// The output path holds something other than the output of a job, so it is not replaced.
+    #[error(
+        "{} is not the output of a job (it has no _SUCCESS), so --overwrite leaves it alone; remove it yourself",
+        .0.display()
+    )]
+    NotAnOutput(PathBuf),
+    /// A file of the output or of scratch cannot be written.
+    #[error("cannot {action} {}: {source}", path.display())]
+    Write {
+        /// The attempted action, as a verb.
+        action: &'static str,
+        /// The file or folder.
+        path: PathBuf,
+        /// The system's error.
+        source: io::Error,
+    },
+    /// Standard output cannot be written.
+    #[error("cannot write the result to standard output: {0}")]
+    Stdout(#[source] io::Error),
+    /// Scratch cannot be written or read.
+    #[error(transparent)]
+    Scratch(#[from] scratch::Error),
+    /// A run on disk is damaged.
+    #[error(transparent)]
+    Segment(#[from] segment::Error),
+    /// The options contradict each other or the app.
+    #[error("{0}")]
+    Usage(String),
+    /// The job was asked to stop.
+    #[error("interrupted; nothing was written")]
+    Interrupted,
+}
+
+impl Error {
+    /// The same error in a job that cannot skip bad records, without the advice to do so.
+    pub fn without_skipping(self) -> Self {
+        let Self::BadRecord { name, offset, reason, excerpt } = self else { return self };
+        let place = format!(" at a bad record in {name} at byte {offset}");
+        let what = format!("{reason}; it begins with '{excerpt}'");
+        Self::Code(Box::new(CodeFailed {
+            task: "map".into(),
+            attempts: 1,
+            place,
+            what,
+            words: Vec::new(),
+            again: None,
+        }))
+    }
+}
+
+impl From<scratch::Error> for io::Error {
+    /// Wraps the error, so that it can pass through writers of other modules.
+    fn from(error: scratch::Error) -> Self {
+        Self::other(Error::from(error))
+    }
+}
+
+/// User code failed in every allowed attempt at a task.
+#[derive(Debug, thiserror::Error)]
+#[error(
+    "{task} failed{}{place}: {what}{}{}",
+    if *attempts > 1 { format!(" {attempts} times, the last") } else { String::new() },
+    last_words(what, words),
+    again.as_ref().map_or(String::new(), |again| format!("; repeat it with: {again}"))
+)]
+pub struct CodeFailed {
+    /// The task.
+    pub task: String,
+    /// Number of attempts.
+    pub attempts: u32,
+    /// Position in its input, as in " in a.txt near byte 10"; empty if unknown.
+    pub place: String,
+    /// Description of the failure.
+    pub what: String,
+    /// The last lines that the code wrote to standard error.
+    pub words: Vec<String>,
+    /// The command that repeats the last attempt.
+    pub again: Option<String>,
+}
+
+/// The last line of standard error for a message, unless the description begins with it, as that of Python does.
+pub(crate) fn last_words(what: &str, words: &[String]) -> String {
+    let last = words.last().filter(|last| last.is_empty() || !what.starts_with(last.as_str()));
+    last.map_or(String::new(), |last| format!("; last line of stderr: {last}"))
+}
+
+impl Error {
+    pub(crate) fn write(action: &'static str, path: impl Into<PathBuf>) -> impl FnOnce(io::Error) -> Self {
+        let path = path.into();
+        move |source| Self::Write { action, path, source }
+    }
+
+    /// Whether the reader of standard output has closed it, which is not a failure of the job.
+    pub fn is_closed_pipe(&self) -> bool {
+        matches!(self, Self::Stdout(e) if e.kind() == io::ErrorKind::BrokenPipe)
+    }
+}
+
+/// The first bytes of a record, escaped and shortened for a message.
+pub(crate) fn excerpt(record: &[u8]) -> String {
+    const MAX_BYTES: usize = 60;
+    let shown = record[..record.len().min(MAX_BYTES)].escape_ascii().to_string();
+    if record.len() > MAX_BYTES { shown + "…" } else { shown }
+}

@@ -1,0 +1,194 @@
+//! The format of datasets that hold typed pairs: records of any bytes, each followed by the byte F5.
+//!
+//! Within a record, F5 is written as F6 00, and F6 as F6 01. So a part can be divided at any offset, like lines. Neither
+//! byte occurs in UTF-8. Only the code that writes and reads a record knows its meaning.
+
+use std::mem::MaybeUninit;
+use std::ops::Range;
+
+use super::Format;
+use super::delimiter::Delimiter;
+use super::separators::Separators;
+use crate::mem::hash::pack;
+
+const END: u8 = 0xf5;
+const ESCAPE: u8 = 0xf6;
+/// Longest record in bytes, with its escapes.
+const LONGEST: usize = 1 << 30;
+
+/// The format in which jobs read such a dataset.
+pub(crate) const FORMAT: Format = Format::Delimited(Delimiter::of_byte(END));
+
+/// Why the bytes of a dataset cannot be read.
+pub(crate) const DAMAGED: &str = "the result of an earlier step is damaged, or was written by another program";
+
+/// Bytes that are copied and tested at once.
+const BLOCK: usize = 16;
+
+/// The top bit of each byte of a word that is [`END`] or [`ESCAPE`], and maybe of bytes above such a byte.
+#[inline(always)]
+fn specials(word: u64) -> u64 {
+    const ONES: u64 = u64::MAX / 0xff;
+    let zeros = |word: u64| word.wrapping_sub(ONES) & !word & (ONES << 7);
+    zeros(word ^ (ONES * u64::from(END))) | zeros(word ^ (ONES * u64::from(ESCAPE)))
+}
+
+/// Appends a record.
+pub fn write(record: &[u8], out: &mut Vec<u8>) {
+    write_fields([record, &[], &[], &[]], out);
+}
+
+/// Appends a record that consists of these fields.
+#[inline(always)]
+pub(crate) fn write_fields([a, b, c, d]: [&[u8]; 4], out: &mut Vec<u8>) {
+    let (start, len) = (out.len(), a.len() + b.len() + c.len() + d.len());
+    out.reserve(len + BLOCK + 1);
+    let room = out.spare_capacity_mut();
+    let has_special = copy(a, room)
+        | copy(b, &mut room[a.len()..])
+        | copy(c, &mut room[a.len() + b.len()..])
+        | copy(d, &mut room[len - d.len()..]);
+    room[len].write(END);
+    // SAFETY: the fields and the end were written one after the other.
+    unsafe { out.set_len(start + len + 1) };
+    if has_special {
+        escape(out, start..start + len);
+    }
+}
+
+/// Copies bytes to the start of `room`, which must have [`BLOCK`] bytes more. Returns whether one must be escaped. They are
+/// tested on their way, because a load of bytes that several stores have just written stalls.
+#[inline(always)]
+fn copy(bytes: &[u8], room: &mut [MaybeUninit<u8>]) -> bool {
+    let Some(last) = bytes.last_chunk::<BLOCK>() else {
+        let words = pack(bytes);
+        room[..BLOCK].write_copy_of_slice(words.map(u64::to_le_bytes).as_flattened());
+        return specials(words[0]) | specials(words[1]) != 0;
+    };
+    let mut copy_at = |at: usize, block: &[u8; BLOCK]| {
+        room[at..][..BLOCK].write_copy_of_slice(block);
+        block.iter().fold(false, |any, byte| any | matches!(*byte, END | ESCAPE))
+    };
+    let whole = bytes.as_chunks().0.iter().enumerate().fold(false, |any, (n, block)| any | copy_at(n * BLOCK, block));
+    whole | copy_at(bytes.len() - BLOCK, last)
+}
+
+/// Escapes the last record, which lies in this range and is ended.
+#[inline(never)]
+fn escape(out: &mut Vec<u8>, Range { start, end }: Range<usize>) {
+    let mut extra = out[start..end].iter().filter(|byte| matches!(**byte, END | ESCAPE)).count();
+    out.resize(end + 1 + extra, END);
+    // From the end, so that each byte moves once.
+    let mut end = end;
+    while extra > 0
+        && let Some(at) = memchr::memrchr2(END, ESCAPE, &out[start..end]).map(|at| start + at)
+    {
+        let code = out[at] - END;
+        out.copy_within(at + 1..end, at + 1 + extra);
+        out[at + extra - 1..][..2].copy_from_slice(&[ESCAPE, code]);
+        (end, extra) = (at, extra - 1);
+    }
+}
+
+/// Number of records that end in these bytes.
+pub fn count(bytes: &[u8]) -> u64 {
+    memchr::memchr_iter(END, bytes).count() as u64
+}
+
+/// The bytes up to the first end of a record, or all if there is none.
+pub fn first(bytes: &[u8]) -> &[u8] {
+    memchr::memchr(END, bytes).map_or(bytes, |end| &bytes[..=end])
+}
+
+/// Calls `f` with each record of `bytes`. `None` if they are damaged or cut short, or `f` says so.
+#[inline(always)]
+pub(crate) fn read(bytes: &[u8], mut f: impl FnMut(&[u8]) -> Option<()>) -> Option<()> {
+    let (mut specials, mut start, mut unescaped) = (Separators::of([END, ESCAPE], bytes), 0, Vec::new());
+    while let Some(at) = specials.next() {
+        let mut record = bytes.get(std::mem::replace(&mut start, at + 1)..at)?;
+        if bytes[at] == ESCAPE {
+            unescaped.extend_from_slice(record);
+            unescaped.push(*[END, ESCAPE].get(usize::from(*bytes.get(start)?))?);
+            start += 1;
+            continue;
+        }
+        if !unescaped.is_empty() {
+            unescaped.extend_from_slice(record);
+            record = &unescaped;
+        }
+        f(record)?;
+        unescaped.clear();
+    }
+    (start == bytes.len() && unescaped.is_empty()).then_some(())
+}
+
+/// Reads records that arrive in blocks.
+#[derive(Debug, Default)]
+pub struct Reader {
+    /// The start of a record that the last block has cut, as it is stored.
+    cut: Vec<u8>,
+}
+
+impl Reader {
+    /// Calls `f` with each record that ends in this block. Returns `None` if the bytes are damaged, or `f` does.
+    pub fn push(&mut self, mut block: &[u8], mut f: impl FnMut(&[u8]) -> Option<()>) -> Option<()> {
+        let cut = block.split_off(memchr::memrchr(END, block).map_or(0, |end| end + 1)..)?;
+        if !self.cut.is_empty() && !block.is_empty() {
+            self.cut.extend_from_slice(block.split_off(..=memchr::memchr(END, block)?)?);
+            read(&self.cut, &mut f)?;
+            self.cut.clear();
+        }
+        read(block, &mut f)?;
+        self.cut.extend_from_slice(cut);
+        (self.cut.len() <= LONGEST).then_some(())
+    }
+
+    /// Whether the bytes so far end with a whole record.
+    pub fn is_complete(&self) -> bool {
+        self.cut.is_empty()
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use proptest::collection::vec;
+    use proptest::prelude::*;
+
+    use super::*;
+
+    fn records_of<'b>(blocks: impl IntoIterator<Item = &'b [u8]>) -> Option<Vec<Vec<u8>>> {
+        let (mut reader, mut all) = (Reader::default(), Vec::new());
+        for block in blocks {
+            reader.push(block, |record| {
+                all.push(record.to_vec());
+                Some(())
+            })?;
+        }
+        reader.is_complete().then_some(all)
+    }
+
+    #[test]
+    fn damaged_and_truncated_records_are_rejected() {
+        assert_eq!(records_of([&b"a\xf6\x00\xf6\x01\xf5"[..]]), Some(vec![b"a\xf5\xf6".to_vec()]));
+        for bytes in [&b"a"[..], b"\xf6", b"\xf6\x02\xf5", b"\xf6\xf5"] {
+            assert_eq!(records_of([bytes]), None, "{bytes:?}");
+        }
+    }
+
+    proptest! {
+        #[test]
+        fn records_survive_any_cut(
+            records in vec(vec(prop_oneof![Just(END), Just(ESCAPE), 0..3u8, 0xf3..0xf9u8, any::<u8>()], 0..9), 0..9),
+            (long, at) in (0..80usize, 0..80usize),
+            size in 1..20usize,
+        ) {
+            let (mut bytes, mut records) = (Vec::new(), records);
+            records.push(Vec::from_iter((0..long).map(|n| if n == at { END } else { END - 1 })));
+            records.iter().for_each(|record| write(record, &mut bytes));
+            prop_assert_eq!(count(&bytes), records.len() as u64);
+            prop_assert_eq!(records_of(bytes.chunks(size)), Some(records.clone()));
+            let chunk = |start| records_of([&bytes[FORMAT.cut(&bytes, start, start + size)]]).unwrap();
+            prop_assert_eq!(Vec::from_iter((0..bytes.len()).step_by(size).flat_map(chunk)), records);
+        }
+    }
+}

@@ -1,0 +1,72 @@
+//! Finds the bytes that end records, 64 bytes at a time. Most records are short, and one search per record would cost more
+//! than the record.
+
+use crate::mem::prefetch::{AHEAD, prefetch};
+
+/// The offsets of all bytes that are one of `N` wanted ones.
+#[derive(Debug)]
+pub(crate) struct Separators<'c, const N: usize> {
+    pub(crate) bytes: &'c [u8],
+    pub(crate) wanted: [u8; N],
+    mask: u64,
+    /// Offset of the next 64 bytes.
+    next: usize,
+}
+
+impl<'c, const N: usize> Separators<'c, N> {
+    #[inline(always)]
+    pub(crate) fn of(wanted: [u8; N], bytes: &'c [u8]) -> Self {
+        Self { bytes, wanted, mask: 0, next: 0 }
+    }
+
+    #[inline(always)]
+    fn mask(&self, block: &[u8; 64]) -> u64 {
+        self.wanted.iter().fold(0, |mask, byte| mask | mask_of(*byte, block))
+    }
+
+    #[inline(always)]
+    pub(crate) fn next(&mut self) -> Option<usize> {
+        while self.mask == 0 {
+            if self.next >= self.bytes.len() {
+                return None;
+            }
+            let block = &self.bytes[self.next..];
+            prefetch(block.as_ptr().addr() + AHEAD);
+            self.mask = match block.first_chunk() {
+                Some(block) => self.mask(block),
+                None => {
+                    let mut last = [0; 64];
+                    last[..block.len()].copy_from_slice(block);
+                    self.mask(&last) & ((1 << block.len()) - 1)
+                }
+            };
+            self.next += 64;
+        }
+        let at = self.next - 64 + self.mask.trailing_zeros() as usize;
+        self.mask &= self.mask - 1;
+        Some(at)
+    }
+}
+
+/// Bit `i` is set where `block[i]` is `byte`.
+#[inline(always)]
+fn mask_of(byte: u8, block: &[u8; 64]) -> u64 {
+    #[cfg(target_arch = "x86_64")]
+    {
+        use std::arch::x86_64::*;
+        let mut mask = 0u64;
+        for (i, quarter) in block.as_chunks::<16>().0.iter().enumerate() {
+            // SAFETY: SSE2 is part of x86-64, and `quarter` has 16 bytes.
+            let bits = unsafe {
+                let same = _mm_cmpeq_epi8(_mm_loadu_si128(quarter.as_ptr().cast()), _mm_set1_epi8(byte as i8));
+                _mm_movemask_epi8(same) as u32
+            };
+            mask |= u64::from(bits) << (16 * i);
+        }
+        mask
+    }
+    #[cfg(not(target_arch = "x86_64"))]
+    {
+        block.iter().enumerate().fold(0, |mask, (i, b)| mask | u64::from(*b == byte) << i)
+    }
+}

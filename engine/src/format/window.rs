@@ -1,0 +1,100 @@
+//! Finds records in a part of an input, for inputs that are read piece by piece. [`Format::cut`] finds the same records
+//! in the whole input.
+
+use std::ops::Range;
+
+use super::chunk::Format;
+
+/// A part of an input.
+pub(crate) struct Window<'w> {
+    pub(crate) bytes: &'w [u8],
+    /// Offset of the first byte in the input.
+    pub(crate) from: u64,
+    /// Length of the whole input in bytes.
+    pub(crate) len: u64,
+}
+
+impl Window<'_> {
+    /// The records whose first byte lies in `range` of the input, as a range of the window's bytes. `None` if the
+    /// window is too small to find them.
+    pub(crate) fn cut(&self, format: Format, range: Range<u64>) -> Option<Range<usize>> {
+        if let Format::Fixed(size) = format {
+            return self.cut_fixed(size as u64, range);
+        }
+        let (start, end) = ((range.start - self.from) as usize, (range.end.min(self.len) - self.from) as usize);
+        let begins = match format {
+            // Only the first range has a record.
+            Format::Whole if range.start > 0 => return Some(0..0),
+            Format::Delimited(delimiter) => delimiter.is_clear(self.bytes, start),
+            _ => start > 0,
+        };
+        if !begins && self.from > 0 {
+            return None;
+        }
+        let records = format.cut(self.bytes, start, end);
+        let is_whole = records.end < self.bytes.len() || self.from + self.bytes.len() as u64 == self.len;
+        is_whole.then_some(records)
+    }
+
+    fn cut_fixed(&self, size: u64, range: Range<u64>) -> Option<Range<usize>> {
+        let border = |at: u64| (at.div_ceil(size) * size).min(self.len);
+        let (start, end) = (border(range.start), border(range.end));
+        if start == end {
+            return Some(0..0);
+        }
+        let is_whole = start >= self.from && end <= self.from + self.bytes.len() as u64;
+        is_whole.then(|| (start - self.from) as usize..(end - self.from) as usize)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use proptest::prelude::*;
+
+    use super::*;
+    use crate::format::delimiter::Delimiter;
+
+    proptest! {
+        #[test]
+        fn a_window_has_the_records_of_the_whole_input(
+            bytes in prop::collection::vec(prop_oneof![4 => Just(b'x'), 1 => Just(b'\n'), 1 => Just(0)], 1..200),
+            (start, size) in (0usize..200, 1usize..50),
+            (before, after) in (prop_oneof![Just(0), 0usize..200], 0usize..200),
+            format in prop_oneof![
+                Just(Format::Lines),
+                Just(Format::Nul),
+                Just(Format::Whole),
+                (1usize..9).prop_map(Format::Fixed),
+                "[x\n]{1,4}".prop_map(|text| Format::Delimited(Delimiter::new(text.as_bytes()).unwrap())),
+            ],
+        ) {
+            let start = start % bytes.len();
+            let end = bytes.len().min(start + size);
+            let whole = format.cut(&bytes, start, end);
+            let cut = |from: usize, to: usize| {
+                let window = Window { bytes: &bytes[from..to], from: from as u64, len: bytes.len() as u64 };
+                let records = window.cut(format, start as u64..end as u64);
+                records.map(|records| bytes[from..to][records.clone()].as_ptr_range())
+            };
+            let want = &bytes[whole.clone()];
+            // The place of an empty range has no meaning.
+            let is_right = |found: std::ops::Range<*const u8>| match want {
+                [] => found.is_empty(),
+                _ => found == want.as_ptr_range(),
+            };
+            prop_assert!(cut(0, bytes.len()).is_some_and(is_right));
+            let found = cut(start.saturating_sub(before), bytes.len().min(end + after));
+            prop_assert!(found.is_none_or(is_right));
+        }
+
+        #[test]
+        fn a_small_margin_is_enough_for_short_records(start in 60u64..400, len in 1u64..100) {
+            let bytes = b"0123456\n".repeat(100);
+            for format in [Format::Lines, Format::Fixed(8), Format::Delimited(Delimiter::new(b"6\n").unwrap())] {
+                let (from, to) = (start as usize - 20, (start + len) as usize + 20);
+                let window = Window { bytes: &bytes[from..to], from: from as u64, len: bytes.len() as u64 };
+                prop_assert!(window.cut(format, start..start + len).is_some(), "{}", format);
+            }
+        }
+    }
+}

@@ -1,0 +1,508 @@
+//! Finds runs of bytes of a class (words), 64 bytes at a time.
+//!
+//! A mask with one bit for each of 64 bytes marks those that belong to a word; a word begins or ends where the bit
+//! changes. SSE2, AVX2 or AVX-512 compute the mask; without them, bytes are tested one by one. The positions of 8 KiB
+//! are collected first and the words handed out afterwards, so that neither loop waits for the other's branches. Every
+//! load stays within the slice: the last partial block is copied out.
+
+use std::mem::MaybeUninit;
+
+use crate::mem::isa::Isa;
+
+/// A set of byte values.
+#[derive(Clone, Debug)]
+#[repr(C, align(64))]
+pub struct ByteSet {
+    /// 0xff for members, 0 for others.
+    member: [u8; 256],
+    /// By low nibble: bit `h` is set if the byte with high nibble `h` (first half) or `h + 8` (second) is a member.
+    nibbles: [[u8; 16]; 2],
+}
+
+impl ByteSet {
+    /// The bytes for which `f` is true.
+    pub fn new(f: impl Fn(u8) -> bool) -> Self {
+        let mut set = Self { member: [0; 256], nibbles: [[0; 16]; 2] };
+        for byte in (0..=255u8).filter(|b| f(*b)) {
+            set.member[usize::from(byte)] = 0xff;
+            set.nibbles[usize::from(byte >> 7)][usize::from(byte & 15)] |= 1 << (byte >> 4 & 7);
+        }
+        set
+    }
+
+    /// Whether `byte` is a member.
+    #[inline(always)]
+    pub fn contains(&self, byte: u8) -> bool {
+        self.member[usize::from(byte)] != 0
+    }
+}
+
+/// A class of bytes to search for.
+#[derive(Clone, Copy)]
+pub(crate) enum Class<'s> {
+    /// ASCII letters and digits.
+    Words,
+    /// The bytes of a set.
+    Set(&'s ByteSet),
+}
+
+/// Calls `f` with each maximal run of bytes of `class`. Stops before a run that is longer than [`LONGEST`] and returns
+/// the bytes from that run on; otherwise returns an empty slice.
+///
+/// Kept small, because it is compiled again for each app and instruction set. [`Edges::find`] is compiled once.
+#[inline(always)]
+pub(crate) fn runs<'c>(isa: Isa, class: Class<'_>, bytes: &'c [u8], mut f: impl FnMut(&'c [u8])) -> &'c [u8] {
+    batches(
+        isa,
+        class,
+        bytes,
+        #[inline(always)]
+        |batch| {
+            for run in batch.iter() {
+                f(run);
+            }
+        },
+    )
+}
+
+/// Like [`runs`], but passes on many at a time.
+#[inline(always)]
+pub(crate) fn batches<'c>(isa: Isa, class: Class<'_>, bytes: &'c [u8], mut f: impl FnMut(Batch<'c, '_>)) -> &'c [u8] {
+    let mut edges = Edges::new();
+    while edges.find(isa, class, bytes) {
+        f(Batch { bytes: &bytes[edges.base..], runs: edges.runs() });
+    }
+    bytes.get(edges.base..).unwrap_or_default()
+}
+
+/// Consecutive runs.
+#[derive(Clone, Copy)]
+pub(crate) struct Batch<'c, 'e> {
+    bytes: &'c [u8],
+    /// The start and the end of each.
+    runs: &'e [[u32; 2]],
+}
+
+impl<'c> Batch<'c, '_> {
+    #[inline(always)]
+    pub(crate) fn len(self) -> usize {
+        self.runs.len()
+    }
+
+    #[inline(always)]
+    pub(crate) fn iter(self) -> impl Iterator<Item = &'c [u8]> {
+        // SAFETY: edges ascend and stay within `bytes`.
+        self.runs.iter().map(move |[from, to]| unsafe { self.bytes.get_unchecked(*from as usize..*to as usize) })
+    }
+
+    /// Without the first `n` runs.
+    #[inline(always)]
+    pub(crate) fn skip(self, n: usize) -> Self {
+        Self { runs: &self.runs[n..], ..self }
+    }
+
+    /// Number of runs, from the first on, that begin at least `n` bytes before the end of the searched bytes.
+    pub(crate) fn with_room(self, n: usize) -> usize {
+        self.runs.iter().rposition(|[from, _]| *from as usize + n <= self.bytes.len()).map_or(0, |last| last + 1)
+    }
+}
+
+/// Calls `f` with each maximal run of bytes of `class`, of any length. Slow: tests one byte at a time.
+pub(crate) fn runs_bytewise<'c>(class: Class<'_>, bytes: &'c [u8], f: &mut dyn FnMut(&'c [u8])) {
+    let member = |byte: &u8| match class {
+        Class::Words => byte.is_ascii_alphanumeric(),
+        Class::Set(set) => set.contains(*byte),
+    };
+    let mut rest = bytes;
+    while let Some(start) = rest.iter().position(member) {
+        let end = rest[start..].iter().position(|b| !member(b)).map_or(rest.len(), |n| start + n);
+        f(&rest[start..end]);
+        rest = &rest[end..];
+    }
+}
+
+/// Number of bytes searched before their runs are passed on. The positions found in them fit into the L1 cache.
+const GATHER: usize = 8192;
+
+/// Longest run whose length fits the 32-bit positions. Shorter in tests, which could not hold a run of 4 GiB.
+const LONGEST: usize = if cfg!(test) { 100_000 } else { u32::MAX as usize };
+
+/// Where runs begin and end in the bytes searched last.
+struct Edges {
+    /// The first `n` are valid: the start of a run, its end, the start of the next run, and so on. Counted from `base`,
+    /// so that they fit into 32 bits.
+    found: [MaybeUninit<u32>; GATHER + 128],
+    n: usize,
+    base: usize,
+    /// Number of bytes searched so far.
+    done: usize,
+    /// 1 if the last of these bytes belongs to a run, otherwise 0.
+    inside: u64,
+}
+
+impl Edges {
+    #[inline(always)]
+    fn new() -> Self {
+        Self { found: [MaybeUninit::uninit(); GATHER + 128], n: 0, base: 0, done: 0, inside: 0 }
+    }
+
+    /// Searches the next bytes. Returns false at the end of `bytes`, or if a run that continues into them is too long.
+    #[inline(never)]
+    fn find(&mut self, isa: Isa, class: Class<'_>, bytes: &[u8]) -> bool {
+        if self.n % 2 == 1 {
+            // The last run of the previous bytes continues.
+            self.base += self.valid()[self.n - 1] as usize;
+            (self.found[0], self.n) = (MaybeUninit::new(0), 1);
+        } else {
+            (self.base, self.n) = (self.done, 0);
+        }
+        let end = (self.done + GATHER).min(bytes.len());
+        if self.done >= end || end - self.base > LONGEST {
+            return false;
+        }
+        match (isa, class) {
+            #[cfg(target_arch = "x86_64")]
+            // SAFETY: an `Isa` beyond the baseline is only created on machines that support it; `end` is within the
+            // bytes.
+            (Isa::Avx512, Class::Words) => unsafe { x86::words_avx512(self, &(), bytes, end) },
+            #[cfg(target_arch = "x86_64")]
+            // SAFETY: as above.
+            (Isa::Avx512, Class::Set(set)) => unsafe { x86::tokens_avx512(self, set, bytes, end) },
+            #[cfg(target_arch = "x86_64")]
+            // SAFETY: as above.
+            (Isa::Avx2, Class::Words) => unsafe { x86::words_avx2(self, &(), bytes, end) },
+            #[cfg(target_arch = "x86_64")]
+            // SAFETY: as above.
+            (Isa::Avx2, Class::Set(set)) => unsafe { x86::tokens_avx2(self, set, bytes, end) },
+            #[cfg(target_arch = "x86_64")]
+            // SAFETY: as above.
+            (Isa::Sse2, Class::Words) => unsafe { x86::words_sse2(self, &(), bytes, end) },
+            (_, Class::Words) => self.find_bytewise(&bytes[..end], |b| b.is_ascii_alphanumeric()),
+            (_, Class::Set(set)) => self.find_bytewise(&bytes[..end], |b| set.contains(b)),
+        }
+        if self.done >= bytes.len() && self.n % 2 == 1 {
+            self.found[self.n].write((bytes.len() - self.base) as u32);
+            self.n += 1;
+        }
+        true
+    }
+
+    fn find_bytewise(&mut self, bytes: &[u8], member: impl Fn(u8) -> bool) {
+        for byte in &bytes[self.done..] {
+            let now = u64::from(member(*byte));
+            // Write each time and keep it only at an edge: faster than an unpredictable branch.
+            self.found[self.n].write((self.done - self.base) as u32);
+            self.n += (now ^ self.inside) as usize;
+            (self.inside, self.done) = (now, self.done + 1);
+        }
+    }
+
+    /// The complete runs among the positions found.
+    #[inline(always)]
+    fn runs(&self) -> &[[u32; 2]] {
+        self.valid().as_chunks().0
+    }
+
+    #[inline(always)]
+    fn valid(&self) -> &[u32] {
+        // SAFETY: `n` counts only positions that were written.
+        unsafe { self.found[..self.n].assume_init_ref() }
+    }
+}
+
+#[cfg(target_arch = "x86_64")]
+mod x86 {
+    use super::{ByteSet, Edges};
+    use crate::mem::prefetch::{AHEAD, prefetch};
+    use std::arch::x86_64::*;
+
+    /// Mask of the letters and digits among 16 bytes: one unsigned compare for both cases of letters, one for digits.
+    #[inline]
+    #[target_feature(enable = "sse2")]
+    unsafe fn alnum16(p: *const u8) -> u64 {
+        // SAFETY: the caller guarantees 16 readable bytes at `p`.
+        let v = unsafe { _mm_loadu_si128(p.cast()) };
+        let letter = _mm_sub_epi8(_mm_or_si128(v, _mm_set1_epi8(0x20)), _mm_set1_epi8(b'a' as i8));
+        let digit = _mm_sub_epi8(v, _mm_set1_epi8(b'0' as i8));
+        let letters = _mm_cmpeq_epi8(_mm_min_epu8(letter, _mm_set1_epi8(25)), letter);
+        let digits = _mm_cmpeq_epi8(_mm_min_epu8(digit, _mm_set1_epi8(9)), digit);
+        u64::from(_mm_movemask_epi8(_mm_or_si128(letters, digits)) as u32)
+    }
+
+    #[inline]
+    #[target_feature(enable = "sse2")]
+    unsafe fn alnum_sse2(_: &(), p: *const u8) -> u64 {
+        // SAFETY: the caller guarantees 64 readable bytes at `p`.
+        unsafe { alnum16(p) | alnum16(p.add(16)) << 16 | alnum16(p.add(32)) << 32 | alnum16(p.add(48)) << 48 }
+    }
+
+    #[inline]
+    #[target_feature(enable = "avx2")]
+    unsafe fn alnum32(p: *const u8) -> u64 {
+        // SAFETY: the caller guarantees 32 readable bytes at `p`.
+        let v = unsafe { _mm256_loadu_si256(p.cast()) };
+        let letter = _mm256_sub_epi8(_mm256_or_si256(v, _mm256_set1_epi8(0x20)), _mm256_set1_epi8(b'a' as i8));
+        let digit = _mm256_sub_epi8(v, _mm256_set1_epi8(b'0' as i8));
+        let letters = _mm256_cmpeq_epi8(_mm256_min_epu8(letter, _mm256_set1_epi8(25)), letter);
+        let digits = _mm256_cmpeq_epi8(_mm256_min_epu8(digit, _mm256_set1_epi8(9)), digit);
+        u64::from(_mm256_movemask_epi8(_mm256_or_si256(letters, digits)) as u32)
+    }
+
+    #[inline]
+    #[target_feature(enable = "avx2")]
+    unsafe fn alnum_avx2(_: &(), p: *const u8) -> u64 {
+        // SAFETY: the caller guarantees 64 readable bytes at `p`.
+        unsafe { alnum32(p) | alnum32(p.add(32)) << 32 }
+    }
+
+    #[inline]
+    #[target_feature(enable = "avx512f,avx512bw")]
+    unsafe fn alnum_avx512(_: &(), p: *const u8) -> u64 {
+        // SAFETY: the caller guarantees 64 readable bytes at `p`.
+        let v = unsafe { _mm512_loadu_si512(p.cast()) };
+        let letter = _mm512_sub_epi8(_mm512_or_si512(v, _mm512_set1_epi8(0x20)), _mm512_set1_epi8(b'a' as i8));
+        let digit = _mm512_sub_epi8(v, _mm512_set1_epi8(b'0' as i8));
+        _mm512_cmplt_epu8_mask(letter, _mm512_set1_epi8(26)) | _mm512_cmplt_epu8_mask(digit, _mm512_set1_epi8(10))
+    }
+
+    /// Membership of 32 bytes: the low nibble picks a row of high-nibble bits, one table for each half of the bytes.
+    #[inline]
+    #[target_feature(enable = "avx2")]
+    unsafe fn member32(set: &ByteSet, p: *const u8) -> u64 {
+        const BIT: [u8; 16] = [1, 2, 4, 8, 16, 32, 64, 128, 1, 2, 4, 8, 16, 32, 64, 128];
+        // SAFETY: the caller has 32 bytes at `p`; the tables have 16 each.
+        let (v, low, high, bit) = unsafe {
+            (
+                _mm256_loadu_si256(p.cast()),
+                _mm256_broadcastsi128_si256(_mm_loadu_si128(set.nibbles[0].as_ptr().cast())),
+                _mm256_broadcastsi128_si256(_mm_loadu_si128(set.nibbles[1].as_ptr().cast())),
+                _mm256_broadcastsi128_si256(_mm_loadu_si128(BIT.as_ptr().cast())),
+            )
+        };
+        let nibble = _mm256_set1_epi8(15);
+        let column = _mm256_and_si256(v, nibble);
+        // The sign bit of a byte chooses its half.
+        let row = _mm256_blendv_epi8(_mm256_shuffle_epi8(low, column), _mm256_shuffle_epi8(high, column), v);
+        let bit = _mm256_shuffle_epi8(bit, _mm256_and_si256(_mm256_srli_epi16(v, 4), nibble));
+        let member = _mm256_cmpeq_epi8(_mm256_and_si256(row, bit), bit);
+        u64::from(_mm256_movemask_epi8(member) as u32)
+    }
+
+    #[inline]
+    #[target_feature(enable = "avx2")]
+    unsafe fn member_avx2(set: &ByteSet, p: *const u8) -> u64 {
+        // SAFETY: the caller guarantees 64 readable bytes at `p`.
+        unsafe { member32(set, p) | member32(set, p.add(32)) << 32 }
+    }
+
+    /// Membership of 64 bytes by two lookups in 128 bytes each.
+    #[inline]
+    #[target_feature(enable = "avx512f,avx512bw,avx512vbmi")]
+    unsafe fn member_avx512(set: &ByteSet, p: *const u8) -> u64 {
+        let t = set.member.as_ptr();
+        // SAFETY: the caller has 64 bytes at `p`; the table has 256.
+        let (v, t0, t1, t2, t3) = unsafe {
+            (
+                _mm512_loadu_si512(p.cast()),
+                _mm512_loadu_si512(t.cast()),
+                _mm512_loadu_si512(t.add(64).cast()),
+                _mm512_loadu_si512(t.add(128).cast()),
+                _mm512_loadu_si512(t.add(192).cast()),
+            )
+        };
+        let upper = _mm512_movepi8_mask(v);
+        let in_lower = _mm512_movepi8_mask(_mm512_permutex2var_epi8(t0, v, t1));
+        let in_upper = _mm512_movepi8_mask(_mm512_permutex2var_epi8(t2, v, t3));
+        (in_lower & !upper) | (in_upper & upper)
+    }
+
+    /// Writes `base` plus the position of each set bit. May write up to three extra positions.
+    #[inline(always)]
+    unsafe fn positions(mut bits: u64, base: u32, mut out: *mut u32) -> usize {
+        let n = bits.count_ones() as usize;
+        while bits != 0 {
+            for i in 0..4 {
+                // SAFETY: the caller has room for the bits and three more.
+                unsafe { out.add(i).write(base.wrapping_add(bits.trailing_zeros())) };
+                bits &= bits.wrapping_sub(1);
+            }
+            // SAFETY: as above.
+            out = unsafe { out.add(4) };
+        }
+        n
+    }
+
+    /// Like `positions`, but without branches: looks up the positions for each byte of the mask. May write up to eight
+    /// extra positions.
+    #[inline]
+    #[target_feature(enable = "avx2,popcnt")]
+    unsafe fn positions_avx2(bits: u64, base: u32, out: *mut u32) -> usize {
+        static POSITIONS: [[u8; 8]; 256] = {
+            let mut all = [[0; 8]; 256];
+            let mut i = 0;
+            while i < 256 * 8 {
+                let (byte, bit) = (i / 8, i % 8);
+                if byte >> bit & 1 == 1 {
+                    all[byte][(byte & ((1 << bit) - 1)).count_ones() as usize] = bit as u8;
+                }
+                i += 1;
+            }
+            all
+        };
+        let (mut base, mut n) = (_mm256_set1_epi32(base as i32), 0);
+        for byte in bits.to_le_bytes() {
+            // SAFETY: a row has eight bytes, and the caller has room for the bits and eight more.
+            unsafe {
+                let row = _mm256_cvtepu8_epi32(_mm_loadl_epi64(POSITIONS[usize::from(byte)].as_ptr().cast()));
+                _mm256_storeu_si256(out.add(n).cast(), _mm256_add_epi32(row, base));
+            }
+            base = _mm256_add_epi32(base, _mm256_set1_epi32(8));
+            n += byte.count_ones() as usize;
+        }
+        n
+    }
+
+    /// Like `positions`, but compresses the numbers 0 to 63 by the mask. May write up to 64 positions, even if fewer
+    /// bits are set.
+    #[inline]
+    #[target_feature(enable = "avx512f,avx512bw,avx512vbmi2,popcnt")]
+    unsafe fn positions_avx512(bits: u64, base: u32, out: *mut u32) -> usize {
+        const NUMBERS: [u8; 64] = {
+            let mut n = [0u8; 64];
+            let mut i = 0;
+            while i < 64 {
+                n[i] = i as u8;
+                i += 1;
+            }
+            n
+        };
+        let n = bits.count_ones() as usize;
+        // SAFETY: 64 bytes are read, and the caller has room for 64 positions.
+        unsafe {
+            let packed = _mm512_maskz_compress_epi8(bits, _mm512_loadu_si512(NUMBERS.as_ptr().cast()));
+            let base = _mm512_set1_epi32(base as i32);
+            let put = |quarter: __m128i, at: usize| {
+                _mm512_storeu_si512(out.add(at).cast(), _mm512_add_epi32(_mm512_cvtepu8_epi32(quarter), base));
+            };
+            put(_mm512_castsi512_si128(packed), 0);
+            if n > 16 {
+                put(_mm512_extracti32x4_epi32::<1>(packed), 16);
+                if n > 32 {
+                    put(_mm512_extracti32x4_epi32::<2>(packed), 32);
+                    put(_mm512_extracti32x4_epi32::<3>(packed), 48);
+                }
+            }
+        }
+        n
+    }
+
+    macro_rules! finder {
+        ($name:ident, $set:ty, $features:literal, $mask:ident, $positions:ident) => {
+            /// Adds the edges up to `end`, in blocks of 64 bytes.
+            ///
+            /// # Safety
+            /// The machine must have the features. `end` must be within `bytes` and at most `GATHER` bytes after
+            /// `edges.done`.
+            #[target_feature(enable = $features)]
+            pub(crate) unsafe fn $name(edges: &mut Edges, set: &$set, bytes: &[u8], end: usize) {
+                let (found, base) = (&mut edges.found, edges.base);
+                let (mut n, mut done, mut inside) = (edges.n, edges.done, edges.inside);
+                while done < end {
+                    // SAFETY: 64 bytes from `done` on are within the slice, or copied out of it; `found` has room for
+                    // one edge a byte of this round, one before it, and 64 more.
+                    unsafe {
+                        let start = bytes.as_ptr().add(done);
+                        prefetch(start.addr() + AHEAD);
+                        let mask = if bytes.len() - done >= 64 {
+                            $mask(set, start)
+                        } else {
+                            let mut last = [0u8; 64];
+                            let left = bytes.len() - done;
+                            std::ptr::copy_nonoverlapping(start, last.as_mut_ptr(), left);
+                            $mask(set, last.as_ptr()) & ((1 << left) - 1)
+                        };
+                        let changes = mask ^ (mask << 1 | inside);
+                        inside = mask >> 63;
+                        n += $positions(changes, (done - base) as u32, found.as_mut_ptr().add(n).cast());
+                    }
+                    done += 64;
+                }
+                (edges.n, edges.done, edges.inside) = (n, done, inside);
+            }
+        };
+    }
+    finder!(words_sse2, (), "sse2", alnum_sse2, positions);
+    finder!(words_avx2, (), "avx2,bmi1,bmi2,lzcnt,popcnt", alnum_avx2, positions_avx2);
+    finder!(
+        words_avx512,
+        (),
+        "avx512f,avx512bw,avx512vl,avx512vbmi,avx512vbmi2,avx2,bmi1,bmi2,lzcnt,popcnt",
+        alnum_avx512,
+        positions_avx512
+    );
+    finder!(tokens_avx2, ByteSet, "avx2,bmi1,bmi2,lzcnt,popcnt", member_avx2, positions_avx2);
+    finder!(
+        tokens_avx512,
+        ByteSet,
+        "avx512f,avx512bw,avx512vl,avx512vbmi,avx512vbmi2,avx2,bmi1,bmi2,lzcnt,popcnt",
+        member_avx512,
+        positions_avx512
+    );
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use proptest::prelude::*;
+
+    fn found(find: impl Fn(&mut Vec<(usize, usize)>)) -> Vec<(usize, usize)> {
+        let mut all = Vec::new();
+        find(&mut all);
+        all
+    }
+
+    fn check(bytes: &[u8], set: &ByteSet) {
+        let place = |w: &[u8]| (w.as_ptr() as usize - bytes.as_ptr() as usize, w.len());
+        for class in [Class::Words, Class::Set(set)] {
+            let want = found(|all| runs_bytewise(class, bytes, &mut |w| all.push(place(w))));
+            for isa in Isa::available() {
+                let got = found(|all| assert_eq!(runs(isa, class, bytes, |w| all.push(place(w))), b""));
+                assert_eq!(got, want, "{isa:?}");
+            }
+        }
+    }
+
+    #[test]
+    fn runs_are_found_for_all_byte_values_and_block_lengths() {
+        let every: Vec<u8> = (0..=255).collect();
+        let odd = ByteSet::new(|b| b % 3 == 1 || b > 0xe0);
+        check(&every, &odd);
+        for n in [0, 1, 63, 64, 65, 127, 128, 8191, 8192, 8193, 16384, 20000] {
+            check(&vec![b'x'; n], &odd);
+            check(&b"ab ".repeat(n)[..n], &odd);
+            check(&b"1 ".repeat(n), &odd);
+        }
+    }
+
+    /// Up to 20,000 bytes: a third spaces, a third letters, a third any byte. Each drawn number gives four bytes, since
+    /// proptest is slow at drawing single bytes.
+    fn text() -> impl Strategy<Value = Vec<u8>> {
+        let byte = |&[kind, byte]: &[u8; 2]| [b' ', b'a', byte][usize::from(kind) % 3];
+        (prop::collection::vec(any::<u64>(), 0..5_000), 0usize..4).prop_map(move |(words, less)| {
+            let bytes =
+                words.iter().flat_map(|word| word.to_le_bytes().as_chunks().0.iter().map(byte).collect::<Vec<_>>());
+            bytes.take((words.len() * 4).saturating_sub(less)).collect::<Vec<u8>>()
+        })
+    }
+
+    proptest! {
+        #![proptest_config(ProptestConfig::with_cases(if cfg!(miri) { 4 } else { 256 }))]
+        #[test]
+        fn all_instruction_sets_find_the_same_runs(
+            bytes in text(),
+            mask in any::<[u64; 4]>(),
+        ) {
+            check(&bytes, &ByteSet::new(|b| mask[usize::from(b) / 64] >> (b % 64) & 1 == 1));
+        }
+    }
+}

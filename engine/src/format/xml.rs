@@ -1,0 +1,316 @@
+//! Records between two marks, such as the elements of an XML file. Text between records is skipped.
+//!
+//! A record goes from a begin mark through the next end mark. Marks do not overlap. So the last mark before a chunk
+//! tells whether the chunk begins within a record.
+
+use std::fmt;
+use std::ops::Range;
+
+use memchr::memmem;
+
+use super::delimiter::Delimiter;
+
+/// The last mark before a chunk is searched at least this many bytes back. Longer records may be cut wrongly.
+const LONGEST: usize = 1 << 30;
+/// Bytes before a chunk that are searched first. Each further search covers four times as many.
+const NEAR: usize = 64 << 10;
+/// Comments of a chunk that are searched for elements.
+const COMMENTS: usize = 64;
+
+/// The marks at the beginning and the end of a record.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct Marks {
+    begin: Delimiter,
+    end: Delimiter,
+    /// Whether the begin mark is the start of a tag, which may have attributes. The end mark is then the end tag, but
+    /// an empty element such as `<p/>` has none: its tag is the whole record.
+    tags: bool,
+}
+
+/// A mark in the text.
+struct Mark {
+    at: usize,
+    /// Offset after the mark.
+    after: usize,
+    /// Whether a record ends with the mark.
+    ends: bool,
+}
+
+impl Marks {
+    /// Records from `begin` through `end`.
+    ///
+    /// # Errors
+    /// Fails if a mark is empty or too long, or if the marks can overlap.
+    pub fn new(begin: &[u8], end: &[u8]) -> Result<Self, String> {
+        let marks = Self { begin: Delimiter::new(begin)?, end: Delimiter::new(end)?, tags: false };
+        let overlap = |a: &[u8], b: &[u8]| {
+            memmem::find(a, b).is_some() || (1..a.len().min(b.len())).any(|n| a[a.len() - n..] == b[..n])
+        };
+        match overlap(begin, end) || overlap(end, begin) {
+            true => Err("the begin and end marks of records must not overlap or contain each other".into()),
+            false => Ok(marks),
+        }
+    }
+
+    /// The elements with this name.
+    ///
+    /// # Errors
+    /// Fails if this is not a valid name, or if it is too long.
+    pub fn element(name: &str) -> Result<Self, String> {
+        let wrong = |c: char| c.is_whitespace() || c.is_control() || "<>/=&'\"!?".contains(c);
+        if name.is_empty() || name.contains(wrong) {
+            return Err(format!("write the name of an element as in xml:page, not '{name}'"));
+        }
+        let [begin, end] = [format!("<{name}"), format!("</{name}>")];
+        Ok(Self { begin: Delimiter::new(begin.as_bytes())?, end: Delimiter::new(end.as_bytes())?, tags: true })
+    }
+
+    /// The begin mark at `at`; `None` if a tag there has a longer name or is not complete.
+    fn begin_at(&self, text: &[u8], at: usize) -> Option<Mark> {
+        let after = at + self.begin.as_bytes().len();
+        if !self.tags {
+            return Some(Mark { at, after, ends: false });
+        }
+        if !ends_name(*text.get(after)?) {
+            return None;
+        }
+        let after = after + tag_end(&text[after..])?;
+        Some(Mark { at, after, ends: text[..after].ends_with(b"/>") })
+    }
+
+    /// The first begin mark from `at` on.
+    fn begin_from(&self, text: &[u8], at: usize) -> Option<Mark> {
+        let all = memmem::find_iter(text.get(at..)?, self.begin.as_bytes());
+        all.map(|n| at + n).find_map(|at| self.begin_at(text, at))
+    }
+
+    /// Offset after the record that begins with `mark`.
+    fn end_of(&self, text: &[u8], mark: &Mark) -> Option<usize> {
+        if mark.ends {
+            return Some(mark.after);
+        }
+        let end = self.end.as_bytes();
+        let end = memmem::find(text.get(mark.after..)?, end).map(|n| mark.after + n + end.len());
+        if !self.tags {
+            return end;
+        }
+        // The tag of an empty element ends the record too: otherwise the last mark before a chunk would not tell
+        // whether the chunk begins within a record.
+        let within = &text[..end.unwrap_or(text.len())];
+        let mut at = mark.after;
+        while let Some(inner) = self.begin_from(within, at) {
+            if inner.ends {
+                return Some(inner.after);
+            }
+            at = inner.after;
+        }
+        end
+    }
+
+    /// The last mark that begins before `at`.
+    fn last_before(&self, text: &[u8], at: usize) -> Option<Mark> {
+        let mut size = NEAR;
+        loop {
+            let from = at.saturating_sub(size);
+            let within = |mark: &[u8]| from..text.len().min(at + mark.len() - 1);
+            let end = self.end.as_bytes();
+            let end = memmem::rfind(&text[within(end)], end).map(|n| from + n);
+            let end = end.map(|at| Mark { at, after: at + self.end.as_bytes().len(), ends: true });
+            let begin = self.begin.as_bytes();
+            let mut to = within(begin);
+            let begin = std::iter::from_fn(|| {
+                let found = from + memmem::rfind(&text[to.clone()], begin)?;
+                to.end = found + begin.len() - 1;
+                Some(found)
+            });
+            let mut begin = begin.take_while(|at| end.as_ref().is_none_or(|end| end.at < *at));
+            let begin = begin.find_map(|at| self.begin_at(text, at));
+            if begin.is_some() || end.is_some() || from == 0 || size > LONGEST {
+                return begin.or(end);
+            }
+            size = size.saturating_mul(4);
+        }
+    }
+
+    /// The first record that begins at `at` or later. Returns the length of the text if there is none.
+    fn record_from(&self, text: &[u8], at: usize) -> usize {
+        if at == 0 {
+            return 0;
+        }
+        let from = match self.last_before(text, at) {
+            None => Some(at),
+            Some(mark) if mark.ends => Some(at.max(mark.after)),
+            Some(mark) => self.end_of(text, &mark),
+        };
+        from.and_then(|from| self.begin_from(text, from)).map_or(text.len(), |mark| mark.at)
+    }
+
+    /// See [`Format::cut`](super::Format::cut). `record` is the first record that begins at `start` or later,
+    /// if it is known. The range ends where the next chunk begins, even if it is empty.
+    pub(crate) fn cut(&self, text: &[u8], start: usize, end: usize, record: Option<usize>) -> Range<usize> {
+        let end = end.min(text.len());
+        let from = record.unwrap_or_else(|| self.record_from(text, start));
+        from..if from < end { self.record_from(text, end) } else { from }
+    }
+
+    /// See [`Format::complete`](super::Format::complete). Includes what is between the records.
+    pub(crate) fn complete(&self, bytes: &[u8]) -> usize {
+        let mut rest = bytes;
+        while self.next(&mut rest).is_some() {}
+        let begin = self.begin.as_bytes();
+        let may_begin = |at: &usize| !self.tags || rest.get(at + begin.len()).is_none_or(|byte| ends_name(*byte));
+        let next = memmem::find_iter(rest, begin).find(may_begin);
+        bytes.len() - rest.len() + next.unwrap_or_else(|| rest.len().saturating_sub(begin.len()))
+    }
+
+    /// Whether a text has a begin mark.
+    pub(crate) fn begins_in(&self, text: &[u8]) -> bool {
+        let begin = self.begin.as_bytes();
+        let is_whole = |at: usize| !self.tags || text.get(at + begin.len()).is_some_and(|byte| ends_name(*byte));
+        memmem::find_iter(text, begin).any(is_whole)
+    }
+
+    /// Whether the last record of a chunk lacks its end, as in a truncated file.
+    pub(crate) fn is_unended(&self, chunk: &[u8]) -> bool {
+        match self.last_before(chunk, chunk.len()) {
+            Some(mark) => !mark.ends || self.begins_in(&chunk[mark.after..]),
+            None => self.begins_in(chunk),
+        }
+    }
+
+    /// Whether the start of a chunk has the element within itself or within a comment. Both are misread.
+    pub(crate) fn is_enclosed(&self, chunk: &[u8]) -> bool {
+        let mut rest = &chunk[..chunk.len().min(NEAR)];
+        let comments = memmem::find_iter(rest, b"<!--").map(move |at| &rest[at..]);
+        let has_tag = |from: &[u8]| self.begins_in(&from[..memmem::find(from, b"-->").unwrap_or(from.len())]);
+        let mut records = std::iter::from_fn(|| self.next(&mut rest));
+        self.tags && (comments.take(COMMENTS).any(has_tag) || records.any(|record| self.begins_in(&record[1..])))
+    }
+
+    /// Length of the first record, which must begin the text, or 0.
+    pub(crate) fn first(&self, bytes: &[u8]) -> usize {
+        let mark = self.begin_from(bytes, 0).filter(|mark| mark.at == 0);
+        mark.and_then(|mark| self.end_of(bytes, &mark)).unwrap_or(0)
+    }
+
+    /// Takes the first record from `rest`, with its marks.
+    pub(crate) fn next<'b>(&self, rest: &mut &'b [u8]) -> Option<&'b [u8]> {
+        let text = *rest;
+        let mark = self.begin_from(text, 0)?;
+        let end = self.end_of(text, &mark)?;
+        *rest = &text[end..];
+        Some(&text[mark.at..end])
+    }
+}
+
+/// Whether a character after the name of a tag shows that the name is complete.
+fn ends_name(byte: u8) -> bool {
+    matches!(byte, b'>' | b'/' | b' ' | b'\t' | b'\r' | b'\n')
+}
+
+/// Length of the rest of a tag, including its `>`. A `>` in a quoted attribute does not end the tag. `None` if it has a
+/// `<`, which XML forbids in tags: otherwise a tag without an end would hide the marks after it.
+fn tag_end(rest: &[u8]) -> Option<usize> {
+    let mut at = 0;
+    loop {
+        at += memchr::memchr3(b'>', b'"', b'\'', &rest[at..])? + 1;
+        match rest[at - 1] {
+            b'>' => return (!rest[..at].contains(&b'<')).then_some(at),
+            quote => at += memchr::memchr(quote, &rest[at..])? + 1,
+        }
+    }
+}
+
+impl fmt::Display for Marks {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        match std::str::from_utf8(self.begin.as_bytes()).ok().and_then(|begin| begin.strip_prefix('<')) {
+            Some(name) if self.tags => write!(f, "xml:{name}"),
+            _ => write!(f, "{} to {}", self.begin, self.end),
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use proptest::prelude::*;
+
+    fn records(marks: &Marks, mut text: &[u8]) -> Vec<String> {
+        std::iter::from_fn(|| marks.next(&mut text)).map(|record| record.escape_ascii().to_string()).collect()
+    }
+
+    #[test]
+    fn records_go_from_mark_to_mark() {
+        let page = Marks::new(b"<page>", b"</page>").unwrap();
+        let text = b"<w>\n<page>a\nb</page> c <page x='1'>d</page><page>e</page></page><page>f";
+        assert_eq!(records(&page, text), ["<page>a\\nb</page>", "<page>e</page>"]);
+        let row = Marks::new(b"<row", b"/>").unwrap();
+        assert_eq!(records(&row, b"<rows><row id='1' /><row/></rows>"), ["<rows><row id=\\'1\\' />", "<row/>"]);
+        for (begin, end) in [("a", "a"), ("<a>", "><"), ("page>", "</page>"), ("", "x"), ("x", "")] {
+            assert!(Marks::new(begin.as_bytes(), end.as_bytes()).is_err(), "{begin} {end}");
+        }
+    }
+
+    #[test]
+    fn elements_may_have_attributes_or_no_content() {
+        let row = Marks::element("row").unwrap();
+        let text = b"<rows><row a=\"x > y\">1</row>, <row\nb='\"'/><row/><row>2</row></rows><row";
+        assert_eq!(
+            records(&row, text),
+            ["<row a=\\\"x > y\\\">1</row>", "<row\\nb=\\'\\\"\\'/>", "<row/>", "<row>2</row>"]
+        );
+        for wrong in ["", "<row>", "a b", "a/b", &"n".repeat(60)] {
+            assert!(Marks::element(wrong).is_err(), "{wrong}");
+        }
+    }
+
+    fn text() -> impl Strategy<Value = Vec<u8>> {
+        let pieces = [
+            "<p>",
+            "</p>",
+            "<p a=\"x > y\">",
+            "<p/>",
+            "<p b='/' />",
+            "<pp>",
+            "</pp>",
+            "<p ",
+            "<p a='",
+            "<",
+            "p>",
+            "/>",
+            "\n",
+            "text",
+        ];
+        prop::collection::vec(prop::sample::select(pieces.to_vec()), 0..40).prop_map(|all| all.concat().into_bytes())
+    }
+
+    proptest! {
+        #[test]
+        fn chunks_of_any_size_have_the_records_of_the_whole_text(
+            text in text(), size in 1usize..40, known in any::<bool>(), tags in any::<bool>(),
+        ) {
+            let marks = if tags { Marks::element("p") } else { Marks::new(b"<p>", b"</p>") }.unwrap();
+            let (mut all, mut end, mut record) = (Vec::new(), 0, None);
+            for start in (0..text.len()).step_by(size) {
+                let range = marks.cut(&text, start, start + size, record.filter(|_| known));
+                if !range.is_empty() {
+                    prop_assert_eq!(range.start, end);
+                    all.extend(records(&marks, &text[range.clone()]));
+                    end = range.end;
+                }
+                record = Some(range.end);
+            }
+            prop_assert_eq!(end, text.len());
+            prop_assert_eq!(&all, &records(&marks, &text));
+            // The same from a stream that returns `size` bytes at a time.
+            let (mut all, mut from) = (Vec::new(), 0);
+            for end in (0..text.len()).step_by(size).map(|at| (at + size).min(text.len())) {
+                let whole = marks.complete(&text[from..end]);
+                all.extend(records(&marks, &text[from..from + whole]));
+                from += whole;
+            }
+            all.extend(records(&marks, &text[from..]));
+            prop_assert_eq!(all, records(&marks, &text));
+        }
+    }
+}

@@ -1,0 +1,70 @@
+//! Joins whose function gets one value of each source at a time. Such a join need not sort: a small source is broadcast,
+//! that is loaded into memory wherever the other one is read.
+
+use serde::{Deserialize, Serialize};
+
+use crate::sizes::Size;
+
+/// Most bytes of memory for a source that is broadcast. The choice shapes the order of the result, so this must not depend
+/// on the machine or on the job's memory.
+const MAX_BROADCAST: u64 = 64 << 20;
+
+/// Which pairs without a match a join keeps.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "snake_case")]
+pub enum Join {
+    /// Keeps no unmatched pair.
+    Inner,
+    /// Keeps the unmatched pairs of the first source.
+    Left,
+    /// Keeps the unmatched pairs of the second source.
+    Right,
+}
+
+impl Join {
+    /// The source to broadcast, by the bytes that each would take in memory. `None` if both must be sorted.
+    pub fn broadcast(self, bytes: [u64; 2]) -> Option<usize> {
+        let side = self.only_broadcast().unwrap_or(usize::from(bytes[1] <= bytes[0]));
+        (bytes[side] <= MAX_BROADCAST).then_some(side)
+    }
+
+    /// The only source that an outer join may broadcast. A task sees only some keys of the other source, so it cannot tell
+    /// which broadcast pairs have no match.
+    fn only_broadcast(self) -> Option<usize> {
+        match self {
+            Self::Inner => None,
+            Self::Left => Some(1),
+            Self::Right => Some(0),
+        }
+    }
+
+    /// What a join of these sources does, for `--explain`.
+    pub(crate) fn describe(self, names: [&str; 2]) -> String {
+        let kind = match self {
+            Self::Inner => "inner",
+            Self::Left => "left",
+            Self::Right => "right",
+        };
+        let (small, most) = (self.only_broadcast().map_or("the smaller", |side| names[side]), Size(MAX_BROADCAST));
+        format!("{kind} join of {}: {small} in memory if it takes at most {most}, else both sorted", names.join(", "))
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn the_smaller_source_is_broadcast_unless_it_is_large_or_its_pairs_are_kept() {
+        let (fits, large) = (MAX_BROADCAST, MAX_BROADCAST + 1);
+        for (bytes, sides) in [
+            ([1, 2], [Some(0), Some(1), Some(0)]),
+            ([2, 1], [Some(1), Some(1), Some(0)]),
+            ([fits, large], [Some(0), None, Some(0)]),
+            ([large, fits], [Some(1), Some(1), None]),
+            ([large, large], [None; 3]),
+        ] {
+            assert_eq!([Join::Inner, Join::Left, Join::Right].map(|join| join.broadcast(bytes)), sides, "{bytes:?}");
+        }
+    }
+}

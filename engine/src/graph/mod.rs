@@ -1,0 +1,346 @@
+//! The steps of a job and what each reads. User code describes them as JSON, so [`Graph::check`] trusts nothing.
+//!
+//! `progress` turns steps into passes (`pass`), and `join` decides which side of a join is sent to all maps. Nothing here
+//! runs a job: [`crate::steps`] does, and exports these types.
+
+#![warn(missing_docs)]
+
+mod join;
+mod pass;
+mod progress;
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use serde::{Deserialize, Serialize};
+
+pub use join::Join;
+pub use pass::{Pass, Work, Writes};
+pub use progress::{Call, Outcome, Progress, StepReport};
+
+use crate::format::Format;
+
+/// Maximum number of steps of a job.
+pub const MAX_STEPS: usize = 256;
+/// Maximum number of sources of a step.
+pub const MAX_SOURCES: usize = 16;
+/// Maximum number of rounds of a repeated step.
+pub const MAX_ROUNDS: u64 = 10_000;
+/// Longest name of a step or an input, in bytes.
+const LONGEST_NAME: usize = 64;
+
+/// The inputs and the steps of a job. Steps run in this order, and the last one writes the output.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Graph {
+    /// The inputs; at least one.
+    pub inputs: Vec<NamedInput>,
+    /// The steps; at least one.
+    pub steps: Vec<Step>,
+}
+
+/// An input of a job, which may consist of many files.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct NamedInput {
+    /// Its name in `--input NAME=INPUT`.
+    pub name: String,
+    /// Format of its records, as `--input-format` takes it; `None` leaves it to that flag.
+    pub format: Option<String>,
+}
+
+/// A step: map, reduce or both.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Step {
+    /// Its name, for later steps and in reports.
+    pub name: String,
+    /// What it reads. Several sources are joined by their keys.
+    pub sources: Vec<Source>,
+    /// Whether it shuffles and reduces.
+    pub reduces: bool,
+    /// If set, each further round reads the result of the round before in place of the last source.
+    pub repeat: Option<Repeat>,
+    /// If set, its function gets one value of each of its two sources, instead of all values of a key.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub join: Option<Join>,
+}
+
+/// An input of the job or an earlier step, as a step reads it.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Source {
+    /// Name of the input or the step.
+    pub name: String,
+    /// Whether its records go through a map function.
+    pub maps: bool,
+    /// Whether it is the small side of a broadcast join: loaded into memory instead of being mapped.
+    #[serde(default)]
+    pub is_lookup: bool,
+}
+
+/// How often a step runs.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Repeat {
+    /// Maximum number of rounds.
+    pub most: u64,
+    /// What ends it earlier.
+    pub until: Option<Until>,
+}
+
+/// What ends a repeated step.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "snake_case")]
+pub enum Until {
+    /// A round leaves the counter of this name at zero.
+    Counter(String),
+    /// A round changes no key's values, as the step's own function judges.
+    Converged,
+}
+
+impl Graph {
+    /// Checks names, limits, and that each step can read its sources.
+    ///
+    /// # Errors
+    /// Says what is wrong with the first step or input that has a mistake.
+    pub fn check(&self) -> Result<(), String> {
+        if self.inputs.is_empty() || !(1..=MAX_STEPS).contains(&self.steps.len()) {
+            return Err(format!("a job needs an input, and 1 to {MAX_STEPS} steps"));
+        }
+        let mut known = BTreeSet::new();
+        for input in &self.inputs {
+            add_name(&mut known, &input.name)?;
+            input.format().map_err(|e| format!("the format of input {}: {e}", input.name))?;
+        }
+        for step in &self.steps {
+            self.check_step(step, &known).map_err(|e| format!("step {} {e}", step.name.escape_debug()))?;
+            add_name(&mut known, &step.name)?;
+        }
+        let last = self.steps.last().map(|step| step.name.as_str());
+        match known.iter().find(|name| Some(**name) != last && self.readers(name).next().is_none()) {
+            Some(name) => Err(format!("no step reads {name}; remove it, or name it among the inputs of a step")),
+            None => Ok(()),
+        }
+    }
+
+    fn check_step(&self, step: &Step, known: &BTreeSet<&str>) -> Result<(), String> {
+        let Some(last) = step.sources.last().filter(|_| step.sources.len() <= MAX_SOURCES) else {
+            return Err(format!("must read 1 to {MAX_SOURCES} inputs"));
+        };
+        for (n, Source { name, maps, .. }) in step.sources.iter().enumerate() {
+            if !known.contains(name.as_str()) {
+                let known = Vec::from_iter(known.iter().copied()).join(", ");
+                return Err(format!("reads {name:?}, which is neither an input nor an earlier step: {known}"));
+            }
+            if step.sources[..n].iter().any(|earlier| earlier.name == *name) {
+                return Err(format!("reads {name} twice; to join it with itself, copy it in a step of its own"));
+            }
+            if !maps && self.input(name).is_some() {
+                return Err(format!("needs a map function for {name}, which turns its records into pairs"));
+            }
+        }
+        let is_plain = step.only_mapped().is_some();
+        let reads_input = step.sources.iter().any(|source| self.input(&source.name).is_some());
+        match &step.repeat {
+            _ if step.lookup().is_some() && (!is_plain || step.sources.len() > 2 || reads_input) => {
+                Err("looks up keys, so it can map only one result of a step; do the rest in other steps".into())
+            }
+            _ if step.join.is_some() && (step.sources.len() != 2 || is_plain) => {
+                Err("has a join function, so it must read two inputs".into())
+            }
+            _ if !step.reduces && !is_plain && step.sources.len() > 1 => {
+                Err("needs a reduce function to join its inputs".into())
+            }
+            _ if !step.reduces && !is_plain => Err("needs a map or a reduce function".into()),
+            Some(repeat) if !(1..=MAX_ROUNDS).contains(&repeat.most) => {
+                Err(format!("must have 1 to {MAX_ROUNDS} rounds"))
+            }
+            Some(_) if self.input(&last.name).is_some() => Err(format!(
+                "is repeated, so its last input must be a step, whose pairs it replaces; parse {} in an earlier step",
+                last.name
+            )),
+            _ => Ok(()),
+        }
+    }
+
+    /// A checksum of all that the graph says.
+    pub fn checksum(&self) -> u32 {
+        crc32c::crc32c(self.to_string().as_bytes())
+    }
+
+    /// The number of the input with this name.
+    pub(crate) fn input(&self, name: &str) -> Option<usize> {
+        self.inputs.iter().position(|input| input.name == name)
+    }
+
+    /// The numbers of the steps that read an input or a step.
+    pub(crate) fn readers(&self, name: &str) -> impl Iterator<Item = usize> {
+        let reads = move |step: &Step| step.sources.iter().any(|source| source.name == name);
+        self.steps.iter().enumerate().filter_map(move |(n, step)| reads(step).then_some(n))
+    }
+
+    /// The steps whose results `--keep-steps` writes: all but the last.
+    pub fn kept(&self) -> &[Step] {
+        self.steps.split_last().map_or(&[], |(_, kept)| kept)
+    }
+
+    /// The files of each input, from those that the user gave by name, or else without one.
+    ///
+    /// # Errors
+    /// Fails if a name is unknown, or an input is missing.
+    pub fn assign<T>(&self, mut named: BTreeMap<String, Vec<T>>, unnamed: Vec<T>) -> Result<Vec<Vec<T>>, String> {
+        if named.is_empty() && self.inputs.len() == 1 {
+            return Ok(vec![unnamed]);
+        }
+        let flags: Vec<String> = self.inputs.iter().map(|input| format!("--input {}=INPUT", input.name)).collect();
+        let wrong = |what: String| format!("{what}; the job takes {}", flags.join(" "));
+        if let Some(name) = named.keys().find(|name| self.input(name).is_none()) {
+            return Err(wrong(format!("there is no input {name}")));
+        }
+        let files = |NamedInput { name, .. }: &NamedInput| {
+            named.remove(name).ok_or_else(|| wrong(format!("input {name} is missing")))
+        };
+        self.inputs.iter().map(files).collect()
+    }
+}
+
+/// The graph as JSON.
+impl std::fmt::Display for Graph {
+    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
+        f.write_str(&serde_json::to_string(self).map_err(|_| std::fmt::Error)?)
+    }
+}
+
+/// Parses and checks JSON.
+impl std::str::FromStr for Graph {
+    type Err = String;
+
+    fn from_str(text: &str) -> Result<Self, String> {
+        let graph: Self = serde_json::from_str(text).map_err(|e| format!("the steps are described wrongly: {e}"))?;
+        graph.check().map(|()| graph)
+    }
+}
+
+/// Names become folders and parts of flags.
+fn add_name<'n>(known: &mut BTreeSet<&'n str>, name: &'n str) -> Result<(), String> {
+    let is_plain = |c: char| c.is_alphanumeric() || c == '-' || c == '_';
+    if !name.starts_with(char::is_alphanumeric) || name.len() > LONGEST_NAME || !name.chars().all(is_plain) {
+        return Err(format!(
+            "{name:?} cannot be a name; use up to {LONGEST_NAME} letters, digits, '-' and '_', and begin with a letter \
+             or digit"
+        ));
+    }
+    if known.insert(name) { Ok(()) } else { Err(format!("two inputs or steps have the name {name}; rename one")) }
+}
+
+impl NamedInput {
+    /// The parsed format.
+    ///
+    /// # Errors
+    /// Fails if there is no such format.
+    pub fn format(&self) -> Result<Option<Format>, String> {
+        self.format.as_deref().map(str::parse).transpose()
+    }
+}
+
+impl Step {
+    /// The source that is looked up.
+    fn lookup(&self) -> Option<&Source> {
+        self.sources.iter().find(|source| source.is_lookup)
+    }
+
+    /// The number of the only source that is not looked up, if it is mapped. One pass then does a whole round.
+    pub(crate) fn only_mapped(&self) -> Option<usize> {
+        let mut others = self.sources.iter().enumerate().filter(|(_, source)| !source.is_lookup);
+        others.next().filter(|(_, source)| source.maps && others.next().is_none()).map(|(n, _)| n)
+    }
+}
+
+/// What the step does, as `--explain` prints it.
+impl std::fmt::Display for Step {
+    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
+        let names = |all: &mut dyn Iterator<Item = &Source>| Vec::from_iter(all.map(|one| &*one.name)).join(", ");
+        let (all, mapped) = (names(&mut self.sources.iter()), names(&mut self.sources.iter().filter(|one| one.maps)));
+        if !mapped.is_empty() {
+            let with = self.lookup().map(|source| format!(", with {} in memory", source.name)).unwrap_or_default();
+            write!(f, "map {mapped}{with}{}", if self.reduces { "; " } else { "" })?;
+        }
+        match (&self.sources[..], self.join) {
+            ([left, right], Some(join)) => f.write_str(&join.describe([&left.name, &right.name]))?,
+            ([_, _, ..], _) if self.lookup().is_none() => write!(f, "sort and join {all} by key; reduce")?,
+            _ if !self.reduces => {}
+            _ if mapped.is_empty() => write!(f, "sort {all} by key; reduce")?,
+            _ => write!(f, "sort by key; reduce")?,
+        }
+        let (Some(Repeat { most, until }), Some(last)) = (&self.repeat, self.sources.last()) else { return Ok(()) };
+        write!(f, "; repeat with the result in place of {}", last.name)?;
+        match until {
+            None => write!(f, ", for {most} rounds"),
+            Some(Until::Counter(name)) => write!(f, " until counter {name} stays 0, at most {most} rounds"),
+            Some(Until::Converged) => write!(f, " until it converges, at most {most} rounds"),
+        }
+    }
+}
+
+#[cfg(test)]
+pub(crate) mod tests {
+    use super::*;
+
+    /// A graph from words such as `in other | a=in*,other* | b=a!3`: the inputs, then each step with its sources. A `*`
+    /// marks a mapped source, a `?` one that is looked up, a leading `-` a step without reduce, and `!N` N rounds.
+    pub(in crate::graph) fn graph(text: &str) -> Graph {
+        let mut words = text.split('|').map(str::trim);
+        let input = |name: &str| NamedInput { name: name.into(), format: None };
+        let inputs = words.next().unwrap().split(' ').map(input).collect();
+        let step = |word: &str| {
+            let (word, rounds) = word.split_once('!').map_or((word, None), |(word, n)| (word, n.parse().ok()));
+            let (name, sources) = word.split_once('=').unwrap();
+            let source = |word: &str| Source {
+                name: word.trim_end_matches(['*', '?']).into(),
+                maps: word.ends_with('*'),
+                is_lookup: word.ends_with('?'),
+            };
+            Step {
+                name: name.trim_start_matches('-').into(),
+                sources: sources.split_terminator(',').map(source).collect(),
+                reduces: !name.starts_with('-'),
+                repeat: rounds.map(|most| Repeat { most, until: None }),
+                join: None,
+            }
+        };
+        Graph { inputs, steps: words.map(step).collect() }
+    }
+
+    #[test]
+    fn mistakes_are_named() {
+        for (text, message) in [
+            ("in", "1 to 256 steps"),
+            ("in | a=", "step a must read 1 to 16 inputs"),
+            ("in | a=b* | b=in*", "step a reads \"b\", which is neither an input nor an earlier step: in"),
+            ("in | a=in*,in*", "step a reads in twice"),
+            ("in | a=in", "step a needs a map function for in"),
+            ("in x | -a=in*,x*", "step a needs a reduce function"),
+            ("in | a=in* | -b=a", "step b needs a map or a reduce function"),
+            ("in | a=in* | b=a!0", "step b must have 1 to 10000 rounds"),
+            ("in | a=in*!2", "step a is repeated, so its last input must be a step"),
+            ("in | a=in* | b=in*,a?", "step b looks up keys"),
+            ("in | a=in* | b=a* | c=a,b?", "step c looks up keys"),
+            ("in | a=in* | b=a* | c=a* | d=a*,b*,c?", "step d looks up keys"),
+            ("in x | a=in*", "no step reads x"),
+            ("in | a=in* | b=in*", "no step reads a"),
+            ("in | in=in*", "two inputs or steps have the name in"),
+            ("in | ../a=in*", "\"../a\" cannot be a name"),
+            ("in | _a=in*", "\"_a\" cannot be a name"),
+        ] {
+            let e = graph(text).check().unwrap_err();
+            assert!(e.contains(message), "{text}: {e}");
+        }
+        graph("in x | -a=in* | b=x*,a!10000 | c=b").check().unwrap();
+    }
+
+    #[test]
+    fn files_are_assigned_to_inputs_by_name() {
+        let named = |names: &[&str]| names.iter().map(|name| (name.to_string(), vec![name.len()])).collect();
+        let (one, two) = (graph("in | a=in*"), graph("x yy | a=x*,yy*"));
+        assert_eq!(one.assign(named(&[]), vec![7]), Ok(vec![vec![7]]));
+        assert_eq!(two.assign(named(&["yy", "x"]), vec![]), Ok(vec![vec![1], vec![2]]));
+        let takes = "the job takes --input x=INPUT --input yy=INPUT";
+        assert_eq!(two.assign(named(&[]), vec![7]), Err(format!("input x is missing; {takes}")));
+        assert_eq!(two.assign(named(&["x", "y"]), vec![]), Err(format!("there is no input y; {takes}")));
+    }
+}

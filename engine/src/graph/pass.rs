@@ -1,0 +1,98 @@
+//! A pass: one run of map and reduce, which does a step or a part of it.
+
+use serde::{Deserialize, Serialize};
+
+use super::MAX_SOURCES;
+
+/// One run of map and reduce, which does a step or a part of it. It is passed to workers in a flag.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Pass {
+    /// Number of the step, from 0.
+    pub step: usize,
+    /// Number of the round, from 1; 0 for a pass before or after the rounds.
+    #[serde(default)]
+    pub round: u64,
+    /// The part of the step that it does.
+    pub work: Work,
+    /// Which of the step's sources it maps, from 0.
+    pub source: usize,
+    /// Names of the folders of the datasets that it reads. Empty if it reads an input of the job.
+    pub reads: Vec<String>,
+    /// What its output is.
+    pub writes: Writes,
+    /// [`Graph::checksum`] of the job's steps, by which a worker notices that the code has other steps there.
+    #[serde(default)]
+    pub graph: Option<u32>,
+}
+
+/// The part of a step that a pass does.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "snake_case")]
+pub enum Work {
+    /// Maps one source, without a shuffle.
+    Map,
+    /// Maps the only source that is not looked up, and reduces.
+    MapReduce,
+    /// Reduces the pairs of datasets as they are. With several datasets, this is a join.
+    Reduce,
+    /// Writes a record for each key whose values differ between two datasets.
+    Compare,
+    /// Writes a dataset as text.
+    Write,
+    /// Joins two datasets without a shuffle: reads one, and looks up its keys in the other.
+    Probe,
+}
+
+impl Work {
+    /// Whether its map tasks call a function of the step.
+    pub fn maps(self) -> bool {
+        matches!(self, Self::Map | Self::MapReduce | Self::Probe)
+    }
+
+    /// Whether it has a shuffle.
+    pub fn shuffles(self) -> bool {
+        !matches!(self, Self::Map | Self::Probe)
+    }
+}
+
+/// What the output of a pass is.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "snake_case")]
+pub enum Writes {
+    /// A dataset for later passes.
+    Dataset,
+    /// The result of a step as text, for `--keep-steps`.
+    Kept,
+    /// The output of the job.
+    Output,
+}
+
+impl Pass {
+    /// Which of [`Pass::reads`] a part belongs to, by its path.
+    pub fn dataset_of(&self, part: &str) -> Option<usize> {
+        let folder = part.rsplit('/').nth(1)?;
+        self.reads.iter().position(|name| name == folder)
+    }
+
+    /// Which of [`Pass::reads`] is looked up, if the pass is a [`Work::Probe`].
+    pub fn broadcast(&self) -> Option<usize> {
+        (self.work == Work::Probe).then_some(usize::from(self.source == 0))
+    }
+
+    /// The flag that makes an app build the job of this pass.
+    pub fn flag(&self) -> String {
+        format!("--pass={}", serde_json::json!(self))
+    }
+}
+
+impl std::str::FromStr for Pass {
+    type Err = String;
+
+    fn from_str(text: &str) -> Result<Self, String> {
+        let pass: Self = serde_json::from_str(text).map_err(|e| e.to_string())?;
+        if pass.reads.len() > MAX_SOURCES {
+            return Err(format!("a pass reads at most {MAX_SOURCES} datasets"));
+        }
+        Ok(pass)
+    }
+}

@@ -1,0 +1,318 @@
+//! How far the steps of a job have come, and which pass is next. It decides which passes there are, when a repeated step
+//! ends, and when a dataset is no longer needed, for one machine and for clusters alike.
+//!
+//! A step with one source is one pass, also if it looks up keys in a second. A join maps each source into a dataset, and
+//! joins these in another pass: without a shuffle if it can broadcast one. A repeated join maps all sources but the last
+//! only once.
+//!
+//! Clusters store a [`Progress`] between passes, and later releases continue from it.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use serde::{Deserialize, Serialize};
+
+use super::{Graph, Pass, Repeat, Step, Until, Work, Writes};
+use crate::mem::multimap::Multimap;
+use crate::stats::Counters;
+
+/// A pass to run.
+#[derive(Clone, Debug)]
+pub struct Call {
+    /// The pass.
+    pub pass: Pass,
+    /// Its step and round, for people.
+    pub label: String,
+    /// The number of the job's input that it reads, if it reads no datasets.
+    pub input: Option<usize>,
+    /// Name of the folder to write, unless it writes the job's output.
+    pub folder: String,
+}
+
+/// What a pass has read, written and counted.
+#[derive(Debug, Default)]
+pub struct Outcome {
+    /// Number of bytes read.
+    pub input_bytes: u64,
+    /// Number of records written.
+    pub records: u64,
+    /// Number of bytes written.
+    pub bytes: u64,
+    /// The counters of its code.
+    pub counters: Counters,
+}
+
+/// The result of a step, after its last round.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct StepReport {
+    /// The step's name.
+    pub name: String,
+    /// Number of rounds that ran.
+    pub rounds: u64,
+    /// Number of records.
+    pub records: u64,
+    /// Number of bytes.
+    pub bytes: u64,
+    /// The source of a join that was in memory in the last round, so that nothing was sorted.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub broadcast: Option<String>,
+}
+
+/// The state of a job with steps between two passes. All methods need the same checked graph.
+#[derive(Clone, Debug, Default, Serialize, Deserialize)]
+pub struct Progress {
+    /// The results of the steps whose last round has ended.
+    pub steps: Vec<StepReport>,
+    /// Sums of the counters of all passes.
+    pub counters: Counters,
+    /// Bytes of the inputs that were read, by name.
+    pub input_bytes: BTreeMap<String, u64>,
+    /// Messages for the user, by the number of their step.
+    pub notes: BTreeMap<usize, String>,
+    /// Whether the result of each step but the last is also written as text.
+    keeps: bool,
+    /// Whether the user has set the output's number of parts. Only a shuffle can produce that number.
+    #[serde(default)]
+    has_reducers: bool,
+    /// The current step. If it is among `steps`, its result is being written as text.
+    step: usize,
+    round: Round,
+    /// The datasets that were written and not yet found to be obsolete.
+    stored: BTreeSet<String>,
+    /// Bytes that each stored dataset would take as a lookup table. Empty unless the job has a [`Step::join`].
+    #[serde(default)]
+    sizes: BTreeMap<String, u64>,
+}
+
+/// The current round of a step.
+#[derive(Clone, Debug, Default, Serialize, Deserialize)]
+struct Round {
+    /// Rounds that ended before it.
+    before: u64,
+    /// Its passes that have ended.
+    passes: usize,
+    /// Records and bytes of its result.
+    result: (u64, u64),
+    /// What it has changed, by the measure of [`Until`]. `None` if nothing has measured it.
+    changes: Option<i64>,
+    /// See [`StepReport::broadcast`].
+    #[serde(default)]
+    broadcast: Option<String>,
+}
+
+/// What a pass reads.
+#[derive(Clone)]
+enum Data {
+    /// The input of the job with this number.
+    Input(usize),
+    /// The dataset in the folder of this name.
+    Dataset(String),
+}
+
+impl Progress {
+    /// The start of a job. With `keeps`, the result of each step but the last is also written as text.
+    pub fn new(keeps: bool) -> Self {
+        Self { keeps, ..Self::default() }
+    }
+
+    /// Sets whether the job has `--reducers`. If so, a join that writes the output sorts its sources, however small they are.
+    pub fn with_reducers(self, has_reducers: bool) -> Self {
+        Self { has_reducers, ..self }
+    }
+
+    /// The pass to run; `None` after the last.
+    pub fn next(&self, graph: &Graph) -> Option<Call> {
+        self.calls(graph).into_iter().nth(self.round.passes)
+    }
+
+    /// Rounds of a step that have ended.
+    pub fn rounds(&self, step: usize) -> u64 {
+        let running = if step == self.step { self.round.before } else { 0 };
+        self.steps.get(step).map_or(running, |report| report.rounds)
+    }
+
+    /// Moves past [`Progress::next`], which has ended with this outcome.
+    pub fn advance(&mut self, graph: &Graph, outcome: &Outcome) {
+        let calls = self.calls(graph);
+        let Some(Call { pass, input, folder, .. }) = calls.get(self.round.passes) else { return };
+        let (step, round) = (&graph.steps[pass.step], &mut self.round);
+        for (name, n) in &outcome.counters {
+            let sum = self.counters.entry(name.clone()).or_default();
+            *sum = sum.saturating_add(*n);
+        }
+        self.input_bytes.extend(input.map(|n| (graph.inputs[n].name.clone(), outcome.input_bytes)));
+        if pass.writes == Writes::Dataset {
+            self.stored.insert(folder.clone());
+            if graph.steps.iter().any(|step| step.join.is_some()) {
+                self.sizes.insert(folder.clone(), Multimap::size(outcome.records, outcome.bytes));
+            }
+        }
+        if let Some(side) = pass.broadcast() {
+            round.broadcast = Some(step.sources[side].name.clone());
+        }
+        if pass.work == Work::Compare {
+            round.changes = Some((outcome.records > 0).into());
+        } else if pass.round > 0 {
+            round.result = (outcome.records, outcome.bytes);
+            if let Some(Repeat { until: Some(Until::Counter(name)), .. }) = &step.repeat
+                && let Some(n) = outcome.counters.get(name)
+            {
+                round.changes = Some(n.saturating_add(round.changes.unwrap_or(0)));
+            }
+        }
+        round.passes += 1;
+        if round.passes == calls.len() {
+            self.end_round(step, pass.writes, pass.step + 1 == graph.steps.len());
+        }
+    }
+
+    /// `writes`: what the last pass has written. `is_last`: whether no step follows.
+    fn end_round(&mut self, step: &Step, writes: Writes, is_last: bool) {
+        let Round { before, result: (records, bytes), changes, broadcast, .. } = std::mem::take(&mut self.round);
+        if self.step < self.steps.len() {
+            self.step += 1;
+        } else if self.repeats(step, before.saturating_add(1), changes) {
+            self.round.before = before + 1;
+        } else {
+            let (name, rounds) = (step.name.clone(), before.saturating_add(1));
+            self.steps.push(StepReport { name, rounds, records, bytes, broadcast });
+            let needs_text = writes == Writes::Dataset && (is_last || self.keeps);
+            self.step += usize::from(!needs_text);
+        }
+    }
+
+    /// Whether another round follows this one.
+    fn repeats(&mut self, Step { name, repeat, .. }: &Step, round: u64, changes: Option<i64>) -> bool {
+        let Some(Repeat { most, until }) = repeat else { return false };
+        let has_converged = until.is_some() && changes.is_none_or(|n| n == 0);
+        let note = match until {
+            Some(Until::Counter(counter)) if round == 1 && changes.is_none() => {
+                Some(format!("step {name} ends after one round: nothing counted {counter}"))
+            }
+            Some(_) if round >= *most && !has_converged => {
+                Some(format!("step {name} has not converged in round {most}, its last"))
+            }
+            _ => None,
+        };
+        self.notes.extend(note.map(|note| (self.step, note)));
+        round < *most && !has_converged
+    }
+
+    /// Takes the names of the datasets that no further pass reads.
+    pub fn take_obsolete(&mut self, graph: &Graph) -> Vec<String> {
+        // The round's own datasets stay until its end. Those that all rounds read are read by this one too.
+        let of_round = self.calls(graph).into_iter().flat_map(|call| call.pass.reads.into_iter().chain([call.folder]));
+        let later = graph.steps.iter().skip(self.step.saturating_add(1)).flat_map(|step| &step.sources);
+        let results = later.filter_map(|source| match self.source(graph, &source.name) {
+            Data::Dataset(name) => Some(name),
+            Data::Input(_) => None,
+        });
+        let needed = BTreeSet::from_iter(of_round.chain(results));
+        self.sizes.retain(|name, _| needed.contains(name));
+        self.stored.extract_if(.., |name| !needed.contains(name)).collect()
+    }
+
+    /// The passes of the current round, or the one that writes a step's result as text.
+    fn calls(&self, graph: &Graph) -> Vec<Call> {
+        let Some(step) = graph.steps.get(self.step) else { return Vec::new() };
+        let is_last = self.step + 1 == graph.steps.len();
+        let mut calls = Calls { graph, progress: self, all: Vec::new() };
+        if let Some(report) = self.steps.get(self.step) {
+            let (result, label) = (result(self.step, report.rounds), format!("step {}, as text", step.name));
+            let writes = if is_last { Writes::Output } else { Writes::Kept };
+            calls.add((0, label), (Work::Write, 0), &[Data::Dataset(result)], (writes, step.name.clone()));
+            return calls.all;
+        }
+        let mut sources = Vec::from_iter(step.sources.iter().map(|source| self.source(graph, &source.name)));
+        if let Some(last) = sources.last_mut().filter(|_| self.round.before > 0) {
+            *last = Data::Dataset(result(self.step, self.round.before));
+        }
+        // Which round is the last is known only after it, so a repeated step never writes the output itself.
+        let writes = if is_last && step.repeat.is_none() { Writes::Output } else { Writes::Dataset };
+        calls.add_round(self.round.before.saturating_add(1), sources, writes);
+        calls.all
+    }
+
+    /// The input with this name, or the result of the step with this name.
+    fn source(&self, graph: &Graph, name: &str) -> Data {
+        let step = self.steps.iter().enumerate().find(|(_, report)| report.name == name);
+        let dataset = step.map(|(n, report)| result(n, report.rounds)).unwrap_or_default();
+        graph.input(name).map_or(Data::Dataset(dataset), Data::Input)
+    }
+}
+
+/// Name of the dataset with the result of a round.
+fn result(step: usize, round: u64) -> String {
+    format!("{step}-{round}")
+}
+
+/// Collects passes of a step.
+struct Calls<'c> {
+    graph: &'c Graph,
+    progress: &'c Progress,
+    all: Vec<Call>,
+}
+
+impl Calls<'_> {
+    fn add_round(&mut self, round: u64, mut sources: Vec<Data>, writes: Writes) {
+        let (step, folder) = (&self.graph.steps[self.progress.step], result(self.progress.step, round));
+        let label = |round: u64, more: &str| match step.repeat {
+            Some(_) if round > 0 => (round, format!("step {}, round {round}{more}", step.name)),
+            _ => (round, format!("step {}{more}", step.name)),
+        };
+        let before = sources.last().cloned();
+        let work = match step.only_mapped() {
+            Some(source) => (if step.reduces { Work::MapReduce } else { Work::Map }, source),
+            None => (Work::Reduce, 0),
+        };
+        let joined = step.sources.iter().enumerate().filter(|(_, source)| source.maps && work.0 == Work::Reduce);
+        for (n, source) in joined {
+            let is_constant = n + 1 < sources.len();
+            let of_round = if is_constant { 0 } else { round };
+            let mapped = format!("{}-map{n}", result(self.progress.step, of_round));
+            let unmapped = std::mem::replace(&mut sources[n], Data::Dataset(mapped.clone()));
+            if round == 1 || !is_constant {
+                let label = label(of_round, &format!(", map of {}", source.name));
+                self.add(label, (Work::Map, n), &[unmapped], (Writes::Dataset, mapped));
+            }
+        }
+        let (work, with) = match self.broadcast(step, &sources, writes) {
+            Some(side) => ((Work::Probe, 1 - side), format!(", with {} in memory", step.sources[side].name)),
+            None => (work, String::new()),
+        };
+        self.add(label(round, &with), work, &sources, (writes, folder.clone()));
+        if let (Some(Repeat { until: Some(Until::Converged), .. }), Some(before)) = (&step.repeat, before) {
+            let changes = (Writes::Dataset, format!("{folder}-changes"));
+            self.add(label(round, ", comparison"), (Work::Compare, 0), &[before, Data::Dataset(folder)], changes);
+        }
+    }
+
+    /// The source that a join broadcasts. `None` if the join sorts, or if a source is not mapped yet.
+    fn broadcast(&self, step: &Step, sources: &[Data], writes: Writes) -> Option<usize> {
+        let Progress { sizes, has_reducers, .. } = self.progress;
+        let join = step.join.filter(|_| !(*has_reducers && writes == Writes::Output))?;
+        let [Data::Dataset(left), Data::Dataset(right)] = sources else { return None };
+        join.broadcast([*sizes.get(left)?, *sizes.get(right)?])
+    }
+
+    fn add(
+        &mut self,
+        (round, label): (u64, String),
+        (work, source): (Work, usize),
+        data: &[Data],
+        (writes, folder): (Writes, String),
+    ) {
+        let (mut input, mut reads) = (None, Vec::new());
+        for data in data {
+            match data {
+                Data::Input(n) => input = Some(*n),
+                Data::Dataset(name) => reads.push(name.clone()),
+            }
+        }
+        let pass =
+            Pass { step: self.progress.step, round, work, source, reads, writes, graph: Some(self.graph.checksum()) };
+        self.all.push(Call { pass, label, input, folder });
+    }
+}
+
+#[cfg(test)]
+mod tests;

@@ -1,0 +1,348 @@
+//! Turns inputs into chunks of UTF-8 text or raw bytes, for local jobs and for the tasks of a cluster.
+//!
+//! The first bytes of an input decide whether it is decompressed, converted from UTF-16, or read unchanged. The file
+//! extension decides only for formats without a magic number. A known but unsupported format is an error that names it.
+
+use std::io::{self, Read};
+use std::ops::Range;
+use std::path::Path;
+use std::sync::Arc;
+use std::sync::atomic::{AtomicU32, AtomicUsize, Ordering};
+
+use super::load::stream::Cutter;
+use super::load::{Loaded, Visit};
+use crate::codec::charset::{Encoding, Recoded};
+use crate::codec::{Compression, Decoder, Foreign, HEAD, detect, may_be_marked};
+use crate::error::Error;
+use crate::format::chunk::{Chunk, Format};
+use crate::format::warnings::{InputWarning, InputWarnings};
+use crate::mem::isa::Isa;
+use crate::options::Options;
+use crate::value::Stable;
+
+/// Number of bytes at the start of each chunk that are checked to be UTF-8. Checking whole chunks would slow down fast
+/// apps.
+const CHECKED: usize = 8 << 10;
+/// Bytes that a job or task checks in addition, so that small inputs are checked completely.
+const CHECKED_FIRST: usize = 4 << 20;
+/// Number that no input has.
+const NONE: u32 = u32::MAX;
+
+pub(crate) type Stream<'s> = Box<dyn Read + Send + 's>;
+
+/// Settings for reading a job's inputs.
+#[derive(Clone, Debug)]
+pub(crate) struct ReadOptions {
+    pub(crate) format: Format,
+    /// Nominal size of a chunk in bytes, at least 1.
+    pub(crate) chunk: usize,
+    pub(crate) isa: Isa,
+    /// Encoding of text without a byte order mark. If unset, UTF-8, or UTF-16 if it is detected.
+    encoding: Option<Encoding>,
+    /// Whether records are raw bytes, not text. Raw input is decompressed only if its file extension names a codec, and
+    /// converted to UTF-8 only if the user sets an encoding.
+    binary: bool,
+    /// Whether a CR without an LF ends a line, as it does for user code.
+    ends_at_cr: bool,
+    warnings: Arc<InputWarnings>,
+    /// The part of [`CHECKED_FIRST`] that is left.
+    unchecked: Arc<AtomicUsize>,
+    /// Number of the first input with bytes that its encoding does not define, or `NONE`.
+    malformed: Arc<AtomicU32>,
+}
+
+/// The last range of records that a thread cut: its input, its nominal end, and the first record from there on.
+pub(crate) type LastCut = Option<(u32, usize, usize)>;
+
+/// An input's number, and its name in messages.
+pub(crate) type Named<'n> = (u32, &'n str);
+
+impl ReadOptions {
+    /// For jobs of an `App`. User code needs `ReadOptions::for_code`.
+    pub(crate) fn new(format: Format, options: &Options) -> Self {
+        Self {
+            format,
+            chunk: options.chunk.max(1),
+            isa: options.isa,
+            encoding: options.encoding,
+            binary: format.is_binary(),
+            ends_at_cr: false,
+            warnings: Arc::default(),
+            unchecked: Arc::new(AtomicUsize::new(CHECKED_FIRST)),
+            malformed: Arc::new(AtomicU32::new(NONE)),
+        }
+    }
+
+    /// For jobs of user code, which reads `Format::Whole` as raw bytes.
+    pub(crate) fn for_code(format: Format, options: &Options) -> Self {
+        let new = Self::new(format, options);
+        Self { binary: new.binary || format == Format::Whole, ends_at_cr: true, ..new }
+    }
+
+    /// Whether the file extension names a codec. Such an input is examined before it is split, even if it is small.
+    pub(crate) fn is_packed_by_name(name: &str) -> bool {
+        Compression::of(Path::new(name)).is_some()
+    }
+
+    /// Whether an input that begins with `head` must be read from its start, because it is compressed or must be
+    /// converted to UTF-8. Other inputs can be read from any offset.
+    ///
+    /// # Errors
+    /// Fails for known but unsupported formats.
+    pub(crate) fn is_stream(&self, name: &str, head: &[u8]) -> Result<bool, Error> {
+        Ok(self.codec(name, head)?.is_some() || self.encoding(head).is_some())
+    }
+
+    /// Whether inputs in unsupported formats are read unchanged instead of rejected.
+    fn takes_any(&self) -> bool {
+        self.binary || self.format == Format::Whole
+    }
+
+    fn codec(&self, name: &str, head: &[u8]) -> Result<Option<Compression>, Error> {
+        if self.binary && !Self::is_packed_by_name(name) {
+            return Ok(None);
+        }
+        detect(Path::new(name), head)
+            .or_else(|foreign| if self.takes_any() { Ok(None) } else { Err(refused(name, foreign)) })
+    }
+
+    /// The encoding to convert from; `None` for UTF-8 and raw bytes.
+    fn encoding(&self, head: &[u8]) -> Option<Encoding> {
+        if self.binary && self.encoding.is_none() {
+            return None;
+        }
+        let head = &head[..head.len().min(HEAD)];
+        // Records of one character, separated by NULs, look like UTF-16.
+        let guessed = || Encoding::guessed(head).filter(|_| !self.takes_any() && self.format != Format::Nul);
+        let encoding = Encoding::marked(head).or(self.encoding).or_else(guessed);
+        encoding.filter(|encoding| !encoding.is_utf8())
+    }
+
+    /// Opens an input as a stream of decompressed bytes, converted to UTF-8 if it is text.
+    pub(crate) fn open<'s>(&self, (input, name): Named<'_>, mut raw: Stream<'s>) -> Result<Stream<'s>, Error> {
+        let failed = |source| Error::Read { name: name.into(), offset: 0, source };
+        let mut head = first_bytes(&mut raw).map_err(failed)?;
+        if let Some(kind) = self.codec(name, &head)? {
+            let packed = Box::new(io::Cursor::new(head).chain(Patient(raw)));
+            raw = Box::new(Decoder::new(kind, packed, name.into()).map_err(failed)?);
+            head = first_bytes(&mut raw).map_err(failed)?;
+            self.check_unpacked(kind, name, &head)?;
+        }
+        let encoding = self.encoding(&head);
+        let whole = io::Cursor::new(head).chain(raw);
+        Ok(match encoding {
+            None => Box::new(whole),
+            Some(encoding) => {
+                let malformed = (input, self.malformed.clone());
+                Box::new(Recoded::new(encoding, Patient(Box::new(whole)), malformed))
+            }
+        })
+    }
+
+    /// Rejects compressed archives, and data that was compressed twice.
+    fn check_unpacked(&self, kind: Compression, name: &str, head: &[u8]) -> Result<(), Error> {
+        match detect(Path::new(""), head) {
+            _ if self.takes_any() => Ok(()),
+            Ok(None) => Ok(()),
+            Ok(Some(_)) => {
+                Err(refused(name, Foreign { format: "data that was compressed twice", unpacker: kind.unpacker() }))
+            }
+            Err(foreign) => Err(refused(name, foreign)),
+        }
+    }
+
+    /// Reads a whole input on the calling thread. Returns its size in bytes, after decompression and conversion.
+    pub(crate) fn load(&self, named: Named<'_>, raw: Stream<'_>, visit: &mut Visit<'_>) -> Result<u64, Error> {
+        let mut stream = self.open(named, raw)?;
+        let (mut cutter, mut chunks, mut buffer) = (Cutter::new(self), Chunks::new(self), Vec::new());
+        while let len @ 1.. = cutter.next(&mut stream, &mut buffer, named.1)? {
+            chunks.give(self, named, &buffer[..len], visit)?;
+        }
+        Ok(chunks.finish(self, named.0))
+    }
+
+    /// The records of an input whose first byte lies in `start..end`, as a range of bytes. `last` remembers where the
+    /// next chunk begins.
+    pub(crate) fn cut(
+        &self,
+        input: u32,
+        bytes: &[u8],
+        (start, end): (usize, usize),
+        last: &mut LastCut,
+    ) -> Range<usize> {
+        let known = last.filter(|(of, at, _)| (*of, *at) == (input, start));
+        let range = self.format.cut_from(known.map(|(.., first)| first), bytes, start, end);
+        *last = Some((input, end, range.end));
+        range
+    }
+
+    /// Passes whole records, which begin at `offset` of the input, to `visit` as one chunk. `start` is the start of the
+    /// input, at least as much as [`Csv::start`](crate::format::csv::Csv::start) returns.
+    pub(crate) fn give(
+        &self,
+        (input, name): Named<'_>,
+        (bytes, offset, stable): (&[u8], u64, Stable),
+        start: &[u8],
+        visit: &mut Visit<'_>,
+    ) -> Result<(), Error> {
+        let chunk = Chunk::new_with(bytes, self.format, input, name, self.isa);
+        let mut chunk = chunk.at(offset).reporting_to(&self.warnings);
+        self.check_encoding(&chunk);
+        self.check_line_end(&chunk);
+        match self.format {
+            Format::Csv(csv) => {
+                chunk = chunk.of_table(csv, start);
+                check_quotes(&chunk)?;
+            }
+            Format::Marked(marks) if marks.is_unended(bytes) => chunk.raise(InputWarning::UnendedRecord),
+            Format::Marked(marks) if marks.is_enclosed(bytes) => chunk.raise(InputWarning::EnclosedElement),
+            // A chunk ends where a record begins, so an input without records is one chunk.
+            Format::Marked(marks) if bytes.len() == start.len() && !marks.begins_in(bytes) => {
+                chunk.raise(InputWarning::NoRecord);
+            }
+            _ => {}
+        }
+        visit(&Loaded { chunk, stable })
+    }
+
+    /// Checks that a chunk is UTF-8: its start, or more while [`CHECKED_FIRST`] lasts.
+    fn check_encoding(&self, chunk: &Chunk<'_>) {
+        if self.binary || !chunk.may_raise(InputWarning::NotUtf8) {
+            return;
+        }
+        let bytes = chunk.bytes();
+        // Threads that race here check a little more.
+        let more = self.unchecked.load(Ordering::Relaxed);
+        if more > 0 {
+            self.unchecked.store(more.saturating_sub(bytes.len()), Ordering::Relaxed);
+        }
+        let start = &bytes[..bytes.len().min(CHECKED + more)];
+        if start.is_ascii() {
+            return;
+        }
+        let error = std::str::from_utf8(start).err();
+        // A character may be cut at the end of the checked bytes, but not at the end of the chunk.
+        if error.is_some_and(|error| error.error_len().is_some() || start.len() == bytes.len()) {
+            chunk.raise(InputWarning::NotUtf8);
+        }
+    }
+
+    /// Checks the first line end of an input for signs of UTF-16, and of lines that end with CR alone.
+    fn check_line_end(&self, chunk: &Chunk<'_>) {
+        let is_text = self.format.is_lines() || matches!(self.format, Format::Csv(_));
+        if !is_text || !chunk.begins_input() {
+            return;
+        }
+        let start = &chunk.bytes()[..chunk.bytes().len().min(CHECKED)];
+        let end = memchr::memchr(b'\n', start);
+        if end.is_some_and(|end| start[..end].ends_with(b"\0") || start.get(end + 1) == Some(&0)) {
+            return chunk.raise(InputWarning::UnmarkedUtf16);
+        }
+        let is_one_line = end.is_none_or(|end| end + 1 == chunk.bytes().len());
+        if is_one_line && self.format.is_lines() && !self.ends_at_cr && start.trim_ascii_end().contains(&b'\r') {
+            chunk.raise(InputWarning::LoneCr);
+        }
+    }
+
+    /// Notes for the user about the text that was read. `names` are the names of all inputs.
+    pub(crate) fn notes(&self, names: &[String]) -> Vec<String> {
+        let malformed = names.get(self.malformed.load(Ordering::Relaxed) as usize);
+        let malformed =
+            malformed.map(|name| format!("{name} has bytes that its encoding does not define; U+FFFD replaces them"));
+        self.warnings.notes(names).into_iter().chain(malformed).collect()
+    }
+}
+
+/// Passes on the chunks of a stream in order, and tracks their offset.
+pub(crate) struct Chunks {
+    /// For CSV, the start of the stream, which contains the header.
+    start: Arc<[u8]>,
+    /// Bytes of all chunks so far.
+    offset: u64,
+    /// Whether records have marks, and no chunk had one so far.
+    lacks_marks: bool,
+}
+
+impl Chunks {
+    pub(crate) fn new(reading: &ReadOptions) -> Self {
+        Self { start: Arc::default(), offset: 0, lacks_marks: matches!(reading.format, Format::Marked(_)) }
+    }
+
+    /// Counts the next chunk. Returns its offset and the start of the stream, for [`ReadOptions::give`].
+    pub(crate) fn advance(&mut self, reading: &ReadOptions, bytes: &[u8]) -> (u64, Arc<[u8]>) {
+        if let (0, Format::Csv(csv)) = (self.offset, reading.format) {
+            self.start = csv.start(bytes).into();
+        }
+        if let (true, Format::Marked(marks)) = (self.lacks_marks, reading.format) {
+            self.lacks_marks = !marks.begins_in(bytes);
+        }
+        let offset = self.offset;
+        self.offset += bytes.len() as u64;
+        (offset, self.start.clone())
+    }
+
+    /// Passes the next chunk to `visit`.
+    pub(crate) fn give(
+        &mut self,
+        reading: &ReadOptions,
+        named: Named<'_>,
+        bytes: &[u8],
+        visit: &mut Visit<'_>,
+    ) -> Result<(), Error> {
+        let (offset, start) = self.advance(reading, bytes);
+        reading.give(named, (bytes, offset, Stable::NONE), &start, visit)
+    }
+
+    /// Ends the stream of an input. Returns the bytes of all its chunks.
+    pub(crate) fn finish(&self, reading: &ReadOptions, input: u32) -> u64 {
+        if self.lacks_marks && self.offset > 0 {
+            reading.warnings.raise(InputWarning::NoRecord, input);
+        }
+        self.offset
+    }
+}
+
+/// Rejects rows with a quote that is not closed: it would hide all rows after it.
+fn check_quotes(chunk: &Chunk<'_>) -> Result<(), Error> {
+    let Format::Csv(csv) = chunk.format() else { return Ok(()) };
+    let Some(at) = csv.unclosed(chunk.bytes()) else { return Ok(()) };
+    let what = "the cell that begins there with a quote has no closing quote within 16 MiB; correct it, or use \
+                --input-format lines if quotes are ordinary characters";
+    let (name, offset) = (chunk.input_name().into(), chunk.offset() + at as u64);
+    Err(Error::Read { name, offset, source: io::Error::new(io::ErrorKind::InvalidData, what) })
+}
+
+fn refused(name: &str, Foreign { format, unpacker }: Foreign) -> Error {
+    Error::Foreign { name: name.into(), format, unpacker }
+}
+
+/// The first [`HEAD`] bytes of a stream. Fewer if it is shorter, or if a pipe falls silent after enough bytes to rule
+/// out a magic number.
+fn first_bytes(stream: &mut Stream<'_>) -> io::Result<Vec<u8>> {
+    let mut head = Vec::new();
+    while head.len() < HEAD {
+        let left = (HEAD - head.len()) as u64;
+        match stream.by_ref().take(left).read_to_end(&mut head) {
+            Ok(_) => break,
+            // The pipe is silent, but more bytes could complete a magic number: wait for them.
+            Err(e) if e.kind() == io::ErrorKind::WouldBlock && may_be_marked(&head) => {}
+            Err(e) if e.kind() == io::ErrorKind::WouldBlock => break,
+            Err(e) => return Err(e),
+        }
+    }
+    Ok(head)
+}
+
+/// Waits for a silent pipe, because decoders would treat `io::ErrorKind::WouldBlock` as a failure.
+struct Patient<'s>(Stream<'s>);
+
+impl Read for Patient<'_> {
+    fn read(&mut self, out: &mut [u8]) -> io::Result<usize> {
+        loop {
+            match self.0.read(out) {
+                Err(e) if e.kind() == io::ErrorKind::WouldBlock => {}
+                read => return read,
+            }
+        }
+    }
+}

@@ -1,0 +1,154 @@
+//! Splits of a fixed number of lines, for jobs that run a process for each few lines.
+
+use std::io::{ErrorKind, Read};
+use std::sync::atomic::{AtomicBool, Ordering};
+
+use super::{Sources, Split};
+use crate::codec::HEAD;
+use crate::error::Error;
+use crate::input::decode::ReadOptions;
+
+/// Maximum number of these splits in a job.
+const MAX_SPLITS: usize = 100_000;
+/// Bytes that are read at a time.
+const BLOCK: usize = 1 << 20;
+
+impl Sources {
+    /// Divides all inputs into splits of `lines` lines, in order. The last split of an input may have fewer. Empty
+    /// inputs have no split, unless all are empty.
+    pub(crate) fn splits_of_lines(&mut self, lines: u64, stop: &AtomicBool) -> Result<Vec<Split>, Error> {
+        let mut splits = LineSplits { all: Vec::new(), lines, input: 0, start: 0, count: 0 };
+        for (i, input) in (0..).zip(&self.inputs) {
+            (splits.input, splits.start, splits.count) = (i, 0, 0);
+            self.read_line_ends(i, &mut splits, stop)?;
+            splits.cut(input.len)?;
+        }
+        self.exact = !splits.all.is_empty();
+        Ok(if self.exact { splits.all } else { self.splits(u64::MAX) })
+    }
+
+    /// Passes the offset after each line end of an input to `splits`. Lines end at LF, CR or CRLF.
+    fn read_line_ends(&self, i: u32, splits: &mut LineSplits, stop: &AtomicBool) -> Result<(), Error> {
+        let (input, name) = (&self.inputs[i as usize], &self.names[i as usize]);
+        if !input.source.lasts() {
+            return Err(indivisible(name));
+        }
+        let mut file = input.reader().map_err(|e| self.open_error(i, e))?.take(input.len);
+        let (mut block, mut at, mut ends) = (vec![0; BLOCK], 0, LineEnds::default());
+        while !stop.load(Ordering::Relaxed) {
+            let n = match file.read(&mut block) {
+                Ok(0) => return ends.after_cr.map_or(Ok(()), |end| splits.line(end)),
+                Ok(n) => n,
+                Err(e) if e.kind() == ErrorKind::Interrupted => continue,
+                Err(e) => return Err(self.read_error(i, at, e)),
+            };
+            if at == 0 && self.reading.is_stream(name, &block[..n.min(HEAD)])? {
+                return Err(indivisible(name));
+            }
+            ends.find(&block[..n], at, |end| splits.line(end))?;
+            at += n as u64;
+        }
+        Err(Error::Interrupted)
+    }
+}
+
+fn indivisible(name: &str) -> Error {
+    Error::Usage(format!("{name} is a pipe, compressed or not UTF-8, so it cannot be divided by lines"))
+}
+
+/// Like [`Sources::splits_of_lines`], for inputs in memory: their names and contents. Empty if all inputs are.
+pub(crate) fn splits_of_contents(
+    inputs: &[(String, Vec<u8>)],
+    lines: u64,
+    reading: &ReadOptions,
+) -> Result<Vec<Split>, Error> {
+    let mut splits = LineSplits { all: Vec::new(), lines, input: 0, start: 0, count: 0 };
+    for (i, (name, content)) in (0..).zip(inputs).filter(|(_, (_, content))| !content.is_empty()) {
+        if reading.is_stream(name, &content[..content.len().min(HEAD)])? {
+            return Err(indivisible(name));
+        }
+        (splits.input, splits.start, splits.count) = (i, 0, 0);
+        let mut ends = LineEnds::default();
+        ends.find(content, 0, |end| splits.line(end))?;
+        ends.after_cr.map_or(Ok(()), |end| splits.line(end))?;
+        splits.cut(content.len() as u64)?;
+    }
+    Ok(splits.all)
+}
+
+/// Finds line ends in consecutive blocks.
+#[derive(Default)]
+struct LineEnds {
+    /// Offset after a carriage return, which a line feed may follow.
+    after_cr: Option<u64>,
+}
+
+impl LineEnds {
+    /// Calls `f` with the offset after each line end in a block that begins at offset `at`.
+    fn find(&mut self, block: &[u8], at: u64, mut f: impl FnMut(u64) -> Result<(), Error>) -> Result<(), Error> {
+        for found in memchr::memchr2_iter(b'\n', b'\r', block) {
+            let start = at + found as u64;
+            if let Some(end) = self.after_cr.take().filter(|end| block[found] == b'\r' || *end != start) {
+                f(end)?;
+            }
+            match block[found] {
+                b'\r' => self.after_cr = Some(start + 1),
+                _ => f(start + 1)?,
+            }
+        }
+        Ok(())
+    }
+}
+
+/// The splits so far, and the lines of the current one.
+struct LineSplits {
+    all: Vec<Split>,
+    /// Lines per split.
+    lines: u64,
+    input: u32,
+    start: u64,
+    count: u64,
+}
+
+impl LineSplits {
+    fn line(&mut self, end: u64) -> Result<(), Error> {
+        self.count += 1;
+        if self.count < self.lines { Ok(()) } else { self.cut(end) }
+    }
+
+    /// Ends the current split here, if it is not empty.
+    fn cut(&mut self, end: u64) -> Result<(), Error> {
+        if end > self.start {
+            if self.all.len() == MAX_SPLITS {
+                return Err(Error::Usage(format!(
+                    "the input has more than {MAX_SPLITS} map tasks; give them more lines each"
+                )));
+            }
+            self.all.push(Split { input: self.input, start: self.start, end });
+        }
+        (self.start, self.count) = (end, 0);
+        Ok(())
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn line_ends_are_found_however_blocks_are_cut() {
+        let text = b"one\r\ntwo\rthree\n\r\n\r\rlast\r";
+        for size in 1..=text.len() {
+            let (mut ends, mut found) = (LineEnds::default(), Vec::new());
+            for (n, block) in text.chunks(size).enumerate() {
+                let add = |end| {
+                    found.push(end);
+                    Ok(())
+                };
+                ends.find(block, (n * size) as u64, add).unwrap();
+            }
+            found.extend(ends.after_cr);
+            assert_eq!(found, [5, 9, 15, 17, 18, 19, 24], "blocks of {size}");
+        }
+    }
+}

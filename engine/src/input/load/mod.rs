@@ -1,0 +1,585 @@
+//! Loads inputs in chunks: mapped files, small files read whole, remote inputs, and streams (compressed files, pipes).
+//!
+//! All inputs of a job are laid out as numbered units: a chunk of a large file, a group of small files, or a whole
+//! stream. Units are in input order, and any thread can load any unit. A large file is mapped once, and its
+//! pages are released after use, unless pairs refer to them.
+
+#![expect(clippy::disallowed_methods, clippy::disallowed_types, reason = "inputs are read here")]
+
+mod interruptible;
+mod lines;
+pub(crate) mod stream;
+mod turns;
+
+pub(crate) use lines::splits_of_contents;
+
+use std::collections::{BTreeMap, HashMap};
+use std::fs::File;
+use std::io::{BufReader, Read};
+use std::ops::Range;
+use std::os::unix::fs::MetadataExt as _;
+use std::sync::atomic::AtomicBool;
+use std::sync::{Arc, Mutex, Weak};
+
+use super::decode::{LastCut, Named, ReadOptions};
+use super::sample::{ReadSome, Records, STREAM_HEAD, Sampled, Sequential, Stretch, sample};
+use super::{Input, Source};
+use crate::error::Error;
+use crate::exec::{Exec, in_order};
+use crate::format::chunk::{Chunk, Format};
+use crate::format::window::Window;
+use crate::mem::sigbus::Guard;
+use crate::scratch::Mapping;
+use crate::sync::lock;
+use crate::value::Stable;
+use turns::Turns;
+
+/// Files shorter than this are read, not mapped: mapping, faulting and unmapping cost more than a copy.
+const SMALL: u64 = 256 << 10;
+/// Maximum number of small files in one unit.
+const UNIT_FILES: usize = 256;
+/// Bytes that are read before and after a chunk that is not mapped, to find its first and last record. Longer records
+/// need another read.
+const MARGIN: u64 = 16 << 10;
+/// Maximum number of pieces of remote inputs that are sampled at the same time.
+const SAMPLED_ABREAST: usize = 64;
+/// Maximum number of bytes of a file that the kernel maps at one page fault.
+const HUGE_PAGE: usize = 2 << 20;
+/// Bytes of input that a thread releases at a time if memory is ample. Each release interrupts all threads.
+const RELEASED: u64 = 32 << 20;
+
+/// All inputs of a job, laid out in units.
+pub(crate) struct Sources {
+    pub(crate) inputs: Vec<Input>,
+    pub(crate) names: Vec<String>,
+    pub(crate) reading: ReadOptions,
+    /// Whether each input must be read from its start. Small files are examined only when they are loaded, unless their
+    /// extension names a codec.
+    pub(crate) streams: Vec<bool>,
+    pieces: Vec<Piece>,
+    mapped: Mutex<HashMap<u32, Weak<Mapped>>>,
+    /// Mappings that are kept until the job ends, because pairs refer to the input.
+    pinned: Mutex<BTreeMap<u32, Arc<Mapped>>>,
+    pub(crate) pin: bool,
+    /// Release the pages of mapped input after each chunk, not only every [`RELEASED`] bytes.
+    pub(crate) release: bool,
+    /// Whether splits begin and end with records.
+    exact: bool,
+    /// The streams that threads take turns at, by their units.
+    turns: BTreeMap<u64, Turns>,
+}
+
+/// Consecutive units of one kind.
+struct Piece {
+    first_unit: u64,
+    units: u64,
+    kind: Kind,
+}
+
+#[derive(Clone, Copy)]
+enum Kind {
+    /// Chunks of a mapped file.
+    Chunks(u32),
+    /// Consecutive small files in one unit: numbers of the first and the last input.
+    Small(u32, u32),
+    /// A stream.
+    Stream(u32),
+}
+
+pub(crate) struct Mapped {
+    // Declared before the mapping so that it is dropped first.
+    guard: Guard,
+    map: memmap2::Mmap,
+    /// Device and inode of the file.
+    of: (u64, u64),
+}
+
+/// A loaded chunk.
+pub(crate) struct Loaded<'l> {
+    pub(crate) chunk: Chunk<'l>,
+    /// Bytes of the chunk that stay in memory until the job ends.
+    pub(crate) stable: Stable,
+}
+
+/// A thread's buffer and mappings, reused from unit to unit.
+#[derive(Default)]
+pub(crate) struct Loader {
+    buffer: Vec<u8>,
+    current: Option<(u32, Arc<Mapped>)>,
+    /// The current input if it is a store object: its number, its mapping, and whether it must be read from its start.
+    /// `current` is for local files.
+    pub(crate) object: Option<(u32, Arc<dyn Mapping>, bool)>,
+    pub(crate) last: LastCut,
+    /// Asks to keep the local files of the next units mapped until the job ends.
+    pub(crate) pin: bool,
+    /// The bytes of the current input that were used last and are not yet released.
+    used: Range<u64>,
+}
+
+pub(crate) type Visit<'v> = dyn FnMut(&Loaded<'_>) -> Result<(), Error> + 'v;
+
+/// The range of one input that a task of user code processes.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) struct Split {
+    pub(crate) input: u32,
+    pub(crate) start: u64,
+    /// End of the range, exclusive. For a stream, its length as far as it is known.
+    pub(crate) end: u64,
+}
+
+impl Sources {
+    pub(crate) fn new(inputs: Vec<Input>, reading: ReadOptions) -> Result<Self, Error> {
+        let names: Vec<String> = inputs.iter().map(|i| i.name().to_string()).collect();
+        let streams = inputs.iter().zip(&names).map(|(input, name)| is_stream(&reading, input, name));
+        let streams = streams.collect::<Result<Vec<_>, _>>()?;
+        if let Format::Fixed(size) = reading.format {
+            for ((input, name), _) in inputs.iter().zip(&names).zip(&streams).filter(|(_, stream)| !**stream) {
+                if input.len % size as u64 != 0 {
+                    return Err(Error::Ragged { name: name.clone(), len: input.len, size });
+                }
+            }
+        }
+        let mut all = Self {
+            inputs,
+            names,
+            reading,
+            streams,
+            pieces: Vec::new(),
+            mapped: Mutex::default(),
+            pinned: Mutex::default(),
+            pin: false,
+            release: false,
+            exact: false,
+            turns: BTreeMap::new(),
+        };
+        all.lay_out();
+        Ok(all)
+    }
+
+    fn is_stream(&self, i: u32) -> bool {
+        self.streams[i as usize]
+    }
+
+    fn named(&self, i: u32) -> Named<'_> {
+        (i, &self.names[i as usize])
+    }
+
+    fn lay_out(&mut self) {
+        let (format, chunk) = (self.reading.format, self.reading.chunk as u64);
+        let mut units = 0;
+        let mut bytes = 0;
+        for (i, input) in self.inputs.iter().enumerate() {
+            let i = i as u32;
+            let (kind, n) = if self.is_stream(i) {
+                (Kind::Stream(i), 1)
+            } else if input.len < SMALL && (input.len <= chunk || format == Format::Whole) {
+                if let Some(Piece { kind: Kind::Small(first, last), .. }) = self.pieces.last_mut()
+                    && bytes + input.len <= chunk
+                    && ((i - *first) as usize) < UNIT_FILES
+                {
+                    *last = i;
+                    bytes += input.len;
+                    continue;
+                }
+                bytes = input.len;
+                (Kind::Small(i, i), 1)
+            } else if format == Format::Whole {
+                (Kind::Chunks(i), 1)
+            } else {
+                (Kind::Chunks(i), input.len.div_ceil(chunk))
+            };
+            self.pieces.push(Piece { first_unit: units, units: n, kind });
+            units += n;
+        }
+    }
+
+    /// Lets several threads load each compressed file at once. Their chunks are then in no order.
+    pub(crate) fn share_streams(&mut self) {
+        let is_file = |p: &&Piece| matches!(p.kind, Kind::Stream(i) if self.inputs[i as usize].source == Source::File);
+        self.turns = self.pieces.iter().filter(is_file).map(|piece| (piece.first_unit, Turns::default())).collect();
+    }
+
+    pub(crate) fn shared_units(&self) -> Vec<u64> {
+        self.turns.keys().copied().collect()
+    }
+
+    pub(crate) fn units(&self) -> u64 {
+        self.pieces.last().map_or(0, |p| p.first_unit + p.units)
+    }
+
+    /// Total size of the inputs whose length is known before they are read, in bytes.
+    pub(crate) fn known_bytes(&self) -> u64 {
+        self.inputs.iter().map(|i| i.len).sum()
+    }
+
+    /// Bytes of input that will be mapped.
+    pub(crate) fn mapped_bytes(&self) -> u64 {
+        let chunks = |p: &Piece| match p.kind {
+            Kind::Chunks(i) if self.inputs[i as usize].source == Source::File => self.inputs[i as usize].len,
+            _ => 0,
+        };
+        self.pieces.iter().map(chunks).sum()
+    }
+
+    /// Loads a unit and calls `visit` with each of its chunks, in order. Returns the number of input bytes read. Once
+    /// `stop` is set, pipes report their end.
+    pub(crate) fn load(
+        &self,
+        unit: u64,
+        loader: &mut Loader,
+        stop: &AtomicBool,
+        visit: &mut Visit<'_>,
+    ) -> Result<u64, Error> {
+        let at = self.pieces.partition_point(|p| p.first_unit + p.units <= unit);
+        let Some(piece) = self.pieces.get(at) else { return Ok(0) };
+        match piece.kind {
+            Kind::Chunks(i) => self.load_chunk(i, unit - piece.first_unit, loader, visit),
+            Kind::Small(first, last) => {
+                let mut bytes = 0;
+                for i in first..=last {
+                    bytes += match self.inputs[i as usize].len {
+                        0 => self.load_unsized(i, loader, stop, visit)?,
+                        _ => self.load_small(i, loader, visit)?,
+                    };
+                }
+                Ok(bytes)
+            }
+            Kind::Stream(i) => match self.turns.get(&unit) {
+                Some(turns) => self.load_in_turns(i, turns, loader, visit),
+                None => self.load_stream(i, stop, visit),
+            },
+        }
+    }
+
+    /// Divides all inputs into splits of at most `most` bytes, in order. An input that cannot be cut is one split, and
+    /// so is an empty file.
+    pub(crate) fn splits(&self, most: u64) -> Vec<Split> {
+        let mut all = Vec::new();
+        for (i, input) in self.inputs.iter().enumerate() {
+            let whole = self.is_stream(i as u32) || self.reading.format == Format::Whole;
+            let most = if whole { u64::MAX } else { most.max(SMALL) };
+            let mut start = 0u64;
+            loop {
+                let end = input.len.min(start.saturating_add(most));
+                all.push(Split { input: i as u32, start, end });
+                start = end;
+                if start >= input.len {
+                    break;
+                }
+            }
+        }
+        all
+    }
+
+    /// Like [`Sources::load`], for a split.
+    pub(crate) fn load_split(
+        &self,
+        split: Split,
+        loader: &mut Loader,
+        stop: &AtomicBool,
+        visit: &mut Visit<'_>,
+    ) -> Result<u64, Error> {
+        let Split { input: i, start, end } = split;
+        let input = &self.inputs[i as usize];
+        match input.len {
+            _ if self.is_stream(i) => self.load_stream(i, stop, visit),
+            _ if self.exact => self.load_range(i, start..end, loader, visit),
+            0 => self.load_unsized(i, loader, stop, visit),
+            len if len < SMALL => self.load_small(i, loader, visit),
+            _ => self.load_range(i, start..end, loader, visit),
+        }
+    }
+
+    fn load_chunk(&self, i: u32, n: u64, loader: &mut Loader, visit: &mut Visit<'_>) -> Result<u64, Error> {
+        let input = &self.inputs[i as usize];
+        let chunk = self.reading.chunk as u64;
+        let (start, end) = match self.reading.format {
+            Format::Whole => (0, input.len),
+            _ => (n * chunk, ((n + 1) * chunk).min(input.len)),
+        };
+        self.load_range(i, start..end, loader, visit)
+    }
+
+    fn load_range(
+        &self,
+        i: u32,
+        Range { start, end }: Range<u64>,
+        loader: &mut Loader,
+        visit: &mut Visit<'_>,
+    ) -> Result<u64, Error> {
+        if let Source::Memory(all) = &self.inputs[i as usize].source {
+            let range = self.cut(i, all, start..end, loader);
+            let bytes = &all[range.clone()];
+            if !bytes.is_empty() {
+                self.reading.give(self.named(i), (bytes, range.start as u64, Stable::of(bytes)), all, visit)?;
+            }
+            return Ok(end - start);
+        }
+        let mapped = match &loader.current {
+            Some((current, mapped)) if *current == i => mapped.clone(),
+            _ => match self.map(i)? {
+                Some(mapped) => mapped,
+                None => return self.read_chunks(i, start..end, loader, visit),
+            },
+        };
+        loader.current = Some((i, mapped.clone()));
+        let pin = self.pin || loader.pin;
+        if pin {
+            lock(&self.pinned).entry(i).or_insert_with(|| mapped.clone());
+        }
+        let range = self.cut(i, &mapped.map, start..end, loader);
+        if !range.is_empty() {
+            let bytes = &mapped.map[range.clone()];
+            let stable = if pin { Stable::of(bytes) } else { Stable::NONE };
+            let result = self.reading.give(self.named(i), (bytes, range.start as u64, stable), &mapped.map, visit);
+            self.check(i, &mapped, range.end as u64)?;
+            result?;
+        }
+        loader.used = if loader.used.end == start { loader.used.start..end } else { start..end };
+        if !pin && (self.release || end - loader.used.start >= RELEASED) {
+            // The search for the chunk's first record touched the page before it, and that fault may have mapped a huge
+            // page.
+            mapped.release((loader.used.start as usize).saturating_sub(HUGE_PAGE)..end as usize);
+            loader.used = end..end;
+        }
+        Ok(end - start)
+    }
+
+    /// The bytes of the records that begin in a range of input `i`. `all` is the whole input.
+    fn cut(&self, i: u32, all: &[u8], Range { start, end }: Range<u64>, loader: &mut Loader) -> Range<usize> {
+        let (start, end) = (start as usize, end as usize);
+        if self.exact { start..end } else { self.reading.cut(i, all, (start, end), &mut loader.last) }
+    }
+
+    /// Reads chunks into memory instead of mapping them. For remote inputs, and when no more mappings can be guarded.
+    fn read_chunks(&self, i: u32, range: Range<u64>, loader: &mut Loader, visit: &mut Visit<'_>) -> Result<u64, Error> {
+        let chunk = if self.exact || self.reading.format == Format::Whole { usize::MAX } else { self.reading.chunk };
+        for start in range.clone().step_by(chunk) {
+            let end = range.end.min(start.saturating_add(chunk as u64));
+            let (records, offset) = self.read_records(i, start..end, loader)?;
+            if !records.is_empty() {
+                // Formats that need the start of the input were read from there.
+                let start = &loader.buffer[..loader.buffer.len().min(self.inputs[i as usize].len as usize)];
+                self.reading.give(self.named(i), (&loader.buffer[records], offset, Stable::NONE), start, visit)?;
+            }
+        }
+        Ok(range.end - range.start)
+    }
+
+    /// Reads the records that begin in a range. Returns their range in `loader.buffer`, and their offset in the input.
+    fn read_records(&self, i: u32, range: Range<u64>, loader: &mut Loader) -> Result<(Range<usize>, u64), Error> {
+        if self.exact {
+            let offset = range.start;
+            return Ok((0..self.read_range(i, range, loader)?.len(), offset));
+        }
+        let Input { len, source, .. } = &self.inputs[i as usize];
+        let (len, most) = (*len, stream::LONGEST_RECORD as u64);
+        let mut margin = if self.reading.format.looks_back() { u64::MAX } else { MARGIN };
+        loop {
+            let is_long = margin > most || (self.reading.format == Format::Whole && len > most);
+            if is_long && *source != Source::File {
+                return Err(self.read_error(i, range.start, stream::too_long()));
+            }
+            let from = range.start.saturating_sub(margin);
+            let bytes = self.read_range(i, from..len.min(range.end.saturating_add(margin)), loader)?;
+            if let Some(records) = (Window { bytes, from, len }).cut(self.reading.format, range.clone()) {
+                let offset = from + records.start as u64;
+                return Ok((records, offset));
+            }
+            margin = margin.saturating_mul(4);
+        }
+    }
+
+    /// Passes the records of a whole input that is in memory to `visit`. Returns their bytes.
+    fn give_whole(&self, i: u32, bytes: &[u8], visit: &mut Visit<'_>) -> Result<u64, Error> {
+        if self.reading.is_stream(&self.names[i as usize], bytes)? {
+            return self.reading.load(self.named(i), Box::new(bytes), visit);
+        }
+        if !bytes.is_empty() {
+            self.reading.give(self.named(i), (bytes, 0, Stable::NONE), bytes, visit)?;
+        }
+        Ok(bytes.len() as u64)
+    }
+
+    fn load_small(&self, i: u32, loader: &mut Loader, visit: &mut Visit<'_>) -> Result<u64, Error> {
+        self.give_whole(i, self.read_range(i, 0..self.inputs[i as usize].len, loader)?, visit)
+    }
+
+    /// Reads a range of a file or of a remote input.
+    fn read_range<'l>(&self, i: u32, range: Range<u64>, loader: &'l mut Loader) -> Result<&'l [u8], Error> {
+        let n = (range.end - range.start) as usize;
+        if loader.buffer.len() < n {
+            loader.buffer.resize(n.next_power_of_two(), 0);
+        }
+        let mut done = 0;
+        let read = self.inputs[i as usize].open().map_err(|e| self.open_error(i, e))?;
+        while done < n {
+            let at = range.start + done as u64;
+            match read(&mut loader.buffer[done..n], at) {
+                Ok(0) => return Err(self.shrank(i, at)),
+                Ok(got) => done += got,
+                Err(e) if e.kind() == std::io::ErrorKind::Interrupted => {}
+                Err(e) => return Err(self.read_error(i, at, e)),
+            }
+        }
+        Ok(&loader.buffer[..n])
+    }
+
+    /// The mapping of a large file, shared by all threads; `None` when it cannot be guarded, and for remote inputs.
+    fn map(&self, i: u32) -> Result<Option<Arc<Mapped>>, Error> {
+        if self.inputs[i as usize].source != Source::File {
+            return Ok(None);
+        }
+        let mut all = lock(&self.mapped);
+        if let Some(mapped) = all.get(&i).and_then(Weak::upgrade) {
+            return Ok(Some(mapped));
+        }
+        let Some(mapped) = self.open(i)?.map(Arc::new) else { return Ok(None) };
+        all.insert(i, Arc::downgrade(&mapped));
+        Ok(Some(mapped))
+    }
+
+    fn open(&self, i: u32) -> Result<Option<Mapped>, Error> {
+        let input = &self.inputs[i as usize];
+        let fail = |e| self.read_error(i, 0, e);
+        let file = File::open(&input.path).map_err(|e| self.open_error(i, e))?;
+        let now = file.metadata().map_err(fail)?;
+        if now.len() < input.len {
+            return Err(self.shrank(i, now.len()));
+        }
+        let of = (now.dev(), now.ino());
+        // SAFETY: others may write to the file while it is mapped. Bytes are read through plain loads that make no
+        // assumption about their values, a file that shrinks is caught by the guard, and a writer can at worst make
+        // this job's result reflect some of its changes, as reading would.
+        let map = unsafe { memmap2::MmapOptions::new().len(input.len as usize).map(&file) }.map_err(fail)?;
+        Ok(Guard::new(map.as_ptr(), map.len()).map(|guard| Mapped { guard, map, of }))
+    }
+
+    /// Fails if the file shrank below `end`: bytes read from the mapping may then be zeros instead of the file's.
+    fn check(&self, i: u32, mapped: &Mapped, end: u64) -> Result<(), Error> {
+        let now = match std::fs::metadata(&self.inputs[i as usize].path) {
+            Ok(now) if (now.dev(), now.ino()) == mapped.of => now.len(),
+            // Deleted or replaced: the mapping still shows the old file, which cannot be truncated under this name any
+            // more.
+            Ok(_) => end,
+            Err(e) if e.kind() == std::io::ErrorKind::NotFound => end,
+            Err(e) => return Err(self.read_error(i, 0, e)),
+        };
+        // In the last page of a shrunken file, reads beyond the end give zeros without a fault.
+        if now < end || mapped.guard.was_hit() { Err(self.shrank(i, now)) } else { Ok(()) }
+    }
+
+    /// Fails if an input that stays mapped until the job ends has shrunk.
+    pub(crate) fn check_pinned(&self) -> Result<(), Error> {
+        lock(&self.pinned).iter().try_for_each(|(i, mapped)| self.check(*i, mapped, mapped.map.len() as u64))
+    }
+
+    /// See [`sample`].
+    pub(crate) fn sample(&self, n: usize, size: usize) -> Result<Vec<Records>, Error> {
+        let stretch = |(i, input): (usize, &Input)| Stretch {
+            input: i as u32,
+            start: 0,
+            end: input.len,
+            // The sample determines where parts begin. Tasks of a cluster know only the file extension here, so a local
+            // job uses nothing else either: its parts must be the same.
+            stream: !input.source.lasts() || ReadOptions::is_packed_by_name(&self.names[i]),
+        };
+        let stretches: Vec<Stretch> = self.inputs.iter().enumerate().map(stretch).collect();
+        sample(&stretches, &self.reading, (n, size), self)
+    }
+
+    fn open_error(&self, i: u32, source: std::io::Error) -> Error {
+        Error::Open { name: self.names[i as usize].clone(), source }
+    }
+
+    pub(crate) fn read_error(&self, i: u32, offset: u64, source: std::io::Error) -> Error {
+        Error::Read { name: self.names[i as usize].clone(), offset, source }
+    }
+
+    fn shrank(&self, i: u32, offset: u64) -> Error {
+        Error::Shrank { name: self.names[i as usize].clone(), offset }
+    }
+
+    /// Releases the pages of pinned mappings. The kernel reads them again on the next access.
+    pub(crate) fn release_pinned(&self) {
+        for mapped in lock(&self.pinned).values() {
+            mapped.release(0..mapped.map.len());
+        }
+    }
+
+    /// The same on all threads, for the end of a job. Unmapping would do it on one.
+    pub(crate) fn release_pinned_on(&self, exec: &dyn Exec) {
+        let (pinned, step) = (lock(&self.pinned), RELEASED as usize);
+        let starts = pinned.values().flat_map(|mapped| (0..mapped.map.len()).step_by(step).map(move |at| (mapped, at)));
+        let starts: Vec<_> = starts.collect();
+        in_order(exec, starts.len(), &|i| {
+            let (mapped, start) = starts[i];
+            mapped.release(start..mapped.map.len().min(start + step));
+        });
+    }
+}
+
+impl Sampled for Sources {
+    fn name(&self, input: u32) -> &str {
+        &self.names[input as usize]
+    }
+
+    fn read_error(&self, input: u32, offset: u64, e: std::io::Error) -> Error {
+        self.read_error(input, offset, e)
+    }
+
+    fn abreast(&self) -> usize {
+        let is_remote = |input: &Input| matches!(input.source, Source::Remote(_));
+        if self.inputs.iter().any(is_remote) { SAMPLED_ABREAST } else { 1 }
+    }
+
+    fn open(&self, i: u32) -> Result<ReadSome<'_>, Error> {
+        self.inputs[i as usize].peek().map_err(|e| self.open_error(i, e))
+    }
+
+    fn stream(&self, i: u32) -> Result<Option<Box<dyn Read + '_>>, Error> {
+        match self.inputs[i as usize].source {
+            Source::File | Source::Memory(_) => Ok(Some(self.open_file(i)?)),
+            Source::Remote(_) => {
+                let head = BufReader::with_capacity(STREAM_HEAD as usize, Sequential::new(Sampled::open(self, i)?));
+                Ok(Some(self.reading.open(self.named(i), Box::new(head))?))
+            }
+            // A pipe cannot be read twice.
+            Source::Stream | Source::Stdin => Ok(None),
+        }
+    }
+}
+
+impl Mapped {
+    /// Drops the pages of a range from memory. Files are mapped whole and released in ranges: if each range had a
+    /// mapping of its own, records would cross their borders.
+    fn release(&self, range: Range<usize>) {
+        if self.guard.was_hit() {
+            return;
+        }
+        const PAGE: usize = 4096;
+        let (start, end) = (range.start / PAGE * PAGE, range.end / PAGE * PAGE);
+        if start < end {
+            // SAFETY: the mapping is backed by a file, so the kernel reads dropped pages from it again.
+            let _ = unsafe { self.map.unchecked_advise_range(memmap2::UncheckedAdvice::DontNeed, start, end - start) };
+        }
+    }
+}
+
+/// Whether an input must be read from its start. Small files are never split, so they are examined only if their
+/// extension names a codec.
+fn is_stream(reading: &ReadOptions, input: &Input, name: &str) -> Result<bool, Error> {
+    let named = ReadOptions::is_packed_by_name(name);
+    let is_remote = matches!(input.source, Source::Remote(_));
+    if !input.source.lasts() || (is_remote && reading.format.looks_back()) {
+        return Ok(true);
+    }
+    if input.len < SMALL.min(reading.chunk as u64) && !named {
+        return Ok(false);
+    }
+    match input.head() {
+        Ok(head) => reading.is_stream(name, &head),
+        // The error is returned when the input is loaded.
+        Err(_) => Ok(named),
+    }
+}

@@ -1,0 +1,188 @@
+//! Inputs that are read from start to end: compressed files, pipes, and files that report a length of 0. A separate
+//! thread reads and decompresses ahead of the map.
+
+use std::fs::File;
+use std::io::Read;
+use std::sync::atomic::AtomicBool;
+
+use super::interruptible::Awaited;
+use super::{Loader, SMALL, Sources, Visit};
+use crate::error::Error;
+use crate::format::chunk::Format;
+use crate::input::Source;
+use crate::input::decode::{Chunks, ReadOptions, Stream};
+
+/// Longest record of a stream or of a remote input, in bytes. Bounds memory.
+pub(super) const LONGEST_RECORD: usize = 1 << 30;
+/// Maximum number of buffers that the reading thread may be ahead of the mapping thread.
+const AHEAD: usize = 3;
+/// Bytes by which a buffer grows at a time, so that a short stream needs no whole chunk.
+const GROWTH: usize = 64 << 10;
+
+impl Sources {
+    pub(super) fn load_stream(&self, i: u32, stop: &AtomicBool, visit: &mut Visit<'_>) -> Result<u64, Error> {
+        std::thread::scope(|scope| {
+            let (full, chunks) = std::sync::mpsc::sync_channel::<Result<Vec<u8>, Error>>(AHEAD);
+            let (empty, spare) = std::sync::mpsc::channel::<Vec<u8>>();
+            let reader = move || {
+                // Sending fails only if the receiver has stopped after an error of its own.
+                if let Err(e) = self.cut_stream(i, stop, &spare, |chunk| full.send(Ok(chunk)).is_ok()) {
+                    let _ = full.send(Err(e));
+                }
+            };
+            std::thread::Builder::new().spawn_scoped(scope, reader).map_err(|e| self.open_error(i, e))?;
+            let mut given = Chunks::new(&self.reading);
+            for chunk in chunks {
+                let chunk = chunk?;
+                given.give(&self.reading, self.named(i), &chunk, visit)?;
+                let _ = empty.send(chunk);
+            }
+            Ok(given.finish(&self.reading, i))
+        })
+    }
+
+    /// Reads a stream and passes on buffers of whole records, about a chunk each.
+    fn cut_stream(
+        &self,
+        i: u32,
+        stop: &AtomicBool,
+        spare: &std::sync::mpsc::Receiver<Vec<u8>>,
+        mut give: impl FnMut(Vec<u8>) -> bool,
+    ) -> Result<(), Error> {
+        let (mut stream, mut cutter) = (self.open_stream(i, stop)?, Cutter::new(&self.reading));
+        loop {
+            let mut buffer = spare.try_recv().unwrap_or_default();
+            let len = cutter.next(&mut stream, &mut buffer, &self.names[i as usize])?;
+            buffer.truncate(len);
+            if len == 0 || !give(buffer) {
+                return Ok(());
+            }
+        }
+    }
+
+    /// Opens an input that is no pipe, so that reading it never waits for long.
+    pub(super) fn open_file(&self, i: u32) -> Result<Stream<'static>, Error> {
+        static NEVER: AtomicBool = AtomicBool::new(false);
+        self.open_stream(i, &NEVER)
+    }
+
+    pub(super) fn open_stream<'s>(&self, i: u32, stop: &'s AtomicBool) -> Result<Stream<'s>, Error> {
+        let input = &self.inputs[i as usize];
+        let raw: std::io::Result<Stream<'s>> = match &input.source {
+            Source::File | Source::Remote(_) | Source::Memory(_) => input.reader().map(|bytes| bytes as _),
+            Source::Stdin => Awaited::stdin(stop).map(|pipe| Box::new(pipe.pausing()) as _),
+            Source::Stream => Awaited::open(&input.path, stop).map(|pipe| Box::new(pipe.pausing()) as _),
+        };
+        self.reading.open(self.named(i), raw.map_err(|e| self.open_error(i, e))?)
+    }
+
+    /// Reads a file that reports a length of 0. Files in /proc report 0 but have content. From 256 KiB on, it is read
+    /// as a stream.
+    pub(super) fn load_unsized(
+        &self,
+        i: u32,
+        loader: &mut Loader,
+        stop: &AtomicBool,
+        visit: &mut Visit<'_>,
+    ) -> Result<u64, Error> {
+        if self.inputs[i as usize].source != Source::File {
+            return Ok(0);
+        }
+        let file = File::open(&self.inputs[i as usize].path).map_err(|e| self.open_error(i, e))?;
+        loader.buffer.clear();
+        let read = file.take(SMALL).read_to_end(&mut loader.buffer).map_err(|e| self.read_error(i, 0, e))?;
+        if read as u64 == SMALL {
+            return self.load_stream(i, stop, visit);
+        }
+        if let Format::Fixed(size) = self.reading.format
+            && !read.is_multiple_of(size)
+        {
+            return Err(Error::Ragged { name: self.names[i as usize].clone(), len: read as u64, size });
+        }
+        self.give_whole(i, &loader.buffer, visit)
+    }
+}
+
+/// The error for a record of more than [`LONGEST_RECORD`] bytes.
+pub(super) fn too_long() -> std::io::Error {
+    std::io::Error::other("a record exceeds 1 GiB; check --input-format")
+}
+
+/// Cuts a stream into chunks.
+pub(crate) struct Cutter {
+    format: Format,
+    /// Target size of a chunk, in bytes.
+    chunk: usize,
+    /// Bytes of all chunks so far.
+    offset: u64,
+    /// Bytes that were read after the last chunk; `None` once the stream has ended.
+    rest: Option<Vec<u8>>,
+}
+
+impl Cutter {
+    pub(crate) fn new(reading: &ReadOptions) -> Self {
+        Self { format: reading.format, chunk: reading.chunk.max(64 << 10), offset: 0, rest: Some(Vec::new()) }
+    }
+
+    /// Reads the next whole records, about a chunk of them, to the start of `buffer`. Returns their bytes, or 0 at the
+    /// end. `name` is the stream's name in errors.
+    pub(crate) fn next(&mut self, stream: &mut dyn Read, buffer: &mut Vec<u8>, name: &str) -> Result<usize, Error> {
+        let Some(mut rest) = self.rest.take() else { return Ok(0) };
+        let failed = |offset, source| Error::Read { name: name.into(), offset, source };
+        let (mut len, mut format) = (rest.len(), self.format);
+        buffer.resize(buffer.len().max(len), 0);
+        buffer[..len].copy_from_slice(&rest);
+        loop {
+            let before = len;
+            match fill(stream, buffer, &mut len, before.saturating_add(self.chunk.max(before))) {
+                Ok(()) if len == before => break,
+                Ok(()) => {}
+                // The pipe is silent for now: process the records that have arrived.
+                Err(e) if e.kind() == std::io::ErrorKind::WouldBlock => {}
+                Err(e) => return Err(failed(self.offset + before as u64, e)),
+            }
+            let bytes = &buffer[..len];
+            if self.offset == 0 && len <= LONGEST_RECORD {
+                if !self.format.is_known(bytes) {
+                    continue;
+                }
+                format = self.format.of(bytes);
+            }
+            match format.complete(bytes) {
+                0 if len > LONGEST_RECORD => return Err(failed(self.offset, too_long())),
+                // The receiver of this last buffer reports the quote that is not closed.
+                0 if format.is_broken(bytes) => break,
+                0 => {}
+                whole => {
+                    bytes[whole..].clone_into(&mut rest);
+                    (self.format, self.offset, self.rest) = (format, self.offset + whole as u64, Some(rest));
+                    return Ok(whole);
+                }
+            }
+        }
+        match self.format {
+            Format::Fixed(size) if len > 0 => {
+                Err(Error::Ragged { name: name.into(), len: self.offset + len as u64, size })
+            }
+            _ => Ok(len),
+        }
+    }
+}
+
+/// Reads until the first `len` bytes of `buffer` have become `want`, or the stream ends. Unlike `read_to_end`, it does
+/// not clear the bytes of a used buffer first, which would slow down the thread that sets the pace.
+fn fill(stream: &mut (dyn Read + '_), buffer: &mut Vec<u8>, len: &mut usize, want: usize) -> std::io::Result<()> {
+    while *len < want {
+        if *len == buffer.len() {
+            buffer.resize(want.min(*len + GROWTH), 0);
+        }
+        let end = want.min(buffer.len());
+        match stream.read(&mut buffer[*len..end]) {
+            Ok(0) => break,
+            Ok(n) => *len += n,
+            Err(e) if e.kind() == std::io::ErrorKind::Interrupted => {}
+            Err(e) => return Err(e),
+        }
+    }
+    Ok(())
+}

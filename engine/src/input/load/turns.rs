@@ -1,0 +1,91 @@
+//! Compressed files that several threads map at once, for jobs in which the order of records does not matter.
+//!
+//! Only one thread can decompress a file at a time, so threads take turns: each decompresses the next chunk, and maps it
+//! while another decompresses. A stream that `stream` reads ahead is mapped by one thread only.
+
+use std::sync::atomic::{AtomicBool, Ordering};
+use std::sync::{Mutex, PoisonError, RwLock};
+
+use super::stream::Cutter;
+use super::{Loader, Sources, Visit};
+use crate::error::Error;
+use crate::input::decode::{Chunks, Stream};
+use crate::sync::lock;
+use crate::value::Stable;
+
+/// A file that threads take turns at.
+#[derive(Default)]
+pub(super) struct Turns {
+    state: Mutex<State>,
+    /// Held for reading while a chunk is mapped.
+    mapping: RwLock<()>,
+    /// Whether the map of a chunk has failed.
+    is_stopped: AtomicBool,
+}
+
+#[derive(Default)]
+enum State {
+    #[default]
+    Unopened,
+    Open(Box<(Stream<'static>, Cutter, Chunks)>),
+    Ended,
+}
+
+impl Sources {
+    /// Passes chunks of a file to `visit` until none is left. Returns their bytes.
+    pub(super) fn load_in_turns(
+        &self,
+        i: u32,
+        turns: &Turns,
+        loader: &mut Loader,
+        visit: &mut Visit<'_>,
+    ) -> Result<u64, Error> {
+        let mut bytes = 0;
+        loop {
+            let mut mapped = Ok(());
+            let turn = self.take_turn(i, turns, &mut loader.buffer, &mut |loaded| {
+                mapped = visit(loaded);
+                turns.is_stopped.fetch_or(mapped.is_err(), Ordering::Relaxed);
+                Ok(())
+            });
+            mapped?;
+            match turn {
+                Ok(0) => return Ok(bytes),
+                Ok(len) => bytes += len as u64,
+                Err(error) => {
+                    // A fault in an earlier chunk comes first, however long its map takes.
+                    drop(turns.mapping.write());
+                    return if turns.is_stopped.load(Ordering::Relaxed) { Ok(bytes) } else { Err(error) };
+                }
+            }
+        }
+    }
+
+    /// Reads and checks the next chunk, and then lets the next thread in while it calls `visit`. Returns the chunk's
+    /// length, or 0 if there is none.
+    fn take_turn(&self, i: u32, turns: &Turns, buffer: &mut Vec<u8>, visit: &mut Visit<'_>) -> Result<usize, Error> {
+        let (reading, named, mut state) = (&self.reading, self.named(i), lock(&turns.state));
+        // Unless a chunk is passed on, the file has ended.
+        let mut open = match std::mem::replace(&mut *state, State::Ended) {
+            State::Unopened => Box::new((self.open_file(i)?, Cutter::new(reading), Chunks::new(reading))),
+            State::Open(open) if !turns.is_stopped.load(Ordering::Relaxed) => open,
+            _ => return Ok(0),
+        };
+        let (stream, cutter, chunks) = &mut *open;
+        let len = cutter.next(stream, buffer, named.1)?;
+        if len == 0 {
+            chunks.finish(reading, i);
+            return Ok(0);
+        }
+        let (offset, start) = chunks.advance(reading, &buffer[..len]);
+        let mut turn = Some((state, open));
+        reading.give(named, (&buffer[..len], offset, Stable::NONE), &start, &mut |loaded| {
+            let _mapping = turns.mapping.read().unwrap_or_else(PoisonError::into_inner);
+            if let Some((mut state, open)) = turn.take() {
+                *state = State::Open(open);
+            }
+            visit(loaded)
+        })?;
+        Ok(len)
+    }
+}

@@ -1,0 +1,319 @@
+//! From the inputs that the user names to chunks of records. `load` opens, cuts and decompresses inputs with the help of
+//! `decode`, as the `source` of a pipeline. `spans` divides them among threads, and `sample` serves sorting jobs.
+//!
+//! This file expands the user's input specs (files, folders, globs, `-`) into an ordered list of inputs.
+//!
+//! The list is the same on every machine that sees the same files: it is sorted by the raw bytes of the paths. This
+//! file reads names, lengths and kinds of files. It also reads the first bytes of large files and of those whose
+//! extension names a codec.
+
+#![expect(clippy::disallowed_methods, clippy::disallowed_types, reason = "inputs are listed here")]
+
+pub(crate) mod decode;
+mod glob;
+pub(crate) mod load;
+mod remote;
+pub(crate) mod sample;
+pub(crate) mod source;
+pub(crate) mod spans;
+mod walk;
+
+use std::borrow::Cow;
+use std::ffi::{OsStr, OsString};
+use std::fs::{self, File, Metadata};
+use std::io::{self, Read};
+use std::os::unix::ffi::OsStrExt;
+use std::os::unix::fs::{FileExt, FileTypeExt};
+use std::path::{Path, PathBuf};
+use std::sync::Arc;
+use std::thread;
+
+use crate::codec::{Compression, HEAD, detect};
+pub use crate::error::input::Error;
+use crate::scratch::{Mapping, map_file};
+use glob::Glob;
+pub use remote::{ReadRemote, Remote};
+use sample::{ReadSome, Sequential, read_at};
+
+/// Standard input on the command line. Also its path when inputs are sorted.
+const STDIN: &str = "-";
+/// Name of standard input in messages and results.
+pub const STDIN_NAME: &str = "standard input";
+/// File size in bytes from which the codec is detected by content, whatever the extension is.
+const LARGE: u64 = 1 << 20;
+/// Number of specs from which a second thread looks up half of them.
+const MANY_SPECS: usize = 1000;
+
+/// One input of a job.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct Input {
+    /// The path: the user's spec, followed by the folders and the file name found below it. `-` for standard input. For
+    /// a remote input, its URL.
+    pub path: PathBuf,
+    /// Length in bytes when listed, before decompression; 0 for streams, whose length
+    /// is not known.
+    pub len: u64,
+    /// Codec, as far as it is known before the input is read. It is detected by content for files of at least 1 MiB and
+    /// for those whose extension names a codec. For pipes, the extension decides.
+    pub compression: Option<Compression>,
+    /// How the input is read.
+    pub source: Source,
+}
+
+/// How an input is read.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub enum Source {
+    /// A regular file: its length is known, and any part of it can be mapped or read
+    /// at any time and more than once.
+    File,
+    /// A FIFO or device: opened by its path, read once from start to end.
+    Stream,
+    /// Standard input: already open, read once from start to end.
+    Stdin,
+    /// An input that is not on this machine: like a file, but never mapped.
+    Remote(Remote),
+    /// Bytes in memory: a part that an earlier pass of the job wrote.
+    Memory(Arc<Vec<u8>>),
+}
+
+impl Source {
+    /// Whether the length is known, and any part can be read more than once.
+    pub(crate) fn lasts(&self) -> bool {
+        matches!(self, Self::File | Self::Remote(_) | Self::Memory(_))
+    }
+}
+
+impl Input {
+    /// The input's name in messages and results. Different paths have different names: bytes that are not UTF-8 are
+    /// written as `\xNN`, and so is a backslash before an `x`.
+    pub fn name(&self) -> Cow<'_, str> {
+        match (&self.source, self.path.to_str()) {
+            (Source::Stdin, _) => Cow::Borrowed(STDIN_NAME),
+            (_, Some(STDIN_NAME)) => Cow::Owned(format!("./{STDIN_NAME}")),
+            (_, Some(text)) if !text.contains("\\x") => Cow::Borrowed(text),
+            _ => Cow::Owned(spelt_out(bytes(&self.path))),
+        }
+    }
+
+    /// Whether the input can be cut into splits that are mapped and read on their own.
+    pub fn is_splittable(&self) -> bool {
+        self.source.lasts() && self.compression.is_none()
+    }
+
+    /// An input of `len` bytes that is not on this machine, named by its URL.
+    pub fn remote(url: String, len: u64, bytes: Arc<dyn ReadRemote>) -> Self {
+        Self::sized(url.into(), len, Source::Remote(Remote(bytes)))
+    }
+
+    fn sized(path: PathBuf, len: u64, source: Source) -> Self {
+        let mut input = Self::new(path, len, source);
+        if input.compression.is_some() || len >= LARGE {
+            // Ignore the error here: it is returned when the input is read.
+            let detected = input.head().map(|head| detect(&input.path, &head).unwrap_or_default());
+            input.compression = detected.unwrap_or(input.compression);
+        }
+        input
+    }
+
+    /// Reads a file or a remote input from its start, as it is stored.
+    ///
+    /// # Errors
+    /// Fails if the file cannot be opened.
+    pub fn reader(&self) -> io::Result<Box<dyn Read + Send>> {
+        match &self.source {
+            Source::Remote(remote) => Ok(remote.reader()),
+            Source::Memory(bytes) => Ok(Box::new(Sequential::new(read_memory(bytes.clone())))),
+            _ => Ok(Box::new(File::open(&self.path)?)),
+        }
+    }
+
+    /// All bytes of a file, or of an input in memory.
+    pub(crate) fn map(&self) -> io::Result<Arc<dyn Mapping>> {
+        match &self.source {
+            Source::Memory(bytes) => Ok(bytes.clone()),
+            _ => map_file(&self.path),
+        }
+    }
+
+    /// The first bytes, which show the codec and the encoding.
+    pub(crate) fn head(&self) -> io::Result<Vec<u8>> {
+        read_at(&self.peek()?, 0, HEAD)
+    }
+
+    /// Opens a file or a remote input for reads of a few bytes each.
+    pub(crate) fn peek(&self) -> io::Result<ReadSome<'_>> {
+        match &self.source {
+            Source::Remote(Remote(bytes)) => Ok(Box::new(|buf, at| bytes.peek_at(buf, at))),
+            _ => self.open(),
+        }
+    }
+
+    /// Opens a file or a remote input for reads at any offset.
+    pub(crate) fn open(&self) -> io::Result<ReadSome<'_>> {
+        Ok(match &self.source {
+            Source::Remote(Remote(bytes)) => Box::new(|buf, at| bytes.read_at(buf, at)),
+            Source::Memory(bytes) => read_memory(bytes.clone()),
+            _ => {
+                let file = File::open(&self.path)?;
+                Box::new(move |buf, at| file.read_at(buf, at))
+            }
+        })
+    }
+
+    fn new(path: PathBuf, len: u64, source: Source) -> Self {
+        let compression = Compression::of(&path);
+        Self { path, len, compression, source }
+    }
+}
+
+fn read_memory(bytes: Arc<Vec<u8>>) -> ReadSome<'static> {
+    Box::new(move |buf, at| bytes.get(at as usize..).unwrap_or_default().read(buf))
+}
+
+fn spelt_out(path: &[u8]) -> String {
+    let mut out = String::new();
+    for part in path.utf8_chunks() {
+        out += &part.valid().replace("\\x", "\\x5cx");
+        out.extend(part.invalid().iter().map(|byte| format!("\\x{byte:02x}")));
+    }
+    out
+}
+
+/// The inputs of a job, and findings that the user may want to know.
+#[derive(Debug, Default)]
+pub struct Listing {
+    /// The inputs, in order.
+    pub inputs: Vec<Input>,
+    /// Number of entries in folders that were skipped because their names begin with `_` or `.`.
+    pub hidden: u64,
+    /// Symbolic links that were skipped, because their targets are already listed.
+    pub repeated: Vec<PathBuf>,
+    /// Outputs of earlier jobs below a named folder. They are read as input like any other folder.
+    pub outputs: Vec<PathBuf>,
+}
+
+/// Lists the inputs that `specs` name, sorted by the raw bytes of their paths.
+///
+/// A spec is one of
+///
+/// - `-`, standard input, at most once;
+/// - a path that exists: a regular file, a FIFO or device, which is read as a stream, or a
+///   folder, which stands for all files below it. Entries below it whose names begin
+///   with `_` or `.` are skipped, such as the `_SUCCESS` of an earlier job;
+/// - else a glob: `*` and `?` (which do not match `/`), `[a-z]`, `[!a-z]`, `{a,b}`, and `**` for any
+///   number of folders. As in a shell, a matching folder stands for all files below it. Names that
+///   begin with `_` or `.` match only if the pattern spells out this first character.
+///
+/// Symbolic links are followed, unless the same spec lists their target without them. A spec lists each input once. An
+/// input that several specs name is listed, and read, once for each of them. Paths need not be UTF-8.
+///
+/// # Errors
+///
+/// Fails if a spec matches nothing, or if a file or folder cannot be listed or read. No input is skipped silently. See
+/// [`Error`].
+pub fn list(specs: &[OsString]) -> Result<Vec<Input>, Error> {
+    Ok(listing(specs)?.inputs)
+}
+
+/// Like [`list`], but also reports skipped entries and earlier outputs.
+///
+/// # Errors
+///
+/// Same as [`list`].
+pub fn listing(specs: &[OsString]) -> Result<Listing, Error> {
+    if specs.iter().filter(|spec| *spec == STDIN).count() > 1 {
+        return Err(Error::StdinTwice);
+    }
+    let (ours, others) = specs.split_at(if specs.len() < MANY_SPECS { specs.len() } else { specs.len() / 2 });
+    let mut listing = thread::scope(|scope| {
+        let spawn = || thread::Builder::new().spawn_scoped(scope, || list_specs(others)).ok();
+        let helper = if others.is_empty() { None } else { spawn() };
+        let mut listing = list_specs(ours)?;
+        let more = match helper {
+            Some(helper) => helper.join().unwrap_or_else(|panic| std::panic::resume_unwind(panic))?,
+            None => list_specs(others)?,
+        };
+        listing.inputs.extend(more.inputs);
+        listing.hidden += more.hidden;
+        listing.repeated.extend(more.repeated);
+        listing.outputs.extend(more.outputs);
+        Ok(listing)
+    })?;
+    // `Path` compares by components, which would put `a/b` before `a-b`.
+    listing.inputs.sort_by(|a, b| bytes(&a.path).cmp(bytes(&b.path)));
+    listing.outputs.sort();
+    listing.repeated.sort();
+    Ok(listing)
+}
+
+fn list_specs(specs: &[OsString]) -> Result<Listing, Error> {
+    let mut listing = Listing::default();
+    for spec in specs {
+        if spec == STDIN {
+            listing.inputs.push(Input::new(STDIN.into(), 0, Source::Stdin));
+        } else {
+            list_spec(spec, &mut listing)?;
+        }
+    }
+    Ok(listing)
+}
+
+fn bytes(path: &Path) -> &[u8] {
+    path.as_os_str().as_bytes()
+}
+
+fn list_spec(spec: &OsStr, inputs: &mut Listing) -> Result<(), Error> {
+    let path = Path::new(spec);
+    if spec.is_empty() {
+        return Err(Error::Nameless);
+    }
+    match fs::metadata(path) {
+        Ok(metadata) => list_existing(path, &metadata, inputs),
+        Err(error) if is_absent(&error) => {
+            if let Ok(target) = fs::read_link(path) {
+                let link = path.to_owned();
+                return Err(Error::BrokenLink { link, target });
+            }
+            match Glob::new(spec)? {
+                Some(glob) => glob.list(inputs),
+                None => Err(Error::Missing { path: path.into() }),
+            }
+        }
+        // The file system may reject a pattern as a name, for example because it is too long.
+        Err(error) if error.kind() == io::ErrorKind::InvalidFilename => match Glob::new(spec)? {
+            Some(glob) => glob.list(inputs),
+            None => Err(metadata_error(path, error)),
+        },
+        Err(error) => Err(metadata_error(path, error)),
+    }
+}
+
+fn list_existing(path: &Path, metadata: &Metadata, listing: &mut Listing) -> Result<(), Error> {
+    let kind = metadata.file_type();
+    if kind.is_dir() {
+        return walk::list_folder(path, listing);
+    }
+    if kind.is_socket() {
+        return Err(Error::Socket { path: path.into() });
+    }
+    listing.inputs.push(match kind.is_file() {
+        true => Input::sized(path.into(), metadata.len(), Source::File),
+        false => Input::new(path.into(), 0, Source::Stream),
+    });
+    Ok(())
+}
+
+fn metadata_error(path: &Path, source: io::Error) -> Error {
+    match source.raw_os_error() {
+        Some(libc::ELOOP) => Error::LinkCycle { link: path.into() },
+        _ => Error::Metadata { path: path.into(), source },
+    }
+}
+
+/// Whether a lookup failed because the path does not exist. If `a` is a file, `a/b` does not exist either.
+fn is_absent(error: &io::Error) -> bool {
+    matches!(error.kind(), io::ErrorKind::NotFound | io::ErrorKind::NotADirectory)
+}
+
+#[cfg(test)]
+mod tests;

@@ -1,0 +1,51 @@
+//! Inputs that are not files on this machine, such as objects in a bucket. The caller of a job supplies them, because
+//! the engine does not use the network.
+
+use std::io::{self, Read};
+use std::sync::Arc;
+use std::{fmt, ptr};
+
+use super::sample::Sequential;
+
+/// Reads the bytes of a remote input. Calls block, and come from many threads.
+pub trait ReadRemote: Send + Sync {
+    /// Reads bytes from `offset` on, and returns their number: 0 only at the end. The caller reads the bytes after them
+    /// next, so an implementation may prefetch those.
+    ///
+    /// # Errors
+    /// Fails if the bytes cannot be read.
+    fn read_at(&self, buf: &mut [u8], offset: u64) -> io::Result<usize>;
+
+    /// Like [`ReadRemote::read_at`], but the caller does not read the bytes after them next.
+    ///
+    /// # Errors
+    /// Fails if the bytes cannot be read.
+    fn peek_at(&self, buf: &mut [u8], offset: u64) -> io::Result<usize> {
+        self.read_at(buf, offset)
+    }
+}
+
+/// The bytes of a remote input. Clones share them.
+#[derive(Clone)]
+pub struct Remote(pub Arc<dyn ReadRemote>);
+
+impl Remote {
+    pub(super) fn reader(&self) -> Box<dyn Read + Send> {
+        let bytes = self.0.clone();
+        Box::new(Sequential::new(Box::new(move |buf, at| bytes.read_at(buf, at))))
+    }
+}
+
+impl PartialEq for Remote {
+    fn eq(&self, other: &Self) -> bool {
+        ptr::addr_eq(Arc::as_ptr(&self.0), Arc::as_ptr(&other.0))
+    }
+}
+
+impl Eq for Remote {}
+
+impl fmt::Debug for Remote {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.write_str("Remote")
+    }
+}

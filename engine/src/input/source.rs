@@ -1,0 +1,92 @@
+//! The interface through which a map reads its inputs, laid out in numbered units. `source` implements it for the files
+//! of a local job, `task::input` for the object ranges of one task in a cluster.
+
+use std::sync::atomic::AtomicBool;
+
+use super::load::{Loader, Sources, Visit};
+use super::sample::Records;
+use crate::error::Error;
+use crate::format::chunk::{Format, InputId};
+use crate::stats::Bad;
+
+/// Inputs in numbered units. Units are in input order, and any thread can load any unit.
+pub(crate) trait InputSource: Sync {
+    /// The names of all inputs of the job, in order.
+    fn names(&self) -> &[String];
+
+    /// Format of the inputs' records.
+    fn format(&self) -> Format;
+
+    /// Number of units.
+    fn units(&self) -> u64;
+
+    /// Total size of the inputs whose length is known before they are read, in bytes.
+    fn known_bytes(&self) -> u64;
+
+    /// Loads a unit and calls `visit` with each of its chunks, in order. Returns the number of input bytes read.
+    fn load(&self, unit: u64, loader: &mut Loader, stop: &AtomicBool, visit: &mut Visit<'_>) -> Result<u64, Error>;
+
+    /// The units that several threads can load at once. Each of their chunks goes to one of the threads.
+    fn shared_units(&self) -> Vec<u64> {
+        Vec::new()
+    }
+
+    /// Samples whole records; see [`super::sample`]. Only for sorting jobs.
+    fn sample(&self, n: usize, size: usize) -> Result<Vec<Records>, Error> {
+        let _ = (n, size);
+        Ok(Vec::new())
+    }
+
+    /// Releases the pages of inputs that stay mapped. The kernel reads them again on the next access.
+    fn release_pinned(&self) {}
+
+    /// Takes the bad records that the source itself found while it loaded a unit, with the number of their input.
+    fn bad_records(&self, unit: u64) -> Option<(InputId, Vec<Bad>)> {
+        let _ = unit;
+        None
+    }
+
+    /// Notes for the user about the inputs that were read.
+    fn notes(&self) -> Vec<String> {
+        Vec::new()
+    }
+
+    /// Fails if an input that stays mapped has shrunk: its records are read again after the map phase. A task in a
+    /// cluster checks its inputs itself.
+    fn check_pinned(&self) -> Result<(), Error> {
+        Ok(())
+    }
+}
+
+impl InputSource for Sources {
+    fn names(&self) -> &[String] {
+        &self.names
+    }
+    fn format(&self) -> Format {
+        self.reading.format
+    }
+    fn units(&self) -> u64 {
+        self.units()
+    }
+    fn known_bytes(&self) -> u64 {
+        self.known_bytes()
+    }
+    fn load(&self, unit: u64, loader: &mut Loader, stop: &AtomicBool, visit: &mut Visit<'_>) -> Result<u64, Error> {
+        self.load(unit, loader, stop, visit)
+    }
+    fn shared_units(&self) -> Vec<u64> {
+        self.shared_units()
+    }
+    fn sample(&self, n: usize, size: usize) -> Result<Vec<Records>, Error> {
+        self.sample(n, size)
+    }
+    fn notes(&self) -> Vec<String> {
+        self.reading.notes(&self.names)
+    }
+    fn release_pinned(&self) {
+        self.release_pinned()
+    }
+    fn check_pinned(&self) -> Result<(), Error> {
+        self.check_pinned()
+    }
+}

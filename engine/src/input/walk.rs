@@ -1,0 +1,291 @@
+//! Walks folders: finds the input files and follows symbolic links. Each file and folder is read once, however many
+//! links lead to it.
+//!
+//! The folder itself gives the kind of each entry, so that an entry costs one lookup (a file's length) or none (a
+//! folder). The walk does not recurse: only the system's limit on paths bounds its depth.
+
+use std::collections::HashSet;
+use std::ffi::OsStr;
+use std::fs::{self, DirEntry, FileType, Metadata};
+use std::os::unix::ffi::OsStrExt;
+use std::os::unix::fs::{FileTypeExt, MetadataExt};
+use std::path::{Path, PathBuf};
+use std::sync::atomic::{AtomicUsize, Ordering};
+use std::thread;
+
+use super::{Error, Input, Listing, Source, is_absent, metadata_error};
+use crate::output::commit::SUCCESS;
+
+/// Threads that list folders. Two hide most of the time spent waiting for the file system; more threads gain little.
+const THREADS: usize = 2;
+/// Minimum number of folders in a level for which a second thread is started.
+const FOLDERS_MIN: usize = 8;
+
+/// Appends all files below `folder`. Fails if there are none.
+pub(super) fn list_folder(folder: &Path, listing: &mut Listing) -> Result<(), Error> {
+    let mut walk = Walk::new(listing);
+    walk.list_below(without_trailing_slashes(folder).to_owned())?;
+    if walk.end()? == 0 {
+        let path = folder.to_owned();
+        return Err(Error::EmptyFolder { path });
+    }
+    Ok(())
+}
+
+/// Device and inode of a file or folder.
+type Id = (u64, u64);
+
+/// Lists each file of one spec once. Links are followed last, and only to targets that were not found without them.
+pub(super) struct Walk<'l> {
+    listing: &'l mut Listing,
+    /// Number of inputs listed for earlier specs.
+    before: usize,
+    folders: Vec<PathBuf>,
+    links: Vec<PathBuf>,
+    /// Files and folders found so far. Empty until there is a link to follow, because each entry costs a lookup.
+    seen: HashSet<Id>,
+}
+
+impl<'l> Walk<'l> {
+    pub(super) fn new(listing: &'l mut Listing) -> Self {
+        Self { before: listing.inputs.len(), listing, folders: Vec::new(), links: Vec::new(), seen: HashSet::new() }
+    }
+
+    /// Adds an entry of a folder, with all that is below it.
+    pub(super) fn add(&mut self, path: PathBuf, entry: &DirEntry) -> Result<(), Error> {
+        match classify(path, entry)? {
+            Entry::File(input) => self.listing.inputs.push(input),
+            Entry::Folder(folder) => self.list_below(folder)?,
+            Entry::Link(link) => self.links.push(link),
+            Entry::Other(path, kind) => return Err(Error::NotAFile { path, kind }),
+        }
+        Ok(())
+    }
+
+    /// Appends all files below `folder`, if any.
+    ///
+    /// Goes level by level: the folders of a level are independent of each other, so wide levels are shared out among
+    /// threads.
+    fn list_below(&mut self, folder: PathBuf) -> Result<(), Error> {
+        let mut named = Some(folder.clone());
+        let mut level = vec![folder];
+        while !level.is_empty() {
+            let mut below = Vec::new();
+            for part in list_level(&level) {
+                let part = part?;
+                below.extend(part.folders);
+                self.listing.inputs.extend(part.inputs);
+                self.listing.hidden += part.hidden;
+                self.links.extend(part.links);
+                // If the user named an output itself, it is meant to be read: do not report it.
+                let outputs = part.outputs.into_iter().filter(|folder| named.as_ref() != Some(folder));
+                self.listing.outputs.extend(outputs);
+            }
+            named = None;
+            self.folders.append(&mut level);
+            if !self.seen.is_empty() {
+                below = self.unseen(below)?;
+            }
+            level = below;
+        }
+        Ok(())
+    }
+
+    /// Follows the links. Returns the number of files that were listed.
+    pub(super) fn end(mut self) -> Result<usize, Error> {
+        if !self.links.is_empty() {
+            self.follow_links()?;
+        }
+        Ok(self.listing.inputs.len() - self.before)
+    }
+
+    fn follow_links(&mut self) -> Result<(), Error> {
+        let folders = std::mem::take(&mut self.folders);
+        self.unseen(folders)?;
+        let mut files = Vec::new();
+        // Follow links to folders first: the folders may contain the targets of links to files.
+        while !self.links.is_empty() {
+            let mut links = std::mem::take(&mut self.links);
+            links.sort();
+            for link in links {
+                let target = target(&link)?;
+                if !target.is_dir() {
+                    files.push((link, target));
+                } else if self.seen.insert(id(&target)) {
+                    self.list_below(link)?;
+                } else {
+                    self.listing.repeated.push(link);
+                }
+            }
+        }
+        for input in &self.listing.inputs[self.before..] {
+            self.seen.insert(id(&lookup(&input.path)?));
+        }
+        for (link, target) in files {
+            if !target.is_file() {
+                let Entry::Other(path, kind) = of_other_kind(link, target.file_type()) else { continue };
+                return Err(Error::NotAFile { path, kind });
+            }
+            match self.seen.insert(id(&target)) {
+                true => self.listing.inputs.push(Input::sized(link, target.len(), Source::File)),
+                false => self.listing.repeated.push(link),
+            }
+        }
+        Ok(())
+    }
+
+    /// Marks these folders as seen. Returns those that were new.
+    fn unseen(&mut self, folders: Vec<PathBuf>) -> Result<Vec<PathBuf>, Error> {
+        let mut unseen = Vec::new();
+        for folder in folders {
+            if self.seen.insert(id(&lookup(&folder)?)) {
+                unseen.push(folder);
+            }
+        }
+        Ok(unseen)
+    }
+}
+
+pub(super) fn id(metadata: &Metadata) -> Id {
+    (metadata.dev(), metadata.ino())
+}
+
+/// Metadata of a file or folder, after following links.
+pub(super) fn lookup(path: &Path) -> Result<Metadata, Error> {
+    let path = or_current(path);
+    fs::metadata(path).map_err(|error| metadata_error(path, error))
+}
+
+/// What one thread found in the folders that it listed.
+#[derive(Default)]
+struct Found {
+    folders: Vec<PathBuf>,
+    inputs: Vec<Input>,
+    hidden: u64,
+    links: Vec<PathBuf>,
+    /// Folders with a `_SUCCESS`.
+    outputs: Vec<PathBuf>,
+}
+
+/// Lists the folders of one level. Returns one result per thread.
+fn list_level(level: &[PathBuf]) -> Vec<Result<Found, Error>> {
+    let next = AtomicUsize::new(0);
+    let list_some = || {
+        let mut found = Found::default();
+        // Folders differ widely in size, so each thread takes the next one when it is free.
+        while let Some(folder) = level.get(next.fetch_add(1, Ordering::Relaxed)) {
+            list_entries(folder, &mut found)?;
+        }
+        Ok(found)
+    };
+    thread::scope(|scope| {
+        let others = if level.len() < FOLDERS_MIN { 0 } else { THREADS - 1 };
+        // If a thread cannot be started, the others do its share.
+        let others: Vec<_> =
+            (0..others).filter_map(|_| thread::Builder::new().spawn_scoped(scope, list_some).ok()).collect();
+        let mut parts = vec![list_some()];
+        for other in others {
+            match other.join() {
+                Ok(part) => parts.push(part),
+                Err(panic) => std::panic::resume_unwind(panic),
+            }
+        }
+        parts
+    })
+}
+
+fn list_entries(folder: &Path, found: &mut Found) -> Result<(), Error> {
+    for entry in read_folder(folder)? {
+        let name = entry.file_name();
+        if is_hidden(&name) {
+            found.hidden += 1;
+            if name == SUCCESS {
+                found.outputs.push(folder.to_owned());
+            }
+            continue;
+        }
+        match classify(folder.join(name), &entry)? {
+            Entry::Folder(path) => found.folders.push(path),
+            Entry::File(input) => found.inputs.push(input),
+            Entry::Link(link) => found.links.push(link),
+            Entry::Other(path, kind) => return Err(Error::NotAFile { path, kind }),
+        }
+    }
+    Ok(())
+}
+
+/// An entry of a folder.
+enum Entry {
+    Folder(PathBuf),
+    File(Input),
+    Link(PathBuf),
+    Other(PathBuf, &'static str),
+}
+
+/// Classifies the entry at `path`.
+///
+/// `path` is passed separately because the entry's own path begins with `./` in the current folder.
+fn classify(path: PathBuf, entry: &DirEntry) -> Result<Entry, Error> {
+    let kind = entry.file_type();
+    let kind = kind.map_err(|error| metadata_error(&path, error))?;
+    if kind.is_symlink() {
+        return Ok(Entry::Link(path));
+    }
+    if kind.is_file() {
+        // The lookup is relative to the open folder, so that the system need not resolve the whole path.
+        let metadata = entry.metadata();
+        let len = metadata.map_err(|error| metadata_error(&path, error))?.len();
+        return Ok(Entry::File(Input::sized(path, len, Source::File)));
+    }
+    Ok(of_other_kind(path, kind))
+}
+
+/// Whether the entry at `path` is a folder or a link to one. False if the lookup fails: the caller skips such entries.
+pub(super) fn is_folder(path: &Path, entry: &DirEntry) -> bool {
+    entry.file_type().is_ok_and(|kind| kind.is_dir() || (kind.is_symlink() && path.is_dir()))
+}
+
+fn of_other_kind(path: PathBuf, kind: FileType) -> Entry {
+    if kind.is_dir() {
+        Entry::Folder(path)
+    } else if kind.is_fifo() {
+        Entry::Other(path, "a named pipe")
+    } else if kind.is_socket() {
+        Entry::Other(path, "a socket")
+    } else {
+        Entry::Other(path, "a device")
+    }
+}
+
+/// Metadata of the target of a symbolic link.
+fn target(link: &Path) -> Result<Metadata, Error> {
+    match fs::metadata(link) {
+        Err(error) if is_absent(&error) => {
+            let target = fs::read_link(link).map_err(|_| metadata_error(link, error))?;
+            Err(Error::BrokenLink { link: link.into(), target })
+        }
+        found => found.map_err(|error| metadata_error(link, error)),
+    }
+}
+
+/// The entries of a folder; an empty path is the current folder.
+pub(super) fn read_folder(folder: &Path) -> Result<Vec<DirEntry>, Error> {
+    fs::read_dir(or_current(folder))
+        .and_then(Iterator::collect)
+        .map_err(|source| Error::Folder { path: or_current(folder).to_owned(), source })
+}
+
+fn or_current(folder: &Path) -> &Path {
+    if folder.as_os_str().is_empty() { Path::new(".") } else { folder }
+}
+
+/// Whether to skip the name. The rule is that of Hadoop's `FileInputFormat`.
+fn is_hidden(name: &OsStr) -> bool {
+    matches!(name.as_bytes().first(), Some(b'_' | b'.'))
+}
+
+fn without_trailing_slashes(folder: &Path) -> &Path {
+    let bytes = folder.as_os_str().as_bytes();
+    let len = bytes.iter().rposition(|&b| b != b'/').map_or(1, |at| at + 1);
+    Path::new(OsStr::from_bytes(&bytes[..len.min(bytes.len())]))
+}

@@ -1,0 +1,254 @@
+//! Runs a whole job on this machine: from a list of files to a published output.
+
+use std::io::{self, Write};
+use std::path::PathBuf;
+use std::sync::atomic::{AtomicUsize, Ordering};
+use std::sync::{Arc, Mutex};
+
+use super::Target;
+use super::memory_dataset::MemoryDataset;
+use crate::app::{App, Shuffle};
+use crate::codec::Encoder;
+use crate::error::Error;
+use crate::input::Input;
+use crate::input::decode::ReadOptions;
+use crate::input::load::Sources;
+use crate::options::Options;
+use crate::output::commit::{BAD_RECORDS, Manifest, PartEntry, Pending, leftover, part_name};
+use crate::output::in_order::InOrder;
+use crate::output::part::Part;
+use crate::output::side_files::{self, Content, MAX_FILES, SideFiles};
+use crate::output::write_behind::WriteBehind;
+use crate::pipeline::{Finished, MappingPolicy, Pipeline, Store, check, parts};
+use crate::report::{Context, Plan, Report};
+use crate::scratch::{Folder, Scratch};
+use crate::sync::lock;
+
+pub(crate) fn plan<A: App>(app: &A, inputs: &[Input], options: &Options, threads: usize) -> Result<Plan, Error> {
+    check(app, options)?;
+    let format = options.format.unwrap_or(app.format());
+    let sources = Sources::new(inputs.to_vec(), ReadOptions::new(format, options))?;
+    let parts = parts(app, options, sources.known_bytes());
+    Ok(describe(&sources, (sources.units(), parts), A::SHUFFLE, options, threads))
+}
+
+/// The plan of a job over these sources, with this many units of work and parts.
+pub(crate) fn describe(
+    sources: &Sources,
+    (units, parts): (u64, u32),
+    shuffle: Shuffle,
+    options: &Options,
+    threads: usize,
+) -> Plan {
+    let shuffle = match shuffle {
+        Shuffle::Fold => "fold",
+        Shuffle::Group => "group",
+        Shuffle::Sort => "sort",
+    };
+    Plan {
+        inputs: sources.inputs.len(),
+        input_bytes: sources.known_bytes(),
+        streams: sources.streams.iter().filter(|stream| **stream).count(),
+        units,
+        parts,
+        format: sources.reading.format.to_string(),
+        shuffle: shuffle.into(),
+        memory: options.memory,
+        threads,
+        isa: format!("{:?}", options.isa).to_lowercase(),
+    }
+}
+
+/// Rejects apps with extra files if the output is a stream: it can only hold the parts, and dropping files silently
+/// would lose data.
+fn refuse_extra_files<A: App>(app: &A, inputs: &[String]) -> Result<(), Error> {
+    match app.extra_files(inputs).first() {
+        None => Ok(()),
+        Some((name, _)) => {
+            Err(Error::Usage(format!("the app also writes a file {name}; name an output folder with -o DIR")))
+        }
+    }
+}
+
+pub(crate) fn run<A: App>(
+    app: &A,
+    name: &str,
+    inputs: Vec<Input>,
+    options: &Options,
+    target: Target,
+    context: &Context<'_>,
+) -> Result<Report, Error> {
+    check(app, options)?;
+    let format = options.format.unwrap_or(app.format());
+    let mut sources = Sources::new(inputs, ReadOptions::new(format, options))?;
+    let held = MappingPolicy::new::<A>(sources.mapped_bytes(), options);
+    (sources.release, sources.pin) = (held.release, held.pin);
+    if A::SHUFFLE == Shuffle::Fold && context.exec.threads() > 1 {
+        sources.share_streams();
+    }
+    let parts = parts(app, options, sources.known_bytes());
+    match target {
+        Target::Writer(_) | Target::Memory(_) => refuse_extra_files(app, &sources.names)?,
+        Target::Folder { .. } => check_limit(parts)?,
+    }
+    let scratch: Arc<dyn Scratch> = Arc::new(Folder::new(&options.scratch));
+    // No memory limit: parts wait only if all data fits in memory.
+    let output = Output::begin(target, options, &scratch, usize::MAX)?;
+    let done = Pipeline::new(app, options, context, &sources, parts, scratch).run(&output)?;
+    sources.release_pinned_on(context.exec);
+    output.publish(name, app.extra_files(&sources.names), done, context)
+}
+
+/// The output of a job while it is written.
+pub(crate) struct Output<'o> {
+    place: Place,
+    options: &'o Options,
+    /// Leave out parts without records.
+    pub(crate) lazy: bool,
+    /// Path of the output, if it may replace an existing one.
+    replaced: Option<PathBuf>,
+    /// Number of side files so far.
+    side_files: AtomicUsize,
+    /// The parts of an output that is split by key.
+    keyed: Mutex<Vec<PartEntry>>,
+    behind: Option<WriteBehind>,
+}
+
+enum Place {
+    Folder(Pending),
+    Stream(Arc<InOrder<Box<dyn Write + Send>>>),
+    Memory(Arc<MemoryDataset>),
+}
+
+impl<'o> Output<'o> {
+    /// Begins to write the output. In a stream, parts that must wait for earlier ones are buffered: in memory up to
+    /// `most` bytes each, larger ones in scratch.
+    pub(crate) fn begin(
+        target: Target,
+        options: &'o Options,
+        scratch: &Arc<dyn Scratch>,
+        most: usize,
+    ) -> Result<Self, Error> {
+        let (place, replaced) = match target {
+            Target::Writer(writer) => (Place::Stream(InOrder::new(writer, scratch.clone(), most)), None),
+            Target::Memory(held) => (Place::Memory(held), None),
+            Target::Folder { path, overwrite } => {
+                (Place::Folder(Pending::begin(&path, overwrite)?), overwrite.then_some(path))
+            }
+        };
+        let (side_files, keyed) = Default::default();
+        let behind = options.write_behind.then(WriteBehind::start).flatten();
+        Ok(Self { place, options, lazy: false, replaced, side_files, keyed, behind })
+    }
+
+    /// Publishes the output, with these files next to the parts.
+    pub(crate) fn publish(
+        self,
+        app: &str,
+        mut files: Vec<(String, Vec<u8>)>,
+        Finished { mut report, bad }: Finished,
+        context: &Context<'_>,
+    ) -> Result<Report, Error> {
+        let pending = match self.place {
+            Place::Folder(pending) => pending,
+            Place::Memory(_) => return Ok(report),
+            Place::Stream(stream) => {
+                stream.finish(|_| ()).map_err(Error::Stdout)?;
+                return Ok(report);
+            }
+        };
+        if !bad.is_empty() {
+            files.push((BAD_RECORDS.into(), bad));
+        }
+        for (name, bytes) in files {
+            pending.write(&name, |file| file.write_all(&bytes), self.options.sync)?;
+        }
+        let name = |n| part_name(n, self.options.compress);
+        let entries = report.parts.iter().enumerate().map(|(n, part)| PartEntry { name: name(n), summary: *part });
+        let keyed = std::mem::take(&mut *lock(&self.keyed));
+        let keeps_empty = !self.lazy && keyed.is_empty();
+        let (mut parts, empty): (Vec<_>, Vec<_>) = entries.partition(|part| keeps_empty || part.summary.records > 0);
+        empty.iter().try_for_each(|part| pending.remove(&part.name))?;
+        if !keyed.is_empty() {
+            parts = keyed;
+            parts.sort_by(|a, b| a.name.cmp(&b.name));
+            report.parts = parts.iter().map(|part| part.summary).collect();
+            report.output_records = report.parts.iter().map(|part| part.records).sum();
+            report.output_bytes = report.parts.iter().map(|part| part.bytes).sum();
+        }
+        let manifest = Manifest::new(app, parts, report.counters.clone(), report.bad_records);
+        pending.publish(&manifest, self.options.sync)?;
+        if let Some(old) = self.replaced.and_then(|path| leftover(&path)) {
+            let old = old.display();
+            context
+                .observer
+                .note(&format!("the output is complete, but the replaced one cannot be removed: delete {old}"));
+        }
+        Ok(report)
+    }
+}
+
+impl SideFiles for Output<'_> {
+    fn add(&self, name: &str, content: &mut Content<'_>) -> Result<(), Error> {
+        let Place::Folder(pending) = &self.place else {
+            let e = format!("a task left the file {name} for the output, which is a stream; name a folder with -o DIR");
+            return Err(Error::Usage(e));
+        };
+        if self.side_files.fetch_add(1, Ordering::Relaxed) >= MAX_FILES {
+            return Err(side_files::too_many());
+        }
+        let part = pending.write(name, |file| content(file), self.options.sync).map_err(|e| match e {
+            Error::Write { source, .. } if source.kind() == io::ErrorKind::AlreadyExists => {
+                side_files::left_twice(name)
+            }
+            e => e,
+        })?;
+        lock(&self.keyed).extend(part.map(|summary| PartEntry { name: name.into(), summary }));
+        Ok(())
+    }
+}
+
+impl Store for Output<'_> {
+    fn open(&self, part: usize) -> Result<Part<'_>, Error> {
+        let pending = match &self.place {
+            Place::Stream(stream) => return Ok(Part::to(stream.part(part))),
+            Place::Memory(held) => return Ok(Part::to(held.part(part))),
+            Place::Folder(pending) => pending,
+        };
+        let name = part_name(part, self.options.compress);
+        let file = pending.create(&name)?;
+        match self.options.compress {
+            None => Ok(Part::in_file(file, self.behind.as_ref())),
+            Some(kind) => Ok(Part::to(Encoder::new(kind, file).map_err(Error::write("compress", name))?)),
+        }
+    }
+
+    fn error(&self, part: usize, e: io::Error) -> Error {
+        match &self.place {
+            Place::Stream(_) => Error::Stdout(e),
+            Place::Memory(held) => Error::write("write", held.folder.join(part_name(part, None)))(e),
+            Place::Folder(pending) => {
+                Error::write("write", pending.target().join(part_name(part, self.options.compress)))(e)
+            }
+        }
+    }
+
+    fn in_order(&self) -> bool {
+        matches!(self.place, Place::Stream(_))
+    }
+}
+
+/// Minimum number of files that a job has open in addition to its parts: inputs, spilled runs, and files opened before.
+const OTHER_FILES: u64 = 64;
+
+/// Checks that all parts can be open at once, before any work is done.
+pub(crate) fn check_limit(parts: u32) -> Result<(), Error> {
+    let limit = rustix::process::getrlimit(rustix::process::Resource::Nofile).current;
+    match limit {
+        Some(limit) if u64::from(parts) + OTHER_FILES > limit => Err(Error::Usage(format!(
+            "{parts} parts and {OTHER_FILES} other files exceed this process's limit of {limit} open files; raise \
+             the limit (ulimit -n) or lower --reducers"
+        ))),
+        _ => Ok(()),
+    }
+}

@@ -1,0 +1,153 @@
+//! A job of native code that only maps: each chunk is written to a part, in input order, without a shuffle. Passes of
+//! chains use it.
+
+use std::sync::Arc;
+
+use super::local;
+use crate::app::{Format, Shuffle};
+use crate::error::Error;
+use crate::input::Input;
+use crate::input::decode::ReadOptions;
+use crate::input::load::Sources;
+use crate::job::{Context, Job, Options, Plan, Report, Target};
+use crate::pipeline::{MapChunk, MappingPolicy, Shared};
+use crate::scratch::{Folder, Scratch};
+use crate::task::plan::even_share;
+use crate::task::{self, MapOutput, MapTask, Object, Objects, PartOutput, ReduceTask, TaskInput, TaskPlan, plan};
+
+/// Maximum number of parts on one machine.
+const MAX_LOCAL_PARTS: u64 = 256;
+/// Minimum number of parts that no user sees, if the input has as many units and threads cannot share parts.
+const MIN_HIDDEN_PARTS: u64 = 8;
+/// Number of chunks that a small input is cut into, and their least size in bytes.
+const SMALL_CHUNKS: u64 = 16;
+const MIN_CHUNK: u64 = 32 << 10;
+
+pub(crate) struct MapJob {
+    /// Format of the input's records, unless the options set one.
+    pub(crate) format: Format,
+    pub(crate) map: Box<MapChunk>,
+    /// Whether no user sees the parts, so that even a small input may be divided among threads.
+    pub(crate) is_hidden: bool,
+}
+
+impl MapJob {
+    fn format(&self, options: &Options) -> Format {
+        options.format.unwrap_or(self.format)
+    }
+
+    /// The inputs on one machine, and their number of parts.
+    fn sources(&self, inputs: Vec<Input>, options: &Options) -> Result<(Sources, u32), Error> {
+        // Parts are runs of whole chunks, and must not depend on an option that only affects the run.
+        let bytes: u64 = inputs.iter().map(|input| input.len).sum();
+        let chunk = even_chunk(bytes);
+        let mut sources =
+            Sources::new(inputs, ReadOptions::new(self.format(options), &Options { chunk, ..options.clone() }))?;
+        sources.release = sources.mapped_bytes() > options.memory / 4;
+        let least = if self.is_hidden && !shares_parts(&sources) { MIN_HIDDEN_PARTS } else { 1 };
+        let parts = bytes.div_ceil(even_share(bytes)).max(least).min(sources.units()).clamp(1, MAX_LOCAL_PARTS);
+        Ok((sources, parts as u32))
+    }
+}
+
+/// Bytes of a chunk, so that even a small input keeps all threads busy.
+pub(crate) fn even_chunk(input_bytes: u64) -> usize {
+    (input_bytes / SMALL_CHUNKS).clamp(MIN_CHUNK, Options::default().chunk as u64) as usize
+}
+
+/// Whether several threads may work on one part. A chunk's output then waits for the chunks before it, so the input must
+/// be small.
+fn shares_parts(sources: &Sources) -> bool {
+    sources.reading.chunk < Options::default().chunk && !sources.streams.contains(&true)
+}
+
+fn no_shuffle<T>() -> Result<T, Error> {
+    Err(Error::Usage("this job only maps, so it has no shuffle; report this as a bug".into()))
+}
+
+impl Job for MapJob {
+    fn plan(&self, inputs: &[Input], options: &Options, threads: usize) -> Result<Plan, Error> {
+        let (sources, parts) = self.sources(inputs.to_vec(), options)?;
+        Ok(local::describe(&sources, (sources.units(), parts), self.shuffle(), options, threads))
+    }
+
+    fn run(
+        &self,
+        app: &str,
+        inputs: Vec<Input>,
+        options: &Options,
+        target: Target,
+        context: &Context<'_>,
+    ) -> Result<Report, Error> {
+        let (sources, parts) = self.sources(inputs, options)?;
+        local::check_limit(parts)?;
+        let scratch: Arc<dyn Scratch> = Arc::new(Folder::new(&options.scratch));
+        let output = local::Output::begin(target, options, &scratch, 0)?;
+        let done = Shared::new(options, context, &sources, parts, None, scratch).map_only(
+            &output,
+            &self.map,
+            shares_parts(&sources),
+        )?;
+        output.publish(app, Vec::new(), done, context)
+    }
+
+    fn writes_only_parts(&self) -> bool {
+        true
+    }
+
+    fn shuffle(&self) -> Shuffle {
+        Shuffle::Group
+    }
+
+    fn divide(&self, objects: &[Object], options: &Options, target: u64) -> Result<TaskPlan, Error> {
+        plan::plan_splits(objects, (self.format(options), 0), true, options, target)
+    }
+
+    fn survey(&self, _: &[Object], _: u32, _: &dyn Objects, _: &Options) -> Result<Vec<Vec<u8>>, Error> {
+        no_shuffle()
+    }
+
+    fn map_task(
+        &self,
+        _: MapTask<'_>,
+        _: &dyn Objects,
+        _: &Arc<dyn Scratch>,
+        _: &Options,
+        _: &Context<'_>,
+    ) -> Result<MapOutput, Error> {
+        no_shuffle()
+    }
+
+    fn part_task(
+        &self,
+        task: MapTask<'_>,
+        objects: &dyn Objects,
+        scratch: &Arc<dyn Scratch>,
+        options: &Options,
+        context: &Context<'_>,
+    ) -> Result<PartOutput, Error> {
+        let (reading, held) =
+            (ReadOptions::new(self.format(options), options), MappingPolicy { release: true, pin: false });
+        let input = TaskInput::new((objects, task.inputs), task.ranges, reading, held)?;
+        task::write_part((task.which.number, task.file), scratch, options, context, |store| {
+            Ok(Shared::new(options, context, &input, 1, None, scratch.clone())
+                .map_only(store, &self.map, false)?
+                .report)
+        })
+        .map_err(Error::without_skipping)
+    }
+
+    fn reduce_task(
+        &self,
+        _: ReduceTask<'_>,
+        _: &Arc<dyn Scratch>,
+        _: &Options,
+        _: &Context<'_>,
+    ) -> Result<PartOutput, Error> {
+        no_shuffle()
+    }
+
+    fn extra_files(&self, _: &[String]) -> Vec<(String, Vec<u8>)> {
+        Vec::new()
+    }
+}

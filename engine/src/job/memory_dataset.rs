@@ -1,0 +1,110 @@
+//! A dataset that stays in memory on one machine. For a small one, files would cost more than the pass that writes them.
+//! The system would write a large one to disk, however soon it is deleted.
+//!
+//! Its parts have the names and bytes that they would have in a folder. A part that does not fit becomes a file there.
+
+#![expect(clippy::disallowed_methods, clippy::disallowed_types, reason = "parts are written here")]
+
+use std::fs::{self, File};
+use std::io::{self, Write};
+use std::path::PathBuf;
+use std::sync::atomic::{AtomicU64, Ordering::Relaxed};
+use std::sync::{Arc, Mutex};
+
+use crate::input::{Input, Source};
+use crate::mem::huge_pages::prefer_huge_pages;
+use crate::output::PartSummary;
+use crate::output::commit::part_name;
+use crate::output::part::Sink;
+use crate::sync::lock;
+
+/// The parts of a dataset while a pass writes them.
+pub struct MemoryDataset {
+    pub(crate) folder: PathBuf,
+    /// Bytes that may still be held.
+    room: AtomicU64,
+    /// Bytes of address space that a part begins with, so that it seldom moves.
+    expected: usize,
+    closed: Mutex<Vec<Input>>,
+}
+
+impl MemoryDataset {
+    pub(crate) fn new(folder: PathBuf, room: u64, expected: usize) -> Self {
+        Self { folder, room: room.into(), expected, closed: Mutex::default() }
+    }
+
+    pub(crate) fn part(&self, number: usize) -> impl Sink {
+        MemoryPart { of: self, path: self.folder.join(part_name(number, None)), bytes: Vec::new(), file: None }
+    }
+
+    /// Takes the complete parts, in no order.
+    pub(crate) fn take(&self) -> Vec<Input> {
+        std::mem::take(&mut *lock(&self.closed))
+    }
+}
+
+struct MemoryPart<'h> {
+    of: &'h MemoryDataset,
+    path: PathBuf,
+    /// Empty once there is a file.
+    bytes: Vec<u8>,
+    file: Option<File>,
+}
+
+impl Write for MemoryPart<'_> {
+    fn write(&mut self, bytes: &[u8]) -> io::Result<usize> {
+        if let Some(file) = &mut self.file {
+            return file.write(bytes);
+        }
+        if self.of.room.fetch_update(Relaxed, Relaxed, |room| room.checked_sub(bytes.len() as u64)).is_ok() {
+            if self.bytes.spare_capacity_mut().len() < bytes.len() {
+                self.bytes.reserve(bytes.len().max(self.of.expected));
+                prefer_huge_pages(&mut self.bytes);
+            }
+            return self.bytes.write(bytes);
+        }
+        fs::create_dir_all(&self.of.folder)?;
+        let (file, held) = (self.file.insert(File::create_new(&self.path)?), std::mem::take(&mut self.bytes));
+        file.write_all(&held)?;
+        self.of.room.fetch_add(held.len() as u64, Relaxed);
+        file.write(bytes)
+    }
+
+    fn flush(&mut self) -> io::Result<()> {
+        Ok(())
+    }
+}
+
+impl Sink for MemoryPart<'_> {
+    fn close(self: Box<Self>, given: PartSummary) -> io::Result<PartSummary> {
+        let source = if self.file.is_some() { Source::File } else { Source::Memory(Arc::new(self.bytes)) };
+        lock(&self.of.closed).push(Input { path: self.path, len: given.bytes, compression: None, source });
+        Ok(given)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use std::io::Read;
+
+    use super::*;
+    use crate::output::part::Part;
+
+    #[test]
+    fn a_part_that_does_not_fit_becomes_a_file_and_frees_its_room() {
+        let folder = tempfile::tempdir().unwrap();
+        let held = MemoryDataset::new(folder.path().join("dataset"), 5, 0);
+        for (number, writes) in [["abc", "def", "g"], ["hi", "jk", "l"]].into_iter().enumerate() {
+            let part = Part::to(held.part(number));
+            writes.iter().for_each(|bytes| part.append(bytes.as_bytes()).unwrap());
+            part.finish().unwrap();
+        }
+        let facts = |part: Input| {
+            let mut text = String::new();
+            part.reader().unwrap().read_to_string(&mut text).unwrap();
+            (part.path.exists(), part.len, text)
+        };
+        let parts = Vec::from_iter(held.take().into_iter().map(facts));
+        assert_eq!(parts, [(true, 7, "abcdefg".into()), (false, 5, "hijkl".into())]);
+    }
+}

@@ -1,0 +1,251 @@
+//! Jobs as callers run them: the trait [`Job`], which hides the type of the app. `local` runs an app on this machine,
+//! and `map_only` is the job of native code without a shuffle.
+
+pub(crate) mod local;
+pub(crate) mod map_only;
+pub(crate) mod memory_dataset;
+
+use std::io::Write;
+use std::path::PathBuf;
+use std::sync::Arc;
+
+use crate::app::{App, Shuffle};
+use crate::codec::Compression;
+use crate::error::Error;
+use crate::graph::{Graph, Pass};
+use crate::input::Input;
+pub use crate::options::*;
+pub use crate::report::*;
+use crate::scratch::Scratch;
+use crate::task::{self, MapOutput, MapTask, Object, Objects, PartOutput, ReduceTask, TaskPlan};
+use memory_dataset::MemoryDataset;
+
+/// Destination of the result.
+pub enum Target {
+    /// A folder of parts.
+    Folder {
+        /// Path of the folder.
+        path: PathBuf,
+        /// Whether to replace an existing output at this path.
+        overwrite: bool,
+    },
+    /// All parts one after the other, in order.
+    Writer(Box<dyn Write + Send>),
+    /// Parts for a later pass, in memory. Only for jobs that [write only parts](crate::job::Job::writes_only_parts).
+    Memory(Arc<MemoryDataset>),
+}
+
+/// Builds the job of a pass, or says what is wrong with it.
+pub type PassJob = Box<dyn Fn(&Pass) -> Result<Box<dyn Job>, String> + Sync>;
+
+/// The steps of a job, and the jobs of their passes.
+pub struct Steps {
+    /// The steps, checked by [`Graph::check`].
+    pub graph: Graph,
+    /// Builds the job of a pass on this machine.
+    pub job: PassJob,
+    /// Flags with which the app builds the same job on a cluster, besides its own and [`Pass::flag`].
+    pub flags: Vec<String>,
+}
+
+/// A job over an app of any type.
+pub trait Job: Send + Sync {
+    /// Describes what [`Job::run`] would do with these inputs.
+    ///
+    /// # Errors
+    /// Returns the errors that [`Job::run`] reports before it does any work.
+    fn plan(&self, inputs: &[Input], options: &Options, threads: usize) -> Result<Plan, Error>;
+
+    /// Runs the job to its end. The manifest names it `app`.
+    ///
+    /// # Errors
+    /// Returns the first error. A target folder is then unchanged: no output of the job is visible in it.
+    fn run(
+        &self,
+        app: &str,
+        inputs: Vec<Input>,
+        options: &Options,
+        target: Target,
+        context: &Context<'_>,
+    ) -> Result<Report, Error>;
+
+    /// The job's steps, if it has some. The caller then runs their passes instead of this job. May run user code.
+    ///
+    /// # Errors
+    /// Fails if the code cannot be loaded, or its steps have a mistake.
+    fn steps(&self, _: &Options, _: &Context<'_>) -> Result<Option<Steps>, Error> {
+        Ok(None)
+    }
+
+    /// The graph of [`Job::steps`], if it is known without running user code.
+    fn graph(&self) -> Option<Graph> {
+        None
+    }
+
+    /// Whether the job writes no files besides its parts. Only such a job can write to [`Target::Memory`].
+    fn writes_only_parts(&self) -> bool {
+        false
+    }
+
+    /// Maximum number of attempts per task, if the job sets it.
+    fn attempts(&self) -> Option<u32> {
+        None
+    }
+
+    /// Codec of the parts, if the job sets it. [`Options::compress`] overrides it.
+    fn compression(&self) -> Option<Compression> {
+        None
+    }
+
+    /// Notes for the user about the job's flags, before it runs.
+    fn notes(&self) -> Vec<String> {
+        Vec::new()
+    }
+
+    /// How the values of a key are grouped.
+    fn shuffle(&self) -> Shuffle;
+
+    /// Whether the job folds its input into few keys ([`App::has_few_keys`]), so that large map tasks pay.
+    fn folds_to_few_keys(&self) -> bool {
+        false
+    }
+
+    /// Divides a cluster's job over these objects into tasks of about `target` bytes.
+    ///
+    /// # Errors
+    /// Returns the errors that [`Job::run`] reports before it does any work.
+    fn divide(&self, objects: &[Object], options: &Options, target: u64) -> Result<TaskPlan, Error>;
+
+    /// Lines per map task, if the job divides its input by lines. The plan of [`Job::divide`] then needs
+    /// [`TaskPlan::divide_by_lines`].
+    fn lines_per_task(&self) -> Option<u64> {
+        None
+    }
+
+    /// Samples the input of a sorting job to find the first key of each part except the first. [`Job::run`] uses the
+    /// same keys.
+    ///
+    /// # Errors
+    /// Fails if the sample cannot be read.
+    fn survey(
+        &self,
+        inputs: &[Object],
+        parts: u32,
+        objects: &dyn Objects,
+        options: &Options,
+    ) -> Result<Vec<Vec<u8>>, Error>;
+
+    /// Runs one map task. Its files are left on scratch only if it succeeds.
+    ///
+    /// # Errors
+    /// Returns the first error.
+    fn map_task(
+        &self,
+        task: MapTask<'_>,
+        objects: &dyn Objects,
+        scratch: &Arc<dyn Scratch>,
+        options: &Options,
+        context: &Context<'_>,
+    ) -> Result<MapOutput, Error>;
+
+    /// Runs one task of a job that only maps. Its file is left on scratch only if it succeeds.
+    ///
+    /// # Errors
+    /// Returns the first error.
+    fn part_task(
+        &self,
+        _: MapTask<'_>,
+        _: &dyn Objects,
+        _: &Arc<dyn Scratch>,
+        _: &Options,
+        _: &Context<'_>,
+    ) -> Result<PartOutput, Error> {
+        Err(Error::Usage("this job has a reduce phase, so its map tasks write no parts; report this as a bug".into()))
+    }
+
+    /// Runs one reduce task. Its file is left on scratch only if it succeeds.
+    ///
+    /// # Errors
+    /// Returns the first error. For a damaged segment it gives the segment's name and the place in it.
+    fn reduce_task(
+        &self,
+        task: ReduceTask<'_>,
+        scratch: &Arc<dyn Scratch>,
+        options: &Options,
+        context: &Context<'_>,
+    ) -> Result<PartOutput, Error>;
+
+    /// The app's additional files for an output over these inputs; see [`App::extra_files`].
+    fn extra_files(&self, inputs: &[String]) -> Vec<(String, Vec<u8>)>;
+}
+
+/// The [`Job`] of an app.
+pub struct AppJob<A>(pub A);
+
+impl<A: App> Job for AppJob<A> {
+    fn plan(&self, inputs: &[Input], options: &Options, threads: usize) -> Result<Plan, Error> {
+        local::plan(&self.0, inputs, options, threads)
+    }
+
+    fn run(
+        &self,
+        app: &str,
+        inputs: Vec<Input>,
+        options: &Options,
+        target: Target,
+        context: &Context<'_>,
+    ) -> Result<Report, Error> {
+        local::run(&self.0, app, inputs, options, target, context)
+    }
+
+    fn writes_only_parts(&self) -> bool {
+        self.0.extra_files(&[]).is_empty()
+    }
+
+    fn shuffle(&self) -> Shuffle {
+        A::SHUFFLE
+    }
+
+    fn folds_to_few_keys(&self) -> bool {
+        A::SHUFFLE == Shuffle::Fold && self.0.has_few_keys()
+    }
+
+    fn divide(&self, objects: &[Object], options: &Options, target: u64) -> Result<TaskPlan, Error> {
+        task::plan::plan(&self.0, objects, options, target)
+    }
+
+    fn survey(
+        &self,
+        inputs: &[Object],
+        parts: u32,
+        objects: &dyn Objects,
+        options: &Options,
+    ) -> Result<Vec<Vec<u8>>, Error> {
+        task::survey(&self.0, inputs, parts, objects, options)
+    }
+
+    fn map_task(
+        &self,
+        task: MapTask<'_>,
+        objects: &dyn Objects,
+        scratch: &Arc<dyn Scratch>,
+        options: &Options,
+        context: &Context<'_>,
+    ) -> Result<MapOutput, Error> {
+        task::map(&self.0, task, objects, scratch, options, context)
+    }
+
+    fn reduce_task(
+        &self,
+        task: ReduceTask<'_>,
+        scratch: &Arc<dyn Scratch>,
+        options: &Options,
+        context: &Context<'_>,
+    ) -> Result<PartOutput, Error> {
+        task::reduce(&self.0, task, scratch, options, context)
+    }
+
+    fn extra_files(&self, inputs: &[String]) -> Vec<(String, Vec<u8>)> {
+        self.0.extra_files(inputs)
+    }
+}

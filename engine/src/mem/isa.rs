@@ -1,0 +1,44 @@
+//! Detects the instruction sets of this machine. Maps are compiled once for each.
+
+/// The instruction set that a map runs with.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+pub enum Isa {
+    /// Only the baseline instructions of the target.
+    Portable,
+    /// x86-64's baseline.
+    Sse2,
+    /// AVX2 with BMI1, BMI2, LZCNT and POPCNT.
+    Avx2,
+    /// AVX-512 F, BW, VL, VBMI and VBMI2, and the above.
+    Avx512,
+}
+
+impl Isa {
+    /// The best instruction set of this machine. `GRISTMILL_ISA` (portable, sse2, avx2, avx512) selects a less capable
+    /// one, for comparisons.
+    pub fn best() -> Self {
+        let all = Self::available();
+        let best = all.last().copied().unwrap_or(Self::Portable);
+        let asked = std::env::var("GRISTMILL_ISA").unwrap_or_default();
+        all.into_iter().find(|isa| format!("{isa:?}").eq_ignore_ascii_case(&asked)).unwrap_or(best)
+    }
+
+    /// All instruction sets of this machine, from the least to the best.
+    pub fn available() -> Vec<Self> {
+        #[allow(unused_mut)]
+        let mut all = vec![Self::Portable];
+        #[cfg(all(target_arch = "x86_64", not(miri)))]
+        {
+            use std::arch::is_x86_feature_detected as has;
+            all.push(Self::Sse2);
+            if has!("avx2") && has!("bmi1") && has!("bmi2") && has!("lzcnt") && has!("popcnt") {
+                all.push(Self::Avx2);
+                if has!("avx512f") && has!("avx512bw") && has!("avx512vl") && has!("avx512vbmi") && has!("avx512vbmi2")
+                {
+                    all.push(Self::Avx512);
+                }
+            }
+        }
+        all
+    }
+}

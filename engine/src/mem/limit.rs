@@ -1,0 +1,99 @@
+//! The memory that this process may use, and its peak use. Both are read from files in `/proc` and of the control
+//! groups.
+
+#![expect(clippy::disallowed_methods, reason = "the kernel reports memory in files")]
+
+use std::fs;
+use std::path::{Path, PathBuf};
+
+/// Minimum memory that a job can be given, in bytes.
+pub const MIN_MEMORY: u64 = 16 << 20;
+
+/// The memory that this process may use, in bytes.
+pub fn whole() -> u64 {
+    limit(Path::new("/")).unwrap_or(2 << 30)
+}
+
+/// Half of the memory that this process may use.
+pub fn half() -> u64 {
+    (whole() / 2).max(MIN_MEMORY)
+}
+
+/// The most memory that this process has held at once, in bytes.
+pub fn peak() -> Option<u64> {
+    kibibytes(&fs::read_to_string("/proc/self/status").ok()?, "VmHWM:")
+}
+
+/// The lowest of the machine's memory and the limits of this process's control groups.
+fn limit(root: &Path) -> Option<u64> {
+    let machine = fs::read_to_string(root.join("proc/meminfo")).ok().and_then(|text| kibibytes(&text, "MemTotal:"));
+    let number = |path: &PathBuf| fs::read_to_string(path).ok()?.trim().parse::<u64>().ok();
+    groups(root).iter().filter_map(number).chain(machine).min()
+}
+
+/// The files with the limits of this process's control group and all groups above it, for both versions of control
+/// groups. In a container, the group may have its path on the host, which does not exist here; its limit is then in the
+/// topmost folder.
+fn groups(root: &Path) -> Vec<PathBuf> {
+    let base = root.join("sys/fs/cgroup");
+    let mut all = vec![base.join("memory.max"), base.join("memory/memory.limit_in_bytes")];
+    let text = fs::read_to_string(root.join("proc/self/cgroup")).unwrap_or_default();
+    for line in text.lines() {
+        let mut fields = line.splitn(3, ':').skip(1);
+        let (Some(controllers), Some(group)) = (fields.next(), fields.next()) else { continue };
+        let (base, file) = match controllers {
+            "" => (base.clone(), "memory.max"),
+            other if other.split(',').any(|c| c == "memory") => (base.join("memory"), "memory.limit_in_bytes"),
+            _ => continue,
+        };
+        let names = Path::new(group).ancestors().map(|a| a.strip_prefix("/").unwrap_or(a));
+        all.extend(names.filter(|a| !a.as_os_str().is_empty()).map(|a| base.join(a).join(file)));
+    }
+    all
+}
+
+/// The number behind `label` in a file of /proc, converted from KiB to bytes.
+fn kibibytes(text: &str, label: &str) -> Option<u64> {
+    let rest = text.lines().find_map(|line| line.strip_prefix(label))?;
+    rest.trim().strip_suffix("kB")?.trim().parse::<u64>().ok()?.checked_mul(1024)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn limit_of(files: &[(&str, &str)]) -> Option<u64> {
+        let root = tempfile::tempdir().unwrap();
+        for (path, text) in files {
+            let path = root.path().join(path);
+            fs::create_dir_all(path.parent().unwrap()).unwrap();
+            fs::write(path, text).unwrap();
+        }
+        limit(root.path())
+    }
+
+    #[test]
+    fn the_lowest_limit_applies() {
+        let machine = ("proc/meminfo", "MemFree: 1 kB\nMemTotal:       1000 kB\n");
+        assert_eq!(limit_of(&[]), None);
+        assert_eq!(limit_of(&[machine]), Some(1_024_000));
+        let ours = ("proc/self/cgroup", "0::/a/b\n");
+        let none = ("sys/fs/cgroup/a/b/memory.max", "max\n");
+        assert_eq!(limit_of(&[machine, ours, none]), Some(1_024_000));
+        assert_eq!(limit_of(&[machine, ours, none, ("sys/fs/cgroup/a/memory.max", "5000\n")]), Some(5000));
+        assert_eq!(limit_of(&[machine, ours, ("sys/fs/cgroup/memory.max", "700")]), Some(700));
+        let first = ("proc/self/cgroup", "7:cpu:/x\n3:cpuset,memory:/docker/1f:2\n");
+        let docker = ("sys/fs/cgroup/memory/docker/1f:2/memory.limit_in_bytes", "4096\n");
+        assert_eq!(limit_of(&[machine, first, docker]), Some(4096));
+        let container = ("sys/fs/cgroup/memory/memory.limit_in_bytes", "8192\n");
+        assert_eq!(limit_of(&[machine, first, container]), Some(8192));
+        let unlimited = ("sys/fs/cgroup/memory/memory.limit_in_bytes", "9223372036854771712\n");
+        assert_eq!(limit_of(&[machine, first, unlimited]), Some(1_024_000));
+    }
+
+    #[test]
+    fn peak_and_half_are_plausible() {
+        assert!(peak().unwrap() > 1 << 16);
+        assert!(half() >= MIN_MEMORY);
+    }
+}

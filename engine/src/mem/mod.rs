@@ -1,0 +1,12 @@
+//! Memory and processor: allocation, prefetching, instruction sets and hashes. Nothing here knows records or jobs.
+
+pub(crate) mod arena;
+pub mod digest;
+pub mod hash;
+pub(crate) mod huge_pages;
+pub mod isa;
+pub mod limit;
+pub mod multimap;
+pub(crate) mod prefetch;
+pub(crate) mod prefixed;
+pub(crate) mod sigbus;

@@ -1,0 +1,151 @@
+//! The output of a job: a folder of parts with a manifest in `_SUCCESS`, and how to read it.
+//!
+//! `pending` builds an output in a hidden folder and publishes it; `target` decides which names a job may write to.
+
+#![expect(clippy::disallowed_methods, clippy::disallowed_types, reason = "this module writes outputs")]
+
+mod pending;
+mod target;
+
+use std::collections::BTreeMap;
+use std::fs::{self, File};
+use std::io::{self, Read};
+use std::path::Path;
+
+use serde::{Deserialize, Serialize};
+
+use super::PartSummary;
+use crate::codec::{self, Compression};
+
+pub(crate) use pending::{Pending, leftover};
+pub use target::check;
+
+/// File in the output that lists the skipped bad records.
+pub(crate) const BAD_RECORDS: &str = "_bad/records.jsonl";
+
+/// Name of the file that marks an output as complete.
+pub const SUCCESS: &str = "_SUCCESS";
+/// Version of the manifest's layout.
+const MANIFEST_VERSION: u32 = 1;
+
+/// The content of `_SUCCESS`. It depends only on the input and on the options that shape the output.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Manifest {
+    /// Version of this layout.
+    pub version: u32,
+    /// Name of the app.
+    pub app: String,
+    /// Version of the hash that divided keys among parts.
+    pub hash_version: u32,
+    /// Number of records in all parts.
+    pub records: u64,
+    /// Total size of all parts in bytes, before compression.
+    pub bytes: u64,
+    /// The parts, in order.
+    pub parts: Vec<PartEntry>,
+    /// Counters of the app.
+    pub counters: BTreeMap<String, i64>,
+    /// Number of bad records that the job skipped.
+    pub bad_records: u64,
+    /// Id of the cluster job that wrote the output; `None` for local jobs.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub job: Option<String>,
+    /// Whether the parts are segments that have not been reduced yet.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub segments: bool,
+}
+
+/// A part in the manifest.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct PartEntry {
+    /// File name.
+    pub name: String,
+    /// Records, bytes and checksum before compression.
+    #[serde(flatten)]
+    pub summary: PartSummary,
+}
+
+impl Manifest {
+    /// The manifest of these parts.
+    pub fn new(app: &str, parts: Vec<PartEntry>, counters: BTreeMap<String, i64>, bad_records: u64) -> Self {
+        Self {
+            version: MANIFEST_VERSION,
+            app: app.into(),
+            hash_version: crate::mem::hash::HASH_VERSION,
+            records: parts.iter().map(|p| p.summary.records).sum(),
+            bytes: parts.iter().map(|p| p.summary.bytes).sum(),
+            parts,
+            counters,
+            bad_records,
+            job: None,
+            segments: false,
+        }
+    }
+
+    /// Encodes the content of `_SUCCESS`.
+    ///
+    /// # Errors
+    /// Fails only if the JSON encoding fails, which no known manifest causes.
+    pub fn to_bytes(&self) -> io::Result<Vec<u8>> {
+        let mut json = serde_json::to_vec_pretty(self)?;
+        json.push(b'\n');
+        Ok(json)
+    }
+
+    /// Parses the content of `_SUCCESS`.
+    ///
+    /// # Errors
+    /// `InvalidData` if the bytes are not a manifest or have a later version.
+    pub fn from_bytes(bytes: &[u8]) -> io::Result<Self> {
+        let manifest: Self = serde_json::from_slice(bytes)
+            .map_err(|e| io::Error::new(io::ErrorKind::InvalidData, format!("not a manifest: {e}")))?;
+        if manifest.version > MANIFEST_VERSION {
+            let e = format!("manifest version {} is newer than this program's {MANIFEST_VERSION}", manifest.version);
+            return Err(io::Error::new(io::ErrorKind::InvalidData, e));
+        }
+        Ok(manifest)
+    }
+
+    /// Reads the manifest of an output.
+    ///
+    /// # Errors
+    /// [`io::ErrorKind::NotFound`] if the output is incomplete; `InvalidData` if the manifest is invalid.
+    pub fn read(folder: &Path) -> io::Result<Self> {
+        Self::from_bytes(&fs::read(folder.join(SUCCESS))?)
+    }
+}
+
+/// Counters in the signed type of reports and manifests, since scripts may count down. Values above `i64::MAX` become
+/// `i64::MAX`.
+pub fn totals(counts: impl IntoIterator<Item = (String, u64)>) -> BTreeMap<String, i64> {
+    counts.into_iter().map(|(name, n)| (name, i64::try_from(n).unwrap_or(i64::MAX))).collect()
+}
+
+/// File name of part `n`, such as `part-00003.gz`.
+pub fn part_name(n: usize, compression: Option<Compression>) -> String {
+    match compression {
+        Some(kind) => format!("part-{n:05}.{}", kind.extension()),
+        None => format!("part-{n:05}"),
+    }
+}
+
+/// Opens a part for reading, decompressed by its extension.
+///
+/// # Errors
+/// If the file cannot be opened.
+pub fn open_part(folder: &Path, part: &PartEntry) -> io::Result<Box<dyn Read + Send>> {
+    let path = folder.join(&part.name);
+    let file = File::open(&path)?;
+    decompressed(&path, Box::new(file))
+}
+
+/// Decompresses a part if the extension of its path names a codec.
+///
+/// # Errors
+/// If its first bytes cannot be read.
+pub fn decompressed(path: &Path, part: Box<dyn Read + Send>) -> io::Result<Box<dyn Read + Send>> {
+    Ok(match Compression::of(path) {
+        Some(kind) => Box::new(codec::Decoder::new(kind, part, path.to_string_lossy().into())?),
+        None => part,
+    })
+}

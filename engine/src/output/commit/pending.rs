@@ -1,0 +1,362 @@
+//! An output under construction: a hidden folder beside the target, published by one rename when it is complete.
+//!
+//! To overwrite an old output, the two folders are exchanged in one step; then the old one is checked and removed. If
+//! it is no longer a job's output, the folders are exchanged back. A hidden folder is locked while its process lives.
+//! The next job for the same output removes hidden folders that are not locked.
+
+use std::ffi::{OsStr, OsString};
+use std::fs::{self, File};
+use std::io::{self, Write};
+use std::os::unix::ffi::OsStrExt;
+use std::path::{Path, PathBuf};
+
+use rustix::fs::{CWD, RenameFlags, renameat_with};
+
+use super::target::{check, is_replaceable, neighbours, plain};
+use super::{Manifest, PartEntry, SUCCESS};
+use crate::error::Error;
+
+/// Maximum attempts to create a hidden folder. An attempt fails if another job removes the folder or its parent.
+const TRIES: usize = 100;
+
+/// A hidden folder where an output is being made. Removed when dropped, unless published.
+#[derive(Debug)]
+pub(crate) struct Pending {
+    target: PathBuf,
+    hidden: PathBuf,
+    overwrite: bool,
+    /// The open folder, which holds the lock.
+    _held: File,
+    published: bool,
+    parents: Parents,
+}
+
+impl Pending {
+    /// Rejects an existing output, removes the hidden folders of dead processes, and creates a new one.
+    pub(crate) fn begin(target: &Path, overwrite: bool) -> Result<Self, Error> {
+        check(target, overwrite)?;
+        let target = plain(target);
+        let (parent, prefix) = neighbours(&target);
+        let parents = Parents::make(&parent)?;
+        clear_dead(&parent, &prefix);
+        for _ in 0..TRIES {
+            // Create the folder here: the builder's own folders are private, and its errors contain the random name.
+            let folder = tempfile::Builder::new().prefix(&prefix).make_in(&parent, |path| fs::create_dir(path));
+            let hidden = match folder.and_then(|folder| Ok(folder.into_temp_path().keep()?)) {
+                Ok(hidden) => hidden,
+                // Another job failed and removed the parent folder that it had created.
+                Err(e) if e.kind() == io::ErrorKind::NotFound && parents.again().is_ok() => continue,
+                Err(e) => return Err(Error::write("create a folder in", &parent)(e)),
+            };
+            match held(&hidden) {
+                Ok(held) if hidden.exists() => {
+                    return Ok(Self { target, hidden, overwrite, _held: held, published: false, parents });
+                }
+                // Another process removed the folder before it was locked, because it looked abandoned.
+                _ if !hidden.exists() => {}
+                Ok(_) => {}
+                Err(e) => return Err(Error::write("lock folder", hidden)(e)),
+            }
+        }
+        let e = io::Error::other("another process keeps removing it");
+        Err(Error::write("create a folder in", &parent)(e))
+    }
+
+    pub(crate) fn target(&self) -> PathBuf {
+        self.target.clone()
+    }
+
+    #[cfg(test)]
+    fn folder(&self) -> &Path {
+        &self.hidden
+    }
+
+    /// Creates a file in the hidden folder.
+    pub(crate) fn create(&self, name: &str) -> Result<File, Error> {
+        let path = self.hidden.join(name);
+        File::create_new(&path).map_err(Error::write("create", self.target.join(name)))
+    }
+
+    /// Writes a whole file into the hidden folder.
+    pub(crate) fn write<T>(
+        &self,
+        name: &str,
+        content: impl FnOnce(&mut dyn Write) -> io::Result<T>,
+        sync: bool,
+    ) -> Result<T, Error> {
+        let path = self.hidden.join(name);
+        let result = path.parent().map_or(Ok(()), fs::create_dir_all).and_then(|()| {
+            let mut file = File::create_new(&path)?;
+            let written = content(&mut file)?;
+            if sync { file.sync_all().map(|()| written) } else { Ok(written) }
+        });
+        result.map_err(Error::write("write", self.target.join(name)))
+    }
+
+    /// Removes a file from the hidden folder.
+    pub(crate) fn remove(&self, name: &str) -> Result<(), Error> {
+        fs::remove_file(self.hidden.join(name)).map_err(Error::write("remove", self.target.join(name)))
+    }
+
+    /// Publishes the output with its manifest. `sync` makes all of it durable first.
+    pub(crate) fn publish(mut self, manifest: &Manifest, sync: bool) -> Result<(), Error> {
+        if sync {
+            for PartEntry { name, .. } in &manifest.parts {
+                let synced = File::open(self.hidden.join(name)).and_then(|file| file.sync_all());
+                synced.map_err(Error::write("write", self.target.join(name)))?;
+            }
+        }
+        let json = manifest.to_bytes().map_err(Error::write("write", SUCCESS))?;
+        self.write(SUCCESS, |file| file.write_all(&json), sync)?;
+        let fail = || Error::write("publish", &self.target);
+        if sync {
+            File::open(&self.hidden).and_then(|d| d.sync_all()).map_err(fail())?;
+        }
+        match renameat_with(CWD, &self.hidden, CWD, &self.target, RenameFlags::NOREPLACE) {
+            Ok(()) => {}
+            Err(rustix::io::Errno::EXIST) if self.overwrite => self.exchange()?,
+            Err(rustix::io::Errno::EXIST) => return Err(Error::OutputExists(self.target.clone())),
+            // The file system has no exclusive renames. A plain rename replaces at most an empty folder.
+            Err(rustix::io::Errno::INVAL) => fs::rename(&self.hidden, &self.target).map_err(fail())?,
+            Err(e) => return Err(fail()(e.into())),
+        }
+        self.published = true;
+        if sync {
+            let (parent, _) = neighbours(&self.target);
+            File::open(&parent).and_then(|d| d.sync_all()).map_err(Error::write("sync", parent))?;
+        }
+        Ok(())
+    }
+
+    /// Exchanges the old output for the new one, and removes the old one if it may be replaced.
+    fn exchange(&mut self) -> Result<(), Error> {
+        let swap = || renameat_with(CWD, &self.hidden, CWD, &self.target, RenameFlags::EXCHANGE);
+        swap().map_err(|e| Error::write("publish", &self.target)(e.into()))?;
+        // Check it only now: until the exchange, others could still put files there.
+        if fs::symlink_metadata(&self.hidden).is_ok_and(|meta| is_replaceable(&self.hidden, &meta)) {
+            // The new output is already published, so ignore a failure. `leftover` finds the old output later.
+            let _ = fs::remove_dir_all(&self.hidden);
+            return Ok(());
+        }
+        if let Err(e) = swap() {
+            // The hidden folder now holds the old output: do not remove it on drop.
+            self.published = true;
+            let kept = self.hidden.display();
+            let e =
+                format!("the folder there is not a job's output; it was moved to {kept} and cannot be moved back: {e}");
+            return Err(Error::write("publish", &self.target)(io::Error::other(e)));
+        }
+        Err(Error::NotAnOutput(self.target.clone()))
+    }
+}
+
+impl Drop for Pending {
+    fn drop(&mut self) {
+        if !self.published {
+            // The job has already failed. If the folder cannot be removed, the next job tries again.
+            let _ = fs::remove_dir_all(&self.hidden);
+            self.parents.remove();
+        }
+    }
+}
+
+/// The folders above an output that were created for it.
+#[derive(Debug)]
+struct Parents {
+    parent: PathBuf,
+    /// The created folders, deepest first.
+    made: Vec<PathBuf>,
+}
+
+impl Parents {
+    fn make(parent: &Path) -> Result<Self, Error> {
+        let made = parent.ancestors().filter(|p| !p.as_os_str().is_empty()).take_while(|p| !p.exists());
+        let parents = Self { parent: parent.into(), made: made.map(Path::to_path_buf).collect() };
+        match parents.again() {
+            Ok(()) => Ok(parents),
+            Err(e) => {
+                parents.remove();
+                Err(Error::write("create folder", parent)(e))
+            }
+        }
+    }
+
+    fn again(&self) -> io::Result<()> {
+        fs::create_dir_all(&self.parent)
+    }
+
+    /// Removes the created folders, up to the first that is not empty.
+    fn remove(&self) {
+        for folder in &self.made {
+            if fs::remove_dir(folder).is_err() {
+                return;
+            }
+        }
+    }
+}
+
+/// Locks a new hidden folder.
+fn held(hidden: &Path) -> io::Result<File> {
+    let held = File::open(hidden)?;
+    held.try_lock().map_err(io::Error::from)?;
+    Ok(held)
+}
+
+/// Hidden folders for this output that no living process has locked.
+fn dead(parent: &Path, prefix: &OsStr) -> Vec<PathBuf> {
+    let Ok(entries) = fs::read_dir(parent) else { return Vec::new() };
+    let ours = entries.flatten().filter(|e| e.file_name().as_bytes().starts_with(prefix.as_bytes()));
+    ours.map(|e| e.path()).filter(|path| File::open(path).is_ok_and(|f| f.try_lock().is_ok())).collect()
+}
+
+fn clear_dead(parent: &Path, prefix: &OsString) {
+    for path in dead(parent, prefix) {
+        // A folder that cannot be removed does no harm: readers never look at hidden folders.
+        let _ = fs::remove_dir_all(&path);
+    }
+}
+
+/// An earlier output that could not be removed after it was replaced.
+pub(crate) fn leftover(target: &Path) -> Option<PathBuf> {
+    let (parent, prefix) = neighbours(&plain(target));
+    dead(&parent, &prefix).pop()
+}
+
+#[cfg(test)]
+mod tests {
+    use super::super::part_name;
+    use super::*;
+    use crate::output::PartSummary;
+    use std::collections::BTreeMap;
+    use std::os::unix::fs::symlink;
+
+    fn manifest() -> Manifest {
+        let summary = PartSummary { records: 1, bytes: 2, crc32c: 3 };
+        let parts = vec![PartEntry { name: part_name(0, None), summary }];
+        Manifest::new("test", parts, BTreeMap::from([("seen".into(), 4)]), 0)
+    }
+
+    fn make(target: &Path, overwrite: bool, content: &[u8]) -> Result<(), Error> {
+        let pending = Pending::begin(target, overwrite)?;
+        pending.write("part-00000", |file| file.write_all(content), false)?;
+        assert!(!target.join("part-00000").exists() || overwrite);
+        pending.publish(&manifest(), true)
+    }
+
+    fn names(folder: &Path) -> Vec<String> {
+        let mut all: Vec<_> =
+            fs::read_dir(folder).unwrap().map(|e| e.unwrap().file_name().to_string_lossy().into_owned()).collect();
+        all.sort();
+        all
+    }
+
+    #[test]
+    fn outputs_appear_complete_and_are_replaced_only_on_request() {
+        let dir = tempfile::tempdir().unwrap();
+        let out = dir.path().join("a/out");
+        make(&out, false, b"one").unwrap();
+        assert_eq!(Manifest::read(&out).unwrap(), manifest());
+        assert!(matches!(make(&out, false, b"two"), Err(Error::OutputExists(_))));
+        assert_eq!(fs::read(out.join("part-00000")).unwrap(), b"one");
+        make(&out, true, b"three").unwrap();
+        assert_eq!(fs::read(out.join("part-00000")).unwrap(), b"three");
+        assert_eq!(names(&dir.path().join("a")), ["out"]);
+    }
+
+    #[test]
+    fn folders_that_are_not_outputs_are_not_overwritten() {
+        let dir = tempfile::tempdir().unwrap();
+        fs::write(dir.path().join("precious"), b"data").unwrap();
+        let error = make(dir.path(), true, b"").unwrap_err();
+        assert!(error.to_string().contains("_SUCCESS"), "{error}");
+        assert_eq!(names(dir.path()), ["precious"]);
+    }
+
+    #[test]
+    fn hidden_folders_of_failed_jobs_and_dead_processes_are_removed() {
+        let dir = tempfile::tempdir().unwrap();
+        let out = dir.path().join("out");
+        drop(Pending::begin(&out, false).unwrap());
+        assert_eq!(names(dir.path()), [""; 0]);
+        // A killed process leaves a hidden folder without a lock.
+        fs::create_dir(dir.path().join(".out.gristmill-dead")).unwrap();
+        let living = Pending::begin(&out, false).unwrap();
+        make(&out, false, b"x").unwrap();
+        assert!(living.folder().exists());
+        assert!(!dir.path().join(".out.gristmill-dead").exists());
+        assert!(matches!(living.publish(&manifest(), false), Err(Error::OutputExists(_))));
+    }
+
+    #[test]
+    fn a_folder_that_stops_being_an_output_during_the_job_is_restored() {
+        let precious = |out: &Path| fs::write(out.join("precious"), "data").unwrap();
+        type Step<'s> = &'s dyn Fn(&Path);
+        // Each case: the state when the job begins, and a change while it runs.
+        let cases: [(Step<'_>, Step<'_>); 4] = [
+            (&|_| {}, &|out| fs::create_dir(out).unwrap()),
+            (&|out| fs::create_dir(out).unwrap(), &|_| {}),
+            (&|out| make(out, false, b"old").unwrap(), &|out| fs::remove_file(out.join(SUCCESS)).unwrap()),
+            (&|_| {}, &|out| symlink(".", out).unwrap()),
+        ];
+        for (n, (before, meanwhile)) in cases.iter().enumerate() {
+            let dir = tempfile::tempdir().unwrap();
+            let out = dir.path().join("out");
+            before(&out);
+            let pending = Pending::begin(&out, true).unwrap();
+            meanwhile(&out);
+            precious(&out);
+            assert!(matches!(pending.publish(&manifest(), false), Err(Error::NotAnOutput(_))), "{n}");
+            assert_eq!(fs::read(out.join("precious")).unwrap(), b"data", "{n}");
+            assert_eq!(names(dir.path()).iter().filter(|name| name.starts_with('.')).count(), 0, "{n}");
+        }
+    }
+
+    #[test]
+    fn parent_folders_created_for_a_failed_output_are_removed() {
+        let dir = tempfile::tempdir().unwrap();
+        let out = dir.path().join("a/b/out");
+        drop(Pending::begin(&out, false).unwrap());
+        assert_eq!(names(dir.path()), [""; 0]);
+        fs::create_dir(dir.path().join("a")).unwrap();
+        drop(Pending::begin(&out, false).unwrap());
+        assert_eq!(names(dir.path()), ["a"]);
+        let failed = Pending::begin(&out, false).unwrap();
+        fs::write(dir.path().join("a/b/of others"), "").unwrap();
+        drop(failed);
+        assert_eq!(names(&dir.path().join("a/b")), ["of others"]);
+    }
+
+    #[test]
+    fn unusable_output_names_are_rejected_before_the_job() {
+        let dir = tempfile::tempdir().unwrap();
+        let path = |name: &str| dir.path().join(name);
+        make(&path("real"), false, b"").unwrap();
+        symlink("real", path("link")).unwrap();
+        fs::write(path("file"), "").unwrap();
+        for (name, overwrite, part) in [
+            ("link", true, "is a symbolic link to real; name the folder itself"),
+            ("file/out", false, "file is a file, not a folder"),
+            ("real/..", true, "give the folder's own name"),
+            ("none/..", false, "give the folder's own name"),
+            (&"x".repeat(256), false, "the name is too long"),
+        ] {
+            let error = Pending::begin(&path(name), overwrite).unwrap_err().to_string();
+            assert!(error.contains(part), "{name}: {error}");
+        }
+        assert!(check(Path::new(""), false).unwrap_err().to_string().contains("empty name"));
+        for name in ["new/.", "slash/", &"y".repeat(245), &"y".repeat(255)] {
+            make(&path(name), false, b"").unwrap();
+            make(&path(name), true, b"").unwrap();
+        }
+        assert_eq!(names(dir.path()).iter().filter(|name| name.starts_with('.')).count(), 0);
+    }
+
+    #[test]
+    fn an_old_output_that_could_not_be_removed_is_reported() {
+        let dir = tempfile::tempdir().unwrap();
+        let out = dir.path().join("out");
+        assert_eq!(leftover(&out), None);
+        fs::create_dir(dir.path().join(".out.gristmill-old")).unwrap();
+        assert_eq!(leftover(&out), Some(dir.path().join(".out.gristmill-old")));
+    }
+}

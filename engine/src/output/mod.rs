@@ -1,0 +1,384 @@
+//! The output of reducers ([`Output`]), and the selection of the records with the highest scores. `part` assembles
+//! parts from it, and [`commit`] publishes them together with the [`side_files`] of user code.
+
+#![warn(missing_docs)]
+
+pub mod commit;
+pub(crate) mod in_order;
+pub(crate) mod part;
+pub(crate) mod pieces;
+pub mod side_files;
+pub(crate) mod write_behind;
+
+use std::ptr::copy_nonoverlapping;
+
+use crate::error::Error;
+use crate::mem::prefixed;
+use crate::scratch::Scratch;
+use crate::stats::Tally;
+use crate::stats::heavy::Heaviest;
+
+/// Flush threshold of a reducer's output, in bytes. Small enough that the bytes are still in the cache when they are
+/// written.
+const FLUSH: usize = 512 << 10;
+
+/// Takes the bytes of a full buffer and leaves it empty.
+type Flush<'f> = dyn FnMut(&mut Vec<u8>) + 'f;
+
+/// Whether a buffer of whole records is due to be flushed.
+#[inline(always)]
+pub(crate) fn is_full(buf: &[u8]) -> bool {
+    buf.len() >= FLUSH / 2
+}
+
+/// Where [`crate::app::App::reduce`] writes. [`Output::put`] appends to the current record and [`Output::end`] ends it;
+/// [`Output::pair`], [`Output::line`] and [`Output::record`] do both.
+pub struct Output<'o> {
+    pub(crate) buf: Vec<u8>,
+    pub(crate) records: u64,
+    names: &'o [String],
+    /// Separator that ends a record of the input, if the format has one.
+    separator: Option<u8>,
+    /// Called with a full buffer while a group is still being reduced.
+    flush: Option<&'o mut Flush<'o>>,
+    top: Option<Top>,
+    /// The keys with the most values among the keys reduced into this output.
+    pub(crate) heaviest: Heaviest,
+    pub(crate) tally: Tally,
+    /// An error that fails the job once the reducer has returned.
+    pub(crate) failed: Option<Error>,
+    /// Buffers that the reducers of chains reuse from key to key.
+    pub(crate) buffers: Vec<Vec<u8>>,
+    /// Takes the values of a key that exceed those buffers.
+    pub(crate) scratch: &'o dyn Scratch,
+}
+
+impl<'o> Output<'o> {
+    pub(crate) fn new(
+        names: &'o [String],
+        separator: Option<u8>,
+        top: Option<usize>,
+        scratch: &'o dyn Scratch,
+    ) -> Self {
+        let (buf, heaviest, tally, failed, buffers) = Default::default();
+        let top = top.map(Top::new);
+        Self { buf, records: 0, names, separator, flush: None, top, heaviest, tally, failed, buffers, scratch }
+    }
+
+    /// Passes full buffers to `flush` instead of growing them. Ignored if records are ranked, because ranked records
+    /// are kept to the end.
+    pub(crate) fn flushing(mut self, flush: &'o mut Flush<'o>) -> Self {
+        self.flush = self.top.is_none().then_some(flush);
+        self.buf.reserve(FLUSH);
+        self
+    }
+
+    /// Appends to the current record.
+    #[inline(always)]
+    pub fn put(&mut self, bytes: &[u8]) {
+        self.reserve(bytes.len());
+        // SAFETY: the buffer has room for `bytes`, and `bytes` cannot overlap its unused end.
+        unsafe {
+            let at = self.buf.len();
+            copy(bytes.as_ptr(), self.buf.as_mut_ptr().add(at), bytes.len());
+            self.buf.set_len(at + bytes.len());
+        }
+    }
+
+    /// Makes room for `n` more bytes.
+    #[inline(always)]
+    pub(crate) fn reserve(&mut self, n: usize) {
+        if self.buf.capacity() - self.buf.len() < n {
+            self.full(n);
+        }
+    }
+
+    #[cold]
+    #[inline(never)]
+    fn full(&mut self, n: usize) {
+        match &mut self.flush {
+            Some(flush) if is_full(&self.buf) => {
+                flush(&mut self.buf);
+                self.buf.reserve(n.max(FLUSH));
+            }
+            _ => self.buf.reserve(n),
+        }
+    }
+
+    /// Appends a number in decimal.
+    #[inline]
+    pub fn number(&mut self, n: u64) {
+        if n >= 100_000_000 {
+            return self.long_number(n);
+        }
+        // All eight digits at once, the first in the low byte: halves of four digits, quarters of two, single digits.
+        let fours = (n / 10_000) | ((n % 10_000) << 32);
+        let hundreds = ((fours * 10_486) >> 20) & 0x7f_0000_007f;
+        let twos = hundreds | ((fours - hundreds * 100) << 16);
+        let tens = ((twos * 103) >> 10) & 0x000f_000f_000f_000f;
+        let digits = tens | ((twos - tens * 10) << 8);
+        let zeros = (digits | 1 << 56).trailing_zeros() / 8;
+        self.put(&((digits | 0x3030_3030_3030_3030) >> (8 * zeros)).to_le_bytes());
+        self.buf.truncate(self.buf.len() - zeros as usize);
+    }
+
+    #[cold]
+    fn long_number(&mut self, n: u64) {
+        self.put(n.to_string().as_bytes());
+    }
+
+    /// Ends the current record without adding a separator.
+    #[inline(always)]
+    pub fn end(&mut self) {
+        self.records += 1;
+        if let Some(top) = &mut self.top {
+            top.offer(&mut self.buf);
+        }
+    }
+
+    /// Writes a record of `key`, TAB, `n` in decimal and LF.
+    #[inline]
+    pub fn pair(&mut self, key: &[u8], n: u64) {
+        self.put(key);
+        self.put(b"\t");
+        self.number(n);
+        self.put(b"\n");
+        self.end();
+    }
+
+    /// Writes a record of `bytes` and LF.
+    #[inline]
+    pub fn line(&mut self, bytes: &[u8]) {
+        self.put(bytes);
+        self.put(b"\n");
+        self.end();
+    }
+
+    /// Writes a record in the input's format: `bytes` and the separator, if the format has one.
+    #[inline]
+    pub fn record(&mut self, bytes: &[u8]) {
+        self.put(bytes);
+        if let Some(separator) = self.separator {
+            self.put(&[separator]);
+        }
+        self.end();
+    }
+
+    /// Writes a key-value record for [`crate::task`]: both lengths as 32-bit little-endian integers, then the key and
+    /// the value.
+    #[inline(always)]
+    pub(crate) fn framed(&mut self, key: &[u8], value: impl FnOnce(&mut Vec<u8>)) {
+        self.whole_record(|buf| {
+            let head = buf.len();
+            buf.extend_from_slice(&u64::from(key.len() as u32).to_le_bytes());
+            prefixed::append(key, buf);
+            let at = buf.len();
+            value(buf);
+            let len = (buf.len() - at) as u32;
+            buf[head + 4..head + 8].copy_from_slice(&len.to_le_bytes());
+        });
+    }
+
+    /// Writes the record that `write` appends. A flushed buffer holds only whole records.
+    #[inline(always)]
+    pub(crate) fn whole_record(&mut self, write: impl FnOnce(&mut Vec<u8>)) {
+        if let Some(flush) = &mut self.flush
+            && is_full(&self.buf)
+        {
+            flush(&mut self.buf);
+        }
+        write(&mut self.buf);
+        self.records += 1;
+    }
+
+    /// Passes on whole records from a buffer that was taken out of this output.
+    pub(crate) fn flush(&mut self, buf: &mut Vec<u8>) {
+        self.flush.iter_mut().for_each(|flush| flush(buf));
+    }
+
+    /// Adds to a counter of the job, as [`Emit::count`](crate::app::Emit::count) does in a map.
+    pub fn count(&mut self, counter: &'static str, n: u64) {
+        self.tally.count(counter, n);
+    }
+
+    /// Sets the score of the current record, by which [`crate::app::App::top`] ranks it.
+    pub fn rank(&mut self, score: u64) {
+        if let Some(top) = &mut self.top {
+            top.score = score;
+        }
+    }
+
+    /// The name of input number `input`, as the user gave it.
+    pub fn input_name(&self, input: u32) -> &'o str {
+        self.names.get(input as usize).map_or("", String::as_str)
+    }
+
+    /// The records with the highest scores, in the order in which they were written.
+    pub(crate) fn into_ranked(self) -> Vec<Ranked> {
+        self.top.map_or(Vec::new(), Top::into_arrived)
+    }
+
+    /// Separator that ends a record of the input, if the format has one.
+    pub fn separator(&self) -> Option<u8> {
+        self.separator
+    }
+}
+
+/// Copies bytes. For 16 to 128 bytes it avoids a call: it copies the first and the last ones, which may overlap.
+///
+/// # Safety
+/// As for [`std::ptr::copy_nonoverlapping`].
+#[inline(always)]
+pub(crate) unsafe fn copy(from: *const u8, to: *mut u8, n: usize) {
+    // SAFETY: both ends lie within the `n` bytes.
+    unsafe {
+        match n {
+            65..=128 => copy_ends::<64>(from, to, n),
+            33..=64 => copy_ends::<32>(from, to, n),
+            16..=32 => copy_ends::<16>(from, to, n),
+            _ => copy_nonoverlapping(from, to, n),
+        }
+    }
+}
+
+/// # Safety
+/// As above, and `n` must be at least `N`.
+#[inline(always)]
+unsafe fn copy_ends<const N: usize>(from: *const u8, to: *mut u8, n: usize) {
+    // SAFETY: passed on to the caller.
+    unsafe {
+        copy_nonoverlapping(from, to, N);
+        copy_nonoverlapping(from.add(n - N), to.add(n - N), N);
+    }
+}
+
+/// A record with its score.
+pub(crate) struct Ranked {
+    pub(crate) score: u64,
+    pub(crate) record: Vec<u8>,
+}
+
+/// The records with the highest scores. On ties, earlier records win.
+pub(crate) struct Top {
+    most: usize,
+    score: u64,
+    /// The records picked so far and all records added since, in order of arrival.
+    best: Vec<Ranked>,
+    /// Lowest score among the picked records. A later record must exceed it.
+    bar: Option<u64>,
+}
+
+impl Top {
+    pub(crate) fn new(most: usize) -> Self {
+        Self { most, score: 0, best: Vec::new(), bar: None }
+    }
+
+    fn offer(&mut self, buf: &mut Vec<u8>) {
+        let score = std::mem::take(&mut self.score);
+        if self.admits(score) {
+            self.add(Ranked { score, record: std::mem::take(buf) });
+        }
+        buf.clear();
+    }
+
+    /// Adds the next record in output order.
+    pub(crate) fn add(&mut self, ranked: Ranked) {
+        if self.admits(ranked.score) {
+            self.best.push(ranked);
+            // Pick rarely, so that each record is compared only a few times.
+            if self.best.len() >= self.most.saturating_mul(2).max(64) {
+                self.pick();
+            }
+        }
+    }
+
+    fn admits(&self, score: u64) -> bool {
+        self.most > 0 && self.bar.is_none_or(|bar| score > bar)
+    }
+
+    /// Drops all records but the best.
+    fn pick(&mut self) {
+        if self.best.len() <= self.most {
+            return;
+        }
+        let mut scores: Vec<u64> = self.best.iter().map(|r| r.score).collect();
+        let (better, bar, _) = scores.select_nth_unstable_by(self.most - 1, |a, b| b.cmp(a));
+        let bar = *bar;
+        let mut at_bar = self.most - better.iter().filter(|score| **score > bar).count();
+        self.best.retain(|r| {
+            let first = r.score == bar && at_bar > 0;
+            at_bar -= usize::from(first);
+            first || r.score > bar
+        });
+        self.bar = Some(bar);
+    }
+
+    /// The records with the highest scores, highest first.
+    pub(crate) fn into_best(mut self) -> Vec<Ranked> {
+        self.pick();
+        self.best.sort_by_key(|r| std::cmp::Reverse(r.score));
+        self.best
+    }
+
+    /// The records with the highest scores, in the order in which they were written.
+    fn into_arrived(mut self) -> Vec<Ranked> {
+        self.pick();
+        self.best
+    }
+}
+
+/// Size and checksum of a complete part.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, serde::Serialize, serde::Deserialize)]
+pub struct PartSummary {
+    /// Number of records.
+    pub records: u64,
+    /// Number of bytes, before compression.
+    pub bytes: u64,
+    /// CRC32C (RFC 3720) of the uncompressed bytes.
+    pub crc32c: u32,
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::scratch::Memory;
+
+    #[test]
+    fn top_keeps_the_highest_scores_and_on_ties_the_first() {
+        let scores: Vec<u64> = (0..3000u64).map(|i| i.wrapping_mul(0x9e37_79b9) % 1009).collect();
+        for most in [0, 1, 2, 31, 700, 3000, 5000] {
+            let mut top = Top::new(most);
+            scores.iter().enumerate().for_each(|(i, s)| top.add(Ranked { score: *s, record: i.to_string().into() }));
+            let mut want: Vec<(u64, usize)> = scores.iter().copied().zip(0..).collect();
+            want.sort_by_key(|(score, i)| (std::cmp::Reverse(*score), *i));
+            want.truncate(most);
+            let want: Vec<(u64, Vec<u8>)> = want.into_iter().map(|(s, i)| (s, i.to_string().into())).collect();
+            let got: Vec<(u64, Vec<u8>)> = top.into_best().into_iter().map(|r| (r.score, r.record)).collect();
+            assert!(got == want, "the {most} highest ranks");
+        }
+    }
+
+    #[test]
+    fn numbers_are_written_in_decimal() {
+        let borders = (0..20).flat_map(|power| [10u64.pow(power) - 1, 10u64.pow(power)]);
+        let halves = (0..10_000).flat_map(|n| [n, n * 10_000 + 9999 - n]);
+        let scratch = Memory::default();
+        for n in borders.chain(halves).chain([u64::MAX]) {
+            let mut out = Output::new(&[], None, None, &scratch);
+            out.pair(b"n", n);
+            assert_eq!(out.buf, format!("n\t{n}\n").as_bytes());
+        }
+    }
+
+    #[test]
+    fn short_and_long_copies_are_exact() {
+        let bytes: Vec<u8> = (0..=255).cycle().take(300).collect();
+        let scratch = Memory::default();
+        for n in 0..bytes.len() {
+            let mut out = Output::new(&[], None, None, &scratch);
+            out.put(&bytes[..n]);
+            out.put(&bytes[1..][..n / 2]);
+            assert_eq!(out.buf, [&bytes[..n], &bytes[1..][..n / 2]].concat());
+        }
+    }
+}

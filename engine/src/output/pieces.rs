@@ -1,0 +1,66 @@
+//! Assigns the pieces of parts to threads. The pieces of a part are started in order. Threads work on different parts
+//! while there are enough, because two writers of one file block each other in the kernel.
+
+use std::sync::Mutex;
+
+use crate::sync::lock;
+
+/// The pieces of all parts. A piece is the output of one group; groups are numbered consecutively across all parts.
+pub(crate) struct Pieces {
+    parts: Mutex<Vec<Left>>,
+}
+
+struct Left {
+    /// Number of the next group to start, and the end of the part's groups.
+    next: usize,
+    end: usize,
+    threads: usize,
+}
+
+impl Pieces {
+    /// `counts` gives the number of groups in each part.
+    pub(crate) fn new(counts: &[usize]) -> Self {
+        let parts = counts.iter().scan(0, |at, n| {
+            *at += n;
+            Some(Left { next: *at - n, end: *at, threads: 0 })
+        });
+        Self { parts: Mutex::new(parts.collect()) }
+    }
+
+    /// The next part and group for a thread. `own` is the part that the thread worked on before. The thread stays there
+    /// while groups are left, then moves to the part with the fewest threads.
+    pub(crate) fn claim(&self, own: Option<usize>) -> Option<(usize, usize)> {
+        let mut parts = lock(&self.parts);
+        let part = match own {
+            Some(part) if parts[part].next < parts[part].end => part,
+            _ => {
+                if let Some(part) = own {
+                    parts[part].threads -= 1;
+                }
+                let open = (0..parts.len()).filter(|p| parts[*p].next < parts[*p].end);
+                let part = open.min_by_key(|p| (parts[*p].threads, *p))?;
+                parts[part].threads += 1;
+                part
+            }
+        };
+        let group = parts[part].next;
+        parts[part].next += 1;
+        Some((part, group))
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn threads_finish_their_part_before_they_help_with_others() {
+        let pieces = Pieces::new(&[3, 0, 2]);
+        assert_eq!(pieces.claim(None), Some((0, 0)));
+        assert_eq!(pieces.claim(None), Some((2, 3)));
+        assert_eq!(pieces.claim(Some(2)), Some((2, 4)));
+        assert_eq!(pieces.claim(Some(2)), Some((0, 1)));
+        assert_eq!(pieces.claim(Some(0)), Some((0, 2)));
+        assert_eq!(pieces.claim(Some(0)), None);
+    }
+}

@@ -1,0 +1,92 @@
+//! Files that user code adds to a job's output: those that a task leaves, and the parts of an output that is split by
+//! key. On one machine they go straight into the output. A task of a cluster keeps them on scratch, and its worker
+//! uploads them.
+
+use std::io::{self, Write};
+use std::sync::{Arc, Mutex};
+
+use super::PartSummary;
+use crate::error::Error;
+use crate::mem::digest::{Digest, Digesting};
+use crate::scratch::{self, Scratch};
+use crate::sync::lock;
+
+/// Maximum number of side files of a job.
+pub const MAX_FILES: usize = 100_000;
+
+/// Writes the content of a file. Returns its summary if the file is a part.
+pub(crate) type Content<'c> = dyn FnMut(&mut dyn Write) -> io::Result<Option<PartSummary>> + 'c;
+
+/// The destination of side files.
+pub(crate) trait SideFiles: Sync {
+    /// Adds the file that has this path in the output.
+    fn add(&self, name: &str, content: &mut Content<'_>) -> Result<(), Error>;
+}
+
+/// A side file that a task of a cluster has written.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct SideFile {
+    /// Its path in the output.
+    pub name: String,
+    /// The scratch file with its content.
+    pub file: String,
+    /// Its size in bytes.
+    pub bytes: u64,
+    /// Its digest.
+    pub digest: Digest,
+    /// Its summary, if it is a part. Such parts take the place of the task's own part, which is then empty.
+    pub part: Option<PartSummary>,
+}
+
+/// The error of a job in which two tasks left a file of the same name.
+pub fn left_twice(name: &str) -> Error {
+    Error::Usage(format!(
+        "a task left the file {name} for the output, as another task did; add $mapreduce_task_partition, the task's \
+         number, to the name"
+    ))
+}
+
+/// The error of a job with more than [`MAX_FILES`] side files.
+pub fn too_many() -> Error {
+    Error::Usage(format!("the output would have more than {MAX_FILES} files; write fewer, or use fewer tasks"))
+}
+
+/// The side files of one task, on scratch.
+pub(crate) struct OnScratch<'s> {
+    scratch: &'s Arc<dyn Scratch>,
+    /// Name of the task's own file, with which the names of these files begin.
+    prefix: &'s str,
+    written: Mutex<Vec<SideFile>>,
+}
+
+impl<'s> OnScratch<'s> {
+    /// Runs a task, and returns its result and its side files. They are removed if it fails.
+    pub(crate) fn during<T>(
+        scratch: &'s Arc<dyn Scratch>,
+        prefix: &'s str,
+        task: impl FnOnce(&Self) -> Result<T, Error>,
+    ) -> Result<(T, Vec<SideFile>), Error> {
+        let files = Self { scratch, prefix, written: Mutex::default() };
+        let done = task(&files);
+        let written = std::mem::take(&mut *lock(&files.written));
+        if done.is_err() {
+            // Files that cannot be removed here are removed with the job.
+            written.iter().for_each(|side| drop(scratch.remove(&side.file)));
+        }
+        Ok((done?, written))
+    }
+}
+
+impl SideFiles for OnScratch<'_> {
+    fn add(&self, name: &str, content: &mut Content<'_>) -> Result<(), Error> {
+        let mut written = lock(&self.written);
+        let file = format!("{}.side-{}", self.prefix, written.len());
+        let mut writer = Digesting::new(self.scratch.create(&file)?);
+        let part = content(&mut writer).and_then(|part| writer.flush().map(|()| part));
+        let part = part.map_err(scratch::Error::at("write", self.scratch.place(&file)));
+        let part = part.inspect_err(|_| drop(self.scratch.remove(&file)))?;
+        let (bytes, digest) = (writer.digester.bytes(), writer.digester.finish());
+        written.push(SideFile { name: name.into(), file, bytes, digest, part });
+        Ok(())
+    }
+}

@@ -1,0 +1,72 @@
+//! Keeps a very large output out of the system's cache. There it would displace the input that the job still reads, and
+//! take fresh memory for every byte, which is slow in virtual machines.
+//!
+//! On Linux, `POSIX_FADV_DONTNEED` starts to write dirty pages and drops those that are clean (`mm/fadvise.c`). So each
+//! round drops what the rounds before have written. A thread of its own gives the advice, because it waits for the disk.
+
+#![expect(clippy::disallowed_types, reason = "parts are written here")]
+
+use std::fs::File;
+use std::sync::atomic::{AtomicU64, Ordering};
+use std::sync::mpsc::{SyncSender, sync_channel};
+use std::sync::{Arc, Mutex};
+
+use rustix::fs::{Advice, fadvise};
+
+use crate::sync::lock;
+
+/// Bytes of output between two rounds.
+const ROUND: u64 = 128 << 20;
+
+/// The files of an output. Dropping it ends the thread.
+pub(crate) struct WriteBehind {
+    files: Arc<Mutex<Vec<Arc<File>>>>,
+    /// Bytes that were written to all files.
+    written: AtomicU64,
+    wake: SyncSender<()>,
+}
+
+impl WriteBehind {
+    /// Starts the thread; `None` if the system refuses it.
+    pub(crate) fn start() -> Option<Self> {
+        let (files, (wake, rounds)) = (Arc::<Mutex<Vec<Arc<File>>>>::default(), sync_channel(1));
+        let all = files.clone();
+        let advise = move || {
+            for () in rounds {
+                let files = lock(&all).clone();
+                // Only speed depends on the advice.
+                files.iter().for_each(|file| _ = fadvise(file, 0, None, Advice::DontNeed));
+            }
+        };
+        std::thread::Builder::new().name("write-behind".into()).spawn(advise).ok()?;
+        Some(Self { files, written: AtomicU64::new(0), wake })
+    }
+
+    pub(crate) fn add(&self, file: Arc<File>) {
+        lock(&self.files).push(file);
+    }
+
+    /// Counts bytes that were written to one of the files.
+    pub(crate) fn wrote(&self, bytes: u64) {
+        if self.written.fetch_add(bytes, Ordering::Relaxed) % ROUND + bytes >= ROUND {
+            // A round may be due already.
+            let _ = self.wake.try_send(());
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_round_is_due_whenever_enough_was_written() {
+        let (wake, rounds) = sync_channel(9);
+        let behind = WriteBehind { files: Arc::default(), written: AtomicU64::new(0), wake };
+        let due = [ROUND - 1, 1, ROUND - 1, 3 * ROUND].map(|bytes| {
+            behind.wrote(bytes);
+            rounds.try_iter().count()
+        });
+        assert_eq!(due, [0, 1, 0, 1]);
+    }
+}

@@ -1,0 +1,91 @@
+//! Runs native code that only maps. Each part is a run of consecutive units, and is written in pieces, each by one thread.
+
+use std::cell::RefCell;
+use std::collections::BTreeMap;
+use std::ops::Range;
+use std::sync::atomic::{AtomicU64, Ordering};
+use std::sync::{Arc, Mutex};
+
+use super::Finished;
+use super::outputs::{Outputs, Store};
+use super::shared::Shared;
+use crate::app::{Chunk, Output};
+use crate::error::Error;
+use crate::input::load::Loader;
+use crate::output::commit::part_name;
+use crate::report::Phase;
+use crate::scratch::Spool;
+use crate::sync::lock;
+
+/// Appends bytes to a piece. The last call passes the piece's number of records.
+type WritePiece<'w> = dyn FnMut(Vec<u8>, Option<u64>) -> Result<(), Error> + 'w;
+
+/// Writes the records for a chunk.
+pub(crate) type MapChunk = dyn Fn(&Chunk<'_>, &mut Output<'_>) + Send + Sync;
+
+impl Shared<'_> {
+    /// Maps all input into parts. With `shares_parts`, each unit is a piece, whose output waits for those before it: in
+    /// its share of a quarter of the memory, and beyond that on scratch. Otherwise a part is one piece.
+    pub(crate) fn map_only(&self, store: &dyn Store, map: &MapChunk, shares_parts: bool) -> Result<Finished, Error> {
+        let outputs = &Outputs::open(store, self.parts)?;
+        self.context.observer.phase(Phase::Map, self.source.known_bytes());
+        let first_unit = |part: usize| self.source.units() * part as u64 / u64::from(self.parts);
+        let mut pieces: Vec<((usize, usize), Range<u64>)> = Vec::new();
+        for part in 0..self.parts as usize {
+            let units = first_unit(part)..first_unit(part + 1);
+            let own = if shares_parts { Vec::from_iter(units.map(|unit| unit..unit + 1)) } else { vec![units] };
+            outputs.expect(part, own.len())?;
+            pieces.extend(own.into_iter().enumerate().map(|(piece, units)| ((part, piece), units)));
+        }
+        let share = self.options.memory as usize / 4 / pieces.len().max(1);
+        let (overflows, spilled) = (Mutex::new(BTreeMap::new()), Arc::<AtomicU64>::default());
+        self.each((self.context.exec, pieces.len()), "map", &|i| part_name(pieces[i].0.0, None), &|i| {
+            let (at @ (_, piece), units) = pieces[i].clone();
+            let mut room = if piece == 0 { usize::MAX } else { share };
+            let (mut overflow, mut unwritten) = (Spool::new(self.runs.scratch.clone(), 0, spilled.clone()), None);
+            self.map_piece(units, map, &mut |bytes, records| {
+                if overflow.len() == 0 && bytes.len() <= room {
+                    room -= bytes.len();
+                    return outputs.submit(at, bytes, records, &self.spare);
+                }
+                unwritten = records;
+                overflow.write(&bytes)?;
+                self.spare.put(bytes);
+                Ok(())
+            })?;
+            lock(&overflows).extend(unwritten.map(|records| (at, (overflow, records))));
+            Ok(())
+        })?;
+        for (at, (overflow, records)) in std::mem::take(&mut *lock(&overflows)) {
+            overflow.blocks(|block| outputs.submit(at, block.to_vec(), None, &self.spare))?;
+            outputs.submit(at, Vec::new(), Some(records), &self.spare)?;
+        }
+        self.context.observer.phase(Phase::Commit, 1);
+        let parts = (0..self.parts as usize).map(|part| outputs.finish(part));
+        let mut done = self.finished(parts.collect::<Result<_, _>>()?)?;
+        done.report.spilled_bytes += spilled.load(Ordering::Relaxed);
+        Ok(done)
+    }
+
+    fn map_piece(&self, units: Range<u64>, map: &MapChunk, write: &mut WritePiece<'_>) -> Result<(), Error> {
+        let failed = RefCell::new(None);
+        let mut flush = |buf: &mut Vec<u8>| {
+            if let Err(e) = write(std::mem::take(buf), None) {
+                failed.borrow_mut().get_or_insert(e);
+            }
+            *buf = self.spare.get();
+        };
+        let (mut out, mut loader) = (self.output().flushing(&mut flush), Loader::default());
+        for unit in units {
+            self.map_unit(unit, &mut loader, &mut |loaded| {
+                let before = out.records;
+                map(&loaded.chunk, &mut out);
+                out.tally.emitted = out.records - before;
+                failed.take().map_or(Ok(std::mem::take(&mut out.tally)), Err)
+            })?;
+        }
+        let (rest, records) = (std::mem::take(&mut out.buf), out.records);
+        drop(out);
+        write(rest, Some(records))
+    }
+}

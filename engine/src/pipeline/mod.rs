@@ -1,0 +1,166 @@
+//! Runs an app over an input source and writes finished parts. All jobs run here: native apps and user code, local jobs
+//! and the tasks of a cluster.
+//!
+//! [`Pipeline::run`] is the driver. Its callers pass an [`InputSource`] to read from and a [`Store`] to write parts to:
+//!
+//! | caller | source | store |
+//! |---|---|---|
+//! | `job::local` | files | a folder or standard output |
+//! | `task::map` | byte ranges of objects | a file of segments |
+//! | `task::reduce` | none, as segments are runs already | the file of a part |
+//! | `runner` | mappers, which read one of the above | reducers, which write to one of the above |
+//!
+//! Each thread maps spans of the input into its own table or sort buffer, and spills it when memory is short. If
+//! nothing was spilled, keys are grouped in memory; else the remaining tables are spilled too and all runs are merged.
+//! `map_only` is the driver for native code without a shuffle.
+
+mod bad;
+mod map_only;
+mod outputs;
+mod reduce;
+mod shared;
+mod sorting;
+mod survey;
+mod tables;
+
+use std::sync::Arc;
+
+use crate::app::{App, Shuffle};
+use crate::combine::slots::{Fold, Group};
+use crate::error::Error;
+use crate::input::source::InputSource;
+use crate::options::{MAX_PARTS, MIN_MEMORY, Options};
+use crate::output::PartSummary;
+use crate::report::{Context, Phase, Report};
+use crate::scratch::Scratch;
+use crate::stats::MAX_BAD;
+use crate::value::Value;
+pub(crate) use bad::error_of as bad_record_error;
+pub(crate) use map_only::MapChunk;
+use outputs::Outputs;
+pub(crate) use outputs::{Store, write_error};
+pub(crate) use shared::Shared;
+pub(crate) use survey::splitters;
+
+/// Bytes of input per part, if the user sets no number of parts. The number of threads has no influence, so that the
+/// parts are the same on every machine.
+const PART_BYTES: u64 = 128 << 20;
+/// Bytes above which data is spilled even if memory is left: grouping in memory numbers items in 32 bits, and the
+/// smallest item takes 16 bytes.
+const MAX_IN_MEMORY: u64 = 60 << 30;
+/// Upper limit for the number of parts that the engine chooses itself.
+const MAX_CHOSEN_PARTS: u64 = 256;
+
+/// One run of an app over its input. Holds everything that depends on the app's type.
+pub(crate) struct Pipeline<'r, A> {
+    app: &'r A,
+    /// Combine values but do not reduce them: a cluster's reduce tasks do that.
+    combines_only: bool,
+    pub(crate) shared: Shared<'r>,
+}
+
+/// The result of a run whose parts are complete.
+pub(crate) struct Finished {
+    pub(crate) report: Report,
+    /// The skipped bad records, a line each, in input order.
+    pub(crate) bad: Vec<u8>,
+}
+
+pub(crate) fn check<A: App>(app: &A, options: &Options) -> Result<(), Error> {
+    let fail = |m: String| Err(Error::Usage(m));
+    match options.reducers {
+        Some(2..) if app.top().is_some() => {
+            fail("this app writes its top records to a single part; leave --reducers out".into())
+        }
+        Some(n) if n == 0 || n > MAX_PARTS => fail(format!("the number of reducers must be 1 to {MAX_PARTS}, not {n}")),
+        _ if options.memory < MIN_MEMORY => fail(format!("a job needs at least {} MiB of memory", MIN_MEMORY >> 20)),
+        _ => check_skipping(options),
+    }
+}
+
+pub(crate) fn check_skipping(Options { skip_bad_records: n, .. }: &Options) -> Result<(), Error> {
+    match *n > MAX_BAD as u64 {
+        true => Err(Error::Usage(format!("at most {MAX_BAD} bad records can be skipped, not {n}"))),
+        false => Ok(()),
+    }
+}
+
+pub(crate) fn parts<A: App>(app: &A, options: &Options, bytes: u64) -> u32 {
+    if app.top().is_some() {
+        return 1;
+    }
+    options.reducers.unwrap_or(bytes.div_ceil(PART_BYTES).clamp(1, MAX_CHOSEN_PARTS) as u32)
+}
+
+/// Whether memory-mapped input is released after use, and whether it stays mapped.
+pub(crate) struct MappingPolicy {
+    /// Give its pages back to the system once they are read.
+    pub(crate) release: bool,
+    /// Keep it mapped, so that references into it stay valid.
+    pub(crate) pin: bool,
+}
+
+impl MappingPolicy {
+    pub(crate) fn new<A: App>(mapped: u64, options: &Options) -> Self {
+        // Release pages only if the input exceeds a quarter of the memory limit.
+        let release = mapped > options.memory / 4;
+        Self { release, pin: A::SHUFFLE == Shuffle::Sort || (A::Value::REFERS && mapped <= options.memory / 3) }
+    }
+}
+
+impl<'r, A: App> Pipeline<'r, A> {
+    pub(crate) fn new(
+        app: &'r A,
+        options: &'r Options,
+        context: &'r Context<'r>,
+        source: &'r dyn InputSource,
+        parts: u32,
+        scratch: Arc<dyn Scratch>,
+    ) -> Self {
+        Self { app, combines_only: false, shared: Shared::new(options, context, source, parts, app.top(), scratch) }
+    }
+
+    /// Turns this into a map task of a cluster's job. `splitters` replace the sample that divides the keys of a sorting
+    /// app, keys are written without reducing them, and the limit of bad records is left to the job.
+    pub(crate) fn of_map_task(mut self, splitters: &'r [Vec<u8>]) -> Self {
+        self.combines_only = true;
+        self.shared.splitters = Some(splitters);
+        self.shared.top = None;
+        self.shared.bad = self.shared.bad.of_task();
+        self
+    }
+
+    /// Maps all input and reduces the result into parts.
+    pub(crate) fn run(&self, store: &dyn Store) -> Result<Finished, Error> {
+        let outputs = &Outputs::open(store, self.shared.parts)?;
+        self.shared.context.observer.phase(Phase::Map, self.shared.source.known_bytes());
+        // Constants, not a match, so that only the chosen shuffle is compiled for this app.
+        if const { matches!(A::SHUFFLE, Shuffle::Fold) } {
+            self.with_tables(&|| Fold(self.app), outputs)?;
+        } else if const { matches!(A::SHUFFLE, Shuffle::Group) } {
+            let budget = self.shared.share() * 3 / 4;
+            self.with_tables(&|| Group::new(self.app, budget), outputs)?;
+        } else {
+            self.with_logs(outputs)?;
+        }
+        self.shared.source.check_pinned()?;
+        let parts = self.shared.complete(self.shared.parts as usize, "reduce", &|part| outputs.finish(part))?;
+        self.shared.context.observer.phase(Phase::Commit, 1);
+        self.shared.finished(parts)
+    }
+
+    /// Makes a part of each unit of the source, for jobs that only map. `write` writes a part.
+    pub(crate) fn run_units(
+        &self,
+        write: &(dyn Fn(usize) -> Result<PartSummary, Error> + Sync),
+    ) -> Result<Finished, Error> {
+        self.shared.context.observer.phase(Phase::Map, self.shared.source.known_bytes());
+        let parts = self.shared.complete(self.shared.source.units() as usize, "map", &|unit| {
+            let written = write(unit);
+            self.shared.take_bad_records(unit as u64);
+            written
+        })?;
+        self.shared.context.observer.phase(Phase::Commit, 1);
+        self.shared.finished(parts)
+    }
+}

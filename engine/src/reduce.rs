@@ -1,0 +1,74 @@
+//! Processes the grouped values of a key: the app reduces them, or a map task in a cluster combines them and writes
+//! them to its segments.
+
+use crate::app::{App, Shuffle, Stored, Values};
+use crate::output::Output;
+use crate::value::Value;
+
+/// Processes the values of a key. The implementation is chosen once, before the loops over keys.
+pub(crate) trait Reduce<A: App>: Copy {
+    fn reduce<V: Values<A::Value>>(self, key: &[u8], values: &mut V, out: &mut Output<'_>);
+}
+
+/// The app's own `reduce`.
+pub(crate) struct Reducer<'a, A>(pub(crate) &'a A);
+
+impl<A> Clone for Reducer<'_, A> {
+    fn clone(&self) -> Self {
+        *self
+    }
+}
+impl<A> Copy for Reducer<'_, A> {}
+
+impl<A: App> Reduce<A> for Reducer<'_, A> {
+    #[inline(always)]
+    fn reduce<V: Values<A::Value>>(self, key: &[u8], values: &mut V, out: &mut Output<'_>) {
+        self.0.reduce(key, values, out);
+    }
+}
+
+/// Combines the values and writes pairs, framed for the segments of a map task.
+pub(crate) struct CombineOnly<'a, A>(pub(crate) &'a A);
+
+impl<A> Clone for CombineOnly<'_, A> {
+    fn clone(&self) -> Self {
+        *self
+    }
+}
+impl<A> Copy for CombineOnly<'_, A> {}
+
+impl<A: App> Reduce<A> for CombineOnly<'_, A> {
+    /// Values from different tables and runs meet here for the first time. They are combined again, so that a task
+    /// writes the same bytes no matter how its input was divided among threads and spills. An app whose `combine`
+    /// depends on how values were grouped before may still write different bytes. If such a map task runs again, all
+    /// reduce tasks start over.
+    fn reduce<V: Values<A::Value>>(self, key: &[u8], values: &mut V, out: &mut Output<'_>) {
+        let mut held = None;
+        while let Some(value) = values.next() {
+            let at = out.buf.len();
+            A::Value::encode(value, &mut out.buf);
+            let stored = match A::SHUFFLE {
+                Shuffle::Sort => None,
+                Shuffle::Fold | Shuffle::Group => A::Value::decode_stored(&out.buf[at..]),
+            };
+            out.buf.truncate(at);
+            match (&mut held, stored) {
+                (_, None) => out.framed(key, |buf| A::Value::encode(value, buf)),
+                (None, Some(stored)) => held = Some(stored),
+                (Some(acc), Some(stored)) => {
+                    if !self.0.combine(acc, stored) {
+                        write::<A>(key, &std::mem::replace(acc, stored), out);
+                    }
+                }
+            }
+        }
+        if let Some(acc) = held {
+            write::<A>(key, &acc, out);
+        }
+    }
+}
+
+fn write<A: App>(key: &[u8], stored: &Stored<A>, out: &mut Output<'_>) {
+    // SAFETY: only types that hold all of their bytes themselves can be read back for combining.
+    out.framed(key, |buf| A::Value::encode(unsafe { A::Value::load(stored) }, buf));
+}

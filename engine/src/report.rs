@@ -1,0 +1,167 @@
+//! What the caller of a job sees: the plan before it runs, progress while it runs, and the report at its end.
+
+use std::collections::BTreeMap;
+use std::sync::atomic::AtomicBool;
+
+use crate::exec::Exec;
+use crate::graph::{Graph, Progress, StepReport};
+use crate::output::PartSummary;
+use crate::stats::heavy::HeavyKey;
+
+/// A phase of a job's run.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Hash, PartialOrd, Ord)]
+pub enum Phase {
+    /// Reading, mapping, combining, and spilling.
+    Map,
+    /// Grouping keys.
+    Shuffle,
+    /// Sorting, reducing, writing.
+    Reduce,
+    /// Publishing the output.
+    Commit,
+}
+
+/// The counters of user code so far, with each task counted once, and the last status that a task reported.
+#[derive(Clone, Debug, Default)]
+pub struct LiveCounters {
+    tasks: BTreeMap<String, BTreeMap<String, i64>>,
+    /// The task and its status.
+    pub status: Option<(String, String)>,
+}
+
+impl LiveCounters {
+    /// Records what a task reports. The counters of a new attempt replace the counters of the previous attempt.
+    pub fn update(&mut self, task: &str, counters: &BTreeMap<String, i64>, status: Option<&str>) {
+        self.tasks.insert(task.into(), counters.clone());
+        if let Some(status) = status {
+            self.status = Some((task.into(), status.into()));
+        }
+    }
+
+    /// Sums of the counters, by name.
+    pub fn counters(&self) -> BTreeMap<String, i64> {
+        let mut sums = BTreeMap::new();
+        for (name, n) in self.tasks.values().flatten() {
+            let sum: &mut i64 = sums.entry(name.clone()).or_default();
+            *sum = sum.saturating_add(*n);
+        }
+        sums
+    }
+}
+
+/// Watches a job run. Called from many threads.
+pub trait Observer: Sync {
+    /// A pass of a job with steps begins. `label` names its step and round. Its phases follow.
+    fn step(&self, label: &str) {
+        let _ = label;
+    }
+    /// A job with steps begins, or one of its passes has ended.
+    fn steps(&self, graph: &Graph, progress: &Progress) {
+        let _ = (graph, progress);
+    }
+    /// A phase begins. It has about `total` units of work: bytes of input, or groups of keys.
+    fn phase(&self, phase: Phase, total: u64) {
+        let _ = (phase, total);
+    }
+    /// `n` more units of the phase's work are done.
+    fn advance(&self, n: u64) {
+        let _ = n;
+    }
+    /// A message for the user.
+    fn note(&self, message: &str) {
+        let _ = message;
+    }
+    /// A line that the user code of a task wrote to standard error.
+    fn log(&self, task: &str, line: &str) {
+        let _ = (task, line);
+    }
+    /// Counters of a running task's user code so far, and its last status. The final counters are in the report.
+    fn so_far(&self, task: &str, counters: &BTreeMap<String, i64>, status: Option<&str>) {
+        let _ = (task, counters, status);
+    }
+}
+
+impl Observer for () {}
+
+/// The environment of a job's run.
+pub struct Context<'c> {
+    /// Runs CPU work on threads.
+    pub exec: &'c dyn Exec,
+    /// Receives progress and messages.
+    pub observer: &'c dyn Observer,
+    /// Set to stop the job as soon as possible.
+    pub stop: &'c AtomicBool,
+}
+
+/// The result of a job.
+#[derive(Clone, Debug, Default, serde::Serialize)]
+pub struct Report {
+    /// Number of inputs.
+    pub inputs: u64,
+    /// Bytes mapped, after decompression.
+    pub input_bytes: u64,
+    /// Number of pairs emitted.
+    pub emitted: u64,
+    /// Records written.
+    pub output_records: u64,
+    /// Bytes written, before compression.
+    pub output_bytes: u64,
+    /// Summary of each part.
+    pub parts: Vec<PartSummary>,
+    /// The app's counters.
+    pub counters: BTreeMap<String, i64>,
+    /// Number of bad records that were skipped.
+    pub bad_records: u64,
+    /// Runs spilled to scratch.
+    pub spilled_runs: u64,
+    /// Bytes written to scratch because memory was short: runs, and output of user code.
+    pub spilled_bytes: u64,
+    /// The keys with the most values at a reducer, most first. Empty for a folding job that ran on one machine without
+    /// spilling, as its reducers get one value per key.
+    pub heaviest: Vec<HeavyKey>,
+    /// The result of each step; empty for a job without steps.
+    pub steps: Vec<StepReport>,
+}
+
+/// What a job will do, for display.
+#[derive(Clone, Debug, serde::Serialize)]
+pub struct Plan {
+    /// Number of inputs.
+    pub inputs: usize,
+    /// Bytes of input whose size is known. Compressed inputs count with their compressed size.
+    pub input_bytes: u64,
+    /// Inputs that cannot be split: compressed files and pipes.
+    pub streams: usize,
+    /// Units of work: chunks, groups of small files, streams.
+    pub units: u64,
+    /// Number of parts of the output.
+    pub parts: u32,
+    /// Format of the inputs' records.
+    pub format: String,
+    /// How values are grouped: `fold`, `group` or `sort`.
+    pub shuffle: String,
+    /// Bytes of memory that the engine may hold.
+    pub memory: u64,
+    /// Number of threads.
+    pub threads: usize,
+    /// Instruction set.
+    pub isa: String,
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn counters_sum_over_tasks_but_not_over_attempts() {
+        let counted = |n: i64| BTreeMap::from([("lines".to_string(), n)]);
+        let mut so_far = LiveCounters::default();
+        so_far.update("map task 0", &counted(5), Some("half"));
+        so_far.update("combine task 0", &counted(2), None);
+        assert_eq!(so_far.counters(), counted(7));
+        // Another attempt at the map task begins.
+        so_far.update("map task 0", &counted(1), None);
+        assert_eq!(so_far.counters(), counted(3));
+        assert_eq!(so_far.status, Some(("map task 0".into(), "half".into())));
+    }
+}

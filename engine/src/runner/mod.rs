@@ -1,0 +1,231 @@
+//! Jobs whose map, combine and reduce are user code outside of the engine: scripts that run as processes, or functions
+//! in other languages.
+//!
+//! The engine sees such code as a [`Runner`], which starts a [`Session`] for each attempt at a task. A session takes
+//! input and returns output as bytes, in any order. The job's [`Shape`] says whether these are lines or packed records.
+//! [`RunnerJob`] is the [`Job`](crate::job::Job) over a runner. Its steps, in order:
+//!
+//! 1. `mapped` is the pipeline's source: a task is a split of one input or several small inputs (`division`, `splits`).
+//!    Its records go through a mapper, are sorted, and go through a combiner. Only the output of successful attempts is
+//!    passed on.
+//! 2. `text`: lines are divided into keys and values, shuffled like those of any job, and joined to lines again. `keys`
+//!    defines parts and order, `ties` the order of equal keys. Packed records (`packed`) have a key and a value already.
+//! 3. `code` is the pipeline's sink: each part's pairs go through a reducer and into the output, or by `by_key` into
+//!    a folder for each key.
+//!
+//! All steps share `attempt`: retries, counters that are added once per task, and the error that says what failed and
+//! where. The [`Runner`] takes care of processes, time limits, sandboxes and standard error. `normalise_flags` rewrites
+//! Hadoop's flags for the command line.
+
+mod attempt;
+mod by_key;
+mod code;
+mod division;
+mod job;
+mod keys;
+mod mapped;
+pub mod normalise_flags;
+pub mod packed;
+mod quicksort;
+mod splits;
+mod text;
+mod ties;
+
+use std::fmt;
+use std::io::{Read, Write};
+use std::path::Path;
+
+pub use attempt::AttemptError;
+#[doc(hidden)]
+pub use attempt::AttemptError as Trouble;
+pub use division::Division;
+pub use job::{Reduces, RunnerJob};
+pub use keys::{Comparator, KeySpec, Partition};
+pub use text::{Between, Fed, Fields, PairFields, Shape, Text, Written};
+
+use crate::app::Format;
+use crate::error::Error;
+use crate::report::{Context, Observer};
+pub use crate::stats::{Bad, Counters};
+use crate::steps::Steps;
+use crate::task::plan::even_share;
+
+/// A step of a job that user code can implement.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Hash, PartialOrd, Ord)]
+pub enum Stage {
+    /// Turns input into pairs.
+    Map,
+    /// Turns the pairs of one map task into fewer pairs.
+    Combine,
+    /// Turns all pairs of a part into output.
+    Reduce,
+}
+
+impl fmt::Display for Stage {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.write_str(match self {
+            Self::Map => "map",
+            Self::Combine => "combine",
+            Self::Reduce => "reduce",
+        })
+    }
+}
+
+/// The byte range of an input that a map task reads.
+#[derive(Clone, Copy, Debug)]
+pub struct SplitOf<'a> {
+    /// The input's name.
+    pub name: &'a str,
+    /// Offset of its first byte.
+    pub start: u64,
+    /// Its length in bytes; 0 if the input's size is unknown.
+    pub len: u64,
+}
+
+/// One attempt at one stage of one task, with its place in the job.
+#[derive(Clone, Copy)]
+pub struct Attempt<'a> {
+    /// The job's name on a cluster; empty on one machine.
+    pub job: &'a str,
+    /// The stage to run.
+    pub stage: Stage,
+    /// Number of the map task, or of the part for a reducer.
+    pub task: u32,
+    /// Number of earlier attempts on this machine.
+    pub number: u32,
+    /// Number of this attempt among all attempts at the task, on any machine.
+    pub id: u32,
+    /// The mapped range of the input; `None` for a reducer.
+    pub split: Option<SplitOf<'a>>,
+    /// Format of the input's records. Mappers of text read lines, or whole files unchanged. Other mappers read lines
+    /// and datasets unchanged, and records of any other format prefixed with their length (32 bits, little-endian).
+    /// For CSV, see also [`Runner::parses`].
+    pub format: Format,
+    /// Number of map tasks in the job.
+    pub maps: u32,
+    /// Number of parts in the job; 0 if it has no reduce stage.
+    pub reduces: u32,
+    /// Number of bad records that the job may skip. A mapper can stop after one more.
+    pub skip_bad_records: u64,
+    /// Receives the code's messages.
+    pub observer: &'a dyn Observer,
+}
+
+impl fmt::Display for Attempt<'_> {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        write!(f, "{} task {}", self.stage, self.task)
+    }
+}
+
+/// Why an attempt failed.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub struct Failed {
+    /// Description of the failure, as in "it exited with code 1".
+    pub what: String,
+    /// The last lines that the code wrote to standard error.
+    pub words: Vec<String>,
+}
+
+/// Runs user code.
+pub trait Runner: Send + Sync {
+    /// Called before the first attempt of a job, and again only if it failed. It may create `folder` and put files
+    /// there. As many attempts as the context has threads run at once.
+    ///
+    /// # Errors
+    /// Fails if the code is missing or cannot be prepared.
+    fn prepare(&self, folder: &Path, context: &Context<'_>) -> Result<(), Error>;
+
+    /// See [`Job::steps`](crate::job::Job::steps). It may use `folder` as [`Runner::prepare`] does.
+    ///
+    /// # Errors
+    /// Fails if the code cannot be loaded, or its steps have a mistake.
+    fn steps(&self, folder: &Path, context: &Context<'_>) -> Result<Option<Steps>, Error> {
+        let _ = (folder, context);
+        Ok(None)
+    }
+
+    /// Whether there is code for a stage.
+    fn has(&self, stage: Stage) -> bool;
+
+    /// Maximum number of attempts per task; at least one.
+    fn attempts(&self, stage: Stage) -> u32;
+
+    /// Bytes of input per map task on one machine, for `all` bytes in total and this many threads. A task should be
+    /// large compared to its fixed cost, and small enough to repeat.
+    fn split_bytes(&self, all: u64, threads: u64) -> u64 {
+        let _ = threads;
+        even_share(all)
+    }
+
+    /// Whether mappers of packed records parse CSV and JSON. Each record of CSV is then a block of whole rows, except
+    /// the first record of a task: the separator of the cells, as one byte, and the header row. Mappers that do not
+    /// parse get each row as a record, and JSON as lines.
+    fn parses(&self) -> bool {
+        false
+    }
+
+    /// Converts keys and counts values of the code's packed records, for reports.
+    fn meaning(&self) -> packed::Meaning {
+        packed::Meaning::default()
+    }
+
+    /// Starts an attempt.
+    ///
+    /// # Errors
+    /// Fails if the code cannot be started, which counts as a failed attempt, or the machine lacks something that it
+    /// needs.
+    fn begin<'r>(&'r self, attempt: &Attempt<'r>) -> Result<Box<dyn Session + 'r>, AttemptError>;
+
+    /// Saves what is needed to repeat a failed attempt by hand, and returns the command for it. `input` writes the
+    /// input that the code was given.
+    fn keep(&self, attempt: &Attempt<'_>, input: &mut Input<'_>) -> Option<String>;
+}
+
+/// Receives a file that user code left for the job's output: its path there, and its content.
+pub type TakeFile<'t> = dyn FnMut(&str, &mut dyn Read) -> Result<(), Error> + 't;
+
+/// Writes the input of an attempt again.
+pub type Input<'i> = dyn FnMut(&mut dyn Write) -> Result<(), Error> + 'i;
+
+/// User code that runs one attempt. Dropping it ends the code and all processes that it started.
+pub trait Session {
+    /// Sends `input` and appends the code's output to `out`, whichever is possible first; waits briefly if neither is
+    /// possible. Returns how many bytes of input were taken, possibly 0. If the code no longer reads, all bytes count
+    /// as taken.
+    ///
+    /// # Errors
+    /// Returns the failure if the code has failed.
+    fn exchange(&mut self, input: &[u8], out: &mut Vec<u8>) -> Result<usize, Failed>;
+
+    /// Like `exchange`, after the end of the input. Returns the code's counters once it has ended successfully, `None`
+    /// until then.
+    ///
+    /// # Errors
+    /// Returns the failure if the code has failed.
+    fn finish(&mut self, out: &mut Vec<u8>) -> Result<Option<Counters>, Failed>;
+
+    /// The code's counters so far, and the last status that it reported.
+    fn so_far(&self) -> Option<(&Counters, Option<&str>)> {
+        None
+    }
+
+    /// Passes the files that the code left for the job's output to `take`. Called once, after the code has ended
+    /// successfully.
+    ///
+    /// # Errors
+    /// Fails if a file cannot be read or is not allowed there.
+    fn files(&mut self, take: &mut TakeFile<'_>) -> Result<(), Error> {
+        let _ = take;
+        Ok(())
+    }
+
+    /// The bad records of a mapper's input, with their offsets in it, once the code has ended successfully.
+    fn bad_records(&mut self) -> Vec<Bad> {
+        Vec::new()
+    }
+
+    /// Bytes of input that were taken but that the code had not read when it ended or was last checked.
+    fn unread(&self) -> u64 {
+        0
+    }
+}

@@ -1,0 +1,265 @@
+//! Scratch: the local disk of a worker, as the data plane uses it.
+//!
+//! Files have names like `job/map-3`. They are written from start to end, then read at any offset or mapped. Calls are
+//! synchronous: callers run on threads of their own and make few calls, none per record. Files may be lost at any
+//! time; only the store is durable.
+
+mod folder;
+mod memory;
+mod read_at;
+mod spool;
+
+use std::io::{self, Write};
+use std::ops::Range;
+use std::path::PathBuf;
+use std::sync::Arc;
+
+pub use folder::{Folder, map_file, remove_folder};
+pub use memory::{Memory, Op};
+pub use read_at::ReadAt;
+pub(crate) use spool::Spool;
+
+/// Bytes that stay at the same address for as long as the mapping lives.
+pub trait Mapping: Send + Sync {
+    /// The bytes.
+    fn bytes(&self) -> &[u8];
+
+    /// Whether all bytes read so far came from the file. A mapped file that was truncated reads as zeros.
+    fn is_intact(&self) -> bool {
+        true
+    }
+
+    /// Gives memory back to the system. Later reads of these bytes load them again.
+    fn release(&self, range: Range<usize>) {
+        let _ = range;
+    }
+}
+
+impl Mapping for Vec<u8> {
+    fn bytes(&self) -> &[u8] {
+        self
+    }
+}
+
+/// A range of a mapping.
+#[derive(Clone)]
+pub struct Slice {
+    mapping: Arc<dyn Mapping>,
+    range: Range<usize>,
+}
+
+impl Slice {
+    /// `len` bytes of a mapping from `offset` on; `None` if it is too short.
+    pub fn new(mapping: Arc<dyn Mapping>, offset: u64, len: u64) -> Option<Self> {
+        let start = usize::try_from(offset).ok()?;
+        let end = start.checked_add(usize::try_from(len).ok()?)?;
+        (end <= mapping.bytes().len()).then_some(Self { mapping, range: start..end })
+    }
+}
+
+impl Mapping for Slice {
+    fn bytes(&self) -> &[u8] {
+        &self.mapping.bytes()[self.range.clone()]
+    }
+    fn is_intact(&self) -> bool {
+        self.mapping.is_intact()
+    }
+}
+
+impl ReadAt for dyn Mapping {
+    fn read_exact_at(&self, buf: &mut [u8], offset: u64) -> io::Result<()> {
+        self.bytes().read_exact_at(buf, offset)?;
+        if self.is_intact() { Ok(()) } else { Err(io::ErrorKind::UnexpectedEof.into()) }
+    }
+}
+
+/// A file without a name: written, then read at any offset. It is deleted when dropped or when the process ends.
+pub trait Temporary: Write + ReadAt + Send + Sync {}
+
+impl<T: Write + ReadAt + Send + Sync> Temporary for T {}
+
+/// Writes the content of a file.
+pub type Fill<'f> = dyn FnMut(&mut dyn Write) -> io::Result<()> + 'f;
+
+/// A worker's own disk.
+pub trait Scratch: Send + Sync {
+    /// Creates a file, with the folders above it. A file of that name is replaced.
+    ///
+    /// # Errors
+    /// Fails if the disk reports an error.
+    fn create(&self, name: &str) -> Result<Box<dyn Write + Send>, Error>;
+
+    /// Opens a file for appending, and creates it if it is missing.
+    ///
+    /// # Errors
+    /// Fails if the disk reports an error.
+    fn append(&self, name: &str) -> Result<Box<dyn Write + Send>, Error>;
+
+    /// Creates a file without a name.
+    ///
+    /// # Errors
+    /// Fails if the disk reports an error.
+    fn temporary(&self) -> Result<Box<dyn Temporary>, Error>;
+
+    /// Creates a file without a name, lets `write` fill it, and maps it. By default the bytes stay in memory.
+    ///
+    /// # Errors
+    /// Fails if the disk reports an error.
+    fn mapped(&self, write: &mut Fill<'_>) -> Result<Arc<dyn Mapping>, Error> {
+        let mut bytes = Vec::new();
+        write(&mut bytes).map_err(Error::at("write to", self.place("")))?;
+        Ok(Arc::new(bytes))
+    }
+
+    /// Maps a file. Nobody may write to it from then on.
+    ///
+    /// # Errors
+    /// Fails if the file is missing or the disk reports an error.
+    fn map(&self, name: &str) -> Result<Arc<dyn Mapping>, Error>;
+
+    /// Removes a file. Succeeds if the file does not exist.
+    ///
+    /// # Errors
+    /// Fails if the disk reports an error.
+    fn remove(&self, name: &str) -> Result<(), Error>;
+
+    /// All files whose names begin with `prefix`, with their sizes in bytes, sorted by name.
+    ///
+    /// # Errors
+    /// Fails if the disk reports an error.
+    fn list(&self, prefix: &str) -> Result<Vec<(String, u64)>, Error>;
+
+    /// Size of a file in bytes.
+    ///
+    /// # Errors
+    /// Fails if the file is missing or the disk reports an error.
+    fn size(&self, name: &str) -> Result<u64, Error>;
+
+    /// Path of a file, for messages. For the empty name, the path of all scratch.
+    fn place(&self, name: &str) -> PathBuf;
+}
+
+/// Why an operation on scratch failed, with advice on what to do.
+#[derive(Debug, thiserror::Error)]
+#[error("cannot {action} {}: {source}{}", path.display(), advice(source))]
+pub struct Error {
+    /// The attempted action, as a verb.
+    pub action: &'static str,
+    /// The file or folder.
+    pub path: PathBuf,
+    /// The system's error.
+    pub source: io::Error,
+}
+
+impl Error {
+    /// An error of this action on this file.
+    pub fn at(action: &'static str, path: impl Into<PathBuf>) -> impl FnOnce(io::Error) -> Self {
+        let path = path.into();
+        move |source| Self { action, path, source }
+    }
+}
+
+fn advice(e: &io::Error) -> &'static str {
+    match (e.kind(), e.raw_os_error()) {
+        (io::ErrorKind::StorageFull | io::ErrorKind::QuotaExceeded, _) => {
+            "; free space there, or give another folder for scratch"
+        }
+        (io::ErrorKind::NotFound, _) => "; the task that wrote it must run again",
+        (io::ErrorKind::PermissionDenied | io::ErrorKind::ReadOnlyFilesystem, _) => "; make the folder writable",
+        (io::ErrorKind::InvalidInput, _) => "",
+        (_, Some(libc::EIO)) => "; the disk is failing, move the worker's scratch to another one",
+        _ => "",
+    }
+}
+
+/// Rejects names that lead out of scratch, or that a file system may reject.
+fn check_name(name: &str) -> io::Result<()> {
+    let plain = |part: &str| !part.is_empty() && part != "." && part != ".." && part.len() <= 255;
+    if name.split('/').all(plain) && name.len() <= 1024 && !name.contains('\0') {
+        return Ok(());
+    }
+    Err(io::Error::new(io::ErrorKind::InvalidInput, "invalid name of a scratch file; report this as a bug"))
+}
+
+#[cfg(test)]
+#[expect(clippy::disallowed_types, reason = "tests read files")]
+mod tests {
+    use super::*;
+
+    /// Asserts what every implementation of scratch must do.
+    fn conforms(scratch: &dyn Scratch) {
+        let write = |name: &str, bytes: &[u8]| scratch.create(name).unwrap().write_all(bytes).unwrap();
+        write("job/b", b"old and long");
+        write("job/b", b"bytes");
+        write("job/a/1", b"");
+        let mut more = scratch.append("job/b").unwrap();
+        more.write_all(b" and ").unwrap();
+        more.write_all(b"more").unwrap();
+        drop(more);
+        scratch.append("other").unwrap().write_all(b"x").unwrap();
+        let mapped = scratch.map("job/b").unwrap();
+        assert_eq!((mapped.bytes(), mapped.is_intact()), (&b"bytes and more"[..], true));
+        mapped.release(0..mapped.bytes().len());
+        assert_eq!(mapped.bytes(), b"bytes and more");
+        assert_eq!(scratch.map("job/a/1").unwrap().bytes(), b"");
+        assert_eq!(scratch.size("job/b").unwrap(), 14);
+        assert_eq!(scratch.list("job/").unwrap(), [("job/a/1".into(), 0), ("job/b".into(), 14)]);
+        assert_eq!(scratch.list("job/b").unwrap(), [("job/b".into(), 14)]);
+        assert_eq!(scratch.list("job/a/").unwrap(), [("job/a/1".into(), 0)]);
+        assert_eq!(scratch.list("none/here/").unwrap(), []);
+        assert_eq!(scratch.list("").unwrap().len(), 3);
+        let slice = Slice::new(mapped.clone(), 6, 3).unwrap();
+        assert_eq!(slice.bytes(), b"and");
+        assert!(Slice::new(mapped.clone(), 6, 9).is_none() && Slice::new(mapped, u64::MAX, 9).is_none());
+        scratch.remove("job/b").unwrap();
+        scratch.remove("job/b").unwrap();
+        for error in [scratch.map("job/b").err(), scratch.size("job/b").err()] {
+            let error = error.unwrap();
+            assert_eq!(error.source.kind(), io::ErrorKind::NotFound);
+            assert!(error.to_string().contains("job/b"), "{error}");
+        }
+        let mut temporary = scratch.temporary().unwrap();
+        temporary.write_all(b"0123456789").unwrap();
+        let mut got = [0; 3];
+        temporary.read_exact_at(&mut got, 4).unwrap();
+        assert_eq!(&got, b"456");
+        assert!(temporary.read_exact_at(&mut got, 8).is_err());
+        assert_eq!(scratch.list("").unwrap().len(), 2);
+        for name in ["", "/etc/x", "../x", "a//b", "a/./b", "a/..", "a\0", &"x".repeat(300)] {
+            assert!(scratch.create(name).is_err(), "{name}");
+            assert!(scratch.map(name).is_err(), "{name}");
+            assert!(scratch.remove(name).is_err(), "{name}");
+        }
+    }
+
+    #[test]
+    fn folder_scratch_conforms() {
+        let dir = tempfile::tempdir().unwrap();
+        conforms(&Folder::new(dir.path()));
+    }
+
+    #[test]
+    fn memory_scratch_conforms() {
+        conforms(&Memory::default());
+    }
+
+    #[test]
+    fn a_full_disk_is_reported_with_advice() {
+        let Ok(mut full) = std::fs::File::options().write(true).open("/dev/full") else { return };
+        let error = full.write_all(b"x").map_err(Error::at("write", "map-1")).unwrap_err();
+        assert!(
+            error.to_string().contains("map-1: No space left on device") && error.to_string().contains("free space")
+        );
+    }
+
+    #[test]
+    fn calls_fail_with_the_error_of_the_hook() {
+        let memory = Memory::failing(|op, name| {
+            let fails = matches!(op, Op::Write(_)) && name == "b";
+            fails.then(|| io::Error::from_raw_os_error(libc::EIO))
+        });
+        memory.create("a").unwrap().write_all(b"x").unwrap();
+        let error = memory.create("b").unwrap().write_all(b"x").map_err(Error::at("write", "b")).unwrap_err();
+        assert!(error.to_string().contains("the disk is failing"), "{error}");
+    }
+}

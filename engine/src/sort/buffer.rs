@@ -1,0 +1,463 @@
+//! The sort buffer of a sorting job: 16 bytes per pair, which refer to its key and value in the input.
+//!
+//! An entry holds the key's first eight bytes, the address of the value (of the key, if the value is empty) and the
+//! number of a shape. The shape gives the key's offset from that address and both lengths; the records of one file have
+//! few shapes. Pairs outside of the input, or with a shape beyond the 65,535th, are copied into the arena. Entries are
+//! kept apart by key range (`ranges`), so that each range is sorted by itself, in the cache. Records are read only when
+//! written out.
+
+use std::collections::HashMap;
+use std::fmt::Display;
+use std::sync::Mutex;
+
+use super::radix::{Prefixed, Sorter};
+use super::ranges::Ranges;
+use crate::app::Emit;
+use crate::format::chunk::Chunk;
+use crate::mem::arena::Arena;
+use crate::mem::huge_pages::Pages;
+use crate::mem::prefetch::{TOUCHED, touch_starts};
+use crate::stats::Tally;
+use crate::sync::lock;
+use crate::value::{Stable, Value};
+
+/// Entries in a block, all of one range: 4 KiB.
+const BLOCK: u32 = 1 << 8;
+/// Entries in a page, which is cut into blocks: one huge page.
+const PAGE: u32 = 1 << 17;
+/// Shift between the fill positions of consecutive blocks, in entries: one cache line. Ranges fill at about the same
+/// speed; without the shift, all would write to the same few cache sets.
+const TURN: u32 = 4;
+/// Shape number of pairs that were copied into the arena.
+const COPIED: u64 = 0xffff;
+const SHAPE_BITS: u32 = 16;
+/// Slots in a thread's cache of shape numbers, indexed by the shape's hash.
+const REMEMBERED: usize = 256;
+
+/// A reference to a pair.
+#[derive(Clone, Copy)]
+pub(crate) struct Entry {
+    prefix: u64,
+    /// Address in the upper 48 bits, shape number in the lower 16.
+    place: u64,
+}
+
+impl Entry {
+    /// The address of the pair's value, or of its key if the value is `()`. Not so for a pair in the arena.
+    #[inline(always)]
+    pub(crate) fn address(&self) -> *const u8 {
+        std::ptr::with_exposed_provenance((self.place >> SHAPE_BITS) as usize)
+    }
+}
+
+impl Prefixed for Entry {
+    #[inline(always)]
+    fn prefix(&self) -> u64 {
+        self.prefix
+    }
+    #[inline(always)]
+    fn set_prefix(&mut self, prefix: u64) {
+        self.prefix = prefix;
+    }
+}
+
+#[derive(Clone, Copy, PartialEq, Eq, Hash, Debug)]
+struct Shape {
+    /// Offset of the key from the value, in bytes.
+    key_at: isize,
+    key_len: usize,
+    value_len: usize,
+}
+
+/// The shapes of a job, numbered as they are first seen. The numbers are valid only within this process.
+#[derive(Default)]
+pub(crate) struct Shapes {
+    all: Mutex<(Vec<Shape>, HashMap<Shape, u64>)>,
+}
+
+impl Shapes {
+    fn number(&self, shape: Shape) -> u64 {
+        let (list, numbers) = &mut *lock(&self.all);
+        if let Some(n) = numbers.get(&shape) {
+            return *n;
+        }
+        let n = list.len() as u64;
+        if n >= COPIED {
+            return COPIED;
+        }
+        list.push(shape);
+        numbers.insert(shape, n);
+        n
+    }
+
+    /// Copies the table of shapes, which is needed to read entries.
+    pub(crate) fn known(&self) -> ShapeTable {
+        ShapeTable(lock(&self.all).0.clone())
+    }
+}
+
+/// A copy of the table of shapes, to read entries with.
+pub(crate) struct ShapeTable(Vec<Shape>);
+
+impl ShapeTable {
+    /// # Safety
+    /// The entry's shape must be known, and its input and arena alive for `'a`.
+    #[inline(always)]
+    pub(crate) unsafe fn key<'a>(&self, entry: &Entry) -> &'a [u8] {
+        // SAFETY: passed on to the caller.
+        unsafe { self.pair(entry).0 }
+    }
+
+    /// # Safety
+    /// As for [`ShapeTable::key`].
+    #[inline(always)]
+    pub(crate) unsafe fn pair<'a>(&self, entry: &Entry) -> (&'a [u8], &'a [u8]) {
+        let start = entry.address();
+        // SAFETY: `SortBufferEmitter::emit` made the entry of two slices that the caller keeps alive.
+        unsafe {
+            match self.0.get((entry.place & COPIED) as usize) {
+                Some(shape) => (
+                    std::slice::from_raw_parts(start.wrapping_offset(shape.key_at), shape.key_len),
+                    std::slice::from_raw_parts(start, shape.value_len),
+                ),
+                None => copied(start),
+            }
+        }
+    }
+
+    /// The length of every entry's record, if all entries have one shape. The record begins at [`Entry::address`]: it is
+    /// the value, or the key if the value is empty.
+    pub(crate) fn common_len(&self, entries: &[Entry]) -> Option<usize> {
+        let number = |entry: &Entry| (entry.place & COPIED) as usize;
+        let first = number(entries.first()?);
+        match *self.0.get(first).filter(|_| entries.iter().all(|entry| number(entry) == first))? {
+            Shape { value_len: 0, key_at, key_len } => (key_at == 0).then_some(key_len),
+            Shape { value_len, .. } => Some(value_len),
+        }
+    }
+
+    /// Sorts the entries of `blocks` by their keys, which agree in their first `from` bytes.
+    ///
+    /// # Safety
+    /// As for [`ShapeTable::key`].
+    pub(crate) unsafe fn sort<'s>(
+        &self,
+        sorter: &'s mut Sorter<Entry>,
+        blocks: &[&[Entry]],
+        from: usize,
+    ) -> &'s mut [Entry] {
+        // Called here and not in callers that are generic over the app, so that the sort is compiled only once.
+        // SAFETY: passed on to the caller.
+        sorter.sort(blocks, &|e: &Entry| -> *const [u8] { unsafe { self.key(e) } }, from)
+    }
+
+    /// Touches the records of entries that will be read soon.
+    ///
+    /// # Safety
+    /// As for [`ShapeTable::key`].
+    #[inline(never)]
+    pub(crate) unsafe fn touch(&self, entries: &[Entry]) {
+        // SAFETY: passed on to the caller.
+        let pairs = entries.iter().map(|entry| unsafe { self.pair(entry) });
+        touch_starts(pairs.map(|(key, value)| if value.is_empty() { key } else { value }));
+    }
+}
+
+/// Head of a pair in the arena: lengths of key and value, and the address of the value if it was not copied.
+#[repr(C)]
+struct Head {
+    key_len: usize,
+    value_len: usize,
+    value: usize,
+}
+
+/// # Safety
+/// `start` must come from `SortBuffer::copy`, and the pair that it refers to must be alive for `'a`.
+unsafe fn copied<'a>(start: *const u8) -> (&'a [u8], &'a [u8]) {
+    // SAFETY: `SortBuffer::copy` wrote a head, the key, and the value unless its address is in the head.
+    unsafe {
+        let Head { key_len, value_len, value } = start.cast::<Head>().read();
+        let key = start.add(size_of::<Head>());
+        let value = if value == 0 { key.add(key_len) } else { std::ptr::with_exposed_provenance(value) };
+        (std::slice::from_raw_parts(key, key_len), std::slice::from_raw_parts(value, value_len))
+    }
+}
+
+/// Index of an entry within its page, from its number.
+#[inline(always)]
+fn turned(number: u32) -> usize {
+    let turn = number / BLOCK * TURN;
+    (number % PAGE / BLOCK * BLOCK + number.wrapping_add(turn) % BLOCK) as usize
+}
+
+/// The entries of one span of input, by key range. Entries of a range are in input order.
+pub(crate) struct SortBuffer {
+    pages: Vec<Pages<Entry>>,
+    /// The range of each block. Blocks are numbered through all pages.
+    owners: Vec<u32>,
+    /// For each range, the number of its next entry, counted through all blocks. At a multiple of `BLOCK`, the range
+    /// needs a new block first.
+    next: Vec<u32>,
+    arena: Arena,
+}
+
+impl SortBuffer {
+    /// An empty sort buffer, without pages.
+    pub(crate) fn new(ranges: &Ranges) -> Self {
+        Self { pages: Vec::new(), owners: Vec::new(), next: vec![0; ranges.count()], arena: Arena::default() }
+    }
+
+    /// Bytes of memory, without the input that entries refer to.
+    pub(crate) fn bytes(&self) -> usize {
+        self.pages.len() * PAGE as usize * size_of::<Entry>() + self.arena.bytes()
+    }
+
+    /// The blocks of each range, in order.
+    pub(crate) fn ranges(&self) -> Vec<Vec<&[Entry]>> {
+        let mut ranges = vec![Vec::new(); self.next.len()];
+        let mut last = vec![0; self.next.len()];
+        for (number, owner) in self.owners.iter().enumerate() {
+            last[*owner as usize] = number;
+        }
+        for (number, owner) in self.owners.iter().enumerate() {
+            let range = *owner as usize;
+            let open = self.next[range] % BLOCK;
+            let filled = if number == last[range] && open > 0 { open } else { BLOCK } as usize;
+            let first = number * BLOCK as usize;
+            let block = &self.pages[first / PAGE as usize][first % PAGE as usize..][..BLOCK as usize];
+            let (end, start) = block.split_at(turned(first as u32) % BLOCK as usize);
+            let n = filled.min(start.len());
+            // SAFETY: a block is filled from where it starts, and all blocks of a range but the last are full.
+            let filled = [&start[..n], &end[..filled - n]].map(|part| unsafe { part.assume_init_ref() });
+            ranges[range].extend(filled.into_iter().filter(|part| !part.is_empty()));
+        }
+        ranges
+    }
+
+    /// All entries, range by range.
+    pub(crate) fn entries(&self) -> impl Iterator<Item = &Entry> {
+        self.ranges().into_iter().flatten().flatten()
+    }
+
+    /// Adds entries to their ranges. Each range is written in another page, so the writes get a tight loop (`prefetch`).
+    #[inline(never)]
+    fn add(&mut self, batch: &[(Entry, usize)]) {
+        let mut places = [std::ptr::null_mut(); TOUCHED];
+        for (place, (_, range)) in places.iter_mut().zip(batch) {
+            let next = &mut self.next[*range];
+            if next.is_multiple_of(BLOCK) {
+                *next = Self::block(&mut self.pages, &mut self.owners, *range);
+            }
+            *place = self.pages[(*next / PAGE) as usize].as_ptr().wrapping_add(turned(*next));
+            *next += 1;
+        }
+        for (place, (entry, _)) in places.into_iter().zip(batch) {
+            // SAFETY: `block` made pages for all entries of the block that the place is in.
+            unsafe { place.write(*entry) };
+        }
+    }
+
+    /// Adds a block for a range and returns the number of its first entry.
+    #[cold]
+    #[inline(never)]
+    fn block(pages: &mut Vec<Pages<Entry>>, owners: &mut Vec<u32>, range: usize) -> u32 {
+        // A job spills before a sort buffer has 2^32 entries: see `MAX_IN_MEMORY`.
+        let first = owners.len() as u32 * BLOCK;
+        if first.is_multiple_of(PAGE) {
+            pages.push(Pages::zeroed(PAGE as usize));
+        }
+        owners.push(range as u32);
+        first
+    }
+
+    /// Copies a pair into the arena. If `value_stays`, only the value's address is stored. Returns its place.
+    #[cold]
+    #[inline(never)]
+    fn copy(&mut self, key: &[u8], value: &[u8], value_stays: bool) -> u64 {
+        let value_len = if value_stays { 0 } else { value.len() };
+        let start = self.arena.room(size_of::<Head>() + key.len() + value_len);
+        let address = if value_stays { value.as_ptr().expose_provenance() } else { 0 };
+        // SAFETY: `room` gave that many bytes to us alone, aligned to eight.
+        unsafe {
+            start.cast::<Head>().write(Head { key_len: key.len(), value_len: value.len(), value: address });
+            let at = start.add(size_of::<Head>());
+            std::ptr::copy_nonoverlapping(key.as_ptr(), at, key.len());
+            std::ptr::copy_nonoverlapping(value.as_ptr(), at.add(key.len()), value_len);
+        }
+        (start.expose_provenance() as u64) << SHAPE_BITS | COPIED
+    }
+}
+
+/// The `impl Emit` that is passed to `App::map` in a sorting job. The sort buffer has all pairs once it is dropped.
+pub(crate) struct SortBufferEmitter<'e, 'c> {
+    log: &'e mut SortBuffer,
+    tally: &'e mut Tally,
+    ranges: &'e Ranges,
+    shapes: &'e Shapes,
+    chunk: &'e Chunk<'c>,
+    stable: Stable,
+    last: (Shape, u64),
+    remembered: Box<[(Shape, u64); REMEMBERED]>,
+    encoded: Vec<u8>,
+    /// Entries that wait to be added to the sort buffer, with their ranges.
+    batch: Vec<(Entry, usize)>,
+}
+
+impl<'e, 'c> SortBufferEmitter<'e, 'c> {
+    pub(crate) fn new(
+        log: &'e mut SortBuffer,
+        tally: &'e mut Tally,
+        ranges: &'e Ranges,
+        shapes: &'e Shapes,
+        chunk: &'e Chunk<'c>,
+        stable: Stable,
+    ) -> Self {
+        let none = (Shape { key_at: isize::MIN, key_len: 0, value_len: 0 }, COPIED);
+        let remembered = Box::new([none; REMEMBERED]);
+        Self {
+            log,
+            tally,
+            ranges,
+            shapes,
+            chunk,
+            stable,
+            last: none,
+            remembered,
+            encoded: Vec::new(),
+            batch: Vec::with_capacity(TOUCHED),
+        }
+    }
+
+    #[inline(always)]
+    fn number(&mut self, shape: Shape) -> u64 {
+        if self.last.0 != shape {
+            self.last = self.recall(shape);
+        }
+        self.last.1
+    }
+
+    #[inline(never)]
+    fn recall(&mut self, shape: Shape) -> (Shape, u64) {
+        let hash = (shape.key_at as usize).wrapping_mul(31).wrapping_add(shape.key_len).wrapping_mul(31);
+        let slot = &mut self.remembered[hash.wrapping_add(shape.value_len) % REMEMBERED];
+        if slot.0 != shape {
+            *slot = (shape, self.shapes.number(shape));
+        }
+        *slot
+    }
+
+    /// The address and shape number for a pair's entry. A pair outside of the input that stays mapped is first copied
+    /// into the arena.
+    #[inline(always)]
+    fn place<V: Value>(&mut self, key: &[u8], value: V::Ref<'_>) -> u64 {
+        if size_of::<V::Stored>() == 0 && self.stable.holds(key) {
+            let n = self.number(Shape { key_at: 0, key_len: key.len(), value_len: 0 });
+            if n != COPIED {
+                return (key.as_ptr().expose_provenance() as u64) << SHAPE_BITS | n;
+            }
+        }
+        if let Some(value) = V::place(value) {
+            let stays = self.stable.holds(value);
+            if stays && self.stable.holds(key) {
+                let key_at = (key.as_ptr() as isize).wrapping_sub(value.as_ptr() as isize);
+                let n = self.number(Shape { key_at, key_len: key.len(), value_len: value.len() });
+                if n != COPIED {
+                    return (value.as_ptr().expose_provenance() as u64) << SHAPE_BITS | n;
+                }
+            }
+            return self.log.copy(key, value, stays);
+        }
+        self.encoded.clear();
+        V::encode(value, &mut self.encoded);
+        self.log.copy(key, &self.encoded, false)
+    }
+
+    fn flush(&mut self) {
+        self.tally.emitted += self.batch.len() as u64;
+        self.log.add(&self.batch);
+        self.batch.clear();
+    }
+}
+
+impl Drop for SortBufferEmitter<'_, '_> {
+    fn drop(&mut self) {
+        self.flush();
+    }
+}
+
+impl<V: Value> Emit<V> for SortBufferEmitter<'_, '_> {
+    #[inline(always)]
+    fn emit(&mut self, key: &[u8], value: V::Ref<'_>) {
+        let (prefix, range) = self.ranges.of(key);
+        let place = self.place::<V>(key, value);
+        self.batch.push((Entry { prefix, place }, range));
+        if self.batch.len() == TOUCHED {
+            self.flush();
+        }
+    }
+
+    fn count(&mut self, counter: &'static str, n: u64) {
+        self.tally.count(counter, n);
+    }
+
+    fn bad_record(&mut self, record: &[u8], reason: impl Display) {
+        self.tally.bad(self.chunk, record, reason);
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::app::{Bytes, Format};
+
+    #[test]
+    fn pairs_are_read_back_from_input_and_arena() {
+        let input = b"key0value0 key1v1 k key2".to_vec();
+        let chunk = Chunk::new(&input, Format::Lines, 0, "");
+        let ranges = Ranges::one();
+        let (mut log, mut tally, shapes) = (SortBuffer::new(&ranges), Tally::default(), Shapes::default());
+        let elsewhere = b"elsewhere".to_vec();
+        let pairs: Vec<(&[u8], &[u8])> = vec![
+            (&input[0..4], &input[4..10]),
+            (&input[11..15], &input[15..17]),
+            (&elsewhere, &input[15..17]),
+            (&input[18..19], &elsewhere),
+            (b"", b""),
+            (&input[20..24], b""),
+        ];
+        let mut emitter = SortBufferEmitter::new(&mut log, &mut tally, &ranges, &shapes, &chunk, Stable::of(&input));
+        for (key, value) in &pairs {
+            Emit::<Bytes>::emit(&mut emitter, key, value);
+        }
+        Emit::<()>::emit(&mut emitter, &input[20..24], ());
+        Emit::<u32>::emit(&mut emitter, b"number", 258);
+        drop(emitter);
+        let known = shapes.known();
+        // SAFETY: `known` has the shapes of all entries, and `input` and `log` outlive the pairs.
+        let got: Vec<_> = log.entries().map(|e| unsafe { known.pair(e) }).collect();
+        let want = [&pairs[..], &[(b"key2", b""), (b"number", &[2, 1, 0, 0])]].concat();
+        assert_eq!(got, want);
+        assert_eq!(tally.emitted, 8);
+    }
+
+    #[test]
+    fn pairs_beyond_the_limit_of_shapes_are_copied() {
+        let input = vec![b'x'; 400];
+        let chunk = Chunk::new(&input, Format::Lines, 0, "");
+        let ranges = Ranges::one();
+        let (mut log, mut tally, shapes) = (SortBuffer::new(&ranges), Tally::default(), Shapes::default());
+        let mut emitter = SortBufferEmitter::new(&mut log, &mut tally, &ranges, &shapes, &chunk, Stable::of(&input));
+        let mut lengths = Vec::new();
+        for key in 0..280 {
+            for value in 0..280 {
+                Emit::<Bytes>::emit(&mut emitter, &input[1..key + 1], &input[2..value + 2]);
+                lengths.push((key, value));
+            }
+        }
+        drop(emitter);
+        let known = shapes.known();
+        // SAFETY: `known` has the shapes of all entries, and `input` and `log` outlive the pairs.
+        let got = log.entries().map(|e| unsafe { known.pair(e) }).map(|(k, v)| (k.len(), v.len()));
+        assert!(got.eq(lengths));
+    }
+}

@@ -1,0 +1,104 @@
+//! Writes sorted records of one length without calling the reducer, for apps whose reducer changes nothing.
+//!
+//! Such a sort waits for memory, because it reads its records in random order. This loop is short enough for the
+//! processor to copy some records while it waits for the next.
+
+use super::buffer::{Entry, ShapeTable};
+use super::radix::Prefixed;
+use crate::mem::prefetch::{LINE, TOUCHED, prefetch};
+use crate::output::{Output, copy};
+
+/// Longest record, in bytes. Longer ones take more time to copy than to find.
+const LONGEST: usize = 3 * LINE;
+/// Number of records by which prefetches are ahead of the copies.
+const AHEAD: usize = 24;
+
+/// Does for sorted entries what `reduce_entries` does with an [`App::is_identity`](crate::app::App::is_identity).
+/// Returns false, and does nothing, unless their records are short and of one length.
+///
+/// # Safety
+/// As for [`ShapeTable::key`].
+pub(crate) unsafe fn copy_entries(entries: &[Entry], known: &ShapeTable, out: &mut Output<'_>) -> bool {
+    let Some(len) = known.common_len(entries).filter(|len| (1..=LONGEST).contains(len)) else { return false };
+    for same in entries.chunk_by(|a, b| a.prefix() == b.prefix()) {
+        if out.heaviest.would_keep(same.len() as u64) {
+            // SAFETY: passed on to the caller.
+            out.heaviest.see(unsafe { known.key(&same[0]) }, same.len() as u64);
+        }
+    }
+    for (number, some) in entries.chunks(TOUCHED).enumerate() {
+        let later = entries[number * TOUCHED..].get(AHEAD..AHEAD + some.len()).unwrap_or(some);
+        // SAFETY: each entry has `len` bytes at its address.
+        unsafe { copy_records(some, later, len, out) };
+    }
+    true
+}
+
+/// Writes the records of `entries`, and prefetches as many of `later`.
+///
+/// # Safety
+/// Each of `entries` must have `len` readable bytes at its address.
+#[inline(never)]
+unsafe fn copy_records(entries: &[Entry], later: &[Entry], len: usize, out: &mut Output<'_>) {
+    let (separator, step) = (out.separator().unwrap_or(0), len + usize::from(out.separator().is_some()));
+    out.reserve(entries.len() * step + 1);
+    let (start, mut end) = (out.buf.as_mut_ptr(), out.buf.len());
+    // SAFETY: there is room for the records and a byte after them. Without a separator, the next record covers that byte.
+    unsafe {
+        for (entry, later) in entries.iter().zip(later) {
+            [0, len / 2, len - 1].into_iter().for_each(|offset| prefetch(later.address().addr() + offset));
+            copy(entry.address(), start.add(end), len);
+            start.add(end + len).write(separator);
+            end += step;
+        }
+        out.buf.set_len(end);
+    }
+    out.records += entries.len() as u64;
+}
+
+#[cfg(test)]
+mod tests {
+    use super::super::ranges::Ranges;
+    use super::*;
+    use crate::app::{Bytes, Chunk, Emit, Format};
+    use crate::scratch::Memory;
+    use crate::sort::buffer::{Shapes, SortBuffer, SortBufferEmitter};
+    use crate::sort::radix::Sorter;
+    use crate::stats::Tally;
+    use crate::value::Stable;
+
+    /// Sorts slices of `input` by their first bytes. Returns what was copied.
+    fn copied(input: &[u8], records: &[&[u8]], separator: Option<u8>) -> Option<Vec<u8>> {
+        let (chunk, ranges, scratch) = (Chunk::new(input, Format::Lines, 0, ""), Ranges::one(), Memory::default());
+        let (mut log, mut tally, shapes) = (SortBuffer::new(&ranges), Tally::default(), Shapes::default());
+        let mut emitter = SortBufferEmitter::new(&mut log, &mut tally, &ranges, &shapes, &chunk, Stable::of(input));
+        records.iter().for_each(|record| Emit::<Bytes>::emit(&mut emitter, &record[..1], record));
+        drop(emitter);
+        let (known, mut sorter, mut out) =
+            (shapes.known(), Sorter::default(), Output::new(&[], separator, None, &scratch));
+        // SAFETY: the records and the sort buffer are alive.
+        let is_copied = unsafe { copy_entries(known.sort(&mut sorter, &log.ranges().concat(), 0), &known, &mut out) };
+        assert_eq!(out.records, if is_copied { records.len() as u64 } else { 0 });
+        is_copied.then_some(out.buf)
+    }
+
+    #[test]
+    fn records_of_one_length_are_copied_in_order() {
+        let input: Vec<u8> = (0..300 * LONGEST).map(|n| (n * n % 251) as u8).collect();
+        for (len, n) in (1..=LONGEST).zip([1, AHEAD, TOUCHED, TOUCHED + AHEAD, 300].into_iter().cycle()) {
+            let records: Vec<&[u8]> = input.chunks(len).take(n).collect();
+            let mut sorted = records.clone();
+            sorted.sort_by_key(|record| record[0]);
+            assert_eq!(copied(&input, &records, None), Some(sorted.concat()));
+            assert_eq!(copied(&input, &records, Some(b'\n')), Some([sorted.join(&b'\n'), vec![b'\n']].concat()));
+        }
+    }
+
+    #[test]
+    fn other_records_are_left_to_the_reducer() {
+        let (input, elsewhere) = ([7; LONGEST + 1], [7; 2]);
+        for records in [&[&input[..2], &input[..3]][..], &[&input[..2], &elsewhere], &[&elsewhere], &[&input], &[]] {
+            assert_eq!(copied(&input, records, None), None);
+        }
+    }
+}

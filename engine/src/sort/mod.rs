@@ -1,0 +1,14 @@
+//! Sorting in memory, for jobs whose output is in total order.
+//!
+//! Maps append references to their records to a `buffer`, already divided into key `ranges`. `work` divides the buffers
+//! among threads, each of which runs the `radix` sort. `copy_fixed` writes records that the reducer would not change.
+//! `scatter` and `buckets` also serve the tables of `combine`.
+
+pub(crate) mod buckets;
+pub(crate) mod buffer;
+pub(crate) mod copy_fixed;
+pub(crate) mod key_encoding;
+pub(crate) mod radix;
+pub(crate) mod ranges;
+pub(crate) mod scatter;
+pub(crate) mod work;

@@ -1,0 +1,238 @@
+//! A stable sort of entries that hold eight bytes of a key and refer to the rest. It orders them by these eight
+//! bytes, first with a radix sort, and reads the next eight from the key only to break ties.
+
+use std::hint::select_unpredictable;
+
+use crate::mem::hash::pack;
+
+/// An entry that holds eight bytes of its key.
+pub(crate) trait Prefixed {
+    fn prefix(&self) -> u64;
+    fn set_prefix(&mut self, prefix: u64);
+}
+
+/// Rounds of eight bytes before plain comparison takes over. Bounds the recursion for long common prefixes.
+const ROUNDS: usize = 6;
+/// Maximum number of entries that are sorted by insertion.
+const FEW: usize = 20;
+/// Maximum number of bits in a digit of the radix sort, so that its counts fit the L1 cache.
+const DIGIT_BITS: u32 = 11;
+/// Number of bits in the index of an entry that is sorted by two digits.
+const INDEX_BITS: u32 = 17;
+
+/// Sorts the entries of a range. Its buffers are reused.
+pub(crate) struct Sorter<E> {
+    unsorted: Vec<E>,
+    /// Indexes into `unsorted`: by the low digit, with the high one above them, and then by both.
+    by_low: Vec<u32>,
+    by_both: Vec<u32>,
+    sorted: Vec<E>,
+}
+
+impl<E> Default for Sorter<E> {
+    fn default() -> Self {
+        Self { unsorted: Vec::new(), by_low: Vec::new(), by_both: Vec::new(), sorted: Vec::new() }
+    }
+}
+
+impl<E: Prefixed + Copy> Sorter<E> {
+    /// Sorts the entries of `blocks`, fewer than 2^32, stably by the raw bytes of their keys. The first `from` bytes of
+    /// all keys must be equal, and each prefix must hold the eight bytes after them, big-endian, padded with zeros.
+    /// Afterwards prefixes hold no key bytes: they are equal exactly if the keys are.
+    pub(crate) fn sort<K: Fn(&E) -> *const [u8]>(&mut self, blocks: &[&[E]], key: &K, from: usize) -> &mut [E] {
+        let n: usize = blocks.iter().map(|b| b.len()).sum();
+        let all = || blocks.iter().copied().flatten();
+        let (low, high) = all().map(Prefixed::prefix).fold((u64::MAX, 0), |(l, h), p| (l.min(p), h.max(p)));
+        if n <= FEW || low == high {
+            concat(blocks, n, &mut self.sorted);
+            sort_from(&mut self.sorted, key, from, 0);
+            return &mut self.sorted;
+        }
+        // A radix sort by the first bits in which the prefixes differ. Text uses few values of each byte, so it takes far
+        // more bits than the number of entries has to set most of them apart.
+        let (bits, shift) = ((n.ilog2() / 2 + 4).min(DIGIT_BITS), (high - low).leading_zeros());
+        let top = |e: &E, bits: u32| ((e.prefix() - low) << shift >> (64 - bits)) as u32;
+        let sorted_bits = if n <= 1 << INDEX_BITS {
+            // Indexes move instead of entries, because they fit the cache.
+            concat(blocks, n, &mut self.unsorted);
+            let digits = || self.unsorted.iter().zip(0..).map(|(e, index)| (top(e, 2 * bits), index));
+            distribute(
+                || digits().map(|(both, index)| (both, both >> bits << INDEX_BITS | index)),
+                bits,
+                &mut self.by_low,
+            );
+            let high_digits = || self.by_low.iter().map(|both| (both >> INDEX_BITS, both % (1 << INDEX_BITS)));
+            distribute(high_digits, bits, &mut self.by_both);
+            self.sorted.clear();
+            self.sorted.extend(self.by_both.iter().map(|index| self.unsorted[*index as usize]));
+            2 * bits
+        } else {
+            distribute(|| all().map(|e| (top(e, bits), *e)), bits, &mut self.sorted);
+            bits
+        };
+        for run in self.sorted.chunk_by_mut(|a, b| top(a, sorted_bits) == top(b, sorted_bits)) {
+            if run.len() == 1 { mark_equal(run) } else { sort_from(run, key, from, 0) }
+        }
+        &mut self.sorted
+    }
+}
+
+/// Replaces the contents of `to` by the `n` entries of `blocks`.
+fn concat<E: Copy>(blocks: &[&[E]], n: usize, to: &mut Vec<E>) {
+    to.clear();
+    to.reserve(n);
+    blocks.iter().for_each(|block| to.extend_from_slice(block));
+}
+
+/// Replaces the contents of `to` by items, sorted stably by the lowest `bits` bits of their numbers. Both calls of
+/// `numbered` must give the same.
+#[inline(always)]
+fn distribute<T, I: Iterator<Item = (u32, T)>>(numbered: impl Fn() -> I, bits: u32, to: &mut Vec<T>) {
+    let mut places = [0_u32; 1 << DIGIT_BITS];
+    let mask = (1 << bits.min(DIGIT_BITS)) - 1;
+    numbered().for_each(|(number, _)| places[number as usize & mask] += 1);
+    let mut n = 0;
+    places[..=mask].iter_mut().for_each(|place| n += std::mem::replace(place, n));
+    to.clear();
+    to.reserve(n as usize);
+    let room = to.spare_capacity_mut();
+    numbered().for_each(|(number, item)| {
+        let place = &mut places[number as usize & mask];
+        room[*place as usize].write(item);
+        *place += 1;
+    });
+    // SAFETY: every item was written to a different place below `n`, so all `n` are initialised.
+    unsafe { to.set_len(n as usize) };
+}
+
+/// Gives entries with equal keys a prefix that no others of their slice get.
+#[inline(always)]
+fn mark_equal<E: Prefixed>(entries: &mut [E]) {
+    let mark = entries.as_ptr().addr() as u64;
+    entries.iter_mut().for_each(|e| e.set_prefix(mark));
+}
+
+/// Sorts entries whose prefixes hold the key bytes at `from`, after `round` rounds of eight equal bytes.
+fn sort_from<E: Prefixed + Copy, K: Fn(&E) -> *const [u8]>(entries: &mut [E], key: &K, from: usize, round: usize) {
+    if entries.len() <= FEW {
+        insert(entries);
+    } else {
+        entries.sort_by_key(Prefixed::prefix);
+    }
+    for ties in entries.chunk_by_mut(|a, b| a.prefix() == b.prefix()) {
+        if ties.len() == 1 { mark_equal(ties) } else { resolve(ties, key, from + 8, round + 1) }
+    }
+}
+
+/// Sorts entries by their prefixes, stably. Quick if each is only a few places from its own.
+#[inline]
+fn insert<E: Prefixed + Copy>(entries: &mut [E]) {
+    let Some(mut greatest) = entries.first().copied() else { return };
+    for i in 1..entries.len() {
+        // Most entries move by at most one place, which takes no branch.
+        let is_less = entries[i].prefix() < greatest.prefix();
+        let entry = select_unpredictable(is_less, entries[i], greatest);
+        greatest = select_unpredictable(is_less, greatest, entries[i]);
+        let mut at = i - 1;
+        while at > 0 && entries[at - 1].prefix() > entry.prefix() {
+            entries[at] = entries[at - 1];
+            at -= 1;
+        }
+        entries[at] = entry;
+    }
+    entries[entries.len() - 1] = greatest;
+}
+
+/// Sorts entries whose first `done` key bytes are equal when padded with zeros.
+fn resolve<E: Prefixed + Copy, K: Fn(&E) -> *const [u8]>(ties: &mut [E], key: &K, done: usize, round: usize) {
+    // SAFETY: `key` gives slices that live as long as the entries.
+    let bytes = |e: &E| unsafe { &*key(e) };
+    // Keys that end within the compared bytes differ only in length: shorter ones are prefixes of longer ones.
+    let class = |e: &E| bytes(e).len().min(done + 1);
+    let first = class(&ties[0]);
+    let mut longer = ties;
+    if longer.iter().any(|e| class(e) != first) {
+        longer.sort_by_key(class);
+        let ended;
+        (ended, longer) = longer.split_at_mut(longer.partition_point(|e| class(e) <= done));
+        ended.chunk_by_mut(|a, b| class(a) == class(b)).for_each(mark_equal);
+    } else if first <= done {
+        return mark_equal(longer);
+    }
+    if round > ROUNDS {
+        longer.sort_by(|a, b| bytes(a)[done..].cmp(&bytes(b)[done..]));
+        return longer.chunk_by_mut(|a, b| bytes(a)[done..] == bytes(b)[done..]).for_each(mark_equal);
+    }
+    for e in longer.iter_mut() {
+        e.set_prefix(prefix_of(&bytes(e)[done..]));
+    }
+    sort_from(longer, key, done, round);
+}
+
+/// The first eight bytes of a key, as a number with the same sort order.
+#[inline(always)]
+pub(crate) fn prefix_of(key: &[u8]) -> u64 {
+    match key.first_chunk::<8>() {
+        Some(first) => u64::from_be_bytes(*first),
+        None => pack(key)[0].swap_bytes(),
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use proptest::prelude::*;
+
+    #[derive(Clone, Copy)]
+    struct Entry<'a>(u64, &'a [u8], usize);
+    impl Prefixed for Entry<'_> {
+        fn prefix(&self) -> u64 {
+            self.0
+        }
+        fn set_prefix(&mut self, prefix: u64) {
+            self.0 = prefix;
+        }
+    }
+
+    /// Sorts keys whose first `from` bytes are equal, in blocks.
+    fn check(keys: &[Vec<u8>], from: usize) {
+        let entry = |(i, k)| -> Entry<'_> {
+            let k: &Vec<u8> = k;
+            Entry(prefix_of(&k[from..]), k, i)
+        };
+        let entries: Vec<Entry<'_>> = keys.iter().enumerate().map(entry).collect();
+        let mut want = entries.clone();
+        want.sort_by_key(|e| e.1);
+        let mut sorter = Sorter::default();
+        let got = sorter.sort(&Vec::from_iter(entries.chunks(7)), &|e| e.1, from);
+        assert!(got.iter().map(|e| e.2).eq(want.iter().map(|e| e.2)));
+        for pair in got.windows(2) {
+            assert_eq!(pair[0].0 == pair[1].0, pair[0].1 == pair[1].1, "{:?}", (pair[0].1, pair[1].1));
+        }
+    }
+
+    proptest! {
+        #[test]
+        fn matches_a_standard_stable_sort(
+            keys in prop::collection::vec((0usize..100, prop::collection::vec(prop_oneof![Just(0), Just(1), Just(0xff)], 0..6)), 0..200)
+        ) {
+            // Long common prefixes of zeros, where padding and lengths matter.
+            let keys: Vec<Vec<u8>> = keys.into_iter().map(|(n, tail)| [vec![0; n], tail].concat()).collect();
+            check(&keys, 0);
+            let keys: Vec<Vec<u8>> = keys.iter().map(|k| [b"common", &k[..]].concat()).collect();
+            check(&keys, 6);
+        }
+    }
+
+    #[test]
+    fn ranges_of_one_digit_and_of_two_are_sorted() {
+        for n in [1 << INDEX_BITS, (1 << INDEX_BITS) + 1] {
+            check(&Vec::from_iter((0..n).map(|i| (i * 7919 % 100_003).to_string().into_bytes())), 0);
+        }
+    }
+
+    #[test]
+    fn equal_keys_of_a_mebibyte_are_sorted() {
+        check(&[vec![7; 1 << 20], vec![7; (1 << 20) - 1], vec![7; 1 << 20]], 0);
+    }
+}

@@ -1,0 +1,106 @@
+//! Key ranges fitted to a sample. A sorting job keeps the entries of different ranges apart from the start, so that
+//! each range can be sorted and reduced by itself.
+//!
+//! Ranges affect only speed. They are not parts: the borders of parts are sampled keys, which may lie anywhere in a
+//! range. If the sample does not represent the input, some ranges are larger than others, but the order is still
+//! correct.
+
+use super::buckets::Buckets;
+use super::radix::prefix_of;
+use crate::mem::hash::{INLINE, pack};
+
+/// Longest common prefix of keys that is skipped, in bytes.
+const LONGEST_COMMON: usize = 256;
+
+/// A division of all keys into ranges, numbered in the order of keys.
+pub(crate) struct Ranges {
+    /// The common prefix of the sampled keys.
+    common: Vec<u8>,
+    /// Divides keys with this prefix by the eight bytes after it.
+    buckets: Buckets,
+}
+
+impl Ranges {
+    /// Puts all keys into one range. Used if there is no sample.
+    pub(crate) fn one() -> Self {
+        Self { common: Vec::new(), buckets: Buckets::fit(&[], 0, 1) }
+    }
+
+    /// Fits ranges of about `each` of `n` keys to a sorted sample of them.
+    pub(crate) fn fit(sample: &[Vec<u8>], n: usize, each: usize) -> Self {
+        let (Some(first), Some(last)) = (sample.first(), sample.last()) else { return Self::one() };
+        let same = first.iter().zip(last).take_while(|(a, b)| a == b).count().min(LONGEST_COMMON);
+        let prefixes: Vec<u64> = sample.iter().map(|key| prefix_of(&key[same..])).collect();
+        Self { common: first[..same].to_vec(), buckets: Buckets::fit(&prefixes, n, each) }
+    }
+
+    /// Number of ranges.
+    pub(crate) fn count(&self) -> usize {
+        // One more range on each side, for keys without the common prefix.
+        self.buckets.count() + 2
+    }
+
+    /// A key's prefix and range. The prefix is the eight key bytes from offset [`Ranges::skip`] on, which order keys
+    /// within a range.
+    #[inline(always)]
+    pub(crate) fn of(&self, key: &[u8]) -> (u64, usize) {
+        if self.common.is_empty() {
+            let prefix = prefix_of(key);
+            return (prefix, self.buckets.of(prefix) + 1);
+        }
+        self.of_rest(key)
+    }
+
+    fn of_rest(&self, key: &[u8]) -> (u64, usize) {
+        match key.split_at_checked(self.common.len()).filter(|(start, _)| self.is_common(start)) {
+            Some((_, rest)) => {
+                let prefix = prefix_of(rest);
+                (prefix, self.buckets.of(prefix) + 1)
+            }
+            None if key < self.common.as_slice() => (prefix_of(key), 0),
+            None => (prefix_of(key), self.count() - 1),
+        }
+    }
+
+    /// Short prefixes take no call of `memcmp`.
+    #[inline(always)]
+    fn is_common(&self, start: &[u8]) -> bool {
+        if start.len() <= INLINE { pack(start) == pack(&self.common) } else { start == self.common }
+    }
+
+    /// Length of the prefix that all keys of a range are known to have in common, in bytes.
+    pub(crate) fn skip(&self, range: usize) -> usize {
+        if range == 0 || range == self.count() - 1 { 0 } else { self.common.len() }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use proptest::prelude::*;
+
+    fn key() -> impl Strategy<Value = Vec<u8>> {
+        prop::collection::vec(prop_oneof![Just(b'a'), Just(b'b'), any::<u8>()], 0..12)
+    }
+
+    proptest! {
+        #[test]
+        fn ranges_are_in_the_order_of_keys(
+            common in key(), sample in prop::collection::vec(key(), 0..40),
+            with in prop::collection::vec(key(), 0..40), without in prop::collection::vec(key(), 0..40),
+        ) {
+            let lead = |k: Vec<u8>| [common.clone(), k].concat();
+            let mut sample: Vec<Vec<u8>> = sample.into_iter().map(lead).collect();
+            sample.sort();
+            let ranges = Ranges::fit(&sample, 1 << 20, 100);
+            let mut keys: Vec<Vec<u8>> = with.into_iter().map(lead).chain(without).collect();
+            keys.sort();
+            let places: Vec<(usize, u64)> = keys.iter().map(|k| ranges.of(k)).map(|(p, r)| (r, p)).collect();
+            prop_assert!(places.is_sorted());
+            for (key, (range, prefix)) in keys.iter().zip(places) {
+                prop_assert!(range < ranges.count());
+                prop_assert_eq!(prefix, prefix_of(&key[ranges.skip(range)..]));
+            }
+        }
+    }
+}

@@ -1,0 +1,257 @@
+//! Spills tables and sort buffers as sorted runs, and reduces the merged runs. Also reduces the sorted entries of sort
+//! buffers that fit in memory.
+
+use super::runs::{Merged, Order, Runs};
+use crate::app::{App, Stored, Values};
+use crate::combine::emit::Spill;
+use crate::combine::key_sort::{Item, Sort};
+use crate::combine::overflow::Drained;
+use crate::combine::table::{Slots, Table};
+use crate::error::Error;
+use crate::mem::hash::{INLINE, hash_range, partition_of, stable_hash};
+use crate::mem::prefetch::Untouched;
+use crate::output::Output;
+use crate::reduce::Reduce;
+use crate::sort::buffer::{Entry as BufferEntry, ShapeTable, SortBuffer};
+use crate::sort::radix::{Prefixed, Sorter};
+use crate::sort::ranges::Ranges;
+use crate::value::Value;
+
+/// Number of keys that a merge reduces between two checks.
+const UNCHECKED_KEYS: u64 = 16;
+
+/// Spills the tables of one span.
+pub(crate) struct TableSpill<'j, A> {
+    pub(crate) runs: &'j Runs,
+    pub(crate) parts: u32,
+    /// The first unit of the span, and the number of its next spill.
+    pub(crate) order: Order,
+    pub(crate) app: &'j A,
+}
+
+impl<A: App, M: Slots<Value = Stored<A>>> Spill<M> for TableSpill<'_, A> {
+    fn spill(&mut self, table: &Table<M::Slot>, drained: &Drained<M::Slot>, slots: &M) -> Result<(), Error> {
+        let mut run = self.runs.create(self.order)?;
+        self.order.1 += 1;
+        let mut value_bytes = Vec::new();
+        let mut inline = [0; INLINE];
+        let mut apart = if table.is_reseeded() { apart(self.app, table, self.parts) } else { Vec::new() };
+        for part in 0..self.parts {
+            let mut items = apart.get_mut(part as usize).map(std::mem::take).unwrap_or_default();
+            items.reserve(drained.of_part(part as usize).map(<[_]>::len).sum());
+            drained.of_part(part as usize).for_each(|some| items.extend_from_slice(some));
+            if !table.is_reseeded() {
+                table.each_in(hash_range(part as usize, self.parts as usize), |entry| items.push(Item::of(entry)));
+            }
+            let mut pushed = Ok(());
+            let mut push = |item: &Item<M::Slot>| {
+                // SAFETY: the table and what its keys and values refer to are alive.
+                unsafe {
+                    let key = item.bytes(&mut inline);
+                    slots.values(&item.kept).try_for_each(|value| {
+                        value_bytes.clear();
+                        A::Value::encode(A::Value::load(&value), &mut value_bytes);
+                        run.push(part, key, &value_bytes)
+                    })
+                }
+            };
+            let mut visit = |window: &[Item<M::Slot>]| {
+                if pushed.is_ok() {
+                    window.iter().for_each(|item| slots.touch(&item.kept));
+                    pushed = window.iter().try_for_each(&mut push);
+                }
+            };
+            // SAFETY: as above. Only a table that folds is drained, so that equal keys need no order.
+            unsafe { Sort { place: &|_| 0, visit: &mut visit }.buckets(&mut items, &[]) };
+            pushed?;
+        }
+        run.finish()
+    }
+}
+
+/// The entries of each part, for a table that places keys by a secret seed.
+fn apart<A: App, S: Copy>(app: &A, table: &Table<S>, parts: u32) -> Vec<Vec<Item<S>>> {
+    let mut apart = vec![Vec::new(); parts as usize];
+    let mut inline = [0; INLINE];
+    for entry in table.iter() {
+        // SAFETY: the table is alive.
+        let key = unsafe { entry.key.bytes(&mut inline) };
+        let part = if A::PARTITIONS {
+            app.partition(key, parts).min(parts - 1)
+        } else {
+            partition_of(stable_hash(key), parts)
+        };
+        apart[part as usize].push(Item::of(entry));
+    }
+    apart
+}
+
+/// Writes a sort buffer as a sorted run. `splitters` holds the first key of each part except the first.
+pub(crate) fn spill_log(
+    log: &SortBuffer,
+    ranges: &Ranges,
+    known: &ShapeTable,
+    splitters: &[Vec<u8>],
+    runs: &Runs,
+    order: Order,
+) -> Result<(), Error> {
+    let mut run = runs.create(order)?;
+    let mut sorter = Sorter::default();
+    let mut part = 0;
+    for (range, blocks) in log.ranges().iter().enumerate() {
+        // SAFETY: the sort buffer and its input are alive.
+        let sorted = unsafe { known.sort(&mut sorter, blocks, ranges.skip(range)) };
+        let mut untouched = Untouched::default();
+        for (i, entry) in sorted.iter().enumerate() {
+            if let Some(next) = untouched.at(sorted, i) {
+                // SAFETY: as above.
+                unsafe { known.touch(next) };
+            }
+            // SAFETY: as above.
+            let (key, value) = unsafe { known.pair(entry) };
+            // A splitter is the first key of its part.
+            part += splitters[part..].iter().take_while(|s| s.as_slice() <= key).count();
+            run.push(part as u32, key, value)?;
+        }
+    }
+    run.finish()
+}
+
+/// The values of one key, read from a merge.
+struct MergedValues<'m, A: App> {
+    merge: &'m mut Merged,
+    key: &'m [u8],
+    /// Whether the merge's current value has not been returned yet.
+    pending: bool,
+    /// Number of values visited.
+    count: u64,
+    /// `None` while more values of this key may follow. Afterwards, whether the merge is at the first record of the
+    /// next key.
+    ended: Option<bool>,
+    failed: &'m mut Option<Error>,
+    app: std::marker::PhantomData<fn(A)>,
+}
+
+impl<A: App> MergedValues<'_, A> {
+    /// Moves to the next value of the key. Returns false after the last value.
+    fn step(&mut self) -> bool {
+        if std::mem::take(&mut self.pending) {
+            self.count += 1;
+            return true;
+        }
+        if self.ended.is_some() || self.failed.is_some() {
+            return false;
+        }
+        match self.merge.advance() {
+            // Neighbouring keys mostly differ in their last bytes, which saves the call that compares all.
+            Ok(true) if self.merge.key().last() == self.key.last() && self.merge.key() == self.key => {
+                self.count += 1;
+                true
+            }
+            Ok(more) => {
+                self.ended = Some(more);
+                false
+            }
+            Err(e) => {
+                *self.failed = Some(e.into());
+                false
+            }
+        }
+    }
+}
+
+impl<A: App> Values<A::Value> for MergedValues<'_, A> {
+    fn next(&mut self) -> Option<<A::Value as Value>::Ref<'_>> {
+        if !self.step() {
+            return None;
+        }
+        let value = A::Value::decode(self.merge.value());
+        if value.is_none() {
+            *self.failed = Some(Error::Usage("a sorted run contains a value that the app's type cannot decode".into()));
+        }
+        value
+    }
+}
+
+/// Reduces all keys of a merge. Calls `check` now and then, and ends with its error.
+pub(crate) fn reduce_merge<A: App>(
+    reduce: impl Reduce<A>,
+    mut merge: Merged,
+    out: &mut Output<'_>,
+    check: &mut dyn FnMut() -> Result<(), Error>,
+) -> Result<(), Error> {
+    let (mut key, mut keys) = (Vec::new(), 0);
+    let mut more = merge.advance()?;
+    while more {
+        key.clear();
+        key.extend_from_slice(merge.key());
+        let mut failed = None;
+        let mut values = MergedValues::<A> {
+            merge: &mut merge,
+            key: &key,
+            pending: true,
+            count: 0,
+            ended: None,
+            failed: &mut failed,
+            app: std::marker::PhantomData,
+        };
+        reduce.reduce(&key, &mut values, out);
+        // Skip the values that the app did not read.
+        while values.step() {}
+        more = values.ended.unwrap_or(false);
+        let count = values.count;
+        if let Some(e) = failed {
+            return Err(e);
+        }
+        out.heaviest.see(&key, count);
+        keys += 1;
+        if keys % UNCHECKED_KEYS == 0 {
+            check()?;
+        }
+    }
+    Ok(())
+}
+
+/// Reduces the sorted entries of a sort buffer.
+pub(crate) fn reduce_entries<A: App>(
+    reduce: impl Reduce<A>,
+    entries: &[BufferEntry],
+    known: &ShapeTable,
+    out: &mut Output<'_>,
+) {
+    let mut values = EntryValues { entries, at: 0, end: 0, known, untouched: Untouched::default() };
+    while values.end < entries.len() {
+        let at = values.end;
+        // SAFETY: the sort buffer and its input are alive.
+        let key = unsafe { known.key(&entries[at]) };
+        let n = 1 + entries[at + 1..].iter().take_while(|e| e.prefix() == entries[at].prefix()).count();
+        (values.at, values.end) = (at, at + n);
+        reduce.reduce(key, &mut values, out);
+        out.heaviest.see(key, n as u64);
+    }
+}
+
+struct EntryValues<'l> {
+    entries: &'l [BufferEntry],
+    at: usize,
+    end: usize,
+    known: &'l ShapeTable,
+    untouched: Untouched,
+}
+
+impl<V: Value> Values<V> for EntryValues<'_> {
+    #[inline(always)]
+    fn next(&mut self) -> Option<V::Ref<'_>> {
+        if self.at == self.end {
+            return None;
+        }
+        if let Some(next) = self.untouched.at(self.entries, self.at) {
+            // SAFETY: the sort buffer and its input are alive.
+            unsafe { self.known.touch(next) };
+        }
+        // SAFETY: the sort buffer and its input are alive.
+        let (_, value) = unsafe { self.known.pair(&self.entries[self.at]) };
+        self.at += 1;
+        V::decode(value)
+    }
+}

@@ -1,0 +1,236 @@
+//! Sorted runs in scratch space: map output that is spilled when memory is used up, and the merge that reads it back.
+//!
+//! A run is one unnamed file with a segment for each partition; the system deletes it when the process ends, even by a
+//! crash. Runs record where their data was in the input, so that a merge returns the values of a key in input order.
+//! Segments that a reduce task fetched from map tasks are added as runs too.
+
+use std::io::BufWriter;
+use std::sync::atomic::{AtomicU64, Ordering};
+use std::sync::{Arc, Mutex};
+
+use super::merge::Merge;
+use super::segment;
+use crate::error::Error;
+use crate::scratch::ReadAt;
+use crate::scratch::{self, Scratch, Temporary};
+use crate::sync::lock;
+
+/// Maximum number of runs that one merge reads. More runs take several passes.
+const FAN_IN: usize = 128;
+/// A merge reads this many runs however little memory it has.
+const MIN_FAN_IN: usize = 8;
+/// Bytes that a merge holds for each run: two blocks.
+const OPEN_RUN: usize = 128 << 10;
+/// Size of the write buffer of a run, in bytes. Without it, each block of 64 KiB takes up to two system calls.
+const WRITTEN: usize = 512 << 10;
+
+/// Position of a run's data in the input: the first unit of its span, and the number of the spill within the span.
+pub(crate) type Order = (u64, u64);
+
+/// Storage that segments are read from.
+pub(crate) type Bytes = Arc<dyn ReadAt + Send + Sync>;
+
+struct Run {
+    order: Order,
+    file: Bytes,
+    name: Arc<str>,
+    /// Offset and length of each partition's segment.
+    segments: Vec<(u64, u64)>,
+}
+
+/// The runs of a job.
+pub(crate) struct Runs {
+    pub(crate) scratch: Arc<dyn Scratch>,
+    partitions: u32,
+    all: Mutex<Vec<Run>>,
+    written: AtomicU64,
+    count: AtomicU64,
+}
+
+/// A run being written, partition after partition.
+pub(crate) struct RunWriter<'r> {
+    runs: &'r Runs,
+    order: Order,
+    name: Arc<str>,
+    /// `None` only after an error.
+    segment: Option<segment::Writer<BufWriter<Box<dyn Temporary>>>>,
+    partition: u32,
+    at: u64,
+    segments: Vec<(u64, u64)>,
+}
+
+pub(crate) type Merged = Merge<segment::Reader<Bytes>>;
+
+impl Runs {
+    pub(crate) fn new(scratch: Arc<dyn Scratch>, partitions: u32) -> Self {
+        Self { scratch, partitions, all: Mutex::default(), written: AtomicU64::new(0), count: AtomicU64::new(0) }
+    }
+
+    pub(crate) fn is_empty(&self) -> bool {
+        lock(&self.all).is_empty()
+    }
+
+    /// Number of runs written so far, and their bytes.
+    pub(crate) fn spilled(&self) -> (u64, u64) {
+        (self.count.load(Ordering::Relaxed), self.written.load(Ordering::Relaxed))
+    }
+
+    pub(crate) fn create(&self, order: Order) -> Result<RunWriter<'_>, Error> {
+        let file = BufWriter::with_capacity(WRITTEN, self.scratch.temporary()?);
+        let name = format!("run {}.{} in {}", order.0, order.1, self.scratch.place("").display()).into();
+        let segment = Some(segment::Writer::local(file));
+        Ok(RunWriter { runs: self, order, name, segment, partition: 0, at: 0, segments: Vec::new() })
+    }
+
+    /// Adds a segment of `len` bytes as a run. For jobs with a single partition.
+    pub(crate) fn add(&self, order: Order, file: Bytes, (at, len): (u64, u64), name: Arc<str>) {
+        lock(&self.all).push(Run { order, file, name, segments: vec![(at, len)] });
+    }
+
+    /// Merges neighbouring runs until a merge of the rest takes at most `memory` bytes. Fails if the job is stopped.
+    pub(crate) fn reduce_to_fan_in(&self, memory: usize, stopped: &dyn Fn() -> bool) -> Result<(), Error> {
+        let fan_in = (memory / OPEN_RUN).clamp(MIN_FAN_IN, FAN_IN);
+        loop {
+            let mut runs = std::mem::take(&mut *lock(&self.all));
+            runs.sort_by_key(|r| r.order);
+            let mut excess = runs.len().saturating_sub(fan_in);
+            if excess == 0 {
+                *lock(&self.all) = runs;
+                return Ok(());
+            }
+            // Merge as few runs as possible, so that most data is not copied again.
+            while excess > 0 && runs.len() > 1 {
+                let some: Vec<Run> = runs.drain(..fan_in.min(excess + 1).min(runs.len())).collect();
+                self.merge_into_one(&some, stopped)?;
+                excess -= some.len() - 1;
+            }
+            lock(&self.all).extend(runs);
+        }
+    }
+
+    fn merge_into_one(&self, some: &[Run], stopped: &dyn Fn() -> bool) -> Result<(), Error> {
+        let mut writer = self.create(some[0].order)?;
+        for partition in 0..self.partitions {
+            let mut merge = self.merge_of(some, partition)?;
+            while merge.advance()? {
+                if stopped() {
+                    return Err(Error::Interrupted);
+                }
+                writer.push(partition, merge.key(), merge.value())?;
+            }
+        }
+        writer.finish()
+    }
+
+    fn failed(&self) -> impl FnOnce(std::io::Error) -> Error {
+        let failed = scratch::Error::at("write a run in", self.scratch.place(""));
+        move |e| failed(e).into()
+    }
+
+    /// All records of a partition, in order. Call [`Runs::reduce_to_fan_in`] first.
+    pub(crate) fn merge(&self, partition: u32) -> Result<Merged, Error> {
+        let runs = lock(&self.all);
+        self.merge_of(&runs, partition)
+    }
+
+    fn merge_of(&self, runs: &[Run], partition: u32) -> Result<Merged, Error> {
+        let open = |run: &Run| {
+            let (at, len) = run.segments[partition as usize];
+            segment::Reader::open(run.file.clone(), at, len, run.name.clone())
+        };
+        let readers = runs.iter().map(open).collect::<Result<Vec<_>, _>>()?;
+        Ok(Merge::new(readers)?)
+    }
+}
+
+impl RunWriter<'_> {
+    /// Adds a record. Partitions must come in ascending order, and keys in ascending order within each.
+    #[inline]
+    pub(crate) fn push(&mut self, partition: u32, key: &[u8], value: &[u8]) -> Result<(), Error> {
+        while self.partition < partition {
+            self.next_segment()?;
+        }
+        match &mut self.segment {
+            // Build the error only on failure: there are too many records to prepare it for each.
+            Some(segment) => segment.push(key, value).map_err(|e| self.runs.failed()(e)),
+            None => Ok(()),
+        }
+    }
+
+    fn next_segment(&mut self) -> Result<(), Error> {
+        if let Some(segment) = self.segment.take() {
+            let (file, summary) = segment.finish().map_err(self.runs.failed())?;
+            self.segments.push((self.at, summary.bytes));
+            self.at += summary.bytes;
+            self.segment = Some(segment::Writer::local(file));
+        }
+        self.partition += 1;
+        Ok(())
+    }
+
+    /// Finishes the run and adds it to the job's runs.
+    pub(crate) fn finish(mut self) -> Result<(), Error> {
+        let partitions = self.runs.partitions;
+        while self.partition + 1 < partitions {
+            self.next_segment()?;
+        }
+        let Some(segment) = self.segment else { return Ok(()) };
+        let (file, summary) = segment.finish().map_err(self.runs.failed())?;
+        self.segments.push((self.at, summary.bytes));
+        self.at += summary.bytes;
+        let file = file.into_inner().map_err(|e| self.runs.failed()(e.into_error()))?;
+        self.runs.written.fetch_add(self.at, Ordering::Relaxed);
+        self.runs.count.fetch_add(1, Ordering::Relaxed);
+        let run = Run { order: self.order, file: Arc::new(file), name: self.name, segments: self.segments };
+        lock(&self.runs.all).push(run);
+        Ok(())
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn many_runs_are_merged_in_the_order_of_the_input() {
+        let all = 3 * FAN_IN as u64 + 5;
+        let runs = Runs::new(Arc::new(scratch::Memory::default()), 2);
+        // Write the runs in a different order than the input, as threads would.
+        for n in (0..all).rev() {
+            let mut writer = runs.create((n, 0)).unwrap();
+            writer.push(0, b"everywhere", &n.to_be_bytes()).unwrap();
+            writer.push(1, n.to_string().as_bytes(), b"").unwrap();
+            writer.finish().unwrap();
+        }
+        for (memory, left) in [(usize::MAX, FAN_IN), (5 << 20, 40), (0, MIN_FAN_IN)] {
+            runs.reduce_to_fan_in(memory, &|| false).unwrap();
+            assert_eq!(lock(&runs.all).len(), left);
+        }
+        let mut merge = runs.merge(0).unwrap();
+        for n in 0..all {
+            assert!(merge.advance().unwrap());
+            assert_eq!((merge.key(), merge.value()), (&b"everywhere"[..], &n.to_be_bytes()[..]));
+        }
+        assert!(!merge.advance().unwrap());
+        let mut keys = 0;
+        let mut merge = runs.merge(1).unwrap();
+        while merge.advance().unwrap() {
+            keys += 1;
+        }
+        assert_eq!(keys, all);
+    }
+
+    #[test]
+    fn merging_excess_runs_stops_with_the_job() {
+        let runs = Runs::new(Arc::new(scratch::Memory::default()), 1);
+        for n in 0..=FAN_IN as u64 {
+            let mut writer = runs.create((n, 0)).unwrap();
+            (0..100u8).for_each(|key| writer.push(0, &[key], b"").unwrap());
+            writer.finish().unwrap();
+        }
+        let asked = AtomicU64::new(0);
+        let stopped = || asked.fetch_add(1, Ordering::Relaxed) == 50;
+        assert!(matches!(runs.reduce_to_fan_in(usize::MAX, &stopped), Err(Error::Interrupted)));
+        assert_eq!(asked.into_inner(), 51);
+    }
+}

@@ -1,0 +1,59 @@
+//! What a job counts for its report: pairs, counters, bad records, and the keys with the most values.
+
+pub mod heavy;
+
+use std::collections::BTreeMap;
+use std::fmt::Display;
+
+use crate::format::chunk::Chunk;
+
+/// Counters of user code: sums by name.
+pub type Counters = BTreeMap<String, i64>;
+
+/// Number of emitted pairs, counters and bad records of `App::map`.
+#[derive(Default)]
+pub(crate) struct Tally {
+    pub(crate) emitted: u64,
+    pub(crate) counters: Vec<(&'static str, u64)>,
+    pub(crate) bad: Vec<Bad>,
+}
+
+/// A record that cannot be mapped.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct Bad {
+    /// Its offset in the chunk, or in the input of user code.
+    pub at: usize,
+    /// Why it cannot be mapped.
+    pub reason: String,
+    /// Its bytes.
+    pub record: Vec<u8>,
+}
+
+/// Maximum number of bad records that a job may skip. Bounds memory.
+pub(crate) const MAX_BAD: usize = 100_000;
+
+impl Tally {
+    pub(crate) fn count(&mut self, name: &'static str, n: u64) {
+        match self.counters.iter_mut().find(|(other, _)| *other == name) {
+            Some((_, total)) => *total += n,
+            None => self.counters.push((name, n)),
+        }
+    }
+
+    #[cold]
+    pub(crate) fn bad(&mut self, chunk: &Chunk<'_>, record: &[u8], reason: impl Display) {
+        // One more than the limit is enough to fail the job.
+        if self.bad.len() <= MAX_BAD {
+            let at = (record.as_ptr() as usize).wrapping_sub(chunk.bytes().as_ptr() as usize);
+            let at = if at <= chunk.bytes().len() { at } else { 0 };
+            self.bad.push(Bad { at, reason: reason.to_string(), record: record.to_vec() });
+        }
+    }
+
+    pub(crate) fn absorb(&mut self, other: Self) {
+        self.emitted += other.emitted;
+        for (name, n) in other.counters {
+            self.count(name, n);
+        }
+    }
+}

@@ -1,0 +1,135 @@
+//! Single tasks of a cluster's job, for workers to run: the data plane of [`local`](crate::job::Job::run), divided into
+//! tasks that exchange data only as objects, scratch files and digests.
+//!
+//! [`plan`] divides a listing of objects into map tasks. `survey` samples the input of a sorting job to find where its
+//! parts begin. `map` writes one scratch file with a segment for each part, and `reduce` merges a part's segments from
+//! all map tasks. A map task is a local job whose reduce step writes its pairs (`data::reduce`) into segments (`segment_file`)
+//! instead of parts; a reduce task is the last step of a local job that spilled.
+//!
+//! `control` assigns tasks to workers, and `node` moves segments between them. Nothing here reads a clock, and all
+//! threads come from [`Exec`](crate::exec::Exec).
+
+mod input;
+mod map;
+pub mod plan;
+mod reduce;
+mod segment_file;
+mod survey;
+
+use std::collections::BTreeMap;
+use std::io;
+use std::sync::Arc;
+
+pub use map::{BadRecords, MapOutput, MapTask};
+pub use plan::{Object, Range, TaskPlan};
+pub use reduce::{PartOutput, ReduceTask, Segment, SegmentBytes};
+pub use segment_file::SegmentEntry;
+
+pub(crate) use input::TaskInput;
+pub(crate) use map::{map, write_segments};
+pub(crate) use reduce::{merge, reduce, write_part};
+pub(crate) use survey::survey;
+
+use crate::error::Error;
+use crate::output::commit::{Manifest, PartEntry};
+use crate::report::Context;
+use crate::scratch::{Mapping, Scratch};
+
+/// Identifies a task and its job, for user code.
+#[derive(Clone, Copy, Debug, Default)]
+pub struct TaskInfo<'t> {
+    /// The job's name, as users see it.
+    pub job: &'t str,
+    /// Number of the map task or of the part.
+    pub number: u32,
+    /// Number of this attempt among all at the task.
+    pub attempt: u32,
+    /// Number of map tasks in the job.
+    pub maps: u32,
+    /// Number of parts that are reduced; 0 if the job only maps.
+    pub reduces: u32,
+    /// Keep the input of a failed attempt, with a command that repeats the attempt, for debugging.
+    pub keep: bool,
+}
+
+/// Runs a task that writes these files, and removes them if it fails.
+fn removing_on_failure<T>(
+    files: &[&str],
+    scratch: &Arc<dyn Scratch>,
+    run: impl FnOnce() -> Result<T, Error>,
+) -> Result<T, Error> {
+    run().inspect_err(|_| {
+        // The first error is the one to report. Files that cannot be removed here are removed with the job.
+        files.iter().for_each(|file| drop(scratch.remove(file)));
+    })
+}
+
+/// The counters of a task. Counters on a cluster are unsigned, so negative ones are dropped with a note to the user.
+fn counted_up(counters: BTreeMap<String, i64>, context: &Context<'_>) -> BTreeMap<String, u64> {
+    let up = |(name, n): (String, i64)| {
+        let up = u64::try_from(n).ok();
+        if up.is_none() {
+            context.observer.note(&format!("counter {name} is ignored, because its value is negative: {n}"));
+        }
+        Some((name, up?))
+    };
+    counters.into_iter().filter_map(up).collect()
+}
+
+/// Access to the objects in a job's listing, by their numbers in it.
+pub trait Objects: Sync {
+    /// The bytes of a whole object.
+    ///
+    /// # Errors
+    /// Fails if the object cannot be fetched or opened.
+    fn map(&self, number: u32) -> io::Result<Arc<dyn Mapping>>;
+
+    /// Reads bytes of an object from `offset` on; 0 at its end. For samples, which do not need the whole object.
+    ///
+    /// # Errors
+    /// Fails if the bytes cannot be read.
+    fn read_at(&self, number: u32, buf: &mut [u8], offset: u64) -> io::Result<usize> {
+        let mapping = self.map(number)?;
+        let bytes = mapping.bytes();
+        let rest = usize::try_from(offset).ok().and_then(|at| bytes.get(at..)).unwrap_or_default();
+        let n = rest.len().min(buf.len());
+        buf[..n].copy_from_slice(&rest[..n]);
+        if mapping.is_intact() { Ok(n) } else { Err(io::Error::other("it shrank while it was read")) }
+    }
+}
+
+/// Encodes the manifest `_SUCCESS`. It equals the manifest of a local job, plus the job's id.
+///
+/// # Errors
+/// Fails if encoding fails, which is not expected to happen.
+pub fn manifest(
+    app: &str,
+    job: &str,
+    parts: Vec<PartEntry>,
+    counters: BTreeMap<String, u64>,
+    bad_records: u64,
+) -> Result<Vec<u8>, Error> {
+    let counters = crate::output::commit::totals(counters);
+    let manifest = Manifest { job: Some(job.into()), ..Manifest::new(app, parts, counters, bad_records) };
+    manifest.to_bytes().map_err(Error::write("write", crate::output::commit::SUCCESS))
+}
+
+/// Returns the error for a job with more than `allowed` bad records, otherwise `None`. A local run reports the same
+/// error. `tasks` holds the bad records of each map task, in task order.
+pub fn too_many_bad_records<'t>(tasks: impl IntoIterator<Item = &'t [u8]>, allowed: u64) -> Option<Error> {
+    let mut left = usize::try_from(allowed).unwrap_or(usize::MAX);
+    for lines in tasks {
+        if let Some(error) = crate::pipeline::bad_record_error(lines, left) {
+            return Some(error);
+        }
+        left -= lines.iter().filter(|byte| **byte == b'\n').count().min(left);
+    }
+    None
+}
+
+/// Name and content of the output's file of bad records. It lists the bad records of all map tasks, in the order of the
+/// tasks; `None` if there are none.
+pub fn bad_records<'t>(tasks: impl IntoIterator<Item = &'t [u8]>) -> Option<(String, Vec<u8>)> {
+    let all: Vec<u8> = tasks.into_iter().flatten().copied().collect();
+    (!all.is_empty()).then(|| (crate::output::commit::BAD_RECORDS.into(), all))
+}

@@ -1,0 +1,121 @@
+//! Manifests for an installation without Helm: the chart's default rendering, embedded in the program and edited by the
+//! user's choices. `k8s/deploy/check` creates the rendering (`deploy/manifests.yaml`).
+//!
+//! Documents are edited as parsed YAML, so comments are lost. A choice whose field is missing in the rendering is an error. Left out:
+//! credentials for an object store. Nodes use their service accounts (NAME-master and NAME-worker), or variables that the user adds to
+//! the containers.
+
+use crate::crd;
+
+mod edit;
+mod node;
+
+use node::Node;
+
+/// The chart, rendered with its default values.
+pub(crate) const EMBEDDED: &str = include_str!("../../deploy/manifests.yaml");
+
+/// Maximum number of characters in a namespace's name, which is a DNS label.
+const NAMESPACE_CHARS: usize = 63;
+
+/// The settings that `render` can change. For all others use Helm or edit the output.
+#[derive(Debug, Clone, Default, PartialEq, Eq)]
+pub struct Choices {
+    /// Namespace of all objects; `None`: "gristmill".
+    pub namespace: Option<String>,
+    /// Image of the masters, the workers and the Job that creates the certificates; `None`: the image of this version.
+    pub image: Option<String>,
+    /// Number of masters: 1, 3 or 5; `None`: 3.
+    pub masters: Option<u32>,
+    /// URL of an object store: `s3://`, `az://` or `gs://`; `None`: a volume that all nodes can write.
+    pub store: Option<String>,
+}
+
+/// Why no manifests were rendered.
+#[derive(Debug, thiserror::Error)]
+pub enum Error {
+    /// The number of masters is not 1, 3 or 5.
+    #[error("invalid number of masters, {0}: choose 1, 3 or 5")]
+    Masters(u32),
+    /// The namespace is not a DNS label.
+    #[error("'{0}' is not a valid namespace: use at most 63 lower-case letters, digits and '-'")]
+    Namespace(String),
+    /// The image name is invalid.
+    #[error("'{0}' is not a valid image: write it as NAME:TAG")]
+    Image(String),
+    /// The store's URL has an unsupported scheme or invalid characters.
+    #[error(
+        "pods cannot use the store '{0}': choose s3://BUCKET, az://CONTAINER or gs://BUCKET, or leave it out for a volume"
+    )]
+    Store(String),
+    /// The embedded manifests lack a field that a choice changes.
+    #[error("the manifests in this program lack {0}; report this as a bug")]
+    Rendering(String),
+    /// The embedded manifests are not valid YAML.
+    #[error("cannot parse the manifests in this program: {0}; report this as a bug")]
+    Yaml(String),
+}
+
+/// Renders all manifests as one text for `kubectl apply -f -`, the CustomResourceDefinition first. Deterministic.
+///
+/// # Errors
+/// A choice is invalid.
+pub fn render(choices: &Choices) -> Result<String, Error> {
+    check(choices)?;
+    let mut all = documents(EMBEDDED)?;
+    edit::apply(&mut all, choices)?;
+    let mut text = crd::YAML.to_string();
+    for one in &all {
+        text.push_str("---\n");
+        text.push_str(&print(one)?);
+    }
+    Ok(text)
+}
+
+fn check(choices: &Choices) -> Result<(), Error> {
+    if let Some(masters) = choices.masters.filter(|masters| ![1, 3, 5].contains(masters)) {
+        return Err(Error::Masters(masters));
+    }
+    let inner = |b: u8| b.is_ascii_lowercase() || b.is_ascii_digit();
+    let is_label = |name: &str| {
+        let ends = name.bytes().next().is_some_and(inner) && name.bytes().last().is_some_and(inner);
+        ends && name.len() <= NAMESPACE_CHARS && name.bytes().all(|b| inner(b) || b == b'-')
+    };
+    if let Some(namespace) = choices.namespace.as_ref().filter(|namespace| !is_label(namespace)) {
+        return Err(Error::Namespace(namespace.clone()));
+    }
+    let is_image = |image: &str| {
+        let good = |b: u8| b.is_ascii_alphanumeric() || b"-._:/@+".contains(&b);
+        (1..=512).contains(&image.len()) && image.bytes().all(good) && !image.starts_with('-')
+    };
+    if let Some(image) = choices.image.as_ref().filter(|image| !is_image(image)) {
+        return Err(Error::Image(image.clone()));
+    }
+    let is_store = |url: &str| {
+        let bucket = ["s3://", "az://", "gs://"].iter().find_map(|scheme| url.strip_prefix(scheme));
+        // No `$`, because Kubernetes expands $(NAME) in arguments.
+        let plain = |b: u8| b.is_ascii_graphic() && b != b'$';
+        url.len() <= 1_024
+            && url.bytes().all(plain)
+            && bucket.is_some_and(|rest| !rest.is_empty() && !rest.starts_with('/'))
+    };
+    match choices.store.as_ref().filter(|url| !is_store(url)) {
+        Some(url) => Err(Error::Store(url.clone())),
+        None => Ok(()),
+    }
+}
+
+fn documents(text: &str) -> Result<Vec<Node>, Error> {
+    serde_saphyr::from_multiple(text).map_err(|e| Error::Yaml(e.to_string()))
+}
+
+fn document(text: &str) -> Result<Node, Error> {
+    serde_saphyr::from_str(text).map_err(|e| Error::Yaml(e.to_string()))
+}
+
+fn print(node: &Node) -> Result<String, Error> {
+    serde_saphyr::to_string(node).map_err(|e| Error::Yaml(e.to_string()))
+}
+
+#[cfg(test)]
+mod tests;

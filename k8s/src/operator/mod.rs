@@ -1,0 +1,465 @@
+//! The operator of MapReduceJobs, which runs on the leading master: it submits a job for each object, reports its progress
+//! in the object's status, and cancels it when the object is deleted.
+//!
+//! It is level-triggered: each reconciliation compares spec, status and job, and takes the one missing step (`decide`). Another master
+//! can take over at any point, because the object's status is the operator's only persistent state. The term in the status fences earlier
+//! leaders. Left out: calls to the cluster, and the user that jobs are submitted as ([`Jobs`]).
+
+use std::collections::HashMap;
+use std::future::Future;
+use std::sync::{Arc, Mutex, PoisonError};
+use std::time::{Duration, Instant};
+
+use futures_util::StreamExt as _;
+use futures_util::future::BoxFuture;
+use gristmill_proto::v1::{JobSpec, JobState, JobStatus};
+use k8s_openapi::jiff::Timestamp;
+use kube::api::{DeleteParams, Patch, PatchParams, Preconditions};
+use kube::runtime::controller::{self, Action, Controller};
+use kube::runtime::events::Reporter;
+use kube::runtime::finalizer::{self, Event, finalizer};
+use kube::runtime::watcher;
+use kube::{Api, Client, Resource as _, ResourceExt as _};
+use serde_json::json;
+use tokio::time::timeout;
+
+use crate::crd::{MapReduceJob, MapReduceJobStatus, Phase};
+use crate::events::Recorders;
+
+mod decide;
+mod object_events;
+mod spec;
+mod status;
+
+use decide::Step;
+use status::LinkedJob;
+
+/// Finalizer that keeps a deleted object until its job is cancelled.
+pub const FINALIZER: &str = "gristmill.dev/cancel";
+/// Field manager for server-side apply, and reporting controller of events.
+pub const FIELD_MANAGER: &str = "gristmill-operator";
+
+/// Maximum number of objects that are reconciled at the same time.
+const MAX_CONCURRENT: u16 = 16;
+/// Timeout of one call to the API server or to the cluster.
+const WITHIN: Duration = Duration::from_secs(30);
+/// First delay after a failed reconciliation; it doubles with each further failure, up to [`MAX_BACKOFF`].
+const BACKOFF: Duration = Duration::from_millis(500);
+/// Watch requests end after this many seconds and are sent again.
+const WATCH_SECONDS: u32 = 60;
+/// Longest delay after a failed reconciliation.
+const MAX_BACKOFF: Duration = Duration::from_secs(60);
+
+/// The cluster's jobs, as seen by the leading master.
+pub trait Jobs: Send + Sync + 'static {
+    /// Submits a job and returns its id. Idempotent: a key that was used before returns the job submitted then. For a pushed app `spec.app`
+    /// has only `pushed` (with or without a version); the implementation fills in name, files and build.
+    fn submit<'s>(&'s self, key: &'s str, spec: JobSpec, owner: &'s Owner) -> BoxFuture<'s, Result<String, Refused>>;
+
+    /// Returns the id of the job submitted with this key, or `None`.
+    fn find<'s>(&'s self, key: &'s str, owner: &'s Owner) -> BoxFuture<'s, Result<Option<String>, Refused>>;
+
+    /// Returns the state of a job, at least as new as every acknowledged write. `None` if the job is unknown or has been removed because of
+    /// its age.
+    fn status<'s>(&'s self, job: &'s str) -> BoxFuture<'s, Result<Option<JobStatus>, Refused>>;
+
+    /// Cancels a job and records `why` in its error. Succeeds without effect if the job is unknown, has ended, or is already publishing.
+    fn cancel<'s>(&'s self, job: &'s str, why: &'s str) -> BoxFuture<'s, Result<(), Refused>>;
+
+    /// Logs an error in one line. The operator retries after it.
+    fn noted(&self, line: &str) {
+        let _ = line;
+    }
+}
+
+/// The MapReduceJob object for which a job is submitted.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct Owner {
+    pub namespace: String,
+    pub name: String,
+    pub uid: String,
+}
+
+/// Why the cluster rejected a request.
+#[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
+#[error("{reason}: {message}")]
+pub struct Refused {
+    /// The same request may succeed later.
+    pub retry: bool,
+    /// Machine-readable reason in CamelCase, such as "OutputTaken".
+    pub reason: String,
+    /// Explanation and next step, one line.
+    pub message: String,
+}
+
+/// Poll intervals of the operator, and its identity.
+#[derive(Debug, Clone)]
+pub struct Settings {
+    /// Poll interval of a running job, and the minimum time between two writes of its progress.
+    pub running: Duration,
+    /// Poll interval of an object whose job is not running.
+    pub otherwise: Duration,
+    /// Name of this pod, reported as the source of events.
+    pub instance: Option<String>,
+    /// The cluster's id. A status written by another cluster, such as an earlier installation, has terms that cannot be compared.
+    pub cluster: String,
+}
+
+impl Default for Settings {
+    fn default() -> Self {
+        let (running, otherwise) = (Duration::from_secs(2), Duration::from_secs(60));
+        Self { running, otherwise, instance: None, cluster: String::new() }
+    }
+}
+
+/// Why a reconciliation failed. It is retried.
+#[derive(Debug, thiserror::Error)]
+enum Error {
+    #[error("cannot {0}")]
+    Api(&'static str, #[source] kube::Error),
+    #[error("cannot {0}")]
+    Jobs(&'static str, #[source] Refused),
+    #[error("cannot {0}: no answer within {seconds} s", seconds = WITHIN.as_secs())]
+    Late(&'static str),
+    #[error("cannot set or remove the finalizer {FINALIZER}")]
+    Finalizer(#[source] Box<kube::Error>),
+    #[error("the object has no name or no UID")]
+    Nameless,
+}
+
+/// Reconciles the MapReduceJobs of a namespace until `stop` resolves, as the leader of `term`. Stops between two calls, without finishing a
+/// reconciliation.
+pub async fn run(
+    client: Client,
+    namespace: &str,
+    jobs: Arc<dyn Jobs>,
+    term: u64,
+    settings: Settings,
+    stop: impl Future<Output = ()>,
+) {
+    let reporter = Reporter { controller: FIELD_MANAGER.into(), instance: settings.instance.clone() };
+    let context = Arc::new(Operator {
+        api: Api::namespaced(client.clone(), namespace),
+        jobs,
+        term: i64::try_from(term).unwrap_or(i64::MAX),
+        settings,
+        recorders: Recorders::new(client, reporter),
+        remembered: Mutex::default(),
+    });
+    // A watch whose connection died silently is noticed a little after this timeout.
+    let watch = watcher::Config::default().timeout(WATCH_SECONDS);
+    let turns = Controller::new(context.api.clone(), watch)
+        .with_config(controller::Config::default().concurrency(MAX_CONCURRENT))
+        .run(turn, after_error, context.clone());
+    let mut logged = String::new();
+    let followed = turns.for_each(|done| {
+        match done {
+            Ok(_) => logged.clear(),
+            // `after_error` has logged a `ReconcilerFailed`. An object that is not found was deleted meanwhile.
+            Err(controller::Error::ReconcilerFailed(..) | controller::Error::ObjectNotFound(_)) => {}
+            Err(e) => {
+                let line = format!("cannot watch MapReduceJobs: {}", with_causes(&e));
+                // The watch is retried forever with the same error: log it once.
+                if line != logged {
+                    context.jobs.noted(&line);
+                    logged = line;
+                }
+            }
+        }
+        std::future::ready(())
+    });
+    tokio::select! {
+        () = followed => {}
+        () = stop => {}
+    }
+}
+
+/// Reconciles an object once.
+async fn turn(object: Arc<MapReduceJob>, operator: Arc<Operator>) -> Result<Action, Error> {
+    // Check this first: once a later leader has written the status, this operator must not even set a finalizer.
+    if object.status.as_ref().is_some_and(|status| status.term > operator.term_beside(status)) {
+        return Ok(Action::requeue(operator.settings.otherwise));
+    }
+    let uid = object.uid().ok_or(Error::Nameless)?;
+    // A job that has ended needs no cancelling. Without the finalizer its object can be deleted even where no operator runs any more.
+    let ended = object.status.as_ref().is_some_and(|status| status.phase.is_some_and(Phase::has_ended));
+    if ended && object.metadata.deletion_timestamp.is_none() {
+        operator.remembered.lock().unwrap_or_else(PoisonError::into_inner).remove(&uid);
+        return match operator.let_go(&object).await? {
+            // The patch changed the object, so the watch reports it again.
+            true => Ok(Action::await_change()),
+            false => operator.apply(&object).await,
+        };
+    }
+    let inner = operator.clone();
+    let done = finalizer(&operator.api, FINALIZER, object, |event| async move {
+        match event {
+            Event::Apply(object) => inner.apply(&object).await,
+            Event::Cleanup(object) => inner.clean(&object).await,
+        }
+    });
+    let done = timeout(WITHIN * 6, done).await.map_err(|_| Error::Late("reconcile the object"))?;
+    let done = done.map_err(|e| match e {
+        finalizer::Error::ApplyFailed(e) | finalizer::Error::CleanupFailed(e) => e,
+        finalizer::Error::AddFinalizer(e) | finalizer::Error::RemoveFinalizer(e) => Error::Finalizer(Box::new(e)),
+        finalizer::Error::UnnamedObject | finalizer::Error::InvalidFinalizer => Error::Nameless,
+    })?;
+    // `get_mut` does not add an entry again for an object that was just deleted.
+    if let Some(known) = operator.remembered.lock().unwrap_or_else(PoisonError::into_inner).get_mut(&uid) {
+        known.failures = 0;
+    }
+    Ok(done)
+}
+
+/// Logs the error and schedules a retry with exponential backoff.
+#[expect(clippy::needless_pass_by_value, reason = "the controller requires this signature")]
+fn after_error(object: Arc<MapReduceJob>, error: &Error, operator: Arc<Operator>) -> Action {
+    let wait = operator.backoff(&object.uid().unwrap_or_default());
+    let name = object.name_any();
+    operator.jobs.noted(&format!("MapReduceJob {name}: {}; retrying in {} ms", with_causes(error), wait.as_millis()));
+    Action::requeue(wait)
+}
+
+/// Joins an error and its causes in one line.
+fn with_causes(error: &dyn std::error::Error) -> String {
+    let (mut line, mut cause) = (error.to_string(), error.source());
+    while let Some(one) = cause {
+        line = format!("{line}: {one}");
+        cause = one.source();
+    }
+    line
+}
+
+struct Operator {
+    api: Api<MapReduceJob>,
+    jobs: Arc<dyn Jobs>,
+    term: i64,
+    settings: Settings,
+    recorders: Recorders,
+    /// Bookkeeping by UID, for objects that still exist.
+    remembered: Mutex<HashMap<String, RetryState>>,
+}
+
+/// Bookkeeping of one object, for backoff and rate limits only: losing it is harmless.
+#[derive(Default)]
+struct RetryState {
+    /// Failed reconciliations in a row.
+    failures: u32,
+    /// Time of the last status write.
+    written: Option<Instant>,
+}
+
+impl Operator {
+    /// This leader's term, for comparison with the term in a status. Returns the highest possible term if another cluster wrote the
+    /// status.
+    fn term_beside(&self, status: &MapReduceJobStatus) -> i64 {
+        let other = status.cluster.as_ref().is_some_and(|cluster| *cluster != self.settings.cluster);
+        if other { i64::MAX } else { self.term }
+    }
+
+    /// Removes the finalizer. Returns `false` if it was not set.
+    async fn let_go(&self, object: &MapReduceJob) -> Result<bool, Error> {
+        let all = object.metadata.finalizers.clone().unwrap_or_default();
+        if !all.iter().any(|one| one == FINALIZER) {
+            return Ok(false);
+        }
+        let name = object.metadata.name.as_deref().ok_or(Error::Nameless)?;
+        let others: Vec<&String> = all.iter().filter(|one| *one != FINALIZER).collect();
+        // The resource version makes the patch fail if another client has changed the finalizers meanwhile.
+        let merged = json!({"metadata": {"finalizers": others, "resourceVersion": object.metadata.resource_version}});
+        let (what, params) = ("remove the finalizer", PatchParams::default());
+        let done = within(what, self.api.patch(name, &params, &Patch::Merge(merged))).await?;
+        match done {
+            Ok(_) => Ok(true),
+            Err(kube::Error::Api(status)) if status.code == 404 => Ok(true),
+            Err(e) => Err(Error::Api(what, e)),
+        }
+    }
+
+    fn remember<T>(&self, uid: &str, act: impl FnOnce(&mut RetryState) -> T) -> T {
+        let mut all = self.remembered.lock().unwrap_or_else(PoisonError::into_inner);
+        act(all.entry(uid.into()).or_default())
+    }
+
+    fn backoff(&self, uid: &str) -> Duration {
+        let failures = self.remember(uid, |known| {
+            known.failures = known.failures.saturating_add(1);
+            known.failures
+        });
+        BACKOFF.saturating_mul(1 << (failures - 1).min(10)).min(MAX_BACKOFF)
+    }
+
+    /// Reconciles an object that is not being deleted.
+    async fn apply(&self, object: &MapReduceJob) -> Result<Action, Error> {
+        let status = object.status.clone().unwrap_or_default();
+        let now = Timestamp::now();
+        match decide::next(&object.spec, &status, self.term_beside(&status), now) {
+            Step::Leave => Ok(Action::requeue(self.settings.otherwise)),
+            Step::Rest(None) => Ok(Action::await_change()),
+            Step::Rest(Some(until)) => Ok(Action::requeue(between(now, until))),
+            Step::Delete => self.delete(object).await,
+            Step::Hold => self.hold(object, &status).await,
+            Step::Submit => self.submit(object, &status).await,
+            Step::Follow(job) => self.follow(object, &status, &job).await,
+        }
+    }
+
+    async fn submit(&self, object: &MapReduceJob, status: &MapReduceJobStatus) -> Result<Action, Error> {
+        let owner = owner(object)?;
+        let key = spec::key(&owner.uid, status.submissions);
+        let submitted = within("submit the job", self.jobs.submit(&key, spec::job(&object.spec), &owner)).await?;
+        match submitted {
+            Ok(id) => {
+                let known = self.status_of(&id).await?;
+                let queued = || JobStatus { id, state: JobState::Queued.into(), ..JobStatus::default() };
+                self.write_status(object, status, &LinkedJob::Job(&known.unwrap_or_else(queued))).await
+            }
+            Err(refused) if refused.retry => {
+                self.write_status(object, status, &LinkedJob::Waits(&refused)).await?;
+                Err(Error::Jobs("submit the job", refused))
+            }
+            Err(refused) => self.write_status(object, status, &LinkedJob::Refused(&refused)).await,
+        }
+    }
+
+    async fn follow(&self, object: &MapReduceJob, status: &MapReduceJobStatus, id: &str) -> Result<Action, Error> {
+        let Some(mut job) = self.status_of(id).await? else {
+            return self.write_status(object, status, &LinkedJob::Gone).await;
+        };
+        let late = decide::deadline(&object.spec, status).is_some_and(|deadline| deadline <= Timestamp::now());
+        // A job that publishes its output cannot be cancelled any more.
+        if late && job.ended_ms == 0 && job.state() != JobState::Committing {
+            self.cancel(id, status::DEADLINE).await?;
+            job = self.status_of(id).await?.unwrap_or(job);
+        }
+        self.write_status(object, status, &LinkedJob::Job(&job)).await
+    }
+
+    /// Cancels the job of a suspended object. The work of its tasks is lost, as batch/v1 Jobs delete their pods. When the
+    /// object is resumed, its job is submitted again under the next key (`status.submissions`), with a new startTime and
+    /// deadline. A job that is already publishing its output cannot be suspended and completes.
+    async fn hold(&self, object: &MapReduceJob, status: &MapReduceJobStatus) -> Result<Action, Error> {
+        let Some(id) = self.job_of(object, status).await? else {
+            return self.write_status(object, status, &LinkedJob::Suspended).await;
+        };
+        self.cancel(&id, status::SUSPENDED).await?;
+        match self.status_of(&id).await? {
+            None => self.write_status(object, status, &LinkedJob::Suspended).await,
+            Some(job) => self.write_status(object, status, &LinkedJob::Job(&job)).await,
+        }
+    }
+
+    /// Reconciles an object that is being deleted: cancels its job. The caller then removes the finalizer.
+    async fn clean(&self, object: &MapReduceJob) -> Result<Action, Error> {
+        let status = object.status.clone().unwrap_or_default();
+        if !status.phase.is_some_and(Phase::has_ended)
+            && let Some(id) = self.job_of(object, &status).await?
+        {
+            self.cancel(&id, status::DELETED).await?;
+            let note = format!("job {id}: {}", status::DELETED);
+            let about = object.object_ref(&());
+            object_events::publish(
+                &self.recorders,
+                &about,
+                object_events::ObjectEvent { reason: "Cancelled".into(), note, warning: false },
+            )
+            .await;
+        }
+        if let Some(uid) = object.uid() {
+            self.remembered.lock().unwrap_or_else(PoisonError::into_inner).remove(&uid);
+        }
+        Ok(Action::await_change())
+    }
+
+    /// The id of an object's job. If the status has none, asks the cluster: a master may have submitted the job and stopped before it wrote
+    /// the id.
+    async fn job_of(&self, object: &MapReduceJob, status: &MapReduceJobStatus) -> Result<Option<String>, Error> {
+        if status.job_id.is_some() {
+            return Ok(status.job_id.clone());
+        }
+        let (owner, what) = (owner(object)?, "find the job");
+        let key = spec::key(&owner.uid, status.submissions);
+        within(what, self.jobs.find(&key, &owner)).await?.map_err(|e| Error::Jobs(what, e))
+    }
+
+    async fn status_of(&self, id: &str) -> Result<Option<JobStatus>, Error> {
+        let what = "read the status of the job";
+        within(what, self.jobs.status(id)).await?.map_err(|e| Error::Jobs(what, e))
+    }
+
+    async fn cancel(&self, id: &str, why: &str) -> Result<(), Error> {
+        let what = "cancel the job";
+        within(what, self.jobs.cancel(id, why)).await?.map_err(|e| Error::Jobs(what, e))
+    }
+
+    /// Writes the status if it has changed, publishes events about the change, and schedules the next reconciliation.
+    async fn write_status(
+        &self,
+        object: &MapReduceJob,
+        old: &MapReduceJobStatus,
+        stand: &LinkedJob<'_>,
+    ) -> Result<Action, Error> {
+        let uid = object.uid().ok_or(Error::Nameless)?;
+        let mut new = status::next_status(old, stand, (object.metadata.generation, self.term), Timestamp::now());
+        new.cluster = Some(self.settings.cluster.clone()).filter(|cluster| !cluster.is_empty());
+        let since = self.remember(&uid, |known| known.written).map(|written| written.elapsed());
+        let soon = since.is_some_and(|since| since < self.settings.running);
+        // Each write comes back as a watch event and triggers a reconciliation. Without this limit, progress would be written in a tight
+        // loop.
+        if new != *old && !(soon && status::differ_in_progress_alone(old, &new)) {
+            self.write(object, &new).await?;
+            self.remember(&uid, |known| known.written = Some(Instant::now()));
+            for event in object_events::between(old, &new) {
+                object_events::publish(&self.recorders, &object.object_ref(&()), event).await;
+            }
+        }
+        if new.job_id.is_none() || new.phase.is_some_and(Phase::has_ended) {
+            return Ok(Action::requeue(self.settings.otherwise));
+        }
+        // A deadline that has passed does not shorten the interval: the job may be publishing, which cannot be cancelled.
+        let now = Timestamp::now();
+        let deadline = decide::deadline(&object.spec, &new).filter(|deadline| *deadline > now);
+        let deadline = deadline.map(|deadline| between(now, deadline));
+        Ok(Action::requeue(deadline.map_or(self.settings.running, |left| left.min(self.settings.running))))
+    }
+
+    /// Writes a status, which carries the Raft term of this leader. The API server rejects the write if the object has
+    /// changed since it was read. So an operator that has not seen the status of a later leader yet cannot overwrite it.
+    async fn write(&self, object: &MapReduceJob, status: &MapReduceJobStatus) -> Result<(), Error> {
+        let name = object.metadata.name.as_deref().ok_or(Error::Nameless)?;
+        let applied = json!({
+            "apiVersion": MapReduceJob::api_version(&()),
+            "kind": MapReduceJob::kind(&()),
+            "metadata": {"name": name, "resourceVersion": object.metadata.resource_version, "uid": object.metadata.uid},
+            "status": status,
+        });
+        let (what, params) = ("write the status", PatchParams::apply(FIELD_MANAGER).force());
+        let written = within(what, self.api.patch_status(name, &params, &Patch::Apply(applied))).await?;
+        written.map(drop).map_err(|e| Error::Api(what, e))
+    }
+
+    async fn delete(&self, object: &MapReduceJob) -> Result<Action, Error> {
+        let name = object.metadata.name.as_deref().ok_or(Error::Nameless)?;
+        let exactly = Preconditions { uid: object.uid(), resource_version: object.resource_version() };
+        let (what, params) = ("delete the object", DeleteParams::background().preconditions(exactly));
+        match within(what, self.api.delete(name, &params)).await? {
+            Ok(_) => Ok(Action::await_change()),
+            Err(kube::Error::Api(status)) if status.code == 404 => Ok(Action::await_change()),
+            Err(e) => Err(Error::Api(what, e)),
+        }
+    }
+}
+
+fn owner(object: &MapReduceJob) -> Result<Owner, Error> {
+    let (name, uid) = object.metadata.name.clone().zip(object.uid()).ok_or(Error::Nameless)?;
+    Ok(Owner { namespace: object.namespace().unwrap_or_default(), name, uid })
+}
+
+async fn within<T>(what: &'static str, call: impl Future<Output = T>) -> Result<T, Error> {
+    timeout(WITHIN, call).await.map_err(|_| Error::Late(what))
+}
+
+/// Time from `now` until `then`, plus 20 ms so that the timer never fires before `then`.
+fn between(now: Timestamp, then: Timestamp) -> Duration {
+    Duration::try_from(then.duration_since(now)).unwrap_or_default() + Duration::from_millis(20)
+}

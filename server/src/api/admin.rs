@@ -1,0 +1,284 @@
+//! The membership service of a master, and its client.
+//!
+//! Operators and joining masters use it to see the cluster's state, to add and remove masters, and to transfer leadership.
+
+use std::future::Future;
+use std::time::Duration;
+
+use gristmill_proto::internal::v1 as proto;
+use gristmill_proto::internal::v1::admin_client::AdminClient;
+use gristmill_proto::internal::v1::admin_server::{Admin, AdminServer};
+use gristmill_raft::net::{self, Peer};
+use gristmill_raft::node::{Metrics, Role};
+use gristmill_raft::{Env, Node, StateMachine};
+use tokio::time::{Instant, sleep, timeout};
+use tonic::metadata::AsciiMetadataValue;
+use tonic::transport::Channel;
+use tonic::{Request, Response, Status};
+
+use crate::net::channels::{Channels, Lane};
+use crate::net::{address, grpc_status};
+
+/// Time limit for a transfer of leadership.
+const TRANSFER_WITHIN: Duration = Duration::from_secs(5);
+
+/// Pause between attempts while there is no leader.
+const RETRY_INTERVAL: Duration = Duration::from_millis(50);
+
+/// Creates the service for a node. `gathering` and `token` are digests of the peer list and the cluster token that the
+/// master was started with, or 0.
+pub fn service<E: Env, S: StateMachine>(node: Node<E, S>, (gathering, token): (u64, u64)) -> AdminServer<impl Admin> {
+    AdminServer::new(Members(node, gathering, token))
+}
+
+struct Members<E: Env, S: StateMachine>(Node<E, S>, u64, u64);
+
+impl<E: Env, S: StateMachine> Admin for Members<E, S> {
+    async fn status(&self, _: Request<proto::StatusRequest>) -> Result<Response<proto::NodeStatus>, Status> {
+        let (me, metrics) = (self.0.identity(), self.0.metrics());
+        Ok(Response::new(proto::NodeStatus {
+            cluster: me.cluster,
+            id: me.node,
+            role: role(metrics.role).to_string(),
+            term: metrics.leadership.term,
+            leader: metrics.leadership.leader.map(member),
+            voters: metrics.voters.into_iter().map(member).collect(),
+            learners: metrics.learners.into_iter().map(member).collect(),
+            last: metrics.last,
+            committed: metrics.committed,
+            applied: metrics.applied,
+            snapshot: metrics.snapshot,
+            gathering: self.1,
+            token: self.2,
+            log_bytes: metrics.log_bytes,
+            log_entries: metrics.log_entries,
+            snapshot_bytes: metrics.snapshot_bytes,
+        }))
+    }
+
+    async fn add(&self, request: Request<proto::AddRequest>) -> Result<Response<proto::AddResponse>, Status> {
+        let request = request.into_inner();
+        let cluster = self.0.identity().cluster;
+        if request.cluster != cluster {
+            let message = format!("this is cluster {cluster:016x}, not {:016x}", request.cluster);
+            return Err(Status::failed_precondition(message));
+        }
+        let node = request.node.filter(|node| node.id != 0);
+        let node = node.ok_or_else(|| Status::invalid_argument("the request to add a node lacks the node's id"))?;
+        // Check only the form: each node decides for itself whether it makes plain connections to that address.
+        address::check_plain(&node.address, true).map_err(|e| Status::invalid_argument(e.to_string()))?;
+        let peer = Peer { id: node.id, address: node.address };
+        self.0.add_member(&peer).await.map_err(|e| status(&e))?;
+        Ok(Response::new(proto::AddResponse {}))
+    }
+
+    async fn remove(&self, request: Request<proto::RemoveRequest>) -> Result<Response<proto::RemoveResponse>, Status> {
+        let id = request.into_inner().id;
+        // Only the leader has the current list of members.
+        let metrics = self.leading()?;
+        if !metrics.voters.iter().chain(&metrics.learners).any(|peer| peer.id == id) {
+            return Err(Status::not_found(format!("node {id:016x} is not a member of this cluster")));
+        }
+        self.0.remove_member(id).await.map_err(|e| status(&e))?;
+        Ok(Response::new(proto::RemoveResponse {}))
+    }
+
+    async fn transfer(
+        &self,
+        request: Request<proto::TransferRequest>,
+    ) -> Result<Response<proto::TransferResponse>, Status> {
+        let metrics = self.leading()?;
+        let (me, to) = (self.0.identity().node, request.into_inner().to);
+        let heir = match to {
+            0 => self.0.heir().or_else(|| metrics.voters.into_iter().find(|peer| peer.id != me)),
+            _ => metrics.voters.into_iter().find(|peer| peer.id == to),
+        };
+        let heir = heir.ok_or_else(|| match to {
+            0 => Status::failed_precondition("no other master can take over the leadership"),
+            _ => Status::not_found(format!("node {to:016x} is not a voter of this cluster")),
+        })?;
+        if heir.id != me {
+            self.0.transfer_leadership(heir.id, TRANSFER_WITHIN).await.map_err(|e| status(&e))?;
+        }
+        Ok(Response::new(proto::TransferResponse { leader: Some(member(heir)) }))
+    }
+}
+
+impl<E: Env, S: StateMachine> Members<E, S> {
+    /// This node's metrics. Fails if it is not the leader.
+    fn leading(&self) -> Result<Metrics, Status> {
+        let metrics = self.0.metrics();
+        match metrics.leadership.here {
+            true => Ok(metrics),
+            false => Err(status(&gristmill_raft::Error::NotLeader { leader: metrics.leadership.leader })),
+        }
+    }
+}
+
+fn role(role: Role) -> &'static str {
+    match role {
+        Role::Learner => "learner",
+        Role::Follower => "follower",
+        Role::Candidate => "candidate",
+        Role::Leader => "leader",
+        Role::Ended => "ended",
+    }
+}
+
+fn member(peer: Peer) -> proto::Member {
+    proto::Member { id: peer.id, address: peer.address }
+}
+
+fn status(error: &gristmill_raft::Error) -> Status {
+    use gristmill_raft::Error::{NotLeader, Refused};
+    match error {
+        NotLeader { leader } => grpc_status::not_leader(leader.as_ref().map(|peer| peer.address.as_str())),
+        Refused(why) => Status::failed_precondition(why),
+        other => Status::unknown(other.to_string()),
+    }
+}
+
+/// Why a request failed, or why its outcome is not known.
+#[derive(Debug, thiserror::Error)]
+pub enum Error {
+    /// The address is malformed, or not allowed for plain connections.
+    #[error(transparent)]
+    Address(#[from] address::Error),
+    /// The node refused the request, or did not answer.
+    #[error("the request to the node at {address} failed: {source}")]
+    Call { address: String, source: net::Error },
+    /// No leader was found within the time limit.
+    #[error("found no leader through {address} within {within:?}; check the masters with `gristmill raft members`")]
+    NoLeader {
+        address: String,
+        /// How long the client looked for a leader.
+        within: Duration,
+    },
+}
+
+/// Finds a cluster's leader from the address of any of its masters.
+#[derive(Clone)]
+pub struct Client {
+    channels: Channels,
+    at: String,
+    within: Duration,
+    /// Access token of a user. Nodes authenticate with certificates instead.
+    bearer: Option<AsciiMetadataValue>,
+}
+
+impl Client {
+    /// Creates a client that finds the leader through the master at `at`. Each request fails after `within`.
+    pub fn new(channels: Channels, at: &str, within: Duration) -> Self {
+        Self { channels, at: at.to_string(), within, bearer: None }
+    }
+
+    /// Returns the same client, which authenticates with a user's token.
+    #[must_use]
+    pub fn showing(self, bearer: Option<AsciiMetadataValue>) -> Self {
+        Self { bearer, ..self }
+    }
+
+    fn request<T>(&self, message: T, within: Duration) -> Request<T> {
+        let mut request = grpc_status::request(message, within);
+        if let Some(bearer) = self.bearer.clone() {
+            request.metadata_mut().insert("authorization", bearer);
+        }
+        request
+    }
+
+    /// Returns the state of the node at the given address, and its view of the cluster.
+    ///
+    /// # Errors
+    ///
+    /// The node does not answer.
+    pub async fn status(&self) -> Result<proto::NodeStatus, Error> {
+        let mut client = self.client(&self.at)?;
+        let request = self.request(proto::StatusRequest {}, self.within);
+        let answered = grpc_status::within(self.within, client.status(request)).await;
+        answered.map_err(|source| Error::Call { address: self.at.clone(), source })
+    }
+
+    /// Adds a node to this cluster.
+    ///
+    /// # Errors
+    ///
+    /// The leader refuses, or the outcome is not known. It is safe to repeat the request.
+    pub async fn add(&self, cluster: u64, peer: &Peer) -> Result<(), Error> {
+        let ask = |mut client: AdminClient<Channel>, left| {
+            let request = self.request(proto::AddRequest { cluster, node: Some(member(peer.clone())) }, left);
+            async move { client.add(request).await }
+        };
+        self.ask_leader(ask).await.map(drop)
+    }
+
+    /// Removes a node permanently.
+    ///
+    /// # Errors
+    ///
+    /// As for [`Client::add`], and if the node is not a member.
+    pub async fn remove(&self, id: u64) -> Result<(), Error> {
+        let ask = |mut client: AdminClient<Channel>, left| {
+            let request = self.request(proto::RemoveRequest { id }, left);
+            async move { client.remove(request).await }
+        };
+        self.ask_leader(ask).await.map(drop)
+    }
+
+    /// Transfers leadership to a voter, or to the most suitable one if `to` is `None`. Returns the new leader.
+    ///
+    /// # Errors
+    ///
+    /// As for [`Client::add`], and if the node is not a voter.
+    pub async fn transfer(&self, to: Option<u64>) -> Result<Peer, Error> {
+        let ask = |mut client: AdminClient<Channel>, left| {
+            let request = self.request(proto::TransferRequest { to: to.unwrap_or(0) }, left);
+            async move { client.transfer(request).await }
+        };
+        let leader = self.ask_leader(ask).await?.leader.unwrap_or_default();
+        Ok(Peer { id: leader.id, address: leader.address })
+    }
+
+    fn client(&self, address: &str) -> Result<AdminClient<Channel>, address::Error> {
+        self.channels.to(address, Lane::Calls).map(AdminClient::new)
+    }
+
+    /// Sends a request to the leader, starting with the known address.
+    async fn ask_leader<T, F>(&self, ask: impl Fn(AdminClient<Channel>, Duration) -> F) -> Result<T, Error>
+    where
+        F: Future<Output = Result<Response<T>, Status>>,
+    {
+        let begun = Instant::now();
+        let mut address = self.at.clone();
+        loop {
+            let left = self.within.saturating_sub(begun.elapsed());
+            if left.is_zero() {
+                return Err(Error::NoLeader { address: self.at.clone(), within: self.within });
+            }
+            let call = ask(self.client(&address)?, left);
+            let failed = |source| Error::Call { address: address.clone(), source };
+            let late = |_| failed(net::Error::Unknown(format!("no answer within {left:?}")));
+            let status = match timeout(left, call).await.map_err(late)? {
+                Ok(answer) => return Ok(answer.into_inner()),
+                Err(status) => status,
+            };
+            if let Some(leader) = grpc_status::elsewhere(&status) {
+                match leader.filter(|leader| *leader != address) {
+                    Some(leader) => address = leader,
+                    None => {
+                        address.clone_from(&self.at);
+                        sleep(RETRY_INTERVAL).await;
+                    }
+                }
+                continue;
+            }
+            let outcome = grpc_status::outcome(&status);
+            // The last known leader may have stopped since.
+            let gone = matches!(outcome, net::Error::NotSent(_)) && address != self.at;
+            if !gone {
+                return Err(failed(outcome));
+            }
+            address.clone_from(&self.at);
+            sleep(RETRY_INTERVAL).await;
+        }
+    }
+}

@@ -1,0 +1,499 @@
+//! `gristmill.v1.Apps`: apps that users push, as files and versions in the store. Any master answers, without the
+//! replicated log.
+//!
+//! A file is stored under its SHA-256 and never changes. It is deleted a day after it was last written, unless a
+//! version or an unfinished job refers to it. A version is one object with its number in the name. Removing a version
+//! empties its object, so that its number is not reused. The empty object is deleted after a day, when no push that saw
+//! the number as free can still be running. The newest version's empty object is never deleted.
+
+use std::cmp::Reverse;
+use std::collections::BTreeSet;
+use std::sync::Arc;
+use std::time::Duration;
+
+use gristmill_cluster::control::commit::{self, ROOT};
+use gristmill_cluster::control::limits;
+use gristmill_cluster::control::rights::{Principal, Right};
+use gristmill_cluster::node::env::{Env as _, Note};
+use gristmill_cluster::node::master::{ApiError, Code, MasterNode};
+use gristmill_cluster::store::{Error, Kind, Meta, Name, Store as _, Version, list_all, read};
+use gristmill_engine::scratch::{Mapping, map_file};
+use gristmill_proto::prost::Message as _;
+use gristmill_proto::v1 as api;
+use gristmill_proto::v1::apps_server::{Apps as Service, AppsServer};
+use gristmill_proto::v1::put_request::Part;
+use sha2::{Digest as _, Sha256};
+use tokio::sync::Mutex;
+use tokio_stream::StreamExt as _;
+use tonic::{Request, Response, Status, Streaming};
+
+use super::data::{self, Data, Pieces, patiently, status};
+use super::guard::who;
+use super::services::of_api;
+use crate::dates::now_ms;
+use crate::store::Shared;
+use crate::world::World;
+
+/// Minimum age at which an unreferenced file is deleted. A submission may be about to refer to a newer file.
+const MIN_FILE_AGE: Duration = Duration::from_secs(24 * 60 * 60);
+/// Pause between deletions of unreferenced files.
+const COLLECT_EVERY: Duration = Duration::from_secs(6 * 60 * 60);
+/// Limits for one page of a list: number of versions, and their total bytes.
+const PAGE: (usize, usize) = (500, 2 << 20);
+/// Maximum attempts of one call while other calls write the same object.
+const MAX_TRIES: u32 = 100;
+
+#[derive(Clone)]
+pub(crate) struct Apps {
+    store: Shared,
+    data: Data,
+    /// Lists the files that jobs need, and writes the audit log.
+    node: MasterNode<World>,
+    /// Reports failed deletions to the operator.
+    world: World,
+    /// Held while a file is rewritten, because the whole file may then be in memory.
+    renewing: Arc<Mutex<()>>,
+}
+
+/// A version, as described by its object's name and size.
+struct StoredVersion {
+    app: String,
+    version: u32,
+    at: Name,
+    meta: Meta,
+}
+
+impl StoredVersion {
+    fn of(at: Name, meta: Meta) -> Option<Self> {
+        let (app, version) = at.as_str().strip_prefix(&below(""))?.split_once('/')?;
+        let (app, version) = (app.to_string(), version.parse().ok()?);
+        Some(Self { app, version, at, meta })
+    }
+
+    /// Whether this version was removed, which leaves an empty object.
+    fn is_removed(&self) -> bool {
+        self.meta.len == 0
+    }
+}
+
+impl Apps {
+    /// A service over a store. `data` receives the uploaded files.
+    pub(crate) fn new(store: Shared, data: Data, node: MasterNode<World>, world: World) -> Self {
+        Self { store, data, node, world, renewing: Arc::default() }
+    }
+
+    pub(crate) fn service(self) -> AppsServer<Self> {
+        AppsServer::new(self)
+    }
+
+    /// Metadata of an object, or `None` if the object does not exist.
+    async fn look_up(&self, name: &Name) -> Result<Option<Meta>, Status> {
+        match patiently(|| self.store.head(name)).await.0 {
+            Err(e) if e.kind == Kind::NotFound => Ok(None),
+            meta => meta.map(Some).map_err(status),
+        }
+    }
+
+    /// Whether a file exists. Rewrites it if it is older than half of [`MIN_FILE_AGE`], so that the caller has time to
+    /// refer to it.
+    async fn has(&self, digest: &[u8]) -> Result<bool, Status> {
+        let name = Name::new(commit::app_file(digest)).map_err(status)?;
+        for _ in 0..MAX_TRIES {
+            let Some(meta) = self.look_up(&name).await? else { return Ok(false) };
+            if !is_older(&meta, MIN_FILE_AGE / 2) {
+                return Ok(true);
+            }
+            match self.renew(&name, &meta.version).await {
+                Ok(()) => return Ok(true),
+                // Another call rewrote or deleted the file, or an earlier attempt succeeded but its response was lost.
+                Err(e) if matches!(e.kind, Kind::Changed | Kind::NotFound) => {}
+                Err(e) => return Err(status(e)),
+            }
+        }
+        Err(Status::aborted(format!("other requests keep changing {name}; try again")))
+    }
+
+    /// Rewrites a file with the same content, to renew its modification time.
+    async fn renew(&self, name: &Name, version: &Version) -> Result<(), Error> {
+        let _turn = self.renewing.lock().await;
+        let bytes = patiently(|| async {
+            let mut all = Vec::new();
+            let whole = read(&self.store, name, |bytes| {
+                all.extend_from_slice(bytes);
+                Ok(())
+            });
+            whole.await?;
+            Ok(all)
+        });
+        let bytes: Arc<dyn Mapping> = Arc::new(bytes.await.0?);
+        patiently(|| self.store.replace(name, version, bytes.clone())).await.0
+    }
+
+    /// All versions of one app, or of all apps if `name` is empty, including removed ones. Sorted by name, then newest
+    /// first.
+    async fn versions(&self, name: &str) -> Result<Vec<StoredVersion>, Status> {
+        let root = below(name);
+        let found = patiently(|| list_all(&self.store, &root)).await.0.map_err(status)?;
+        let mut all: Vec<StoredVersion> =
+            found.into_iter().filter_map(|(at, meta)| StoredVersion::of(at, meta)).collect();
+        all.sort_by(|a, b| a.app.cmp(&b.app).then(b.version.cmp(&a.version)));
+        Ok(all)
+    }
+
+    async fn read(&self, at: &Name) -> Result<Option<api::PushedApp>, Status> {
+        let bytes = match patiently(|| self.store.get(at, 0..limits::SPEC_BYTES as u64)).await.0 {
+            Err(e) if e.kind == Kind::NotFound => return Ok(None),
+            bytes => bytes.map_err(status)?,
+        };
+        // The version was removed.
+        if bytes.is_empty() {
+            return Ok(None);
+        }
+        let app = api::PushedApp::decode(&bytes[..]);
+        app.map(Some).map_err(|e| Status::data_loss(format!("{at} is damaged: {e}")))
+    }
+
+    /// The owner of an app, from its newest version that is not removed. `None` if there is no such version.
+    async fn owner(&self, versions: &[StoredVersion]) -> Result<Option<String>, Status> {
+        for kept in versions.iter().filter(|kept| !kept.is_removed()) {
+            if let Some(pushed) = self.read(&kept.at).await? {
+                return Ok(Some(pushed.owner));
+            }
+        }
+        Ok(None)
+    }
+
+    /// Denies access to another user's app, and records the denial in the audit log.
+    fn refuse(&self, who: &Principal, action: &str, name: &str) -> Status {
+        let (message, next_step) = (format!("app {name} belongs to another user"), "choose another name".to_string());
+        let why = ApiError::Refused { code: Code::Denied, message, next_step };
+        self.node.denied(who, action, name, &why);
+        of_api(why)
+    }
+
+    async fn make(&self, who: &Principal, name: &str, app: api::App) -> Result<api::PushAppResponse, Status> {
+        for _ in 0..MAX_TRIES {
+            let versions = self.versions(name).await?;
+            let owner = self.owner(&versions).await?.unwrap_or_else(|| who.name.to_string());
+            if !who.may(Right::AppsPush, Right::AppsPushAny, &owner) {
+                return Err(self.refuse(who, "Apps/Push", name));
+            }
+            let newest = versions.into_iter().next();
+            if let Some(newest) = &newest
+                && self.read(&newest.at).await?.and_then(|there| there.app) == Some(app.clone())
+            {
+                return Ok(api::PushAppResponse { version: newest.version, existed: true });
+            }
+            let version = newest.map_or(1, |newest| newest.version.saturating_add(1));
+            let app = Some(app.clone());
+            let pushed = api::PushedApp { name: name.into(), version, app, pushed_ms: now_ms(), owner };
+            let at = Name::new(format!("{}{version:010}", below(name))).map_err(status)?;
+            let bytes = Arc::new(pushed.encode_to_vec());
+            match patiently(|| self.store.put(&at, bytes.clone())).await {
+                (Ok(()), _) => return Ok(api::PushAppResponse { version, existed: false }),
+                // Another push took this version, or an earlier attempt succeeded but its response was lost. The next
+                // iteration shows which.
+                (Err(e), _) if e.kind == Kind::AlreadyExists => {}
+                (Err(e), _) => return Err(status(e)),
+            }
+        }
+        Err(Status::aborted(format!("other users keep pushing {name}; try again")))
+    }
+
+    /// Removes a version by emptying its object. Also succeeds if another call has just removed it.
+    async fn forget(&self, kept: &StoredVersion) -> Result<(), Status> {
+        let nothing: Arc<dyn Mapping> = Arc::new(Vec::<u8>::new());
+        match patiently(|| self.store.replace(&kept.at, &kept.meta.version, nothing.clone())).await.0 {
+            Err(e) if e.kind != Kind::Changed => Err(status(e)),
+            _ => Ok(()),
+        }
+    }
+
+    /// Deletes old files that no version and no unfinished job refers to, and the empty objects of versions that were
+    /// removed long ago. Returns the number of deleted files. Does nothing on a master that does not lead, because only
+    /// the leader knows all jobs.
+    async fn collect(&self) -> Result<u32, Status> {
+        if self.node.app_files().await.is_err() {
+            return Ok(0);
+        }
+        let root = format!("{ROOT}/apps/files/");
+        let mut files = patiently(|| list_all(&self.store, &root)).await.0.map_err(status)?;
+        files.retain(|(_, meta)| is_older(meta, MIN_FILE_AGE));
+        // Read the jobs last: a job may be submitted just before the version that it uses is removed.
+        let versions = self.versions("").await?;
+        let mut needed = BTreeSet::new();
+        for kept in &versions {
+            if !kept.is_removed() {
+                let app = self.read(&kept.at).await?.and_then(|pushed| pushed.app).unwrap_or_default();
+                needed.extend(app.files.iter().map(|file| commit::app_file(&file.digest)));
+            }
+        }
+        let Ok(of_jobs) = self.node.app_files().await else { return Ok(0) };
+        needed.extend(of_jobs.iter().map(|digest| commit::app_file(digest)));
+        files.retain(|(name, _)| !needed.contains(name.as_str()));
+        let mut gone = 0;
+        for (name, _) in &files {
+            // The file may have been rewritten since it was listed.
+            let meta = self.look_up(name).await?;
+            if let Some(meta) = meta.filter(|meta| is_older(meta, MIN_FILE_AGE)) {
+                patiently(|| self.store.delete(name, Some(&meta.version))).await.0.map_err(status)?;
+                gone += 1;
+            }
+        }
+        for pair in versions.windows(2) {
+            let [newer, kept] = pair else { continue };
+            if kept.is_removed() && newer.app == kept.app && is_older(&kept.meta, MIN_FILE_AGE) {
+                patiently(|| self.store.delete(&kept.at, None)).await.0.map_err(status)?;
+            }
+        }
+        Ok(gone)
+    }
+
+    /// Like [`Apps::collect`], but reports an error to the operator instead of returning it. The next collection tries
+    /// again.
+    async fn collected(&self) -> u32 {
+        self.collect().await.unwrap_or_else(|e| {
+            let what = format!("some unused files of apps were not deleted: {}", e.message());
+            self.world.note(Note::Trouble { what });
+            0
+        })
+    }
+
+    /// Deletes unreferenced files every [`COLLECT_EVERY`].
+    pub(crate) async fn collect_for_ever(self) {
+        loop {
+            tokio::time::sleep(COLLECT_EVERY).await;
+            self.collected().await;
+        }
+    }
+}
+
+/// Whether an object was last written at least `than` ago. False if the store reports no modification time.
+fn is_older(meta: &Meta, than: Duration) -> bool {
+    meta.modified_ms > 0 && u128::from(meta.modified_ms) + than.as_millis() <= u128::from(now_ms())
+}
+
+fn no_such(name: &str, version: u32) -> Status {
+    let which = if version == 0 { name.to_string() } else { format!("{name}@{version}") };
+    Status::not_found(format!("app {which} does not exist"))
+}
+
+/// Prefix of an app's versions, or of all versions if `name` is empty.
+fn below(name: &str) -> String {
+    let all = format!("{ROOT}/apps/named/");
+    if name.is_empty() { all } else { format!("{all}{name}/") }
+}
+
+fn check_name(name: &str) -> Result<(), Status> {
+    let plain = name.bytes().all(|b| b.is_ascii_alphanumeric() || matches!(b, b'-' | b'_' | b'.'));
+    if plain && name.len() <= limits::SHORT_NAME_BYTES && name.starts_with(|c: char| c.is_ascii_alphabetic()) {
+        return Ok(());
+    }
+    let rule = "use at most 64 letters, digits, '-', '_' and '.', beginning with a letter";
+    Err(Status::invalid_argument(format!("{name:?} is not a valid name of an app: {rule}")))
+}
+
+impl Service for Apps {
+    async fn missing(
+        &self,
+        request: Request<api::MissingFilesRequest>,
+    ) -> Result<Response<api::MissingFilesResponse>, Status> {
+        let digests = request.into_inner().digests;
+        if digests.len() > 1000 || digests.iter().any(|digest| digest.len() != 32) {
+            return Err(Status::invalid_argument("send at most 1000 digests, of 32 bytes each"));
+        }
+        let mut missing = Vec::new();
+        for digest in digests {
+            if !self.has(&digest).await? {
+                missing.push(digest);
+            }
+        }
+        Ok(Response::new(api::MissingFilesResponse { digests: missing }))
+    }
+
+    async fn put_file(&self, request: Request<Streaming<api::PutRequest>>) -> Result<Response<api::FileInfo>, Status> {
+        let mut messages = request.into_inner();
+        let first = messages.next().await.transpose()?.and_then(|message| message.part);
+        let Some(Part::Begin(begin)) = first else {
+            return Err(Status::invalid_argument("the first message must contain the file's digest"));
+        };
+        let digest = unhex(&begin.name).ok_or_else(|| {
+            Status::invalid_argument(format!("{:?} is not a SHA-256 of 64 hexadecimal digits", begin.name))
+        })?;
+        let name = Name::new(commit::app_file(&digest)).map_err(status)?;
+        // Held until the file is stored.
+        let _room = self.data.room().await?;
+        let (path, bytes, crc32c) = self.data.receive(&name, limits::FILE_BYTES, &mut messages).await?;
+        let failed = |e: std::io::Error| Status::internal(format!("this master cannot read {name}: {e}"));
+        let content = map_file(&path).map_err(failed)?;
+        let digested = content.clone();
+        let found = tokio::task::spawn_blocking(move || <[u8; 32]>::from(Sha256::digest(digested.bytes())));
+        if found.await.map_err(|e| Status::internal(e.to_string()))? != digest {
+            return Err(Status::invalid_argument(format!("the received file does not have the digest {}", begin.name)));
+        }
+        let is_there = match patiently(|| self.store.put(&name, content.clone())).await.0 {
+            Err(e) if e.kind == Kind::AlreadyExists => self.has(&digest).await?,
+            put => put.map(|()| true).map_err(status)?,
+        };
+        if !is_there {
+            return Err(Status::aborted(format!("{name} was deleted during the request; send it again")));
+        }
+        Ok(Response::new(api::FileInfo { name: begin.name, bytes, crc32c: Some(crc32c), modified_ms: 0 }))
+    }
+
+    type GetFileStream = Pieces;
+
+    async fn get_file(&self, request: Request<api::GetFileRequest>) -> Result<Response<Pieces>, Status> {
+        let (who, digest) = (who(&request)?, request.into_inner().digest);
+        if digest.len() != 32 {
+            return Err(Status::invalid_argument("a digest must have 32 bytes"));
+        }
+        let (name, store) = (Name::new(commit::app_file(&digest)).map_err(status)?, self.store.clone());
+        let mut reader = data::Reader::new(&self.node, &who);
+        let sent = |to| async move { data::send(&store, &name, (0, u64::MAX), &to, &mut reader).await.map(drop) };
+        Ok(Response::new(data::pieces(sent)))
+    }
+
+    async fn push(&self, request: Request<api::PushAppRequest>) -> Result<Response<api::PushAppResponse>, Status> {
+        let who = who(&request)?;
+        let api::PushAppRequest { name, app } = request.into_inner();
+        check_name(&name)?;
+        let app = api::App { build: String::new(), pushed: String::new(), ..app.unwrap_or_default() };
+        if app.name.is_empty() || app.encoded_len() > limits::SPEC_BYTES - 1024 || app.files.len() > limits::FILES {
+            let max_files = limits::FILES;
+            let what =
+                format!("an app needs a kind, and may have at most {max_files} files and 63 KiB of flags and names");
+            return Err(Status::invalid_argument(what));
+        }
+        if app.files.iter().map(|file| &file.path).collect::<BTreeSet<_>>().len() < app.files.len() {
+            return Err(Status::invalid_argument("two files of the app have the same name; rename one of them"));
+        }
+        for file in &app.files {
+            if file.digest.len() != 32 || !self.has(&file.digest).await? {
+                return Err(Status::failed_precondition(format!(
+                    "the cluster does not have the file {}; send it first",
+                    file.path
+                )));
+            }
+        }
+        let pushed = self.make(&who, &name, app).await?;
+        self.node.done(&who, "Apps/Push", &format!("{name}@{}", pushed.version));
+        Ok(Response::new(pushed))
+    }
+
+    async fn list(&self, request: Request<api::ListAppsRequest>) -> Result<Response<api::ListAppsResponse>, Status> {
+        let who = who(&request)?;
+        let api::ListAppsRequest { name, version, newest, page_token } = request.into_inner();
+        if !name.is_empty() {
+            check_name(&name)?;
+        }
+        let mut all = self.versions(&name).await?;
+        if !name.is_empty() {
+            let owner = self.owner(&all).await?.unwrap_or_default();
+            if !who.may(Right::AppsRead, Right::AppsReadAny, &owner) {
+                return Err(no_such(&name, version));
+            }
+        }
+        all.retain(|kept| !kept.is_removed() && (version == 0 || kept.version == version));
+        if all.is_empty() && !name.is_empty() {
+            return Err(no_such(&name, version));
+        }
+        if newest {
+            all.dedup_by(|next, first| next.app == first.app);
+        }
+        if !page_token.is_empty() {
+            let last = page_token.split_once('@').and_then(|(app, version)| Some((app, version.parse::<u32>().ok()?)));
+            let (app, version) = last.ok_or_else(|| Status::invalid_argument("the page token is invalid"))?;
+            all.retain(|kept| (kept.app.as_str(), Reverse(kept.version)) > (app, Reverse(version)));
+        }
+        let (mut answer, mut bytes) = (api::ListAppsResponse::default(), 0);
+        for (n, kept) in all.iter().enumerate() {
+            let pushed = self.read(&kept.at).await?;
+            if let Some(pushed) = pushed.filter(|pushed| who.may(Right::AppsRead, Right::AppsReadAny, &pushed.owner)) {
+                bytes += pushed.encoded_len();
+                answer.apps.push(pushed);
+            }
+            if (answer.apps.len() >= PAGE.0 || bytes >= PAGE.1) && n + 1 < all.len() {
+                answer.next_page_token = format!("{}@{}", kept.app, kept.version);
+                break;
+            }
+        }
+        Ok(Response::new(answer))
+    }
+
+    async fn remove(
+        &self,
+        request: Request<api::RemoveAppRequest>,
+    ) -> Result<Response<api::RemoveAppResponse>, Status> {
+        let who = who(&request)?;
+        let api::RemoveAppRequest { name, version } = request.into_inner();
+        check_name(&name)?;
+        let mut chosen = self.versions(&name).await?;
+        let owner = self.owner(&chosen).await?.unwrap_or_default();
+        if !who.may(Right::AppsPush, Right::AppsPushAny, &owner) {
+            // Hide the app's existence from users who may not see it.
+            let sees = who.may(Right::AppsRead, Right::AppsReadAny, &owner);
+            return Err(if sees { self.refuse(&who, "Apps/Remove", &name) } else { no_such(&name, version) });
+        }
+        chosen.retain(|kept| !kept.is_removed() && (version == 0 || kept.version == version));
+        if chosen.is_empty() {
+            return Err(no_such(&name, version));
+        }
+        for kept in &chosen {
+            self.forget(kept).await?;
+        }
+        self.node.done(&who, "Apps/Remove", &name);
+        let versions = u32::try_from(chosen.len()).unwrap_or(u32::MAX);
+        Ok(Response::new(api::RemoveAppResponse { versions, files: self.collected().await }))
+    }
+}
+
+fn unhex(text: &str) -> Option<[u8; 32]> {
+    let mut digest = [0; 32];
+    // `from_str_radix` would accept a sign.
+    if text.len() != 64 || !text.bytes().all(|b| b.is_ascii_hexdigit()) {
+        return None;
+    }
+    for (n, byte) in digest.iter_mut().enumerate() {
+        *byte = u8::from_str_radix(text.get(2 * n..2 * n + 2)?, 16).ok()?;
+    }
+    Some(digest)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn app_names_and_digests_are_checked() {
+        for good in ["wc", "Word-Count_2.0"] {
+            check_name(good).unwrap();
+        }
+        for bad in ["", "a/b", "..", "1st", "a b", &"x".repeat(65)] {
+            assert!(check_name(bad).is_err(), "{bad:?}");
+        }
+        let digest = [0xab; 32];
+        let name = commit::app_file(&digest);
+        assert_eq!(unhex(name.rsplit('/').next().unwrap()), Some(digest));
+        for bad in ["", "ab", &"g".repeat(64), &"+1".repeat(32), &"é".repeat(32)] {
+            assert_eq!(unhex(bad), None, "{bad:?}");
+        }
+    }
+
+    #[test]
+    fn versions_and_ages_are_read_from_objects() {
+        let meta = |len, modified_ms| Meta { len, version: Version(String::new()), modified_ms };
+        let kept = |name: &str, len| StoredVersion::of(Name::new(name).unwrap(), meta(len, 0));
+        let name = format!("{}{:010}", below("words"), 7);
+        let one = kept(&name, 1).unwrap();
+        assert_eq!((one.app.as_str(), one.version, one.is_removed()), ("words", 7, false));
+        assert!(kept(&name, 0).unwrap().is_removed());
+        for other in ["x/words/7", &below("words/x"), &below("words")] {
+            assert!(kept(other.trim_end_matches('/'), 1).is_none(), "{other}");
+        }
+        // Objects without a modification time count as new, and are kept.
+        for (modified_ms, is) in [(0, false), (1, true), (now_ms(), false), (u64::MAX, false)] {
+            assert_eq!(is_older(&meta(1, modified_ms), MIN_FILE_AGE), is, "{modified_ms}");
+        }
+    }
+}

@@ -1,0 +1,587 @@
+//! `gristmill.v1.Data`: lets clients list, read, write and remove files of the cluster's store. Any master answers,
+//! without the replicated log.
+//!
+//! An upload first goes to this node's disk, where it is checked, and from where a failed write to the store can be
+//! retried. Files below `.gristmill` belong to the cluster: clients can neither see nor change them.
+
+use std::collections::BTreeMap;
+use std::future::Future;
+use std::io::{self, Write as _};
+use std::path::{Path, PathBuf};
+use std::pin::Pin;
+use std::sync::{Arc, Mutex, PoisonError};
+use std::time::Duration;
+
+use bytes::Bytes;
+use gristmill_cluster::control::rights::Principal;
+use gristmill_cluster::node;
+use gristmill_cluster::node::master::{ApiError, Code, MasterNode};
+use gristmill_cluster::store::{Error, Kind, Meta, Name, Pattern, READ, Store as _, list_all, read};
+use gristmill_engine::output::commit::{Manifest, SUCCESS};
+use gristmill_engine::scratch::{Mapping, map_file};
+use gristmill_proto::v1 as api;
+use gristmill_proto::v1::data_server::DataServer;
+use gristmill_proto::v1::put_request::Part;
+use gristmill_raft::tokio::TokioRuntime;
+use tokio::sync::{Semaphore, SemaphorePermit, mpsc};
+use tokio::task::JoinSet;
+use tokio::time::{Instant, timeout};
+use tokio_stream::wrappers::ReceiverStream;
+use tokio_stream::{Stream, StreamExt as _};
+use tonic::{Request, Response, Status, Streaming};
+
+use super::guard::who;
+use super::services::of_api;
+use crate::net::listener::bounds;
+use crate::store::Shared;
+use crate::world::World;
+
+/// Maximum bytes of content in one message.
+pub const PIECE: usize = 1 << 20;
+/// Maximum concurrent uploads. Each takes space on this node's disk.
+const UPLOADS: usize = 16;
+/// Maximum attempts of one overwrite while other clients write the same file.
+const MAX_TRIES: u32 = 10;
+/// Maximum objects examined for one page of a listing.
+const MAX_SCANNED: usize = 20_000;
+/// Maximum number of invalid keys that a page reports as left out.
+const LEFT_OUT: usize = 100;
+/// Maximum concurrent deletions.
+const DELETIONS: usize = 16;
+/// How long the total size of a user's files is cached, for quota checks.
+const COUNTED: Duration = Duration::from_secs(30);
+/// Maximum size of a manifest, in bytes. A manifest of 10,000 parts takes about 2 MiB.
+const MANIFEST: usize = 64 << 20;
+/// Prefix of the cluster's own files.
+const OURS: &str = ".gristmill";
+
+/// A stream of chunks to a client.
+pub(crate) type Pieces = Pin<Box<dyn Stream<Item = Result<api::Chunk, Status>> + Send>>;
+
+/// Interval between checks that a user who downloads a file still has access.
+const RECHECK_INTERVAL: Duration = Duration::from_secs(1);
+
+/// Stored bytes by prefix, and when they were counted.
+type Counted = BTreeMap<Arc<str>, (Instant, u64)>;
+
+#[derive(Clone)]
+pub struct Data {
+    store: Shared,
+    /// Folder for uploads in progress.
+    uploads: PathBuf,
+    room: Arc<Semaphore>,
+    /// Provides the users' quotas, and writes the audit log.
+    node: MasterNode<World>,
+    /// Cached number of bytes that users with a quota store.
+    stored: Arc<Mutex<Counted>>,
+}
+
+pub(crate) fn status(e: Error) -> Status {
+    match e.kind {
+        Kind::NotFound => Status::not_found(e.text),
+        Kind::AlreadyExists => Status::already_exists(e.text),
+        Kind::Changed => Status::aborted(e.text),
+        Kind::Denied => Status::failed_precondition(e.text),
+        Kind::Retryable | Kind::Scratch => Status::unavailable(e.text),
+        Kind::Corrupt => Status::data_loss(e.text),
+    }
+}
+
+fn named(name: &str) -> Result<Name, Status> {
+    let name = Name::new(name).map_err(|e| Status::invalid_argument(e.text))?;
+    match is_ours(name.as_str()) {
+        true => Err(Status::invalid_argument(format!("{name}: {OURS} is reserved for the cluster"))),
+        false => Ok(name),
+    }
+}
+
+fn is_ours(name: &str) -> bool {
+    name.starts_with(OURS)
+}
+
+fn info(name: &Name, meta: &Meta) -> api::FileInfo {
+    api::FileInfo { name: name.to_string(), bytes: meta.len, crc32c: None, modified_ms: meta.modified_ms }
+}
+
+/// Retries an operation until it succeeds, fails permanently, or runs out of attempts. Also returns whether it was
+/// retried: then an earlier attempt may have succeeded although its response was lost.
+pub(crate) async fn patiently<T, F>(mut what: impl FnMut() -> F) -> (Result<T, Error>, bool)
+where
+    F: Future<Output = Result<T, Error>>,
+{
+    let mut tries = 0;
+    let again = || {
+        tries += 1;
+        what()
+    };
+    let done = node::patiently::<TokioRuntime, _, _>(again).await;
+    (done, tries > 1)
+}
+
+impl Data {
+    /// Creates the service for a store, with a folder for uploads. Deletes files that an earlier process left in that
+    /// folder.
+    ///
+    /// # Errors
+    /// The folder cannot be created or emptied.
+    pub fn new(store: Shared, uploads: &Path, node: MasterNode<World>) -> io::Result<Self> {
+        std::fs::create_dir_all(uploads)?;
+        for left in std::fs::read_dir(uploads)? {
+            std::fs::remove_file(left?.path())?;
+        }
+        let (uploads, room) = (uploads.into(), Arc::new(Semaphore::new(UPLOADS)));
+        Ok(Self { store, uploads, room, node, stored: Arc::default() })
+    }
+
+    /// How many more bytes a user may store. `None` if the user has no quota. Outputs of running jobs are not included
+    /// yet.
+    ///
+    /// # Errors
+    /// The quota is used up, or the store cannot be listed.
+    pub(crate) async fn has_room(&self, who: &Principal, quota: api::Quota) -> Result<Option<u64>, Status> {
+        if quota.stored_bytes == 0 || who.prefix.is_empty() {
+            return Ok(None);
+        }
+        let counted = || self.stored.lock().unwrap_or_else(PoisonError::into_inner);
+        let known = counted().get(&who.prefix).filter(|(at, _)| at.elapsed() < COUNTED).map(|(_, bytes)| *bytes);
+        let stored = match known {
+            Some(bytes) => bytes,
+            None => {
+                let found = patiently(|| list_all(&self.store, &who.prefix)).await.0.map_err(status)?;
+                let bytes = found.iter().map(|(_, meta)| meta.len).sum();
+                let mut all = counted();
+                all.retain(|_, (at, _)| at.elapsed() < COUNTED);
+                all.insert(who.prefix.clone(), (Instant::now(), bytes));
+                bytes
+            }
+        };
+        match quota.stored_bytes.checked_sub(stored).filter(|left| *left > 0) {
+            Some(left) => Ok(Some(left)),
+            None => Err(Status::resource_exhausted(format!(
+                "{stored} bytes are stored below {}, but the quota is {}; remove files, or ask an administrator for more",
+                who.prefix, quota.stored_bytes
+            ))),
+        }
+    }
+
+    /// Adds a finished upload to the cached count.
+    fn count(&self, who: &Principal, bytes: u64) {
+        if let Some((_, stored)) = self.stored.lock().unwrap_or_else(PoisonError::into_inner).get_mut(&who.prefix) {
+            *stored = stored.saturating_add(bytes);
+        }
+    }
+
+    /// Denies access to a file, and records the denial in the audit log.
+    fn refuse(&self, who: &Principal, action: &str, name: &str) -> Status {
+        let next_step = match &*who.prefix {
+            "" => "ask an administrator".to_string(),
+            prefix => format!("your own files are below {prefix}, files that everybody may read below shared/"),
+        };
+        let why = ApiError::Refused { code: Code::Denied, message: format!("{name} is another user's"), next_step };
+        self.node.denied(who, action, name, &why);
+        of_api(why)
+    }
+
+    pub fn service(self) -> DataServer<Self> {
+        DataServer::new(self)
+    }
+
+    /// Waits for one of the [`UPLOADS`] slots, for an upload through another service. Dropping the permit frees the
+    /// slot.
+    pub(crate) async fn room(&self) -> Result<SemaphorePermit<'_>, Status> {
+        self.room.acquire().await.map_err(|e| Status::unavailable(e.to_string()))
+    }
+
+    /// Receives the rest of an upload, at most `max_bytes` bytes, after its first message. Returns the temporary file,
+    /// its length and its CRC-32C.
+    pub(crate) async fn receive(
+        &self,
+        name: &Name,
+        max_bytes: u64,
+        messages: &mut (impl Stream<Item = Result<api::PutRequest, Status>> + Unpin),
+    ) -> Result<(tempfile::TempPath, u64, u32), Status> {
+        let failed = |e: io::Error| {
+            let text = format!("cannot buffer {name} on this master: {e}; free disk space, or use another master");
+            Status::resource_exhausted(text)
+        };
+        let file = tempfile::NamedTempFile::new_in(&self.uploads).map_err(failed)?;
+        let (send, mut receive) = mpsc::channel::<Bytes>(4);
+        let writer = tokio::task::spawn_blocking(move || {
+            let (mut file, path) = file.into_parts();
+            let (mut bytes, mut crc32c) = (0, 0);
+            while let Some(piece) = receive.blocking_recv() {
+                file.write_all(&piece)?;
+                bytes += piece.len() as u64;
+                crc32c = crc32c::crc32c_append(crc32c, &piece);
+            }
+            Ok((path, bytes, crc32c))
+        });
+        let (mut received, silence) = (0, bounds().silence);
+        let end = loop {
+            let message = timeout(silence, messages.next()).await;
+            let message = message.map_err(|_| Status::deadline_exceeded(format!("{name}: no data for {silence:?}")))?;
+            match message.transpose()?.and_then(|message| message.part) {
+                Some(Part::Content(piece)) if piece.len() <= PIECE => {
+                    received += piece.len() as u64;
+                    if received > max_bytes {
+                        return Err(Status::invalid_argument(format!("{name} is larger than {} MiB", max_bytes >> 20)));
+                    }
+                    // The writer stopped early, for example because the disk is full. Its error is returned below.
+                    if send.send(piece).await.is_err() {
+                        break None;
+                    }
+                }
+                Some(Part::End(end)) => break Some(end),
+                Some(Part::Content(_)) => {
+                    return Err(Status::invalid_argument(format!("{name}: a message is larger than {PIECE} bytes")));
+                }
+                Some(Part::Begin(_)) => return Err(Status::invalid_argument(format!("{name}: two first messages"))),
+                None => return Err(Status::cancelled(format!("{name}: the client disconnected too early"))),
+            }
+        };
+        drop(send);
+        let written = writer.await.map_err(|e| Status::internal(e.to_string()))?;
+        let (path, bytes, crc32c) = written.map_err(failed)?;
+        match end {
+            Some(end) if (end.bytes, end.crc32c) == (bytes, crc32c) => Ok((path, bytes, crc32c)),
+            _ => Err(Status::data_loss(format!("{name}: the received data is damaged; send it again"))),
+        }
+    }
+
+    /// Stores a file, whole or not at all.
+    async fn store(&self, name: &Name, bytes: Arc<dyn Mapping>, overwrite: bool) -> Result<(), Error> {
+        for _ in 0..MAX_TRIES {
+            let (put, again) = patiently(|| self.store.put(name, bytes.clone())).await;
+            match put {
+                Err(e) if e.kind == Kind::AlreadyExists && again && self.holds(name, &bytes).await? => return Ok(()),
+                Err(e) if e.kind == Kind::AlreadyExists && overwrite => {}
+                done => return done,
+            }
+            let version = match patiently(|| self.store.head(name)).await.0 {
+                Err(e) if e.kind == Kind::NotFound => continue,
+                meta => meta?.version,
+            };
+            let (replaced, again) = patiently(|| self.store.replace(name, &version, bytes.clone())).await;
+            match replaced {
+                Err(e) if e.kind == Kind::Changed && again && self.holds(name, &bytes).await? => return Ok(()),
+                Err(e) if e.kind == Kind::Changed => {}
+                done => return done,
+            }
+        }
+        Err(Error::new(Kind::Retryable, format!("{name}: other requests keep changing it")))
+    }
+
+    /// Whether an object has exactly this content.
+    async fn holds(&self, name: &Name, bytes: &Arc<dyn Mapping>) -> Result<bool, Error> {
+        let bytes = bytes.bytes();
+        let is_there = patiently(|| self.store.head(name)).await.0?.len == bytes.len() as u64;
+        let (mut at, mut same) = (0, is_there);
+        while same && at < bytes.len() as u64 {
+            let piece = patiently(|| self.store.get(name, at..at + READ)).await.0?;
+            same = !piece.is_empty() && bytes[at as usize..].starts_with(&piece);
+            at += piece.len() as u64;
+        }
+        Ok(same)
+    }
+
+    async fn page(&self, request: &api::ListDataRequest) -> Result<api::ListDataResponse, Status> {
+        let pattern = Pattern::new(&request.pattern).map_err(|e| Status::invalid_argument(e.text))?;
+        let page_size = if request.page_size == 0 { 1000 } else { request.page_size.min(10_000) } as usize;
+        let mut after = match request.page_token.as_str() {
+            "" => None,
+            token => Some(Name::new(token).map_err(|_| Status::invalid_argument("the page token is invalid"))?),
+        };
+        let (mut files, mut left_out, mut scanned) = (Vec::new(), Vec::new(), 0);
+        loop {
+            let page = patiently(|| self.store.list(pattern.prefix(), after.as_ref())).await.0.map_err(status)?;
+            let last = page.objects.last().map(|(name, _)| name.clone());
+            left_out.extend(page.left_out.into_iter().take(LEFT_OUT.saturating_sub(left_out.len())));
+            scanned += page.objects.len();
+            for (name, meta) in &page.objects {
+                if pattern.matches(name) && !is_ours(name.as_str()) {
+                    files.push(info(name, meta));
+                }
+                if files.len() == page_size {
+                    let more = page.more || last.as_ref() != Some(name);
+                    let next_page_token = if more { name.to_string() } else { String::new() };
+                    return Ok(api::ListDataResponse { files, next_page_token, left_out });
+                }
+            }
+            match last {
+                Some(last) if page.more && scanned < MAX_SCANNED => after = Some(last),
+                last => {
+                    let next_page_token = last.filter(|_| page.more).map(|last| last.to_string());
+                    let next_page_token = next_page_token.unwrap_or_default();
+                    return Ok(api::ListDataResponse { files, next_page_token, left_out });
+                }
+            }
+        }
+    }
+
+    async fn remove(&self, request: &api::RemoveDataRequest) -> Result<u64, Status> {
+        let name = named(request.name.trim_end_matches('/'))?;
+        let gone = || Status::not_found(format!("{name}: no such file"));
+        if !request.recursive {
+            let here = !request.name.ends_with('/');
+            return match patiently(|| self.store.head(&name)).await.0 {
+                Ok(_) if here => {
+                    patiently(|| self.store.delete(&name, None)).await.0.map_err(status)?;
+                    Ok(1)
+                }
+                Err(e) if e.kind != Kind::NotFound => Err(status(e)),
+                _ => {
+                    let below = self.store.list(&name.below(), None).await.map_err(status)?;
+                    match below.objects.is_empty() {
+                        true => Err(gone()),
+                        false => Err(Status::failed_precondition(format!("{name} is a folder; remove it with -r"))),
+                    }
+                }
+            };
+        }
+        let below = &name.below();
+        let found = patiently(|| list_all(&self.store, below)).await.0.map_err(status)?;
+        let mut all: Vec<Name> = found.into_iter().map(|(name, _)| name).collect();
+        if patiently(|| self.store.head(&name)).await.0.is_ok() {
+            all.push(name.clone());
+        }
+        if all.is_empty() {
+            return Err(gone());
+        }
+        // Delete the success markers first, so that a half-deleted output never looks complete.
+        let (success, rest): (Vec<Name>, Vec<Name>) =
+            all.into_iter().partition(|name| name.as_str().rsplit('/').next() == Some(SUCCESS));
+        let files = (success.len() + rest.len()) as u64;
+        self.delete_all(success).await.map_err(status)?;
+        self.delete_all(rest).await.map_err(status)?;
+        Ok(files)
+    }
+
+    async fn delete_all(&self, names: Vec<Name>) -> Result<(), Error> {
+        let (mut names, mut deleting) = (names.into_iter(), JoinSet::new());
+        loop {
+            while deleting.len() < DELETIONS
+                && let Some(name) = names.next()
+            {
+                let store = self.store.clone();
+                deleting.spawn(async move { patiently(|| store.delete(&name, None)).await.0 });
+            }
+            match deleting.join_next().await {
+                None => return Ok(()),
+                Some(Err(e)) => return Err(Error::new(Kind::Retryable, e.to_string())),
+                Some(Ok(done)) => done?,
+            }
+        }
+    }
+}
+
+/// A user who downloads a file. Access is checked again during the transfer.
+pub(crate) struct Reader {
+    node: MasterNode<World>,
+    who: Principal,
+    checked_at: Instant,
+}
+
+impl Reader {
+    pub(crate) fn new(node: &MasterNode<World>, who: &Principal) -> Self {
+        Self { node: node.clone(), who: who.clone(), checked_at: Instant::now() }
+    }
+
+    /// Checks that the user still has access, at most once per [`RECHECK_INTERVAL`].
+    async fn is_here(&mut self) -> Result<(), Status> {
+        if self.checked_at.elapsed() < RECHECK_INTERVAL {
+            return Ok(());
+        }
+        self.checked_at = Instant::now();
+        self.node.is_still_here(&self.who).await.map_err(of_api)
+    }
+}
+
+/// Sends at most `length` bytes of an object, from `offset`. Returns `None` if the receiver has hung up.
+///
+/// # Errors
+/// The store fails, the object changes meanwhile, or the user loses access.
+pub(crate) async fn send(
+    store: &Shared,
+    name: &Name,
+    (offset, length): (u64, u64),
+    to: &mpsc::Sender<Result<api::Chunk, Status>>,
+    reader: &mut Reader,
+) -> Result<Option<()>, Status> {
+    let meta = patiently(|| store.head(name)).await.0.map_err(status)?;
+    let end = meta.len.min(offset.saturating_add(length));
+    let mut at = offset;
+    let changed =
+        |how: &str| status(Error::new(Kind::Changed, format!("{name} {how} while it was read; read it again")));
+    while at < end {
+        reader.is_here().await?;
+        let read = patiently(|| store.get(name, at..end.min(at + READ))).await.0.map_err(status)?;
+        let mut bytes = Bytes::from(read);
+        if bytes.is_empty() {
+            return Err(changed("became shorter"));
+        }
+        at += bytes.len() as u64;
+        while !bytes.is_empty() {
+            let content = bytes.split_to(PIECE.min(bytes.len()));
+            let chunk = api::Chunk { crc32c: Some(crc32c::crc32c(&content)), content };
+            if to.send(Ok(chunk)).await.is_err() {
+                return Ok(None);
+            }
+        }
+    }
+    let now = patiently(|| store.head(name)).await.0.map_err(status)?;
+    if now.version == meta.version { Ok(Some(())) } else { Err(changed("was replaced")) }
+}
+
+/// Returns a stream of the chunks that `work` sends. If `work` fails, the stream ends with its error.
+pub(crate) fn pieces<F>(work: impl FnOnce(mpsc::Sender<Result<api::Chunk, Status>>) -> F) -> Pieces
+where
+    F: Future<Output = Result<(), Status>> + Send + 'static,
+{
+    let (send, receive) = mpsc::channel(4);
+    let working = work(send.clone());
+    tokio::spawn(async move {
+        if let Err(status) = working.await {
+            // Ignore the error: the receiver has hung up.
+            let _ = send.send(Err(status)).await;
+        }
+    });
+    Box::pin(ReceiverStream::new(receive))
+}
+
+/// Implements `Jobs.Result`: sends one part of a job's output, or all parts.
+pub(crate) async fn result(
+    store: Shared,
+    job: &api::JobStatus,
+    part: Option<u32>,
+    mut reader: Reader,
+) -> Result<Pieces, Status> {
+    if job.state() != api::JobState::Completed {
+        let state = job.state().as_str_name().trim_start_matches("JOB_STATE_").to_lowercase();
+        return Err(Status::failed_precondition(format!("job {} is {state}, and has no result", job.id)));
+    }
+    let output = job.spec.as_ref().map(|spec| spec.output.clone()).unwrap_or_default();
+    let output = Name::new(output).map_err(status)?;
+    let gone = |why: &str| Status::not_found(format!("the result of job {} in {output} {why}", job.id));
+    let manifest = match manifest(&store, &output).await {
+        Err(e) if e.kind == Kind::NotFound => return Err(gone("has been removed")),
+        manifest => manifest.map_err(status)?,
+    };
+    if manifest.job.as_ref() != Some(&job.id) {
+        return Err(gone("has been replaced by another output"));
+    }
+    let parts = match part {
+        None => &manifest.parts[..],
+        Some(part) => {
+            let last = manifest.parts.len().saturating_sub(1);
+            let none = || Status::not_found(format!("part {part} does not exist; the last one is {last}"));
+            std::slice::from_ref(manifest.parts.get(part as usize).ok_or_else(none)?)
+        }
+    };
+    let names: Result<Vec<Name>, Error> = parts.iter().map(|part| output.join(&part.name)).collect();
+    let names = names.map_err(status)?;
+    Ok(pieces(|to| async move {
+        for name in names {
+            if send(&store, &name, (0, u64::MAX), &to, &mut reader).await?.is_none() {
+                break;
+            }
+        }
+        Ok(())
+    }))
+}
+
+async fn manifest(store: &Shared, output: &Name) -> Result<Manifest, Error> {
+    let name = output.join(SUCCESS)?;
+    let bytes = patiently(|| async {
+        let mut all = Vec::new();
+        let whole = read(store, &name, |bytes| {
+            all.extend_from_slice(bytes);
+            match all.len() > MANIFEST {
+                true => Err(Error::new(Kind::Corrupt, format!("{name} is too large for a job's manifest"))),
+                false => Ok(()),
+            }
+        });
+        whole.await?;
+        Ok(all)
+    });
+    let bytes = bytes.await.0?;
+    Manifest::from_bytes(&bytes).map_err(|e| Error::new(Kind::Corrupt, format!("{name}: {e}")))
+}
+
+impl api::data_server::Data for Data {
+    type GetStream = Pieces;
+
+    async fn list(&self, request: Request<api::ListDataRequest>) -> Result<Response<api::ListDataResponse>, Status> {
+        let (who, mut request) = (who(&request)?, request.into_inner());
+        if request.pattern.is_empty() && !who.may_read("") {
+            request.pattern = who.prefix.to_string();
+        }
+        let pattern = Pattern::new(&request.pattern).map_err(|e| Status::invalid_argument(e.text))?;
+        // Users may name their own folder without its final slash.
+        let own = |prefix: &str| who.may_read(prefix) || who.may_read(&format!("{prefix}/"));
+        if !own(pattern.prefix()) {
+            return Err(self.refuse(&who, "Data/List", &request.pattern));
+        }
+        let mut page = self.page(&request).await?;
+        page.files.retain(|file| who.may_read(&file.name));
+        page.left_out.retain(|key| who.may_read(key));
+        Ok(Response::new(page))
+    }
+
+    async fn put(&self, request: Request<Streaming<api::PutRequest>>) -> Result<Response<api::FileInfo>, Status> {
+        let (who, mut messages) = (who(&request)?, request.into_inner());
+        let first = timeout(bounds().silence, messages.message()).await;
+        let first = first.map_err(|_| Status::deadline_exceeded("received no file name"))??;
+        let Some(Part::Begin(begin)) = first.and_then(|first| first.part) else {
+            return Err(Status::invalid_argument("the first message must contain the file's name"));
+        };
+        let name = named(&begin.name)?;
+        if !who.may_write(name.as_str()) {
+            return Err(self.refuse(&who, "Data/Put", name.as_str()));
+        }
+        let quota = self.node.who_am_i(&who).quota.unwrap_or_default();
+        let max_bytes = self.has_room(&who, quota).await?.unwrap_or(u64::MAX);
+        let full = |_| Status::resource_exhausted(format!("this master receives {UPLOADS} files already; try again"));
+        let _room = self.room.try_acquire().map_err(full)?;
+        if !begin.overwrite && patiently(|| self.store.head(&name)).await.0.is_ok() {
+            return Err(Status::already_exists(format!("{name} exists; choose another name or pass --overwrite")));
+        }
+        let (path, bytes, crc32c) = self.receive(&name, max_bytes, &mut messages).await?;
+        let mapped = map_file(&path).map_err(|e| Status::internal(format!("{name}: {e}")))?;
+        // The upload may have taken hours: check again that the user has access.
+        self.node.is_still_here(&who).await.map_err(of_api)?;
+        self.store(&name, mapped, begin.overwrite).await.map_err(status)?;
+        self.count(&who, bytes);
+        self.node.done(&who, "Data/Put", name.as_str());
+        Ok(Response::new(api::FileInfo { name: begin.name, bytes, crc32c: Some(crc32c), modified_ms: 0 }))
+    }
+
+    async fn get(&self, request: Request<api::GetDataRequest>) -> Result<Response<Pieces>, Status> {
+        let (who, request) = (who(&request)?, request.into_inner());
+        let (name, store) = (named(&request.name)?, self.store.clone());
+        if !who.may_read(name.as_str()) {
+            return Err(self.refuse(&who, "Data/Get", name.as_str()));
+        }
+        // Check first that the file exists, so that a missing file is the call's status and not an error inside the
+        // stream.
+        patiently(|| store.head(&name)).await.0.map_err(status)?;
+        let length = if request.length == 0 { u64::MAX } else { request.length };
+        let mut reader = Reader::new(&self.node, &who);
+        Ok(Response::new(pieces(|to| async move {
+            send(&store, &name, (request.offset, length), &to, &mut reader).await.map(drop)
+        })))
+    }
+
+    async fn remove(
+        &self,
+        request: Request<api::RemoveDataRequest>,
+    ) -> Result<Response<api::RemoveDataResponse>, Status> {
+        let (who, request) = (who(&request)?, request.into_inner());
+        named(request.name.trim_end_matches('/'))?;
+        if !who.may_write(&request.name) {
+            return Err(self.refuse(&who, "Data/Remove", &request.name));
+        }
+        let files = Self::remove(self, &request).await?;
+        self.node.done(&who, "Data/Remove", &request.name);
+        Ok(Response::new(api::RemoveDataResponse { files }))
+    }
+}

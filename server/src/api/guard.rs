@@ -1,0 +1,302 @@
+//! Authenticates callers and checks their rights, before a call reaches any service of the node.
+//!
+//! The path identifies the call. JSON routes arrive here as the gRPC calls that they map to. `control::rights` lists what
+//! each call requires; unlisted calls are rejected. Services find the caller's [`Principal`] in the request, and check
+//! ownership of jobs and files themselves.
+
+use std::sync::Arc;
+
+use axum::Router;
+use axum::body::Body;
+use axum::extract::{Request, State};
+use axum::http::HeaderMap;
+use axum::http::header::AUTHORIZATION;
+use axum::http::uri::PathAndQuery;
+use axum::middleware::{Next, from_fn_with_state};
+use axum::response::Response;
+use gristmill_cluster::control::rights::{self, Caller, Denial, Needs, Principal};
+use gristmill_cluster::node::master::{ApiError, Code, MasterNode};
+use tonic::Status;
+use tonic::service::Routes;
+
+use super::http;
+use super::services::of_api;
+#[cfg(feature = "objects")]
+use super::token_review::Reviewer;
+use crate::metrics;
+use crate::net::wire::PeerIdentity;
+use crate::tls::roles::Roles;
+use crate::world::World;
+
+/// Maximum bytes of an `authorization` header.
+const MAX_TOKEN_BYTES: usize = 8 << 10;
+/// Header with the original caller's address, set by a master that forwards a call.
+pub(crate) const FROM: &str = "gristmill-from";
+
+/// Admits or rejects calls.
+#[derive(Clone)]
+pub(crate) struct Guard(Arc<Inner>);
+
+struct Inner {
+    /// Authenticates users. `None` on a worker without a master.
+    node: Option<MasterNode<World>>,
+    /// Whether users must log in.
+    login: bool,
+    /// Reviews tokens of Kubernetes service accounts. If `None`, they are rejected.
+    #[cfg(feature = "objects")]
+    reviewer: Option<Reviewer>,
+}
+
+/// The caller's address: the address of the connection, or for a forwarded call the address in the header [`FROM`].
+#[derive(Debug, Clone)]
+pub(crate) struct From(pub(crate) Arc<str>);
+
+#[derive(Debug, Clone)]
+pub(crate) struct Call(pub(crate) PathAndQuery);
+
+impl Guard {
+    pub(crate) fn new(node: Option<MasterNode<World>>, login: bool) -> Self {
+        Self(Arc::new(Inner {
+            node,
+            login,
+            #[cfg(feature = "objects")]
+            reviewer: None,
+        }))
+    }
+
+    /// Returns the same guard, which also accepts service accounts that `reviewer` confirms.
+    #[cfg(feature = "objects")]
+    pub(crate) fn reviewing(self, reviewer: Option<Reviewer>) -> Self {
+        Self(Arc::new(Inner { node: self.0.node.clone(), login: self.0.login, reviewer }))
+    }
+
+    /// Puts the guard in front of these services.
+    pub(crate) fn before(self, services: Routes) -> Routes {
+        let router: Router = services.into_axum_router();
+        Routes::from(router.layer(from_fn_with_state(self, admitted)))
+    }
+
+    /// Identifies the caller, as far as the call requires it.
+    async fn caller(
+        &self,
+        needs: Needs,
+        headers: &HeaderMap,
+        shown: &PeerIdentity,
+        from: &From,
+    ) -> Result<Caller, ApiError> {
+        let (master, worker) = (shown.roles.has_any(Roles::MASTER), shown.roles.has_any(Roles::WORKER));
+        match needs {
+            Needs::Nothing => return Ok(Caller::Nobody),
+            Needs::Master | Needs::Worker | Needs::Node => return Ok(Caller::Node { master, worker }),
+            Needs::MasterOr(_) if master => return Ok(Caller::Node { master, worker }),
+            _ => {}
+        }
+        let user = |who| Caller::User(Principal { from: from.0.clone(), ..who });
+        match (bearer(headers)?, &self.0.node) {
+            (Some(token), Some(node)) => {
+                let known = user(self.user_of_token(node, token, false).await?);
+                // This master may lag behind: before it denies a call, it checks again with the latest state.
+                if rights::decide(&known, needs).is_ok() {
+                    Ok(known)
+                } else {
+                    Ok(user(self.user_of_token(node, token, true).await?))
+                }
+            }
+            (None, Some(_)) if !self.0.login => Ok(user(Principal::anonymous())),
+            _ => Ok(Caller::Nobody),
+        }
+    }
+
+    /// Returns the user of a token. With `anew`, this master first applies all changes that were committed before the call.
+    async fn user_of_token(&self, node: &MasterNode<World>, token: &str, anew: bool) -> Result<Principal, ApiError> {
+        let found = if anew { node.authenticate_anew(token).await } else { node.authenticate(token).await };
+        #[cfg(feature = "objects")]
+        if matches!(&found, Err(ApiError::Refused { code: Code::Unauthenticated, .. }))
+            && let Some(reviewer) = self.0.reviewer.as_ref().filter(|_| Reviewer::is_for(token))
+            && let Some(account) = reviewer.account(token).await?
+        {
+            return match anew {
+                true => node.authenticate_account_anew(&account).await,
+                false => node.authenticate_account(&account).await,
+            };
+        }
+        found
+    }
+
+    /// The error for a request that is not a gRPC call, and that no route or page has taken.
+    fn no_page(&self, path: &str) -> Status {
+        let next_step = match self.0.node {
+            Some(_) => "see /v1/openapi.json for the routes of the API",
+            None => "this is a worker; use the address of a master",
+        };
+        let message = format!("there is no page {path}");
+        of_api(ApiError::Refused { code: Code::NotFound, message, next_step: next_step.into() })
+    }
+
+    /// Records a rejected call in the audit log.
+    fn audit_rejection(&self, caller: &Caller, call: &str, from: &From, why: &ApiError) {
+        let Some(node) = &self.0.node else { return };
+        let call = call.strip_prefix("gristmill.v1.").unwrap_or(call);
+        match caller {
+            Caller::User(who) => node.denied(who, call, "", why),
+            _ => node.refusal("", "", &from.0, call, "", why),
+        }
+    }
+}
+
+/// The bearer token of a request.
+///
+/// # Errors
+/// There are several `authorization` headers, or the header has no bearer token.
+fn bearer(headers: &HeaderMap) -> Result<Option<&str>, ApiError> {
+    let none = |what: &str| ApiError::Refused {
+        code: Code::Unauthenticated,
+        message: what.to_string(),
+        next_step: "send one header 'authorization: Bearer TOKEN'".into(),
+    };
+    let mut all = headers.get_all(AUTHORIZATION).iter();
+    let Some(one) = all.next() else { return Ok(None) };
+    if all.next().is_some() {
+        return Err(none("the request has several 'authorization' headers"));
+    }
+    let text = one.to_str().ok().filter(|text| text.len() <= MAX_TOKEN_BYTES);
+    let token = text.and_then(|text| text.split_once(' ')).filter(|(kind, _)| kind.eq_ignore_ascii_case("bearer"));
+    let token = token.map(|(_, token)| token.trim()).filter(|token| !token.is_empty());
+    token.map(Some).ok_or_else(|| none("the header 'authorization' does not contain a bearer token"))
+}
+
+/// The error that the caller gets for a denial.
+fn of_denial(denial: Denial, shown: &PeerIdentity) -> ApiError {
+    let mut message = denial.to_string();
+    if let Denial::Nodes { masters, workers } = denial {
+        let whom = if masters && workers {
+            Roles::BOTH
+        } else if masters {
+            Roles::MASTER
+        } else {
+            Roles::WORKER
+        };
+        message = format!("{message}: {}", shown.lacks(whom));
+    }
+    let (code, next_step) = match denial {
+        Denial::Unknown => (Code::Unauthenticated, "log in with `gristmill login`"),
+        Denial::Password => (Code::Denied, "change it with `gristmill passwd`"),
+        Denial::Right(..) => (Code::Denied, "ask an administrator for another role"),
+        Denial::Nodes { .. } if shown.tls => (Code::Denied, "use a certificate with that role: see docs/tls.md"),
+        Denial::Nodes { .. } => (Code::Denied, "give all nodes the same --node-secret"),
+    };
+    ApiError::Refused { code, message, next_step: next_step.into() }
+}
+
+/// The caller's address.
+fn origin(headers: &HeaderMap, shown: &PeerIdentity) -> From {
+    // Trust this header only from masters.
+    let forwarded =
+        headers.get(FROM).filter(|_| shown.roles.has_any(Roles::MASTER)).and_then(|from| from.to_str().ok());
+    let peer = || shown.peer.map(|peer| peer.ip().to_string()).unwrap_or_default();
+    From(forwarded.map_or_else(peer, String::from).into())
+}
+
+async fn admitted(State(guard): State<Guard>, request: Request, next: Next) -> Response {
+    if request.uri().path() != metrics::PATH {
+        if !http::is_grpc(request.headers()) {
+            return http::refusal(&guard.no_page(request.uri().path()));
+        }
+        return answered(guard, request.uri().path().trim_start_matches('/').to_string(), request, next).await;
+    }
+    // This is a page and not a gRPC call: browsers open it too, and need HTTP errors.
+    let call = format!("{} {}", request.method(), metrics::PATH);
+    if guard.0.node.is_none() {
+        let why =
+            "workers cannot check who may read metrics; start this one with --metrics ADDRESS, and read them there";
+        return http::refusal(&Status::permission_denied(why));
+    }
+    if !guard.0.login && !http::is_named_here(&request) {
+        return http::refusal(&http::not_named_here());
+    }
+    let answer = answered(guard, call, request, next).await;
+    match Status::from_header_map(answer.headers()) {
+        Some(refusal) => http::refusal(&refusal),
+        None => answer,
+    }
+}
+
+/// Forwards a call to its service, or answers with the reason for its rejection.
+async fn answered(guard: Guard, call: String, mut request: Request, next: Next) -> Response {
+    let shown = request.extensions().get::<PeerIdentity>().copied().unwrap_or_default();
+    let from = origin(request.headers(), &shown);
+    let Some(needs) = rights::needs(&call) else {
+        return refusal(&Status::unimplemented(format!("unknown call {call}")));
+    };
+    let caller = guard.caller(needs, request.headers(), &shown, &from).await;
+    let decided = caller.and_then(|caller| match rights::decide(&caller, needs) {
+        Ok(()) => Ok(caller),
+        Err(denial) => {
+            let why = of_denial(denial, &shown);
+            guard.audit_rejection(&caller, &call, &from, &why);
+            Err(why)
+        }
+    });
+    match decided {
+        Ok(caller) => {
+            if let Caller::User(who) = caller {
+                request.extensions_mut().insert(who);
+            }
+            request.extensions_mut().insert(from);
+            if let Some(path) = request.uri().path_and_query().cloned() {
+                request.extensions_mut().insert(Call(path));
+            }
+            next.run(request).await
+        }
+        Err(why) => {
+            // An invalid token has not been recorded yet, because it identifies no user.
+            if matches!(&why, ApiError::Refused { code: Code::Unauthenticated, message, .. } if *message != Denial::Unknown.to_string())
+            {
+                guard.audit_rejection(&Caller::Nobody, &call, &from, &why);
+            }
+            refusal(&of_api(why))
+        }
+    }
+}
+
+fn refusal(status: &Status) -> Response {
+    status.clone().into_http::<Body>()
+}
+
+/// Returns the caller that the guard identified.
+///
+/// # Errors
+/// The request has not passed through the guard.
+pub(crate) fn who<T>(request: &tonic::Request<T>) -> Result<Principal, Status> {
+    let who = request.extensions().get::<Principal>().cloned();
+    who.ok_or_else(|| Status::permission_denied("the request is not authenticated"))
+}
+
+/// The caller's address.
+pub(crate) fn from<T>(request: &tonic::Request<T>) -> Arc<str> {
+    request.extensions().get::<From>().map_or_else(|| "".into(), |from| from.0.clone())
+}
+
+#[cfg(test)]
+mod tests {
+    use axum::http::HeaderValue;
+
+    use super::*;
+
+    #[test]
+    fn a_request_has_at_most_one_bearer_token() {
+        let read = |values: &[&'static str]| {
+            let mut headers = HeaderMap::new();
+            for value in values {
+                headers.append(AUTHORIZATION, HeaderValue::from_static(value));
+            }
+            bearer(&headers).map(|token| token.map(String::from))
+        };
+        assert_eq!(read(&[]), Ok(None));
+        assert_eq!(read(&["Bearer a.b.c"]), Ok(Some("a.b.c".into())));
+        assert_eq!(read(&["bearer  a"]), Ok(Some("a".into())));
+        for wrong in [&["Bearer a", "Bearer a"][..], &["Basic a"], &["Bearer"], &["Bearer "], &[""]] {
+            assert!(read(wrong).is_err(), "{wrong:?}");
+        }
+    }
+}

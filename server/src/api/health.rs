@@ -1,0 +1,160 @@
+//! Health checks of a node: as gRPC (`grpc.health.v1`), and as two HTTP pages for probes. Also provides gRPC reflection
+//! (`grpc.reflection.v1`).
+//!
+//! A node is alive as long as it answers, even without a quorum, because a restart would not restore the quorum. A master
+//! is ready while it knows a leader, once it has caught up with the log after its start. A worker is ready while it is
+//! registered with the cluster.
+
+use std::sync::{Arc, Mutex, PoisonError};
+use std::time::Duration;
+
+use axum::http::StatusCode;
+use axum::response::IntoResponse as _;
+use axum::routing::get;
+use gristmill_cluster::node::env::Note;
+use gristmill_cluster::node::master::MasterNode;
+use gristmill_cluster::node::rpc::CallError;
+use gristmill_proto::internal::v1 as wire;
+use gristmill_proto::internal::v1::masters_client::MastersClient;
+use tonic::service::Routes;
+use tonic_health::ServingStatus;
+use tonic_health::pb::health_server::{Health, HealthServer};
+use tonic_reflection::server::v1::{ServerReflection, ServerReflectionServer};
+use tonic_reflection::server::{Builder, Error};
+
+use crate::client::check::Answering;
+use crate::net::channels::{Channels, Lane};
+use crate::net::grpc_status;
+use crate::world::World;
+
+/// Interval between checks whether there is a leader.
+const CHECK_INTERVAL: Duration = Duration::from_millis(500);
+/// Time limit for the leader to return the index of its log.
+const WITHIN: Duration = Duration::from_secs(2);
+
+/// The reflection service, which describes the calls of `gristmill.v1`.
+pub(crate) fn reflection() -> Result<ServerReflectionServer<impl ServerReflection>, Error> {
+    Builder::configure().register_encoded_file_descriptor_set(gristmill_proto::DESCRIPTORS).build_v1()
+}
+
+/// Whether a node is ready. Clones share the state.
+#[derive(Debug, Clone)]
+pub(crate) struct Ready(Arc<Mutex<Option<String>>>);
+
+impl Ready {
+    /// Creates the state of a node that is not ready, with the reason as one line.
+    pub(crate) fn not_yet(why: &str) -> Self {
+        Self(Arc::new(Mutex::new(Some(why.into()))))
+    }
+
+    /// Sets the reason why the node is not ready, or `None` if it is ready.
+    pub(crate) fn set(&self, why_not: Option<&str>) {
+        *self.0.lock().unwrap_or_else(PoisonError::into_inner) = why_not.map(String::from);
+    }
+
+    /// Updates the readiness of a worker from its notes.
+    pub(crate) fn update(&self, note: &Note) {
+        match note {
+            Note::Registered { .. } => self.set(None),
+            Note::Fenced { .. } => self.set(Some("the cluster declared this worker lost; it is registering again")),
+            _ => {}
+        }
+    }
+
+    fn why_not(&self) -> Option<String> {
+        self.0.lock().unwrap_or_else(PoisonError::into_inner).clone()
+    }
+}
+
+/// Adds `GET /healthz` and `GET /readyz`. They need no login, and reveal nothing but the node's health.
+pub(crate) fn probed(routes: Routes, ready: Ready) -> Routes {
+    let is_ready = move || {
+        let why_not = ready.why_not();
+        async move {
+            match why_not {
+                None => (StatusCode::OK, "ok\n".to_string()).into_response(),
+                Some(why) => (StatusCode::SERVICE_UNAVAILABLE, why + "\n").into_response(),
+            }
+        }
+    };
+    let router = routes.into_axum_router().route("/healthz", get(|| async { "ok\n" }));
+    Routes::from(router.route("/readyz", get(is_ready)))
+}
+
+/// The gRPC health service. The node as a whole, which is the service "", is serving as long as it answers. A master's
+/// services are serving while it knows a leader, so that clients can otherwise switch to another master. `ready` has the
+/// stricter conditions described above.
+pub(crate) fn health(
+    master: Option<&MasterNode<World>>,
+    channels: &Channels,
+    ready: &Ready,
+    login: bool,
+) -> HealthServer<impl Health> {
+    let reporter = tonic_health::server::HealthReporter::new();
+    let answering = master.cloned().map(|node| Answering::Master { node, channels: channels.clone(), login });
+    let service = answering.unwrap_or(Answering::Worker).health(reporter.clone());
+    if let Some(node) = master.cloned() {
+        let (channels, ready) = (channels.clone(), ready.clone());
+        tokio::spawn(async move {
+            let mut caught_up = false;
+            while node.log().ended().is_none() {
+                let led = node.log().leadership().leader.is_some();
+                let status = if led { ServingStatus::Serving } else { ServingStatus::NotServing };
+                reporter.set_service_status("gristmill.v1.Jobs", status).await;
+                reporter.set_service_status("gristmill.v1.Cluster", status).await;
+                caught_up = caught_up || (led && has_caught_up(&node, &channels).await);
+                ready.set(match (led, caught_up) {
+                    (false, _) => Some("this master does not know a leader"),
+                    (true, false) => Some("this master is still applying the log"),
+                    (true, true) => None,
+                });
+                tokio::time::sleep(CHECK_INTERVAL).await;
+            }
+            ready.set(Some("this master has stopped"));
+        });
+    }
+    service
+}
+
+/// Whether a master has applied all entries that were committed before this call. False if the leader cannot be asked.
+pub(crate) async fn has_caught_up(node: &MasterNode<World>, channels: &Channels) -> bool {
+    let leader = match node.read_index().await {
+        // This master leads, and has applied everything before `read_index` returns.
+        Ok(_) => return true,
+        Err(CallError::NotLeader { leader: Some(leader) }) => leader,
+        Err(_) => return false,
+    };
+    let Ok(channel) = channels.to(&leader, Lane::Calls) else { return false };
+    let request = grpc_status::request(wire::ReadIndexRequest {}, WITHIN);
+    let index =
+        grpc_status::within(WITHIN, MastersClient::new(channel).read_index(request)).await.map(|answer| answer.index);
+    index.is_ok_and(|index| node.log().metrics().applied.is_some_and(|applied| applied >= index))
+}
+
+#[cfg(test)]
+mod tests {
+    use axum::body::{Body, to_bytes};
+    use axum::http::Request;
+    use tower::ServiceExt as _;
+
+    use super::*;
+
+    #[tokio::test]
+    async fn liveness_and_readiness_are_separate() {
+        let ready = Ready::not_yet("it waits");
+        let routes = probed(Routes::default(), ready.clone()).prepare();
+        let ask = async |path: &str| {
+            let request = Request::builder().uri(path).body(Body::empty()).unwrap();
+            let answer = routes.clone().oneshot(request).await.unwrap();
+            let code = answer.status().as_u16();
+            (code, String::from_utf8(to_bytes(Body::new(answer.into_body()), 1000).await.unwrap().to_vec()).unwrap())
+        };
+        assert_eq!(ask("/healthz").await, (200, "ok\n".into()));
+        assert_eq!(ask("/readyz").await, (503, "it waits\n".into()));
+        ready.set(None);
+        assert_eq!(ask("/readyz").await, (200, "ok\n".into()));
+        ready.set(Some("it has ended"));
+        assert_eq!(ask("/readyz").await, (503, "it has ended\n".into()));
+        assert_eq!(ask("/healthz").await.0, 200);
+    }
+}

@@ -1,0 +1,419 @@
+//! Serves the API of `gristmill.v1` as JSON over HTTP: each route maps to one gRPC call.
+//!
+//! Messages are converted by the proto3 JSON mapping, with field names as in the .proto files and 64-bit numbers as
+//! numbers. Calls go through the same services as gRPC calls, inside this process. `openapi` describes the routes.
+//!
+//! To block forged requests from web pages, a body must be declared as JSON, and the header Origin must name this server.
+
+mod openapi;
+mod routes;
+
+use std::convert::Infallible;
+use std::sync::{Arc, LazyLock};
+
+use axum::body::{Body, to_bytes};
+use axum::extract::{RawPathParams, RawQuery, Request};
+use axum::http::header::{ACCEPT, AUTHORIZATION, CONTENT_ENCODING, CONTENT_TYPE, HOST, ORIGIN, WWW_AUTHENTICATE};
+use axum::http::request::Parts;
+use axum::http::{HeaderMap, HeaderValue, StatusCode};
+use axum::response::{IntoResponse, Response};
+use axum::routing::{MethodFilter, get, on};
+use bytes::{BufMut as _, Bytes, BytesMut};
+use gristmill_proto::prost::Message as _;
+use gristmill_proto::v1 as api;
+use gristmill_proto::v1::put_request::Part;
+use prost_reflect::{DescriptorPool, DynamicMessage, Kind, MessageDescriptor, MethodDescriptor, SerializeOptions};
+use serde_json::{Map, Value, json};
+use tokio::sync::mpsc;
+use tokio::time::timeout;
+use tokio_stream::wrappers::ReceiverStream;
+use tokio_stream::{Stream, StreamExt as _};
+use tonic::client::Grpc;
+use tonic::codegen::http::uri::PathAndQuery;
+use tonic::metadata::MetadataValue;
+use tonic::service::Routes;
+use tonic::{Code, Status};
+use tonic_types::StatusExt as _;
+
+use super::data::PIECE;
+use crate::net::grpc_status::message_and_next_step;
+use crate::net::listener::bounds;
+use crate::net::raw::Raw;
+use crate::net::wire::PeerIdentity;
+use routes::{Answer, ROUTES, Route};
+
+/// Maximum bytes of a request's body, except for uploaded files. A job's spec has at most 64 KiB.
+const MAX_BODY_BYTES: usize = 1 << 20;
+
+/// Descriptors of the .proto files. `None` only in a broken build.
+static POOL: LazyLock<Option<DescriptorPool>> =
+    LazyLock::new(|| DescriptorPool::decode(gristmill_proto::DESCRIPTORS).ok());
+
+/// The gRPC call that a route maps to.
+fn method(route: &Route) -> Option<MethodDescriptor> {
+    let (service, name) = route.call.split_once('/')?;
+    let service = POOL.as_ref()?.get_service_by_name(&format!("gristmill.v1.{service}"))?;
+    service.methods().find(|method| method.name() == name)
+}
+
+/// The message whose fields come from a route's path, query and body: the call's request, or the first message of an
+/// upload.
+fn input(route: &Route, call: &MethodDescriptor) -> MessageDescriptor {
+    let begin = || POOL.as_ref()?.get_message_by_name("gristmill.v1.PutBegin");
+    let upload = route.answer == Answer::Upload;
+    upload.then(begin).flatten().unwrap_or_else(|| call.input())
+}
+
+/// Adds the JSON routes to the services that they call. `has` says whether the node has these services: only masters do.
+///
+/// Without login, every caller is an administrator, even a web page that reaches this machine by DNS rebinding. So
+/// without login, only requests to `localhost` or an IP address are answered.
+pub(crate) fn beside(services: Routes, has: bool, login: bool) -> Routes {
+    if !has {
+        return services;
+    }
+    let mut router = services.clone().into_axum_router();
+    let services = services.prepare();
+    for route in ROUTES {
+        // A test checks that every route has a call.
+        let Some(call) = method(route).map(Arc::new) else { continue };
+        let services = services.clone();
+        let answer = move |path: RawPathParams, RawQuery(query): RawQuery, request: Request| async move {
+            if !login && !is_named_here(&request) {
+                return refusal(&not_named_here());
+            }
+            let done = answered(route, &call, services, &path, query.as_deref(), request).await;
+            done.unwrap_or_else(|status| refusal(&status))
+        };
+        router =
+            router.route(route.path, on(MethodFilter::try_from(route.verb()).unwrap_or(MethodFilter::GET), answer));
+    }
+    router = router.route("/v1/openapi.json", get(|| async { json_of(&openapi::document()) }));
+    Routes::from(router)
+}
+
+async fn answered(
+    route: &Route,
+    call: &MethodDescriptor,
+    services: Routes,
+    path: &RawPathParams,
+    query: Option<&str>,
+    request: Request,
+) -> Result<Response, Status> {
+    from_here(&request)?;
+    as_it_is(request.headers())?;
+    let events = request.headers().get(ACCEPT).is_some_and(|accept| accept.as_bytes() == b"text/event-stream");
+    let (head, body) = request.into_parts();
+    let (fields, file) =
+        if route.posts() { (self::body(&head.headers, body).await?, None) } else { (Map::new(), Some(body)) };
+    let message = message(&input(route, call), path, query, &head.headers, fields)?;
+    let at = format!("/{}/{}", call.parent_service().full_name(), call.name());
+    let at = PathAndQuery::from_maybe_shared(at).map_err(|e| Status::internal(e.to_string()))?;
+    let mut client = Grpc::new(services);
+    if let (Answer::Upload, Some(file)) = (route.answer, file) {
+        let answer = client.client_streaming(inward(&head, upload(message, file)), at, Raw).await?;
+        return Ok(json_of(&value(call, answer.into_inner())?));
+    }
+    let request = inward(&head, message);
+    if route.answer == Answer::Once {
+        // The services set a deadline if the request has none.
+        let answer = client.unary(request, at, Raw).await?;
+        return Ok(json_of(&value(call, answer.into_inner())?));
+    }
+    // Wait for the first message: an error before it becomes the HTTP status, but a later error can only be part of the
+    // body.
+    let mut answers = client.server_streaming(request, at, Raw).await?.into_inner();
+    let first = answers.message().await?;
+    let all = tokio_stream::iter(first.map(Ok)).chain(answers);
+    let call = call.clone();
+    let (kind, body) = match route.answer {
+        Answer::Bytes => ("application/octet-stream", Body::from_stream(all.map(move |part| content(&call, part?)))),
+        _ if events => ("text/event-stream", Body::from_stream(all.map(move |part| event(&call, part)))),
+        _ => ("application/x-ndjson", Body::from_stream(all.map(move |part| line(&call, part)))),
+    };
+    Ok(([(CONTENT_TYPE, kind)], body).into_response())
+}
+
+/// The gRPC request for a call, with the caller's token and connection details, which the guard checks.
+fn inward<T>(head: &Parts, message: T) -> tonic::Request<T> {
+    let mut request = tonic::Request::new(message);
+    for bearer in head.headers.get_all(AUTHORIZATION) {
+        if let Ok(bearer) = MetadataValue::try_from(bearer.as_bytes()) {
+            request.metadata_mut().append("authorization", bearer);
+        }
+    }
+    if let Some(shown) = head.extensions.get::<PeerIdentity>() {
+        request.extensions_mut().insert(*shown);
+    }
+    request
+}
+
+/// The error for requests to other hosts than `localhost` and IP addresses on a server without login.
+pub(crate) fn not_named_here() -> Status {
+    let what =
+        "without login, this server only answers requests to localhost or an IP address; use one of these in the URL";
+    Status::permission_denied(what)
+}
+
+/// Whether a request's host is `localhost` or an IP address, which no DNS entry can forge.
+pub(crate) fn is_named_here(request: &Request) -> bool {
+    let authority = request.uri().authority().map(|authority| authority.as_str().to_string());
+    let host = || request.headers().get(HOST).and_then(|host| host.to_str().ok()).map(String::from);
+    let Some(named) = authority.or_else(host) else { return false };
+    let host = named.rsplit_once(':').map_or(&*named, |(host, _)| host);
+    let host = host.trim_start_matches('[').trim_end_matches(']');
+    host.eq_ignore_ascii_case("localhost") || host.parse::<std::net::IpAddr>().is_ok()
+}
+
+/// Whether a request is a gRPC call, whose errors are sent with the HTTP status 200.
+pub(crate) fn is_grpc(headers: &HeaderMap) -> bool {
+    headers.get(CONTENT_TYPE).is_some_and(|kind| kind.as_bytes().starts_with(b"application/grpc"))
+}
+
+/// Rejects requests from web pages of another origin.
+fn from_here(request: &Request) -> Result<(), Status> {
+    let Some(origin) = request.headers().get(ORIGIN) else { return Ok(()) };
+    // HTTP/2 has the host in the request's URI.
+    let authority = request.uri().authority().map(|authority| authority.as_str().as_bytes());
+    let host = authority.or(request.headers().get(HOST).map(HeaderValue::as_bytes)).unwrap_or_default();
+    let origin_host = origin.as_bytes().strip_prefix(b"https://").or(origin.as_bytes().strip_prefix(b"http://"));
+    if origin_host.is_some_and(|origin_host| !origin_host.is_empty() && origin_host == host) {
+        return Ok(());
+    }
+    Err(Status::permission_denied(
+        "requests from pages of other origins are rejected; call from a program, without the header Origin",
+    ))
+}
+
+/// Rejects compressed bodies: they would be misread, or could expand without bound.
+fn as_it_is(headers: &HeaderMap) -> Result<(), Status> {
+    match headers.get(CONTENT_ENCODING) {
+        Some(how) if !how.as_bytes().eq_ignore_ascii_case(b"identity") => Err(Status::invalid_argument(
+            "compressed bodies are not supported; send the body uncompressed, without the header Content-Encoding",
+        )),
+        _ => Ok(()),
+    }
+}
+
+/// The messages of an uploaded file: its name, its content, and finally its length and checksum. An interrupted upload
+/// lacks the final message and is discarded.
+fn upload(begin: Bytes, file: Body) -> impl Stream<Item = Bytes> + Send + 'static {
+    let (send, messages) = mpsc::channel(2);
+    tokio::spawn(async move {
+        let put = |part| Bytes::from(api::PutRequest { part: Some(part) }.encode_to_vec());
+        let Ok(begin) = api::PutBegin::decode(begin) else { return };
+        let mut sent = send.send(put(Part::Begin(begin))).await;
+        let (mut bytes, mut crc32c) = (0, 0);
+        let mut data = file.into_data_stream();
+        loop {
+            let piece = tokio::select! {
+                piece = data.next() => piece,
+                // The service has stopped reading.
+                () = send.closed() => return,
+            };
+            let Some(piece) = piece else { break };
+            let Ok(mut piece) = piece else { return };
+            while !piece.is_empty() {
+                let content = piece.split_to(piece.len().min(PIECE));
+                bytes += content.len() as u64;
+                crc32c = crc32c::crc32c_append(crc32c, &content);
+                sent = sent.and(send.send(put(Part::Content(content))).await);
+            }
+            if sent.is_err() {
+                return;
+            }
+        }
+        // Ignore the error: the service may have rejected the file.
+        let _ = send.send(put(Part::End(api::PutEnd { bytes, crc32c }))).await;
+    });
+    ReceiverStream::new(messages)
+}
+
+/// Encodes the message of a request from the fields of its body, query and path.
+fn message(
+    input: &MessageDescriptor,
+    path: &RawPathParams,
+    query: Option<&str>,
+    headers: &HeaderMap,
+    mut fields: Map<String, Value>,
+) -> Result<Bytes, Status> {
+    let idempotency = headers.get("idempotency-key").and_then(|key| key.to_str().ok()).map(String::from);
+    let pairs = query.map(form).transpose()?.unwrap_or_default();
+    let named = path.iter().map(|(name, value)| (name.to_string(), value.to_string()));
+    for (name, text) in pairs.into_iter().chain(named) {
+        let field = input.get_field_by_name(&name).ok_or_else(|| {
+            let known: Vec<String> = input.fields().map(|field| field.name().to_string()).collect();
+            Status::invalid_argument(format!("unknown parameter '{name}'; use one of: {}", known.join(", ")))
+        })?;
+        let value = match field.kind() {
+            Kind::String => Value::from(text),
+            Kind::Enum(names) => Value::from(full_name(&names, &text)),
+            _ => serde_json::from_str(&text).unwrap_or(Value::from(text)),
+        };
+        let one = if field.is_list() { json!({name.as_str(): [&value]}) } else { json!({name.as_str(): &value}) };
+        let wrong = |e| Status::invalid_argument(format!("parameter '{name}': {e}; see /v1/openapi.json"));
+        DynamicMessage::deserialize(input.clone(), one).map_err(wrong)?;
+        if field.is_list() {
+            match fields.entry(name).or_insert_with(|| json!([])) {
+                Value::Array(list) => list.push(value),
+                other => *other = json!([value]),
+            }
+        } else {
+            fields.insert(name, value);
+        }
+    }
+    if input.get_field_by_name("key").is_some() && !fields.contains_key("key") {
+        // Without an idempotency key, the caller does not intend to repeat the request, so use a random key.
+        fields.insert("key".into(), idempotency.unwrap_or_else(|| format!("{:032x}", rand::random::<u128>())).into());
+    }
+    let wrong =
+        |e| Status::invalid_argument(format!("the request is not a valid {}: {e}; see /v1/openapi.json", input.name()));
+    let message = DynamicMessage::deserialize(input.clone(), Value::Object(fields)).map_err(wrong)?;
+    Ok(message.encode_to_vec().into())
+}
+
+/// The full name of an enum value. Also accepts its last part in lower case, such as "completed".
+fn full_name(names: &prost_reflect::EnumDescriptor, text: &str) -> String {
+    let ends = format!("_{}", text.to_uppercase());
+    let found = names.values().find(|value| value.name() == text || value.name().ends_with(&ends));
+    found.map_or_else(|| text.to_string(), |value| value.name().to_string())
+}
+
+/// Parses the names and values of a query.
+fn form(query: &str) -> Result<Vec<(String, String)>, Status> {
+    let uri =
+        format!("/?{query}").parse().map_err(|_| Status::invalid_argument("the query of the URL is malformed"))?;
+    let pairs = axum::extract::Query::<Vec<(String, String)>>::try_from_uri(&uri);
+    pairs.map(|pairs| pairs.0).map_err(|e| Status::invalid_argument(e.to_string()))
+}
+
+async fn body(headers: &HeaderMap, body: Body) -> Result<Map<String, Value>, Status> {
+    let kind = headers.get(CONTENT_TYPE).map(|kind| kind.as_bytes().to_ascii_lowercase()).unwrap_or_default();
+    if kind.split(|b| *b == b';').next().map(<[u8]>::trim_ascii) != Some(b"application/json") {
+        let what = "the body must be JSON, with the header 'Content-Type: application/json'";
+        return Err(Status::invalid_argument(what));
+    }
+    let too_large =
+        |_| Status::resource_exhausted(format!("the body is larger than {MAX_BODY_BYTES} bytes, or incomplete"));
+    let within = bounds().body;
+    let late = |_| Status::cancelled(format!("the body did not arrive within {within:?}; send it without pauses"));
+    let bytes = timeout(within, to_bytes(body, MAX_BODY_BYTES)).await.map_err(late)?.map_err(too_large)?;
+    if bytes.trim_ascii().is_empty() {
+        return Ok(Map::new());
+    }
+    serde_json::from_slice(&bytes).map_err(|e| Status::invalid_argument(format!("the body is not a JSON object: {e}")))
+}
+
+/// Converts an encoded answer to JSON.
+fn value(call: &MethodDescriptor, bytes: Bytes) -> Result<Value, Status> {
+    let broken = |e: &dyn std::fmt::Display| Status::internal(format!("the answer cannot be decoded: {e}"));
+    let message = DynamicMessage::decode(call.output(), bytes).map_err(|e| broken(&e))?;
+    // Include default values: clients in many languages read a field more easily if it is always present.
+    let options =
+        SerializeOptions::new().stringify_64_bit_integers(false).use_proto_field_name(true).skip_default_fields(false);
+    message.serialize_with_options(serde_json::value::Serializer, &options).map_err(|e| broken(&e))
+}
+
+/// The content of one chunk of a file.
+fn content(call: &MethodDescriptor, part: Bytes) -> Result<Bytes, Status> {
+    let broken = |e| Status::internal(format!("the answer cannot be decoded: {e}"));
+    let message = DynamicMessage::decode(call.output(), part).map_err(broken)?;
+    let content = message.get_field_by_name("content");
+    Ok(content.and_then(|content| content.as_bytes().cloned()).unwrap_or_default())
+}
+
+/// One message of a stream as a line of JSON, or the error that ended the stream.
+fn line(call: &MethodDescriptor, part: Result<Bytes, Status>) -> Result<Bytes, Infallible> {
+    let message = part.and_then(|part| value(call, part)).unwrap_or_else(|status| error(&status));
+    let mut line = BytesMut::from(message.to_string().as_bytes());
+    line.put_u8(b'\n');
+    Ok(line.freeze())
+}
+
+/// One message of a stream as a server-sent event, or the error that ended the stream.
+fn event(call: &MethodDescriptor, part: Result<Bytes, Status>) -> Result<Bytes, Infallible> {
+    let (name, message) = match part.and_then(|part| value(call, part)) {
+        Ok(message) => ("message", message),
+        Err(status) => ("error", error(&status)),
+    };
+    Ok(format!("event: {name}\ndata: {message}\n\n").into())
+}
+
+pub(crate) fn json_of(value: &Value) -> Response {
+    ([(CONTENT_TYPE, "application/json")], format!("{value}\n")).into_response()
+}
+
+/// An error as JSON: its code, a machine-readable reason, a message for people, and the next step.
+fn error(status: &Status) -> Value {
+    let reason = status.get_details_error_info().map(|info| info.reason).unwrap_or_default();
+    let (message, next_step) = message_and_next_step(status);
+    json!({"error": {"code": format!("{:?}", status.code()), "reason": reason, "message": message, "next_step": next_step}})
+}
+
+/// The HTTP status for a gRPC code, as google/rpc/code.proto maps them.
+pub(crate) fn code(status: &Status) -> StatusCode {
+    match status.code() {
+        Code::Ok => StatusCode::OK,
+        Code::InvalidArgument | Code::FailedPrecondition | Code::OutOfRange => StatusCode::BAD_REQUEST,
+        Code::Unauthenticated => StatusCode::UNAUTHORIZED,
+        Code::PermissionDenied => StatusCode::FORBIDDEN,
+        Code::NotFound => StatusCode::NOT_FOUND,
+        Code::AlreadyExists | Code::Aborted => StatusCode::CONFLICT,
+        Code::ResourceExhausted => StatusCode::TOO_MANY_REQUESTS,
+        Code::Unimplemented => StatusCode::NOT_IMPLEMENTED,
+        Code::Unavailable => StatusCode::SERVICE_UNAVAILABLE,
+        Code::DeadlineExceeded => StatusCode::GATEWAY_TIMEOUT,
+        Code::Cancelled => StatusCode::REQUEST_TIMEOUT,
+        Code::Unknown | Code::Internal | Code::DataLoss => StatusCode::INTERNAL_SERVER_ERROR,
+    }
+}
+
+/// An error as an HTTP response.
+pub(crate) fn refusal(status: &Status) -> Response {
+    let code = code(status);
+    let mut response = (code, json_of(&error(status))).into_response();
+    if code == StatusCode::UNAUTHORIZED {
+        // RFC 6750, section 3, requires this header.
+        response.headers_mut().insert(WWW_AUTHENTICATE, HeaderValue::from_static("Bearer"));
+    }
+    response
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn only_localhost_and_ip_addresses_are_trusted_hosts() {
+        let is_accepted = |uri: &str, host: &'static str| {
+            let mut request = Request::builder().uri(uri).body(Body::empty()).unwrap();
+            request.headers_mut().insert(HOST, HeaderValue::from_static(host));
+            is_named_here(&request)
+        };
+        for here in ["127.0.0.1:7070", "localhost:7070", "[::1]:7070", "LOCALHOST", "10.0.0.1:1"] {
+            assert!(is_accepted("/v1/jobs", here), "{here}");
+        }
+        for elsewhere in ["evil.example:7070", "localhost.evil.example", "", "127.0.0.1.evil.example:1"] {
+            assert!(!is_accepted("/v1/jobs", elsewhere), "{elsewhere}");
+        }
+        assert!(!is_accepted("http://evil.example/v1/jobs", "127.0.0.1"));
+    }
+
+    #[test]
+    fn pages_of_other_origins_are_rejected_over_http_1_and_2() {
+        let is_accepted = |uri: &str, host: &'static str, origin: &'static str| {
+            let mut request = Request::builder().uri(uri).body(Body::empty()).unwrap();
+            for (name, value) in [(HOST, host), (ORIGIN, origin)].into_iter().filter(|(_, value)| !value.is_empty()) {
+                request.headers_mut().insert(name, HeaderValue::from_static(value));
+            }
+            from_here(&request).is_ok()
+        };
+        assert!(is_accepted("/v1/jobs", "m:7070", ""));
+        assert!(is_accepted("/v1/jobs", "m:7070", "http://m:7070"));
+        assert!(is_accepted("https://m:7070/v1/jobs", "", "https://m:7070"));
+        assert!(!is_accepted("/v1/jobs", "m:7070", "http://m:7071"));
+        assert!(!is_accepted("/v1/jobs", "m:7070", "null"));
+        assert!(!is_accepted("https://m:7070/v1/jobs", "", "https://evil.example"));
+        assert!(!is_accepted("/v1/jobs", "", "http://"));
+    }
+}

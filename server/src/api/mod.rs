@@ -1,0 +1,15 @@
+//! The calls that a node serves.
+//!
+//! Each call passes `guard`, which checks the caller, and reaches one of the gRPC [`services`]. `http` offers the same calls
+//! as JSON. Only `health` answers without a login.
+
+pub mod admin;
+pub(crate) mod apps;
+pub mod data;
+pub(crate) mod guard;
+pub(crate) mod health;
+pub(crate) mod http;
+pub(crate) mod masters;
+pub mod services;
+#[cfg(feature = "objects")]
+pub mod token_review;

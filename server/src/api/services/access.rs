@@ -1,0 +1,55 @@
+//! Implements `gristmill.v1.Access`: this master answers, or forwards the call to the leader.
+
+use gristmill_proto::v1 as api;
+use gristmill_proto::v1::access_server::Access;
+use tonic::{Request, Response, Status};
+
+use super::{Master, ReceivedCall, guard, of_api, who};
+
+impl Access for Master {
+    async fn login(&self, request: Request<api::LoginRequest>) -> Result<Response<api::TokenResponse>, Status> {
+        let (received, from) = (&ReceivedCall::of(&request), guard::from(&request));
+        self.here_or(received, self.node.login(&from, request.into_inner())).await
+    }
+
+    async fn refresh(&self, request: Request<api::RefreshRequest>) -> Result<Response<api::TokenResponse>, Status> {
+        let (received, from) = (&ReceivedCall::of(&request), guard::from(&request));
+        self.here_or(received, self.node.refresh(&from, request.into_inner())).await
+    }
+
+    async fn logout(&self, request: Request<api::LogoutRequest>) -> Result<Response<api::LogoutResponse>, Status> {
+        let (received, who, request) = (&ReceivedCall::of(&request), who(&request)?, request.into_inner());
+        self.here_or(received, self.node.logout(&who, request)).await
+    }
+
+    async fn who_am_i(&self, request: Request<api::WhoAmIRequest>) -> Result<Response<api::WhoAmIResponse>, Status> {
+        Ok(crate::client::check::with_members(self.node.who_am_i(&who(&request)?), &self.node))
+    }
+
+    async fn change_password(
+        &self,
+        request: Request<api::ChangePasswordRequest>,
+    ) -> Result<Response<api::ChangePasswordResponse>, Status> {
+        let (received, who) = (&ReceivedCall::of(&request), who(&request)?);
+        self.here_or(received, self.node.change_password(&who, request.into_inner())).await
+    }
+
+    async fn register(
+        &self,
+        request: Request<api::RegisterRequest>,
+    ) -> Result<Response<api::RegisterResponse>, Status> {
+        let (received, from) = (&ReceivedCall::of(&request), guard::from(&request));
+        self.here_or(received, self.node.register_user(&from, request.into_inner())).await
+    }
+
+    async fn validate(
+        &self,
+        request: Request<api::ValidateRequest>,
+    ) -> Result<Response<api::ValidateResponse>, Status> {
+        self.node.validate(request.into_inner()).await.map(Response::new).map_err(of_api)
+    }
+
+    async fn jwks(&self, _: Request<api::JwksRequest>) -> Result<Response<api::JwksResponse>, Status> {
+        Ok(Response::new(self.node.jwks()))
+    }
+}

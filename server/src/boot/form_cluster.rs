@@ -1,0 +1,197 @@
+//! Forms a new cluster from several masters that start together.
+//!
+//! Each master is given the addresses of all. Once all of them wait with the same settings, the master with the first
+//! address in sorted order creates the cluster, and the other masters join it. A master that finds a cluster with its
+//! own token joins that cluster, even if the cluster was started with another list of peers. So a master that lost its
+//! folder never creates a second cluster while another master still knows the first, and a single master can grow to
+//! three.
+
+use std::time::Duration;
+
+use gristmill_proto::internal::v1 as proto;
+use gristmill_proto::internal::v1::admin_server::{Admin, AdminServer};
+use sha2::{Digest as _, Sha256};
+use tokio::sync::watch;
+use tokio::time::{sleep, timeout};
+use tonic::service::Routes;
+use tonic::{Request, Response, Status};
+
+use super::Error;
+use crate::api::admin;
+use crate::api::health::{Ready, probed};
+use crate::client::check::Answering;
+use crate::client::{START_THE_MASTER, diagnosis};
+use crate::net::channels::Channels;
+use crate::net::listener::Listener;
+
+/// Pause between rounds of calls to the other masters.
+const RETRY_INTERVAL: Duration = Duration::from_millis(200);
+/// Time limit for the answer of one master.
+const ANSWER_WITHIN: Duration = Duration::from_secs(2);
+
+/// The masters that start a cluster together.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub(crate) struct Peers {
+    /// Addresses of all masters, sorted by their bytes.
+    pub(crate) addresses: Vec<String>,
+    /// Digest of the addresses and the token. It must be the same on all masters that start together.
+    pub(crate) gathering: u64,
+    /// Digest of the token. It must be the same on masters that join later.
+    pub(crate) token: u64,
+}
+
+/// How a master gets its cluster.
+#[derive(Debug, PartialEq, Eq)]
+pub(crate) enum Turn {
+    /// Creates the cluster.
+    Make,
+    /// Joins the cluster with this id.
+    Join(u64),
+}
+
+/// Returns a digest of these parts. It is never 0, which means "no digest".
+fn digest<'p>(parts: impl IntoIterator<Item = &'p str>) -> u64 {
+    let mut hasher = Sha256::new();
+    for part in parts {
+        hasher.update((part.len() as u64).to_le_bytes());
+        hasher.update(part);
+    }
+    let digest: [u8; 32] = hasher.finalize().into();
+    digest.first_chunk().map_or(1, |first| u64::from_le_bytes(*first)).max(1)
+}
+
+impl Peers {
+    pub(crate) fn new(addresses: &[String], token: &str) -> Self {
+        let mut addresses = addresses.to_vec();
+        addresses.sort();
+        addresses.dedup();
+        let all = addresses.iter().map(String::as_str).chain(["", token]);
+        Self { gathering: digest(all), token: digest([token]), addresses }
+    }
+
+    /// The addresses of all other masters.
+    pub(crate) fn others(&self, here: &str) -> Vec<String> {
+        self.addresses.iter().filter(|address| *address != here).cloned().collect()
+    }
+
+    /// Waits until it is clear which master creates the cluster. Calls `report` with the reason for the wait whenever
+    /// the reason changes.
+    pub(crate) async fn wait(
+        &self,
+        listener: &Listener,
+        channels: &Channels,
+        here: &str,
+        report: impl Fn(String),
+    ) -> Result<Turn, Error> {
+        if !self.addresses.iter().any(|address| address == here) {
+            return Err(Error::Peers { here: here.to_string(), peers: self.addresses.join(",") });
+        }
+        let twin =
+            listener.twin().map_err(|source| crate::net::listener::Error::Listen { address: here.into(), source })?;
+        let (end, mut ended) = watch::channel(false);
+        let routes = Routes::new(AdminServer::new(Waiting { gathering: self.gathering, token: self.token }));
+        let routes = routes.add_service(Answering::Waiting.health(Default::default()));
+        let routes = probed(routes, Ready::not_yet("this master is waiting for other masters to start the cluster"));
+        let serving = tokio::spawn(twin.serve(routes, async move {
+            // Also returns if `end` is dropped, because the caller gave up waiting.
+            let _ = ended.wait_for(|over| *over).await;
+        }));
+        let turn = self.ask(channels, here, report).await;
+        end.send_replace(true);
+        let _ = serving.await;
+        Ok(turn)
+    }
+
+    async fn ask(&self, channels: &Channels, here: &str, report: impl Fn(String)) -> Turn {
+        let others = self.others(here);
+        let makes = self.addresses.first().is_some_and(|first| first == here);
+        let mut reported = String::new();
+        loop {
+            let (mut waiting, mut missing, mut otherwise) = (0, String::new(), None);
+            for at in &others {
+                match admin::Client::new(channels.clone(), at, ANSWER_WITHIN).status().await {
+                    Ok(status) if status.cluster != 0 && [0, self.token].contains(&status.token) => {
+                        return Turn::Join(status.cluster);
+                    }
+                    Ok(status) if status.cluster != 0 => {
+                        otherwise = Some(format!(
+                            "the cluster of the master at {at} has another token; use the same --cluster-token"
+                        ));
+                    }
+                    Ok(status) if status.gathering != 0 && status.gathering != self.gathering => {
+                        otherwise = Some(format!(
+                            "the master at {at} has other peers or another token; use the same --peers and --cluster-token \
+                             for all masters"
+                        ));
+                    }
+                    Ok(_) => waiting += 1,
+                    Err(e @ admin::Error::Address(_)) => missing = e.to_string(),
+                    Err(e) => {
+                        let miss =
+                            timeout(ANSWER_WITHIN, diagnosis::diagnose(channels.connector(), at, START_THE_MASTER));
+                        missing = miss.await.ok().flatten().map_or_else(|| e.to_string(), |miss| miss.why);
+                    }
+                }
+            }
+            if makes && waiting == others.len() {
+                return Turn::Make;
+            }
+            // Report wrong settings first, because waiting does not correct them.
+            let missing = otherwise.unwrap_or(missing);
+            if !missing.is_empty() && missing != reported {
+                report(format!("waiting for other masters: {missing}"));
+                reported = missing;
+            }
+            sleep(RETRY_INTERVAL).await;
+        }
+    }
+}
+
+/// The service of a master that has no cluster yet.
+struct Waiting {
+    gathering: u64,
+    token: u64,
+}
+
+fn waits<T>() -> Result<Response<T>, Status> {
+    Err(Status::unavailable("this master is waiting for other masters to start the cluster"))
+}
+
+impl Admin for Waiting {
+    async fn status(&self, _: Request<proto::StatusRequest>) -> Result<Response<proto::NodeStatus>, Status> {
+        let (role, gathering, token) = ("waiting".to_string(), self.gathering, self.token);
+        Ok(Response::new(proto::NodeStatus { role, gathering, token, ..Default::default() }))
+    }
+
+    async fn add(&self, _: Request<proto::AddRequest>) -> Result<Response<proto::AddResponse>, Status> {
+        waits()
+    }
+
+    async fn remove(&self, _: Request<proto::RemoveRequest>) -> Result<Response<proto::RemoveResponse>, Status> {
+        waits()
+    }
+
+    async fn transfer(&self, _: Request<proto::TransferRequest>) -> Result<Response<proto::TransferResponse>, Status> {
+        waits()
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn peers_match_in_any_order_and_only_with_the_same_token() {
+        let of = |addresses: &[&str], token: &str| {
+            let addresses: Vec<String> = addresses.iter().map(|a| a.to_string()).collect();
+            Peers::new(&addresses, token)
+        };
+        assert_eq!(of(&["b:1", "a:1"], "t"), of(&["a:1", "b:1", "a:1"], "t"));
+        for other in [of(&["a:1"], "t"), of(&["a:1", "b:1"], ""), of(&["a:1", "b:2"], "t"), of(&["a:1", "b:1t"], "")] {
+            assert_ne!(other.gathering, of(&["a:1", "b:1"], "t").gathering);
+        }
+        assert_eq!(of(&["a:1"], "t").token, of(&["b:1"], "t").token);
+        assert_ne!(of(&["a:1"], "t").token, of(&["a:1"], "").token);
+        assert_eq!(of(&["b:1", "a:1"], "").others("a:1"), ["b:1"]);
+    }
+}

@@ -1,0 +1,416 @@
+//! Runs a node: a master, a worker, or both in one process.
+//!
+//! Opens the node's folder, store and listener, creates or joins the cluster if it is a master, and serves until it is
+//! asked to stop. A stopping worker first puts its segments into the store.
+
+pub mod folder;
+mod form_cluster;
+mod master;
+mod membership;
+mod process;
+pub mod restore;
+
+use std::future::Future;
+use std::io;
+use std::path::PathBuf;
+use std::pin::pin;
+use std::sync::Arc;
+use std::time::Duration;
+
+use gristmill_cluster::control::master::Config;
+use gristmill_cluster::node::env::{Apps, Note};
+use gristmill_cluster::node::master::Accounts;
+use gristmill_cluster::node::worker::{self, CODE, Worker};
+use gristmill_cluster::store;
+use tokio::sync::watch;
+use tokio::task::JoinHandle;
+use tonic::service::Routes;
+
+use super::store::Location;
+use super::world::World;
+use crate::api::guard::Guard;
+use crate::api::services::SegmentService;
+use crate::api::{admin, health, http};
+use crate::client::Finder;
+use crate::net::wire::Wire;
+use crate::net::{address, listener};
+use form_cluster::Peers;
+use master::Master;
+use membership::say_where;
+use process::Process;
+
+/// The worker's scratch folder, inside the node's data folder.
+pub(super) const SCRATCH: &str = "scratch";
+/// Timeout for a stopping worker to put its segments into the store.
+const DRAIN_WITHIN: Duration = Duration::from_secs(300);
+/// Interval at which a stopping worker without results checks whether a leader is left that it can leave.
+const LEADER_CHECK_INTERVAL: Duration = Duration::from_secs(1);
+/// How long a starting worker looks for a master before it logs why it finds none.
+const EXPLAIN_AFTER: Duration = Duration::from_secs(5);
+
+/// Why a node did not start, or why it stopped.
+#[derive(Debug, thiserror::Error)]
+pub enum Error {
+    /// The listen address is malformed, taken, or not allowed for plain connections.
+    #[error(transparent)]
+    Listener(#[from] listener::Error),
+    /// The advertised address is malformed, or not allowed for plain connections.
+    #[error(transparent)]
+    Address(#[from] address::Error),
+    /// The replicated log failed.
+    #[error(transparent)]
+    Log(#[from] gristmill_raft::Error),
+    /// A call to another master failed.
+    #[error(transparent)]
+    Admin(#[from] admin::Error),
+    /// The master at `--join` does not answer, or rejects this one.
+    #[error("cannot join the cluster: {0}")]
+    Join(String),
+    /// A folder cannot be used.
+    #[error(transparent)]
+    Folder(#[from] folder::Error),
+    /// This folder's master never finished joining its cluster, and neither `--join` nor `--peers` is given.
+    #[error("{} belongs to a master that never finished joining its cluster; add --join again, or use an empty folder", .0.display())]
+    Joining(PathBuf),
+    /// An earlier restore from a backup did not finish.
+    #[error("{} contains an unfinished restore; add --restore again, or use an empty folder", .0.display())]
+    Restoring(PathBuf),
+    /// The backup is missing or unusable, or the folder already holds a cluster's log.
+    #[error(transparent)]
+    Restore(#[from] crate::boot::restore::Error),
+    /// `--peers` does not list this master's own address.
+    #[error("--peers {peers} does not include this master, {here}; add it, or correct its address with --advertise")]
+    Peers {
+        /// This master's address.
+        here: String,
+        /// The addresses given with `--peers`.
+        peers: String,
+    },
+    /// The store cannot be used.
+    #[error(transparent)]
+    Store(#[from] store::Error),
+    /// The reflection service cannot be created, which means that the build is broken.
+    #[error(transparent)]
+    Reflection(#[from] tonic_reflection::server::Error),
+    /// A metric cannot be registered, which means that the build is broken.
+    #[error(transparent)]
+    Metrics(#[from] prometheus::Error),
+    /// The handler for SIGHUP, which reloads certificates, cannot be installed.
+    #[error("cannot install the handler for SIGHUP")]
+    Signal(#[source] io::Error),
+    /// The Kubernetes client or the options for pods are unusable.
+    #[cfg(feature = "kubernetes")]
+    #[error(transparent)]
+    Kubernetes(#[from] super::pools::Error),
+    /// The node stopped by itself.
+    #[error("the node stopped: {0}")]
+    Ended(String),
+}
+
+/// Options of every node.
+#[derive(Debug, Clone)]
+pub struct Common {
+    /// The node's data folder.
+    pub data: PathBuf,
+    /// The store that all nodes share.
+    pub store: Location,
+    /// Address and port to listen on.
+    pub listen: String,
+    /// Address at which other nodes reach this one. Defaults to the listen address.
+    pub advertise: Option<String>,
+    /// Whether connections are plain or use TLS.
+    pub wire: Wire,
+    /// Extra address that serves metrics and health over plain HTTP, without login. If unset, only the main listener serves
+    /// them, and metrics require the right to read them.
+    pub metrics: Option<String>,
+}
+
+/// Options of a master.
+#[derive(Debug, Clone, Default)]
+pub struct MasterPart {
+    /// Address of any master of the cluster to join.
+    pub join: Option<String>,
+    /// Addresses of all masters that start a new cluster together, including this one. If `join` and `peers` are both
+    /// empty, this master starts a cluster alone.
+    pub peers: Vec<String>,
+    /// Cluster token, which must be the same on all `peers`.
+    pub token: String,
+    /// Backup to start a new cluster from, named as `gristmill_cluster::node::backup::find` accepts. Excludes `join` and
+    /// `peers`.
+    pub restore: Option<String>,
+    /// How users are authenticated.
+    pub access: Access,
+    /// How this master runs worker pools and MapReduceJobs on Kubernetes. If unset, it does neither.
+    #[cfg(feature = "kubernetes")]
+    pub kubernetes_pools: Option<super::pools::Config>,
+}
+
+/// How a master authenticates users.
+#[derive(Debug, Clone, Default)]
+pub struct Access {
+    /// Whether users must log in. If false, everybody has all rights.
+    pub login: bool,
+    /// Cost of password hashing, and the first user's password.
+    pub accounts: Accounts,
+    /// How tokens of Kubernetes service accounts are reviewed. If unset, they are rejected.
+    #[cfg(feature = "objects")]
+    pub kubernetes: Option<crate::api::token_review::Config>,
+}
+
+impl MasterPart {
+    fn gathers(&self) -> Option<Peers> {
+        (!self.peers.is_empty()).then(|| Peers::new(&self.peers, &self.token))
+    }
+}
+
+/// Options of a worker.
+#[derive(Debug, Clone)]
+pub struct WorkerPart {
+    pub name: String,
+    /// Addresses of masters. If empty, the worker uses the master in this process.
+    pub masters: Vec<String>,
+    /// Maximum number of concurrent tasks.
+    pub slots: u32,
+    /// Threads per task.
+    pub threads: usize,
+    /// Memory for all tasks together, in bytes.
+    pub memory: u64,
+    /// Disk space for cached bucket objects that no task is reading, in bytes.
+    pub input_cache: u64,
+    /// UID of the worker's Kubernetes pod. Empty outside Kubernetes.
+    pub uid: String,
+    /// Capabilities that jobs may ask for: at most 16 words of 1 to 64 bytes.
+    pub capabilities: Vec<String>,
+}
+
+/// Receives the events of a node, for its operator.
+pub type Notes = Arc<dyn Fn(Note) + Send + Sync>;
+
+/// A running node: a master, a worker, or both.
+pub struct Node {
+    master: Option<Master>,
+    worker: Option<Worker<World>>,
+    /// The masters that the worker was given. Empty if its master is in this process.
+    masters: Vec<String>,
+    /// Runs the worker until it has drained.
+    working: Option<JoinHandle<()>>,
+    /// Tasks that end with the node.
+    tasks: Vec<JoinHandle<()>>,
+    /// Serves connections until `end` is set.
+    serving: JoinHandle<()>,
+    end: watch::Sender<bool>,
+    process: Process,
+}
+
+impl Node {
+    /// Starts a node with these roles and their apps. It then answers requests. A master waits until it has found its
+    /// cluster.
+    ///
+    /// # Errors
+    /// Why the node did not start.
+    pub async fn start(
+        common: Common,
+        master: Option<(MasterPart, Apps)>,
+        worker: Option<(WorkerPart, Apps)>,
+        notes: Notes,
+    ) -> Result<Self, Error> {
+        let (process, listener) = Process::open(common, master.is_some(), notes).await?;
+        let access = master.as_ref().map(|(part, _)| part.access.clone());
+        let (mut routes, mut started) = (Routes::default(), None);
+        if let Some((part, apps)) = master {
+            let (master, services) = Master::start(&process, &part, apps, &listener).await?;
+            process.page.is_master(&master.node);
+            (routes, started) = (services, Some(master));
+        }
+        let masters = worker.as_ref().map(|(part, _)| part.masters.clone()).unwrap_or_default();
+        let worker = worker.map(|(part, apps)| start_worker(&process, part, apps)).transpose()?;
+        if let Some(worker) = &worker {
+            routes = routes.add_service(SegmentService(worker.clone()).service());
+        }
+        let routes = guarded(&process, started.as_ref(), access, routes);
+        let (end, mut ended) = watch::channel(false);
+        let serving = tokio::spawn(listener.serve(routes, async move {
+            let _ = ended.wait_for(|over| *over).await;
+        }));
+        let tasks = started.as_mut().and_then(|master| master.operator.take()).into_iter().collect();
+        Ok(Self { master: started, worker, masters, working: None, tasks, serving, end, process })
+    }
+
+    /// Leads and works, until `stop` completes or the worker has drained. Calls `ready` with the node's address once the
+    /// node belongs to the cluster.
+    ///
+    /// # Errors
+    /// Why the node has ended. It must not be stopped then.
+    pub async fn serve(&mut self, ready: impl FnOnce(&str), stop: impl Future<Output = ()>) -> Result<(), Error> {
+        let mut stop = pin!(stop);
+        let node = self.master.as_ref().map(|master| master.node.clone());
+        let leading = node.map(|node| tokio::spawn(async move { node.run().await }));
+        tokio::select! {
+            settled = self.settle() => settled?,
+            () = &mut stop => return Ok(()),
+        }
+        self.begin();
+        ready(&self.process.here);
+        let broken = async {
+            match leading {
+                Some(leading) => leading.await.unwrap_or_else(|e| e.to_string()),
+                None => std::future::pending().await,
+            }
+        };
+        // A drained worker ends the process, unless a master runs beside it.
+        let drained = async {
+            match &mut self.working {
+                Some(working) if self.master.is_none() => drop(working.await),
+                _ => std::future::pending().await,
+            }
+        };
+        let why = tokio::select! {
+            () = stop => return Ok(()),
+            () = drained => return Ok(()),
+            why = broken => why,
+        };
+        self.close().await;
+        Err(Error::Ended(why))
+    }
+
+    /// Creates or joins the cluster.
+    async fn settle(&self) -> Result<(), Error> {
+        match &self.master {
+            Some(master) => master.membership.settle(&master.node, &self.process).await,
+            None => Ok(()),
+        }
+    }
+
+    /// Starts the tasks of a node that belongs to its cluster.
+    fn begin(&mut self) {
+        if let Some(master) = &self.master {
+            let (node, channels, here) = (&master.node, &self.process.channels, &self.process.here);
+            self.tasks.push(tokio::spawn(say_where(node.clone(), channels.clone(), here.clone())));
+            self.tasks.push(tokio::spawn(master.apps.clone().collect_for_ever()));
+        } else {
+            // The worker's own errors do not tell a wrong secret or certificate from a broken connection.
+            let (finder, notes) = (self.finder(EXPLAIN_AFTER), self.process.notes.clone());
+            self.tasks.push(tokio::spawn(async move {
+                if let Err(why) = finder.find(|_| ()).await {
+                    notes(Note::Trouble { what: format!("cannot reach a master: {why}") });
+                }
+            }));
+        }
+        self.working = self.worker.clone().map(|worker| tokio::spawn(async move { worker.run().await }));
+    }
+
+    /// Hands over the leadership, and the worker's segments if there is no master in the process. Then closes all
+    /// connections.
+    pub async fn stop(mut self) {
+        let working = self.working.take().filter(|working| !working.is_finished());
+        if let (Some(worker), Some(working)) = (&self.worker, working) {
+            // The master in this process stops too, so there may be no cluster left to take the segments.
+            if self.master.is_some() {
+                worker.stop()
+            } else {
+                worker.drain()
+            }
+            let ended = async {
+                tokio::select! {
+                    _ = working => {}
+                    () = self.idle_and_alone(worker), if self.master.is_none() => worker.stop(),
+                }
+            };
+            if tokio::time::timeout(DRAIN_WITHIN, ended).await.is_err() {
+                let what = format!(
+                    "exiting with segments that were not stored within {DRAIN_WITHIN:?}; their map tasks will run again"
+                );
+                self.process.trouble(what);
+            }
+        }
+        if let Some(master) = &self.master {
+            master.node.stop().await;
+        }
+        self.close().await;
+    }
+
+    /// Completes once a draining worker has nothing to hand over, and no leader to report its end to.
+    async fn idle_and_alone(&self, worker: &Worker<World>) {
+        loop {
+            tokio::time::sleep(LEADER_CHECK_INTERVAL).await;
+            if worker.is_idle() && !self.finder(Duration::ZERO).finds_leader().await {
+                return;
+            }
+        }
+    }
+
+    fn finder(&self, wait: Duration) -> Finder {
+        Finder::of_node(self.process.channels.connector(), self.masters.clone(), wait)
+    }
+
+    async fn close(&mut self) {
+        self.tasks.iter().for_each(JoinHandle::abort);
+        self.end.send_replace(true);
+        let _ = (&mut self.serving).await;
+    }
+}
+
+fn start_worker(process: &Process, part: WorkerPart, apps: Apps) -> Result<Worker<World>, Error> {
+    let Process { common, here, times, .. } = process;
+    let scratch = common.data.join(SCRATCH);
+    folder::make_private(&scratch)?;
+    folder::clear(&scratch.join(CODE))?;
+    let masters = if part.masters.is_empty() { vec![here.clone()] } else { part.masters };
+    for address in &masters {
+        common.wire.check(address)?;
+    }
+    let options = worker::Options {
+        name: part.name,
+        address: here.clone(),
+        slots: part.slots,
+        masters,
+        task_memory: part.memory / u64::from(part.slots.max(1)),
+        input_cache: part.input_cache,
+        uid: part.uid,
+        capabilities: part.capabilities,
+        folder: folder::worker(&common.data)?,
+        master_timeout: times.master_timeout,
+    };
+    let worker = Worker::new(process.world(&scratch, apps, (part.slots as usize, part.threads)), options);
+    process.page.is_worker(&worker);
+    Ok(worker)
+}
+
+/// Puts the guard before the services, and adds health checks, metrics, JSON routes and pages.
+fn guarded(process: &Process, master: Option<&Master>, access: Option<Access>, routes: Routes) -> Routes {
+    let Process { channels, metrics, page, readiness, .. } = process;
+    let node = master.map(|master| &master.node);
+    let login = access.as_ref().is_none_or(|access| access.login);
+    let guard = Guard::new(node.cloned(), login);
+    #[cfg(feature = "objects")]
+    let guard =
+        guard.reviewing(access.and_then(|access| access.kubernetes).map(crate::api::token_review::Reviewer::new));
+    let routes = routes.add_service(health::health(node, channels, readiness, login));
+    let routes = http::beside(metrics.before(guard.before(page.beside(routes))), node.is_some(), login);
+    #[cfg(feature = "ui")]
+    let routes = super::web::beside(routes, node.map(|node| node.log().identity().cluster), login);
+    health::probed(routes, readiness.clone())
+}
+
+/// Timeouts and intervals of the log, the leader and the worker.
+#[derive(Clone, Debug)]
+pub(super) struct Times {
+    pub(super) log: gristmill_raft::Options,
+    pub(super) leader: Config,
+    /// See [`worker::Options::master_timeout`].
+    pub(super) master_timeout: Duration,
+}
+
+impl Times {
+    /// The values for releases.
+    pub(super) fn released() -> Self {
+        Self { log: gristmill_raft::Options::new(0), leader: Config::default(), master_timeout: worker::MASTER_TIMEOUT }
+    }
+
+    fn of_this_process() -> Self {
+        #[cfg(feature = "failpoints")]
+        return super::failpoint::times();
+        #[cfg(not(feature = "failpoints"))]
+        Self::released()
+    }
+}

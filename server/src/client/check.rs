@@ -1,0 +1,132 @@
+//! What masters tell a finder: whether they have a leader now, and who the other masters are.
+//!
+//! The first is a gRPC health check of the service `gristmill.leader`, which needs no login. Unlike the other checks
+//! it asks a quorum each time, because a follower keeps naming a dead leader until the next election. The second is
+//! in the headers of `Access.WhoAmI`, so that only users see the addresses.
+
+use std::time::Duration;
+
+use gristmill_cluster::node::master::MasterNode;
+use tokio::time::timeout;
+use tonic::metadata::MetadataMap;
+use tonic::transport::Channel;
+use tonic::{Code, Request, Response, Status};
+use tonic_health::pb::health_check_response::ServingStatus;
+use tonic_health::pb::health_client::HealthClient;
+use tonic_health::pb::health_server::{Health, HealthServer};
+use tonic_health::pb::{HealthCheckRequest, HealthCheckResponse};
+use tonic_health::server::{HealthReporter, HealthService};
+
+use super::{MAX_MASTERS, Members};
+use crate::api::health::has_caught_up;
+use crate::net::channels::Channels;
+use crate::world::World;
+
+/// Name of the checked service. With `/ID` appended, only the cluster with that id has it.
+const LEADER: &str = "gristmill.leader";
+/// Answer of a worker. Proxies do not use this code.
+pub(super) const NO_MASTER: Code = Code::FailedPrecondition;
+/// Answer of a master that has no cluster yet. Proxies do not use this code.
+pub(super) const NO_CLUSTER: Code = Code::Aborted;
+/// Time limit for a quorum to confirm the leader.
+const CONFIRM_WITHIN: Duration = Duration::from_secs(2);
+/// Header with the cluster's id.
+const CLUSTER: &str = "gristmill-cluster";
+/// Header with the addresses of the masters, separated by commas.
+const MASTERS: &str = "gristmill-masters";
+
+/// The service to check for a leader of this cluster, or of any cluster.
+pub(super) fn service(cluster: Option<&str>) -> String {
+    cluster.map_or_else(|| LEADER.into(), |cluster| format!("{LEADER}/{cluster}"))
+}
+
+/// Whether a service is serving.
+pub(super) async fn ask(channel: Channel, service: String) -> Result<bool, Status> {
+    let answer = HealthClient::new(channel).check(HealthCheckRequest { service }).await?;
+    Ok(answer.get_ref().status() == ServingStatus::Serving)
+}
+
+/// The kind of node that answers the checks.
+pub(crate) enum Answering {
+    /// A master. With `login`, it is not serving before the first user exists.
+    Master {
+        node: MasterNode<World>,
+        channels: Channels,
+        login: bool,
+    },
+    /// A master that waits for its peers.
+    Waiting,
+    Worker,
+}
+
+impl Answering {
+    /// The health service of the node. `reporter` has the states of all other services.
+    pub(crate) fn health(self, reporter: HealthReporter) -> HealthServer<impl Health> {
+        HealthServer::new(Checks { node: self, others: HealthService::from_health_reporter(reporter) })
+    }
+
+    async fn is_led(&self, asked: &str) -> Result<bool, Status> {
+        let Self::Master { node, channels, login } = self else {
+            return Err(match self {
+                Self::Worker => Status::new(NO_MASTER, "is a worker; use the address of a master"),
+                _ => Status::new(NO_CLUSTER, "is waiting for the other masters in its --peers; start them"),
+            });
+        };
+        if asked != LEADER && asked != service(Some(&id(node))) {
+            return Err(Status::not_found("this master belongs to another cluster"));
+        }
+        let is_current = timeout(CONFIRM_WITHIN, has_caught_up(node, channels)).await.unwrap_or(false);
+        // The first command initialises the cluster. The key that signs tokens is created with the first user.
+        Ok(is_current && node.applied() > 0 && !(*login && node.jwks().keys.is_empty()))
+    }
+}
+
+struct Checks {
+    node: Answering,
+    others: HealthService,
+}
+
+#[tonic::async_trait]
+impl Health for Checks {
+    type WatchStream = <HealthService as Health>::WatchStream;
+
+    async fn check(&self, request: Request<HealthCheckRequest>) -> Result<Response<HealthCheckResponse>, Status> {
+        if !request.get_ref().service.starts_with(LEADER) {
+            return self.others.check(request).await;
+        }
+        let is_led = self.node.is_led(&request.get_ref().service).await?;
+        let status = if is_led { ServingStatus::Serving } else { ServingStatus::NotServing };
+        Ok(Response::new(HealthCheckResponse { status: status.into() }))
+    }
+
+    async fn watch(&self, request: Request<HealthCheckRequest>) -> Result<Response<Self::WatchStream>, Status> {
+        self.others.watch(request).await
+    }
+}
+
+fn id(node: &MasterNode<World>) -> String {
+    format!("{:016x}", node.log().identity().cluster)
+}
+
+/// An answer with the cluster's id and masters in its headers.
+pub(crate) fn with_members<T>(message: T, node: &MasterNode<World>) -> Response<T> {
+    let metrics = node.log().metrics();
+    let masters = metrics.voters.into_iter().chain(metrics.learners).take(MAX_MASTERS);
+    let masters: Vec<String> = masters.map(|peer| peer.address).collect();
+    let mut answer = Response::new(message);
+    for (name, text) in [(CLUSTER, id(node)), (MASTERS, masters.join(","))] {
+        if let Ok(value) = text.parse() {
+            answer.metadata_mut().insert(name, value);
+        }
+    }
+    answer
+}
+
+impl Members {
+    /// Reads the headers of an answer to `Access.WhoAmI`; `None` for a master of an earlier release.
+    pub fn of(headers: &MetadataMap) -> Option<Self> {
+        let text = |name: &str| headers.get(name)?.to_str().ok();
+        let addresses = text(MASTERS)?.split_terminator(',').take(MAX_MASTERS).map(String::from).collect();
+        Some(Self { cluster: text(CLUSTER)?.into(), addresses })
+    }
+}

@@ -1,0 +1,99 @@
+//! Explains why no call gets through to an address. The errors of gRPC hide the cause, so this opens a connection of
+//! its own, begins HTTP/2, and looks at the first bytes of the answer.
+
+use std::io::{self, ErrorKind};
+
+use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _};
+use tokio_rustls::rustls::{CertificateError, Error as TlsError};
+
+use crate::net::connector::Connector;
+use crate::net::wire::{Plain, Wire};
+
+/// A client's first bytes in HTTP/2: the preface and an empty SETTINGS frame (RFC 9113, 3.4).
+const GREETING: &[u8] = b"PRI * HTTP/2.0\r\n\r\nSM\r\n\r\n\0\0\0\x04\0\0\0\0\0";
+/// Type of a SETTINGS frame, with which a server answers.
+const SETTINGS: u8 = 4;
+/// Type of a TLS record with an alert (RFC 8446, 5.1).
+const ALERT: u8 = 21;
+
+/// Why an address cannot be used.
+#[derive(Debug)]
+pub(crate) struct Miss {
+    /// What is wrong and what to do, in one line.
+    pub(crate) why: String,
+    /// Whether a master that is starting looks like this.
+    pub(super) may_pass: bool,
+}
+
+impl Miss {
+    pub(super) fn passing(why: String) -> Self {
+        Self { why, may_pass: true }
+    }
+
+    pub(super) fn lasting(why: String) -> Self {
+        Self { why, may_pass: false }
+    }
+}
+
+/// What is wrong with connections to an address; `None` if they work. `advice` applies if nothing listens there.
+pub(crate) async fn diagnose(connector: &Connector, address: &str, advice: &str) -> Option<Miss> {
+    let greeted = async {
+        let (mut stream, mut first) = (connector.open(address).await?, [0; 4]);
+        // A server that has closed the connection may have sent its reason before.
+        let _ = stream.write_all(GREETING).await;
+        let _ = stream.flush().await;
+        stream.read_exact(&mut first).await.map(|_| first)
+    };
+    Some(match greeted.await {
+        Ok([0, _, _, SETTINGS]) => return None,
+        Ok([ALERT, 3, ..]) => Miss::lasting(format!(
+            "{address} accepts only TLS; name the authority that signed its certificate with --tls-ca FILE"
+        )),
+        Ok(_) => Miss::lasting(format!("the server at {address} is not a master; check the host and the port")),
+        Err(e) => match (e.get_ref().and_then(|e| e.downcast_ref::<TlsError>()), &connector.wire) {
+            (Some(e), Wire::Tls(tls)) => Miss::lasting(of_tls(e, address, tls.files())),
+            _ => of_network(&e, address, &connector.wire, advice),
+        },
+    })
+}
+
+fn of_tls(e: &TlsError, address: &str, files: &crate::tls::Files) -> String {
+    use CertificateError::{BadSignature, NotValidForName, NotValidForNameContext, UnknownIssuer};
+    match (e, &files.own) {
+        (TlsError::InvalidCertificate(UnknownIssuer | BadSignature), _) => format!(
+            "the authority in {} did not sign the certificate of {address}; use this cluster's authority as --tls-ca",
+            files.authority.display()
+        ),
+        (TlsError::InvalidCertificate(e @ (NotValidForName | NotValidForNameContext { .. })), _) => {
+            format!("{address} has a {e}; use such a name, or add this one with `gristmill certs issue --name`")
+        }
+        (TlsError::InvalidCertificate(e), _) => {
+            format!("the certificate of {address} is invalid: {e}; check it with `gristmill certs show`")
+        }
+        (TlsError::InvalidMessage(_), _) => {
+            format!("{address} does not use TLS; leave out https:// and the --tls flags")
+        }
+        (TlsError::AlertReceived(alert), Some((cert, _))) => format!(
+            "{address} rejected the certificate {} ({alert:?}); use a valid one that the cluster's authority signed",
+            cert.display()
+        ),
+        _ => format!("the TLS handshake with {address} failed: {e}; check the host and the port"),
+    }
+}
+
+fn of_network(e: &io::Error, address: &str, wire: &Wire, advice: &str) -> Miss {
+    match (e.kind(), wire) {
+        (ErrorKind::ConnectionRefused, _) => Miss::passing(format!("nothing listens at {address}; {advice}")),
+        (ErrorKind::TimedOut | ErrorKind::HostUnreachable, _) => {
+            Miss::passing(format!("cannot reach {address}: {e}; check the address, and firewalls on the way"))
+        }
+        (ErrorKind::UnexpectedEof | ErrorKind::ConnectionReset, Wire::Plain(Plain { nodes: Some(_), .. })) => {
+            Miss::lasting(format!("{address} closed the connection; give all nodes the same --node-secret"))
+        }
+        // A forwarded port does this while its server is starting.
+        (ErrorKind::UnexpectedEof | ErrorKind::ConnectionReset | ErrorKind::BrokenPipe, _) => Miss::passing(format!(
+            "{address} closed the connection without an answer; check the address and the --tls flags"
+        )),
+        _ => Miss::lasting(format!("cannot connect to {address}: {e}; check the address")),
+    }
+}

@@ -1,0 +1,212 @@
+//! Finds a master that can serve requests, among several addresses, and waits for one that is starting.
+//!
+//! Commands connect through a [`Finder`], and so does a master that joins a cluster. `check` is the question that it
+//! asks each master. `diagnosis` explains why an address gave no answer.
+
+pub(crate) mod check;
+pub(crate) mod diagnosis;
+
+use std::error::Error as _;
+use std::io;
+use std::pin::pin;
+use std::sync::{Arc, Mutex, PoisonError};
+use std::time::Duration;
+
+use hyper_util::rt::TokioIo;
+use serde::{Deserialize, Serialize};
+use tokio::task::JoinSet;
+use tokio::time::{Instant, sleep, timeout};
+use tonic::transport::{Channel, Uri};
+use tonic::{Code, Status};
+
+use crate::net::address;
+use crate::net::connector::Connector;
+use diagnosis::Miss;
+
+/// Maximum number of addresses in one list of masters.
+pub const MAX_MASTERS: usize = 16;
+/// Advice for a node if nothing listens at the address of a master.
+pub(crate) const START_THE_MASTER: &str = "start the master, or correct its address";
+/// Pause between two attempts at one address.
+const RETRY_INTERVAL: Duration = Duration::from_millis(50);
+/// Head start of each address over the next one, so that a healthy first master is the only one asked.
+const HEAD_START: Duration = Duration::from_millis(100);
+/// Time limit for the answer of a master that has accepted the connection.
+const ANSWER_WITHIN: Duration = Duration::from_secs(20);
+/// A search that takes longer is reported.
+const REPORT_AFTER: Duration = Duration::from_secs(2);
+
+/// The masters of a cluster, as one of them listed them.
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Members {
+    /// Id of the cluster, in hexadecimal.
+    pub cluster: String,
+    /// The addresses that the masters advertise.
+    pub addresses: Vec<String>,
+}
+
+/// Where to look for a master, and for how long.
+#[derive(Debug, Clone)]
+pub struct Finder {
+    pub connector: Connector,
+    /// The addresses that the user named, in order of preference.
+    pub named: Vec<String>,
+    /// Further masters. One is used only if it confirms the cluster's id: another cluster may have its address now.
+    pub others: Members,
+    /// How long to wait for a master that listens and has a leader.
+    pub wait: Duration,
+    /// Whether a master with a leader is preferred. If false, any node that answers is used.
+    pub wants_leader: bool,
+    /// What to do if nothing listens at an address.
+    pub advice: &'static str,
+}
+
+impl Finder {
+    /// A finder with which a node looks for these masters.
+    pub(crate) fn of_node(connector: &Connector, named: Vec<String>, wait: Duration) -> Self {
+        let (connector, others) = (connector.clone(), Members::default());
+        Self { connector, named, others, wait, wants_leader: true, advice: START_THE_MASTER }
+    }
+
+    /// Returns a connection that looks for a master on first use, and again after it breaks. It waits only once for
+    /// each outage. `report` is as in [`Finder::find`].
+    ///
+    /// # Errors
+    ///
+    /// A named address is malformed, or not allowed for plain connections.
+    pub fn channel(self, report: fn(&str)) -> Result<Channel, address::Error> {
+        self.named.iter().try_for_each(|address| self.connector.wire.check(address))?;
+        let endpoint = self.connector.endpoint(self.named.first().map_or("", String::as_str))?;
+        // When the wait for the current outage ends.
+        let outage = Arc::new(Mutex::new(None));
+        let connect = move |_: Uri| {
+            let (finder, outage) = (self.clone(), outage.clone());
+            async move {
+                let outage = || outage.lock().unwrap_or_else(PoisonError::into_inner);
+                let now = Instant::now();
+                let until = *outage().get_or_insert(now + finder.wait);
+                let finder = Self { wait: until.saturating_duration_since(now), ..finder };
+                let address = finder.find(report).await.map_err(io::Error::other)?;
+                *outage() = None;
+                finder.connector.open(&address).await.map(TokioIo::new)
+            }
+        };
+        Ok(endpoint.connect_with_connector_lazy(tower::service_fn(connect)))
+    }
+
+    /// Returns the address of a master with a leader, or after the wait that of any master that answers: some requests
+    /// need no leader. `report` gets a line if the search takes long, and one if it finds no leader.
+    ///
+    /// # Errors
+    ///
+    /// Why no master answers, and what to do, in one line.
+    pub async fn find(&self, report: impl Fn(&str)) -> Result<String, String> {
+        let (mut search, named) = (pin!(self.search()), self.named.join(","));
+        let (address, is_led) = match timeout(REPORT_AFTER, &mut search).await {
+            Ok(found) => found?,
+            Err(_) => {
+                report(&format!("waiting for the cluster at {named}"));
+                search.await?
+            }
+        };
+        if !is_led && !self.wait.is_zero() {
+            report(&format!("the cluster at {named} has no leader; more than half of its masters must run"));
+        }
+        Ok(address)
+    }
+
+    /// Whether one of the masters has a leader.
+    pub(crate) async fn finds_leader(&self) -> bool {
+        self.search().await.is_ok_and(|(_, is_led)| is_led)
+    }
+
+    /// Asks all addresses at the same time. Returns the best one, and whether it has a leader.
+    async fn search(&self) -> Result<(String, bool), String> {
+        let until = Instant::now() + self.wait;
+        let others = self.others.addresses.iter().filter(|address| !self.named.contains(address));
+        let mut attempts = JoinSet::new();
+        for (rank, address) in (0u32..).zip(self.named.iter().chain(others)) {
+            let (finder, address) = (self.clone(), address.clone());
+            attempts.spawn(async move {
+                // Even a sleep of no time lasts until the timer's next millisecond.
+                if rank > 0 {
+                    sleep(HEAD_START * rank).await;
+                }
+                (rank, finder.ask_until(&address, until).await, address)
+            });
+        }
+        let mut failed = Vec::new();
+        while let Some(Ok((rank, answer, address))) = attempts.join_next().await {
+            match answer {
+                Ok(true) => return Ok((address, true)),
+                _ => failed.push((rank, answer, address)),
+            }
+        }
+        failed.sort_by_key(|(rank, answer, _)| (answer.is_err(), *rank));
+        let mut failed = failed.into_iter();
+        let (_, best, address) = failed.next().ok_or("no address of a master is given")?;
+        let rest: Vec<String> = failed.map(|(_, _, address)| address).collect();
+        match best {
+            Ok(_) => Ok((address, false)),
+            Err(miss) if rest.is_empty() => Err(miss.why),
+            Err(miss) => Err(format!("{} (also tried {})", miss.why, rest.join(", "))),
+        }
+    }
+
+    /// Asks one address until it has a leader, waiting cannot help, or the time is up.
+    async fn ask_until(&self, address: &str, until: Instant) -> Result<bool, Miss> {
+        loop {
+            let answer = self.ask(address).await;
+            let may_change = answer.as_ref().map_or_else(|miss| miss.may_pass, |is_led| !is_led);
+            if !may_change || Instant::now() >= until {
+                return answer;
+            }
+            sleep(RETRY_INTERVAL).await;
+        }
+    }
+
+    /// Whether the master at an address has a leader.
+    async fn ask(&self, address: &str) -> Result<bool, Miss> {
+        let cluster = (!self.named.iter().any(|named| named == address)).then_some(self.others.cluster.as_str());
+        let service = if self.wants_leader || cluster.is_some() { check::service(cluster) } else { String::new() };
+        let channel = self.connector.channel(address).map_err(|e| Miss::lasting(e.to_string()))?;
+        let asked = async {
+            match check::ask(channel, service).await {
+                Ok(is_led) => Ok(is_led || !self.wants_leader),
+                Err(status) => self.interpret(address, &status, cluster.is_some()).await,
+            }
+        };
+        let seconds = ANSWER_WITHIN.as_secs();
+        let silent = format!("{address} did not answer within {seconds} s; check the address, and the master's log");
+        timeout(ANSWER_WITHIN, asked).await.unwrap_or(Err(Miss::lasting(silent)))
+    }
+
+    async fn interpret(&self, address: &str, status: &Status, must_confirm: bool) -> Result<bool, Miss> {
+        let refusal = format!("{address} {}", status.message());
+        match status.code() {
+            // A status with a source comes from the local network stack, not from the server.
+            _ if status.source().is_some() => {
+                let broken = || Miss::passing(format!("the connection to {address} broke; try again"));
+                Err(diagnosis::diagnose(&self.connector, address, self.advice).await.unwrap_or_else(broken))
+            }
+            check::NO_MASTER => Err(Miss::lasting(refusal)),
+            check::NO_CLUSTER => Err(Miss::passing(refusal)),
+            _ if must_confirm => Err(Miss::lasting(format!("{address} belongs to another cluster"))),
+            // An earlier release, or a proxy that does not pass health checks.
+            _ => Ok(true),
+        }
+    }
+}
+
+/// Whether the master behind a connection belongs to the cluster with this id.
+///
+/// # Errors
+///
+/// No master answers.
+pub async fn belongs_to(channel: Channel, cluster: &str) -> Result<bool, Status> {
+    match check::ask(channel, check::service(Some(cluster))).await {
+        Ok(_) => Ok(true),
+        Err(status) if status.code() == Code::Unavailable => Err(status),
+        Err(_) => Ok(false),
+    }
+}

@@ -1,0 +1,9 @@
+//! Paths of earlier releases, for programs that use them. `tests/it/released_api.rs` of the root crate compiles them.
+
+#[cfg(feature = "objects")]
+pub use crate::api::token_review as kubernetes;
+pub use crate::api::{admin, data, services};
+pub use crate::boot::{folder, restore};
+pub use crate::client as finder;
+pub use crate::net::{address, channels, connector, grpc_status as answer, listener, peers, raw, transport, wire};
+pub use crate::tls::{authority, roles, x509};

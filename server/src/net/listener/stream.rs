@@ -1,0 +1,157 @@
+//! A connection as HTTP reads it: first the bytes that were already read to detect the HTTP version, then the rest.
+//!
+//! On HTTP/1, the stream also limits the time for the head of each request.
+
+use std::future::poll_fn;
+use std::io::{self, ErrorKind, IoSlice};
+use std::pin::Pin;
+use std::sync::Arc;
+use std::sync::atomic::{AtomicU64, Ordering::Relaxed};
+use std::task::{Context, Poll, ready};
+use std::time::Duration;
+
+use bytes::{Buf as _, Bytes};
+use tokio::io::{AsyncRead, AsyncWrite, ReadBuf};
+use tokio::time::{Instant, Sleep, sleep_until};
+
+use crate::net::wire::Stream;
+
+/// The first bytes of an HTTP/2 connection.
+pub(super) const PREFACE: &[u8] = b"PRI * HTTP/2.0\r\n\r\nSM\r\n\r\n";
+
+/// Reads the HTTP/2 preface, or enough bytes to see that the client speaks another protocol.
+///
+/// # Errors
+/// The connection fails, or ends before enough bytes have arrived.
+pub(super) async fn begun(stream: &mut Stream) -> io::Result<Bytes> {
+    let mut bytes = [0; PREFACE.len()];
+    let mut into = ReadBuf::new(&mut bytes);
+    loop {
+        let had = into.filled().len();
+        poll_fn(|cx| Pin::new(&mut *stream).poll_read(cx, &mut into)).await?;
+        let received = into.filled();
+        if received.len() == had {
+            return Err(ErrorKind::UnexpectedEof.into());
+        }
+        if received.len() == PREFACE.len() || !PREFACE.starts_with(received) {
+            return Ok(Bytes::copy_from_slice(received));
+        }
+    }
+}
+
+/// State of an HTTP/1 connection, as a counter: even while it waits for a request, odd while it answers one.
+#[derive(Debug, Default)]
+pub(super) struct Turn(AtomicU64);
+
+impl Turn {
+    /// Called when a request's head is complete. The request counts as being answered until the guard is dropped.
+    pub(super) fn answers(self: &Arc<Self>) -> Answers {
+        self.0.fetch_add(1, Relaxed);
+        Answers(self.clone())
+    }
+
+    /// The current turn, if the connection waits for a request.
+    fn awaited(&self) -> Option<u64> {
+        let turn = self.0.load(Relaxed);
+        turn.is_multiple_of(2).then_some(turn)
+    }
+}
+
+/// Guard that exists while a request is being answered.
+#[derive(Debug)]
+pub(super) struct Answers(Arc<Turn>);
+
+impl Drop for Answers {
+    fn drop(&mut self) {
+        self.0.0.fetch_add(1, Relaxed);
+    }
+}
+
+/// Time limit for the head of a request.
+#[derive(Debug)]
+pub(super) struct Watch {
+    turn: Arc<Turn>,
+    within: Duration,
+    /// The turn that the time limit applies to, and its timer.
+    late: Option<(u64, Pin<Box<Sleep>>)>,
+}
+
+impl Watch {
+    /// The first head must be complete at `first`, and each later head `within` this time after its first byte.
+    pub(super) fn new(turn: Arc<Turn>, first: Instant, within: Duration) -> Self {
+        Self { turn, within, late: Some((0, Box::pin(sleep_until(first)))) }
+    }
+
+    /// Whether the time limit has expired. `came` says whether data has just arrived.
+    fn is_over(&mut self, cx: &mut Context<'_>, came: bool) -> bool {
+        let awaited = self.turn.awaited();
+        self.late.take_if(|(which, _)| Some(*which) != awaited);
+        let Some(which) = awaited else { return false };
+        if came && self.late.is_none() {
+            self.late = Some((which, Box::pin(sleep_until(Instant::now() + self.within))));
+        }
+        self.late.as_mut().is_some_and(|(_, late)| late.as_mut().poll(cx).is_ready())
+    }
+}
+
+/// A connection whose first bytes were already read to detect the protocol.
+#[derive(Debug)]
+pub(super) struct PeekedStream {
+    /// Bytes that were read to detect the protocol and that HTTP has not consumed yet.
+    begun: Bytes,
+    stream: Stream,
+    watch: Option<Watch>,
+}
+
+impl PeekedStream {
+    pub(super) fn new(begun: Bytes, stream: Stream, watch: Option<Watch>) -> Self {
+        Self { begun, stream, watch }
+    }
+}
+
+impl AsyncRead for PeekedStream {
+    fn poll_read(self: Pin<&mut Self>, cx: &mut Context<'_>, into: &mut ReadBuf<'_>) -> Poll<io::Result<()>> {
+        let me = self.get_mut();
+        let had = into.filled().len();
+        let read = if me.begun.is_empty() {
+            Pin::new(&mut me.stream).poll_read(cx, into)
+        } else {
+            let n = me.begun.len().min(into.remaining());
+            into.put_slice(&me.begun[..n]);
+            me.begun.advance(n);
+            Poll::Ready(Ok(()))
+        };
+        let came = into.filled().len() > had;
+        if me.watch.as_mut().is_some_and(|watch| watch.is_over(cx, came)) {
+            return Poll::Ready(Err(ErrorKind::TimedOut.into()));
+        }
+        ready!(read)?;
+        Poll::Ready(Ok(()))
+    }
+}
+
+impl AsyncWrite for PeekedStream {
+    fn poll_write(self: Pin<&mut Self>, cx: &mut Context<'_>, from: &[u8]) -> Poll<io::Result<usize>> {
+        Pin::new(&mut self.get_mut().stream).poll_write(cx, from)
+    }
+
+    fn poll_write_vectored(
+        self: Pin<&mut Self>,
+        cx: &mut Context<'_>,
+        from: &[IoSlice<'_>],
+    ) -> Poll<io::Result<usize>> {
+        Pin::new(&mut self.get_mut().stream).poll_write_vectored(cx, from)
+    }
+
+    fn is_write_vectored(&self) -> bool {
+        self.stream.is_write_vectored()
+    }
+
+    fn poll_flush(self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<io::Result<()>> {
+        Pin::new(&mut self.get_mut().stream).poll_flush(cx)
+    }
+
+    fn poll_shutdown(self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<io::Result<()>> {
+        Pin::new(&mut self.get_mut().stream).poll_shutdown(cx)
+    }
+}

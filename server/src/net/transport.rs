@@ -1,0 +1,124 @@
+//! Carries the replicated log's messages to other nodes over gRPC.
+//!
+//! Snapshots are sent as streams over a separate connection.
+
+use std::future::Future;
+use std::pin::Pin;
+use std::sync::Arc;
+use std::sync::atomic::{AtomicU64, Ordering};
+use std::task::{Context, Poll, ready};
+use std::time::Duration;
+
+use bytes::Bytes;
+use gristmill_proto::internal::v1::Frame;
+use gristmill_proto::internal::v1::peer_client::PeerClient;
+use gristmill_raft::net::{BoxStream, Error, MAX_MESSAGE_BYTES, Net, Peer};
+use tokio::sync::mpsc;
+use tokio::time::timeout;
+use tokio_stream::Stream;
+use tonic::Request;
+use tonic::transport::Channel;
+
+use super::channels::{Channels, Lane};
+use super::{address, grpc_status};
+
+/// Maximum bytes of an encoded frame: its content, plus the tag and length of its only field.
+pub(crate) const MAX_FRAME_BYTES: usize = MAX_MESSAGE_BYTES + 16;
+
+/// Minimum rate at which another node must store and load a streamed snapshot, in bytes per second. Pings on the connection
+/// show whether that node is alive.
+const SLOWEST_BYTES_A_SECOND: u64 = 4 << 20;
+
+/// Sends messages to other nodes over gRPC.
+#[derive(Clone)]
+pub struct Transport {
+    channels: Channels,
+}
+
+impl Transport {
+    /// Creates a transport over these connections.
+    pub fn new(channels: Channels) -> Self {
+        Self { channels }
+    }
+
+    fn client(&self, to: &Peer, lane: Lane) -> Result<PeerClient<Channel>, Error> {
+        let refused = |e: address::Error| Error::NotSent(e.to_string());
+        let channel = self.channels.to(&to.address, lane).map_err(refused)?;
+        let client = PeerClient::new(channel);
+        Ok(client.max_decoding_message_size(MAX_FRAME_BYTES).max_encoding_message_size(MAX_FRAME_BYTES))
+    }
+}
+
+/// Sends chunks as frames, and signals each chunk that the connection accepts. This type has a name because the compiler
+/// cannot infer it otherwise.
+struct Frames {
+    chunks: BoxStream<'static, Bytes>,
+    taken: mpsc::Sender<()>,
+    bytes: Arc<AtomicU64>,
+}
+
+impl Stream for Frames {
+    type Item = Frame;
+
+    fn poll_next(mut self: Pin<&mut Self>, context: &mut Context<'_>) -> Poll<Option<Frame>> {
+        let chunk = ready!(self.chunks.as_mut().poll_next(context));
+        Poll::Ready(chunk.map(|content| {
+            self.bytes.fetch_add(content.len() as u64, Ordering::Relaxed);
+            // If the previous signal is still unread, another one adds nothing.
+            let _ = self.taken.try_send(());
+            Frame { content }
+        }))
+    }
+}
+
+impl Net for Transport {
+    fn call(
+        &self,
+        to: &Peer,
+        request: Bytes,
+        within: Duration,
+    ) -> impl Future<Output = Result<Bytes, Error>> + Send + 'static + use<> {
+        let client = self.client(to, Lane::Calls);
+        async move {
+            let mut client = client?;
+            if request.len() > MAX_MESSAGE_BYTES {
+                return Err(Error::NotSent(format!("the message is too large: {} bytes", request.len())));
+            }
+            let request = grpc_status::request(Frame { content: request }, within);
+            Ok(grpc_status::within(within, client.call(request)).await?.content)
+        }
+    }
+
+    fn stream(
+        &self,
+        to: &Peer,
+        chunks: BoxStream<'static, Bytes>,
+        stall: Duration,
+    ) -> impl Future<Output = Result<Bytes, Error>> + Send + 'static + use<> {
+        let client = self.client(to, Lane::Bulk);
+        async move {
+            let mut client = client?;
+            let (taken, mut notes) = mpsc::channel(1);
+            let bytes = Arc::new(AtomicU64::new(0));
+            let answer = client.stream(Request::new(Frames { chunks, taken, bytes: bytes.clone() }));
+            tokio::pin!(answer);
+            loop {
+                tokio::select! {
+                    answer = &mut answer => {
+                        return answer.map(|frame| frame.into_inner().content).map_err(|status| grpc_status::outcome(&status));
+                    }
+                    note = timeout(stall, notes.recv()) => match note {
+                        Ok(Some(())) => {}
+                        // All chunks were accepted. Only the answer is missing.
+                        Ok(None) => break,
+                        Err(_) => return Err(Error::Unknown(format!("the receiver accepted no data for {stall:?}"))),
+                    },
+                }
+            }
+            let sent = bytes.load(Ordering::Relaxed);
+            grpc_status::within(stall + Duration::from_secs(1 + sent / SLOWEST_BYTES_A_SECOND), answer)
+                .await
+                .map(|frame| frame.content)
+        }
+    }
+}

@@ -1,0 +1,324 @@
+//! The store that all nodes of a cluster share, opened by its URL: a folder, or a bucket of S3, Azure or Google Cloud.
+//!
+//! Calls to a folder run on blocking threads, because syncing files may take long. `objects` is the adapter for buckets
+//! (feature `objects`). `shared` wraps both, and reports the duration and error of each call. `inputs` and `output`
+//! read and write buckets for jobs that run without a cluster; `ahead` downloads inputs in advance. `docs/stores.md`
+//! lists the environment variables for addresses and credentials.
+
+#[cfg(feature = "objects")]
+mod answers;
+#[cfg(feature = "objects")]
+mod azure_copy;
+#[cfg(feature = "objects")]
+mod failure;
+#[cfg(feature = "objects")]
+pub mod inputs;
+#[cfg(feature = "objects")]
+mod objects;
+#[cfg(feature = "objects")]
+mod open;
+#[cfg(feature = "objects")]
+mod output;
+#[cfg(feature = "objects")]
+mod read_ahead;
+mod shared;
+#[cfg(feature = "objects")]
+mod signed;
+#[cfg(feature = "objects")]
+mod upload;
+
+use std::fmt;
+use std::ops::Range;
+use std::path::PathBuf;
+use std::str::FromStr;
+use std::sync::Arc;
+
+use gristmill_cluster::store::{Error, Folder, Kind, Meta, Name, Page, Publish, Store, Version};
+use gristmill_engine::scratch::Mapping;
+use tokio::runtime::Handle;
+use tokio::task::spawn_blocking;
+
+#[cfg(feature = "objects")]
+pub use objects::{Limits, Objects};
+#[cfg(feature = "objects")]
+pub use output::Output;
+#[cfg(feature = "objects")]
+pub use read_ahead::Readers;
+pub use shared::Shared;
+
+/// The location of a store.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub enum Location {
+    /// A folder that every node can access under this path.
+    Folder(PathBuf),
+    /// A bucket or container.
+    Bucket {
+        /// The service that hosts the bucket.
+        cloud: Cloud,
+        bucket: String,
+        /// Prefix of the names of all objects: empty, or a path without a slash at either end.
+        prefix: String,
+    },
+}
+
+/// A service that hosts buckets.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Cloud {
+    /// Amazon S3, or another service with the same protocol.
+    S3,
+    /// Azure Blob Storage.
+    Azure,
+    /// Google Cloud Storage.
+    Google,
+}
+
+impl Cloud {
+    const ALL: [Self; 3] = [Self::S3, Self::Azure, Self::Google];
+
+    /// The scheme of the service's URLs.
+    pub fn scheme(self) -> &'static str {
+        match self {
+            Self::S3 => "s3",
+            Self::Azure => "az",
+            Self::Google => "gs",
+        }
+    }
+}
+
+impl FromStr for Location {
+    type Err = String;
+
+    fn from_str(text: &str) -> Result<Self, String> {
+        let Some((scheme, rest)) = text.split_once("://") else {
+            return if text.is_empty() {
+                Err("the location of the store is empty".into())
+            } else {
+                Ok(Self::Folder(text.into()))
+            };
+        };
+        if scheme == "file" {
+            let path = rest.strip_prefix("localhost").unwrap_or(rest);
+            return match path.starts_with('/') {
+                true => Ok(Self::Folder(path.into())),
+                false => Err(format!("'{text}' names another machine; write an absolute path, as in file:///path")),
+            };
+        }
+        let Some(cloud) = Cloud::ALL.into_iter().find(|cloud| cloud.scheme() == scheme) else {
+            return Err(format!("{scheme}:// is not supported for stores; use a path, file://, s3://, az:// or gs://"));
+        };
+        let (bucket, prefix) = rest.split_once('/').unwrap_or((rest, ""));
+        let prefix = prefix.trim_end_matches('/');
+        if bucket.is_empty() || bucket.contains(['?', '#', '@', ':']) {
+            return Err(format!("'{text}' does not name a bucket; write {scheme}://BUCKET/PREFIX"));
+        }
+        if !prefix.is_empty() {
+            Name::new(prefix).map_err(|e| e.to_string())?;
+        }
+        Ok(Self::Bucket { cloud, bucket: bucket.into(), prefix: prefix.into() })
+    }
+}
+
+impl fmt::Display for Location {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        match self {
+            Self::Folder(path) => path.display().fmt(f),
+            Self::Bucket { cloud, bucket, prefix } if prefix.is_empty() => write!(f, "{}://{bucket}", cloud.scheme()),
+            Self::Bucket { cloud, bucket, prefix } => write!(f, "{}://{bucket}/{prefix}", cloud.scheme()),
+        }
+    }
+}
+
+/// The implementation behind a store.
+#[derive(Clone)]
+enum Backend {
+    Folder(Folder),
+    #[cfg(feature = "objects")]
+    Objects(Objects),
+}
+
+impl Backend {
+    async fn open(location: &Location) -> Result<Self, Error> {
+        match location {
+            Location::Folder(path) => {
+                std::fs::create_dir_all(path)
+                    .map_err(|e| Error::new(Kind::Denied, format!("cannot use the store {}: {e}", path.display())))?;
+                let folder = Folder::new(path, true);
+                // Remove the temporary files of writers that crashed.
+                folder.clean()?;
+                Ok(Self::Folder(folder))
+            }
+            #[cfg(feature = "objects")]
+            Location::Bucket { .. } => {
+                let objects = Objects::open(location, variables(), Limits::default())?;
+                objects.check_access().await?;
+                Ok(Self::Objects(objects))
+            }
+            #[cfg(not(feature = "objects"))]
+            Location::Bucket { .. } => {
+                let text = format!("cannot use {location}: this program was built without the feature 'objects'");
+                Err(Error::new(Kind::Denied, text))
+            }
+        }
+    }
+}
+
+/// All environment variables whose name and value are UTF-8.
+#[cfg(feature = "objects")]
+fn variables() -> impl Iterator<Item = (String, String)> {
+    std::env::vars_os().filter_map(|(name, value)| Some((name.into_string().ok()?, value.into_string().ok()?)))
+}
+
+/// Runs a call to a folder on a blocking thread.
+async fn aside<T, F>(folder: &Folder, call: impl FnOnce(Folder) -> F + Send + 'static) -> Result<T, Error>
+where
+    T: Send + 'static,
+    F: Future<Output = Result<T, Error>>,
+{
+    let (folder, here) = (folder.clone(), Handle::current());
+    let done = spawn_blocking(move || here.block_on(call(folder))).await;
+    done.unwrap_or_else(|e| Err(Error::new(Kind::Retryable, format!("a call to the store was aborted: {e}"))))
+}
+
+impl Store for Backend {
+    async fn head(&self, name: &Name) -> Result<Meta, Error> {
+        match self {
+            Self::Folder(folder) => folder.head(name).await,
+            #[cfg(feature = "objects")]
+            Self::Objects(objects) => objects.head(name).await,
+        }
+    }
+
+    async fn get(&self, name: &Name, range: Range<u64>) -> Result<Vec<u8>, Error> {
+        match self {
+            Self::Folder(folder) => {
+                let name = name.clone();
+                aside(folder, |folder| async move { folder.get(&name, range).await }).await
+            }
+            #[cfg(feature = "objects")]
+            Self::Objects(objects) => objects.get(name, range).await,
+        }
+    }
+
+    async fn put(&self, name: &Name, bytes: Arc<dyn Mapping>) -> Result<(), Error> {
+        match self {
+            Self::Folder(folder) => {
+                let name = name.clone();
+                aside(folder, |folder| async move { folder.put(&name, bytes).await }).await
+            }
+            #[cfg(feature = "objects")]
+            Self::Objects(objects) => objects.put(name, bytes).await,
+        }
+    }
+
+    async fn replace(&self, name: &Name, version: &Version, bytes: Arc<dyn Mapping>) -> Result<(), Error> {
+        match self {
+            Self::Folder(folder) => {
+                let (name, version) = (name.clone(), version.clone());
+                aside(folder, |folder| async move { folder.replace(&name, &version, bytes).await }).await
+            }
+            #[cfg(feature = "objects")]
+            Self::Objects(objects) => objects.replace(name, version, bytes).await,
+        }
+    }
+
+    async fn copy(&self, from: &Name, to: &Name) -> Result<(), Error> {
+        match self {
+            Self::Folder(folder) => {
+                let (from, to) = (from.clone(), to.clone());
+                aside(folder, |folder| async move { folder.copy(&from, &to).await }).await
+            }
+            #[cfg(feature = "objects")]
+            Self::Objects(objects) => objects.copy(from, to).await,
+        }
+    }
+
+    async fn list(&self, prefix: &str, after: Option<&Name>) -> Result<Page, Error> {
+        match self {
+            Self::Folder(folder) => {
+                let (prefix, after) = (prefix.to_string(), after.cloned());
+                aside(folder, |folder| async move { folder.list(&prefix, after.as_ref()).await }).await
+            }
+            #[cfg(feature = "objects")]
+            Self::Objects(objects) => objects.list(prefix, after).await,
+        }
+    }
+
+    async fn delete(&self, name: &Name, version: Option<&Version>) -> Result<(), Error> {
+        match self {
+            Self::Folder(folder) => {
+                let (name, version) = (name.clone(), version.cloned());
+                aside(folder, |folder| async move { folder.delete(&name, version.as_ref()).await }).await
+            }
+            #[cfg(feature = "objects")]
+            Self::Objects(objects) => objects.delete(name, version).await,
+        }
+    }
+
+    fn publish(&self) -> Publish {
+        match self {
+            Self::Folder(folder) => folder.publish(),
+            #[cfg(feature = "objects")]
+            Self::Objects(objects) => objects.publish(),
+        }
+    }
+
+    async fn rename(&self, from: &Name, to: &Name, exchange: bool) -> Result<(), Error> {
+        match self {
+            Self::Folder(folder) => {
+                let (from, to) = (from.clone(), to.clone());
+                aside(folder, move |folder| async move { folder.rename(&from, &to, exchange).await }).await
+            }
+            #[cfg(feature = "objects")]
+            Self::Objects(objects) => objects.rename(from, to, exchange).await,
+        }
+    }
+
+    fn local_path(&self, name: &Name) -> Option<PathBuf> {
+        match self {
+            Self::Folder(folder) => folder.local_path(name),
+            #[cfg(feature = "objects")]
+            Self::Objects(objects) => objects.local_path(name),
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn urls_of_stores_are_parsed() {
+        let bucket = |cloud, bucket: &str, prefix: &str| Location::Bucket {
+            cloud,
+            bucket: bucket.into(),
+            prefix: prefix.into(),
+        };
+        for (text, want) in [
+            ("store", Location::Folder("store".into())),
+            ("/srv/files", Location::Folder("/srv/files".into())),
+            ("file:///srv/a b", Location::Folder("/srv/a b".into())),
+            ("file://localhost/srv", Location::Folder("/srv".into())),
+            ("s3://b", bucket(Cloud::S3, "b", "")),
+            ("s3://b/", bucket(Cloud::S3, "b", "")),
+            ("az://c/x/y/", bucket(Cloud::Azure, "c", "x/y")),
+            ("gs://b/x", bucket(Cloud::Google, "b", "x")),
+        ] {
+            assert_eq!(text.parse::<Location>().as_ref(), Ok(&want), "{text}");
+            if !text.starts_with("file:") {
+                assert_eq!(want.to_string(), text.trim_end_matches('/'));
+            }
+        }
+        for (text, why) in [
+            ("", "is empty"),
+            ("file://host/x", "another machine"),
+            ("http://x/y", "http:// is not supported"),
+            ("s3:///x", "does not name a bucket"),
+            ("s3://b:80/x", "does not name a bucket"),
+            ("gs://b//x", "slash"),
+            ("az://b/../x", "the folder '.' or '..'"),
+        ] {
+            let e = text.parse::<Location>().unwrap_err();
+            assert!(e.contains(why), "{text}: {e}");
+        }
+    }
+}

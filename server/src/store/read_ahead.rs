@@ -1,0 +1,383 @@
+//! Read-ahead for jobs without a cluster: downloads the next parts of the inputs while the job's threads work.
+//!
+//! Objects are divided into blocks. A read waits for its block and requests the following ones, also in the next
+//! objects. At the memory limit, blocks that a reader has passed are evicted first, then the least recently used. An
+//! evicted block is downloaded again if it is needed.
+
+use std::collections::BTreeMap;
+use std::io;
+use std::ops::Range;
+use std::sync::atomic::{AtomicBool, Ordering};
+use std::sync::{Arc, Condvar, Mutex, PoisonError};
+use std::time::Duration;
+
+use bytes::Bytes;
+use gristmill_cluster::store::{Error, Kind};
+use gristmill_engine::sync::lock;
+use tokio::runtime::Handle;
+
+/// Size of a block in bytes.
+const BLOCK: u64 = 4 << 20;
+/// A smaller block counts as this many bytes towards the memory limit, which bounds the number of blocks.
+const SMALLEST: u64 = 64 << 10;
+/// Maximum number of blocks that one read requests, including its own.
+const ABREAST: usize = 32;
+/// Maximum blocks in memory for each reader: the current one, the previous one, and six that are read ahead.
+const BLOCKS: u64 = 8;
+/// Interval between checks of `stop`.
+const TURN: Duration = Duration::from_millis(50);
+
+/// Settings for the reads of a job that runs without a cluster.
+#[derive(Clone, Copy, Debug)]
+pub struct Readers {
+    /// Number of threads that read at the same time.
+    pub threads: usize,
+    /// Memory of the job in bytes. Downloaded blocks take at most a quarter of it, plus one block for each thread.
+    pub memory: u64,
+    /// When set, reads that wait for a download fail.
+    pub stop: &'static AtomicBool,
+}
+
+impl Readers {
+    /// Maximum total weight of the blocks in memory. Blocks that a reader waits for are downloaded even beyond it.
+    fn limit(&self) -> u64 {
+        // With less than a block each, readers would evict each other's blocks and download them again for every read.
+        let least = self.threads as u64 * BLOCK;
+        (least * BLOCKS).min(least.max(self.memory / 4))
+    }
+}
+
+/// Numbered objects that can be downloaded.
+pub(super) trait Download: Send + Sync + 'static {
+    /// Length of an object in bytes; `None` after the last one.
+    fn length(&self, object: usize) -> Option<u64>;
+
+    /// Downloads all bytes of a range of an object.
+    fn download(&self, object: usize, range: Range<u64>) -> impl Future<Output = Result<Bytes, Error>> + Send;
+}
+
+/// Number of an object, and number of a block in it.
+type Key = (usize, u64);
+
+/// The objects of a job, and the cache of their blocks.
+pub(super) struct ReadAhead<D> {
+    objects: D,
+    readers: Readers,
+    /// Whether all objects together fit into [`Readers::limit`].
+    small: bool,
+    runtime: Handle,
+    blocks: Mutex<Blocks>,
+    /// Notified when a download ends.
+    arrived: Condvar,
+}
+
+#[derive(Default)]
+struct Blocks {
+    all: BTreeMap<Key, Block>,
+    /// Sum of the blocks' weights.
+    weight: u64,
+    /// Number of reads so far: the time for [`Block::used`].
+    clock: u64,
+}
+
+struct Block {
+    weight: u64,
+    /// Value of [`Blocks::clock`] at the last read that requested the block; 0 once a reader has passed it.
+    used: u64,
+    /// Number of readers that wait for the block.
+    waits: usize,
+    /// `None` during the download.
+    content: Option<Result<Bytes, Error>>,
+}
+
+impl Blocks {
+    /// Evicts idle blocks last used before `now`, oldest first, until `weight` more fits. Returns whether it does.
+    fn make_room(&mut self, weight: u64, limit: u64, now: u64) -> bool {
+        while self.weight + weight > limit {
+            let is_idle = |block: &Block| block.content.is_some() && block.waits == 0 && block.used < now;
+            let idle = self.all.iter().filter(|(_, block)| is_idle(block));
+            let Some(oldest) = idle.min_by_key(|(_, block)| block.used).map(|(key, _)| *key) else { return false };
+            self.remove(oldest);
+        }
+        true
+    }
+
+    fn remove(&mut self, key: Key) {
+        self.weight -= self.all.remove(&key).map_or(0, |block| block.weight);
+    }
+
+    fn is_loading(&self, key: Key) -> bool {
+        self.all.get(&key).is_some_and(|block| block.content.is_none())
+    }
+
+    /// Ends a reader's wait for a block. The last one to wait removes a failed block, so that a later read retries it.
+    fn take(&mut self, key: Key) -> Option<Result<Bytes, Error>> {
+        let block = self.all.get_mut(&key)?;
+        block.waits -= 1;
+        let content = block.content.clone();
+        if block.waits == 0 && matches!(content, Some(Err(_))) {
+            self.remove(key);
+        }
+        content
+    }
+}
+
+impl<D: Download> ReadAhead<D> {
+    pub(super) fn new(objects: D, readers: Readers, runtime: Handle) -> Arc<Self> {
+        let (mut lengths, limit) = ((0..).map_while(|object| objects.length(object)), readers.limit());
+        let small = lengths.try_fold(0, |sum, len| Some(sum + len).filter(|sum| *sum <= limit)).is_some();
+        Arc::new(Self { objects, readers, small, runtime, blocks: Mutex::default(), arrived: Condvar::new() })
+    }
+
+    /// Reads bytes of an object from `offset` on, and returns their number: 0 only at the end.
+    pub(super) fn read_at(self: &Arc<Self>, object: usize, buf: &mut [u8], offset: u64) -> io::Result<usize> {
+        if buf.is_empty() || self.objects.length(object).is_none_or(|len| offset >= len) {
+            return Ok(0);
+        }
+        let block = self.block((object, offset / BLOCK))?;
+        let rest = &block[(offset % BLOCK) as usize..];
+        let n = buf.len().min(rest.len());
+        buf[..n].copy_from_slice(&rest[..n]);
+        Ok(n)
+    }
+
+    /// Like [`ReadAhead::read_at`], but downloads only these bytes, unless all objects fit into memory.
+    pub(super) fn peek_at(self: &Arc<Self>, object: usize, buf: &mut [u8], offset: u64) -> io::Result<usize> {
+        if self.small {
+            return self.read_at(object, buf, offset);
+        }
+        let end = self.objects.length(object).unwrap_or(0).min(offset + buf.len() as u64);
+        if offset >= end {
+            return Ok(0);
+        }
+        let download = self.objects.download(object, offset..end);
+        let bytes = self.runtime.block_on(unless_stopped(self.readers.stop, download));
+        let bytes = bytes.unwrap_or_else(|| Err(stopped())).map_err(io_error)?;
+        buf[..bytes.len()].copy_from_slice(&bytes);
+        Ok(bytes.len())
+    }
+
+    /// Returns a block, once it is downloaded.
+    fn block(self: &Arc<Self>, key: Key) -> io::Result<Bytes> {
+        let mut blocks = lock(&self.blocks);
+        self.request(&mut blocks, key);
+        while blocks.is_loading(key) && !self.readers.stop.load(Ordering::Relaxed) {
+            blocks = self.arrived.wait_timeout(blocks, TURN).unwrap_or_else(PoisonError::into_inner).0;
+        }
+        blocks.take(key).unwrap_or_else(|| Err(stopped())).map_err(io_error)
+    }
+
+    /// Begins a reader's wait for a block. Starts to download it and the following ones, unless they are in memory.
+    fn request(self: &Arc<Self>, blocks: &mut Blocks, wanted: Key) {
+        blocks.clock += 1;
+        let (now, limit) = (blocks.clock, self.readers.limit());
+        if let Some(passed) = self.before(wanted).and_then(|key| blocks.all.get_mut(&key)) {
+            passed.used = 0;
+        }
+        let mut ahead = (limit / self.readers.threads as u64).saturating_sub(BLOCK);
+        for (n, (key, range)) in self.following(wanted).take(ABREAST).enumerate() {
+            let weight = (range.end - range.start).max(SMALLEST);
+            if n > 0 && ahead < weight {
+                return;
+            }
+            ahead = ahead.saturating_sub(weight);
+            if let Some(block) = blocks.all.get_mut(&key) {
+                block.used = now;
+                block.waits += usize::from(n == 0);
+                continue;
+            }
+            if !blocks.make_room(weight, limit, now) && n > 0 {
+                return;
+            }
+            blocks.weight += weight;
+            blocks.all.insert(key, Block { weight, used: now, waits: usize::from(n == 0), content: None });
+            self.runtime.spawn(self.clone().fetch(key, range));
+        }
+    }
+
+    /// The block before this one, which may be the last of the previous object.
+    fn before(&self, (object, number): Key) -> Option<Key> {
+        if number > 0 {
+            return Some((object, number - 1));
+        }
+        let object = object.checked_sub(1)?;
+        Some((object, self.objects.length(object)?.saturating_sub(1) / BLOCK))
+    }
+
+    /// A block and all that follow it, also in later objects, with their byte ranges.
+    fn following(&self, first: Key) -> impl Iterator<Item = (Key, Range<u64>)> {
+        let range = |(object, number): Key| {
+            let len = self.objects.length(object)?;
+            Some(((object, number), number * BLOCK..len.min((number + 1) * BLOCK)))
+        };
+        std::iter::successors(range(first), move |((object, number), _)| {
+            let next = range((*object, number + 1)).filter(|(_, range)| range.start < range.end);
+            next.or_else(|| range((object + 1, 0)))
+        })
+    }
+
+    async fn fetch(self: Arc<Self>, key: Key, range: Range<u64>) {
+        let content = self.objects.download(key.0, range).await;
+        if let Some(block) = lock(&self.blocks).all.get_mut(&key) {
+            block.content = Some(content);
+        }
+        self.arrived.notify_all();
+    }
+}
+
+pub(super) fn stopped() -> Error {
+    Error::new(Kind::Retryable, "interrupted")
+}
+
+/// Runs `work`. If `stop` is set before the end, drops it and returns `None`.
+pub(super) async fn unless_stopped<T>(stop: &AtomicBool, work: impl Future<Output = T>) -> Option<T> {
+    let stops = async {
+        while !stop.load(Ordering::Relaxed) {
+            tokio::time::sleep(TURN).await;
+        }
+    };
+    tokio::select! {
+        biased;
+        () = stops => None,
+        done = work => Some(done),
+    }
+}
+
+pub(super) fn io_error(e: Error) -> io::Error {
+    let kind = match e.kind {
+        Kind::NotFound => io::ErrorKind::NotFound,
+        Kind::Denied => io::ErrorKind::PermissionDenied,
+        _ => io::ErrorKind::Other,
+    };
+    io::Error::new(kind, e.text)
+}
+
+#[cfg(test)]
+mod tests {
+    use std::sync::atomic::AtomicUsize;
+
+    use super::*;
+
+    static NEVER: AtomicBool = AtomicBool::new(false);
+
+    /// Objects of these lengths. Each byte is the number of its block.
+    struct Lengths {
+        all: Vec<u64>,
+        /// Number of running downloads, its maximum so far, and the bytes of all downloads so far.
+        running: AtomicUsize,
+        most: AtomicUsize,
+        bytes: AtomicUsize,
+        /// The object whose downloads fail.
+        fails: Option<usize>,
+    }
+
+    impl Lengths {
+        fn of(all: &[u64]) -> Self {
+            let (running, most, bytes) = Default::default();
+            Self { all: all.to_vec(), running, most, bytes, fails: None }
+        }
+    }
+
+    impl Download for Lengths {
+        fn length(&self, object: usize) -> Option<u64> {
+            self.all.get(object).copied()
+        }
+
+        async fn download(&self, object: usize, range: Range<u64>) -> Result<Bytes, Error> {
+            let running = self.running.fetch_add(1, Ordering::SeqCst) + 1;
+            self.most.fetch_max(running, Ordering::SeqCst);
+            self.bytes.fetch_add((range.end - range.start) as usize, Ordering::SeqCst);
+            tokio::time::sleep(Duration::from_millis(2)).await;
+            self.running.fetch_sub(1, Ordering::SeqCst);
+            match self.fails {
+                Some(bad) if bad == object => Err(Error::new(Kind::Denied, "not for you")),
+                _ => Ok(vec![(range.start / BLOCK) as u8; (range.end - range.start) as usize].into()),
+            }
+        }
+    }
+
+    fn runtime() -> tokio::runtime::Runtime {
+        tokio::runtime::Builder::new_multi_thread().worker_threads(2).enable_all().build().unwrap()
+    }
+
+    fn readers(threads: usize, memory: u64) -> Readers {
+        Readers { threads, memory, stop: &NEVER }
+    }
+
+    /// Reads a range of an object, and checks its bytes.
+    fn check(all: &Arc<ReadAhead<Lengths>>, object: usize, range: Range<u64>) {
+        let mut buf = vec![0; 700_000];
+        let mut at = range.start;
+        while at < range.end {
+            let most = buf.len().min((range.end - at) as usize);
+            let n = all.read_at(object, &mut buf[..most], at).unwrap();
+            assert!(n > 0 && [buf[0], buf[n - 1]] == [(at / BLOCK) as u8; 2]);
+            at += n as u64;
+        }
+    }
+
+    #[test]
+    fn objects_are_downloaded_once_and_several_blocks_at_a_time() {
+        let runtime = runtime();
+        let lengths = [3 * BLOCK + 5, 0, 10, 10, 9 * BLOCK];
+        let all = ReadAhead::new(Lengths::of(&lengths), readers(2, 1 << 30), runtime.handle().clone());
+        std::thread::scope(|scope| {
+            scope.spawn(|| (0..4).for_each(|object| check(&all, object, 0..lengths[object])));
+            scope.spawn(|| check(&all, 4, 0..lengths[4]));
+        });
+        assert_eq!(all.read_at(0, &mut [0], lengths[0]).unwrap(), 0);
+        assert_eq!(all.objects.bytes.load(Ordering::SeqCst) as u64, lengths.iter().sum::<u64>());
+        assert!(all.objects.most.load(Ordering::SeqCst) > 1);
+    }
+
+    #[test]
+    fn blocks_stay_within_the_limit_and_readers_continue_without_room() {
+        let runtime = runtime();
+        for (memory, most) in [(64 << 20, 4 * BLOCK), (0, 2 * BLOCK)] {
+            let objects = Lengths::of(&[6 * BLOCK, 6 * BLOCK]);
+            let all = ReadAhead::new(objects, readers(2, memory), runtime.handle().clone());
+            std::thread::scope(|scope| {
+                scope.spawn(|| check(&all, 0, 0..6 * BLOCK));
+                scope.spawn(|| check(&all, 1, 0..6 * BLOCK));
+            });
+            assert!(lock(&all.blocks).weight <= most);
+        }
+    }
+
+    #[test]
+    fn readers_keep_their_blocks_with_little_memory() {
+        let runtime = runtime();
+        let objects = Lengths::of(&[2 * BLOCK, 2 * BLOCK]);
+        let all = ReadAhead::new(objects, readers(2, 0), runtime.handle().clone());
+        for from in (0..2 * BLOCK).step_by(1 << 20) {
+            (0..2).for_each(|object| check(&all, object, from..from + (1 << 20)));
+        }
+        assert_eq!(all.objects.bytes.load(Ordering::SeqCst) as u64, 4 * BLOCK);
+    }
+
+    #[test]
+    fn peeking_downloads_only_what_is_read() {
+        let runtime = runtime();
+        let all = ReadAhead::new(Lengths::of(&[100 * BLOCK]), readers(1, 64 << 20), runtime.handle().clone());
+        let mut buf = [0; 4];
+        assert_eq!(all.peek_at(0, &mut buf, 9 * BLOCK).unwrap(), 4);
+        assert_eq!((buf, all.objects.bytes.load(Ordering::SeqCst)), ([9; 4], 4));
+        assert_eq!(all.peek_at(0, &mut buf, 100 * BLOCK - 1).unwrap(), 1);
+        assert_eq!(all.peek_at(0, &mut buf, 100 * BLOCK).unwrap(), 0);
+    }
+
+    #[test]
+    fn failed_downloads_and_stopped_jobs_end_a_read() {
+        static STOP: AtomicBool = AtomicBool::new(false);
+        let runtime = runtime();
+        let failing = Lengths { fails: Some(1), ..Lengths::of(&[10, 10]) };
+        let all = ReadAhead::new(failing, readers(1, 64 << 20), runtime.handle().clone());
+        check(&all, 0, 0..10);
+        let e = all.read_at(1, &mut [0], 0).unwrap_err();
+        assert_eq!((e.kind(), e.to_string()), (io::ErrorKind::PermissionDenied, "not for you".into()));
+        let stopping = Readers { stop: &STOP, ..readers(1, 64 << 20) };
+        let all = ReadAhead::new(Lengths::of(&[10]), stopping, runtime.handle().clone());
+        STOP.store(true, Ordering::Relaxed);
+        assert_eq!(all.read_at(0, &mut [0], 0).unwrap_err().to_string(), "interrupted");
+    }
+}

@@ -1,0 +1,32 @@
+//! Style sheet, scripts and icon of the pages. They are compiled into the program, and their address changes with their
+//! content.
+
+use std::sync::LazyLock;
+
+/// Name, content type and content.
+const ASSETS: &[(&str, &str, &str)] = &[
+    ("style.css", "text/css; charset=utf-8", STYLE),
+    ("live.js", "text/javascript; charset=utf-8", include_str!("live.js")),
+    ("timeline.js", "text/javascript; charset=utf-8", TIMELINE),
+    ("upload.js", "text/javascript; charset=utf-8", include_str!("upload.js")),
+    ("icon.svg", "image/svg+xml", include_str!("icon.svg")),
+];
+
+/// The style sheet of all pages.
+pub(crate) const STYLE: &str = include_str!("style.css");
+/// The script that draws a job's attempts.
+pub(crate) const TIMELINE: &str = include_str!("timeline.js");
+
+/// Checksum of all assets, which is part of their address.
+pub(crate) fn version() -> &'static str {
+    static VERSION: LazyLock<String> = LazyLock::new(|| {
+        let crc = ASSETS.iter().fold(0, |crc, (_, _, content)| crc32c::crc32c_append(crc, content.as_bytes()));
+        format!("{crc:08x}")
+    });
+    &VERSION
+}
+
+/// Content type and content of an asset.
+pub(crate) fn asset(name: &str) -> Option<(&'static str, &'static str)> {
+    ASSETS.iter().find(|(known, ..)| *known == name).map(|(_, kind, content)| (*kind, *content))
+}

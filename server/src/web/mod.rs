@@ -1,0 +1,198 @@
+//! Serves the pages of `ui` to browsers, on a master's listener.
+//!
+//! Pages call the same services as programs do, inside this process and through the same guard. `visit` identifies the user
+//! by a cookie that only these pages receive. `pages` renders pages, and `live` updates open ones. `actions` handles forms,
+//! and `submit` handles the form for new jobs. Files go through the routes of `http`.
+//!
+//! A Content-Security-Policy blocks foreign scripts and content, and only pages of this origin may make changes.
+
+mod actions;
+mod live;
+pub mod local;
+mod pages;
+mod session;
+mod submit;
+#[cfg(test)]
+mod tests;
+
+use axum::Router;
+use axum::body::Body;
+use axum::extract::{Query, RawPathParams, Request};
+use axum::http::header::{
+    CACHE_CONTROL, CONTENT_DISPOSITION, CONTENT_SECURITY_POLICY, CONTENT_TYPE, HOST, LOCATION, ORIGIN, REFERER,
+    REFERRER_POLICY, SET_COOKIE, X_CONTENT_TYPE_OPTIONS,
+};
+use axum::http::{HeaderMap, HeaderValue, Method, StatusCode};
+use axum::response::{IntoResponse, Response};
+use axum::routing::{any, get};
+use serde::de::DeserializeOwned;
+use tonic::service::Routes;
+use tonic::{Code, Status};
+
+use crate::api::http;
+use crate::ui::{Page, Visitor, assets, encoded, trouble};
+use session::{Visit, Web};
+
+/// The Content-Security-Policy of all pages. Forms are sent to this origin only, no other page may embed these pages in a
+/// frame, and scripts can turn only whole sections from this server into HTML.
+const POLICY: &str = "default-src 'none'; script-src 'self'; style-src 'self'; img-src 'self'; connect-src 'self'; \
+                      form-action 'self'; base-uri 'none'; frame-ancestors 'none'; require-trusted-types-for 'script'; \
+                      trusted-types sections";
+
+/// Adds the pages to the services that they call. `cluster` is the id of the cluster, or `None` on a node without these
+/// services.
+pub(super) fn beside(services: Routes, cluster: Option<u64>, login: bool) -> Routes {
+    let Some(cluster) = cluster else { return services };
+    let web = Web::new(services.clone().prepare(), cluster, login);
+    let answer = move |path: RawPathParams, request: Request| {
+        let web = web.clone();
+        async move {
+            let path = path.iter().next().map(|(_, path)| path.to_string()).unwrap_or_default();
+            guarded(answered(web, &path, request).await)
+        }
+    };
+    let pages = Router::new().route("/ui/", any(answer.clone())).route("/ui/{*path}", any(answer));
+    // Redirect browsers to the pages, and answer other requests with 404.
+    let lead = get(|| async { to("/ui/") }).fallback(|| async { StatusCode::NOT_FOUND });
+    Routes::from(services.into_axum_router().merge(pages).route("/", lead.clone()).route("/ui", lead))
+}
+
+/// Adds the security headers that all answers to browsers have.
+fn guarded(mut response: Response) -> Response {
+    let headers = response.headers_mut();
+    for (name, value) in [
+        (CONTENT_SECURITY_POLICY, POLICY),
+        (X_CONTENT_TYPE_OPTIONS, "nosniff"),
+        // Forms need the referrer to say from which page they were sent.
+        (REFERRER_POLICY, "same-origin"),
+    ] {
+        headers.insert(name, HeaderValue::from_static(value));
+    }
+    headers.entry(CACHE_CONTROL).or_insert(HeaderValue::from_static("no-store"));
+    response
+}
+
+/// Redirects a browser to another address, which it then requests with GET.
+fn to(address: &str) -> Response {
+    let location = HeaderValue::try_from(address).unwrap_or(HeaderValue::from_static("/ui/"));
+    (StatusCode::SEE_OTHER, [(LOCATION, location)]).into_response()
+}
+
+fn document(page: &Page, visitor: &Visitor) -> Response {
+    ([(CONTENT_TYPE, "text/html; charset=utf-8")], page.html(visitor)).into_response()
+}
+
+/// Parses the fields of a request's query.
+fn query<T: DeserializeOwned>(request: &Request) -> Result<T, Status> {
+    let fields = Query::try_from_uri(request.uri());
+    fields.map(|Query(fields)| fields).map_err(|e| Status::invalid_argument(e.to_string()))
+}
+
+/// Whether a page of this origin sent the request. Browsers state the origin of every request except plain navigation.
+fn is_from_here(headers: &HeaderMap, authority: Option<&str>) -> bool {
+    let host = authority.map(str::as_bytes).or(headers.get(HOST).map(HeaderValue::as_bytes)).unwrap_or_default();
+    match headers.get(ORIGIN).map(HeaderValue::as_bytes) {
+        Some(origin) => {
+            let origin_host = origin.strip_prefix(b"https://").or(origin.strip_prefix(b"http://"));
+            origin_host.is_some_and(|origin_host| !origin_host.is_empty() && origin_host == host)
+        }
+        None => headers.get("sec-fetch-site").is_some_and(|site| site == "same-origin"),
+    }
+}
+
+async fn answered(web: Web, path: &str, request: Request) -> Response {
+    let parts: Vec<&str> = path.split('/').filter(|part| !part.is_empty()).collect();
+    if let ["assets", _, name] = parts[..] {
+        return asset(name);
+    }
+    let wants_page = request.method() != Method::PUT && parts.first() != Some(&"live");
+    let changes = !matches!(*request.method(), Method::GET | Method::HEAD);
+    // The page to return to, as written in the address. For a form, this is the page that contains the form.
+    let page = match changes {
+        true => request.headers().get(REFERER).and_then(|page| page.to_str().ok()),
+        false => request.uri().path_and_query().map(|page| page.as_str()),
+    };
+    let page_name = page.and_then(|page| page.split_once("/ui/")).map_or("", |(_, page)| page).to_string();
+    let failed = |status: Status, visitor: &Visitor| match wants_page {
+        true => refused(&status, &page_name, visitor),
+        false => http::refusal(&status),
+    };
+    let authority = request.uri().authority().map(|authority| authority.as_str().to_string());
+    if changes && !is_from_here(request.headers(), authority.as_deref()) {
+        let what = "this request came from a page of another site; open the cluster's own pages and try again";
+        return failed(Status::permission_denied(what), &Visitor::default());
+    }
+    if let ["login"] = parts[..] {
+        let done = actions::login(&web, request).await;
+        return done.unwrap_or_else(|status| failed(status, &Visitor::default()));
+    }
+    let visit = match Visit::begin(&web, &request).await {
+        Ok(visit) => visit,
+        Err(status) => return failed(status, &Visitor::default()),
+    };
+    let cookie = visit.cookie();
+    let visitor = visit.visitor.clone();
+    let done = match (visit.must_change, &parts[..]) {
+        (false, _) | (true, ["password" | "logout"]) => dispatched(visit, &parts, request).await,
+        (true, _) => Ok(to("/ui/password")),
+    };
+    let mut response = done.unwrap_or_else(|status| failed(status, &visitor));
+    if let Some(cookie) = cookie.filter(|_| !response.headers().contains_key(SET_COOKIE)) {
+        response.headers_mut().insert(SET_COOKIE, cookie);
+    }
+    response
+}
+
+async fn dispatched(visit: Visit, parts: &[&str], request: Request) -> Result<Response, Status> {
+    match *request.method() {
+        Method::GET | Method::HEAD => pages::get(visit, parts, request).await,
+        Method::PUT => actions::put(visit, parts, request).await,
+        Method::POST => actions::post(visit, parts, request).await,
+        _ => Err(Status::unimplemented("use GET for pages, and POST for their forms")),
+    }
+}
+
+fn asset(name: &str) -> Response {
+    let Some((kind, content)) = assets::asset(name) else {
+        return (StatusCode::NOT_FOUND, "no such file\n").into_response();
+    };
+    // An asset's address changes with its content, so browsers may cache it for ever.
+    ([(CONTENT_TYPE, kind), (CACHE_CONTROL, "public, max-age=31536000, immutable")], content).into_response()
+}
+
+/// A page that explains an error.
+fn refused(status: &Status, page_name: &str, visitor: &Visitor) -> Response {
+    if status.code() == Code::Unauthenticated {
+        return to(&format!("/ui/login?next={}", encoded(page_name)));
+    }
+    let (message, next_step) = crate::net::grpc_status::message_and_next_step(status);
+    let title = match status.code() {
+        Code::NotFound => "Not found",
+        Code::PermissionDenied => "Permission denied",
+        Code::Unavailable | Code::DeadlineExceeded => "Temporarily unavailable",
+        _ => "The request failed",
+    };
+    let sections = vec![("refused", trouble(title, message, &next_step))];
+    let mut response = document(&Page::still(title, "", sections), visitor);
+    *response.status_mut() = http::code(status);
+    response
+}
+
+/// Makes browsers download a user's file instead of opening it as a page of this origin.
+fn as_file(mut response: Response, name: &str) -> Response {
+    let name = name.rsplit('/').next().unwrap_or_default();
+    // RFC 6266, section 4.3, defines this header.
+    let value = format!("attachment; filename*=UTF-8''{}", encoded(name));
+    if let Ok(value) = HeaderValue::try_from(value) {
+        response.headers_mut().insert(CONTENT_DISPOSITION, value);
+    }
+    response
+}
+
+/// Forwards a request to the routes of `http`.
+async fn forwarded(visit: &Visit, method: Method, address: &str, body: Body) -> Result<Response, Status> {
+    use tower::ServiceExt as _;
+    let request = visit.http(method, address, body)?;
+    let answer = visit.services().oneshot(request).await;
+    Ok(answer.map(|response| response.map(Body::new)).unwrap_or_else(|never| match never {}))
+}

@@ -1,0 +1,248 @@
+//! Identifies the user behind a browser's request, and makes calls as that user.
+//!
+//! A login on a page creates the same tokens that programs get. They are stored in a cookie that scripts cannot read, and
+//! that browsers send only with requests from this origin (SameSite=Strict). When the access token is about to expire, the
+//! next request renews it.
+
+use std::collections::VecDeque;
+use std::future::Future;
+use std::sync::Arc;
+use std::time::Duration;
+
+use axum::body::Body;
+use axum::extract::Request;
+use axum::http::header::{AUTHORIZATION, COOKIE, HOST};
+use axum::http::{HeaderMap, HeaderValue, Method};
+use gristmill_cluster::control::ids::job_name;
+use gristmill_proto::v1 as api;
+use gristmill_proto::v1::access_client::AccessClient;
+use gristmill_proto::v1::apps_client::AppsClient;
+use gristmill_proto::v1::cluster_client::ClusterClient;
+use gristmill_proto::v1::data_client::DataClient;
+use gristmill_proto::v1::jobs_client::JobsClient;
+use gristmill_proto::v1::pools_client::PoolsClient;
+use gristmill_proto::v1::users_client::UsersClient;
+use tokio::sync::{Mutex, Semaphore};
+use tokio::time::Instant;
+use tonic::metadata::MetadataValue;
+use tonic::service::Routes;
+use tonic::{Code, Status};
+
+use crate::api::http;
+use crate::dates::now_ms;
+use crate::net::wire::PeerIdentity;
+use crate::ui::Visitor;
+
+/// An access token is renewed if it expires within this many milliseconds.
+const RENEWED_BEFORE_MS: u64 = 60_000;
+/// How long renewed tokens are also given to other requests with the same refresh token, because the tabs of a browser
+/// renew at the same time. Masters do not share renewed tokens: if pages of two masters under one host name renew at once,
+/// the user may have to log in again.
+const SHARED: Duration = Duration::from_secs(10);
+/// Maximum number of renewals that are remembered for other requests.
+const MAX_SHARED: usize = 256;
+
+/// State that all visits share.
+#[derive(Clone)]
+pub(super) struct Web(Arc<Inner>);
+
+struct Inner {
+    /// All calls and JSON routes of this node, behind the guard.
+    services: Routes,
+    /// Id of the cluster.
+    cluster: u64,
+    /// Name of the cookie. It contains the cluster's id, so that clusters on the same machine do not share cookies.
+    cookie: String,
+    login: bool,
+    renewed: Mutex<VecDeque<(String, Instant, api::TokenResponse)>>,
+    /// Held while an uploaded file of an app is in memory.
+    pub(super) files: Semaphore,
+}
+
+impl Web {
+    pub(super) fn new(services: Routes, cluster: u64, login: bool) -> Self {
+        let cookie = format!("gristmill-{cluster:016x}");
+        Self(Arc::new(Inner { services, cluster, cookie, login, renewed: Mutex::default(), files: Semaphore::new(1) }))
+    }
+
+    pub(super) fn services(&self) -> Routes {
+        self.0.services.clone()
+    }
+
+    /// The whole id of the job with this short id.
+    pub(super) fn job_id(&self, number: u64) -> String {
+        job_name(self.0.cluster, number)
+    }
+
+    /// Creates a cookie with these tokens. Without tokens, the cookie deletes the browser's cookie.
+    pub(super) fn cookie(&self, tokens: Option<&api::TokenResponse>, secure: bool) -> Option<HeaderValue> {
+        let value =
+            tokens.map(|t| format!("{}~{}~{}", t.expires_ms, t.access_token, t.refresh_token)).unwrap_or_default();
+        let left = tokens.map_or(0, |t| t.session_expires_ms.saturating_sub(now_ms()) / 1000);
+        let secure = if secure { "; Secure" } else { "" };
+        let name = &self.0.cookie;
+        let cookie = format!("{name}={value}; Path=/ui; Max-Age={left}; HttpOnly; SameSite=Strict{secure}");
+        let mut cookie = HeaderValue::try_from(cookie).ok()?;
+        cookie.set_sensitive(true);
+        Some(cookie)
+    }
+
+    /// Reads the expiry, the access token and the refresh token from a browser's cookie.
+    pub(super) fn tokens_in_cookie(&self, headers: &HeaderMap) -> Option<(u64, String, String)> {
+        let all = headers.get_all(COOKIE).iter().filter_map(|header| header.to_str().ok());
+        let mut all = all.flat_map(|header| header.split(';')).filter_map(|cookie| cookie.trim().split_once('='));
+        let (_, value) = all.find(|(name, value)| *name == self.0.cookie && !value.is_empty())?;
+        let mut fields = value.splitn(3, '~');
+        let expires_ms = fields.next()?.parse().ok()?;
+        Some((expires_ms, fields.next()?.into(), fields.next()?.into()))
+    }
+
+    /// Renews the tokens of a session. Concurrent requests get the same tokens.
+    async fn renew(&self, call: &Call, refresh_token: String) -> Result<api::TokenResponse, Status> {
+        let mut renewed = self.0.renewed.lock().await;
+        renewed.retain(|(_, at, _)| at.elapsed() < SHARED);
+        if let Some((.., tokens)) = renewed.iter().find(|(token, ..)| *token == refresh_token) {
+            return Ok(tokens.clone());
+        }
+        let request = call.request(api::RefreshRequest { refresh_token: refresh_token.clone() });
+        let tokens = AccessClient::new(self.services()).refresh(request).await?.into_inner();
+        if renewed.len() == MAX_SHARED {
+            renewed.pop_front();
+        }
+        renewed.push_back((refresh_token, Instant::now(), tokens.clone()));
+        Ok(tokens)
+    }
+}
+
+/// Details of the browser's request that are needed for calls inside this process.
+#[derive(Clone, Default)]
+pub(super) struct Call {
+    token: Option<String>,
+    shown: Option<PeerIdentity>,
+    host: Option<HeaderValue>,
+    /// Whether the browser uses TLS, either to this node or to a proxy in front of it.
+    pub(super) secure: bool,
+}
+
+impl Call {
+    pub(super) fn of(request: &Request) -> Self {
+        let headers = request.headers();
+        let shown = request.extensions().get::<PeerIdentity>().copied();
+        let authority = request.uri().authority().and_then(|a| HeaderValue::from_str(a.as_str()).ok());
+        let forwarded = headers.get("x-forwarded-proto").is_some_and(|proto| proto == "https");
+        let secure = shown.is_some_and(|shown| shown.tls) || forwarded;
+        Self { token: None, shown, host: authority.or_else(|| headers.get(HOST).cloned()), secure }
+    }
+
+    pub(super) fn request<T>(&self, message: T) -> tonic::Request<T> {
+        let mut request = tonic::Request::new(message);
+        if let Some(Ok(bearer)) = self.token.as_ref().map(|token| MetadataValue::try_from(format!("Bearer {token}"))) {
+            request.metadata_mut().insert("authorization", bearer);
+        }
+        if let Some(shown) = self.shown {
+            request.extensions_mut().insert(shown);
+        }
+        request
+    }
+}
+
+/// A request from a browser, with its user.
+#[derive(Clone)]
+pub(super) struct Visit {
+    pub(super) web: Web,
+    pub(super) call: Call,
+    pub(super) visitor: Visitor,
+    /// Whether the user must change their password before anything else.
+    pub(super) must_change: bool,
+    renewed: Option<api::TokenResponse>,
+}
+
+macro_rules! clients {
+    ($($name:ident: $client:ident),+ $(,)?) => {
+        $(pub(super) fn $name(&self) -> $client<Routes> {
+            $client::new(self.services())
+        })+
+    };
+}
+
+impl Visit {
+    /// Identifies the user.
+    ///
+    /// # Errors
+    /// [`Code::Unauthenticated`] if the user has to log in first.
+    pub(super) fn begin(web: &Web, request: &Request) -> impl Future<Output = Result<Self, Status>> + Send + use<> {
+        let (call, kept) = (Call::of(request), web.tokens_in_cookie(request.headers()).filter(|_| web.0.login));
+        let refused = (!web.0.login && !http::is_named_here(request)).then(http::not_named_here);
+        let visitor = Visitor::default();
+        let visit = Self { web: web.clone(), call, visitor, must_change: false, renewed: None };
+        async move {
+            match refused {
+                Some(status) => Err(status),
+                None => visit.authenticated(kept).await,
+            }
+        }
+    }
+
+    async fn authenticated(mut self, kept: Option<(u64, String, String)>) -> Result<Self, Status> {
+        let Some((expires_ms, access, refresh)) = kept else {
+            self.ask().await?;
+            return Ok(self);
+        };
+        if now_ms() + RENEWED_BEFORE_MS < expires_ms {
+            self.call.token = Some(access);
+            match self.ask().await {
+                // The signing keys may have been rotated. The session is still valid, so renew the token.
+                Err(status) if status.code() == Code::Unauthenticated => self.call.token = None,
+                result => return result.map(|()| self),
+            }
+        }
+        let tokens = self.web.renew(&self.call, refresh).await?;
+        self.call.token = Some(tokens.access_token.clone());
+        self.renewed = Some(tokens);
+        self.ask().await?;
+        Ok(self)
+    }
+
+    async fn ask(&mut self) -> Result<(), Status> {
+        let who = self.access().who_am_i(self.call.request(api::WhoAmIRequest {})).await?.into_inner();
+        self.must_change = who.must_change;
+        let (name, rights, prefix) = (who.user, who.rights, who.prefix);
+        self.visitor = Visitor { name, rights, prefix, session: !who.session.is_empty() };
+        Ok(())
+    }
+
+    /// The new cookie for the browser if the tokens were renewed, otherwise `None`.
+    pub(super) fn cookie(&self) -> Option<HeaderValue> {
+        let renewed = self.renewed.as_ref()?;
+        self.web.cookie(Some(renewed), self.call.secure)
+    }
+
+    pub(super) fn services(&self) -> Routes {
+        self.web.services()
+    }
+
+    pub(super) fn files(&self) -> &Semaphore {
+        &self.web.0.files
+    }
+
+    clients! {
+        access: AccessClient, apps: AppsClient, cluster: ClusterClient, data: DataClient, jobs: JobsClient, pools: PoolsClient,
+        users: UsersClient,
+    }
+
+    /// Creates a request for the routes of `http`, inside this process.
+    pub(super) fn http(&self, method: Method, address: &str, body: Body) -> Result<Request, Status> {
+        let mut request = Request::builder().method(method).uri(address).body(body);
+        if let Ok(request) = &mut request {
+            let token = self.call.token.as_ref().and_then(|t| HeaderValue::try_from(format!("Bearer {t}")).ok());
+            let headers = [(AUTHORIZATION, token), (HOST, self.call.host.clone())];
+            headers.into_iter().for_each(|(name, value)| {
+                value.into_iter().for_each(|value| drop(request.headers_mut().insert(name.clone(), value)));
+            });
+            if let Some(shown) = self.call.shown {
+                request.extensions_mut().insert(shown);
+            }
+        }
+        request.map_err(|e| Status::invalid_argument(e.to_string()))
+    }
+}

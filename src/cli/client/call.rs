@@ -1,0 +1,106 @@
+//! Calls to a cluster: their deadline, the wait for a cluster that is starting, and the runtime that they share.
+
+use std::future::Future;
+use std::pin::{Pin, pin};
+use std::sync::OnceLock;
+use std::sync::atomic::{AtomicBool, Ordering};
+use std::time::Duration;
+
+use tokio::runtime::Runtime;
+use tokio::signal::unix::{Signal, SignalKind, signal};
+use tonic::{Response, Status};
+
+use crate::cli::output::failure::Failure;
+use crate::cli::output::stdout;
+use gristmill_server::net::grpc_status;
+
+/// Deadline of a call.
+pub(crate) const WITHIN: Duration = Duration::from_secs(30);
+/// Environment variable with the seconds to wait for a cluster that is starting.
+const WAIT: &str = "GRISTMILL_WAIT";
+/// Default and maximum of these seconds.
+const WAIT_SECONDS: (u64, u64) = (5, 3600);
+
+/// How long to wait for a cluster that is starting, or electing a leader.
+pub(crate) fn patience() -> Result<Duration, Failure> {
+    let (default, most) = WAIT_SECONDS;
+    let text = std::env::var(WAIT).ok().filter(|text| !text.is_empty());
+    let seconds = text.map_or(Some(default), |text| text.parse().ok()).filter(|seconds| *seconds <= most);
+    let wrong = || Failure::Usage(format!("{WAIT} is invalid; set it to a number of seconds from 0 to {most}"));
+    seconds.map(Duration::from_secs).ok_or_else(wrong)
+}
+
+/// The time limit of a call with this deadline, including the wait for the cluster.
+pub(crate) fn deadline(within: Duration) -> Result<Duration, Failure> {
+    Ok(within + patience()?)
+}
+
+/// The runtime that all connections of this process share. A connection works only in the runtime that opened it.
+pub(crate) fn runtime() -> Result<&'static Runtime, Failure> {
+    static RUNTIME: OnceLock<Runtime> = OnceLock::new();
+    if let Some(runtime) = RUNTIME.get() {
+        return Ok(runtime);
+    }
+    let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build();
+    let runtime = runtime.map_err(|e| Failure::System("start network threads", e))?;
+    Ok(RUNTIME.get_or_init(|| runtime))
+}
+
+/// Whether Ctrl-C aborts the current request instead of ending the program.
+static STAYS: AtomicBool = AtomicBool::new(false);
+
+/// Makes Ctrl-C abort the current request instead of ending the program.
+pub(crate) fn stay() {
+    STAYS.store(true, Ordering::Relaxed);
+}
+
+/// Starts to record Ctrl-C, for a command that reports it in its own words.
+pub(crate) fn interrupts() -> Result<Signal, Failure> {
+    // The handler cannot be removed, so later commands of a shell have to watch for the signal too.
+    stay();
+    let _entered = runtime()?.enter();
+    signal(SignalKind::interrupt()).map_err(|e| Failure::System("install signal handlers", e))
+}
+
+/// Runs a request on the program's runtime.
+pub(crate) fn block_on<T>(what: impl Future<Output = Result<T, Failure>>) -> Result<T, Failure> {
+    let mut done = None;
+    wait(pin!(async { done = Some(what.await) }))?;
+    done.unwrap_or_else(|| Err(Failure::Interrupted { begun: stdout::has_begun() }))
+}
+
+/// Runs a future until it completes, or until Ctrl-C if that aborts only the request. Takes a pointer, so that the
+/// runtime's code is not compiled again for each command.
+fn wait(what: Pin<&mut dyn Future<Output = ()>>) -> Result<(), Failure> {
+    let runtime = runtime()?;
+    if !STAYS.load(Ordering::Relaxed) {
+        runtime.block_on(what);
+        return Ok(());
+    }
+    runtime.block_on(async {
+        tokio::select! {
+            biased;
+            () = what => {}
+            Ok(()) = tokio::signal::ctrl_c() => {}
+        }
+    });
+    Ok(())
+}
+
+/// Runs one call on the program's runtime.
+pub(crate) fn done<T>(call: impl Future<Output = Result<Response<T>, Status>>) -> Result<T, Failure> {
+    block_on(answered(call))
+}
+
+/// Waits for the answer of one call, [`WITHIN`] at most.
+pub(crate) async fn answered<T>(call: impl Future<Output = Result<Response<T>, Status>>) -> Result<T, Failure> {
+    answered_within(WITHIN, call).await
+}
+
+/// Waits for the answer of one call, `within` at most.
+pub(crate) async fn answered_within<T>(
+    within: Duration,
+    call: impl Future<Output = Result<Response<T>, Status>>,
+) -> Result<T, Failure> {
+    grpc_status::within(deadline(within)?, call).await.map_err(|e| Failure::Cluster(e.to_string()))
+}

@@ -1,0 +1,88 @@
+//! Contexts: names for clusters, stored in a file of the user.
+//!
+//! The file is JSON: the name of the current context and all contexts by name. It is GRISTMILL_CONFIG, or
+//! gristmill/config.json in XDG_CONFIG_HOME or ~/.config.
+
+use std::collections::BTreeMap;
+use std::io::Write as _;
+use std::os::unix::fs::PermissionsExt as _;
+use std::path::{Path, PathBuf};
+use std::{env, fs, io};
+
+use serde::{Deserialize, Serialize};
+
+use super::connect::Target;
+use crate::cli::output::failure::Failure;
+
+/// Environment variable with the path of the file.
+const VARIABLE: &str = "GRISTMILL_CONFIG";
+
+/// The file's content.
+#[derive(Debug, Default, Serialize, Deserialize)]
+#[serde(default, deny_unknown_fields)]
+pub(crate) struct Contexts {
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub(crate) current: Option<String>,
+    pub(crate) contexts: BTreeMap<String, Target>,
+    #[serde(skip)]
+    path: PathBuf,
+}
+
+/// Path of the file.
+pub(crate) fn path() -> Result<PathBuf, Failure> {
+    let set = |name| env::var_os(name).filter(|value| !value.is_empty()).map(PathBuf::from);
+    let home = || set("HOME").map(|home| home.join(".config"));
+    let folder = || set("XDG_CONFIG_HOME").or_else(home).map(|folder| folder.join("gristmill/config.json"));
+    let none = || Failure::Usage(format!("cannot locate the contexts file; set HOME or {VARIABLE}"));
+    set(VARIABLE).or_else(folder).ok_or_else(none)
+}
+
+impl Contexts {
+    /// Reads the file; no contexts if it does not exist.
+    pub(crate) fn load() -> Result<Self, Failure> {
+        let path = path()?;
+        let text = match fs::read(&path) {
+            Ok(text) => text,
+            Err(e) if e.kind() == io::ErrorKind::NotFound => return Ok(Self { path, ..Self::default() }),
+            Err(source) => return Err(Failure::File { action: "read", path, source }),
+        };
+        let wrong = |e| {
+            Failure::Usage(format!("cannot read the contexts in {}: {e}; correct or remove the file", path.display()))
+        };
+        let read: Self = serde_json::from_slice(&text).map_err(wrong)?;
+        Ok(Self { path, ..read })
+    }
+
+    /// Replaces the file atomically. Only its owner can read it.
+    pub(crate) fn store(&self) -> Result<(), Failure> {
+        let write = || {
+            let folder = self.path.parent().filter(|folder| *folder != Path::new("")).unwrap_or(Path::new("."));
+            fs::create_dir_all(folder)?;
+            let mut file = tempfile::NamedTempFile::new_in(folder)?;
+            file.as_file().set_permissions(fs::Permissions::from_mode(0o600))?;
+            file.write_all(serde_json::to_string_pretty(self)?.as_bytes())?;
+            file.write_all(b"\n")?;
+            file.as_file().sync_all()?;
+            file.persist(&self.path)?;
+            Ok(())
+        };
+        write().map_err(|source| Failure::File { action: "write", path: self.path.clone(), source })
+    }
+
+    pub(crate) fn get(&self, name: &str) -> Result<Target, Failure> {
+        self.contexts.get(name).cloned().ok_or_else(|| {
+            let known: Vec<&str> = self.contexts.keys().map(String::as_str).collect();
+            let known = if known.is_empty() {
+                "create one with context add".into()
+            } else {
+                format!("use one of: {}", known.join(", "))
+            };
+            Failure::Usage(format!("context '{name}' does not exist; {known}"))
+        })
+    }
+
+    /// The context for commands that name no cluster.
+    pub(crate) fn current(&self) -> Result<Option<Target>, Failure> {
+        self.current.as_deref().map(|name| self.get(name)).transpose()
+    }
+}

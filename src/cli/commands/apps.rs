@@ -1,0 +1,14 @@
+//! `apps`: lists the apps that `run` accepts, with a short description of each. They come from the engine and from the
+//! program that calls `gristmill::main`.
+
+use gristmill_engine::registry::Entry;
+
+use crate::cli::output::failure::Failure;
+use crate::cli::output::stdout;
+
+/// Prints a line for each app: its name and what it does.
+pub(crate) fn apps(all: &[Entry]) -> Result<(), Failure> {
+    let width = all.iter().map(|entry| entry.name().len()).max().unwrap_or(0);
+    let lines = all.iter().map(|entry| format!("{:width$}  {}\n", entry.name(), entry.about()));
+    stdout::print(lines.collect::<String>())
+}

@@ -1,0 +1,165 @@
+//! `cat`: prints the parts of an output in order, decompressed, and checks them against the manifest. It reads outputs
+//! in folders of this machine and in buckets; `job result` does the same for a cluster's job.
+
+use std::collections::BTreeMap;
+use std::ffi::OsString;
+use std::io::{self, Read, Write};
+use std::path::{Component, Path, PathBuf};
+
+use clap::builder::{OsStringValueParser, TypedValueParser as _};
+use clap::{Arg, ArgAction, ArgMatches, Command, ValueHint};
+use gristmill_engine::error::Error;
+use gristmill_engine::input::Input;
+use gristmill_engine::output::commit::{Manifest, PartEntry, SUCCESS, decompressed, open_part};
+use gristmill_engine::sizes::{counted, grouped};
+
+use crate::cli::location;
+use crate::cli::output::failure::Failure;
+use crate::cli::output::stdout;
+
+/// Bytes read in one call.
+const BUFFER: usize = 256 << 10;
+
+pub(crate) fn command(program: &str) -> Command {
+    let local = |folder: OsString| location::path(&folder, "copy the output to this machine").map(PathBuf::from);
+    let folder = Arg::new("folder").value_name("DIR").required(true);
+    let folder = folder.value_parser(OsStringValueParser::new().try_map(local));
+    let unchecked = Arg::new("no-verify").long("no-verify").action(ArgAction::SetTrue);
+    Command::new("cat")
+        .about("Print the parts of an output, in order and decompressed")
+        .long_about(
+            "Print the parts of an output, in order and decompressed\n\n\
+             Checks every part against its length and checksum in _SUCCESS. If they differ, cat fails at the end of \
+             that part: do not trust what it has printed.",
+        )
+        .arg(folder.value_hint(ValueHint::DirPath).help("Folder or bucket of the output, as given to run -o"))
+        .arg(unchecked.help("Do not check the lengths and checksums of the parts"))
+        .after_help(format!("Example:\n  {program} cat out/ | sort -k2 -nr | head"))
+}
+
+pub(crate) fn cat(of: &ArgMatches) -> Result<(), Failure> {
+    let Some(folder) = of.get_one::<PathBuf>("folder") else { return Ok(()) };
+    let manifest = manifest(folder)?;
+    if manifest.segments {
+        let text = "segments, the output of --phase map; reduce them first with submit APP --phase reduce";
+        return Err(Failure::Output(format!("{} holds {text}", folder.display())));
+    }
+    let remote = remote_parts(folder)?;
+    let mut out = stdout::open()?;
+    let mut buffer = vec![0; BUFFER];
+    for part in &manifest.parts {
+        let mut copied = Copied { bytes: 0, crc32c: 0 };
+        copy(folder, (part, remote.get(&folder.join(&part.name))), &mut buffer, &mut |bytes| {
+            copied.bytes += bytes.len() as u64;
+            if !of.get_flag("no-verify") {
+                copied.crc32c = crc32c::crc32c_append(copied.crc32c, bytes);
+            }
+            out.write_all(bytes).map_err(|e| Error::Stdout(e).into())
+        })?;
+        if !of.get_flag("no-verify") {
+            copied.check(folder, part)?;
+        }
+    }
+    out.flush().map_err(|e| Error::Stdout(e).into())
+}
+
+struct Copied {
+    bytes: u64,
+    crc32c: u32,
+}
+
+impl Copied {
+    fn check(&self, folder: &Path, part: &PartEntry) -> Result<(), Failure> {
+        let path = folder.join(&part.name);
+        let (is, was) = (self.bytes, part.summary.bytes);
+        if is != was {
+            return Err(damaged(
+                &path,
+                &format!("it has {}, but _SUCCESS records {}", counted(is, "byte"), grouped(was)),
+            ));
+        }
+        match self.crc32c == part.summary.crc32c {
+            true => Ok(()),
+            false => Err(damaged(&path, "its checksum differs from the one in _SUCCESS")),
+        }
+    }
+}
+
+fn damaged(path: &Path, fault: &str) -> Failure {
+    Failure::Output(format!("{} is damaged: {fault}; run the job again", path.display()))
+}
+
+fn manifest(folder: &Path) -> Result<Manifest, Failure> {
+    let shown = folder.display();
+    let manifest = read_manifest(folder).map_err(|e| match e.kind() {
+        io::ErrorKind::NotFound if !location::is_bucket(folder) && !folder.exists() => {
+            let advice =
+                if cfg!(feature = "cluster") { "; for an output on a cluster, use job result JOB" } else { "" };
+            Failure::Output(format!("{shown}: no such folder{advice}"))
+        }
+        io::ErrorKind::NotFound => Failure::Output(format!(
+            "{shown} has no {SUCCESS}: its job is still running or was killed, or the folder is not the output of a job"
+        )),
+        io::ErrorKind::NotADirectory => Failure::Output(format!("{shown} is a file, not the output of a job")),
+        io::ErrorKind::InvalidData => Failure::Output(format!("{}: {e}", folder.join(SUCCESS).display())),
+        _ => Failure::File { action: "read", path: folder.join(SUCCESS), source: e },
+    })?;
+    // The manifest may be forged: the paths of its parts must not lead out of the folder.
+    let is_plain = |part: &&PartEntry| {
+        !part.name.is_empty() && Path::new(&part.name).components().all(|name| matches!(name, Component::Normal(_)))
+    };
+    match manifest.parts.iter().find(|part| !is_plain(part)) {
+        Some(part) => Err(damaged(
+            &folder.join(SUCCESS),
+            &format!("it lists '{}', which is not a valid name of a part", part.name),
+        )),
+        None => Ok(manifest),
+    }
+}
+
+fn read_manifest(folder: &Path) -> io::Result<Manifest> {
+    #[cfg(feature = "objects")]
+    if location::is_bucket(folder) {
+        return crate::cli::buckets::manifest(folder);
+    }
+    Manifest::read(folder)
+}
+
+/// The files of an output in a bucket, by URL. Empty for a folder on this machine.
+fn remote_parts(folder: &Path) -> Result<BTreeMap<PathBuf, Input>, Failure> {
+    #[cfg(feature = "objects")]
+    if location::is_bucket(folder) {
+        let failed = |e| Failure::File { action: "read", path: folder.into(), source: e };
+        return crate::cli::buckets::parts(folder).map_err(failed);
+    }
+    let _ = folder;
+    Ok(BTreeMap::new())
+}
+
+fn copy(
+    folder: &Path,
+    (part, remote): (&PartEntry, Option<&Input>),
+    buffer: &mut [u8],
+    put: &mut dyn FnMut(&[u8]) -> Result<(), Failure>,
+) -> Result<(), Failure> {
+    let path = || folder.join(&part.name);
+    let fail = |e: io::Error| match e.kind() {
+        io::ErrorKind::NotFound => damaged(&path(), "it is missing"),
+        // A codec's error already names the file and its fault.
+        _ if e.get_ref().is_some() => Failure::Output(e.to_string()),
+        _ => Failure::File { action: "read", path: path(), source: e },
+    };
+    let opened = match remote {
+        Some(input) => input.reader().and_then(|bytes| decompressed(&path(), bytes)),
+        None => open_part(folder, part),
+    };
+    let mut reader = opened.map_err(fail)?;
+    loop {
+        match reader.read(buffer) {
+            Ok(0) => return Ok(()),
+            Ok(n) => put(&buffer[..n])?,
+            Err(e) if e.kind() == io::ErrorKind::Interrupted => {}
+            Err(e) => return Err(fail(e)),
+        }
+    }
+}

@@ -1,0 +1,265 @@
+//! `login`, `logout`, `whoami`, `passwd` and `register`: the commands with which users manage their own account.
+//! `credentials` stores the session between commands.
+
+use std::io::IsTerminal as _;
+use std::time::Duration;
+
+use clap::{Arg, ArgAction, ArgMatches, Command, FromArgMatches as _};
+use gristmill_proto::v1 as api;
+use gristmill_proto::v1::access_client::AccessClient;
+use serde_json::json;
+use tonic::Code;
+use tonic::transport::Channel;
+
+use super::terminal::{self, Passwords, Secret};
+use super::users::{quota_json, quota_text};
+use super::{access, done, named, password_stdin, request, show, text, yes};
+use crate::cli::client::bearer::{self, Client};
+use crate::cli::client::call::{WITHIN, block_on, deadline};
+use crate::cli::client::connect::ClusterArgs;
+use crate::cli::client::credentials::{Entry, Store};
+use crate::cli::client::masters;
+use crate::cli::output::failure::Failure;
+use crate::cli::output::say;
+use crate::cli::output::table::output;
+use gristmill_engine::sizes::counted;
+use gristmill_server::dates::{date, now_ms};
+use gristmill_server::net::grpc_status;
+
+/// Longest label of a session, in bytes.
+const LABEL: usize = 128;
+
+pub(super) fn commands(program: &str) -> [Command; 5] {
+    let login = Command::new("login")
+        .about("Log in to the cluster; later commands run as this user")
+        .long_about(
+            "Log in to the cluster; later commands run as this user\n\n\
+             The session is valid at all masters of the cluster. It is stored in a file that only you can read: \
+             $GRISTMILL_CREDENTIALS, or credentials.json beside the contexts file. A token in GRISTMILL_TOKEN, or \
+             in the file that GRISTMILL_TOKEN_FILE names, takes precedence.",
+        )
+        .arg(Arg::new("user").value_name("USER").help("Name of the user; by default login asks for it"))
+        .arg(password_stdin("Read the password from the first line of standard input, and a new one from the second, if it must be changed"))
+        .after_help(format!(
+            "Examples:\n  {program} login ann\n  {program} login ann --password-stdin < secret --at m1:7070 --tls-ca ca.pem"
+        ));
+    let logout = Command::new("logout")
+        .about("Log out: end the session; all masters reject its tokens within a second")
+        .arg(Arg::new("all").long("all").action(ArgAction::SetTrue).help("End all sessions and tokens of the user"))
+        .arg(
+            Arg::new("forget")
+                .long("forget")
+                .action(ArgAction::SetTrue)
+                .help("Remove the session's tokens from this machine even if the cluster cannot be reached"),
+        )
+        .after_help(format!("Example:\n  {program} logout"));
+    let whoami = Command::new("whoami")
+        .about("Show your user, role and rights")
+        .arg(output())
+        .after_help(format!("Example:\n  {program} whoami"));
+    let passwd = Command::new("passwd")
+        .about("Change your password; your other sessions and tokens end")
+        .arg(password_stdin("Read the old password and the new one from two lines of standard input"))
+        .after_help(format!("Example:\n  {program} passwd"));
+    let register = Command::new("register")
+        .about("Register as a new user, if the cluster allows it; an administrator then gives you a role")
+        .arg(named("user", "USER", "Name of the new user: lower-case letters, digits, '-', '_' and '.'"))
+        .arg(password_stdin("Read the password from the first line of standard input"))
+        .after_help(format!("Example:\n  {program} register ann"));
+    [login, logout, whoami, passwd, register]
+}
+
+/// The session's label in lists: the local user and the host that logged in.
+fn label() -> String {
+    let user = ["USER", "LOGNAME"].into_iter().find_map(|name| std::env::var(name).ok());
+    let user = user.unwrap_or_else(|| rustix::process::getuid().as_raw().to_string());
+    let host = rustix::system::uname().nodename().to_string_lossy().into_owned();
+    cut(format!("{user}@{host}"))
+}
+
+fn cut(mut label: String) -> String {
+    label.retain(|c| !c.is_control());
+    label.truncate(label.floor_char_boundary(LABEL));
+    label
+}
+
+pub(super) fn login(program: &str, of: &ArgMatches) -> Result<(), Failure> {
+    let (address, channel) = ClusterArgs::from_arg_matches(of)?.open()?;
+    let (store, passwords) = (Store::new()?, Passwords::of(of));
+    if !passwords.is_stdin() && std::io::stdin().is_terminal() {
+        // Report a wrong address before anybody types a password.
+        done(AccessClient::new(channel.clone()).jwks(request(api::JwksRequest {})))?;
+    }
+    let user = match of.get_one::<String>("user") {
+        Some(user) => user.clone(),
+        None if passwords.is_stdin() => {
+            return Err(Failure::Usage("--password-stdin needs a user name: login USER --password-stdin".into()));
+        }
+        None => terminal::word("user: ", "pass the user name and the password: login USER --password-stdin")?,
+    };
+    let password = passwords.read_existing(&format!("password of {user} at {address}: "))?;
+    let login = api::LoginRequest { user, password: password.to_string(), label: label() };
+    let answer = done(AccessClient::new(channel.clone()).login(request(login)))?;
+    let must_change = answer.must_change;
+    let entry = Entry::of(answer);
+    block_on(store.keep(&address, Some(entry.clone())))?;
+    let (user, until) = (&entry.user, date(entry.session_expires_ms));
+    say(&format!("{program}: logged in to {address} as {user} until {until} UTC"));
+    masters::learn(&address, bearer::with(channel.clone(), &entry.access_token)?)?;
+    if bearer::from_environment()?.is_some() {
+        say(&format!(
+            "{program}: the token from the environment takes precedence over this login; unset it to act as {user}"
+        ));
+    }
+    match must_change {
+        true => change_first(program, &passwords, channel, &entry, &password),
+        false => Ok(()),
+    }
+}
+
+/// Asks for a new password if the cluster requires a change before any other request. Without a new password, the
+/// session is kept, and the user is told to run `passwd`.
+fn change_first(
+    program: &str,
+    passwords: &Passwords,
+    channel: Channel,
+    entry: &Entry,
+    old: &Secret,
+) -> Result<(), Failure> {
+    let first = format!("{program}: change your password before you continue");
+    let new = match passwords.is_stdin() {
+        true => terminal::line()?.filter(|line| !line.is_empty()),
+        false => {
+            say(&first);
+            Some(passwords.new_one("new password: ")?)
+        }
+    };
+    match new {
+        Some(new) => change(program, bearer::with(channel, &entry.access_token)?, old, &new),
+        None => {
+            say(&format!("{first}: {program} passwd"));
+            Ok(())
+        }
+    }
+}
+
+fn change(program: &str, channel: Client, old: &Secret, new: &Secret) -> Result<(), Failure> {
+    let change = api::ChangePasswordRequest { old_password: old.to_string(), new_password: new.to_string() };
+    done(AccessClient::new(channel).change_password(request(change)))?;
+    say(&format!("{program}: changed the password, and ended your other sessions and tokens"));
+    Ok(())
+}
+
+pub(super) fn passwd(program: &str, of: &ArgMatches) -> Result<(), Failure> {
+    let channel = ClusterArgs::from_arg_matches(of)?.channel()?;
+    let passwords = Passwords::of(of);
+    let old = passwords.read_existing("old password: ")?;
+    let new = passwords.new_one("new password: ")?;
+    change(program, channel, &old, &new)
+}
+
+pub(super) fn register(program: &str, of: &ArgMatches) -> Result<(), Failure> {
+    let (address, channel) = ClusterArgs::from_arg_matches(of)?.open()?;
+    let user = text(of, "user");
+    let password = Passwords::of(of).new_one(&format!("password for {user} at {address}: "))?;
+    let register = api::RegisterRequest { user: user.clone(), password: password.to_string() };
+    done(AccessClient::new(channel).register(request(register)))?;
+    say(&format!(
+        "{program}: registered {user} at {address}, without a role; ask an administrator to run \
+         {program} user set-role {user} ROLE"
+    ));
+    Ok(())
+}
+
+/// Outcome of a logout.
+enum Ended {
+    /// The number of sessions that ended.
+    Now(u32),
+    /// The session had ended before.
+    Before,
+    /// The request failed with this error, so the session may still be valid.
+    Unsaid(String),
+}
+
+fn end(channel: Client, all: bool) -> Result<Ended, Failure> {
+    let mut client = AccessClient::new(channel);
+    let asked = client.logout(request(api::LogoutRequest { all }));
+    Ok(match block_on(async { Ok(tokio::time::timeout(deadline(WITHIN)?, asked).await) })? {
+        Ok(Ok(answer)) => Ended::Now(answer.into_inner().sessions),
+        Ok(Err(status)) if status.code() == Code::Unauthenticated => Ended::Before,
+        Ok(Err(status)) => Ended::Unsaid(grpc_status::outcome(&status).to_string()),
+        Err(_) => Ended::Unsaid(format!("no answer within {WITHIN:?}")),
+    })
+}
+
+pub(super) fn logout(program: &str, of: &ArgMatches) -> Result<(), Failure> {
+    let (address, channel) = ClusterArgs::from_arg_matches(of)?.open()?;
+    let given = bearer::from_environment()?;
+    // A token from an environment variable is not in the store, so it cannot be removed there.
+    let store = if given.is_some() { None } else { Store::new().ok() };
+    let stored =
+        store.as_ref().map_or(Ok(address.clone()), |store| masters::login_address(store, &address, &channel))?;
+    let kept = store.as_ref().map(|store| store.get(&stored)).transpose()?.flatten();
+    if given.is_none() && kept.is_none() {
+        say(&format!("{program}: not logged in to {address}"));
+        return Ok(());
+    }
+    let ended = end(bearer::client(&stored, channel)?, of.get_flag("all"))?;
+    let until = kept.as_ref().map_or(0, |entry| entry.session_expires_ms);
+    let holds = match until {
+        0 => "the session is still valid".to_string(),
+        until => format!("the session is still valid until {} UTC", date(until)),
+    };
+    let told = match ended {
+        Ended::Now(n) => format!("logged out of {address}: {} ended", counted(n.into(), "session")),
+        Ended::Before => format!("logged out of {address}: the session had already ended"),
+        Ended::Unsaid(_) if of.get_flag("forget") => format!("forgot the session with {address}; {holds}"),
+        Ended::Unsaid(why) => {
+            return Err(Failure::Cluster(format!(
+                "{why}; {holds}; use --forget to remove its tokens from this machine anyway"
+            )));
+        }
+    };
+    if let Some(store) = store {
+        block_on(store.keep(&stored, None))?;
+    }
+    say(&format!("{program}: {told}"));
+    Ok(())
+}
+
+pub(super) fn whoami(of: &ArgMatches) -> Result<(), Failure> {
+    let me = done(access(of)?.who_am_i(request(api::WhoAmIRequest {})))?;
+    let json = json!({
+        "user": me.user, "role": me.role, "rights": me.rights, "session": me.session, "expires_ms": me.expires_ms,
+        "must_change": me.must_change, "prefix": me.prefix, "quota": quota_json(me.quota.as_ref()),
+    });
+    let left = Duration::from_millis(me.expires_ms.saturating_sub(now_ms()));
+    let expires = match me.expires_ms {
+        0 => String::new(),
+        ms => format!("{} UTC, in {} min", date(ms), left.as_secs() / 60),
+    };
+    let rows = vec![
+        ("user", me.user.clone()),
+        ("role", me.role),
+        ("rights", me.rights.join(" ")),
+        ("session", me.session),
+        ("token expires", expires),
+        ("must change the password", yes(me.must_change)),
+        ("files", me.prefix),
+        ("quota", quota_text(me.quota.as_ref())),
+    ];
+    show(of, &me.user, rows, &json)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn session_labels_are_truncated_without_control_characters() {
+        assert_eq!(cut("ann@host\n\x1b".into()), "ann@host");
+        assert_eq!(cut("é".repeat(100)).len(), 128);
+        assert_eq!(cut(format!("x{}", "é".repeat(100))).len(), 127);
+        assert!(label().contains('@'));
+    }
+}

@@ -1,0 +1,93 @@
+//! `role`: manages roles, which are sets of rights that users and tokens have. The rights themselves are defined in
+//! `control::rights`.
+
+use clap::{Arg, ArgMatches, Command};
+use gristmill_cluster::control::rights::{RIGHTS, Right};
+use gristmill_proto::v1 as api;
+use serde_json::json;
+
+use super::{done, group, list, named, request, text, users, yes};
+use crate::cli::output::failure::Failure;
+use crate::cli::output::say;
+use crate::cli::output::table::output;
+use gristmill_engine::sizes::counted;
+
+pub(super) fn command(program: &str) -> Command {
+    let rights = Arg::new("right").value_name("RIGHT").required(true).num_args(1..);
+    group("role", "Manage roles, which are sets of rights")
+        .subcommand(
+            Command::new("ls")
+                .visible_alias("list")
+                .about("List roles")
+                .arg(output())
+                .after_help(format!("Example:\n  {program} role ls -o wide")),
+        )
+        .subcommand(
+            Command::new("rights")
+                .about("List all rights, and what they allow")
+                .arg(output())
+                .after_help(format!("Example:\n  {program} role rights")),
+        )
+        .subcommand(
+            Command::new("put")
+                .about("Create a role, or replace one that is not built in")
+                .arg(named("name", "NAME", "Name of the role"))
+                .arg(
+                    rights
+                        .help("Rights of the role, as role rights lists them; you can only grant rights that you have"),
+                )
+                .after_help(format!(
+                    "Example:\n  {program} role put operator cluster.read workers.drain jobs.read.any"
+                )),
+        )
+        .subcommand(
+            Command::new("rm")
+                .about("Remove a role that no user has")
+                .arg(named("name", "NAME", "Which"))
+                .after_help(format!("Example:\n  {program} role rm operator")),
+        )
+        .after_help(format!("Example:\n  {program} role ls"))
+}
+
+pub(super) fn run(program: &str, of: &ArgMatches) -> Result<(), Failure> {
+    let Some((what, of)) = of.subcommand() else { return Ok(()) };
+    match what {
+        "ls" => ls(of),
+        "rights" => rights(of),
+        "put" => put(program, of),
+        _ => {
+            let name = text(of, "name");
+            done(users(of)?.remove_role(request(api::RemoveRoleRequest { name: name.clone() })))?;
+            say(&format!("{program}: removed role {name}"));
+            Ok(())
+        }
+    }
+}
+
+fn ls(of: &ArgMatches) -> Result<(), Failure> {
+    let found = done(users(of)?.roles(request(api::RolesRequest {})))?.roles;
+    let row = |role: &api::Role| {
+        let rights = role.rights.join(" ");
+        vec![role.name.clone(), yes(role.built_in), role.rights.len().to_string(), rights]
+    };
+    let json = |role: &api::Role| json!({"name": role.name, "built_in": role.built_in, "rights": role.rights});
+    list(of, &found, (&["ROLE", "BUILT-IN", "RIGHTS", "WHICH"], 3), row, json)
+}
+
+/// A right, its name, and what it allows.
+type RightRow = (Right, &'static str, &'static str);
+
+/// Prints the rights that this version of the program knows.
+fn rights(of: &ArgMatches) -> Result<(), Failure> {
+    let row = |(_, name, about): &RightRow| vec![name.to_string(), about.to_string()];
+    let json = |(_, name, about): &RightRow| json!({"right": name, "allows": about});
+    list(of, RIGHTS, (&["RIGHT", "ALLOWS"], 2), row, json)
+}
+
+fn put(program: &str, of: &ArgMatches) -> Result<(), Failure> {
+    let rights: Vec<String> = of.get_many::<String>("right").into_iter().flatten().cloned().collect();
+    let (name, n) = (text(of, "name"), rights.len());
+    done(users(of)?.put_role(request(api::Role { name: name.clone(), rights, built_in: false })))?;
+    say(&format!("{program}: role {name} now has {}", counted(n as u64, "right")));
+    Ok(())
+}

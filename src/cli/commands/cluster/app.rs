@@ -1,0 +1,360 @@
+//! `app`: stores users' apps in the cluster by name and version. Also uploads the files that are shipped with a job,
+//! and checks the flags of pushed apps.
+
+use std::path::{Path, PathBuf};
+use std::{fs, io};
+
+use clap::{Arg, ArgMatches, Command};
+use gristmill_cluster::control::commit::hex;
+use gristmill_cluster::control::limits;
+use gristmill_engine::registry::{Entry, Files};
+use gristmill_proto::v1 as api;
+use gristmill_proto::v1::apps_client::AppsClient;
+use gristmill_proto::v1::put_request::Part;
+use serde_json::json;
+use sha2::{Digest as _, Sha256};
+use tonic::{Code, Response};
+
+use super::data::walk;
+use crate::cli::client::bearer::Client;
+use crate::cli::client::call::{WITHIN, answered_within, block_on};
+use crate::cli::client::connect::{ClusterArgs, channel};
+use crate::cli::output::failure::Failure;
+use crate::cli::output::table::{format, output, table};
+use crate::cli::output::{say, stdout};
+use gristmill_engine::sizes::{Size, counted};
+use gristmill_server::api::data::PIECE;
+use gristmill_server::dates::date;
+use gristmill_server::net::grpc_status;
+
+/// Deadline for the upload of one file.
+const SENT_WITHIN: std::time::Duration = std::time::Duration::from_secs(600);
+
+pub(super) fn command(program: &str) -> Command {
+    let name = |help: &'static str| Arg::new("name").value_name("NAME").required(true).help(help);
+    let push = Command::new("push")
+        .about("Store an app in the cluster, as a new version")
+        .long_about(
+            "Store an app in the cluster, as a new version\n\n\
+             A .wasm file is an app by itself, and so is a .py file that defines map and optionally reduce. For other \
+             files, write the kind of app and its flags after --, with file names without folders. Pushing an app \
+             that equals its newest version creates no new version.",
+        )
+        .arg(name("Name for the app; 'submit NAME' runs it"))
+        .arg(
+            Arg::new("file")
+                .value_name("FILE")
+                .required(true)
+                .num_args(1..)
+                .value_parser(clap::value_parser!(PathBuf))
+                .help("File of the app, and other files and folders that it needs"),
+        )
+        .arg(
+            Arg::new("flags")
+                .value_name("KIND FLAGS")
+                .last(true)
+                .num_args(1..)
+                .allow_hyphen_values(true)
+                .help("Kind of app (streaming, python or wasm), and its flags"),
+        )
+        .after_help(format!(
+            "Examples:\n  {program} app push words words.py\n  \
+             {program} app push clicks map.py reduce.py -- streaming -mapper map.py -reducer reduce.py\n  \
+             {program} submit words books/ -o out/words"
+        ));
+    let ls = Command::new("ls").about("List apps, the newest version of each").arg(output());
+    let show =
+        Command::new("show").about("Show the versions of an app").arg(name("NAME, or NAME@VERSION")).arg(output());
+    let rm = Command::new("rm")
+        .about("Remove an app; running jobs are not affected")
+        .arg(name("NAME for all versions, or NAME@VERSION"));
+    Command::new("app")
+        .about("Store apps in the cluster: scripts, Python functions, WebAssembly")
+        .subcommand_required(true)
+        .arg_required_else_help(true)
+        .subcommand(push)
+        .subcommand(ls)
+        .subcommand(show)
+        .subcommand(rm)
+        .after_help(format!("Example:\n  {program} app push words words.py"))
+}
+
+pub(super) fn run(program: &str, here: &[Entry], of: &ArgMatches) -> Result<(), Failure> {
+    let Some((what, of)) = of.subcommand() else { return Ok(()) };
+    let channel = channel(of)?;
+    match what {
+        "push" => push(program, here, channel, of),
+        "ls" => ls(channel, of),
+        "show" => show(channel, of),
+        _ => rm(program, channel, of),
+    }
+}
+
+/// Splits `NAME@VERSION`. The version is 0 if the text has none.
+fn version_of(text: &str) -> Result<(String, u32), Failure> {
+    match text.split_once('@') {
+        None => Ok((text.into(), 0)),
+        Some((name, version)) => match version.parse() {
+            Ok(version) if version > 0 => Ok((name.into(), version)),
+            _ => Err(Failure::Usage(format!(
+                "'{version}' is not a valid version; write a number from 1, as in {name}@1"
+            ))),
+        },
+    }
+}
+
+fn named(of: &ArgMatches) -> Result<(String, u32), Failure> {
+    version_of(of.get_one::<String>("name").map_or("", String::as_str))
+}
+
+fn failed(action: &'static str, path: &Path) -> impl FnOnce(io::Error) -> Failure {
+    move |source| Failure::File { action, path: path.into(), source }
+}
+
+/// Adds the file at `path` to `all` under this name. If it is a folder, adds all files below it.
+fn sources(path: &Path, name: &str, all: &mut Vec<(String, PathBuf)>) -> Result<(), Failure> {
+    if !fs::metadata(path).map_err(failed("look up", path))?.is_dir() {
+        all.push((name.into(), path.into()));
+    } else {
+        let mut below = Vec::new();
+        walk(path, name.trim_end_matches('/'), &mut below)?;
+        all.extend(below.into_iter().filter_map(|file| Some((file.name, file.path?))));
+    }
+    if all.len() > limits::FILES {
+        let most = limits::FILES;
+        return Err(Failure::Usage(format!(
+            "{} has more than {most} files; pack them into an archive",
+            path.display()
+        )));
+    }
+    Ok(())
+}
+
+/// Uploads the files that the cluster does not have yet. Returns the entries of all files for a job's spec.
+pub(super) fn send(channel: Client, sources: &[(String, PathBuf)]) -> Result<Vec<api::AppFile>, Failure> {
+    let mut client = AppsClient::new(channel);
+    let mut files = Vec::new();
+    for (name, path) in sources {
+        let bytes = fs::read(path).map_err(failed("read", path))?;
+        if bytes.len() as u64 > limits::FILE_BYTES {
+            let (size, most) = (Size(bytes.len() as u64), Size(limits::FILE_BYTES));
+            return Err(Failure::Usage(format!(
+                "{} is too large: {size}; a file of an app may have at most {most}",
+                path.display()
+            )));
+        }
+        let digest: [u8; 32] = Sha256::digest(&bytes).into();
+        files.push(api::AppFile { path: name.clone(), digest: digest.to_vec().into(), bytes: bytes.len() as u64 });
+    }
+    let digests = files.iter().map(|file| file.digest.clone()).collect();
+    // This may take long: the cluster renews old files that it finds, so that they are not deleted meanwhile.
+    let asked = grpc_status::request(api::MissingFilesRequest { digests }, SENT_WITHIN);
+    let missing = block_on(async { answered_within(SENT_WITHIN, client.missing(asked)).await })?.digests;
+    for (file, (_, path)) in files.iter().zip(sources).filter(|(file, _)| missing.contains(&file.digest)) {
+        let bytes = fs::read(path).map_err(failed("read", path))?;
+        let name = hex(&file.digest);
+        let end = api::PutEnd { bytes: bytes.len() as u64, crc32c: crc32c::crc32c(&bytes) };
+        let begin = Part::Begin(api::PutBegin { name, overwrite: false });
+        let content = bytes.chunks(PIECE).map(|piece| Part::Content(piece.to_vec().into())).collect::<Vec<_>>();
+        let parts = std::iter::once(begin).chain(content).chain([Part::End(end)]);
+        let messages = tokio_stream::iter(parts.map(|part| api::PutRequest { part: Some(part) }));
+        block_on(async { answered_within(SENT_WITHIN, client.put_file(messages)).await })?;
+    }
+    Ok(files)
+}
+
+/// Whether `names` contains this file or, for a folder, a file below it.
+fn is_among(names: &[&str], file: &str) -> bool {
+    let below = format!("{}/", file.trim_end_matches('/'));
+    names.iter().any(|name| *name == file || name.starts_with(&below))
+}
+
+/// Uploads the files that a submission's flags name, except for files in `there`, which the cluster already has. The
+/// flags stored with a pushed app name only files in `there` (see [`flags_alone`]), so they cannot make this machine
+/// upload other files.
+pub(super) fn bring(
+    at: &ClusterArgs,
+    (entry, of): (&Entry, &ArgMatches),
+    there: Vec<api::AppFile>,
+) -> Result<Vec<api::AppFile>, Failure> {
+    let names: Vec<&str> = there.iter().map(|file| file.path.as_str()).collect();
+    let mut found = Vec::new();
+    for name in entry.files(of)?.iter().filter(|name| !is_among(&names, name)) {
+        sources(Path::new(name), name, &mut found)?;
+    }
+    // The flags may name both a folder and a file in it.
+    found.sort();
+    found.dedup_by(|next, first| next.0 == first.0);
+    let brought = if found.is_empty() { Vec::new() } else { send(at.clone().channel()?, &found)? };
+    Ok([there, brought].concat())
+}
+
+/// Determines the kind of an app and its flags from its files and the arguments after `--`.
+fn kind_of(files: &[PathBuf], said: Vec<String>) -> Result<(String, Vec<String>), Failure> {
+    let own = |path: &PathBuf| {
+        let name = path.file_name().and_then(|name| name.to_str()).map(ToString::to_string);
+        name.ok_or_else(|| Failure::Usage(format!("{} does not end in a UTF-8 file name; rename it", path.display())))
+    };
+    let shipped = |files: &[PathBuf]| -> Result<Vec<String>, Failure> {
+        files
+            .iter()
+            .map(|file| Ok(format!("--{}={}", if file.is_dir() { "files" } else { "file" }, own(file)?)))
+            .collect()
+    };
+    if let Some((kind, flags)) = said.split_first() {
+        let ours = if kind == "wasm" { Vec::new() } else { shipped(files)? };
+        return Ok((kind.clone(), [ours, flags.to_vec()].concat()));
+    }
+    let first = own(&files[0])?;
+    match Path::new(&first).extension().and_then(|extension| extension.to_str()) {
+        Some("wasm") if files.len() == 1 => Ok(("wasm".into(), vec![first])),
+        Some("py") => Ok(("python".into(), [shipped(&files[1..])?, vec![first]].concat())),
+        _ => {
+            let text = "cannot tell the kind of this app; write it after --, as in -- streaming -mapper map.sh";
+            Err(Failure::Usage(text.into()))
+        }
+    }
+}
+
+/// Checks the flags of a pushed app and returns them. They must be flags of the app's kind, not of a job, and name only
+/// files of `files`. Errors name the flag.
+pub(super) fn flags_alone(
+    here: &[Entry],
+    kind: &str,
+    flags: Vec<String>,
+    files: &[&str],
+) -> Result<Vec<String>, Failure> {
+    let entry = here.iter().find(|entry| entry.brings_code() && entry.name() == kind);
+    let entry =
+        entry.ok_or_else(|| Failure::Usage(format!("'{kind}' is not a kind of app; use streaming, python or wasm")))?;
+    #[cfg(feature = "scripts")]
+    let flags = if kind == gristmill_code::streaming::NAME {
+        let flags = flags.into_iter().map(Into::into).collect();
+        let flags = gristmill_engine::runner::normalise_flags::flags(flags).into_iter();
+        flags.map(|flag: std::ffi::OsString| flag.to_string_lossy().into_owned()).collect()
+    } else {
+        flags
+    };
+    let matches = entry.command().no_binary_name(true).try_get_matches_from(&flags)?;
+    entry.job(&matches, Files::Elsewhere)?;
+    match entry.files(&matches)?.iter().find(|named| !is_among(files, named)) {
+        Some(named) => Err(Failure::Usage(format!("the app's flags name {named}, which is not among its files"))),
+        None => Ok(flags),
+    }
+}
+
+/// The description of a Python app's steps. An app that cannot be loaded here is pushed without: it may have none, and
+/// need packages that only workers have.
+#[cfg(feature = "scripts")]
+fn steps_of(program: &str, here: &[Entry], (kind, flags): (&str, &[String]), files: &[PathBuf]) -> String {
+    let entry = here.iter().find(|entry| entry.name() == kind && kind == gristmill_code::python::NAME);
+    let steps = entry.map_or(Ok(None), |entry| super::steps::load_pushed(entry, flags, files));
+    let steps = steps.inspect_err(|e| say(&format!("{program}: cannot look for steps, so none can run: {}", e.line())));
+    steps.ok().flatten().map(|steps| steps.graph.to_string()).unwrap_or_default()
+}
+
+fn push(program: &str, here: &[Entry], channel: Client, of: &ArgMatches) -> Result<(), Failure> {
+    let name = of.get_one::<String>("name").cloned().unwrap_or_default();
+    let files: Vec<PathBuf> = of.get_many::<PathBuf>("file").into_iter().flatten().cloned().collect();
+    let said = of.get_many::<String>("flags").into_iter().flatten().cloned().collect();
+    let (kind, flags) = kind_of(&files, said)?;
+    let mut found = Vec::new();
+    for (n, file) in files.iter().enumerate() {
+        let name = file.file_name().unwrap_or_default().to_string_lossy();
+        if let Some(other) = files[..n].iter().find(|other| other.file_name() == file.file_name()) {
+            let (one, two) = (other.display(), file.display());
+            return Err(Failure::Usage(format!("{one} and {two} have the same name, {name}; rename one of them")));
+        }
+        sources(file, &name, &mut found)?;
+    }
+    let names: Vec<&str> = found.iter().map(|(name, _)| name.as_str()).collect();
+    let arguments = flags_alone(here, &kind, flags, &names)?;
+    #[cfg(feature = "scripts")]
+    let steps = steps_of(program, here, (&kind, &arguments), &files);
+    #[cfg(not(feature = "scripts"))]
+    let steps = String::new();
+    let files = send(channel.clone(), &found)?;
+    let app = Some(api::App { name: kind, arguments, files, steps, ..Default::default() });
+    let request = grpc_status::request(api::PushAppRequest { name: name.clone(), app }, WITHIN);
+    let mut client = AppsClient::new(channel);
+    let done = block_on(async { answered_within(WITHIN, client.push(request)).await })?;
+    let version = done.version;
+    say(&format!("{program}: {name}@{version} {}", if done.existed { "unchanged" } else { "created" }));
+    Ok(())
+}
+
+/// Lists the apps of all pages.
+fn list(channel: Client, mut request: api::ListAppsRequest) -> Result<Vec<api::PushedApp>, Failure> {
+    let mut client = AppsClient::new(channel);
+    let mut all = Vec::new();
+    loop {
+        let asked = grpc_status::request(request.clone(), WITHIN);
+        let page = block_on(async { answered_within(WITHIN, client.list(asked)).await })?;
+        all.extend(page.apps);
+        request.page_token = page.next_page_token;
+        if request.page_token.is_empty() {
+            return Ok(all);
+        }
+    }
+}
+
+/// Finds a pushed app by `NAME` or `NAME@VERSION`, by default the newest version; `None` if it does not exist.
+pub(super) fn find(at: ClusterArgs, text: &str) -> Result<Option<api::PushedApp>, Failure> {
+    let (name, version) = version_of(text)?;
+    let request = api::ListAppsRequest { name, version, newest: true, ..Default::default() };
+    let mut client = AppsClient::new(at.channel()?);
+    let asked = async {
+        match client.list(grpc_status::request(request, WITHIN)).await {
+            Err(status) if status.code() == Code::NotFound => Ok(Response::new(api::ListAppsResponse::default())),
+            found => found,
+        }
+    };
+    let found = block_on(async { answered_within(WITHIN, asked).await })?.apps;
+    Ok(found.into_iter().find(|app| version == 0 || app.version == version))
+}
+
+fn print(of: &ArgMatches, apps: &[api::PushedApp]) -> Result<(), Failure> {
+    let called = |app: &api::PushedApp| format!("{}@{}", app.name, app.version);
+    stdout::print(match format(of) {
+        "json" => {
+            let one = |pushed: &api::PushedApp| {
+                let app = pushed.app.clone().unwrap_or_default();
+                let file = |f: &api::AppFile| json!({"path": f.path, "bytes": f.bytes, "sha256": hex(&f.digest)});
+                let files: Vec<_> = app.files.iter().map(file).collect();
+                json!({
+                    "name": pushed.name, "version": pushed.version, "kind": app.name, "arguments": app.arguments,
+                    "files": files, "pushed_ms": pushed.pushed_ms,
+                })
+            };
+            serde_json::Value::from(apps.iter().map(one).collect::<Vec<_>>()).to_string() + "\n"
+        }
+        "name" => apps.iter().map(|app| called(app) + "\n").collect(),
+        _ => {
+            let mut rows = vec![["NAME", "KIND", "SIZE", "PUSHED", "FLAGS"].map(String::from).to_vec()];
+            rows.extend(apps.iter().map(|pushed| {
+                let app = pushed.app.clone().unwrap_or_default();
+                let size = Size(app.files.iter().map(|file| file.bytes).sum());
+                vec![called(pushed), app.name, size.to_string(), date(pushed.pushed_ms), app.arguments.join(" ")]
+            }));
+            table(&rows)
+        }
+    })
+}
+
+fn ls(channel: Client, of: &ArgMatches) -> Result<(), Failure> {
+    print(of, &list(channel, api::ListAppsRequest { newest: true, ..Default::default() })?)
+}
+
+fn show(channel: Client, of: &ArgMatches) -> Result<(), Failure> {
+    let (name, version) = named(of)?;
+    print(of, &list(channel, api::ListAppsRequest { name, version, ..Default::default() })?)
+}
+
+fn rm(program: &str, channel: Client, of: &ArgMatches) -> Result<(), Failure> {
+    let (name, version) = named(of)?;
+    let request = grpc_status::request(api::RemoveAppRequest { name: name.clone(), version }, SENT_WITHIN);
+    let mut client = AppsClient::new(channel);
+    let done = block_on(async { answered_within(SENT_WITHIN, client.remove(request)).await })?;
+    say(&format!("{program}: removed {} of {name}", counted(done.versions.into(), "version")));
+    Ok(())
+}

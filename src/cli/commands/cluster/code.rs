@@ -1,0 +1,143 @@
+//! User code on a cluster. A worker's flags say whether it runs users' programs, and what these programs may do; the
+//! sandbox itself is in `gristmill_code`. `portable` frees a submission from files that only the user's machine has.
+
+use clap::{ArgMatches, Command};
+#[cfg(feature = "scripts")]
+use gristmill_code::{python, streaming, streaming::mrjob};
+use gristmill_engine::registry::Entry;
+use gristmill_proto::v1 as api;
+
+use crate::cli::client::connect::ClusterArgs;
+use crate::cli::output::failure::Failure;
+#[cfg(feature = "scripts")]
+use gristmill_code::sandbox::flags::{Policy, SandboxMode};
+use gristmill_engine::mem::limit;
+use gristmill_engine::sizes::Size;
+
+/// Minimum memory for a task's code in bytes, unless the administrator sets another value.
+const MIN_MEMORY: u64 = 256 << 20;
+
+const HEADING: &str = "User code";
+
+// Not a doc comment, because clap would use it as the help text of the command.
+#[derive(clap::Args)]
+struct CodeFlags {
+    /// Whether this worker runs programs of jobs (streaming, python) in a sandbox: never, isolated (without network) or
+    /// network (if the job asks for it); WebAssembly apps always run
+    #[cfg(feature = "scripts")]
+    #[arg(long, value_name = "WHICH", default_value = "never", help_heading = HEADING)]
+    processes: Processes,
+    /// auto: use as much of the sandbox as this system supports; required: run programs of jobs only in a complete
+    /// sandbox
+    #[cfg(feature = "scripts")]
+    #[arg(long, value_name = "WHEN", default_value = "auto", value_parser = ["auto", "required"], help_heading = HEADING)]
+    sandbox: String,
+    /// File or folder that programs of jobs may read, besides their own and the system's; may be given several times
+    #[cfg(feature = "scripts")]
+    #[arg(long, value_name = "PATH", help_heading = HEADING)]
+    sandbox_read: Vec<std::path::PathBuf>,
+    /// Maximum bytes that a task's program may write to its folder
+    #[cfg(feature = "scripts")]
+    #[arg(long, value_name = "SIZE", default_value = "10GiB", help_heading = HEADING)]
+    code_scratch: Size,
+    /// Memory for the code of one task, in addition to --memory; by default an equal share of the remaining memory for
+    /// each slot
+    #[arg(long, value_name = "SIZE", help_heading = HEADING)]
+    code_memory: Option<Size>,
+}
+
+/// Which programs of jobs run on a worker.
+#[cfg(feature = "scripts")]
+#[derive(Clone, Copy, Debug, PartialEq, Eq, clap::ValueEnum)]
+enum Processes {
+    /// Run no programs of jobs
+    Never,
+    /// Run programs of jobs, but without network access
+    Isolated,
+    /// Run all programs of jobs, with network access for jobs that ask for it
+    Network,
+}
+
+/// Adds the flags that control user code on a worker.
+pub(super) fn flags(command: Command) -> Command {
+    <CodeFlags as clap::Args>::augment_args(command)
+}
+
+/// The apps that a worker runs: the built-in ones, and the kinds of user code that its administrator allows. `rest` is
+/// the machine's memory beyond `--memory`, in bytes. By default, each slot may use an equal share of it for user code.
+pub(super) fn of_worker(here: &[Entry], of: &ArgMatches, slots: u32, rest: u64) -> Result<Vec<Entry>, Failure> {
+    let flags = <CodeFlags as clap::FromArgMatches>::from_arg_matches(of)?;
+    let share = || (rest / u64::from(slots.max(1))).max(MIN_MEMORY);
+    let memory = flags.code_memory.map_or_else(share, |size| size.0);
+    #[cfg(feature = "scripts")]
+    let policy = Policy {
+        required: flags.sandbox == "required",
+        network: flags.processes == Processes::Network,
+        readable: flags.sandbox_read.clone(),
+        memory,
+        scratch: flags.code_scratch.0,
+    };
+    #[cfg(feature = "scripts")]
+    if flags.processes != Processes::Never && policy.required {
+        // Report a missing sandbox when the worker starts, not for each job.
+        gristmill_code::sandbox::flags::check(SandboxMode::Required).map_err(Failure::Usage)?;
+    }
+    let chosen = here.iter().filter_map(|entry| match entry.name() {
+        #[cfg(feature = "scripts")]
+        streaming::NAME | python::NAME | mrjob::NAME if flags.processes == Processes::Never => None,
+        #[cfg(feature = "scripts")]
+        streaming::NAME => Some(streaming::entry(Some(policy.clone()))),
+        #[cfg(feature = "scripts")]
+        python::NAME => Some(python::entry(Some(policy.clone()))),
+        #[cfg(feature = "scripts")]
+        mrjob::NAME => Some(mrjob::entry(Some(policy.clone()))),
+        #[cfg(feature = "wasm")]
+        gristmill_code::wasm::NAME => Some(gristmill_code::wasm::entry(Some(memory))),
+        _ => Some(entry.clone()),
+    });
+    let chosen = chosen.collect();
+    // Unused in builds without user code.
+    let _ = memory;
+    Ok(chosen)
+}
+
+/// Bytes of the machine's memory that remain if its tasks use `tasks` bytes.
+pub(super) fn rest(tasks: u64) -> u64 {
+    limit::whole().saturating_sub(tasks)
+}
+
+/// Adds to the `arguments` of a submission what they refer to on this machine: the settings of `-conf`, or the virtual
+/// environment of `--python`. Returns the files that it has uploaded for them.
+#[cfg(feature = "scripts")]
+pub(super) fn portable(
+    at: &ClusterArgs,
+    (entry, of): (&Entry, &ArgMatches),
+    arguments: &mut Vec<String>,
+) -> Result<Vec<api::AppFile>, Failure> {
+    let tell = |note: &String| crate::cli::output::say(&format!("{}: {note}", crate::cli::program()));
+    match entry.name() {
+        streaming::NAME if entry.brings_code() => {
+            streaming::inline_settings(of, arguments).map_err(Failure::Usage)?.iter().for_each(tell);
+        }
+        python::NAME | mrjob::NAME if entry.brings_code() => {
+            let packed =
+                python::pack::pack(of, gristmill_cluster::control::limits::FILE_BYTES).map_err(Failure::Usage)?;
+            packed.notes.iter().for_each(tell);
+            if let Some(archive) = packed.archive {
+                arguments.insert(0, format!("--file={}", python::PACKED));
+                return super::app::send(at.clone().channel()?, &[(python::PACKED.into(), archive.path().into())]);
+            }
+        }
+        _ => {}
+    }
+    Ok(Vec::new())
+}
+
+#[cfg(not(feature = "scripts"))]
+pub(super) fn portable(
+    _: &ClusterArgs,
+    _: (&Entry, &ArgMatches),
+    _: &mut Vec<String>,
+) -> Result<Vec<api::AppFile>, Failure> {
+    Ok(Vec::new())
+}

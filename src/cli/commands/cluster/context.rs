@@ -1,0 +1,119 @@
+//! `context`: manages names for clusters, like kubectl's contexts. `client::context` stores them.
+
+use clap::{Arg, ArgAction, ArgMatches, Args as _, Command, FromArgMatches as _};
+use serde_json::json;
+
+use crate::cli::client::connect::{Secured, Target};
+use crate::cli::client::context::Contexts;
+use crate::cli::output::failure::Failure;
+use crate::cli::output::stdout;
+use crate::cli::output::table::{output, table};
+
+pub(super) fn command(program: &str) -> Command {
+    let name = || Arg::new("name").value_name("NAME").required(true);
+    let add = Command::new("add")
+        .about("Add a context, which is a name for a cluster; the first one becomes the current one")
+        .arg(name().help("Name of the context"))
+        .arg(Arg::new("address").value_name("ADDRESS").required(true).help(
+            "Address of any master, as HOST:PORT or https://HOST:PORT, or of several, separated by commas. Once \
+                     the cluster has been reached, commands use its other masters if this one is down",
+        ))
+        .arg(Arg::new("use").long("use").action(ArgAction::SetTrue).help("Make it the current context"))
+        .after_help(format!(
+            "Example:\n  {program} context add prod https://gristmill.example.com:7070 --tls-ca ca.pem"
+        ));
+    Command::new("context")
+        .about("Manage contexts, which are names for clusters")
+        .subcommand_required(true)
+        .arg_required_else_help(true)
+        .subcommand(Secured::augment_args(add))
+        .subcommand(
+            Command::new("use")
+                .about("Set the current context, which commands use unless they name a cluster")
+                .arg(name().help("Name of the context"))
+                .after_help(format!("Example:\n  {program} context use prod")),
+        )
+        .subcommand(
+            Command::new("ls")
+                .visible_alias("list")
+                .about("List contexts")
+                .arg(output())
+                .after_help(format!("Example:\n  {program} context ls")),
+        )
+        .subcommand(
+            Command::new("rm")
+                .about("Remove a context")
+                .arg(name().help("Name of the context"))
+                .after_help(format!("Example:\n  {program} context rm prod")),
+        )
+        .after_help(format!(
+            "Example:\n  {program} context add prod https://gristmill.example.com:7070 --tls-ca ca.pem"
+        ))
+}
+
+pub(super) fn context(of: &ArgMatches) -> Result<(), Failure> {
+    let Some((what, of)) = of.subcommand() else { return Ok(()) };
+    let mut contexts = Contexts::load()?;
+    let name = || of.get_one::<String>("name").cloned().unwrap_or_default();
+    match what {
+        "add" => {
+            let name = name();
+            if name.is_empty() || name.len() > 64 || name.contains(char::is_whitespace) {
+                return Err(Failure::Usage(
+                    "the name of a context must have 1 to 64 characters, without spaces".into(),
+                ));
+            }
+            let mut secured = Secured::from_arg_matches(of)?;
+            // Store absolute paths: later commands may run in another folder.
+            for file in [&mut secured.tls_ca, &mut secured.tls_cert, &mut secured.tls_key].into_iter().flatten() {
+                let source = |source| Failure::File { action: "find", path: file.clone(), source };
+                *file = std::path::absolute(&*file).map_err(source)?;
+            }
+            let at = of.get_one::<String>("address").cloned().unwrap_or_default();
+            let target = Target { at, secured };
+            // Report wrong settings before they are stored.
+            let wire = target.secured.wire()?;
+            target.addresses()?.iter().try_for_each(|at| wire.check(at)).map_err(|e| Failure::Usage(e.to_string()))?;
+            if contexts.contexts.is_empty() || of.get_flag("use") {
+                contexts.current = Some(name.clone());
+            }
+            contexts.contexts.insert(name, target);
+            contexts.store()
+        }
+        "use" => {
+            contexts.get(&name())?;
+            contexts.current = Some(name());
+            contexts.store()
+        }
+        "rm" => {
+            contexts.get(&name())?;
+            contexts.contexts.remove(&name());
+            contexts.current.take_if(|current| *current == name());
+            contexts.store()
+        }
+        _ => list(&contexts, of),
+    }
+}
+
+fn list(contexts: &Contexts, of: &ArgMatches) -> Result<(), Failure> {
+    let current = |name: &String| contexts.current.as_ref() == Some(name);
+    stdout::print(match of.get_one::<String>("output").map_or("table", String::as_str) {
+        "json" => {
+            let one =
+                |(name, target): (&String, &Target)| json!({"name": name, "current": current(name), "target": target});
+            serde_json::Value::from(contexts.contexts.iter().map(one).collect::<Vec<_>>()).to_string() + "\n"
+        }
+        "name" => contexts.contexts.keys().map(|name| name.clone() + "\n").collect(),
+        format => {
+            let head = ["CURRENT", "NAME", "ADDRESS", "TLS-CA"];
+            let row = |(name, target): (&String, &Target)| {
+                let mark = if current(name) { "*" } else { "" };
+                let authority = target.secured.tls_ca.as_ref().map(|path| path.display().to_string());
+                vec![mark.to_string(), name.clone(), target.at.clone(), authority.unwrap_or_default()]
+            };
+            let rows = std::iter::once(head.map(String::from).to_vec()).chain(contexts.contexts.iter().map(row));
+            let columns = if format == "wide" { 4 } else { 3 };
+            table(&rows.map(|row| row.into_iter().take(columns).collect()).collect::<Vec<_>>())
+        }
+    })
+}

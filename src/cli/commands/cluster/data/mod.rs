@@ -1,0 +1,170 @@
+//! `data`: manages the files of a cluster's store. `transfer` copies them between this machine and the store; `fetch`
+//! downloads files from the web into it.
+
+#[cfg(feature = "objects")]
+mod fetch;
+mod transfer;
+
+pub(super) use transfer::{each_piece, walk};
+
+use clap::{Arg, ArgAction, ArgMatches, Command};
+use gristmill_proto::v1 as api;
+use gristmill_proto::v1::data_client::DataClient;
+use serde_json::{Value, json};
+
+use crate::cli::client::bearer::Client;
+use crate::cli::client::call::{answered_within, block_on};
+use crate::cli::client::connect::channel;
+use crate::cli::output::failure::Failure;
+use crate::cli::output::table::{format, output, table};
+use crate::cli::output::{say, stdout};
+use gristmill_engine::sizes::{Size, counted};
+use gristmill_server::dates::date;
+use gristmill_server::net::grpc_status;
+
+/// Deadline for one page of a listing.
+const LISTED_WITHIN: std::time::Duration = std::time::Duration::from_secs(60);
+/// Deadline for a removal.
+const REMOVED_WITHIN: std::time::Duration = std::time::Duration::from_secs(3600);
+
+fn overwrite() -> Arg {
+    Arg::new("overwrite").long("overwrite").action(ArgAction::SetTrue).help("Replace existing files")
+}
+
+fn sources(name: &'static str, help: &'static str) -> Arg {
+    Arg::new("source").value_name(name).required(true).num_args(1..).help(help)
+}
+
+pub(super) fn command(program: &str) -> Command {
+    let ls = Command::new("ls")
+        .about("List files")
+        .arg(
+            Arg::new("pattern")
+                .value_name("PATTERN")
+                .help("File, folder or glob, in which * and ? do not match a '/', but ** does; by default all files"),
+        )
+        .arg(output())
+        .after_help(format!("Example:\n  {program} data ls 'books/*.txt' -o wide"));
+    let dest = |help: &'static str| Arg::new("dest").value_name("DEST").required(true).help(help);
+    let put = Command::new("put")
+        .about("Upload files, and folders with everything in them")
+        .long_about(
+            "Upload files, and folders with everything in them\n\n\
+             Each file appears in the store only when it is complete and its checksum is right. Existing files are \
+             reported and not replaced, unless --overwrite is given.",
+        )
+        .arg(sources("FILE", "Files and folders on this machine, or - for standard input"))
+        .arg(dest("Name in the store; a folder if it ends in / or if there are several files"))
+        .arg(overwrite())
+        .after_help(format!("Examples:\n  {program} data put books/ in/books\n  sort x | {program} data put - in/x"));
+    let get = Command::new("get")
+        .about("Download files")
+        .arg(sources("PATTERN", "Files, folders or globs in the store"))
+        .arg(dest("File or folder on this machine to write to, or - for standard output"))
+        .arg(overwrite())
+        .after_help(format!("Examples:\n  {program} data get out/words/ words\n  {program} data get in/x -"));
+    let recursive = Arg::new("recursive").long("recursive").short('r').action(ArgAction::SetTrue);
+    let rm = Command::new("rm")
+        .about("Remove files")
+        .arg(sources("NAME", "Files in the store; with -r also folders"))
+        .arg(recursive.help("Remove folders with everything in them"))
+        .after_help(format!("Example:\n  {program} data rm -r out/words"));
+    let data = Command::new("data")
+        .about("List, upload, download and remove files in a cluster's store")
+        .subcommand_required(true)
+        .arg_required_else_help(true)
+        .subcommand(ls)
+        .subcommand(put)
+        .subcommand(get)
+        .subcommand(rm)
+        .after_help(format!("Example:\n  {program} data put books/ in/books"));
+    #[cfg(feature = "objects")]
+    let data = data.subcommand(fetch::command(program, overwrite()));
+    data
+}
+
+pub(super) fn run(program: &str, of: &ArgMatches) -> Result<(), Failure> {
+    let Some((what, of)) = of.subcommand() else { return Ok(()) };
+    let client = DataClient::new(channel(of)?);
+    match what {
+        "ls" => ls(client, of),
+        "put" => transfer::put(program, client, of),
+        "get" => transfer::get(program, client, of),
+        #[cfg(feature = "objects")]
+        "fetch" => fetch::fetch(program, client, of),
+        _ => rm(program, client, of),
+    }
+}
+
+/// The values of an argument.
+fn values(of: &ArgMatches, name: &str) -> Vec<String> {
+    of.get_many::<String>(name).into_iter().flatten().cloned().collect()
+}
+
+/// A page of the files that match a pattern, and the token of the next page.
+async fn page(
+    client: &mut DataClient<Client>,
+    pattern: &str,
+    page_token: String,
+) -> Result<(Vec<api::FileInfo>, Option<String>), Failure> {
+    let request = api::ListDataRequest { pattern: pattern.into(), page_size: 1000, page_token };
+    let request = grpc_status::request(request, LISTED_WITHIN);
+    let page = answered_within(LISTED_WITHIN, client.list(request)).await?;
+    for key in &page.left_out {
+        say(&format!("skipped '{}': this key in the bucket is not a valid file name", key.escape_debug()));
+    }
+    Ok((page.files, Some(page.next_page_token).filter(|token| !token.is_empty())))
+}
+
+/// All files that match a pattern.
+pub(super) async fn list(client: &mut DataClient<Client>, pattern: &str) -> Result<Vec<api::FileInfo>, Failure> {
+    let (mut all, mut next) = (Vec::new(), Some(String::new()));
+    while let Some(token) = next {
+        let (files, then) = page(client, pattern, token).await?;
+        all.extend(files);
+        next = then;
+    }
+    Ok(all)
+}
+
+fn ls(mut client: DataClient<Client>, of: &ArgMatches) -> Result<(), Failure> {
+    let pattern = of.get_one::<String>("pattern").cloned().unwrap_or_default();
+    let files = block_on(async { list(&mut client, &pattern).await })?;
+    if files.is_empty() && !pattern.is_empty() {
+        return Err(none(&pattern));
+    }
+    stdout::print(match format(of) {
+        "json" => {
+            let file = |f: &api::FileInfo| json!({"name": f.name, "bytes": f.bytes, "modified_ms": f.modified_ms});
+            Value::from(files.iter().map(file).collect::<Vec<_>>()).to_string() + "\n"
+        }
+        "name" => files.iter().map(|file| file.name.clone() + "\n").collect(),
+        format => {
+            let wide = format == "wide";
+            let mut rows = vec![vec!["NAME".to_string(), if wide { "BYTES" } else { "SIZE" }.into()]];
+            rows[0].extend(wide.then(|| "MODIFIED".into()));
+            rows.extend(files.iter().map(|file| {
+                let size = if wide { file.bytes.to_string() } else { Size(file.bytes).to_string() };
+                let mut row = vec![file.name.clone(), size];
+                row.extend(wide.then(|| date(file.modified_ms)));
+                row
+            }));
+            table(&rows)
+        }
+    })
+}
+
+fn none(pattern: &str) -> Failure {
+    Failure::Cluster(format!("no file in the store matches {pattern}"))
+}
+
+fn rm(program: &str, mut client: DataClient<Client>, of: &ArgMatches) -> Result<(), Failure> {
+    let mut files = 0;
+    for name in values(of, "source") {
+        let request = api::RemoveDataRequest { name, recursive: of.get_flag("recursive") };
+        let request = grpc_status::request(request, REMOVED_WITHIN);
+        files += block_on(async { answered_within(REMOVED_WITHIN, client.remove(request)).await })?.files;
+    }
+    say(&format!("{program}: removed {}", counted(files, "file")));
+    Ok(())
+}

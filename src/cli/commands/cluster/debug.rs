@@ -1,0 +1,526 @@
+//! `debug-task`: runs one task of a cluster's job again on this machine, with the same input.
+//!
+//! The inputs are split into the same tasks as on the cluster, because the split depends only on the inputs, the flags
+//! and the number of tasks. Only the ranges that the task reads are fetched. A reduce task needs the output of all map
+//! tasks. The cluster deletes it when the job ends, so all map tasks run here first.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::fs::{self, File};
+use std::io::{self, BufReader, Write as _};
+use std::os::unix::fs::FileExt as _;
+use std::path::{Path, PathBuf};
+use std::sync::atomic::AtomicBool;
+use std::sync::{Arc, Mutex, PoisonError};
+
+use clap::{Arg, ArgMatches, Command, value_parser};
+use gristmill_cluster::control::commit::hex;
+use gristmill_cluster::node;
+use gristmill_cluster::node::task_size::Division;
+use gristmill_cluster::store::{Name, Pattern};
+use gristmill_engine::app::Format;
+use gristmill_engine::codec::{Compression, Decoder, HEAD};
+use gristmill_engine::error::Error;
+use gristmill_engine::exec::Threads;
+use gristmill_engine::job::{Context, Job, Observer, Options};
+use gristmill_engine::registry::{Entry, Files};
+use gristmill_engine::scratch::{Folder, Mapping, Scratch, Slice, map_file};
+use gristmill_engine::task::plan::TASK_BYTES;
+use gristmill_engine::task::{
+    MapTask, Object, Objects, PartOutput, Range, ReduceTask, Segment, SegmentBytes, TaskInfo, TaskPlan,
+};
+use gristmill_proto::v1 as api;
+use gristmill_proto::v1::apps_client::AppsClient;
+use gristmill_proto::v1::data_client::DataClient;
+use gristmill_proto::v1::jobs_client::JobsClient;
+use sha2::{Digest as _, Sha256};
+
+use super::data;
+use crate::cli::client::bearer::Client;
+use crate::cli::client::call::{WITHIN, answered, answered_within, block_on};
+use crate::cli::client::connect::channel;
+use crate::cli::output::failure::Failure;
+use crate::cli::output::progress::if_slow;
+use crate::cli::output::{say, stdout};
+use gristmill_engine::mem::limit;
+use gristmill_engine::sizes::{self, Size};
+use gristmill_server::net::grpc_status;
+
+/// Timeout for the start of an answer with file content.
+const FETCHED_WITHIN: std::time::Duration = std::time::Duration::from_secs(60);
+/// Bytes first fetched beyond a task's range, for the rest of its last record. If the record is longer, more are
+/// fetched.
+const BEYOND: u64 = 1 << 20;
+/// Maximum bytes of input of a job that is divided by lines, as on a cluster. All of it is read into memory.
+const MAX_DIVIDED_BY_LINES: u64 = 256 << 20;
+
+pub(super) fn command(program: &str) -> Command {
+    let id =
+        Arg::new("job").value_name("JOB").required(true).help(format!("Id of the job, as listed by {program} jobs"));
+    let stage = Arg::new("stage").value_name("STAGE").required(true).value_parser(["map", "reduce"]);
+    let number = Arg::new("number").value_name("N").required(true).value_parser(value_parser!(u32));
+    let keep = Arg::new("keep").long("keep").value_name("DIR").value_parser(value_parser!(PathBuf));
+    Command::new("debug-task")
+        .about("Run one task of a job again on this machine, with the same input")
+        .long_about(
+            "Run one task of a job again on this machine, with the same input\n\n\
+             The task runs in the same sandbox and with the same interface as on a cluster. Its output is printed, \
+             or, if it fails, its last messages and a command that runs it again without a cluster. The job may have \
+             ended; its inputs must be unchanged.",
+        )
+        .arg(id)
+        .arg(stage.help("Stage of the task: map or reduce"))
+        .arg(number.help("Number of the task, as in the job's error and in job report"))
+        .arg(keep.help("Folder in which to keep the task's files; by default a temporary folder"))
+        .after_help(format!("Example:\n  {program} debug-task 5b1c0a94e37d2f68-12 map 3"))
+}
+
+/// Local copies of inputs. Only the ranges that the tasks read are filled.
+struct Fetched(BTreeMap<u32, PathBuf>);
+
+impl Objects for Fetched {
+    fn map(&self, number: u32) -> io::Result<Arc<dyn Mapping>> {
+        map_file(self.0.get(&number).ok_or(io::ErrorKind::NotFound)?)
+    }
+}
+
+/// Prints the log lines of the task.
+struct PrintingObserver<'t> {
+    program: &'t str,
+    last_line: Mutex<Option<String>>,
+}
+
+impl Observer for PrintingObserver<'_> {
+    fn note(&self, message: &str) {
+        say(&format!("{}: {message}", self.program));
+    }
+    fn log(&self, task: &str, line: &str) {
+        say(&format!("{}: {task}: {line}", self.program));
+        *self.last_line.lock().unwrap_or_else(PoisonError::into_inner) = Some(line.into());
+    }
+}
+
+/// A job of a cluster that is repeated on this machine.
+struct LocalRerun<'a> {
+    program: &'a str,
+    channel: Client,
+    /// Folder for fetched inputs and for the tasks' files.
+    folder: &'a Path,
+    id: String,
+    job: Box<dyn Job>,
+    /// Whether the job contains user code, whose output can be printed.
+    brings_code: bool,
+    options: Options,
+    listing: Vec<Object>,
+    plan: TaskPlan,
+}
+
+pub(super) fn run(program: &str, here: &[Entry], of: &ArgMatches) -> Result<(), Failure> {
+    let text = |name| of.get_one::<String>(name).cloned().unwrap_or_default();
+    let (id, stage, number) = (text("job"), text("stage"), of.get_one::<u32>("number").copied().unwrap_or(0));
+    let channel = channel(of)?;
+    let request = grpc_status::request(api::GetJobRequest { job: id.clone() }, WITHIN);
+    let status = block_on(async { answered(JobsClient::new(channel.clone()).get(request)).await })?;
+    let temporary = match of.get_one::<PathBuf>("keep") {
+        Some(_) => None,
+        None => Some(tempfile::tempdir().map_err(|e| Failure::System("create a temporary folder", e))?),
+    };
+    let kept = of.get_one::<PathBuf>("keep").map(PathBuf::as_path).or(temporary.as_ref().map(|folder| folder.path()));
+    let folder = std::path::absolute(kept.unwrap_or(Path::new(".")))
+        .map_err(|e| Failure::System("find the current folder", e))?;
+    let mut again = if_slow("downloading the job's app and dividing its inputs", || {
+        LocalRerun::new(program, here, channel, &folder, &status)
+    })?;
+    if temporary.is_some() {
+        // The script that repeats a failed task is saved here, and must outlive the temporary folder.
+        again.options.scratch = std::env::temp_dir();
+    }
+    let total = if stage == "map" { again.plan.tasks.len() as u32 } else { again.plan.parts };
+    if number >= total {
+        let tasks = sizes::counted(total.into(), &format!("{stage} task"));
+        return Err(Failure::Usage(format!("the job has no {stage} task {number}; it has {tasks}, numbered from 0")));
+    }
+    match stage.as_str() {
+        "map" => again.map(number),
+        _ => again.reduce(number),
+    }
+}
+
+fn file_error(action: &'static str, path: &Path) -> impl FnOnce(io::Error) -> Failure {
+    move |source| Failure::File { action, path: path.into(), source }
+}
+
+impl<'a> LocalRerun<'a> {
+    fn new(
+        program: &'a str,
+        here: &[Entry],
+        channel: Client,
+        folder: &'a Path,
+        status: &api::JobStatus,
+    ) -> Result<Self, Failure> {
+        let spec = status.spec.clone().unwrap_or_default();
+        let app = spec.app.clone().unwrap_or_default();
+        let entry = here.iter().find(|entry| entry.name() == app.name).ok_or_else(|| {
+            Failure::Usage(format!("this program has no app '{}'; use the program that the cluster runs", app.name))
+        })?;
+        if spec.phase() != api::Phase::Unspecified {
+            return Err(Failure::Usage("debug-task does not support jobs with --phase".into()));
+        }
+        let copies = app_files(&channel, &app, folder)?;
+        let matches = entry.command().no_binary_name(true).try_get_matches_from(&app.arguments)?;
+        let job = entry.job(&matches, Files::Copies(&copies))?;
+        let options = node::options_of(&spec, limit::half()).map_err(Failure::Usage)?;
+        let options = Options { scratch: folder.into(), ..options };
+        let mut listing = listing(&channel, &spec)?;
+        let target = if spec.map_task_bytes == 0 { TASK_BYTES } else { spec.map_task_bytes };
+        for object in listing.iter_mut().filter(|object| object.len > target) {
+            object.look(&first_bytes(&channel, &object.name, HEAD as u64)?, &options);
+        }
+        let mut plan = job.divide(&listing, &options, target)?;
+        if let Some(lines) = job.lines_per_task() {
+            plan.divide_by_lines(&contents(&channel, &listing)?, lines, &options)?;
+        }
+        let (maps, parts) = (counted(status.maps.as_ref()), counted(status.reduces.as_ref()));
+        if spec.map_task_bytes == 0 {
+            plan = Division { job: &*job, objects: &listing, options: &options }.with_tasks(plan, maps.into())?;
+        }
+        // Small files share tasks only if the master and the workers had the same build.
+        if plan.tasks.len() as u32 != maps {
+            plan.share_tasks(target);
+        }
+        // A job that failed early was never divided into tasks, so there is nothing to compare.
+        let same = (plan.tasks.len() as u32, plan.parts, plan.bytes) == (maps, parts, status.input_bytes);
+        if maps > 0 && !same {
+            let (before, now) = (Size(status.input_bytes), Size(plan.bytes));
+            let (maps, tasks) = (sizes::counted(maps.into(), "map task"), plan.tasks.len());
+            return Err(Failure::Job {
+                message: format!(
+                    "the inputs have changed: they had {before} for {maps}, and now have {now} for {tasks}"
+                ),
+                next_step: "restore them, or submit the job again".into(),
+            });
+        }
+        let (id, brings_code) = (status.id.clone(), entry.brings_code());
+        Ok(Self { program, channel, folder, id, job, brings_code, options, listing, plan })
+    }
+
+    fn task_info(&self, number: u32) -> TaskInfo<'_> {
+        let maps = self.plan.tasks.len() as u32;
+        TaskInfo { job: &self.id, number, attempt: 0, maps, reduces: self.plan.parts, keep: true }
+    }
+
+    fn log(&self, what: &str) {
+        say(&format!("{}: {what}", self.program));
+    }
+
+    /// Runs the engine's call for a task, such as "map 3", with threads and an observer.
+    fn with<T>(&self, task: &str, call: impl FnOnce(&Context<'_>) -> Result<T, Error>) -> Result<T, Failure> {
+        let exec = Threads::new(1).map_err(|e| Failure::System("start threads", e))?;
+        let observer = PrintingObserver { program: self.program, last_line: Mutex::default() };
+        let context = Context { exec: &exec, observer: &observer, stop: &AtomicBool::new(false) };
+        let mut done = if_slow(&format!("running {task}"), || call(&context));
+        let last_line = observer.last_line.lock().unwrap_or_else(PoisonError::into_inner).take();
+        if let Err(Error::Code(code)) = &mut done
+            && code.words.last() == last_line.as_ref()
+        {
+            // The lines are printed already. The error's own line keeps the last.
+            code.words = last_line.into_iter().collect();
+        }
+        Ok(done?)
+    }
+
+    fn fetch(&self, ranges: &[Range]) -> Result<Fetched, Failure> {
+        if_slow("downloading the input", || self.download(ranges))
+    }
+
+    fn download(&self, ranges: &[Range]) -> Result<Fetched, Failure> {
+        let mut needed: BTreeMap<u32, Vec<(u64, u64)>> = BTreeMap::new();
+        for range in ranges {
+            let object = &self.listing[range.object as usize];
+            let (start, end) = match self.plan.format {
+                // The task decides by the first bytes whether it reads the whole object.
+                _ if object.stream != Some(false) => (0, object.len),
+                // Where records begin can depend on all text before the range.
+                Format::Delimited(_) | Format::Csv(_) | Format::Marked(_) => (0, object.len),
+                Format::Fixed(size) => (range.start, range.end.next_multiple_of(size as u64)),
+                // The byte before the range tells whether a record begins at its start.
+                _ => (range.start.saturating_sub(1), range.end),
+            };
+            needed
+                .entry(range.object)
+                .or_default()
+                .extend([(0, HEAD as u64), (start, end)].map(|(start, end)| (start, end.min(object.len))));
+        }
+        let mut files = BTreeMap::new();
+        for (number, stretches) in needed {
+            let object = &self.listing[number as usize];
+            let path = self.folder.join(format!("input-{number:05}"));
+            let file = File::create(&path).map_err(file_error("create", &path))?;
+            file.set_len(object.len).map_err(file_error("extend", &path))?;
+            for stretch in joined(stretches) {
+                self.copy(object, stretch, &file, &path)?;
+            }
+            files.insert(number, path);
+        }
+        Ok(Fetched(files))
+    }
+
+    /// Copies the bytes from `start` to `end` of an object, and the rest of the last record, to the same place in a file.
+    fn copy(&self, object: &Object, (start, end): (u64, u64), file: &File, path: &Path) -> Result<(), Failure> {
+        let separator = self.plan.format.separator();
+        let (mut at, mut to) = (start, end.saturating_add(BEYOND).min(object.len));
+        loop {
+            let request = api::GetDataRequest { name: object.name.clone(), offset: at, length: to - at };
+            let mut client = DataClient::new(self.channel.clone());
+            let mut ended = separator.is_none();
+            block_on(async {
+                let mut pieces = answered_within(FETCHED_WITHIN, client.get(request)).await?;
+                let written = &mut |piece: &[u8]| {
+                    file.write_all_at(piece, at).map_err(file_error("write", path))?;
+                    // The last record ends at the first separator at or after the last byte of the range.
+                    let before = (end - 1).saturating_sub(at).min(piece.len() as u64) as usize;
+                    ended |= separator.is_some_and(|separator| piece[before..].contains(&separator));
+                    at += piece.len() as u64;
+                    Ok(())
+                };
+                data::each_piece(&mut pieces, written).await
+            })?;
+            if at != to {
+                return Err(Failure::Cluster(format!("{} became shorter during the download; try again", object.name)));
+            }
+            if ended || to == object.len {
+                return Ok(());
+            }
+            // Double the number of bytes fetched beyond the range.
+            to = to.saturating_add(to - end).min(object.len);
+        }
+    }
+
+    /// The ranges of all map tasks.
+    fn all_ranges(&self) -> Vec<Range> {
+        self.plan.tasks.iter().flatten().copied().collect()
+    }
+
+    fn scratch(&self) -> Arc<dyn Scratch> {
+        Arc::new(Folder::new(self.folder))
+    }
+
+    fn map_task<'t>(&'t self, number: u32, file: &'t str, splitters: &'t [Vec<u8>]) -> MapTask<'t> {
+        let (inputs, ranges) = (&self.listing[..], &self.plan.tasks[number as usize][..]);
+        MapTask { which: self.task_info(number), inputs, ranges, parts: self.plan.parts, splitters, file }
+    }
+
+    /// Runs one map task. If its code came with the job, its output is printed.
+    fn map(&self, number: u32) -> Result<(), Failure> {
+        let (name, ranges) = (format!("map {number}"), &self.plan.tasks[number as usize]);
+        for range in ranges {
+            let Range { object, start, end } = range;
+            self.log(&format!("{name} reads {} from byte {start} to {end}", self.listing[*object as usize].name));
+        }
+        // A survey samples all inputs.
+        let inputs = if self.plan.survey { self.fetch(&self.all_ranges())? } else { self.fetch(ranges)? };
+        let mut task = self.map_task(number, "part", &[]);
+        if !self.brings_code {
+            let splitters = self.boundaries(&inputs)?;
+            let task = MapTask { splitters: &splitters, ..task };
+            let scratch = self.scratch();
+            let made =
+                self.with(&name, |context| self.job.map_task(task, &inputs, &scratch, &self.options, context))?;
+            self.log(&format!("{name} succeeds here: {}", sizes::counted(made.emitted, "pair")));
+            return Ok(());
+        }
+        // Run it as a task of a map-only job, whose output is readable lines.
+        (task.parts, task.which.reduces) = (0, 0);
+        let scratch = self.scratch();
+        let made = self.with(&name, |context| self.job.part_task(task, &inputs, &scratch, &self.options, context))?;
+        self.print(&name, &made)
+    }
+
+    /// The keys that separate the parts of a sort job; empty for other jobs. A sort job needs its complete inputs here.
+    fn boundaries(&self, inputs: &Fetched) -> Result<Vec<Vec<u8>>, Failure> {
+        if !self.plan.survey {
+            return Ok(Vec::new());
+        }
+        Ok(self.job.survey(&self.listing, self.plan.parts, inputs, &self.options)?)
+    }
+
+    /// Runs all map tasks, then one reduce task.
+    fn reduce(&self, part: u32) -> Result<(), Failure> {
+        let (tasks, bytes) = (self.plan.tasks.len(), Size(self.plan.bytes));
+        self.log(&format!(
+            "reduce {part} needs the output of all map tasks: running {} first, with {bytes} of input",
+            sizes::counted(tasks as u64, "map task")
+        ));
+        let inputs = self.fetch(&self.all_ranges())?;
+        let splitters = self.boundaries(&inputs)?;
+        let (scratch, names) =
+            (self.scratch(), self.listing.iter().map(|object| object.name.clone()).collect::<Vec<_>>());
+        let mut segments = Vec::new();
+        for number in 0..tasks as u32 {
+            let (name, file) = (format!("map {number}"), format!("map-{number:05}"));
+            let task = self.map_task(number, &file, &splitters);
+            let made =
+                self.with(&name, |context| self.job.map_task(task, &inputs, &scratch, &self.options, context))?;
+            let slot = &made.segments[part as usize];
+            let mapping = scratch.map(&file).map_err(Error::from)?;
+            let bytes = Slice::new(mapping, slot.offset, slot.len)
+                .ok_or_else(|| Failure::Bug(format!("the segments of map {number} are incomplete")))?;
+            segments.push(Segment { name, bytes: SegmentBytes::Mapped(bytes), digest: None });
+        }
+        let task = ReduceTask { which: self.task_info(part), inputs: &names, part, segments, file: "part" };
+        let name = format!("reduce {part}");
+        let made = self.with(&name, |context| self.job.reduce_task(task, &scratch, &self.options, context))?;
+        self.print(&name, &made)
+    }
+
+    /// Prints the task's part, or its parts if the output is split by key, and names the other files that it left.
+    fn print(&self, task: &str, made: &PartOutput) -> Result<(), Failure> {
+        self.print_part("part", &made.name)?;
+        let mut records = made.summary.records;
+        for side in &made.side_files {
+            match side.part {
+                Some(part) => {
+                    self.print_part(&side.file, &side.name)?;
+                    records += part.records;
+                }
+                None => self.log(&format!("{task} leaves the file {} for the output, {}", side.name, Size(side.bytes))),
+            }
+        }
+        let counters: String = made.counters.iter().map(|(name, n)| format!(", {name} {n}")).collect();
+        self.log(&format!("{task} succeeds here: {}{counters}", sizes::counted(records, "record")));
+        Ok(())
+    }
+
+    /// Prints a scratch file. `name`, its name in the output, tells its codec.
+    fn print_part(&self, file: &str, name: &str) -> Result<(), Failure> {
+        let path = self.folder.join(file);
+        let file = File::open(&path).map_err(file_error("read", &path))?;
+        let mut reader: Box<dyn io::Read> = match Compression::of(Path::new(name)) {
+            None => Box::new(BufReader::new(file)),
+            Some(kind) => {
+                Box::new(Decoder::new(kind, Box::new(file), "the part".into()).map_err(file_error("read", &path))?)
+            }
+        };
+        let mut out = stdout::open()?;
+        Ok(io::copy(&mut reader, &mut out).and_then(|_| out.flush()).map_err(Error::Stdout)?)
+    }
+}
+
+fn counted(counts: Option<&api::TaskCounts>) -> u32 {
+    counts.map_or(0, |counts| counts.total)
+}
+
+/// Sorts byte ranges and merges those that overlap or touch.
+fn joined(mut all: Vec<(u64, u64)>) -> Vec<(u64, u64)> {
+    all.sort_unstable();
+    let mut joined: Vec<(u64, u64)> = Vec::new();
+    for (start, end) in all.into_iter().filter(|(start, end)| start < end) {
+        match joined.last_mut() {
+            Some(last) if start <= last.1 => last.1 = last.1.max(end),
+            _ => joined.push((start, end)),
+        }
+    }
+    joined
+}
+
+/// The names and contents of all inputs of a job that is divided by lines.
+fn contents(channel: &Client, listing: &[Object]) -> Result<Vec<(String, Vec<u8>)>, Failure> {
+    if listing.iter().map(|object| object.len).sum::<u64>() > MAX_DIVIDED_BY_LINES {
+        let most = Size(MAX_DIVIDED_BY_LINES);
+        return Err(Failure::Usage(format!(
+            "the job has no tasks: its input exceeds {most}, the limit of NLineInputFormat"
+        )));
+    }
+    let content = |object: &Object| match object.len {
+        0 => Ok(Vec::new()),
+        len => first_bytes(channel, &object.name, len),
+    };
+    listing.iter().map(|object| Ok((object.name.clone(), content(object)?))).collect()
+}
+
+/// The first `length` bytes of an object.
+fn first_bytes(channel: &Client, name: &str, length: u64) -> Result<Vec<u8>, Failure> {
+    let request = api::GetDataRequest { name: name.into(), offset: 0, length };
+    let (mut client, mut head) = (DataClient::new(channel.clone()), Vec::new());
+    block_on(async {
+        let mut pieces = answered_within(FETCHED_WITHIN, client.get(request)).await?;
+        let keep = &mut |piece: &[u8]| {
+            head.extend_from_slice(piece);
+            Ok(())
+        };
+        data::each_piece(&mut pieces, keep).await
+    })?;
+    Ok(head)
+}
+
+/// The inputs of a job, as a master lists them.
+fn listing(channel: &Client, spec: &api::JobSpec) -> Result<Vec<Object>, Failure> {
+    let mut all = Vec::new();
+    for text in &spec.inputs {
+        let pattern = |text: &str| Pattern::new(text).map_err(|e| Failure::Cluster(format!("input {text}: {e}")));
+        let mut client = DataClient::new(channel.clone());
+        let mut named = pattern(text)?;
+        // A glob also selects the objects below the folders that it matches, which its own listing lacks.
+        let listed = if named.is_glob() { named.prefix() } else { text };
+        let found = block_on(async { data::list(&mut client, listed).await })?;
+        let mut found: Vec<Object> = found.into_iter().map(|f| Object::new(f.name, f.bytes)).collect();
+        if !named.is_glob() && !text.ends_with('/') {
+            // Either the object of this name, or all objects below the folder.
+            if let Some(alone) = found.iter().position(|object| object.name == *text) {
+                all.push(found.swap_remove(alone));
+                continue;
+            }
+            named = pattern(&format!("{text}/"))?;
+        }
+        found.retain(|object| Name::new(object.name.as_str()).is_ok_and(|name| named.names_input(&name)));
+        all.extend(found);
+    }
+    if all.is_empty() {
+        return Err(Failure::Cluster(format!("the inputs no longer exist: {}", spec.inputs.join(" "))));
+    }
+    all.sort_by(|a, b| a.name.cmp(&b.name));
+    Ok(all)
+}
+
+/// Downloads the files that were uploaded with an app. Returns their local paths by name.
+fn app_files(channel: &Client, app: &api::App, folder: &Path) -> Result<BTreeMap<String, PathBuf>, Failure> {
+    let (mut copies, mut here) = (BTreeMap::new(), BTreeSet::new());
+    let below = folder.join("app");
+    fs::create_dir_all(&below).map_err(file_error("create", &below))?;
+    for file in &app.files {
+        let path = below.join(hex(&file.digest));
+        if here.insert(path.clone()) {
+            let request = api::GetFileRequest { digest: file.digest.clone() };
+            let mut client = AppsClient::new(channel.clone());
+            let bytes = block_on(async {
+                let mut pieces = answered_within(FETCHED_WITHIN, client.get_file(request)).await?;
+                let mut bytes = Vec::new();
+                let taken = &mut |piece: &[u8]| {
+                    bytes.extend_from_slice(piece);
+                    Ok(())
+                };
+                data::each_piece(&mut pieces, taken).await?;
+                Ok(bytes)
+            })?;
+            if Sha256::digest(&bytes)[..] != file.digest[..] {
+                return Err(Failure::Cluster(format!(
+                    "{} of the job's app is damaged (wrong SHA-256); try again",
+                    file.path
+                )));
+            }
+            fs::write(&path, bytes).map_err(file_error("write", &path))?;
+        }
+        copies.insert(file.path.clone(), path);
+    }
+    Ok(copies)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn overlapping_ranges_are_merged() {
+        assert_eq!(joined(vec![(5, 9), (0, 3), (2, 4), (4, 5), (20, 20)]), [(0, 9)]);
+        assert_eq!(joined(vec![(10, 12), (0, 3)]), [(0, 3), (10, 12)]);
+    }
+}

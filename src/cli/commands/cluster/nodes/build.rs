@@ -1,0 +1,75 @@
+//! An identifier of this build of the program. Workers send it with each app that they offer, so that masters know
+//! which workers run the same code.
+
+use std::fs::File;
+use std::io::{Read as _, Seek as _};
+
+use object::elf::{ELF_NOTE_GNU, FileHeader64, NT_GNU_BUILD_ID};
+use object::read::elf::{FileHeader as _, ProgramHeader as _};
+use object::{Endianness, ReadCache, ReadRef};
+
+use crate::cli::output::failure::Failure;
+
+/// The build ID that the linker wrote into the program, which depends on the program's content. If there is none, the file's
+/// length and checksum: that takes longer, because the whole file is read.
+pub(super) fn id() -> Result<String, Failure> {
+    let read = || {
+        let mut program = File::open(std::env::current_exe()?)?;
+        if let Ok(Some(id)) = linked(&ReadCache::new(&mut program)) {
+            return Ok(id);
+        }
+        program.rewind()?;
+        let (mut length, mut checksum, mut piece) = (0, 0, vec![0; 1 << 20]);
+        loop {
+            match program.read(&mut piece)? {
+                0 => return Ok(format!("{length:08x}{checksum:08x}")),
+                read => (length, checksum) = (length + read, crc32c::crc32c_append(checksum, &piece[..read])),
+            }
+        }
+    };
+    read().map_err(|e| Failure::System("read this program's own file", e))
+}
+
+/// The first 8 bytes of the linker's build ID, in hexadecimal.
+fn linked<'p>(program: impl ReadRef<'p>) -> object::read::Result<Option<String>> {
+    let header = FileHeader64::<Endianness>::parse(program)?;
+    let endian = header.endian()?;
+    for part in header.program_headers(endian, program)? {
+        let Some(mut notes) = part.notes(endian, program)? else { continue };
+        while let Some(note) = notes.next()? {
+            if note.name() == ELF_NOTE_GNU && note.n_type(endian) == NT_GNU_BUILD_ID {
+                return Ok(Some(note.desc().iter().take(8).map(|byte| format!("{byte:02x}")).collect()));
+            }
+        }
+    }
+    Ok(None)
+}
+
+#[cfg(test)]
+mod tests {
+    /// An ELF file with one note of this name: file header, program header and note.
+    fn program(name: &[u8; 4]) -> Vec<u8> {
+        let half = |n: u16| n.to_le_bytes().to_vec();
+        let word = |n: u32| n.to_le_bytes().to_vec();
+        let long = |n: u64| n.to_le_bytes().to_vec();
+        let head =
+            [b"\x7fELF\x02\x01\x01".to_vec(), vec![0; 9], half(2), half(62), word(1), long(0), long(64), long(0)];
+        let sizes = [word(0), half(64), half(56), half(1), half(64), half(0), half(0)];
+        let place = [word(4), word(4), long(120), long(0), long(0), long(36), long(36), long(4)];
+        let note = [word(4), word(20), word(3), name.to_vec(), (0xa0..0xb4).collect()];
+        [head.concat(), sizes.concat(), place.concat(), note.concat()].concat()
+    }
+
+    #[test]
+    fn the_build_id_of_the_linker_is_found() {
+        assert_eq!(super::linked(&program(b"GNU\0")[..]).unwrap().as_deref(), Some("a0a1a2a3a4a5a6a7"));
+        assert_eq!(super::linked(&program(b"ABC\0")[..]).unwrap(), None);
+        assert!(super::linked(&b"#!/bin/sh"[..]).is_err());
+    }
+
+    #[test]
+    fn the_build_id_is_stable() {
+        let id = super::id().unwrap();
+        assert!(id.len() >= 16 && id == super::id().unwrap(), "{id}");
+    }
+}

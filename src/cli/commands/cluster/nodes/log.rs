@@ -1,0 +1,343 @@
+//! The log of a node on standard error: one line for each event, as text for people or as JSON for programs.
+//!
+//! This file decides which of the engine's notes are logged, and how. Events that are only counted are in the metrics
+//! (`cluster::metrics`). Lines contain ids and names, but no output of user code, which is in the logs of jobs.
+
+use std::collections::HashMap;
+use std::io::{self, Write as _};
+use std::mem::{Discriminant, discriminant};
+use std::sync::{Arc, Mutex, PoisonError};
+use std::time::{Duration, Instant, SystemTime};
+
+use clap::{Arg, ValueEnum, builder::EnumValueParser};
+use gristmill_cluster::auth::Secret;
+use gristmill_cluster::control::history::{attempt_name, task_name};
+use gristmill_cluster::node::env::{Leaving, Note};
+use gristmill_proto::internal::v1::failure::Cause;
+use gristmill_proto::v1::{JobState, job_error::Reason};
+use serde::Serializer as _;
+use serde_json::Value;
+
+use crate::cli::output::say;
+use gristmill_engine::sizes::counted;
+use gristmill_server::dates::date;
+use gristmill_server::metrics::word;
+
+/// Number of lines of one kind that are logged without a pause.
+const BURST: u32 = 100;
+/// Interval between further lines of this kind.
+const PACE: Duration = Duration::from_millis(100);
+
+/// How lines are written.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, ValueEnum)]
+pub(super) enum Format {
+    /// For people.
+    Text,
+    /// An object of JSON each.
+    Json,
+}
+
+pub(super) fn flag() -> Arg {
+    let flag = Arg::new("log-format").long("log-format").value_name("FORMAT").default_value("text");
+    flag.value_parser(EnumValueParser::<Format>::new())
+        .help("Format of the log on standard error: text for people, or json for programs, with one object per line")
+}
+
+/// Severity of a line.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+enum Level {
+    Info,
+    /// An administrator may have to act.
+    Warn,
+    /// The node ends.
+    Error,
+}
+
+/// A line of the log.
+struct Line {
+    level: Level,
+    /// The event, in fixed words so that programs can match it. Only [`Note::Trouble`] has free text.
+    message: String,
+    fields: Vec<(&'static str, Value)>,
+    /// The whole event as a sentence, for people.
+    text: String,
+}
+
+impl Line {
+    fn new(level: Level, message: &str, fields: Vec<(&'static str, Value)>, text: String) -> Self {
+        Self { level, message: message.into(), fields, text }
+    }
+}
+
+/// Writes the node's log. Clones share the rate limits.
+#[derive(Clone)]
+pub(super) struct Log {
+    program: Arc<str>,
+    format: Format,
+    bounds: Arc<Mutex<Bounds>>,
+}
+
+impl Log {
+    /// A log whose text lines begin with the program's name.
+    pub(super) fn new(program: &str, format: Format) -> Self {
+        Self { program: program.into(), format, bounds: Arc::default() }
+    }
+
+    /// Logs a note of the engine, unless it is of a kind that is not logged.
+    pub(super) fn note(&self, note: &Note) {
+        if let Some(line) = line_of(&self.program, note) {
+            let admitted =
+                self.bounds.lock().unwrap_or_else(PoisonError::into_inner).admit(discriminant(note), Instant::now());
+            admitted.into_iter().for_each(|left_out| self.write(&line, left_out));
+        }
+    }
+
+    /// Logs that the node is ready.
+    pub(super) fn ready(&self, role: &str, here: &str) {
+        let fields = vec![("role", role.into()), ("address", here.into())];
+        self.write(&Line::new(Level::Info, "ready", fields, format!("{role} at {here} is ready")), 0);
+    }
+
+    /// Logs in one line why the node ends.
+    pub(super) fn ends(&self, why: &str) {
+        self.write(&Line::new(Level::Error, why, Vec::new(), why.to_string()), 0);
+    }
+
+    /// Whether lines are written as JSON.
+    pub(super) fn is_json(&self) -> bool {
+        self.format == Format::Json
+    }
+
+    fn write(&self, line: &Line, left_out: u64) {
+        match self.format {
+            Format::Text if left_out > 0 => {
+                let similar = counted(left_out, "similar line");
+                say(&format!("{}: {} ({similar} omitted)", self.program, line.text));
+            }
+            Format::Text => say(&format!("{}: {}", self.program, line.text)),
+            Format::Json => {
+                let since = SystemTime::now().duration_since(SystemTime::UNIX_EPOCH).unwrap_or_default();
+                // A write error must not end the node.
+                let _ = io::stderr().write_all(json(line, left_out, since).as_bytes());
+            }
+        }
+    }
+}
+
+/// A line as a JSON object, with a line feed.
+fn json(line: &Line, left_out: u64, since: Duration) -> String {
+    let ms = u64::try_from(since.as_millis()).unwrap_or(u64::MAX);
+    let level = match line.level {
+        Level::Info => "info",
+        Level::Warn => "warn",
+        Level::Error => "error",
+    };
+    let time = format!("{}.{:03}Z", date(ms).replace(' ', "T"), ms % 1000);
+    let head = [("time", Value::from(time)), ("level", level.into()), ("message", line.message.as_str().into())];
+    let tail = (left_out > 0).then(|| ("left_out", left_out.into()));
+    let mut text = Vec::new();
+    // Writing JSON values to memory does not fail.
+    let _ = serde_json::Serializer::new(&mut text)
+        .collect_map(head.into_iter().chain(line.fields.iter().cloned()).chain(tail));
+    text.push(b'\n');
+    String::from_utf8_lossy(&text).into_owned()
+}
+
+/// The line for a note; `None` if it is not logged.
+fn line_of(program: &str, note: &Note) -> Option<Line> {
+    use Level::{Info, Warn};
+    Some(match note {
+        Note::Registered { incarnation } => {
+            let text = format!("registered as worker {incarnation}");
+            Line::new(Info, "registered", vec![("incarnation", (*incarnation).into())], text)
+        }
+        Note::Fenced { why } => Line::new(
+            Warn,
+            "begins anew",
+            vec![("why", why.as_str().into())],
+            format!("registering again as a new worker: {why}"),
+        ),
+        Note::Leads { term } => {
+            Line::new(Info, "leads", vec![("term", (*term).into())], format!("became the leader in term {term}"))
+        }
+        Note::Follows { term } => {
+            Line::new(Info, "leads no longer", vec![("term", (*term).into())], "no longer leads".into())
+        }
+        Note::FirstUser { name, password } => {
+            let text = first_user(program, name, password.as_ref());
+            Line::new(Info, &text, vec![("user", name.as_str().into())], text.clone())
+        }
+        Note::Trouble { what } => Line::new(Warn, what, Vec::new(), what.clone()),
+        Note::StepError { job, doing, why } => {
+            let text = format!("{doing} job {job} failed: {why}");
+            let fields = vec![("job", job.as_str().into()), ("doing", (*doing).into()), ("why", why.as_str().into())];
+            Line::new(Warn, "will try again", fields, text)
+        }
+        Note::JobSubmitted { job, user, app } => {
+            let fields = vec![("job", job.as_str().into()), ("user", (**user).into()), ("app", app.as_str().into())];
+            Line::new(Info, "job submitted", fields, format!("job {job} was submitted by {user}: {app}"))
+        }
+        Note::JobEnded { job, state, reason, took } => job_ended(job, *state, *reason, *took),
+        // A worker that shuts down returns its tasks. That is logged once for the worker, not for each task.
+        Note::AttemptFailed { cause: Cause::Returned, .. } => return None,
+        Note::AttemptFailed { job, stage, partition, attempt, worker, cause } => {
+            let (task, attempt) = (task_name(*stage, *partition), attempt_name(*attempt));
+            let cause = word(cause.as_str_name(), "CAUSE_");
+            let text = format!("{task} of job {job} failed on {worker}, attempt {attempt}: {cause}");
+            let fields = vec![
+                ("job", job.as_str().into()),
+                ("task", task.into()),
+                ("attempt", attempt.into()),
+                ("worker", worker.as_str().into()),
+                ("cause", cause.into()),
+            ];
+            Line::new(Warn, "attempt failed", fields, text)
+        }
+        Note::WorkerJoined { worker, slots } => {
+            let fields = vec![("worker", worker.as_str().into()), ("slots", (*slots).into())];
+            Line::new(
+                Info,
+                "worker joined",
+                fields,
+                format!("worker {worker} joined, with {}", counted((*slots).into(), "slot")),
+            )
+        }
+        Note::WorkerLeft { worker, how } => {
+            let (level, message, text) = match how {
+                Leaving::Drained => (Info, "worker drained", "was drained"),
+                Leaving::Replaced => (Info, "worker began anew", "registered again"),
+                Leaving::Lost => (Warn, "worker lost", "was lost"),
+            };
+            Line::new(level, message, vec![("worker", worker.as_str().into())], format!("worker {worker} {text}"))
+        }
+        _ => return None,
+    })
+}
+
+fn job_ended(job: &str, state: JobState, reason: Reason, took: Duration) -> Line {
+    let (state, seconds) = (word(state.as_str_name(), "JOB_STATE_"), took.as_secs_f64());
+    let mut text = format!("job {job} {state} after {seconds:.1} s");
+    let mut fields = vec![("job", job.into()), ("state", state.as_str().into()), ("seconds", seconds.into())];
+    if reason != Reason::Unspecified {
+        let reason = word(reason.as_str_name(), "REASON_");
+        text += &format!(": {reason}");
+        fields.push(("reason", reason.into()));
+    }
+    let level = if state == "failed" { Level::Warn } else { Level::Info };
+    Line::new(level, "job ended", fields, text)
+}
+
+/// The message about the first user, who manages the other users. It is logged only once.
+fn first_user(program: &str, name: &str, password: Option<&Secret>) -> String {
+    let login = format!("log in with `{program} login {name}`");
+    match password {
+        Some(password) => {
+            format!("the first user is {name}, with the password {}; {login} and change it", password.expose())
+        }
+        None => format!("the first user is {name}; {login}"),
+    }
+}
+
+/// Limits the lines of each kind: a burst, and then one line per [`PACE`] (the generic cell rate algorithm: ITU-T
+/// I.371, annex A).
+#[derive(Debug, Default)]
+struct Bounds(HashMap<Discriminant<Note>, Bound>);
+
+#[derive(Debug)]
+struct Bound {
+    /// The theoretical arrival time: when the next line is due at a rate of one line per [`PACE`].
+    due: Instant,
+    left_out: u64,
+}
+
+impl Bounds {
+    /// Decides whether to log another line of this kind: `Some` with the number left out since the last one, or `None`.
+    fn admit(&mut self, kind: Discriminant<Note>, now: Instant) -> Option<u64> {
+        let bound = self.0.entry(kind).or_insert(Bound { due: now, left_out: 0 });
+        if bound.due > now + PACE * (BURST - 1) {
+            bound.left_out += 1;
+            return None;
+        }
+        bound.due = bound.due.max(now) + PACE;
+        Some(std::mem::take(&mut bound.left_out))
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use gristmill_cluster::control::ids::{AttemptId, Stage};
+
+    use super::*;
+
+    /// One note of each kind that has its own wording.
+    fn notes() -> Vec<Note> {
+        let (job, worker) = (|| "2c9f6c1d9c0a7e55-12".to_string(), || "w1".to_string());
+        vec![
+            Note::JobSubmitted { job: job(), user: "ann".into(), app: "wordcount".into() },
+            Note::JobEnded {
+                job: job(),
+                state: JobState::Failed,
+                reason: Reason::TaskFailed,
+                took: Duration::from_secs(9),
+            },
+            Note::AttemptFailed {
+                job: job(),
+                stage: Stage::Map,
+                partition: 3,
+                attempt: AttemptId { term: 4, counter: 17 },
+                worker: worker(),
+                cause: Cause::App,
+            },
+            Note::StepError { job: job(), doing: "planning", why: "the store does not answer".into() },
+            Note::WorkerJoined { worker: worker(), slots: 2 },
+            Note::WorkerLeft { worker: worker(), how: Leaving::Lost },
+            Note::WorkerLeft { worker: worker(), how: Leaving::Drained },
+            Note::WorkerLeft { worker: worker(), how: Leaving::Replaced },
+            Note::Leads { term: 4 },
+            Note::Follows { term: 4 },
+            Note::Registered { incarnation: 7 },
+            Note::Fenced { why: "this worker was taken for dead".into() },
+        ]
+    }
+
+    #[test]
+    fn docs_list_every_log_line() {
+        let path = concat!(env!("CARGO_MANIFEST_DIR"), "/docs/metrics.md");
+        let kept = std::fs::read_to_string(path).unwrap();
+        for note in notes() {
+            let line = line_of("gristmill", &note).unwrap();
+            let fields: Vec<String> = line.fields.iter().map(|(name, _)| format!("`{name}`")).collect();
+            let row = format!("| {} | {} | {:?} |", line.message, fields.join(", "), line.level).to_lowercase();
+            assert!(kept.to_lowercase().contains(&row), "docs/metrics.md must list the line: {row}");
+        }
+        let example = line_of("gristmill", &notes()[2]).unwrap();
+        let example = json(&example, 0, Duration::from_millis(1_797_586_201_204));
+        assert!(kept.contains(&example), "docs/metrics.md must contain the example {example}");
+    }
+
+    #[test]
+    fn json_lines_keep_the_order_of_fields() {
+        let note = Note::WorkerJoined { worker: "w\n\"1\"".into(), slots: 2 };
+        let line = line_of("gristmill", &note).unwrap();
+        assert_eq!(line.text, "worker w\n\"1\" joined, with 2 slots");
+        let want = concat!(
+            r#"{"time":"2000-02-29T12:34:56.007Z","level":"info","message":"worker joined","worker":"w\n\"1\"","slots":2,"left_out":5}"#,
+            "\n"
+        );
+        assert_eq!(json(&line, 5, Duration::from_millis(951_827_696_007)), want);
+    }
+
+    #[test]
+    fn each_kind_of_line_has_its_own_rate_limit() {
+        let [a, b] = [Note::Leads { term: 1 }, Note::Follows { term: 1 }].map(|note| discriminant(&note));
+        let (mut bounds, begun) = (Bounds::default(), Instant::now());
+        let said = (0..1000).filter(|_| bounds.admit(a, begun).is_some()).count();
+        assert_eq!(said, BURST as usize);
+        assert_eq!(bounds.admit(b, begun), Some(0), "another kind has its own limit");
+        assert_eq!(bounds.admit(a, begun + PACE), Some(1000 - u64::from(BURST)), "suppressed lines are reported once");
+        assert_eq!(bounds.admit(a, begun + PACE), None);
+        assert_eq!(bounds.admit(a, begun + PACE * 2), Some(1));
+        let later = begun + PACE * 10 * BURST;
+        assert!((0..BURST).all(|_| bounds.admit(a, later).is_some()) && bounds.admit(a, later).is_none());
+    }
+}

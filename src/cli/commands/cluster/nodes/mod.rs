@@ -1,0 +1,352 @@
+//! `serve`, `master` and `worker`: run the nodes of a cluster until a signal ends them. This file turns flags into
+//! settings; `gristmill_server::boot` starts the nodes.
+
+mod accounts;
+mod build;
+#[cfg(feature = "objects")]
+mod kubernetes;
+mod log;
+#[cfg(feature = "kubernetes")]
+mod pools;
+mod secret;
+
+use std::path::{Path, PathBuf};
+use std::pin::pin;
+use std::sync::Arc;
+use std::thread::available_parallelism;
+
+use clap::{Arg, ArgAction, ArgMatches, Command, ValueHint, value_parser};
+use gristmill_cluster::node::backup::LATEST;
+use gristmill_cluster::node::env::{Apps, Note};
+use gristmill_engine::registry::Entry;
+use sha2::{Digest as _, Sha256};
+use tokio::signal::unix::{Signal, SignalKind, signal};
+
+use crate::cli::output::failure::Failure;
+use gristmill_engine::mem::limit;
+use gristmill_engine::sizes::Size;
+use gristmill_server::boot::{Common, MasterPart, Node, WorkerPart};
+use gristmill_server::net::wire::{Plain, Wire};
+use gristmill_server::store::Location;
+use gristmill_server::tls::roles::Roles;
+use gristmill_server::tls::{Files, Tls};
+use log::{Format, Log};
+
+/// Maximum number of capabilities of a worker.
+const CAPABILITIES: usize = 16;
+
+fn node(name: &'static str, listen: &'static str) -> Command {
+    Command::new(name)
+        .arg(
+            Arg::new("data")
+                .long("data")
+                .value_name("DIR")
+                .required(true)
+                .value_parser(value_parser!(PathBuf))
+                .value_hint(ValueHint::DirPath)
+                .help("Data folder of this node alone; created if it does not exist"),
+        )
+        .arg(
+            Arg::new("store")
+                .long("store")
+                .value_name("DIR|URL")
+                .value_parser(|place: &str| place.parse::<Location>())
+                .value_hint(ValueHint::DirPath)
+                .help(
+                    "Where inputs and outputs are stored, the same for all nodes: a folder, file:///PATH, \
+                     s3://BUCKET/PREFIX, az://CONTAINER/PREFIX or gs://BUCKET/PREFIX; by default 'store' in the data \
+                     folder",
+                ),
+        )
+        .arg(
+            Arg::new("listen")
+                .long("listen")
+                .value_name("ADDRESS")
+                .default_value(listen)
+                .help("Address to listen on, as HOST:PORT"),
+        )
+        .args(["tls-ca", "tls-cert", "tls-key"].into_iter().zip(TLS).map(|(name, help)| {
+            let file = Arg::new(name).long(name).value_name("FILE").value_parser(value_parser!(PathBuf));
+            let others = ["tls-ca", "tls-cert", "tls-key"].into_iter().filter(move |other| *other != name);
+            file.value_hint(ValueHint::FilePath).help(help).requires_all(others)
+        }))
+        .arg(Arg::new("advertise").long("advertise").value_name("ADDRESS").help(
+            "Address at which other nodes reach this one, as HOST:PORT; port 0 stands for the port of \
+             --listen; by default the address of --listen",
+        ))
+        .arg(log::flag())
+        .arg(Arg::new("metrics").long("metrics").value_name("ADDRESS").help(
+            "Additional address that serves only metrics and health checks, without TLS and login. /metrics \
+             is also at the node's own address, for users with the right cluster.read",
+        ))
+        .arg(Arg::new("insecure").long("insecure").action(ArgAction::SetTrue).conflicts_with("tls-ca").help(
+            "Allow connections to other machines without TLS: anyone on the network between them can read and \
+             change the data",
+        ))
+        .arg(
+            Arg::new("node-secret")
+                .long("node-secret")
+                .value_name("FILE")
+                .value_parser(value_parser!(PathBuf))
+                .value_hint(ValueHint::FilePath)
+                .conflicts_with("tls-ca")
+                .help(
+                    "File with the secret that authenticates nodes without certificates, the same for all nodes; by \
+                     default the first master creates 'node-secret' in its data folder",
+                ),
+        )
+}
+
+const TLS: [&str; 3] = [
+    "Use TLS: certificate of the authority that signed the certificates of all nodes, in PEM",
+    "This node's certificate, in PEM, with its role, host names and addresses: see certs",
+    "Private key of this node's certificate, in PEM",
+];
+
+/// The connection settings from the node's flags: TLS if it has certificates, otherwise plain text with the nodes'
+/// shared secret.
+fn wire(role: &str, data: &Path, of: &ArgMatches) -> Result<Wire, Failure> {
+    let file = |name| of.get_one::<PathBuf>(name).cloned();
+    let Some(((authority, cert), key)) = file("tls-ca").zip(file("tls-cert")).zip(file("tls-key")) else {
+        let nodes = secret::proof(role, data, of)?;
+        return Ok(Wire::Plain(Plain { beyond: of.get_flag("insecure"), nodes }));
+    };
+    let roles = match role {
+        "master" => Roles::MASTER,
+        "worker" => Roles::WORKER,
+        _ => Roles::BOTH,
+    };
+    let tls = Tls::load(&Files { authority, own: Some((cert, key)), roles });
+    tls.map(Wire::Tls).map_err(|e| Failure::Usage(e.to_string()))
+}
+
+fn working(command: Command) -> Command {
+    super::code::flags(command)
+        .arg(
+            Arg::new("slots")
+                .long("slots")
+                .value_name("N")
+                .value_parser(value_parser!(u32).range(1..=1024))
+                .help("Number of tasks that run at the same time, 1 to 1024; by default one for each available CPU"),
+        )
+        .arg(
+            Arg::new("memory")
+                .long("memory")
+                .value_name("SIZE")
+                .value_parser(value_parser!(Size))
+                .help("Memory for all tasks together; by default half of the machine's"),
+        )
+        .arg(
+            Arg::new("input-cache")
+                .long("input-cache")
+                .value_name("SIZE")
+                .value_parser(value_parser!(Size))
+                .default_value("32GiB")
+                .help("Disk space to cache inputs and results of steps from a bucket, besides those that running tasks read"),
+        )
+        .arg(
+            Arg::new("name")
+                .long("name")
+                .value_name("NAME")
+                .help("Name of the worker; by default made of the host's name and a hash of the data folder's path"),
+        )
+        .arg(
+            Arg::new("capability")
+                .long("capability")
+                .value_name("WORD")
+                .action(ArgAction::Append)
+                .value_parser(capability)
+                .help(
+                    "Capability of the worker that jobs can ask for with submit --require; may be given up to 16 times",
+                ),
+        )
+}
+
+/// The flag with which a master starts from a backup.
+fn restore() -> Arg {
+    let restore = Arg::new("restore").long("restore").value_name("NAME").num_args(0..=1).default_missing_value(LATEST);
+    restore.help(
+        "Start a new cluster, in an empty data folder, from this backup in the store; by default from the newest (see \
+         cluster backups). Stop all nodes of the old cluster first",
+    )
+}
+
+pub(super) fn serve_command(program: &str) -> Command {
+    accounts::flags(working(node("serve", "127.0.0.1:7070")))
+        .about("Run a whole cluster in one process: a master and a worker")
+        .arg(restore())
+        .after_help(format!("Example:\n  {program} serve --data node --store files"))
+}
+
+pub(super) fn master_command(program: &str) -> Command {
+    let join = Arg::new("join").long("join").value_name("ADDRESS").conflicts_with("peers");
+    let peers = Arg::new("peers").long("peers").value_name("ADDRESSES").value_delimiter(',');
+    let token = Arg::new("cluster-token").long("cluster-token").value_name("TOKEN").requires("peers");
+    let master = accounts::flags(node("master", "127.0.0.1:7070"));
+    #[cfg(feature = "kubernetes")]
+    let master = pools::flags(master);
+    master
+        .about("Run a master")
+        .arg(join.help(
+            "Address of a master of the cluster to join; without --join and --peers, an empty data folder starts a new \
+             cluster",
+        ))
+        .arg(peers.help(
+            "Addresses of all masters that start a new cluster together, this one among them; each waits for the \
+             others. A data folder that belongs to a cluster already stays in it",
+        ))
+        .arg(
+            token
+                .help("Text that identifies the cluster: the same for all masters that start it together with --peers"),
+        )
+        .arg(restore().conflicts_with("join"))
+        .after_help(format!(
+            "Examples:\n  {program} master --data m1 --store files\n  \
+             {program} master --data m2 --store files --listen 127.0.0.1:7071 --join 127.0.0.1:7070 \\\n    \
+             --node-secret m1/node-secret\n\n\
+             Three machines that start together, each with its name in --advertise and a copy of the secret:\n  \
+             head -c 32 /dev/urandom | base64 > secret\n  \
+             {program} master --data m --store /shared/files --listen 0.0.0.0:7070 --advertise master-0:7070 \\\n    \
+             --peers master-0:7070,master-1:7070,master-2:7070 --insecure --node-secret secret\n\n\
+             SIGTERM hands leadership to another master and ends this one; a second signal ends it at once."
+        ))
+}
+
+pub(super) fn worker_command(program: &str) -> Command {
+    let masters = Arg::new("masters").long("masters").value_name("ADDRESSES").required(true).value_delimiter(',');
+    let pod = Arg::new("pod-uid").long("pod-uid").value_name("UID");
+    let worker = working(node("worker", "127.0.0.1:0"))
+        .about("Run a worker, or manage pools of workers")
+        .arg(pod.help("UID of the worker's pod, with which masters identify the pods that they created"))
+        .arg(masters.help("Addresses of the masters; name all, so that the worker outlives any one of them"))
+        .after_help(format!(
+            "Examples:\n  {program} worker --data w1 --store files --masters 127.0.0.1:7070,127.0.0.1:7071 \\\n    \
+             --node-secret m1/node-secret\n  \
+             {program} worker pool ls\n\n\
+             SIGTERM drains the worker: it returns its tasks, stores data that others still need, and ends. A second\n\
+             signal ends it at once."
+        ));
+    super::pool::beside(program, worker)
+}
+
+/// Accepts a capability: a word that workers offer and jobs require.
+pub(super) fn capability(text: &str) -> Result<String, String> {
+    match text.len() {
+        1..=64 if !text.chars().any(|c| c.is_control() || c.is_whitespace()) => Ok(text.to_string()),
+        _ => Err("use 1 to 64 bytes, without spaces".into()),
+    }
+}
+
+/// A default name that is the same after a restart, so that the worker's new incarnation replaces the old one at once.
+fn unnamed(data: &Path) -> String {
+    let folder = std::path::absolute(data).unwrap_or_else(|_| data.into());
+    let digest: [u8; 32] = Sha256::digest(folder.as_os_str().as_encoded_bytes()).into();
+    let machine = rustix::system::uname().nodename().to_string_lossy().into_owned();
+    format!("{machine}-{:02x}{:02x}{:02x}", digest[0], digest[1], digest[2])
+}
+
+pub(super) fn run(program: &str, role: &str, here: &[Entry], of: &ArgMatches) -> Result<(), Failure> {
+    let data: PathBuf = of.get_one::<PathBuf>("data").cloned().unwrap_or_default();
+    let store = of.get_one::<Location>("store").cloned().unwrap_or_else(|| Location::Folder(data.join("store")));
+    let listen = of.get_one::<String>("listen").cloned().unwrap_or_default();
+    let advertise = of.get_one::<String>("advertise").cloned();
+    let wire = wire(role, &data, of)?;
+    let metrics = of.get_one::<String>("metrics").cloned();
+    let common = Common { data, store, listen: listen.clone(), advertise, wire, metrics };
+    let text = |name| of.try_get_one::<String>(name).ok().flatten().cloned();
+    let texts = |name| of.try_get_many::<String>(name).ok().flatten().into_iter().flatten().cloned().collect();
+    let access = (role != "worker").then(|| accounts::access(of)).transpose()?;
+    #[cfg(feature = "kubernetes")]
+    let kubernetes_pools = pools::config(of);
+    let capabilities: Vec<String> = texts("capability");
+    if capabilities.len() > CAPABILITIES {
+        let what = format!(
+            "--capability is given {} times, but a worker may have at most {CAPABILITIES} capabilities",
+            capabilities.len()
+        );
+        return Err(Failure::Usage(what));
+    }
+    let (restore, peers): (_, Vec<String>) = (text("restore"), texts("peers"));
+    if restore.is_some() && peers.len() > 1 {
+        let what = "--restore starts a cluster with one master; remove --peers, and let other masters --join it later";
+        return Err(Failure::Usage(what.into()));
+    }
+    let master = access.map(|access| MasterPart {
+        join: text("join"),
+        peers,
+        token: text("cluster-token").unwrap_or_default(),
+        restore,
+        access,
+        #[cfg(feature = "kubernetes")]
+        kubernetes_pools,
+    });
+    let machine = available_parallelism().map_or(1, |n| u32::try_from(n.get()).unwrap_or(1));
+    let worker = (role != "master").then(|| {
+        let given = of.get_one::<String>("name").cloned();
+        let unnamed = || unnamed(&common.data);
+        WorkerPart {
+            name: given.unwrap_or_else(unnamed),
+            masters: texts("masters"),
+            slots: of.get_one::<u32>("slots").copied().unwrap_or(machine),
+            threads: 1,
+            memory: of.get_one::<Size>("memory").map_or_else(limit::half, |size| size.0),
+            input_cache: of.get_one::<Size>("input-cache").map_or(0, |size| size.0),
+            uid: text("pod-uid").unwrap_or_default(),
+            capabilities,
+        }
+    });
+    // Masters need all apps to plan jobs, but run none.
+    let of_worker = match &worker {
+        Some(part) => super::code::of_worker(here, of, part.slots, super::code::rest(part.memory))?,
+        None => Vec::new(),
+    };
+    let build = build::id()?;
+    let log = Log::new(program, of.get_one::<Format>("log-format").copied().unwrap_or(Format::Text));
+    let told = log.clone();
+    let notes = Arc::new(move |note: Note| told.note(&note));
+    let ready = |here: &str| log.ready(role, here);
+    let runtime = tokio::runtime::Builder::new_multi_thread().enable_all().build();
+    let runtime = runtime.map_err(|e| Failure::System("start network threads", e))?;
+    let done = runtime.block_on(async {
+        let mut stop = pin!(stopped(&log).map_err(|e| Failure::System("install signal handlers", e))?);
+        let apps = |entries: &[Entry]| Apps::new(entries.iter().cloned(), build.clone());
+        let (master, worker) = (master.map(|part| (part, apps(here))), worker.map(|part| (part, apps(&of_worker))));
+        let mut node = tokio::select! {
+            node = Node::start(common, master, worker, notes) => node?,
+            () = &mut stop => return Ok(()),
+        };
+        node.serve(ready, stop).await?;
+        node.stop().await;
+        Ok(())
+    });
+    // Do not wait for blocking threads: nobody reads their results.
+    runtime.shutdown_background();
+    done.map_err(|failure: Failure| match log.is_json() {
+        true => {
+            log.ends(&failure.line());
+            Failure::Reported(failure.code())
+        }
+        false => failure,
+    })
+}
+
+/// Waits for a signal to shut down. A second signal exits the process at once.
+fn stopped(log: &Log) -> std::io::Result<impl Future<Output = ()>> {
+    let (mut interrupt, mut terminate) = (signal(SignalKind::interrupt())?, signal(SignalKind::terminate())?);
+    let log = log.clone();
+    Ok(async move {
+        next_signal(&mut interrupt, &mut terminate).await;
+        tokio::spawn(async move {
+            let kind = next_signal(&mut interrupt, &mut terminate).await;
+            log.ends("received a second signal; exiting immediately");
+            std::process::exit(128 + kind.as_raw_value());
+        });
+    })
+}
+
+async fn next_signal(interrupt: &mut Signal, terminate: &mut Signal) -> SignalKind {
+    tokio::select! {
+        _ = interrupt.recv() => SignalKind::interrupt(),
+        _ = terminate.recv() => SignalKind::terminate(),
+    }
+}

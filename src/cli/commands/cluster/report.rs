@@ -1,0 +1,118 @@
+//! `job report`: prints the report on a job as text. `trace::report` computes its numbers, and `history` has the command.
+
+use std::fmt::Write as _;
+
+use crate::cli::output::table::table;
+use gristmill_engine::sizes::{Size, counted, grouped};
+use gristmill_server::trace::report::{Failed, HeavyKey, Report, SlowAttempt, Spread, StageReport, WorkerReport};
+
+/// Formats a report for people.
+pub(super) fn text(report: &Report) -> String {
+    let mut head = vec![
+        ("job", report.job.clone()),
+        ("app", report.app.clone()),
+        ("state", format!("{} after {}", report.state, seconds(report.took_ms))),
+        ("input", Size(report.input_bytes).to_string()),
+        ("output", format!("{}, {}", counted(report.output_records, "record"), Size(report.output_bytes))),
+        (
+            "overhead",
+            format!("planned in {}, published in {}", seconds(report.planning_ms), seconds(report.publishing_ms)),
+        ),
+    ];
+    head.extend(report.error.iter().map(|error| ("error", error.clone())));
+    let pair = |(name, value): (&str, String)| vec![name.to_string(), value];
+    let mut text = table(&head.into_iter().map(pair).collect::<Vec<_>>());
+    let head = ["STAGE", "DONE", "ATTEMPTS", "FAILED", "BACKUPS", "TOOK", "SKEW"];
+    section(&mut text, head, report.stages.iter().map(counts));
+    let head = ["OF A TASK", "LEAST", "25%", "MEDIAN", "75%", "MOST"];
+    section(&mut text, head, report.stages.iter().flat_map(spreads));
+    let slow = |s: &SlowAttempt| vec![s.task.clone(), seconds(s.took_ms), s.worker.clone()];
+    section(&mut text, ["SLOWEST", "TOOK", "WORKER"], report.slowest.iter().map(slow));
+    let heavy = |h: &HeavyKey| vec![h.key.escape_default().to_string(), grouped(h.values), h.part.to_string()];
+    section(&mut text, ["HEAVIEST KEY", "VALUES", "PART"], report.heaviest.iter().map(heavy));
+    let worker = |(name, w): (&String, &WorkerReport)| {
+        vec![name.clone(), w.done.to_string(), w.failed.to_string(), seconds(w.busy_ms)]
+    };
+    section(&mut text, ["WORKER", "DONE", "FAILED", "BUSY"], report.workers.iter().map(worker));
+    let failed = |f: &Failed| vec![f.task.clone(), f.attempt.clone(), f.worker.clone(), f.reason.clone()];
+    section(&mut text, ["FAILED", "ATTEMPT", "WORKER", "REASON"], report.failures.iter().map(failed));
+    if report.failures_left_out > 0 {
+        let _ =
+            writeln!(text, "{} omitted; see job events", counted(report.failures_left_out as u64, "earlier failure"));
+    }
+    let counter = |(name, n): (&String, &u64)| vec![name.clone(), grouped(*n)];
+    section(&mut text, ["COUNTER", "TOTAL"], report.counters.iter().map(counter));
+    text
+}
+
+fn counts(stage: &StageReport) -> Vec<String> {
+    let skew = stage.skew.map_or_else(String::new, |skew| format!("{skew:.1}x"));
+    let counts = [stage.tasks_done, stage.attempts, stage.failed, stage.backups].map(|n| n.to_string());
+    [vec![stage.name.into()], counts.to_vec(), vec![seconds(stage.took_ms), skew]].concat()
+}
+
+fn spreads(stage: &StageReport) -> Vec<Vec<String>> {
+    let row = |what: &str, spread: Option<Spread>, told: fn(u64) -> String| {
+        let values = spread.filter(|spread| spread[4] > 0)?.map(told).to_vec();
+        Some([vec![format!("{} {what}", stage.name)], values].concat())
+    };
+    let size = |bytes| Size(bytes).to_string();
+    let rows = [
+        row("time", stage.durations_ms, seconds),
+        row("input", stage.input_bytes, size),
+        row("records", stage.output_records, grouped),
+        row("output", stage.output_bytes, size),
+        row("spilled", stage.spilled_bytes, size),
+    ];
+    rows.into_iter().flatten().collect()
+}
+
+/// Appends a table, unless it has no rows.
+fn section<const N: usize>(text: &mut String, head: [&str; N], rows: impl Iterator<Item = Vec<String>>) {
+    let rows: Vec<Vec<String>> = rows.collect();
+    if !rows.is_empty() {
+        let head = head.map(String::from).to_vec();
+        text.push('\n');
+        text.push_str(&table(&[vec![head], rows].concat()));
+    }
+}
+
+/// Formats milliseconds as seconds.
+pub(super) fn seconds(ms: u64) -> String {
+    format!("{}.{:03} s", ms / 1000, ms % 1000)
+}
+
+#[cfg(test)]
+mod tests {
+    use gristmill_proto::v1 as api;
+    use gristmill_proto::v1::job_event::Kind;
+
+    use super::*;
+    use gristmill_server::trace::Trace;
+
+    /// The two events of an attempt at `map 1`.
+    fn ran(kind: Kind, given_ms: u64, time_ms: u64, share: u64) -> [api::JobEvent; 2] {
+        let end = api::JobEvent {
+            kind: kind.into(),
+            task: "map 1".into(),
+            worker: "w".into(),
+            attempt: given_ms.to_string(),
+            given_ms,
+            time_ms,
+            detail: "it broke".into(),
+            input_bytes: share,
+            output_records: share,
+            ..Default::default()
+        };
+        [api::JobEvent { kind: Kind::Given.into(), time_ms: given_ms, ..end.clone() }, end]
+    }
+
+    #[test]
+    fn text_reports_show_counts_and_times() {
+        let events = [ran(Kind::Failed, 20, 25, 0), ran(Kind::Done, 30, 90, 300)].concat();
+        let text = text(&Report::of(&api::JobStatus::default(), &Trace::of(&events)));
+        for said in ["map    1     2         1", "map 1    0.060 s", "it broke", "map time     0.060 s", "300 bytes"] {
+            assert!(text.contains(said), "{said}: {text}");
+        }
+    }
+}

@@ -1,0 +1,279 @@
+//! `admin`: a shell for the commands about a cluster. A line is a command without the program's name, and runs the same
+//! code. Lines use the cluster flags that `admin` was given, unless they have their own.
+//!
+//! On a terminal, the shell prints errors and goes on. Otherwise it reads commands from standard input, one a line,
+//! and ends at the first command that fails, as scripts expect.
+
+mod completion;
+
+use std::ffi::OsString;
+use std::io::{self, IsTerminal as _};
+use std::path::PathBuf;
+
+use clap::{ArgMatches, Args as _, Command, FromArgMatches as _};
+use rustyline::Editor;
+use rustyline::config::{CompletionType, Config};
+use rustyline::error::ReadlineError;
+use rustyline::history::DefaultHistory;
+
+use super::access::terminal;
+use super::pool;
+use crate::cli::client::call::stay;
+use crate::cli::client::connect::ClusterArgs;
+use crate::cli::client::credentials::Store;
+use crate::cli::output::failure::Failure;
+use crate::cli::output::stdout;
+use crate::cli::output::table::table;
+use completion::Completion;
+
+/// Commands that do not concern a cluster, or that run a node.
+const LEFT_OUT: [&str; 10] = ["admin", "apps", "cat", "completions", "hadoop", "k8s", "master", "raft", "run", "serve"];
+/// Also left out, because it runs a node, unless one of its subcommands follows.
+const WORKER: &str = "worker";
+/// Maximum lines of the history.
+const KEPT: usize = 1000;
+/// Name of the history's file.
+const HISTORY: &str = "admin_history";
+
+/// Runs a command with these arguments, the first of which is the program's name.
+pub(crate) type RunCommand<'d> = &'d dyn Fn(Vec<OsString>) -> Result<(), Failure>;
+
+pub(super) fn command(program: &str) -> Command {
+    let admin = Command::new("admin")
+        .about("Open an interactive shell for a cluster")
+        .long_about(
+            "Open an interactive shell for a cluster\n\n\
+             Takes the commands that query or change a cluster, without the program's name: user, token, role, jobs, \
+             data and so on. help lists them; exit or Ctrl-D ends the shell. The Tab key completes commands and \
+             flags. If standard input is not a terminal, its lines run one after the other, up to the first that \
+             fails.",
+        )
+        .after_help(format!("Examples:\n  {program} admin --context prod\n  echo 'user ls' | {program} admin"));
+    ClusterArgs::augment_args(admin)
+}
+
+struct Shell<'s> {
+    program: &'s str,
+    tree: &'s Command,
+    /// The flags that say where the cluster is.
+    at: Vec<OsString>,
+    does: RunCommand<'s>,
+}
+
+pub(super) fn admin(program: &str, tree: &Command, of: &ArgMatches, does: RunCommand<'_>) -> Result<(), Failure> {
+    let at = ClusterArgs::from_arg_matches(of)?;
+    // Report wrong flags at the start.
+    let (address, _) = at.clone().found()?;
+    let shell = Shell { program, tree, at: at.arguments(), does };
+    if io::stdin().is_terminal() { shell.talk(&address) } else { shell.script() }
+}
+
+/// Next step of the shell after a line.
+#[derive(PartialEq)]
+enum Next {
+    Line,
+    End,
+}
+
+/// Splits a line into words. Empty lines and comments have none.
+fn words(line: &str) -> Result<Vec<String>, Failure> {
+    let unclosed = || Failure::Usage("a quote is not closed, or the line ends with a backslash".into());
+    shlex::split(line).ok_or_else(unclosed)
+}
+
+/// Index at which to insert the cluster flags: right after the command that accepts them; `None` if no command does.
+fn place(tree: &Command, words: &[String]) -> Option<usize> {
+    // The app may be a pushed one, which only the cluster knows.
+    if words.first().is_some_and(|word| word == "submit") {
+        return (words.len() > 1 && !words[1].starts_with('-')).then_some(2);
+    }
+    let mut command = tree;
+    for (n, word) in words.iter().enumerate() {
+        command = command.find_subcommand(word)?;
+        if command.get_arguments().any(|flag| flag.get_id() == "cluster.at") {
+            return Some(n + 1);
+        }
+    }
+    None
+}
+
+/// The arguments for a line. The shell's cluster flags are added, unless the line has its own.
+fn arguments(program: &str, tree: &Command, words: Vec<String>, at: &[OsString]) -> Vec<OsString> {
+    let place = place(tree, &words);
+    let mut all: Vec<OsString> = words.into_iter().map(OsString::from).collect();
+    if let Some(place) = place.filter(|_| !ClusterArgs::is_among(&all)) {
+        all.splice(place..place, at.iter().cloned());
+    }
+    all.insert(0, program.into());
+    all
+}
+
+/// The commands that the shell offers. `worker` is offered only with its subcommands.
+fn offered(tree: &Command) -> impl Iterator<Item = Command> {
+    let ours = tree.get_subcommands().filter(|command| !LEFT_OUT.contains(&command.get_name()));
+    ours.map(|command| match command.get_name() {
+        WORKER => Command::new(WORKER)
+            .about("Show and change pools of workers, add and remove workers")
+            .subcommands(command.get_subcommands().cloned()),
+        _ => command.clone(),
+    })
+}
+
+/// Whether a line has a command that the shell does not offer.
+fn is_left_out(words: &[String]) -> bool {
+    match words.first().map(String::as_str) {
+        Some(WORKER) => {
+            let below = words.get(1).map_or("", String::as_str);
+            !pool::NAMES.contains(&below) && !["help", "--help", "-h"].contains(&below)
+        }
+        first => first.is_some_and(|first| LEFT_OUT.contains(&first)),
+    }
+}
+
+fn help(tree: &Command) -> String {
+    let row = |command: Command| {
+        let about = command.get_about().map(ToString::to_string).unwrap_or_default();
+        vec![command.get_name().to_string(), about]
+    };
+    let own = [["help", "List the commands; help COMMAND describes one"], ["exit", "End the shell"]];
+    let own = own.map(|row| row.map(String::from).to_vec());
+    table(&offered(tree).map(row).chain(own).collect::<Vec<_>>())
+}
+
+impl Shell<'_> {
+    fn line(&self, line: &str) -> Result<Next, Failure> {
+        let words = words(line)?;
+        match (words.first().map(String::as_str), words.len()) {
+            (None, _) => {}
+            (Some("exit" | "quit"), 1) => return Ok(Next::End),
+            (Some("help"), 1) => stdout::print(help(self.tree))?,
+            (Some(left), _) if is_left_out(&words) => {
+                let what = format!("{left} is not available in this shell; exit, and run {} {left}", self.program);
+                return Err(Failure::Usage(what));
+            }
+            _ => (self.does)(arguments(self.program, self.tree, words, &self.at))?,
+        }
+        Ok(Next::Line)
+    }
+
+    fn print(&self, failure: &Failure) {
+        // The exit code does not matter: the shell goes on.
+        let _ = failure.print(self.program);
+    }
+
+    /// Runs the lines of standard input. Reads one line at a time, because a command may read lines of its own.
+    fn script(&self) -> Result<(), Failure> {
+        while let Some(line) = terminal::line()? {
+            match self.line(&line) {
+                Ok(Next::Line) => {}
+                Ok(Next::End) => return Ok(()),
+                // Printing help is not a failure.
+                Err(failure) if failure.code() == 0 => self.print(&failure),
+                Err(failure) => return Err(failure),
+            }
+        }
+        Ok(())
+    }
+
+    fn talk(&self, address: &str) -> Result<(), Failure> {
+        let failed = |e: ReadlineError| Failure::System("read a line of the terminal", io::Error::other(e));
+        let config = Config::builder().completion_type(CompletionType::List).auto_add_history(true);
+        let config = config.max_history_size(KEPT).map_err(failed)?.build();
+        let mut editor = Editor::<Completion, DefaultHistory>::with_config(config).map_err(failed)?;
+        editor.set_helper(Some(Completion::new(offered(self.tree).collect::<Vec<_>>().iter())));
+        let history = history();
+        if let Some(history) = &history {
+            // The file may not exist yet.
+            let _ = editor.load_history(history);
+        }
+        stay();
+        let prompt = format!("{} {address}> ", self.program);
+        loop {
+            let line = match editor.readline(&prompt) {
+                Ok(line) => line,
+                // Ctrl-C discards the line.
+                Err(ReadlineError::Interrupted) => continue,
+                Err(ReadlineError::Eof) => return Ok(()),
+                Err(e) => return Err(failed(e)),
+            };
+            if let Some(history) = &history {
+                // The shell also works without a history.
+                let _ = editor.append_history(history);
+            }
+            match self.line(&line) {
+                Ok(Next::Line) => {}
+                Ok(Next::End) => return Ok(()),
+                Err(failure) => self.print(&failure),
+            }
+        }
+    }
+}
+
+/// Path of the history file. Creates its folder if needed, with access for its owner only; `None` without a home directory.
+fn history() -> Option<PathBuf> {
+    let store = Store::new().ok()?;
+    store.make_folder().ok()?;
+    Some(store.beside(HISTORY))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn tree() -> Command {
+        let user = Command::new("user").subcommand(Command::new("ls")).subcommand(Command::new("add"));
+        let context = Command::new("context").subcommand(Command::new("ls"));
+        let all = Command::new("g").subcommand(ClusterArgs::augment_args(user)).subcommand(context);
+        let pool = ClusterArgs::augment_args(Command::new("pool").subcommand(Command::new("ls")));
+        let worker = Command::new("worker").arg(clap::Arg::new("data").long("data")).subcommand(pool);
+        all.subcommand(Command::new("submit")).subcommand(worker).subcommand(Command::new("serve").about("A node"))
+    }
+
+    fn arguments_of(line: &str) -> String {
+        let all = arguments("g", &tree(), words(line).unwrap(), &["--at=m:1".into(), "--insecure".into()]);
+        all.iter().map(|word| word.to_string_lossy()).collect::<Vec<_>>().join("|")
+    }
+
+    #[test]
+    fn lines_get_the_cluster_flags_of_the_shell() {
+        for (line, want) in [
+            ("user ls -o wide", "g|user|--at=m:1|--insecure|ls|-o|wide"),
+            ("user add 'ann b' --at x:1", "g|user|add|ann b|--at|x:1"),
+            ("context ls", "g|context|ls"),
+            ("submit words in -o out -- --at", "g|submit|words|--at=m:1|--insecure|in|-o|out|--|--at"),
+            ("submit --help", "g|submit|--help"),
+            ("worker pool ls", "g|worker|pool|--at=m:1|--insecure|ls"),
+            ("nothing", "g|nothing"),
+        ] {
+            assert_eq!(arguments_of(line), want, "{line}");
+        }
+        assert!(words("user 'ls").is_err());
+        assert!(words("").unwrap().is_empty() && words("  # a comment").unwrap().is_empty());
+    }
+
+    #[test]
+    fn lines_run_only_the_offered_commands() {
+        let tree = tree();
+        let seen = std::cell::RefCell::new(Vec::new());
+        let does = |arguments: Vec<OsString>| {
+            seen.borrow_mut().push(arguments.len());
+            if arguments.len() > 2 { Ok(()) } else { Err(Failure::Usage("no".into())) }
+        };
+        let shell = Shell { program: "g", tree: &tree, at: Vec::new(), does: &does };
+        assert!(shell.line("user ls").is_ok_and(|next| next == Next::Line));
+        assert!(shell.line("user").is_err() && shell.line("serve --data x").is_err());
+        assert!(shell.line("worker --data x --masters m").is_err() && shell.line("worker").is_err());
+        assert!(shell.line("worker pool ls").is_ok_and(|next| next == Next::Line));
+        assert!(shell.line(" exit ").is_ok_and(|next| next == Next::End));
+        assert_eq!(*seen.borrow(), [3, 2, 4], "refused commands do not run");
+    }
+
+    #[test]
+    fn help_lists_the_offered_commands() {
+        let help = help(&tree());
+        assert!(help.contains("user") && help.contains("exit") && !help.contains("serve"), "{help}");
+        assert!(help.contains("worker"), "{help}");
+        let worker = offered(&tree()).find(|command| command.get_name() == "worker").unwrap();
+        assert!(worker.get_arguments().next().is_none() && worker.find_subcommand("pool").is_some());
+    }
+}

@@ -1,0 +1,41 @@
+//! Finds the steps of an app for `submit` and `app push`. Masters run no user code, so it is loaded on this machine.
+
+use clap::ArgMatches;
+use gristmill_engine::exec::Threads;
+use gristmill_engine::job::{Context, Options};
+use gristmill_engine::registry::{Entry, Files};
+use gristmill_engine::steps::Steps;
+
+use crate::cli::output::failure::Failure;
+use crate::cli::output::progress::{ProgressObserver, if_slow};
+use crate::cli::{program, signals};
+
+/// The steps of an app whose files are on this machine, if it has some.
+pub(super) fn load(entry: &Entry, of: &ArgMatches) -> Result<Option<Steps>, Failure> {
+    if_slow("loading the job", || {
+        let exec = Threads::new(1).map_err(|e| Failure::System("start threads", e))?;
+        let context = Context { exec: &exec, observer: &ProgressObserver::new(&program(), true), stop: &signals::STOP };
+        Ok(entry.job(of, Files::Here)?.steps(&Options::default(), &context)?)
+    })
+}
+
+/// Like [`load`], for flags that name `files` without their folders. They are linked into a temporary folder, which is
+/// the current one meanwhile.
+#[cfg(feature = "scripts")]
+pub(super) fn load_pushed(
+    entry: &Entry,
+    flags: &[String],
+    files: &[std::path::PathBuf],
+) -> Result<Option<Steps>, Failure> {
+    let failed = |e| Failure::System("link the app's files into a temporary folder", e);
+    let (folder, before) = (tempfile::tempdir().map_err(failed)?, std::env::current_dir().map_err(failed)?);
+    for file in files {
+        let link = folder.path().join(file.file_name().unwrap_or_default());
+        std::os::unix::fs::symlink(before.join(file), link).map_err(failed)?;
+    }
+    let of = entry.command().no_binary_name(true).try_get_matches_from(flags)?;
+    std::env::set_current_dir(&folder).map_err(failed)?;
+    let steps = load(entry, &of);
+    std::env::set_current_dir(before).map_err(failed)?;
+    steps
+}

@@ -1,0 +1,39 @@
+//! Explains a refused job whose input is a path of this machine: jobs read only the cluster's store.
+
+use std::path::Path;
+
+use gristmill_proto::v1 as api;
+use gristmill_proto::v1::access_client::AccessClient;
+use gristmill_server::net::grpc_status;
+
+use crate::cli::client::bearer::Client;
+use crate::cli::client::call::{WITHIN, answered};
+
+/// Characters that make an input a glob.
+const WILDCARDS: [char; 4] = ['*', '?', '[', '{'];
+
+/// The input up to the folder with its first wildcard, if that is a path of this machine.
+fn local_part(input: &str) -> Option<&Path> {
+    let path = input.strip_prefix("file://").unwrap_or(input);
+    let path = Path::new(path.find(WILDCARDS).map_or(path, |at| &path[..path[..at].rfind('/').unwrap_or(0)]));
+    (path.is_absolute() || path.exists()).then_some(path)
+}
+
+/// The reason and the advice if `why` refuses an input that is a path of this machine.
+pub(super) async fn explain(program: &str, channel: Client, inputs: &[String], why: &str) -> Option<String> {
+    // The words in which masters refuse an input.
+    let is_refused = |input: &str| {
+        let about = [format!("may not read {input};"), format!("matches {input};"), format!("input {input}:")];
+        about.iter().any(|words| why.contains(words)) || why.starts_with(&format!("'{}'", input.trim_end_matches('/')))
+    };
+    let (input, path) = inputs.iter().filter(|input| is_refused(input)).find_map(|i| Some((i, local_part(i)?)))?;
+    let me = answered(AccessClient::new(channel).who_am_i(grpc_status::request(api::WhoAmIRequest {}, WITHIN))).await;
+    let name = path.file_name().map_or("input".into(), |name| name.to_string_lossy());
+    let stored = format!("{}{name}", me.map(|me| me.prefix).unwrap_or_default());
+    let source = path.components().as_path().to_string_lossy();
+    let put = shlex::try_join([program, "data", "put", &source, &stored]).ok()?;
+    Some(format!(
+        "{input} is a path on this machine, but jobs read the cluster's store; upload it with `{put}`, and use \
+         {stored} as input"
+    ))
+}

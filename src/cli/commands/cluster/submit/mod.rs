@@ -1,0 +1,381 @@
+//! `submit`: sends a job to a cluster, and follows it to its end. An app is either built into this program or was
+//! pushed to the cluster.
+
+mod follow;
+mod local;
+pub(crate) mod notes;
+pub(crate) mod then;
+
+use std::ffi::OsString;
+
+use clap::parser::ValueSource;
+use clap::{ArgMatches, Args as _, Command, FromArgMatches as _, value_parser};
+use gristmill_cluster::control::passes::Steps;
+use gristmill_cluster::node;
+use gristmill_engine::app::Format;
+use gristmill_engine::codec::charset::Encoding;
+use gristmill_engine::job::MAX_PARTS;
+use gristmill_engine::registry::{Entry, Files};
+use gristmill_engine::steps::flags::Request;
+use gristmill_proto::v1 as api;
+use gristmill_proto::v1::jobs_client::JobsClient;
+use gristmill_raft::net::Error;
+use tokio::signal::unix::Signal;
+
+use crate::cli::client::bearer::Client;
+use crate::cli::client::call::{WITHIN, block_on, deadline, interrupts, patience};
+use crate::cli::client::connect::ClusterArgs;
+use crate::cli::flags::Codec;
+use crate::cli::output::failure::Failure;
+use crate::cli::output::{say, stdout};
+use crate::cli::tree;
+use follow::Detail;
+pub(super) use follow::watch;
+use gristmill_engine::sizes::Size;
+use gristmill_server::net::grpc_status;
+
+/// Text of the error for an app that no worker offers.
+const NOBODY: &str = "no worker offers";
+/// Shortest timeout for the retries after this error. A worker that offers the app may be starting.
+const UNOFFERED: std::time::Duration = std::time::Duration::from_secs(5);
+
+/// Clap id of the option that adds inputs, which only some apps have.
+const MORE_INPUT: &str = "job.more-input";
+
+/// A random key that identifies a submission.
+pub(super) fn key() -> String {
+    format!("{:032x}", rand::random::<u128>())
+}
+
+// No documentation comment: clap would take it for the help of every app. Ids begin with `job.`, so that an app is free to
+// name its fields as it likes.
+#[derive(Debug, clap::Args)]
+struct SubmitFlags {
+    /// Files, globs, or folders (ending in /) in the store; `data put` uploads files of this machine
+    #[arg(id = "job.input", value_name = "INPUT")]
+    input: Vec<String>,
+    /// Folder in the store to create for the result
+    #[arg(id = "job.output", long = "output", short = 'o', value_name = "DIR")]
+    output: String,
+    /// Replace the output of an earlier job
+    #[arg(id = "job.overwrite", long = "overwrite")]
+    overwrite: bool,
+    /// Number of parts of the result; by default one for each 128 MiB of input
+    #[arg(id = "job.reducers", long = "reducers", value_name = "N")]
+    #[arg(value_parser = value_parser!(u32).range(1..=i64::from(MAX_PARTS)))]
+    reducers: Option<u32>,
+    /// Size of the input of each map task; by default 64MiB. Apps with few keys, such as wordcount, get up to 1GiB by
+    /// default, as long as each slot of the cluster gets a task
+    #[arg(id = "job.map-task-size", long = "map-task-size", value_name = "SIZE")]
+    map_task_size: Option<Size>,
+    /// How to split inputs into records: lines, csv (rows; csv:; for another separator), json (one value per line),
+    /// xml:NAME (elements), whole (one per file), fixed:N (N bytes each), nul (each ends in a NUL) or delimiter:STRING,
+    /// as in 'delimiter:\n\n'
+    #[arg(id = "job.input-format", long = "input-format", value_name = "FORMAT")]
+    input_format: Option<Format>,
+    /// Encoding of text that does not begin with a byte order mark, such as latin-1; by default UTF-8
+    #[arg(id = "job.encoding", long = "encoding", value_name = "NAME")]
+    encoding: Option<Encoding>,
+    /// Compress the parts of the result
+    #[arg(id = "job.compress", long = "compress", value_name = "CODEC")]
+    compress: Option<Codec>,
+    /// Skip up to N bad records in the whole job, and keep them in _bad/ of the output; at most 100000
+    #[arg(id = "job.skip-bad-records", long = "skip-bad-records", value_name = "N", default_value_t = 0)]
+    #[arg(value_parser = value_parser!(u64).range(..=100_000))]
+    skip_bad_records: u64,
+    /// Run only one phase of the job: map writes sorted segments as its output; reduce, with the same app and flags,
+    /// takes these as input and writes the result
+    #[arg(id = "job.phase", long = "phase", value_name = "HALF", value_parser = ["map", "reduce"])]
+    phase: Option<String>,
+    /// Priority among the jobs of the same user, -100 to 100; the highest runs first
+    #[arg(
+        id = "job.priority",
+        long = "priority",
+        value_name = "N",
+        default_value_t = 0,
+        allow_negative_numbers = true
+    )]
+    #[arg(value_parser = value_parser!(i32).range(-100..=100))]
+    priority: i32,
+    /// Run the job only on workers with this capability (see worker --capability); may be given up to 16 times
+    #[arg(id = "job.require", long = "require", value_name = "WORD", value_parser = super::nodes::capability)]
+    require: Vec<String>,
+    /// Maximum number of attempts of a task before the job fails, 1 to 16 [default: 4]
+    #[arg(id = "job.max-attempts", long = "max-attempts", value_name = "N")]
+    #[arg(value_parser = value_parser!(u32).range(1..=16))]
+    max_attempts: Option<u32>,
+    /// Submit another job when this one has completed, such as 'top --k 10 -o out/top'. Its default input is the output
+    /// of this job. May be given several times, for jobs that run one after the other
+    #[arg(id = "job.then", long = "then", value_name = "JOB")]
+    then: Vec<String>,
+    /// Do not start backup attempts of tasks that take much longer than others
+    #[arg(id = "job.no-backups", long = "no-backups")]
+    no_backups: bool,
+    /// Key of this submission; submitting again with the same key does not create a second job
+    #[arg(id = "job.submission-key", long = "submission-key", value_name = "KEY")]
+    submission_key: Option<String>,
+    /// Print the job's id, and do not wait for the job to end
+    #[arg(id = "job.detach", long = "detach")]
+    detach: bool,
+    #[command(flatten)]
+    at: ClusterArgs,
+}
+
+pub(crate) fn command(program: &str, apps: &[Entry]) -> Result<Command, Failure> {
+    let app = apps.first().map_or("APP", Entry::name);
+    let submit = Command::new("submit")
+        .about("Run an app on a cluster, over files in its store")
+        .after_help(format!("Example:\n  {program} submit {app} books/ -o out/words"))
+        .subcommand_value_name("APP")
+        .subcommand_help_heading("Apps")
+        .subcommand_required(true)
+        .arg_required_else_help(true);
+    apps.iter().try_fold(submit, |submit, entry| {
+        let mut ours = SubmitFlags::augment_args(Command::new("ours"));
+        // `--key` is an alias of `--submission-key`, unless the app has its own flag `--key`.
+        if !entry.command().get_arguments().any(|theirs| theirs.get_long() == Some("key")) {
+            ours = ours.mut_arg("job.submission-key", |arg| arg.visible_alias("key"));
+        }
+        let one = tree::beside(entry, ours)?;
+        Ok(submit.subcommand(one.after_help(format!(
+            "Example:\n  {program} submit {} {}",
+            entry.name(),
+            entry.example()
+        ))))
+    })
+}
+
+/// The app's own flags, as they were given.
+fn arguments(entry: &Entry, of: &ArgMatches) -> Vec<String> {
+    let mut flags = Vec::new();
+    let mut values = Vec::new();
+    // Some flags of apps, such as those that name inputs, are about the job.
+    for arg in entry.command().get_arguments().filter(|arg| !arg.get_id().as_str().starts_with("job.")) {
+        let name = arg.get_id().as_str();
+        if of.value_source(name) != Some(ValueSource::CommandLine) {
+            continue;
+        }
+        let raw = of.get_raw_occurrences(name).into_iter().flatten();
+        let given: Vec<Vec<String>> =
+            raw.map(|one| one.map(|value| value.to_string_lossy().into_owned()).collect()).collect();
+        match (arg.get_long(), arg.get_short()) {
+            (None, Some(short)) => flags.extend(given.into_iter().flatten().map(|value| format!("-{short}{value}"))),
+            (None, None) => values.extend(given.into_iter().flatten()),
+            (Some(long), _) if arg.get_action().takes_values() => {
+                flags.extend(given.into_iter().flatten().map(|value| format!("--{long}={value}")));
+            }
+            (Some(long), _) => flags.push(format!("--{long}")),
+        }
+    }
+    if !values.is_empty() {
+        flags.push("--".into());
+        flags.extend(values);
+    }
+    flags
+}
+
+/// An app that was pushed and is submitted by its name.
+#[derive(Debug)]
+pub(crate) struct Pushed {
+    /// Its name and version.
+    called: String,
+    files: Vec<api::AppFile>,
+    /// Its own flags.
+    flags: Vec<String>,
+    /// The graph of its steps as JSON; empty if it has none.
+    steps: String,
+}
+
+/// Replaces `submit NAME` of a pushed app by `submit KIND FLAGS`, before clap parses the arguments.
+pub(crate) fn of_pushed(
+    here: &[Entry],
+    mut arguments: Vec<OsString>,
+) -> Result<(Vec<OsString>, Option<Pushed>), Failure> {
+    let name = match (arguments.get(1), arguments.get(2).and_then(|name| name.to_str())) {
+        (Some(command), Some(name)) if command == "submit" => name.to_string(),
+        _ => return Ok((arguments, None)),
+    };
+    let known = here.iter().any(|entry| entry.name() == name) || name == "help" || name.starts_with('-');
+    // The app is not known here, so only the cluster flags are parsed yet.
+    let at = (!known).then(|| ClusterArgs::among(&arguments[3..])).flatten();
+    let Some(pushed) = at.map(|at| super::app::find(at, &name)).transpose()?.flatten() else {
+        return Ok((arguments, None));
+    };
+    let app = pushed.app.unwrap_or_default();
+    let called = format!("{}@{}", pushed.name, pushed.version);
+    // The app's author must not decide where the job goes, or which files of this machine are uploaded.
+    let files: Vec<&str> = app.files.iter().map(|file| file.path.as_str()).collect();
+    let flags = super::app::flags_alone(here, &app.name, app.arguments, &files);
+    let flags = flags.map_err(|e| Failure::Usage(format!("{called} cannot be run: {}; push it again", e.line())))?;
+    arguments.splice(2..3, std::iter::once(app.name).chain(flags.iter().cloned()).map(OsString::from));
+    Ok((arguments, Some(Pushed { called, files: app.files, flags, steps: app.steps })))
+}
+
+pub(super) fn submit(program: &str, apps: &[Entry], pushed: Option<Pushed>, of: &ArgMatches) -> Result<(), Failure> {
+    let Some((name, of)) = of.subcommand() else { return Ok(()) };
+    let Some(entry) = apps.iter().find(|entry| entry.name() == name) else { return Ok(()) };
+    let flags = SubmitFlags::from_arg_matches(of)?;
+    let mut spec = spec((entry, of), &flags, pushed)?;
+    spec.then = super::submit::then::follow(program, apps, &flags.then, &flags.at)?.map(Box::new);
+    let key = flags.submission_key.unwrap_or_else(key);
+    submit_spec(program, flags.at, api::SubmitRequest { key, spec: Some(spec) }, flags.detach)
+}
+
+/// The spec of the submitted job, without the follow-up jobs. Uploads the files of the job's app.
+fn spec(
+    (entry, of): (&Entry, &ArgMatches),
+    flags: &SubmitFlags,
+    pushed: Option<Pushed>,
+) -> Result<api::JobSpec, Failure> {
+    // Report wrong flags before anything is sent.
+    let job = entry.job(of, if pushed.is_some() { Files::Elsewhere } else { Files::Here })?;
+    job.notes().iter().for_each(|note| say(&format!("{}: {note}", crate::cli::program())));
+    let request = Request::new(of, !flags.input.is_empty()).map_err(Failure::Usage)?;
+    let mut app = api::App { name: entry.name().into(), arguments: arguments(entry, of), ..Default::default() };
+    // Loading a script of mrjob adds a flag that lists the files it needs. These must be uploaded too.
+    let mut with_steps = None;
+    if let Some(pushed) = pushed {
+        app.flags = app.arguments.iter().filter(|word| !pushed.flags.contains(word)).cloned().collect();
+        // Remove a trailing `--` that no arguments follow.
+        app.flags.pop_if(|last| last == "--");
+        (app.pushed, app.files, app.steps) = (pushed.called, pushed.files, pushed.steps);
+    } else {
+        // Not for a pushed app: its flags must not make this machine run or upload anything.
+        if let Some(steps) = super::steps::load(entry, of)? {
+            app.steps = steps.graph.to_string();
+            app.arguments.splice(..0, steps.flags);
+            with_steps = Some(entry.command().no_binary_name(true).try_get_matches_from(&app.arguments)?);
+        }
+        app.files = super::code::portable(&flags.at, (entry, of), &mut app.arguments)?;
+    }
+    if app.steps.is_empty() {
+        request.without_steps().map_err(Failure::Usage)?;
+    }
+    app.files = super::app::bring(&flags.at, (entry, with_steps.as_ref().unwrap_or(of)), app.files)?;
+    let named =
+        request.inputs.iter().flat_map(|(name, inputs)| inputs.iter().map(|input| (name.clone(), input.clone())));
+    let (input_names, mut inputs): (Vec<String>, Vec<String>) = named.unzip();
+    inputs.extend_from_slice(&flags.input);
+    if let Ok(Some(more)) = of.try_get_many::<OsString>(MORE_INPUT) {
+        let more = more.flat_map(|list| crate::cli::inputs::divided(list));
+        inputs.extend(more.map(|input| input.to_string_lossy().into_owned()));
+    }
+    let compress = flags.compress.map(|codec| node::codec(codec.into())).unwrap_or_default();
+    let phase = match flags.phase.as_deref() {
+        Some("map") => api::Phase::Map,
+        Some(_) => api::Phase::Reduce,
+        None => api::Phase::Unspecified,
+    };
+    let spec = api::JobSpec {
+        app: Some(app),
+        inputs,
+        input_names,
+        keep_steps: request.keep.unwrap_or_default(),
+        output: flags.output.trim_end_matches('/').into(),
+        reducers: flags.reducers.unwrap_or(0),
+        map_task_bytes: flags.map_task_size.as_ref().map_or(0, |size| size.0),
+        format: flags.input_format.map(|format| format.to_string()).unwrap_or_default(),
+        encoding: flags.encoding.map(|encoding| encoding.to_string()).unwrap_or_default(),
+        compress: compress.into(),
+        phase: phase.into(),
+        overwrite: flags.overwrite,
+        skip_bad_records: flags.skip_bad_records,
+        priority: flags.priority,
+        max_attempts: flags.max_attempts.or(job.attempts()).unwrap_or(0),
+        no_backups: flags.no_backups,
+        requires: flags.require.clone(),
+        ..Default::default()
+    };
+    Steps::of(&spec).map_err(Failure::Usage)?;
+    Ok(spec)
+}
+
+/// The spec of a job in `--then`, which has the arguments of a `submit`.
+pub(super) fn follower(apps: &[Entry], of: &ArgMatches, at: &ClusterArgs) -> Result<api::JobSpec, Failure> {
+    let named = of.subcommand().and_then(|(name, of)| Some((apps.iter().find(|entry| entry.name() == name)?, of)));
+    let (entry, of) = named.ok_or_else(|| Failure::Usage("--then must begin with the name of an app".into()))?;
+    let mut flags = SubmitFlags::from_arg_matches(of)?;
+    let ours = ["job.then", "job.detach", "job.submission-key", "cluster.at", "cluster.insecure"];
+    if ours.into_iter().any(|id| of.value_source(id) == Some(ValueSource::CommandLine)) {
+        let text = "put --then, --detach, --submission-key and cluster flags outside of the quoted arguments of --then";
+        return Err(Failure::Usage(text.into()));
+    }
+    flags.at = at.clone();
+    spec((entry, of), &flags, None)
+}
+
+fn refused(request: &api::SubmitRequest, why: &str) -> Failure {
+    let app = request.spec.as_ref().and_then(|spec| spec.app.as_ref());
+    let runs = app.is_some_and(|app| ["streaming", "python", "mrjob"].contains(&app.name.as_str()));
+    let hint = match runs && why.contains(NOBODY) {
+        true => "; workers run streaming and python apps only if started with --processes",
+        false => "",
+    };
+    Failure::Cluster(format!("refused: {why}{hint}"))
+}
+
+/// Submits a job, and follows it to its end unless `detach` is set.
+fn submit_spec(program: &str, at: ClusterArgs, request: api::SubmitRequest, detach: bool) -> Result<(), Failure> {
+    let channel = at.channel()?;
+    let mut interrupts = interrupts()?;
+    let done = submitted(program, &channel, &request, &mut interrupts)?;
+    if detach {
+        return stdout::print(done.job + "\n");
+    }
+    say(&format!("{program}: job {} {}", done.job, if done.existed { "was already submitted" } else { "submitted" }));
+    follow::follow(program, &channel, &done.job, Detail::States, &mut interrupts)
+}
+
+/// Submits a job, unless Ctrl-C comes first.
+fn submitted(
+    program: &str,
+    channel: &Client,
+    request: &api::SubmitRequest,
+    interrupts: &mut Signal,
+) -> Result<api::SubmitResponse, Failure> {
+    block_on(async {
+        tokio::select! {
+            done = send(program, channel, request) => done,
+            _ = interrupts.recv() => Err(Failure::Detached(format!("`{program} jobs` shows whether the job was submitted"))),
+        }
+    })
+}
+
+/// Sends a submission. Retries while a leader is elected: the key makes sure that the job is submitted only once.
+async fn send(program: &str, channel: &Client, request: &api::SubmitRequest) -> Result<api::SubmitResponse, Failure> {
+    let mut client = JobsClient::new(channel.clone());
+    let (within, unoffered_within) = (deadline(WITHIN)?, patience()?.max(UNOFFERED));
+    let mut first_answer = None;
+    loop {
+        let mut taken = false;
+        let asked = async {
+            let answered = client.submit(grpc_status::request(request.clone(), WITHIN)).await;
+            answered.inspect_err(|status| taken = grpc_status::output_exists(status))
+        };
+        let begun = tokio::time::Instant::now();
+        let answered = grpc_status::within(within, asked).await;
+        let is_first = first_answer.is_none();
+        let (first_begun, first_ended) = *first_answer.get_or_insert((begun, tokio::time::Instant::now()));
+        match answered {
+            Ok(done) => return Ok(done),
+            Err(Error::Refused(why)) if taken => return Err(Failure::Taken(why)),
+            Err(Error::Refused(why)) => {
+                let inputs = request.spec.as_ref().map_or(&[][..], |spec| &spec.inputs);
+                let local = local::explain(program, channel.clone(), inputs, &why).await;
+                return Err(refused(request, &local.unwrap_or(why)));
+            }
+            // The connection has waited for the cluster already.
+            Err(e @ Error::NotSent(_)) if is_first => return Err(Failure::Cluster(e.to_string())),
+            // A worker that offers the app may be starting: retry for a few seconds.
+            Err(Error::Unknown(why)) if why.contains(NOBODY) && first_ended.elapsed() >= unoffered_within => {
+                return Err(refused(request, &why));
+            }
+            Err(e) if first_begun.elapsed() >= within => {
+                let again =
+                    format!("{e}; to retry without running the job twice, add --submission-key {}", request.key);
+                return Err(Failure::Cluster(again));
+            }
+            Err(_) => tokio::time::sleep(std::time::Duration::from_millis(200)).await,
+        }
+    }
+}

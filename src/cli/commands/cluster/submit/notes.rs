@@ -1,0 +1,41 @@
+//! Prints the notes that the tasks of a job left in their logs, such as that an input is not UTF-8. `run` prints the
+//! same notes.
+
+use std::collections::BTreeSet;
+use std::time::Duration;
+
+use gristmill_cluster::node::NOTE;
+use gristmill_proto::v1 as api;
+use gristmill_proto::v1::jobs_client::JobsClient;
+
+use crate::cli::client::bearer::Client;
+use crate::cli::client::call::block_on;
+use crate::cli::output::failure::Failure;
+use crate::cli::output::say;
+
+/// Maximum number of notes that are printed. Each task may name another input.
+const PRINTED: usize = 10;
+/// How long the logs are read. Scripts can write gigabytes to them.
+const WITHIN: Duration = Duration::from_secs(10);
+
+/// Prints each note of an ended job once. Logs that cannot be read do not fail the command.
+pub(crate) fn print(program: &str, channel: Client, job: &str) -> Result<(), Failure> {
+    let mut notes = BTreeSet::new();
+    let read = async {
+        let request = api::LogsRequest { job: job.into(), ..Default::default() };
+        let mut lines = JobsClient::new(channel).logs(request).await.ok()?.into_inner();
+        while let Some(logged) = lines.message().await.ok()? {
+            notes.extend(logged.line.strip_prefix(NOTE).map(String::from));
+            if notes.len() > PRINTED {
+                return None;
+            }
+        }
+        Some(())
+    };
+    let is_complete = block_on(async { Ok(tokio::time::timeout(WITHIN, read).await == Ok(Some(()))) })?;
+    notes.iter().take(PRINTED).for_each(|note| say(&format!("{program}: {note}")));
+    if !is_complete {
+        say(&format!("{program}: the job's logs may have more notes; see {program} job logs {job}"));
+    }
+    Ok(())
+}

@@ -1,0 +1,29 @@
+//! `submit --then`: jobs that run one after the other. The value of each `--then` has the arguments of a `submit`,
+//! quoted as in a shell.
+
+use gristmill_engine::registry::Entry;
+use gristmill_proto::v1 as api;
+
+use crate::cli::client::connect::ClusterArgs;
+use crate::cli::commands::run::then::parse;
+use crate::cli::output::failure::Failure;
+
+/// Builds the spec of the first `--then` job, which contains the spec of the second one, and so on.
+pub(crate) fn follow(
+    program: &str,
+    apps: &[Entry],
+    then: &[String],
+    at: &ClusterArgs,
+) -> Result<Option<api::JobSpec>, Failure> {
+    if then.is_empty() {
+        return Ok(None);
+    }
+    let command = super::command(program, apps)?;
+    let job = |text: &String| super::follower(apps, &parse(&command, text)?, at);
+    let specs: Vec<api::JobSpec> = then.iter().map(job).collect::<Result<_, _>>()?;
+    let nested = |after: Option<api::JobSpec>, mut spec: api::JobSpec| {
+        spec.then = after.map(Box::new);
+        Some(spec)
+    };
+    Ok(specs.into_iter().rfold(None, nested))
+}

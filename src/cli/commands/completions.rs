@@ -1,0 +1,23 @@
+//! `completions`: prints the scripts with which shells complete the program's commands, apps and flags. They are
+//! generated from the tree of commands.
+
+use clap::{ArgMatches, Command, value_parser};
+use clap_complete::{Shell, generate};
+
+use crate::cli::output::failure::Failure;
+use crate::cli::output::stdout;
+
+pub(crate) fn command(program: &str) -> Command {
+    let shell = clap::Arg::new("shell").value_name("SHELL").required(true).value_parser(value_parser!(Shell));
+    Command::new("completions")
+        .about("Print a script that completes commands and flags in a shell")
+        .arg(shell.help("Shell that runs the script"))
+        .after_help(format!("Example:\n  {program} completions bash > /etc/bash_completion.d/{program}"))
+}
+
+pub(crate) fn completions(program: &str, all: &mut Command, of: &ArgMatches) -> Result<(), Failure> {
+    let Some(shell) = of.get_one::<Shell>("shell") else { return Ok(()) };
+    let mut script = Vec::new();
+    generate(*shell, all, program, &mut script);
+    stdout::print(script)
+}

@@ -1,0 +1,107 @@
+//! `-mkdir`, `-rm`, `-rmdir`, `-touch`, `-touchz` and `-chmod`. The root is never deleted, and links are deleted
+//! without their targets.
+
+use std::fs::{self, File, Permissions};
+use std::os::unix::fs::PermissionsExt as _;
+use std::time::SystemTime;
+
+use super::Shell;
+use crate::cli::commands::hadoop::files::{Item, fault, missing};
+use crate::cli::commands::hadoop::paths::Place;
+use crate::cli::output::failure::Failure;
+
+/// Calls `change` for each place and reports its errors.
+fn each(shell: &mut Shell<'_>, paths: &[String], change: impl Fn(&Place) -> Result<(), String>) -> Result<(), Failure> {
+    for place in shell.places(paths) {
+        shell.report(change(&place));
+    }
+    Ok(())
+}
+
+pub(super) fn mkdir(shell: &mut Shell<'_>, paths: &[String]) -> Result<(), Failure> {
+    let with_parents = shell.has("p");
+    each(shell, paths, |place| {
+        match fs::metadata(&place.path) {
+            Ok(meta) if !meta.is_dir() => return Err(format!("`{}': Is not a directory", place.shown)),
+            Ok(_) if with_parents => return Ok(()),
+            Ok(_) => return Err(format!("`{}': File exists", place.shown)),
+            Err(_) => place.replaceable()?,
+        }
+        let create = if with_parents { fs::create_dir_all } else { fs::create_dir };
+        create(&place.path).map_err(|e| fault(place, &e))
+    })
+}
+
+pub(super) fn rm(shell: &mut Shell<'_>, paths: &[String]) -> Result<(), Failure> {
+    let (ignores_missing, with_folders) = (shell.has("f"), shell.has("r") || shell.has("R"));
+    for path in paths {
+        let Some(found) = shell.report(shell.hdfs.expand(path)) else { continue };
+        if found.is_empty() && !ignores_missing {
+            shell.report::<()>(Err(missing(path)));
+        }
+        for place in found.iter().filter(|place| place.exists() || !ignores_missing) {
+            if shell.report(remove(place, with_folders)).is_some() {
+                shell.print(&format!("Deleted {}", place.shown))?;
+            }
+        }
+    }
+    Ok(())
+}
+
+fn remove(place: &Place, with_folders: bool) -> Result<(), String> {
+    let meta = place.path.symlink_metadata().map_err(|e| fault(place, &e))?;
+    if meta.is_dir() && !with_folders {
+        return Err(format!("`{}': Is a directory", place.shown));
+    }
+    place.replaceable()?;
+    let remove = if meta.is_dir() { fs::remove_dir_all } else { fs::remove_file };
+    remove(&place.path).map_err(|e| fault(place, &e))
+}
+
+pub(super) fn rmdir(shell: &mut Shell<'_>, paths: &[String]) -> Result<(), Failure> {
+    let ignores_full = shell.has("-ignore-fail-on-non-empty");
+    each(shell, paths, |place| {
+        let folder = Item::at(place.clone())?;
+        match folder.is_folder() {
+            false => Err(format!("`{}': Is not a directory", place.shown)),
+            true if !folder.children()?.is_empty() && ignores_full => Ok(()),
+            true if !folder.children()?.is_empty() => Err(format!("`{}': Directory is not empty", place.shown)),
+            true => place.replaceable().and_then(|()| fs::remove_dir(&place.path).map_err(|e| fault(place, &e))),
+        }
+    })
+}
+
+/// Creates empty files, and sets the time of existing ones. `-touchz` refuses those that are not empty.
+pub(super) fn touch(shell: &mut Shell<'_>, paths: &[String]) -> Result<(), Failure> {
+    let (only_empty, only_existing) = (shell.name == "touchz", shell.has("c"));
+    each(shell, paths, |place| {
+        match Item::at(place.clone()) {
+            Ok(item) if item.is_folder() => return Err(format!("`{}': Is a directory", place.shown)),
+            Ok(item) if only_empty && item.len() > 0 => {
+                return Err(format!("`{}': Not a zero-length file", place.shown));
+            }
+            Err(_) if only_existing => return Ok(()),
+            _ => place.writable()?,
+        }
+        let file = File::options().append(true).create(true).open(&place.path);
+        file.and_then(|file| file.set_modified(SystemTime::now())).map_err(|e| fault(place, &e))
+    })
+}
+
+pub(super) fn chmod(shell: &mut Shell<'_>, arguments: &[String]) -> Result<(), Failure> {
+    let (mode, paths) = (&arguments[0], &arguments[1..]);
+    let Some(mode) = u32::from_str_radix(mode, 8).ok().filter(|mode| *mode <= 0o1777) else {
+        return Err(Failure::Usage(format!("chmod : mode '{mode}' is not octal, as 755 is")));
+    };
+    let mut items = shell.items(paths);
+    while let Some(item) = items.pop() {
+        // Change a folder before its content, because listing it may need the new permissions.
+        let set =
+            || fs::set_permissions(&item.place.path, Permissions::from_mode(mode)).map_err(|e| fault(&item.place, &e));
+        shell.report(item.place.writable().and_then(|()| set()));
+        if shell.has("R") && item.is_folder() {
+            items.extend(shell.report(item.children()).unwrap_or_default());
+        }
+    }
+    Ok(())
+}

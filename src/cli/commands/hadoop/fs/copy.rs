@@ -1,0 +1,289 @@
+//! `-put`, `-get`, `-cp`, `-mv`, `-getmerge`, `-appendToFile` and similar commands, which copy or move files.
+//!
+//! A copied file is written under a temporary name and then renamed, so that no partial copy has the target's name.
+//! `-getmerge` and `-appendToFile` write to the target itself.
+
+use std::ffi::OsStr;
+use std::fs::{self, File, Permissions};
+use std::io::{self, Read};
+use std::os::unix::fs::{MetadataExt as _, PermissionsExt as _};
+use std::path::{Path, PathBuf};
+
+use super::Shell;
+use crate::cli::commands::hadoop::files::{Item, fault, missing};
+use crate::cli::commands::hadoop::paths::Place;
+use crate::cli::output::failure::Failure;
+
+/// Suffix of the temporary name under which a copy is written.
+const UNFINISHED: &str = "._COPYING_";
+/// The path that stands for standard input.
+const STDIN: &str = "-";
+
+/// How a source gets to its target.
+#[derive(Clone, Copy, PartialEq, Eq)]
+enum Way {
+    Copy,
+    /// Copied, then deleted.
+    CopyAndDelete,
+    Rename,
+}
+
+/// `-put`, `-copyFromLocal` and `-moveFromLocal`.
+pub(super) fn put(shell: &mut Shell<'_>, paths: &[String]) -> Result<(), Failure> {
+    let (sources, target) = with_target(paths);
+    let Some(target) = target_in_hdfs(shell, target) else { return Ok(()) };
+    if sources == [STDIN] {
+        let done = check_target(shell, &target, false).and_then(|()| write(&mut io::stdin().lock(), &target));
+        shell.report(done);
+        return Ok(());
+    }
+    // The user's shell has already expanded patterns of local files.
+    let items = sources.iter().filter_map(|path| shell.report(shell.hdfs.local(path).and_then(Item::at))).collect();
+    transfer(
+        shell,
+        (items, sources.len()),
+        &target,
+        if shell.name == "moveFromLocal" { Way::CopyAndDelete } else { Way::Copy },
+    );
+    Ok(())
+}
+
+/// `-get` and `-copyToLocal`.
+pub(super) fn get(shell: &mut Shell<'_>, paths: &[String]) -> Result<(), Failure> {
+    let (sources, target) = with_target(paths);
+    let Some(target) = shell.report(shell.hdfs.local(target)) else { return Ok(()) };
+    let items = shell.items(sources);
+    transfer(shell, (items, sources.len()), &target, Way::Copy);
+    Ok(())
+}
+
+pub(super) fn cp(shell: &mut Shell<'_>, paths: &[String]) -> Result<(), Failure> {
+    within(shell, paths, Way::Copy)
+}
+
+pub(super) fn mv(shell: &mut Shell<'_>, paths: &[String]) -> Result<(), Failure> {
+    within(shell, paths, Way::Rename)
+}
+
+fn within(shell: &mut Shell<'_>, paths: &[String], way: Way) -> Result<(), Failure> {
+    let (sources, target) = with_target(paths);
+    let Some(target) = target_in_hdfs(shell, target) else { return Ok(()) };
+    let items = shell.items(sources);
+    transfer(shell, (items, sources.len()), &target, way);
+    Ok(())
+}
+
+/// Splits paths into the sources and the target, which is the current folder if there is only one path.
+fn with_target(paths: &[String]) -> (&[String], &str) {
+    match paths {
+        [sources @ .., target] if !sources.is_empty() => (sources, target),
+        sources => (sources, "."),
+    }
+}
+
+/// The target that a path or pattern names.
+fn target_in_hdfs(shell: &mut Shell<'_>, path: &str) -> Option<Place> {
+    let found = shell.hdfs.expand(path).and_then(|mut found| match found.len() {
+        0 => Err(missing(path)),
+        1 => Ok(found.remove(0)),
+        _ => Err(format!("`{path}': Too many matches")),
+    });
+    shell.report(found)
+}
+
+/// Checks a target before anything is written. For several sources, it must be an existing folder.
+fn check_target(shell: &Shell<'_>, target: &Place, several: bool) -> Result<(), String> {
+    let folder = target.path.parent().filter(|folder| !folder.as_os_str().is_empty()).unwrap_or(Path::new("."));
+    let names_folder = ["/", "/.", "/.."].iter().any(|end| target.shown.ends_with(end));
+    match fs::metadata(&target.path) {
+        Ok(meta) if several && !meta.is_dir() => Err(format!("`{}': Is not a directory", target.shown)),
+        Ok(meta) if !meta.is_dir() && !shell.has("f") => Err(format!("`{}': File exists", target.shown)),
+        Ok(_) => Ok(()),
+        Err(_) if several || names_folder || !folder.is_dir() => Err(missing(&target.shown)),
+        Err(_) => Ok(()),
+    }
+}
+
+/// Transfers items to a target, or into it if it is a folder. `named` is the number of sources that the user named.
+fn transfer(shell: &mut Shell<'_>, (items, named): (Vec<Item>, usize), target: &Place, way: Way) {
+    let several = items.len().max(named) > 1;
+    if items.is_empty() || shell.report(check_target(shell, target, several)).is_none() {
+        return;
+    }
+    let into = target.path.is_dir();
+    let name = |path: &Path| path.file_name().map(OsStr::to_os_string);
+    for item in items {
+        // The name of a source such as `.` is only in its full path.
+        let path = &item.place.path;
+        let target = match name(path).or_else(|| name(&path.canonicalize().ok()?)) {
+            Some(name) if into => target.child(&name),
+            _ => target.clone(),
+        };
+        let checked = outside(&item, &target);
+        if shell.report(checked).is_some() {
+            one(shell, &item, &target, way);
+        }
+    }
+}
+
+/// Refuses to transfer a file to itself, or a folder into itself, which would never end.
+fn outside(item: &Item, target: &Place) -> Result<(), String> {
+    let real = |path: &Path| path.canonicalize().ok();
+    let Some(source) = real(&item.place.path) else { return Ok(()) };
+    let is_within = || {
+        let target = std::path::absolute(&target.path).unwrap_or_default();
+        target.ancestors().find_map(real).is_some_and(|folder| folder.starts_with(&source))
+    };
+    let fault = match real(&target.path) {
+        Some(target) if target == source => "are identical",
+        _ if item.is_folder() && is_within() => "is a subdirectory of itself",
+        _ => return Ok(()),
+    };
+    Err(format!("`{}' to `{}': {fault}", item.place.shown, target.shown))
+}
+
+/// Transfers an item, and the content of a folder. Reports errors and goes on.
+fn one(shell: &mut Shell<'_>, item: &Item, target: &Place, way: Way) {
+    let done = match way {
+        Way::Rename => rename(item, target),
+        // Unlike copies, moved folders are not merged with existing ones.
+        Way::CopyAndDelete if target.path.is_dir() => Err(format!("`{}': File exists", target.shown)),
+        _ if item.is_folder() => folder(target),
+        _ => file(shell, item, target),
+    };
+    if shell.report(done).is_none() || way == Way::Rename {
+        return;
+    }
+    // Of a link, copy the file or folder that it leads to, but delete only the link itself.
+    let is_link = item.place.path.is_symlink();
+    if item.is_folder() {
+        let way = if is_link { Way::Copy } else { way };
+        for child in shell.report(item.children()).unwrap_or_default() {
+            if let Some(name) = child.place.path.file_name() {
+                one(shell, &child, &target.child(name), way);
+            }
+        }
+    }
+    if way == Way::CopyAndDelete {
+        // A folder that is not empty stays: some of its files could not be copied.
+        let remove = if item.is_folder() && !is_link { fs::remove_dir } else { fs::remove_file };
+        let removed = || remove(&item.place.path).map_err(|e| fault(&item.place, &e));
+        shell.report(item.place.replaceable().and_then(|()| removed()));
+    }
+}
+
+fn rename(item: &Item, target: &Place) -> Result<(), String> {
+    item.place.replaceable()?;
+    target.replaceable()?;
+    if target.exists() {
+        return Err(format!("`{}': File exists", target.shown));
+    }
+    fs::rename(&item.place.path, &target.path).map_err(|e| fault(&item.place, &e))
+}
+
+fn folder(target: &Place) -> Result<(), String> {
+    match fs::metadata(&target.path) {
+        Ok(meta) if meta.is_dir() => Ok(()),
+        Ok(_) => Err(format!("`{}': Is not a directory", target.shown)),
+        Err(_) => {
+            target.replaceable()?;
+            fs::create_dir(&target.path).map_err(|e| fault(target, &e))
+        }
+    }
+}
+
+fn file(shell: &Shell<'_>, item: &Item, target: &Place) -> Result<(), String> {
+    if target.path.is_dir() || target.exists() && !shell.has("f") {
+        return Err(format!("`{}': File exists", target.shown));
+    }
+    // Only copies out of HDFS get an empty `_SUCCESS`, from `Item::open`. Other copies keep the manifest.
+    let mut source: Box<dyn Read> = match shell.name {
+        "get" | "copyToLocal" => item.open()?,
+        _ => Box::new(File::open(&item.place.path).map_err(|e| fault(&item.place, &e))?),
+    };
+    write(&mut source, target)?;
+    if !shell.has("p") {
+        return Ok(());
+    }
+    let set = || {
+        // Set the time first, because the new permissions may make the file read-only.
+        File::options().append(true).open(&target.path)?.set_modified(item.meta.modified()?)?;
+        // Omit the setuid and setgid bits, because the copy may have another owner.
+        fs::set_permissions(&target.path, Permissions::from_mode(item.meta.mode() & 0o1777))
+    };
+    set().map_err(|e| fault(target, &e))
+}
+
+/// Writes a file under a temporary name, and renames it to the target when it is complete.
+fn write(source: &mut dyn Read, target: &Place) -> Result<(), String> {
+    target.replaceable()?;
+    let mut unfinished = target.path.clone().into_os_string();
+    unfinished.push(UNFINISHED);
+    let unfinished = PathBuf::from(unfinished);
+    let written = File::create(&unfinished)
+        .and_then(|mut file| io::copy(source, &mut file))
+        .and_then(|_| fs::rename(&unfinished, &target.path));
+    written.map_err(|e| {
+        // Report the first error, even if the partial file cannot be removed.
+        let _ = fs::remove_file(&unfinished);
+        fault(target, &e)
+    })
+}
+
+/// `-getmerge`: joins files, and the files in folders, to one local file. Writes nothing if a source is missing.
+pub(super) fn merge(shell: &mut Shell<'_>, paths: &[String]) -> Result<(), Failure> {
+    let (sources, target) = with_target(paths);
+    let Some(target) = shell.report(shell.hdfs.local(target)) else { return Ok(()) };
+    if target.path.is_dir() {
+        shell.report::<()>(Err(format!("`{}': Is a directory", target.shown)));
+        return Ok(());
+    }
+    let mut files = Vec::new();
+    for item in shell.items(sources) {
+        let found = if item.is_folder() { item.children() } else { Ok(vec![item]) };
+        files.extend(shell.report(found).into_iter().flatten().filter(|item| !item.is_folder()));
+    }
+    if !shell.failed {
+        let (line, skips_empty) = (shell.has("nl"), shell.has("skip-empty-file"));
+        let ending = |item: &Item| if line && !(skips_empty && item.len() == 0) { "\n" } else { "" };
+        shell.report(append_all(&files, &target, true, ending));
+    }
+    Ok(())
+}
+
+pub(super) fn append(shell: &mut Shell<'_>, paths: &[String]) -> Result<(), Failure> {
+    let (sources, target) = with_target(paths);
+    let Some(target) = target_in_hdfs(shell, target) else { return Ok(()) };
+    let done = match sources == [STDIN] {
+        true => target.writable().and_then(|()| {
+            let file = File::options().append(true).create(true).open(&target.path);
+            file.and_then(|mut file| io::copy(&mut io::stdin().lock(), &mut file)).map_err(|e| fault(&target, &e))
+        }),
+        false => {
+            let files: Result<Vec<_>, _> =
+                sources.iter().map(|path| shell.hdfs.local(path).and_then(Item::at)).collect();
+            files.and_then(|files| append_all(&files, &target, false, |_| "")).map(|()| 0)
+        }
+    };
+    shell.report(done);
+    Ok(())
+}
+
+/// Appends files to the target, each followed by its `ending`. `anew` empties the target first.
+fn append_all(
+    files: &[Item],
+    target: &Place,
+    anew: bool,
+    ending: impl Fn(&Item) -> &'static str,
+) -> Result<(), String> {
+    target.writable()?;
+    // Check the sources first, because opening the target may truncate it.
+    files.iter().try_for_each(|item| outside(item, target))?;
+    let file = File::options().write(true).create(true).append(!anew).truncate(anew).open(&target.path);
+    let mut out = file.map_err(|e| fault(target, &e))?;
+    for item in files {
+        let mut file = item.open()?.chain(ending(item).as_bytes());
+        io::copy(&mut file, &mut out).map_err(|e| fault(target, &e))?;
+    }
+    Ok(())
+}

@@ -1,0 +1,230 @@
+//! `-ls`, `-du`, `-count`, `-stat` and `-test`: the metadata of files.
+
+use std::cmp::Reverse;
+use std::os::unix::fs::MetadataExt as _;
+use std::time::SystemTime;
+
+use rustix::fs::{Access, access};
+
+use super::Shell;
+use crate::cli::commands::hadoop::files::{Item, Summary, size};
+use crate::cli::commands::hadoop::{owners, time};
+use crate::cli::output::failure::Failure;
+
+/// Block size that `-stat %o` prints, in bytes: the default of HDFS.
+const BLOCK: u64 = 128 << 20;
+
+/// The fields of a line of `-ls`, without the path.
+struct Row {
+    permissions: String,
+    copies: &'static str,
+    owner: String,
+    group: String,
+    size: String,
+    time: String,
+}
+
+/// Widths of the columns so far: owner, group and size.
+struct Widths([usize; 3]);
+
+pub(super) fn ls(shell: &mut Shell<'_>, paths: &[String]) -> Result<(), Failure> {
+    let here = [".".to_string()];
+    let mut widths = Widths([0, 0, 10]);
+    for item in shell.items(if paths.is_empty() { &here } else { paths }) {
+        match item.is_folder() && !shell.has("d") {
+            true => contents(shell, &item, &mut widths)?,
+            false => rows(shell, vec![item], &mut widths)?,
+        }
+    }
+    Ok(())
+}
+
+/// Lists the content of a folder.
+fn contents(shell: &mut Shell<'_>, folder: &Item, widths: &mut Widths) -> Result<(), Failure> {
+    let Some(mut items) = shell.report(folder.children()) else { return Ok(()) };
+    if !shell.has("R") && !shell.has("C") && !items.is_empty() {
+        shell.print(&format!("Found {} items", items.len()))?;
+    }
+    if shell.has("t") {
+        items.sort_by_key(|item| Reverse(shown_time(shell, item)));
+    } else if shell.has("S") {
+        items.sort_by_key(|item| Reverse(item.len()));
+    }
+    if shell.has("r") {
+        items.reverse();
+    }
+    rows(shell, items, widths)
+}
+
+/// Prints a line for each item, and with `-R` also the content of folders.
+fn rows(shell: &mut Shell<'_>, items: Vec<Item>, widths: &mut Widths) -> Result<(), Failure> {
+    let all: Vec<Row> = items.iter().map(|item| row(shell, item)).collect();
+    for row in &all {
+        for (width, text) in widths.0.iter_mut().zip([&row.owner, &row.group, &row.size]) {
+            *width = text.chars().count().max(*width);
+        }
+    }
+    for (item, Row { permissions, copies, owner, group, size, time }) in items.iter().zip(all) {
+        let [to_owner, to_group, to_size] = widths.0;
+        let path = &item.place.shown;
+        shell.print(&match shell.has("C") {
+            true => path.clone(),
+            false => {
+                format!("{permissions} {copies:>3} {owner:to_owner$} {group:to_group$} {size:>to_size$} {time} {path}")
+            }
+        })?;
+        if shell.has("R") && !shell.has("d") && item.is_folder() {
+            contents(shell, item, widths)?;
+        }
+    }
+    Ok(())
+}
+
+fn row(shell: &Shell<'_>, item: &Item) -> Row {
+    let (kind, copies) = if item.is_folder() { ('d', "-") } else { ('-', "1") };
+    Row {
+        permissions: format!("{kind}{}", item.permissions()),
+        copies,
+        owner: owners::user(item.meta.uid()),
+        group: owners::group(item.meta.gid()),
+        size: size(item.len(), shell.has("h")),
+        time: time::local(shown_time(shell, item), "%Y-%m-%d %H:%M"),
+    }
+}
+
+fn shown_time(shell: &Shell<'_>, item: &Item) -> SystemTime {
+    let time = if shell.has("u") { item.meta.accessed() } else { item.meta.modified() };
+    time.unwrap_or(SystemTime::UNIX_EPOCH)
+}
+
+pub(super) fn du(shell: &mut Shell<'_>, paths: &[String]) -> Result<(), Failure> {
+    let here = [".".to_string()];
+    let mut rows = Vec::new();
+    if shell.has("v") {
+        rows.push(["SIZE", "DISK_SPACE_CONSUMED_WITH_ALL_REPLICAS", "FULL_PATH_NAME"].map(String::from));
+    }
+    for item in shell.items(if paths.is_empty() { &here } else { paths }) {
+        let items = if item.is_folder() && !shell.has("s") { item.children() } else { Ok(vec![item]) };
+        for item in shell.report(items).unwrap_or_default() {
+            if let Some(sum) = shell.report(item.summary()) {
+                let bytes = size(sum.bytes, shell.has("h"));
+                rows.push([bytes.clone(), bytes, item.place.shown]);
+            }
+        }
+    }
+    let width = |column: usize| rows.iter().map(|row| row[column].len()).max().unwrap_or(0);
+    let (first, second) = (width(0), width(1));
+    rows.iter().try_for_each(|[bytes, space, path]| shell.print(&format!("{bytes:first$}  {space:second$}  {path}")))
+}
+
+pub(super) fn count(shell: &mut Shell<'_>, paths: &[String]) -> Result<(), Failure> {
+    let quota = |shell: &Shell<'_>, [a, b, c, d]: [&str; 4]| match shell.has("q") {
+        true => format!("{a:>12} {b:>15} {c:>15} {d:>15} "),
+        false => String::new(),
+    };
+    if shell.has("v") {
+        let quotas = quota(shell, ["QUOTA", "REM_QUOTA", "SPACE_QUOTA", "REM_SPACE_QUOTA"]);
+        shell.print(&format!("{quotas}{:>12} {:>12} {:>18} PATHNAME", "DIR_COUNT", "FILE_COUNT", "CONTENT_SIZE"))?;
+    }
+    for item in shell.items(paths) {
+        let Some(Summary { folders, files, bytes }) = shell.report(item.summary()) else { continue };
+        let [folders, files, bytes] = [folders, files, bytes].map(|n| size(n, shell.has("h")));
+        let quotas = quota(shell, ["none", "inf", "none", "inf"]);
+        shell.print(&format!("{quotas}{folders:>12} {files:>12} {bytes:>18} {}", item.place.shown))?;
+    }
+    Ok(())
+}
+
+pub(super) fn stat(shell: &mut Shell<'_>, paths: &[String]) -> Result<(), Failure> {
+    let (format, paths) = match paths {
+        [format, paths @ ..] if format.contains('%') => (format.as_str(), paths),
+        paths => ("%y", paths),
+    };
+    if paths.is_empty() {
+        return Err(Failure::Usage("Not enough arguments: expected 1 but got 0".into()));
+    }
+    let mut items = shell.items(paths);
+    // `items` is a stack, so that the content of a folder directly follows the folder.
+    items.reverse();
+    while let Some(item) = items.pop() {
+        shell.print(&formatted(format, &item))?;
+        if shell.has("R") && item.is_folder() {
+            items.extend(shell.report(item.children()).unwrap_or_default().into_iter().rev());
+        }
+    }
+    Ok(())
+}
+
+/// Replaces each `%` and its letter by a property of the item, such as `%b` by its length.
+fn formatted(format: &str, item: &Item) -> String {
+    let (is_folder, meta) = (item.is_folder(), &item.meta);
+    let modified = meta.modified().unwrap_or(SystemTime::UNIX_EPOCH);
+    let accessed = meta.accessed().unwrap_or(SystemTime::UNIX_EPOCH);
+    let date = |at| time::utc(at, "%Y-%m-%d %H:%M:%S");
+    let ms = |at: SystemTime| at.duration_since(SystemTime::UNIX_EPOCH).unwrap_or_default().as_millis().to_string();
+    let mut out = String::new();
+    let mut letters = format.chars();
+    while let Some(letter) = letters.next() {
+        if letter != '%' {
+            out.push(letter);
+            continue;
+        }
+        out += &match letters.next() {
+            None => break,
+            Some('a') => format!("{:o}", meta.mode() & 0o1777),
+            Some('A') => item.permissions(),
+            Some('b') => item.len().to_string(),
+            Some('F') => (if is_folder { "directory" } else { "regular file" }).into(),
+            Some('g') => owners::group(meta.gid()),
+            Some('n') => item.place.path.file_name().unwrap_or_default().to_string_lossy().into_owned(),
+            Some('o') => (if is_folder { 0 } else { BLOCK }).to_string(),
+            Some('r') => (if is_folder { "0" } else { "1" }).into(),
+            Some('u') => owners::user(meta.uid()),
+            Some('x') => date(accessed),
+            Some('X') => ms(accessed),
+            Some('y') => date(modified),
+            Some('Y') => ms(modified),
+            Some(other) => other.into(),
+        };
+    }
+    out
+}
+
+/// Prints nothing: the exit code is 0 if the test holds, and 1 if not.
+pub(super) fn test(shell: &mut Shell<'_>, paths: &[String]) -> Result<(), Failure> {
+    let [option] = shell.options.as_slice() else {
+        let text = if shell.options.is_empty() { "No test flag given" } else { "Only one test flag is allowed" };
+        return Err(Failure::Usage(text.into()));
+    };
+    let found = shell.hdfs.expand(&paths[0]).unwrap_or_default().into_iter().filter_map(|place| Item::at(place).ok());
+    let found: Vec<Item> = found.collect();
+    let may = |item: &Item, right| access(&item.place.path, right).is_ok();
+    let is_so = |item: &Item| match option.as_str() {
+        "d" => item.is_folder(),
+        "f" => !item.is_folder(),
+        "s" => item.len() > 0,
+        "z" => item.len() == 0,
+        "r" => may(item, Access::READ_OK),
+        "w" => may(item, Access::WRITE_OK),
+        _ => true,
+    };
+    shell.failed = found.is_empty() || !found.iter().all(is_so);
+    Ok(())
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn formats_of_stat_name_facts() {
+        let folder = tempfile::tempdir().unwrap();
+        std::fs::write(folder.path().join("a"), "four").unwrap();
+        let file = std::fs::File::open(folder.path().join("a")).unwrap();
+        file.set_modified(SystemTime::UNIX_EPOCH + std::time::Duration::from_millis(1500)).unwrap();
+        let hdfs = super::super::Hdfs::for_tests();
+        let place = hdfs.place(&format!("file://{}/a", folder.path().display())).unwrap();
+        let item = Item::at(place).unwrap();
+        assert_eq!(formatted("%b %n %y %Y %F %r 5%% %", &item), "4 a 1970-01-01 00:00:01 1500 regular file 1 5% ");
+    }
+}

@@ -1,0 +1,79 @@
+//! `-cat`, `-text`, `-head` and `-tail`: the content of files on standard output.
+
+use std::fs::File;
+use std::io::{self, Read, Seek as _, SeekFrom};
+
+use gristmill_engine::codec::{Decoder, HEAD, detect};
+
+use super::Shell;
+use crate::cli::commands::hadoop::files::{Item, fault};
+use crate::cli::output::failure::Failure;
+
+/// Bytes read in one call.
+const BUFFER: usize = 256 << 10;
+/// Bytes that `-head` and `-tail` print.
+const END: u64 = 1024;
+
+pub(super) fn cat(shell: &mut Shell<'_>, paths: &[String]) -> Result<(), Failure> {
+    each(shell, paths, Item::open)
+}
+
+/// Like `cat`, but decompresses compressed files.
+pub(super) fn text(shell: &mut Shell<'_>, paths: &[String]) -> Result<(), Failure> {
+    each(shell, paths, |item| {
+        let (mut file, mut head) = (item.open()?, Vec::new());
+        let failed = |e: io::Error| format!("`{}': {e}", item.place.shown);
+        file.by_ref().take(HEAD as u64).read_to_end(&mut head).map_err(failed)?;
+        let found = detect(&item.place.path, &head);
+        let whole: Box<dyn Read + Send> = Box::new(io::Cursor::new(head).chain(file));
+        match found {
+            _ if item.len() == 0 => Ok(whole),
+            Ok(None) => Ok(whole),
+            Ok(Some(kind)) => {
+                Ok(Box::new(Decoder::new(kind, whole, item.place.shown.as_str().into()).map_err(failed)?))
+            }
+            Err(foreign) => Err(format!("`{}': {} is not read", item.place.shown, foreign.format)),
+        }
+    })
+}
+
+pub(super) fn head(shell: &mut Shell<'_>, paths: &[String]) -> Result<(), Failure> {
+    each(shell, paths, |item| Ok(Box::new(item.open()?.take(END))))
+}
+
+pub(super) fn tail(shell: &mut Shell<'_>, paths: &[String]) -> Result<(), Failure> {
+    each(shell, paths, |item| {
+        if item.len() <= END {
+            return item.open();
+        }
+        let last = File::open(&item.place.path).and_then(|mut file| {
+            file.seek(SeekFrom::End(-(END as i64)))?;
+            Ok(file)
+        });
+        last.map(|file| Box::new(file) as _).map_err(|e| fault(&item.place, &e))
+    })
+}
+
+/// Prints the content that `open` returns for each file.
+fn each(
+    shell: &mut Shell<'_>,
+    paths: &[String],
+    open: impl Fn(&Item) -> Result<Box<dyn Read + Send>, String>,
+) -> Result<(), Failure> {
+    let mut buffer = vec![0; BUFFER];
+    for item in shell.items(paths) {
+        let Some(mut file) = shell.report(open(&item)) else { continue };
+        loop {
+            match file.read(&mut buffer) {
+                Ok(0) => break,
+                Ok(n) => shell.write(&buffer[..n])?,
+                Err(e) if e.kind() == io::ErrorKind::Interrupted => {}
+                Err(e) => {
+                    shell.report::<()>(Err(format!("`{}': {e}", item.place.shown)));
+                    break;
+                }
+            }
+        }
+    }
+    Ok(())
+}

@@ -1,0 +1,223 @@
+//! `hadoop jar` and `hadoop streaming`: `run streaming` with paths of HDFS, and with the log and the exit codes of
+//! Hadoop Streaming.
+
+use std::ffi::OsString;
+
+use clap::{ArgMatches, Command};
+use gristmill_engine::error::Error;
+use gristmill_engine::output::commit;
+use gristmill_engine::registry::Entry;
+use gristmill_engine::runner::normalise_flags::{self, STREAMING};
+
+use super::counters;
+use super::log::{JOB, JobLog, STREAM_JOB, record};
+use super::paths::{Hdfs, VARIABLE};
+use crate::cli::commands::run::{self, PreparedJob, UnlistedJob};
+use crate::cli::inputs;
+use crate::cli::output::failure::Failure;
+use crate::cli::output::say;
+
+/// Exit codes of Hadoop Streaming. `FAILED` also stands for wrong flags, `NOT_BEGUN` for a job that could not begin.
+const FAILED: u8 = 1;
+const NOT_BEGUN: u8 = 5;
+
+/// How a flag names files.
+#[derive(Clone, Copy, PartialEq, Eq)]
+enum Names {
+    /// HDFS paths, separated by commas.
+    Inputs,
+    /// An HDFS path.
+    Output,
+    /// Local files or URLs, separated by commas, each with an optional `#NAME`.
+    Shipped,
+    /// Like `Shipped`, but for HDFS paths.
+    Cached,
+}
+
+/// Flags whose values name files.
+const FLAGS: [(&str, Names); 7] = [
+    ("input", Names::Inputs),
+    ("output", Names::Output),
+    ("file", Names::Shipped),
+    ("files", Names::Shipped),
+    ("archives", Names::Shipped),
+    ("cacheFile", Names::Cached),
+    ("cacheArchive", Names::Cached),
+];
+
+/// Whether `hadoop jar` with this jar and these flags is a job of Hadoop Streaming.
+pub(super) fn is_streaming(jar: &str, flags: &[String]) -> bool {
+    let name = jar.rsplit('/').next().unwrap_or_default();
+    name.contains("streaming") || flags.iter().any(|flag| flag == "-mapper")
+}
+
+/// Runs a job with the flags of Hadoop Streaming. `tree` parses them.
+pub(super) fn run(
+    program: &str,
+    tree: &mut Command,
+    apps: &[Entry],
+    hdfs: &Hdfs,
+    flags: &[String],
+) -> Result<(), Failure> {
+    let Some(entry) = apps.iter().find(|entry| entry.name() == STREAMING) else { return Ok(()) };
+    let flags = match flags {
+        // The jar's main class may come first.
+        [class, flags @ ..] if class == "streamjob" || class.starts_with("org.apache.hadoop.streaming.") => flags,
+        flags => flags,
+    };
+    let matches = here(hdfs, flags).map_err(Failure::Usage).and_then(|flags| parsed(program, tree, hdfs, flags));
+    let mut job = match matches.and_then(|matches| checked(UnlistedJob::new(entry, &matches)?.list()?)) {
+        Ok(job) => job,
+        Err(Failure::Arguments(e)) if !e.use_stderr() => return Err(e.into()),
+        Err(e) => return Err(not_begun(&e)),
+    };
+    if job.flags.wants_own_report() {
+        return run::run_prepared(program, job, None);
+    }
+    let log = JobLog::begin(!job.flags.talks());
+    job.notes().iter().for_each(|note| log.info(STREAM_JOB, note));
+    let read = job.listing.inputs.iter().map(|input| input.len).sum();
+    let report = job.run(&log).map_err(|e| failed(&log, &e))?;
+    log.info(JOB, &format!("Job {} completed successfully", log.job()));
+    log.info(JOB, &counters::text(&report, read));
+    let output = job.flags.folder().map(|path| hdfs.url(path)).unwrap_or_default();
+    log.info(STREAM_JOB, &format!("Output directory: {output}"));
+    Ok(())
+}
+
+/// Rejects a job without `-input` or `-output`, or whose output exists, as Hadoop Streaming does.
+fn checked(job: PreparedJob) -> Result<PreparedJob, Failure> {
+    if !job.flags.has_inputs() {
+        return Err(Failure::Usage("-input is missing".into()));
+    }
+    let folder = job.flags.folder().ok_or_else(|| Failure::Usage("-output is missing".into()))?;
+    commit::check(folder, job.flags.overwrite)?;
+    Ok(job)
+}
+
+/// Parses flags as those of `run streaming`.
+fn parsed(program: &str, tree: &mut Command, hdfs: &Hdfs, flags: Vec<OsString>) -> Result<ArgMatches, Failure> {
+    // Disable `-o`, because its path would not be mapped to HDFS. Inputs without a flag are rejected below.
+    let without_short = |app: Command| app.mut_arg("job.output", |arg| arg.short(None));
+    *tree = std::mem::take(tree).mut_subcommand("run", |run| run.mut_subcommand(STREAMING, without_short));
+    // As in Hadoop, tasks may read HDFS, and write to /tmp, where the setup script of mrjob creates a lock.
+    let root = hdfs.root();
+    let (read, variable) = (format!("--sandbox-read={root}"), format!("--cmdenv={VARIABLE}={root}"));
+    let words = [program, "run", STREAMING, "--sandbox-write=/tmp", &read, &variable].map(OsString::from);
+    // Tasks call `hadoop fs` too, often through a link to this program.
+    let itself = std::env::current_exe().ok().filter(|path| path.is_file());
+    let itself = itself.into_iter().flat_map(|path| ["--sandbox-read".into(), path.into_os_string()]);
+    let words = words.into_iter().chain(itself).chain(flags);
+    let matches = tree.try_get_matches_from_mut(words)?;
+    let of_app = matches.subcommand_matches("run").and_then(|run| run.subcommand_matches(STREAMING)).cloned();
+    let matches = of_app.ok_or_else(|| Failure::Bug("the flags of a job were not parsed".into()))?;
+    if let Some(word) = matches.get_one::<OsString>("job.input") {
+        return Err(Failure::Usage(format!("unexpected argument {}; name inputs with -input", word.display())));
+    }
+    if matches.contains_id("job.then") {
+        return Err(Failure::Usage("hadoop runs one job at a time; use run streaming for --then".into()));
+    }
+    #[cfg(feature = "cluster")]
+    if matches.contains_id("job.context") {
+        return Err(Failure::Usage("hadoop runs jobs on this machine; use submit streaming for a cluster".into()));
+    }
+    Ok(matches)
+}
+
+/// Replaces HDFS paths in flags by paths on this machine.
+fn here(hdfs: &Hdfs, flags: &[String]) -> Result<Vec<OsString>, String> {
+    let flags = normalise_flags::flags(flags.iter().map(OsString::from).collect());
+    let mut flags = flags.iter().map(|flag| flag.to_string_lossy());
+    let mut all = Vec::new();
+    while let Some(flag) = flags.next() {
+        let (name, value) = flag.split_once('=').map_or((&*flag, None), |(name, value)| (name, Some(value.into())));
+        let Some((_, names)) = FLAGS.iter().find(|(known, _)| name.strip_prefix("--") == Some(known)) else {
+            all.push(OsString::from(&*flag));
+            continue;
+        };
+        let value = value.or_else(|| flags.next()).ok_or_else(|| format!("{name} needs a value"))?;
+        all.extend([name.into(), mapped(hdfs, *names, &value)?.into()]);
+    }
+    Ok(all)
+}
+
+fn mapped(hdfs: &Hdfs, names: Names, value: &str) -> Result<String, String> {
+    let local = |path: &str| {
+        let place = if names == Names::Shipped { hdfs.local(path) } else { hdfs.place(path) }?;
+        if names == Names::Output {
+            place.replaceable()?;
+        }
+        place.path.into_os_string().into_string().map_err(|path| format!("{} is not UTF-8", path.display()))
+    };
+    match names {
+        Names::Output => local(value),
+        Names::Inputs => {
+            let all: Result<Vec<_>, _> =
+                inputs::divided(value.as_ref()).iter().map(|path| local(&path.to_string_lossy())).collect();
+            Ok(all?.join(","))
+        }
+        Names::Shipped | Names::Cached => {
+            let named = |file: &str| match file.split_once('#') {
+                Some((path, name)) => Ok(format!("{}#{name}", local(path)?)),
+                None => local(file),
+            };
+            Ok(value.split(',').map(named).collect::<Result<Vec<_>, String>>()?.join(","))
+        }
+    }
+}
+
+/// Reports why a job could not begin.
+fn not_begun(e: &Failure) -> Failure {
+    let is_usage = matches!(e, Failure::Usage(_) | Failure::Arguments(_));
+    streaming_failed(&format!("Error Launching job : {}", e.line()), if is_usage { FAILED } else { NOT_BEGUN })
+}
+
+/// Reports why a job failed.
+fn failed(log: &JobLog, e: &Failure) -> Failure {
+    if let Failure::Engine(Error::Code(code)) = e {
+        log.failed(code);
+    }
+    record("INFO", JOB, &format!("Job {} failed with state FAILED due to: {}", log.job(), e.line()));
+    let code = if matches!(e, Failure::Interrupted { .. }) { e.code() } else { FAILED };
+    streaming_failed("Job not successful!", code)
+}
+
+/// Prints the last lines of Hadoop Streaming after an error.
+fn streaming_failed(message: &str, code: u8) -> Failure {
+    record("ERROR", STREAM_JOB, message);
+    say("Streaming Command Failed!");
+    Failure::Reported(code)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn paths_of_hdfs_become_paths_of_this_machine() {
+        let here = |line: &str| {
+            let flags: Vec<String> = line.split(' ').map(String::from).collect();
+            here(&Hdfs::for_tests(), &flags).map(|flags| flags.join(std::ffi::OsStr::new(" ")).into_string().unwrap())
+        };
+        for (line, want) in [
+            ("-input a,/b/{c,d} -input hdfs://node/e/*", "--input /data/user/ann/a,/data/b/{c,d} --input /data/e/*"),
+            ("--output=/o -D a=/b", "--output /data/o -D a=/b"),
+            ("-input file:///logs/a", "--input /logs/a"),
+            ("-files a.py,hdfs:///b.py#c.py -file /d", "--files a.py,/data/b.py#c.py --file /d"),
+            ("--cacheFile /a#b --cacheArchive hdfs:///c.zip#d", "--cacheFile /data/a#b --cacheArchive /data/c.zip#d"),
+            ("-mapper /bin/cat -reducer NONE", "--mapper /bin/cat --reducer NONE"),
+        ] {
+            assert_eq!(here(line).unwrap(), want);
+        }
+        for wrong in ["-input", "-output /", "-input ftp://host/a"] {
+            assert!(here(wrong).is_err(), "{wrong}");
+        }
+    }
+
+    #[test]
+    fn jobs_of_streaming_are_recognised() {
+        let is = |jar, flag: &str| is_streaming(jar, &[flag.to_string()]);
+        assert!(is("/opt/hadoop-streaming-3.3.6.jar", "-input") && is("x.jar", "-mapper"));
+        assert!(!is("/opt/streaming/hadoop-mapreduce-examples.jar", "pi"));
+    }
+}

@@ -1,0 +1,64 @@
+//! The destination of a job's result: standard output, a folder or a bucket. The engine writes to the first two. For a
+//! bucket, it writes to a temporary folder, which is uploaded once it is complete.
+
+use gristmill_engine::job::Target;
+use gristmill_engine::output::commit;
+
+use crate::cli::flags::JobFlags;
+use crate::cli::output::failure::Failure;
+use crate::cli::output::stdout;
+#[cfg(feature = "objects")]
+use crate::cli::{buckets, location, signals};
+
+/// The destination of a job's result.
+pub(crate) enum Destination<'f> {
+    /// Standard output or a folder.
+    Local(&'f JobFlags),
+    /// A folder in a bucket.
+    #[cfg(feature = "objects")]
+    Bucket(Box<gristmill_server::store::Output>),
+}
+
+impl<'f> Destination<'f> {
+    /// Opens the destination. Rejects an existing output in a bucket. The engine rejects one in a folder when the job
+    /// begins.
+    pub(crate) fn open(flags: &'f JobFlags) -> Result<Self, Failure> {
+        #[cfg(feature = "objects")]
+        if let Some(url) = flags.folder().filter(|path| location::is_bucket(path)) {
+            // From here on, a signal must not end the process before it has deleted the job's objects.
+            signals::listen().map_err(|e| Failure::System("install signal handlers", e))?;
+            let output = buckets::output(url, flags.overwrite, &flags.options().scratch)?;
+            return Ok(Self::Bucket(Box::new(output)));
+        }
+        Ok(Self::Local(flags))
+    }
+
+    /// Fails if a job could not write its output there.
+    pub(crate) fn check(flags: &'f JobFlags) -> Result<(), Failure> {
+        match (Self::open(flags)?, flags.folder()) {
+            (Self::Local(_), Some(path)) => Ok(commit::check(path, flags.overwrite)?),
+            _ => Ok(()),
+        }
+    }
+
+    /// Where the engine writes the result.
+    pub(crate) fn target(&self) -> Result<Target, Failure> {
+        Ok(match self {
+            Self::Local(flags) => match flags.folder() {
+                Some(path) => Target::Folder { path: path.into(), overwrite: flags.overwrite },
+                None => Target::Writer(Box::new(stdout::open()?)),
+            },
+            #[cfg(feature = "objects")]
+            Self::Bucket(output) => Target::Folder { path: output.folder(), overwrite: false },
+        })
+    }
+
+    /// Publishes the output of a completed job in a bucket. The engine has already published any other.
+    pub(crate) fn publish(self) -> Result<(), Failure> {
+        match self {
+            Self::Local(_) => Ok(()),
+            #[cfg(feature = "objects")]
+            Self::Bucket(output) => Ok(output.publish(&signals::STOP)?),
+        }
+    }
+}

@@ -1,0 +1,121 @@
+//! `--explain`: prints what a job would do, without running it. The engine creates the plan; this file formats it as text
+//! or JSON.
+
+use std::borrow::Cow;
+use std::path::Path;
+
+use gristmill_engine::input::Input;
+use gristmill_engine::job::Plan;
+use gristmill_engine::steps::{Graph, Step};
+
+use super::destination::Destination;
+use crate::cli::flags::JobFlags;
+use crate::cli::output::failure::{Failure, one_line};
+use crate::cli::output::stdout;
+use gristmill_engine::sizes::{Size, counted, grouped};
+
+/// The plan as one line of JSON.
+#[derive(Debug, serde::Serialize)]
+struct Json<'e> {
+    app: &'e str,
+    output: Option<Cow<'e, str>>,
+    /// Why the job would be refused.
+    refused: Option<&'e str>,
+    hidden: u64,
+    #[serde(flatten)]
+    plan: &'e Plan,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    graph: Option<&'e Graph>,
+}
+
+/// The steps of a job, and the files of each of its inputs.
+pub(crate) type PlannedSteps = (Graph, Vec<Vec<Input>>);
+
+/// Prints a plan for people, or as one line of JSON with the fields of [`Plan`] and more. `hidden` is the number of
+/// files and folders that are skipped because of their names.
+pub(crate) fn explain(
+    app: &str,
+    (plan, steps): (Plan, Option<PlannedSteps>),
+    hidden: u64,
+    flags: &JobFlags,
+) -> Result<(), Failure> {
+    let folder = flags.folder();
+    let refused = Destination::check(flags).err().map(|e| e.line());
+    if flags.json {
+        let output = folder.map(Path::to_string_lossy);
+        let graph = steps.as_ref().map(|(graph, _)| graph);
+        let json = Json { app, output, refused: refused.as_deref(), hidden, plan: &plan, graph };
+        let line = serde_json::to_string(&json).map_err(|e| Failure::Bug(e.to_string()))?;
+        return stdout::print(line + "\n");
+    }
+    let mut lines = lines(app, &plan, folder, steps.is_some());
+    if hidden > 0 {
+        let entries = match hidden {
+            1 => "1 file or folder whose name begins".into(),
+            n => format!("{} files or folders whose names begin", grouped(n)),
+        };
+        lines.insert(2, ("skipped", format!("{entries} with '_' or '.'")));
+    }
+    if let Some(steps) = &steps {
+        // These lines are about a single pass.
+        lines.retain(|(label, _)| !["input", "records", "work", "shuffle"].contains(label));
+        let has_reducers = flags.reducers.is_some_and(|n| n > 1 || folder.is_some());
+        lines.splice(1..1, step_lines(steps, &plan, has_reducers));
+    }
+    lines.extend(refused.map(|e| ("refused", e)));
+    stdout::print(lines.iter().map(|(label, text)| format!("{label:14}{}\n", one_line(text))).collect::<String>())
+}
+
+fn step_lines((graph, files): &PlannedSteps, plan: &Plan, has_reducers: bool) -> Vec<(&'static str, String)> {
+    let inputs = graph.inputs.iter().zip(files).map(|(input, files)| {
+        let (count, size) = (counted(files.len() as u64, "file"), Size(files.iter().map(|file| file.len).sum()));
+        ("input", format!("{}: {count} of {size}, as {}", input.name, input.format.as_ref().unwrap_or(&plan.format)))
+    });
+    let step = |step: &Step| {
+        let writes_output = graph.steps.last() == Some(step) && step.repeat.is_none();
+        let choice = match step.join {
+            Some(_) if has_reducers && writes_output => Some("; with --reducers, both sorted".into()),
+            _ => likely_join(step, graph, files).map(|how| format!("; by the size of the files, probably {how}")),
+        };
+        ("step", format!("{}: {step}{}", step.name, choice.unwrap_or_default()))
+    };
+    inputs.chain(graph.steps.iter().map(step)).collect()
+}
+
+/// How a join of two inputs runs if their pairs are as large as their files. `None` for pipes, and for empty or compressed files.
+fn likely_join(step: &Step, graph: &Graph, files: &[Vec<Input>]) -> Option<String> {
+    let bytes = |side: usize| {
+        let name = &step.sources.get(side)?.name;
+        let (_, files) = graph.inputs.iter().zip(files).find(|(input, _)| input.name == *name)?;
+        files.iter().map(|file| (file.len > 0 && file.compression.is_none()).then_some(file.len)).sum::<Option<u64>>()
+    };
+    Some(match step.join?.broadcast([bytes(0)?, bytes(1)?]) {
+        Some(side) => format!("{} in memory", step.sources[side].name),
+        None => "both sorted".into(),
+    })
+}
+
+fn lines(app: &str, plan: &Plan, folder: Option<&Path>, has_steps: bool) -> Vec<(&'static str, String)> {
+    let streams = match plan.streams {
+        0 => String::new(),
+        n => format!(", {n} of which cannot be split"),
+    };
+    let shuffle = match plan.shuffle.as_str() {
+        "fold" => "fold: one accumulator for each key",
+        "group" => "group: all values of a key, in input order",
+        "sort" => "sort: parts are ranges of keys, in total order",
+        other => other,
+    };
+    let output = folder.map_or_else(|| "standard output".to_string(), |path| path.display().to_string());
+    vec![
+        ("app", app.to_string()),
+        ("input", format!("{} of {}{streams}", counted(plan.inputs as u64, "input"), Size(plan.input_bytes))),
+        ("records", plan.format.clone()),
+        ("work", format!("{} for {}", counted(plan.units, "unit"), counted(plan.threads as u64, "thread"))),
+        ("memory", Size(plan.memory).to_string()),
+        ("shuffle", shuffle.to_string()),
+        // With steps, the number of parts may depend on their results.
+        ("output", if has_steps { output } else { format!("{} to {output}", counted(u64::from(plan.parts), "part")) }),
+        ("instructions", plan.isa.clone()),
+    ]
+}

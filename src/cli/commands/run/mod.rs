@@ -1,0 +1,240 @@
+//! `run`: turns flags into a job, runs it on this machine, and prints its report. Jobs for a cluster go through
+//! `submit` instead.
+
+pub(crate) mod destination;
+pub(crate) mod explain;
+pub(crate) mod limits;
+pub(crate) mod then;
+
+use std::ffi::OsString;
+use std::path::Path;
+use std::sync::Arc;
+use std::time::Instant;
+
+use clap::{ArgMatches, FromArgMatches};
+use gristmill_engine::exec::Threads;
+use gristmill_engine::input::{Input, Listing};
+use gristmill_engine::job::{Context, Job, Observer, Options, Report};
+use gristmill_engine::mem::limit;
+use gristmill_engine::registry::{Entry, Files};
+use gristmill_engine::steps::Steps;
+use gristmill_engine::steps::flags::Request;
+use gristmill_engine::steps::local::LocalJob;
+
+use crate::cli::flags::{JobFlags, ShowProgress};
+use crate::cli::inputs::Named;
+use crate::cli::output::failure::Failure;
+use crate::cli::output::progress::{self, ProgressDisplay, ProgressObserver};
+use crate::cli::output::report::Summary;
+use crate::cli::output::{say, stdout};
+use crate::cli::{inputs, signals};
+use destination::Destination;
+
+/// Bytes of input below which the output always stays in the system's cache.
+const LARGE: u64 = 1 << 30;
+
+/// A job whose flags are checked. Its inputs need not exist yet.
+pub(crate) struct UnlistedJob {
+    app: String,
+    pub(crate) flags: JobFlags,
+    request: Request,
+    job: Box<dyn Job>,
+    /// Whether its output is temporary, and only for the next job.
+    pub(crate) is_passed_on: bool,
+}
+
+impl UnlistedJob {
+    /// Builds the job of an app from its flags.
+    pub(crate) fn new(entry: &Entry, matches: &ArgMatches) -> Result<Self, Failure> {
+        let mut flags = JobFlags::from_arg_matches(matches)?;
+        // Some apps have an option that adds inputs.
+        if let Ok(Some(more)) = matches.try_get_many::<OsString>("job.more-input") {
+            flags.input.extend(more.flat_map(|list| inputs::divided(list)));
+        }
+        let request = Request::new(matches, flags.has_inputs()).map_err(Failure::Usage)?;
+        flags.check(request.keep.is_some())?;
+        let job = entry.job(matches, Files::Here)?;
+        Ok(Self { app: entry.name().into(), flags, request, job, is_passed_on: false })
+    }
+
+    /// Whether the user has named inputs.
+    pub(crate) fn has_inputs(&self) -> bool {
+        self.flags.has_inputs() || !self.request.inputs.is_empty()
+    }
+
+    /// Lists the job's inputs.
+    pub(crate) fn list(self) -> Result<PreparedJob, Failure> {
+        let (begun, Self { app, flags, request, job, is_passed_on }) = (Instant::now(), self);
+        let listed = if_slow(&flags, "listing the inputs", || inputs::list(&flags, &request.inputs));
+        let (listing, named) = listed.map_err(or_interrupted)?;
+        let (mut options, threads) = (flags.options(), flags.threads(&listing.inputs));
+        options.compress = options.compress.or(job.compression());
+        // By default Linux begins to write dirty pages at a tenth of the memory, so such an output goes to disk anyway.
+        let bytes: u64 = listing.inputs.iter().map(|input| input.len).sum();
+        options.write_behind = !is_passed_on && bytes >= LARGE && bytes > limit::whole() / 10;
+        Ok(PreparedJob { app, begun, flags, request, job, is_passed_on, listing, named, options, threads })
+    }
+}
+
+/// A job whose flags and inputs are checked.
+pub(crate) struct PreparedJob {
+    app: String,
+    /// When the listing of its inputs began.
+    begun: Instant,
+    pub(crate) flags: JobFlags,
+    request: Request,
+    job: Box<dyn Job>,
+    is_passed_on: bool,
+    /// All inputs.
+    pub(crate) listing: Listing,
+    /// The same by their names, if they have names.
+    named: Named,
+    options: Options,
+    threads: usize,
+}
+
+impl PreparedJob {
+    /// Runs the job, once: its inputs are removed from the listing. Signals stop it.
+    pub(crate) fn run(&mut self, observer: &dyn Observer) -> Result<Report, Failure> {
+        limits::raise_open_files();
+        signals::listen().map_err(|e| Failure::System("install signal handlers", e))?;
+        let exec = self.exec()?;
+        let context = Context { exec: &exec, observer, stop: &signals::STOP };
+        let inputs = std::mem::take(&mut self.listing.inputs);
+        let run = || {
+            let destination = Destination::open(&self.flags)?;
+            let (app, options) = (&*self.app, &self.options);
+            let report = match self.steps(&context)? {
+                None => self.job.run(app, inputs, options, destination.target()?, &context)?,
+                Some(steps) => {
+                    let inputs = steps.graph.assign(self.named.clone(), inputs).map_err(Failure::Usage)?;
+                    let keep = self.request.keep.as_ref().map(|folder| (Path::new(folder), self.flags.overwrite));
+                    LocalJob { app, steps: &steps, inputs, options, keep }.run(destination.target()?, &context)?
+                }
+            };
+            destination.publish().map(|()| report)
+        };
+        run().map_err(or_interrupted)
+    }
+
+    fn exec(&self) -> Result<Threads, Failure> {
+        Threads::new(self.threads).map_err(|e| Failure::System("start threads", e))
+    }
+
+    /// The job's steps, if it has some.
+    fn steps(&self, context: &Context<'_>) -> Result<Option<Steps>, Failure> {
+        let steps = self.job.steps(&self.options, context)?;
+        if steps.is_none() {
+            self.request.without_steps().map_err(Failure::Usage)?;
+        }
+        Ok(steps)
+    }
+
+    /// Prints what the job would do.
+    fn explain(&self, program: &str) -> Result<(), Failure> {
+        let Self { app, flags, job, listing, options, threads, .. } = self;
+        let context = Context {
+            exec: &self.exec()?,
+            observer: &ProgressObserver::new(program, flags.talks()),
+            stop: &signals::STOP,
+        };
+        let steps = if_slow(flags, "loading the job", || self.steps(&context))?;
+        let plan = if_slow(flags, "dividing the inputs", || job.plan(&listing.inputs, options, *threads))?;
+        let steps = steps.map(|Steps { graph, .. }| {
+            let inputs = graph.assign(self.named.clone(), listing.inputs.clone());
+            inputs.map(|inputs| (graph, inputs)).map_err(Failure::Usage)
+        });
+        explain::explain(app, (plan, steps.transpose()?), listing.hidden, flags)
+    }
+
+    /// Notes for the user about the job and its inputs.
+    pub(crate) fn notes(&self) -> Vec<String> {
+        [self.job.notes(), inputs::notes(&self.listing, self.threads)].concat()
+    }
+}
+
+/// Runs a job and prints its report, or prints its plan if only that is wanted. `repeated` is a flag that was given
+/// several times.
+pub(crate) fn run_prepared(program: &str, prepared: PreparedJob, repeated: Option<String>) -> Result<(), Failure> {
+    let flags = &prepared.flags;
+    if flags.explain {
+        return prepared.explain(program);
+    }
+    let mut notes = prepared.notes();
+    notes.extend(repeated.map(|flag| format!("{flag} is given several times; the last one is used")));
+    if flags.talks() {
+        notes.drain(..).for_each(|note| say(&format!("{program}: {note}")));
+    }
+    let watch = ProgressObserver::new(program, flags.talks());
+    #[cfg(feature = "ui")]
+    let watch = watch.with_pieces(flags.ui.is_some());
+    let watch = Arc::new(watch);
+    #[cfg(feature = "ui")]
+    if let Some(port) = flags.ui {
+        let page = crate::cli::output::page::Served::begin(program, &prepared.app, port, &watch)?;
+        return page.end(run_and_report(program, prepared, &watch, notes));
+    }
+    run_and_report(program, prepared, &watch, notes).map(drop)
+}
+
+/// Runs the job, shows its progress, and prints its report. `notes` are those that are not printed yet.
+fn run_and_report(
+    program: &str,
+    mut prepared: PreparedJob,
+    watch: &Arc<ProgressObserver>,
+    mut notes: Vec<String>,
+) -> Result<Report, Failure> {
+    let inputs = &prepared.listing.inputs;
+    let compressed_inputs = inputs.iter().filter(|input| input.compression.is_some()).count();
+    let shown = ProgressDisplay::begin(program, watch, &prepared.flags, inputs.iter().all(Input::is_splittable));
+    let result = prepared.run(&**watch);
+    let PreparedJob { app, begun, flags, is_passed_on, options, threads, .. } = &prepared;
+    let time = begun.elapsed();
+    shown.end();
+    let report = result?;
+    notes.extend(watch.take_notes());
+    let done = Summary {
+        app,
+        folder: flags.folder().filter(|_| !is_passed_on),
+        report: &report,
+        compressed_inputs,
+        phases: watch.phases(),
+        time,
+        threads: *threads,
+        memory: options.memory,
+        notes,
+    };
+    if flags.talks() {
+        done.lines().for_each(|line| say(&format!("{program}: {line}")));
+    }
+    if flags.json {
+        print(&done)?;
+    }
+    Ok(report)
+}
+
+/// Like [`progress::if_slow`], unless the flags ask for silence.
+fn if_slow<T>(flags: &JobFlags, what: &str, work: impl FnOnce() -> T) -> T {
+    let silent = !flags.talks() || matches!(flags.progress, ShowProgress::Never);
+    if silent { work() } else { progress::if_slow(what, work) }
+}
+
+/// Replaces an error after a signal by [`Failure::Interrupted`], because the signal caused it.
+fn or_interrupted(e: Failure) -> Failure {
+    match signals::received() {
+        Some(_) => Failure::Interrupted { begun: stdout::has_begun() },
+        None => e,
+    }
+}
+
+/// Prints the JSON report on standard output, or on standard error if the result is on standard output.
+fn print(done: &Summary<'_>) -> Result<(), Failure> {
+    let line = done.json().map_err(|e| Failure::Bug(e.to_string()))?;
+    match done.folder {
+        Some(_) => stdout::print(line + "\n"),
+        None => {
+            say(&line);
+            Ok(())
+        }
+    }
+}

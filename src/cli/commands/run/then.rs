@@ -1,0 +1,144 @@
+//! `--then`: jobs that run one after the other, each over the output of the one before. The value of the flag has an
+//! app with its arguments, quoted as in a shell. This file parses it, and runs such jobs on this machine.
+
+use std::ffi::OsString;
+
+use clap::parser::ValueSource;
+use clap::{Arg, ArgAction, ArgMatches, Command};
+use gristmill_engine::registry::Entry;
+
+use super::UnlistedJob;
+use super::destination::Destination;
+use crate::cli::commands::run;
+use crate::cli::output::failure::{Failure, one_line};
+use crate::cli::output::stdout;
+use crate::cli::{dashes, signals, tree};
+
+const ID: &str = "job.then";
+
+/// The flag of `run`.
+pub(crate) fn flag() -> Arg {
+    Arg::new(ID).long("then").value_name("JOB").action(ArgAction::Append).help_heading("Output").help(
+        "Run another job over the result, such as 'sort --key 2 -o out'; may be given several times. A job without -o \
+         only passes its result on; the last one prints it",
+    )
+}
+
+/// Parses the value of a `--then` with the command `run` or `submit`.
+pub(crate) fn parse(command: &Command, text: &str) -> Result<ArgMatches, Failure> {
+    let words = shlex::split(text).filter(|words| !words.is_empty());
+    let words = words.ok_or_else(|| {
+        Failure::Usage(format!("--then {text:?}: a quote is not closed, or the name of the app is missing"))
+    })?;
+    let wrong = |e: clap::Error| {
+        let text_of = e.render().to_string();
+        let line = text_of.lines().next().unwrap_or_default().trim_start_matches("error: ").to_string();
+        Failure::Usage(format!("--then {text:?}: {line}"))
+    };
+    let words = [String::new(), command.get_name().into()].into_iter().chain(words).map(OsString::from);
+    let words = &crate::cli::normalised(words.collect())[1..];
+    dashes::check(command, words)?;
+    command.clone().try_get_matches_from(words).map_err(wrong)
+}
+
+/// Runs an app, and the jobs after it. `repeated` is a flag that was given several times.
+pub(crate) fn run(
+    program: &str,
+    apps: &[Entry],
+    (entry, of): (&Entry, &ArgMatches),
+    mut repeated: Option<String>,
+) -> Result<(), Failure> {
+    let mut jobs = vec![UnlistedJob::new(entry, of)?];
+    let texts: Vec<&String> = of.try_get_many(ID).into_iter().flatten().flatten().collect();
+    if !texts.is_empty() {
+        let command = tree::run(program, apps)?;
+        for text in &texts {
+            jobs.push(follower(apps, &parse(&command, text)?, &jobs[0])?);
+        }
+    }
+    if jobs[0].flags.explain {
+        let is_json = jobs[0].flags.json;
+        run::run_prepared(program, jobs.swap_remove(0).list()?, None)?;
+        let lines = texts.iter().filter(|_| !is_json).map(|text| format!("{:14}{}\n", "then", one_line(text)));
+        return stdout::print(lines.collect::<String>());
+    }
+    let _between = if texts.is_empty() { None } else { Some(connect(&mut jobs)?) };
+    let mut temporary = None;
+    for job in jobs {
+        let output = job.flags.output.clone().filter(|_| job.is_passed_on);
+        run::run_prepared(program, job.list()?, repeated.take())?;
+        if let Some(read) = std::mem::replace(&mut temporary, output) {
+            // What is left is removed with the whole folder.
+            let _ = std::fs::remove_dir_all(read);
+        }
+    }
+    Ok(())
+}
+
+/// The job of a `--then`. It runs and reports as the first one does, unless its own flags differ.
+fn follower(apps: &[Entry], of: &ArgMatches, first: &UnlistedJob) -> Result<UnlistedJob, Failure> {
+    let (entry, of) = crate::cli::app_of(apps, of)
+        .ok_or_else(|| Failure::Usage("--then must begin with the name of an app".into()))?;
+    let is_given =
+        |id: &str| of.try_contains_id(id).is_ok_and(|has| has) && of.value_source(id) == Some(ValueSource::CommandLine);
+    if is_given(ID) || is_given("job.explain") {
+        return Err(Failure::Usage("put --then and --explain outside of the quoted arguments of --then".into()));
+    }
+    let mut job = UnlistedJob::new(entry, of)?;
+    let (own, first) = (&mut job.flags, &first.flags);
+    #[cfg(feature = "ui")]
+    if own.ui.or(first.ui).is_some() {
+        return Err(Failure::Usage("--ui shows one job; leave it out, or run the jobs of --then on their own".into()));
+    }
+    (own.threads, own.memory) = (own.threads.or(first.threads), own.memory.or(first.memory));
+    own.temp_dir = own.temp_dir.take().or_else(|| first.temp_dir.clone());
+    (own.quiet, own.json) = (own.quiet || first.quiet, own.json || first.json);
+    if !is_given("job.progress") {
+        own.progress = first.progress;
+    }
+    Ok(job)
+}
+
+/// Makes the output of each job the input of the next, and checks all outputs before any work is done. Returns the
+/// folder with the results that are only passed on.
+fn connect(jobs: &mut [UnlistedJob]) -> Result<tempfile::TempDir, Failure> {
+    for (n, job) in jobs.iter().enumerate() {
+        Destination::check(&job.flags)?;
+        let is_taken = |folder: &_| jobs[..n].iter().any(|earlier| earlier.flags.folder() == Some(*folder));
+        if let Some(folder) = job.flags.folder().filter(is_taken) {
+            return Err(Failure::Usage(format!(
+                "two jobs write to {}; give each a folder of its own",
+                folder.display()
+            )));
+        }
+    }
+    // From here on, a signal must not end the process before it has removed the folder.
+    signals::listen().map_err(|e| Failure::System("install signal handlers", e))?;
+    let path = jobs[0].flags.options().scratch;
+    let private = std::os::unix::fs::PermissionsExt::from_mode(0o700);
+    let between = tempfile::Builder::new().prefix("gristmill-then-").permissions(private).tempdir_in(&path);
+    let between = between.map_err(|source| Failure::File { action: "create a folder in", path, source })?;
+    let prints_result = jobs.last().is_some_and(|last| last.flags.folder().is_none());
+    for n in 1..jobs.len() {
+        let [job, next] = &mut jobs[n - 1..=n] else { continue };
+        job.is_passed_on = job.flags.folder().is_none();
+        if job.is_passed_on && next.has_inputs() {
+            let e = format!(
+                "job {} names its own inputs, so nothing reads the result before it; give that job -o DIR",
+                n + 1
+            );
+            return Err(Failure::Usage(e));
+        }
+        if job.is_passed_on {
+            job.flags.output = Some(between.path().join(n.to_string()));
+        }
+        // A report in JSON must not get into the result.
+        if job.flags.json && (job.is_passed_on || prints_result) {
+            (job.flags.json, job.flags.quiet) = (false, true);
+        }
+        if !next.has_inputs() {
+            next.flags.input.extend(job.flags.output.clone().map(OsString::from));
+        }
+    }
+    Ok(between)
+}

@@ -1,0 +1,135 @@
+//! The command line: parses the arguments, runs a command and returns its exit code.
+//!
+//! `commands` implements the commands, `client` calls a cluster for them, and `output` prints for them. The files here
+//! parse arguments: `tree` assembles the clap commands, `flags` and `inputs` are those of every job. All data processing is
+//! in the engine.
+
+#[cfg(feature = "objects")]
+mod buckets;
+#[cfg(feature = "cluster")]
+mod client;
+mod commands;
+mod dashes;
+#[cfg(feature = "cluster")]
+mod durations;
+mod flags;
+mod inputs;
+mod location;
+mod output;
+mod signals;
+mod suggest;
+mod tree;
+
+use std::ffi::OsString;
+use std::panic::{AssertUnwindSafe, catch_unwind};
+use std::path::Path;
+use std::process::ExitCode;
+
+use clap::ArgMatches;
+#[cfg(feature = "scripts")]
+use gristmill_code::{python, streaming, streaming::mrjob};
+use gristmill_engine::registry::Entry;
+
+#[cfg(feature = "scripts")]
+use commands::hadoop;
+use commands::{apps, cat, completions, man, run};
+#[cfg(feature = "cluster")]
+use commands::{cluster, raft};
+use output::failure::Failure;
+use output::panics;
+
+/// Runs the command in the program's arguments and returns the exit code.
+pub(crate) fn main(apps: Vec<Entry>) -> ExitCode {
+    #[cfg(feature = "scripts")]
+    if let Some(code) = gristmill_code::process::supervisor::run_if_requested(std::env::args_os()) {
+        return code;
+    }
+    panics::quieten();
+    let program = program();
+    let done = catch_unwind(AssertUnwindSafe(|| commanded(&program, &apps, arguments())));
+    match done.unwrap_or_else(|_| Err(Failure::Bug(panics::last()))) {
+        Ok(()) => ExitCode::SUCCESS,
+        Err(failure) => failure.print(&program),
+    }
+}
+
+/// The name under which the user started this program, for messages.
+fn program() -> String {
+    called().filter(|name| !is_hadoop(name)).unwrap_or_else(|| env!("CARGO_PKG_NAME").into())
+}
+
+/// The program's name and arguments. If a link named after a Hadoop program started it, adds the command `hadoop`.
+fn arguments() -> Vec<OsString> {
+    let mut arguments: Vec<OsString> = std::env::args_os().collect();
+    if called().is_some_and(|name| is_hadoop(&name)) {
+        arguments.insert(1, "hadoop".into());
+    }
+    arguments
+}
+
+fn called() -> Option<String> {
+    let path = std::env::args_os().next()?;
+    Path::new(&path).file_name().map(|name| name.to_string_lossy().into_owned())
+}
+
+fn is_hadoop(name: &str) -> bool {
+    cfg!(feature = "scripts") && ["hadoop", "hdfs", "mapred", "yarn"].contains(&name)
+}
+
+/// Parses the arguments, the first of which is the program's name, and runs the command.
+fn commanded(program: &str, all: &[Entry], arguments: Vec<OsString>) -> Result<(), Failure> {
+    let here = here(all);
+    #[cfg(feature = "cluster")]
+    let (arguments, pushed) = cluster::of_pushed(&here, cluster::of_context(arguments))?;
+    let arguments = normalised(arguments);
+    let mut command = tree::for_arguments(program, all, &here, &arguments)?;
+    dashes::check(&command, &arguments)?;
+    let matches = command.try_get_matches_from_mut(&arguments);
+    let matches = matches.map_err(|e| suggest::of_arguments(&command, &here, &arguments, e))?;
+    match matches.subcommand() {
+        Some(("run", of)) => app_of(&here, of).map_or(Ok(()), |(entry, flags)| {
+            let repeated = tree::repeated(&command, entry.name(), &arguments);
+            run::then::run(program, &here, (entry, flags), repeated)
+                .map_err(|failure| suggest::of_run(&arguments, failure))
+        }),
+        Some(("cat", of)) => cat::cat(of),
+        Some(("apps", _)) => apps::apps(&here),
+        #[cfg(feature = "scripts")]
+        Some(("hadoop", of)) => hadoop::hadoop(program, &mut command, &here, of),
+        #[cfg(feature = "cluster")]
+        Some(("raft", of)) => raft::raft(program, of),
+        #[cfg(feature = "cluster")]
+        Some(("admin", of)) => cluster::admin(program, &command, of, &|arguments| commanded(program, all, arguments)),
+        #[cfg(feature = "cluster")]
+        Some(of) if let Some(done) = cluster::command(program, &here, pushed, of) => done,
+        Some(("completions", of)) => completions::completions(program, &mut command, of),
+        Some(("man", of)) => man::man(command, of),
+        _ => Ok(()),
+    }
+}
+
+/// Rewrites the flags of apps that follow the customs of another tool into the form that clap parses.
+fn normalised(arguments: Vec<OsString>) -> Vec<OsString> {
+    #[cfg(feature = "scripts")]
+    if arguments.get(2).is_some_and(|app| app == mrjob::NAME) && (arguments[1] == "run" || arguments[1] == "submit") {
+        return mrjob::with_arguments(arguments);
+    }
+    gristmill_engine::runner::normalise_flags::command_line(arguments)
+}
+
+/// All apps that this program can run: the apps in `all`, and the apps for user code, such as `streaming`.
+fn here(all: &[Entry]) -> Vec<Entry> {
+    #[cfg_attr(not(any(feature = "scripts", feature = "wasm")), expect(unused_mut, reason = "features add apps"))]
+    let mut here = all.to_vec();
+    #[cfg(feature = "scripts")]
+    here.extend([streaming::entry(None), python::entry(None), mrjob::entry(None)]);
+    #[cfg(feature = "wasm")]
+    here.push(gristmill_code::wasm::entry(None));
+    here
+}
+
+/// The app that the user named after `run`, with its flags.
+fn app_of<'a>(all: &'a [Entry], run: &'a ArgMatches) -> Option<(&'a Entry, &'a ArgMatches)> {
+    let (name, flags) = run.subcommand()?;
+    all.iter().find(|entry| entry.name() == name).map(|entry| (entry, flags))
+}

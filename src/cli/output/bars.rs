@@ -1,0 +1,73 @@
+//! The progress of a cluster's job as three bars on a terminal: maps, shuffle, reduces. Local jobs have their own bar
+//! in `cli::progress`.
+
+use gristmill_engine::sizes::counted;
+use gristmill_proto::v1 as api;
+use indicatif::{MultiProgress, ProgressBar, ProgressDrawTarget, ProgressStyle};
+
+/// Length of a bar: progress is reported in parts per million.
+const WHOLE: u64 = 1_000_000;
+
+/// The progress bars of one job. Dropping them clears them from the terminal.
+pub(crate) struct Bars {
+    all: MultiProgress,
+    head: ProgressBar,
+    bars: [ProgressBar; 3],
+}
+
+impl Bars {
+    /// Draws on standard error.
+    pub(crate) fn new() -> Self {
+        let all = MultiProgress::with_draw_target(ProgressDrawTarget::stderr_with_hz(10));
+        let style = |template| ProgressStyle::with_template(template).unwrap_or_else(|_| ProgressStyle::default_bar());
+        let head = all.add(ProgressBar::no_length().with_style(style("{wide_msg}")));
+        let bar = |name| {
+            let style = style("{prefix:8} [{bar:20.cyan}] {percent:>3}% {wide_msg}").progress_chars("=> ");
+            all.add(ProgressBar::new(WHOLE).with_style(style).with_prefix(name))
+        };
+        let bars = ["map", "shuffle", "reduce"].map(bar);
+        Self { all, head, bars }
+    }
+
+    /// Redraws the bars for the job's state.
+    pub(crate) fn show(&self, state: &str, job: &api::JobStatus) {
+        let counters = job.counters.iter().map(|(name, n)| format!(", {name} {n}"));
+        let waits = job.notices.first().map(|waits| format!("; waiting: {waits}")).unwrap_or_default();
+        let pass = job.pass.as_ref().map(|pass| format!(" {}", pass.label)).unwrap_or_default();
+        self.head.set_message(format!("{} is {state}{pass}{}{waits}", job.id, counters.collect::<String>()));
+        let (maps, reduces) = (job.maps.unwrap_or_default(), job.reduces.unwrap_or_default());
+        let fetching = counted(reduces.total.into(), "reducer");
+        let all =
+            [(maps.progress_ppm, tasks(&maps)), (job.shuffle_ppm, fetching), (reduces.progress_ppm, tasks(&reduces))];
+        for (bar, (ppm, text)) in self.bars.iter().zip(all) {
+            bar.set_message(text);
+            bar.set_position(ppm.into());
+        }
+    }
+}
+
+impl Drop for Bars {
+    fn drop(&mut self) {
+        // A terminal that is gone needs no clearing.
+        let _ = self.all.clear();
+    }
+}
+
+/// Counts of tasks by state; zero counts are left out.
+fn tasks(counts: &api::TaskCounts) -> String {
+    let further = [(counts.running, "running"), (counts.backups, "with a backup"), (counts.failures, "failed")];
+    let further = further.into_iter().filter(|(n, _)| *n > 0).map(|(n, what)| format!(", {n} {what}"));
+    format!("{}/{}{}", counts.done, counts.total, further.collect::<String>())
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn task_counts_are_shown_by_state() {
+        let counts = api::TaskCounts { total: 20, done: 3, running: 4, failures: 1, ..Default::default() };
+        assert_eq!(tasks(&counts), "3/20, 4 running, 1 failed");
+        assert_eq!(tasks(&api::TaskCounts::default()), "0/0");
+    }
+}

@@ -1,0 +1,294 @@
+//! The errors of commands: each has a message in one line and an exit code. Errors of the engine, of clap and of a
+//! cluster are all converted to `Failure`.
+
+use std::error::Error as _;
+use std::io::{self, Write};
+use std::path::PathBuf;
+use std::process::ExitCode;
+
+use clap::error::ErrorKind;
+use gristmill_engine::error::Error;
+use gristmill_engine::{codec, input};
+
+use super::{say, stdout};
+use crate::cli::signals;
+
+/// The exit codes, for the help.
+pub(crate) const EXIT_CODES: &str = "\
+Exit codes:
+  0    success; also if the reader of standard output closes it early, as head does
+  1    failed, for example because an input is missing, an output is damaged or a disk is full
+  2    the command line is invalid
+  3    the job failed because of its data or its app: a bad record, a damaged input, a panic
+  4    permission to read or write a file was denied
+  5    the output exists, or cannot be replaced because it is not the output of a job
+  130  interrupted (128 + the signal's number: 130 SIGINT, 143 SIGTERM, 129 SIGHUP)";
+
+/// Why a command ended early.
+#[derive(Debug, thiserror::Error)]
+pub(crate) enum Failure {
+    /// An error of the engine.
+    #[error(transparent)]
+    Engine(#[from] Error),
+    /// An error of clap. Requests for help are among them.
+    #[error(transparent)]
+    Arguments(#[from] clap::Error),
+    /// Arguments that do not go together.
+    #[error("{0}")]
+    Usage(String),
+    /// An error with a file that the engine does not handle.
+    #[error("cannot {action} {}: {source}", path.display())]
+    File { action: &'static str, path: PathBuf, source: io::Error },
+    /// The folder to read is not a complete output, or a file could not be transferred.
+    #[error("{0}")]
+    Output(String),
+    /// The folder of a node of the replicated log is damaged or cannot be read.
+    #[cfg(feature = "cluster")]
+    #[error(transparent)]
+    Node(#[from] gristmill_raft::Error),
+    /// A node refused a request or failed.
+    #[cfg(feature = "cluster")]
+    #[error(transparent)]
+    Admin(#[from] gristmill_server::api::admin::Error),
+    /// A node failed to start, or ended with an error.
+    #[cfg(feature = "cluster")]
+    #[error(transparent)]
+    Boot(#[from] gristmill_server::boot::Error),
+    /// A cluster did not answer, or refused the request.
+    #[cfg(feature = "cluster")]
+    #[error("{}", request_error(.0))]
+    Cluster(String),
+    /// A cluster refused a job because its output exists.
+    #[cfg(feature = "cluster")]
+    #[error("the request was refused: {0}")]
+    Taken(String),
+    /// Kubernetes was not found, or refused a request.
+    #[cfg(feature = "kubernetes")]
+    #[error("{0}")]
+    Kubernetes(String),
+    /// A job of a cluster did not complete.
+    #[cfg(feature = "cluster")]
+    #[error("{message}{}{next_step}", if next_step.is_empty() { "" } else { "; " })]
+    Job { message: String, next_step: String },
+    /// A signal asked the job to stop. `begun`: a part of the result is on standard output.
+    #[error("interrupted; {}", if *begun { "the result on standard output is incomplete" } else { "nothing was written" })]
+    Interrupted { begun: bool },
+    /// Ctrl-C ended a command, but not its job on a cluster. Holds what became of the job.
+    #[cfg(feature = "cluster")]
+    #[error("interrupted; {0}")]
+    Detached(String),
+    /// The system refused something that the command needs, such as threads.
+    #[error("cannot {0}: {1}")]
+    System(&'static str, #[source] io::Error),
+    /// The error is printed already. Holds the exit code.
+    #[cfg(any(feature = "cluster", feature = "scripts"))]
+    #[error("the error is printed already")]
+    Reported(u8),
+    /// A panic outside of the app's code.
+    #[error("internal error: {0}; this is a bug of gristmill, please report it")]
+    Bug(String),
+}
+
+impl Failure {
+    /// Prints the error, and returns the exit code.
+    pub(crate) fn print(&self, program: &str) -> ExitCode {
+        match self {
+            Self::Arguments(e) if is_page(e) => {
+                if let Err(failure) = page(e) {
+                    return failure.print(program);
+                }
+            }
+            Self::Engine(e) if e.is_closed_pipe() => {}
+            #[cfg(any(feature = "cluster", feature = "scripts"))]
+            Self::Reported(_) => {}
+            Self::Engine(Error::Code(code)) => {
+                // The last line is part of the error's own line.
+                code.words.iter().rev().skip(1).rev().for_each(|word| say(&format!("  {word}")));
+                say(&format!("{program}: {}", self.line()));
+            }
+            _ => say(&format!("{program}: {}", self.line())),
+        }
+        ExitCode::from(self.code())
+    }
+
+    /// The exit code: see [`EXIT_CODES`]. A missing input is not a usage error (2), so that scripts can tell a missing
+    /// file from a wrong command line.
+    pub(crate) fn code(&self) -> u8 {
+        match self {
+            Self::Interrupted { .. } | Self::Engine(Error::Interrupted) => 128 + signals::received().unwrap_or(2),
+            Self::Engine(e) if e.is_closed_pipe() => 0,
+            Self::Engine(Error::OutputExists(_) | Error::NotAnOutput(_)) => 5,
+            _ if self.is_denied() => 4,
+            Self::Engine(e) => engine_code(e),
+            Self::Arguments(e) => u8::try_from(e.exit_code()).unwrap_or(2),
+            Self::Usage(_) => 2,
+            Self::File { .. } | Self::Output(_) | Self::System(..) | Self::Bug(_) => 1,
+            #[cfg(feature = "cluster")]
+            Self::Node(_) | Self::Admin(_) | Self::Boot(_) | Self::Cluster(_) => 1,
+            #[cfg(feature = "kubernetes")]
+            Self::Kubernetes(_) => 1,
+            #[cfg(feature = "cluster")]
+            Self::Taken(_) => 5,
+            #[cfg(feature = "cluster")]
+            Self::Detached(_) => 130,
+            #[cfg(feature = "cluster")]
+            Self::Job { .. } => 3,
+            #[cfg(any(feature = "cluster", feature = "scripts"))]
+            Self::Reported(code) => *code,
+        }
+    }
+
+    fn is_denied(&self) -> bool {
+        let denied = |e: &io::Error| e.kind() == io::ErrorKind::PermissionDenied;
+        self.causes().filter_map(|e| e.downcast_ref::<io::Error>()).any(denied)
+    }
+
+    fn causes(&self) -> impl Iterator<Item = &(dyn std::error::Error + 'static)> {
+        std::iter::successors(self.source(), |e| (*e).source())
+    }
+
+    /// The error in one line, with the causes that its text does not already contain.
+    pub(crate) fn line(&self) -> String {
+        match self {
+            Self::Arguments(e) => return usage_line(&e.render().to_string()),
+            Self::Engine(Error::Read { source, .. }) => {
+                // A codec's message already has the file, the place and the next step.
+                if let Some(e) = source.get_ref().and_then(|e| e.downcast_ref::<codec::Error>()) {
+                    return one_line(&e.to_string());
+                }
+            }
+            _ => {}
+        }
+        let mut text = self.to_string();
+        for cause in self.causes() {
+            let cause = cause.to_string();
+            if !text.contains(&cause) {
+                text = format!("{text}: {cause}");
+            }
+        }
+        one_line(&text)
+    }
+}
+
+/// The message for a request to a cluster. `why` begins with "refused: " if a node answered and refused it.
+#[cfg(feature = "cluster")]
+fn request_error(why: &str) -> String {
+    match why.starts_with("refused: ") {
+        true => format!("the request was {why}"),
+        false => format!("the request to the cluster failed: {}", why.trim_start_matches("not sent: ")),
+    }
+}
+
+fn engine_code(error: &Error) -> u8 {
+    match error {
+        Error::Usage(_) => 2,
+        Error::Input(
+            input::Error::Pattern { .. }
+            | input::Error::PatternNotUtf8 { .. }
+            | input::Error::StdinTwice
+            | input::Error::Nameless,
+        ) => 2,
+        Error::Input(input::Error::Remote { source, .. }) if source.kind() == io::ErrorKind::InvalidInput => 2,
+        Error::Open { .. } | Error::Read { .. } | Error::Shrank { .. } | Error::Ragged { .. } => 3,
+        // Files in an unsupported format are rejected before the job begins, but standard input only while it is read.
+        Error::Foreign { name, .. } if name == input::STDIN_NAME => 3,
+        Error::BadRecord { .. } | Error::Panic { .. } | Error::Code(_) | Error::Segment(_) => 3,
+        _ => 1,
+    }
+}
+
+/// Prints a page of help. Clap prints it, because it knows whether colours are wanted.
+fn page(e: &clap::Error) -> Result<(), Failure> {
+    if !e.use_stderr() {
+        stdout::check()?;
+    }
+    let printed = e.print().and_then(|()| io::stdout().flush());
+    match printed {
+        Err(error) if !e.use_stderr() && error.kind() != io::ErrorKind::BrokenPipe => Err(Error::Stdout(error).into()),
+        _ => Ok(()),
+    }
+}
+
+/// Whether clap's error is a page of help, either requested or in answer to an incomplete command.
+fn is_page(e: &clap::Error) -> bool {
+    use ErrorKind::{DisplayHelp, DisplayHelpOnMissingArgumentOrSubcommand, DisplayVersion};
+    matches!(e.kind(), DisplayHelp | DisplayVersion | DisplayHelpOnMissingArgumentOrSubcommand)
+}
+
+/// Joins clap's lines into one: the error and the hints, without the usage.
+fn usage_line(text: &str) -> String {
+    let mut out = String::new();
+    let mut command = None;
+    for line in text.lines().map(str::trim).filter(|line| !line.is_empty()) {
+        if let Some(usage) = line.strip_prefix("Usage: ") {
+            command =
+                Some(usage.split_whitespace().take_while(|w| !w.starts_with(['[', '<', '-'])).collect::<Vec<_>>());
+            break;
+        }
+        if line.starts_with("For more information") {
+            break;
+        }
+        // Without a PATTERN argument, an unknown flag is a typo, and this hint would mislead.
+        if line.starts_with("tip: to pass '-") && !text.contains("<PATTERN>") {
+            continue;
+        }
+        let line = line.strip_prefix("error: ").unwrap_or(line);
+        let joint = match (out.is_empty(), out.ends_with(':')) {
+            (true, _) => "",
+            (_, true) => " ",
+            _ => "; ",
+        };
+        out = out + joint + line;
+    }
+    let command = command.map(|words| format!("; see '{} --help'", words.join(" ")));
+    one_line(&(out + &command.unwrap_or_default()))
+}
+
+/// Escapes control characters, which names of files may contain.
+pub(crate) fn one_line(text: &str) -> String {
+    text.chars().flat_map(|c| if c.is_control() { c.escape_default().collect() } else { vec![c] }).collect()
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn clap_errors_become_one_line() {
+        let text = "error: unexpected argument '--fo' found\n\n  tip: a similar argument exists: '--foo'\n\n\
+                    Usage: gristmill run top [OPTIONS] [INPUT]...\n\nFor more information, try '--help'.\n";
+        let line = "unexpected argument '--fo' found; tip: a similar argument exists: '--foo'; \
+                    see 'gristmill run top --help'";
+        assert_eq!(usage_line(text), line);
+        let text = "error: the following required arguments were not provided:\n  <PATTERN>\n\nUsage: g run x <A>\n";
+        assert_eq!(
+            usage_line(text),
+            "the following required arguments were not provided: <PATTERN>; see 'g run x --help'"
+        );
+        let text = "error: unexpected argument '-j' found\n\n  tip: to pass '-j' as a value, use '-- -j'\n\n\
+                    Usage: g run top [OPTIONS] [INPUT]...\n";
+        assert_eq!(usage_line(text), "unexpected argument '-j' found; see 'g run top --help'");
+        assert_eq!(usage_line("error: no such shape\n\nFor more information, try '--help'.\n"), "no such shape");
+    }
+
+    #[test]
+    fn control_characters_are_escaped() {
+        assert_eq!(one_line("a\nb\x1b[2Jé"), "a\\nb\\u{1b}[2Jé");
+    }
+
+    #[test]
+    fn permission_errors_exit_with_4() {
+        let denied = || io::Error::from(io::ErrorKind::PermissionDenied);
+        let path = PathBuf::from("x");
+        let failures: [Failure; 4] = [
+            Error::Read { name: "x".into(), offset: 0, source: denied() }.into(),
+            Error::Write { action: "write", path: path.clone(), source: denied() }.into(),
+            Error::Input(input::Error::Folder { path: path.clone(), source: denied() }).into(),
+            Failure::File { action: "read", path, source: denied() },
+        ];
+        for failure in failures {
+            assert_eq!(failure.code(), 4, "{failure:?}");
+            assert_eq!(failure.line().matches("denied").count(), 1, "{}", failure.line());
+        }
+    }
+}

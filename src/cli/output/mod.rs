@@ -1,0 +1,22 @@
+//! What the user sees: results on `stdout`, and on standard error `progress`, the `report` and any `failure`.
+
+#[cfg(feature = "cluster")]
+pub(crate) mod bars;
+mod closed_stdout;
+pub(crate) mod failure;
+#[cfg(feature = "ui")]
+pub(crate) mod page;
+pub(crate) mod panics;
+pub(crate) mod progress;
+pub(crate) mod report;
+pub(crate) mod stdout;
+#[cfg(feature = "cluster")]
+pub(crate) mod table;
+
+use std::io::{self, Write};
+
+/// Writes a line to standard error. Control characters are escaped, because file names may contain them. Write errors
+/// are ignored.
+pub(crate) fn say(line: &str) {
+    let _ = io::stderr().write_all(format!("{}\n", failure::one_line(line)).as_bytes());
+}

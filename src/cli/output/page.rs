@@ -1,0 +1,241 @@
+//! `run --ui`: serves the page of a job to browsers on this machine while the job runs.
+//!
+//! A local job has no tasks. Instead, the page shows each piece of work that a thread takes: a chunk of the input or
+//! some keys.
+
+use std::collections::HashMap;
+use std::io::{self, IsTerminal as _};
+use std::sync::atomic::Ordering;
+use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::thread::{self, ThreadId};
+use std::time::Duration;
+
+use gristmill_cluster::control::passes;
+use gristmill_engine::job::{Phase, Report};
+use gristmill_engine::steps::{Graph, Progress};
+use gristmill_proto::v1 as api;
+use gristmill_proto::v1::job_event::Kind;
+use tokio::runtime::Runtime;
+
+use super::failure::Failure;
+use super::progress::ProgressObserver;
+use super::say;
+use crate::cli::signals;
+use gristmill_server::dates::now_ms;
+use gristmill_server::ui::job::history::line;
+use gristmill_server::web::local::{self, Job};
+
+/// Maximum number of pieces of work that are shown. Later ones are only counted.
+const PIECES: usize = 100_000;
+/// Bytes of input that count as one map task.
+const CHUNK: u64 = 1 << 20;
+/// Time for which the page is served after the job's end if there is no terminal, so that an open page can show the
+/// end.
+const LAST_LOOK: Duration = Duration::from_secs(1);
+
+/// The pieces of work of each thread, with their times.
+#[derive(Debug, Default)]
+pub(crate) struct Pieces(Mutex<Inner>);
+
+#[derive(Debug, Default)]
+struct Inner {
+    phase: Option<Phase>,
+    /// When the phase began, in Unix milliseconds.
+    since_ms: u64,
+    /// The number of each thread, and when it ended its last piece, in Unix milliseconds.
+    threads: HashMap<ThreadId, (usize, u64)>,
+    events: Vec<api::JobEvent>,
+    /// Bytes of input that were known before the job, and bytes that mappers have received.
+    known_bytes: u64,
+    mapped_bytes: u64,
+    steps: Vec<api::StepStatus>,
+}
+
+impl Pieces {
+    fn lock(&self) -> MutexGuard<'_, Inner> {
+        self.0.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+
+    /// Updates the status of the steps, and resets the count of mapped bytes for the next pass.
+    pub(crate) fn steps(&self, graph: &Graph, progress: &Progress) {
+        let mut inner = self.lock();
+        (inner.steps, inner.mapped_bytes) = (passes::statuses(graph, progress), 0);
+    }
+
+    pub(crate) fn phase(&self, phase: Phase, total: u64) {
+        let mut inner = self.lock();
+        (inner.phase, inner.since_ms) = (Some(phase), now_ms());
+        if phase == Phase::Map {
+            inner.known_bytes = total;
+        }
+    }
+
+    /// The chunks of the input as map tasks. Input counts once a mapper has received it, so the last chunk is done
+    /// only when the phase has ended.
+    fn maps(&self) -> api::TaskCounts {
+        let inner = self.lock();
+        let total = inner.known_bytes.max(inner.mapped_bytes).div_ceil(CHUNK).max(1);
+        match inner.phase {
+            Some(Phase::Map) => {
+                let counts = counts((inner.mapped_bytes / CHUNK).min(total - 1), total);
+                api::TaskCounts { running: (counts.total - counts.done).min(inner.threads.len() as u32), ..counts }
+            }
+            _ => counts(total, total),
+        }
+    }
+
+    /// Records that this thread has finished a piece of work. In the map phase, `n` is the piece's size in bytes.
+    pub(crate) fn advance(&self, n: u64) {
+        let (now, inner) = (now_ms(), &mut *self.lock());
+        let stage = match inner.phase {
+            Some(Phase::Map) => "map",
+            Some(Phase::Reduce) => "reduce",
+            _ => return,
+        };
+        let input_bytes = if stage == "map" { n } else { 0 };
+        inner.mapped_bytes += input_bytes;
+        let next = inner.threads.len();
+        let (thread, last) = inner.threads.entry(thread::current().id()).or_insert((next, 0));
+        let given_ms = inner.since_ms.max(*last);
+        *last = now;
+        if inner.events.len() < PIECES {
+            let number = inner.events.len();
+            inner.events.push(api::JobEvent {
+                kind: Kind::Done.into(),
+                time_ms: now,
+                given_ms,
+                task: format!("{stage} {number}"),
+                attempt: number.to_string(),
+                worker: format!("thread {thread}"),
+                input_bytes,
+                ..Default::default()
+            });
+        }
+    }
+}
+
+fn counts(done: u64, total: u64) -> api::TaskCounts {
+    api::TaskCounts {
+        total: u32::try_from(total).unwrap_or(u32::MAX),
+        done: u32::try_from(done.min(total)).unwrap_or(u32::MAX),
+        progress_ppm: (done.min(total) as f64 * 1e6 / total.max(1) as f64) as u32,
+        ..Default::default()
+    }
+}
+
+/// A job of this process, as its page shows it.
+struct JobPage {
+    watch: Arc<ProgressObserver>,
+    app: String,
+    command: String,
+    begun_ms: u64,
+    /// The final status, once the job has ended.
+    ended: Mutex<Option<api::JobStatus>>,
+}
+
+impl JobPage {
+    fn status(&self) -> api::JobStatus {
+        let app = Some(api::App { name: self.app.clone(), ..Default::default() });
+        let spec = Some(api::JobSpec { app, ..Default::default() });
+        let steps = self.watch.pieces.iter().flat_map(|pieces| pieces.lock().steps.clone()).collect();
+        let (submitted_ms, started_ms) = (self.begun_ms, self.begun_ms);
+        let begun = api::JobStatus { spec, submitted_ms, started_ms, steps, ..Default::default() };
+        let Some((phase, done, total)) = self.watch.reached() else {
+            let notices = vec![self.watch.preparation()];
+            return api::JobStatus { state: api::JobState::Queued.into(), notices, ..begun };
+        };
+        let (state, reduces) = match phase {
+            Phase::Map => (api::JobState::Mapping, counts(0, 1)),
+            Phase::Shuffle => (api::JobState::Shuffling, counts(0, 1)),
+            Phase::Reduce => (api::JobState::Reducing, counts(done, total)),
+            Phase::Commit => (api::JobState::Committing, counts(1, 1)),
+        };
+        let shuffle_ppm = if phase == Phase::Map { 0 } else { 1_000_000 };
+        let (maps, reduces) = (self.watch.pieces.as_ref().map(Pieces::maps), Some(reduces));
+        api::JobStatus { state: state.into(), maps, reduces, shuffle_ppm, ..begun }
+    }
+}
+
+impl Job for JobPage {
+    fn now(&self, seen: usize) -> (api::JobStatus, Vec<api::JobEvent>) {
+        let ended = self.ended.lock().unwrap_or_else(PoisonError::into_inner).clone();
+        let events =
+            self.watch.pieces.as_ref().map(|pieces| pieces.lock().events.get(seen..).unwrap_or_default().to_vec());
+        (ended.unwrap_or_else(|| self.status()), events.unwrap_or_default())
+    }
+
+    fn command(&self) -> &str {
+        &self.command
+    }
+}
+
+/// The server of a job's page.
+pub(crate) struct Served {
+    program: String,
+    shown: Arc<JobPage>,
+    /// Runs the server, which ends when this is dropped.
+    runtime: Runtime,
+}
+
+impl Served {
+    /// Serves the page of a job that is about to run, at this port, or at a free one if it is 0.
+    pub(crate) fn begin(program: &str, app: &str, port: u16, watch: &Arc<ProgressObserver>) -> Result<Self, Failure> {
+        let runtime = tokio::runtime::Builder::new_multi_thread().worker_threads(1).enable_all().build();
+        let runtime = runtime.map_err(|e| Failure::System("start threads for the job's page", e))?;
+        let words: Vec<String> = std::env::args().skip(1).collect();
+        let words = std::iter::once(program).chain(words.iter().map(String::as_str));
+        let shown = Arc::new(JobPage {
+            watch: watch.clone(),
+            app: app.into(),
+            command: line(words),
+            begun_ms: now_ms(),
+            ended: Mutex::default(),
+        });
+        let (listener, address) = runtime.block_on(local::listen(port)).map_err(|e| {
+            let why = std::error::Error::source(&e).map(|why| format!(": {why}")).unwrap_or_default();
+            Failure::Usage(format!("{e}{why}; choose another port with --ui=PORT"))
+        })?;
+        runtime.spawn(local::serve(shown.clone(), listener));
+        say(&format!("{program}: the job's page is at http://{address}/"));
+        Ok(Self { program: program.into(), shown, runtime })
+    }
+
+    /// Shows how the job ended, and prints its error. On a terminal, the page then stays until a signal comes.
+    pub(crate) fn end(self, result: Result<Report, Failure>) -> Result<(), Failure> {
+        let mut status = api::JobStatus { ended_ms: now_ms(), notices: Vec::new(), ..self.shown.status() };
+        status.maps.iter_mut().for_each(|maps| maps.running = 0);
+        let whole = |counts: Option<api::TaskCounts>| {
+            counts.map(|counts| api::TaskCounts { done: counts.total, progress_ppm: 1_000_000, ..counts })
+        };
+        match &result {
+            Ok(report) => {
+                (status.state, status.shuffle_ppm) = (api::JobState::Completed.into(), 1_000_000);
+                (status.maps, status.reduces) = (whole(status.maps), whole(status.reduces));
+                (status.input_bytes, status.bad_records) = (report.input_bytes, report.bad_records);
+                (status.output_records, status.output_bytes) = (report.output_records, report.output_bytes);
+                // Negative counters do not fit into a cluster's status. They are only in the report on the terminal.
+                let counter = |(name, n): (&String, &i64)| Some((name.clone(), u64::try_from(*n).ok()?));
+                status.counters = report.counters.iter().filter_map(counter).collect();
+            }
+            Err(why) => {
+                status.state = api::JobState::Failed.into();
+                status.error = Some(api::JobError { message: why.line(), ..Default::default() });
+            }
+        }
+        *self.shown.ended.lock().unwrap_or_else(PoisonError::into_inner) = Some(status);
+        let result = result.map(drop).map_err(|why| {
+            why.print(&self.program);
+            Failure::Reported(why.code())
+        });
+        if io::stderr().is_terminal() && signals::received().is_none() {
+            say(&format!("{}: the job has ended; press Ctrl-C to close its page", self.program));
+            while !signals::STOP.load(Ordering::Relaxed) {
+                thread::sleep(Duration::from_millis(100));
+            }
+        } else {
+            thread::sleep(LAST_LOOK);
+        }
+        self.runtime.shutdown_background();
+        result
+    }
+}

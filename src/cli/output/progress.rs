@@ -1,0 +1,420 @@
+//! Shows the progress of a running job: as a bar on a terminal, otherwise as lines. The job only adds to counters; a
+//! separate thread prints them. [`if_slow`] names other work that takes long.
+
+use std::collections::BTreeMap;
+use std::io::{self, IsTerminal};
+use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
+use std::sync::mpsc::{self, RecvTimeoutError};
+use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::thread::{self, JoinHandle};
+use std::time::{Duration, Instant};
+
+use gristmill_engine::job::{LiveCounters, Observer, Phase};
+use indicatif::{ProgressBar, ProgressDrawTarget, ProgressStyle};
+
+use super::{failure, say, stdout};
+use crate::cli::flags::{JobFlags, ShowProgress};
+use gristmill_engine::sizes::Size;
+
+/// A job that ends sooner shows no bar.
+const PATIENCE: Duration = Duration::from_millis(300);
+/// Interval between updates of the bar.
+const TICK: Duration = Duration::from_millis(100);
+/// Interval between lines where there is no terminal.
+const LINE: Duration = Duration::from_secs(1);
+/// On a terminal without a bar, work that takes longer prints a line.
+const SLOW: Duration = Duration::from_secs(2);
+/// Interval between further lines on a terminal that waits for the result.
+const REMINDER: Duration = Duration::from_secs(10);
+
+/// The counters of a job.
+#[derive(Debug, Default)]
+pub(crate) struct ProgressObserver {
+    total: AtomicU64,
+    done: AtomicU64,
+    begun: Mutex<Vec<(Phase, Instant)>>,
+    notes: Mutex<Vec<String>>,
+    /// Counters and statuses that user code reports while it runs.
+    so_far: Mutex<LiveCounters>,
+    /// The last status before the first phase, such as "compiling app.wasm".
+    preparation: Mutex<Option<String>>,
+    /// The current step and round, as the beginning of a line; empty for a job without steps.
+    step: Mutex<String>,
+    /// The program's name, if log lines of user code may be printed.
+    program: Option<String>,
+    /// Whether a bar is on the terminal. Then the thread that draws it prints the log lines.
+    barred: AtomicBool,
+    /// The pieces of work of each thread, if a page shows them.
+    #[cfg(feature = "ui")]
+    pub(crate) pieces: Option<super::page::Pieces>,
+}
+
+impl Observer for ProgressObserver {
+    fn step(&self, label: &str) {
+        *lock(&self.step) = format!("{label}: ");
+        *lock(&self.so_far) = LiveCounters::default();
+    }
+
+    #[cfg(feature = "ui")]
+    fn steps(&self, graph: &gristmill_engine::steps::Graph, progress: &gristmill_engine::steps::Progress) {
+        self.pieces.iter().for_each(|pieces| pieces.steps(graph, progress));
+    }
+
+    fn phase(&self, phase: Phase, total: u64) {
+        let mut begun = lock(&self.begun);
+        self.total.store(total, Ordering::Relaxed);
+        self.done.store(0, Ordering::Relaxed);
+        begun.push((phase, Instant::now()));
+        #[cfg(feature = "ui")]
+        self.pieces.iter().for_each(|pieces| pieces.phase(phase, total));
+    }
+
+    fn advance(&self, n: u64) {
+        #[cfg(feature = "ui")]
+        self.pieces.iter().for_each(|pieces| pieces.advance(n));
+        self.done.fetch_add(n, Ordering::Relaxed);
+    }
+
+    fn note(&self, message: &str) {
+        let mut notes = lock(&self.notes);
+        // Each step may repeat the notes of the one before.
+        if lock(&self.step).is_empty() || !notes.iter().any(|note| note == message) {
+            notes.push(message.into());
+        }
+    }
+
+    fn so_far(&self, task: &str, counters: &BTreeMap<String, i64>, status: Option<&str>) {
+        match self.now() {
+            Some(_) => lock(&self.so_far).update(task, counters, status),
+            None => *lock(&self.preparation) = status.map(failure::one_line),
+        }
+    }
+
+    fn log(&self, task: &str, line: &str) {
+        let Some(program) = &self.program else { return };
+        let line = format!("{}{task}: {line}", lock(&self.step));
+        if self.barred.load(Ordering::Relaxed) {
+            lock(&self.notes).push(line);
+        } else {
+            say(&format!("{program}: {line}"));
+        }
+    }
+}
+
+impl ProgressObserver {
+    /// Counters of a new job. Log lines of its code are printed if `talks` is set.
+    pub(crate) fn new(program: &str, talks: bool) -> Self {
+        Self { program: talks.then(|| program.into()), ..Self::default() }
+    }
+
+    /// Records the pieces of work of each thread, if a page shows them.
+    #[cfg(feature = "ui")]
+    pub(crate) fn with_pieces(self, shown: bool) -> Self {
+        Self { pieces: shown.then(Default::default), ..self }
+    }
+
+    /// The current phase, its finished work and its total work.
+    #[cfg(feature = "ui")]
+    pub(crate) fn reached(&self) -> Option<(Phase, u64, u64)> {
+        self.now().map(|now| (now.phase, now.done, now.total))
+    }
+
+    /// What the job does before its first phase.
+    pub(crate) fn preparation(&self) -> String {
+        lock(&self.preparation).clone().unwrap_or_else(|| "preparing the job".into())
+    }
+
+    /// What the job does now, as one line.
+    fn line(&self, sized: bool) -> String {
+        let step = lock(&self.step).clone();
+        let line = |now: Now| format!("{step}{} {}{}", name(now.phase), now.text(sized), self.counted());
+        self.now().map_or_else(|| self.preparation(), line).trim_end().into()
+    }
+
+    /// The phases so far, with the seconds that each took.
+    pub(crate) fn phases(&self) -> Vec<(&'static str, f64)> {
+        let begun = lock(&self.begun);
+        let ends = begun.iter().skip(1).map(|(_, at)| *at).chain([Instant::now()]);
+        begun.iter().zip(ends).map(|((phase, from), to)| (name(*phase), (to - *from).as_secs_f64())).collect()
+    }
+
+    /// Takes the notes that are not printed yet.
+    pub(crate) fn take_notes(&self) -> Vec<String> {
+        std::mem::take(&mut lock(&self.notes))
+    }
+
+    /// The counters of user code and its last status, as the end of a line.
+    fn counted(&self) -> String {
+        let so_far = lock(&self.so_far);
+        let sums = so_far.counters().into_iter().map(|(name, n)| format!(", {name} {n}"));
+        let told = |(task, status): &(String, String)| format!(", {}", failure::one_line(&format!("{task}: {status}")));
+        sums.chain(so_far.status.iter().map(told)).collect()
+    }
+
+    fn now(&self) -> Option<Now> {
+        let begun = lock(&self.begun);
+        let number = begun.len();
+        let (phase, since) = *begun.last()?;
+        let (total, done) = (self.total.load(Ordering::Relaxed), self.done.load(Ordering::Relaxed));
+        Some(Now { phase, number, total, done, time: since.elapsed() })
+    }
+}
+
+/// A snapshot of the counters.
+#[derive(Clone, Copy)]
+struct Now {
+    phase: Phase,
+    /// Number of phases that have begun.
+    number: usize,
+    total: u64,
+    done: u64,
+    /// Time since the phase began.
+    time: Duration,
+}
+
+impl Now {
+    /// The finished work, the rate, and the estimated time left. The rate is the average of the phase, because threads
+    /// report their work in large pieces.
+    fn text(&self, sized: bool) -> String {
+        let done = Size(self.done);
+        let rate = self.done as f64 / self.time.as_secs_f64().max(1e-9);
+        let shown = Size(rate as u64);
+        match self.phase {
+            // Input counts once user code has received it, which may be long before the code has mapped it.
+            Phase::Map if sized && self.total > 0 && self.done >= self.total => {
+                format!("{done} read, waiting for the mappers")
+            }
+            Phase::Map if sized && self.total > 0 => {
+                let left = Duration::try_from_secs_f64(self.total.saturating_sub(self.done) as f64 / rate.max(1e-9));
+                // Without finished work there is no rate to estimate from.
+                let left = left.ok().filter(|left| self.done > 0 && left.as_secs() < 1 << 20);
+                let left = left.map_or(String::new(), |left| format!(", {} left", clock(left)));
+                format!("{done} of {}, {shown}/s{left}", Size(self.total))
+            }
+            Phase::Map => format!("{done}, {shown}/s"),
+            Phase::Reduce => format!("{}%", self.done * 100 / self.total.max(1)),
+            Phase::Shuffle | Phase::Commit => String::new(),
+        }
+    }
+}
+
+/// Formats a time as on a clock.
+fn clock(time: Duration) -> String {
+    let seconds = time.as_secs();
+    match (seconds / 3600, seconds / 60 % 60, seconds % 60) {
+        (0, 0, s) => format!("{s} s"),
+        (0, m, s) => format!("{m}:{s:02}"),
+        (h, m, s) => format!("{h}:{m:02}:{s:02}"),
+    }
+}
+
+fn name(phase: Phase) -> &'static str {
+    match phase {
+        Phase::Map => "map",
+        Phase::Shuffle => "shuffle",
+        Phase::Reduce => "reduce",
+        Phase::Commit => "commit",
+    }
+}
+
+fn lock<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
+    mutex.lock().unwrap_or_else(PoisonError::into_inner)
+}
+
+/// The thread that shows a job's progress, if there is one.
+pub(crate) struct ProgressDisplay {
+    thread: Option<JoinHandle<()>>,
+    ended: Arc<AtomicBool>,
+}
+
+impl ProgressDisplay {
+    /// Shows progress if it is wanted. `sized`: the size of the input is known before it is read.
+    pub(crate) fn begin(program: &str, watch: &Arc<ProgressObserver>, flags: &JobFlags, sized: bool) -> Self {
+        let terminal = io::stderr().is_terminal();
+        // If the result goes to a terminal, it is most likely the terminal that shows the progress.
+        let shared = flags.folder().is_none() && io::stdout().is_terminal();
+        let show: Option<fn(&str, &ProgressObserver, &AtomicBool, bool)> = match flags.progress {
+            ShowProgress::Never => None,
+            ShowProgress::Always if !terminal => Some(lines),
+            ShowProgress::Auto if !terminal || !flags.talks() => None,
+            ShowProgress::Auto if shared => Some(lines_before_result),
+            ShowProgress::Always | ShowProgress::Auto => Some(bar),
+        };
+        let program = program.to_string();
+        let ended = Arc::new(AtomicBool::new(false));
+        let (seen, stop) = (Arc::clone(watch), Arc::clone(&ended));
+        // If the thread cannot start, the job runs without a bar.
+        let thread = thread::Builder::new().name("progress".into());
+        let thread = show.and_then(|show| thread.spawn(move || show(&program, &seen, &stop, sized)).ok());
+        Self { thread, ended }
+    }
+
+    /// Takes the bar off the terminal.
+    pub(crate) fn end(self) {
+        self.ended.store(true, Ordering::Release);
+        if let Some(thread) = self.thread {
+            thread.thread().unpark();
+            // The job is done: a panic of this thread does not matter.
+            let _ = thread.join();
+        }
+    }
+}
+
+/// Waits for `time` or until the job ends. Returns whether the job still runs.
+fn runs_on(ended: &AtomicBool, time: Duration) -> bool {
+    let until = Instant::now() + time;
+    while !ended.load(Ordering::Acquire) {
+        match until.checked_duration_since(Instant::now()) {
+            Some(left) if !left.is_zero() => thread::park_timeout(left),
+            _ => return true,
+        }
+    }
+    false
+}
+
+/// Draws a bar on the terminal until the job ends.
+fn bar(program: &str, watch: &ProgressObserver, ended: &AtomicBool, sized: bool) {
+    if !runs_on(ended, PATIENCE) {
+        return;
+    }
+    watch.barred.store(true, Ordering::Relaxed);
+    let print_notes = || watch.take_notes().iter().for_each(|note| say(&format!("{program}: {note}")));
+    let mut shown: Option<(usize, ProgressBar)> = None;
+    loop {
+        let now = watch.now();
+        let number = now.map_or(0, |now| now.number);
+        if let Some((_, old)) = shown.take_if(|(shown, _)| *shown != number) {
+            old.finish_and_clear();
+        }
+        let (_, bar) = shown.get_or_insert_with(|| (number, bar_of(now, sized)));
+        if !lock(&watch.notes).is_empty() {
+            bar.suspend(print_notes);
+        }
+        let step = lock(&watch.step).clone();
+        let message = |now: Now| format!("{step}{:8}{}{}", name(now.phase), now.text(sized), watch.counted());
+        bar.set_position(now.map_or(0, |now| now.done));
+        bar.set_message(now.map_or_else(|| watch.preparation(), message));
+        bar.tick();
+        if !runs_on(ended, TICK) {
+            bar.finish_and_clear();
+            // The last lines of user code often explain why the job failed.
+            return print_notes();
+        }
+    }
+}
+
+/// A bar for one phase, or a spinner before the first.
+fn bar_of(now: Option<Now>, sized: bool) -> ProgressBar {
+    let (phase, total) = now.map_or((Phase::Map, 0), |now| (now.phase, now.total));
+    ProgressBar::with_draw_target(Some(total.max(1)), ProgressDrawTarget::stderr_with_hz(10))
+        .with_style(style(phase, sized && total > 0))
+}
+
+fn style(phase: Phase, sized: bool) -> ProgressStyle {
+    // `wide_msg` cuts the message at the terminal's width: a wrapped line could not be erased.
+    let template = match (phase, sized) {
+        (Phase::Map, true) | (Phase::Reduce, _) => "[{bar:20.cyan}] {wide_msg}",
+        (Phase::Map, false) | (Phase::Shuffle | Phase::Commit, _) => "{spinner} {wide_msg}",
+    };
+    ProgressStyle::with_template(template).unwrap_or_else(|_| ProgressStyle::default_bar()).progress_chars("=> ")
+}
+
+/// Prints a line every [`LINE`] if standard error is not a terminal.
+fn lines(program: &str, watch: &ProgressObserver, ended: &AtomicBool, sized: bool) {
+    loop {
+        let runs = runs_on(ended, LINE);
+        if runs || watch.now().is_some() {
+            say(&format!("{program}: {}", watch.line(sized)));
+        }
+        if !runs {
+            return;
+        }
+    }
+}
+
+/// Prints a few lines on the terminal that gets the result, until the result begins. A bar would be drawn into it.
+fn lines_before_result(program: &str, watch: &ProgressObserver, ended: &AtomicBool, sized: bool) {
+    let mut pause = SLOW;
+    while runs_on(ended, pause) && !stdout::has_begun() {
+        say(&format!("{program}: {}", watch.line(sized)));
+        pause = REMINDER;
+    }
+}
+
+/// Runs `work`. If it takes longer than [`SLOW`] and standard error is a terminal, prints `what` there meanwhile.
+pub(crate) fn if_slow<T>(what: &str, work: impl FnOnce() -> T) -> T {
+    if !io::stderr().is_terminal() {
+        return work();
+    }
+    let (running, ended) = mpsc::channel::<()>();
+    let tell = move || {
+        if ended.recv_timeout(SLOW) == Err(RecvTimeoutError::Timeout) {
+            say(&format!("{}: {what}", crate::cli::program()));
+        }
+    };
+    thread::scope(|scope| {
+        let _running = running;
+        // If the thread cannot start, the work runs without the line.
+        let _ = thread::Builder::new().name("progress".into()).spawn_scoped(scope, tell);
+        work()
+    })
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn counters_sum_the_last_attempt_of_each_task() {
+        let watch = ProgressObserver::default();
+        assert_eq!(watch.line(true), "preparing the job");
+        watch.so_far("setup", &BTreeMap::new(), Some("compiling app.wasm"));
+        assert_eq!(watch.line(true), "compiling app.wasm");
+        watch.phase(Phase::Map, 100);
+        assert_eq!(watch.counted(), "");
+        watch.so_far("map task 0", &[("a".into(), 5), ("b".into(), 1)].into(), None);
+        watch.so_far("map task 1", &[("a".into(), 2)].into(), Some("half"));
+        watch.so_far("map task 0", &[("a".into(), 1)].into(), None);
+        assert_eq!(watch.counted(), ", a 3, map task 1: half");
+    }
+
+    #[test]
+    fn phases_last_until_the_next_one_begins() {
+        let watch = ProgressObserver::default();
+        assert!(watch.phases().is_empty());
+        let begun = Instant::now();
+        watch.phase(Phase::Map, 100);
+        watch.advance(60);
+        thread::sleep(Duration::from_millis(20));
+        watch.phase(Phase::Reduce, 7);
+        let now = watch.now().unwrap();
+        assert_eq!((now.phase, now.number, now.total, now.done), (Phase::Reduce, 2, 7, 0));
+        let phases = watch.phases();
+        let all = begun.elapsed().as_secs_f64();
+        assert_eq!(phases.iter().map(|(name, _)| *name).collect::<Vec<_>>(), ["map", "reduce"]);
+        assert!(phases[0].1 >= 0.02 && phases[0].1 + phases[1].1 <= all, "{phases:?} within {all}");
+    }
+
+    #[test]
+    fn rates_are_averages_of_the_phase() {
+        let text = |phase, done, total, seconds, sized| {
+            Now { phase, number: 1, total, done, time: Duration::from_secs(seconds) }.text(sized)
+        };
+        assert_eq!(text(Phase::Map, 4 << 20, 12 << 20, 2, true), "4.0 MiB of 12 MiB, 2.0 MiB/s, 4 s left");
+        assert_eq!(text(Phase::Map, 0, 12 << 20, 0, true), "0 bytes of 12 MiB, 0 bytes/s");
+        assert_eq!(text(Phase::Map, 1 << 20, 1 << 33, 1, true), "1.0 MiB of 8.0 GiB, 1.0 MiB/s, 2:16:31 left");
+        assert_eq!(text(Phase::Map, 4 << 20, 0, 2, false), "4.0 MiB, 2.0 MiB/s");
+        assert_eq!(text(Phase::Reduce, 1, 3, 2, true), "33%");
+        let longest = text(Phase::Map, 1023 << 20, 1023 << 30, 10, true);
+        assert!("[12345678901234567890] map     ".len() + longest.len() <= 80, "{longest}");
+    }
+
+    #[test]
+    fn progress_templates_are_valid() {
+        for phase in [Phase::Map, Phase::Shuffle, Phase::Reduce, Phase::Commit] {
+            for sized in [true, false] {
+                style(phase, sized);
+            }
+        }
+    }
+}

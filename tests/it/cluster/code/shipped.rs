@@ -1,0 +1,69 @@
+//! What `submit` takes along from the user's machine: Python environments, and the settings of `-conf`.
+
+use std::fs;
+use std::os::unix::fs::symlink;
+
+use crate::cluster::nodes::Cluster;
+use crate::code::environments::LOUD;
+use crate::program::Folder;
+
+fn cluster() -> Cluster {
+    let cluster = Cluster::with(Folder::new(), 1, 1, "--processes isolated");
+    cluster.folder.file("store/in", "a\n");
+    cluster.folder.file("job.py", LOUD);
+    cluster
+}
+
+/// A relative path cannot lead to the user's folder on a worker, where tasks have folders of their own.
+#[test]
+fn virtual_environments_travel_to_workers() {
+    let mut cluster = cluster();
+    let f = &cluster.folder;
+    let packages = f.environment("env", "!");
+    // The package is a link to a folder elsewhere.
+    fs::rename(f.path().join(format!("{packages}/loud")), f.path().join("elsewhere")).unwrap();
+    symlink(f.path().join("elsewhere"), f.path().join(format!("{packages}/loud"))).unwrap();
+    f.file(&format!("{packages}/mine.pth"), "/nowhere/mine\n");
+    f.environment("packed", "?");
+    f.pack("packed");
+    let absolute = format!("--python {}/env/bin/python", f.path().display());
+    for (n, (flags, want)) in [
+        ("--python env/bin/python", "A!\n"),
+        (&absolute, "A!\n"),
+        ("--archives packed.tar.gz#env --python env/bin/python", "A?\n"),
+    ]
+    .into_iter()
+    .enumerate()
+    {
+        let job = cluster.submit(&format!("python job.py in {flags} -o out/{n}"));
+        cluster.complete(&job);
+        assert_eq!(cluster.folder.read(&format!("store/out/{n}/part-00000")), want, "{flags}");
+    }
+    let stored = crate::cluster::nodes::files(&cluster.folder.path().join("store"));
+    let stored = stored.iter().filter(|path| path.to_string_lossy().contains("apps/files/"));
+    assert_eq!(stored.count(), 3, "the script, the archive, and the environment once");
+
+    cluster.folder.file("env/pyvenv.cfg", "home = /nowhere\nversion = 3.99.0\n");
+    let failed = cluster.ask("submit python job.py in --python env/bin/python --max-attempts 1 -o out/newer");
+    assert!(failed.code != Some(0) && failed.err.contains("it needs Python 3.99"), "{}", failed.err);
+    assert!(failed.err.contains("mine.pth names code outside of the environment"), "{}", failed.err);
+    let refused = cluster.ask("submit python job.py in --python other/bin/python -o out/other");
+    assert!(refused.code == Some(2) && refused.err.contains("not in a virtual environment"), "{}", refused.err);
+}
+
+#[test]
+fn settings_of_a_configuration_file_reach_masters_and_workers() {
+    let mut cluster = cluster();
+    let settings = [("mapred.reduce.tasks", "2"), ("my.a", "file"), ("my.b", "file"), ("fs.secret", "hidden")];
+    let settings = settings.map(|(name, value)| format!("<property name='{name}' value='{value}'/>")).concat();
+    cluster.folder.file("job.xml", format!("<configuration>{settings}</configuration>"));
+    cluster.folder.file("map.sh", "#!/bin/sh\necho $my_a $my_b $fs_secret\n");
+    let job = cluster.submit("streaming -D my.b=flag -conf job.xml -input in -output out -mapper map.sh -file map.sh");
+    cluster.complete(&job);
+    assert_eq!(cluster.folder.names("store/out"), ["_SUCCESS", "part-00000", "part-00001"]);
+    let parts = ["store/out/part-00000", "store/out/part-00001"].map(|part| cluster.folder.read(part));
+    assert_eq!(parts.concat(), "file flag\t\n");
+    let push = format!("app push --at {} mine map.sh job.xml", cluster.masters[0].address);
+    let pushed = cluster.folder.run(&format!("{push} -- streaming -conf job.xml -mapper map.sh"));
+    assert!(pushed.code == Some(2) && pushed.err.contains("give its settings with -D"), "{}", pushed.err);
+}
