@@ -4,16 +4,14 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use super::Chain;
-use crate::app::{Format, Shuffle};
+use crate::app::Format;
 use crate::error::Error;
 use crate::input::Input;
 use crate::job::map_only::MapJob;
 use crate::job::{Context, Job, Options, Plan, Report, Target};
-use crate::scratch::Scratch;
 use crate::steps::flags::{InputFlags, PassFlags};
 use crate::steps::local::LocalJob;
 use crate::steps::{Graph, Pass, Steps};
-use crate::task::{MapOutput, MapTask, Object, Objects, PartOutput, ReduceTask, TaskPlan};
 
 // No documentation comment: clap would take it for the help of the app.
 #[derive(clap::Args)]
@@ -49,11 +47,6 @@ impl ChainJob {
     }
 }
 
-/// Only passes have tasks.
-fn no_tasks<T>() -> Result<T, Error> {
-    Err(Error::Usage("this app has steps, which the cluster's masters do not know; upgrade them".into()))
-}
-
 impl Job for ChainJob {
     fn plan(&self, inputs: &[Input], options: &Options, threads: usize) -> Result<Plan, Error> {
         MapJob { format: Format::Lines, map: Box::new(|_, _| ()), is_hidden: false }.plan(inputs, options, threads)
@@ -77,42 +70,5 @@ impl Job for ChainJob {
 
     fn graph(&self) -> Option<Graph> {
         Some(self.graph.clone())
-    }
-
-    fn shuffle(&self) -> Shuffle {
-        Shuffle::Group
-    }
-
-    fn divide(&self, _: &[Object], _: &Options, _: u64) -> Result<TaskPlan, Error> {
-        no_tasks()
-    }
-
-    fn survey(&self, _: &[Object], _: u32, _: &dyn Objects, _: &Options) -> Result<Vec<Vec<u8>>, Error> {
-        no_tasks()
-    }
-
-    fn map_task(
-        &self,
-        _: MapTask<'_>,
-        _: &dyn Objects,
-        _: &Arc<dyn Scratch>,
-        _: &Options,
-        _: &Context<'_>,
-    ) -> Result<MapOutput, Error> {
-        no_tasks()
-    }
-
-    fn reduce_task(
-        &self,
-        _: ReduceTask<'_>,
-        _: &Arc<dyn Scratch>,
-        _: &Options,
-        _: &Context<'_>,
-    ) -> Result<PartOutput, Error> {
-        no_tasks()
-    }
-
-    fn extra_files(&self, _: &[String]) -> Vec<(String, Vec<u8>)> {
-        Vec::new()
     }
 }

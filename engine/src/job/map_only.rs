@@ -4,7 +4,8 @@
 use std::sync::Arc;
 
 use super::local;
-use crate::app::{Format, Shuffle};
+use super::tasks::Tasks;
+use crate::app::Format;
 use crate::error::Error;
 use crate::input::Input;
 use crate::input::decode::ReadOptions;
@@ -13,7 +14,7 @@ use crate::job::{Context, Job, Options, Plan, Report, Target};
 use crate::pipeline::{MapChunk, MappingPolicy, Shared};
 use crate::scratch::{Folder, Scratch};
 use crate::task::plan::even_share;
-use crate::task::{self, MapOutput, MapTask, Object, Objects, PartOutput, ReduceTask, TaskInput, TaskPlan, plan};
+use crate::task::{self, MapTask, Object, Objects, PartOutput, TaskInput, TaskPlan, plan};
 
 /// Maximum number of parts on one machine.
 const MAX_LOCAL_PARTS: u64 = 256;
@@ -61,10 +62,6 @@ fn shares_parts(sources: &Sources) -> bool {
     sources.reading.chunk < Options::default().chunk && !sources.streams.contains(&true)
 }
 
-fn no_shuffle<T>() -> Result<T, Error> {
-    Err(Error::Usage("this job only maps, so it has no shuffle; report this as a bug".into()))
-}
-
 impl Job for MapJob {
     fn plan(&self, inputs: &[Input], options: &Options, threads: usize) -> Result<Plan, Error> {
         let (sources, parts) = self.sources(inputs.to_vec(), options)?;
@@ -95,27 +92,14 @@ impl Job for MapJob {
         true
     }
 
-    fn shuffle(&self) -> Shuffle {
-        Shuffle::Group
+    fn tasks(&self) -> Option<&dyn Tasks> {
+        Some(self)
     }
+}
 
+impl Tasks for MapJob {
     fn divide(&self, objects: &[Object], options: &Options, target: u64) -> Result<TaskPlan, Error> {
         plan::plan_splits(objects, (self.format(options), 0), true, options, target)
-    }
-
-    fn survey(&self, _: &[Object], _: u32, _: &dyn Objects, _: &Options) -> Result<Vec<Vec<u8>>, Error> {
-        no_shuffle()
-    }
-
-    fn map_task(
-        &self,
-        _: MapTask<'_>,
-        _: &dyn Objects,
-        _: &Arc<dyn Scratch>,
-        _: &Options,
-        _: &Context<'_>,
-    ) -> Result<MapOutput, Error> {
-        no_shuffle()
     }
 
     fn part_task(
@@ -135,19 +119,5 @@ impl Job for MapJob {
                 .report)
         })
         .map_err(Error::without_skipping)
-    }
-
-    fn reduce_task(
-        &self,
-        _: ReduceTask<'_>,
-        _: &Arc<dyn Scratch>,
-        _: &Options,
-        _: &Context<'_>,
-    ) -> Result<PartOutput, Error> {
-        no_shuffle()
-    }
-
-    fn extra_files(&self, _: &[String]) -> Vec<(String, Vec<u8>)> {
-        Vec::new()
     }
 }

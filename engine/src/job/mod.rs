@@ -1,9 +1,11 @@
-//! Jobs as callers run them: the trait [`Job`], which hides the type of the app. `local` runs an app on this machine,
-//! and `map_only` is the job of native code without a shuffle.
+//! Jobs as callers run them: the trait [`Job`], which hides the type of the app. [`tasks`] is what a cluster
+//! needs of a job. `local` runs an app on this machine, and `map_only` is the job of native code without a shuffle.
 
+mod compat;
 pub(crate) mod local;
 pub(crate) mod map_only;
 pub(crate) mod memory_dataset;
+pub mod tasks;
 
 use std::io::Write;
 use std::path::PathBuf;
@@ -18,7 +20,10 @@ pub use crate::options::*;
 pub use crate::report::*;
 use crate::scratch::Scratch;
 use crate::task::{self, MapOutput, MapTask, Object, Objects, PartOutput, ReduceTask, TaskPlan};
+#[doc(hidden)]
+pub use compat::SoFar;
 use memory_dataset::MemoryDataset;
+use tasks::Tasks;
 
 /// Destination of the result.
 pub enum Target {
@@ -69,6 +74,11 @@ pub trait Job: Send + Sync {
         context: &Context<'_>,
     ) -> Result<Report, Error>;
 
+    /// How the job runs on a cluster. `None` for a job with steps, whose passes have the tasks.
+    fn tasks(&self) -> Option<&dyn Tasks> {
+        None
+    }
+
     /// The job's steps, if it has some. The caller then runs their passes instead of this job. May run user code.
     ///
     /// # Errors
@@ -103,80 +113,11 @@ pub trait Job: Send + Sync {
     }
 
     /// How the values of a key are grouped.
-    fn shuffle(&self) -> Shuffle;
-
-    /// Whether the job folds its input into few keys ([`App::has_few_keys`]), so that large map tasks pay.
-    fn folds_to_few_keys(&self) -> bool {
-        false
+    fn shuffle(&self) -> Shuffle {
+        Shuffle::Group
     }
 
-    /// Divides a cluster's job over these objects into tasks of about `target` bytes.
-    ///
-    /// # Errors
-    /// Returns the errors that [`Job::run`] reports before it does any work.
-    fn divide(&self, objects: &[Object], options: &Options, target: u64) -> Result<TaskPlan, Error>;
-
-    /// Lines per map task, if the job divides its input by lines. The plan of [`Job::divide`] then needs
-    /// [`TaskPlan::divide_by_lines`].
-    fn lines_per_task(&self) -> Option<u64> {
-        None
-    }
-
-    /// Samples the input of a sorting job to find the first key of each part except the first. [`Job::run`] uses the
-    /// same keys.
-    ///
-    /// # Errors
-    /// Fails if the sample cannot be read.
-    fn survey(
-        &self,
-        inputs: &[Object],
-        parts: u32,
-        objects: &dyn Objects,
-        options: &Options,
-    ) -> Result<Vec<Vec<u8>>, Error>;
-
-    /// Runs one map task. Its files are left on scratch only if it succeeds.
-    ///
-    /// # Errors
-    /// Returns the first error.
-    fn map_task(
-        &self,
-        task: MapTask<'_>,
-        objects: &dyn Objects,
-        scratch: &Arc<dyn Scratch>,
-        options: &Options,
-        context: &Context<'_>,
-    ) -> Result<MapOutput, Error>;
-
-    /// Runs one task of a job that only maps. Its file is left on scratch only if it succeeds.
-    ///
-    /// # Errors
-    /// Returns the first error.
-    fn part_task(
-        &self,
-        _: MapTask<'_>,
-        _: &dyn Objects,
-        _: &Arc<dyn Scratch>,
-        _: &Options,
-        _: &Context<'_>,
-    ) -> Result<PartOutput, Error> {
-        Err(Error::Usage("this job has a reduce phase, so its map tasks write no parts; report this as a bug".into()))
-    }
-
-    /// Runs one reduce task. Its file is left on scratch only if it succeeds.
-    ///
-    /// # Errors
-    /// Returns the first error. For a damaged segment it gives the segment's name and the place in it.
-    fn reduce_task(
-        &self,
-        task: ReduceTask<'_>,
-        scratch: &Arc<dyn Scratch>,
-        options: &Options,
-        context: &Context<'_>,
-    ) -> Result<PartOutput, Error>;
-
-    /// The app's additional files for an output over these inputs; see [`App::extra_files`].
-    fn extra_files(&self, inputs: &[String]) -> Vec<(String, Vec<u8>)>;
+    compat::forward_tasks!();
 }
 
 /// The [`Job`] of an app.
@@ -206,6 +147,12 @@ impl<A: App> Job for AppJob<A> {
         A::SHUFFLE
     }
 
+    fn tasks(&self) -> Option<&dyn Tasks> {
+        Some(self)
+    }
+}
+
+impl<A: App> Tasks for AppJob<A> {
     fn folds_to_few_keys(&self) -> bool {
         A::SHUFFLE == Shuffle::Fold && self.0.has_few_keys()
     }

@@ -8,7 +8,7 @@ use super::division::Division;
 use super::splits::{Local, Splits, TaskSplits};
 use super::text::{AfterSort, Shape, ShuffleApp};
 use super::{Runner, Stage, ties};
-use crate::app::{Format, Shuffle};
+use crate::app::Format;
 use crate::codec::Compression;
 use crate::error::Error;
 use crate::exec::Inline;
@@ -17,6 +17,7 @@ use crate::input::Input;
 use crate::input::decode::ReadOptions;
 use crate::input::load::{Sources, Split};
 use crate::job::local::{Output, check_limit, describe};
+use crate::job::tasks::Tasks;
 use crate::job::{Job, Target};
 use crate::options::{MAX_ATTEMPTS, MAX_PARTS, MIN_MEMORY, Options};
 use crate::output::side_files::{OnScratch, SideFile};
@@ -160,7 +161,7 @@ impl RunnerJob {
 /// Steps that are the same on one machine and on a cluster.
 impl RunnerJob {
     /// The ranges of input of each map task on one machine.
-    fn tasks(&self, sources: &mut Sources, threads: usize, stop: &AtomicBool) -> Result<Vec<Vec<Split>>, Error> {
+    fn splits(&self, sources: &mut Sources, threads: usize, stop: &AtomicBool) -> Result<Vec<Vec<Split>>, Error> {
         let all = sources.known_bytes();
         if self.orders_ties(all) {
             return self.division.divide(sources, ties::MAX_BYTES, stop);
@@ -243,7 +244,7 @@ impl Job for RunnerJob {
     fn plan(&self, inputs: &[Input], options: &Options, threads: usize) -> Result<Plan, Error> {
         self.check(options)?;
         let mut sources = Sources::new(inputs.to_vec(), self.reading(options))?;
-        let units = self.tasks(&mut sources, threads, &AtomicBool::new(false))?.len() as u64;
+        let units = self.splits(&mut sources, threads, &AtomicBool::new(false))?.len() as u64;
         let parts =
             if self.reduces == Reduces::None { units as u32 } else { self.parts(options, sources.known_bytes()) };
         Ok(describe(&sources, (units, parts), self.shuffle(), options, threads))
@@ -263,7 +264,7 @@ impl Job for RunnerJob {
         }
         let mut sources = Sources::new(inputs, self.reading(options))?;
         sources.release = sources.mapped_bytes() > options.memory / 4;
-        let splits = self.tasks(&mut sources, context.exec.threads(), context.stop)?;
+        let splits = self.splits(&mut sources, context.exec.threads(), context.stop)?;
         let parts = match self.reduces {
             Reduces::None => plan::check_parts_of_maps(splits.len()).map(|()| splits.len() as u32)?,
             _ => self.parts(options, sources.known_bytes()),
@@ -301,10 +302,12 @@ impl Job for RunnerJob {
         self.notes.clone()
     }
 
-    fn shuffle(&self) -> Shuffle {
-        Shuffle::Group
+    fn tasks(&self) -> Option<&dyn Tasks> {
+        Some(self)
     }
+}
 
+impl Tasks for RunnerJob {
     fn divide(&self, objects: &[Object], options: &Options, target: u64) -> Result<TaskPlan, Error> {
         self.check(options)?;
         let all = objects.iter().map(|object| object.len).sum();
@@ -318,10 +321,6 @@ impl Job for RunnerJob {
 
     fn lines_per_task(&self) -> Option<u64> {
         self.division.lines
-    }
-
-    fn survey(&self, _: &[Object], _: u32, _: &dyn Objects, _: &Options) -> Result<Vec<Vec<u8>>, Error> {
-        Err(Error::Usage("user code cannot partition by key range".into()))
     }
 
     fn map_task(
@@ -370,9 +369,5 @@ impl Job for RunnerJob {
             task::write_part((task.part, task.file), scratch, options, context, |store| code.reduce(task, store))
         })?;
         Ok(PartOutput { side_files, ..made })
-    }
-
-    fn extra_files(&self, _: &[String]) -> Vec<(String, Vec<u8>)> {
-        Vec::new()
     }
 }

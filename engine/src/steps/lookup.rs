@@ -10,6 +10,7 @@ use crate::error::Error;
 use crate::exec::Exec;
 use crate::format::records::DAMAGED;
 use crate::input::Input;
+use crate::job::tasks::Tasks;
 use crate::job::{Context, Job, Options, Plan, Report, Target};
 use crate::scratch::{Mapping, Scratch};
 use crate::task::{MapOutput, MapTask, Object, Objects, PartOutput, Range, ReduceTask, TaskPlan};
@@ -105,6 +106,12 @@ impl Job for LookupJob {
         self.unloaded.shuffle()
     }
 
+    fn tasks(&self) -> Option<&dyn Tasks> {
+        Some(self)
+    }
+}
+
+impl Tasks for LookupJob {
     fn divide(&self, objects: &[Object], options: &Options, target: u64) -> Result<TaskPlan, Error> {
         let (looked_up, mapped): (Vec<_>, Vec<_>) =
             (0..).zip(objects).partition(|(_, object): &(u32, &Object)| self.is_looked_up(&object.name));
@@ -116,10 +123,6 @@ impl Job for LookupJob {
             ranges.extend(looked_up.iter().map(|(object, _)| Range { object: *object, start: 0, end: 0 }));
         }
         Ok(plan)
-    }
-
-    fn survey(&self, _: &[Object], _: u32, _: &dyn Objects, _: &Options) -> Result<Vec<Vec<u8>>, Error> {
-        Err(Error::Usage("a pass that looks up keys has no ranges of keys; report this as a bug".into()))
     }
 
     fn map_task(
@@ -154,9 +157,5 @@ impl Job for LookupJob {
         context: &Context<'_>,
     ) -> Result<PartOutput, Error> {
         self.unloaded.reduce_task(task, scratch, options, context)
-    }
-
-    fn extra_files(&self, _: &[String]) -> Vec<(String, Vec<u8>)> {
-        Vec::new()
     }
 }

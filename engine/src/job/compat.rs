@@ -1,0 +1,54 @@
+//! What earlier releases had in this module, for programs that use it.
+//!
+//! The methods of [`Tasks`] were those of `Job`, which still has them, hidden, and forwards them. Nodes call these, so
+//! that a job which implements them itself still runs on a cluster.
+
+use super::tasks::Tasks;
+use super::{LiveCounters, Options};
+use crate::error::Error;
+use crate::task::{Object, TaskPlan};
+
+pub use super::LiveCounters as SoFar;
+
+impl LiveCounters {
+    #[doc(hidden)]
+    pub fn hear(&mut self, task: &str, counters: &std::collections::BTreeMap<String, i64>, status: Option<&str>) {
+        self.update(task, counters, status);
+    }
+}
+
+/// The tasks of a job with steps. Only its passes have some.
+pub(super) struct NoTasks;
+
+impl Tasks for NoTasks {
+    fn divide(&self, _: &[Object], _: &Options, _: u64) -> Result<TaskPlan, Error> {
+        Err(Error::Usage("this app has steps, which the cluster's masters do not know; upgrade them".into()))
+    }
+}
+
+/// Declares the methods of [`Tasks`] in `Job`.
+macro_rules! forward_tasks {
+    () => {
+        compat::forward_tasks! {
+            divide(objects: &[Object], options: &Options, target: u64) -> Result<TaskPlan, Error>;
+            lines_per_task() -> Option<u64>;
+            folds_to_few_keys() -> bool;
+            survey(inputs: &[Object], parts: u32, objects: &dyn Objects, options: &Options)
+                -> Result<Vec<Vec<u8>>, Error>;
+            map_task(task: MapTask<'_>, objects: &dyn Objects, scratch: &Arc<dyn Scratch>, options: &Options,
+                context: &Context<'_>) -> Result<MapOutput, Error>;
+            part_task(task: MapTask<'_>, objects: &dyn Objects, scratch: &Arc<dyn Scratch>, options: &Options,
+                context: &Context<'_>) -> Result<PartOutput, Error>;
+            reduce_task(task: ReduceTask<'_>, scratch: &Arc<dyn Scratch>, options: &Options, context: &Context<'_>)
+                -> Result<PartOutput, Error>;
+            extra_files(inputs: &[String]) -> Vec<(String, Vec<u8>)>;
+        }
+    };
+    ($($method:ident($($name:ident: $type:ty),*) -> $result:ty;)+) => {$(
+        #[doc(hidden)]
+        fn $method(&self, $($name: $type),*) -> $result {
+            self.tasks().unwrap_or(&compat::NoTasks).$method($($name),*)
+        }
+    )+};
+}
+pub(super) use forward_tasks;
