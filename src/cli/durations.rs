@@ -1,20 +1,18 @@
 //! Parses and formats durations such as `90s` and `15m`, for the flags and tables of the cluster's commands. Durations
 //! are whole seconds when parsed.
 
-/// Parses a duration into seconds: `90s`, `15m`, `12h`, `30d`. A number without a unit is in seconds.
+use jiff::SpanRelativeTo;
+use jiff::fmt::friendly::SpanParser;
+
+/// Parses a duration into whole seconds: `90s`, `15m`, `1h30m`, `30d`. A number without a unit is in seconds.
 pub(crate) fn seconds(text: &str) -> Result<u64, String> {
-    let fail = || format!("'{text}' is not a duration; write it like 90s, 15m, 12h or 30d");
-    let digits = text.find(|c: char| !c.is_ascii_digit()).unwrap_or(text.len());
-    let (number, unit) = text.split_at(digits);
-    let factor = match unit {
-        "" | "s" => 1,
-        "m" => 60,
-        "h" => 60 * 60,
-        "d" => 24 * 60 * 60,
-        _ => return Err(fail()),
+    let with_unit = || {
+        let span = SpanParser::new().parse_span(text).ok()?;
+        let duration = span.to_duration(SpanRelativeTo::days_are_24_hours()).ok()?;
+        duration.as_secs().try_into().ok().filter(|_| duration.subsec_nanos() == 0)
     };
-    let seconds = number.parse::<u64>().ok().and_then(|number| number.checked_mul(factor));
-    seconds.filter(|seconds| *seconds > 0).ok_or_else(fail)
+    let seconds = text.parse().ok().or_else(with_unit).filter(|seconds| *seconds > 0);
+    seconds.ok_or_else(|| format!("'{text}' is not a duration; write it like 90s, 15m, 12h or 30d"))
 }
 
 /// Formats milliseconds in the largest unit that divides them. [`seconds`] parses the result, if it is in whole
@@ -39,10 +37,11 @@ mod tests {
 
     #[test]
     fn durations_with_units_are_parsed() {
-        for (text, want) in [("1", 1), ("90s", 90), ("15m", 900), ("12h", 43_200), ("30d", 2_592_000)] {
+        for (text, want) in [("1", 1), ("90s", 90), ("15m", 900), ("1h30m", 5400), ("30d", 2_592_000)] {
             assert_eq!(seconds(text), Ok(want), "{text}");
         }
-        for not in ["", "0", "0d", "d", "-1s", "1w", "1.5h", "1 h", "18446744073709551615d", "99999999999999999999s"] {
+        for not in ["", "0", "0d", "d", "-1s", "1500ms", "1mo", "1M", "18446744073709551615d", "99999999999999999999s"]
+        {
             assert!(seconds(not).is_err(), "{not}");
         }
     }

@@ -27,18 +27,8 @@ const DIGEST_BYTES: u64 = 32;
 
 /// The time in a backup's generated name, in UTC: `20260213T101500.123Z`. Such names sort by time.
 fn stamp(ms: u64) -> String {
-    let (days, within) = (ms / 86_400_000, ms % 86_400_000);
-    // Years start in March here, so that leap days come last. 400 years have 146,097 days. 1970-01-01 is 719,468 days
-    // after March 1 of year 0.
-    let days = days + 719_468;
-    let (period, day) = (days / 146_097, days % 146_097);
-    let year = (day - day / 1_460 + day / 36_524 - day / 146_096) / 365;
-    let day = day - (365 * year + year / 4 - year / 100);
-    let month = (5 * day + 2) / 153;
-    let day = day - (153 * month + 2) / 5 + 1;
-    let (year, month) = (400 * period + year + u64::from(month >= 10), (month + 2) % 12 + 1);
-    let (h, m, s) = (within / 3_600_000, within / 60_000 % 60, within / 1_000 % 60);
-    format!("{year:04}{month:02}{day:02}T{h:02}{m:02}{s:02}.{:03}Z", ms % 1_000)
+    let time = i64::try_from(ms).ok().and_then(|ms| jiff::Timestamp::from_millisecond(ms).ok());
+    time.unwrap_or(jiff::Timestamp::MAX).strftime("%Y%m%dT%H%M%S%.3fZ").to_string()
 }
 
 /// Whether a backup's name was generated: a timestamp and the last applied log index.
