@@ -86,6 +86,11 @@ fn commanded(program: &str, all: &[Entry], arguments: Vec<OsString>) -> Result<(
     dashes::check(&command, &arguments)?;
     let matches = command.try_get_matches_from_mut(&arguments);
     let matches = matches.map_err(|e| suggest::of_arguments(&command, &here, &arguments, e))?;
+    #[cfg(feature = "cluster")]
+    if !cluster::starts_node(&matches) {
+        let program = program.to_string();
+        output::library_log::install(move |level, line| output::say(&format!("{program}: {level} {line}")));
+    }
     match matches.subcommand() {
         Some(("run", of)) => app_of(&here, of).map_or(Ok(()), |(entry, flags)| {
             let repeated = tree::repeated(&command, entry.name(), &arguments);

@@ -4,6 +4,8 @@
 pub(crate) mod bars;
 mod closed_stdout;
 pub(crate) mod failure;
+#[cfg(feature = "cluster")]
+pub(crate) mod library_log;
 #[cfg(feature = "ui")]
 pub(crate) mod page;
 pub(crate) mod panics;

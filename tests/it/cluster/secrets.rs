@@ -1,7 +1,4 @@
-//! Checks that docs/rights.md is up to date, and that a node logs no secret, even at the highest level of detail
-//! (`traced`).
-
-use std::path::Path;
+//! Checks that docs/rights.md is up to date, and what `RUST_LOG` adds to a log: never a secret.
 
 use gristmill::engine::control::rights::{BUILT_IN, CALLS, Needs, RIGHTS, Right};
 use serde_json::json;
@@ -59,14 +56,9 @@ fn the_list_of_rights_in_docs_is_up_to_date() {
 fn detailed_logs_contain_no_secret() {
     let folder = Folder::new();
     texts(&folder, 50);
-    let traced = Path::new(env!("CARGO_BIN_EXE_gristmill")).with_file_name("examples/traced");
-    assert!(
-        traced.exists(),
-        "examples/traced is missing: cargo builds it for all tests, or by itself with: cargo build --example traced"
-    );
-    let mut command = folder.command(traced);
     let arguments = format!("serve --data data --store store --listen 127.0.0.1:0{}", users(&folder));
-    command.args(arguments.split_whitespace());
+    let mut command = folder.gristmill(&arguments);
+    command.env("RUST_LOG", "trace");
     let mut node = Process::of(command, folder.path().join("traced.log"));
     let at = node.ready();
     node.says(REGISTERED);
@@ -86,6 +78,9 @@ fn detailed_logs_contain_no_secret() {
     assert_eq!(http(&at, "GET", "/v1/cluster", "Authorization: Bearer canary-of-a-bearer\r\n", "").0, 401);
     until("more than 1000 lines in the log", || node.said().lines().count() > 1000);
     let said = node.said();
+    for library in ["openraft::", "h2::"] {
+        assert!(said.contains(library), "the log has no line of {library}");
+    }
     let credentials = folder.read("credentials.json");
     let kept: serde_json::Value = serde_json::from_str(&credentials).unwrap();
     let of_session = kept.to_string();
@@ -97,4 +92,27 @@ fn detailed_logs_contain_no_secret() {
             said.lines().find(|line| line.contains(secret)).unwrap()
         );
     }
+}
+
+#[test]
+fn events_of_libraries_follow_the_format_of_the_log() {
+    let folder = Folder::new();
+    let mut command =
+        folder.gristmill("serve --no-login --data data --store store --listen 127.0.0.1:0 --log-format json");
+    command.env("RUST_LOG", "openraft=info");
+    let node = Process::of(command, folder.path().join("node.log"));
+    until("the node is ready", || node.said().contains(r#""message":"ready""#));
+    let said = node.said();
+    let whole = said.split_inclusive('\n').filter(|line| line.ends_with('\n'));
+    let lines: Vec<serde_json::Value> = whole.map(|line| serde_json::from_str(line).unwrap()).collect();
+    let events: Vec<_> = lines.iter().filter(|line| line["message"] == "library").collect();
+    assert!(events.iter().any(|line| line["level"] == "info"), "{said}");
+    assert!(events.iter().all(|line| line["level"] != "debug" && line["event"].to_string().contains("openraft")));
+}
+
+#[test]
+fn an_invalid_rust_log_is_reported_and_ignored() {
+    let folder = Folder::new();
+    let done = crate::program::ended(folder.gristmill("apps").env("RUST_LOG", "h2=loud").output().unwrap());
+    assert!(done.code == Some(0) && done.err.contains("RUST_LOG is ignored"), "{done:?}");
 }

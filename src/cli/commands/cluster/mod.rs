@@ -59,6 +59,11 @@ pub(crate) fn of_context(mut arguments: Vec<OsString>) -> Vec<OsString> {
     arguments
 }
 
+/// Whether a command starts a node, which has a log of its own.
+pub(crate) fn starts_node(matches: &clap::ArgMatches) -> bool {
+    matches!(matches.subcommand(), Some(("serve" | "master" | "worker", of)) if of.subcommand().is_none())
+}
+
 /// Runs a cluster command. Returns `None` for any other command.
 pub(crate) fn command(
     program: &str,

@@ -17,6 +17,7 @@ use gristmill_proto::internal::v1::failure::Cause;
 use gristmill_proto::v1::{JobState, job_error::Reason};
 use serde::Serializer as _;
 use serde_json::Value;
+use tracing::Level;
 
 use crate::cli::output::say;
 use gristmill_engine::sizes::counted;
@@ -43,18 +44,9 @@ pub(super) fn flag() -> Arg {
         .help("Format of the log on standard error: text for people, or json for programs, with one object per line")
 }
 
-/// Severity of a line.
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
-enum Level {
-    Info,
-    /// An administrator may have to act.
-    Warn,
-    /// The node ends.
-    Error,
-}
-
 /// A line of the log.
 struct Line {
+    /// `WARN` if an administrator may have to act, `ERROR` if the node ends.
     level: Level,
     /// The event, in fixed words so that programs can match it. Only [`Note::Trouble`] has free text.
     message: String,
@@ -92,15 +84,20 @@ impl Log {
         }
     }
 
+    /// Logs an event of a library. The operator has asked for it, so no rate limit applies.
+    pub(super) fn library(&self, level: Level, event: &str) {
+        self.write(&Line::new(level, "library", vec![("event", event.into())], format!("{level} {event}")), 0);
+    }
+
     /// Logs that the node is ready.
     pub(super) fn ready(&self, role: &str, here: &str) {
         let fields = vec![("role", role.into()), ("address", here.into())];
-        self.write(&Line::new(Level::Info, "ready", fields, format!("{role} at {here} is ready")), 0);
+        self.write(&Line::new(Level::INFO, "ready", fields, format!("{role} at {here} is ready")), 0);
     }
 
     /// Logs in one line why the node ends.
     pub(super) fn ends(&self, why: &str) {
-        self.write(&Line::new(Level::Error, why, Vec::new(), why.to_string()), 0);
+        self.write(&Line::new(Level::ERROR, why, Vec::new(), why.to_string()), 0);
     }
 
     /// Whether lines are written as JSON.
@@ -127,11 +124,7 @@ impl Log {
 /// A line as a JSON object, with a line feed.
 fn json(line: &Line, left_out: u64, since: Duration) -> String {
     let ms = u64::try_from(since.as_millis()).unwrap_or(u64::MAX);
-    let level = match line.level {
-        Level::Info => "info",
-        Level::Warn => "warn",
-        Level::Error => "error",
-    };
+    let level = line.level.as_str().to_ascii_lowercase();
     let time = format!("{}.{:03}Z", date(ms).replace(' ', "T"), ms % 1000);
     let head = [("time", Value::from(time)), ("level", level.into()), ("message", line.message.as_str().into())];
     let tail = (left_out > 0).then(|| ("left_out", left_out.into()));
@@ -145,37 +138,36 @@ fn json(line: &Line, left_out: u64, since: Duration) -> String {
 
 /// The line for a note; `None` if it is not logged.
 fn line_of(program: &str, note: &Note) -> Option<Line> {
-    use Level::{Info, Warn};
     Some(match note {
         Note::Registered { incarnation } => {
             let text = format!("registered as worker {incarnation}");
-            Line::new(Info, "registered", vec![("incarnation", (*incarnation).into())], text)
+            Line::new(Level::INFO, "registered", vec![("incarnation", (*incarnation).into())], text)
         }
         Note::Fenced { why } => Line::new(
-            Warn,
+            Level::WARN,
             "begins anew",
             vec![("why", why.as_str().into())],
             format!("registering again as a new worker: {why}"),
         ),
         Note::Leads { term } => {
-            Line::new(Info, "leads", vec![("term", (*term).into())], format!("became the leader in term {term}"))
+            Line::new(Level::INFO, "leads", vec![("term", (*term).into())], format!("became the leader in term {term}"))
         }
         Note::Follows { term } => {
-            Line::new(Info, "leads no longer", vec![("term", (*term).into())], "no longer leads".into())
+            Line::new(Level::INFO, "leads no longer", vec![("term", (*term).into())], "no longer leads".into())
         }
         Note::FirstUser { name, password } => {
             let text = first_user(program, name, password.as_ref());
-            Line::new(Info, &text, vec![("user", name.as_str().into())], text.clone())
+            Line::new(Level::INFO, &text, vec![("user", name.as_str().into())], text.clone())
         }
-        Note::Trouble { what } => Line::new(Warn, what, Vec::new(), what.clone()),
+        Note::Trouble { what } => Line::new(Level::WARN, what, Vec::new(), what.clone()),
         Note::StepError { job, doing, why } => {
             let text = format!("{doing} job {job} failed: {why}");
             let fields = vec![("job", job.as_str().into()), ("doing", (*doing).into()), ("why", why.as_str().into())];
-            Line::new(Warn, "will try again", fields, text)
+            Line::new(Level::WARN, "will try again", fields, text)
         }
         Note::JobSubmitted { job, user, app } => {
             let fields = vec![("job", job.as_str().into()), ("user", (**user).into()), ("app", app.as_str().into())];
-            Line::new(Info, "job submitted", fields, format!("job {job} was submitted by {user}: {app}"))
+            Line::new(Level::INFO, "job submitted", fields, format!("job {job} was submitted by {user}: {app}"))
         }
         Note::JobEnded { job, state, reason, took } => job_ended(job, *state, *reason, *took),
         // A worker that shuts down returns its tasks. That is logged once for the worker, not for each task.
@@ -191,12 +183,12 @@ fn line_of(program: &str, note: &Note) -> Option<Line> {
                 ("worker", worker.as_str().into()),
                 ("cause", cause.into()),
             ];
-            Line::new(Warn, "attempt failed", fields, text)
+            Line::new(Level::WARN, "attempt failed", fields, text)
         }
         Note::WorkerJoined { worker, slots } => {
             let fields = vec![("worker", worker.as_str().into()), ("slots", (*slots).into())];
             Line::new(
-                Info,
+                Level::INFO,
                 "worker joined",
                 fields,
                 format!("worker {worker} joined, with {}", counted((*slots).into(), "slot")),
@@ -204,9 +196,9 @@ fn line_of(program: &str, note: &Note) -> Option<Line> {
         }
         Note::WorkerLeft { worker, how } => {
             let (level, message, text) = match how {
-                Leaving::Drained => (Info, "worker drained", "was drained"),
-                Leaving::Replaced => (Info, "worker began anew", "registered again"),
-                Leaving::Lost => (Warn, "worker lost", "was lost"),
+                Leaving::Drained => (Level::INFO, "worker drained", "was drained"),
+                Leaving::Replaced => (Level::INFO, "worker began anew", "registered again"),
+                Leaving::Lost => (Level::WARN, "worker lost", "was lost"),
             };
             Line::new(level, message, vec![("worker", worker.as_str().into())], format!("worker {worker} {text}"))
         }
@@ -223,7 +215,7 @@ fn job_ended(job: &str, state: JobState, reason: Reason, took: Duration) -> Line
         text += &format!(": {reason}");
         fields.push(("reason", reason.into()));
     }
-    let level = if state == "failed" { Level::Warn } else { Level::Info };
+    let level = if state == "failed" { Level::WARN } else { Level::INFO };
     Line::new(level, "job ended", fields, text)
 }
 

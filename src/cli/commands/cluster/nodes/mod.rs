@@ -23,6 +23,7 @@ use sha2::{Digest as _, Sha256};
 use tokio::signal::unix::{Signal, SignalKind, signal};
 
 use crate::cli::output::failure::Failure;
+use crate::cli::output::library_log;
 use gristmill_engine::mem::limit;
 use gristmill_engine::sizes::Size;
 use gristmill_server::boot::{Common, MasterPart, Node, WorkerPart};
@@ -302,7 +303,8 @@ pub(super) fn run(program: &str, role: &str, here: &[Entry], of: &ArgMatches) ->
     };
     let build = build::id()?;
     let log = Log::new(program, of.get_one::<Format>("log-format").copied().unwrap_or(Format::Text));
-    let told = log.clone();
+    let (told, libraries) = (log.clone(), log.clone());
+    library_log::install(move |level, event| libraries.library(level, event));
     let notes = Arc::new(move |note: Note| told.note(&note));
     let ready = |here: &str| log.ready(role, here);
     let runtime = tokio::runtime::Builder::new_multi_thread().enable_all().build();
