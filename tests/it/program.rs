@@ -97,6 +97,7 @@ impl Folder {
     pub(crate) fn command(&self, program: impl AsRef<OsStr>) -> Command {
         let mut command = Command::new(program);
         command.current_dir(self.path()).stdin(Stdio::null()).env("NO_COLOR", "1").env_remove("RUST_BACKTRACE");
+        command.env_remove("RUST_LOG");
         command.envs(NO_BUCKETS);
         // The user who runs the tests may be logged in to a cluster.
         command.env("GRISTMILL_CREDENTIALS", self.path().join("credentials.json")).env_remove("GRISTMILL_TOKEN");

@@ -1,7 +1,5 @@
-//! Opens data that earlier releases stored. `released/` has a sample for each format version: the folder of a node, its
-//! store, an output and a login. Samples are never changed, and stay for every later release.
-//!
-//! The sample of format version 1 was created by `serve --name stone-1 --processes isolated` at 127.0.0.1:20101 in December 2026.
+//! Opens data that earlier releases stored. This folder has a sample for each format version: the folder of a node, its
+//! store, an output and a token. Samples are never changed, and stay for every later release.
 
 use std::fs;
 use std::path::Path;
@@ -13,23 +11,36 @@ use serde_json::Value;
 use super::nodes::{Node, answered};
 use crate::program::{CLOCK, Ended, Folder, ended};
 
-/// When the sample was created, in milliseconds since 1970.
-const MADE_MS: i64 = 1_797_721_000_000;
-/// Where the sample's node listened.
-const ADDRESS: &str = "127.0.0.1:20101";
+/// A sample, which `serve --name stone-VERSION --processes isolated` created.
+struct Sample {
+    version: u8,
+    /// When it was created, in milliseconds since 1970.
+    made_ms: i64,
+    /// Where its node listened.
+    address: &'static str,
+}
+
+const FORMAT_1: Sample = Sample { version: 1, made_ms: 1_797_721_000_000, address: "127.0.0.1:20101" };
+const FORMAT_2: Sample = Sample { version: 2, made_ms: 1_798_332_790_000, address: "127.0.0.1:20102" };
+/// The password of `admin` in all samples.
+const PASSWORD: &str = "compat-admin-password-2";
+
 /// Flags of the sample's node.
-const FLAGS: &str = "--name stone-1 --processes isolated --password-cost 8KiB,1";
+fn flags(sample: &Sample) -> String {
+    format!("--name stone-{} --processes isolated --password-cost 8KiB,1", sample.version)
+}
 
 /// Unpacks the sample, and sets the clock back to its time, because its tokens have expired since.
-fn unpacked() -> Folder {
+fn unpacked(sample: &Sample) -> Folder {
     let folder = Folder::new();
-    let archive = Path::new(env!("CARGO_MANIFEST_DIR")).join("tests/it/cluster/released/1.tar.gz");
+    let archive =
+        Path::new(env!("CARGO_MANIFEST_DIR")).join(format!("tests/it/cluster/released/{}.tar.gz", sample.version));
     let mut tar = Command::new("tar");
     tar.arg("-xzf").arg(archive).args(["--strip-components=1", "-C"]).arg(folder.path());
     assert!(tar.status().unwrap().success());
     fs::rename(folder.path().join("files"), folder.path().join("store")).unwrap();
     let now = SystemTime::now().duration_since(SystemTime::UNIX_EPOCH).unwrap().as_millis() as i64;
-    folder.file(CLOCK, (MADE_MS - now).to_string());
+    folder.file(CLOCK, (sample.made_ms - now).to_string());
     folder
 }
 
@@ -48,6 +59,13 @@ fn login(folder: &Folder, user: &str, password: &str, at: &str) -> Ended {
     answered(|| folder.fed(&format!("login {user} --password-stdin {at}"), format!("{password}\n")))
 }
 
+fn token_is_accepted(folder: &Folder, at: &str) {
+    let mut by_token = folder.gristmill(&format!("jobs {at} -o json"));
+    by_token.env("GRISTMILL_TOKEN", folder.read("token").trim());
+    by_token.env("GRISTMILL_CREDENTIALS", folder.path().join("none"));
+    assert_eq!(answered(|| ended(by_token.output().unwrap())).code, Some(0));
+}
+
 /// Whether `now` contains all values of `then`. A later release may add fields.
 fn includes(now: &Value, then: &Value) -> bool {
     match (now, then) {
@@ -63,9 +81,9 @@ fn includes(now: &Value, then: &Value) -> bool {
 
 #[test]
 fn a_node_of_format_1_starts_and_runs_jobs() {
-    let folder = unpacked();
-    let _node = Node::start_at(&folder, ADDRESS, "", "serve", "node", FLAGS);
-    let at = format!("--at {ADDRESS}");
+    let folder = unpacked(&FORMAT_1);
+    let _node = Node::start_at(&folder, FORMAT_1.address, "", "serve", "node", &flags(&FORMAT_1));
+    let at = format!("--at {}", FORMAT_1.address);
 
     // Sessions from before the upgrade are still valid.
     let mut then: Value = serde_json::from_str(&folder.read("jobs.json")).unwrap();
@@ -76,13 +94,10 @@ fn a_node_of_format_1_starts_and_runs_jobs() {
     }
     let now = json(&folder, &format!("jobs {at}"));
     assert!(includes(&now, &then), "after the upgrade:\n{now:#}\nbefore it:\n{then:#}");
-    let mut by_token = folder.gristmill(&format!("jobs {at} -o json"));
-    by_token.env("GRISTMILL_TOKEN", folder.read("token").trim());
-    by_token.env("GRISTMILL_CREDENTIALS", folder.path().join("none"));
-    assert_eq!(answered(|| ended(by_token.output().unwrap())).code, Some(0));
+    token_is_accepted(&folder, &at);
 
     // Passwords, roles and quotas.
-    for (user, password) in [("ann", "compat-ann-password-1"), ("admin", "compat-admin-password-2")] {
+    for (user, password) in [("ann", "compat-ann-password-1"), ("admin", PASSWORD)] {
         let ended = login(&folder, user, password, &at);
         assert_eq!(ended.code, Some(0), "{ended:?}");
     }
@@ -106,16 +121,50 @@ fn a_node_of_format_1_starts_and_runs_jobs() {
     assert_eq!(folder.read("store/out/whole/part-00000"), folder.read("store/out/words/part-00000"));
 }
 
+#[cfg(feature = "scripts")]
 #[test]
-fn a_backup_and_an_output_of_format_1_are_readable() {
-    let folder = unpacked();
-    assert_eq!(folder.out("cat local-words"), folder.read("local-words/part-00000"));
-    let node = Node::start(&folder, "serve", "restored", &format!("{FLAGS} --restore"));
-    let at = format!("--at {}", node.address);
-    let ended = login(&folder, "ann", "compat-ann-password-1", &at);
-    assert_eq!(ended.code, Some(0), "{ended:?}");
+fn a_node_of_format_2_starts_and_runs_jobs_with_steps() {
+    let folder = unpacked(&FORMAT_2);
+    let _node = Node::start_at(&folder, FORMAT_2.address, "", "serve", "node", &flags(&FORMAT_2));
+    let at = format!("--at {}", FORMAT_2.address);
+    token_is_accepted(&folder, &at);
+    assert_eq!(login(&folder, "admin", PASSWORD, &at).code, Some(0));
     let then: Value = serde_json::from_str(&folder.read("jobs.json")).unwrap();
-    let ended = login(&folder, "admin", "compat-admin-password-2", &at);
-    assert_eq!(ended.code, Some(0), "{ended:?}");
-    assert_eq!(json(&folder, &format!("jobs {at}")).as_array().unwrap().len(), then.as_array().unwrap().len());
+    let now = json(&folder, &format!("jobs {at}"));
+    assert!(includes(&now, &then), "after the upgrade:\n{now:#}\nbefore it:\n{then:#}");
+    for job in then.as_array().unwrap() {
+        assert_eq!(json(&folder, &format!("job report {} {at}", job["id"].as_str().unwrap()))["state"], "completed");
+    }
+    let inputs = "--input users=shop/users.csv --input orders=shop/orders.jsonl";
+    out(&folder, &format!("submit cities@1 {inputs} -o out/again {at}"));
+    for output in ["cities", "again"] {
+        assert_eq!(folder.out(&format!("cat store/out/{output}")), "Lima\t2\nOslo\t13\n");
+    }
+}
+
+#[test]
+fn outputs_are_readable() {
+    let folder = unpacked(&FORMAT_1);
+    assert_eq!(folder.out("cat local-words"), folder.read("local-words/part-00000"));
+    let folder = unpacked(&FORMAT_2);
+    for output in ["local-by-length", "store/out/by-length"] {
+        let parts: String = (3..=6).map(|key| folder.read(&format!("{output}/{key}/part-00000"))).collect();
+        assert_eq!(folder.out(&format!("cat {output}")), parts);
+    }
+    assert_eq!(folder.out("cat store/out/between/joined").lines().count(), 4);
+}
+
+#[test]
+fn backups_are_restored() {
+    for (sample, others) in [(FORMAT_1, &[("ann", "compat-ann-password-1")][..]), (FORMAT_2, &[])] {
+        let folder = unpacked(&sample);
+        let node = Node::start(&folder, "serve", "restored", &format!("{} --restore", flags(&sample)));
+        let at = format!("--at {}", node.address);
+        for (user, password) in others.iter().chain(&[("admin", PASSWORD)]) {
+            let ended = login(&folder, user, password, &at);
+            assert_eq!(ended.code, Some(0), "{ended:?}");
+        }
+        let then: Value = serde_json::from_str(&folder.read("jobs.json")).unwrap();
+        assert_eq!(json(&folder, &format!("jobs {at}")).as_array().unwrap().len(), then.as_array().unwrap().len());
+    }
 }
