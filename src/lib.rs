@@ -50,16 +50,17 @@
 
 mod cli;
 
-/// Everything below the command line. [`job`](engine::job) runs jobs without one. With the feature `cluster`, it also
-/// contains the parts of a cluster.
+/// Everything below the command line. [`job`](engine::job) runs jobs without one.
 pub mod engine {
     #[cfg(feature = "cluster")]
+    #[doc(hidden)]
     pub use gristmill_cluster::{auth, control, node, store};
     pub use gristmill_engine::*;
 
-    /// The tasks of a job, and the publishing of their outputs.
+    /// Single tasks of a cluster's job.
     #[cfg(feature = "cluster")]
     pub mod task {
+        #[doc(hidden)]
         pub use gristmill_cluster::publish;
         pub use gristmill_engine::task::*;
     }
@@ -72,6 +73,7 @@ pub use gristmill_engine::app::{
 pub use gristmill_engine::registry::Entry;
 pub use gristmill_engine::{apps, chain};
 #[cfg(feature = "cluster")]
+#[doc(hidden)]
 pub use gristmill_server as cluster;
 
 /// Runs the command line with these apps: parses the program's arguments, runs the command, and prints errors.

@@ -81,6 +81,7 @@ pub trait App: Send + Sync + 'static {
     /// Whether the number of distinct keys grows much more slowly than the input, as that of words does. On a cluster
     /// an app with [`Shuffle::Fold`] then gets larger map tasks and no compression of their output, which is slower if most
     /// keys are new.
+    #[doc(hidden)]
     fn has_few_keys(&self) -> bool {
         false
     }
@@ -98,6 +99,7 @@ pub trait App: Send + Sync + 'static {
 
     /// Whether [`App::reduce`] only passes each value to [`Output::record`], or the key in place of an empty value. With
     /// [`Shuffle::Sort`] the engine may then copy records of one length without calling it, which is quicker.
+    #[doc(hidden)]
     fn is_identity(&self) -> bool {
         false
     }
@@ -126,6 +128,7 @@ pub trait Emit<V: Value> {
     fn emit(&mut self, key: &[u8], value: V::Ref<'_>);
 
     /// Emits each of [`Chunk::words`] with the same value. Quicker than a call of [`Emit::emit`] for each.
+    #[doc(hidden)]
     #[inline(always)]
     fn emit_words(&mut self, chunk: &Chunk<'_>, value: V::Ref<'_>) {
         chunk.words(|word| self.emit(word, value));

@@ -32,6 +32,8 @@ mod process;
 mod program;
 #[cfg(feature = "cluster")]
 mod raft;
+#[cfg(feature = "objects")]
+mod released_api;
 mod run;
 #[cfg(feature = "objects")]
 mod stores;
