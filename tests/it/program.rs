@@ -296,3 +296,10 @@ pub(crate) fn gzip(bytes: &[u8]) -> Vec<u8> {
     encoder.write_all(bytes).unwrap();
     encoder.finish().unwrap()
 }
+
+/// Says that a test is skipped because it lacks a tool. Under CI, which installs all tools, it fails instead.
+#[cfg(any(feature = "objects", feature = "scripts", feature = "wasm"))]
+pub(crate) fn skip_without(tool: &str) {
+    assert!(std::env::var_os("CI").is_none(), "{tool} is missing; .ci/run must install it");
+    eprintln!("skipped: {tool} is missing");
+}

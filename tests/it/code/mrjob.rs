@@ -17,7 +17,11 @@ struct Scripts {
 
 impl Scripts {
     fn new() -> Option<Self> {
-        let python = PathBuf::from(std::env::var_os("GRISTMILL_EMULATORS")?).join("mrjob/bin/python");
+        let Some(tools) = std::env::var_os("GRISTMILL_EMULATORS") else {
+            crate::program::skip_without("mrjob (in GRISTMILL_EMULATORS)");
+            return None;
+        };
+        let python = PathBuf::from(tools).join("mrjob/bin/python");
         let f = Folder::new();
         f.file("in/a.txt", TEXT);
         f.file("in/b.txt", "the rye bread\nthe end\n");

@@ -275,7 +275,7 @@ fn the_example_in_c_counts_words() {
         ])
         .arg(source)
         .output();
-    let Ok(made) = made else { return };
+    let Ok(made) = made else { return crate::program::skip_without("clang") };
     assert!(made.status.success(), "{}", String::from_utf8_lossy(&made.stderr));
     let app = std::fs::read(f.path().join("app.wasm")).unwrap();
     assert_eq!(f.wasm(&app, &[]).out, COUNTS);
@@ -321,13 +321,11 @@ fn the_example_in_rust_counts_words() {
     library.args(["--print", "target-libdir", "--target", "wasm32-unknown-unknown"]).current_dir(root);
     let library = library.output().map(|found| String::from_utf8_lossy(&found.stdout).trim().to_string());
     if !library.is_ok_and(|library| std::path::Path::new(&library).is_dir()) {
-        return;
+        return eprintln!("skipped: Rust's target wasm32-unknown-unknown is missing");
     }
     let f = folder(TEXT);
     let target = f.path().join("target");
     let made = std::process::Command::new(std::env::var_os("CARGO").unwrap_or("cargo".into()))
-        // A wrapper of the compiler, such as clippy's, must not be used for this build.
-        .env_remove("RUSTC_WORKSPACE_WRAPPER")
         .args(["build", "--release", "--locked", "--offline", "-p", "gristmill-guest", "--example", "wordcount"])
         .args(["--target", "wasm32-unknown-unknown", "--target-dir"])
         .arg(&target)

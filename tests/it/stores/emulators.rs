@@ -64,7 +64,7 @@ impl Emulator {
         ALL.get_or_init(|| {
             let mut all = vec![Self { kind: "gs", address: google::start(), _child: None }];
             let Some(folder) = std::env::var_os(VARIABLE).map(PathBuf::from) else {
-                println!("{VARIABLE} is not set: the tests with moto and azurite are skipped");
+                crate::program::skip_without(&format!("{VARIABLE}, the folder with moto and azurite,"));
                 return all;
             };
             let python = folder.join("venv/bin/python");
