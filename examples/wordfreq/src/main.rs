@@ -7,7 +7,8 @@
 //! #rust   12
 //! ```
 //!
-//! To begin a crate like this: `cargo new mine`, `cargo add gristmill`, and write `src/main.rs` as below.
+//! To begin a crate like this: `cargo new mine`, `cargo add gristmill --git URL` with the URL of this repository, and
+//! write `src/main.rs` as below.
 
 use std::process::ExitCode;
 
