@@ -80,13 +80,13 @@ def cases(gristmill: str, by_hand: str) -> dict[str, dict[str, str]]:
     python = shlex.quote(sys.executable)
     words = shlex.quote(f"{sysconfig.get_path('purelib')}/mrjob/examples/mr_word_freq_count.py")
     return {
-        "wordcount": {"by hand": f"{by_hand} wc code.txt {OUT} --cap 2097152", "run": ours("run wordcount code.txt")},
+        "wordcount": {"by hand": f"{by_hand} wordcount code.txt {OUT}", "run": ours("run wordcount code.txt")},
         "sort": {"by hand": f"{by_hand} sort sort.dat {OUT}", "run": ours(f"{SORT} sort.dat")},
         "grep": {
-            "by hand": f"{by_hand} grep code.txt {OUT} regex",
+            "by hand": f"{by_hand} grep code.txt {OUT}",
             "run": ours(r"run grep 'spin_(un)?lock_irq(save|restore)?\(' code.txt"),
         },
-        "index": {"by hand": f"{by_hand} ii files.lst . {OUT}", "run": ours("run index --ids --inputs-from files.lst")},
+        "index": {"by hand": f"{by_hand} index files.lst . {OUT}", "run": ours("run index --ids --inputs-from files.lst")},
         "distinct": {
             "run": ours("run distinct code.txt"),
             "DuckDB, ordered": duckdb("select distinct line from {} order by line", "code.txt"),
