@@ -1,4 +1,4 @@
-//! Locking for the threads of a job.
+//! Locking that ignores poison, for this crate and those above it.
 
 use std::sync::Mutex;
 

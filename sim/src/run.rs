@@ -2,7 +2,7 @@
 //! and checks the invariants.
 
 use std::collections::BTreeSet;
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
 use openraft_rt::AsyncRuntime as _;
@@ -15,6 +15,7 @@ use crate::observation::Observation;
 use crate::plan::Plan;
 use crate::runtime::{NodeId, OUTSIDE, SimRuntime, Simulation, here, now, record, spawn_on};
 use crate::workload::Users;
+use gristmill_engine::sync::lock;
 
 /// Interval between checks of all masters.
 const CHECK_INTERVAL: Duration = Duration::from_millis(250);
@@ -49,10 +50,6 @@ pub struct Event {
     pub at_node: String,
     /// Description of the event, one line.
     pub what: String,
-}
-
-fn lock<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
-    mutex.lock().unwrap_or_else(PoisonError::into_inner)
 }
 
 /// Runs a plan. The seed determines everything that the plan leaves open.

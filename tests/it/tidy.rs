@@ -90,7 +90,7 @@ fn imports_of_the_engine_point_one_way() {
 fn the_simulator_does_not_interpret_commands() {
     for (path, text) in sources("sim/src") {
         let code = text.split("mod tests {").next().unwrap_or_default();
-        let is_model = path.components().any(|part| part.as_os_str() == "paper") || path.ends_with("paper.rs");
+        let is_model = path.components().any(|part| part.as_os_str() == "paper");
         let banned: &[&str] = if is_model { &[] } else { &["command::Action", "wire::Command", "control::state"] };
         for banned in banned {
             assert!(!code.contains(banned), "{} uses {banned}", path.display());
@@ -150,7 +150,7 @@ fn tests_open_no_bucket_without_credentials() {
                 assert!(call.contains("variables"), "{} opens a store without explicit credentials", path.display());
             }
             // The tests in `stores` pass the variables of their emulators.
-            let has_servers = path.components().any(|part| part.as_os_str() == "stores") || path.ends_with("stores.rs");
+            let has_servers = path.components().any(|part| part.as_os_str() == "stores");
             let names = ["s3", "az", "gs"].iter().any(|scheme| text.contains(&format!("{scheme}://")));
             assert!(has_servers || !names, "{} contains the URL of a bucket", path.display());
             // Other tests start programs with dummy credentials.

@@ -124,7 +124,7 @@ pub(super) fn bounded_done(mut done: wire::Done) -> wire::Done {
 pub(super) fn bounded_heaviest(mut heaviest: Vec<HeavyKey>) -> Vec<HeavyKey> {
     heaviest.truncate(limits::HEAVY_KEYS_OF_A_PART);
     for heavy in heaviest.iter_mut().filter(|heavy| heavy.key.len() > limits::HEAVY_KEY_BYTES) {
-        // Copy the key, to free the memory of its truncated rest.
+        // Copy the truncated key to release the large buffer.
         heavy.key = bytes::Bytes::copy_from_slice(&heavy.key[..limits::HEAVY_KEY_BYTES]);
     }
     heaviest

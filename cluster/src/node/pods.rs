@@ -1,5 +1,5 @@
 //! The interface to the system that starts workers: on Kubernetes, as pods of pools. The leader decides which pods
-//! should exist (`node/master/pools.rs`, with `control/pools.rs`). An implementation lists the existing pods, and
+//! should exist (`node/master/pools/`, with `control/pools.rs`). An implementation lists the existing pods, and
 //! creates or deletes one pod per call. It decides nothing, keeps no state and does not retry.
 
 use std::time::Duration;

@@ -463,7 +463,7 @@ fn pods_without_a_pool_are_deleted_after_their_workers_drained() {
 
 /// Both leaders decide based on the same pods, and both carry out their actions.
 #[test]
-fn two_leaders_create_no_more_pods_than_one() {
+fn split_brain_creates_no_extra_pods() {
     let mut world = World::of(&[pool("a", 1, 10)]);
     world.waiting = 9;
     let (mut one, mut other) = (Memory::new(PAUSE), Memory::new(PAUSE));

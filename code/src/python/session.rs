@@ -2,11 +2,12 @@
 //! `harness/gristmill_frames.py`, and `feeder` packs the frames of input.
 
 use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering};
-use std::sync::{LazyLock, Mutex, MutexGuard, PoisonError};
+use std::sync::{LazyLock, Mutex};
 
 use gristmill_engine::job::Observer;
 use gristmill_engine::runner::{Attempt, AttemptError, Bad, Counters, Failed, Session};
 use gristmill_engine::steps::Graph;
+use gristmill_engine::sync::lock;
 use serde::Deserialize;
 
 use super::feeder::value::Values;
@@ -140,10 +141,6 @@ impl Drop for Pool {
     fn drop(&mut self) {
         IDLE.fetch_sub(lock(&self.0).len(), Ordering::Relaxed);
     }
-}
-
-fn lock(all: &Mutex<Vec<Interpreter>>) -> MutexGuard<'_, Vec<Interpreter>> {
-    all.lock().unwrap_or_else(PoisonError::into_inner)
 }
 
 /// A running task.

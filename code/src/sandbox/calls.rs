@@ -206,7 +206,7 @@ mod tests {
     }
 
     #[test]
-    fn without_the_network_only_pairs_of_streams_are_allowed() {
+    fn only_stream_socketpairs_are_allowed_without_network() {
         for kind in [SocketType::STREAM, SocketType::DGRAM] {
             for of in [libc::AF_INET, libc::AF_INET6, libc::AF_UNIX, libc::AF_NETLINK, libc::AF_PACKET] {
                 let made = filtered(false, move || socket(family(of), kind, None).map(drop));

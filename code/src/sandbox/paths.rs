@@ -68,7 +68,7 @@ const BESIDE: &[&str] = &["conf", "etc", "include", "lib", "lib64", "libexec", "
 /// Also needed beside `bin`, except below a home folder, where `share` holds the user's data.
 const SHARE: &str = "share";
 
-/// Naming a file in one of these folders in a command does not make it readable.
+/// Files in these folders stay unreadable even if the command names them.
 const NEVER: &[&str] = &["/boot", "/dev", "/etc", "/proc", "/run", "/sys", "/var"];
 
 /// Variables that name folders of libraries.

@@ -1,8 +1,8 @@
 //! Keys taken out of the tables to be reduced, and the sort that puts them in order.
 //!
 //! An item holds 16 bytes of its key, which usually decide the order. Where the 16 bytes of long keys are equal, their
-//! next 16 bytes replace them, and so on. Long keys lie all over memory, so items are finished in small windows: their
-//! keys are fetched together while the window before is finished, and then sorted and reduced in the cache.
+//! next 16 bytes replace them, and so on. Long keys lie all over memory, so items are finished in small windows: the
+//! keys of the next window are prefetched while this one is sorted and reduced in the cache.
 
 use std::hint::select_unpredictable;
 use std::ops::Range;
@@ -332,7 +332,7 @@ fn tied<K: Copy>(items: &[Item<K>]) -> usize {
     items.iter().position(|item| item.words != items[0].words).unwrap_or(items.len())
 }
 
-/// Sorts a few items by their words. Returns whether any two have equal words.
+/// Sorts a few items by their 16-byte key prefixes. Returns whether any two have the same prefix.
 #[inline]
 fn insert<K: Copy>(items: &mut [Item<K>]) -> bool {
     let mut ties = false;

@@ -25,7 +25,7 @@ pub enum Error {
         source: io::Error,
     },
     /// An input in a known but unsupported format.
-    #[error("{name} is {format}, which is not read; unpack it first with '{unpacker}'")]
+    #[error("{name} is {format}, which is not supported; unpack it first with '{unpacker}'")]
     Foreign {
         /// The input's name.
         name: String,

@@ -1,4 +1,4 @@
-//! The interface through which a map reads its inputs, laid out in numbered units. `source` implements it for the files
+//! The interface through which a map reads its inputs, laid out in numbered units. `load` implements it for the files
 //! of a local job, `task::input` for the object ranges of one task in a cluster.
 
 use std::sync::atomic::AtomicBool;

@@ -177,8 +177,8 @@ fn failed_attempts_are_retried_and_leave_nothing_in_the_output() {
     assert!(error.contains("reduce task 0") && error.contains("it broke"), "{error}");
 }
 
-/// Without a tab, the count is a part of the key, so that combiners change keys. Hadoop keeps what a combiner writes in
-/// the part of its input.
+/// Without a tab, the count is a part of the key, so that combiners change keys. Hadoop does not repartition the output
+/// of a combiner.
 #[test]
 fn the_output_of_a_combiner_stays_in_its_part() {
     let world = World::of(&["the the the\n", "the\n", "the the\n"]);

@@ -2696,7 +2696,7 @@ pub struct JobSpec {
     pub max_attempts: u32,
     #[prost(enumeration = "Phase", tag = "12")]
     pub phase: i32,
-    /// Job that is submitted when this one completes, for the same user. At most 16 jobs in a chain. The output names of
+    /// Job that is submitted when this one completes, for the same user. At most 16 jobs in a sequence. The output names of
     /// all of them are reserved from the beginning.
     #[prost(message, optional, boxed, tag = "13")]
     pub then: ::core::option::Option<::prost::alloc::boxed::Box<JobSpec>>,

@@ -23,7 +23,7 @@ use crate::disk::Error;
 /// Number of barriers that [`Disk::roll_back`] can undo.
 const REMEMBERED_BARRIERS: usize = 64;
 /// Longest duration of a write that need not be durable yet.
-const MAX_OF_A_WRITE: Duration = Duration::from_millis(5);
+const MAX_WRITE_TIME: Duration = Duration::from_millis(5);
 
 /// Faults of the disk. By default there are none.
 #[derive(Debug, Clone, Default)]
@@ -183,7 +183,7 @@ impl Handle {
 
     /// Duration of an operation that need not be durable yet: a quarter of a sync.
     fn write_time(&self) -> Duration {
-        self.with("write to", |inner| Ok(inner.sync_time() / 4)).unwrap_or_default().min(MAX_OF_A_WRITE)
+        self.with("write to", |inner| Ok(inner.sync_time() / 4)).unwrap_or_default().min(MAX_WRITE_TIME)
     }
 }
 

@@ -39,7 +39,7 @@ fn outside_apis_are_used_only_through_traits() {
             let excused = banned == "HashMap<" && path.ends_with("disk/folder.rs");
             let code = text.split("#[cfg(test)]\nmod tests {").next().unwrap_or_default();
             assert!(
-                !code.contains(banned) || path.ends_with("log/tests.rs") || excused,
+                !code.contains(banned) || path.ends_with("log/tests/mod.rs") || excused,
                 "{}: {banned}",
                 path.display()
             );

@@ -84,7 +84,7 @@ pub(super) fn inputs(spec: &api::JobSpec) -> Markup {
     }
 }
 
-/// Progress of the whole job, in percent. Maps and reduces count as one half each, and all steps the same.
+/// Progress of the whole job, in percent. Map and reduce weigh 50 % each; steps weigh equally.
 fn percent(job: &api::JobStatus) -> u32 {
     if let Some(percent) = (100 * job.steps.iter().filter(|step| step.done).count()).checked_div(job.steps.len()) {
         return percent as u32;

@@ -7,7 +7,7 @@ mod machine;
 
 use std::collections::BTreeMap;
 use std::sync::atomic::{AtomicU32, Ordering::Relaxed};
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
 use futures_util::future::join_all;
@@ -18,8 +18,8 @@ use gristmill_cluster::node::env::Apps;
 use gristmill_cluster::node::master::{Accounts, MasterNode, Options};
 use gristmill_cluster::node::worker::{self, Worker};
 use gristmill_cluster::store::Publish;
-use gristmill_engine::apps;
-use gristmill_engine::scratch;
+use gristmill_engine::sync::lock;
+use gristmill_engine::{apps, scratch};
 use gristmill_proto::internal::v1 as wire;
 use gristmill_proto::v1 as api;
 use gristmill_raft::model::Disk;
@@ -27,7 +27,6 @@ use gristmill_raft::net::Peer;
 use gristmill_raft::node::Disks;
 use openraft_rt::AsyncRuntime as _;
 
-use crate::count_without;
 use crate::marks::sometimes;
 use crate::net::{Network, Offer, Weather};
 use crate::observation::Observation;
@@ -35,10 +34,10 @@ use crate::plan::{Death, Plan, Target};
 use crate::points::{
     ENTRIES_TAKEN, NUMBERING, PIECE_SENT, Points, SEGMENTS_DAMAGED, SEGMENTS_GONE, SUBMITTING, VOTE_GRANTED,
 };
-use crate::run_ids;
 use crate::runtime::{NodeId, OUTSIDE, SimRuntime, in_node, is_alive, kill, now, record, revive, spawn_on};
 use crate::store::{Change, SharedStore, StoreWeather};
 use crate::world::{Inner, World};
+use crate::{count_without, run_ids};
 use machine::Kind;
 
 pub(crate) use machine::{Machine, calm};
@@ -80,10 +79,6 @@ pub(crate) struct Cluster {
     /// Errors of masters that rejected their folder although no fault had damaged it.
     pub(crate) surprises: Mutex<Vec<String>>,
     restarts: AtomicU32,
-}
-
-fn lock<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
-    mutex.lock().unwrap_or_else(PoisonError::into_inner)
 }
 
 fn leader_config() -> Config {

@@ -1,5 +1,5 @@
 //! The progress of a cluster's job as three bars on a terminal: maps, shuffle, reduces. Local jobs have their own bar
-//! in `cli::progress`.
+//! in `progress`.
 
 use gristmill_engine::sizes::counted;
 use gristmill_proto::v1 as api;

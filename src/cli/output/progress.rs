@@ -5,11 +5,12 @@ use std::collections::BTreeMap;
 use std::io::{self, IsTerminal};
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::sync::mpsc::{self, RecvTimeoutError};
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::{Arc, Mutex};
 use std::thread::{self, JoinHandle};
 use std::time::{Duration, Instant};
 
 use gristmill_engine::job::{LiveCounters, Observer, Phase};
+use gristmill_engine::sync::lock;
 use indicatif::{ProgressBar, ProgressDrawTarget, ProgressStyle};
 
 use super::{failure, say, stdout};
@@ -215,10 +216,6 @@ fn name(phase: Phase) -> &'static str {
         Phase::Reduce => "reduce",
         Phase::Commit => "commit",
     }
-}
-
-fn lock<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
-    mutex.lock().unwrap_or_else(PoisonError::into_inner)
 }
 
 /// The thread that shows a job's progress, if there is one.

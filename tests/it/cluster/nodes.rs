@@ -179,7 +179,7 @@ pub(crate) fn free_port() -> u16 {
     // Other test processes begin at other ports.
     let first = (std::process::id() % 200) as u16 * 100;
     loop {
-        // Ports from 20,000 on belong to the samples of `released.rs`.
+        // Ports from 20,000 on belong to the samples of `released/`.
         let port = 10_000 + (first + NEXT.fetch_add(1, Relaxed)) % 10_000;
         if is_free(port) {
             return port;

@@ -3,7 +3,7 @@
 //! Each worker of a pool runs in a pod. The pod's name is derived from pool, generation and index. So creating the same
 //! pod twice has no effect, and two masters that both believe they lead create no more pods than one. A pod records the
 //! term of the leader that created it. `decide` and, for one pool, `plan` choose the actions, without side effects.
-//! `node/master/pools.rs` carries them out, through the interface in `node/pods.rs`.
+//! `node/master/pools/` carries them out, through the interface in `node/pods.rs`.
 
 pub mod decide;
 mod plan;

@@ -1,5 +1,5 @@
 //! The operations of a job that the leader carries out in the store: planning, publishing, archiving. Each operation is
-//! idempotent, even if several masters carry it out at the same time. `control/master/lifecycles.rs` decides which operation
+//! idempotent, even if several masters carry it out at the same time. `control/master/lifecycle.rs` decides which operation
 //! is next.
 
 use std::collections::BTreeSet;

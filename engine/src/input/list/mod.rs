@@ -1,21 +1,13 @@
-//! From the inputs that the user names to chunks of records. `load` opens, cuts and decompresses inputs with the help of
-//! `decode`, as the `source` of a pipeline. `spans` divides them among threads, and `sample` serves sorting jobs.
-//!
-//! This file expands the user's input specs (files, folders, globs, `-`) into an ordered list of inputs.
+//! Expands the user's input specs (files, folders, globs, `-`) into an ordered list of inputs.
 //!
 //! The list is the same on every machine that sees the same files: it is sorted by the raw bytes of the paths. This
-//! file reads names, lengths and kinds of files. It also reads the first bytes of large files and of those whose
+//! module reads names, lengths and kinds of files. It also reads the first bytes of large files and of those whose
 //! extension names a codec.
 
 #![expect(clippy::disallowed_methods, clippy::disallowed_types, reason = "inputs are listed here")]
 
-pub(crate) mod decode;
 mod glob;
-pub(crate) mod load;
 mod remote;
-pub(crate) mod sample;
-pub(crate) mod source;
-pub(crate) mod spans;
 mod walk;
 
 use std::borrow::Cow;
@@ -28,12 +20,12 @@ use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::thread;
 
+use super::sample::{ReadSome, Sequential, read_at};
 use crate::codec::{Compression, HEAD, detect};
 pub use crate::error::input::Error;
 use crate::scratch::{Mapping, map_file};
 use glob::Glob;
 pub use remote::{ReadRemote, Remote};
-use sample::{ReadSome, Sequential, read_at};
 
 /// Standard input on the command line. Also its path when inputs are sorted.
 const STDIN: &str = "-";

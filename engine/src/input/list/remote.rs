@@ -5,7 +5,7 @@ use std::io::{self, Read};
 use std::sync::Arc;
 use std::{fmt, ptr};
 
-use super::sample::Sequential;
+use crate::input::sample::Sequential;
 
 /// Reads the bytes of a remote input. Calls block, and come from many threads.
 pub trait ReadRemote: Send + Sync {

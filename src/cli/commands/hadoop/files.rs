@@ -169,7 +169,7 @@ mod tests {
         fs::write(folder.path().join("a/b"), "four").unwrap();
         symlink(folder.path(), folder.path().join("a/up")).unwrap();
         assert_eq!(item(folder.path()).summary(), Ok(Summary { folders: 2, files: 1, bytes: 4 }));
-        // Links to each other are followed once.
+        // Stop at cycles of symbolic links.
         fs::create_dir(folder.path().join("c")).unwrap();
         symlink(folder.path().join("a"), folder.path().join("c/a")).unwrap();
         symlink(folder.path().join("c"), folder.path().join("a/c")).unwrap();

@@ -1,5 +1,5 @@
 //! `certs`: creates a certificate authority and certificates of nodes, and shows the content of any certificate.
-//! `gristmill_server::tls::authority` signs them; `keep` writes the files.
+//! `gristmill_server::tls::authority` signs them; `atomic_write` writes the files.
 
 mod atomic_write;
 
