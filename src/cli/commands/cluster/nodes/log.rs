@@ -299,7 +299,7 @@ mod tests {
         for note in notes() {
             let line = line_of("gristmill", &note).unwrap();
             let fields: Vec<String> = line.fields.iter().map(|(name, _)| format!("`{name}`")).collect();
-            let row = format!("| {} | {} | {:?} |", line.message, fields.join(", "), line.level).to_lowercase();
+            let row = format!("| {} | {} | {} |", line.message, fields.join(", "), line.level).to_lowercase();
             assert!(kept.to_lowercase().contains(&row), "docs/metrics.md must list the line: {row}");
         }
         let example = line_of("gristmill", &notes()[2]).unwrap();
