@@ -26,7 +26,6 @@ from typing import NamedTuple
 
 OUT = "out"
 SORT = "run sort --key 1-10 --input-format fixed:100"
-CAT = "streaming -mapper cat -reducer cat"
 AWK = "streaming -mapper \"awk '{print NF}'\" -reducer cat"
 # Reads each line as one cell.
 DUCKDB = """import duckdb, sys
@@ -39,7 +38,7 @@ left, right = (f"read_csv('{name}', columns={{key: 'varchar', rest: 'varchar'}},
 duckdb.sql("set threads = 2")
 duckdb.sql(f"copy (select key, l.rest, r.rest from {left} as l join {right} as r using (key)) to 'out' (format csv, header false, delimiter '\t')")
 """
-STEPS = Path(__file__).resolve().parent / "steps"
+HERE = Path(__file__).resolve().parent
 # Cases whose commands must write the same lines.
 COMPARED = ("mrjob", "join-small")
 
@@ -58,11 +57,11 @@ def duckdb(query: str, file: str) -> str:
 def spark(script: str, file: str) -> str:
     options = "--master local[2] --driver-memory 12g --conf spark.serializer=org.apache.spark.serializer.KryoSerializer"
     options += f" --conf spark.ui.enabled=false --conf spark.driver.host=127.0.0.1 --conf spark.local.dir={OUT}.0"
-    return f"env INPUT={file} SPARK_LOCAL_IP=127.0.0.1 spark-shell {options} -I {shlex.quote(str(STEPS / script))}"
+    return f"env INPUT={file} SPARK_LOCAL_IP=127.0.0.1 spark-shell {options} -I {shlex.quote(str(HERE / 'steps' / script))}"
 
 
 def cases(gristmill: str, by_hand: str) -> dict[str, dict[str, str]]:
-    """The commands of each case by their names. The others are compared with the first."""
+    """The commands of each case by their names. The first is measured, and the others are its peers."""
 
     def ours(arguments: str) -> str:
         return f"{gristmill} {arguments} -o {OUT}"
@@ -77,35 +76,38 @@ def cases(gristmill: str, by_hand: str) -> dict[str, dict[str, str]]:
         peer = shlex.join([sys.executable, "-c", DUCKDB_JOIN, left, right])
         return {"run": ours(f"run join --input left={left} --input right={right} {flags}"), "DuckDB": peer}
 
-    python = shlex.quote(sys.executable)
+    def python_job(name: str) -> dict[str, str]:
+        peer = f"{python} {code}/multiprocessing_count.py prose120.txt {OUT} 2"
+        return {"run": ours(f"run python {code}/{name}.py prose120.txt"), "multiprocessing": peer}
+
+    python, code, scripts = (shlex.quote(str(path)) for path in (sys.executable, HERE / "usercode", HERE.parent / "examples/streaming"))
+    pipeline = f"{scripts}/map.py < prose120.txt | LC_ALL=C sort | {scripts}/reduce.py > {OUT}"
     words = shlex.quote(f"{sysconfig.get_path('purelib')}/mrjob/examples/mr_word_freq_count.py")
     return {
-        "wordcount": {"by hand": f"{by_hand} wordcount code.txt {OUT}", "run": ours("run wordcount code.txt")},
-        "sort": {"by hand": f"{by_hand} sort sort.dat {OUT}", "run": ours(f"{SORT} sort.dat")},
-        "grep": {
-            "by hand": f"{by_hand} grep code.txt {OUT}",
-            "run": ours(r"run grep 'spin_(un)?lock_irq(save|restore)?\(' code.txt"),
-        },
-        "index": {"by hand": f"{by_hand} index files.lst . {OUT}", "run": ours("run index --ids --inputs-from files.lst")},
+        "wordcount": {"run": ours("run wordcount code.txt"), "by hand": f"{by_hand} wordcount code.txt {OUT}"},
+        "sort": {"run": ours(f"{SORT} sort.dat"), "by hand": f"{by_hand} sort sort.dat {OUT}"},
+        "grep": {"run": ours(r"run grep 'spin_(un)?lock_irq(save|restore)?\(' code.txt"), "by hand": f"{by_hand} grep code.txt {OUT}"},
+        "index": {"run": ours("run index --ids --inputs-from files.lst"), "by hand": f"{by_hand} index files.lst . {OUT}"},
+        "threads": {"two": ours("run wordcount code.txt --threads 2"), "one": ours("run wordcount code.txt --threads 1")},
+        "spilled": {"256 MiB": ours(f"{SORT} sort.dat --memory 256MiB"), "in memory": ours(f"{SORT} sort.dat")},
         "distinct": {
             "run": ours("run distinct code.txt"),
             "DuckDB, ordered": duckdb("select distinct line from {} order by line", "code.txt"),
             "DuckDB, unordered": duckdb("select distinct line from {}", "code.txt"),
         },
-        "gzip": {
-            "igzip": "igzip -dc prose.txt.gz",
-            "plain": ours("run wordcount prose.txt"),
-            "gzip": ours("run wordcount prose.txt.gz"),
+        "gzip": {"run": ours("run wordcount prose.txt.gz"), "igzip": "igzip -dc prose.txt.gz"},
+        "small": {"300 files": ours(f"run {AWK} small300"), "one file": ours(f"run {AWK} joined300")},
+        "small-combined": {"300 files": ours(f"run {AWK} --combine-files small300"), "one file": ours(f"run {AWK} joined300")},
+        "python-counter": python_job("counter"),
+        "python-pairs": python_job("yields"),
+        "streaming": {
+            "run": ours(f"run streaming -mapper {scripts}/map.py -reducer {scripts}/reduce.py -numReduceTasks 2 prose120.txt"),
+            "pipeline": shlex.join(["sh", "-c", pipeline]),
         },
-        "small-cat": {"one file": ours(f"run {CAT} joined300"), "300 files": ours(f"run {CAT} small300")},
-        "small-awk": {
-            "one file": ours(f"run {AWK} joined300"),
-            "300 files": ours(f"run {AWK} small300"),
-            "300 files, --combine-files": ours(f"run {AWK} --combine-files small300"),
-        },
-        "cluster": {"run": ours("run wordcount code.txt"), "submit": ours("submit wordcount code.txt")},
+        "wasm": {"run wasm": ours("run wasm wordcount.wasm prose.txt"), "built in": ours("run wordcount prose.txt")},
+        "cluster": {"submit": ours("submit wordcount code.txt"), "run": ours("run wordcount code.txt")},
         "cluster-empty": {"submit": ours("submit wordcount empty")},
-        "cluster-small": {"cat": ours(f"submit {CAT} small10000/"), "awk": ours(f"submit {AWK} small10000/")},
+        "cluster-small": {"submit": ours(f"submit {AWK} small10000/")},
         "mrjob": {
             "run mrjob": ours(f"run mrjob --python {python} {words} prose.txt"),
             "mrjob -r local": f"{python} {words} -r local --no-conf --no-bootstrap-mrjob prose.txt -o {OUT}",
@@ -229,14 +231,14 @@ def main() -> None:
     parser.add_argument("gristmill", type=os.path.abspath, help="a release build")
     parser.add_argument("folder", help="folder with the inputs")
     parser.add_argument("case", nargs="+", choices=list(cases("", "")))
-    parser.add_argument("--by-hand", type=os.path.abspath, default="by-hand", help="the hand-written programs, as subcommands of one")
+    parser.add_argument("--by-hand", type=os.path.abspath, default="limit", help="the program of limit/, or of steps/pagerank.rs")
     parser.add_argument("--rounds", type=int, default=5)
     parser.add_argument("--warm-up", type=int, default=1, help="rounds that are not counted")
     parser.add_argument("--stop-at", type=float, default=math.inf, help="stop a peer at this many times the first command's time")
     arguments = parser.parse_args()
     os.chdir(arguments.folder)
     make_small_inputs()
-    print("| case | command | seconds | processor seconds | peak, MiB | time relative to the first command |")
+    print("| case | command | seconds | processor seconds | peak, MiB | speed of the first command relative to this one |")
     for case in arguments.case:
         commands = cases(shlex.quote(arguments.gristmill), shlex.quote(arguments.by_hand))[case]
         with cluster(arguments.gristmill) if case.startswith("cluster") else nullcontext():

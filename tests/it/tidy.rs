@@ -34,32 +34,27 @@ fn files(folder: &str, extension: &str) -> Vec<(PathBuf, String)> {
     found
 }
 
-#[test]
-fn every_file_begins_with_a_description() {
-    for folder in ["src", "benches", "cluster", "code", "engine", "examples", "fuzz", "k8s", "server", "tests"] {
-        for (path, text) in sources(folder) {
-            assert!(text.starts_with("//!"), "{} does not begin with //!", path.display());
-        }
-    }
-}
+const FOLDERS: [&str; 12] =
+    ["src", "benches", "cluster", "code", "engine", "examples", "fuzz", "k8s", "raft", "server", "sim", "tests"];
 
 #[test]
-fn files_stay_small() {
-    for folder in ["src", "benches", "cluster", "code", "engine", "examples", "fuzz", "k8s", "server", "sim", "tests"] {
-        for (path, text) in sources(folder) {
-            let lines = text.lines().count();
-            assert!(lines <= 600, "{} has {lines} lines; split it", path.display());
-        }
+fn files_begin_with_a_description_and_stay_small() {
+    for (path, text) in FOLDERS.into_iter().flat_map(sources) {
+        assert!(text.starts_with("//!"), "{} does not begin with //!", path.display());
+        let is_in = |folder: &str| path.starts_with(root().join(folder));
+        let max_lines = [("cluster/src/control", 400), ("raft", 500)].into_iter().find(|(folder, _)| is_in(folder));
+        let lines = text.lines().count();
+        assert!(lines <= max_lines.map_or(600, |(_, max)| max), "{} has {lines} lines; split it", path.display());
     }
 }
 
 #[test]
 fn no_folder_has_more_than_20_sources() {
     let mut counts = BTreeMap::<PathBuf, usize>::new();
-    for folder in ["src", "benches", "cluster", "code", "engine", "fuzz", "k8s/src", "raft", "server", "sim", "tests"] {
-        sources(folder).iter().for_each(|(path, _)| *counts.entry(path.with_file_name("")).or_default() += 1);
+    for (path, _) in FOLDERS.into_iter().flat_map(sources) {
+        *counts.entry(path.with_file_name("")).or_default() += 1;
     }
-    counts.retain(|_, count| *count > 20);
+    counts.retain(|folder, count| *count > 20 && !folder.ends_with("k8s/tests/fake/src"));
     assert!(counts.is_empty(), "divide these folders: {counts:?}");
 }
 
@@ -178,6 +173,50 @@ fn engine_and_cluster_read_no_clock_and_use_rayon_in_one_file() {
             "{} uses rayon; only exec.rs may",
             path.display()
         );
+    }
+}
+
+/// The same commands must always give the same state.
+#[test]
+fn the_control_plane_is_pure() {
+    for (path, text) in sources("cluster/src/control") {
+        for banned in
+            ["HashMap", "HashSet", "Instant", "SystemTime", "std::fs", "std::thread", " rand::", "unwrap()", "async "]
+        {
+            assert!(!text.contains(banned), "{} uses {banned}", path.display());
+        }
+    }
+}
+
+/// Code that the simulator runs may use clocks, threads, files and randomness only through the crate's traits.
+#[test]
+fn raft_uses_outside_apis_only_through_traits() {
+    let outside = ["disk/folder.rs", "disk/generation.rs", "disk/worker.rs", "disk/sled_kv.rs", "verify.rs"];
+    for (path, text) in sources("raft/src") {
+        for banned in ["Instant::now", "SystemTime", "rand::rng", "tokio::", "HashMap<", "HashSet<"] {
+            let excused = banned == "HashMap<" && path.ends_with("disk/folder.rs");
+            let code = text.split("#[cfg(test)]\nmod tests {").next().unwrap_or_default();
+            assert!(
+                !code.contains(banned) || path.ends_with("log/tests/mod.rs") || excused,
+                "{}: {banned}",
+                path.display()
+            );
+        }
+        for banned in ["std::fs", "std::thread", "std::process", "sled::"] {
+            let allowed = outside.iter().any(|file| path.ends_with(file));
+            assert!(!text.contains(banned) || allowed, "{}: {banned}", path.display());
+        }
+    }
+}
+
+/// No public interface names openraft, except for the runtime trait.
+#[test]
+fn openraft_types_stay_private() {
+    for (path, text) in sources("raft/src") {
+        for line in text.lines().map(str::trim_start).filter(|line| line.starts_with("pub ")) {
+            let inside = line.contains("openraft::") || line.contains("Types<");
+            assert!(!inside, "{}: {line}", path.display());
+        }
     }
 }
 

@@ -2,7 +2,7 @@
 //! a log, replicas, a leader and simulated workers (`worker`); `ledger` checks the invariants.
 
 #![allow(missing_docs, unreachable_pub)]
-#![allow(clippy::disallowed_methods, reason = "tests read sources and measure their own memory")]
+#![allow(clippy::disallowed_methods, reason = "tests measure their own memory")]
 
 mod access;
 mod follow_ups;
@@ -20,5 +20,4 @@ mod rights;
 mod rules;
 mod size;
 mod state;
-mod tidy;
 mod world;

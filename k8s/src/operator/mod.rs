@@ -10,6 +10,7 @@ use std::future::Future;
 use std::sync::{Arc, Mutex, PoisonError};
 use std::time::{Duration, Instant};
 
+use crate::client::with_causes;
 use futures_util::StreamExt as _;
 use futures_util::future::BoxFuture;
 use gristmill_proto::v1::{JobSpec, JobState, JobStatus};
@@ -218,16 +219,6 @@ fn after_error(object: Arc<MapReduceJob>, error: &Error, operator: Arc<Operator>
     let name = object.name_any();
     operator.jobs.noted(&format!("MapReduceJob {name}: {}; retrying in {} ms", with_causes(error), wait.as_millis()));
     Action::requeue(wait)
-}
-
-/// Joins an error and its causes in one line.
-fn with_causes(error: &dyn std::error::Error) -> String {
-    let (mut line, mut cause) = (error.to_string(), error.source());
-    while let Some(one) = cause {
-        line = format!("{line}: {one}");
-        cause = one.source();
-    }
-    line
 }
 
 struct Operator {

@@ -2,7 +2,7 @@
 //! once.
 //!
 //! `cluster` and `simulated` test nodes in one process, `disk` tests the implementations of the disk interface, and
-//! `bounded`, `corruption`, `crash` and `refusals` test real folders. `tidy` checks rules for the sources. The other
+//! `bounded`, `corruption`, `crash` and `refusals` test real folders. The other
 //! modules are shared helpers.
 
 mod bounded;
@@ -18,4 +18,3 @@ mod refusals;
 mod rounds;
 mod simulated;
 mod support;
-mod tidy;

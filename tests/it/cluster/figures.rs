@@ -1,6 +1,6 @@
-//! Measures a cluster: its jobs against a local run, small jobs, and the master's load in a large job. Prints figures,
+//! Measures a cluster: small jobs, and the master's load in a large job. Prints figures,
 //! and asserts only that the jobs complete. Real measurements (`benches/README.md`) need a text in `GRISTMILL_TEXT`,
-//! whose words are counted, and a release build in `GRISTMILL_PROGRAM`. Without them everything runs once with little
+//! and a release build in `GRISTMILL_PROGRAM`. Without them everything runs once with little
 //! data, so that this code keeps working.
 
 use std::fs::{self, File};
@@ -13,17 +13,14 @@ use crate::program::Folder;
 
 /// Numbers of jobs and tasks in the measurements.
 struct Scale {
-    /// Number of times that a job runs both locally and on the cluster. The medians are printed.
-    pairs: usize,
-    empty_jobs: usize,
     /// Duration of the measurement of small jobs, and number of concurrent jobs in it.
     small_jobs: (Duration, usize),
     /// Map tasks of the large job, of 1 MiB each.
     tasks: u64,
 }
 
-const MEASURED: Scale = Scale { pairs: 5, empty_jobs: 100, small_jobs: (Duration::from_secs(60), 4), tasks: 10_000 };
-const SMALL: Scale = Scale { pairs: 1, empty_jobs: 3, small_jobs: (Duration::from_millis(500), 2), tasks: 50 };
+const MEASURED: Scale = Scale { small_jobs: (Duration::from_secs(60), 4), tasks: 10_000 };
+const SMALL: Scale = Scale { small_jobs: (Duration::from_millis(500), 2), tasks: 50 };
 
 fn named_text() -> Option<PathBuf> {
     std::env::var_os("GRISTMILL_TEXT").map(PathBuf::from)
@@ -52,11 +49,6 @@ fn seconds(folder: &Folder, arguments: &str) -> f64 {
     begun.elapsed().as_secs_f64()
 }
 
-fn quantile(mut of: Vec<f64>, part: f64) -> f64 {
-    of.sort_by(f64::total_cmp);
-    of[((of.len() - 1) as f64 * part) as usize]
-}
-
 /// Puts a text into the store several times: the file that `GRISTMILL_TEXT` names, or a small text of a few words.
 pub(crate) fn text(folder: &Folder, times: usize) {
     let Some(named) = named_text() else {
@@ -70,41 +62,12 @@ pub(crate) fn text(folder: &Folder, times: usize) {
 }
 
 #[test]
-fn measure_a_job_against_a_local_run() {
-    let folder = Folder::new();
-    text(&folder, 1);
-    let cluster = cluster(folder, 2);
-    let (folder, at) = (&cluster.folder, &cluster.masters[0].address);
-    let (mut local, mut submitted) = (Vec::new(), Vec::new());
-    for n in 0..=scale().pairs {
-        let of_run = seconds(folder, &format!("run wordcount store/books/ --threads 2 -q -o local/{n}"));
-        let of_submit = seconds(folder, &format!("submit wordcount books/ --at {at} -o out/{n}"));
-        // The first pair warms up.
-        if n > 0 {
-            eprintln!("run {of_run:.3} s, submit {of_submit:.3} s, ratio {:.2}", of_submit / of_run);
-            local.push(of_run);
-            submitted.push(of_submit);
-        }
-    }
-    let (local, submitted) = (quantile(local, 0.5), quantile(submitted, 0.5));
-    println!("medians: run --threads 2 {local:.3} s, submit {submitted:.3} s, ratio {:.2}", submitted / local);
-}
-
-#[test]
 fn measure_small_jobs() {
     let folder = Folder::new();
-    folder.file("store/empty", "");
     folder.file("store/small", "the mill grinds the corn\n");
     let cluster = cluster(folder, 2);
     let (folder, at) = (&cluster.folder, &cluster.masters[0].address);
-    let job = |n: usize| 1000.0 * seconds(folder, &format!("submit wordcount empty --at {at} -o out/empty-{n}"));
-    let Scale { empty_jobs, small_jobs, .. } = scale();
-    let all: Vec<f64> = (0..empty_jobs).map(job).collect();
-    println!(
-        "{empty_jobs} empty jobs, from the command's start to its end: p50 {:.1} ms, p95 {:.1} ms",
-        quantile(all.clone(), 0.5),
-        quantile(all, 0.95)
-    );
+    let Scale { small_jobs, .. } = scale();
     let (begun, next) = (Instant::now(), AtomicUsize::new(0));
     std::thread::scope(|scope| {
         for _ in 0..small_jobs.1 {
