@@ -13,7 +13,7 @@ use gristmill_engine::output::commit::{Manifest, SUCCESS};
 use gristmill_server::store::{Output, Readers, inputs};
 use tokio::runtime::{Builder, Handle, Runtime};
 
-use super::output::failure::Failure;
+use super::output::Failure;
 use super::signals;
 
 /// Threads that download and upload. They also encrypt and decrypt, so one thread would limit fast networks.

@@ -4,7 +4,7 @@ use std::ffi::OsString;
 
 use clap::{Arg, Command};
 
-use super::output::failure::Failure;
+use super::output::Failure;
 
 /// Checks the arguments of a command, the first of which is its name.
 pub(crate) fn check(mut command: &Command, arguments: &[OsString]) -> Result<(), Failure> {

@@ -17,8 +17,7 @@ use gristmill_engine::job::{MAX_PARTS, Options};
 use rustix::fs::Access;
 
 use super::location;
-use super::output::failure::Failure;
-use super::output::report;
+use super::output::{Failure, report};
 use gristmill_engine::mem::limit;
 use gristmill_engine::sizes::Size;
 

@@ -13,7 +13,7 @@ use gristmill_engine::input::{self, Input, Listing, Source};
 
 use super::flags::JobFlags;
 use super::location;
-use super::output::failure::Failure;
+use super::output::Failure;
 
 const STDIN: &str = "-";
 

@@ -35,8 +35,7 @@ use commands::hadoop;
 use commands::{apps, cat, completions, man, run};
 #[cfg(feature = "cluster")]
 use commands::{cluster, raft};
-use output::failure::Failure;
-use output::panics;
+use output::{Failure, panics};
 
 /// Runs the command in the program's arguments and returns the exit code.
 pub(crate) fn main(apps: Vec<Entry>) -> ExitCode {

@@ -9,7 +9,7 @@ use gristmill_engine::error::Error;
 use gristmill_engine::input;
 use gristmill_engine::registry::Entry;
 
-use super::output::failure::Failure;
+use super::output::Failure;
 
 /// Commands of other tools, each after its parent here, and what they are called here.
 const OTHER_NAMES: [(&str, &str, &str); 4] =

@@ -13,7 +13,7 @@ use gristmill_engine::registry::Entry;
 use super::commands::run::then;
 use super::commands::{cat, completions, man};
 use super::flags::JobFlags;
-use super::output::failure::{self, Failure};
+use super::output::{Failure, failure};
 
 /// The commands that these arguments need. A job gets only the command of its app, because building the whole tree
 /// takes milliseconds.

@@ -20,7 +20,7 @@ use zeroize::Zeroizing;
 use super::call::{WITHIN, block_on, deadline, runtime};
 use super::credentials::{Entry, Store, read_secret};
 use super::masters;
-use crate::cli::output::failure::Failure;
+use crate::cli::output::Failure;
 use gristmill_server::net::grpc_status;
 
 /// Environment variable with the token itself.

@@ -10,8 +10,7 @@ use tokio::runtime::Runtime;
 use tokio::signal::unix::{Signal, SignalKind, signal};
 use tonic::{Response, Status};
 
-use crate::cli::output::failure::Failure;
-use crate::cli::output::stdout;
+use crate::cli::output::{Failure, stdout};
 use gristmill_server::net::grpc_status;
 
 /// Deadline of a call.

@@ -12,7 +12,7 @@ use std::{env, fs, io};
 use serde::{Deserialize, Serialize};
 
 use super::connect::Target;
-use crate::cli::output::failure::Failure;
+use crate::cli::output::Failure;
 
 /// Environment variable with the path of the file.
 const VARIABLE: &str = "GRISTMILL_CONFIG";

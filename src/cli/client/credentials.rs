@@ -18,7 +18,7 @@ use serde::{Deserialize, Serialize};
 use zeroize::{Zeroize as _, Zeroizing};
 
 use super::context;
-use crate::cli::output::failure::Failure;
+use crate::cli::output::Failure;
 
 /// Environment variable with the path of the file.
 const VARIABLE: &str = "GRISTMILL_CREDENTIALS";

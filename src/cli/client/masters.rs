@@ -18,7 +18,7 @@ use tonic::transport::Channel;
 use super::bearer::Client;
 use super::call::{WITHIN, block_on, deadline, done};
 use super::credentials::Store;
-use crate::cli::output::failure::Failure;
+use crate::cli::output::Failure;
 
 /// Name of the file.
 const FILE: &str = "masters.json";

@@ -4,8 +4,14 @@
 //! `credentials` with each `call`.
 
 pub(crate) mod bearer;
-pub(crate) mod call;
-pub(crate) mod connect;
+mod call;
+mod connect;
 pub(crate) mod context;
 pub(crate) mod credentials;
 pub(crate) mod masters;
+
+pub(crate) use bearer::Client;
+pub(crate) use call::{
+    WITHIN, answered, answered_within, block_on, deadline, done, interrupts, patience, runtime, stay,
+};
+pub(crate) use connect::{ClusterArgs, Secured, Target, channel, report_wait};

@@ -3,8 +3,7 @@
 
 use gristmill_engine::registry::Entry;
 
-use crate::cli::output::failure::Failure;
-use crate::cli::output::stdout;
+use crate::cli::output::{Failure, stdout};
 
 /// Prints a line for each app: its name and what it does.
 pub(crate) fn apps(all: &[Entry]) -> Result<(), Failure> {

@@ -14,8 +14,7 @@ use gristmill_engine::output::commit::{Manifest, PartEntry, SUCCESS, decompresse
 use gristmill_engine::sizes::{counted, grouped};
 
 use crate::cli::location;
-use crate::cli::output::failure::Failure;
-use crate::cli::output::stdout;
+use crate::cli::output::{Failure, stdout};
 
 /// Bytes read in one call.
 const BUFFER: usize = 256 << 10;

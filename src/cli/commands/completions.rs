@@ -4,8 +4,7 @@
 use clap::{ArgMatches, Command, value_parser};
 use clap_complete::{Shell, generate};
 
-use crate::cli::output::failure::Failure;
-use crate::cli::output::stdout;
+use crate::cli::output::{Failure, stdout};
 
 pub(crate) fn command(program: &str) -> Command {
     let shell = clap::Arg::new("shell").value_name("SHELL").required(true).value_parser(value_parser!(Shell));

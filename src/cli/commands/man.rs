@@ -5,7 +5,7 @@ use std::path::PathBuf;
 
 use clap::{Arg, ArgMatches, Command, value_parser};
 
-use crate::cli::output::failure::Failure;
+use crate::cli::output::Failure;
 
 pub(crate) fn command(program: &str) -> Command {
     let folder = Arg::new("folder").value_name("DIR").required(true).value_parser(value_parser!(PathBuf));

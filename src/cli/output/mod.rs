@@ -13,12 +13,16 @@ pub(crate) mod progress;
 pub(crate) mod report;
 pub(crate) mod stdout;
 #[cfg(feature = "cluster")]
-pub(crate) mod table;
+mod table;
 
 use std::io::{self, Write};
+
+pub(crate) use failure::{Failure, one_line};
+#[cfg(feature = "cluster")]
+pub(crate) use table::{format, output, table};
 
 /// Writes a line to standard error. Control characters are escaped, because file names may contain them. Write errors
 /// are ignored.
 pub(crate) fn say(line: &str) {
-    let _ = io::stderr().write_all(format!("{}\n", failure::one_line(line)).as_bytes());
+    let _ = io::stderr().write_all(format!("{}\n", one_line(line)).as_bytes());
 }

@@ -16,12 +16,8 @@ use sha2::{Digest as _, Sha256};
 use tonic::{Code, Response};
 
 use super::data::walk;
-use crate::cli::client::bearer::Client;
-use crate::cli::client::call::{WITHIN, answered_within, block_on};
-use crate::cli::client::connect::{ClusterArgs, channel};
-use crate::cli::output::failure::Failure;
-use crate::cli::output::table::{format, output, table};
-use crate::cli::output::{say, stdout};
+use crate::cli::client::{Client, ClusterArgs, WITHIN, answered_within, block_on, channel};
+use crate::cli::output::{Failure, format, output, say, stdout, table};
 use gristmill_engine::sizes::{Size, counted};
 use gristmill_server::api::data::PIECE;
 use gristmill_server::dates::date;

@@ -8,11 +8,8 @@ use gristmill_proto::v1 as api;
 use gristmill_proto::v1::cluster_client::ClusterClient;
 use serde_json::{Value, json};
 
-use crate::cli::client::bearer::Client;
-use crate::cli::client::call::{WITHIN, answered, answered_within, block_on};
-use crate::cli::output::failure::Failure;
-use crate::cli::output::stdout;
-use crate::cli::output::table::{format, output, table};
+use crate::cli::client::{Client, WITHIN, answered, answered_within, block_on};
+use crate::cli::output::{Failure, format, output, stdout, table};
 use gristmill_engine::sizes::Size;
 use gristmill_server::dates::date;
 use gristmill_server::net::grpc_status;

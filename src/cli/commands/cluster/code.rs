@@ -7,8 +7,8 @@ use gristmill_code::{python, streaming, streaming::mrjob};
 use gristmill_engine::registry::Entry;
 use gristmill_proto::v1 as api;
 
-use crate::cli::client::connect::ClusterArgs;
-use crate::cli::output::failure::Failure;
+use crate::cli::client::ClusterArgs;
+use crate::cli::output::Failure;
 #[cfg(feature = "scripts")]
 use gristmill_code::sandbox::flags::{Policy, SandboxMode};
 use gristmill_engine::mem::limit;

@@ -3,11 +3,9 @@
 use clap::{Arg, ArgAction, ArgMatches, Args as _, Command, FromArgMatches as _};
 use serde_json::json;
 
-use crate::cli::client::connect::{Secured, Target};
 use crate::cli::client::context::Contexts;
-use crate::cli::output::failure::Failure;
-use crate::cli::output::stdout;
-use crate::cli::output::table::{output, table};
+use crate::cli::client::{Secured, Target};
+use crate::cli::output::{Failure, output, stdout, table};
 
 pub(super) fn command(program: &str) -> Command {
     let name = || Arg::new("name").value_name("NAME").required(true);

@@ -35,12 +35,9 @@ use gristmill_proto::v1::jobs_client::JobsClient;
 use sha2::{Digest as _, Sha256};
 
 use super::data;
-use crate::cli::client::bearer::Client;
-use crate::cli::client::call::{WITHIN, answered, answered_within, block_on};
-use crate::cli::client::connect::channel;
-use crate::cli::output::failure::Failure;
+use crate::cli::client::{Client, WITHIN, answered, answered_within, block_on, channel};
 use crate::cli::output::progress::if_slow;
-use crate::cli::output::{say, stdout};
+use crate::cli::output::{Failure, say, stdout};
 use gristmill_engine::mem::limit;
 use gristmill_engine::sizes::{self, Size};
 use gristmill_server::net::grpc_status;

@@ -8,11 +8,8 @@ use gristmill_proto::v1::jobs_client::JobsClient;
 use serde_json::{Value, json};
 
 use super::report::{seconds, text};
-use crate::cli::client::bearer::Client;
-use crate::cli::client::call::{WITHIN, answered, block_on};
-use crate::cli::output::failure::Failure;
-use crate::cli::output::stdout;
-use crate::cli::output::table::{format, table};
+use crate::cli::client::{Client, WITHIN, answered, block_on};
+use crate::cli::output::{Failure, format, stdout, table};
 use gristmill_server::net::grpc_status;
 use gristmill_server::trace::Trace;
 use gristmill_server::trace::report::Report;

@@ -26,7 +26,7 @@ use std::ffi::OsString;
 use clap::{Arg, Command};
 use gristmill_engine::registry::Entry;
 
-use crate::cli::output::failure::Failure;
+use crate::cli::output::Failure;
 pub(crate) use shell::RunCommand;
 pub(crate) use submit::{Pushed, command as submit_command, of_pushed};
 

@@ -8,12 +8,9 @@ use gristmill_proto::v1 as api;
 use gristmill_proto::v1::pools_client::PoolsClient;
 use serde_json::{Value, json};
 
-use crate::cli::client::call::{WITHIN, answered, block_on};
-use crate::cli::client::connect::{ClusterArgs, channel};
+use crate::cli::client::{ClusterArgs, WITHIN, answered, block_on, channel};
 use crate::cli::durations;
-use crate::cli::output::failure::Failure;
-use crate::cli::output::stdout;
-use crate::cli::output::table::{format, output, table};
+use crate::cli::output::{Failure, format, output, stdout, table};
 use gristmill_engine::sizes::counted;
 use gristmill_server::net::grpc_status;
 

@@ -6,11 +6,8 @@ use gristmill_proto::v1::cluster_client::ClusterClient;
 use gristmill_proto::v1::jobs_client::JobsClient;
 use serde_json::{Value, json};
 
-use crate::cli::client::call::{WITHIN, answered, block_on};
-use crate::cli::client::connect::{ClusterArgs, channel};
-use crate::cli::output::failure::Failure;
-use crate::cli::output::stdout;
-use crate::cli::output::table::{format, output, table};
+use crate::cli::client::{ClusterArgs, WITHIN, answered, block_on, channel};
+use crate::cli::output::{Failure, format, output, stdout, table};
 use gristmill_engine::sizes::{Size, counted};
 use gristmill_server::net::grpc_status;
 use gristmill_server::trace::report::{app, state, step_result};

@@ -2,7 +2,7 @@
 
 use std::fmt::Write as _;
 
-use crate::cli::output::table::table;
+use crate::cli::output::table;
 use gristmill_engine::sizes::{Size, counted, grouped};
 use gristmill_server::trace::report::{Failed, HeavyKey, Report, SlowAttempt, Spread, StageReport, WorkerReport};
 

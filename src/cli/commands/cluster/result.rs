@@ -12,10 +12,8 @@ use gristmill_proto::v1 as api;
 use gristmill_proto::v1::jobs_client::JobsClient;
 
 use super::data::each_piece;
-use crate::cli::client::bearer::Client;
-use crate::cli::client::call::{WITHIN, answered, block_on};
-use crate::cli::output::failure::Failure;
-use crate::cli::output::stdout;
+use crate::cli::client::{Client, WITHIN, answered, block_on};
+use crate::cli::output::{Failure, stdout};
 use gristmill_server::net::grpc_status;
 
 /// Bytes that are decompressed at a time.

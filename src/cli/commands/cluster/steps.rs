@@ -6,7 +6,7 @@ use gristmill_engine::job::{Context, Options};
 use gristmill_engine::registry::{Entry, Files};
 use gristmill_engine::steps::Steps;
 
-use crate::cli::output::failure::Failure;
+use crate::cli::output::Failure;
 use crate::cli::output::progress::{ProgressObserver, if_slow};
 use crate::cli::{program, signals};
 

@@ -5,7 +5,7 @@ use std::collections::BTreeMap;
 
 use gristmill_engine::job::Report;
 
-use crate::cli::output::failure::one_line;
+use crate::cli::output::one_line;
 
 /// The message with a job's counters. `read` is the size of its input files in bytes.
 ///

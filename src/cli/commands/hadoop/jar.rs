@@ -14,8 +14,7 @@ use super::log::{JOB, JobLog, STREAM_JOB, record};
 use super::paths::{Hdfs, VARIABLE};
 use crate::cli::commands::run::{self, PreparedJob, UnlistedJob};
 use crate::cli::inputs;
-use crate::cli::output::failure::Failure;
-use crate::cli::output::say;
+use crate::cli::output::{Failure, say};
 
 /// Exit codes of Hadoop Streaming. `FAILED` also stands for wrong flags, `NOT_BEGUN` for a job that could not begin.
 const FAILED: u8 = 1;

@@ -13,7 +13,7 @@ use gristmill_engine::error::CodeFailed;
 use gristmill_engine::job::{Observer, Phase};
 
 use super::time;
-use crate::cli::output::failure::one_line;
+use crate::cli::output::one_line;
 
 /// Classes of Hadoop that write these records.
 pub(super) const JOB: &str = "mapreduce.Job";

@@ -15,8 +15,7 @@ mod time;
 use clap::{Arg, ArgAction, ArgMatches, Command};
 use gristmill_engine::registry::Entry;
 
-use crate::cli::output::failure::Failure;
-use crate::cli::output::{say, stdout};
+use crate::cli::output::{Failure, say, stdout};
 use paths::Hdfs;
 
 /// The Hadoop release whose commands are imitated. Tools choose their flags by this version.

@@ -6,7 +6,7 @@ use std::path::{Path, PathBuf};
 use std::{env, fs};
 
 use super::{glob, owners};
-use crate::cli::output::failure::Failure;
+use crate::cli::output::Failure;
 
 /// Environment variable with the folder that stands for HDFS.
 pub(super) const VARIABLE: &str = "GRISTMILL_HDFS";

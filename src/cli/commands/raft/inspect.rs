@@ -9,8 +9,7 @@ use gristmill_raft::{Error, verify};
 use serde_json::{Value, json};
 
 use super::{id_text, json};
-use crate::cli::output::failure::Failure;
-use crate::cli::output::{panics, stdout};
+use crate::cli::output::{Failure, panics, stdout};
 
 const CHECKS: &str = "\
 passed: identity, log entries without gaps, their checksums and hash chain, the head and its copy outside of the \

@@ -6,8 +6,7 @@ use gristmill_proto::internal::v1::NodeStatus;
 use serde_json::json;
 
 use super::{ask, asking, id_text, json, parse_id};
-use crate::cli::output::failure::Failure;
-use crate::cli::output::stdout;
+use crate::cli::output::{Failure, stdout};
 
 pub(super) fn members_command(program: &str) -> Command {
     asking("members")

@@ -9,8 +9,8 @@ use std::time::Duration;
 
 use clap::{Arg, ArgAction, ArgMatches, Args as _, Command, FromArgMatches as _, value_parser};
 
-use crate::cli::client::connect::{ClusterArgs, report_wait};
-use crate::cli::output::failure::Failure;
+use crate::cli::client::{ClusterArgs, report_wait};
+use crate::cli::output::Failure;
 use gristmill_server::api::admin::Client;
 use gristmill_server::client::Finder;
 use gristmill_server::net::channels::Channels;

@@ -5,8 +5,7 @@ use gristmill_engine::job::Target;
 use gristmill_engine::output::commit;
 
 use crate::cli::flags::JobFlags;
-use crate::cli::output::failure::Failure;
-use crate::cli::output::stdout;
+use crate::cli::output::{Failure, stdout};
 #[cfg(feature = "objects")]
 use crate::cli::{buckets, location, signals};
 

@@ -10,8 +10,7 @@ use gristmill_engine::steps::{Graph, Step};
 
 use super::destination::Destination;
 use crate::cli::flags::JobFlags;
-use crate::cli::output::failure::{Failure, one_line};
-use crate::cli::output::stdout;
+use crate::cli::output::{Failure, one_line, stdout};
 use gristmill_engine::sizes::{Size, counted, grouped};
 
 /// The plan as one line of JSON.

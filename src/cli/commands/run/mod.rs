@@ -23,10 +23,9 @@ use gristmill_engine::steps::local::LocalJob;
 
 use crate::cli::flags::{JobFlags, ShowProgress};
 use crate::cli::inputs::Named;
-use crate::cli::output::failure::Failure;
 use crate::cli::output::progress::{self, ProgressDisplay, ProgressObserver};
 use crate::cli::output::report::Summary;
-use crate::cli::output::{say, stdout};
+use crate::cli::output::{Failure, say, stdout};
 use crate::cli::{inputs, signals};
 use destination::Destination;
 

@@ -10,8 +10,7 @@ use gristmill_engine::registry::Entry;
 use super::UnlistedJob;
 use super::destination::Destination;
 use crate::cli::commands::run;
-use crate::cli::output::failure::{Failure, one_line};
-use crate::cli::output::stdout;
+use crate::cli::output::{Failure, one_line, stdout};
 use crate::cli::{dashes, signals, tree};
 
 const ID: &str = "job.then";

@@ -9,10 +9,8 @@ use gristmill_proto::v1 as api;
 use serde_json::json;
 
 use super::{plain_output, text, users};
-use crate::cli::client::call::{answered, block_on};
-use crate::cli::output::failure::{Failure, one_line};
-use crate::cli::output::stdout;
-use crate::cli::output::table::format;
+use crate::cli::client::{answered, block_on};
+use crate::cli::output::{Failure, format, one_line, stdout};
 use gristmill_server::dates::date;
 use gristmill_server::net::grpc_status;
 

@@ -6,9 +6,7 @@ use gristmill_proto::v1 as api;
 use serde_json::json;
 
 use super::{done, group, list, plain_output, request, show, text, users};
-use crate::cli::output::failure::Failure;
-use crate::cli::output::say;
-use crate::cli::output::table::output;
+use crate::cli::output::{Failure, output, say};
 use gristmill_server::dates::date;
 
 pub(super) fn commands(program: &str) -> [Command; 2] {

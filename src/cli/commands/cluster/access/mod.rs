@@ -18,12 +18,8 @@ use gristmill_proto::v1::users_client::UsersClient;
 use serde_json::Value;
 use tonic::Request;
 
-use crate::cli::client::bearer::Client;
-use crate::cli::client::call::{WITHIN, done};
-use crate::cli::client::connect::{ClusterArgs, channel};
-use crate::cli::output::failure::Failure;
-use crate::cli::output::stdout;
-use crate::cli::output::table::{format, table};
+use crate::cli::client::{Client, ClusterArgs, WITHIN, channel, done};
+use crate::cli::output::{Failure, format, stdout, table};
 use gristmill_server::net::grpc_status;
 
 /// Adds the access commands to `all`.

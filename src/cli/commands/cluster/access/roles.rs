@@ -7,9 +7,7 @@ use gristmill_proto::v1 as api;
 use serde_json::json;
 
 use super::{done, group, list, named, request, text, users, yes};
-use crate::cli::output::failure::Failure;
-use crate::cli::output::say;
-use crate::cli::output::table::output;
+use crate::cli::output::{Failure, output, say};
 use gristmill_engine::sizes::counted;
 
 pub(super) fn command(program: &str) -> Command {

@@ -9,7 +9,7 @@ use rustix::stdio::stdin;
 use rustix::termios::{LocalModes, OptionalActions, SpecialCodeIndex, Termios, tcgetattr, tcsetattr};
 use zeroize::Zeroizing;
 
-use crate::cli::output::failure::Failure;
+use crate::cli::output::Failure;
 
 /// Initial capacity of a line, in bytes. Passwords fit, so the buffer is never reallocated, which would leave a copy
 /// of the password in freed memory.

@@ -8,9 +8,7 @@ use serde_json::json;
 use super::users::{end_session, list_sessions};
 use super::{done, group, named, plain_output, request, text, users};
 use crate::cli::durations;
-use crate::cli::output::failure::Failure;
-use crate::cli::output::table::{format, output};
-use crate::cli::output::{say, stdout};
+use crate::cli::output::{Failure, format, output, say, stdout};
 use gristmill_server::dates::date;
 
 pub(super) fn command(program: &str) -> Command {

@@ -7,9 +7,7 @@ use serde_json::{Value, json};
 
 use super::terminal::Passwords;
 use super::{done, group, list, named, password_stdin, request, show, text, users, yes};
-use crate::cli::output::failure::Failure;
-use crate::cli::output::table::output;
-use crate::cli::output::{say, stdout};
+use crate::cli::output::{Failure, output, say, stdout};
 use gristmill_engine::sizes::Size;
 use gristmill_server::dates::date;
 

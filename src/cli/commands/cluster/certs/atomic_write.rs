@@ -7,7 +7,7 @@ use std::path::{Path, PathBuf};
 
 use tempfile::{NamedTempFile, TempPath};
 
-use crate::cli::output::failure::Failure;
+use crate::cli::output::Failure;
 
 /// Mode of files that only their owner may read.
 const SECRET: u32 = 0o600;

@@ -14,9 +14,7 @@ use tokio_rustls::rustls::pki_types::CertificateDer;
 use tokio_rustls::rustls::pki_types::pem::PemObject as _;
 use zeroize::Zeroizing;
 
-use crate::cli::output::failure::{Failure, one_line};
-use crate::cli::output::stdout;
-use crate::cli::output::table::table;
+use crate::cli::output::{Failure, one_line, stdout, table};
 use atomic_write::File;
 use gristmill_server::tls::authority::{AUTHORITY_DAYS, Authority, Error, NODE_DAYS, Pair};
 use gristmill_server::tls::roles::Roles;

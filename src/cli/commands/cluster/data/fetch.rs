@@ -15,10 +15,8 @@ use reqwest::{Client, Response, StatusCode, Url};
 use sha2::{Digest as _, Sha256};
 
 use super::{transfer, values};
-use crate::cli::client::bearer;
-use crate::cli::client::call::block_on;
-use crate::cli::output::failure::Failure;
-use crate::cli::output::{say, stdout};
+use crate::cli::client::{bearer, block_on};
+use crate::cli::output::{Failure, say, stdout};
 use gristmill_engine::sizes::{Size, counted};
 
 /// Attempts in a row without new bytes before a download fails.

@@ -12,12 +12,8 @@ use gristmill_proto::v1 as api;
 use gristmill_proto::v1::data_client::DataClient;
 use serde_json::{Value, json};
 
-use crate::cli::client::bearer::Client;
-use crate::cli::client::call::{answered_within, block_on};
-use crate::cli::client::connect::channel;
-use crate::cli::output::failure::Failure;
-use crate::cli::output::table::{format, output, table};
-use crate::cli::output::{say, stdout};
+use crate::cli::client::{Client, answered_within, block_on, channel};
+use crate::cli::output::{Failure, format, output, say, stdout, table};
 use gristmill_engine::sizes::{Size, counted};
 use gristmill_server::dates::date;
 use gristmill_server::net::grpc_status;

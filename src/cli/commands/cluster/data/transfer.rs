@@ -17,10 +17,8 @@ use tokio_stream::wrappers::ReceiverStream;
 use tonic::Status;
 
 use super::{list, none, values};
-use crate::cli::client::bearer::Client;
-use crate::cli::client::call::block_on;
-use crate::cli::output::failure::Failure;
-use crate::cli::output::{say, stdout};
+use crate::cli::client::{Client, block_on};
+use crate::cli::output::{Failure, say, stdout};
 use gristmill_engine::sizes::{Size, counted};
 use gristmill_server::api::data::PIECE;
 

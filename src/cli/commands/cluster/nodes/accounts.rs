@@ -9,7 +9,7 @@ use gristmill_cluster::auth::Secret;
 use gristmill_cluster::auth::password::{BYTES, Cost};
 use gristmill_cluster::node::master::Accounts;
 
-use crate::cli::output::failure::Failure;
+use crate::cli::output::Failure;
 use gristmill_engine::sizes::Size;
 use gristmill_server::boot::Access;
 

@@ -8,7 +8,7 @@ use object::elf::{ELF_NOTE_GNU, FileHeader64, NT_GNU_BUILD_ID};
 use object::read::elf::{FileHeader as _, ProgramHeader as _};
 use object::{Endianness, ReadCache, ReadRef};
 
-use crate::cli::output::failure::Failure;
+use crate::cli::output::Failure;
 
 /// The build ID that the linker wrote into the program, which depends on the program's content. If there is none, the file's
 /// length and checksum: that takes longer, because the whole file is read.

@@ -7,7 +7,7 @@ use clap::builder::NonEmptyStringValueParser;
 use clap::{Arg, ArgAction, ArgMatches, Command, ValueHint, value_parser};
 
 use super::accounts::HEADING;
-use crate::cli::output::failure::Failure;
+use crate::cli::output::Failure;
 use gristmill_server::api::token_review::{AUDIENCE, Config, FOLDER, api, api_of_pod};
 
 /// Adds these flags to the command of a master, which must have the flag `no-login`.

@@ -22,8 +22,7 @@ use gristmill_engine::registry::Entry;
 use sha2::{Digest as _, Sha256};
 use tokio::signal::unix::{Signal, SignalKind, signal};
 
-use crate::cli::output::failure::Failure;
-use crate::cli::output::library_log;
+use crate::cli::output::{Failure, library_log};
 use gristmill_engine::mem::limit;
 use gristmill_engine::sizes::Size;
 use gristmill_server::boot::{Common, MasterPart, Node, WorkerPart};

@@ -10,8 +10,8 @@ use std::time::{Duration, Instant};
 use clap::ArgMatches;
 use zeroize::Zeroizing;
 
-use crate::cli::client::call::patience;
-use crate::cli::output::failure::Failure;
+use crate::cli::client::patience;
+use crate::cli::output::Failure;
 use gristmill_server::net::wire::Proof;
 
 /// Name of the secret's file in a node's own folder.

@@ -18,12 +18,9 @@ use rustyline::history::DefaultHistory;
 
 use super::access::terminal;
 use super::pool;
-use crate::cli::client::call::stay;
-use crate::cli::client::connect::ClusterArgs;
 use crate::cli::client::credentials::Store;
-use crate::cli::output::failure::Failure;
-use crate::cli::output::stdout;
-use crate::cli::output::table::table;
+use crate::cli::client::{ClusterArgs, stay};
+use crate::cli::output::{Failure, stdout, table};
 use completion::Completion;
 
 /// Commands that do not concern a cluster, or that run a node.

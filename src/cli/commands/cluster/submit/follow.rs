@@ -11,11 +11,9 @@ use gristmill_server::trace::report::{state, step_result};
 use tokio::signal::unix::Signal;
 
 use super::notes;
-use crate::cli::client::bearer::Client;
-use crate::cli::client::call::{WITHIN, block_on, deadline, interrupts};
+use crate::cli::client::{Client, WITHIN, block_on, deadline, interrupts};
 use crate::cli::output::bars::Bars;
-use crate::cli::output::failure::Failure;
-use crate::cli::output::say;
+use crate::cli::output::{Failure, say};
 
 /// Attempts in a row to reconnect while a job is followed.
 const RECONNECTS: u32 = 60;

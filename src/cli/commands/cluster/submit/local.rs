@@ -6,8 +6,7 @@ use gristmill_proto::v1 as api;
 use gristmill_proto::v1::access_client::AccessClient;
 use gristmill_server::net::grpc_status;
 
-use crate::cli::client::bearer::Client;
-use crate::cli::client::call::{WITHIN, answered};
+use crate::cli::client::{Client, WITHIN, answered};
 
 /// Characters that make an input a glob.
 const WILDCARDS: [char; 4] = ['*', '?', '[', '{'];

@@ -22,12 +22,9 @@ use gristmill_proto::v1::jobs_client::JobsClient;
 use gristmill_raft::net::Error;
 use tokio::signal::unix::Signal;
 
-use crate::cli::client::bearer::Client;
-use crate::cli::client::call::{WITHIN, block_on, deadline, interrupts, patience};
-use crate::cli::client::connect::ClusterArgs;
+use crate::cli::client::{Client, ClusterArgs, WITHIN, block_on, deadline, interrupts, patience};
 use crate::cli::flags::Codec;
-use crate::cli::output::failure::Failure;
-use crate::cli::output::{say, stdout};
+use crate::cli::output::{Failure, say, stdout};
 use crate::cli::tree;
 use follow::Detail;
 pub(super) use follow::watch;

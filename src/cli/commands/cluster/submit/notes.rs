@@ -8,10 +8,8 @@ use gristmill_cluster::node::NOTE;
 use gristmill_proto::v1 as api;
 use gristmill_proto::v1::jobs_client::JobsClient;
 
-use crate::cli::client::bearer::Client;
-use crate::cli::client::call::block_on;
-use crate::cli::output::failure::Failure;
-use crate::cli::output::say;
+use crate::cli::client::{Client, block_on};
+use crate::cli::output::{Failure, say};
 
 /// Maximum number of notes that are printed. Each task may name another input.
 const PRINTED: usize = 10;

@@ -4,9 +4,9 @@
 use gristmill_engine::registry::Entry;
 use gristmill_proto::v1 as api;
 
-use crate::cli::client::connect::ClusterArgs;
+use crate::cli::client::ClusterArgs;
 use crate::cli::commands::run::then::parse;
-use crate::cli::output::failure::Failure;
+use crate::cli::output::Failure;
 
 /// Builds the spec of the first `--then` job, which contains the spec of the second one, and so on.
 pub(crate) fn follow(

@@ -8,7 +8,7 @@ use std::time::SystemTime;
 use super::Shell;
 use crate::cli::commands::hadoop::files::{Item, fault, missing};
 use crate::cli::commands::hadoop::paths::Place;
-use crate::cli::output::failure::Failure;
+use crate::cli::output::Failure;
 
 /// Calls `change` for each place and reports its errors.
 fn each(shell: &mut Shell<'_>, paths: &[String], change: impl Fn(&Place) -> Result<(), String>) -> Result<(), Failure> {

@@ -12,7 +12,7 @@ use std::path::{Path, PathBuf};
 use super::Shell;
 use crate::cli::commands::hadoop::files::{Item, fault, missing};
 use crate::cli::commands::hadoop::paths::Place;
-use crate::cli::output::failure::Failure;
+use crate::cli::output::Failure;
 
 /// Suffix of the temporary name under which a copy is written.
 const UNFINISHED: &str = "._COPYING_";

@@ -9,7 +9,7 @@ use rustix::fs::{Access, access};
 use super::Shell;
 use crate::cli::commands::hadoop::files::{Item, Summary, size};
 use crate::cli::commands::hadoop::{owners, time};
-use crate::cli::output::failure::Failure;
+use crate::cli::output::Failure;
 
 /// Block size that `-stat %o` prints, in bytes: the default of HDFS.
 const BLOCK: u64 = 128 << 20;

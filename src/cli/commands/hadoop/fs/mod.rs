@@ -14,9 +14,8 @@ use gristmill_engine::error::Error;
 
 use super::files::{Item, missing};
 use super::paths::{Hdfs, Place};
-use crate::cli::output::failure::Failure;
-use crate::cli::output::say;
 use crate::cli::output::stdout::{self, Stdout};
+use crate::cli::output::{Failure, say};
 
 /// Exit code for wrong arguments: Java's -1.
 const WRONG_USAGE: u8 = 255;

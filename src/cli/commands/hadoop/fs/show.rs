@@ -7,7 +7,7 @@ use gristmill_engine::codec::{Decoder, HEAD, detect};
 
 use super::Shell;
 use crate::cli::commands::hadoop::files::{Item, fault};
-use crate::cli::output::failure::Failure;
+use crate::cli::output::Failure;
 
 /// Bytes read in one call.
 const BUFFER: usize = 256 << 10;
