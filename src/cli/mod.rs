@@ -1,8 +1,8 @@
 //! The command line: parses the arguments, runs a command and returns its exit code.
 //!
 //! `commands` implements the commands, `client` calls a cluster for them, and `output` prints for them. The files here
-//! parse arguments: `tree` assembles the clap commands, `flags` and `inputs` are those of every job. All data processing is
-//! in the engine.
+//! parse arguments: `tree` assembles the clap commands, `flags` and `inputs` are those of every job. All data
+//! processing is in the engine.
 
 #[cfg(feature = "objects")]
 mod buckets;

@@ -216,7 +216,8 @@ fn bad_records_are_handled_as_in_a_local_run() {
     assert_eq!((&shown["bad_records"], &shown["counters"]["lines"]), (&Value::from(6), &Value::from(450_000)));
 }
 
-/// The second job reads the output of the first. If a job of a sequence fails, a retry submits it with the jobs after it.
+/// The second job reads the output of the first. If a job of a sequence fails, a retry submits it with the jobs after
+/// it.
 #[test]
 fn chained_jobs_run_one_after_the_other() {
     let folder = Folder::new();

@@ -1,8 +1,8 @@
 //! Runs the program as its users do, and checks its output and the files that it writes.
 //!
 //! `program` runs it to its end, `process` runs it in the background, and `http` has parts for test servers. The other
-//! modules are named after their subject: `boot` tests how nodes start and stop, and `pods` Kubernetes. The engine has its
-//! own tests in its crate.
+//! modules are named after their subject: `boot` tests how nodes start and stop, and `pods` Kubernetes. The engine has
+//! its own tests in its crate.
 
 #[cfg(feature = "cluster")]
 mod boot;

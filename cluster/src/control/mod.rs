@@ -12,8 +12,8 @@
 //!
 //! 1. A client's request becomes a `SubmitJob` command, which any master proposes. `apply` checks the spec
 //!    (`spec`) and returns the existing job if the key was used in the last 24 hours. Otherwise it claims the outputs
-//!    of the job and of its follow-up jobs (`then`), pins the app's build to one that a worker offers, and creates the job:
-//!    *queued*. The job's id is the log index of the command.
+//!    of the job and of its follow-up jobs (`then`), pins the app's build to one that a worker offers, and creates the
+//!    job: *queued*. The job's id is the log index of the command.
 //! 2. The leader's node passes applied changes to its master. The master asks for a plan ([`master::Effect::Plan`]):
 //!    the inputs are listed and split, and the plan is stored under its digest. The master proposes `PlanJob` with the
 //!    digest and the numbers of tasks: *mapping*. The plan itself never enters the log; a new leader reads it from the

@@ -1,7 +1,7 @@
 //! Publishes a job's output after its commit, and deletes the job's other objects when it has ended.
 //!
-//! Any number of callers may [`publish`] the same output, also at the same time, and each may stop at any [`Operation`]:
-//! readers see the whole output or none of it, and the next caller finishes the work.
+//! Any number of callers may [`publish`] the same output, also at the same time, and each may stop at any
+//! [`Operation`]: readers see the whole output or none of it, and the next caller finishes the work.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::fmt;
@@ -113,8 +113,8 @@ pub enum Operation {
     Delete(Name, Version),
 }
 
-/// The operations that publish an output. `call` names the folder in which a call that publishes by renaming prepares the
-/// output, so it must be unique.
+/// The operations that publish an output. `call` names the folder in which a call that publishes by renaming prepares
+/// the output, so it must be unique.
 ///
 /// - [`Publish::Rename`]: the output is put together in that folder, by links, and renamed into place. An output to be
 ///   replaced is exchanged with it in the same operation.
@@ -414,9 +414,9 @@ async fn content<S: Store>(store: &S, name: &Name) -> Result<Vec<u8>, Error> {
 /// Deletes everything that an ended job left in the store, except its output. Only after that may another job use the
 /// output's name.
 ///
-/// A publisher that wakes up later finds nothing to copy or rename, because every operation that makes an output visible
-/// takes its bytes from the job's own folder. It may still leave other objects there, so this can be called any number
-/// of times.
+/// A publisher that wakes up later finds nothing to copy or rename, because every operation that makes an output
+/// visible takes its bytes from the job's own folder. It may still leave other objects there, so this can be called any
+/// number of times.
 ///
 /// # Errors
 /// Fails if the store fails; call again.

@@ -1,5 +1,5 @@
-//! Planning and publishing: which errors are retried, which errors fail the job, and which operations a new leader repeats.
-//! The tests answer the leader's requests themselves, with errors of their choice.
+//! Planning and publishing: which errors are retried, which errors fail the job, and which operations a new leader
+//! repeats. The tests answer the leader's requests themselves, with errors of their choice.
 
 use gristmill_cluster::control::job::JobState;
 use gristmill_cluster::control::master::{Effect, EffectError, Input, Proposed};

@@ -82,7 +82,8 @@ fn jobs_that_ended_after_the_backup_are_archived() {
     is_whole(&state);
 }
 
-/// The old cluster had started the next job of the sequence, but the job had not ended. It starts again, under a new id.
+/// The old cluster had started the next job of the sequence, but the job had not ended. It starts again, under a new
+/// id.
 #[test]
 fn next_job_of_a_chain_starts_again() {
     let (mut state, [_, chained, waits]) = backup();

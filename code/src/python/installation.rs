@@ -200,8 +200,8 @@ pub(crate) fn output(command: &Command, most: usize, stop: &AtomicBool) -> Resul
 }
 
 /// The error for a job's file that cannot be loaded. Logs the last lines that its interpreter printed.
-pub(crate) fn unloaded(name: &str, trouble: AttemptError, context: &Context<'_>) -> Error {
-    match trouble {
+pub(crate) fn unloaded(name: &str, error: AttemptError, context: &Context<'_>) -> Error {
+    match error {
         _ if context.stop.load(Ordering::Relaxed) => Error::Interrupted,
         AttemptError::Job(error) => error,
         AttemptError::Code(Failed { what, words }) => {

@@ -173,7 +173,7 @@ impl File {
             loaded.graph = interpreter.loaded(context.observer, context.stop)?;
             Ok(interpreter)
         });
-        self.pool.put(first.map_err(|trouble| installation::unloaded(&self.installation.name, trouble, context))?);
+        self.pool.put(first.map_err(|error| installation::unloaded(&self.installation.name, error, context))?);
         Ok(self.loaded.get_or_init(|| loaded))
     }
 }

@@ -235,12 +235,12 @@ impl LazyMrjob {
         environment.push(("GRISTMILL_SCRIPT".into(), real.clone().into()));
         let arguments = [&["describe".to_string()], &arguments[..]].concat();
         let command = launcher.command(&arguments, |words| place.command(&sandbox, words, environment, folder.path()));
-        let printed = installation::output(&command, DESCRIPTION_BYTES, context.stop).map_err(|mut trouble| {
+        let printed = installation::output(&command, DESCRIPTION_BYTES, context.stop).map_err(|mut error| {
             // The last line of Python has the cause.
-            if let AttemptError::Code(failed) = &mut trouble {
+            if let AttemptError::Code(failed) = &mut error {
                 failed.what = failed.words.pop().unwrap_or_else(|| failed.what.clone());
             }
-            installation::unloaded(name, trouble, context)
+            installation::unloaded(name, error, context)
         })?;
         let mut description: Description = serde_json::from_slice(&printed).map_err(|_| {
             wrong("it ended without describing its steps; to see its options, run it with --help".into())

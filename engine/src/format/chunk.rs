@@ -87,7 +87,7 @@ impl<'c> Chunk<'c> {
     pub(crate) fn check_header(&self, columns: Columns) {
         if self.begins_input {
             let row = Self { bytes: self.rows(), ..*self }.records().next().unwrap_or_default();
-            columns.warn(self.header, row).into_iter().for_each(|warn| self.raise(warn));
+            columns.warning(self.header, row).into_iter().for_each(|warning| self.raise(warning));
         }
     }
 
@@ -97,13 +97,13 @@ impl<'c> Chunk<'c> {
     }
 
     /// Whether raising this warning would change the job's notes.
-    pub(crate) fn may_raise(&self, warn: InputWarning) -> bool {
-        self.warnings.is_some_and(|warnings| warnings.is_open(warn, self.input))
+    pub(crate) fn may_raise(&self, warning: InputWarning) -> bool {
+        self.warnings.is_some_and(|warnings| warnings.is_open(warning, self.input))
     }
 
     /// Records a warning about the input, for a note at the job's end.
-    pub(crate) fn raise(&self, warn: InputWarning) {
-        self.warnings.into_iter().for_each(|warnings| warnings.raise(warn, self.input));
+    pub(crate) fn raise(&self, warning: InputWarning) {
+        self.warnings.into_iter().for_each(|warnings| warnings.raise(warning, self.input));
     }
 
     /// Offset of the first byte in the (decompressed) input.

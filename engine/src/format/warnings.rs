@@ -48,12 +48,12 @@ impl Default for InputWarnings {
 
 impl InputWarnings {
     /// Whether this input could still change the note of a warning. If not, it need not be examined.
-    pub(crate) fn is_open(&self, warn: InputWarning, input: u32) -> bool {
-        input < self.0[warn as usize].load(Ordering::Relaxed)
+    pub(crate) fn is_open(&self, warning: InputWarning, input: u32) -> bool {
+        input < self.0[warning as usize].load(Ordering::Relaxed)
     }
 
-    pub(crate) fn raise(&self, warn: InputWarning, input: u32) {
-        self.0[warn as usize].fetch_min(input, Ordering::Relaxed);
+    pub(crate) fn raise(&self, warning: InputWarning, input: u32) {
+        self.0[warning as usize].fetch_min(input, Ordering::Relaxed);
     }
 
     /// The notes for the user. `names` are the names of all inputs.

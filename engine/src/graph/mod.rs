@@ -1,7 +1,7 @@
 //! The steps of a job and what each reads. User code describes them as JSON, so [`Graph::check`] trusts nothing.
 //!
-//! `progress` turns steps into passes (`pass`), and `join` decides which side of a join is sent to all maps. Nothing here
-//! runs a job: [`crate::steps`] does, and exports these types.
+//! `progress` turns steps into passes (`pass`), and `join` decides which side of a join is sent to all maps. Nothing
+//! here runs a job: [`crate::steps`] does, and exports these types.
 
 #![warn(missing_docs)]
 

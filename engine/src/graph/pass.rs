@@ -20,7 +20,8 @@ pub struct Pass {
     pub reads: Vec<String>,
     /// What its output is.
     pub writes: Writes,
-    /// [`Graph::checksum`](super::Graph::checksum) of the job's steps, by which a worker notices that the code has other steps there.
+    /// [`Graph::checksum`](super::Graph::checksum) of the job's steps, by which a worker notices that the code has
+    /// other steps there.
     #[serde(default)]
     pub graph: Option<u32>,
 }

@@ -87,7 +87,8 @@ pub trait Tasks {
         Err(unplanned("reduce tasks"))
     }
 
-    /// The app's additional files for an output over these inputs; see [`App::extra_files`](crate::app::App::extra_files).
+    /// The app's additional files for an output over these inputs; see
+    /// [`App::extra_files`](crate::app::App::extra_files).
     fn extra_files(&self, inputs: &[String]) -> Vec<(String, Vec<u8>)> {
         Vec::new()
     }

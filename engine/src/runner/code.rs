@@ -226,7 +226,7 @@ impl<'c> UserCodeRun<'c> {
             let mut failed = None;
             let fed = input.blocks(|block| {
                 let given = work.give(block, &mut |bytes| Ok(written.write(bytes)?));
-                given.map_err(|trouble| aside(trouble, &mut failed))
+                given.map_err(|error| aside(error, &mut failed))
             });
             let files = &mut |name: &str, content: &mut dyn Read| self.add_file(attempt, name, content);
             let done = settled(fed, failed).and_then(|()| work.finish(&mut |bytes| Ok(written.write(bytes)?), files));
@@ -347,8 +347,8 @@ fn key_before(input: &Spool, text: &Text, offset: u64) -> Result<Option<String>,
 }
 
 /// Stores a failure of the code in `failed`, and returns an error that stops the reading of input.
-pub(super) fn aside(trouble: AttemptError, failed: &mut Option<AttemptError>) -> Error {
-    match trouble {
+pub(super) fn aside(error: AttemptError, failed: &mut Option<AttemptError>) -> Error {
+    match error {
         AttemptError::Job(error) => error,
         code => {
             *failed = Some(code);
@@ -361,7 +361,7 @@ pub(super) fn settled<T>(read: Result<T, Error>, failed: Option<AttemptError>) -
     match (read, failed) {
         // The input could not be read: fail the job instead of retrying the code.
         (Err(error), _) if !matches!(error, Error::Interrupted) => Err(AttemptError::Job(error)),
-        (_, Some(trouble)) => Err(trouble),
+        (_, Some(error)) => Err(error),
         (read, None) => Ok(read?),
     }
 }

@@ -75,7 +75,7 @@ impl<'m> Mapped<'m> {
                 base = (position, work.given());
                 at.set((position.1.saturating_sub(of.start), work.given()));
                 let given = work.give(bytes, &mut |bytes| Ok(written.write(bytes)?));
-                given.map_err(|trouble| aside(trouble, &mut failed))
+                given.map_err(|error| aside(error, &mut failed))
             });
             let files = &mut |name: &str, content: &mut dyn Read| code.add_file(attempt, name, content);
             let done = settled(read, failed).and_then(|read| {

@@ -1,7 +1,7 @@
 //! Text records, as scripts read and write them: lines that are divided into key and value at a separator.
 //!
-//! [`Text`] holds the settings that Hadoop Streaming defines. [`ShuffleApp`] is the app that splits lines into pairs, groups
-//! them by key and joins them to lines again. The scripts themselves run before and after it ([`super::code`]).
+//! [`Text`] holds the settings that Hadoop Streaming defines. [`ShuffleApp`] is the app that splits lines into pairs,
+//! groups them by key and joins them to lines again. The scripts themselves run before and after it ([`super::code`]).
 
 use std::sync::Arc;
 

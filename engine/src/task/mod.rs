@@ -3,8 +3,8 @@
 //!
 //! [`plan`] divides a listing of objects into map tasks. `survey` samples the input of a sorting job to find where its
 //! parts begin. `map` writes one scratch file with a segment for each part, and `reduce` merges a part's segments from
-//! all map tasks. A map task is a local job whose reduce step writes its pairs (`crate::reduce`) into segments (`segment_file`)
-//! instead of parts; a reduce task is the last step of a local job that spilled.
+//! all map tasks. A map task is a local job whose reduce step writes its pairs (`crate::reduce`) into segments
+//! (`segment_file`) instead of parts; a reduce task is the last step of a local job that spilled.
 //!
 //! `control` assigns tasks to workers, and `node` moves segments between them. Nothing here reads a clock, and all
 //! threads come from [`Exec`](crate::exec::Exec).

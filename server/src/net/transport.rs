@@ -105,7 +105,8 @@ impl Net for Transport {
             loop {
                 tokio::select! {
                     answer = &mut answer => {
-                        return answer.map(|frame| frame.into_inner().content).map_err(|status| grpc_status::outcome(&status));
+                        let content = answer.map(|frame| frame.into_inner().content);
+                        return content.map_err(|status| grpc_status::outcome(&status));
                     }
                     note = timeout(stall, notes.recv()) => match note {
                         Ok(Some(())) => {}

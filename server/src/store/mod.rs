@@ -2,8 +2,8 @@
 //!
 //! Calls to a folder run on blocking threads, because syncing files may take long. `objects` is the adapter for buckets
 //! (feature `objects`). `shared` wraps both, and reports the duration and error of each call. `inputs` and `output`
-//! read and write buckets for jobs that run without a cluster; `read_ahead` downloads inputs in advance. `docs/stores.md`
-//! lists the environment variables for addresses and credentials.
+//! read and write buckets for jobs that run without a cluster; `read_ahead` downloads inputs in advance.
+//! `docs/stores.md` lists the environment variables for addresses and credentials.
 
 #[cfg(feature = "objects")]
 mod answers;

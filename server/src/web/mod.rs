@@ -1,8 +1,8 @@
 //! Serves the pages of `ui` to browsers, on a master's listener.
 //!
-//! Pages call the same services as programs do, inside this process and through the same guard. `session` identifies the user
-//! by a cookie that only these pages receive. `pages` renders pages, and `live` updates open ones. `actions` handles forms,
-//! and `submit` handles the form for new jobs. Files go through the routes of `http`.
+//! Pages call the same services as programs do, inside this process and through the same guard. `session` identifies
+//! the user by a cookie that only these pages receive. `pages` renders pages, and `live` updates open ones. `actions`
+//! handles forms, and `submit` handles the form for new jobs. Files go through the routes of `http`.
 //!
 //! A Content-Security-Policy blocks foreign scripts and content, and only pages of this origin may make changes.
 

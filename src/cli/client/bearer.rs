@@ -31,8 +31,8 @@ const FILE: &str = "GRISTMILL_TOKEN_FILE";
 const MIN_VALIDITY: Duration = Duration::from_secs(60);
 /// While the command runs, its token is renewed this long before it expires.
 const EARLY: Duration = Duration::from_secs(5 * 60);
-/// Interval between checks whether the token must be renewed. Shorter than `MIN_VALIDITY`, so that no token expires between
-/// two checks.
+/// Interval between checks whether the token must be renewed. Shorter than `MIN_VALIDITY`, so that no token expires
+/// between two checks.
 const LOOK: Duration = Duration::from_secs(30);
 /// Timeout for the retries of a refresh while no master leads.
 const PATIENCE: Duration = Duration::from_secs(3);

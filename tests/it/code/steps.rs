@@ -1,5 +1,5 @@
-//! Python jobs with steps on one machine: steps in a row, joins and repeated steps, their results beside plain code, and the
-//! messages about their mistakes.
+//! Python jobs with steps on one machine: steps in a row, joins and repeated steps, their results beside plain code,
+//! and the messages about their mistakes.
 
 use std::collections::BTreeMap;
 

@@ -74,7 +74,8 @@ async fn two_masters_that_believe_they_lead_create_each_pod_once() {
     assert_eq!(refused(&cluster), 0);
     cluster.server.release();
     until("the old leader's calls to be refused", || refused(&cluster) >= WORKERS);
-    // When the old leader resumes, it still believes that it leads. If it creates superfluous pods, they must be deleted.
+    // When the old leader resumes, it still believes that it leads. If it creates superfluous pods, they must be
+    // deleted.
     cluster.kubelet.go_on(NAMESPACE, &leader);
     cluster.complete(&job, "out");
     let first = format!("{}:7072", cluster.kubelet.address(NAMESPACE, &leader));

@@ -62,8 +62,8 @@ const PACE: &str = "pace";
 /// More texts than any test has.
 pub(super) const ALL: usize = 1_000;
 
-/// A mapper that holds each line until its text may pass, see [`Installation::pass`], so that a job does not end before the
-/// test has looked at it. A line ends with the number of its text.
+/// A mapper that holds each line until its text may pass, see [`Installation::pass`], so that a job does not end before
+/// the test has looked at it. A line ends with the number of its text.
 fn mapper(pace: &Path) -> String {
     let pace = pace.display();
     format!(
@@ -243,8 +243,8 @@ impl Installation {
         self.done("data put --overwrite books admin/books");
     }
 
-    /// Submits a job with a map task for each text. The tasks wait until [`Installation::pass`] releases them. Returns the
-    /// job's id.
+    /// Submits a job with a map task for each text. The tasks wait until [`Installation::pass`] releases them. Returns
+    /// the job's id.
     pub(super) fn slow(&mut self, output: &str) -> String {
         self.pass(0);
         self.submit(&format!(
@@ -263,7 +263,8 @@ impl Installation {
         self.client.complete(job, PATIENCE);
     }
 
-    /// Like [`Installation::ends`], for a job of [`Installation::slow`]. Also compares its output with that of a local run.
+    /// Like [`Installation::ends`], for a job of [`Installation::slow`]. Also compares its output with that of a local
+    /// run.
     pub(super) fn complete(&mut self, job: &str, output: &str) {
         self.ends(job);
         self.done(&format!("data get admin/{output}/ got/{output}"));

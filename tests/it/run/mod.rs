@@ -1,5 +1,5 @@
-//! Jobs on one machine: built-in apps, flags, inputs, outputs and messages. `reports` tests what a job prints besides its
-//! result.
+//! Jobs on one machine: built-in apps, flags, inputs, outputs and messages. `reports` tests what a job prints besides
+//! its result.
 
 mod apps;
 mod cli;

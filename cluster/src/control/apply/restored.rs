@@ -55,8 +55,8 @@ impl State {
 }
 
 impl Jobs {
-    /// Archives a job that ended after the backup was taken, and the later jobs of its sequence that ended too. Starts the
-    /// first later job without a stored history.
+    /// Archives a job that ended after the backup was taken, and the later jobs of its sequence that ended too. Starts
+    /// the first later job without a stored history.
     fn has_ended_since(&mut self, cx: &mut ApplyContext, id: u64, ended: &BTreeMap<u64, Ended>) {
         let Some(mut found) = ended.get(&id) else { return };
         let Some(job) = self.remove(id).filter(|job| job.pass.is_none()) else { return };

@@ -1,5 +1,5 @@
-//! New jobs: submitted, retried, or started because the job before them in a sequence completed. Also stores the numbers
-//! of tasks once a job is planned.
+//! New jobs: submitted, retried, or started because the job before them in a sequence completed. Also stores the
+//! numbers of tasks once a job is planned.
 
 use std::sync::Arc;
 
@@ -85,8 +85,8 @@ impl Keys {
 }
 
 impl Workers {
-    /// Pins the app builds of a job and of the jobs after it in the sequence. Rejects an app that no worker offers now, at
-    /// submission, instead of when its turn in the sequence comes.
+    /// Pins the app builds of a job and of the jobs after it in the sequence. Rejects an app that no worker offers now,
+    /// at submission, instead of when its turn in the sequence comes.
     fn pin_builds(&self, spec: &mut JobSpec) -> Decision<()> {
         self.pin_build(spec)?;
         spec.then.as_deref_mut().map_or(Ok(()), |then| self.pin_builds(then))

@@ -1,5 +1,5 @@
-//! The life of a job besides its tasks: plan, publish, retire, archive. A job runs one of these operations at a time, and
-//! the state determines which.
+//! The life of a job besides its tasks: plan, publish, retire, archive. A job runs one of these operations at a time,
+//! and the state determines which.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -89,8 +89,8 @@ impl Lifecycle {
         }
     }
 
-    /// Starts the operation that the job needs now. Returns `None` if there is none, if the operation is already running, or if
-    /// its retry delay has not passed.
+    /// Starts the operation that the job needs now. Returns `None` if there is none, if the operation is already
+    /// running, or if its retry delay has not passed.
     fn start(&mut self, job: &Job, situation: Situation, now: Duration) -> Option<Operation> {
         if job.has_ended() {
             // Free the plan, which may list the inputs of 100,000 maps: no further operation needs it.

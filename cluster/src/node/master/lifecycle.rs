@@ -1,6 +1,6 @@
 //! The operations of a job that the leader carries out in the store: planning, publishing, archiving. Each operation is
-//! idempotent, even if several masters carry it out at the same time. `control/master/lifecycle.rs` decides which operation
-//! is next.
+//! idempotent, even if several masters carry it out at the same time. `control/master/lifecycle.rs` decides which
+//! operation is next.
 
 use std::collections::BTreeSet;
 use std::sync::Arc;

@@ -1,10 +1,10 @@
 //! A master: a member of the replicated log. While it leads, it passes events to a [`Master`] and carries out the
 //! returned effects. Other masters answer with the leader's address, and the transport forwards the request.
 //!
-//! `lifecycles` plans, publishes and archives jobs. `api` and `submit` serve clients, and `workers` the polls of workers.
-//! `access` and `users` manage accounts, `passwords` and `gate` check passwords and tokens, `first_user` creates the
-//! first account, `audit` keeps the audit log. `pools` creates and removes workers, `backup` stores the state, `notes`
-//! and `metrics` inform operators.
+//! `lifecycle` plans, publishes and archives jobs. `api` and `submit` serve clients, and `workers` the polls of
+//! workers. `access` and `users` manage accounts, `passwords` and `gate` check passwords and tokens, `first_user`
+//! creates the first account, `audit` keeps the audit log. `pools` creates and removes workers, `backup` stores the
+//! state, `notes` and `metrics` inform operators.
 
 mod access;
 mod admission;
@@ -377,8 +377,8 @@ impl<E: MasterEnv> Inner<E> {
         }
     }
 
-    /// Runs an operation of a job and passes its result to the leader, even if it panicked. Failures that will be retried are
-    /// noted for operators.
+    /// Runs an operation of a job and passes its result to the leader, even if it panicked. Failures that will be
+    /// retried are noted for operators.
     fn run_step<T: Send + 'static>(
         self: &Arc<Self>,
         doing: &'static str,

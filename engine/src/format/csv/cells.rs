@@ -35,7 +35,7 @@ impl Columns {
     }
 
     /// A sign that `header` does not name the cells of `row`, the row after it.
-    pub(crate) fn warn(self, header: &[u8], row: &[u8]) -> Option<InputWarning> {
+    pub(crate) fn warning(self, header: &[u8], row: &[u8]) -> Option<InputWarning> {
         if self.separator == ONE_COLUMN {
             return header.contains(&b'|').then_some(InputWarning::PipeInHeader);
         }

@@ -1,7 +1,8 @@
 //! The log of a node on standard error: one line for each event, as text for people or as JSON for programs.
 //!
 //! This file decides which of the engine's notes are logged, and how. Events that are only counted are in the metrics
-//! (`gristmill_server::metrics`). Lines contain ids and names, but no output of user code, which is in the logs of jobs.
+//! (`gristmill_server::metrics`). Lines contain ids and names, but no output of user code, which is in the logs of
+//! jobs.
 
 use std::collections::HashMap;
 use std::io::{self, Write as _};
