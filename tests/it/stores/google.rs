@@ -26,6 +26,8 @@ struct Object {
 struct State {
     objects: BTreeMap<String, Object>,
     uploads: BTreeMap<String, BTreeMap<usize, Vec<u8>>>,
+    /// Number of uploads ever begun, so that no id is used twice.
+    begun: u64,
     generations: u64,
 }
 
@@ -78,7 +80,8 @@ impl State {
             ("PUT", _, Some(id)) => self.part(&id, request),
             ("POST", key, Some(id)) => self.complete(key, &id),
             ("POST", _, None) if request.query("uploads").is_some() => {
-                let id = format!("upload-{}", self.uploads.len() + 1);
+                self.begun += 1;
+                let id = format!("upload-{}", self.begun);
                 self.uploads.insert(id.clone(), BTreeMap::new());
                 xml(format!("<InitiateMultipartUploadResult><UploadId>{id}</UploadId></InitiateMultipartUploadResult>"))
             }
