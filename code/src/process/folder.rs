@@ -11,7 +11,7 @@ use std::path::{Component, Path, PathBuf};
 use gristmill_engine::error::Error;
 use gristmill_engine::registry;
 use gristmill_engine::runner::Input;
-use gristmill_engine::scratch::remove_folder;
+use gristmill_engine::scratch::{TempFolder, remove_folder};
 
 use super::Command;
 use super::archive::{self, Room};
@@ -199,7 +199,7 @@ impl Drop for Folder {
 
 /// The files of a job. Dropping it removes them.
 pub(crate) struct Files {
-    folder: Folder,
+    folder: TempFolder,
     names: Vec<String>,
     /// The folder that keeps the files of failed attempts.
     keep: PathBuf,
@@ -211,7 +211,7 @@ impl Files {
         let failed = |source| Error::Write { action: "create a folder in", path: parent.into(), source };
         // The scratch folder of a worker may not exist yet.
         fs::create_dir_all(parent).map_err(failed)?;
-        let folder = Folder(private().prefix("gristmill-files-").tempdir_in(parent).map_err(failed)?);
+        let folder = TempFolder::new(parent, "files").map_err(failed)?;
         if rustix::process::geteuid().is_root() {
             // If this program is root, user code runs as another user. That user may traverse this folder, but not list
             // it.

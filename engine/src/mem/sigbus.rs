@@ -5,10 +5,10 @@
 //! must check [`Guard::was_hit`] before it uses the bytes. Other faults go to the handler that was installed before.
 //! The handler makes only system calls that are safe in a signal handler.
 
-use std::sync::Once;
 use std::sync::atomic::{AtomicBool, AtomicPtr, AtomicUsize, Ordering::SeqCst};
+use std::sync::{Once, OnceLock};
 
-/// Maximum number of mappings that can be guarded at once. Bounds the search in the signal handler.
+/// Number of mappings that one block of the table guards. The system's limit on mappings bounds the number of blocks.
 const SLOTS: usize = 256;
 
 struct Slot {
@@ -18,14 +18,31 @@ struct Slot {
     hit: AtomicBool,
 }
 
-static TABLE: [Slot; SLOTS] = [const {
-    Slot {
-        taken: AtomicBool::new(false),
-        start: AtomicUsize::new(0),
-        len: AtomicUsize::new(0),
-        hit: AtomicBool::new(false),
+/// A part of the table. Blocks are never freed, so that the signal handler can read them without a lock.
+struct Block {
+    slots: [Slot; SLOTS],
+    next: OnceLock<Box<Block>>,
+}
+
+impl Block {
+    const fn new() -> Self {
+        let slots = [const {
+            Slot {
+                taken: AtomicBool::new(false),
+                start: AtomicUsize::new(0),
+                len: AtomicUsize::new(0),
+                hit: AtomicBool::new(false),
+            }
+        }; SLOTS];
+        Self { slots, next: OnceLock::new() }
     }
-}; SLOTS];
+}
+
+static TABLE: Block = Block::new();
+
+fn blocks() -> impl Iterator<Item = &'static Block> {
+    std::iter::successors(Some(&TABLE), |block| block.next.get().map(Box::as_ref))
+}
 
 static PREVIOUS: AtomicPtr<libc::sigaction> = AtomicPtr::new(std::ptr::null_mut());
 
@@ -33,15 +50,21 @@ static PREVIOUS: AtomicPtr<libc::sigaction> = AtomicPtr::new(std::ptr::null_mut(
 pub(crate) struct Guard(&'static Slot);
 
 impl Guard {
-    /// Registers the mapping at `start`. Returns `None` if no slot is left; the caller then reads the file instead.
-    pub(crate) fn new(start: *const u8, len: usize) -> Option<Self> {
+    /// Registers the mapping at `start`.
+    pub(crate) fn new(start: *const u8, len: usize) -> Self {
         static INSTALL: Once = Once::new();
         INSTALL.call_once(install);
-        let slot = TABLE.iter().find(|s| !s.taken.swap(true, SeqCst))?;
+        let mut block = &TABLE;
+        let slot = loop {
+            match block.slots.iter().find(|slot| !slot.taken.load(SeqCst) && !slot.taken.swap(true, SeqCst)) {
+                Some(slot) => break slot,
+                None => block = block.next.get_or_init(|| Box::new(Block::new())),
+            }
+        };
         slot.hit.store(false, SeqCst);
         slot.len.store(len, SeqCst);
         slot.start.store(start as usize, SeqCst);
-        Some(Self(slot))
+        Self(slot)
     }
 
     /// Whether a page beyond the file's end was read.
@@ -76,7 +99,7 @@ extern "C" fn on_bus(_: libc::c_int, info: *mut libc::siginfo_t, _: *mut libc::c
     // SAFETY: the kernel passes a valid `siginfo_t`, and the replaced page lies in a mapping that we own.
     unsafe {
         let address = (*info).si_addr() as usize;
-        for slot in &TABLE {
+        for slot in blocks().flat_map(|block| &block.slots) {
             let (start, len) = (slot.start.load(SeqCst), slot.len.load(SeqCst));
             if address.wrapping_sub(start) < len {
                 let size = libc::sysconf(libc::_SC_PAGESIZE) as usize;
@@ -104,9 +127,11 @@ mod tests {
     fn a_shrunken_file_reads_as_zeros_and_is_reported() {
         let file = tempfile::tempfile().unwrap();
         file.set_len(1 << 16).unwrap();
+        let _others: Vec<Guard> =
+            (0..2 * SLOTS).map(|_| Guard::new(std::ptr::without_provenance(1 << 20), 0)).collect();
         // SAFETY: a file of this test alone.
         let map = unsafe { memmap2::Mmap::map(&file) }.unwrap();
-        let guard = Guard::new(map.as_ptr(), map.len()).unwrap();
+        let guard = Guard::new(map.as_ptr(), map.len());
         assert_eq!(map[60_000], 0);
         assert!(!guard.was_hit());
         file.set_len(100).unwrap();
@@ -116,8 +141,7 @@ mod tests {
 
     #[test]
     fn slots_are_reused() {
-        for _ in 0..3 * SLOTS {
-            assert!(Guard::new(std::ptr::without_provenance(1 << 20), 0).is_some());
-        }
+        (0..100 * SLOTS).for_each(|_| drop(Guard::new(std::ptr::without_provenance(1 << 20), 0)));
+        assert!(blocks().count() < 100);
     }
 }

@@ -4,9 +4,9 @@
 #![expect(clippy::disallowed_methods, clippy::disallowed_types, reason = "this module keeps scratch in files")]
 
 use std::fs::{self, File};
-use std::io::{self, Read, Seek, Write};
+use std::io::{self, Write};
 use std::ops::Range;
-use std::os::unix::fs::{FileExt, PermissionsExt};
+use std::os::unix::fs::{FileExt, MetadataExt, PermissionsExt};
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
@@ -79,8 +79,7 @@ impl Scratch for Folder {
 
     fn mapped(&self, write: &mut Fill<'_>) -> Result<Arc<dyn Mapping>, Error> {
         let mut file = tempfile::tempfile_in(&self.dir).map_err(Error::at("create a file in", &self.dir))?;
-        let written = write(&mut file).and_then(|()| file.rewind());
-        written.and_then(|()| map_open(file)).map_err(Error::at("write to", &self.dir))
+        write(&mut file).and_then(|()| map_open(file, None)).map_err(Error::at("write to", &self.dir))
     }
 
     fn map(&self, name: &str) -> Result<Arc<dyn Mapping>, Error> {
@@ -145,7 +144,9 @@ struct Mapped {
     // Declared before the mapping, so that it is dropped first.
     guard: Guard,
     map: memmap2::Mmap,
-    file: File,
+    /// The file's path, device and inode, if it has a name. It is not kept open: a task may map more files than a process
+    /// may open.
+    named: Option<(PathBuf, (u64, u64))>,
 }
 
 /// Removes a folder with its content, if it exists. User code may have left folders without permissions in it; these
@@ -175,28 +176,25 @@ fn open_up(path: &Path) {
     }
 }
 
-/// Maps a file, guarded against truncation by other processes. An empty file is read instead, as is any file once no
-/// more mappings can be guarded.
+/// Maps a file, guarded against truncation by other processes.
 ///
 /// # Errors
-/// Fails if the file cannot be opened, mapped or read.
+/// Fails if the file cannot be opened or mapped.
 pub fn map_file(path: &Path) -> io::Result<Arc<dyn Mapping>> {
-    map_open(File::open(path)?)
+    map_open(File::open(path)?, Some(path))
 }
 
-fn map_open(mut file: File) -> io::Result<Arc<dyn Mapping>> {
-    let len = usize::try_from(file.metadata()?.len()).map_err(|_| io::ErrorKind::FileTooLarge)?;
-    if len > 0 {
-        // SAFETY: others may write to the file while it is mapped. Bytes are read through plain loads that make no
-        // assumption about their values, and a file that shrinks is caught by the guard.
-        let map = unsafe { memmap2::MmapOptions::new().len(len).map(&file) }?;
-        if let Some(guard) = Guard::new(map.as_ptr(), map.len()) {
-            return Ok(Arc::new(Mapped { guard, map, file }));
-        }
+fn map_open(file: File, path: Option<&Path>) -> io::Result<Arc<dyn Mapping>> {
+    let meta = file.metadata()?;
+    let len = usize::try_from(meta.len()).map_err(|_| io::ErrorKind::FileTooLarge)?;
+    if len == 0 {
+        return Ok(Arc::new(Vec::new()));
     }
-    let mut bytes = Vec::new();
-    file.read_to_end(&mut bytes)?;
-    Ok(Arc::new(bytes))
+    // SAFETY: others may write to the file while it is mapped. Bytes are read through plain loads that make no
+    // assumption about their values, and a file that shrinks is caught by the guard.
+    let map = unsafe { memmap2::MmapOptions::new().len(len).map(&file) }?;
+    let named = path.map(|path| (path.into(), (meta.dev(), meta.ino())));
+    Ok(Arc::new(Mapped { guard: Guard::new(map.as_ptr(), map.len()), map, named }))
 }
 
 impl Mapping for Mapped {
@@ -206,7 +204,10 @@ impl Mapping for Mapped {
 
     fn is_intact(&self) -> bool {
         // Reading zeros within the last page of a truncated file causes no fault.
-        !self.guard.was_hit() && self.file.metadata().is_ok_and(|meta| meta.len() >= self.map.len() as u64)
+        let has_shrunk = |(path, id): &(PathBuf, (u64, u64))| {
+            fs::metadata(path).is_ok_and(|now| (now.dev(), now.ino()) == *id && now.len() < self.map.len() as u64)
+        };
+        !self.guard.was_hit() && !self.named.as_ref().is_some_and(has_shrunk)
     }
 
     fn release(&self, range: Range<usize>) {
@@ -233,6 +234,16 @@ mod tests {
         File::options().write(true).open(&path).unwrap().set_len(100).unwrap();
         assert_eq!(mapping.bytes()[19_999], 0);
         assert!(!mapping.is_intact());
+    }
+
+    #[test]
+    fn any_number_of_files_is_mapped_and_none_is_read_into_the_heap() {
+        let dir = tempfile::tempdir().unwrap();
+        let path = dir.path().join("file");
+        fs::write(&path, "old").unwrap();
+        let mappings: Vec<_> = (0..2_000).map(|_| map_file(&path).unwrap()).collect();
+        File::options().write(true).open(&path).unwrap().write_all(b"new").unwrap();
+        assert!(mappings.iter().all(|mapping| mapping.bytes() == b"new"));
     }
 
     #[test]

@@ -8,6 +8,7 @@ mod folder;
 mod memory;
 mod read_at;
 mod spool;
+mod temp_folder;
 
 use std::io::{self, Write};
 use std::ops::Range;
@@ -18,6 +19,7 @@ pub use folder::{Folder, map_file, remove_folder};
 pub use memory::{Memory, Op};
 pub use read_at::ReadAt;
 pub(crate) use spool::Spool;
+pub use temp_folder::TempFolder;
 
 /// Bytes that stay at the same address for as long as the mapping lives.
 pub trait Mapping: Send + Sync {

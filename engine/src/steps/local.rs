@@ -14,7 +14,7 @@ use crate::job::map_only::even_chunk;
 use crate::options::{MIN_MEMORY, Options};
 use crate::output::commit;
 use crate::report::{Context, Report};
-use crate::scratch::remove_folder;
+use crate::scratch::{TempFolder, remove_folder};
 use crate::sync::lock;
 use crate::task::plan::even_share;
 
@@ -52,8 +52,7 @@ impl LocalJob<'_> {
 
     fn run_passes(&self, target: Option<Target>, context: &Context<'_>) -> Result<Report, Error> {
         let scratch = &self.options.scratch;
-        let folder = tempfile::Builder::new().prefix("gristmill-steps-").permissions(private()).tempdir_in(scratch);
-        let folder = folder.map_err(Error::write("create a folder in", scratch))?;
+        let folder = TempFolder::new(scratch, "steps").map_err(Error::write("create a folder in", scratch))?;
         // The command line sets one reducer for standard output by default, so there only more than one is a request.
         let has_reducers = self.options.reducers.is_some_and(|n| n > 1 || !matches!(target, Some(Target::Writer(_))));
         let report = Report::default();
@@ -104,11 +103,6 @@ impl LocalJob<'_> {
         }
         Ok(())
     }
-}
-
-/// Datasets hold the user's data, in a folder that other users share.
-fn private() -> std::fs::Permissions {
-    std::os::unix::fs::PermissionsExt::from_mode(0o700)
 }
 
 /// Runs passes as local jobs.

@@ -151,3 +151,23 @@ fn has(status: &str, mask: &str, signal: Signal) -> bool {
     let mask = status.lines().find_map(|line| line.strip_prefix(mask)).unwrap_or("0");
     u64::from_str_radix(mask.trim(), 16).is_ok_and(|mask| mask >> (signal.as_raw() - 1) & 1 == 1)
 }
+
+#[cfg(feature = "scripts")]
+#[test]
+fn the_next_run_removes_the_temporary_folders_of_a_killed_one() {
+    let f = Folder::new();
+    f.file("tmp/other", "");
+    f.file("in", "a\n");
+    let job = "run python job.py in --temp-dir tmp";
+    f.file("job.py", "import time\ndef map(key, value):\n    time.sleep(600)\n    yield key, value\nsteps = [step(map=map), step(map=map)]\n");
+    let running = f.start(job);
+    until("a temporary folder", || f.names("tmp").len() > 1);
+    f.out("run wordcount in --temp-dir tmp");
+    assert!(f.names("tmp").len() > 1, "the folders of a running job stay");
+    running.signal(Signal::KILL);
+    running.wait();
+    until("the folders to be removed", || {
+        f.out("run wordcount in --temp-dir tmp");
+        f.names("tmp") == ["other"]
+    });
+}

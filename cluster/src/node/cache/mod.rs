@@ -22,7 +22,10 @@ use super::spool::Spool;
 use crate::control::commit::MAX_OWN_PARTS;
 use crate::store::{self, Error, Kind, Name, Store as _};
 use gristmill_engine::output::commit::{Manifest, SUCCESS};
-use gristmill_engine::scratch::{self, Mapping};
+use gristmill_engine::scratch::{self, Mapping, Scratch};
+
+/// Maximum cached objects. Each is a mapping, of which Linux allows a process 65,530.
+const MAX_OBJECTS: usize = 10_000;
 
 /// Name, version and length of an object. A part that this worker wrote has no version until its checksum is verified.
 type Key = (String, Option<String>, u64);
@@ -76,10 +79,10 @@ impl Entries {
         self.entries.keys().map(|(_, _, len)| len).sum()
     }
 
-    /// Removes unused objects until `bytes` are free below `limit`, and returns their files.
+    /// Removes unused objects until there is room for one of `bytes` below `limit`, and returns their files.
     fn make_room(&mut self, bytes: u64, limit: u64) -> Vec<String> {
         let mut files = Vec::new();
-        while self.bytes().saturating_add(bytes) > limit {
+        while self.bytes().saturating_add(bytes) > limit || self.entries.len() >= MAX_OBJECTS {
             let Some(entry) = self.remove_oldest(|_| true) else { break };
             files.extend(entry.file);
         }
@@ -95,9 +98,10 @@ impl Entries {
     }
 }
 
-/// A fetch in progress. If it is dropped, another attempt may fetch the object.
+/// A fetch in progress. If it is dropped, its file is removed, and another attempt may fetch the object.
 struct Fetching<'c, Rt: AsyncRuntime> {
     cache: &'c Cache<Rt>,
+    scratch: &'c dyn Scratch,
     key: Key,
     file: String,
 }
@@ -108,8 +112,10 @@ impl<Rt: AsyncRuntime> Drop for Fetching<'_, Rt> {
         let is_this_fetch = |entry: &Entry| entry.file.as_ref() == Some(&self.file) && entry.mapping.is_none();
         if kept.entries.get(&self.key).is_some_and(is_this_fetch) {
             kept.entries.remove(&self.key);
+            drop(kept);
+            // A file that cannot be removed now is deleted at the worker's next start.
+            let _ = self.scratch.remove(&self.file);
         }
-        drop(kept);
         self.cache.settled.raise();
     }
 }
@@ -199,7 +205,7 @@ impl<Rt: AsyncRuntime> Cache<Rt> {
                         let file = format!("{}{now}", paths::INPUTS);
                         let entry = Entry { file: Some(file.clone()), used: now, mapping: None };
                         kept.entries.insert(key.clone(), entry);
-                        break (Fetching { cache: self, key, file }, room);
+                        break (Fetching { cache: self, scratch: &**env.scratch(), key, file }, room);
                     }
                 }
             }
@@ -218,9 +224,6 @@ impl<Rt: AsyncRuntime> Cache<Rt> {
                 remove(env, room).await;
                 fetched = self.fetch(env, name, object, &fetching).await;
             }
-        }
-        if fetched.is_err() {
-            remove(env, vec![fetching.file.clone()]).await;
         }
         fetched
     }

@@ -210,6 +210,18 @@ fn unused_objects_are_removed_if_the_disk_is_full() {
     });
 }
 
+#[test]
+fn an_abandoned_fetch_leaves_no_file() {
+    run(async {
+        let ((world, planned), cache) = (world(Disk::default(), &["aaaa"]).await, Cache::new(8));
+        let mut fetch = Box::pin(world.get(&cache, &planned[0]));
+        assert!(futures_util::FutureExt::now_or_never(&mut fetch).is_none());
+        assert_eq!(world.files(), 1);
+        drop(fetch);
+        assert_eq!(world.files(), 0);
+    });
+}
+
 /// Publishes a dataset with one part, and returns that part.
 async fn published(world: &World, folder: &str, bytes: &[u8]) -> wire::PlannedObject {
     let summary = PartSummary { records: 1, bytes: bytes.len() as u64, crc32c: crc32c::crc32c(bytes) };

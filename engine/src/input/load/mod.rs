@@ -425,7 +425,7 @@ impl Sources {
         Ok(&loader.buffer[..n])
     }
 
-    /// The mapping of a large file, shared by all threads; `None` when it cannot be guarded, and for remote inputs.
+    /// The mapping of a large file, shared by all threads; `None` for remote inputs.
     fn map(&self, i: u32) -> Result<Option<Arc<Mapped>>, Error> {
         if self.inputs[i as usize].source != Source::File {
             return Ok(None);
@@ -434,12 +434,12 @@ impl Sources {
         if let Some(mapped) = all.get(&i).and_then(Weak::upgrade) {
             return Ok(Some(mapped));
         }
-        let Some(mapped) = self.open(i)?.map(Arc::new) else { return Ok(None) };
+        let mapped = Arc::new(self.open(i)?);
         all.insert(i, Arc::downgrade(&mapped));
         Ok(Some(mapped))
     }
 
-    fn open(&self, i: u32) -> Result<Option<Mapped>, Error> {
+    fn open(&self, i: u32) -> Result<Mapped, Error> {
         let input = &self.inputs[i as usize];
         let fail = |e| self.read_error(i, 0, e);
         let file = File::open(&input.path).map_err(|e| self.open_error(i, e))?;
@@ -452,7 +452,7 @@ impl Sources {
         // assumption about their values, a file that shrinks is caught by the guard, and a writer can at worst make
         // this job's result reflect some of its changes, as reading would.
         let map = unsafe { memmap2::MmapOptions::new().len(input.len as usize).map(&file) }.map_err(fail)?;
-        Ok(Guard::new(map.as_ptr(), map.len()).map(|guard| Mapped { guard, map, of }))
+        Ok(Mapped { guard: Guard::new(map.as_ptr(), map.len()), map, of })
     }
 
     /// Fails if the file shrank below `end`: bytes read from the mapping may then be zeros instead of the file's.

@@ -4,6 +4,7 @@
 use std::path::{Path, PathBuf};
 
 use clap::{Arg, ArgMatches, Command, ValueHint, value_parser};
+use gristmill_engine::scratch::TempFolder;
 use gristmill_raft::report::{Place, Report};
 use gristmill_raft::{Error, verify};
 use serde_json::{Value, json};
@@ -43,7 +44,8 @@ pub(super) fn inspect(program: &str, of: &ArgMatches) -> Result<(), Failure> {
     let folder = if within.is_dir() { &within } else { folder };
     let system = std::env::temp_dir();
     let scratch = of.get_one::<PathBuf>("temp-dir").unwrap_or(&system);
-    let copied = tempfile::Builder::new().prefix("gristmill-inspect-").tempdir_in(scratch);
+    TempFolder::remove_abandoned(scratch);
+    let copied = TempFolder::new(scratch, "inspect");
     let copied =
         copied.map_err(|source| Failure::File { action: "create a folder in", path: scratch.clone(), source })?;
     let checked = check(folder, copied.path());

@@ -17,6 +17,7 @@ use gristmill_engine::input::{Input, Listing};
 use gristmill_engine::job::{Context, Job, Observer, Options, Report};
 use gristmill_engine::mem::limit;
 use gristmill_engine::registry::{Entry, Files};
+use gristmill_engine::scratch::TempFolder;
 use gristmill_engine::steps::Steps;
 use gristmill_engine::steps::flags::Request;
 use gristmill_engine::steps::local::LocalJob;
@@ -96,6 +97,7 @@ impl PreparedJob {
     /// Runs the job, once: its inputs are removed from the listing. Signals stop it.
     pub(crate) fn run(&mut self, observer: &dyn Observer) -> Result<Report, Failure> {
         limits::raise_open_files();
+        TempFolder::remove_abandoned(&self.options.scratch);
         signals::listen().map_err(|e| Failure::System("install signal handlers", e))?;
         let exec = self.exec()?;
         let context = Context { exec: &exec, observer, stop: &signals::STOP };

@@ -6,6 +6,7 @@ use std::ffi::OsString;
 use clap::parser::ValueSource;
 use clap::{Arg, ArgAction, ArgMatches, Command};
 use gristmill_engine::registry::Entry;
+use gristmill_engine::scratch::TempFolder;
 
 use super::UnlistedJob;
 use super::destination::Destination;
@@ -100,7 +101,7 @@ fn follower(apps: &[Entry], of: &ArgMatches, first: &UnlistedJob) -> Result<Unli
 
 /// Makes the output of each job the input of the next, and checks all outputs before any work is done. Returns the
 /// folder with the results that are only passed on.
-fn connect(jobs: &mut [UnlistedJob]) -> Result<tempfile::TempDir, Failure> {
+fn connect(jobs: &mut [UnlistedJob]) -> Result<TempFolder, Failure> {
     for (n, job) in jobs.iter().enumerate() {
         Destination::check(&job.flags)?;
         let is_taken = |folder: &_| jobs[..n].iter().any(|earlier| earlier.flags.folder() == Some(*folder));
@@ -114,8 +115,7 @@ fn connect(jobs: &mut [UnlistedJob]) -> Result<tempfile::TempDir, Failure> {
     // From here on, a signal must not end the process before it has removed the folder.
     signals::listen().map_err(|e| Failure::System("install signal handlers", e))?;
     let path = jobs[0].flags.options().scratch;
-    let private = std::os::unix::fs::PermissionsExt::from_mode(0o700);
-    let between = tempfile::Builder::new().prefix("gristmill-then-").permissions(private).tempdir_in(&path);
+    let between = TempFolder::new(&path, "then");
     let between = between.map_err(|source| Failure::File { action: "create a folder in", path, source })?;
     let prints_result = jobs.last().is_some_and(|last| last.flags.folder().is_none());
     for n in 1..jobs.len() {
