@@ -121,6 +121,7 @@ fn incident_events(cluster: u64, incident: &wire::Incident) -> impl Iterator<Ite
         Incident::WorkerLost => (Kind::WorkerLost, format!("worker lost; its finished map tasks: {}", incident.tasks)),
         Incident::WorkerLeaves => (Kind::WorkerLeaves, "worker leaves".into()),
         Incident::Pass => (Kind::Pass, incident.detail.clone()),
+        Incident::Restarted => (Kind::Restarted, "began again".into()),
         Incident::Unspecified => (Kind::Unspecified, "an event of a later release".into()),
     };
     // For incidents about segments and epochs, the start of the attempt is reported with its `Done` event.

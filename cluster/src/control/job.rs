@@ -32,7 +32,7 @@ pub struct Job {
     pub ended_ms: u64,
     /// How the job is split into tasks; `None` until it is planned.
     pub plan: Option<wire::PlanJob>,
-    /// Number of times that a map ran again and produced different output.
+    /// Number of times that a map ran again and produced different output, or that the job began again.
     pub epoch: u32,
     /// The survey task, if the job has one.
     pub survey: Option<TaskRecord>,
@@ -60,6 +60,8 @@ pub struct Job {
     pub passes: Option<Arc<wire::Passes>>,
     /// Set if the job is a pass of another.
     pub pass: Option<Arc<wire::Pass>>,
+    /// Whether the submission named the build, so that the job never begins again on another.
+    pub(super) keeps_build: bool,
     /// Number of maps that have never finished. Computed from `maps`.
     pub(super) maps_undone: u32,
     /// Number of maps without output: never finished, or output lost. Computed from `maps`.
@@ -71,6 +73,11 @@ pub struct Job {
 }
 
 impl Job {
+    /// The spec as workers get it: without the jobs that follow.
+    pub(super) fn encoded_spec(&self) -> bytes::Bytes {
+        prost::Message::encode_to_vec(&JobSpec { then: None, ..JobSpec::clone(&self.spec) }).into()
+    }
+
     pub(super) fn new(id: u64, principal: Arc<str>, spec: Arc<JobSpec>, now_ms: u64) -> Self {
         Self {
             id,
@@ -95,6 +102,7 @@ impl Job {
             decided_ms: 0,
             incidents: Vector::new(),
             incidents_left_out: 0,
+            keeps_build: false,
             maps_undone: 0,
             maps_missing: 0,
             reduces_open: 0,
@@ -111,6 +119,11 @@ impl Job {
     pub fn app_name(&self) -> &str {
         let app = self.spec.app.as_ref();
         app.map_or("", |app| if app.pushed.is_empty() { &app.name } else { &app.pushed })
+    }
+
+    /// The build that its tasks run on.
+    pub(super) fn build(&self) -> &str {
+        self.spec.app.as_ref().map_or("", |app| &app.build)
     }
 
     /// Whether the job has no reducers: each map task writes a part of the output.
@@ -222,6 +235,15 @@ impl Job {
             self.incidents.pop_front();
             self.incidents_left_out += 1;
         }
+    }
+
+    /// Starts a new epoch, because the output of a map has changed. Running attempts and all results of reduce tasks are
+    /// void, as they may contain the old output.
+    pub(super) fn raise_epoch(&mut self) {
+        self.epoch += 1;
+        self.reduces.iter_mut().for_each(|task| task.result = None);
+        self.heaviest = Arc::default();
+        self.recount();
     }
 
     /// Changes the job's state. All transitions go through this function.

@@ -61,7 +61,7 @@ impl<'s> Steps<'s> {
 
     /// The progress after the latest pass, or before it unless it has completed.
     fn progress(&self, passes: &wire::Passes) -> Result<Progress, String> {
-        if passes.latest == 0 {
+        if passes.progress.is_empty() {
             return Ok(Progress::new(!self.spec.keep_steps.is_empty()).with_reducers(self.spec.reducers != 0));
         }
         let unreadable = |e| format!("cannot read the progress of the job's steps: {e}");
@@ -149,7 +149,9 @@ impl Job {
         let call = progress.next(&steps.graph).ok_or("no pass of the job has written its output")?;
         let datasets = commit::datasets(cluster, self.id, passes.restarts);
         let obsolete = progress.take_obsolete(&steps.graph).iter().map(|name| below(&datasets, name)).collect();
-        let (spec, is_last) = (steps.spec(&call, &datasets), call.pass.writes == Writes::Output);
+        let (mut spec, is_last) = (steps.spec(&call, &datasets), call.pass.writes == Writes::Output);
+        // Before it began anew, the job may have kept this step already.
+        spec.overwrite |= passes.restarts > 0 && call.pass.writes == Writes::Kept;
         Ok(wire::StartPass {
             number: passes.started + 1,
             pass: Some(wire::Pass { parent: self.id, label: call.label, is_last, obsolete }),

@@ -43,6 +43,7 @@ pub(super) fn job(job: &Job) -> Kind {
         heaviest: job.heaviest.to_vec(),
         passes: job.passes.as_deref().cloned(),
         pass: job.pass.as_deref().cloned(),
+        keeps_build: job.keeps_build,
     })
 }
 
@@ -200,6 +201,7 @@ fn read_job(record: wire::JobRecord) -> Result<Job, Damage> {
     job.error = record.error.map(Arc::new);
     job.retry_of = record.retry_of;
     job.next = record.next;
+    job.keeps_build = record.keeps_build;
     job.decided_ms = record.decided_ms;
     job.incidents_left_out = record.incidents_left_out;
     job.heaviest = Arc::new(record.heaviest);

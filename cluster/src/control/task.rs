@@ -2,6 +2,7 @@
 //! to the limits of the state.
 
 use std::sync::Arc;
+use std::time::Duration;
 
 use gristmill_proto::internal::v1 as wire;
 use gristmill_proto::v1::HeavyKey;
@@ -72,6 +73,20 @@ pub struct Failed {
 }
 
 impl TaskRecord {
+    /// The latest failure of an unfinished task, if its worker was at fault.
+    pub(crate) fn workers_failure(&self) -> Option<&wire::Failure> {
+        self.failure.as_deref().filter(|failure| failure.cause() == wire::failure::Cause::Worker && !self.is_done())
+    }
+
+    /// Pause before the next attempt, if workers keep failing through no fault of the task. With it, the
+    /// [`limits::FAILURES`] of a task outlast an hour without the store.
+    pub(super) fn backoff(&self) -> Duration {
+        const RETRIED_AT_ONCE: usize = 8;
+        const LONGEST_SECONDS: u64 = 75;
+        let doublings = self.workers_failure().and(self.failed.len().checked_sub(RETRIED_AT_ONCE));
+        doublings.map_or(Duration::ZERO, |doublings| Duration::from_secs(LONGEST_SECONDS.min(1 << doublings.min(7))))
+    }
+
     /// Whether the task's output is available.
     pub fn is_done(&self) -> bool {
         self.result.as_ref().is_some_and(|result| result.place != Place::Lost)

@@ -8,6 +8,8 @@ use std::sync::Arc;
 use gristmill_proto::internal::v1 as wire;
 use imbl::OrdMap;
 
+use super::job::Job;
+
 /// All workers of the cluster.
 #[derive(Clone, Debug, Default, PartialEq)]
 pub(super) struct Workers {
@@ -49,9 +51,7 @@ impl Workers {
     /// Without any such worker, a build that pools can provide is chosen.
     pub(super) fn build_of(&self, app: &str, wanted: &str, requires: &[String]) -> Option<String> {
         let fits = |offer: &&wire::AppOffer| offer.name == app && (wanted.is_empty() || wanted == offer.build);
-        let pools = self.pools.values().filter(|pool| has_all(&pool.capabilities, requires));
-        let pooled: BTreeSet<&str> =
-            pools.flat_map(|pool| pool.apps.iter().filter(fits)).map(|offer| offer.build.as_str()).collect();
+        let pooled: BTreeSet<&str> = self.pooled(requires).filter(fits).map(|offer| offer.build.as_str()).collect();
         let mut live = BTreeMap::<&str, u32>::new();
         let workers = self.live.values().filter_map(|worker| worker.info.as_ref());
         let able = workers.filter(|info| has_all(&info.capabilities, requires));
@@ -60,6 +60,18 @@ impl Workers {
         let rank = |(build, number): &(&str, u32)| (pooled.contains(build), *number, Reverse(build.to_string()));
         let best = live.into_iter().max_by_key(rank).map(|(build, _)| build);
         best.or_else(|| pooled.first().copied()).map(str::to_string)
+    }
+
+    /// The apps that new workers of the pools with these capabilities will offer.
+    fn pooled(&self, requires: &[String]) -> impl Iterator<Item = &wire::AppOffer> {
+        self.pools.values().filter(|pool| has_all(&pool.capabilities, requires)).flat_map(|pool| &pool.apps)
+    }
+
+    /// The build on which a job can begin again, if no pool can start workers with its own.
+    pub(super) fn other_build(&self, job: &Job) -> Option<String> {
+        let (app, requires) = (job.spec.app.as_ref()?, &job.spec.requires);
+        let is_pooled = self.pooled(requires).any(|offer| offer.name == app.name && offer.build == app.build);
+        self.build_of(&app.name, "", requires).filter(|build| *build != app.build && !is_pooled && !job.keeps_build)
     }
 }
 

@@ -3,10 +3,11 @@
 
 use gristmill_cluster::control::job::JobState;
 use gristmill_cluster::control::master::{Effect, EffectError, Input, Proposed};
+use gristmill_proto::internal::v1::failure::Cause;
 use gristmill_proto::v1::JobError;
 use gristmill_proto::v1::job_error::Reason;
 
-use super::rules::{pass, settle, started};
+use super::rules::{fail, pass, settle, started, tasks};
 use super::world::World;
 
 #[test]
@@ -20,6 +21,18 @@ fn job_without_suitable_workers_fails_after_a_timeout() {
     world.tick(3_600_000);
     settle(&mut world);
     assert_eq!(world.state().archived(job).unwrap().reason(), Reason::NoWorker);
+}
+
+#[test]
+fn tasks_outlast_an_hour_in_which_their_worker_has_no_store() {
+    let (mut world, job) = started(1, 1, "maps=1 parts=1");
+    for _ in 0..3_600 / 2 {
+        pass(&mut world, 2_000, &[0]);
+        if !tasks(&world, 0).is_empty() {
+            fail(&mut world, 0, Cause::Worker);
+        }
+    }
+    assert_eq!(world.state_of(job), JobState::Mapping);
 }
 
 #[test]

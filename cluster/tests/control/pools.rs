@@ -494,3 +494,17 @@ fn pending_pods_are_deleted_when_no_tasks_wait() {
     world.carry_out(&actions);
     assert!(world.pods.is_empty());
 }
+
+#[test]
+fn the_successor_of_a_busy_old_worker_is_not_drained_and_created_again() {
+    let (mut world, mut memory) = (World::of(&[pool("a", 1, 3)]), Memory::new(PAUSE));
+    world.settle(&mut memory);
+    world.pools[0].generation = 2;
+    for _ in 0..10 {
+        world.busy(0);
+        (world.workers[0].busy, world.workers[0].idle) = (2, None);
+        world.settle(&mut memory);
+        world.drained.extend(world.workers.extract_if(.., |worker| worker.draining).map(|worker| worker.uid));
+    }
+    assert_eq!(world.made, 2);
+}

@@ -1412,7 +1412,7 @@ pub struct Command {
     pub account: bool,
     #[prost(
         oneof = "command::Action",
-        tags = "10, 11, 12, 13, 14, 15, 16, 17, 18, 19, 20, 21, 22, 23, 24, 30, 31, 32, 33, 34, 35, 36, 37, 38, 39, 40, 41, 42, 43, 44"
+        tags = "10, 11, 12, 13, 14, 15, 16, 17, 18, 19, 20, 21, 22, 23, 24, 25, 30, 31, 32, 33, 34, 35, 36, 37, 38, 39, 40, 41, 42, 43, 44"
     )]
     pub action: ::core::option::Option<command::Action>,
 }
@@ -1450,6 +1450,8 @@ pub mod command {
         TaskChanges(super::TaskChanges),
         #[prost(message, tag = "24")]
         StartPass(super::StartPass),
+        #[prost(message, tag = "25")]
+        RestartJob(super::RestartJob),
         #[prost(message, tag = "30")]
         AddUser(super::AddUser),
         #[prost(message, tag = "31")]
@@ -1543,6 +1545,18 @@ pub struct StartPass {
     #[prost(string, tag = "4")]
     pub progress: ::prost::alloc::string::String,
 }
+/// Begins a job again on another build, because no worker has its own any more. Needs feature level 3.
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct RestartJob {
+    /// A job that is not a pass.
+    #[prost(uint64, tag = "1")]
+    pub job: u64,
+    /// Its build. The command has no effect if the job has another one by now.
+    #[prost(string, tag = "2")]
+    pub from: ::prost::alloc::string::String,
+    #[prost(string, tag = "3")]
+    pub to: ::prost::alloc::string::String,
+}
 /// What makes a job a pass.
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct Pass {
@@ -1570,13 +1584,13 @@ pub struct Passes {
     pub latest: u64,
     #[prost(string, tag = "3")]
     pub label: ::prost::alloc::string::String,
-    /// As in the latest StartPass.
+    /// As in the latest StartPass. Empty: the steps begin anew.
     #[prost(string, tag = "4")]
     pub progress: ::prost::alloc::string::String,
     /// Status of the latest pass without its spec, once it has ended.
     #[prost(message, optional, tag = "5")]
     pub ended: ::core::option::Option<super::super::v1::JobStatus>,
-    /// How often the steps began anew, because the cluster was restored from a backup.
+    /// How often the steps began anew, on another build or after a restore from a backup.
     #[prost(uint32, tag = "6")]
     pub restarts: u32,
 }
@@ -1993,6 +2007,9 @@ pub struct JobRecord {
     /// Set if the job is a pass.
     #[prost(message, optional, tag = "18")]
     pub pass: ::core::option::Option<Pass>,
+    /// The submission named its build, so the job never begins again on another.
+    #[prost(bool, tag = "19")]
+    pub keeps_build: bool,
 }
 /// Incidents of the last JobRecord, in order.
 #[derive(Clone, PartialEq, ::prost::Message)]
@@ -2070,6 +2087,8 @@ pub mod incident {
         WorkerLeaves = 8,
         /// A job with steps started a pass. `detail` has its label.
         Pass = 9,
+        /// The job began again on another build.
+        Restarted = 10,
     }
     impl Kind {
         /// String value of the enum field names used in the ProtoBuf definition.
@@ -2088,6 +2107,7 @@ pub mod incident {
                 Self::WorkerLost => "KIND_WORKER_LOST",
                 Self::WorkerLeaves => "KIND_WORKER_LEAVES",
                 Self::Pass => "KIND_PASS",
+                Self::Restarted => "KIND_RESTARTED",
             }
         }
         /// Creates an enum from field names used in the ProtoBuf definition.
@@ -2103,6 +2123,7 @@ pub mod incident {
                 "KIND_WORKER_LOST" => Some(Self::WorkerLost),
                 "KIND_WORKER_LEAVES" => Some(Self::WorkerLeaves),
                 "KIND_PASS" => Some(Self::Pass),
+                "KIND_RESTARTED" => Some(Self::Restarted),
                 _ => None,
             }
         }

@@ -2734,6 +2734,7 @@ pub struct App {
     #[prost(string, repeated, tag = "2")]
     pub arguments: ::prost::alloc::vec::Vec<::prost::alloc::string::String>,
     /// Digest of the build to run, in hexadecimal. Empty: the build that most workers offer when the job is submitted.
+    /// Such a job begins again on another build if all workers of its own are gone, as after an upgrade.
     #[prost(string, tag = "3")]
     pub build: ::prost::alloc::string::String,
     /// Files that the flags name, for an app that brings its code. The cluster must have them already (Apps.PutFile). At
@@ -3333,6 +3334,8 @@ pub mod job_event {
         WorkerLeaves = 17,
         /// A job with steps started a pass. `what` has its step and round, and `detail` the id of its job.
         Pass = 18,
+        /// The job began again on another build, because no worker had its own any more. `detail` names both.
+        Restarted = 19,
     }
     impl Kind {
         /// String value of the enum field names used in the ProtoBuf definition.
@@ -3360,6 +3363,7 @@ pub mod job_event {
                 Self::LeftOut => "KIND_LEFT_OUT",
                 Self::WorkerLeaves => "KIND_WORKER_LEAVES",
                 Self::Pass => "KIND_PASS",
+                Self::Restarted => "KIND_RESTARTED",
             }
         }
         /// Creates an enum from field names used in the ProtoBuf definition.
@@ -3384,6 +3388,7 @@ pub mod job_event {
                 "KIND_LEFT_OUT" => Some(Self::LeftOut),
                 "KIND_WORKER_LEAVES" => Some(Self::WorkerLeaves),
                 "KIND_PASS" => Some(Self::Pass),
+                "KIND_RESTARTED" => Some(Self::Restarted),
                 _ => None,
             }
         }

@@ -7,6 +7,11 @@ use rustix::process::Signal;
 use super::nodes::{Cluster, Node, parts, run_local, texts};
 use super::outputs::Watch;
 use crate::program::{Folder, until};
+#[cfg(feature = "scripts")]
+use crate::{
+    process::Process,
+    program::{BRIEF, program},
+};
 
 const JOB: &str = "index books/ --reducers 3 --map-task-size 1MiB";
 
@@ -71,4 +76,45 @@ fn a_job_with_steps_is_refused_below_its_feature_level() {
     folder.file("job.py", "steps = [step(map=lambda _, line: [(line, 1)])]");
     let done = folder.run(&format!("submit python job.py in -o out --at {}", node.address));
     assert!(done.code == Some(1) && done.err.contains("once all masters are upgraded"), "{done:?}");
+}
+
+/// Two steps. The second waits while the file GATE exists.
+#[cfg(feature = "scripts")]
+const GATED: &str = "import os, time
+def words(key, value):
+    for word in value.split(): yield word, 1
+def count(key, values): return sum(values)
+def turn(word, count):
+    while os.path.exists('GATE'): time.sleep(0.05)
+    yield count, 1
+steps = [step(map=words, reduce=count), step(map=turn, reduce=count)]
+";
+
+#[cfg(feature = "scripts")]
+#[test]
+fn a_job_begins_again_on_another_build_when_its_own_is_gone() {
+    let mut cluster = Cluster::with(Folder::timed(BRIEF), 1, 1, "--processes isolated");
+    texts(&cluster.folder, 2_000);
+    let gate = cluster.folder.file("gate", "");
+    cluster.folder.file("job.py", GATED.replace("GATE", gate.to_str().unwrap()));
+    let job = cluster.submit("python job.py books/ --reducers 2 -o out --keep-steps kept");
+    until("the first step to be kept", || cluster.folder.path().join("store/kept/1/_SUCCESS").exists());
+    cluster.workers[0].kill();
+    until("the job to say what it waits for", || cluster.ask(&format!("job show {job}")).out.contains("has build"));
+    // The same program with another build ID, which follows the name of its note.
+    let mut bytes = std::fs::read(program()).unwrap();
+    let note = bytes.windows(8).position(|note| note == b"\x03\0\0\0GNU\0").unwrap();
+    bytes[note + 8] ^= 1;
+    let next = cluster.folder.file("next", bytes);
+    // A descriptor for writing that another test's child has inherited would keep the file from being run.
+    assert!(cluster.folder.command("install").args(["next", "next-build"]).status().unwrap().success());
+    let mut worker = cluster.folder.command(next.with_file_name("next-build"));
+    let flags = "worker --data w2 --store store --listen 127.0.0.1:0 --processes isolated --memory 256MiB --masters";
+    worker.args(flags.split(' ')).arg(&cluster.masters[0].address);
+    let _worker = Process::of(worker, cluster.folder.path().join("w2.log"));
+    std::fs::remove_file(gate).unwrap();
+    cluster.complete(&job);
+    assert!(cluster.ask(&format!("job events {job}")).out.contains("began again"));
+    run_local(&cluster.folder, "run python ../job.py books/ --reducers 2 -q -o ../ref");
+    assert!(parts(&cluster.folder.path().join("store/out")) == parts(&cluster.folder.path().join("ref")));
 }

@@ -64,11 +64,24 @@ impl Jobs {
         Ok(ACCEPTED)
     }
 
+    /// Ends a job, and with it its pass or its parent.
+    pub(super) fn end(&mut self, cx: &mut ApplyContext, id: u64, state: JobState, error: Option<JobError>) {
+        if let Some(job) = self.end_alone(cx, id, state, error) {
+            self.pass_on_end(cx, &job);
+        }
+    }
+
     /// Ends a job: frees the outputs that it claimed, and starts the next job of the sequence if this job completed. A
     /// completed job keeps the claim on its own output until it is archived. Until then, a delayed publisher may still
     /// find the source objects and write that output again.
-    pub(super) fn end(&mut self, cx: &mut ApplyContext, id: u64, state: JobState, error: Option<JobError>) {
-        let Some(job) = self.get_mut(id) else { return };
+    pub(super) fn end_alone(
+        &mut self,
+        cx: &mut ApplyContext,
+        id: u64,
+        state: JobState,
+        error: Option<JobError>,
+    ) -> Option<Job> {
+        let job = self.get_mut(id)?;
         job.set_state(state);
         job.ended_ms = cx.now_ms;
         job.error = error.map(|error| Arc::new(bounded(error)));
@@ -82,7 +95,7 @@ impl Jobs {
             self.hold_output(&job);
             self.begin_next(cx, &job);
         }
-        self.pass_on_end(cx, &job);
+        Some(job)
     }
 
     pub(super) fn archive_job(&mut self, cx: &mut ApplyContext, archive: &wire::ArchiveJob) -> Decision<Outcome> {

@@ -59,11 +59,14 @@ impl State {
         self.access.check_quota(cx, self.jobs.live_of(&cx.principal))?;
         self.jobs.check_limits(cx)?;
         self.jobs.check_unclaimed(&spec)?;
+        let names_build = spec::sequence(&spec).any(|spec| spec.app.as_ref().is_some_and(|app| !app.build.is_empty()));
         self.workers.pin_builds(&mut spec)?;
         self.access.count_submission(cx);
         self.jobs.keys.remember(key, Key { spec: content, job: cx.index, at_ms: cx.now_ms });
         let mut job = Job::new(cx.index, cx.principal.clone(), Arc::new(spec), cx.now_ms);
         job.retry_of = of;
+        // Masters of a lower level do not know the field, and must have the same state.
+        job.keeps_build = names_build && self.level >= limits::RESTART_LEVEL;
         self.jobs.enter(&job);
         self.jobs.insert(cx, job);
         Ok(Outcome::Submitted(wire::Submitted { job: cx.index, already: false }))
@@ -149,7 +152,8 @@ impl Jobs {
             spec.inputs.push(format!("{}/", spec::output(&before.spec)));
         }
         // The job waits if no worker offers its app at the moment.
-        let job = Job::new(cx.index, before.principal.clone(), Arc::new(spec), cx.now_ms);
+        let mut job = Job::new(cx.index, before.principal.clone(), Arc::new(spec), cx.now_ms);
+        job.keeps_build = before.keeps_build;
         self.enter(&job);
         self.insert(cx, job);
     }

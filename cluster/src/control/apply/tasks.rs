@@ -124,7 +124,7 @@ impl Job {
                 result = task::Result { attempt, place, info: result.info, ..task::Result::clone(before) };
             }
             Some(_) => {
-                raise_epoch(self);
+                self.raise_epoch();
                 result.epoch = self.epoch;
                 let detail = format!("epoch {}", self.epoch);
                 self.add_incident(wire::Incident { detail, ..incident(Incident::Epoch, id, attempt, &result.info) });
@@ -281,16 +281,6 @@ fn incident(kind: Incident, task: TaskId, attempt: AttemptId, info: &AttemptInfo
         backup: info.backup,
         ..wire::Incident::default()
     }
-}
-
-/// Starts a new epoch because a map's output changed. All reduce results are void, as they may contain the old output.
-fn raise_epoch(job: &mut Job) {
-    job.epoch += 1;
-    for record in &mut job.reduces {
-        record.result = None;
-    }
-    job.heaviest = Arc::default();
-    job.recount();
 }
 
 /// Replaces the names of counters by their indices in the job. Drops names beyond the limit.

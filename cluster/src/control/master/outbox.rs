@@ -57,6 +57,8 @@ pub(super) enum Proposal {
     /// The current operation of this job.
     Operation(u64),
     Worker,
+    /// A job's change of build.
+    Restart,
 }
 
 fn key(change: &wire::TaskChange) -> Option<(AttemptId, ChangeKind)> {
@@ -133,7 +135,7 @@ impl Outbox {
         match proposal {
             Proposal::TaskChanges(batch) => self.batch_proposed(&batch, outcome),
             Proposal::Operation(job) => return Some(job),
-            Proposal::Worker => {}
+            Proposal::Worker | Proposal::Restart => {}
         }
         None
     }

@@ -9,6 +9,7 @@ use gristmill_proto::v1::{JobEvent, JobState, JobStatus};
 use super::Master;
 use super::lifecycle::Lifecycle;
 use super::pool::{Demand, PodWorker};
+use super::scheduler::ActiveJob;
 use crate::control::history;
 use crate::control::ids::{AttemptId, Stage, TaskId};
 use crate::control::state::State;
@@ -150,13 +151,22 @@ impl Master {
         })
     }
 
-    /// Why a job waits: the error of an operation that is being retried, or the reason why workers are missing.
-    pub(super) fn notices(&self, job: u64) -> Vec<String> {
+    /// Why a job waits: the error of an operation or a task that is being retried, or the reason why workers are missing.
+    fn notices(&self, job: u64) -> Vec<String> {
         let of_operation = self.lifecycles.get(&job).and_then(Lifecycle::waits_for);
-        of_operation.into_iter().chain(self.notices_of_workers(job)).take(MAX_NOTICES).collect()
+        let retried = of_operation.into_iter().chain(self.scheduler.job(job).and_then(ActiveJob::waits_for));
+        retried.chain(self.notices_of_workers(job)).chain(self.missing_worker(job)).take(MAX_NOTICES).collect()
     }
 
-    fn notices_of_workers(&self, id: u64) -> Vec<String> {
+    /// Describes the worker that a job needs, if there is none.
+    fn missing_worker(&self, id: u64) -> Option<String> {
+        let job = self.scheduler.job(id).filter(|job| job.unserved_since.is_some())?;
+        let (app, requires) = (job.record.spec.app.as_ref()?, &job.record.spec.requires);
+        let with = if requires.is_empty() { String::new() } else { format!(" with {}", requires.join(", ")) };
+        Some(format!("no worker{with} has build {} of app {:?}", app.build, app.name))
+    }
+
+    pub(super) fn notices_of_workers(&self, id: u64) -> Vec<String> {
         let Some(job) = self.scheduler.job(id) else { return Vec::new() };
         let leaving = self.fleet.iter().filter_map(|(incarnation, worker)| {
             let why = worker.leave_reason.as_ref().filter(|_| self.jobs_of(incarnation).contains(&id))?;

@@ -65,14 +65,13 @@ impl Master {
 
     fn sync_open_job(&mut self, record: &Arc<Job>) {
         let id = record.id;
+        let offer = self.fleet.offer(record.spec.app.as_ref().map_or("", |app| &app.name), record.build());
         if self.scheduler.job(id).is_none() {
-            let app = record.spec.app.clone().unwrap_or_default();
-            let offer = self.fleet.offer(&app.name, &app.build);
             let (list, slow_start) = (self.leadership.first_list(), self.config.slow_start_percent);
             self.scheduler.add_job(ActiveJob::new(self.state.cluster(), record.clone(), offer, list, slow_start));
         }
         let Some(job) = self.scheduler.job_mut(id) else { return };
-        job.record = record.clone();
+        job.update(record, offer);
         let mut changes_all = job.epoch.replace(record.epoch) != Some(record.epoch);
         if job.plan.is_none() && record.plan.is_some() {
             let plan = self.lifecycles.get_mut(&id).and_then(|lifecycle| lifecycle.plan.take());

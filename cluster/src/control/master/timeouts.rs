@@ -3,9 +3,13 @@
 
 use std::time::Duration;
 
+use gristmill_proto::internal::v1 as wire;
+use gristmill_proto::internal::v1::command::Action;
 use gristmill_proto::v1::{JobError, job_error::Reason};
 
+use super::outbox::Proposal;
 use super::{Effect, Master};
+use crate::control::limits::RESTART_LEVEL;
 
 impl Master {
     pub(super) fn tick(&mut self) {
@@ -21,7 +25,7 @@ impl Master {
             }
             self.scheduler.find_stragglers(id, &self.config.backups, now);
             self.cancel_starving_reducers(id);
-            self.fail_if_unserved(id);
+            self.check_served(id);
             self.scheduler.update_runnable(id, now);
         }
         let jobs: Vec<u64> = self.lifecycles.keys().copied().collect();
@@ -61,16 +65,29 @@ impl Master {
         }
     }
 
-    /// Fails a job if no worker has been able to run it for `Config::unserved`.
-    fn fail_if_unserved(&mut self, id: u64) {
+    /// Handles a job that no worker can run. After a lease, in which a worker may restart, the job begins again on another
+    /// build if there is one. After `Config::unserved` it fails.
+    fn check_served(&mut self, id: u64) {
         let Some(job) = self.scheduler.job_mut(id) else { return };
-        let is_served = self.fleet.is_offered(job.offer, &job.record.spec.requires);
-        if !job.is_unserved(is_served, self.config.unserved, self.now.mono) {
+        let (now, record) = (self.now.mono, job.record.clone());
+        let is_served = self.fleet.is_offered(job.offer, &record.spec.requires);
+        job.unserved_since = (!is_served).then(|| job.unserved_since.unwrap_or(now));
+        let Some(since) = job.unserved_since else { return };
+        if now >= since.max(job.restart_proposed_at) + self.config.lease
+            && self.state.level() >= RESTART_LEVEL
+            && let Some(whole) = self.state.job(record.parent().unwrap_or(id))
+            && let Some(to) = self.state.workers.other_build(whole)
+        {
+            job.restart_proposed_at = now;
+            let restart = wire::RestartJob { job: whole.id, from: record.build().into(), to };
+            return self.outbox.propose(self.now, Proposal::Restart, Action::RestartJob(restart));
+        }
+        if now < since + self.config.unserved {
             return;
         }
-        let app = job.record.spec.app.clone().unwrap_or_default();
+        let app = record.spec.app.clone().unwrap_or_default();
         // Add the reason why suitable workers are missing, if it is known.
-        let why = self.notices(id).into_iter().next().map(|why| format!("; {why}")).unwrap_or_default();
+        let why = self.notices_of_workers(id).into_iter().next().map(|why| format!("; {why}")).unwrap_or_default();
         let message = format!(
             "no worker has offered build {} of app {:?} for {:?}{why}",
             app.build, app.name, self.config.unserved

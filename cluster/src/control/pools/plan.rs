@@ -109,6 +109,10 @@ impl Plan<'_> {
                 break;
             }
             let must = (actions.len() as u32) < above_max;
+            // A successor stays as long as the worker that it replaces. Otherwise it would be created again at once.
+            if !must && !outdated(&member) && count - actions.len() as u32 <= goal {
+                continue;
+            }
             let enough = if outdated(&member) { self.status.idle.min(OUTDATED_IDLE) } else { self.status.idle };
             let action = match member.worker {
                 None if must || outdated(&member) || member.age >= self.status.idle => Action::Delete {

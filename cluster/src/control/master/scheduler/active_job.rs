@@ -8,16 +8,14 @@ use std::time::Duration;
 use bytes::Bytes;
 use gristmill_proto::internal::v1 as wire;
 use gristmill_proto::internal::v1::assignment::Kind;
-use gristmill_proto::v1::{JobSpec, Phase};
-use prost::Message as _;
+use gristmill_proto::v1::Phase;
 
 use super::map_outputs::MapOutputs;
 use super::map_queue::MapQueue;
-use crate::control::commit;
 use crate::control::ids::{AttemptId, Digest, Stage, TaskId, job_name, tag};
 use crate::control::job::Job;
 use crate::control::master::fleet::Worker;
-use crate::control::task::TaskRecord;
+use crate::control::{commit, history};
 
 /// Maximum waiting reduces that are searched for one that may run on a worker.
 const MAX_SEARCHED: usize = 64;
@@ -87,18 +85,19 @@ pub(crate) struct ActiveJob {
     /// When maps began to wait while reducers of the same job held slots.
     pub(super) starved_since: Option<Duration>,
     /// When the leader noticed that no worker has the build and the capabilities that the job needs.
-    unserved_since: Option<Duration>,
+    pub(crate) unserved_since: Option<Duration>,
+    /// When the leader last proposed to begin the job again on another build.
+    pub(crate) restart_proposed_at: Duration,
 }
 
 impl ActiveJob {
     /// `list` is the number of the first list of map outputs.
     pub(crate) fn new(cluster: u64, record: Arc<Job>, offer: u32, list: u64, slow_start_percent: u32) -> Self {
-        let without_next = JobSpec { then: None, ..JobSpec::clone(&record.spec) };
         Self {
             offer,
             cluster,
             name: job_name(cluster, record.id),
-            spec: without_next.encode_to_vec().into(),
+            spec: record.encoded_spec(),
             slow_start_percent: slow_start_percent.min(100),
             plan: None,
             held_until: Duration::ZERO,
@@ -116,8 +115,17 @@ impl ActiveJob {
             out_of_memory: BTreeMap::new(),
             starved_since: None,
             unserved_since: None,
+            restart_proposed_at: Duration::ZERO,
             record,
         }
+    }
+
+    /// Updates the record, and the id of its build, which changes when the job begins again.
+    pub(crate) fn update(&mut self, record: &Arc<Job>, offer: u32) {
+        if self.offer != offer {
+            (self.offer, self.spec, self.unserved_since) = (offer, record.encoded_spec(), None);
+        }
+        self.record = record.clone();
     }
 
     /// Attaches a created or loaded plan if it has the digest that the state records. A job without maps needs no
@@ -224,6 +232,10 @@ impl ActiveJob {
     pub(super) fn begin(&mut self, attempt: AttemptId, task: TaskId) {
         self.attempts.entry((task.stage, task.partition)).or_default().push(attempt);
         self.stragglers.remove(&task);
+        // The pause of a backoff runs from the latest failure. Workers are avoided only from the first.
+        if self.record.task(task.stage, task.partition).is_some_and(|record| record.workers_failure().is_some()) {
+            self.failed_at.remove(&(task.stage, task.partition));
+        }
         self.queue(task, false);
     }
 
@@ -275,11 +287,21 @@ impl ActiveJob {
         Some(waits)
     }
 
-    /// Whether to keep a task off this worker for now, because the task failed there before.
+    /// Whether to keep a task off this worker for now, because the task failed there before, or everywhere.
     fn avoids(&self, stage: Stage, partition: u32, worker: &Worker, rules: Rules) -> bool {
-        let failed_here = |record: &TaskRecord| record.failed.iter().any(|failed| failed.worker == worker.tag);
-        let is_recent = || self.failed_at.get(&(stage, partition)).is_some_and(|at| rules.now < *at + rules.avoid);
-        self.record.task(stage, partition).is_some_and(failed_here) && is_recent()
+        let failed = self.failed_at.get(&(stage, partition)).zip(self.record.task(stage, partition));
+        failed.is_some_and(|(at, record)| {
+            let failed_here = record.failed.iter().any(|failed| failed.worker == worker.tag);
+            rules.now < *at + record.backoff().max(if failed_here { rules.avoid } else { Duration::ZERO })
+        })
+    }
+
+    /// Why a task waits for its retry, if its worker was at fault: its disk, or its connection to the store.
+    pub(crate) fn waits_for(&self) -> Option<String> {
+        self.failed_at.keys().chain(self.attempts.keys()).find_map(|&(stage, partition)| {
+            let failure = self.record.task(stage, partition)?.workers_failure()?;
+            Some(format!("retrying {}: {}", history::task_name(stage, partition), failure.message))
+        })
     }
 
     /// Takes the next task for a worker out of its queue. A backup attempt starts only if the first attempt
@@ -370,14 +392,5 @@ impl ActiveJob {
         let times = self.out_of_memory.entry((task.stage, task.partition)).or_default();
         *times += 1;
         *times
-    }
-
-    /// Records whether any worker can run the job. Returns whether none could for at least `limit`.
-    pub(crate) fn is_unserved(&mut self, is_served: bool, limit: Duration, now: Duration) -> bool {
-        if is_served {
-            self.unserved_since = None;
-            return false;
-        }
-        now >= *self.unserved_since.get_or_insert(now) + limit
     }
 }

@@ -1,0 +1,55 @@
+//! Begins a job again on another build, when no worker has its own any more.
+//!
+//! Builds never share results, because they may encode or order keys differently. So all results of tasks become void,
+//! and a job with steps begins with its first step. The job keeps its id, its claim on the output, and its plan.
+
+use std::sync::Arc;
+
+use gristmill_proto::internal::v1 as wire;
+use gristmill_proto::internal::v1::refused::Code;
+use gristmill_proto::internal::v1::reply::Outcome;
+use gristmill_proto::v1::{JobError, job_error::Reason};
+
+use super::submit::no_job;
+use super::{ACCEPTED, ALREADY, ApplyContext, Change, Decision, refused};
+use crate::control::job::{Job, JobState};
+use crate::control::jobs::Jobs;
+use crate::control::limits;
+
+impl Jobs {
+    pub(super) fn restart(&mut self, cx: &mut ApplyContext, restart: wire::RestartJob) -> Decision<Outcome> {
+        let wire::RestartJob { job: id, from, to } = restart;
+        let job = self.unarchived.get(&id).ok_or_else(|| no_job(id))?;
+        if job.pass.is_some() || job.keeps_build || to.len() > limits::SHORT_NAME_BYTES {
+            return Err(refused(Code::Invalid, format!("job {id} cannot begin again on this build"), ""));
+        }
+        let pass = self.pass_of(job).filter(|pass| !pass.has_ended());
+        // A pass or a job that is committing needs no workers.
+        if job.build() != from || job.has_ended() || pass.unwrap_or(job).state == JobState::Committing {
+            return Ok(ALREADY);
+        }
+        let detail = format!("no worker has build {from} any more; the job runs on build {to}");
+        if let Some(pass) = pass.map(|pass| pass.id) {
+            let error = JobError { reason: Reason::Cancelled.into(), message: detail.clone(), ..Default::default() };
+            self.end_alone(cx, pass, JobState::Cancelled, Some(error));
+        }
+        let job = self.get_mut(id).ok_or_else(|| no_job(id))?;
+        Arc::make_mut(&mut job.spec).app.get_or_insert_default().build = to;
+        job.forget_results();
+        let kind = wire::incident::Kind::Restarted.into();
+        job.add_incident(wire::Incident { at_ms: cx.now_ms, kind, detail, ..Default::default() });
+        cx.changes.push(Change::Job(id));
+        Ok(ACCEPTED)
+    }
+}
+
+impl Job {
+    fn forget_results(&mut self) {
+        if let Some(passes) = self.passes.as_mut().map(Arc::make_mut) {
+            (passes.progress, passes.ended) = Default::default();
+            passes.restarts = passes.restarts.saturating_add(1);
+        }
+        self.survey.iter_mut().chain(&mut self.maps).for_each(|task| task.result = None);
+        self.raise_epoch();
+    }
+}
