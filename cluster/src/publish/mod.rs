@@ -3,14 +3,18 @@
 //! Any number of callers may [`publish`] the same output, also at the same time, and each may stop at any
 //! [`Operation`]: readers see the whole output or none of it, and the next caller finishes the work.
 
+mod obstacle;
+
 use std::collections::{BTreeMap, BTreeSet};
 use std::fmt;
 use std::sync::Arc;
 
-use crate::store::{self, Error, Kind, Meta, Name, Publish, Store, Version, list_all};
+use crate::store::{self, Error, Kind, Meta, Name, PUBLISHING, Publish, Store, Version, content, list_all};
 use gristmill_engine::mem::digest::{Digest, Digester};
 use gristmill_engine::output::commit::{Manifest, SUCCESS};
 use gristmill_engine::scratch::Mapping;
+use obstacle::exists;
+pub use obstacle::{Obstacle, obstacle};
 
 /// Folder in which all clusters keep their own objects.
 const HOME: &str = ".gristmill";
@@ -119,7 +123,8 @@ pub enum Operation {
 /// - [`Publish::Rename`]: the output is put together in that folder, by links, and renamed into place. An output to be
 ///   replaced is exchanged with it in the same operation.
 /// - [`Publish::Copy`]: parts are copied into place in create-only mode, `_SUCCESS` last. Readers must look for
-///   `_SUCCESS` and read only the parts that it lists. An output to be replaced stays whole until then: the new parts
+///   `_SUCCESS` and read only the parts that it lists. The mark `_PUBLISHING` comes first, and [`publish`] deletes it at
+///   the end: it tells an unfinished output from a folder of other files. An output to be replaced stays whole until then: the new parts
 ///   have names that it does not use, `_SUCCESS` replaces exactly the old version, and then the old parts are deleted
 ///   by version. If the old output were deleted first, a late delete could hit the new one.
 ///
@@ -164,6 +169,12 @@ fn copy_operations(decision: &Decision, replaced: &Replaced) -> Result<Vec<Opera
     let mut operations = Vec::new();
     for (name, bytes) in &files {
         operations.push(Operation::Put(ready.join(name)?, bytes.clone()));
+    }
+    if old(&output.join(PUBLISHING)?).is_none() {
+        let (key, mark) = (ready.join(PUBLISHING)?, Content::from(decision.job.clone().into_bytes()));
+        let (len, digest) = mark.summary();
+        operations.push(Operation::Put(key.clone(), mark));
+        operations.push(Operation::Copy(Source { key, len, digest }, output.join(PUBLISHING)?));
     }
     for (source, part) in decision.parts.iter().zip(&manifest.parts) {
         operations.push(Operation::Copy(source.clone(), output.join(&part.name)?));
@@ -233,24 +244,33 @@ pub async fn publish_stepwise<S: Store>(
 ) -> Result<(), Error> {
     check(decision)?;
     if is_published(store, decision).await? {
-        return finish_replacing(store, decision).await;
+        return finish(store, decision).await;
     }
     let replaced = match decision.overwrite {
         true => replaced(store, decision).await?,
         false => Replaced::new(),
     };
+    // The mark would let a later `--overwrite` delete files that somebody has put there while the job ran.
+    if !decision.overwrite
+        && store.publish() == Publish::Copy
+        && let Some(obstacle) = obstacle(store, &decision.output, false).await?
+        && !has_begun(store, decision).await?
+        && !is_published(store, decision).await?
+    {
+        return Err(obstacle.error(&decision.output));
+    }
     for operation in operations(decision, store.publish(), call, &replaced)? {
         before(&operation);
         if let Err(e) = run(store, &operation).await {
             // Another caller may have published the output first.
             let settled = matches!(e.kind, Kind::NotFound | Kind::AlreadyExists | Kind::Changed);
             if settled && is_published(store, decision).await? {
-                return finish_replacing(store, decision).await;
+                return finish(store, decision).await;
             }
             return Err(e);
         }
     }
-    Ok(())
+    unmark(store, decision).await
 }
 
 fn check(decision: &Decision) -> Result<(), Error> {
@@ -274,7 +294,7 @@ async fn is_published<S: Store>(store: &S, decision: &Decision) -> Result<bool, 
         // An empty `_SUCCESS` may be this job's, still being copied by Azure: publish again.
         _ if bytes.is_empty() && has_begun(store, decision).await? => Ok(false),
         _ if decision.overwrite => Ok(false),
-        _ => Err(occupied(decision)),
+        _ => Err(Obstacle::Exists.error(&decision.output)),
     }
 }
 
@@ -284,16 +304,7 @@ async fn has_begun<S: Store>(store: &S, decision: &Decision) -> Result<bool, Err
     if store.publish() == Publish::Rename {
         return Ok(false);
     }
-    let aside = home(&decision.cluster, &decision.job)?.join("ready")?.join(SUCCESS)?;
-    match store.head(&aside).await {
-        Err(e) if e.kind == Kind::NotFound => Ok(false),
-        there => there.map(|_| true),
-    }
-}
-
-fn occupied(decision: &Decision) -> Error {
-    let output = &decision.output;
-    Error::new(Kind::AlreadyExists, format!("output {output} exists; choose another name or pass --overwrite"))
+    exists(store, &home(&decision.cluster, &decision.job)?.join("ready")?.join(SUCCESS)?).await
 }
 
 /// Objects of the old output. In stores that copy, the list is saved before the first copy, so that no caller mistakes
@@ -306,13 +317,9 @@ async fn replaced<S: Store>(store: &S, decision: &Decision) -> Result<Replaced, 
         return Ok(noted);
     }
     let there = list_all(store, &decision.output.below()).await?;
-    let success = decision.output.join(SUCCESS)?;
-    if !there.is_empty() && !there.iter().any(|(name, _)| *name == success) {
-        let output = &decision.output;
-        let text = format!(
-            "{output} is not the output of a job (it has no {SUCCESS}), so --overwrite leaves it alone; remove it yourself"
-        );
-        return Err(Error::new(Kind::Denied, text));
+    let marks = [decision.output.join(SUCCESS)?, decision.output.join(PUBLISHING)?];
+    if !there.is_empty() && !there.iter().any(|(name, _)| marks.contains(name)) {
+        return Err(Obstacle::Foreign.error(&decision.output));
     }
     if store.publish() == Publish::Rename {
         return Ok(there);
@@ -338,9 +345,24 @@ async fn noted<S: Store>(store: &S, note: &Name) -> Result<Option<Replaced>, Err
     }
 }
 
-/// Deletes the remaining parts of the old output, in case the caller that published the new output stopped before
-/// deleting them.
-async fn finish_replacing<S: Store>(store: &S, decision: &Decision) -> Result<(), Error> {
+/// Deletes this job's mark from its complete output.
+async fn unmark<S: Store>(store: &S, decision: &Decision) -> Result<(), Error> {
+    if store.publish() == Publish::Rename {
+        return Ok(());
+    }
+    let mark = decision.output.join(PUBLISHING)?;
+    let unmarked = async {
+        let meta = store.head(&mark).await?;
+        let is_ours = store.get(&mark, 0..meta.len).await? == decision.job.as_bytes();
+        if is_ours { store.delete(&mark, Some(&meta.version)).await } else { Ok(()) }
+    };
+    unmarked.await.or_else(|e| if e.kind == Kind::NotFound { Ok(()) } else { Err(e) })
+}
+
+/// Deletes the mark and the remaining parts of the old output, in case the caller that published the new output stopped
+/// before deleting them.
+async fn finish<S: Store>(store: &S, decision: &Decision) -> Result<(), Error> {
+    unmark(store, decision).await?;
     if !decision.overwrite || store.publish() == Publish::Rename {
         return Ok(());
     }
@@ -399,16 +421,6 @@ async fn unless_same<S: Store>(
         }
         done => done,
     }
-}
-
-async fn content<S: Store>(store: &S, name: &Name) -> Result<Vec<u8>, Error> {
-    let mut all = Vec::new();
-    let each = |bytes: &[u8]| {
-        all.extend_from_slice(bytes);
-        Ok(())
-    };
-    store::read(store, name, each).await?;
-    Ok(all)
 }
 
 /// Deletes everything that an ended job left in the store, except its output. Only after that may another job use the

@@ -353,6 +353,57 @@ fn outputs_of_other_jobs_and_foreign_files_are_not_overwritten() {
 }
 
 #[test]
+fn a_job_reads_a_whole_output_or_refuses_it_wherever_publishing_stopped() {
+    for (overwrite, pattern) in [(false, OUT), (false, "results/"), (true, OUT), (true, "results/*/part-*")] {
+        let mut refusals = 0;
+        for stops in 0.. {
+            let (store, decision) = begun(Memory::new(Publish::Copy), overwrite);
+            let ended = now(publish(&Gate::stopping(store.clone(), stops, false), &decision, "a")).is_ok();
+            let parts = || {
+                let inputs = now(store::list_inputs(&store, pattern))?.into_iter();
+                let parts = inputs.filter(|(name, _)| name.as_str().contains("part-"));
+                Ok::<_, Error>(Vec::from_iter(parts.map(|(name, _)| now(content(&store, &name)).unwrap())))
+            };
+            let of = |job: &str| Vec::from_iter((0..PARTS).map(|part| part_bytes(job, part)));
+            match parts() {
+                Ok(parts) => assert_eq!(parts, seen(&store).map(|job| of(&job)).unwrap_or_default()),
+                Err(e) => {
+                    assert!(seen(&store).is_none() && e.text.contains("unfinished output"), "{e}");
+                    assert_eq!(now(obstacle(&store, &name(OUT), false)), Ok(Some(Obstacle::Unfinished)));
+                    refusals += 1;
+                }
+            }
+            now(clear(&store, "c", "c-1")).unwrap();
+            assert_eq!(now(obstacle(&store, &name(OUT), true)), Ok(None));
+            now(publish(&store, &decided(&store, "c-2", true), "a")).unwrap();
+            now(clear(&store, "c", "c-2")).unwrap();
+            settled(&store, "c-2");
+            assert_eq!(parts(), Ok(of("c-2")));
+            if ended {
+                break;
+            }
+        }
+        assert_eq!(refusals > 0, !overwrite);
+    }
+}
+
+#[test]
+fn an_output_that_lacks_a_listed_part_is_refused_by_the_jobs_that_need_it() {
+    let (store, decision) = begun(Memory::new(Publish::Copy), false);
+    now(publish(&store, &decision, "a")).unwrap();
+    now(store.delete(&name(OUT).join("part-00001").unwrap(), None)).unwrap();
+    assert!(now(store::list_inputs(&store, OUT)).unwrap_err().text.contains("part-00001 is missing"));
+    assert_eq!(now(store::list_inputs(&store, "results/out/part-0000[02]")).unwrap().len(), 2);
+}
+
+#[test]
+fn an_object_is_no_place_for_an_output() {
+    let store = Memory::new(Publish::Copy);
+    put(&store, &name(OUT), b"precious");
+    assert_eq!(now(obstacle(&store, &name(OUT), true)), Ok(Some(Obstacle::Object)));
+}
+
+#[test]
 fn an_incomplete_decision_publishes_nothing() {
     let store = Memory::new(Publish::Copy);
     let mut decision = decided(&store, "c-1", false);

@@ -9,6 +9,7 @@
 mod beneath;
 pub mod conformance;
 mod folder;
+mod inputs;
 mod memory;
 mod name;
 mod pattern;
@@ -19,6 +20,8 @@ use std::path::PathBuf;
 use std::sync::Arc;
 
 pub use folder::Folder;
+pub(crate) use inputs::PUBLISHING;
+pub use inputs::list_inputs;
 pub use memory::Memory;
 pub use name::Name;
 pub use pattern::Pattern;
@@ -172,34 +175,15 @@ pub async fn read<S: Store>(
     Ok(len)
 }
 
-/// Lists the objects that a job reads for a pattern: one object, all objects below a folder, or all matches of a glob.
-/// Empty if there are none.
-///
-/// # Errors
-/// [`Kind::Denied`] if the pattern is invalid, or if a folder contains a key that is not a valid name. Also fails if
-/// the store fails.
-pub async fn list_inputs<S: Store>(store: &S, pattern: &str) -> Result<Vec<(Name, Meta)>, Error> {
-    let mut named = Pattern::new(pattern)?;
-    if !named.is_glob() && !pattern.ends_with('/') {
-        let name = Name::new(pattern)?;
-        match store.head(&name).await {
-            Ok(meta) => return Ok(vec![(name, meta)]),
-            Err(e) if e.kind == Kind::NotFound => {}
-            Err(e) => return Err(e),
-        }
-        named = Pattern::new(&format!("{pattern}/"))?;
-    }
-    let found = list_whole(store, named.prefix()).await?;
-    // A glob skips keys that are not valid names. A folder must be read completely.
-    if let Some(key) = found.left_out.first().filter(|_| !named.is_glob()) {
-        let key = key.escape_debug();
-        let text = format!(
-            "{pattern} contains the key '{key}', which is not a valid object name; rename it in the bucket, or select the \
-             files with a pattern"
-        );
-        return Err(Error::new(Kind::Denied, text));
-    }
-    Ok(found.objects.into_iter().filter(|(name, _)| named.names_input(name)).collect())
+/// Reads a whole object into memory.
+pub(crate) async fn content<S: Store>(store: &S, name: &Name) -> Result<Vec<u8>, Error> {
+    let mut all = Vec::new();
+    let each = |bytes: &[u8]| {
+        all.extend_from_slice(bytes);
+        Ok(())
+    };
+    read(store, name, each).await?;
+    Ok(all)
 }
 
 /// Lists all objects whose names start with `prefix`.

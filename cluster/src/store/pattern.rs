@@ -30,13 +30,20 @@ impl Pattern {
             let prefix = text[..at].rfind('/').map_or("", |slash| &text[..=slash]).to_string();
             return Ok(Self { prefix, matcher: Some(glob.compile_matcher()), name: String::new() });
         }
-        let name = text.trim_end_matches('/').to_string();
-        if !name.is_empty() {
-            Name::new(name.as_str())?;
-        }
+        let folder = Self::folder(text)?;
         // `a/` matches the objects below it, never an object `a`.
-        let prefix = if text.ends_with('/') && !name.is_empty() { format!("{name}/") } else { name.clone() };
+        Ok(if text.ends_with('/') { folder } else { Self { prefix: folder.name.clone(), ..folder } })
+    }
+
+    /// The pattern of all objects below a folder, whatever characters its name has.
+    pub(crate) fn folder(text: &str) -> Result<Self, Error> {
+        let name = text.trim_end_matches('/').to_string();
+        let prefix = if name.is_empty() { String::new() } else { Name::new(name.as_str())?.below() };
         Ok(Self { prefix, matcher: None, name })
+    }
+
+    pub(crate) fn has_wildcards(text: &str) -> bool {
+        text.contains(SPECIAL)
     }
 
     /// Prefix of all matching names.

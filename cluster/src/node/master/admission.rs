@@ -6,8 +6,8 @@ use gristmill_proto::v1 as api;
 use super::api::{ApiError, Code, refused};
 use super::{MasterEnv, MasterNode};
 use crate::control::passes::Steps;
+use crate::publish::{Obstacle, obstacle};
 use crate::store::{Error, Kind, Name, Pattern, Store as _};
-use gristmill_engine::output::commit::SUCCESS;
 
 impl<E: MasterEnv> MasterNode<E> {
     /// Rejects a job whose inputs are missing or forbidden, or whose output exists. Other store errors are ignored
@@ -33,7 +33,11 @@ impl<E: MasterEnv> MasterNode<E> {
         }
         let steps = Steps::of(job).unwrap_or_default();
         for output in Vec::from_iter(steps.iter().flat_map(Steps::kept).chain([job.output.clone()])) {
-            match self.is_taken(&output, job.overwrite).await {
+            let Ok(name) = Name::new(output.as_str()) else { continue };
+            match obstacle(self.inner.env.store(), &name, job.overwrite)
+                .await
+                .map(|found| found.map(Obstacle::explained))
+            {
                 Ok(Some((why, advice))) => return Err(refused(Code::Output, format!("output {output} {why}"), advice)),
                 Err(e) if e.kind == Kind::Denied => {
                     return Err(refused(Code::Denied, format!("output {output}: {e}"), ""));
@@ -49,36 +53,25 @@ impl<E: MasterEnv> MasterNode<E> {
     async fn is_there(&self, input: &str) -> Result<bool, Error> {
         let store = self.inner.env.store();
         // `may_run` has rejected invalid patterns.
-        let Ok(mut named) = Pattern::new(input) else { return Ok(true) };
-        if let Ok(name) = Name::new(input)
-            && !named.is_glob()
-        {
+        let Ok(named) = Pattern::new(input) else { return Ok(true) };
+        if let Ok(name) = Name::new(input) {
             match store.head(&name).await {
                 Err(e) if e.kind == Kind::NotFound => {}
                 found => return found.map(|_| true),
             }
-            named = Pattern::new(&format!("{input}/"))?;
         }
+        if let Ok(folder) = Pattern::folder(input)
+            && self.has_input(&folder).await?
+        {
+            return Ok(true);
+        }
+        Ok(named.is_glob() && self.has_input(&named).await?)
+    }
+
+    async fn has_input(&self, named: &Pattern) -> Result<bool, Error> {
+        let store = self.inner.env.store();
         let page = store.list(named.prefix(), None).await?;
         // Keys that are not valid names are reported when the job is planned.
         Ok(page.more || !page.left_out.is_empty() || page.objects.iter().any(|(name, _)| named.names_input(name)))
-    }
-
-    /// The reason why a job may not write to its output, with advice; `None` if it may.
-    async fn is_taken(&self, output: &str, overwrite: bool) -> Result<Option<(&'static str, &'static str)>, Error> {
-        let store = self.inner.env.store();
-        let Ok(output) = Name::new(output) else { return Ok(None) };
-        if store.list(&output.below(), None).await?.objects.is_empty() {
-            return Ok(None);
-        }
-        if !overwrite {
-            return Ok(Some(("exists", "choose another name or pass --overwrite")));
-        }
-        match store.head(&output.join(SUCCESS)?).await {
-            Err(e) if e.kind == Kind::NotFound => {
-                Ok(Some(("is not the output of a job, so --overwrite leaves it alone", "choose another name")))
-            }
-            found => found.map(|_| None),
-        }
     }
 }

@@ -1,0 +1,66 @@
+//! Decides whether a job may write its output under a name.
+
+use gristmill_engine::output::commit::SUCCESS;
+
+use crate::store::{Error, Kind, Name, PUBLISHING, Store};
+
+/// Why a job may not write its output under a name.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+#[non_exhaustive]
+pub enum Obstacle {
+    /// There are objects below the name, and the job does not overwrite.
+    Exists,
+    /// Like `Exists`, but they are what a job has published so far.
+    Unfinished,
+    /// The objects below the name are not the output of a job.
+    Foreign,
+    /// An object has the name itself. Readers would take it for the output.
+    Object,
+}
+
+impl Obstacle {
+    /// What is wrong with the output, as the rest of a sentence that begins with its name, and what to do.
+    pub fn explained(self) -> (&'static str, &'static str) {
+        match self {
+            Self::Exists => ("exists", "choose another name or pass --overwrite"),
+            Self::Unfinished => {
+                ("exists, unfinished: a job is publishing it, or failed to", "choose another name or pass --overwrite")
+            }
+            Self::Foreign => ("is not the output of a job, so --overwrite leaves it alone", "choose another name"),
+            Self::Object => ("is a file, but an output is a folder", "choose another name, or delete the file"),
+        }
+    }
+
+    pub(super) fn error(self, output: &Name) -> Error {
+        let (why, advice) = self.explained();
+        let kind = if matches!(self, Self::Exists | Self::Unfinished) { Kind::AlreadyExists } else { Kind::Denied };
+        Error::new(kind, format!("output {output} {why}; {advice}"))
+    }
+}
+
+/// What keeps a job from writing this output; `None` if it may.
+///
+/// # Errors
+/// Fails if the store fails.
+pub async fn obstacle<S: Store>(store: &S, output: &Name, overwrite: bool) -> Result<Option<Obstacle>, Error> {
+    let is_empty = store.list(&output.below(), None).await?.objects.is_empty();
+    if is_empty {
+        return match exists(store, output).await {
+            // Credentials may be limited to the objects below the name.
+            Err(e) if e.kind == Kind::Denied => Ok(None),
+            is_object => Ok(is_object?.then_some(Obstacle::Object)),
+        };
+    }
+    // In this order, because the mark is deleted after `_SUCCESS` is written.
+    let is_publishing = exists(store, &output.join(PUBLISHING)?).await?;
+    let is_complete = exists(store, &output.join(SUCCESS)?).await?;
+    Ok(match overwrite {
+        true => (!is_publishing && !is_complete).then_some(Obstacle::Foreign),
+        false if is_publishing && !is_complete => Some(Obstacle::Unfinished),
+        false => Some(Obstacle::Exists),
+    })
+}
+
+pub(super) async fn exists<S: Store>(store: &S, name: &Name) -> Result<bool, Error> {
+    store.head(name).await.map(|_| true).or_else(|e| if e.kind == Kind::NotFound { Ok(false) } else { Err(e) })
+}

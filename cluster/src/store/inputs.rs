@@ -1,0 +1,137 @@
+//! Lists the objects that a job reads.
+//!
+//! A bucket shows the parts of an output one by one while they are published, and keeps them if publishing fails. So
+//! there an output is read by the list in its `_SUCCESS`, and an unfinished one is refused.
+
+use std::collections::BTreeSet;
+
+use futures_util::{StreamExt as _, stream};
+use gristmill_engine::output::commit::{Manifest, SUCCESS};
+
+use super::{Error, Kind, Meta, Name, Page, Pattern, Publish, Store, content, list_whole};
+
+/// Marks a folder of a bucket into which an output is being copied. It contains the id of the job.
+pub(crate) const PUBLISHING: &str = "_PUBLISHING";
+/// Maximum outputs that are examined at the same time.
+const ABREAST: usize = 32;
+
+/// Lists the objects that a job reads for a pattern: one object, all objects below a folder, or else all matches of a
+/// glob. Empty if there are none.
+///
+/// # Errors
+/// [`Kind::Denied`] if the pattern is invalid, if a folder contains a key that is not a valid name, or if it is an
+/// incomplete output. Also fails if the store fails.
+pub async fn list_inputs<S: Store>(store: &S, pattern: &str) -> Result<Vec<(Name, Meta)>, Error> {
+    if let Ok(name) = Name::new(pattern)
+        && let Some(meta) = found(store.head(&name).await)?
+    {
+        return Ok(vec![(name, meta)]);
+    }
+    let (mut named, mut listed) = (None, Page::default());
+    if let Ok(folder) = Pattern::folder(pattern) {
+        listed = list_whole(store, folder.prefix()).await?;
+        named = Some(folder).filter(|_| !listed.objects.is_empty() || !Pattern::has_wildcards(pattern));
+    }
+    let named = match named {
+        Some(folder) => folder,
+        None => {
+            let glob = Pattern::new(pattern)?;
+            listed = list_whole(store, glob.prefix()).await?;
+            glob
+        }
+    };
+    // A glob skips keys that are not valid names. A folder must be read completely.
+    if let Some(key) = listed.left_out.first().filter(|_| !named.is_glob()) {
+        let key = key.escape_debug();
+        let text = format!(
+            "{pattern} contains the key '{key}', which is not a valid object name; rename it in the bucket, or select the \
+             files with a pattern"
+        );
+        return Err(Error::new(Kind::Denied, text));
+    }
+    let (mut inputs, others): (Vec<_>, Vec<_>) =
+        listed.objects.into_iter().partition(|(name, _)| named.names_input(name));
+    if store.publish() == Publish::Copy {
+        let strays = strays(store, &named, &inputs, &others).await?;
+        inputs.retain(|(name, _)| !strays.contains(name));
+    }
+    Ok(inputs)
+}
+
+fn found<T>(result: Result<T, Error>) -> Result<Option<T>, Error> {
+    result.map(Some).or_else(|e| if e.kind == Kind::NotFound { Ok(None) } else { Err(e) })
+}
+
+fn is_part(name: &Name) -> bool {
+    name.as_str().rsplit('/').next().is_some_and(|file| file.starts_with("part-"))
+}
+
+/// The parts among `inputs` that are in an output without being on its list. `others` is the rest of the listing.
+async fn strays<S: Store>(
+    store: &S,
+    named: &Pattern,
+    inputs: &[(Name, Meta)],
+    others: &[(Name, Meta)],
+) -> Result<BTreeSet<Name>, Error> {
+    // Hadoop's `_SUCCESS` is empty.
+    let marks = others.iter().filter(|(_, meta)| meta.len > 0).filter_map(|(name, _)| name.as_str().rsplit_once('/'));
+    let mut outputs: BTreeSet<&str> =
+        marks.filter(|(_, file)| [SUCCESS, PUBLISHING].contains(file)).map(|(folder, _)| folder).collect();
+    if inputs.iter().any(|(name, _)| is_part(name)) {
+        // The pattern may name a folder inside an output.
+        let above = named.prefix().trim_end_matches('/');
+        outputs.extend(above.match_indices('/').map(|(end, _)| &above[..end]));
+    }
+    let examined: Vec<_> = outputs.into_iter().map(|output| strays_in(store, named, inputs, output)).collect();
+    let (mut examined, mut all) = (stream::iter(examined).buffered(ABREAST), BTreeSet::new());
+    while let Some(strays) = examined.next().await {
+        all.extend(strays?);
+    }
+    Ok(all)
+}
+
+/// Like [`strays`], for one folder that may be an output.
+async fn strays_in<S: Store>(
+    store: &S,
+    named: &Pattern,
+    inputs: &[(Name, Meta)],
+    output: &str,
+) -> Result<Vec<Name>, Error> {
+    let output = Name::new(output)?;
+    let below = output.below();
+    let inputs = &inputs[inputs.partition_point(|(name, _)| name.as_str() < below.as_str())..];
+    let inputs = &inputs[..inputs.partition_point(|(name, _)| name.as_str().starts_with(&below))];
+    if inputs.is_empty() {
+        return Ok(Vec::new());
+    }
+    // Credentials may end at the folder that the pattern names.
+    let is_above = below.len() < named.prefix().len();
+    let read = async |file: &str| match content(store, &output.join(file)?).await {
+        Err(e) if is_above && e.kind == Kind::Denied => Ok(None),
+        bytes => found(bytes),
+    };
+    // In this order, because the mark is deleted after `_SUCCESS` is written.
+    let is_publishing = read(PUBLISHING).await?.is_some();
+    let Some(manifest) = read(SUCCESS).await?.and_then(|bytes| Manifest::from_bytes(&bytes).ok()) else {
+        let text = format!(
+            "{output} is an unfinished output: its job is still publishing it, or failed to; wait for that job, or run it \
+             again with --overwrite"
+        );
+        return if is_publishing { Err(Error::new(Kind::Denied, text)) } else { Ok(Vec::new()) };
+    };
+    let parts = manifest.parts.iter().map(|part| output.join(&part.name)).collect::<Result<BTreeSet<_>, _>>()?;
+    let is_wanted = |part: &&Name| part.as_str().starts_with(named.prefix()) && named.names_input(part);
+    let is_missing = |part: &&Name| inputs.binary_search_by(|(name, _)| name.cmp(part)).is_err();
+    if let Some(part) = parts.iter().filter(is_wanted).find(is_missing) {
+        let text = format!(
+            "{part} is missing, although {output}/{SUCCESS} lists it; write the output again, or delete {SUCCESS} to read \
+             what is left"
+        );
+        return Err(Error::new(Kind::Denied, text));
+    }
+    // Another job's output may lie inside this one, in a folder of its own.
+    let folder = |name: &Name| name.as_str().rsplit_once('/').map(|(folder, _)| folder.to_string());
+    let folders: BTreeSet<_> = parts.iter().map(folder).chain([Some(output.to_string())]).collect();
+    let is_stray = |name: &&Name| is_part(name) && !parts.contains(name) && folders.contains(&folder(name));
+    Ok(inputs.iter().map(|(name, _)| name).filter(is_stray).cloned().collect())
+}
