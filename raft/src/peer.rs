@@ -3,6 +3,7 @@
 use std::collections::BTreeMap;
 use std::future::Future;
 use std::sync::{Arc, Mutex, PoisonError};
+use std::time::Duration;
 
 use bytes::Bytes;
 use futures_util::StreamExt as _;
@@ -16,6 +17,7 @@ use openraft_rt::{AsyncRuntime, OptionalSend, Select2};
 use prost::Message as _;
 
 use crate::disk::Files;
+use crate::identity::Identity;
 use crate::message::wire::{self, Answer, RequestBody};
 use crate::message::{Invalid, Vote};
 use crate::net::{self, Net, Peer};
@@ -40,37 +42,20 @@ impl Addresses {
 }
 
 /// Creates connections to peers.
+#[derive(Clone)]
 pub(crate) struct Peers<N> {
     pub(crate) net: N,
-    pub(crate) cluster: u64,
-    pub(crate) me: u64,
+    pub(crate) identity: Identity,
     pub(crate) addresses: Addresses,
+    /// Timeout of a message with entries. openraft suggests less than a heartbeat, but the follower has to sync them.
+    pub(crate) append_within: Duration,
 }
 
 /// A connection from this node to one peer.
 pub(crate) struct Connection<Rt, N, F> {
-    net: N,
-    cluster: u64,
-    me: u64,
+    peers: Peers<N>,
     peer: Peer,
-    addresses: Addresses,
     kinds: std::marker::PhantomData<fn() -> (Rt, F)>,
-}
-
-impl<N> Peers<N> {
-    fn connection<Rt, F>(&self, id: u64, member: &Member) -> Connection<Rt, N, F>
-    where
-        N: Clone,
-    {
-        Connection {
-            net: self.net.clone(),
-            cluster: self.cluster,
-            me: self.me,
-            peer: Peer { id, address: member.address.clone() },
-            addresses: self.addresses.clone(),
-            kinds: std::marker::PhantomData,
-        }
-    }
 }
 
 /// [`Peers`] for a runtime and a kind of files.
@@ -83,7 +68,8 @@ impl<Rt: AsyncRuntime, N: Net, F: Files> RaftNetworkFactory<Types<Rt>> for Facto
     type Network = Connection<Rt, N, F>;
 
     async fn new_client(&mut self, target: u64, node: &Member) -> Self::Network {
-        self.peers.connection(target, node)
+        let peer = Peer { id: target, address: node.address.clone() };
+        Connection { peers: self.peers.clone(), peer, kinds: std::marker::PhantomData }
     }
 }
 
@@ -92,17 +78,19 @@ type Rpc<Rt, T> = Result<T, RPCError<Types<Rt>>>;
 impl<Rt: AsyncRuntime, N: Net, F: Files> Connection<Rt, N, F> {
     /// The peer with its current address.
     fn peer(&self) -> Peer {
-        let address = self.addresses.address_of(self.peer.id).unwrap_or_else(|| self.peer.address.clone());
+        let address = self.peers.addresses.address_of(self.peer.id).unwrap_or_else(|| self.peer.address.clone());
         Peer { id: self.peer.id, address }
     }
 
     async fn call(&self, kind: RPCTypes, ask: RequestBody, option: &RPCOption) -> Rpc<Rt, Answer> {
-        let request = wire::Request { cluster: self.cluster, from: self.me, to: self.peer.id, ask: Some(ask) };
-        let within = option.soft_ttl();
-        let answer = self.net.call(&self.peer(), request.encode_to_vec().into(), within);
-        let answer = Rt::timeout(within, answer).await.map_err(|_| {
-            RPCError::Timeout(Timeout { action: kind, id: self.me, target: self.peer.id, timeout: within })
-        })?;
+        let Identity { cluster, node: me } = self.peers.identity;
+        let has_entries = matches!(&ask, RequestBody::Append(append) if !append.entries.is_empty());
+        let within = if has_entries { self.peers.append_within } else { option.soft_ttl() };
+        let request = wire::Request { cluster, from: me, to: self.peer.id, ask: Some(ask) };
+        let answer = self.peers.net.call(&self.peer(), request.encode_to_vec().into(), within);
+        let answer = Rt::timeout(within, answer)
+            .await
+            .map_err(|_| RPCError::Timeout(Timeout { action: kind, id: me, target: self.peer.id, timeout: within }))?;
         let answer = answer.map_err(|error| match error {
             net::Error::NotSent(_) => RPCError::Unreachable(Unreachable::new(&error)),
             _ => RPCError::Network(NetworkError::new(&error)),
@@ -167,15 +155,15 @@ impl<Rt: AsyncRuntime, N: Net, F: Files> RaftNetworkV2<Types<Rt>> for Connection
         option: RPCOption,
     ) -> Result<SnapshotResponse<Types<Rt>>, StreamingError<Types<Rt>>> {
         let head = wire::SnapshotHead {
-            cluster: self.cluster,
-            from: self.me,
+            cluster: self.peers.identity.cluster,
+            from: self.peers.identity.node,
             to: self.peer.id,
             vote: Some((&vote).into()),
             bytes: snapshot.snapshot.bytes,
         };
         let first = futures_util::stream::iter([Bytes::from(head.encode_to_vec())]);
         let chunks = first.chain(chunks_of(snapshot.snapshot));
-        let sent = self.net.stream(&self.peer(), Box::pin(chunks), option.soft_ttl());
+        let sent = self.peers.net.stream(&self.peer(), Box::pin(chunks), option.soft_ttl());
         let answer = match Rt::select2(Box::pin(cancel), Box::pin(sent)).await {
             Select2::First(closed) => return Err(closed.into()),
             Select2::Second(answer) => answer.map_err(|error| match error {

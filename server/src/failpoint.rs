@@ -13,7 +13,7 @@ use gristmill_cluster::control::limits;
 use gristmill_cluster::node::point::Point;
 use rustix::process::{Signal, getpid, kill_process};
 
-use super::boot::Times;
+use super::boot::{Network, Times};
 use crate::net::listener::Bounds;
 
 /// Variable that replaces the build's feature level.
@@ -111,21 +111,20 @@ pub(super) fn times() -> Times {
 }
 
 fn timed(text: &str) -> Option<Times> {
-    let mut times = Times::released();
-    let Times { log, leader, master_timeout } = &mut times;
+    let (mut times, mut network) = (Times::released(), Network::default());
+    let Times { leader, master_timeout, .. } = &mut times;
     for (name, ms) in settings(text)? {
         let time = Duration::from_millis(ms);
         match name {
-            // At least three polls fit into a lease.
-            "lease" => (leader.lease, leader.poll_wait) = (time, leader.poll_wait.min(time / 3)),
-            "election" => (log.heartbeat, log.election_min, log.election_max) = (time / 3, time, time * 3 / 2),
+            "lease" => network.worker_timeout = Some(time),
+            "election" => network.election_timeout = Some(time),
             "level" => leader.level_interval = time,
             "pause" => leader.pool_pause = time,
             "alone" => *master_timeout = time,
             _ => return None,
         }
     }
-    Some(times)
+    Some(times.with(network))
 }
 
 /// Called when this process reaches a point. Sends the process its signal if the failpoint triggers.

@@ -10,10 +10,10 @@ use std::sync::OnceLock;
 use gristmill_engine::error::Error;
 use gristmill_engine::input::{self, Input};
 use gristmill_engine::output::commit::{Manifest, SUCCESS};
-use gristmill_server::store::{Output, Readers, inputs};
+use gristmill_server::store::{Output, Readers, inputs, on_outage};
 use tokio::runtime::{Builder, Handle, Runtime};
 
-use super::output::Failure;
+use super::output::{Failure, say};
 use super::signals;
 
 /// Threads that download and upload. They also encrypt and decrypt, so one thread would limit fast networks.
@@ -27,6 +27,7 @@ fn runtime() -> Result<&'static Handle, Failure> {
     if let Some(runtime) = RUNTIME.get() {
         return Ok(runtime.handle());
     }
+    on_outage(say);
     let runtime = Builder::new_multi_thread().worker_threads(THREADS).enable_all().build();
     let runtime = runtime.map_err(|e| Failure::System("start network threads", e))?;
     Ok(RUNTIME.get_or_init(|| runtime).handle())

@@ -1,16 +1,21 @@
-//! Parses and formats durations such as `90s` and `15m`, for the flags and tables of the cluster's commands. Durations
-//! are whole seconds when parsed.
+//! Parses and formats durations such as `90s` and `15m`, for the flags and tables of the cluster's commands.
 
-use jiff::SpanRelativeTo;
 use jiff::fmt::friendly::SpanParser;
+use jiff::{SignedDuration, SpanRelativeTo};
+
+fn parse(text: &str) -> Option<SignedDuration> {
+    SpanParser::new().parse_span(text).ok()?.to_duration(SpanRelativeTo::days_are_24_hours()).ok()
+}
+
+/// Parses a duration with a unit into milliseconds: `600ms`, `1.5s`.
+pub(crate) fn milliseconds(text: &str) -> Result<u64, String> {
+    let ms = parse(text).and_then(|duration| duration.as_millis().try_into().ok());
+    ms.ok_or_else(|| format!("'{text}' is not a duration; write it like 600ms or 2s"))
+}
 
 /// Parses a duration into whole seconds: `90s`, `15m`, `1h30m`, `30d`. A number without a unit is in seconds.
 pub(crate) fn seconds(text: &str) -> Result<u64, String> {
-    let with_unit = || {
-        let span = SpanParser::new().parse_span(text).ok()?;
-        let duration = span.to_duration(SpanRelativeTo::days_are_24_hours()).ok()?;
-        duration.as_secs().try_into().ok().filter(|_| duration.subsec_nanos() == 0)
-    };
+    let with_unit = || parse(text).filter(|duration| duration.subsec_nanos() == 0)?.as_secs().try_into().ok();
     let seconds = text.parse().ok().or_else(with_unit).filter(|seconds| *seconds > 0);
     seconds.ok_or_else(|| format!("'{text}' is not a duration; write it like 90s, 15m, 12h or 30d"))
 }

@@ -51,17 +51,11 @@ fn mistakes_in_python_are_named() {
 }
 
 #[test]
-fn failed_jobs_name_a_wrong_store_and_say_that_retries_run_the_old_code() {
+fn failed_jobs_say_that_retries_run_the_old_code() {
     let mut cluster = Cluster::with(Folder::new(), 1, 0, "");
     let (f, at) = (&cluster.folder, cluster.masters[0].address.clone());
     f.file("store/in", "word\n");
     f.file("job.py", "def map(key, line):\n    raise ValueError(line)\n");
-    let elsewhere = Folder::new();
-    let astray = Node::start(&elsewhere, "worker", "astray", &format!("--masters {at} --name astray"));
-    until("the worker to register", || astray.has_said(REGISTERED));
-    let job = cluster.submit("wordcount in -o out");
-    let failed = cluster.ask(&format!("job watch {job}")).err;
-    assert!(failed.contains("the store of worker astray lacks") && !failed.contains("old code"), "{failed}");
     let flags = format!("--masters {at} --name right --processes isolated");
     let right = Node::start(&cluster.folder, "worker", "right", &flags);
     until("the worker to register", || right.has_said(REGISTERED));

@@ -33,6 +33,12 @@ pub(crate) fn program() -> PathBuf {
     std::env::var_os("GRISTMILL_PROGRAM").map_or_else(|| env!("CARGO_BIN_EXE_gristmill").into(), PathBuf::from)
 }
 
+/// Whether tests that measure take their full time.
+#[cfg(feature = "cluster")]
+pub(crate) fn long() -> bool {
+    std::env::var_os("GRISTMILL_LONG").is_some_and(|wanted| wanted == "1")
+}
+
 /// Dummy credentials and a closed local port, for programs whose test has no bucket. Without credentials a store would
 /// ask the cloud's metadata address.
 pub(crate) const NO_BUCKETS: [(&str, &str); 7] = [

@@ -62,13 +62,13 @@ pub(crate) struct Append {
     #[prost(message, optional, tag = "2")]
     previous: Option<LogId>,
     #[prost(message, repeated, tag = "3")]
-    entries: Vec<EntryRecord>,
+    pub(crate) entries: Vec<EntryRecord>,
     #[prost(message, optional, tag = "4")]
     committed: Option<LogId>,
 }
 
 #[derive(Clone, PartialEq, Message)]
-struct EntryRecord {
+pub(crate) struct EntryRecord {
     #[prost(uint64, tag = "1")]
     term: u64,
     #[prost(uint64, tag = "2")]

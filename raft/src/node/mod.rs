@@ -15,7 +15,7 @@ pub(crate) use start::check_coverage;
 pub use start::{Disks, Options};
 pub use status::{Leadership, Metrics, Role, Watch};
 
-use std::sync::Arc;
+use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
 use bytes::Bytes;
@@ -127,6 +127,8 @@ struct Inner<E: Env, S: StateMachine> {
     files: E::Files,
     identity: identity::Identity,
     election: Duration,
+    /// When this node last accepted entries or a heartbeat from a leader.
+    replicated_at: Mutex<Option<<E::Rt as AsyncRuntime>::Instant>>,
     /// Whether a snapshot is being received. A node receives one at a time.
     receiving: std::sync::atomic::AtomicBool,
 }

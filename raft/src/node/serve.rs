@@ -1,11 +1,13 @@
 //! Answers requests of other nodes, and receives snapshots from the leader.
 
 use std::future::Future;
+use std::sync::PoisonError;
 use std::time::Duration;
 
 use bytes::Bytes;
 use futures_util::StreamExt as _;
 use openraft::errors::Fatal;
+use openraft::type_config::TypeConfigExt as _;
 use openraft_rt::{AsyncRuntime, BoxFuture, BoxStream};
 use prost::Message as _;
 
@@ -41,7 +43,12 @@ impl<E: Env, S: StateMachine> Node<E, S> {
         let answer = match request.ask.ok_or_else(|| bad(Invalid::Missing("the content of the request")))? {
             RequestBody::Append(append) => {
                 let answer = raft.append_entries(append.try_into().map_err(bad)?).await;
-                Answer::Append(answer.map_err(|e| refused(&e))?.into())
+                let answer = answer.map_err(|e| refused(&e))?;
+                if answer.is_success() {
+                    *self.inner.replicated_at.lock().unwrap_or_else(PoisonError::into_inner) =
+                        Some(Types::<E::Rt>::now());
+                }
+                Answer::Append(answer.into())
             }
             RequestBody::Vote(ballot) => {
                 let answer = raft.vote(ballot.try_into().map_err(bad)?).await;

@@ -1,7 +1,7 @@
 //! Starts a node: reads its identity, checks its folder, and starts the log, the state machine and openraft.
 
 use std::marker::PhantomData;
-use std::sync::Arc;
+use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
 use openraft::type_config::TypeConfigExt as _;
@@ -81,7 +81,7 @@ impl Options {
             enable_pre_vote: Some(true),
             enable_leader_restore: Some(false),
             // Retry soon, because an unreachable peer may be back any moment.
-            backoff: format!("{}ms {}ms ..{}ms", heartbeat, heartbeat * 2, heartbeat * 10),
+            backoff: format!("{}ms {}ms ..{}ms", heartbeat.div_ceil(4), heartbeat.div_ceil(2), heartbeat * 2),
             ..Config::default()
         };
         config.validate().map_err(|e| Error::Refused(format!("invalid heartbeat or election timeouts: {e}")))
@@ -152,8 +152,8 @@ impl<E: Env, S: StateMachine> Node<E, S> {
         let store = open::start::<E::Rt, _, _>(disks.kv, disks.files.clone(), checked, options.rebuild_above_bytes);
         let store = store.await.map_err(in_log)?;
         let addresses = Addresses::default();
-        let (net, addresses_of_peers) = (connect(identity), addresses.clone());
-        let peers = Peers { net, cluster: identity.cluster, me: identity.node, addresses: addresses_of_peers };
+        let (net, append_within) = (connect(identity), options.election_max);
+        let peers = Peers { net, identity, addresses: addresses.clone(), append_within };
         let network = Factory { peers, kinds: PhantomData };
         let raft = openraft::Raft::new(identity.node, config, network, store.clone(), machine.clone()).await;
         let raft = match raft {
@@ -172,6 +172,7 @@ impl<E: Env, S: StateMachine> Node<E, S> {
             files: disks.files,
             identity,
             election: options.election_max,
+            replicated_at: Mutex::default(),
             receiving: std::sync::atomic::AtomicBool::new(false),
         };
         Ok(Self { inner: Arc::new(inner) })

@@ -1,6 +1,7 @@
 //! The status of a node: its view of the leadership, and its metrics.
 
 use std::collections::BTreeMap;
+use std::sync::PoisonError;
 use std::time::Duration;
 
 use openraft::ServerState;
@@ -136,7 +137,7 @@ impl<E: Env, S: StateMachine> Node<E, S> {
         Watch { server: self.inner.raft.server_metrics(), me: self.inner.identity.node, seen: None }
     }
 
-    /// Waits until a leader is known, for at most `within`. An election takes about a second.
+    /// Waits until a leader is known, for at most `within`. An election takes up to two of the longest timeouts.
     pub async fn led(&self, within: Duration) {
         // In a new cluster a follower can know the leader's id before the membership that has its address.
         let is_known = |m: &openraft::RaftMetrics<Types<E::Rt>>| {
@@ -160,6 +161,13 @@ impl<E: Env, S: StateMachine> Node<E, S> {
         let alone = || metrics.membership_config.voter_ids().eq([self.inner.identity.node]);
         let recent = || metrics.last_quorum_acked.is_some_and(|at| at.elapsed() < self.inner.election * 2);
         self.leadership().here && (recent() || alone())
+    }
+
+    /// Whether this node has a quorum as the leader, or a leader has replicated to it within twice the longest election
+    /// timeout. A restarted node remembers its leader, but that leader may be unable to reach it.
+    pub fn is_replicated(&self) -> bool {
+        let at = *self.inner.replicated_at.lock().unwrap_or_else(PoisonError::into_inner);
+        self.has_quorum() || at.is_some_and(|at| at.elapsed() < self.inner.election * 2)
     }
 
     /// The vote and the last entry that are on this node's disk.

@@ -16,6 +16,7 @@ use tonic::metadata::AsciiMetadataValue;
 use tonic::transport::Channel;
 use tonic::{Request, Response, Status};
 
+use super::services::PASSED_ON;
 use crate::net::channels::{Channels, Lane};
 use crate::net::{address, grpc_status};
 
@@ -28,14 +29,29 @@ const RETRY_INTERVAL: Duration = Duration::from_millis(50);
 /// Creates the service for a node. `gathering` and `token` are digests of the peer list and the cluster token that the
 /// master was started with, or 0.
 pub fn service<E: Env, S: StateMachine>(node: Node<E, S>, (gathering, token): (u64, u64)) -> AdminServer<impl Admin> {
-    AdminServer::new(Members(node, gathering, token))
+    forwarding(node, (gathering, token), None)
 }
 
-struct Members<E: Env, S: StateMachine>(Node<E, S>, u64, u64);
+/// Like [`service`]. With `channels`, a follower forwards changes to the leader, which a caller behind a port forward or
+/// a load balancer cannot reach.
+pub(crate) fn forwarding<E: Env, S: StateMachine>(
+    node: Node<E, S>,
+    (gathering, token): (u64, u64),
+    channels: Option<Channels>,
+) -> AdminServer<impl Admin> {
+    AdminServer::new(Members { node, gathering, token, channels })
+}
+
+struct Members<E: Env, S: StateMachine> {
+    node: Node<E, S>,
+    gathering: u64,
+    token: u64,
+    channels: Option<Channels>,
+}
 
 impl<E: Env, S: StateMachine> Admin for Members<E, S> {
     async fn status(&self, _: Request<proto::StatusRequest>) -> Result<Response<proto::NodeStatus>, Status> {
-        let (me, metrics) = (self.0.identity(), self.0.metrics());
+        let (me, metrics) = (self.node.identity(), self.node.metrics());
         Ok(Response::new(proto::NodeStatus {
             cluster: me.cluster,
             id: me.node,
@@ -48,8 +64,8 @@ impl<E: Env, S: StateMachine> Admin for Members<E, S> {
             committed: metrics.committed,
             applied: metrics.applied,
             snapshot: metrics.snapshot,
-            gathering: self.1,
-            token: self.2,
+            gathering: self.gathering,
+            token: self.token,
             log_bytes: metrics.log_bytes,
             log_entries: metrics.log_entries,
             snapshot_bytes: metrics.snapshot_bytes,
@@ -58,7 +74,7 @@ impl<E: Env, S: StateMachine> Admin for Members<E, S> {
 
     async fn add(&self, request: Request<proto::AddRequest>) -> Result<Response<proto::AddResponse>, Status> {
         let request = request.into_inner();
-        let cluster = self.0.identity().cluster;
+        let cluster = self.node.identity().cluster;
         if request.cluster != cluster {
             let message = format!("this is cluster {cluster:016x}, not {:016x}", request.cluster);
             return Err(Status::failed_precondition(message));
@@ -68,18 +84,21 @@ impl<E: Env, S: StateMachine> Admin for Members<E, S> {
         // Check only the form: each node decides for itself whether it makes plain connections to that address.
         address::check_plain(&node.address, true).map_err(|e| Status::invalid_argument(e.to_string()))?;
         let peer = Peer { id: node.id, address: node.address };
-        self.0.add_member(&peer).await.map_err(|e| status(&e))?;
+        self.node.add_member(&peer).await.map_err(|e| status(&e))?;
         Ok(Response::new(proto::AddResponse {}))
     }
 
     async fn remove(&self, request: Request<proto::RemoveRequest>) -> Result<Response<proto::RemoveResponse>, Status> {
-        let id = request.into_inner().id;
+        let id = request.get_ref().id;
+        if let Some(leader) = self.forward(&request) {
+            return leader.remove(id).await.map(|()| Response::new(proto::RemoveResponse {})).map_err(forwarded);
+        }
         // Only the leader has the current list of members.
         let metrics = self.leading()?;
         if !metrics.voters.iter().chain(&metrics.learners).any(|peer| peer.id == id) {
             return Err(Status::not_found(format!("node {id:016x} is not a member of this cluster")));
         }
-        self.0.remove_member(id).await.map_err(|e| status(&e))?;
+        self.node.remove_member(id).await.map_err(|e| status(&e))?;
         Ok(Response::new(proto::RemoveResponse {}))
     }
 
@@ -87,10 +106,14 @@ impl<E: Env, S: StateMachine> Admin for Members<E, S> {
         &self,
         request: Request<proto::TransferRequest>,
     ) -> Result<Response<proto::TransferResponse>, Status> {
+        let (me, to) = (self.node.identity().node, request.get_ref().to);
+        if let Some(leader) = self.forward(&request) {
+            let heir = leader.transfer(Some(to)).await.map_err(forwarded)?;
+            return Ok(Response::new(proto::TransferResponse { leader: Some(member(heir)) }));
+        }
         let metrics = self.leading()?;
-        let (me, to) = (self.0.identity().node, request.into_inner().to);
         let heir = match to {
-            0 => self.0.heir().or_else(|| metrics.voters.into_iter().find(|peer| peer.id != me)),
+            0 => self.node.heir().or_else(|| metrics.voters.into_iter().find(|peer| peer.id != me)),
             _ => metrics.voters.into_iter().find(|peer| peer.id == to),
         };
         let heir = heir.ok_or_else(|| match to {
@@ -98,16 +121,25 @@ impl<E: Env, S: StateMachine> Admin for Members<E, S> {
             _ => Status::not_found(format!("node {to:016x} is not a voter of this cluster")),
         })?;
         if heir.id != me {
-            self.0.transfer_leadership(heir.id, TRANSFER_WITHIN).await.map_err(|e| status(&e))?;
+            self.node.transfer_leadership(heir.id, TRANSFER_WITHIN).await.map_err(|e| status(&e))?;
         }
         Ok(Response::new(proto::TransferResponse { leader: Some(member(heir)) }))
     }
 }
 
 impl<E: Env, S: StateMachine> Members<E, S> {
+    /// A client with which to forward a request; `None` if this node answers it itself.
+    fn forward<T>(&self, request: &Request<T>) -> Option<Client> {
+        let (leadership, headers) = (self.node.leadership(), request.metadata());
+        let leader = leadership.leader.filter(|_| !leadership.here && !headers.contains_key(PASSED_ON))?;
+        let within = grpc_status::deadline(headers.as_ref()).unwrap_or(TRANSFER_WITHIN * 2);
+        let client = Client::new(self.channels.clone()?, &leader.address, within);
+        Some(Client { passed_on: true, ..client.showing(headers.get("authorization").cloned()) })
+    }
+
     /// This node's metrics. Fails if it is not the leader.
     fn leading(&self) -> Result<Metrics, Status> {
-        let metrics = self.0.metrics();
+        let metrics = self.node.metrics();
         match metrics.leadership.here {
             true => Ok(metrics),
             false => Err(status(&gristmill_raft::Error::NotLeader { leader: metrics.leadership.leader })),
@@ -138,6 +170,15 @@ fn status(error: &gristmill_raft::Error) -> Status {
     }
 }
 
+/// The status of a forwarded request that failed.
+fn forwarded(error: Error) -> Status {
+    match error {
+        Error::Call { source: net::Error::NotSent(_), .. } | Error::NoLeader { .. } => grpc_status::not_leader(None),
+        Error::Call { source, .. } => grpc_status::status(source),
+        Error::Address(e) => Status::failed_precondition(e.to_string()),
+    }
+}
+
 /// Why a request failed, or why its outcome is not known.
 #[derive(Debug, thiserror::Error)]
 pub enum Error {
@@ -164,12 +205,14 @@ pub struct Client {
     within: Duration,
     /// Access token of a user. Nodes authenticate with certificates instead.
     bearer: Option<AsciiMetadataValue>,
+    /// Whether its requests are forwarded ones, which are not forwarded again.
+    passed_on: bool,
 }
 
 impl Client {
     /// Creates a client that finds the leader through the master at `at`. Each request fails after `within`.
     pub fn new(channels: Channels, at: &str, within: Duration) -> Self {
-        Self { channels, at: at.to_string(), within, bearer: None }
+        Self { channels, at: at.to_string(), within, bearer: None, passed_on: false }
     }
 
     /// Returns the same client, which authenticates with a user's token.
@@ -183,6 +226,10 @@ impl Client {
         if let Some(bearer) = self.bearer.clone() {
             request.metadata_mut().insert("authorization", bearer);
         }
+        if self.passed_on {
+            request.metadata_mut().insert(PASSED_ON, AsciiMetadataValue::from_static("1"));
+        }
+        self.channels.write_routes(request.metadata_mut().as_mut());
         request
     }
 
@@ -194,7 +241,8 @@ impl Client {
     pub async fn status(&self) -> Result<proto::NodeStatus, Error> {
         let mut client = self.client(&self.at)?;
         let request = self.request(proto::StatusRequest {}, self.within);
-        let answered = grpc_status::within(self.within, client.status(request)).await;
+        let answered =
+            grpc_status::within(self.within, self.channels.routed(request, |request| client.status(request))).await;
         answered.map_err(|source| Error::Call { address: self.at.clone(), source })
     }
 

@@ -2,8 +2,8 @@
 //! (`grpc.reflection.v1`).
 //!
 //! A node is alive as long as it answers, even without a quorum, because a restart would not restore the quorum. A master
-//! is ready while it knows a leader, once it has caught up with the log after its start. A worker is ready while it is
-//! registered with the cluster.
+//! is ready while the leader replicates to it, once it has caught up with the log after its start: only then may a
+//! rolling update stop the next master. A worker is ready while it is registered with the cluster.
 
 use std::sync::{Arc, Mutex, PoisonError};
 use std::time::Duration;
@@ -103,10 +103,11 @@ pub(crate) fn health(
                 reporter.set_service_status("gristmill.v1.Jobs", status).await;
                 reporter.set_service_status("gristmill.v1.Cluster", status).await;
                 caught_up = caught_up || (led && has_caught_up(&node, &channels).await);
-                ready.set(match (led, caught_up) {
-                    (false, _) => Some("this master does not know a leader"),
-                    (true, false) => Some("this master is still applying the log"),
-                    (true, true) => None,
+                ready.set(match (led, node.log().is_replicated(), caught_up) {
+                    (false, ..) => Some("this master does not know a leader"),
+                    (true, false, _) => Some("no leader replicates the log to this master"),
+                    (true, true, false) => Some("this master is still applying the log"),
+                    (true, true, true) => None,
                 });
                 tokio::time::sleep(CHECK_INTERVAL).await;
             }
@@ -126,8 +127,9 @@ pub(crate) async fn has_caught_up(node: &MasterNode<World>, channels: &Channels)
     };
     let Ok(channel) = channels.to(&leader, Lane::Calls) else { return false };
     let request = grpc_status::request(wire::ReadIndexRequest {}, WITHIN);
-    let index =
-        grpc_status::within(WITHIN, MastersClient::new(channel).read_index(request)).await.map(|answer| answer.index);
+    let mut client = MastersClient::new(channel);
+    let answer = grpc_status::within(WITHIN, channels.routed(request, |request| client.read_index(request))).await;
+    let index = answer.map(|answer| answer.index);
     index.is_ok_and(|index| node.log().metrics().applied.is_some_and(|applied| applied >= index))
 }
 

@@ -91,7 +91,10 @@ impl Peers {
         let (end, mut ended) = watch::channel(false);
         let routes = Routes::new(AdminServer::new(Waiting { gathering: self.gathering, token: self.token }));
         let routes = routes.add_service(Answering::Waiting.health(Default::default()));
-        let routes = probed(routes, Ready::not_yet("this master is waiting for other masters to start the cluster"));
+        let routes = probed(
+            channels.routing(routes),
+            Ready::not_yet("this master is waiting for other masters to start the cluster"),
+        );
         let serving = tokio::spawn(twin.serve(routes, async move {
             // Also returns if `end` is dropped, because the caller gave up waiting.
             let _ = ended.wait_for(|over| *over).await;

@@ -19,6 +19,7 @@ use crate::metrics::Synced;
 use crate::net::listener::Listener;
 use crate::net::peers;
 use crate::net::transport::Transport;
+use crate::store::identity;
 use crate::world::World;
 
 /// A started master, which may still have to create or join its cluster.
@@ -46,6 +47,8 @@ impl Master {
         if let Some(wanted) = &part.restore {
             restore::begin(data, wanted, here, &world).await?;
         }
+        // If this fails, the first registration of a worker creates it.
+        let _ = identity::create(store).await;
         let membership = membership::find(process, part, listener).await?;
 
         let Times { mut log, leader, .. } = process.times.clone();
@@ -88,7 +91,7 @@ impl Master {
             .add_service(files.service())
             .add_service(health::reflection()?)
             .add_service(peers::service(node.log().clone()))
-            .add_service(admin::service(node.log().clone(), begun_with))
+            .add_service(admin::forwarding(node.log().clone(), begun_with, Some(channels.clone())))
             .add_service(offers.workers())
             .add_service(masters::service(world.level(), node.clone()));
         Ok((Self { node, membership, apps, operator }, routes))

@@ -12,6 +12,7 @@ pub mod restore;
 
 use std::future::Future;
 use std::io;
+use std::net::IpAddr;
 use std::path::PathBuf;
 use std::pin::pin;
 use std::sync::Arc;
@@ -33,7 +34,7 @@ use crate::api::services::SegmentService;
 use crate::api::{admin, health, http};
 use crate::client::Finder;
 use crate::net::wire::Wire;
-use crate::net::{address, listener};
+use crate::net::{address, listener, routes};
 use form_cluster::Peers;
 use master::Master;
 use membership::say_where;
@@ -125,6 +126,20 @@ pub struct Common {
     pub metrics: Option<String>,
 }
 
+/// Settings for the network between the nodes. Those that are unset have their defaults.
+#[derive(Debug, Clone, Copy, Default)]
+#[non_exhaustive]
+pub struct Network {
+    /// The IP address behind the advertised name, if DNS may not know it yet.
+    pub ip: Option<IpAddr>,
+    /// Shortest time without a heartbeat after which a master starts an election. The timeouts of connections follow it.
+    pub election_timeout: Option<Duration>,
+    /// Interval between the leader's heartbeats. By default a third of the election timeout.
+    pub heartbeat: Option<Duration>,
+    /// The leader declares a worker lost that has not polled for this long.
+    pub worker_timeout: Option<Duration>,
+}
+
 /// Options of a master.
 #[derive(Debug, Clone, Default)]
 pub struct MasterPart {
@@ -214,7 +229,21 @@ impl Node {
         worker: Option<(WorkerPart, Apps)>,
         notes: Notes,
     ) -> Result<Self, Error> {
-        let (process, listener) = Process::open(common, master.is_some(), notes).await?;
+        Self::start_with(common, Network::default(), master, worker, notes).await
+    }
+
+    /// Like [`Node::start`], with settings for the network between the nodes.
+    ///
+    /// # Errors
+    /// Why the node did not start.
+    pub async fn start_with(
+        common: Common,
+        network: Network,
+        master: Option<(MasterPart, Apps)>,
+        worker: Option<(WorkerPart, Apps)>,
+        notes: Notes,
+    ) -> Result<Self, Error> {
+        let (process, listener) = Process::open(common, network, master.is_some(), notes).await?;
         let access = master.as_ref().map(|(part, _)| part.access.clone());
         let (mut routes, mut started) = (Routes::default(), None);
         if let Some((part, apps)) = master {
@@ -351,7 +380,7 @@ impl Node {
 }
 
 fn start_worker(process: &Process, part: WorkerPart, apps: Apps) -> Result<Worker<World>, Error> {
-    let Process { common, here, times, .. } = process;
+    let Process { common, here, ip, times, .. } = process;
     let scratch = common.data.join(SCRATCH);
     folder::make_private(&scratch)?;
     folder::clear(&scratch.join(CODE))?;
@@ -361,7 +390,7 @@ fn start_worker(process: &Process, part: WorkerPart, apps: Apps) -> Result<Worke
     }
     let options = worker::Options {
         name: part.name,
-        address: here.clone(),
+        address: ip.map_or_else(|| here.clone(), |ip| routes::join(here, ip)),
         slots: part.slots,
         masters,
         task_memory: part.memory / u64::from(part.slots.max(1)),
@@ -386,6 +415,7 @@ fn guarded(process: &Process, master: Option<&Master>, access: Option<Access>, r
     let guard =
         guard.reviewing(access.and_then(|access| access.kubernetes).map(crate::api::token_review::Reviewer::new));
     let routes = routes.add_service(health::health(node, channels, readiness, login));
+    let routes = if node.is_some() { channels.routing(routes) } else { routes };
     let routes = http::beside(metrics.before(guard.before(page.beside(routes))), node.is_some(), login);
     #[cfg(feature = "ui")]
     let routes = super::web::beside(routes, node.map(|node| node.log().identity().cluster), login);
@@ -404,13 +434,35 @@ pub(super) struct Times {
 impl Times {
     /// The values for releases.
     pub(super) fn released() -> Self {
-        Self { log: gristmill_raft::Options::new(0), leader: Config::default(), master_timeout: worker::MASTER_TIMEOUT }
+        let times = Self {
+            log: gristmill_raft::Options::new(0),
+            leader: Config::default(),
+            master_timeout: worker::MASTER_TIMEOUT,
+        };
+        // A heartbeat must be answered before the next is due, even from another zone by a container that is throttled for
+        // 100 ms.
+        times.with(Network { election_timeout: Some(Duration::from_millis(600)), ..Network::default() })
     }
 
-    fn of_this_process() -> Self {
+    fn of_this_process(network: Network) -> Self {
         #[cfg(feature = "failpoints")]
-        return super::failpoint::times();
+        let times = super::failpoint::times();
         #[cfg(not(feature = "failpoints"))]
-        Self::released()
+        let times = Self::released();
+        times.with(network)
+    }
+
+    /// The same times, apart from those that `network` sets.
+    pub(super) fn with(mut self, network: Network) -> Self {
+        let Self { log, leader, .. } = &mut self;
+        if let Some(time) = network.election_timeout {
+            (log.heartbeat, log.election_min, log.election_max) = (time / 3, time, time * 3 / 2);
+        }
+        log.heartbeat = network.heartbeat.unwrap_or(log.heartbeat);
+        if let Some(time) = network.worker_timeout {
+            // At least three polls fit into a lease.
+            (leader.lease, leader.poll_wait) = (time, leader.poll_wait.min(time / 3));
+        }
+        self
     }
 }

@@ -2,6 +2,7 @@
 //! metrics and the address.
 
 use std::fs::File;
+use std::net::IpAddr;
 use std::path::Path;
 use std::sync::Arc;
 
@@ -10,7 +11,7 @@ use gristmill_engine::scratch;
 use tokio::task::JoinSet;
 use tonic::service::Routes;
 
-use super::{Common, Error, Notes, Times, folder};
+use super::{Common, Error, Network, Notes, Times, folder};
 use crate::api::health::{self, Ready};
 use crate::metrics::{Metrics, Page};
 use crate::net::address;
@@ -26,6 +27,8 @@ pub(super) struct Process {
     pub(super) common: Common,
     /// Address at which other nodes reach this one.
     pub(super) here: String,
+    /// The IP address behind it, if that is known.
+    pub(super) ip: Option<IpAddr>,
     pub(super) times: Times,
     pub(super) channels: Channels,
     pub(super) store: Shared,
@@ -44,12 +47,17 @@ pub(super) struct Process {
 
 impl Process {
     /// Opens the folder, the store and the listener, which does not serve yet.
-    pub(super) async fn open(common: Common, has_master: bool, notes: Notes) -> Result<(Self, Listener), Error> {
+    pub(super) async fn open(
+        common: Common,
+        network: Network,
+        has_master: bool,
+        notes: Notes,
+    ) -> Result<(Self, Listener), Error> {
         folder::make(&common.data)?;
         let lock = folder::lock(&common.data)?;
         let log = notes.clone();
         let renewing = renew::begin(&common.wire, move |note| log(note)).map_err(Error::Signal)?;
-        let times = Times::of_this_process();
+        let times = Times::of_this_process(network);
         let connector = Connector { wire: common.wire.clone(), ..Connector::new(times.log.election_min) };
         let metrics = Metrics::new()?;
         let counted = metrics.clone();
@@ -59,6 +67,10 @@ impl Process {
         let listener = listener.on_trouble(move |what| log(Note::Trouble { what }));
         let here = address::advertised(common.advertise.as_deref(), listener.address())?;
         common.wire.check(&here)?;
+        let channels = Channels::new(connector);
+        if let Some(ip) = network.ip.filter(|_| has_master) {
+            channels.announce(&here, ip, crate::dates::now_ms());
+        }
         let readiness = Ready::not_yet("this node has not joined the cluster yet");
         // Serve metrics and health early: a master may wait long for its peers, and operators must see why.
         let page = Page::new(metrics.clone(), common.data.clone(), common.wire.clone());
@@ -67,7 +79,8 @@ impl Process {
             common,
             here,
             times,
-            channels: Channels::new(connector),
+            ip: network.ip,
+            channels,
             store,
             metrics,
             page,

@@ -83,12 +83,17 @@ impl Finder {
             let (finder, outage) = (self.clone(), outage.clone());
             async move {
                 let outage = || outage.lock().unwrap_or_else(PoisonError::into_inner);
-                let now = Instant::now();
-                let until = *outage().get_or_insert(now + finder.wait);
-                let finder = Self { wait: until.saturating_duration_since(now), ..finder };
-                let address = finder.find(report).await.map_err(io::Error::other)?;
-                *outage() = None;
-                finder.connector.open(&address).await.map(TokioIo::new)
+                let until = *outage().get_or_insert(Instant::now() + finder.wait);
+                loop {
+                    let finder = Self { wait: until.saturating_duration_since(Instant::now()), ..finder.clone() };
+                    let address = finder.find(report).await.map_err(io::Error::other)?;
+                    // Behind a load balancer, this connection may lead to another master, which has just stopped.
+                    let opened = finder.connector.open(&address).await;
+                    if opened.is_ok() || Instant::now() >= until {
+                        *outage() = None;
+                        return opened.map(TokioIo::new);
+                    }
+                }
             }
         };
         Ok(endpoint.connect_with_connector_lazy(tower::service_fn(connect)))

@@ -1,14 +1,22 @@
 //! Connections to other nodes: two for every address, opened on first use.
 //!
-//! Calls and bulk data use separate connections, so that a heartbeat never waits behind a snapshot.
+//! Calls and bulk data use separate connections, so that a heartbeat never waits behind a snapshot. Both are replaced
+//! when a node tells that it has moved (`routes`).
 
 use std::collections::BTreeMap;
-use std::sync::{Arc, Mutex, PoisonError};
+use std::net::IpAddr;
+use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 
+use axum::extract::Request;
+use axum::http::HeaderMap;
+use axum::middleware::{Next, from_fn};
 use tonic::transport::Channel;
 
 use super::address;
 use super::connector::Connector;
+use super::routes::{self, Routes};
+use super::wire::PeerIdentity;
+use crate::tls::roles::Roles;
 
 /// Maximum number of addresses with open connections. Beyond it, the least recently used address is dropped, and its
 /// connections close after their last call.
@@ -26,12 +34,15 @@ pub enum Lane {
 struct Pair {
     calls: Channel,
     bulk: Channel,
+    /// The IP address that the connections try first.
+    ip: Option<IpAddr>,
     used: u64,
 }
 
 #[derive(Default)]
 struct Pairs {
     pairs: BTreeMap<String, Pair>,
+    routes: Routes,
     clock: u64,
 }
 
@@ -60,13 +71,15 @@ impl Channels {
     ///
     /// The address is malformed, or not allowed for plain connections.
     pub fn to(&self, address: &str, lane: Lane) -> Result<Channel, address::Error> {
-        let mut kept = self.kept.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut kept = self.kept();
         kept.clock += 1;
         let clock = kept.clock;
-        if !kept.pairs.contains_key(address) {
-            let (calls, bulk) = (self.connector.channel(address)?, self.connector.channel(address)?);
+        let (address, ip) = routes::split(address);
+        let ip = ip.or_else(|| kept.routes.ip_of(address));
+        if kept.pairs.get(address).is_none_or(|pair| pair.ip != ip) {
+            let (calls, bulk) = (self.connector.channel_via(address, ip)?, self.connector.channel_via(address, ip)?);
             kept.make_room();
-            kept.pairs.insert(address.to_string(), Pair { calls, bulk, used: clock });
+            kept.pairs.insert(address.to_string(), Pair { calls, bulk, ip, used: clock });
         }
         let Some(pair) = kept.pairs.get_mut(address) else { return self.connector.channel(address) };
         pair.used = clock;
@@ -74,6 +87,64 @@ impl Channels {
             Lane::Calls => pair.calls.clone(),
             Lane::Bulk => pair.bulk.clone(),
         })
+    }
+
+    fn kept(&self) -> MutexGuard<'_, Pairs> {
+        self.kept.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+
+    /// Tells other nodes from now on that the master at `address` has this IP address.
+    pub(crate) fn announce(&self, address: &str, ip: IpAddr, now_ms: u64) {
+        self.kept().routes.add(address, ip, now_ms);
+    }
+
+    /// Adds the known routes to the headers of a call or an answer.
+    pub(crate) fn write_routes(&self, headers: &mut HeaderMap) {
+        if let Some(Ok(value)) = self.kept().routes.header().map(|header| header.parse()) {
+            headers.insert(routes::HEADER, value);
+        }
+    }
+
+    /// Learns the routes in the headers that a master has sent.
+    pub(crate) fn read_routes(&self, headers: &HeaderMap) {
+        if let Some(Ok(header)) = headers.get(routes::HEADER).map(|value| value.to_str()) {
+            self.kept().routes.read(header);
+        }
+    }
+
+    /// Makes a call to a master, and exchanges routes with it.
+    pub(crate) async fn routed<T, A, F>(
+        &self,
+        mut request: tonic::Request<T>,
+        call: impl FnOnce(tonic::Request<T>) -> F,
+    ) -> Result<tonic::Response<A>, tonic::Status>
+    where
+        F: Future<Output = Result<tonic::Response<A>, tonic::Status>>,
+    {
+        self.write_routes(request.metadata_mut().as_mut());
+        let answer = call(request).await;
+        self.read_routes(answer.as_ref().map_or_else(tonic::Status::metadata, tonic::Response::metadata).as_ref());
+        answer
+    }
+
+    /// Makes the services of a master learn routes from masters, and tell them to all nodes.
+    pub(crate) fn routing(&self, services: tonic::service::Routes) -> tonic::service::Routes {
+        let channels = self.clone();
+        let exchange = move |request: Request, next: Next| {
+            let channels = channels.clone();
+            async move {
+                let roles = request.extensions().get::<PeerIdentity>().map_or(Roles::NONE, |peer| peer.roles);
+                if roles.has_any(Roles::MASTER) {
+                    channels.read_routes(request.headers());
+                }
+                let mut answer = next.run(request).await;
+                if roles.has_any(Roles::BOTH) {
+                    channels.write_routes(answer.headers_mut());
+                }
+                answer
+            }
+        };
+        services.into_axum_router().layer(from_fn(exchange)).into()
     }
 }
 

@@ -4,13 +4,16 @@
 
 use std::future::Future;
 use std::io;
+use std::net::IpAddr;
 use std::pin::Pin;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
+use futures_util::FutureExt as _;
+use futures_util::future::{BoxFuture, select_ok};
 use hyper_util::rt::TokioIo;
-use tokio::net::TcpStream;
-use tokio::time::{Instant, timeout};
+use tokio::net::{TcpStream, lookup_host};
+use tokio::time::{Instant, sleep, timeout};
 use tonic::transport::{Channel, Endpoint, Uri};
 
 use super::address;
@@ -18,6 +21,9 @@ use super::wire::{Stream, Wire};
 
 /// First pause after a failed attempt to connect. It doubles with each further failure.
 const FIRST_WAIT: Duration = Duration::from_millis(5);
+
+/// Head start of each IP address of a host over the next one, as in RFC 8305, section 5.
+const HEAD_START: Duration = Duration::from_millis(100);
 
 /// Flow-control window of a connection: bytes in flight that the receiver has not read yet. Twice the largest message.
 const CONNECTION_WINDOW_BYTES: u32 = 4 << 20;
@@ -30,8 +36,7 @@ const STREAM_WINDOW_BYTES: u32 = 1 << 20;
 pub struct Connector {
     /// Whether connections are plain or use TLS.
     pub wire: Wire,
-    /// Time limit for opening a connection, including the handshake. It is shorter than the election timeout, so that a
-    /// dead machine does not use up the time in which a candidate collects votes.
+    /// Time limit for opening a connection, including the lookup of its name and the handshake.
     pub connect_within: Duration,
     /// Longest pause between attempts to connect, and so the longest delay until a node that comes back is reached.
     pub longest_wait: Duration,
@@ -47,7 +52,7 @@ impl Connector {
     pub fn new(election_min: Duration) -> Self {
         Self {
             wire: Wire::default(),
-            connect_within: election_min * 3 / 4,
+            connect_within: election_min * 3,
             longest_wait: election_min / 2,
             ping_every: election_min * 3,
             ping_within: election_min * 10,
@@ -60,8 +65,13 @@ impl Connector {
     ///
     /// The address is malformed, or not allowed for plain connections.
     pub(crate) fn channel(&self, address: &str) -> Result<Channel, address::Error> {
+        self.channel_via(address, None)
+    }
+
+    /// Like [`Connector::channel`], but tries `ip` before the IP addresses that DNS has for the host.
+    pub(super) fn channel_via(&self, address: &str, ip: Option<IpAddr>) -> Result<Channel, address::Error> {
         let endpoint = self.endpoint(address)?;
-        let opening = Opening { connector: self.clone(), pause: Arc::default() };
+        let opening = Opening { connector: self.clone(), ip, pause: Arc::default() };
         let connect = move |uri: Uri| opening.clone().open(uri);
         Ok(endpoint.connect_with_connector_lazy(tower::service_fn(connect)))
     }
@@ -81,21 +91,55 @@ impl Connector {
 
     /// Opens one connection to an address that the wire allows, and performs the handshake.
     pub(crate) async fn open(&self, address: &str) -> io::Result<Stream> {
+        self.open_via(address, None).await
+    }
+
+    async fn open_via(&self, address: &str, ip: Option<IpAddr>) -> io::Result<Stream> {
         let within = self.connect_within;
         let late = |_| io::Error::new(io::ErrorKind::TimedOut, format!("no connection within {within:?}"));
-        let connect = async {
-            let stream = TcpStream::connect(address).await?;
+        let opened = async {
+            let stream = connect(address, ip).await?;
             stream.set_nodelay(true)?;
             self.wire.connect(stream, address).await
         };
-        timeout(within, connect).await.map_err(late)?
+        timeout(within, opened).await.map_err(late)?
     }
+}
+
+/// Connects to the first IP address that accepts. That of a deleted pod never answers, so none is waited for.
+async fn connect(address: &str, ip: Option<IpAddr>) -> io::Result<TcpStream> {
+    let resolved = async {
+        let all = (0..).zip(lookup_host(address).await?);
+        first(all.map(|(rank, at)| after(HEAD_START * rank, TcpStream::connect(at)).boxed()).collect()).await
+    };
+    let port = address.rsplit_once(':').and_then(|(_, port)| port.parse::<u16>().ok());
+    match ip.zip(port) {
+        Some(told) => first(vec![TcpStream::connect(told).boxed(), after(HEAD_START, resolved).boxed()]).await,
+        None => resolved.await,
+    }
+}
+
+async fn after<T>(pause: Duration, work: impl Future<Output = T>) -> T {
+    // Even a sleep of no time lasts until the timer's next millisecond.
+    if !pause.is_zero() {
+        sleep(pause).await;
+    }
+    work.await
+}
+
+/// The first connection that opens, or the last error.
+async fn first(attempts: Vec<BoxFuture<'_, io::Result<TcpStream>>>) -> io::Result<TcpStream> {
+    if attempts.is_empty() {
+        return Err(io::Error::other("the name has no address"));
+    }
+    select_ok(attempts).await.map(|(stream, _)| stream)
 }
 
 /// Opens the connections to one address.
 #[derive(Clone)]
 struct Opening {
     connector: Connector,
+    ip: Option<IpAddr>,
     pause: Arc<Mutex<Pause>>,
 }
 
@@ -133,7 +177,7 @@ impl Opening {
         Box::pin(async move {
             self.pause().check(Instant::now())?;
             let address = uri.authority().map(|authority| authority.as_str()).unwrap_or_default();
-            let opened = self.connector.open(address).await.map(TokioIo::new);
+            let opened = self.connector.open_via(address, self.ip).await.map(TokioIo::new);
             match &opened {
                 Ok(_) => *self.pause() = Pause::default(),
                 Err(e) => self.pause().failed(Instant::now(), e, self.connector.longest_wait),

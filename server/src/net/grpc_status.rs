@@ -89,6 +89,15 @@ pub fn status(error: Error) -> Status {
 /// Reason in the error details if a job's output already exists.
 pub(crate) const OUTPUT_EXISTS: &str = "OUTPUT_EXISTS";
 
+/// Reason in the error details if a call changed nothing, and may succeed later. The code alone does not tell: the network
+/// stack uses it too.
+pub(crate) const UNAVAILABLE: &str = "UNAVAILABLE";
+
+/// Whether a master has answered that it cannot serve a call now, and has changed nothing.
+pub fn is_postponed(status: &Status) -> bool {
+    status.code() == Code::Aborted || status.get_details_error_info().is_some_and(|info| info.reason == UNAVAILABLE)
+}
+
 /// Whether a job was rejected because its output already exists.
 pub fn output_exists(status: &Status) -> bool {
     status.code() == Code::AlreadyExists

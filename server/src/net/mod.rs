@@ -10,5 +10,6 @@ pub mod grpc_status;
 pub mod listener;
 pub mod peers;
 pub mod raw;
+pub(crate) mod routes;
 pub mod transport;
 pub mod wire;

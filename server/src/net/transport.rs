@@ -78,14 +78,14 @@ impl Net for Transport {
         request: Bytes,
         within: Duration,
     ) -> impl Future<Output = Result<Bytes, Error>> + Send + 'static + use<> {
-        let client = self.client(to, Lane::Calls);
+        let (client, channels) = (self.client(to, Lane::Calls), self.channels.clone());
         async move {
             let mut client = client?;
             if request.len() > MAX_MESSAGE_BYTES {
                 return Err(Error::NotSent(format!("the message is too large: {} bytes", request.len())));
             }
             let request = grpc_status::request(Frame { content: request }, within);
-            Ok(grpc_status::within(within, client.call(request)).await?.content)
+            Ok(grpc_status::within(within, channels.routed(request, |request| client.call(request))).await?.content)
         }
     }
 

@@ -7,7 +7,7 @@ use async_trait::async_trait;
 use bytes::Bytes;
 use object_store::ClientOptions;
 use object_store::client::{
-    HttpClient, HttpConnector, HttpError, HttpErrorKind, HttpRequest, HttpResponse, HttpService, ReqwestConnector,
+    HttpClient, HttpConnector, HttpError, HttpErrorKind, HttpRequest, HttpResponse, HttpService,
 };
 use object_store::path::Path;
 use quick_xml::escape::unescape;
@@ -15,7 +15,7 @@ use quick_xml::events::Event;
 use reqwest::Method;
 use reqwest::header::{ACCEPT_ENCODING, HeaderValue};
 
-use super::Cloud;
+use super::{Cloud, silence};
 
 /// The header `x-ms-copy-status` of an Azure object, attached to the response as an extension.
 #[derive(Clone, Debug)]
@@ -32,7 +32,7 @@ pub(super) struct Connector(pub(super) Cloud);
 
 impl HttpConnector for Connector {
     fn connect(&self, options: &ClientOptions) -> object_store::Result<HttpClient> {
-        let client = ReqwestConnector::default().connect(options)?;
+        let client = silence::client(options)?;
         Ok(HttpClient::new(Reader { client, cloud: self.0 }))
     }
 }
@@ -54,7 +54,12 @@ impl HttpService for Reader {
             // complete even if only a range was requested: https://cloud.google.com/storage/docs/transcoding
             request.headers_mut().insert(ACCEPT_ENCODING, HeaderValue::from_static("gzip"));
         }
-        let mut response = self.client.execute(request).await?;
+        // MinIO closes a connection without notice after it has refused a write. The library retries the next request if
+        // that connection ends in order, but not if it is reset.
+        let mut response = self.client.execute(request).await.map_err(|e| match e.kind() {
+            HttpErrorKind::Interrupted => HttpError::new(HttpErrorKind::Request, std::io::Error::other(e)),
+            _ => e,
+        })?;
         let copy = response.headers().get("x-ms-copy-status").and_then(|status| status.to_str().ok());
         if let Some(copy) = copy.map(|status| CopyStatus(status.to_string())) {
             response.extensions_mut().insert(copy);

@@ -14,6 +14,7 @@ use object_store::client::HttpError;
 const MAX_CHARS: usize = 500;
 
 const CREDENTIALS: &str = "check the store's credentials and their permissions";
+pub(super) const NO_CREDENTIALS: &str = "no credentials found";
 const SETTINGS: &str = "check the store's address and settings";
 
 /// Error codes that are more specific than the HTTP status.
@@ -24,6 +25,9 @@ const CODES: &[(&str, Kind, &str)] = &[
     ("RequestTimeout", Kind::Retryable, ""),
     ("SlowDown", Kind::Retryable, ""),
     ("AccessDenied", Kind::Denied, CREDENTIALS),
+    ("ExpiredToken", Kind::Denied, "the credentials have expired; renew them"),
+    ("TokenRefreshRequired", Kind::Denied, "the credentials have expired; renew them"),
+    ("InvalidToken", Kind::Denied, CREDENTIALS),
     ("InvalidObjectState", Kind::Denied, "it is archived; restore it first"),
     ("RequestTimeTooSkewed", Kind::Denied, "correct this machine's clock"),
     ("NotImplemented", Kind::Denied, "use a service that supports conditional writes"),
@@ -66,6 +70,10 @@ pub(super) fn of(action: &str, what: impl std::fmt::Display, e: &object_store::E
             None if message.contains("Content-Length Header missing") || message.contains("non-partial response") => {
                 (Kind::Denied, "the service decompresses the object; remove its Content-Encoding")
             }
+            None if message.contains(NO_CREDENTIALS) => (
+                Kind::Denied,
+                "set AWS_PROFILE, or AWS_ACCESS_KEY_ID and AWS_SECRET_ACCESS_KEY; for a public bucket, AWS_SKIP_SIGNATURE=true",
+            ),
             None => (Kind::Denied, SETTINGS),
         },
     };
@@ -174,6 +182,8 @@ mod tests {
             assert_eq!(error.kind, kind, "{e}: {error}");
             assert!(error.text.starts_with("cannot read a/b: ") && !error.text.contains('\n'), "{error}");
         }
+        let expired = of("list", "a", &generic(&answered("400 Bad Request", "ExpiredToken")));
+        assert!(expired.text.ends_with("the credentials have expired; renew them"), "{expired}");
         let long = of("read", "a", &generic(&"x".repeat(10_000)));
         assert!(long.text.len() < 600);
         assert_eq!(of_status("copy", "a", 503, "").kind, Kind::Retryable);

@@ -17,6 +17,7 @@ use tokio::runtime::Handle;
 use tokio::task::JoinSet;
 
 use super::objects::{Limits, Objects};
+use super::outage::persistently;
 use super::read_ahead::{Download, ReadAhead, Readers, io_error, stopped, unless_stopped};
 use super::{Location, variables};
 
@@ -35,8 +36,8 @@ struct Object {
     meta: Meta,
 }
 
-/// Lists the objects that these URLs name, sorted by URL: one object, all objects below a folder, or those that match a
-/// glob. `runtime` downloads them while the job reads.
+/// Lists the objects that these URLs name, sorted by URL: one object, all objects below a folder, or else those that match
+/// a glob. `runtime` downloads them while the job reads.
 ///
 /// # Errors
 /// A URL names no object, or a bucket cannot be read.
@@ -44,7 +45,7 @@ pub fn list(urls: &[String], readers: Readers, runtime: &Handle) -> Result<Vec<I
     let found = runtime.block_on(unless_stopped(readers.stop, find_all(urls)));
     let (objects, heads) = found.unwrap_or_else(|| Err(failed(&urls.join(", "), stopped())))?;
     let listed: Vec<_> = objects.iter().map(|object| (object.url.clone(), object.meta.len)).collect();
-    let all = ReadAhead::new(Listed(objects), readers, runtime.clone());
+    let all = ReadAhead::new(Listed(objects, readers), readers, runtime.clone());
     let inputs = listed.into_iter().zip(heads).enumerate().map(|(number, ((url, len), head))| {
         let bytes = Content { all: all.clone(), number, head };
         Input::remote(url, len, Arc::new(bytes))
@@ -56,16 +57,19 @@ fn failed(url: &str, e: Error) -> input::Error {
     input::Error::Remote { url: url.into(), source: io_error(e) }
 }
 
+fn invalid(url: &str, e: Error) -> input::Error {
+    input::Error::Remote { url: url.into(), source: io::Error::new(io::ErrorKind::InvalidInput, e.text) }
+}
+
 /// Finds all objects, and reads their first bytes.
 async fn find_all(urls: &[String]) -> Result<(Vec<Object>, Vec<Bytes>), input::Error> {
     let (mut stores, mut places) = (BTreeMap::<String, Objects>::new(), Vec::new());
     for url in urls {
-        let invalid = |e: Error| {
-            let source = io::Error::new(io::ErrorKind::InvalidInput, e.text);
-            input::Error::Remote { url: url.clone(), source }
-        };
+        let invalid = |e| invalid(url, e);
         let (location, name) = divided(url).map_err(invalid)?;
-        Pattern::new(name).map_err(invalid)?;
+        if Name::new(name.trim_end_matches('/')).is_err() {
+            Pattern::new(name).map_err(invalid)?;
+        }
         let store = match stores.entry(location.to_string()) {
             Entry::Occupied(store) => store.get().clone(),
             Entry::Vacant(place) => {
@@ -112,6 +116,7 @@ async fn find((url, store, location, name): (String, Objects, Location, String))
     let found = patiently::<TokioRuntime, _, _>(|| list_inputs(&store, pattern)).await;
     let found = found.map_err(|e| match e.kind {
         Kind::NotFound => failed(&url, Error::new(e.kind, "there is no such bucket; check its name")),
+        _ if Pattern::new(&name).is_err() => invalid(&url, e),
         _ => failed(&url, e),
     })?;
     if found.is_empty() {
@@ -136,16 +141,18 @@ impl Object {
         if self.meta.len < EXAMINED && Compression::of(Path::new(self.name.as_str())).is_none() {
             return Ok(Bytes::new());
         }
-        self.read(0..self.meta.len.min(HEAD as u64)).await.map_err(|e| failed(&self.url, e))
+        patiently::<TokioRuntime, _, _>(|| self.read(0..self.meta.len.min(HEAD as u64)))
+            .await
+            .map_err(|e| failed(&self.url, e))
     }
 
     async fn read(&self, range: Range<u64>) -> Result<Bytes, Error> {
-        patiently::<TokioRuntime, _, _>(|| self.store.get_listed(&self.name, &self.meta, range.clone())).await
+        self.store.get_listed(&self.name, &self.meta, range).await
     }
 }
 
 /// The objects of all inputs.
-struct Listed(Vec<Object>);
+struct Listed(Vec<Object>, Readers);
 
 impl Download for Listed {
     fn length(&self, object: usize) -> Option<u64> {
@@ -153,7 +160,7 @@ impl Download for Listed {
     }
 
     async fn download(&self, object: usize, range: Range<u64>) -> Result<Bytes, Error> {
-        self.0[object].read(range).await
+        persistently(self.1.stop, || self.0[object].read(range.clone())).await
     }
 }
 

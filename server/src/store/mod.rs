@@ -8,9 +8,12 @@
 #[cfg(feature = "objects")]
 mod answers;
 #[cfg(feature = "objects")]
+mod aws;
+#[cfg(feature = "objects")]
 mod azure_copy;
 #[cfg(feature = "objects")]
 mod failure;
+pub(crate) mod identity;
 #[cfg(feature = "objects")]
 pub mod inputs;
 #[cfg(feature = "objects")]
@@ -18,12 +21,16 @@ mod objects;
 #[cfg(feature = "objects")]
 mod open;
 #[cfg(feature = "objects")]
+mod outage;
+#[cfg(feature = "objects")]
 mod output;
 #[cfg(feature = "objects")]
 mod read_ahead;
 mod shared;
 #[cfg(feature = "objects")]
 mod signed;
+#[cfg(feature = "objects")]
+mod silence;
 #[cfg(feature = "objects")]
 mod upload;
 
@@ -40,6 +47,8 @@ use tokio::task::spawn_blocking;
 
 #[cfg(feature = "objects")]
 pub use objects::{Limits, Objects};
+#[cfg(feature = "objects")]
+pub use outage::on_outage;
 #[cfg(feature = "objects")]
 pub use output::Output;
 #[cfg(feature = "objects")]

@@ -25,8 +25,8 @@ use object_store::{
 };
 
 use super::answers::OddKeys;
-use super::signed::Signed;
-use super::{Location, azure_copy, failure, open, signed};
+use super::signed::{Signed, Signer};
+use super::{Location, azure_copy, failure, open};
 
 /// Prefix of objects that are still being uploaded or copied. Listings hide them.
 pub(super) const STAGED: &str = ".gristmill-staged/";
@@ -48,7 +48,7 @@ pub struct Limits {
     pub within: Duration,
     /// Time limit for opening a connection.
     pub connect: Duration,
-    /// Longest wait for a response, or for its next bytes.
+    /// Longest wait for a response once the request is sent, or for its next bytes.
     pub silence: Duration,
     /// Time limit for a whole request.
     pub request: Duration,
@@ -65,7 +65,7 @@ impl Default for Limits {
             within: Duration::from_secs(120),
             connect: Duration::from_secs(10),
             silence: Duration::from_secs(30),
-            request: Duration::from_secs(600),
+            request: Duration::from_secs(6 * 3600),
         }
     }
 }
@@ -80,13 +80,11 @@ pub(super) struct Inner {
     /// Prefix of all keys: empty, or ends in a slash.
     prefix: String,
     pub(super) limits: Limits,
-    /// For requests that the `object_store` library cannot make.
-    pub(super) http: reqwest::Client,
 }
 
 /// The `object_store` client of each cloud.
 pub(super) enum Client {
-    S3(AmazonS3),
+    S3(AmazonS3, Signer),
     Azure(MicrosoftAzure),
     Google(GoogleCloudStorage),
 }
@@ -94,7 +92,7 @@ pub(super) enum Client {
 impl Client {
     pub(super) fn objects(&self) -> &dyn ObjectStore {
         match self {
-            Self::S3(client) => client,
+            Self::S3(client, _) => client,
             Self::Azure(client) => client,
             Self::Google(client) => client,
         }
@@ -102,7 +100,7 @@ impl Client {
 
     fn pages(&self) -> &dyn PaginatedListStore {
         match self {
-            Self::S3(client) => client,
+            Self::S3(client, _) => client,
             Self::Azure(client) => client,
             Self::Google(client) => client,
         }
@@ -110,7 +108,7 @@ impl Client {
 
     pub(super) fn parts(&self) -> &dyn MultipartStore {
         match self {
-            Self::S3(client) => client,
+            Self::S3(client, _) => client,
             Self::Azure(client) => client,
             Self::Google(client) => client,
         }
@@ -125,7 +123,8 @@ fn version(meta: &ObjectMeta) -> Version {
 }
 
 fn meta_of(meta: &ObjectMeta) -> Meta {
-    let modified_ms = u64::try_from(meta.last_modified.timestamp_millis()).unwrap_or(0);
+    // Whole seconds: MinIO lists milliseconds, but the header `Last-Modified` has none.
+    let modified_ms = u64::try_from(meta.last_modified.timestamp()).unwrap_or(0).saturating_mul(1000);
     Meta { len: meta.size, version: version(meta), modified_ms }
 }
 
@@ -141,7 +140,8 @@ pub(super) fn shared(bytes: Arc<dyn Mapping>) -> Bytes {
 }
 
 impl Objects {
-    /// Creates a store at `location`, configured by these environment variables. Sends no request yet.
+    /// Creates a store at `location`, configured by these environment variables. Sends no request yet. If the variables
+    /// have no credentials for S3, those of this process are used: its profile, container or machine.
     ///
     /// # Errors
     /// The configuration is invalid.
@@ -158,8 +158,7 @@ impl Objects {
             Location::Bucket { prefix, .. } if !prefix.is_empty() => format!("{prefix}/"),
             _ => String::new(),
         };
-        let http = signed::http(&limits)?;
-        Ok(Self(Arc::new(Inner { client, location: location.clone(), prefix, limits, http })))
+        Ok(Self(Arc::new(Inner { client, location: location.clone(), prefix, limits })))
     }
 
     /// Checks that the bucket can be listed, and that the service honours conditional writes.
@@ -334,11 +333,11 @@ impl Store for Objects {
     async fn copy(&self, from: &Name, to: &Name) -> Result<(), Error> {
         let meta = self.look_up(from).await?;
         let (source, target) = (self.key(from)?, self.key(to)?);
-        if let Client::S3(client) = &self.0.client {
+        if let Client::S3(_, signer) = &self.0.client {
             if meta.size <= self.0.limits.whole_copy {
                 return self.copy_by_reading(from, to, &meta).await;
             }
-            return Signed::new(client, &self.0, "copy", from).copy(&source, &target, &meta).await;
+            return Signed::new(signer, &self.0.limits, "copy", from).copy(&source, &target, &meta).await;
         }
         self.copy_within(&source, &target, meta.size).await
     }
@@ -350,7 +349,8 @@ impl Store for Objects {
         let plain = |c: char| c.is_ascii_alphanumeric() || "/-_.".contains(c);
         let sent_prefix = match &self.0.client {
             Client::Azure(_) => full.split(|c| !plain(c)).next().unwrap_or_default(),
-            _ => &full,
+            // MinIO refuses a prefix whose last component is `.` or `..`.
+            _ => full.trim_end_matches('.'),
         };
         let (mut token, mut left_out) = (None, Vec::new());
         loop {

@@ -10,11 +10,12 @@ use gristmill_cluster::store::{Error, Kind};
 use object_store::aws::{AmazonS3Builder, AmazonS3ConfigKey};
 use object_store::azure::{AzureConfigKey, MicrosoftAzureBuilder};
 use object_store::gcp::{GoogleCloudStorageBuilder, GoogleConfigKey};
-use object_store::{BackoffConfig, ClientConfigKey, RetryConfig};
+use object_store::{BackoffConfig, ClientConfigKey, ClientOptions, RetryConfig};
 
 use super::answers::Connector;
 use super::objects::{Client, Limits};
-use super::{Cloud, Location};
+use super::signed::Signer;
+use super::{Cloud, Location, aws, silence};
 
 /// Creates the client of a bucket.
 pub(super) fn client(location: &Location, variables: &[(String, String)], limits: &Limits) -> Result<Client, Error> {
@@ -22,15 +23,47 @@ pub(super) fn client(location: &Location, variables: &[(String, String)], limits
         return Err(Error::new(Kind::Denied, format!("{location} is not a bucket")));
     };
     let answers = Connector(*cloud);
-    let opened = match cloud {
-        Cloud::S3 => s3(bucket, variables, limits).with_http_connector(answers).build().map(Client::S3),
-        Cloud::Azure => azure(bucket, variables, limits).with_http_connector(answers).build().map(Client::Azure),
-        Cloud::Google => google(bucket, variables, limits).with_http_connector(answers).build().map(Client::Google),
+    let open = || -> Result<_, Box<dyn std::error::Error + Send + Sync>> {
+        Ok(match cloud {
+            Cloud::S3 => {
+                let options = s3_options(variables, limits);
+                let builder = hosting(aws::configured(s3(variables, &options), variables, &options)?, bucket);
+                let allowed = options.get_config_value(&ClientConfigKey::AllowHttp);
+                check_scheme(endpoint(&builder), allowed, "AWS_ALLOW_HTTP")?;
+                let builder = builder.with_bucket_name(bucket).with_retry(retry(limits));
+                let builder = builder.with_http_connector(answers);
+                let signer = Signer { s3: builder.clone().build()?, http: silence::client(&options)? };
+                match settings(variables, "AWS_").find(|(key, _)| *key == AmazonS3ConfigKey::Checksum) {
+                    Some((key, algorithm)) => Client::S3(builder.with_config(key, algorithm).build()?, signer),
+                    None => Client::S3(signer.s3.clone(), signer),
+                }
+            }
+            Cloud::Azure => {
+                let builder = azure(bucket, variables, limits);
+                let get = |key| builder.get_config_value(&key);
+                let emulated = get(AzureConfigKey::UseEmulator).filter(|value| is_yes(value));
+                let allowed = emulated.or_else(|| get(AzureConfigKey::Client(ClientConfigKey::AllowHttp)));
+                check_scheme(get(AzureConfigKey::Endpoint), allowed, "AZURE_ALLOW_HTTP")?;
+                Client::Azure(builder.with_http_connector(answers).build()?)
+            }
+            Cloud::Google => Client::Google(google(bucket, variables, limits).with_http_connector(answers).build()?),
+        })
     };
-    opened.map_err(|e| {
+    open().map_err(|e| {
         let text = format!("cannot use {location}: {e}; see docs/stores.md for the variables that configure it");
         Error::new(Kind::Denied, text)
     })
+}
+
+/// Refuses an address that the library would reject with "builder error", or panic at.
+fn check_scheme(endpoint: Option<String>, allowed: Option<String>, variable: &str) -> Result<(), String> {
+    let Some(endpoint) = endpoint else { return Ok(()) };
+    match reqwest::Url::parse(&endpoint).as_ref().map(reqwest::Url::scheme) {
+        Ok("https") => Ok(()),
+        Ok("http") if allowed.is_some_and(|value| is_yes(&value)) => Ok(()),
+        Ok("http") => Err(format!("its address has no TLS; use https://, or allow it with {variable}=true")),
+        _ => Err("its address is not a URL that begins with https:// or http://".into()),
+    }
 }
 
 fn retry(limits: &Limits) -> RetryConfig {
@@ -68,25 +101,38 @@ fn value<'v>(variables: &'v [(String, String)], name: &str) -> Option<&'v str> {
     variables.iter().find(|(known, _)| known == name).map(|(_, value)| value.as_str()).filter(|value| !value.is_empty())
 }
 
-fn s3(bucket: &str, variables: &[(String, String)], limits: &Limits) -> AmazonS3Builder {
-    let mut builder = AmazonS3Builder::new();
-    for (key, time) in times(limits) {
-        builder = builder.with_config(AmazonS3ConfigKey::Client(key), in_ms(time));
+/// The options of all requests to S3, and of those for its credentials.
+fn s3_options(variables: &[(String, String)], limits: &Limits) -> ClientOptions {
+    let defaults = times(limits).into_iter().map(|(key, time)| (key, in_ms(time)));
+    let given = settings(variables, "AWS_").filter_map(|(key, value)| match key {
+        AmazonS3ConfigKey::Client(key) => Some((key, value.to_string())),
+        _ => None,
+    });
+    defaults.chain(given).fold(ClientOptions::new(), |options, (key, value)| options.with_config(key, value))
+}
+
+fn s3(variables: &[(String, String)], options: &ClientOptions) -> AmazonS3Builder {
+    let given =
+        settings(variables, "AWS_").filter(|(key, value)| !value.is_empty() && *key != AmazonS3ConfigKey::Checksum);
+    let builder = given.fold(AmazonS3Builder::new(), |builder, (key, value)| builder.with_config(key, value));
+    builder.with_client_options(options.clone())
+}
+
+fn endpoint(builder: &AmazonS3Builder) -> Option<String> {
+    [AmazonS3ConfigKey::S3Endpoint, AmazonS3ConfigKey::Endpoint].iter().find_map(|key| builder.get_config_value(key))
+}
+
+/// Adds the bucket to the address if requests are to name it in the host.
+fn hosting(builder: AmazonS3Builder, bucket: &str) -> AmazonS3Builder {
+    let is_hosted = builder.get_config_value(&AmazonS3ConfigKey::VirtualHostedStyleRequest).is_some_and(|v| is_yes(&v));
+    match endpoint(&builder).filter(|_| is_hosted) {
+        Some(endpoint) => builder.with_config(AmazonS3ConfigKey::S3Endpoint, hosted(&endpoint, bucket)),
+        None => builder,
     }
-    for (key, value) in settings(variables, "AWS_") {
-        builder = builder.with_config(key, value);
-    }
-    let named = [AmazonS3ConfigKey::S3Endpoint, AmazonS3ConfigKey::Endpoint];
-    if builder.get_config_value(&AmazonS3ConfigKey::VirtualHostedStyleRequest).is_some_and(|value| is_yes(&value))
-        && let Some(endpoint) = named.iter().find_map(|key| builder.get_config_value(key))
-    {
-        builder = builder.with_config(AmazonS3ConfigKey::S3Endpoint, hosted(&endpoint, bucket));
-    }
-    builder.with_bucket_name(bucket).with_retry(retry(limits))
 }
 
 /// Whether `object_store` parses this value as true.
-fn is_yes(value: &str) -> bool {
+pub(super) fn is_yes(value: &str) -> bool {
     ["1", "true", "on", "yes", "y"].iter().any(|yes| yes.eq_ignore_ascii_case(value))
 }
 
@@ -177,7 +223,7 @@ mod tests {
             let variables =
                 [("AWS_ENDPOINT_URL_S3", "https://s3.example.org"), ("AWS_VIRTUAL_HOSTED_STYLE_REQUEST", value)];
             let variables = variables.map(|(name, value)| (name.to_string(), value.to_string()));
-            s3("logs", &variables, &Limits::default()).get_config_value(&AmazonS3ConfigKey::S3Endpoint)
+            super::endpoint(&hosting(s3(&variables, &ClientOptions::new()), "logs"))
         };
         for yes in ["true", "TRUE", "1", "yes", "On"] {
             assert_eq!(endpoint(yes).as_deref(), Some("https://logs.s3.example.org"), "{yes}");

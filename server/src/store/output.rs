@@ -7,19 +7,19 @@ use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering};
 use std::{fs, io};
 
 use gristmill_cluster::node::patiently;
-use gristmill_cluster::publish::{self, Content, Decision, Source};
+use gristmill_cluster::publish::{self, Content, Decision, Obstacle, Source};
 use gristmill_cluster::store::{Error, Kind, Name, Store};
 use gristmill_engine::error;
 use gristmill_engine::mem::digest::Digest;
 use gristmill_engine::output::PartSummary;
 use gristmill_engine::output::commit::{Manifest, PartEntry, SUCCESS, part_name};
-use gristmill_engine::scratch::{Folder, Mapping, Scratch as _, map_file};
+use gristmill_engine::scratch::{Folder, Mapping, Scratch as _, TempFolder, map_file};
 use gristmill_raft::tokio::TokioRuntime;
-use tempfile::TempDir;
 use tokio::runtime::Handle;
 use tokio::task::JoinSet;
 
 use super::inputs::divided;
+use super::outage::persistently;
 use super::read_ahead::{io_error, stopped, unless_stopped};
 use super::{Location, Shared};
 
@@ -27,7 +27,7 @@ use super::{Location, Shared};
 const CLUSTER: &str = "run";
 /// Maximum number of parts that are uploaded at the same time.
 const ABREAST: usize = 4;
-/// Files other than parts are mapped from this size in bytes on. Smaller ones are read: each mapping keeps a file open.
+/// Files other than parts are mapped from this size in bytes on. Smaller ones are read: mappings are limited in number.
 const MAPPED: u64 = 1 << 20;
 
 /// The output of one job in a bucket. Dropping it deletes the job's temporary objects, but no published output.
@@ -39,7 +39,7 @@ pub struct Output<S: Store = Shared> {
     overwrite: bool,
     /// The job's id: 128 random bits, so that no other job uses the same temporary objects.
     job: String,
-    folder: TempDir,
+    folder: TempFolder,
     runtime: Handle,
 }
 
@@ -80,8 +80,7 @@ impl<S: Store> Output<S> {
         scratch: &Path,
         runtime: &Handle,
     ) -> Result<Self, error::Error> {
-        let folder = tempfile::Builder::new().prefix("gristmill-output-").tempdir_in(scratch);
-        let folder = folder.map_err(|source| error::Error::Write {
+        let folder = TempFolder::new(scratch, "output").map_err(|source| error::Error::Write {
             action: "create a folder in",
             path: scratch.into(),
             source,
@@ -95,27 +94,22 @@ impl<S: Store> Output<S> {
         Ok(output)
     }
 
-    /// Rejects an output that exists, unless `overwrite` is set and it is the output of a job.
     async fn check(&self) -> Result<(), error::Error> {
-        let failed = |e| unwritable(&self.url, e);
-        let below = self.name.below();
-        let there = patiently::<TokioRuntime, _, _>(|| self.store.list(&below, None)).await.map_err(failed)?;
-        if there.objects.is_empty() {
-            return Ok(());
-        }
-        if !self.overwrite {
-            return Err(error::Error::OutputExists(PathBuf::from(&self.url)));
-        }
-        let success = self.name.join(SUCCESS).map_err(failed)?;
-        match patiently::<TokioRuntime, _, _>(|| self.store.head(&success)).await {
-            Err(e) if e.kind == Kind::NotFound => Err(error::Error::NotAnOutput(PathBuf::from(&self.url))),
-            there => there.map(drop).map_err(failed),
+        let found = patiently::<TokioRuntime, _, _>(|| publish::obstacle(&*self.store, &self.name, self.overwrite));
+        match found.await.map_err(|e| unwritable(&self.url, e))? {
+            None => Ok(()),
+            Some(Obstacle::Exists | Obstacle::Unfinished) => Err(error::Error::OutputExists(PathBuf::from(&self.url))),
+            Some(Obstacle::Foreign) => Err(error::Error::NotAnOutput(PathBuf::from(&self.url))),
+            Some(other) => {
+                let (why, advice) = other.explained();
+                Err(error::Error::Usage(format!("output {} {why}; {advice}", self.url)))
+            }
         }
     }
 
     async fn claim(&self) -> Result<(), Error> {
         let name = publish::home(CLUSTER, &self.job)?.join("begun")?;
-        put(self.store.clone(), name, Arc::new(Vec::<u8>::new())).await
+        created(patiently::<TokioRuntime, _, _>(|| self.store.put(&name, Arc::new(Vec::<u8>::new()))).await)
     }
 
     /// The folder that the job writes its output to. It does not exist yet.
@@ -123,7 +117,8 @@ impl<S: Store> Output<S> {
         self.folder.path().join("out")
     }
 
-    /// Publishes the output that the job has written. `stop` ends the upload, but not the steps that make it visible.
+    /// Publishes the output that the job has written, and waits up to an hour for a bucket that fails temporarily. `stop`
+    /// ends the upload and the waiting, but not the steps that make the output visible.
     ///
     /// # Errors
     /// The output was created meanwhile, or the bucket cannot be written.
@@ -136,14 +131,10 @@ impl<S: Store> Output<S> {
             let call = calls.fetch_add(1, Ordering::Relaxed).to_string();
             publish::publish(&*self.store, &decision, &call).await
         };
-        self.runtime.block_on(patiently::<TokioRuntime, _, _>(publish)).map_err(|e| match e.kind {
+        self.runtime.block_on(persistently(stop, publish)).map_err(|e| match e.kind {
             Kind::AlreadyExists => error::Error::OutputExists(PathBuf::from(&self.url)),
             // The parts are not deleted here: `_SUCCESS` may have arrived, and another job may own parts of these names.
-            kind => {
-                let text =
-                    format!("{e}; if the output has parts but no {SUCCESS}, delete them before you run the job again");
-                failed(Error::new(kind, text))
-            }
+            kind => failed(Error::new(kind, format!("{e}; run the job again with --overwrite"))),
         })
     }
 
@@ -195,12 +186,14 @@ async fn uploaded(uploading: &mut JoinSet<Result<(), Error>>) -> Result<(), Erro
     }
 }
 
-/// Puts an object that has no other writer. If it exists, an earlier attempt succeeded.
 async fn put<S: Store>(store: Arc<S>, name: Name, bytes: Arc<dyn Mapping>) -> Result<(), Error> {
-    match patiently::<TokioRuntime, _, _>(|| store.put(&name, bytes.clone())).await {
-        Err(e) if e.kind == Kind::AlreadyExists => Ok(()),
-        done => done,
-    }
+    // The caller stops the upload by dropping it.
+    created(persistently(&AtomicBool::new(false), || store.put(&name, bytes.clone())).await)
+}
+
+/// The result of putting an object that has no other writer. If it exists, an earlier attempt succeeded.
+fn created(done: Result<(), Error>) -> Result<(), Error> {
+    done.or_else(|e| if e.kind == Kind::AlreadyExists { Ok(()) } else { Err(e) })
 }
 
 /// The files of an output that are neither parts nor its manifest, with their paths in the output.
@@ -221,6 +214,8 @@ mod tests {
     use std::collections::BTreeMap;
 
     use gristmill_cluster::store::{Memory, Publish, list_all};
+
+    use tempfile::TempDir;
 
     use super::*;
 

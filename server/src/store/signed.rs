@@ -8,15 +8,17 @@ use std::time::Duration;
 
 use gristmill_cluster::store::{Error, Kind};
 use object_store::aws::AmazonS3;
+use object_store::client::HttpClient;
 use object_store::multipart::{MultipartStore as _, PartId};
 use object_store::path::Path;
-use object_store::signer::{SignedUrlOptions, Signer};
+use object_store::signer::{SignedUrlOptions, Signer as _};
 use object_store::{HeaderMap, HeaderValue, MultipartId, ObjectMeta};
 use reqwest::Method;
+use reqwest::header::CONTENT_LENGTH;
 use tokio::time::{Instant, sleep};
 
 use super::failure;
-use super::objects::{Inner, Limits};
+use super::objects::Limits;
 use super::upload::exists;
 
 /// Validity of a signed URL.
@@ -50,26 +52,30 @@ impl From<&PartId> for Part {
     }
 }
 
+/// The clients for the requests of this module.
+pub(super) struct Signer {
+    /// It asks for no checksums: MinIO computes none for copied parts, and then refuses to complete the copy.
+    pub(super) s3: AmazonS3,
+    pub(super) http: HttpClient,
+}
+
 /// Sends the requests of one operation to S3.
 pub(super) struct Signed<'s> {
     s3: &'s AmazonS3,
-    http: &'s reqwest::Client,
+    http: &'s HttpClient,
     limits: &'s Limits,
     action: &'static str,
     what: String,
 }
 
-/// The HTTP client for signed requests.
-pub(super) fn http(limits: &Limits) -> Result<reqwest::Client, Error> {
-    let builder = reqwest::Client::builder().connect_timeout(limits.connect).read_timeout(limits.silence);
-    // Do not follow redirects: a signature is valid for one address only.
-    let client = builder.timeout(limits.request).redirect(reqwest::redirect::Policy::none()).build();
-    client.map_err(|e| Error::new(Kind::Denied, format!("cannot create an HTTP client: {e}")))
-}
-
 impl<'s> Signed<'s> {
-    pub(super) fn new(s3: &'s AmazonS3, store: &'s Inner, action: &'static str, what: impl std::fmt::Display) -> Self {
-        Self { s3, http: &store.http, limits: &store.limits, action, what: what.to_string() }
+    pub(super) fn new(
+        Signer { s3, http }: &'s Signer,
+        limits: &'s Limits,
+        action: &'static str,
+        what: impl std::fmt::Display,
+    ) -> Self {
+        Self { s3, http, limits, action, what: what.to_string() }
     }
 
     /// Completes an upload if no object has its name.
@@ -117,19 +123,14 @@ impl<'s> Signed<'s> {
         let mut at = 0;
         while at < meta.size {
             let end = meta.size.min(at + self.limits.copy_part);
-            let mut headers = vec![
+            let headers = vec![
                 ("x-amz-copy-source", source.clone()),
                 ("x-amz-copy-source-range", format!("bytes={at}-{}", end - 1)),
             ];
-            headers.extend(meta.e_tag.clone().map(|tag| ("x-amz-copy-source-if-match", tag)));
             let number = (parts.len() + 1).to_string();
             let query = [("partNumber".to_string(), number), ("uploadId".to_string(), id.clone())];
             let headers = self.headers(headers)?;
-            let answer = self.ask(Method::PUT, to, &query, headers, HeaderMap::new(), String::new()).await;
-            let answer = answer.map_err(|e| match e.kind {
-                Kind::Changed => Error::new(Kind::Retryable, e.text),
-                _ => e,
-            })?;
+            let answer = self.ask(Method::PUT, to, &query, headers, HeaderMap::new(), String::new()).await?;
             parts.push(Part::of(&answer, "ETag", ["ChecksumSHA256", "ChecksumCRC64NVME"]).ok_or_else(|| {
                 Error::new(
                     Kind::Retryable,
@@ -137,6 +138,11 @@ impl<'s> Signed<'s> {
                 )
             })?);
             at = end;
+        }
+        // Not `x-amz-copy-source-if-match`: SeaweedFS 4.18 answers it with 412 for an object that was uploaded in parts.
+        let now = object_store::ObjectStoreExt::head(self.s3, from).await;
+        if now.map_err(|e| failure::of(self.action, &self.what, &e))?.e_tag != meta.e_tag {
+            return Err(Error::new(Kind::Retryable, format!("cannot copy {from}: it has been changed meanwhile")));
         }
         Ok(parts)
     }
@@ -198,17 +204,17 @@ impl<'s> Signed<'s> {
         (options.extra_query, options.signed_headers) = (query.to_vec(), signed.clone());
         let url = self.s3.signed_url_opts(method.clone(), key, URL_LIFETIME, &options).await;
         let url = url.map_err(|e| failure::of(self.action, &self.what, &e))?;
-        let request = self.http.request(method.clone(), url).headers(signed.clone()).headers(unsigned.clone());
-        let answered = async {
-            let answer = request.body(body.to_string()).send().await?;
-            let status = answer.status().as_u16();
-            answer.text().await.map(|text| (status, text))
-        };
-        let (status, text) = answered.await.map_err(|e| {
-            // Remove the URL, because it contains the signature.
-            let e = e.without_url();
-            Error::new(Kind::Retryable, format!("cannot {} {}: {e}", self.action, self.what))
-        })?;
+        let failed =
+            |kind, e: &dyn std::fmt::Display| Error::new(kind, format!("cannot {} {}: {e}", self.action, self.what));
+        let request = hyper::Request::builder().method(method).uri(url.as_str()).header(CONTENT_LENGTH, body.len());
+        let mut request = request.body(body.to_string().into()).map_err(|e| failed(Kind::Denied, &e))?;
+        request.headers_mut().extend(signed.clone());
+        request.headers_mut().extend(unsigned.clone());
+        // These errors leave out the URL, which contains the signature.
+        let answer = self.http.execute(request).await.map_err(|e| failed(Kind::Retryable, &e))?;
+        let status = answer.status().as_u16();
+        let text = answer.into_body().bytes().await.map_err(|e| failed(Kind::Retryable, &e))?;
+        let text = String::from_utf8_lossy(&text).into_owned();
         // S3 may report an error after it has started a response with status 200.
         let failed_late = status == 200 && text.contains("<Error>");
         match status {

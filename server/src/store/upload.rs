@@ -26,8 +26,8 @@ impl Objects {
     /// Uploads a large object, if no object has its name.
     pub(super) async fn put_in_parts(&self, name: &Name, bytes: Bytes) -> Result<(), Error> {
         let key = self.key(name)?;
-        if let Client::S3(client) = &self.0.client {
-            let signed = Signed::new(client, &self.0, "put", name);
+        if let Client::S3(_, signer) = &self.0.client {
+            let signed = Signed::new(signer, &self.0.limits, "put", name);
             let complete = async |id: &MultipartId, parts: Vec<PartId>| {
                 let parts: Vec<_> = parts.iter().map(Into::into).collect();
                 signed.complete(&key, id, &parts).await

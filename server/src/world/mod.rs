@@ -23,7 +23,7 @@ use tonic::codegen::http::uri::PathAndQuery;
 use tonic::{Request, Status};
 
 use super::Production;
-use super::store::Shared;
+use super::store::{Shared, identity};
 use crate::net::channels::{Channels, Lane};
 use crate::net::grpc_status;
 use crate::net::raw::Raw;
@@ -60,7 +60,16 @@ impl World {
         notes: impl Fn(Note) + Send + Sync + 'static,
     ) -> Self {
         let (pools, cores, notes) = (Mutex::default(), Cores::new(slots), Box::new(notes));
-        Self(Arc::new(Inner { net: Grpcs(channels), store, scratch, apps, threads, pools, cores, notes }))
+        Self(Arc::new(Inner {
+            net: Grpcs { channels, store: store.clone() },
+            store,
+            scratch,
+            apps,
+            threads,
+            pools,
+            cores,
+            notes,
+        }))
     }
 }
 
@@ -163,11 +172,14 @@ impl MasterEnv for World {
 
 /// Calls other nodes over gRPC.
 #[derive(Clone)]
-pub struct Grpcs(Channels);
+pub struct Grpcs {
+    channels: Channels,
+    store: Shared,
+}
 
 impl Grpcs {
     fn client(&self, to: &str, lane: Lane) -> Result<Grpc<tonic::transport::Channel>, CallError> {
-        let channel = self.0.to(to, lane).map_err(|e| CallError::NotSent(e.to_string()))?;
+        let channel = self.channels.to(to, lane).map_err(|e| CallError::NotSent(e.to_string()))?;
         let most = MAX_MESSAGE_BYTES + 1024;
         Ok(Grpc::new(channel).max_decoding_message_size(most).max_encoding_message_size(most))
     }
@@ -197,13 +209,17 @@ impl Net for Grpcs {
         request: Bytes,
         within: Duration,
     ) -> impl Future<Output = Result<Bytes, CallError>> + Send + 'static + use<> {
-        let client = self.client(to, Lane::Calls);
+        let (client, Self { channels, store }) = (self.client(to, Lane::Calls), self.clone());
         async move {
             let mut client = client?;
             let call = async {
                 ready(&mut client).await?;
                 let path = PathAndQuery::from_static(method.path());
-                let answer = client.unary(grpc_status::request(request, within), path, Raw).await;
+                let mut request = grpc_status::request(request, within);
+                if method == Method::Register {
+                    identity::show(&store, request.metadata_mut()).await;
+                }
+                let answer = channels.routed(request, |request| client.unary(request, path, Raw)).await;
                 answer.map(tonic::Response::into_inner).map_err(|status| failed(&status))
             };
             let late = |_| CallError::Unknown(format!("no answer within {within:?}"));

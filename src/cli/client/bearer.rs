@@ -17,9 +17,10 @@ use tonic::transport::Channel;
 use tonic::{Code, Request, Status};
 use zeroize::Zeroizing;
 
-use super::call::{WITHIN, block_on, deadline, runtime};
+use super::call::{WITHIN, block_on, deadline, patience, runtime};
 use super::credentials::{Entry, Store, read_secret};
 use super::masters;
+use super::retry::Retrying;
 use crate::cli::output::Failure;
 use gristmill_server::net::grpc_status;
 
@@ -39,8 +40,8 @@ const PATIENCE: Duration = Duration::from_secs(3);
 /// Pause between these attempts.
 const AGAIN: Duration = Duration::from_millis(200);
 
-/// A connection that sends the token with every call.
-pub(crate) type Client = InterceptedService<Channel, Bearer>;
+/// A connection that sends the token with every call, and repeats calls where that is safe.
+pub(crate) type Client = InterceptedService<Retrying, Bearer>;
 
 /// The `authorization` header of calls. Clones share the token.
 #[derive(Clone, Default)]
@@ -115,16 +116,21 @@ async fn keep_file(path: PathBuf, shown: Weak<SharedToken>) {
     }
 }
 
+/// A connection that sends no token.
+pub(crate) fn retrying(channel: Channel) -> Result<Retrying, Failure> {
+    Ok(Retrying { channel, within: patience()? })
+}
+
 /// A connection that sends this token.
 pub(crate) fn with(channel: Channel, token: &str) -> Result<Client, Failure> {
     let bearer = Bearer::default();
     bearer.show(token)?;
-    Ok(InterceptedService::new(channel, bearer))
+    Ok(InterceptedService::new(retrying(channel)?, bearer))
 }
 
 /// A connection that sends the stored or given token for the cluster, if there is one.
 pub(crate) fn client(address: &str, channel: Channel) -> Result<Client, Failure> {
-    Ok(InterceptedService::new(channel.clone(), bearer(address, channel)?))
+    Ok(InterceptedService::new(retrying(channel.clone())?, bearer(address, channel)?))
 }
 
 /// The token for a cluster. It is renewed in the background for as long as a connection uses it.

@@ -28,9 +28,10 @@ const HERE: &str = "127.0.0.1:7070";
 const MASTER: &str = "GRISTMILL_MASTER";
 /// Environment variable with the name of a context.
 const CONTEXT: &str = "GRISTMILL_CONTEXT";
-/// Election timeout from which the connector derives its limits: 3 s to open a connection, and pauses of up to 2 s
-/// between attempts.
-const OPENING: Duration = Duration::from_secs(4);
+/// Election timeout from which the connector derives its pauses and pings.
+const ELECTION: Duration = Duration::from_secs(4);
+/// Time limit for opening a connection.
+const CONNECT_WITHIN: Duration = Duration::from_secs(3);
 /// What to do if nothing listens at the cluster's address.
 const ADVICE: &str = "start a cluster with `gristmill serve`, or name yours with --at ADDRESS";
 
@@ -177,7 +178,8 @@ impl ClusterArgs {
     /// Only a context goes on at masters that the user did not name.
     fn locate(self) -> Result<(String, Finder, bool), Failure> {
         let (target, is_context) = self.target()?;
-        let connector = Connector { wire: target.secured.wire()?, ..Connector::new(OPENING) };
+        let wire = target.secured.wire()?;
+        let connector = Connector { wire, connect_within: CONNECT_WITHIN, ..Connector::new(ELECTION) };
         let named = target.addresses()?;
         let address = named.join(",");
         let others = if is_context { masters::known(&address) } else { Members::default() };

@@ -9,7 +9,7 @@ use std::sync::atomic::{AtomicUsize, Ordering::Relaxed};
 use std::time::{Duration, Instant};
 
 use super::nodes::{Cluster, Node, texts};
-use crate::program::Folder;
+use crate::program::{Folder, long, until};
 
 /// Numbers of jobs and tasks in the measurements.
 struct Scale {
@@ -121,4 +121,34 @@ fn measure_the_master_with_many_tasks() {
         after - before,
         100.0 * (after - before) / (tasks / 100.0)
     );
+}
+
+/// Three masters with the default timeouts. `GRISTMILL_LONG=1` makes it a minute of idleness and 100 kills.
+#[test]
+fn measure_idle_masters_and_the_loss_of_their_leader() {
+    let mut cluster = Cluster::on(Folder::timed("lease=10000"), None, 3, 1);
+    let (idle, kills) = if long() { (60, 100) } else { (1, 2) };
+    let cpu = |cluster: &Cluster| Vec::from_iter(cluster.masters.iter().map(|master| used(master).0));
+    let before = cpu(&cluster);
+    std::thread::sleep(Duration::from_secs(idle));
+    let shares = cpu(&cluster).into_iter().zip(before).map(|(after, before)| (after - before) * 100.0 / idle as f64);
+    println!("idle masters, in percent of a core: {:.2?}", Vec::from_iter(shares));
+    let mut times = Vec::new();
+    for round in 0..kills {
+        let status: serde_json::Value = serde_json::from_str(&cluster.ask("cluster status -o json").out).unwrap();
+        let leads = |master: &Node| {
+            let is_it = |one: &serde_json::Value| one["role"] == "leader" && one["address"] == *master.address;
+            status["masters"].as_array().unwrap().iter().any(is_it)
+        };
+        let Some(leader) = cluster.masters.iter().position(leads) else { continue };
+        cluster.masters[leader].kill();
+        let (killed, at) = (Instant::now(), &cluster.masters[(leader + 1) % 3].address);
+        let write = format!("role put role-{} jobs.read --at {at}", round % 10);
+        until("a write", || cluster.folder.run(&write).code == Some(0));
+        times.push(killed.elapsed());
+        cluster.masters[leader].begin(cluster.folder.path());
+    }
+    times.sort();
+    let [p50, p99] = [50, 99].map(|percent| times.get((times.len() * percent).div_ceil(100).saturating_sub(1)));
+    println!("{} leaders killed: the next write after {p50:.2?} (p50), {p99:.2?} (p99)", times.len());
 }

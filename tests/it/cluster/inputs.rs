@@ -141,3 +141,12 @@ fn rows_are_sorted_by_cells_in_chunks_of_any_size_and_fill_all_parts() {
     let sizes: Vec<_> = parts(&folder.path().join("out")).iter().map(|(_, part)| part.len()).collect();
     assert!(sizes.iter().all(|size| *size > 1000), "{sizes:?}");
 }
+
+#[test]
+fn a_worker_with_another_store_is_refused() {
+    let cluster = super::nodes::Cluster::of(1, 0);
+    let flags = format!("--data w --store other --listen 127.0.0.1:0 --masters {}", cluster.masters[0].address);
+    let mut worker = crate::process::Process::start(&cluster.folder, "w", &format!("worker {flags}"));
+    worker.says("its store is not that of the masters; give all nodes the same --store");
+    assert!(!worker.has_said(super::nodes::REGISTERED));
+}

@@ -43,7 +43,7 @@ fn invalid_jobs_are_refused_and_repeated_submissions_run_once() {
 fn wait_until_archived(folder: &Folder) {
     until("all jobs to be archived", || {
         let clusters = fs::read_dir(folder.path().join("store/.gristmill")).unwrap();
-        let left = clusters.flat_map(|cluster| fs::read_dir(cluster.unwrap().path()).unwrap());
+        let left = clusters.flat_map(|cluster| fs::read_dir(cluster.unwrap().path())).flatten();
         left.map(|e| e.unwrap().file_name()).all(|name| ["history", "logs", ".ended"].iter().any(|kept| name == *kept))
     });
 }

@@ -255,10 +255,6 @@ impl Client {
         }
     }
 
-    pub(crate) fn addresses(&self) -> &[String] {
-        &self.addresses
-    }
-
     /// Tries one master after the other until one reaches the cluster. Each attempt times out after
     /// `each`.
     pub(crate) fn ask(&mut self, arguments: &str, each: Duration, within: Duration) -> Ended {
@@ -478,7 +474,9 @@ fn temporaries(store: &Path) -> Vec<PathBuf> {
             .nth(2)
             .is_some_and(|part| ["history", "logs", "files", "named"].iter().any(|k| part.as_os_str() == *k))
     };
-    let within = |path: &PathBuf| path.strip_prefix(store).is_ok_and(|path| hidden(path) && !kept(path));
+    let within = |path: &PathBuf| {
+        path.strip_prefix(store).is_ok_and(|path| hidden(path) && !kept(path) && !path.ends_with("store-id"))
+    };
     all.filter(within).collect()
 }
 

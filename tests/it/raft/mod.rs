@@ -12,7 +12,4 @@ mod processes;
 mod snapshot;
 mod writers;
 
-/// Whether to run the long version of each test.
-fn long() -> bool {
-    std::env::var_os("GRISTMILL_LONG").is_some_and(|wanted| wanted == "1")
-}
+use crate::program::long;

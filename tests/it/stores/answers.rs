@@ -134,7 +134,7 @@ async fn objects_that_google_stores_compressed_are_read_as_stored() {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn uploads_have_the_checksums_that_the_bucket_requires() {
-    let Some(s3) = Emulator::all().iter().find(|emulator| emulator.kind == "s3") else { return };
+    let Some(s3) = Emulator::s3() else { return };
     let algorithm = ("AWS_CHECKSUM_ALGORITHM".to_string(), "SHA256".to_string());
     let variables = s3.variables(s3.address).into_iter().chain([algorithm]);
     let store = Objects::open(&s3.url("summed").parse().unwrap(), variables, limits()).unwrap();
@@ -146,8 +146,8 @@ async fn uploads_have_the_checksums_that_the_bucket_requires() {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn services_that_ignore_conditions_are_refused() {
-    // Azure signs the conditions of a request, so that none can be lost on the way.
-    for emulator in Emulator::all().iter().filter(|emulator| emulator.kind != "az") {
+    // Requests to S3 and Azure have signed conditions, so the proxy cannot remove them.
+    for emulator in Emulator::all().iter().filter(|emulator| emulator.kind == "gs") {
         let (through, _) = proxy::start(emulator.address, |_, _| Some(Fault::Unconditional));
         let store = open(emulator, "ignored", through, limits());
         let looked = store.check_access().await.map_err(|e| (e.kind, e.text.contains("ignores conditional writes")));

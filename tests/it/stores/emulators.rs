@@ -1,45 +1,44 @@
-//! Starts emulators of S3 and Azure: moto and azurite, from their package registries.
+//! Starts servers for S3 and Azure: MinIO and Azurite, from their package registries.
 //!
-//! They are in the folder that `GRISTMILL_EMULATORS` names (`.ci/run` creates it): `venv/bin/moto_server` and
+//! They are in the folder that `GRISTMILL_EMULATORS` names (`.ci/run` creates it): `minio/bin/minio` and
 //! `node_modules/.bin/azurite-blob`. Without that variable their tests are skipped. The server for Google's protocol is
 //! in `google`.
 
-use std::net::{SocketAddr, TcpListener, TcpStream};
+use std::net::{IpAddr, Ipv4Addr, SocketAddr, TcpListener, TcpStream, UdpSocket};
 use std::path::{Path, PathBuf};
 use std::process::{Child, Command, Stdio};
 use std::sync::OnceLock;
-use std::time::{Duration, Instant};
+
+use gristmill::engine::scratch::TempFolder;
 
 use super::google;
+use crate::cluster::api::http;
+use crate::program::{skip_without, until};
 
 /// Environment variable with the path of the folder.
 const VARIABLE: &str = "GRISTMILL_EMULATORS";
-/// Longest time until an emulator listens, on a loaded machine.
-const PATIENCE: Duration = Duration::from_secs(120);
+/// The user and the password of MinIO.
+pub(super) const KEYS: (&str, &str) = ("miller", "only-for-tests");
 /// Azurite's account, which is fixed.
 const ACCOUNT: &str = "devstoreaccount1";
 /// The key of Azurite's account, which is fixed.
 const KEY: &str = "Eby8vdM02xNOcqFlqUwJPLlmEtlCDXJ1OUzFT50uSRZ6IFsuFq2UVErCz4I6tq/K1SZFPTOtr/KBHBeksoGMGw==";
 
-/// Creates a bucket or a container. The request for a container must be signed.
+/// Creates a container of Azurite. The request must be signed.
 const MAKE: &str = r#"
 import base64, email.utils, hashlib, hmac, sys, urllib.request
-kind, port, name, account, key = sys.argv[1:]
-if kind == "s3":
-    request = urllib.request.Request(f"http://127.0.0.1:{port}/{name}", method="PUT")
-else:
-    date = email.utils.formatdate(usegmt=True)
-    text = "PUT" + "\n" * 12 + f"x-ms-date:{date}\nx-ms-version:2020-10-02\n/{account}/{account}/{name}\nrestype:container"
-    digest = hmac.new(base64.b64decode(key), text.encode(), hashlib.sha256).digest()
-    headers = {"x-ms-date": date, "x-ms-version": "2020-10-02",
-               "Authorization": f"SharedKey {account}:" + base64.b64encode(digest).decode()}
-    url = f"http://127.0.0.1:{port}/{account}/{name}?restype=container"
-    request = urllib.request.Request(url, method="PUT", headers=headers)
-urllib.request.urlopen(request, timeout=60)
+address, name, account, key = sys.argv[1:]
+date = email.utils.formatdate(usegmt=True)
+text = "PUT" + "\n" * 12 + f"x-ms-date:{date}\nx-ms-version:2020-10-02\n/{account}/{account}/{name}\nrestype:container"
+digest = hmac.new(base64.b64decode(key), text.encode(), hashlib.sha256).digest()
+headers = {"x-ms-date": date, "x-ms-version": "2020-10-02",
+           "Authorization": f"SharedKey {account}:" + base64.b64encode(digest).decode()}
+url = f"http://{address}/{account}/{name}?restype=container"
+urllib.request.urlopen(urllib.request.Request(url, method="PUT", headers=headers), timeout=60)
 "#;
 
 /// Runs a program until this process ends. Then the pipe that the shell reads closes, and the shell kills the program.
-const UNTIL_GONE: &str = r#""$@" </dev/null & read -r _; kill $!"#;
+const UNTIL_GONE: &str = r#""$@" </dev/null & read -r _; kill -9 $!"#;
 
 /// A free port. An emulator takes seconds to start, and the port must stay free meanwhile: the system assigns none of
 /// these ports, and nodes of tests use those from 10,000 on.
@@ -49,73 +48,115 @@ fn free_port() -> u16 {
     ports.find(|port| TcpListener::bind(("127.0.0.1", *port)).is_ok()).expect("a port from 9000 to 9999 is free")
 }
 
-/// An emulated store.
-pub(super) struct Emulator {
+fn programs() -> Option<PathBuf> {
+    let folder = std::env::var_os(VARIABLE).map(PathBuf::from);
+    if folder.is_none() {
+        skip_without(&format!("{VARIABLE}, the folder with MinIO and Azurite,"));
+    }
+    folder
+}
+
+/// Starts a program, which runs for as long as the returned shell's standard input is open.
+fn spawn(program: &Path, arguments: &str) -> Child {
+    assert!(program.exists(), "{} is missing: .ci/run installs it", program.display());
+    let mut shell = Command::new("sh");
+    shell.args(["-c", UNTIL_GONE, "sh"]).arg(program).args(arguments.split(' '));
+    shell.envs([
+        ("MINIO_ROOT_USER", KEYS.0),
+        ("MINIO_ROOT_PASSWORD", KEYS.1),
+        ("MINIO_UPDATE", "off"),
+        ("MINIO_BROWSER", "off"),
+    ]);
+    shell.stdin(Stdio::piped()).stdout(Stdio::null()).stderr(Stdio::null()).spawn().unwrap()
+}
+
+/// A server with buckets.
+pub(crate) struct Emulator {
     pub(super) kind: &'static str,
-    pub(super) address: SocketAddr,
-    /// The emulator runs for as long as this shell's standard input is open, which is as long as this process runs.
-    _child: Option<Child>,
+    pub(crate) address: SocketAddr,
+    shell: Option<Child>,
+    /// The program and the data of MinIO.
+    minio: Option<(PathBuf, TempFolder)>,
 }
 
 impl Emulator {
-    /// One emulator for each cloud, except for those that are skipped. All tests of this process share them.
+    /// One server for each cloud, except for those that are skipped. All tests of this process share them.
     pub(super) fn all() -> &'static [Self] {
         static ALL: OnceLock<Vec<Emulator>> = OnceLock::new();
         ALL.get_or_init(|| {
-            let mut all = vec![Self { kind: "gs", address: google::start(), _child: None }];
-            let Some(folder) = std::env::var_os(VARIABLE).map(PathBuf::from) else {
-                crate::program::skip_without(&format!("{VARIABLE}, the folder with moto and azurite,"));
-                return all;
-            };
-            let python = folder.join("venv/bin/python");
-            all.push(Self::start("s3", &python, |port| {
-                let program = folder.join("venv/bin/moto_server").to_string_lossy().into_owned();
-                [&program, "-H", "127.0.0.1", "-p", &port].map(String::from).to_vec()
-            }));
-            all.push(Self::start("az", &python, |port| {
-                let program = folder.join("node_modules/.bin/azurite-blob").to_string_lossy().into_owned();
-                let rest = ["--inMemoryPersistence", "--skipApiVersionCheck", "--disableTelemetry", "--silent"];
-                let address = [&program, "--blobHost", "127.0.0.1", "--blobPort", &port];
-                address.into_iter().chain(rest).map(String::from).collect()
-            }));
+            let mut all = vec![Self { kind: "gs", address: google::start(), shell: None, minio: None }];
+            if let Some(folder) = programs() {
+                all.extend([Self::minio(&folder, Ipv4Addr::LOCALHOST.into()), Self::azurite(&folder)]);
+            }
             all
         })
     }
 
-    fn start(kind: &'static str, python: &Path, command: impl Fn(String) -> Vec<String>) -> Self {
-        let address = SocketAddr::from(([127, 0, 0, 1], free_port()));
-        let command = command(address.port().to_string());
-        assert!(Path::new(&command[0]).exists(), "{} is missing: .ci/run installs it", command[0]);
-        let mut shell = Command::new("sh");
-        shell.args(["-c", UNTIL_GONE, "sh"]).args(&command);
-        let child = shell.stdin(Stdio::piped()).stdout(Stdio::null()).stderr(Stdio::null()).spawn().unwrap();
-        let emulator = Self { kind, address, _child: Some(child) };
-        let begun = Instant::now();
-        while TcpStream::connect(address).is_err() {
-            assert!(begun.elapsed() < PATIENCE, "{command:?} does not listen");
-            std::thread::sleep(Duration::from_millis(50));
-        }
-        for bucket in google::BUCKETS {
-            let mut make = Command::new(python);
-            make.args(["-c", MAKE, kind, &address.port().to_string(), bucket, ACCOUNT, KEY]);
-            assert!(make.status().unwrap().success(), "cannot create a bucket in the emulator of {kind}");
-        }
+    /// The shared MinIO, unless it is skipped.
+    pub(super) fn s3() -> Option<&'static Self> {
+        Self::all().iter().find(|emulator| emulator.kind == "s3")
+    }
+
+    /// A MinIO for one test, at this machine's address in the network of `node`.
+    pub(crate) fn reachable_from(node: IpAddr) -> Option<Self> {
+        // This sends nothing.
+        let route = UdpSocket::bind("0.0.0.0:0").and_then(|socket| socket.connect((node, 9)).and(socket.local_addr()));
+        Some(Self::minio(&programs()?, route.unwrap().ip()))
+    }
+
+    fn minio(programs: &Path, host: IpAddr) -> Self {
+        // A shared server is never dropped, so the next run removes its data.
+        let parent = Path::new(env!("CARGO_TARGET_TMPDIR"));
+        TempFolder::remove_abandoned(parent);
+        let data = TempFolder::new(parent, "minio").unwrap();
+        google::BUCKETS.iter().for_each(|bucket| std::fs::create_dir(data.path().join(bucket)).unwrap());
+        let minio = Some((programs.join("minio/bin/minio"), data));
+        let mut emulator = Self { kind: "s3", address: SocketAddr::new(host, free_port()), shell: None, minio };
+        emulator.restart();
         emulator
     }
 
+    /// Kills the server with SIGKILL.
+    pub(crate) fn kill(&mut self) {
+        // Waiting closes the shell's standard input.
+        self.shell.take().unwrap().wait().unwrap();
+    }
+
+    /// Starts MinIO with the data that it has.
+    pub(crate) fn restart(&mut self) {
+        let ((program, data), at) = (self.minio.as_ref().unwrap(), self.address.to_string());
+        self.shell = Some(spawn(program, &format!("server --address {at} {}", data.path().display())));
+        until("MinIO", || {
+            TcpStream::connect(&at).is_ok() && http(&at, "GET", "/minio/health/cluster", "", "").0 == 200
+        });
+    }
+
+    fn azurite(programs: &Path) -> Self {
+        let address = SocketAddr::from((Ipv4Addr::LOCALHOST, free_port()));
+        let flags = "--blobHost 127.0.0.1 --inMemoryPersistence --skipApiVersionCheck --disableTelemetry --silent";
+        let shell =
+            spawn(&programs.join("node_modules/.bin/azurite-blob"), &format!("{flags} --blobPort {}", address.port()));
+        until("Azurite", || TcpStream::connect(address).is_ok());
+        for bucket in google::BUCKETS {
+            let made = Command::new("python3").args(["-c", MAKE, &address.to_string(), bucket, ACCOUNT, KEY]).status();
+            assert!(made.unwrap().success(), "cannot create a container in Azurite");
+        }
+        Self { kind: "az", address, shell: Some(shell), minio: None }
+    }
+
     /// The URL of a store in this emulator.
-    pub(super) fn url(&self, prefix: &str) -> String {
+    pub(crate) fn url(&self, prefix: &str) -> String {
         format!("{}://{}/{prefix}", self.kind, google::BUCKETS[0])
     }
 
     /// The environment variables for a client that reaches the store by way of `through`.
-    pub(super) fn variables(&self, through: SocketAddr) -> Vec<(String, String)> {
+    pub(crate) fn variables(&self, through: SocketAddr) -> Vec<(String, String)> {
         let all = match self.kind {
             "s3" => vec![
                 ("AWS_ENDPOINT_URL", format!("http://{through}")),
                 ("AWS_ALLOW_HTTP", "true".into()),
-                ("AWS_ACCESS_KEY_ID", "key".into()),
-                ("AWS_SECRET_ACCESS_KEY", "secret".into()),
+                ("AWS_ACCESS_KEY_ID", KEYS.0.into()),
+                ("AWS_SECRET_ACCESS_KEY", KEYS.1.into()),
             ],
             "az" => {
                 let endpoint = format!("http://{through}/{ACCOUNT}");

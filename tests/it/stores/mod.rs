@@ -1,12 +1,14 @@
-//! Stores in buckets, tested with emulators. They conform to the engine's `Store`, even if requests fail, and jobs over
+//! Stores in buckets, tested with MinIO and with emulators. They conform to the engine's `Store`, even if requests fail, and jobs over
 //! them have the output of local runs.
 
 mod answers;
 mod azure;
+mod credentials;
 mod emulators;
 mod google;
 mod proxy;
 mod run;
+mod trouble;
 
 use std::collections::BTreeSet;
 use std::net::SocketAddr;
@@ -21,7 +23,7 @@ use gristmill::engine::store::{Error, Kind, Meta, Name, Page, Publish, Store, Ve
 use crate::http::Request;
 use crate::process::Process;
 use crate::program::Folder;
-use emulators::Emulator;
+pub(crate) use emulators::Emulator;
 use proxy::Fault;
 
 /// Smallest part of an upload that the services accept, in bytes.

@@ -6,7 +6,7 @@ use gristmill::engine::store::{Store, list_all};
 
 use super::emulators::Emulator;
 use super::{limits, name, open};
-use crate::program::{Ended, Folder, TEXT, ended, gzip};
+use crate::program::{COUNTS, Ended, Folder, TEXT, ended, gzip};
 
 /// Runs the program with the variables of an emulator.
 fn run(folder: &Folder, emulator: &Emulator, args: &str) -> Ended {
@@ -85,6 +85,10 @@ async fn outputs_in_buckets_are_complete_and_replaced_only_on_request() {
         ends(&format!("run wordcount {url}/none/"), 1, &format!("{url}/none/: no objects to read"));
         ends(&format!("run wordcount {url}/a["), 2, "is not a valid pattern");
         ends(&format!("run wordcount in.txt -o {}", emulator.url("")), 2, "name a folder in the bucket");
+        ends(&format!("run wordcount in.txt -o {url}/notes/a"), 2, "is a file, but an output is a folder");
+        ends(&format!("run wordcount in.txt -o {url}/a[1]"), 0, "wrote 5 records");
+        assert_eq!(out(&folder, emulator, &format!("cat {url}/a[1]")), COUNTS, "{}", emulator.kind);
+        assert_eq!(out(&folder, emulator, &format!("run sort {url}/a[1] -q")), COUNTS, "{}", emulator.kind);
         let nowhere = url.replace("bucket", "nobucket");
         ends(&format!("run wordcount {nowhere}"), 1, "there is no such bucket");
         ends(&format!("cat {nowhere}/out"), 1, "there is no such bucket");

@@ -31,6 +31,7 @@ use gristmill_proto::v1::cluster_server::{Cluster, ClusterServer};
 use gristmill_proto::v1::jobs_server::{Jobs, JobsServer};
 use gristmill_proto::v1::pools_server::PoolsServer;
 use gristmill_proto::v1::users_server::UsersServer;
+use gristmill_raft::net;
 use tokio::time::{Instant, timeout_at};
 use tokio_stream::{Stream, StreamExt as _};
 use tonic::client::Grpc;
@@ -45,7 +46,8 @@ use super::guard::{self, Call, who};
 use crate::net::channels::{Channels, Lane};
 use crate::net::grpc_status;
 use crate::net::raw::Raw;
-use crate::store::Shared;
+use crate::net::routes;
+use crate::store::{Shared, identity};
 use crate::world::World;
 use archive::Archive;
 
@@ -86,12 +88,17 @@ pub(crate) fn of_api(e: ApiError) -> Status {
         Kind::State => (Code::FailedPrecondition, "STATE"),
         Kind::Denied => (Code::PermissionDenied, "DENIED"),
         Kind::Unauthenticated => (Code::Unauthenticated, "UNAUTHENTICATED"),
-        Kind::Unavailable => (Code::Unavailable, "UNAVAILABLE"),
+        Kind::Unavailable => (Code::Unavailable, grpc_status::UNAVAILABLE),
         Kind::Unknown => (Code::Unknown, "UNKNOWN"),
     };
     let next_step = Some(("next_step".to_string(), next_step)).filter(|(_, step)| !step.is_empty());
     let details = ErrorDetails::with_error_info(reason, DOMAIN, next_step.into_iter().collect::<HashMap<_, _>>());
     Status::with_error_details(code, text, details)
+}
+
+/// The status of a call that changed nothing, and may succeed later.
+fn unavailable(message: String) -> Status {
+    of_api(ApiError::Refused { code: Kind::Unavailable, message, next_step: "try again".into() })
 }
 
 /// A received call, with everything that is needed to forward it.
@@ -186,7 +193,7 @@ impl Master {
         match timeout_at(received.until, here).await.map_err(late)? {
             Ok(answer) => Ok(Response::new(answer)),
             Err(ApiError::NotLeader { .. }) if received.passed_on => {
-                Err(Status::unavailable("a leadership change is in progress; try again"))
+                Err(unavailable("a leadership change is in progress".into()))
             }
             Err(ApiError::NotLeader { leader: Some(leader) }) => {
                 let answer = self.pass_on(received, &leader).await?;
@@ -205,12 +212,20 @@ impl Master {
             client.unary(received.request(received.message.clone()), received.call.clone(), Raw).await
         };
         let late = |_| Status::deadline_exceeded(format!("the leader at {leader} did not answer in time"));
-        timeout_at(received.until, call).await.map_err(late)?.map(Response::into_inner)
+        let answer = timeout_at(received.until, call).await.map_err(late)?;
+        answer.map(Response::into_inner).map_err(|status| match grpc_status::outcome(&status) {
+            net::Error::NotSent(why) => unavailable(format!("cannot reach the leader at {leader}: {why}")),
+            _ => status,
+        })
     }
 }
 
 impl Workers for Master {
     async fn register(&self, request: Request<wire::Register>) -> Result<Response<wire::Registered>, Status> {
+        if identity::differs(&self.store, request.metadata()).await {
+            let refused = "its store is not that of the masters; give all nodes the same --store".into();
+            return Ok(Response::new(wire::Registered { incarnation: 0, refused }));
+        }
         self.node.register(request.into_inner()).await.map(Response::new).map_err(of_call)
     }
 
@@ -349,7 +364,11 @@ impl Cluster for Master {
     }
 
     async fn workers(&self, request: Request<api::WorkersRequest>) -> Result<Response<api::WorkersResponse>, Status> {
-        self.here_or(&ReceivedCall::of(&request), self.node.workers()).await
+        let mut found = self.here_or(&ReceivedCall::of(&request), self.node.workers()).await?;
+        for worker in &mut found.get_mut().workers {
+            worker.address = routes::split(&worker.address).0.into();
+        }
+        Ok(found)
     }
 
     async fn drain(&self, request: Request<api::DrainRequest>) -> Result<Response<api::DrainResponse>, Status> {

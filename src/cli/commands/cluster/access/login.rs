@@ -83,7 +83,7 @@ pub(super) fn login(program: &str, of: &ArgMatches) -> Result<(), Failure> {
     let (store, passwords) = (Store::new()?, Passwords::of(of));
     if !passwords.is_stdin() && std::io::stdin().is_terminal() {
         // Report a wrong address before anybody types a password.
-        done(AccessClient::new(channel.clone()).jwks(request(api::JwksRequest {})))?;
+        done(AccessClient::new(bearer::retrying(channel.clone())?).jwks(request(api::JwksRequest {})))?;
     }
     let user = match of.get_one::<String>("user") {
         Some(user) => user.clone(),
@@ -94,7 +94,7 @@ pub(super) fn login(program: &str, of: &ArgMatches) -> Result<(), Failure> {
     };
     let password = passwords.read_existing(&format!("password of {user} at {address}: "))?;
     let login = api::LoginRequest { user, password: password.to_string(), label: label() };
-    let answer = done(AccessClient::new(channel.clone()).login(request(login)))?;
+    let answer = done(AccessClient::new(bearer::retrying(channel.clone())?).login(request(login)))?;
     let must_change = answer.must_change;
     let entry = Entry::of(answer);
     block_on(store.keep(&address, Some(entry.clone())))?;

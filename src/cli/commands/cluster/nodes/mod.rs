@@ -6,6 +6,7 @@ mod build;
 #[cfg(feature = "objects")]
 mod kubernetes;
 mod log;
+mod network;
 #[cfg(feature = "kubernetes")]
 mod pools;
 mod secret;
@@ -172,7 +173,7 @@ fn restore() -> Arg {
 }
 
 pub(super) fn serve_command(program: &str) -> Command {
-    accounts::flags(working(node("serve", "127.0.0.1:7070")))
+    network::flags(accounts::flags(working(node("serve", "127.0.0.1:7070"))))
         .about("Run a whole cluster in one process: a master and a worker")
         .arg(restore())
         .after_help(format!("Example:\n  {program} serve --data node --store files"))
@@ -182,7 +183,7 @@ pub(super) fn master_command(program: &str) -> Command {
     let join = Arg::new("join").long("join").value_name("ADDRESS").conflicts_with("peers");
     let peers = Arg::new("peers").long("peers").value_name("ADDRESSES").value_delimiter(',');
     let token = Arg::new("cluster-token").long("cluster-token").value_name("TOKEN").requires("peers");
-    let master = accounts::flags(node("master", "127.0.0.1:7070"));
+    let master = network::flags(accounts::flags(node("master", "127.0.0.1:7070")));
     #[cfg(feature = "kubernetes")]
     let master = pools::flags(master);
     master
@@ -313,7 +314,7 @@ pub(super) fn run(program: &str, role: &str, here: &[Entry], of: &ArgMatches) ->
         let apps = |entries: &[Entry]| Apps::new(entries.iter().cloned(), build.clone());
         let (master, worker) = (master.map(|part| (part, apps(here))), worker.map(|part| (part, apps(&of_worker))));
         let mut node = tokio::select! {
-            node = Node::start(common, master, worker, notes) => node?,
+            node = Node::start_with(common, network::network(of), master, worker, notes) => node?,
             () = &mut stop => return Ok(()),
         };
         node.serve(ready, stop).await?;

@@ -1,0 +1,89 @@
+//! IP addresses of nodes, which they tell each other because DNS lags behind.
+//!
+//! A pod that is replaced keeps its name and gets another IP address. For 30 s, the TTL that kubeadm gives CoreDNS,
+//! other pods then resolve the name to the old address, or not at all. So a master that knows its IP address puts it into
+//! a header of its calls and answers, together with those that it has heard from other masters. A worker appends its
+//! own to the address that it registers. Such an IP address is only tried first: DNS is still asked, and certificates
+//! are checked for the name.
+
+use std::collections::BTreeMap;
+use std::net::IpAddr;
+
+/// Header with routes, separated by commas, each as `HOST:PORT@IP SINCE_MS`.
+pub(crate) const HEADER: &str = "gristmill-routes";
+/// Maximum number of routes that are kept: the newest ones.
+const MAX_ROUTES: usize = 16;
+/// Maximum length of an address in a route, in bytes.
+const MAX_ADDRESS_BYTES: usize = 260;
+
+/// An address with the IP address that its host has.
+pub(crate) fn join(address: &str, ip: IpAddr) -> String {
+    format!("{address}@{ip}")
+}
+
+/// The reverse of [`join`], for addresses with and without an IP address.
+pub(crate) fn split(address: &str) -> (&str, Option<IpAddr>) {
+    let joined = address.split_once('@').and_then(|(address, ip)| Some((address, Some(ip.parse().ok()?))));
+    joined.unwrap_or((address, None))
+}
+
+/// The IP address of each master, and when it started there, in milliseconds since 1970.
+#[derive(Debug, Default)]
+pub(super) struct Routes(BTreeMap<String, (u64, IpAddr)>);
+
+impl Routes {
+    pub(super) fn ip_of(&self, address: &str) -> Option<IpAddr> {
+        self.0.get(address).map(|(_, ip)| *ip)
+    }
+
+    /// Adds a route, unless a newer one is known for its address.
+    pub(super) fn add(&mut self, address: &str, ip: IpAddr, since_ms: u64) {
+        let known = self.0.entry(address.into()).or_insert((since_ms, ip));
+        *known = (*known).max((since_ms, ip));
+        if self.0.len() > MAX_ROUTES {
+            let oldest = self.0.values().min().copied();
+            self.0.retain(|_, route| Some(*route) != oldest);
+        }
+    }
+
+    /// Adds the routes of a header. Malformed ones are skipped.
+    pub(super) fn read(&mut self, header: &str) {
+        for (joined, since_ms) in header.split(',').filter_map(|route| route.split_once(' ')) {
+            if let ((address, Some(ip)), Ok(since_ms)) = (split(joined), since_ms.parse())
+                && address.len() <= MAX_ADDRESS_BYTES
+            {
+                self.add(address, ip, since_ms);
+            }
+        }
+    }
+
+    /// The value of the header; `None` without routes.
+    pub(super) fn header(&self) -> Option<String> {
+        let routes = self.0.iter().map(|(address, (since_ms, ip))| format!("{} {since_ms}", join(address, *ip)));
+        Some(routes.collect::<Vec<_>>().join(",")).filter(|header| !header.is_empty())
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn the_newest_route_wins_in_any_order() {
+        for header in ["m:1@10.0.0.9 1,m:1@10.0.0.2 2", "m:1@10.0.0.2 2,m:1@10.0.0.9 1"] {
+            let (mut first, mut second) = (Routes::default(), Routes::default());
+            first.read(header);
+            second.read(&first.header().unwrap());
+            assert_eq!(second.ip_of("m:1"), "10.0.0.2".parse().ok());
+        }
+    }
+
+    #[test]
+    fn malformed_routes_are_skipped_and_the_oldest_are_dropped() {
+        let mut routes = Routes::default();
+        routes.read(&format!(",m:1 1,m:1@host 1,m:1@::1,m:1@::1 x,{}@::1 1", "m".repeat(300)));
+        assert_eq!(routes.header(), None);
+        (0..100).for_each(|n| routes.read(&format!("m{n}:1@::1 {n}")));
+        assert!(routes.0.len() == MAX_ROUTES && routes.ip_of("m99:1").is_some());
+    }
+}

@@ -1,0 +1,164 @@
+//! Finds credentials, region and address of S3 where Amazon's own tools find them, with the library `aws-config`:
+//! <https://docs.aws.amazon.com/sdkref/latest/guide/standardized-credentials.html>.
+
+use std::collections::HashMap;
+use std::sync::Arc;
+use std::time::{Duration, SystemTime};
+
+use async_trait::async_trait;
+use aws_config::default_provider::credentials::DefaultCredentialsChain;
+use aws_config::provider_config::ProviderConfig;
+use aws_config::{BehaviorVersion, Region};
+use aws_credential_types::Credentials;
+use aws_credential_types::provider::ProvideCredentials as _;
+use aws_credential_types::provider::error::CredentialsError;
+use aws_smithy_runtime_api::client::http::{HttpConnector, HttpConnectorFuture, SharedHttpConnector, http_client_fn};
+use aws_smithy_runtime_api::client::orchestrator::{HttpRequest, HttpResponse};
+use aws_smithy_runtime_api::client::result::ConnectorError;
+use aws_smithy_types::body::SdkBody;
+use aws_types::os_shim_internal::{Env, Fs};
+use futures_util::FutureExt as _;
+use object_store::aws::{AmazonS3Builder, AmazonS3ConfigKey as Key, AwsCredential};
+use object_store::client::{HttpClient, HttpError, HttpErrorKind};
+use object_store::{ClientOptions, CredentialProvider};
+use tokio::sync::Mutex;
+
+use super::failure::NO_CREDENTIALS;
+use super::open::is_yes;
+use super::silence;
+
+/// Credentials are looked up again this long before they expire. If they do not expire, after this time: a file may have
+/// new ones.
+const RENEWAL: Duration = Duration::from_secs(300);
+/// Shortest interval between lookups while the last credentials are valid.
+const PAUSE: Duration = Duration::from_secs(10);
+
+type Cause = Box<dyn std::error::Error + Send + Sync>;
+
+/// Fills in what the variables leave open from the selected profile of `~/.aws`, and sets the source of credentials.
+pub(super) fn configured(
+    mut builder: AmazonS3Builder,
+    variables: &[(String, String)],
+    options: &ClientOptions,
+) -> Result<AmazonS3Builder, Cause> {
+    let (files, env) = (Fs::real(), Env::from(HashMap::from_iter(variables.iter().cloned())));
+    // The library reads the files without waiting.
+    let profiles = aws_config::profile::load(&files, &env, &<_>::default(), None).now_or_never();
+    let profiles = profiles.ok_or("cannot read the profiles in ~/.aws")?;
+    let has = |builder: &AmazonS3Builder, key| builder.get_config_value(&key).is_some_and(|value| !value.is_empty());
+    let says_yes = |key| builder.get_config_value(&key).is_some_and(|value| is_yes(&value));
+    // The variables come first. `object_store` understands them, and it alone can fall back to IMDSv1.
+    let is_settled = [Key::AccessKeyId, Key::SecretAccessKey].into_iter().any(|key| has(&builder, key))
+        || [Key::WebIdentityTokenFile, Key::RoleArn].into_iter().all(|key| has(&builder, key))
+        || [Key::SkipSignature, Key::ImdsV1Fallback].into_iter().any(says_yes);
+    let profiles = match profiles {
+        Err(_) if is_settled => return Ok(builder),
+        profiles => profiles.map_err(|e| with_causes(&e))?,
+    };
+    // Without this check, the library would go on to the machine's credentials if there are no profiles at all.
+    if let Ok(name) = env.get("AWS_PROFILE")
+        && !(is_settled || name.is_empty() || profiles.get_profile(&name).is_some())
+    {
+        return Err(format!("AWS_PROFILE names the profile '{name}', which is not in ~/.aws").into());
+    }
+    for (key, name) in [(Key::Region, "region"), (Key::Endpoint, "endpoint_url")] {
+        if let Some(value) = profiles.get(name).filter(|_| !has(&builder, key)) {
+            builder = builder.with_config(key, value);
+        }
+    }
+    if is_settled {
+        return Ok(builder);
+    }
+    let chain = Chain {
+        // The services of machines and containers have no TLS.
+        http: Http(silence::client(&options.clone().with_allow_http(true))?),
+        region: builder.get_config_value(&Key::Region).unwrap_or_else(|| "us-east-1".into()),
+        metadata: builder.get_config_value(&Key::MetadataEndpoint),
+        found: Mutex::default(),
+    };
+    Ok(builder.with_credentials(Arc::new(chain)))
+}
+
+/// The credentials of the profile, else of the container, else of the machine.
+#[derive(Debug)]
+struct Chain {
+    http: Http,
+    region: String,
+    /// The address of the machine's metadata, if `object_store`'s variable for it is set.
+    metadata: Option<String>,
+    /// The last credentials, and when to look them up again.
+    found: Mutex<Option<(Credentials, SystemTime)>>,
+}
+
+impl Chain {
+    async fn look_up(&self) -> Result<Credentials, CredentialsError> {
+        let (http, region) = (SharedHttpConnector::new(self.http.clone()), Region::new(self.region.clone()));
+        let config = ProviderConfig::without_region()
+            .with_behavior_version(Some(BehaviorVersion::latest()))
+            .with_http_client(http_client_fn(move |_, _| http.clone()));
+        let mut chain = DefaultCredentialsChain::builder().region(region);
+        if let Some(address) = &self.metadata {
+            let client = aws_config::imds::Client::builder().configure(&config).endpoint(address);
+            chain = chain.imds_client(client.map_err(CredentialsError::invalid_configuration)?.build());
+        }
+        chain.configure(config).build().await.provide_credentials().await
+    }
+}
+
+#[async_trait]
+impl CredentialProvider for Chain {
+    type Credential = AwsCredential;
+
+    async fn get_credential(&self) -> object_store::Result<Arc<AwsCredential>> {
+        let (mut found, now) = (self.found.lock().await, SystemTime::now());
+        let failed = |source: Cause| object_store::Error::Generic { store: "S3", source };
+        let credentials = match found.clone() {
+            Some((last, renewal)) if now < renewal => last,
+            last => {
+                let new = match (self.look_up().await, last) {
+                    (Ok(new), _) => new,
+                    (Err(_), Some((last, _))) if last.expiry().is_none_or(|end| now < end) => last,
+                    // A source that has worked may work again.
+                    (Err(e), Some(_)) => {
+                        let e = std::io::Error::other(format!("cannot renew the credentials: {}", with_causes(&e)));
+                        return Err(failed(HttpError::new(HttpErrorKind::Unknown, e).into()));
+                    }
+                    (Err(CredentialsError::CredentialsNotLoaded(_)), None) => {
+                        return Err(failed(NO_CREDENTIALS.into()));
+                    }
+                    (Err(e), None) => return Err(failed(with_causes(&e).into())),
+                };
+                let renewal = new.expiry().and_then(|end| end.checked_sub(RENEWAL)).unwrap_or(now + RENEWAL);
+                found.insert((new, renewal.max(now + PAUSE))).0.clone()
+            }
+        };
+        Ok(Arc::new(AwsCredential {
+            key_id: credentials.access_key_id().into(),
+            secret_key: credentials.secret_access_key().into(),
+            token: credentials.session_token().map(String::from),
+        }))
+    }
+}
+
+fn with_causes(e: &dyn std::error::Error) -> String {
+    let causes = std::iter::successors(Some(e), |e| e.source());
+    causes.map(ToString::to_string).collect::<Vec<_>>().join(": ")
+}
+
+/// Sends the requests of `aws-config` with the store's own client, and so through its proxy.
+#[derive(Clone, Debug)]
+struct Http(HttpClient);
+
+impl Http {
+    async fn send(self, request: HttpRequest) -> Result<HttpResponse, Cause> {
+        let request = request.try_into_http1x()?.map(|body| body.bytes().unwrap_or_default().to_vec().into());
+        let (head, body) = self.0.execute(request).await?.into_parts();
+        Ok(hyper::Response::from_parts(head, SdkBody::from(body.bytes().await?)).try_into()?)
+    }
+}
+
+impl HttpConnector for Http {
+    fn call(&self, request: HttpRequest) -> HttpConnectorFuture {
+        HttpConnectorFuture::new(self.clone().send(request).map(|sent| sent.map_err(ConnectorError::io)))
+    }
+}

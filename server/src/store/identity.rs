@@ -1,0 +1,48 @@
+//! Tells whether a worker has the same store as its master. Their `--store` cannot be compared: one folder may have two
+//! paths, and two services may have a bucket of the same name.
+//!
+//! So the first master writes a random id into the store, and workers send the id that they find when they register.
+
+use std::sync::Arc;
+
+use gristmill_cluster::store::{Error, Kind, Name, Store};
+use tonic::metadata::MetadataMap;
+
+/// Name of the object with the id.
+const OBJECT: &str = ".gristmill/store-id";
+/// Header with the id in hexadecimal. It is empty if the worker's store has none.
+const HEADER: &str = "gristmill-store";
+/// Length of an id, in bytes.
+const ID_BYTES: u64 = 16;
+
+async fn read(store: &impl Store) -> Result<String, Error> {
+    match store.get(&Name::new(OBJECT)?, 0..ID_BYTES).await {
+        Err(e) if e.kind == Kind::NotFound => Ok(String::new()),
+        id => Ok(gristmill_cluster::control::commit::hex(&id?)),
+    }
+}
+
+/// The id of the store. Creates it if it is missing.
+pub(crate) async fn create(store: &impl Store) -> Result<String, Error> {
+    let id = read(store).await?;
+    if !id.is_empty() {
+        return Ok(id);
+    }
+    match store.put(&Name::new(OBJECT)?, Arc::new(rand::random::<u128>().to_be_bytes().to_vec())).await {
+        Err(e) if e.kind != Kind::AlreadyExists => Err(e),
+        _ => read(store).await,
+    }
+}
+
+/// Adds the id of a worker's store to its registration, unless the store does not answer.
+pub(crate) async fn show(store: &impl Store, headers: &mut MetadataMap) {
+    if let Ok(Ok(id)) = read(store).await.map(|id| id.parse()) {
+        headers.insert(HEADER, id);
+    }
+}
+
+/// Whether a registration is known to come from a worker with another store. Earlier releases send no id.
+pub(crate) async fn differs(store: &impl Store, headers: &MetadataMap) -> bool {
+    let Some(theirs) = headers.get(HEADER) else { return false };
+    create(store).await.is_ok_and(|ours| *theirs != *ours)
+}

@@ -1,0 +1,73 @@
+//! Lets a job that runs without a cluster wait for a bucket that has stopped answering, as a cluster's job does.
+//!
+//! The first calls of a job do not wait, so that a wrong address is reported at once.
+
+use std::sync::atomic::AtomicBool;
+use std::sync::{Mutex, OnceLock, PoisonError};
+use std::time::Duration;
+
+use gristmill_cluster::store::{Error, Kind};
+use tokio::time::{Instant, sleep};
+
+use super::read_ahead::{stopped, unless_stopped};
+
+/// No retry starts later than this after the first attempt.
+const WITHIN: Duration = Duration::from_secs(3600);
+/// First and longest pause between attempts.
+const PAUSES: (Duration, Duration) = (Duration::from_millis(100), Duration::from_secs(5));
+/// Shortest interval between two notices of this process.
+const QUIET: Duration = Duration::from_secs(60);
+
+static TELL: OnceLock<fn(&str)> = OnceLock::new();
+
+/// Sets the function that tells the user when this process waits for a bucket. Later calls have no effect.
+pub fn on_outage(tell: fn(&str)) {
+    TELL.get_or_init(|| tell);
+}
+
+/// Retries a call that fails temporarily, for up to an hour. `stop` ends the waiting, but not a call.
+pub(super) async fn persistently<T, F>(stop: &AtomicBool, mut call: impl FnMut() -> F) -> Result<T, Error>
+where
+    F: Future<Output = Result<T, Error>>,
+{
+    let (begun, (mut pause, longest)) = (Instant::now(), PAUSES);
+    loop {
+        match call().await {
+            Err(e) if e.kind == Kind::Retryable && begun.elapsed() < WITHIN => tell(&e),
+            done => return done,
+        }
+        unless_stopped(stop, sleep(pause)).await.ok_or_else(stopped)?;
+        pause = longest.min(pause * 2);
+    }
+}
+
+fn tell(e: &Error) {
+    static TOLD: Mutex<Option<Instant>> = Mutex::new(None);
+    let mut told = TOLD.lock().unwrap_or_else(PoisonError::into_inner);
+    if let Some(tell) = TELL.get().filter(|_| told.is_none_or(|at| at.elapsed() >= QUIET)) {
+        *told = Some(Instant::now());
+        tell(&format!("waiting for the bucket, for up to an hour: {e}"));
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[tokio::test(start_paused = true)]
+    async fn only_temporary_errors_are_waited_out_and_for_an_hour_at_most() {
+        let minutes = |n: u64| Duration::from_secs(60 * n);
+        for (kind, outage, stop, waited) in [
+            (Kind::Retryable, 59, false, Ok(59)),
+            (Kind::Retryable, 600, false, Err(60)),
+            (Kind::Retryable, 59, true, Err(0)),
+            (Kind::Denied, 59, false, Err(0)),
+        ] {
+            let begun = Instant::now();
+            let call = async || if begun.elapsed() < minutes(outage) { Err(Error::new(kind, "down")) } else { Ok(()) };
+            let done = persistently(&AtomicBool::new(stop), call).await;
+            let took = begun.elapsed().as_secs() / 60;
+            assert_eq!(done.map(|()| took).map_err(|_| took), waited);
+        }
+    }
+}

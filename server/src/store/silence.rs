@@ -1,0 +1,90 @@
+//! An HTTP client whose uploads time out only if they make no progress.
+//!
+//! The read timeout of `reqwest` runs from the start of a request until the head of its response, so it also ends an
+//! upload that is merely slow. Large requests therefore use a client without it. While they are sent, the kernel ends a
+//! connection whose data is not accepted for 30 seconds (`reqwest` sets `TCP_USER_TIMEOUT`). The wait for the response
+//! is limited here.
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use async_trait::async_trait;
+use bytes::Bytes;
+use http_body_util::BodyExt as _;
+use object_store::client::{
+    HttpClient, HttpConnector as _, HttpError, HttpErrorKind, HttpRequest, HttpResponse, HttpService, ReqwestConnector,
+};
+use object_store::{ClientConfigKey, ClientOptions, PutPayload};
+use tokio::sync::oneshot;
+use tokio::time::{Instant, sleep};
+
+/// Requests with a larger body, in bytes, are uploads.
+const UPLOAD: usize = 64 << 10;
+
+#[derive(Debug)]
+struct Client {
+    plain: HttpClient,
+    /// Built for the first upload, because it loads the system's certificates.
+    uploads: tokio::sync::OnceCell<HttpClient>,
+    options: ClientOptions,
+    silence: Option<Duration>,
+}
+
+/// Creates a client with these options.
+pub(super) fn client(options: &ClientOptions) -> object_store::Result<HttpClient> {
+    let silence = options.get_config_value(&ClientConfigKey::ReadTimeout);
+    Ok(HttpClient::new(Client {
+        plain: ReqwestConnector::default().connect(options)?,
+        uploads: tokio::sync::OnceCell::new(),
+        options: options.clone().with_read_timeout_disabled(),
+        silence: silence.and_then(|time| humantime::parse_duration(&time).ok()),
+    }))
+}
+
+/// A piece of a request's body. The connection drops the pieces when it has written the last one.
+struct Piece {
+    bytes: Bytes,
+    _unsent: Arc<oneshot::Sender<()>>,
+}
+
+impl AsRef<[u8]> for Piece {
+    fn as_ref(&self) -> &[u8] {
+        &self.bytes
+    }
+}
+
+#[async_trait]
+impl HttpService for Client {
+    async fn call(&self, request: HttpRequest) -> Result<HttpResponse, HttpError> {
+        let Some(silence) = self.silence.filter(|_| request.body().content_length() > UPLOAD) else {
+            return self.plain.execute(request).await;
+        };
+        let uploads = self.uploads.get_or_try_init(async || ReqwestConnector::default().connect(&self.options)).await;
+        let uploads = uploads.map_err(|e| HttpError::new(HttpErrorKind::Unknown, e))?;
+        let ((mut head, mut body), (unsent, sent)) = (request.into_parts(), oneshot::channel());
+        head.headers.entry(reqwest::header::CONTENT_LENGTH).or_insert(body.content_length().into());
+        let (unsent, mut pieces) = (Arc::new(unsent), Vec::new());
+        while let Some(frame) = body.frame().await {
+            let piece = |bytes| Bytes::from_owner(Piece { bytes, _unsent: unsent.clone() });
+            pieces.extend(frame?.into_data().map(piece));
+        }
+        drop(unsent);
+        let unanswered = async {
+            let begun = Instant::now();
+            let _ = sent.await;
+            // Buffers on the way may still hold as much as has left them.
+            sleep(begun.elapsed() + silence).await;
+        };
+        let mut response = tokio::select! {
+            response = uploads.execute(HttpRequest::from_parts(head, PutPayload::from_iter(pieces).into())) => response?,
+            () = unanswered => return Err(timed_out()),
+        };
+        let body = std::mem::replace(response.body_mut(), Bytes::new().into());
+        *response.body_mut() = tokio::time::timeout(silence, body.bytes()).await.map_err(|_| timed_out())??.into();
+        Ok(response)
+    }
+}
+
+fn timed_out() -> HttpError {
+    HttpError::new(HttpErrorKind::Timeout, std::io::Error::new(std::io::ErrorKind::TimedOut, "the upload timed out"))
+}

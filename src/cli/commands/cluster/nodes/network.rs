@@ -1,0 +1,56 @@
+//! Flags for the network between nodes: how long they wait for each other, and the IP address of a pod.
+
+use std::ops::RangeInclusive;
+use std::time::Duration;
+
+use clap::{Arg, ArgMatches, Command};
+use gristmill_server::boot::Network;
+
+use crate::cli::durations;
+
+/// Environment variable with the IP address of a pod. The chart sets it for masters, and they set it for workers.
+const POD_IP: &str = "POD_IP";
+
+fn time(name: &'static str, allowed_ms: RangeInclusive<u64>, help: &'static str) -> Arg {
+    let parse = move |text: &str| match durations::milliseconds(text)? {
+        ms if allowed_ms.contains(&ms) => Ok(Duration::from_millis(ms)),
+        _ => {
+            let [least, most] = [allowed_ms.start(), allowed_ms.end()].map(|ms| durations::format_ms(*ms));
+            Err(format!("use {least} to {most}"))
+        }
+    };
+    Arg::new(name).long(name).value_name("TIME").value_parser(parse).help(help)
+}
+
+/// Adds the flags of a master.
+pub(super) fn flags(master: Command) -> Command {
+    master
+        .arg(time(
+            "election-timeout",
+            50..=60_000,
+            "Time without a heartbeat after which masters elect another leader, the same for all masters; by default 600ms. \
+             A dead leader is replaced within three times as long, and a connection must open within that time",
+        ))
+        .arg(time(
+            "heartbeat",
+            10..=20_000,
+            "Interval between the leader's heartbeats, longer than a round trip between masters; by default a third of \
+             --election-timeout",
+        ))
+        .arg(time(
+            "worker-timeout",
+            1_000..=3_600_000,
+            "Time without a sign of life after which a worker is lost, and its tasks run again; by default 10s",
+        ))
+}
+
+/// The settings of any kind of node.
+pub(super) fn network(of: &ArgMatches) -> Network {
+    let time = |name| of.try_get_one::<Duration>(name).ok().flatten().copied();
+    let mut network = Network::default();
+    network.ip = std::env::var(POD_IP).ok().and_then(|ip| ip.parse().ok());
+    network.election_timeout = time("election-timeout");
+    network.heartbeat = time("heartbeat");
+    network.worker_timeout = time("worker-timeout");
+    network
+}
