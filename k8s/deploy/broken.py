@@ -13,7 +13,7 @@ BROKEN = [
     ("values.yaml", "  # Number of masters: 1, 3 or 5. Three tolerate the loss of one, five of two. Default: 3.\n", "", ["commented"]),
     ("values.yaml", '  clusterToken: ""\n', "", ["known"]),
     ("templates/masters.yaml", "podManagementPolicy: Parallel", "podManagementPolicy: Paralel", ["words"]),
-    ("templates/masters.yaml", "periodSeconds: 5", "perioSeconds: 5", ["valid"]),
+    ("templates/masters.yaml", "periodSeconds: 2", "perioSeconds: 2", ["valid"]),
     ("templates/_pools.tpl", "  restartPolicy: Never", "  restartPolicy: Sometimes", ["words", "fits"]),
     ("templates/services.yaml", "clusterIP: None", "clusterIP: [None]", ["valid"]),
     ("templates/network.yaml", "policyTypes: [Ingress, Egress]", "policyType: [Ingress, Egress]", ["valid"]),

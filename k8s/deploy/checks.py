@@ -430,7 +430,8 @@ def agreed(objects):
         yield f"Service {name}-masters is missing, which gives the masters their names"
     arguments = spec["template"]["spec"]["containers"][0]["args"]
     flags = dict(argument.removeprefix("--").split("=", 1) for argument in arguments if "=" in argument)
-    peers = flags["peers"].split(",")
+    listed = next(one for one in objects if one["kind"] == "ConfigMap" and one["metadata"]["name"] == f"{name}-masters")
+    peers = listed["data"]["peers"].replace(f".{NAMESPACE}.svc", ".$(POD_NAMESPACE).svc").split(",")
     if len(peers) != spec["replicas"] or flags["advertise"].replace("$(POD_NAME)", f"{name}-0") != peers[0]:
         yield f"--peers {peers} does not list {spec['replicas']} masters with the addresses of --advertise"
     files = next((list(pools(one)) for one in objects if list(pools(one))), [])
@@ -498,8 +499,8 @@ def pool_agreed(pool, text, name, seen):
 def least(tools):
     """the Roles grant exactly the rights that k8s/access.md explains"""
     page = HERE.parent / "access.md"
-    rows = re.findall(r"^\| ([a-z-]+) \| `([a-z./0-9]*)` \| `([a-z/]+)` \| ([a-z, ]+) \|", page.read_text(), re.MULTILINE)
-    told = {(who, group, resource, verb.strip()) for who, group, resource, verbs in rows for verb in verbs.split(",")}
+    rows = re.findall(r"^\| ([a-z-]+) \| `([a-z./0-9]*)` \| `([a-z/`, ]+)` \| ([a-z, ]+) \|", page.read_text(), re.MULTILINE)
+    told = {(who, group, r, verb) for who, group, resources, verbs in rows for r in resources.split("`, `") for verb in verbs.split(", ")}
     given = set()
     for where, one in tools.objects():
         if one["kind"] == "ClusterRole":
@@ -581,11 +582,11 @@ def alerts(tools):
 
 
 def supported(tools):
-    """k8s/README.md and Chart.yaml name the checked Kubernetes versions"""
-    newest, *_, oldest = versions()
-    if f"{oldest} to {newest}" not in (HERE.parent / "README.md").read_text():
-        yield f"README.md does not say that {oldest} to {newest} are supported"
+    """k8s/README.md and Chart.yaml name the same lowest Kubernetes version, which is not above the checked ones"""
+    oldest = versions()[-1]
     least = re.search(r">=1\.(\d+)", document((tools.chart / "Chart.yaml").read_text())["kubeVersion"])
+    if f"1.{least[1]} or newer" not in (HERE.parent / "README.md").read_text():
+        yield f"README.md does not say that 1.{least[1]} or newer is needed"
     if int(least[1]) > int(oldest.split(".")[1]):
         yield f"Chart.yaml rejects {oldest}"
 

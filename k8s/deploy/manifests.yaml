@@ -234,6 +234,21 @@ metadata:
     app.kubernetes.io/version: "0.1.0"
 automountServiceAccountToken: false
 ---
+# Only a master that starts without data needs this list. In the pods' template, a new number of masters would restart them all.
+apiVersion: v1
+kind: ConfigMap
+metadata:
+  name: gristmill-masters
+  namespace: gristmill
+  labels:
+    app.kubernetes.io/name: gristmill
+    app.kubernetes.io/instance: gristmill
+    app.kubernetes.io/component: master
+    app.kubernetes.io/part-of: gristmill
+    app.kubernetes.io/version: "0.1.0"
+data:
+  peers: gristmill-0.gristmill-masters.gristmill.svc:7070,gristmill-1.gristmill-masters.gristmill.svc:7070,gristmill-2.gristmill-masters.gristmill.svc:7070
+---
 # One file for each pool. The leading master creates and deletes the pool's pods.
 apiVersion: v1
 kind: ConfigMap
@@ -281,7 +296,7 @@ data:
               - worker
               - --data=/var/lib/gristmill
               - --store=/srv/gristmill
-              - --masters=gristmill-masters.$(POD_NAMESPACE).svc:7070
+              - --masters=gristmill.$(POD_NAMESPACE).svc:7070,gristmill-masters.$(POD_NAMESPACE).svc:7070
               - --listen=0.0.0.0:7071
               - --advertise=$(POD_NAME).gristmill-workers.$(POD_NAMESPACE).svc:7071
               - --metrics=0.0.0.0:7072
@@ -529,6 +544,8 @@ spec:
   replicas: 3
   # Masters that form a new cluster wait for each other, so an ordered start would never finish.
   podManagementPolicy: Parallel
+  # Time for Services to learn of a restarted master, before the next one stops.
+  minReadySeconds: 2
   updateStrategy:
     type: RollingUpdate
   persistentVolumeClaimRetentionPolicy:
@@ -591,7 +608,7 @@ spec:
             - --listen=0.0.0.0:7070
             - --advertise=$(POD_NAME).gristmill-masters.$(POD_NAMESPACE).svc:7070
             - --metrics=0.0.0.0:7072
-            - --peers=gristmill-0.gristmill-masters.$(POD_NAMESPACE).svc:7070,gristmill-1.gristmill-masters.$(POD_NAMESPACE).svc:7070,gristmill-2.gristmill-masters.$(POD_NAMESPACE).svc:7070
+            - --peers=$(PEERS)
             - --cluster-token=$(POD_NAMESPACE)/gristmill
             - --tls-ca=/etc/gristmill/tls/ca.crt
             - --tls-cert=/etc/gristmill/tls/tls.crt
@@ -610,15 +627,17 @@ spec:
               valueFrom: {fieldRef: {fieldPath: metadata.uid}}
             - name: POD_IP
               valueFrom: {fieldRef: {fieldPath: status.podIP}}
+            - name: PEERS
+              valueFrom: {configMapKeyRef: {name: gristmill-masters, key: peers}}
           ports:
             - {name: gristmill, containerPort: 7070, protocol: TCP}
             - {name: metrics, containerPort: 7072, protocol: TCP}
           # Up to ten minutes, because masters of a new cluster wait until the last one has pulled its image.
           startupProbe:
             httpGet: {path: /healthz, port: gristmill, scheme: HTTPS}
-            periodSeconds: 5
+            periodSeconds: 1
             timeoutSeconds: 3
-            failureThreshold: 120
+            failureThreshold: 600
           # A master without a quorum counts as alive, because a restart would not restore the quorum.
           livenessProbe:
             httpGet: {path: /healthz, port: gristmill, scheme: HTTPS}
@@ -627,9 +646,12 @@ spec:
             failureThreshold: 6
           readinessProbe:
             httpGet: {path: /readyz, port: gristmill, scheme: HTTPS}
-            periodSeconds: 5
+            periodSeconds: 2
             timeoutSeconds: 3
-            failureThreshold: 3
+            failureThreshold: 5
+          # Services send new connections to a pod for a moment after its deletion has begun.
+          lifecycle:
+            preStop: {sleep: {seconds: 2}}
           resources:
             limits:
               ephemeral-storage: 1Gi

@@ -9,7 +9,7 @@ fullnameOverride: ""
 plain: false
 
 image:
-  # Registry and name, without a tag. Default: gristmill, the name that deploy/images/build uses, without a registry.
+  # Registry and name, without a tag. Default: gristmill, the name that deploy/build-images uses, without a registry.
   repository: gristmill
   # Tag. Default: the chart's appVersion.
   tag: ""
@@ -33,6 +33,13 @@ masters:
   replicas: 3
   # Keeps masters of different clusters from forming one when they first start. Not a secret. Default: NAMESPACE/NAME.
   clusterToken: ""
+  # Time without a heartbeat after which masters elect another leader. Raise it if a round trip between masters, or a pause of a
+  # throttled pod, can take a third of it. Default: 600ms.
+  electionTimeout: ""
+  # Interval between the leader's heartbeats. Default: a third of electionTimeout.
+  heartbeat: ""
+  # Time without a sign of life after which a worker is lost. Default: 10s.
+  workerTimeout: ""
   volume:
     # Size for each master. Holds the replicated log and uploads in progress. Default: 10Gi.
     size: 10Gi

@@ -48,7 +48,7 @@ pub struct Options {
     pub namespace: String,
     /// Name of the installation, which is also that of its StatefulSet.
     pub name: String,
-    /// The doctor runs in a cluster pod under the masters' service account: it checks DNS as well, and reads its own rights.
+    /// The doctor runs in a pod of the cluster: it checks DNS as well.
     pub in_pod: bool,
 }
 
@@ -186,7 +186,10 @@ impl<K> Namespaced for K where
 
 impl Reader<'_> {
     fn of_installation(&self) -> ListParams {
-        let labels = format!("app.kubernetes.io/name=gristmill,app.kubernetes.io/instance={}", self.options.name);
+        let labels = format!(
+            "app.kubernetes.io/name=gristmill,app.kubernetes.io/instance={},app.kubernetes.io/component!=test",
+            self.options.name
+        );
         ListParams::default().labels(&labels)
     }
 
@@ -223,7 +226,7 @@ impl Reader<'_> {
     /// itself.
     async fn rights(&self, needs: judge::Needs) -> judge::Rights {
         let needed = rights::of_masters().into_iter().filter(|right| needs.has(right)).collect::<Vec<_>>();
-        let mut rights = judge::Rights { own: self.options.in_pod, account: needs.account, all: Vec::new() };
+        let mut rights = judge::Rights { own: false, account: needs.account, all: Vec::new() };
         for right in needed {
             let mut allowed = if rights.own { Lookup::Forbidden } else { self.may_as(&rights.account, &right).await };
             if allowed == Lookup::Forbidden {
@@ -339,9 +342,9 @@ async fn ask<T>(question: impl Future<Output = Result<T, kube::Error>>) -> Looku
     }
 }
 
-/// Whether the API server is at least Kubernetes 1.29; `None` if its version cannot be parsed.
+/// Whether the API server is at least Kubernetes 1.32; `None` if its version cannot be parsed.
 fn is_enough(version: &Info) -> Option<bool> {
     // Some vendors append a sign to the minor version, as in "31+".
     let number = |text: &str| text.trim_end_matches(|c: char| !c.is_ascii_digit()).parse::<u32>().ok();
-    Some((number(&version.major)?, number(&version.minor)?) >= (1, 29))
+    Some((number(&version.major)?, number(&version.minor)?) >= (1, 32))
 }

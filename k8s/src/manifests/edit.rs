@@ -6,6 +6,8 @@ use super::{Choices, Error, document, print};
 
 /// Name of the installation in the rendering.
 const NAME: &str = "gristmill";
+/// Number of masters in the rendering.
+const MASTERS: u32 = 3;
 /// The argument for the rendering's default store.
 const FOLDER: &str = "--store=/srv/gristmill";
 /// Name of the default store's volume in pods.
@@ -20,9 +22,7 @@ pub(super) fn apply(all: &mut Vec<Node>, choices: &Choices) -> Result<(), Error>
     if let Some(namespace) = &choices.namespace {
         set_namespace(all, namespace)?;
     }
-    if let Some(masters) = choices.masters {
-        set_masters(find(all, "StatefulSet", NAME)?, masters)?;
-    }
+    set_masters(all, choices.masters)?;
     if let Some(image) = &choices.image {
         for (kind, name) in [("StatefulSet", NAME), ("Job", "gristmill-init")] {
             put_text(find(all, kind, name)?, &["spec", "template", "spec", "containers", "0", "image"], image)?;
@@ -48,12 +48,15 @@ fn set_namespace(all: &mut [Node], namespace: &str) -> Result<(), Error> {
     Ok(())
 }
 
-fn set_masters(set: &mut Node, masters: u32) -> Result<(), Error> {
+/// Sets the number of masters, and lists their addresses in their namespace.
+fn set_masters(all: &mut [Node], masters: Option<u32>) -> Result<(), Error> {
+    let set = find(all, "StatefulSet", NAME)?;
+    let namespace = at(set, &["metadata", "namespace"])?.text().unwrap_or_default().to_string();
+    let masters = masters.unwrap_or(MASTERS);
     *at(set, &["spec", "replicas"])? = Node::Int(masters.into());
-    let peer = |index| format!("{NAME}-{index}.{NAME}-masters.$(POD_NAMESPACE).svc:7070");
-    let peers = (0..masters).map(peer).collect::<Vec<_>>().join(",");
-    *argument(set, &["spec", "template", "spec"], "--peers=")? = Node::Text(format!("--peers={peers}"));
-    Ok(())
+    let peers: Vec<_> =
+        (0..masters).map(|index| format!("{NAME}-{index}.{NAME}-masters.{namespace}.svc:7070")).collect();
+    put_text(find(all, "ConfigMap", "gristmill-masters")?, &["data", "peers"], &peers.join(","))
 }
 
 fn set_store(all: &mut Vec<Node>, url: &str) -> Result<(), Error> {

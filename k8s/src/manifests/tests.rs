@@ -64,13 +64,12 @@ fn rendering_is_deterministic_and_keeps_the_charts_order() {
 #[test]
 fn masters_get_the_addresses_of_all_peers() {
     for masters in [1, 3, 5] {
-        let all = rendered(&Choices { masters: Some(masters), ..Choices::default() });
+        let all = rendered(&Choices { masters: Some(masters), namespace: Some("mill".into()), ..Choices::default() });
         let set = find(&all, "StatefulSet", "gristmill");
         assert_eq!(set["spec"]["replicas"], masters);
-        let arguments = arguments(set, MASTER);
-        let peers = arguments.iter().find_map(|one| one.strip_prefix("--peers=")).unwrap();
+        let peers = find(&all, "ConfigMap", "gristmill-masters")["data"]["peers"].as_str().unwrap();
         let wanted: Vec<String> =
-            (0..masters).map(|i| format!("gristmill-{i}.gristmill-masters.$(POD_NAMESPACE).svc:7070")).collect();
+            (0..masters).map(|i| format!("gristmill-{i}.gristmill-masters.mill.svc:7070")).collect();
         assert_eq!(peers.split(',').collect::<Vec<_>>(), wanted);
     }
     for masters in [0, 2, 4, 7] {
@@ -94,6 +93,9 @@ fn the_namespace_is_replaced_everywhere() {
     for one in &mut back[1..] {
         let field = if one["kind"] == "Namespace" { "name" } else { "namespace" };
         one["metadata"][field] = "gristmill".into();
+        if let Some(Value::String(peers)) = one.pointer_mut("/data/peers") {
+            *peers = peers.replace(".batch.", ".gristmill.");
+        }
         for subject in one.get_mut("subjects").and_then(Value::as_array_mut).into_iter().flatten() {
             subject["namespace"] = "gristmill".into();
         }
@@ -161,7 +163,7 @@ fn a_rendering_without_the_edited_field_is_an_error() {
     let mut none = documents("apiVersion: v1\nkind: Namespace\nmetadata: {name: gristmill}\n").unwrap();
     let refused = edit::apply(&mut none, &choices).unwrap_err();
     assert!(refused.to_string().contains("StatefulSet gristmill"), "{refused}");
-    let mut other = documents(&EMBEDDED.replace("--peers=", "--others=")).unwrap();
+    let mut other = documents(&EMBEDDED.replace("  peers:", "  others:")).unwrap();
     assert!(edit::apply(&mut other, &choices).is_err());
 }
 

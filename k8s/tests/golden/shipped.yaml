@@ -9,11 +9,11 @@ metadata:
     app.kubernetes.io/managed-by: gristmill
     app.kubernetes.io/name: gristmill
     gristmill.dev/cluster: 0123456789abcdef
-    gristmill.dev/generation: 508f94e7
+    gristmill.dev/generation: fc5c287a
     gristmill.dev/index: "0"
     gristmill.dev/pool: default
     gristmill.dev/term: "42"
-  name: gristmill-default-508f94e7-0
+  name: gristmill-default-fc5c287a-0
   ownerReferences:
   - apiVersion: apps/v1
     blockOwnerDeletion: false
@@ -28,7 +28,8 @@ spec:
     - worker
     - --data=/var/lib/gristmill
     - --store=/srv/gristmill
-    - --masters=gristmill-masters.$(POD_NAMESPACE).svc:7070
+    - >-
+      --masters=gristmill.$(POD_NAMESPACE).svc:7070,gristmill-masters.$(POD_NAMESPACE).svc:7070
     - --listen=0.0.0.0:7071
     - --advertise=$(POD_NAME).gristmill-workers.$(POD_NAMESPACE).svc:7071
     - --metrics=0.0.0.0:7072
@@ -97,7 +98,7 @@ spec:
     - mountPath: /srv/gristmill
       name: store
   enableServiceLinks: false
-  hostname: gristmill-default-508f94e7-0
+  hostname: gristmill-default-fc5c287a-0
   restartPolicy: Never
   securityContext:
     fsGroup: 65532

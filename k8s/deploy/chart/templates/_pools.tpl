@@ -60,7 +60,8 @@ spec:
         - worker
         - --data=/var/lib/gristmill
         - --store={{ include "gristmill.store" $root }}
-        - --masters={{ $name }}-masters.$(POD_NAMESPACE).svc:7070
+        {{- /* The first address never changes. DNS may give old addresses for the second, but also masters that are not ready. */}}
+        - --masters={{ $name }}.$(POD_NAMESPACE).svc:{{ $root.Values.service.port }},{{ $name }}-masters.$(POD_NAMESPACE).svc:7070
         - --listen=0.0.0.0:7071
         - --advertise=$(POD_NAME).{{ $name }}-workers.$(POD_NAMESPACE).svc:7071
         {{- with include "gristmill.metricsFlag" $root }}

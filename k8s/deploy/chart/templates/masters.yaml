@@ -2,8 +2,19 @@
 {{- $port := 7070 -}}
 {{- $peers := list -}}
 {{- range $i := until (int .Values.masters.replicas) -}}
-{{- $peers = append $peers (printf "%s-%d.%s-masters.$(POD_NAMESPACE).svc:%d" $name $i $name $port) -}}
+{{- $peers = append $peers (printf "%s-%d.%s-masters.%s.svc:%d" $name $i $name $.Release.Namespace $port) -}}
 {{- end -}}
+# Only a master that starts without data needs this list. In the pods' template, a new number of masters would restart them all.
+apiVersion: v1
+kind: ConfigMap
+metadata:
+  name: {{ $name }}-masters
+  namespace: {{ .Release.Namespace }}
+  labels:
+    {{- include "gristmill.labels" (list . "master") | nindent 4 }}
+data:
+  peers: {{ join "," $peers }}
+---
 apiVersion: apps/v1
 kind: StatefulSet
 metadata:
@@ -16,6 +27,8 @@ spec:
   replicas: {{ .Values.masters.replicas }}
   # Masters that form a new cluster wait for each other, so an ordered start would never finish.
   podManagementPolicy: Parallel
+  # Time for Services to learn of a restarted master, before the next one stops.
+  minReadySeconds: 2
   updateStrategy:
     type: RollingUpdate
   persistentVolumeClaimRetentionPolicy:
@@ -99,10 +112,15 @@ spec:
             {{- with include "gristmill.metricsFlag" . }}
             {{- . | nindent 12 }}
             {{- end }}
-            - --peers={{ join "," $peers }}
+            - --peers=$(PEERS)
             - --cluster-token={{ .Values.masters.clusterToken | default (printf "$(POD_NAMESPACE)/%s" $name) }}
             {{- include "gristmill.tlsFlags" . | trim | nindent 12 }}
             - --admin-password-file=/etc/gristmill/admin/password
+            {{- range $flag, $value := dict "election-timeout" "electionTimeout" "heartbeat" "heartbeat" "worker-timeout" "workerTimeout" }}
+            {{- with index $.Values.masters $value }}
+            - --{{ $flag }}={{ . }}
+            {{- end }}
+            {{- end }}
             {{- if .Values.pools }}
             - --pools=/etc/gristmill/pools
             - --pool-prefix={{ $name }}
@@ -120,6 +138,8 @@ spec:
             {{- end }}
           env:
             {{- include "gristmill.downward" . | nindent 12 }}
+            - name: PEERS
+              valueFrom: {configMapKeyRef: {name: {{ $name }}-masters, key: peers}}
             {{- with include "gristmill.storeEnv" . }}
             {{- . | nindent 12 }}
             {{- end }}
@@ -137,9 +157,9 @@ spec:
           # Up to ten minutes, because masters of a new cluster wait until the last one has pulled its image.
           startupProbe:
             httpGet: {path: /healthz, port: gristmill, scheme: {{ ternary "HTTPS" "HTTP" .Values.tls.enabled }}}
-            periodSeconds: 5
+            periodSeconds: 1
             timeoutSeconds: 3
-            failureThreshold: 120
+            failureThreshold: 600
           # A master without a quorum counts as alive, because a restart would not restore the quorum.
           livenessProbe:
             httpGet: {path: /healthz, port: gristmill, scheme: {{ ternary "HTTPS" "HTTP" .Values.tls.enabled }}}
@@ -148,9 +168,14 @@ spec:
             failureThreshold: 6
           readinessProbe:
             httpGet: {path: /readyz, port: gristmill, scheme: {{ ternary "HTTPS" "HTTP" .Values.tls.enabled }}}
-            periodSeconds: 5
+            periodSeconds: 2
             timeoutSeconds: 3
-            failureThreshold: 3
+            failureThreshold: 5
+          {{- with min 2 (div .Values.masters.terminationGracePeriodSeconds 2) }}
+          # Services send new connections to a pod for a moment after its deletion has begun.
+          lifecycle:
+            preStop: {sleep: {seconds: {{ . }}}}
+          {{- end }}
           resources:
             {{- toYaml .Values.masters.resources | nindent 12 }}
           securityContext:

@@ -87,8 +87,8 @@ pub(super) fn version(version: &Info) -> Finding {
     let what = format!("Kubernetes {}", version.git_version);
     match is_enough(version) {
         Some(true) => Finding::good("version", what),
-        Some(false) => Finding::bad("version", what, "upgrade the cluster to 1.29 or later"),
-        None => Finding::warning("version", format!("{what}: unknown version"), "make sure that it is 1.29 or later"),
+        Some(false) => Finding::bad("version", what, "upgrade the cluster to 1.32 or later"),
+        None => Finding::warning("version", format!("{what}: unknown version"), "make sure that it is 1.32 or later"),
     }
 }
 
@@ -178,7 +178,7 @@ pub(super) fn namespace(found: Lookup<ObjectMeta>) -> Finding {
         Some(other) => {
             Finding::warning(check, format!("Pod Security enforces the level {other}, not restricted"), next)
         }
-        None => Finding::warning(check, "Pod Security enforces no level", next),
+        None => Finding::good(check, "the namespace has the cluster's default level of Pod Security"),
     }
 }
 

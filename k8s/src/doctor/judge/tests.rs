@@ -31,11 +31,11 @@ fn versions_are_compared_as_numbers() {
         version(&info)
     };
     check(&judge("1", "36"), Good, "v1.36");
-    check(&judge("1", "29"), Good, "");
-    check(&judge("1", "29+"), Good, "");
+    check(&judge("1", "32"), Good, "");
+    check(&judge("1", "32+"), Good, "");
     check(&judge("1", "100"), Good, "");
     check(&judge("2", "0"), Good, "");
-    check(&judge("1", "28"), Bad, "v1.28");
+    check(&judge("1", "31"), Bad, "v1.31");
     check(&judge("1", "9"), Bad, "");
     check(&judge("", "x"), Warning, "unknown version");
 }
@@ -127,8 +127,8 @@ fn a_namespace_should_enforce_the_restricted_level() {
     let judge = |labels: Value| namespace(Lookup::Found(of(&json!({"name": "batch", "labels": labels}))));
     check(&judge(json!({LEVEL: "restricted"})), Good, "restricted");
     check(&judge(json!({LEVEL: "baseline"})), Warning, "baseline");
-    check(&judge(json!({})), Warning, "enforces no level");
-    assert!(judge(json!({})).next_step.contains("namespace batch "));
+    check(&judge(json!({})), Good, "default level");
+    assert!(judge(json!({LEVEL: "baseline"})).next_step.contains("namespace batch "));
     check(&namespace(Lookup::Missing), Bad, "no such namespace");
     check(&namespace(Lookup::Forbidden), Warning, "lacks the right");
 }

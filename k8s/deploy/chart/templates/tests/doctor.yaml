@@ -1,19 +1,52 @@
+{{- define "gristmill.doctorMetadata" -}}
+name: {{ include "gristmill.name" . }}-test-doctor
+namespace: {{ .Release.Namespace }}
+labels:
+  {{- include "gristmill.labels" (list . "test") | nindent 2 }}
+{{- end }}
 {{- if not .Values.plain }}
-{{- $name := include "gristmill.name" . -}}
-# `helm test`: runs the doctor with a master's rights.
+{{- $name := include "gristmill.name" . }}
+{{- if .Values.rbac.create }}
+# The doctor's account changes nothing, and reads no Secret. It is no hook: `helm test --logs` takes every hook for a pod.
+apiVersion: v1
+kind: ServiceAccount
+metadata:
+  {{- include "gristmill.doctorMetadata" . | nindent 2 }}
+automountServiceAccountToken: false
+---
+apiVersion: rbac.authorization.k8s.io/v1
+kind: Role
+metadata:
+  {{- include "gristmill.doctorMetadata" . | nindent 2 }}
+rules:
+  - {apiGroups: [""], resources: [namespaces, services], verbs: [get]}
+  - {apiGroups: [""], resources: [persistentvolumeclaims, pods, resourcequotas], verbs: [list]}
+  - {apiGroups: [apps], resources: [statefulsets], verbs: [get]}
+  - {apiGroups: [authorization.k8s.io], resources: [localsubjectaccessreviews], verbs: [create]}
+  - {apiGroups: [discovery.k8s.io], resources: [endpointslices], verbs: [list]}
+  - {apiGroups: [gristmill.dev], resources: [mapreducejobs], verbs: [list]}
+  - {apiGroups: [networking.k8s.io], resources: [networkpolicies], verbs: [get]}
+---
+apiVersion: rbac.authorization.k8s.io/v1
+kind: RoleBinding
+metadata:
+  {{- include "gristmill.doctorMetadata" . | nindent 2 }}
+roleRef: {apiGroup: rbac.authorization.k8s.io, kind: Role, name: {{ $name }}-test-doctor}
+subjects:
+  - {kind: ServiceAccount, name: {{ $name }}-test-doctor, namespace: {{ .Release.Namespace }}}
+---
+{{- end }}
+# `helm test`: runs the doctor. A pod that fails is kept, for its log.
 apiVersion: v1
 kind: Pod
 metadata:
-  name: {{ $name }}-test-doctor
-  namespace: {{ .Release.Namespace }}
-  labels:
-    {{- include "gristmill.labels" (list . "test") | nindent 4 }}
+  {{- include "gristmill.doctorMetadata" . | nindent 2 }}
   annotations:
     helm.sh/hook: test
-    helm.sh/hook-delete-policy: before-hook-creation
+    helm.sh/hook-delete-policy: before-hook-creation,hook-succeeded
 spec:
   restartPolicy: Never
-  serviceAccountName: {{ include "gristmill.masterAccount" . }}
+  serviceAccountName: {{ ternary (printf "%s-test-doctor" $name) (include "gristmill.masterAccount" .) .Values.rbac.create }}
   automountServiceAccountToken: false
   enableServiceLinks: false
   {{- with .Values.imagePullSecrets }}

@@ -9,10 +9,6 @@ metadata:
   namespace: {{ .Release.Namespace }}
   labels:
     {{- include "gristmill.labels" (list . "test") | nindent 4 }}
-  annotations:
-    helm.sh/hook: test
-    helm.sh/hook-weight: "-5"
-    helm.sh/hook-delete-policy: before-hook-creation
 data:
   words.txt: |
     to be or not to be
@@ -26,7 +22,7 @@ metadata:
     {{- include "gristmill.labels" (list . "test") | nindent 4 }}
   annotations:
     helm.sh/hook: test
-    helm.sh/hook-delete-policy: before-hook-creation
+    helm.sh/hook-delete-policy: before-hook-creation,hook-succeeded
 spec:
   restartPolicy: Never
   activeDeadlineSeconds: 900
