@@ -1,7 +1,7 @@
 //! Runs the program as its users do, and checks its output and the files that it writes.
 //!
 //! `program` runs it to its end, `process` runs it in the background, and `http` has parts for test servers. The other
-//! modules are named after their subject: `boot` tests how nodes start and stop, and `pods` Kubernetes. The engine has
+//! modules are named after their subject: `boot` tests how nodes start and stop, and `kubernetes` real pods. The engine has
 //! its own tests in its crate.
 
 #[cfg(feature = "cluster")]
@@ -23,10 +23,10 @@ mod history;
 mod hostile_clients;
 #[cfg(feature = "objects")]
 mod http;
+#[cfg(all(feature = "kubernetes", feature = "scripts", feature = "ui", feature = "wasm"))]
+mod kubernetes;
 #[cfg(all(feature = "cluster", feature = "scripts"))]
 mod mistakes;
-#[cfg(feature = "kubernetes")]
-mod pods;
 #[cfg(feature = "cluster")]
 mod process;
 mod program;

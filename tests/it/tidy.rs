@@ -54,7 +54,7 @@ fn no_folder_has_more_than_20_sources() {
     for (path, _) in FOLDERS.into_iter().flat_map(sources) {
         *counts.entry(path.with_file_name("")).or_default() += 1;
     }
-    counts.retain(|folder, count| *count > 20 && !folder.ends_with("k8s/tests/fake/src"));
+    counts.retain(|_, count| *count > 20);
     assert!(counts.is_empty(), "divide these folders: {counts:?}");
 }
 

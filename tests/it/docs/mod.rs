@@ -1,5 +1,5 @@
-//! Runs the examples of the manual as printed: `README.md`, `docs/*.md` and `k8s/*.md`, each page in one shell, from top
-//! to bottom, in a new folder with a copy of `examples`.
+//! Runs the examples of the manual as printed: `README.md` and `docs/*.md`, each page in one shell, from top
+//! to bottom, in a new folder with a copy of `examples`. The module `kubernetes` runs those of `k8s/*.md`.
 //!
 //! `page` reads the blocks of a page and explains how to mark them, `shell` runs commands, and `compare` compares their
 //! output with the page. `links` checks the links between pages.
@@ -14,7 +14,7 @@ use std::path::Path;
 
 use crate::program::PATIENT;
 use page::Step;
-use shell::Shell;
+pub(crate) use shell::Shell;
 
 /// The page that kills nodes, and so waits until a lease ends.
 const CLUSTER: &str = "docs/cluster.md";
@@ -36,7 +36,7 @@ fn pages() -> Vec<String> {
     pages
 }
 
-fn read(page: &str) -> String {
+pub(crate) fn read(page: &str) -> String {
     fs::read_to_string(root().join(page)).unwrap()
 }
 
@@ -46,12 +46,12 @@ fn is_installed(tool: &str) -> bool {
 
 /// Runs the examples of a page until one fails. The error begins with the number of its line.
 fn follow(text: &str, times: &'static str) -> Result<(), String> {
-    let steps = page::steps(text)?;
-    if steps.is_empty() {
-        return Ok(());
-    }
-    let mut shell = Shell::start(times);
-    for (line, step) in steps {
+    if page::steps(text)?.is_empty() { Ok(()) } else { follow_in(&mut Shell::start(times), text) }
+}
+
+/// Like [`follow`], in a shell that has been started.
+pub(crate) fn follow_in(shell: &mut Shell, text: &str) -> Result<(), String> {
+    for (line, step) in page::steps(text)? {
         match step {
             Step::Needs(tool) if is_installed(&tool) => {}
             Step::Needs(tool) if std::env::var_os("CI").is_some() => return Err(format!("{line}: install {tool}")),
@@ -81,7 +81,7 @@ fn the_page_on_clusters_leads_to_jobs_that_survive_kills() {
 
 #[test]
 fn examples_of_the_other_pages_run_as_printed() {
-    follow_all(|page| page != CLUSTER, PATIENT);
+    follow_all(|page| page != CLUSTER && !page.starts_with("k8s/"), PATIENT);
 }
 
 #[test]

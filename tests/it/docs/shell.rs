@@ -41,7 +41,7 @@ struct Node {
     awaited: &'static str,
 }
 
-pub(super) struct Shell {
+pub(crate) struct Shell {
     bash: Child,
     folder: Folder,
     /// The ports that replace those of the page.
@@ -71,7 +71,7 @@ fn wait(what: &str, mut happened: impl FnMut() -> bool) -> Result<(), String> {
 
 impl Shell {
     /// Starts a shell in a folder with a copy of `examples`. Its nodes have these timeouts.
-    pub(super) fn start(times: &'static str) -> Self {
+    pub(crate) fn start(times: &'static str) -> Self {
         let folder = Folder::new();
         let [bin, clone, home, temporary] = ["bin", "clone", "home", "tmp"].map(|name| folder.path().join(name));
         for path in [&bin, &clone, &home, &temporary] {
@@ -120,7 +120,7 @@ impl Shell {
     }
 
     /// Runs a command of the page.
-    pub(super) fn run(&mut self, command: &str) -> Result<Ended, String> {
+    pub(crate) fn run(&mut self, command: &str) -> Result<Ended, String> {
         if let Some(node) = NODE.captures(command) {
             return self.start_node(command, &node[1]);
         }
