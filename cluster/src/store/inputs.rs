@@ -23,23 +23,11 @@ const ABREAST: usize = 32;
 /// incomplete output. Also fails if the store fails.
 pub async fn list_inputs<S: Store>(store: &S, pattern: &str) -> Result<Vec<(Name, Meta)>, Error> {
     if let Ok(name) = Name::new(pattern)
-        && let Some(meta) = found(store.head(&name).await)?
+        && let Some(meta) = literally(pattern, store.head(&name).await)?
     {
         return Ok(vec![(name, meta)]);
     }
-    let (mut named, mut listed) = (None, Page::default());
-    if let Ok(folder) = Pattern::folder(pattern) {
-        listed = list_whole(store, folder.prefix()).await?;
-        named = Some(folder).filter(|_| !listed.objects.is_empty() || !Pattern::has_wildcards(pattern));
-    }
-    let named = match named {
-        Some(folder) => folder,
-        None => {
-            let glob = Pattern::new(pattern)?;
-            listed = list_whole(store, glob.prefix()).await?;
-            glob
-        }
-    };
+    let (named, listed) = list_folder_or_glob(store, pattern).await?;
     // A glob skips keys that are not valid names. A folder must be read completely.
     if let Some(key) = listed.left_out.first().filter(|_| !named.is_glob()) {
         let key = key.escape_debug();
@@ -58,8 +46,29 @@ pub async fn list_inputs<S: Store>(store: &S, pattern: &str) -> Result<Vec<(Name
     Ok(inputs)
 }
 
-fn found<T>(result: Result<T, Error>) -> Result<Option<T>, Error> {
-    result.map(Some).or_else(|e| if e.kind == Kind::NotFound { Ok(None) } else { Err(e) })
+/// The result of a call that takes a pattern for a name; `None` if nothing has that name. A store may also refuse the
+/// name of a glob.
+pub(crate) fn literally<T>(pattern: &str, result: Result<T, Error>) -> Result<Option<T>, Error> {
+    match result {
+        Err(e) if e.kind == Kind::NotFound || (e.kind == Kind::Denied && Pattern::has_wildcards(pattern)) => Ok(None),
+        found => found.map(Some),
+    }
+}
+
+async fn list_folder_or_glob<S: Store>(store: &S, pattern: &str) -> Result<(Pattern, Page), Error> {
+    if let Ok(folder) = Pattern::folder(pattern)
+        && let Some(listed) = literally(pattern, list_whole(store, folder.prefix()).await)?
+        && !(listed.objects.is_empty() && Pattern::has_wildcards(pattern))
+    {
+        return Ok((folder, listed));
+    }
+    let glob = Pattern::new(pattern)?;
+    let listed = list_whole(store, glob.prefix()).await?;
+    Ok((glob, listed))
+}
+
+fn is_listed(listing: &[(Name, Meta)], wanted: &Name) -> bool {
+    listing.binary_search_by(|(name, _)| name.cmp(wanted)).is_ok()
 }
 
 fn is_part(name: &Name) -> bool {
@@ -82,7 +91,7 @@ async fn strays<S: Store>(
         let above = named.prefix().trim_end_matches('/');
         outputs.extend(above.match_indices('/').map(|(end, _)| &above[..end]));
     }
-    let examined: Vec<_> = outputs.into_iter().map(|output| strays_in(store, named, inputs, output)).collect();
+    let examined: Vec<_> = outputs.into_iter().map(|output| strays_in(store, named, inputs, others, output)).collect();
     let (mut examined, mut all) = (stream::iter(examined).buffered(ABREAST), BTreeSet::new());
     while let Some(strays) = examined.next().await {
         all.extend(strays?);
@@ -95,6 +104,7 @@ async fn strays_in<S: Store>(
     store: &S,
     named: &Pattern,
     inputs: &[(Name, Meta)],
+    others: &[(Name, Meta)],
     output: &str,
 ) -> Result<Vec<Name>, Error> {
     let output = Name::new(output)?;
@@ -104,14 +114,21 @@ async fn strays_in<S: Store>(
     if inputs.is_empty() {
         return Ok(Vec::new());
     }
-    // Credentials may end at the folder that the pattern names.
+    // The listing does not cover the folders above the pattern, and credentials may not either.
     let is_above = below.len() < named.prefix().len();
-    let read = async |file: &str| match content(store, &output.join(file)?).await {
-        Err(e) if is_above && e.kind == Kind::Denied => Ok(None),
-        bytes => found(bytes),
+    let read = async |file: &str| {
+        let mark = output.join(file)?;
+        if !is_above && !is_listed(others, &mark) {
+            return Ok(None);
+        }
+        match content(store, &mark).await {
+            Err(e) if e.kind == Kind::NotFound || (is_above && e.kind == Kind::Denied) => Ok(None),
+            bytes => bytes.map(Some),
+        }
     };
-    // In this order, because the mark is deleted after `_SUCCESS` is written.
-    let is_publishing = read(PUBLISHING).await?.is_some();
+    // A listed mark counts even if it is gone by now: parts may have been copied after the listing.
+    let mark = output.join(PUBLISHING)?;
+    let is_publishing = is_listed(others, &mark) || (is_above && read(PUBLISHING).await?.is_some());
     let Some(manifest) = read(SUCCESS).await?.and_then(|bytes| Manifest::from_bytes(&bytes).ok()) else {
         let text = format!(
             "{output} is an unfinished output: its job is still publishing it, or failed to; wait for that job, or run it \
@@ -121,8 +138,7 @@ async fn strays_in<S: Store>(
     };
     let parts = manifest.parts.iter().map(|part| output.join(&part.name)).collect::<Result<BTreeSet<_>, _>>()?;
     let is_wanted = |part: &&Name| part.as_str().starts_with(named.prefix()) && named.names_input(part);
-    let is_missing = |part: &&Name| inputs.binary_search_by(|(name, _)| name.cmp(part)).is_err();
-    if let Some(part) = parts.iter().filter(is_wanted).find(is_missing) {
+    if let Some(part) = parts.iter().filter(is_wanted).find(|part| !is_listed(inputs, part)) {
         let text = format!(
             "{part} is missing, although {output}/{SUCCESS} lists it; write the output again, or delete {SUCCESS} to read \
              what is left"

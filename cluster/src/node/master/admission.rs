@@ -7,7 +7,7 @@ use super::api::{ApiError, Code, refused};
 use super::{MasterEnv, MasterNode};
 use crate::control::passes::Steps;
 use crate::publish::{Obstacle, obstacle};
-use crate::store::{Error, Kind, Name, Pattern, Store as _};
+use crate::store::{Error, Kind, Name, Pattern, Store as _, literally};
 
 impl<E: MasterEnv> MasterNode<E> {
     /// Rejects a job whose inputs are missing or forbidden, or whose output exists. Other store errors are ignored
@@ -54,14 +54,13 @@ impl<E: MasterEnv> MasterNode<E> {
         let store = self.inner.env.store();
         // `may_run` has rejected invalid patterns.
         let Ok(named) = Pattern::new(input) else { return Ok(true) };
-        if let Ok(name) = Name::new(input) {
-            match store.head(&name).await {
-                Err(e) if e.kind == Kind::NotFound => {}
-                found => return found.map(|_| true),
-            }
+        if let Ok(name) = Name::new(input)
+            && literally(input, store.head(&name).await)?.is_some()
+        {
+            return Ok(true);
         }
         if let Ok(folder) = Pattern::folder(input)
-            && self.has_input(&folder).await?
+            && literally(input, self.has_input(&folder).await)? == Some(true)
         {
             return Ok(true);
         }
