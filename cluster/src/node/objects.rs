@@ -152,6 +152,17 @@ pub(crate) fn changed(name: &Name) -> Error {
     Error::new(Kind::Changed, text)
 }
 
+impl Drop for Inputs {
+    /// The cache keeps its objects mapped. Their pages would count as the worker's memory.
+    fn drop(&mut self) {
+        for place in self.places.values() {
+            if let Place::Fetched(mapping) = place {
+                mapping.release(0..mapping.bytes().len());
+            }
+        }
+    }
+}
+
 impl Objects for Inputs {
     fn map(&self, number: u32) -> io::Result<Arc<dyn Mapping>> {
         match self.places.get(&number) {

@@ -11,7 +11,8 @@ use gristmill::engine::store::{Kind, Store};
 use super::proxy::{self, Fault};
 use super::{Emulator, PART, content, kind, limits, name, noise, open};
 use crate::http::listen;
-use crate::program::{COUNTS, Ended, Folder, TEXT, ended};
+use crate::process::Process;
+use crate::program::{COUNTS, Ended, Folder, TEXT, ended, until};
 
 fn run(folder: &Folder, s3: &Emulator, through: SocketAddr, arguments: &str) -> Ended {
     ended(folder.gristmill(arguments).envs(s3.variables(through)).output().unwrap())
@@ -50,6 +51,27 @@ fn a_finished_job_waits_for_its_bucket_and_says_so() {
     let done = run(&folder, s3, through, &format!("run wordcount in.txt -o {url}"));
     assert!(done.code == Some(0) && done.err.matches("waiting for the bucket").count() == 1, "{done:?}");
     assert_eq!(run(&folder, s3, s3.address, &format!("cat {url}")).out, COUNTS);
+}
+
+#[test]
+fn the_inputs_that_a_worker_has_cached_take_no_memory() {
+    let Some(s3) = Emulator::s3() else { return };
+    let folder = Folder::new();
+    (0..300).for_each(|n| drop(folder.file(&format!("in/{n}"), "the mill\n".repeat(30_000))));
+    let mut serve =
+        folder.gristmill(&format!("serve --data data --store {} --listen 127.0.0.1:0 --no-login", s3.url("cached")));
+    serve.envs(s3.variables(s3.address));
+    let mut node = Process::of(serve, folder.path().join("log"));
+    let at = node.ready();
+    node.says("registered as worker");
+    folder.out(&format!("data put in in --at {at}"));
+    folder.out(&format!("submit grep corn in/ -o out --map-task-size 1MiB --at {at}"));
+    until("300 mappings without resident pages", || {
+        let maps = std::fs::read_to_string(format!("/proc/{}/smaps", node.pid().as_raw_nonzero())).unwrap();
+        let resident = maps.split("/scratch/inputs/").skip(1).filter_map(|map| map.split("Rss:").nth(1));
+        // The last page, which is not full, stays.
+        resident.filter(|rest| ["0 kB", "4 kB"].iter().any(|few| rest.trim_start().starts_with(few))).count() == 300
+    });
 }
 
 #[tokio::test(flavor = "multi_thread")]
