@@ -70,7 +70,8 @@ fn kinds(events: &Value) -> Vec<&str> {
 /// Waits until the masters have moved all ended jobs from their state to the store.
 fn archived(folder: &Folder) {
     until("all jobs to be archived", || {
-        let home = fs::read_dir(folder.path().join("store/.gristmill")).unwrap().next().unwrap().unwrap().path();
+        // The cluster's id is hexadecimal, so it comes before `store-id`.
+        let home = folder.path().join("store/.gristmill").join(&folder.names("store/.gristmill")[0]);
         let names = fs::read_dir(home).unwrap().map(|e| e.unwrap().file_name().into_string().unwrap());
         names.filter(|name| !name.starts_with('.')).all(|name| name == "history" || name == "logs")
     });
