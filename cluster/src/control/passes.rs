@@ -150,7 +150,7 @@ impl Job {
         let datasets = commit::datasets(cluster, self.id, passes.restarts);
         let obsolete = progress.take_obsolete(&steps.graph).iter().map(|name| below(&datasets, name)).collect();
         let (mut spec, is_last) = (steps.spec(&call, &datasets), call.pass.writes == Writes::Output);
-        // Before it began anew, the job may have kept this step already.
+        // A restarted job may have written this kept step before its restart.
         spec.overwrite |= passes.restarts > 0 && call.pass.writes == Writes::Kept;
         Ok(wire::StartPass {
             number: passes.started + 1,

@@ -123,10 +123,11 @@ pub enum Operation {
 /// - [`Publish::Rename`]: the output is put together in that folder, by links, and renamed into place. An output to be
 ///   replaced is exchanged with it in the same operation.
 /// - [`Publish::Copy`]: parts are copied into place in create-only mode, `_SUCCESS` last. Readers must look for
-///   `_SUCCESS` and read only the parts that it lists. The mark `_PUBLISHING` comes first, and [`publish`] deletes it at
-///   the end: it tells an unfinished output from a folder of other files. An output to be replaced stays whole until then: the new parts
+///   `_SUCCESS` and read only the parts that it lists. An output to be replaced stays whole until then: the new parts
 ///   have names that it does not use, `_SUCCESS` replaces exactly the old version, and then the old parts are deleted
 ///   by version. If the old output were deleted first, a late delete could hit the new one.
+///   The mark `_PUBLISHING` is copied before the first part, and [`publish`] deletes it after `_SUCCESS`: readers tell an
+///   unfinished output from a folder of other files by it.
 ///
 /// # Errors
 /// Fails if a name is not valid.

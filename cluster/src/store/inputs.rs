@@ -46,8 +46,8 @@ pub async fn list_inputs<S: Store>(store: &S, pattern: &str) -> Result<Vec<(Name
     Ok(inputs)
 }
 
-/// The result of a call that takes a pattern for a name; `None` if nothing has that name. A store may also refuse the
-/// name of a glob.
+/// Interprets the result of looking up `pattern` as a literal name: `None` if no object or folder has that name. For a glob,
+/// a refusal counts as not found too, because the store may reject its characters.
 pub(crate) fn literally<T>(pattern: &str, result: Result<T, Error>) -> Result<Option<T>, Error> {
     match result {
         Err(e) if e.kind == Kind::NotFound || (e.kind == Kind::Denied && Pattern::has_wildcards(pattern)) => Ok(None),

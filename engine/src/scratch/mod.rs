@@ -3,6 +3,8 @@
 //! Files have names like `job/map-3`. They are written from start to end, then read at any offset or mapped. Calls are
 //! synchronous: callers run on threads of their own and make few calls, none per record. Files may be lost at any
 //! time; only the store is durable.
+//!
+//! [`TempFolder`] is for the temporary folders of a local run.
 
 mod folder;
 mod memory;

@@ -28,7 +28,7 @@ struct Master {
 impl Master {
     async fn new(world: &World) -> Self {
         let owner = world.stateful_set("gm").await.metadata.uid;
-        // The controller would delete a pod of its own that has a number.
+        // Not named `gm-0`: the StatefulSet has no replicas, so its controller would delete that pod.
         let owners = json!([{"apiVersion": "apps/v1", "kind": "StatefulSet", "name": "gm", "uid": owner}]);
         let pod = other_pod("master", json!({"ownerReferences": owners}));
         world.api().create(&PostParams::default(), &pod).await.expect("the master's pod is created");

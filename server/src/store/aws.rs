@@ -42,7 +42,7 @@ pub(super) fn configured(
     options: &ClientOptions,
 ) -> Result<AmazonS3Builder, Cause> {
     let (files, env) = (Fs::real(), Env::from(HashMap::from_iter(variables.iter().cloned())));
-    // The library reads the files without waiting.
+    // `load` is async, but reads the files synchronously.
     let profiles = aws_config::profile::load(&files, &env, &<_>::default(), None).now_or_never();
     let profiles = profiles.ok_or("cannot read the profiles in ~/.aws")?;
     let has = |builder: &AmazonS3Builder, key| builder.get_config_value(&key).is_some_and(|value| !value.is_empty());
@@ -71,7 +71,7 @@ pub(super) fn configured(
     }
     let chain = Chain {
         // The services of machines and containers have no TLS.
-        http: Http(silence::client(&options.clone().with_allow_http(true))?),
+        http: silence::client(&options.clone().with_allow_http(true))?,
         region: builder.get_config_value(&Key::Region).unwrap_or_else(|| "us-east-1".into()),
         metadata: builder.get_config_value(&Key::MetadataEndpoint),
         found: Mutex::default(),
@@ -82,7 +82,7 @@ pub(super) fn configured(
 /// The credentials of the profile, else of the container, else of the machine.
 #[derive(Debug)]
 struct Chain {
-    http: Http,
+    http: HttpClient,
     region: String,
     /// The address of the machine's metadata, if `object_store`'s variable for it is set.
     metadata: Option<String>,
@@ -92,10 +92,14 @@ struct Chain {
 
 impl Chain {
     async fn look_up(&self) -> Result<Credentials, CredentialsError> {
-        let (http, region) = (SharedHttpConnector::new(self.http.clone()), Region::new(self.region.clone()));
+        let (client, region) = (self.http.clone(), Region::new(self.region.clone()));
+        let http = http_client_fn(move |settings, _| {
+            let within = settings.connect_timeout().zip(settings.read_timeout()).map(|(connect, read)| connect + read);
+            SharedHttpConnector::new(Http { client: client.clone(), within })
+        });
         let config = ProviderConfig::without_region()
             .with_behavior_version(Some(BehaviorVersion::latest()))
-            .with_http_client(http_client_fn(move |_, _| http.clone()));
+            .with_http_client(http);
         let mut chain = DefaultCredentialsChain::builder().region(region);
         if let Some(address) = &self.metadata {
             let client = aws_config::imds::Client::builder().configure(&config).endpoint(address);
@@ -118,7 +122,7 @@ impl CredentialProvider for Chain {
                 let new = match (self.look_up().await, last) {
                     (Ok(new), _) => new,
                     (Err(_), Some((last, _))) if last.expiry().is_none_or(|end| now < end) => last,
-                    // A source that has worked may work again.
+                    // The lookup has succeeded before, so the failure is reported as temporary.
                     (Err(e), Some(_)) => {
                         let e = std::io::Error::other(format!("cannot renew the credentials: {}", with_causes(&e)));
                         return Err(failed(HttpError::new(HttpErrorKind::Unknown, e).into()));
@@ -147,12 +151,18 @@ fn with_causes(e: &dyn std::error::Error) -> String {
 
 /// Sends the requests of `aws-config` with the store's own client, and so through its proxy.
 #[derive(Clone, Debug)]
-struct Http(HttpClient);
+struct Http {
+    client: HttpClient,
+    /// The library's own time limit for a request. Only if it ends a request to the machine's metadata does the library
+    /// conclude that this machine has no credentials.
+    within: Option<Duration>,
+}
 
 impl Http {
     async fn send(self, request: HttpRequest) -> Result<HttpResponse, Cause> {
         let request = request.try_into_http1x()?.map(|body| body.bytes().unwrap_or_default().to_vec().into());
-        let (head, body) = self.0.execute(request).await?.into_parts();
+        let response = tokio::time::timeout(self.within.unwrap_or(Duration::MAX), self.client.execute(request));
+        let (head, body) = response.await??.into_parts();
         Ok(hyper::Response::from_parts(head, SdkBody::from(body.bytes().await?)).try_into()?)
     }
 }

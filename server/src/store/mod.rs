@@ -2,7 +2,9 @@
 //!
 //! Calls to a folder run on blocking threads, because syncing files may take long. `objects` is the adapter for buckets
 //! (feature `objects`). `shared` wraps both, and reports the duration and error of each call. `inputs` and `output`
-//! read and write buckets for jobs that run without a cluster; `read_ahead` downloads inputs in advance.
+//! read and write buckets for jobs that run without a cluster; `read_ahead` downloads inputs in advance, and `outage`
+//! waits for a bucket that is down. `aws` finds credentials for S3, and `silence` times out uploads. `identity` checks that
+//! a worker has the masters' store.
 //! `docs/stores.md` lists the environment variables for addresses and credentials.
 
 #[cfg(feature = "objects")]

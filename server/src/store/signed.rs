@@ -139,7 +139,7 @@ impl<'s> Signed<'s> {
             })?);
             at = end;
         }
-        // Not `x-amz-copy-source-if-match`: SeaweedFS 4.18 answers it with 412 for an object that was uploaded in parts.
+        // Not `x-amz-copy-source-if-match`: SeaweedFS 4.18 answers 412 even if the entity tag matches.
         let now = object_store::ObjectStoreExt::head(self.s3, from).await;
         if now.map_err(|e| failure::of(self.action, &self.what, &e))?.e_tag != meta.e_tag {
             return Err(Error::new(Kind::Retryable, format!("cannot copy {from}: it has been changed meanwhile")));

@@ -30,7 +30,6 @@ struct Client {
     silence: Option<Duration>,
 }
 
-/// Creates a client with these options.
 pub(super) fn client(options: &ClientOptions) -> object_store::Result<HttpClient> {
     let silence = options.get_config_value(&ClientConfigKey::ReadTimeout);
     Ok(HttpClient::new(Client {
@@ -72,7 +71,7 @@ impl HttpService for Client {
         let unanswered = async {
             let begun = Instant::now();
             let _ = sent.await;
-            // Buffers on the way may still hold as much as has left them.
+            // Socket buffers may still hold part of the body, so wait for as long again as the sending took.
             sleep(begun.elapsed() + silence).await;
         };
         let mut response = tokio::select! {

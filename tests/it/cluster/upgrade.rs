@@ -106,7 +106,7 @@ fn a_job_begins_again_on_another_build_when_its_own_is_gone() {
     let note = bytes.windows(8).position(|note| note == b"\x03\0\0\0GNU\0").unwrap();
     bytes[note + 8] ^= 1;
     let next = cluster.folder.file("next", bytes);
-    // A descriptor for writing that another test's child has inherited would keep the file from being run.
+    // Another process writes the executable. A child of this one could inherit the open file, causing ETXTBSY.
     assert!(cluster.folder.command("install").args(["next", "next-build"]).status().unwrap().success());
     let mut worker = cluster.folder.command(next.with_file_name("next-build"));
     let flags = "worker --data w2 --store store --listen 127.0.0.1:0 --processes isolated --memory 256MiB --masters";

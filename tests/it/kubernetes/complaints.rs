@@ -103,7 +103,7 @@ fn busy_workers_finish_their_tasks_before_a_pool_shrinks() {
     cluster.mapped(&job, 2);
     cluster.done("worker pool set default --max 1");
     until("two workers to drain", || cluster.json("worker pool ls")[0]["draining"].as_u64() >= Some(2));
-    // Draining workers finish their tasks. Only the map of the last text still waits, on the remaining worker.
+    // Draining workers finish their tasks. The last input file stays blocked, and keeps the remaining worker busy.
     cluster.pass(15);
     until("two workers to end", || cluster.pods("worker").len() == 1);
     assert!(cluster.goes_on(&job));

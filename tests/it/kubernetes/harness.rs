@@ -16,11 +16,11 @@ use crate::program::{Ended, PATIENCE, ended};
 
 pub(super) const CHART: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/k8s/deploy/chart");
 pub(super) const SMALL: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/tests/it/kubernetes/small.yaml");
-/// More texts than any test has.
+/// Argument of [`Installation::pass`] that releases all input files.
 pub(super) const ALL: usize = 1_000;
 
-/// A mapper that holds each line until its text may pass, see [`Installation::pass`], so that a job does not end before
-/// the test has looked at it. A line ends with the number of its text.
+/// Copies its input like `cat`, but blocks on input file N until [`Installation::pass`] has released more than N files, so
+/// that a test can look at a running job. Each input line ends with the number of its file.
 const MAPPER: &str = r#"#!/bin/sh
 while read -r line; do
   until [ -e /srv/gristmill/admin/pace ] && [ "${line##* }" -lt "$(stat -c %s /srv/gristmill/admin/pace)" ]; do sleep 0.3; done
@@ -96,7 +96,7 @@ impl Installation {
         self.kubectl("rollout status statefulset/mill --timeout 5m");
     }
 
-    /// A command as a user runs it: once, and with its own patience.
+    /// A command with its default timeouts, which the harness does not repeat. `AT` in `arguments` stands for the address.
     pub(super) fn command(&self, arguments: &str) -> Command {
         let mut command = self.folder.gristmill(&arguments.replace("AT", &format!("--at {} --tls-ca ca.pem", self.at)));
         command.env("GRISTMILL_TOKEN", &self.token).env_remove("GRISTMILL_WAIT").env_remove("GRISTMILL_TIMES");
@@ -115,7 +115,7 @@ impl Installation {
         found.unwrap()
     }
 
-    /// Lets the first `texts` texts pass the mapper of [`Installation::slow`]. Maps of later texts wait.
+    /// Releases the first `texts` input files of [`Installation::slow`]. The map tasks of later files stay blocked.
     pub(super) fn pass(&mut self, texts: usize) {
         // The sandbox lets a program see the size of a file in the store, but not its content.
         self.folder.file("pace", "x".repeat(texts));
@@ -212,7 +212,7 @@ impl Installation {
         serde_json::from_str(&out).unwrap_or_else(|e| panic!("{arguments}: {e}: {out}"))
     }
 
-    /// Puts small texts into the store, and writes the mapper for them, which lets none pass yet.
+    /// Uploads numbered input files, none of them released yet, and writes [`MAPPER`].
     pub(super) fn texts(&mut self, files: usize, lines: usize) {
         for n in 0..files {
             let text: String = (0..lines).map(|line| format!("{} of {n}\n", (n * 31 + line * 7) % 13)).collect();
@@ -237,7 +237,7 @@ impl Installation {
         self.client.submit(arguments, PATIENCE)
     }
 
-    /// Lets all texts pass, and waits until a job has completed.
+    /// Releases all input files, and waits until a job has completed.
     pub(super) fn ends(&mut self, job: &str) {
         self.pass(ALL);
         self.client.complete(job, PATIENCE);
@@ -249,7 +249,7 @@ impl Installation {
         self.ends(job);
         self.done(&format!("data get admin/{output}/ got/{output}"));
         if !self.folder.path().join("expected").exists() {
-            // Once all texts may pass, the mapper does the same as `cat`.
+            // Apart from blocking, the mapper is `cat`.
             self.folder
                 .out("run streaming -input books -mapper cat -reducer cat -numReduceTasks 2 -output expected -q");
         }

@@ -73,7 +73,7 @@ fn no_call_and_no_job_fails_while_masters_restart_and_are_upgraded() {
     assert!((0..jobs.len()).all(|n| cluster.folder.read(&format!("got/{n}/part-00000")) == expected));
 }
 
-/// Like the harness's mapper, it holds a line until its text may pass.
+/// Like the harness's mapper, it blocks on an input file until the test releases it. A local run does not block.
 const PYTHON: &str = "import os, time
 def map(key, value):
     while not may_pass(int(value.split()[-1])):

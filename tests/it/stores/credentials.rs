@@ -28,6 +28,9 @@ fn credentials_are_found_where_the_aws_command_line_finds_them() {
     let profile =
         format!("[profile process]\ncredential_process = cat {}\nendpoint_url = {endpoint}\n", process.display());
     folder.file("home/.aws/config", profile);
+    // Outside of a cloud, the metadata address may not answer at all.
+    let silent = listen(|mut client| std::io::copy(&mut client, &mut std::io::sink()).map(drop));
+    let silent = format!("http://{silent}");
     let no_machine = ("AWS_EC2_METADATA_DISABLED", "true");
     for (n, (home, variables, code, said)) in [
         ("home", vec![no_machine], 0, "wrote"),
@@ -42,6 +45,7 @@ fn credentials_are_found_where_the_aws_command_line_finds_them() {
         ("home", vec![("AWS_PROFILE", "typo")], 4, "the profile 'typo'"),
         ("none", vec![("AWS_PROFILE", "typo")], 4, "the profile 'typo'"),
         ("none", vec![], 0, "wrote"),
+        ("none", vec![("AWS_METADATA_ENDPOINT", &silent)], 4, "no credentials found"),
         ("none", vec![no_machine], 4, "for a public bucket, AWS_SKIP_SIGNATURE=true"),
         (
             "home",

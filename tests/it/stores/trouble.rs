@@ -95,7 +95,7 @@ async fn an_upload_times_out_only_without_progress() {
     assert_eq!(kind(open(s3, "slow-link", mute, impatient).put(&name("y"), bytes).await), Some(Kind::Retryable));
 }
 
-/// The proxy also answers like SeaweedFS 4.18, which rejects the right entity tag of an object with several parts.
+/// The proxy also answers like SeaweedFS 4.18, which answers a conditional copy with 412 even if the entity tag matches.
 #[tokio::test(flavor = "multi_thread")]
 async fn large_objects_are_uploaded_and_copied_through_the_proxy() {
     let Some(s3) = Emulator::s3() else { return };

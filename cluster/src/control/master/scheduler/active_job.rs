@@ -232,7 +232,7 @@ impl ActiveJob {
     pub(super) fn begin(&mut self, attempt: AttemptId, task: TaskId) {
         self.attempts.entry((task.stage, task.partition)).or_default().push(attempt);
         self.stragglers.remove(&task);
-        // The pause of a backoff runs from the latest failure. Workers are avoided only from the first.
+        // Restarts the backoff at the next failure. After other failures, workers are avoided only once.
         if self.record.task(task.stage, task.partition).is_some_and(|record| record.workers_failure().is_some()) {
             self.failed_at.remove(&(task.stage, task.partition));
         }

@@ -29,7 +29,7 @@ pub(super) fn flags(master: Command) -> Command {
             "election-timeout",
             50..=60_000,
             "Time without a heartbeat after which masters elect another leader, the same for all masters; by default 600ms. \
-             A dead leader is replaced within three times as long, and a connection must open within that time",
+             Replacing a dead leader takes about three times as long, which is also the time limit for opening a connection",
         ))
         .arg(time(
             "heartbeat",
@@ -44,7 +44,7 @@ pub(super) fn flags(master: Command) -> Command {
         ))
 }
 
-/// The settings of any kind of node.
+/// Reads these flags and `POD_IP`. A worker has none of the flags.
 pub(super) fn network(of: &ArgMatches) -> Network {
     let time = |name| of.try_get_one::<Duration>(name).ok().flatten().copied();
     let mut network = Network::default();
