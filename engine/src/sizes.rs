@@ -65,6 +65,11 @@ pub fn grouped(n: u64) -> String {
     out
 }
 
+/// Like [`grouped`], for a number that may be negative.
+pub fn signed(n: i64) -> String {
+    format!("{}{}", if n < 0 { "-" } else { "" }, grouped(n.unsigned_abs()))
+}
+
 /// `1 part`, `2 parts`.
 pub fn counted(n: u64, thing: &str) -> String {
     format!("{} {thing}{}", grouped(n), if n == 1 { "" } else { "s" })

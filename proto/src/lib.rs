@@ -19,7 +19,28 @@ pub mod internal {
 
 /// Jobs as clients see them.
 pub mod v1 {
+    use std::collections::BTreeMap;
+
     include!("generated/gristmill.v1.rs");
+
+    impl JobStatus {
+        /// All counters, whatever their sign.
+        pub fn all_counters(&self) -> BTreeMap<String, i64> {
+            let others = self.counters.iter().map(|(name, n)| (name.clone(), i64::try_from(*n).unwrap_or(i64::MAX)));
+            others.chain(self.negative_counters.clone()).collect()
+        }
+
+        /// Adds to a counter, and puts its total into the map for its sign.
+        pub fn count(&mut self, name: &str, n: impl Into<i128>) {
+            let before = self.counters.remove(name).map(i128::from);
+            let total = before.or(self.negative_counters.remove(name).map(i128::from)).unwrap_or(0) + n.into();
+            if total < 0 {
+                self.negative_counters.insert(name.into(), i64::try_from(total).unwrap_or(i64::MIN));
+            } else {
+                self.counters.insert(name.into(), u64::try_from(total).unwrap_or(u64::MAX));
+            }
+        }
+    }
 }
 
 /// What is printed of messages with secrets in them: their names.

@@ -7,6 +7,7 @@
 use std::collections::BTreeMap;
 
 use gristmill_engine::output::commit::part_name;
+use gristmill_engine::stats::counters;
 use gristmill_proto::v1::Compression;
 
 use super::ids::{AttemptId, Digest, job_name, job_of_name};
@@ -160,6 +161,7 @@ pub struct Publication {
     /// Whether to replace an existing output of that name.
     pub overwrite: bool,
     pub app: String,
+    /// The app's counters, in two's complement.
     pub counters: BTreeMap<String, u64>,
     /// Compression of the parts.
     pub compress: Compression,
@@ -211,7 +213,7 @@ impl Publication {
             output: super::spec::output(&job.spec).to_string(),
             overwrite: job.spec.overwrite,
             app: job.spec.app.as_ref().map(|app| app.name.clone()).unwrap_or_default(),
-            counters: job.status(cluster).counters.into_iter().collect(),
+            counters: counters::to_bits(job.counted().all_counters()),
             compress: job.spec.compress(),
             segments,
             objects: results.map(object).collect(),

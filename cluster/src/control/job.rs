@@ -1,7 +1,6 @@
 //! The replicated record of a job: its spec, state, tasks and incidents, and the counts derived from them. Only `apply`
 //! changes it.
 
-use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use gristmill_proto::internal::v1 as wire;
@@ -271,19 +270,6 @@ impl Job {
         (0..).zip(maps).filter(move |(_, task)| on(task)).map(|(map, _)| map)
     }
 
-    /// The app's counters, summed over the finished tasks. Each task counts once.
-    pub fn counters(&self) -> BTreeMap<String, u64> {
-        let mut sums = vec![0u64; self.counter_names.len()];
-        for result in self.maps.iter().chain(&self.reduces).filter_map(|task| task.result.as_ref()) {
-            for (name, value) in &result.counters {
-                if let Some(sum) = sums.get_mut(usize::from(*name)) {
-                    *sum = sum.saturating_add(*value);
-                }
-            }
-        }
-        self.counter_names.iter().map(ToString::to_string).zip(sums).collect()
-    }
-
     /// The status for clients. It lacks the running tasks, which only the leader knows.
     pub fn status(&self, cluster: u64) -> JobStatus {
         self.status_during(cluster, None)
@@ -307,7 +293,6 @@ impl Job {
             maps: Some(counts(&self.maps, self.decided_ms > 0)),
             reduces: Some(counts(&self.reduces, false)),
             input_bytes: self.plan.as_ref().map_or(0, |plan| plan.input_bytes),
-            counters: self.counters(),
             error: self.error.as_deref().cloned(),
             retry_of: name(self.retry_of),
             next: name(self.next),
@@ -318,7 +303,7 @@ impl Job {
             notices: Vec::new(),
             heaviest: self.heaviest.to_vec(),
             parent: name(self.parent().unwrap_or(0)),
-            ..JobStatus::default()
+            ..self.counted()
         };
         self.with_steps(cluster, own, pass)
     }

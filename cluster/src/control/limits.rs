@@ -4,11 +4,13 @@ use gristmill_engine::stats::heavy;
 
 /// The highest feature level whose commands this build understands. Once there is a release, raise it with every new
 /// command, and with every change in the effect of a command.
-pub const LEVEL: u32 = 3;
+pub const LEVEL: u32 = 4;
 /// The feature level from which masters run jobs with steps.
 pub const STEPS_LEVEL: u32 = 2;
 /// The feature level from which a job can begin again on another build.
 pub const RESTART_LEVEL: u32 = 3;
+/// The feature level from which counters may be negative, and have the bounds of [`gristmill_engine::stats::counters`].
+pub const COUNTERS_LEVEL: u32 = 4;
 /// How long a submission key is remembered, in milliseconds. Meanwhile, a repeated submission returns the first job.
 pub const KEY_MS: u64 = 24 * 60 * 60 * 1000;
 /// Maximum submission keys that are remembered.
@@ -45,9 +47,9 @@ pub const MAP_TASK_BYTES: std::ops::RangeInclusive<u64> = 64 << 10..=16 << 30;
 pub const MAPS: u32 = 100_000;
 /// Maximum parts of a job's output.
 pub const PARTS: u32 = gristmill_engine::job::MAX_PARTS;
-/// Maximum distinct counter names of a job, and maximum counters of a task.
+/// Maximum counters that a running attempt reports. Below [`COUNTERS_LEVEL`], also maximum counters of a job.
 pub const COUNTERS: usize = 120;
-/// Maximum length of a counter's name, in bytes.
+/// Maximum length of the name of each of these [`COUNTERS`], in bytes.
 pub const COUNTER_BYTES: usize = 128;
 /// Maximum heaviest keys (keys with the most values) that are kept for a job.
 pub const HEAVY_KEYS: usize = heavy::OF_A_JOB;

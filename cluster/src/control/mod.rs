@@ -63,6 +63,7 @@
 pub mod accounts;
 pub mod apply;
 pub mod commit;
+pub(crate) mod counters;
 pub mod history;
 pub mod ids;
 pub mod job;

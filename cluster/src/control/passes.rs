@@ -8,7 +8,7 @@
 
 use std::collections::BTreeMap;
 
-use gristmill_engine::output::commit::totals;
+use gristmill_engine::stats::counters;
 use gristmill_engine::steps::flags::{KEPT_APART, NO_SKIPPING};
 use gristmill_engine::steps::{Call, Graph, Outcome, Progress, Source, Step, Writes};
 use gristmill_proto::internal::v1 as wire;
@@ -16,7 +16,7 @@ use gristmill_proto::v1::{JobSpec, JobState, JobStatus, PassStatus, Phase, StepS
 
 use super::ids::job_name;
 use super::job::Job;
-use super::{commit, limits, spec};
+use super::{commit, spec};
 
 /// The steps of a job, and what they read and keep.
 pub struct Steps<'s> {
@@ -68,9 +68,7 @@ impl<'s> Steps<'s> {
         let mut progress: Progress = serde_json::from_str(&passes.progress).map_err(unreadable)?;
         if let Some(pass) = passes.ended.as_ref().filter(|pass| pass.state() == JobState::Completed) {
             let JobStatus { input_bytes, output_records: records, output_bytes: bytes, .. } = *pass;
-            let counters = totals(pass.counters.clone());
-            progress.advance(&self.graph, &Outcome { input_bytes, records, bytes, counters });
-            progress.counters = progress.counters.into_iter().take(limits::COUNTERS).collect();
+            progress.advance(&self.graph, &Outcome { input_bytes, records, bytes, counters: pass.all_counters() });
         }
         Ok(progress)
     }
@@ -146,6 +144,7 @@ impl Job {
     /// The command that starts the next pass. Call it only while no pass of the job is running.
     pub(super) fn next_pass(&self, cluster: u64) -> Result<wire::StartPass, String> {
         let (steps, passes, mut progress) = self.steps()?;
+        counters::check(progress.counters.keys()).map_err(|e| e.to_string())?;
         let call = progress.next(&steps.graph).ok_or("no pass of the job has written its output")?;
         let datasets = commit::datasets(cluster, self.id, passes.restarts);
         let obsolete = progress.take_obsolete(&steps.graph).iter().map(|name| below(&datasets, name)).collect();
@@ -162,22 +161,17 @@ impl Job {
 
     /// Adds steps and passes to the status of a job that has some. `running` is the status of its latest pass, unless
     /// that has ended.
-    pub(super) fn with_steps(&self, cluster: u64, own: JobStatus, running: Option<JobStatus>) -> JobStatus {
+    pub(super) fn with_steps(&self, cluster: u64, mut own: JobStatus, running: Option<JobStatus>) -> JobStatus {
         let Some((steps, passes, progress)) = self.passes.as_ref().and_then(|_| self.steps().ok()) else { return own };
-        let mut counters =
-            BTreeMap::from_iter(progress.counters.iter().map(|(name, n)| (name.clone(), n.unsigned_abs())));
         let latest = running.or_else(|| passes.ended.clone()).unwrap_or_default();
-        for (name, n) in latest.counters.iter().filter(|_| latest.state() != JobState::Completed) {
-            let sum = counters.entry(name.clone()).or_default();
-            *sum = sum.saturating_add(*n);
-        }
+        let unfinished = (latest.state() != JobState::Completed).then(|| latest.all_counters());
+        progress.counters.iter().chain(unfinished.iter().flatten()).for_each(|(name, n)| own.count(name, *n));
         let pass = PassStatus { job: job_name(cluster, passes.latest), label: passes.label.clone() };
         let JobStatus { maps, reduces, output_records, output_bytes, shuffle_ppm, notices, heaviest, .. } = latest;
         JobStatus {
             maps: maps.or(own.maps),
             reduces: reduces.or(own.reduces),
             input_bytes: progress.input_bytes.values().copied().fold(0, u64::saturating_add),
-            counters: counters.into_iter().take(limits::COUNTERS).collect(),
             output_records,
             output_bytes,
             shuffle_ppm,

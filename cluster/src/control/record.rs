@@ -17,9 +17,10 @@ use super::snapshot::Damage;
 use super::state::State;
 use super::task::{AttemptInfo, Failed, Place, Result as TaskResult, TaskRecord};
 
-/// Maximum tasks in one record. With 4 KiB of error text and 120 counters each, a record stays far below the size of a
-/// chunk.
-pub(super) const TASKS: usize = 64;
+/// Maximum tasks in one record. With 6 KiB of failures each, and with [`COUNTER_VALUES`], a record fits into a chunk.
+const TASKS: usize = 64;
+/// Maximum values of counters in one record. Each takes up to 12 bytes.
+const COUNTER_VALUES: usize = 32 << 10;
 /// Maximum incidents in one record.
 pub(super) const INCIDENTS: usize = 256;
 
@@ -53,12 +54,18 @@ pub(super) fn incidents(job: &Job, first: usize) -> Option<Kind> {
     (!incidents.is_empty()).then_some(Kind::Incidents(wire::IncidentsRecord { incidents }))
 }
 
+/// Number of a job's tasks in each record.
+pub(super) fn tasks_per_record(job: &Job) -> usize {
+    (COUNTER_VALUES / job.counter_names.len().max(1)).clamp(1, TASKS)
+}
+
 /// Tasks of a stage from `first` on, or `None` if there are none.
 pub(super) fn tasks(job: &Job, stage: Stage, first: usize) -> Option<Kind> {
+    let most = tasks_per_record(job);
     let tasks: Vec<wire::TaskRecord> = match stage {
-        Stage::Map => job.maps.iter().skip(first).take(TASKS).map(task).collect(),
-        Stage::Reduce => job.reduces.iter().skip(first).take(TASKS).map(task).collect(),
-        _ => job.survey.iter().skip(first).take(TASKS).map(task).collect(),
+        Stage::Map => job.maps.iter().skip(first).take(most).map(task).collect(),
+        Stage::Reduce => job.reduces.iter().skip(first).take(most).map(task).collect(),
+        _ => job.survey.iter().skip(first).take(most).map(task).collect(),
     };
     (!tasks.is_empty()).then(|| Kind::Tasks(wire::TasksRecord { stage: stage.into(), tasks }))
 }

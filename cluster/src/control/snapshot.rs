@@ -137,10 +137,12 @@ impl View {
                 None => (Some(Kind::End(wire::EndRecord { records: self.records })), Cursor::End),
             },
             Cursor::Tasks(job, stage, first) => {
-                let found = jobs.unarchived.get(&job).and_then(|job| record::tasks(job, stage, first));
+                let found = jobs.unarchived.get(&job);
+                let found =
+                    found.and_then(|job| Some((record::tasks(job, stage, first)?, record::tasks_per_record(job))));
                 let following = || STAGES.into_iter().find(|s| *s > stage).map(|s| Cursor::Tasks(job, s, 0));
                 match found {
-                    Some(tasks) => (Some(tasks), Cursor::Tasks(job, stage, first + record::TASKS)),
+                    Some((tasks, most)) => (Some(tasks), Cursor::Tasks(job, stage, first + most)),
                     None => (None, following().unwrap_or(Cursor::Incidents(job, 0))),
                 }
             }

@@ -32,7 +32,7 @@ pub struct Result {
     pub digest: Digest,
     /// The worker's report, without the digest, the counters and the heaviest keys.
     pub done: wire::Done,
-    /// Values of counters, each with its index in the job's `counter_names`.
+    /// Values of counters in two's complement, each with its index in the job's `counter_names`.
     pub counters: Box<[(u16, u64)]>,
     pub info: AttemptInfo,
 }
@@ -128,9 +128,8 @@ pub(crate) fn cut(mut text: String, bytes: usize) -> String {
     text
 }
 
-/// Truncates the lists in a task's report to their limits.
+/// Truncates the heaviest keys in a task's report to their limits.
 pub(super) fn bounded_done(mut done: wire::Done) -> wire::Done {
-    done.counters = bounded_counters(done.counters);
     done.heaviest = bounded_heaviest(done.heaviest);
     done
 }
@@ -145,7 +144,7 @@ pub(super) fn bounded_heaviest(mut heaviest: Vec<HeavyKey>) -> Vec<HeavyKey> {
     heaviest
 }
 
-/// Truncates counters to their limits, in number and length of the names.
+/// Truncates counters to [`limits::COUNTERS`], and their names to [`limits::COUNTER_BYTES`].
 pub(super) fn bounded_counters(mut counters: Vec<wire::Counter>) -> Vec<wire::Counter> {
     counters.truncate(limits::COUNTERS);
     for counter in &mut counters {

@@ -5,6 +5,7 @@
 #![allow(clippy::disallowed_methods, reason = "tests measure their own memory")]
 
 mod access;
+mod counters;
 mod follow_ups;
 mod history;
 mod lifecycle;

@@ -31,7 +31,7 @@ fn code(outcome: Outcome) -> Code {
     }
 }
 
-fn planned(world: &mut World, output: &str, flags: &str) -> u64 {
+pub(super) fn planned(world: &mut World, output: &str, flags: &str) -> u64 {
     planned_spec(world, spec(output, flags))
 }
 
@@ -488,7 +488,7 @@ fn too_many_bad_records_fail_a_job_once_all_earlier_maps_are_done() {
 }
 
 #[test]
-fn counters_and_error_texts_are_limited() {
+fn counters_are_cut_below_their_feature_level() {
     let mut world = bare(1);
     let job = planned(&mut world, "out", "maps=2 parts=1");
     let counter = |n: usize| wire::Counter { name: format!("{n:03}{}", "n".repeat(300)), value: 1 };

@@ -4,6 +4,7 @@
 use std::collections::VecDeque;
 
 use gristmill_engine::runner::Counters;
+use gristmill_engine::stats::counters;
 
 /// Longest line that is kept, in bytes. The rest is dropped.
 const LONGEST: usize = 4 << 10;
@@ -11,10 +12,6 @@ const LONGEST: usize = 4 << 10;
 const KEPT: usize = 20;
 /// Number of lines of an attempt that are shown. Later ones are only kept for the error.
 const SHOWN: u64 = 1000;
-/// Maximum number of counters of an attempt.
-const MAX_COUNTERS: usize = 1000;
-/// Longest name of a counter, in characters.
-const LONGEST_NAME: usize = 256;
 
 /// Standard error of an attempt so far: counters, status and the last lines.
 pub(crate) struct StderrLog {
@@ -79,14 +76,15 @@ impl StderrLog {
             return true;
         }
         let Some(counter) = told.strip_prefix("counter:") else { return false };
+        if self.prefix.len() + told.len() >= LONGEST {
+            // The line was cut, and the amount with it. So long a name fails the job.
+            counters::add(&mut self.counters, counter.into(), 0);
+            return true;
+        }
         let fields: Vec<&str> = counter.split(',').collect();
         let [group, name, amount] = fields[..] else { return false };
         let Ok(amount) = amount.trim().parse::<i64>() else { return false };
-        let name: String = format!("{}:{}", group.trim(), name.trim()).chars().take(LONGEST_NAME).collect();
-        if self.counters.len() < MAX_COUNTERS || self.counters.contains_key(&name) {
-            let sum = self.counters.entry(name).or_default();
-            *sum = sum.saturating_add(amount);
-        }
+        counters::add(&mut self.counters, format!("{}:{}", group.trim(), name.trim()), amount);
         true
     }
 
@@ -145,7 +143,7 @@ mod tests {
         let (said, shown) = parse_all(&[&lines]);
         assert_eq!((shown.len() as u64, said.words.len()), (SHOWN + 1, KEPT));
         assert_eq!(said.words.back().map(String::as_str), Some("line 4999"));
-        let counters: Vec<u8> = (0..5000).flat_map(|i| format!("reporter:counter:g,{i},1\n").into_bytes()).collect();
-        assert_eq!(parse_all(&[&counters]).0.counters.len(), MAX_COUNTERS);
+        let counters: Vec<u8> = (0..9000).flat_map(|i| format!("reporter:counter:g,{i},1\n").into_bytes()).collect();
+        assert_eq!(parse_all(&[&counters]).0.counters.len(), counters::MAX_COUNTERS + 1);
     }
 }

@@ -8,6 +8,7 @@ use std::thread::JoinHandle;
 use std::time::Duration;
 
 use gristmill_engine::runner::Counters;
+use gristmill_engine::stats::counters;
 use wasmtime::component::{Component, InstancePre, Linker};
 use wasmtime::{Cache, CacheConfig, Config, Engine, ResourceLimiter, Store};
 use wit_component::{ComponentEncoder, StringEncoding, embed_component_metadata};
@@ -28,8 +29,6 @@ const OPTIONAL: [&str; 4] = ["begin", "combine", "reduce", "finish"];
 const ENTRIES: usize = 1 << 20;
 /// Interval at which time limits of calls are checked.
 const TICK: Duration = Duration::from_millis(20);
-/// Maximum number of counters of a task, and maximum bytes of a counter's name.
-const MAX_COUNTERS: (usize, usize) = (1000, 256);
 /// Maximum number of lines that a task can log, and maximum bytes of a line.
 const MAX_LINES: (usize, usize) = (1000, 4 << 10);
 
@@ -67,16 +66,6 @@ impl HostState {
             self.lines.push("further messages are omitted".into());
         }
         self.said = self.said.saturating_add(1);
-    }
-
-    fn count(&mut self, group: &str, name: &str, amount: i64) {
-        let (most, bytes) = MAX_COUNTERS;
-        let mut name = format!("{group}:{name}");
-        name.truncate(name.floor_char_boundary(bytes));
-        if self.counters.len() < most || self.counters.contains_key(&name) {
-            let sum = self.counters.entry(name).or_default();
-            *sum = sum.saturating_add(amount);
-        }
     }
 }
 
@@ -206,7 +195,7 @@ fn offer(linker: &mut Linker<HostState>) -> wasmtime::Result<()> {
     let mut host = linker.instance(HOST)?;
     host.func_wrap("counter", |mut store, (group, name, amount): (String, String, i64)| {
         let state: &mut HostState = store.data_mut();
-        state.count(&group, &name, amount);
+        counters::add(&mut state.counters, format!("{group}:{name}"), amount);
         Ok(())
     })?;
     host.func_wrap("status", |mut store, (text,): (String,)| {

@@ -93,6 +93,14 @@ pub enum Error {
     /// User code outside of the engine failed in every allowed attempt.
     #[error(transparent)]
     Code(Box<CodeFailed>),
+    /// The job's counters exceed a bound.
+    #[error("the job has {what}, such as '{example}'; count by keys of the output instead")]
+    Counters {
+        /// The counters, with the bound that they exceed.
+        what: String,
+        /// The first bytes of a name, escaped.
+        example: String,
+    },
     /// The output exists, and the job may not overwrite it.
     #[error("output {} exists; choose another name or pass --overwrite", .0.display())]
     OutputExists(PathBuf),

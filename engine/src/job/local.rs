@@ -149,6 +149,7 @@ impl<'o> Output<'o> {
         Finished { mut report, bad }: Finished,
         context: &Context<'_>,
     ) -> Result<Report, Error> {
+        crate::stats::counters::check(report.counters.keys())?;
         let pending = match self.place {
             Place::Folder(pending) => pending,
             Place::Memory(_) => return Ok(report),

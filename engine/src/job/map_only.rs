@@ -113,7 +113,7 @@ impl Tasks for MapJob {
         let (reading, held) =
             (ReadOptions::new(self.format(options), options), MappingPolicy { release: true, pin: false });
         let input = TaskInput::new((objects, task.inputs), task.ranges, reading, held)?;
-        task::write_part((task.which.number, task.file), scratch, options, context, |store| {
+        task::write_part((task.which.number, task.file), scratch, options, |store| {
             Ok(Shared::new(options, context, &input, 1, None, scratch.clone())
                 .map_only(store, &self.map, false)?
                 .report)

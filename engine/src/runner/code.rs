@@ -26,6 +26,7 @@ use crate::output::side_files::SideFiles;
 use crate::pipeline::{Finished, Pipeline, Store, write_error};
 use crate::report::{Context, Observer, Phase, Report};
 use crate::scratch::{Scratch, Spool};
+use crate::stats::counters;
 use crate::sync::lock;
 use crate::task::{self, ReduceTask, TaskInfo};
 
@@ -135,7 +136,7 @@ impl<'c> UserCodeRun<'c> {
                 return self.write(pairs, None, store, part);
             }
             let (mut written, counters) = self.through(self.attempt(Stage::Reduce, part as u32, None), pairs)?;
-            self.count(counters);
+            self.count(counters)?;
             if pairs.len() == 0 {
                 // As in Hadoop, a reducer without input runs, but its output is dropped.
                 written.clear();
@@ -185,12 +186,11 @@ impl<'c> UserCodeRun<'c> {
         Spool::new(self.scratch.clone(), most as usize, self.spilled.clone())
     }
 
-    pub(super) fn count(&self, counters: Counters) {
+    /// Adds the counters of a successful attempt. Fails as soon as the sums exceed a bound.
+    pub(super) fn count(&self, counted: Counters) -> Result<(), Error> {
         let mut all = lock(&self.counters);
-        for (name, n) in counters {
-            let sum = all.entry(name).or_default();
-            *sum = sum.saturating_add(n);
-        }
+        counted.into_iter().for_each(|(name, n)| counters::add(&mut all, name, n));
+        counters::check(all.keys())
     }
 
     /// Stops all running attempts after a failure.

@@ -332,7 +332,7 @@ impl Tasks for RunnerJob {
         context: &Context<'_>,
     ) -> Result<MapOutput, Error> {
         let (made, side_files) = self.over(task, objects, scratch, options, context, |code, input| {
-            task::write_segments(task, true, scratch, context, |store| code.run(input, task.parts, store))
+            task::write_segments(task, true, scratch, |store| code.run(input, task.parts, store))
         })?;
         Ok(MapOutput { side_files, ..made })
     }
@@ -347,7 +347,7 @@ impl Tasks for RunnerJob {
     ) -> Result<PartOutput, Error> {
         let to = (task.which.number, task.file);
         let (made, side_files) = self.over(task, objects, scratch, options, context, |code, input| {
-            task::write_part(to, scratch, options, context, |store| Ok(code.run(input, 1, store)?.report))
+            task::write_part(to, scratch, options, |store| Ok(code.run(input, 1, store)?.report))
         })?;
         Ok(PartOutput { side_files, ..made })
     }
@@ -366,7 +366,7 @@ impl Tasks for RunnerJob {
         }
         let (made, side_files) = OnScratch::during(scratch, task.file, |files| {
             let code = UserCodeRun::begin(self, (which, true), (scratch, files), options, context)?;
-            task::write_part((task.part, task.file), scratch, options, context, |store| code.reduce(task, store))
+            task::write_part((task.part, task.file), scratch, options, |store| code.reduce(task, store))
         })?;
         Ok(PartOutput { side_files, ..made })
     }

@@ -108,7 +108,7 @@ impl<'m> Mapped<'m> {
             self.lines(n, &mut again.borrow_mut(), &mut |_, bytes| write_to(to, bytes)).map(drop)
         });
         let (read, counters, bad) = until_done(&*code.job.runner, (attempt, most), once, again)?;
-        code.count(counters);
+        code.count(counters)?;
         if !bad.is_empty() {
             lock(&self.bad).insert(n.into(), bad);
         }
@@ -179,7 +179,7 @@ impl<'m> Mapped<'m> {
             let mut packed = spool();
             let (combined, counters) = self.combine(n, &all, None, &mut packed)?;
             if combined.hash.finish() == keys.hash.finish() {
-                code.count(counters);
+                code.count(counters)?;
                 return Ok(packed);
             }
             code.by_part.store(true, Ordering::Relaxed);
@@ -187,7 +187,7 @@ impl<'m> Mapped<'m> {
         let packed = Mutex::new(spool());
         self.each_part(written, text, &|part, pairs| {
             if pairs.len() > 0 {
-                code.count(self.combine(n, pairs, Some(part as u32), &mut lock(&packed))?.1);
+                code.count(self.combine(n, pairs, Some(part as u32), &mut lock(&packed))?.1)?;
             }
             Ok(PartSummary::default())
         })?;

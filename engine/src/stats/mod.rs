@@ -1,5 +1,6 @@
 //! What a job counts for its report: pairs, counters, bad records, and the keys with the most values.
 
+pub mod counters;
 pub mod heavy;
 
 use std::collections::BTreeMap;

@@ -15,6 +15,7 @@ use crate::options::{MIN_MEMORY, Options};
 use crate::output::commit;
 use crate::report::{Context, Report};
 use crate::scratch::{TempFolder, remove_folder};
+use crate::stats::counters;
 use crate::sync::lock;
 use crate::task::plan::even_share;
 
@@ -60,6 +61,8 @@ impl LocalJob<'_> {
         let (graph, mut progress) = (&self.steps.graph, Progress::new(self.keep.is_some()).with_reducers(has_reducers));
         context.observer.steps(graph, &progress);
         while let Some(call) = progress.next(graph) {
+            // As on a cluster. After the last pass it is too late to fail, because the output is published.
+            counters::check(progress.counters.keys())?;
             for dataset in progress.take_obsolete(graph) {
                 passes.held.remove(&dataset);
                 // What is left is removed with the whole folder.

@@ -8,7 +8,7 @@ use std::sync::Arc;
 use super::input::TaskInput;
 use super::plan::{Object, Range};
 use super::segment_file::{SegmentEntry, SegmentFile};
-use super::{Objects, TaskInfo, counted_up, removing_on_failure};
+use super::{Objects, TaskInfo, removing_on_failure};
 use crate::app::{App, Shuffle};
 use crate::error::Error;
 use crate::input::decode::ReadOptions;
@@ -62,7 +62,7 @@ pub struct MapOutput {
     pub digest: Digest,
     /// Digest of the task's file without bad records.
     pub file_digest: Digest,
-    /// The app's counters.
+    /// The app's counters, in two's complement.
     pub counters: BTreeMap<String, u64>,
     /// Pairs emitted.
     pub emitted: u64,
@@ -93,7 +93,7 @@ pub(crate) fn map<A: App>(
     let run = Pipeline::new(app, options, context, &input, task.parts, scratch.clone()).of_map_task(task.splitters);
     // The segments of an app with few keys are small beside its input, so that LZ4 would cost more than it saves.
     let compresses = !(A::SHUFFLE == Shuffle::Fold && app.has_few_keys());
-    write_segments(task, compresses, scratch, context, |store| run.run(store))
+    write_segments(task, compresses, scratch, |store| run.run(store))
 }
 
 /// Runs a map task that writes its parts as segments.
@@ -101,7 +101,6 @@ pub(crate) fn write_segments(
     task: MapTask<'_>,
     compresses: bool,
     scratch: &Arc<dyn Scratch>,
-    context: &Context<'_>,
     run: impl FnOnce(&dyn Store) -> Result<Finished, Error>,
 ) -> Result<MapOutput, Error> {
     removing_on_failure(&[task.file, &bad_file(task.file)], scratch, || {
@@ -118,7 +117,7 @@ pub(crate) fn write_segments(
             segments,
             digest: all.finish(),
             file_digest,
-            counters: counted_up(report.counters, context),
+            counters: crate::stats::counters::to_bits(report.counters),
             emitted: report.emitted,
             input_bytes: report.input_bytes,
             bad,

@@ -32,7 +32,6 @@ pub(crate) use survey::survey;
 
 use crate::error::Error;
 use crate::output::commit::{Manifest, PartEntry};
-use crate::report::Context;
 use crate::scratch::{Mapping, Scratch};
 
 /// Identifies a task and its job, for user code.
@@ -64,18 +63,6 @@ fn removing_on_failure<T>(
     })
 }
 
-/// The counters of a task. Counters on a cluster are unsigned, so negative ones are dropped with a note to the user.
-fn counted_up(counters: BTreeMap<String, i64>, context: &Context<'_>) -> BTreeMap<String, u64> {
-    let up = |(name, n): (String, i64)| {
-        let up = u64::try_from(n).ok();
-        if up.is_none() {
-            context.observer.note(&format!("counter {name} is ignored, because its value is negative: {n}"));
-        }
-        Some((name, up?))
-    };
-    counters.into_iter().filter_map(up).collect()
-}
-
 /// Access to the objects in a job's listing, by their numbers in it.
 pub trait Objects: Sync {
     /// The bytes of a whole object.
@@ -98,7 +85,8 @@ pub trait Objects: Sync {
     }
 }
 
-/// Encodes the manifest `_SUCCESS`. It equals the manifest of a local job, plus the job's id.
+/// Encodes the manifest `_SUCCESS`. It equals the manifest of a local job, plus the job's id. `counters` are in
+/// two's complement.
 ///
 /// # Errors
 /// Fails if encoding fails, which is not expected to happen.
@@ -109,7 +97,7 @@ pub fn manifest(
     counters: BTreeMap<String, u64>,
     bad_records: u64,
 ) -> Result<Vec<u8>, Error> {
-    let counters = crate::output::commit::totals(counters);
+    let counters = crate::stats::counters::from_bits(counters);
     let manifest = Manifest { job: Some(job.into()), ..Manifest::new(app, parts, counters, bad_records) };
     manifest.to_bytes().map_err(Error::write("write", crate::output::commit::SUCCESS))
 }

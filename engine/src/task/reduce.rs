@@ -7,7 +7,7 @@ use std::path::PathBuf;
 use std::sync::Arc;
 
 use super::segment_file::File;
-use super::{TaskInfo, counted_up, removing_on_failure};
+use super::{TaskInfo, removing_on_failure};
 use crate::app::{App, Format};
 use crate::codec::{Compression, Encoder};
 use crate::error::Error;
@@ -94,7 +94,7 @@ pub struct PartOutput {
     pub input_bytes: u64,
     /// The keys with the most values, most first. Only for a reduce task.
     pub heaviest: Vec<HeavyKey>,
-    /// Counters of user code.
+    /// Counters of user code, in two's complement.
     pub counters: BTreeMap<String, u64>,
     /// Files that user code added to the job's output.
     pub side_files: Vec<SideFile>,
@@ -109,7 +109,7 @@ pub(crate) fn reduce<A: App>(
 ) -> Result<PartOutput, Error> {
     check(app, options)?;
     let (part, file) = (task.part, task.file);
-    write_part((part, file), scratch, options, context, |store| merge(app, task, scratch, options, context, store))
+    write_part((part, file), scratch, options, |store| merge(app, task, scratch, options, context, store))
 }
 
 /// Runs a task that writes part `number` of the output into a file.
@@ -117,7 +117,6 @@ pub(crate) fn write_part(
     (number, file): (u32, &str),
     scratch: &Arc<dyn Scratch>,
     options: &Options,
-    context: &Context<'_>,
     run: impl FnOnce(&dyn Store) -> Result<Report, Error>,
 ) -> Result<PartOutput, Error> {
     removing_on_failure(&[file], scratch, || {
@@ -135,7 +134,7 @@ pub(crate) fn write_part(
             spilled_bytes: report.spilled_bytes,
             input_bytes: report.input_bytes,
             heaviest: report.heaviest,
-            counters: counted_up(report.counters, context),
+            counters: crate::stats::counters::to_bits(report.counters),
             side_files: Vec::new(),
         })
     })

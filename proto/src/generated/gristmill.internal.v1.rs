@@ -879,7 +879,8 @@ pub struct Poll {
     /// Slots without a running task.
     #[prost(uint32, tag = "3")]
     pub free_slots: u32,
-    /// All running attempts. An attempt that is neither here nor in `reports` is considered lost. At most 1,024.
+    /// All running attempts, and ended ones for which `reports` has no room. An attempt that is neither here nor in
+    /// `reports` is considered lost. At most 1,024.
     #[prost(message, repeated, tag = "4")]
     pub running: ::prost::alloc::vec::Vec<Running>,
     /// Ended attempts that no answer has settled yet. At most 1,024.
@@ -911,7 +912,8 @@ pub struct Running {
     /// As in the Assignment.
     #[prost(uint64, tag = "4")]
     pub given_ms: u64,
-    /// The app's counters so far, for the status of the job. At most 120. Names have at most 128 bytes.
+    /// The app's counters so far, for the status of the job. At most 120, none negative, with names of at most 128 bytes.
+    /// The others appear when the attempt is done.
     #[prost(message, repeated, tag = "5")]
     pub counters: ::prost::alloc::vec::Vec<Counter>,
 }
@@ -961,7 +963,8 @@ pub struct Done {
     /// Bytes before compression.
     #[prost(uint64, tag = "6")]
     pub output_bytes: u64,
-    /// At most 120: more are dropped. Names have at most 128 bytes.
+    /// Within the bounds of a job's counters. Below feature level 4: at most 120, none negative, with names of at most
+    /// 128 bytes.
     #[prost(message, repeated, tag = "7")]
     pub counters: ::prost::alloc::vec::Vec<Counter>,
     /// For a reduce: CRC-32C of its records before compression.
@@ -988,6 +991,7 @@ pub struct Done {
 pub struct Counter {
     #[prost(string, tag = "1")]
     pub name: ::prost::alloc::string::String,
+    /// In two's complement.
     #[prost(uint64, tag = "2")]
     pub value: u64,
 }
@@ -1164,6 +1168,9 @@ pub struct Assignment {
     /// If the job is a pass: the job with steps, among whose logs those of the task are stored.
     #[prost(uint64, tag = "12")]
     pub parent: u64,
+    /// Feature level of the cluster. 0: below 4.
+    #[prost(uint32, tag = "13")]
+    pub level: u32,
     #[prost(oneof = "assignment::Kind", tags = "6, 7, 8")]
     pub kind: ::core::option::Option<assignment::Kind>,
 }

@@ -2893,8 +2893,8 @@ pub struct JobStatus {
     /// Bytes of input as stored, before decompression.
     #[prost(uint64, tag = "10")]
     pub input_bytes: u64,
-    /// The app's counters. Each finished task counts once. Running tasks add what they have counted so far. At most 120
-    /// names.
+    /// The app's counters. Each finished task counts once. Running tasks add what they have counted so far. Negative
+    /// totals are in `negative_counters`. A job may have 5,000 counters.
     #[prost(btree_map = "string, uint64", tag = "11")]
     pub counters: ::prost::alloc::collections::BTreeMap<
         ::prost::alloc::string::String,
@@ -2938,6 +2938,12 @@ pub struct JobStatus {
     /// If this job is a pass: id of the job with steps that it belongs to.
     #[prost(string, tag = "25")]
     pub parent: ::prost::alloc::string::String,
+    /// The app's counters whose totals are below 0.
+    #[prost(btree_map = "string, int64", tag = "26")]
+    pub negative_counters: ::prost::alloc::collections::BTreeMap<
+        ::prost::alloc::string::String,
+        i64,
+    >,
 }
 /// A step of a job.
 #[derive(Clone, PartialEq, ::prost::Message)]

@@ -6,6 +6,7 @@
 use std::collections::BTreeMap;
 
 use gristmill_engine::sizes::{Size, counted};
+use gristmill_engine::stats::counters;
 use gristmill_proto::v1 as api;
 use serde::Serialize;
 
@@ -38,8 +39,14 @@ pub struct Report {
     pub workers: BTreeMap<String, WorkerReport>,
     pub failures: Vec<Failed>,
     pub failures_left_out: usize,
+    /// In two's complement.
+    #[serde(serialize_with = "with_signs")]
     pub counters: BTreeMap<String, u64>,
     pub error: Option<String>,
+}
+
+fn with_signs<S: serde::Serializer>(bits: &BTreeMap<String, u64>, to: S) -> Result<S::Ok, S::Error> {
+    counters::from_bits(bits.clone()).serialize(to)
 }
 
 /// Minimum, lower quartile, median, upper quartile and maximum, by nearest rank.
@@ -143,7 +150,7 @@ impl Report {
             workers: workers(trace),
             failures: last(&failed).map(|attempt| failure(trace, attempt)).collect(),
             failures_left_out: failed.len().saturating_sub(FAILURES),
-            counters: job.counters.iter().map(|(name, n)| (name.clone(), *n)).collect(),
+            counters: counters::to_bits(job.all_counters()),
             error: job.error.as_ref().map(|error| error.message.clone()),
         }
     }

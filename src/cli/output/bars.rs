@@ -31,7 +31,7 @@ impl Bars {
 
     /// Redraws the bars for the job's state.
     pub(crate) fn show(&self, state: &str, job: &api::JobStatus) {
-        let counters = job.counters.iter().map(|(name, n)| format!(", {name} {n}"));
+        let counters = job.all_counters().into_iter().map(|(name, n)| format!(", {name} {n}"));
         let waits = job.notices.first().map(|waits| format!("; waiting: {waits}")).unwrap_or_default();
         let pass = job.pass.as_ref().map(|pass| format!(" {}", pass.label)).unwrap_or_default();
         self.head.set_message(format!("{} is {state}{pass}{}{waits}", job.id, counters.collect::<String>()));

@@ -213,9 +213,7 @@ impl Served {
                 (status.maps, status.reduces) = (whole(status.maps), whole(status.reduces));
                 (status.input_bytes, status.bad_records) = (report.input_bytes, report.bad_records);
                 (status.output_records, status.output_bytes) = (report.output_records, report.output_bytes);
-                // Negative counters do not fit into a cluster's status. They are only in the report on the terminal.
-                let counter = |(name, n): (&String, &i64)| Some((name.clone(), u64::try_from(*n).ok()?));
-                status.counters = report.counters.iter().filter_map(counter).collect();
+                report.counters.iter().for_each(|(name, n)| status.count(name, *n));
             }
             Err(why) => {
                 status.state = api::JobState::Failed.into();

@@ -10,7 +10,7 @@ use gristmill_engine::output::PartSummary;
 use gristmill_engine::steps::StepReport;
 
 use gristmill_engine::mem::limit;
-use gristmill_engine::sizes::{Size, counted, grouped};
+use gristmill_engine::sizes::{Size, counted, signed};
 
 /// The help of `--json`. The names of the fields are a stable interface.
 pub(crate) const JSON_HELP: &str = "\
@@ -146,13 +146,14 @@ fn remarks(report: &Report, folder: Option<&Path>) -> Vec<String> {
         });
     }
     if !report.counters.is_empty() {
-        let counters = report.counters.iter().map(|(name, n)| {
-            let sign = if *n < 0 { "-" } else { "" };
-            format!("{name} {sign}{}", grouped(n.unsigned_abs()))
-        });
-        all.push(counters.collect::<Vec<_>>().join(", "));
+        all.push(counters_line(&report.counters));
     }
     all
+}
+
+/// The line with a job's counters.
+pub(crate) fn counters_line(counters: &BTreeMap<String, i64>) -> String {
+    Vec::from_iter(counters.iter().map(|(name, n)| format!("{name} {}", signed(*n)))).join(", ")
 }
 
 #[cfg(test)]

@@ -101,6 +101,8 @@ struct ApplyContext {
     index: u64,
     /// The cluster's id; 0 before the first command.
     cluster: u64,
+    /// The cluster's feature level.
+    level: u32,
     /// The latest time in any command, in milliseconds since 1970.
     now_ms: u64,
     principal: Arc<str>,
@@ -130,8 +132,8 @@ impl State {
         let principal = super::task::cut(command.principal, limits::SHORT_NAME_BYTES).into();
         let from = super::task::cut(command.from, limits::LONG_NAME_BYTES).into();
         let (session, account) = (command.session, command.account);
-        let (cluster, now_ms) = (self.cluster, self.now_ms);
-        let mut cx = ApplyContext { index, cluster, now_ms, principal, session, from, account, changes: Vec::new() };
+        let (cluster, level, now_ms, changes) = (self.cluster, self.level, self.now_ms, Vec::new());
+        let mut cx = ApplyContext { index, cluster, level, now_ms, principal, session, from, account, changes };
         let audited = audit::audited(cluster, &action);
         let outcome = self.act(&mut cx, action).unwrap_or_else(Outcome::Refused);
         if let Some(audited) = audited {

@@ -38,9 +38,9 @@ impl State {
     pub fn begin_anew(&mut self, first: u64, now_ms: u64, ended: &BTreeMap<u64, Ended>) -> u64 {
         self.now_ms = self.now_ms.max(now_ms);
         let (cluster, now_ms, principal, from) = (self.cluster, self.now_ms, SYSTEM.into(), "".into());
-        let changes = Vec::new();
+        let (level, changes) = (self.level, Vec::new());
         let mut cx =
-            ApplyContext { index: first, cluster, now_ms, principal, session: 0, from, account: false, changes };
+            ApplyContext { index: first, cluster, level, now_ms, principal, session: 0, from, account: false, changes };
         let workers: Vec<u64> = self.workers.live.keys().copied().collect();
         for incarnation in workers {
             let remove = wire::RemoveWorker { incarnation, why: REMOVAL_REASON.into() };

@@ -55,8 +55,15 @@ impl Jobs {
         let needs_no_worker = matches!(what, What::Lost(_) | What::Gone(_));
         let Some(worker) = name.or(needs_no_worker.then(Arc::default)) else { return Verdict::Dead };
         let info = AttemptInfo { worker, given_ms: change.given_ms, ended_ms: cx.now_ms, backup: change.backup };
-        let was = job.state;
+        let (was, is_wanted) = (job.state, !record.is_done() && !record.has_failed(attempt));
         let Some(job) = self.get_mut(task.job) else { return Verdict::Late };
+        // The leader has checked the counters, but without those of results that were not applied yet.
+        if let (What::Done(done), true) = (&what, cx.level >= limits::COUNTERS_LEVEL && is_wanted)
+            && let Err(error) = job.check_counters(cx.level, &done.counters)
+        {
+            self.end(cx, task.job, JobState::Failed, Some(error));
+            return Verdict::Late;
+        }
         let verdict = match what {
             What::Done(done) => {
                 let verdict = job.task_done(cx, task, attempt, (change.worker, info), done);
@@ -112,7 +119,7 @@ impl Job {
         };
         let (true, Ok(digest)) = (ready, <[u8; 16]>::try_from(&*done.digest)) else { return Verdict::Invalid };
         let before = record.result.clone();
-        let counters = intern(self, std::mem::take(&mut done.counters));
+        let counters = self.intern(cx.level, std::mem::take(&mut done.counters));
         let heaviest = std::mem::take(&mut done.heaviest);
         done.digest = bytes::Bytes::new();
         let on_worker = id.stage == Stage::Map && !self.ends_with_maps();
@@ -281,25 +288,6 @@ fn incident(kind: Incident, task: TaskId, attempt: AttemptId, info: &AttemptInfo
         backup: info.backup,
         ..wire::Incident::default()
     }
-}
-
-/// Replaces the names of counters by their indices in the job. Drops names beyond the limit.
-fn intern(job: &mut Job, counters: Vec<wire::Counter>) -> Box<[(u16, u64)]> {
-    let mut found = Vec::with_capacity(counters.len().min(limits::COUNTERS));
-    for counter in counters.into_iter().take(limits::COUNTERS) {
-        let name = task::cut(counter.name, limits::COUNTER_BYTES);
-        let known = job.counter_names.iter().position(|known| **known == *name);
-        let index = match known {
-            Some(index) => index,
-            None if job.counter_names.len() < limits::COUNTERS => {
-                job.counter_names.push_back(name.into());
-                job.counter_names.len() - 1
-            }
-            None => continue,
-        };
-        found.extend(u16::try_from(index).ok().map(|index| (index, counter.value)));
-    }
-    found.into_boxed_slice()
 }
 
 fn explain(job: &str, task: TaskId, reason: Reason, attempts: usize, failure: &wire::Failure) -> JobError {

@@ -55,7 +55,8 @@ impl Master {
         let early = task.stage == Stage::Reduce && job.record.maps_missing() > 0;
         let backup = !job.attempts_of(task).is_empty();
         let running = RunningAttempt::new(task, job.record.epoch, id, now, given_ms);
-        self.fleet.assign(id, job.assignment(task, attempt, given_ms), job.objects_of(task), now);
+        let assignment = job.assignment(task, attempt, given_ms, self.state.level());
+        self.fleet.assign(id, assignment, job.objects_of(task), now);
         self.begin_attempt(attempt, RunningAttempt { early, backup, ..running });
     }
 

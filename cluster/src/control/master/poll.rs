@@ -161,6 +161,12 @@ impl Master {
                 _ => self.fleet.task_succeeded(id, now),
             }
         }
+        if let (End::Done(done), Some(job)) = (end, self.state.job(task.job))
+            && let Err(error) = job.check_counters(self.state.level(), &done.counters)
+        {
+            self.fail(task.job, error, false);
+            return Some(attempt);
+        }
         // Truncate the report to the limits of a command. Turn an invalid success into a failure: `apply` would reject
         // it every time, so it would never be settled.
         let what = match end.clone() {

@@ -29,8 +29,9 @@ use crate::store::{self, Kind, Name, Store as _};
 use gristmill_engine::codec::HEAD;
 use gristmill_engine::job::Options;
 use gristmill_engine::output::PartSummary;
-use gristmill_engine::output::commit::{Manifest, PartEntry, part_name, totals};
+use gristmill_engine::output::commit::{Manifest, PartEntry, part_name};
 use gristmill_engine::registry::Files;
+use gristmill_engine::stats::counters::from_bits;
 use gristmill_engine::task::plan::TASK_BYTES;
 use gristmill_engine::task::{self, Object, Range, TaskPlan};
 
@@ -361,7 +362,7 @@ impl<E: MasterEnv> Operations<E> {
         }
         let kept = self.read_all(&bad.0).await?;
         files.extend(task::bad_records(kept.iter().map(Vec::as_slice)));
-        let manifest = Manifest::new(app, parts, totals(counters.clone()), bad.1);
+        let manifest = Manifest::new(app, parts, from_bits(counters.clone()), bad.1);
         let (job_name, segments) = (Some(ids::job_name(cluster, *owner)), *segments);
         let manifest = Manifest { job: job_name, segments, ..manifest };
         Ok(publish::Decision {

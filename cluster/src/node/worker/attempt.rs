@@ -18,8 +18,8 @@ use prost::Message as _;
 use super::attempt_table::Controls;
 use super::shuffle::GatherError;
 use super::{Inner, paths};
-use crate::control::commit;
 use crate::control::limits::{COUNTERS, ERROR_BYTES, FETCHED_PPM};
+use crate::control::{commit, counters};
 use crate::node::env::Env;
 use crate::node::objects::{self, Inputs};
 use crate::node::point::Point;
@@ -30,6 +30,7 @@ use gristmill_engine::exec::Exec;
 use gristmill_engine::job::{Context, Job, LiveCounters, Observer, Options, Phase};
 use gristmill_engine::output::side_files::SideFile;
 use gristmill_engine::sizes::counted;
+use gristmill_engine::stats::counters::to_bits;
 use gristmill_engine::stats::heavy::HeavyKey;
 use gristmill_engine::sync::lock;
 use gristmill_engine::task::plan::TASK_BYTES;
@@ -99,8 +100,8 @@ fn number_of(task: &wire::Task) -> u32 {
     task.attempt.map_or(0, |attempt| attempt.counter as u32)
 }
 
-fn counters(all: BTreeMap<String, u64>) -> Vec<wire::Counter> {
-    all.into_iter().take(COUNTERS).map(|(name, value)| wire::Counter { name, value }).collect()
+fn on_wire(all: BTreeMap<String, u64>) -> impl Iterator<Item = wire::Counter> {
+    all.into_iter().map(|(name, value)| wire::Counter { name, value })
 }
 
 fn heavy(HeavyKey { key, values, part }: HeavyKey) -> api::HeavyKey {
@@ -161,8 +162,9 @@ impl Observer for Meter {
         let before = so_far.status.clone();
         // A map and its combiner report separately.
         so_far.update(task, counted, status);
-        let up = so_far.counters().into_iter().filter_map(|(name, n)| Some((name, u64::try_from(n).ok()?)));
-        *lock(&self.counters) = counters(up.collect());
+        // Every poll repeats them, so the others wait for the end of the attempt.
+        let shown = on_wire(to_bits(so_far.counters())).filter(counters::suits_every_level).take(COUNTERS);
+        *lock(&self.counters) = shown.collect();
         if let Some((_, status)) = so_far.status.as_ref().filter(|_| so_far.status != before) {
             (self.log)(&format!("status: {status}"));
         }
@@ -191,13 +193,16 @@ impl<E: Env> Inner<E> {
         let options = spec::options(&spec, self.options.task_memory).map_err(|e| failure(Cause::App, e))?;
         let options = Options { scratch: self.env.scratch().place(paths::CODE), ..options };
         let plan = self.unless_stopped(controls, self.plan(assignment, task)).await??;
-        match kind {
+        let done = match kind {
             Kind::Survey(_) => self.unless_stopped(controls, self.survey(assignment, task, job, options, plan)).await?,
             Kind::Map(map) => self.map(assignment, (task, map), (job, options), plan, controls).await,
             Kind::Reduce(reduce) => {
                 self.reduce(assignment, (task, reduce), (job, options), &plan.file, controls, begun).await
             }
-        }
+        }?;
+        // A leader of an earlier release would cut the counters.
+        counters::check(assignment.level, [], &done.counters).map_err(|e| failure(Cause::App, e))?;
+        Ok(done)
     }
 
     /// Drops `work` as soon as the attempt is cancelled. Only for work that waits for other nodes. Work on this
@@ -363,7 +368,7 @@ impl<E: Env> Inner<E> {
             input_bytes: made.input_bytes,
             spilled_bytes: made.spilled_bytes,
             output_records: made.segments.iter().map(|s| s.records).sum(),
-            counters: counters(made.counters),
+            counters: on_wire(made.counters).collect(),
             bad_records,
             file_digest: if map.store_segments { made.file_digest.0.to_vec().into() } else { Default::default() },
             ..Default::default()
@@ -480,7 +485,7 @@ impl<E: Env> Inner<E> {
             heaviest: made.heaviest.into_iter().map(heavy).collect(),
             output_records,
             output_bytes,
-            counters: counters(made.counters),
+            counters: on_wire(made.counters).collect(),
             crc32c: made.summary.crc32c,
             ..Default::default()
         })

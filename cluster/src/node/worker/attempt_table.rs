@@ -9,9 +9,11 @@ use std::sync::atomic::{AtomicBool, AtomicU32, Ordering::Relaxed};
 use std::sync::{Arc, Mutex, PoisonError};
 
 use gristmill_proto::internal::v1 as proto;
+use prost::Message as _;
 
 use super::tasklog::TaskLog;
 use crate::control::limits::SLOTS;
+use crate::node::rpc::MAX_MESSAGE_BYTES;
 
 /// Id of an attempt, as a pair that can be sorted: the leader's term and a counter.
 pub(crate) type Id = (u64, u64);
@@ -26,6 +28,8 @@ pub(crate) fn id_of(task: &proto::Task) -> Id {
 
 /// Maximum reports, and maximum missing segments, in one poll.
 const MAX_REPORTS: usize = 256;
+/// Size of the reports in a poll from which no further one is added, in bytes. A report may have 340 KiB of counters.
+const REPORTS_BYTES: usize = MAX_MESSAGE_BYTES / 4;
 
 /// State that an attempt shares with the poll.
 #[derive(Debug, Clone, Default)]
@@ -131,7 +135,17 @@ impl AttemptTable {
             given_ms: attempt.given_ms,
             counters: attempt.controls.counters.lock().unwrap_or_else(PoisonError::into_inner).clone(),
         });
-        let running: Vec<proto::Running> = running.collect();
+        let (mut running, mut reports, mut bytes) = (Vec::from_iter(running), Vec::new(), 0);
+        for report in self.reports.values() {
+            if reports.len() < MAX_REPORTS && bytes < REPORTS_BYTES {
+                bytes += report.encoded_len();
+                reports.push(report.clone());
+            } else if !matches!(report.end, Some(proto::task_report::End::Moved(_))) {
+                // The leader gives up an attempt that a poll does not name.
+                let proto::TaskReport { task, given_ms, .. } = *report;
+                running.push(proto::Running { task, given_ms, progress_ppm: 1_000_000, ..Default::default() });
+            }
+        }
         let reducing: BTreeSet<u64> = self.jobs_reducing();
         let known = self.segments.iter().filter(|(job, _)| reducing.contains(job));
         proto::Poll {
@@ -139,7 +153,7 @@ impl AttemptTable {
             sequence: self.sequence,
             free_slots: self.slots.saturating_sub(self.busy()),
             running,
-            reports: self.reports.values().take(MAX_REPORTS).cloned().collect(),
+            reports,
             missing: self
                 .missing
                 .values_mut()
@@ -322,6 +336,21 @@ mod tests {
         let orders = table.apply_answer(proto::PollAnswer { sequence: old, assignments, ..Default::default() });
         assert!(orders.begin.is_empty());
         assert_eq!(table.poll().free_slots, 2);
+    }
+
+    #[test]
+    fn large_reports_take_turns() {
+        let mut table = AttemptTable::new(5, 20);
+        let counters = vec![proto::Counter { name: "n".repeat(1 << 10), value: 1 }; 256];
+        let done = End::Done(proto::Done { counters, ..Default::default() });
+        (0..20).for_each(|n| table.ended(end(task(proto::Stage::Map, n), done.clone())));
+        for left in [20, 16, 12, 8, 4] {
+            let poll = table.poll();
+            assert!(poll.encoded_len() < MAX_MESSAGE_BYTES && poll.reports.len() + poll.running.len() == left);
+            let settled = poll.reports.iter().filter_map(|report| report.task?.attempt).collect();
+            poll_and_apply(&mut table, proto::PollAnswer { settled, ..Default::default() });
+        }
+        assert!(table.poll().reports.is_empty());
     }
 
     #[test]

@@ -21,7 +21,7 @@ pub(crate) use pending::{Pending, leftover};
 pub use target::check;
 
 /// File in the output that lists the skipped bad records.
-pub(crate) const BAD_RECORDS: &str = "_bad/records.jsonl";
+pub const BAD_RECORDS: &str = "_bad/records.jsonl";
 
 /// Name of the file that marks an output as complete.
 pub const SUCCESS: &str = "_SUCCESS";

@@ -4,7 +4,7 @@ use maud::{Markup, html};
 
 use crate::trace::report::{HeavyKey, Report, SlowAttempt, Spread, StageReport};
 use crate::ui::{duration, size};
-use gristmill_engine::sizes::grouped;
+use gristmill_engine::sizes::{grouped, signed};
 
 type Measure = (&'static str, Option<Spread>, fn(u64) -> String);
 
@@ -105,7 +105,7 @@ fn counters(report: &Report) -> Markup {
         h2 { "Counters" }
         div.scrolls { table #counters {
             thead { tr { th { "Counter" } th.number { "Total" } } }
-            tbody { @for (name, n) in &report.counters { tr { td { (name) } td.number { (grouped(*n)) } } } }
+            tbody { @for (name, n) in &report.counters { tr { td { (name) } td.number { (signed(n.cast_signed())) } } } }
         } }
     } }
 }

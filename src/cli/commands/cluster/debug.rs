@@ -382,7 +382,7 @@ impl<'a> LocalRerun<'a> {
                 None => self.log(&format!("{task} leaves the file {} for the output, {}", side.name, Size(side.bytes))),
             }
         }
-        let counters: String = made.counters.iter().map(|(name, n)| format!(", {name} {n}")).collect();
+        let counters: String = made.counters.iter().map(|(name, n)| format!(", {name} {}", n.cast_signed())).collect();
         self.log(&format!("{task} succeeds here: {}{counters}", sizes::counted(records, "record")));
         Ok(())
     }

@@ -85,7 +85,7 @@ fn as_json(job: &api::JobStatus) -> Value {
         "id": job.id, "app": app(job), "state": state(job), "user": job.principal, "inputs": spec.inputs,
         "output": spec.output, "submitted_ms": job.submitted_ms, "started_ms": job.started_ms, "ended_ms": job.ended_ms,
         "maps": counts(job.maps.as_ref()), "reduces": counts(job.reduces.as_ref()), "input_bytes": job.input_bytes,
-        "bad_records": job.bad_records, "output_records": job.output_records, "output_bytes": job.output_bytes, "counters": job.counters,
+        "bad_records": job.bad_records, "output_records": job.output_records, "output_bytes": job.output_bytes, "counters": job.all_counters(),
         "error": job.error.as_ref().map(|e| {
             let reason = e.reason().as_str_name().trim_start_matches("REASON_").to_lowercase();
             json!({"reason": reason, "message": e.message, "next_step": e.next_step})
@@ -149,7 +149,7 @@ fn state_text(job: &api::JobStatus) -> String {
     rows.extend(job.steps.iter().filter(|step| step.rounds > 0).map(|one| ("step", step(one))));
     rows.extend(job.pass.iter().map(|pass| ("latest pass", format!("{}: job {}", pass.label, pass.job))));
     rows.push(("pass of", job.parent.clone()));
-    let counters = job.counters.iter().map(|(name, n)| format!("{name}={n}")).collect::<Vec<_>>();
+    let counters = job.all_counters().iter().map(|(name, n)| format!("{name}={n}")).collect::<Vec<_>>();
     rows.push(("counters", counters.join(" ")));
     rows.extend(job.notices.iter().map(|waits| ("waits", waits.clone())));
     if let Some(error) = &job.error {

@@ -3,7 +3,7 @@
 use std::fmt::Write as _;
 
 use crate::cli::output::table;
-use gristmill_engine::sizes::{Size, counted, grouped};
+use gristmill_engine::sizes::{Size, counted, grouped, signed};
 use gristmill_server::trace::report::{Failed, HeavyKey, Report, SlowAttempt, Spread, StageReport, WorkerReport};
 
 /// Formats a report for people.
@@ -40,7 +40,7 @@ pub(super) fn text(report: &Report) -> String {
         let _ =
             writeln!(text, "{} omitted; see job events", counted(report.failures_left_out as u64, "earlier failure"));
     }
-    let counter = |(name, n): (&String, &u64)| vec![name.clone(), grouped(*n)];
+    let counter = |(name, n): (&String, &u64)| vec![name.clone(), signed(n.cast_signed())];
     section(&mut text, ["COUNTER", "TOTAL"], report.counters.iter().map(counter));
     text
 }

@@ -348,7 +348,7 @@ impl ActiveJob {
     }
 
     /// The message that assigns a task to a worker.
-    pub(crate) fn assignment(&self, task: TaskId, attempt: AttemptId, given_ms: u64) -> wire::Assignment {
+    pub(crate) fn assignment(&self, task: TaskId, attempt: AttemptId, given_ms: u64, level: u32) -> wire::Assignment {
         let record = &self.record;
         let survey = record.survey.as_ref().and_then(|survey| survey.result.as_ref());
         let kind = match task.stage {
@@ -373,6 +373,7 @@ impl ActiveJob {
             kind: Some(kind),
             given_ms,
             parent: record.parent().unwrap_or(0),
+            level,
         }
     }
 

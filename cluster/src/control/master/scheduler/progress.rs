@@ -1,11 +1,12 @@
 //! The progress of a job, including its running attempts, which only the leader knows.
 
+use gristmill_engine::stats::counters::MAX_COUNTERS;
 use gristmill_proto::internal::v1 as wire;
 use gristmill_proto::v1::{JobStatus, TaskCounts};
 
 use super::Scheduler;
 use crate::control::job::Job;
-use crate::control::limits::{COUNTERS, FETCHED_PPM, WHOLE_PPM};
+use crate::control::limits::{FETCHED_PPM, WHOLE_PPM};
 
 /// Converts `ppm`, in a range from 0 to `part`, to parts per million.
 fn scaled(ppm: u32, part: u32) -> u64 {
@@ -34,10 +35,8 @@ impl Scheduler {
             // A finished task that runs again keeps the counters of its first result.
             let has_result = job.task(*stage, *partition).is_some_and(|record| record.result.is_some());
             for counter in furthest.counters.iter().filter(|_| !has_result) {
-                let known = status.counters.contains_key(&counter.name) || status.counters.len() < COUNTERS;
-                if known {
-                    let sum = status.counters.entry(counter.name.clone()).or_default();
-                    *sum = sum.saturating_add(counter.value);
+                if status.counters.len() < MAX_COUNTERS || status.counters.contains_key(&counter.name) {
+                    status.count(&counter.name, counter.value);
                 }
             }
             let ppm = furthest.progress_ppm;

@@ -1,0 +1,83 @@
+//! The counters of a job in the replicated state: their bounds, their names and their sums. A job has each name once,
+//! and the result of a task has indices into these names. Values are in two's complement.
+//!
+//! Below [`COUNTERS_LEVEL`], `apply` must cut counters as earlier releases do. So workers and the leader check them
+//! first, and fail the job instead.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::sync::Arc;
+
+use gristmill_engine::stats::counters;
+use gristmill_proto::internal::v1 as wire;
+use gristmill_proto::v1::{JobError, JobStatus, job_error::Reason};
+
+use super::job::Job;
+use super::limits::{COUNTER_BYTES, COUNTERS, COUNTERS_LEVEL};
+use super::task::bounded_counters;
+
+/// Checks that a cluster of this feature level can add a task's counters to a job that has the `known` ones.
+pub(crate) fn check<'c>(
+    level: u32,
+    known: impl IntoIterator<Item = &'c str>,
+    of_task: &'c [wire::Counter],
+) -> Result<(), String> {
+    let names = BTreeSet::from_iter(known.into_iter().chain(of_task.iter().map(|counter| counter.name.as_str())));
+    counters::check(&names).map_err(|e| e.to_string())?;
+    if level >= COUNTERS_LEVEL || (names.len() <= COUNTERS && of_task.iter().all(suits_every_level)) {
+        return Ok(());
+    }
+    Err(format!(
+        "negative counters, more than {COUNTERS}, and names of more than {COUNTER_BYTES} bytes need feature level \
+         {COUNTERS_LEVEL}; submit the job again once all masters are upgraded"
+    ))
+}
+
+/// Whether masters of all releases keep this counter as it is.
+pub(crate) fn suits_every_level(counter: &wire::Counter) -> bool {
+    counter.name.len() <= COUNTER_BYTES && counter.value.cast_signed() >= 0
+}
+
+impl Job {
+    /// Like [`check`], for this job.
+    pub(super) fn check_counters(&self, level: u32, of_task: &[wire::Counter]) -> Result<(), JobError> {
+        let error = |message| JobError { reason: Reason::TaskFailed.into(), message, ..Default::default() };
+        check(level, self.counter_names.iter().map(|name| &**name), of_task).map_err(error)
+    }
+
+    /// Replaces the names of a task's counters by their indices in the job.
+    pub(super) fn intern(&mut self, level: u32, of_task: Vec<wire::Counter>) -> Box<[(u16, u64)]> {
+        let (of_task, most) = match level {
+            ..COUNTERS_LEVEL => (bounded_counters(of_task), COUNTERS),
+            _ => (of_task, counters::MAX_COUNTERS),
+        };
+        let mut indices: BTreeMap<Arc<str>, u16> = self.counter_names.iter().cloned().zip(0..).collect();
+        let mut index_of = |name: Arc<str>| {
+            if !indices.contains_key(&name) && indices.len() < most {
+                indices.insert(name.clone(), u16::try_from(indices.len()).ok()?);
+                self.counter_names.push_back(name.clone());
+            }
+            indices.get(&name).copied()
+        };
+        of_task.into_iter().filter_map(|counter| Some((index_of(counter.name.into())?, counter.value))).collect()
+    }
+
+    /// The app's counters that are not negative, summed over the finished tasks. Each task counts once.
+    pub fn counters(&self) -> BTreeMap<String, u64> {
+        self.counted().counters
+    }
+
+    /// A status that has only the sums of the counters.
+    pub(super) fn counted(&self) -> JobStatus {
+        let mut sums = vec![0i128; self.counter_names.len()];
+        for result in self.maps.iter().chain(&self.reduces).filter_map(|task| task.result.as_ref()) {
+            for (name, value) in &result.counters {
+                if let Some(sum) = sums.get_mut(usize::from(*name)) {
+                    *sum += i128::from(value.cast_signed());
+                }
+            }
+        }
+        let mut status = JobStatus::default();
+        self.counter_names.iter().zip(sums).for_each(|(name, sum)| status.count(name, sum));
+        status
+    }
+}

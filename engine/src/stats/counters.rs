@@ -1,0 +1,91 @@
+//! The bounds of a job's counters, which are the same on one machine and on a cluster. A job beyond them fails.
+//!
+//! A cluster keeps the counters in its replicated state, whose records have at most 1 MiB. The record of a job with
+//! steps has them twice. Changing a bound needs a new feature level.
+
+use std::collections::BTreeMap;
+
+use super::Counters;
+use crate::error::{Error, excerpt};
+use crate::sizes::{Size, grouped};
+
+/// Maximum counters of a job.
+pub const MAX_COUNTERS: usize = 5_000;
+/// Maximum length of a counter's name, in bytes.
+pub const MAX_NAME_BYTES: usize = 1 << 10;
+/// Maximum length of all names together, in bytes of JSON.
+pub const MAX_NAMES_BYTES: usize = 256 << 10;
+
+/// Adds to a counter. Keeps one counter and one character more than the bounds allow, which is enough to fail [`check`].
+pub fn add(counters: &mut Counters, mut name: String, n: i64) {
+    name.truncate(name.ceil_char_boundary(MAX_NAME_BYTES + 1));
+    if counters.len() <= MAX_COUNTERS || counters.contains_key(&name) {
+        let sum = counters.entry(name).or_default();
+        *sum = sum.saturating_add(n);
+    }
+}
+
+/// Checks the distinct names of a job's counters against the bounds.
+///
+/// # Errors
+/// [`Error::Counters`] names the bound that is exceeded.
+pub fn check(names: impl IntoIterator<Item = impl AsRef<str>>) -> Result<(), Error> {
+    let mut bytes = 0;
+    for (before, name) in names.into_iter().enumerate() {
+        let name = name.as_ref();
+        bytes += name.bytes().map(bytes_in_json).sum::<usize>();
+        let what = if name.len() > MAX_NAME_BYTES {
+            format!("a counter whose name has more than {} bytes", grouped(MAX_NAME_BYTES as u64))
+        } else if before == MAX_COUNTERS {
+            format!("more than {} counters", grouped(MAX_COUNTERS as u64))
+        } else if bytes > MAX_NAMES_BYTES {
+            format!("counters whose names have more than {} together", Size(MAX_NAMES_BYTES as u64))
+        } else {
+            continue;
+        };
+        return Err(Error::Counters { what, example: excerpt(name.as_bytes()) });
+    }
+    Ok(())
+}
+
+/// The most bytes that JSON needs for this byte of a string.
+fn bytes_in_json(byte: u8) -> usize {
+    match byte {
+        ..b' ' => 6,
+        b'"' | b'\\' => 2,
+        _ => 1,
+    }
+}
+
+/// Counters in two's complement, as the results of tasks have them.
+pub fn to_bits(counters: Counters) -> BTreeMap<String, u64> {
+    counters.into_iter().map(|(name, n)| (name, n.cast_unsigned())).collect()
+}
+
+/// The inverse of [`to_bits`].
+pub fn from_bits(counters: BTreeMap<String, u64>) -> Counters {
+    counters.into_iter().map(|(name, n)| (name, n.cast_signed())).collect()
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn each_bound_holds_exactly() {
+        for (number, bytes, pad, error) in [
+            (MAX_COUNTERS, 8, "x", ""),
+            (MAX_COUNTERS + 9, 8, "x", "more than 5,000 counters"),
+            (256, MAX_NAME_BYTES, "x", ""),
+            (257, MAX_NAME_BYTES, "x", "more than 256 KiB together"),
+            (50, MAX_NAME_BYTES, "\0", "together"),
+            (1, MAX_NAME_BYTES + 1, "x", "more than 1,024 bytes"),
+            (1, MAX_NAME_BYTES, "\u{e9}", "more than 1,024 bytes"),
+        ] {
+            let mut counters = Counters::new();
+            (0..number).for_each(|n| add(&mut counters, format!("{n:04}{}", pad.repeat(bytes - 4)), 1));
+            let said = check(counters.keys()).err().map(|e| e.to_string()).unwrap_or_default();
+            assert!(said.contains(error) && said.is_empty() == error.is_empty(), "{number} of {bytes}: {said}");
+        }
+    }
+}
