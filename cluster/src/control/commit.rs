@@ -62,6 +62,11 @@ pub fn plan(cluster: u64, job: u64, plan: &Digest) -> String {
     format!("{}plan-{:032x}", scratch(cluster, job), u128::from_be_bytes(*plan))
 }
 
+/// Name of the list of the objects of an input of a job with steps.
+pub(crate) fn inputs(cluster: u64, job: u64, input: usize) -> String {
+    format!("{}inputs-{input}", scratch(cluster, job))
+}
+
 /// Folder of the datasets of a job with steps, after it has begun anew `restarts` times.
 pub fn datasets(cluster: u64, job: u64, restarts: u32) -> String {
     format!("{}datasets/{restarts}", scratch(cluster, job))

@@ -41,7 +41,6 @@ impl<'s> Steps<'s> {
             named.entry(name.clone()).or_default().push(input.clone());
         }
         let steps = Self { spec, inputs: graph.assign(named, spec.inputs.clone())?, graph };
-        let is_within = |name: &str, folder: &str| below(name, "").starts_with(&below(folder, ""));
         let is_apart =
             |kept: String| !is_within(&kept, &spec.output) && !spec.inputs.iter().any(|input| is_within(input, &kept));
         let rules = [
@@ -57,6 +56,11 @@ impl<'s> Steps<'s> {
     pub fn kept(&self) -> impl Iterator<Item = String> {
         let kept = self.graph.kept().iter().filter(|_| !self.spec.keep_steps.is_empty());
         kept.map(|step| below(&self.spec.keep_steps, &step.name))
+    }
+
+    /// The patterns of each of the job's inputs.
+    pub(crate) fn inputs(&self) -> &[Vec<String>] {
+        &self.inputs
     }
 
     /// The progress after the latest pass, or before it unless it has completed.
@@ -122,6 +126,11 @@ pub fn statuses(graph: &Graph, progress: &Progress) -> Vec<StepStatus> {
 
 fn below(folder: &str, name: &str) -> String {
     format!("{}/{name}", folder.trim_end_matches('/'))
+}
+
+/// Whether `name` is this folder, or lies below it.
+pub(crate) fn is_within(name: &str, folder: &str) -> bool {
+    name.strip_prefix(folder.trim_end_matches('/')).is_some_and(|rest| rest.is_empty() || rest.starts_with('/'))
 }
 
 impl Job {

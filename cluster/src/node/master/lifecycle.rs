@@ -35,8 +35,6 @@ use gristmill_engine::stats::counters::from_bits;
 use gristmill_engine::task::plan::TASK_BYTES;
 use gristmill_engine::task::{self, Object, Range, TaskPlan};
 
-/// Maximum objects in a plan. A job with more input objects must merge them first.
-const MAX_OBJECTS: usize = 1_000_000;
 /// Maximum concurrent reads or deletions in the store while one job is planned.
 const MAX_CALLS: usize = 64;
 /// Maximum bytes of input of a job that is divided by lines. The leader reads all of it.
@@ -108,30 +106,7 @@ impl<E: MasterEnv> Operations<E> {
     }
 
     async fn plan_whole(&self, job: &Job) -> Result<wire::PlanFile, EffectError> {
-        let mut file = wire::PlanFile::default();
-        for pattern in &job.spec.inputs {
-            let found = self.list(pattern).await?;
-            if found.is_empty() {
-                let message = format!("no object in the store matches {pattern}");
-                return Err(never(
-                    Reason::Input,
-                    message,
-                    "upload the files with `gristmill data put`, or correct the name",
-                ));
-            }
-            let object = |(name, meta): (Name, store::Meta)| wire::PlannedObject {
-                name: name.as_str().to_string(),
-                version: meta.version.0,
-                size: meta.len,
-            };
-            file.objects.extend(found.into_iter().map(object));
-            if file.objects.len() > MAX_OBJECTS {
-                let message = format!("the inputs have more than {MAX_OBJECTS} objects");
-                return Err(never(Reason::Input, message, "select fewer objects, or merge small ones"));
-            }
-        }
-        // Local runs number their inputs in the same order, whatever the order of the patterns.
-        file.objects.sort_by(|a, b| a.name.cmp(&b.name));
+        let mut file = wire::PlanFile { objects: self.inputs(job).await?, ..Default::default() };
         let divided = self.divide(job, &file).await?;
         let range = |r: &Range| wire::PlannedRange { object: r.object, start: r.start, length: r.end - r.start };
         let task = |ranges: &Vec<Range>| wire::PlannedTask { ranges: ranges.iter().map(range).collect() };
@@ -214,12 +189,6 @@ impl<E: MasterEnv> Operations<E> {
                 listing[number].look(&head, options);
             }
         }
-    }
-
-    /// The objects that match one input pattern of a job.
-    async fn list(&self, pattern: &str) -> Result<Vec<(Name, store::Meta)>, EffectError> {
-        let found = objects::patiently::<E::Rt, _, _>(|| store::list_inputs(self.env.store(), pattern)).await;
-        found.map_err(step_failed(Reason::Input))
     }
 
     pub(super) async fn load_plan(&self, job: &Job) -> Result<Plan, EffectError> {

@@ -1,10 +1,10 @@
 //! A master: a member of the replicated log. While it leads, it passes events to a [`Master`] and carries out the
 //! returned effects. Other masters answer with the leader's address, and the transport forwards the request.
 //!
-//! `lifecycle` plans, publishes and archives jobs. `api` and `submit` serve clients, and `workers` the polls of
-//! workers. `access` and `users` manage accounts, `passwords` and `gate` check passwords and tokens, `first_user`
-//! creates the first account, `audit` keeps the audit log. `pools` creates and removes workers, `backup` stores the
-//! state, `notes` and `metrics` inform operators.
+//! `lifecycle` plans, publishes and archives jobs, and `inputs` lists their inputs. `api` and `submit` serve clients,
+//! and `workers` the polls of workers. `access` and `users` manage accounts, `passwords` and `gate` check passwords and
+//! tokens, `first_user` creates the first account, `audit` keeps the audit log. `pools` creates and removes workers,
+//! `backup` stores the state, `notes` and `metrics` inform operators.
 
 mod access;
 mod admission;
@@ -14,6 +14,7 @@ mod backup;
 mod first_user;
 mod gate;
 mod history;
+mod inputs;
 mod level;
 mod lifecycle;
 mod metrics;

@@ -1,0 +1,111 @@
+//! Lists the objects that a job reads, for its plan.
+//!
+//! All passes of a job with steps must read the same objects, as on one machine. So its first pass stores the list of each
+//! input in the job's scratch folder, and passes are planned from these lists. If two masters store a list, the first one
+//! wins. Workers fail the job if a listed object has changed since.
+
+use std::sync::Arc;
+
+use gristmill_engine::steps::flags::KEPT_APART;
+use gristmill_proto::internal::v1 as wire;
+use gristmill_proto::v1::{JobSpec, job_error::Reason};
+use prost::Message as _;
+
+use super::MasterEnv;
+use super::lifecycle::{Operations, never, step_failed};
+use crate::control::job::Job;
+use crate::control::master::EffectError;
+use crate::control::passes::{Steps, is_within};
+use crate::control::{commit, ids};
+use crate::node::objects;
+use crate::store::{self, Kind, Name, Store as _};
+
+/// Maximum objects in a plan. A job with more input objects must merge them first.
+const MAX_OBJECTS: usize = 1_000_000;
+
+type Listed = Result<Vec<wire::PlannedObject>, EffectError>;
+
+impl<E: MasterEnv> Operations<E> {
+    /// The objects that a job or a pass reads, in the order of their names.
+    pub(super) async fn inputs(&self, job: &Job) -> Listed {
+        let (state, patterns) = (self.state(), &job.spec.inputs);
+        let Some(parent) = job.parent() else {
+            let listed = self.list(patterns).await?;
+            return check_apart(&job.spec, patterns, &listed).map(|()| listed);
+        };
+        let parent = state.job(parent).ok_or_else(|| EffectError::Later("the job of this pass has ended".into()))?;
+        let steps = Steps::of(&parent.spec).map_err(|e| never(Reason::Arguments, e, ""))?;
+        let inputs = steps.as_ref().map_or(&[][..], Steps::inputs);
+        // A pass that reads no input of the job reads datasets, which never change.
+        let Some(own) = inputs.iter().position(|input| input == patterns) else { return self.list(patterns).await };
+        let name = |input| commit::inputs(state.cluster(), parent.id, input);
+        for (input, patterns) in inputs.iter().enumerate() {
+            self.store_list(&name(input), &parent.spec, patterns).await?;
+        }
+        self.stored_list(&name(own)).await
+    }
+
+    /// Lists an input of a job with steps and stores the list after its digest, unless it is stored already.
+    async fn store_list(&self, name: &str, spec: &JobSpec, patterns: &[String]) -> Result<(), EffectError> {
+        let key = Name::new(name).map_err(step_failed(Reason::Output))?;
+        match objects::patiently::<E::Rt, _, _>(|| self.env.store().head(&key)).await {
+            Err(e) if e.kind == Kind::NotFound => {}
+            found => return found.map(drop).map_err(step_failed(Reason::Output)),
+        }
+        let listed = self.list(patterns).await?;
+        check_apart(spec, patterns, &listed)?;
+        let list = wire::PlanFile { objects: listed, ..Default::default() }.encode_to_vec();
+        let bytes = [&ids::digest(&[&list])[..], &list].concat();
+        objects::put(&self.env, name, Arc::new(bytes)).await.map_err(step_failed(Reason::Output))
+    }
+
+    async fn stored_list(&self, name: &str) -> Listed {
+        let bytes = objects::whole(&self.env, name).await.map_err(step_failed(Reason::Input))?;
+        let intact = bytes.split_first_chunk().filter(|(digest, list)| **digest == ids::digest(&[list]));
+        let list = intact.and_then(|(_, list)| wire::PlanFile::decode(list).ok());
+        let damaged = || never(Reason::Input, format!("{name} is damaged"), "retry the job");
+        list.map(|list| list.objects).ok_or_else(damaged)
+    }
+
+    /// The objects that match these patterns now.
+    async fn list(&self, patterns: &[String]) -> Listed {
+        let mut all = Vec::new();
+        for pattern in patterns {
+            let found = objects::patiently::<E::Rt, _, _>(|| store::list_inputs(self.env.store(), pattern)).await;
+            let found = found.map_err(step_failed(Reason::Input))?;
+            if found.is_empty() {
+                let advice = "upload the files with `gristmill data put`, or correct the name";
+                return Err(never(Reason::Input, format!("no object in the store matches {pattern}"), advice));
+            }
+            all.extend(found.into_iter().map(|(name, meta)| wire::PlannedObject {
+                name: name.as_str().to_string(),
+                version: meta.version.0,
+                size: meta.len,
+            }));
+            if all.len() > MAX_OBJECTS {
+                let message = format!("the inputs have more than {MAX_OBJECTS} objects");
+                return Err(never(Reason::Input, message, "select fewer objects, or merge small ones"));
+            }
+        }
+        // Local runs number their inputs in the same order, whatever the order of the patterns.
+        all.sort_by(|a, b| a.name.cmp(&b.name));
+        Ok(all)
+    }
+}
+
+/// Fails if a job would read its own earlier results and then replace them, so that each run would differ. As on one
+/// machine, it may replace an output that `patterns` name themselves.
+fn check_apart(spec: &JobSpec, patterns: &[String], listed: &[wire::PlannedObject]) -> Result<(), EffectError> {
+    let within = |folder: &str| listed.iter().find(|object| is_within(&object.name, folder));
+    if Steps::of(spec).unwrap_or_default().iter().flat_map(Steps::kept).any(|kept| within(&kept).is_some()) {
+        return Err(never(Reason::Arguments, KEPT_APART, ""));
+    }
+    let output = &spec.output;
+    match within(output).filter(|_| spec.overwrite && !patterns.iter().any(|pattern| is_within(pattern, output))) {
+        Some(wire::PlannedObject { name, .. }) => {
+            let message = format!("input {name} is inside {output}, which the job would replace");
+            Err(never(Reason::Arguments, message, "choose another output, or a name that begins with '_'"))
+        }
+        None => Ok(()),
+    }
+}
