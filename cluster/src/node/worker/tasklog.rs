@@ -2,7 +2,8 @@
 //! stored in pieces, below the job and the attempt, so that it can be read while the attempt runs and after its worker
 //! is gone. An attempt without messages stores nothing.
 //!
-//! A line has at most 16 KiB, and a log 256 KiB. Further lines are only counted. The final error is always kept.
+//! A line has at most 16 KiB, and a log 256 KiB. Further lines are only counted. Notes for the user have as much room
+//! again, and the final error is always kept.
 
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
@@ -14,11 +15,11 @@ use prost::Message as _;
 
 use crate::control::{commit, history};
 use crate::node::env::{Env, Note};
-use crate::node::objects;
+use crate::node::{NOTE, objects};
 
 /// Maximum length of a line, in bytes. Longer lines are truncated.
 const LINE_BYTES: usize = 16 << 10;
-/// Maximum size of an attempt's log, in bytes, without the final error.
+/// Maximum size of an attempt's log, in bytes, without notes and the final error.
 const LOG_BYTES: usize = 256 << 10;
 /// How long lines are collected before they are stored.
 const FLUSH_INTERVAL: Duration = Duration::from_secs(1);
@@ -31,7 +32,8 @@ pub(crate) struct TaskLog(Arc<Mutex<LogBuffer>>);
 struct LogBuffer {
     /// Lines that have not been stored yet, with their times.
     lines: Vec<(u64, String)>,
-    bytes: usize,
+    /// Bytes of all lines so far: of the other lines, and of the notes.
+    bytes: [usize; 2],
     left_out: u64,
     pieces: u32,
     ended: bool,
@@ -47,11 +49,12 @@ impl TaskLog {
         let mut buffer = self.buffer();
         for line in text.lines() {
             let line = &line[..line.floor_char_boundary(LINE_BYTES)];
-            if buffer.bytes + line.len() > LOG_BYTES {
+            let kind = usize::from(line.starts_with(NOTE));
+            if buffer.bytes[kind] + line.len() > LOG_BYTES {
                 buffer.left_out += 1;
                 continue;
             }
-            buffer.bytes += line.len();
+            buffer.bytes[kind] += line.len();
             buffer.lines.push((time_ms, line.into()));
         }
     }
@@ -125,6 +128,14 @@ mod tests {
         log.end(3, Some("last\nof two lines"));
         assert_eq!(log.take(), Some((2, vec![(2, "three".into()), (3, "last".into())])));
         assert!(log.take().is_none());
+    }
+
+    #[test]
+    fn a_full_log_has_room_for_notes() {
+        let log = TaskLog::default();
+        (0..LOG_BYTES).for_each(|_| log.append(1, "x"));
+        log.append(2, &format!("{NOTE}in is not UTF-8"));
+        assert!(lines(&log).last().unwrap().ends_with("UTF-8"));
     }
 
     #[test]
