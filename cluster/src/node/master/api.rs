@@ -22,6 +22,9 @@ use crate::control::job::Job;
 use crate::control::rights::{Principal, Right};
 use crate::node::rpc::CallError;
 
+/// Maximum size of the jobs in a page of the list, in bytes. Clients of gRPC reject answers above 4 MiB.
+const MAX_PAGE_BYTES: usize = 3 << 20;
+
 /// Machine-readable kind of an error.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Code {
@@ -218,6 +221,12 @@ impl<E: MasterEnv> MasterNode<E> {
         let rows = state.archive().filter(|row| wanted(row.id, &row.principal, row.state));
         found.extend(rows.map(|row| (row.id, archived(cluster, row))));
         found.sort_by_key(|(id, _)| Reverse(*id));
+        let mut bytes = 0;
+        let has_room = |(_, status): &&(u64, api::JobStatus)| {
+            bytes += prost::Message::encoded_len(status);
+            bytes <= MAX_PAGE_BYTES
+        };
+        let size = found.iter().take(size).take_while(has_room).count().max(1);
         let more = found.len() > size;
         found.truncate(size);
         let next = found.last().filter(|_| more).map(|(id, _)| id.to_string());
