@@ -163,7 +163,8 @@ pub(crate) fn notes(listing: &Listing, threads: usize) -> Vec<String> {
     all
 }
 
-fn read_list(from: &Path, from_stdin: bool) -> Result<Vec<OsString>, Failure> {
+/// The names in the file of `--inputs-from`.
+pub(crate) fn read_list(from: &Path, from_stdin: bool) -> Result<Vec<OsString>, Failure> {
     let mut bytes = Vec::new();
     let read = match from_stdin {
         true => io::stdin().lock().read_to_end(&mut bytes),

@@ -107,22 +107,22 @@ pub(super) fn rest(tasks: u64) -> u64 {
 }
 
 /// Adds to the `arguments` of a submission what they refer to on this machine: the settings of `-conf`, or the virtual
-/// environment of `--python`. Returns the files that it has uploaded for them.
+/// environment of `--python`. Returns the files that it has uploaded for them, and passes its notes to `tell`.
 #[cfg(feature = "scripts")]
 pub(super) fn portable(
     at: &ClusterArgs,
     (entry, of): (&Entry, &ArgMatches),
     arguments: &mut Vec<String>,
+    tell: &mut dyn FnMut(&str),
 ) -> Result<Vec<api::AppFile>, Failure> {
-    let tell = |note: &String| crate::cli::output::say(&format!("{}: {note}", crate::cli::program()));
     match entry.name() {
         streaming::NAME if entry.brings_code() => {
-            streaming::inline_settings(of, arguments).map_err(Failure::Usage)?.iter().for_each(tell);
+            streaming::inline_settings(of, arguments).map_err(Failure::Usage)?.iter().for_each(|note| tell(note));
         }
         python::NAME | mrjob::NAME if entry.brings_code() => {
             let packed =
                 python::pack::pack(of, gristmill_cluster::control::limits::FILE_BYTES).map_err(Failure::Usage)?;
-            packed.notes.iter().for_each(tell);
+            packed.notes.iter().for_each(|note| tell(note));
             if let Some(archive) = packed.archive {
                 arguments.insert(0, format!("--file={}", python::PACKED));
                 return super::app::send(at.clone().channel()?, &[(python::PACKED.into(), archive.path().into())]);
@@ -138,6 +138,7 @@ pub(super) fn portable(
     _: &ClusterArgs,
     _: (&Entry, &ArgMatches),
     _: &mut Vec<String>,
+    _: &mut dyn FnMut(&str),
 ) -> Result<Vec<api::AppFile>, Failure> {
     Ok(Vec::new())
 }

@@ -193,7 +193,7 @@ pub(super) fn job(program: &str, of: &ArgMatches) -> Result<(), Failure> {
         "result" => super::result::result(client, id, of),
         _ => match super::history::command(what, of, channel.clone(), &id) {
             Some(done) => done,
-            None => super::submit::watch(program, channel, &id, true),
+            None => super::submit::watch(program, channel, &id),
         },
     }
 }

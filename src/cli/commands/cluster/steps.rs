@@ -10,13 +10,15 @@ use crate::cli::output::Failure;
 use crate::cli::output::progress::{ProgressObserver, if_slow};
 use crate::cli::{program, signals};
 
-/// The steps of an app whose files are on this machine, if it has some.
-pub(super) fn load(entry: &Entry, of: &ArgMatches) -> Result<Option<Steps>, Failure> {
-    if_slow("loading the job", || {
+/// The steps of an app whose files are on this machine, if it has some. Prints nothing unless it `talks`.
+pub(super) fn load(entry: &Entry, of: &ArgMatches, talks: bool) -> Result<Option<Steps>, Failure> {
+    let load = || -> Result<_, Failure> {
         let exec = Threads::new(1).map_err(|e| Failure::System("start threads", e))?;
-        let context = Context { exec: &exec, observer: &ProgressObserver::new(&program(), true), stop: &signals::STOP };
+        let context =
+            Context { exec: &exec, observer: &ProgressObserver::new(&program(), talks), stop: &signals::STOP };
         Ok(entry.job(of, Files::Here)?.steps(&Options::default(), &context)?)
-    })
+    };
+    if talks { if_slow("loading the job", load) } else { load() }
 }
 
 /// Like [`load`], for flags that name `files` without their folders. They are linked into a temporary folder, which is
@@ -35,7 +37,7 @@ pub(super) fn load_pushed(
     }
     let of = entry.command().no_binary_name(true).try_get_matches_from(flags)?;
     std::env::set_current_dir(&folder).map_err(failed)?;
-    let steps = load(entry, &of);
+    let steps = load(entry, &of, true);
     std::env::set_current_dir(before).map_err(failed)?;
     steps
 }

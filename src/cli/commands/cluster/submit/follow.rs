@@ -2,18 +2,22 @@
 
 use std::io::{self, IsTerminal as _};
 
-use gristmill_engine::sizes::{counted, grouped};
+use gristmill_engine::output::commit::BAD_RECORDS;
+use gristmill_engine::sizes::counted;
 use gristmill_proto::v1 as api;
 use gristmill_proto::v1::jobs_client::JobsClient;
 use gristmill_raft::net::Error;
 use gristmill_server::net::grpc_status;
-use gristmill_server::trace::report::{state, step_result};
+use gristmill_server::trace::report::{app, state, step_result};
+use serde_json::json;
 use tokio::signal::unix::Signal;
 
-use super::notes;
+use super::{Reporting, notes};
 use crate::cli::client::{Client, WITHIN, block_on, deadline, interrupts};
+use crate::cli::flags::ShowProgress;
 use crate::cli::output::bars::Bars;
-use crate::cli::output::{Failure, say};
+use crate::cli::output::report::counters_line;
+use crate::cli::output::{Failure, say, stdout};
 
 /// Attempts in a row to reconnect while a job is followed.
 const RECONNECTS: u32 = 60;
@@ -21,15 +25,8 @@ const RECONNECTS: u32 = 60;
 /// Errors that a retry cannot fix.
 const FATAL: [tonic::Code; 3] = [tonic::Code::NotFound, tonic::Code::PermissionDenied, tonic::Code::Unauthenticated];
 
-/// Which changes of a job are printed where there is no terminal. Reasons why it waits always are.
-#[derive(Clone, Copy, PartialEq, Eq)]
-pub(super) enum Detail {
-    States,
-    Updates,
-}
-
-/// Follows a job to its end, and fails if the job fails. With `tell`, prints every update, not only new states.
-pub(crate) fn watch(program: &str, channel: Client, job: &str, tell: bool) -> Result<(), Failure> {
+/// Follows a job to its end, and fails if the job fails. Prints every update.
+pub(crate) fn watch(program: &str, channel: Client, job: &str) -> Result<(), Failure> {
     // Reports a missing cluster at once, and turns a short id into the whole one. `follow` retries after other errors.
     let mut client = JobsClient::new(channel.clone());
     let asked = client.get(grpc_status::request(api::GetJobRequest { job: job.into() }, WITHIN));
@@ -37,7 +34,8 @@ pub(crate) fn watch(program: &str, channel: Client, job: &str, tell: bool) -> Re
         Err(e @ Error::NotSent(_)) => return Err(Failure::Cluster(e.to_string())),
         found => found.map_or_else(|_| job.into(), |status| status.id),
     };
-    follow(program, &channel, &job, if tell { Detail::Updates } else { Detail::States }, &mut interrupts()?)
+    let mut reporting = Reporting::WATCH;
+    follow(program, &channel, &job, &mut reporting, &mut interrupts()?)
 }
 
 /// Like [`watch`], for a cluster that has answered before. Also follows the jobs after it in a sequence.
@@ -45,26 +43,48 @@ pub(super) fn follow(
     program: &str,
     channel: &Client,
     job: &str,
-    detail: Detail,
+    reporting: &mut Reporting,
     interrupts: &mut Signal,
 ) -> Result<(), Failure> {
-    let done = completed(program, channel, job, detail, interrupts)?;
-    for step in &done.steps {
-        let result = (done.steps.len() > 1).then(|| format!("step {}: {}", step.name, step_result(step)));
-        let note = (!step.note.is_empty()).then(|| step.note.clone());
-        note.into_iter().chain(result).for_each(|line| say(&format!("{program}: {line}")));
-    }
-    let output = done.spec.map(|spec| spec.output).unwrap_or_default();
-    say(&format!("{program}: wrote {} to {output}", counted(done.output_records, "record")));
-    let counters: Vec<String> = done.counters.iter().map(|(name, n)| format!("{name} {}", grouped(*n))).collect();
-    if !counters.is_empty() {
-        say(&format!("{program}: {}", counters.join(", ")));
+    let done = completed(program, channel, job, reporting, interrupts)?;
+    if reporting.talks || reporting.json {
+        notes::read(program, channel.clone(), job)?.iter().for_each(|note| reporting.note(note));
+        report(&done, reporting)?;
     }
     if done.next.is_empty() {
         return Ok(());
     }
-    say(&format!("{program}: continuing with job {}", done.next));
-    follow(program, channel, &done.next, detail, interrupts)
+    reporting.tell(&format!("continuing with job {}", done.next));
+    follow(program, channel, &done.next, reporting, interrupts)
+}
+
+/// Prints the result of a completed job. Fields of the JSON mean the same as those of `run --json`.
+fn report(done: &api::JobStatus, reporting: &mut Reporting) -> Result<(), Failure> {
+    for step in &done.steps {
+        if !step.note.is_empty() {
+            reporting.note(&step.note);
+        }
+        if done.steps.len() > 1 {
+            reporting.tell(&format!("step {}: {}", step.name, step_result(step)));
+        }
+    }
+    let (output, counters) = (done.spec.as_ref().map_or("", |spec| &spec.output), done.all_counters());
+    reporting.tell(&format!("wrote {} to {output}", counted(done.output_records, "record")));
+    if done.bad_records > 0 {
+        reporting.tell(&format!("skipped {}: see {output}/{BAD_RECORDS}", counted(done.bad_records, "bad record")));
+    }
+    if !counters.is_empty() {
+        reporting.tell(&counters_line(&counters));
+    }
+    let step =
+        |s: &api::StepStatus| json!({"name": s.name, "rounds": s.rounds, "records": s.records, "bytes": s.bytes});
+    let seconds = done.ended_ms.saturating_sub(done.submitted_ms) as f64 / 1e3;
+    let json = json!({
+        "job": done.id, "app": app(done), "output": output, "output_records": done.output_records,
+        "output_bytes": done.output_bytes, "counters": counters, "bad_records": done.bad_records, "seconds": seconds,
+        "notes": std::mem::take(&mut reporting.notes), "steps": Vec::from_iter(done.steps.iter().map(step)),
+    });
+    if reporting.json { stdout::print(format!("{json}\n")) } else { Ok(()) }
 }
 
 /// Waits for the end of a job, and fails unless it has completed. Ctrl-C ends the command, not the job.
@@ -72,10 +92,10 @@ fn completed(
     program: &str,
     channel: &Client,
     job: &str,
-    detail: Detail,
+    reporting: &Reporting,
     interrupts: &mut Signal,
 ) -> Result<api::JobStatus, Failure> {
-    let bars = io::stderr().is_terminal().then(Bars::new);
+    let bars = (io::stderr().is_terminal() && reporting.progress != ShowProgress::Never).then(Bars::new);
     let ended = async {
         let mut client = JobsClient::new(channel.clone());
         let (mut last, mut lost) = (None, 0);
@@ -90,7 +110,7 @@ fn completed(
                                 lost = 0;
                                 match &bars {
                                     Some(bars) => bars.show(&state(&now), &now),
-                                    None => show(program, &now, last.as_ref(), detail),
+                                    None => show(program, &now, last.as_ref(), reporting),
                                 }
                                 if now.state() >= api::JobState::Completed {
                                     return Ok(now);
@@ -125,7 +145,7 @@ fn completed(
     })?;
     drop(bars);
     match (ended.state(), ended.error.clone()) {
-        (api::JobState::Completed, _) => notes::print(program, channel.clone(), job).map(|()| ended),
+        (api::JobState::Completed, _) => Ok(ended),
         (_, Some(error)) => {
             let has_code = ended.spec.and_then(|spec| spec.app).is_some_and(|app| !app.files.is_empty());
             // The masters' advice is part of the replicated state, so it cannot be changed there.
@@ -144,19 +164,21 @@ fn completed(
 }
 
 /// Prints a line about a change of the job, if it is wanted.
-fn show(program: &str, now: &api::JobStatus, last: Option<&api::JobStatus>, detail: Detail) {
+fn show(program: &str, now: &api::JobStatus, last: Option<&api::JobStatus>, reporting: &Reporting) {
     let counts = |counts: Option<&api::TaskCounts>| counts.map_or((0, 0), |c| (c.done, c.total));
     let ((maps, all_maps), (parts, all_parts)) = (counts(now.maps.as_ref()), counts(now.reduces.as_ref()));
     let line = format!("{program}: {:<10} map {maps}/{all_maps}, reduce {parts}/{all_parts}", state(now));
-    if let Some(pass) = now.pass.as_ref().filter(|_| last.is_none_or(|last| last.pass != now.pass)) {
+    let shows = reporting.progress != ShowProgress::Never;
+    if let Some(pass) = now.pass.as_ref().filter(|_| shows && last.is_none_or(|last| last.pass != now.pass)) {
         say(&format!("{program}: {}: job {}", pass.label, pass.job));
     }
-    if detail == Detail::Updates || (now.steps.is_empty() && last.is_none_or(|last| last.state != now.state)) {
+    let is_new_state = now.steps.is_empty() && last.is_none_or(|last| last.state != now.state);
+    if reporting.progress == ShowProgress::Always || (shows && is_new_state) {
         say(&line);
     }
     // Print why the job waits, if the reason has changed.
     if let Some(waits) = now.notices.first().filter(|waits| last.and_then(|last| last.notices.first()) != Some(*waits))
     {
-        say(&format!("{program}: waiting: {waits}"));
+        reporting.tell(&format!("waiting: {waits}"));
     }
 }

@@ -4,9 +4,11 @@
 mod follow;
 mod local;
 pub(crate) mod notes;
+mod run_flags;
 pub(crate) mod then;
 
 use std::ffi::OsString;
+use std::path::PathBuf;
 
 use clap::parser::ValueSource;
 use clap::{ArgMatches, Args as _, Command, FromArgMatches as _, value_parser};
@@ -24,12 +26,12 @@ use tokio::signal::unix::Signal;
 
 use crate::cli::client::{Client, ClusterArgs, WITHIN, block_on, deadline, interrupts, patience};
 use crate::cli::flags::Codec;
-use crate::cli::output::{Failure, say, stdout};
+use crate::cli::output::{Failure, stdout};
 use crate::cli::tree;
-use follow::Detail;
 pub(super) use follow::watch;
 use gristmill_engine::sizes::Size;
 use gristmill_server::net::grpc_status;
+use run_flags::Reporting;
 
 /// Text of the error for an app that no worker offers.
 const NOBODY: &str = "no worker offers";
@@ -128,7 +130,7 @@ pub(crate) fn command(program: &str, apps: &[Entry]) -> Result<Command, Failure>
         .subcommand_required(true)
         .arg_required_else_help(true);
     apps.iter().try_fold(submit, |submit, entry| {
-        let mut ours = SubmitFlags::augment_args(Command::new("ours"));
+        let mut ours = SubmitFlags::augment_args(Command::new("ours").args(run_flags::all()));
         // `--key` is an alias of `--submission-key`, unless the app has its own flag `--key`.
         if !entry.command().get_arguments().any(|theirs| theirs.get_long() == Some("key")) {
             ours = ours.mut_arg("job.submission-key", |arg| arg.visible_alias("key"));
@@ -212,10 +214,11 @@ pub(super) fn submit(program: &str, apps: &[Entry], pushed: Option<Pushed>, of: 
     let Some((name, of)) = of.subcommand() else { return Ok(()) };
     let Some(entry) = apps.iter().find(|entry| entry.name() == name) else { return Ok(()) };
     let flags = SubmitFlags::from_arg_matches(of)?;
-    let mut spec = spec((entry, of), &flags, pushed)?;
-    spec.then = super::submit::then::follow(program, apps, &flags.then, &flags.at)?.map(Box::new);
+    let mut reporting = Reporting::of(of);
+    let mut spec = spec((entry, of), &flags, pushed, &mut reporting)?;
+    spec.then = then::follow(program, apps, &flags.then, &flags.at, &mut reporting)?.map(Box::new);
     let key = flags.submission_key.unwrap_or_else(key);
-    submit_spec(program, flags.at, api::SubmitRequest { key, spec: Some(spec) }, flags.detach)
+    submit_spec(program, flags.at, api::SubmitRequest { key, spec: Some(spec) }, flags.detach, reporting)
 }
 
 /// The spec of the submitted job, without the follow-up jobs. Uploads the files of the job's app.
@@ -223,11 +226,14 @@ fn spec(
     (entry, of): (&Entry, &ArgMatches),
     flags: &SubmitFlags,
     pushed: Option<Pushed>,
+    reporting: &mut Reporting,
 ) -> Result<api::JobSpec, Failure> {
     // Report wrong flags before anything is sent.
+    run_flags::check(of)?;
     let job = entry.job(of, if pushed.is_some() { Files::Elsewhere } else { Files::Here })?;
-    job.notes().iter().for_each(|note| say(&format!("{}: {note}", crate::cli::program())));
-    let request = Request::new(of, !flags.input.is_empty()).map_err(Failure::Usage)?;
+    job.notes().iter().for_each(|note| reporting.note(note));
+    let list = of.get_one::<PathBuf>("job.inputs-from");
+    let request = Request::new(of, !flags.input.is_empty() || list.is_some()).map_err(Failure::Usage)?;
     let mut app = api::App { name: entry.name().into(), arguments: arguments(entry, of), ..Default::default() };
     // Loading a script of mrjob adds a flag that lists the files it needs. These must be uploaded too.
     let mut with_steps = None;
@@ -238,12 +244,13 @@ fn spec(
         (app.pushed, app.files, app.steps) = (pushed.called, pushed.files, pushed.steps);
     } else {
         // Not for a pushed app: its flags must not make this machine run or upload anything.
-        if let Some(steps) = super::steps::load(entry, of)? {
+        if let Some(steps) = super::steps::load(entry, of, reporting.talks)? {
             app.steps = steps.graph.to_string();
             app.arguments.splice(..0, steps.flags);
             with_steps = Some(entry.command().no_binary_name(true).try_get_matches_from(&app.arguments)?);
         }
-        app.files = super::code::portable(&flags.at, (entry, of), &mut app.arguments)?;
+        app.files =
+            super::code::portable(&flags.at, (entry, of), &mut app.arguments, &mut |note| reporting.note(note))?;
     }
     if app.steps.is_empty() {
         request.without_steps().map_err(Failure::Usage)?;
@@ -253,6 +260,10 @@ fn spec(
         request.inputs.iter().flat_map(|(name, inputs)| inputs.iter().map(|input| (name.clone(), input.clone())));
     let (input_names, mut inputs): (Vec<String>, Vec<String>) = named.unzip();
     inputs.extend_from_slice(&flags.input);
+    if let Some(list) = list {
+        let listed = crate::cli::inputs::read_list(list, list.as_os_str() == "-")?;
+        inputs.extend(listed.iter().map(|input| input.to_string_lossy().into_owned()));
+    }
     if let Ok(Some(more)) = of.try_get_many::<OsString>(MORE_INPUT) {
         let more = more.flat_map(|list| crate::cli::inputs::divided(list));
         inputs.extend(more.map(|input| input.to_string_lossy().into_owned()));
@@ -288,7 +299,12 @@ fn spec(
 }
 
 /// The spec of a job in `--then`, which has the arguments of a `submit`.
-pub(super) fn follower(apps: &[Entry], of: &ArgMatches, at: &ClusterArgs) -> Result<api::JobSpec, Failure> {
+fn follower(
+    apps: &[Entry],
+    of: &ArgMatches,
+    at: &ClusterArgs,
+    reporting: &mut Reporting,
+) -> Result<api::JobSpec, Failure> {
     let named = of.subcommand().and_then(|(name, of)| Some((apps.iter().find(|entry| entry.name() == name)?, of)));
     let (entry, of) = named.ok_or_else(|| Failure::Usage("--then must begin with the name of an app".into()))?;
     let mut flags = SubmitFlags::from_arg_matches(of)?;
@@ -297,8 +313,13 @@ pub(super) fn follower(apps: &[Entry], of: &ArgMatches, at: &ClusterArgs) -> Res
         let text = "put --then, --detach, --submission-key and cluster flags outside of the quoted arguments of --then";
         return Err(Failure::Usage(text.into()));
     }
+    if run_flags::REPORTING.into_iter().any(|id| of.value_source(id) == Some(ValueSource::CommandLine)) {
+        return Err(Failure::Usage(
+            "put --quiet, --json and --progress outside of the quoted arguments of --then".into(),
+        ));
+    }
     flags.at = at.clone();
-    spec((entry, of), &flags, None)
+    spec((entry, of), &flags, None, reporting)
 }
 
 fn refused(request: &api::SubmitRequest, why: &str) -> Failure {
@@ -312,15 +333,22 @@ fn refused(request: &api::SubmitRequest, why: &str) -> Failure {
 }
 
 /// Submits a job, and follows it to its end unless `detach` is set.
-fn submit_spec(program: &str, at: ClusterArgs, request: api::SubmitRequest, detach: bool) -> Result<(), Failure> {
+fn submit_spec(
+    program: &str,
+    at: ClusterArgs,
+    request: api::SubmitRequest,
+    detach: bool,
+    mut reporting: Reporting,
+) -> Result<(), Failure> {
     let channel = at.channel()?;
     let mut interrupts = interrupts()?;
     let done = submitted(program, &channel, &request, &mut interrupts)?;
     if detach {
-        return stdout::print(done.job + "\n");
+        let line = if reporting.json { serde_json::json!({"job": done.job}).to_string() } else { done.job };
+        return stdout::print(line + "\n");
     }
-    say(&format!("{program}: job {} {}", done.job, if done.existed { "was already submitted" } else { "submitted" }));
-    follow::follow(program, &channel, &done.job, Detail::States, &mut interrupts)
+    reporting.tell(&format!("job {} {}", done.job, if done.existed { "was already submitted" } else { "submitted" }));
+    follow::follow(program, &channel, &done.job, &mut reporting, &mut interrupts)
 }
 
 /// Submits a job, unless Ctrl-C comes first.

@@ -1,4 +1,4 @@
-//! Prints the notes that the tasks of a job left in their logs, such as that an input is not UTF-8. `run` prints the
+//! Reads the notes that the tasks of a job left in their logs, such as that an input is not UTF-8. `run` prints the
 //! same notes.
 
 use std::collections::BTreeSet;
@@ -9,15 +9,15 @@ use gristmill_proto::v1 as api;
 use gristmill_proto::v1::jobs_client::JobsClient;
 
 use crate::cli::client::{Client, block_on};
-use crate::cli::output::{Failure, say};
+use crate::cli::output::Failure;
 
 /// Maximum number of notes that are printed. Each task may name another input.
 const PRINTED: usize = 10;
 /// How long the logs are read. Scripts can write gigabytes to them.
 const WITHIN: Duration = Duration::from_secs(10);
 
-/// Prints each note of an ended job once. Logs that cannot be read do not fail the command.
-pub(crate) fn print(program: &str, channel: Client, job: &str) -> Result<(), Failure> {
+/// Each note of an ended job once. Logs that cannot be read do not fail the command.
+pub(super) fn read(program: &str, channel: Client, job: &str) -> Result<Vec<String>, Failure> {
     let mut notes = BTreeSet::new();
     let read = async {
         let request = api::LogsRequest { job: job.into(), ..Default::default() };
@@ -31,9 +31,6 @@ pub(crate) fn print(program: &str, channel: Client, job: &str) -> Result<(), Fai
         Some(())
     };
     let is_complete = block_on(async { Ok(tokio::time::timeout(WITHIN, read).await == Ok(Some(()))) })?;
-    notes.iter().take(PRINTED).for_each(|note| say(&format!("{program}: {note}")));
-    if !is_complete {
-        say(&format!("{program}: the job's logs may have more notes; see {program} job logs {job}"));
-    }
-    Ok(())
+    let more = (!is_complete).then(|| format!("the job's logs may have more notes; see {program} job logs {job}"));
+    Ok(notes.into_iter().take(PRINTED).chain(more).collect())
 }

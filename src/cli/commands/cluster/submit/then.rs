@@ -4,22 +4,24 @@
 use gristmill_engine::registry::Entry;
 use gristmill_proto::v1 as api;
 
+use super::Reporting;
 use crate::cli::client::ClusterArgs;
 use crate::cli::commands::run::then::parse;
 use crate::cli::output::Failure;
 
 /// Builds the spec of the first `--then` job, which contains the spec of the second one, and so on.
-pub(crate) fn follow(
+pub(super) fn follow(
     program: &str,
     apps: &[Entry],
     then: &[String],
     at: &ClusterArgs,
+    reporting: &mut Reporting,
 ) -> Result<Option<api::JobSpec>, Failure> {
     if then.is_empty() {
         return Ok(None);
     }
     let command = super::command(program, apps)?;
-    let job = |text: &String| super::follower(apps, &parse(&command, text)?, at);
+    let job = |text: &String| super::follower(apps, &parse(&command, text)?, at, reporting);
     let specs: Vec<api::JobSpec> = then.iter().map(job).collect::<Result<_, _>>()?;
     let nested = |after: Option<api::JobSpec>, mut spec: api::JobSpec| {
         spec.then = after.map(Box::new);

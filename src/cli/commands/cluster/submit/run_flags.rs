@@ -1,0 +1,93 @@
+//! The flags of `run` that are not part of a job's spec. `submit` takes those about inputs and reporting, and refuses
+//! the others with the reason.
+
+use clap::parser::ValueSource;
+use clap::{Arg, ArgMatches, Args as _, Command};
+
+use crate::cli::flags::{JobFlags, ShowProgress};
+use crate::cli::output::Failure;
+
+/// Ids of the flags that `submit` takes, each with its help if that differs.
+const TAKEN: [(&str, Option<&str>); 5] = [
+    ("job.inputs-from", None),
+    ("job.quiet", None),
+    ("job.sync", Some("Has no effect: a cluster always syncs the result before it appears")),
+    ("job.progress", Some("Whether to show progress on standard error; auto: bars on a terminal, else new states")),
+    (
+        "job.json",
+        Some(
+            "Print a report of the job as one line of JSON, with the fields job, app, output, output_records, \
+             output_bytes, counters, bad_records, seconds, notes and steps; with --detach only job",
+        ),
+    ),
+];
+
+/// Ids of the flags that `submit` refuses, each with the reason.
+const REFUSED: [(&str, &str); 6] = [
+    ("job.threads", "tasks run in the slots of workers; see `worker --slots`"),
+    ("job.memory", "each task gets a share of `worker --memory`"),
+    ("job.chunk-size", "workers choose it; --map-task-size sets the input of each task"),
+    ("job.temp-dir", "workers spill to their own folder, `worker --data`"),
+    ("job.explain", "the masters plan the job once it is submitted; use `run --explain` over files of this machine"),
+    ("job.ui", "each master serves a page about the job at its own address"),
+];
+
+/// Ids of the flags that apply to a whole sequence of jobs.
+pub(super) const REPORTING: [&str; 3] = ["job.quiet", "job.json", "job.progress"];
+
+/// The flags, with the names and values that they have for `run`.
+pub(super) fn all() -> Vec<Arg> {
+    let for_submit = |arg: &Arg| match TAKEN.iter().find(|(id, _)| arg.get_id() == id) {
+        Some((_, Some(help))) => Some(arg.clone().help(*help).long_help(None::<&str>)),
+        Some(_) => Some(arg.clone()),
+        None => REFUSED.iter().any(|(id, _)| arg.get_id() == id).then(|| arg.clone().hide(true)),
+    };
+    let of_run = JobFlags::augment_args(Command::new("run"));
+    of_run.get_arguments().filter_map(for_submit).map(|arg| arg.help_heading(None::<&str>)).collect()
+}
+
+/// Fails if a flag is given that only one machine can obey.
+pub(super) fn check(of: &ArgMatches) -> Result<(), Failure> {
+    // A build without pages has no `--ui`.
+    let is_given =
+        |id: &str| of.ids().any(|given| given == id) && of.value_source(id) == Some(ValueSource::CommandLine);
+    match REFUSED.into_iter().find(|(id, _)| is_given(id)) {
+        Some((id, why)) => Err(Failure::Usage(format!("--{} does not apply to a cluster: {why}", &id["job.".len()..]))),
+        None => Ok(()),
+    }
+}
+
+/// What the user wants to see of a job.
+pub(super) struct Reporting {
+    /// Whether messages for people go to standard error.
+    pub(super) talks: bool,
+    pub(super) json: bool,
+    pub(super) progress: ShowProgress,
+    /// The notes for the next report in JSON.
+    pub(super) notes: Vec<String>,
+}
+
+impl Reporting {
+    /// For `job watch`: every update.
+    pub(super) const WATCH: Self = Self { talks: true, json: false, progress: ShowProgress::Always, notes: Vec::new() };
+
+    pub(super) fn of(of: &ArgMatches) -> Self {
+        let json = of.get_flag("job.json");
+        let talks = !json && !of.get_flag("job.quiet");
+        let progress = of.get_one("job.progress").copied().filter(|when| talks || *when != ShowProgress::Auto);
+        Self { talks, json, progress: progress.unwrap_or(ShowProgress::Never), notes: Vec::new() }
+    }
+
+    /// Prints a note about the job, and keeps it for the report.
+    pub(super) fn note(&mut self, note: &str) {
+        self.tell(note);
+        self.notes.push(note.into());
+    }
+
+    /// Prints a message for people, if they want some.
+    pub(super) fn tell(&self, line: &str) {
+        if self.talks {
+            crate::cli::output::say(&format!("{}: {line}", crate::cli::program()));
+        }
+    }
+}
