@@ -19,6 +19,8 @@ mod kubernetes;
 mod metrics;
 pub(crate) mod nodes;
 mod outputs;
+#[cfg(feature = "scripts")]
+mod parity;
 mod released;
 mod secrets;
 mod status;

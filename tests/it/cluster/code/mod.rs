@@ -5,4 +5,4 @@ mod shipped;
 mod side_files;
 #[cfg(feature = "scripts")]
 mod steps;
-mod usercode;
+pub(super) mod usercode;

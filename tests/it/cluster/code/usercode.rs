@@ -68,7 +68,7 @@ fn with_apps(cluster: Cluster) -> Cluster {
 }
 
 /// A module that emits each line as a key without a value, and counts the lines.
-fn wasm() -> Vec<u8> {
+pub(crate) fn wasm() -> Vec<u8> {
     let text = r#"(module
         (import "gristmill:app/host@0.1.0" "counter" (func $counter (param i32 i32 i32 i32 i64)))
         (memory (export "memory") 64)
