@@ -43,7 +43,9 @@ pub(super) fn all() -> Vec<Arg> {
         None => REFUSED.iter().any(|(id, _)| arg.get_id() == id).then(|| arg.clone().hide(true)),
     };
     let of_run = JobFlags::augment_args(Command::new("run"));
-    of_run.get_arguments().filter_map(for_submit).map(|arg| arg.help_heading(None::<&str>)).collect()
+    // In the help they follow the flags of `submit` itself.
+    let last = |arg: Arg| arg.help_heading(None::<&str>).display_order(100);
+    of_run.get_arguments().filter_map(for_submit).map(last).collect()
 }
 
 /// Fails if a flag is given that only one machine can obey.
