@@ -104,6 +104,12 @@ pub trait App: Send + Sync + 'static {
         false
     }
 
+    /// Names of the columns of a built-in app, for `--output-format`.
+    #[doc(hidden)]
+    fn columns(&self) -> &'static [&'static str] {
+        &[]
+    }
+
     /// The format of the input's records, unless the user sets one.
     fn format(&self) -> Format {
         Format::Lines

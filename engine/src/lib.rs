@@ -6,7 +6,8 @@
 //! The way of a record: [`input`] lists files and loads them, through a [`codec`] if they are compressed. Their
 //! [`format`](mod@format) cuts them into chunks of records, which the app maps. Its pairs go into the hash tables of
 //! `combine`, or the buffers of `sort`, and if memory runs short they [`spill`] to disk. The app reduces them into
-//! [`output`]. `pipeline` drives all of this, for a whole [`job`] or for one [`task`] of a cluster.
+//! [`output`]. `pipeline` drives all of this, for a whole [`job`] or for one [`task`] of a cluster. Parquet inputs
+//! have typed [`row`]s, and [`convert`] writes rows as JSON Lines, CSV or Parquet.
 
 pub mod app;
 pub mod apps;
@@ -17,6 +18,7 @@ pub mod chain;
 pub mod codec;
 mod combine;
 mod compat;
+pub mod convert;
 pub mod error;
 pub mod exec;
 pub mod format;
@@ -33,6 +35,7 @@ mod pipeline;
 mod reduce;
 pub mod registry;
 mod report;
+pub mod row;
 pub mod runner;
 pub mod scratch;
 pub mod sizes;

@@ -7,10 +7,12 @@ use std::collections::BTreeMap;
 use std::path::PathBuf;
 use std::sync::Arc;
 
-use clap::{ArgMatches, Args, Command};
+use clap::{Arg, ArgMatches, Args, Command, FromArgMatches as _, value_parser};
 
 use crate::app::App;
 use crate::chain::{Chain, ChainFlags};
+use crate::convert::{self, RowFlags};
+use crate::graph::Pass;
 use crate::job::{AppJob, Job};
 
 type Build = Arc<dyn Fn(&ArgMatches, Files<'_>) -> Result<Box<dyn Job>, clap::Error> + Send + Sync>;
@@ -79,6 +81,26 @@ impl Entry {
         let build: Build =
             Arc::new(move |matches, files| build(F::from_arg_matches(matches)?, files).map_err(of_usage));
         Self { command: F::augment_args(Command::new(name)), example: "INPUT -o out/".into(), build, named }
+    }
+
+    /// Adds `--columns` and `--output-format` to a built-in app.
+    pub(crate) fn with_rows(self) -> Self {
+        let own = self.build;
+        let build: Build = Arc::new(move |matches, files| {
+            let (flags, pass) = (RowFlags::from_arg_matches(matches)?, matches.get_one::<Pass>("pass").cloned());
+            let job = own(matches, files)?;
+            if flags.are_unset() {
+                return Ok(job);
+            }
+            let (own, matches) = (own.clone(), matches.clone());
+            let build: convert::Build = Arc::new(move |rows, _| {
+                let job = own(&matches, Files::Elsewhere).map_err(|e| e.to_string())?;
+                job.with_rows(rows).ok_or_else(|| "this app has no rows".into())
+            });
+            flags.job(pass, &build).map_err(of_usage)
+        });
+        let pass = Arg::new("pass").long("pass").hide(true).value_parser(value_parser!(Pass));
+        Self { command: RowFlags::augment_args(self.command).arg(pass), build, ..self }
     }
 
     /// Sets the example for the help: flags and inputs. The program that contains the app puts its own command before

@@ -72,6 +72,11 @@ pub fn datasets(cluster: u64, job: u64, restarts: u32) -> String {
     format!("{}datasets/{restarts}", scratch(cluster, job))
 }
 
+/// Folder in which the passes of a job with steps leave their bad records, for the last pass to publish.
+pub(crate) fn bad_records_of_passes(cluster: u64, parent: &Job) -> String {
+    format!("{}/_bad/", datasets(cluster, parent.id, parent.passes.as_ref().map_or(0, |passes| passes.restarts)))
+}
+
 /// Name under which a pass of the job `parent` publishes a part, if its `output` is a dataset.
 pub fn dataset_part(cluster: u64, parent: u64, output: &str, part: u32) -> Option<String> {
     output.starts_with(&scratch(cluster, parent)).then(|| format!("{output}/{}", part_name(part as usize, None)))

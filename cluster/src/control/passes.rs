@@ -9,7 +9,7 @@
 use std::collections::BTreeMap;
 
 use gristmill_engine::stats::counters;
-use gristmill_engine::steps::flags::{KEPT_APART, NO_SKIPPING};
+use gristmill_engine::steps::flags::KEPT_APART;
 use gristmill_engine::steps::{Call, Graph, Outcome, Progress, Source, Step, Writes};
 use gristmill_proto::internal::v1 as wire;
 use gristmill_proto::v1::{JobSpec, JobState, JobStatus, PassStatus, Phase, StepSource, StepStatus};
@@ -46,7 +46,6 @@ impl<'s> Steps<'s> {
         let rules = [
             ([0, spec.inputs.len()].contains(&spec.input_names.len()), "give a name for each input, or for none"),
             (spec.phase() == Phase::Unspecified, "--phase does not apply to a job with steps"),
-            (spec.skip_bad_records == 0, NO_SKIPPING),
             (steps.kept().all(is_apart), KEPT_APART),
         ];
         rules.into_iter().find(|(holds, _)| !holds).map_or(Ok(Some(steps)), |(_, rule)| Err(rule.into()))
@@ -71,6 +70,7 @@ impl<'s> Steps<'s> {
         let unreadable = |e| format!("cannot read the progress of the job's steps: {e}");
         let mut progress: Progress = serde_json::from_str(&passes.progress).map_err(unreadable)?;
         if let Some(pass) = passes.ended.as_ref().filter(|pass| pass.state() == JobState::Completed) {
+            progress.bad_records = progress.bad_records.saturating_add(pass.bad_records);
             let JobStatus { input_bytes, output_records: records, output_bytes: bytes, .. } = *pass;
             progress.advance(&self.graph, &Outcome { input_bytes, records, bytes, counters: pass.all_counters() });
         }
@@ -78,7 +78,7 @@ impl<'s> Steps<'s> {
     }
 
     /// The spec of a pass. `datasets` is the folder of the job's datasets.
-    fn spec(&self, Call { pass, input, folder, .. }: &Call, datasets: &str) -> JobSpec {
+    fn spec(&self, call @ Call { pass, input, folder, .. }: &Call, datasets: &str) -> JobSpec {
         let mut spec = self.spec.clone();
         (spec.then, spec.input_names, spec.keep_steps) = Default::default();
         let app = spec.app.get_or_insert_default();
@@ -94,9 +94,12 @@ impl<'s> Steps<'s> {
                 (spec.format, spec.encoding) = Default::default();
             }
         }
-        if pass.writes != Writes::Output {
+        if !call.is_last() {
             spec.output = below(if pass.writes == Writes::Kept { &self.spec.keep_steps } else { datasets }, folder);
-            (spec.reducers, spec.compress) = Default::default();
+            spec.compress = Default::default();
+        }
+        if pass.writes != Writes::Output {
+            spec.reducers = 0;
         }
         spec
     }
@@ -157,7 +160,8 @@ impl Job {
         let call = progress.next(&steps.graph).ok_or("no pass of the job has written its output")?;
         let datasets = commit::datasets(cluster, self.id, passes.restarts);
         let obsolete = progress.take_obsolete(&steps.graph).iter().map(|name| below(&datasets, name)).collect();
-        let (mut spec, is_last) = (steps.spec(&call, &datasets), call.pass.writes == Writes::Output);
+        let (mut spec, is_last) = (steps.spec(&call, &datasets), call.is_last());
+        spec.skip_bad_records = spec.skip_bad_records.saturating_sub(progress.bad_records);
         // A restarted job may have written this kept step before its restart.
         spec.overwrite |= passes.restarts > 0 && call.pass.writes == Writes::Kept;
         Ok(wire::StartPass {
@@ -181,6 +185,7 @@ impl Job {
             maps: maps.or(own.maps),
             reduces: reduces.or(own.reduces),
             input_bytes: progress.input_bytes.values().copied().fold(0, u64::saturating_add),
+            bad_records: progress.bad_records,
             output_records,
             output_bytes,
             shuffle_ppm,

@@ -56,9 +56,12 @@ impl Pattern {
     }
 
     /// Whether the pattern selects this object as input of a job. As with local files, a glob selects all objects below
-    /// a folder that it matches, and names with a component that begins with '_' or '.' below the prefix are skipped.
+    /// a folder that it matches, and names with a component that begins with '_' or '.' below the prefix are skipped,
+    /// except for partitions such as `_batch=7`.
     pub fn names_input(&self, name: &Name) -> bool {
-        let hidden = |below: &str| below.split('/').any(|part| part.starts_with(['_', '.']));
+        let hidden = |below: &str| {
+            below.split('/').any(|part| part.starts_with('.') || (part.starts_with('_') && !part.contains('=')))
+        };
         let text = name.as_str();
         let matches_path = |glob: &GlobMatcher| {
             // As with local files, a slash at the end of a glob has no effect.

@@ -5,7 +5,7 @@ use std::collections::VecDeque;
 
 use gristmill_engine::app::Format;
 use gristmill_engine::format::records;
-use gristmill_engine::runner::{Attempt, Stage};
+use gristmill_engine::runner::{Attempt, BATCHES, Stage};
 use gristmill_engine::steps::Pass;
 use serde_json::json;
 
@@ -13,6 +13,7 @@ use super::groups::Groups;
 use super::marshal::{begin, mark};
 use super::pairs;
 use super::probe::Probe;
+use super::rows::CsvRows;
 
 /// Bytes of lines or records in a frame.
 const BATCH: usize = 256 << 10;
@@ -93,29 +94,36 @@ enum Kind {
     Lines,
     /// Length-prefixed records. Holds the offset of the first record in the batch that was not parsed yet.
     Records(usize),
+    /// Length-prefixed blocks of CSV.
+    Csv(CsvRows),
+    /// Whole frames, with the rows of a Parquet file.
+    Frames,
     /// The pairs of a dataset. Holds the number of pairs in the batch, and the lookup of a broadcast join.
     Pairs(records::Reader, usize, Option<Probe>),
     Groups(Groups),
 }
 
 impl Feeder {
-    /// Starts the input of an attempt, with a frame that describes the task.
-    pub(super) fn new(attempt: &Attempt<'_>, pass: Option<&Pass>, probe: Option<Probe>) -> Self {
+    /// Starts the input of an attempt, with a frame that describes the task. `rows`: the job's output is rows.
+    pub(super) fn new(attempt: &Attempt<'_>, pass: Option<&Pass>, probe: Option<Probe>, rows: bool) -> Self {
         let datasets = pass.map_or(0, |pass| pass.reads.len());
         let kind = match (attempt.stage, attempt.format) {
             (Stage::Reduce, _) => Kind::Groups(Groups::new(datasets.max(1))),
             _ if datasets > 0 => Kind::Pairs(records::Reader::default(), 0, probe),
             (_, Format::Lines | Format::Json) => Kind::Lines,
+            (_, Format::Csv(csv)) => Kind::Csv(CsvRows::new(csv)),
+            (_, BATCHES) => Kind::Frames,
             _ => Kind::Records(0),
         };
         let name = attempt.split.map_or("", |split| split.name);
         let parsed = match attempt.format {
             Format::Csv(_) => "csv",
             Format::Json => "json",
+            BATCHES => "parquet",
             _ => "",
         };
         let task = json!({
-            "parsed": parsed, "skip": attempt.skip_bad_records,
+            "parsed": parsed, "rows": rows, "skip": attempt.skip_bad_records,
             "name": name, "parts": attempt.reduces, "map_only": attempt.reduces == 0,
             "stage": attempt.stage.to_string(), "task": attempt.task, "attempt": attempt.id, "pass": pass,
         });
@@ -154,7 +162,11 @@ impl Feeder {
                 }
                 return Ok(taken);
             }
-            Kind::Lines | Kind::Records(_) => {}
+            Kind::Frames => {
+                self.frames.extend_from_slice(bytes);
+                return Ok(bytes.len());
+            }
+            Kind::Lines | Kind::Records(_) | Kind::Csv(_) => {}
         }
         self.batch.extend_from_slice(bytes);
         let mut from = 0;
@@ -181,15 +193,21 @@ impl Feeder {
                 *at = 0;
                 Some(whole)
             }
-            Kind::Pairs(..) | Kind::Groups(_) => None,
+            Kind::Csv(_) => {
+                Some(4 + u32::from_le_bytes(*rest.first_chunk()?) as usize).filter(|len| *len <= rest.len())
+            }
+            Kind::Pairs(..) | Kind::Groups(_) | Kind::Frames => None,
         }
     }
 
     /// Adds a frame with a range of the batch.
     fn give(&mut self, from: usize, to: usize) {
         if from < to {
-            let kind = if matches!(self.kind, Kind::Lines) { b'L' } else { b'R' };
-            frame(kind, &[&self.batch[from..to]], &mut self.frames);
+            match &mut self.kind {
+                Kind::Csv(rows) => rows.push(&self.batch[from + 4..to], &mut self.frames),
+                Kind::Lines => frame(b'L', &[&self.batch[from..to]], &mut self.frames),
+                _ => frame(b'R', &[&self.batch[from..to]], &mut self.frames),
+            }
             self.given.push_back(to - from);
         }
     }
@@ -204,9 +222,20 @@ impl Feeder {
             Kind::Pairs(reader, ..) if !reader.is_complete() => return Err(DAMAGED),
             Kind::Pairs(_, n, _) => give_pairs(n, &mut self.batch, &mut self.frames),
             Kind::Lines | Kind::Records(_) => self.give(0, self.batch.len()),
+            Kind::Csv(_) | Kind::Frames => {}
         }
         frame(b'F', &[], &mut self.frames);
         Ok(())
+    }
+
+    /// A note for the user about the whole input.
+    pub(super) fn note(&self) -> Option<String> {
+        match &self.kind {
+            Kind::Csv(rows) => rows.note.map(Into::into),
+            Kind::Groups(groups) => groups.types.note(),
+            Kind::Pairs(.., probe) => probe.as_ref()?.types.note(),
+            Kind::Lines | Kind::Records(_) | Kind::Frames => None,
+        }
     }
 }
 

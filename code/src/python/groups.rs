@@ -9,6 +9,7 @@ use super::feeder::frame;
 use super::feeder::value::Values;
 use super::key;
 use super::marshal::{begin, mark};
+use super::probe::KeyTypes;
 
 /// Bytes of groups in a frame.
 const GROUPS: usize = 256 << 10;
@@ -32,6 +33,9 @@ pub(super) struct Groups {
     n: usize,
     /// Whether the values of these groups come in pieces.
     in_pieces: bool,
+    /// The source of the current group's first value.
+    first_side: usize,
+    pub(super) types: KeyTypes,
 }
 
 /// The values of a key from one source.
@@ -110,10 +114,14 @@ impl Groups {
             own.clear();
             own.extend_from_slice(key);
             self.marshalled.clear();
+            self.first_side = value.side;
             match value.key {
                 Some(key) => self.marshalled.extend_from_slice(key),
                 None => key::decode(key, &mut self.marshalled)?,
             }
+        }
+        if self.sides.len() > 1 {
+            self.types.add(value.side, &self.marshalled, value.side != self.first_side);
         }
         self.sides.get_mut(value.side)?.add(value);
         if self.sides.iter().map(|side| side.values.len()).sum::<usize>() > LARGE {

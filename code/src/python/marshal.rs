@@ -8,6 +8,8 @@
 pub(super) mod mark {
     pub(crate) const NULL: u8 = b'0';
     pub(crate) const NONE: u8 = b'N';
+    pub(crate) const ELLIPSIS: u8 = b'.';
+    pub(crate) const STOP_ITERATION: u8 = b'S';
     pub(crate) const TRUE: u8 = b'T';
     pub(crate) const FALSE: u8 = b'F';
     pub(crate) const INT: u8 = b'i';
@@ -51,6 +53,12 @@ impl<'m> Reader<'m> {
         usize::try_from(self.number()?).ok()
     }
 
+    /// Bytes after their length.
+    pub(super) fn sized(&mut self) -> Option<&'m [u8]> {
+        let len = self.len()?;
+        self.take(len)
+    }
+
     /// The bytes of the next value.
     pub(super) fn value(&mut self) -> Option<&'m [u8]> {
         let before = self.0;
@@ -70,7 +78,7 @@ impl<'m> Reader<'m> {
             }
             left = left.saturating_sub(1);
             match kind {
-                mark::NONE | mark::TRUE | mark::FALSE => {}
+                mark::NONE | mark::TRUE | mark::FALSE | mark::ELLIPSIS | mark::STOP_ITERATION => {}
                 mark::INT => drop(self.take(4)?),
                 mark::FLOAT => drop(self.take(8)?),
                 mark::COMPLEX => drop(self.take(16)?),
@@ -78,10 +86,7 @@ impl<'m> Reader<'m> {
                     let digits = self.number()?.unsigned_abs() as usize;
                     self.take(digits.checked_mul(2)?)?;
                 }
-                mark::BYTES | mark::STR => {
-                    let len = self.len()?;
-                    self.take(len)?;
-                }
+                mark::BYTES | mark::STR => drop(self.sized()?),
                 mark::TUPLE | mark::LIST => left = left.checked_add(self.len()?)?,
                 mark::DICT if around.len() < DEEPEST => around.push(std::mem::take(&mut left)),
                 _ => return None,

@@ -3,7 +3,8 @@
 //! Each thread has an interpreter for the whole job (`session`). It runs `harness/`, which calls the functions. Input
 //! and output are exchanged in batches (`feeder`, `groups`), in Python's own format for plain values (`marshal`). Only
 //! keys are decoded: `key` encodes them as bytes that sort in the same order. `steps` sets up the passes of a file with
-//! steps, `pairs` is what lies between them, and `probe` joins them without sorting.
+//! steps, `pairs` is what lies between them, and `probe` joins them without sorting. `rows` sends the rows of CSV and
+//! Parquet, by `pickle`, and takes those for `--output-format`.
 //!
 //! `installation` puts the file and its interpreter in place: `wheels` finds the packages that the file imports, `pack`
 //! packs a virtual environment for a cluster, and `environment` chooses the interpreter. The sandbox restricts the
@@ -17,7 +18,9 @@ mod key;
 mod marshal;
 pub mod pack;
 mod pairs;
+mod pickle;
 mod probe;
+mod rows;
 mod session;
 mod steps;
 mod wheels;
@@ -26,16 +29,17 @@ use std::path::Path;
 use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 
+use gristmill_engine::convert::{Build, RowFlags};
 use gristmill_engine::error::Error;
-use gristmill_engine::job::{Context, Job};
-use gristmill_engine::mem::multimap::Multimap;
+use gristmill_engine::job::{Context, Job, Observer};
 use gristmill_engine::registry::{Entry, Files};
+use gristmill_engine::row::{Batch, Rows};
 use gristmill_engine::runner::packed::Meaning;
 use gristmill_engine::runner::{
-    Attempt, AttemptError, Failed, Input, Reduces, Runner, RunnerJob, Session, Shape, Stage,
+    Attempt, AttemptError, EncodeBatch, Failed, Input, Reduces, Runner, RunnerJob, Session, Shape, Stage,
 };
 use gristmill_engine::steps::flags::{InputFlags, PassFlags};
-use gristmill_engine::steps::{Graph, Join, Load, LookupJob, Pass, Steps};
+use gristmill_engine::steps::{Join, Load, LookupJob, Pass, Steps, Writes};
 
 use crate::process::{Command, Place};
 use crate::sandbox::flags::{Policy, SandboxFlags};
@@ -43,8 +47,8 @@ use feeder::Feeder;
 use feeder::value::Values;
 use installation::{Installation, Launcher, Programs, ScriptFlags};
 use pairs::Unmapped;
-use probe::Probe;
-use session::{Interpreter, Pool, Task};
+use probe::{Probe, Table};
+use session::{Defined, Interpreter, Notes, Pool, Task};
 
 /// The app's name.
 pub const NAME: &str = "python";
@@ -58,18 +62,21 @@ const PROGRAMS: Programs = &[
     ("gristmill_errors.py", include_str!("harness/gristmill_errors.py")),
     ("gristmill_frames.py", include_str!("harness/gristmill_frames.py")),
     ("gristmill_job.py", include_str!("harness/gristmill_job.py")),
+    ("gristmill_keys.py", include_str!("harness/gristmill_keys.py")),
     ("gristmill_large_group.py", include_str!("harness/gristmill_large_group.py")),
-    ("gristmill_lines.py", include_str!("harness/gristmill_lines.py")),
+    ("gristmill_output.py", include_str!("harness/gristmill_output.py")),
     ("gristmill_steps.py", include_str!("harness/gristmill_steps.py")),
     ("gristmill_task.py", include_str!("harness/gristmill_task.py")),
+    ("gristmill_types.py", include_str!("harness/gristmill_types.py")),
     ("gristmill_values.py", include_str!("harness/gristmill_values.py")),
 ];
 
 /// Run the functions of a Python file
 ///
 /// The file defines map(key, value), which yields pairs, and optionally reduce(key, values), combine(key, values),
-/// partition(key, parts) and setup(). map gets the input's name as key and a line as value. With --input-format csv, the
-/// value is a row as a dictionary; with json, it is parsed. See docs/python.md for all details.
+/// partition(key, parts) and setup(). map gets the input's name as key and a line as value. For Parquet files and with
+/// --input-format csv, the value is a row as a dictionary; with json, it is parsed. With --output-format, the last
+/// function may yield dictionaries. See docs/python.md for all details.
 ///
 /// A job of several steps defines steps = [step(map=f, reduce=g), ...] instead. To join two inputs, define
 /// inputs = ["a", "b"] and steps = [step(map=f, join=g)], and run it with --input a=INPUT --input b=INPUT. g(key, a, b)
@@ -82,7 +89,7 @@ struct Flags {
     #[arg(long)]
     map_only: bool,
     /// Write a folder for each key of the output, with parts that hold its values
-    #[arg(long)]
+    #[arg(long, conflicts_with = "rows.format")]
     split_by_key: bool,
     /// Maximum number of attempts of a task
     #[arg(long, value_name = "N", default_value_t = 4, value_parser = clap::value_parser!(u32).range(1..=100))]
@@ -90,6 +97,8 @@ struct Flags {
     /// Seconds without progress after which code is killed; 0: no limit
     #[arg(long, value_name = "SECONDS", default_value_t = 600)]
     timeout: u64,
+    #[command(flatten)]
+    rows: RowFlags,
     #[command(flatten)]
     _inputs: InputFlags,
     #[command(flatten)]
@@ -103,30 +112,36 @@ pub fn entry(policy: Option<Policy>) -> Entry {
     let build = move |mut flags: Flags, files: Files<'_>| {
         flags.sandbox = flags.sandbox.under(files, policy.as_ref())?;
         let installation = Installation::new(&flags.script, PROGRAMS, files)?;
-        let pass = flags.passes.pass.take();
-        Ok(job(Arc::new(File { installation, flags, loaded: OnceLock::new(), pool: Pool::default() }), pass))
+        let (pass, rows, (pool, notes, loaded)) = (flags.passes.pass.take(), flags.rows.clone(), Default::default());
+        let file = Arc::new(File { installation, flags, pool, notes, loaded });
+        let build: Build = Arc::new(move |rows, pass| Ok((job(file.clone(), rows, pass), &["key", "value"])));
+        rows.job(pass, &build)
     };
     Entry::with_code::<Flags>(NAME, build, |flags| flags.script.paths()).with_example("job.py books/ -o out/")
 }
 
 /// The job of a file, or of one of its passes.
-fn job(file: Arc<File>, pass: Option<Pass>) -> Box<dyn Job> {
-    let unloaded = job_with(file.clone(), pass.clone(), None);
+fn job(file: Arc<File>, rows: Rows, pass: Option<Pass>) -> Box<dyn Job> {
+    let unloaded = job_with(file.clone(), rows.clone(), pass.clone(), None);
     let Some((dataset, pass)) = pass.and_then(|pass| Some((pass.broadcast()?, pass))) else { return unloaded };
     let own = pass.clone();
     let load: Load = Box::new(move |parts, _, _| {
-        Ok(probe::table(parts).map(|table| job_with(file.clone(), Some(own.clone()), Some(Arc::new(table)))))
+        Ok(probe::table(parts)
+            .map(|table| job_with(file.clone(), rows.clone(), Some(own.clone()), Some(Arc::new(table)))))
     });
     Box::new(LookupJob::new(&pass, dataset, unloaded, load))
 }
 
-fn job_with(file: Arc<File>, pass: Option<Pass>, table: Option<Arc<Multimap>>) -> Box<dyn Job> {
+fn job_with(file: Arc<File>, mut rows: Rows, pass: Option<Pass>, table: Option<Arc<Table>>) -> Box<dyn Job> {
     let reduces = if file.flags.map_only { Reduces::None } else { Reduces::Code };
     let splits_by_key = file.flags.split_by_key;
-    let functions = Box::new(Functions { file, pass: pass.clone(), table });
+    rows.writes &= pass.as_ref().is_none_or(|pass| pass.writes == Writes::Output);
+    let functions = Box::new(Functions { file, rows: rows.clone(), pass: pass.clone(), table });
     let mut job = RunnerJob::new(functions, Shape::Packed, reduces, None, false);
     job.splits_by_key = splits_by_key;
     pass.iter().for_each(|pass| steps::set_up(&mut job, pass));
+    job.writes_records |= rows.writes;
+    job.columns = if job.reads_records { Vec::new() } else { rows.columns };
     Box::new(job)
 }
 
@@ -136,6 +151,7 @@ struct File {
     flags: Flags,
     /// Declared before `loaded`, so that interpreters end before their files are removed.
     pool: Pool,
+    notes: Notes,
     loaded: OnceLock<Loaded>,
 }
 
@@ -143,8 +159,7 @@ struct File {
 struct Loaded {
     place: Place,
     launcher: Launcher,
-    /// Its steps, if it has some.
-    graph: Option<Graph>,
+    defined: Defined,
 }
 
 impl File {
@@ -168,9 +183,9 @@ impl File {
             return Ok(loaded);
         }
         let (place, launcher) = self.installation.prepare(&self.flags.sandbox, folder, context)?;
-        let mut loaded = Loaded { place, launcher, graph: None };
+        let mut loaded = Loaded { place, launcher, defined: Defined::default() };
         let first = self.interpreter(&loaded).and_then(|mut interpreter| {
-            loaded.graph = interpreter.loaded(context.observer, context.stop)?;
+            loaded.defined = interpreter.loaded(context.observer, context.stop)?;
             Ok(interpreter)
         });
         self.pool.put(first.map_err(|error| installation::unloaded(&self.installation.name, error, context))?);
@@ -178,19 +193,34 @@ impl File {
     }
 }
 
+impl EncodeBatch for File {
+    fn encode(&self, batch: &Batch, observer: &dyn Observer, out: &mut Vec<u8>) -> Result<(), String> {
+        let note = rows::of_batch(batch, self.loaded.get().is_some_and(|loaded| loaded.defined.arrow), out)?;
+        note.iter().for_each(|note| self.notes.add(note, observer));
+        Ok(())
+    }
+}
+
 /// The functions of a job or of a pass, as its runner.
 struct Functions {
     file: Arc<File>,
+    rows: Rows,
     pass: Option<Pass>,
     /// The small side of a join.
-    table: Option<Arc<Multimap>>,
+    table: Option<Arc<Table>>,
 }
 
 impl Functions {
     fn feeder(&self, attempt: &Attempt<'_>, loaded: &Loaded) -> Feeder {
-        let step = loaded.graph.as_ref().zip(self.pass.as_ref()).and_then(|(graph, pass)| graph.steps.get(pass.step));
+        let step =
+            loaded.defined.graph.as_ref().zip(self.pass.as_ref()).and_then(|(graph, pass)| graph.steps.get(pass.step));
         let keeps_unmatched = step.is_some_and(|step| step.join != Some(Join::Inner));
-        Feeder::new(attempt, self.pass.as_ref(), self.table.clone().map(|table| Probe::new(table, keeps_unmatched)))
+        Feeder::new(
+            attempt,
+            self.pass.as_ref(),
+            self.table.clone().map(|table| Probe::new(table, keeps_unmatched)),
+            self.rows.writes,
+        )
     }
 
     /// Whether an attempt needs no interpreter, because it only passes the pairs of a dataset to the shuffle.
@@ -202,7 +232,7 @@ impl Functions {
 impl Runner for Functions {
     fn prepare(&self, folder: &Path, context: &Context<'_>) -> Result<(), Error> {
         let name = &self.file.installation.name;
-        match (&self.file.load(folder, context)?.graph, &self.pass) {
+        match (&self.file.load(folder, context)?.defined.graph, &self.pass) {
             (Some(_), None) => Err(Error::Usage(format!(
                 "{name} has steps that were not found when it was submitted or pushed; write them as steps = \
                  [step(…), …] in that file itself, and use `submit` or `app push`"
@@ -222,12 +252,13 @@ impl Runner for Functions {
         if self.pass.is_some() || !steps::may_be_in(&String::from_utf8_lossy(&text)) {
             return Ok(None);
         }
-        let Some(graph) = file.load(folder, context)?.graph.clone() else { return Ok(None) };
+        let Some(graph) = file.load(folder, context)?.defined.graph.clone() else { return Ok(None) };
         graph.check().map_err(|e| Error::Usage(format!("{}: {e}", file.installation.name)))?;
         if file.flags.map_only {
             return Err(Error::Usage("--map-only does not apply to steps; leave reduce out of a step instead".into()));
         }
-        let job = Box::new(move |pass: &Pass| Ok(job(file.clone(), Some(pass.clone()))));
+        let rows = self.rows.clone();
+        let job = Box::new(move |pass: &Pass| Ok(job(file.clone(), rows.clone(), Some(pass.clone()))));
         Ok(Some(Steps { graph, job, flags: Vec::new() }))
     }
 
@@ -242,6 +273,10 @@ impl Runner for Functions {
 
     fn parses(&self) -> bool {
         true
+    }
+
+    fn batches(&self) -> Option<&dyn EncodeBatch> {
+        Some(&*self.file)
     }
 
     fn meaning(&self) -> Meaning {
@@ -261,7 +296,7 @@ impl Runner for Functions {
             Some(interpreter) => interpreter,
             None => file.interpreter(loaded)?,
         };
-        Ok(Box::new(Task::new(&file.pool, interpreter, attempt, self.feeder(attempt, loaded))))
+        Ok(Box::new(Task::new((&file.pool, &file.notes), interpreter, attempt, self.feeder(attempt, loaded))))
     }
 
     fn keep(&self, attempt: &Attempt<'_>, input: &mut Input<'_>) -> Option<String> {
@@ -300,7 +335,7 @@ impl std::io::Write for Framed<'_> {
     }
 }
 
-/// Parses bytes as if an interpreter had sent them, as batches of keys with their values, as pairs of a step, and as a
+/// Parses bytes as if an interpreter had sent them, as batches of keys with their values, as pairs of a step, as rows, and as a
 /// key. Also reads them as a dataset.
 ///
 /// # Panics
@@ -316,6 +351,7 @@ pub fn fuzz(bytes: &[u8]) {
     });
     let _ = pairs::write(bytes, &mut Vec::new());
     let _ = probe::table(&[bytes]);
+    let _ = rows::store(bytes, &mut Vec::new());
     let _ = Unmapped::new(0, 3).exchange(bytes, &mut Vec::new());
     let (mut sorts, mut key, mut again) = (Vec::new(), Vec::new(), Vec::new());
     if key::encode(bytes, &mut sorts).is_some() {

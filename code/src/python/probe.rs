@@ -1,6 +1,7 @@
 //! A join whose small side is in memory. Keys are looked up here, so all interpreters share one table, and get only the
 //! pairs that the join keeps.
 
+use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
 use gristmill_engine::format::records;
@@ -9,20 +10,58 @@ use gristmill_engine::mem::multimap::{Builder, Multimap};
 use super::marshal::{begin, mark};
 use super::{key, pairs};
 
+/// The small side of a join.
+pub(super) struct Table {
+    values: Multimap,
+    types: KeyTypes,
+}
+
+/// Notices a join that finds nothing because its sources have keys of different types.
+#[derive(Clone, Default)]
+pub(super) struct KeyTypes {
+    /// The type of the first key of each source, by the source's number.
+    first: BTreeMap<usize, String>,
+    has_match: bool,
+}
+
+impl KeyTypes {
+    /// Records a key of a source, in marshal's format, and whether another source has it too.
+    pub(super) fn add(&mut self, source: usize, key: &[u8], is_matched: bool) {
+        if self.has_match || (!is_matched && self.first.contains_key(&source)) {
+            return;
+        }
+        if let Some(name) = key::type_name(key) {
+            self.has_match = is_matched;
+            self.first.insert(source, name);
+        }
+    }
+
+    pub(super) fn note(&self) -> Option<String> {
+        let types = Vec::from_iter(BTreeSet::from_iter(self.first.values().map(String::as_str)));
+        (!self.has_match && types.len() > 1).then(|| {
+            let types = types.join(" and ");
+            format!(
+                "a join finds no match between keys of the types {types}; convert them in map, as in int(row[\"id\"])"
+            )
+        })
+    }
+}
+
 /// The values in these parts of a dataset, by their keys. `None` if they are damaged.
-pub(super) fn table(parts: &[&[u8]]) -> Option<Multimap> {
+pub(super) fn table(parts: &[&[u8]]) -> Option<Table> {
     let pairs = parts.iter().map(|part| records::count(part) as usize).sum();
     let mut table = Builder::with_capacity(pairs, parts.iter().map(|part| part.len()).sum());
-    let mut encoded = Vec::new();
+    let (mut encoded, mut types) = (Vec::new(), KeyTypes::default());
     for part in parts {
         let mut reader = records::Reader::default();
         reader.push(part, |record| {
             let (key, value) = pairs::split(record)?;
+            types.add(0, key, false);
             table.push(comparable(key, &mut encoded), value)
         })?;
         reader.is_complete().then_some(())?;
     }
-    Some(table.finish())
+    Some(Table { values: table.finish(), types })
 }
 
 /// Encodes a key as the shuffle does, so that 1 and 1.0 match.
@@ -37,20 +76,22 @@ fn comparable<'e>(key: &[u8], encoded: &'e mut Vec<u8>) -> &'e [u8] {
 
 /// Looks up the keys of a task's pairs.
 pub(super) struct Probe {
-    table: Arc<Multimap>,
+    table: Arc<Table>,
+    pub(super) types: KeyTypes,
     keeps_unmatched: bool,
     encoded: Vec<u8>,
 }
 
 impl Probe {
-    pub(super) fn new(table: Arc<Multimap>, keeps_unmatched: bool) -> Self {
-        Self { table, keeps_unmatched, encoded: Vec::new() }
+    pub(super) fn new(table: Arc<Table>, keeps_unmatched: bool) -> Self {
+        Self { types: table.types.clone(), table, keeps_unmatched, encoded: Vec::new() }
     }
 
     /// Appends a key, and a tuple of its value and the list of its matches. Returns whether the join keeps the pair.
     pub(super) fn join(&mut self, key: &[u8], value: &[u8], out: &mut Vec<u8>) -> bool {
         let encoded = comparable(key, &mut self.encoded);
-        let matches = self.table.all(encoded).count();
+        let matches = self.table.values.all(encoded).count();
+        self.types.add(1, key, matches > 0);
         if matches == 0 && !self.keeps_unmatched {
             return false;
         }
@@ -58,7 +99,7 @@ impl Probe {
         begin(mark::TUPLE, 2, out);
         out.extend_from_slice(value);
         begin(mark::LIST, matches, out);
-        self.table.all(encoded).for_each(|value| out.extend_from_slice(value));
+        self.table.values.all(encoded).for_each(|value| out.extend_from_slice(value));
         true
     }
 }

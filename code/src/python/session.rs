@@ -1,6 +1,7 @@
 //! Runs a task in an interpreter: sends frames of input, and handles the frames that it returns. The other side is
 //! `harness/gristmill_frames.py`, and `feeder` packs the frames of input.
 
+use std::collections::BTreeSet;
 use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering};
 use std::sync::{LazyLock, Mutex};
 
@@ -14,6 +15,7 @@ use super::feeder::value::Values;
 use super::feeder::{Feeder, first};
 use super::marshal::Reader;
 use super::pairs::{self, Packer, TOO_LARGE};
+use super::rows;
 use crate::process::Command;
 use crate::process::folder::Folder;
 use crate::process::session::Process;
@@ -37,8 +39,8 @@ impl Interpreter {
         Ok(Self { process: Process::begin(command)?, _folder: folder, inbox: Vec::new() })
     }
 
-    /// Waits for the functions to be loaded, or for `stop`. Returns the file's steps, which are not checked yet.
-    pub(super) fn loaded(&mut self, observer: &dyn Observer, stop: &AtomicBool) -> Result<Option<Graph>, Failed> {
+    /// Waits for the functions to be loaded, or for `stop`. Returns what the file defines.
+    pub(super) fn loaded(&mut self, observer: &dyn Observer, stop: &AtomicBool) -> Result<Defined, Failed> {
         loop {
             if stop.load(Ordering::Relaxed) {
                 return Err(failed("the job was stopped"));
@@ -46,12 +48,12 @@ impl Interpreter {
             self.exchange(&[])?;
             self.process.take_lines().for_each(|line| observer.log("setup", &line));
             if let Some(frame) = first(&self.inbox).map_err(failed)? {
-                let Loaded { notes, graph } = serde_json::from_slice(frame.payload).unwrap_or_default();
-                notes.iter().for_each(|note| observer.note(note));
+                let defined: Defined = serde_json::from_slice(frame.payload).unwrap_or_default();
+                defined.notes.iter().for_each(|note| observer.note(note));
                 let told = (frame.kind == b'X').then(|| frame.payload.to_vec());
                 let len = frame.len;
                 self.inbox.drain(..len);
-                return told.map_or(Ok(graph), |payload| {
+                return told.map_or(Ok(defined), |payload| {
                     let ReportedFailure { what, words, .. } = ReportedFailure::of(&payload);
                     Err(self.process.failed(what, words))
                 });
@@ -83,10 +85,26 @@ impl Interpreter {
 
 /// The message that the functions are loaded.
 #[derive(Default, Deserialize)]
-struct Loaded {
+pub(super) struct Defined {
     /// Likely mistakes in the file.
     notes: Vec<String>,
-    graph: Option<Graph>,
+    /// Its steps, which are not checked yet.
+    pub(super) graph: Option<Graph>,
+    /// Whether it takes batches of Arrow.
+    pub(super) arrow: bool,
+}
+
+/// The notes that a job's tasks have given on this machine.
+#[derive(Default)]
+pub(super) struct Notes(Mutex<BTreeSet<String>>);
+
+impl Notes {
+    /// Passes a note on, unless it was given before.
+    pub(super) fn add(&self, note: &str, observer: &dyn Observer) {
+        if lock(&self.0).insert(note.into()) {
+            observer.note(note);
+        }
+    }
 }
 
 /// A failure that the code reported.
@@ -146,6 +164,8 @@ impl Drop for Pool {
 /// A running task.
 pub(super) struct Task<'t> {
     pool: &'t Pool,
+    /// The job's notes, and the observer of all its attempts.
+    notes: (&'t Notes, &'t dyn Observer),
     /// Returned to the pool if the task succeeds, else ended.
     interpreter: Option<Interpreter>,
     feeder: Feeder,
@@ -167,10 +187,16 @@ pub(super) struct Task<'t> {
 }
 
 impl<'t> Task<'t> {
-    pub(super) fn new(pool: &'t Pool, mut interpreter: Interpreter, attempt: &Attempt<'t>, feeder: Feeder) -> Self {
+    pub(super) fn new(
+        (pool, notes): (&'t Pool, &'t Notes),
+        mut interpreter: Interpreter,
+        attempt: &Attempt<'t>,
+        feeder: Feeder,
+    ) -> Self {
         interpreter.process.begin_attempt();
         Self {
             pool,
+            notes: (notes, attempt.observer),
             interpreter: Some(interpreter),
             feeder,
             sent: 0,
@@ -226,6 +252,11 @@ impl<'t> Task<'t> {
         match kind {
             b'P' | b'Q' => self.pairs(payload, kind == b'Q', out).ok_or_else(|| failed(TOO_LARGE)),
             b'W' => pairs::write(payload, out).ok_or_else(|| failed("its pairs are invalid")),
+            b'R' => rows::store(payload, out).map_err(failed),
+            b'N' => {
+                self.notes.0.add(&String::from_utf8_lossy(payload), self.notes.1);
+                Ok(())
+            }
             b'O' => {
                 out.extend_from_slice(payload);
                 Ok(())
@@ -285,6 +316,7 @@ impl Session for Task<'_> {
     fn finish(&mut self, out: &mut Vec<u8>) -> Result<Option<Counters>, Failed> {
         if !self.finished {
             self.feeder.finish().map_err(failed)?;
+            self.feeder.note().iter().for_each(|note| self.notes.0.add(note, self.notes.1));
             self.finished = true;
         }
         self.step(out)?;

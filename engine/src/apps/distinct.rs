@@ -2,6 +2,7 @@
 
 use crate::app::{App, Chunk, Emit, Fixed, Output, Shuffle, Values};
 use crate::job::{AppJob, Job};
+use crate::row::Value as Cell;
 
 /// Keep one of each distinct record
 ///
@@ -37,9 +38,16 @@ impl App for Distinct {
         true
     }
 
+    fn columns(&self) -> &'static [&'static str] {
+        if self.count { &["record", "count"] } else { &["record"] }
+    }
+
     fn reduce<V: Values<u64>>(&self, key: &[u8], values: &mut V, out: &mut Output<'_>) {
         if !self.count {
             return out.record(key);
+        }
+        if out.wants_rows() {
+            return out.row([Cell::text(key), Cell::Int(values.iter().sum::<u64>().into())]);
         }
         out.put(key);
         out.put(b"\t");
@@ -83,6 +91,10 @@ impl App for Uncounted {
     #[inline]
     fn combine(&self, _: &mut Seen, _: Seen) -> bool {
         true
+    }
+
+    fn columns(&self) -> &'static [&'static str] {
+        &["record"]
     }
 
     #[inline]

@@ -10,6 +10,7 @@ use regex_syntax::hir::{Class, ClassBytesRange, ClassUnicodeRange, Hir, HirKind,
 
 use crate::app::{App, Bytes, Chunk, Emit, Format, Output, Shuffle, Values};
 use crate::job::{AppJob, Job};
+use crate::row::Value as Cell;
 
 /// Count the matches of a regular expression, or print the lines that match
 ///
@@ -162,6 +163,10 @@ impl App for Count {
         true
     }
 
+    fn columns(&self) -> &'static [&'static str] {
+        &["match", "count"]
+    }
+
     fn reduce<V: Values<u64>>(&self, key: &[u8], values: &mut V, out: &mut Output<'_>) {
         out.pair(key, values.iter().sum());
     }
@@ -214,10 +219,19 @@ impl App for Lines {
         }
     }
 
+    fn columns(&self) -> &'static [&'static str] {
+        if self.names { &["input", "record"] } else { &["record"] }
+    }
+
     fn reduce<V: Values<Bytes>>(&self, key: &[u8], records: &mut V, out: &mut Output<'_>) {
         while let Some(record) = records.next() {
             if let (true, Some(input)) = (self.names, key.first_chunk::<4>()) {
-                out.put(out.input_name(u32::from_be_bytes(*input)).as_bytes());
+                let name = out.input_name(u32::from_be_bytes(*input)).as_bytes();
+                if out.wants_rows() {
+                    out.row([Cell::text(name), Cell::text(record)]);
+                    continue;
+                }
+                out.put(name);
                 out.put(b":");
             }
             out.record(record);

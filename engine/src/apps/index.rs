@@ -4,6 +4,7 @@
 use super::Words;
 use super::text::put_name;
 use crate::app::{App, Chunk, Emit, Output, Shuffle, Values};
+use crate::row::Value as Cell;
 
 /// List the documents in which each word occurs
 ///
@@ -34,7 +35,17 @@ impl App for Index {
         *last == document
     }
 
+    fn columns(&self) -> &'static [&'static str] {
+        &["word", "documents"]
+    }
+
     fn reduce<V: Values<u32>>(&self, word: &[u8], documents: &mut V, out: &mut Output<'_>) {
+        if out.wants_rows() {
+            let mut all = Vec::from_iter(documents.iter());
+            all.dedup();
+            let names = all.into_iter().map(|document| Cell::text(out.input_name(document).as_bytes())).collect();
+            return out.row([Cell::text(word), Cell::List(names)]);
+        }
         out.put(word);
         let (mut separator, mut last) = (b"\t", None);
         for document in documents.iter() {

@@ -1,4 +1,5 @@
-//! The built-in apps. They use only the public interface [`crate::app`], so a user's app can do the same. `text` holds
+//! The built-in apps. Apart from their rows for `--output-format`, they use only the public interface [`crate::app`].
+//! `text` holds
 //! what several of them share.
 
 mod distinct;
@@ -25,7 +26,7 @@ use crate::registry::Entry;
 
 /// All built-in apps.
 pub fn all() -> Vec<Entry> {
-    vec![
+    let all = [
         Entry::new::<WordCount>("wordcount").with_example("books/ -o out/"),
         Entry::with("grep", Grep::job).with_example("'err(or)?:' 'logs/**/*.log' --lines"),
         Entry::with("sort", Sort::job).with_example("--field 2:numeric:reverse --field 1 sales.tsv -o sorted/"),
@@ -34,5 +35,6 @@ pub fn all() -> Vec<Entry> {
         Entry::new::<TermVector>("term-vector").with_example("--terms 5 books/"),
         Entry::with("top", TopWords::job).with_example("--k 20 books/"),
         Entry::with("distinct", |flags: Distinct| Ok(flags.job())).with_example("visitors.txt -o unique/"),
-    ]
+    ];
+    all.map(Entry::with_rows).into()
 }

@@ -8,6 +8,7 @@ use regex::bytes::{Captures, Regex};
 use super::text::{put_name, put_text};
 use crate::app::{App, Bytes, Chunk, Emit, Format, Output, Shuffle, Values};
 use crate::job::{AppJob, Job};
+use crate::row::Value as Cell;
 
 /// List the sources that link to each target
 ///
@@ -112,9 +113,15 @@ impl App for Links {
         }
     }
 
+    fn columns(&self) -> &'static [&'static str] {
+        &["target", "sources"]
+    }
+
     fn reduce<V: Values<Bytes>>(&self, target: &[u8], sources: &mut V, out: &mut Output<'_>) {
-        put_text(target, |text| out.put(text));
-        let mut separator = b"\t";
+        if !out.wants_rows() {
+            put_text(target, |text| out.put(text));
+        }
+        let (mut separator, mut cells) = (&b"\t"[..], Vec::new());
         let mut seen: HashSet<Box<[u8]>> = HashSet::new();
         let mut last = Vec::new();
         while let Some(source) = sources.next() {
@@ -122,12 +129,18 @@ impl App for Links {
             if (last == source && !seen.is_empty()) || seen.contains(source) {
                 continue;
             }
-            out.put(separator);
-            separator = b",";
-            put_name(source, |text| out.put(text));
+            if out.wants_rows() {
+                cells.push(Cell::Text(source.to_vec().into()));
+            } else {
+                out.put(std::mem::replace(&mut separator, b","));
+                put_name(source, |text| out.put(text));
+            }
             seen.insert(source.into());
             last.clear();
             last.extend_from_slice(source);
+        }
+        if out.wants_rows() {
+            return out.row([Cell::text(target), Cell::List(cells)]);
         }
         out.put(b"\n");
         out.end();

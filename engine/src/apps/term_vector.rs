@@ -6,6 +6,7 @@ use std::collections::HashMap;
 use super::Words;
 use super::text::put_name;
 use crate::app::{App, Bytes, Chunk, Emit, Output, Shuffle, Values};
+use crate::row::Value as Cell;
 
 /// List the most frequent words of each document
 ///
@@ -43,6 +44,10 @@ impl App for TermVector {
         out.emit(&chunk.input().to_be_bytes(), &encode(&counts));
     }
 
+    fn columns(&self) -> &'static [&'static str] {
+        &["document", "terms"]
+    }
+
     fn reduce<V: Values<Bytes>>(&self, document: &[u8], vectors: &mut V, out: &mut Output<'_>) {
         let mut totals: HashMap<Vec<u8>, u64> = HashMap::new();
         while let Some(vector) = vectors.next() {
@@ -54,6 +59,15 @@ impl App for TermVector {
         totals.sort_unstable_by(|a, b| b.1.cmp(&a.1).then_with(|| a.0.cmp(&b.0)));
         totals.truncate(self.terms as usize);
         let number = document.first_chunk().map_or(0, |bytes| u32::from_be_bytes(*bytes));
+        if out.wants_rows() {
+            let term = |(word, n): (Vec<u8>, u64)| {
+                Cell::Struct(vec![(b"word".into(), Cell::Text(word.into())), (b"count".into(), Cell::Int(n.into()))])
+            };
+            return out.row([
+                Cell::text(out.input_name(number).as_bytes()),
+                Cell::List(totals.into_iter().map(term).collect()),
+            ]);
+        }
         put_name(out.input_name(number).as_bytes(), |text| out.put(text));
         out.put(b"\t");
         for (i, (word, n)) in totals.into_iter().enumerate() {

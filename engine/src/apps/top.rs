@@ -53,6 +53,10 @@ impl App for TopWords {
         !self.records
     }
 
+    fn columns(&self) -> &'static [&'static str] {
+        if self.records { &["record", "count"] } else { &["word", "count"] }
+    }
+
     fn reduce<V: Values<u64>>(&self, key: &[u8], values: &mut V, out: &mut Output<'_>) {
         let total = values.iter().sum();
         out.rank(total);

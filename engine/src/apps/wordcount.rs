@@ -34,6 +34,10 @@ impl App for WordCount {
         true
     }
 
+    fn columns(&self) -> &'static [&'static str] {
+        &["word", "count"]
+    }
+
     fn reduce<V: Values<u64>>(&self, key: &[u8], values: &mut V, out: &mut Output<'_>) {
         out.pair(key, values.iter().sum());
     }

@@ -6,6 +6,7 @@ use std::sync::Arc;
 
 use super::frames::{Codec, codec};
 use super::input_buffer::Compressed;
+use super::window::{ADVICE, Windows};
 use super::{Compression, Error, lz4};
 
 pub(super) const GZIP_MAGIC: &[u8] = &[0x1f, 0x8b];
@@ -69,7 +70,17 @@ impl<'s> Decoder<'s> {
     ///
     /// Only if the codec cannot be set up; `inner` is not read yet.
     pub fn new(kind: Compression, inner: Box<dyn Read + Send + 's>, name: Arc<str>) -> io::Result<Self> {
-        Ok(Self { codec: codec(kind, Compressed::new(inner))?, kind, name, state: State::Fresh })
+        Ok(Self { codec: codec(kind, Compressed::new(inner), None)?, kind, name, state: State::Fresh })
+    }
+
+    /// A decoder that also accepts the long windows of zstd, as far as they fit into `windows`.
+    pub(crate) fn within(
+        kind: Compression,
+        inner: Box<dyn Read + Send + 's>,
+        name: Arc<str>,
+        windows: Windows,
+    ) -> io::Result<Self> {
+        Ok(Self { codec: codec(kind, Compressed::new(inner), Some(windows))?, kind, name, state: State::Fresh })
     }
 
     /// Compressed bytes consumed so far, for progress.
@@ -173,6 +184,9 @@ impl<'s> Decoder<'s> {
         }
         if error.kind() == io::ErrorKind::UnexpectedEof {
             return self.truncated();
+        }
+        if self.kind == Compression::Zstd && error.kind() == io::ErrorKind::OutOfMemory {
+            return self.unsupported("a zstd frame whose window exceeds its memory", ADVICE);
         }
         let cause = lz4::cause(error).unwrap_or_else(|| error.to_string().to_lowercase());
         if self.kind == Compression::Zstd && cause.contains("too much memory") {

@@ -25,10 +25,14 @@ pub struct Foreign {
     pub unpacker: &'static str,
 }
 
-/// Unsupported formats with a magic number: its offset and bytes, then the fields of `Foreign`. Supported text never
+/// Formats that are no [`Compression`], but that jobs read.
+pub(crate) const XZ: Foreign = Foreign { format: "xz data", unpacker: "xz -d" };
+pub(crate) const PARQUET: Foreign = Foreign { format: "a Parquet file", unpacker: "parquet-tools cat" };
+
+/// Other formats with a magic number: its offset and bytes, then the fields of `Foreign`. Supported text never
 /// contains one.
-static FOREIGN: [(usize, &[u8], &str, &str); 13] = [
-    (0, b"\xfd7zXZ\0", "xz data", "xz -d"),
+static FOREIGN: [(usize, &[u8], &str, &str); 31] = [
+    (0, b"\xfd7zXZ\0", XZ.format, XZ.unpacker),
     (0, b"\x89LZO\0\r\n\x1a\n", "lzop data", "lzop -d"),
     (0, b"\xff\x06\0\0sNaPpY", "framed snappy data", "snzip -d"),
     (0, b"\x1f\x1e", "pack data", "gzip -d"),
@@ -39,12 +43,33 @@ static FOREIGN: [(usize, &[u8], &str, &str); 13] = [
     (257, b"ustar  \0", "a tar archive", "tar -xf"),
     (0, b"SEQ\x06", "a Hadoop sequence file", "hadoop fs -text"),
     (0, b"Obj\x01", "an Avro file", "avro-tools tojson"),
-    (0, b"PAR1\x15", "a Parquet file", "parquet-tools cat"),
+    (0, b"PAR1\x15", PARQUET.format, PARQUET.unpacker),
+    (0, b"PARE\x15", "an encrypted Parquet file", "pyarrow.parquet.read_table"),
+    (0, b"\x5d\0\0", "lzma data", "xz -d"),
+    (0, b"LZIP\x01", "lzip data", "lzip -d"),
+    (0, b"PK\x05\x06", "a zip archive", "unzip"),
+    (0, b"ARROW1\0\0", "an Arrow file", "pyarrow.feather.read_table"),
+    (0, b"FEA1\0", "a Feather file", "pyarrow.feather.read_table"),
+    (0, b"SQLite format 3\0", "an SQLite database", "sqlite3 -csv -header"),
+    (8, b"DUCK\x40\0\0", "a DuckDB database", "duckdb -csv"),
+    (0, b"\x89HDF\r\n\x1a\n", "an HDF5 file", "h5dump"),
+    (0, b"CDF\x01", "a NetCDF file", "ncdump"),
+    (0, b"CDF\x02", "a NetCDF file", "ncdump"),
+    (0, b"\x93NUMPY", "a NumPy array", "numpy.savetxt"),
+    (0, b"\x80\x04\x95", "a Python pickle", "python3 -m pickle"),
+    (0, b"\x80\x05\x95", "a Python pickle", "python3 -m pickle"),
+    (0, b"\xd0\xcf\x11\xe0\xa1\xb1\x1a\xe1", "a spreadsheet", "soffice --headless --convert-to csv"),
+    (0, b"PGDMP\x01", "a PostgreSQL dump", "pg_restore -f -"),
+    (0, b"$FL2@(#) ", "an SPSS file", "pspp-convert"),
+    (0, b"<stata_dta><header>", "a Stata file", "pandas.read_stata"),
     (0, b"\xff\xfe\0\0", "UTF-32 text", "iconv -f UTF-32 -t UTF-8"),
 ];
 
-/// Unsupported formats without a magic number: file extension, then the fields of `Foreign`.
-static FOREIGN_NAMES: [(&str, &str, &str); 7] = [
+/// Unsupported formats without a magic number, or whose files may be cut before it: file extension, then the fields of `Foreign`.
+static FOREIGN_NAMES: [(&str, &str, &str); 10] = [
+    ("7z", "a 7z archive", "7z x"),
+    ("tar", "a tar archive", "tar -xf"),
+    ("zip", "a zip archive", "unzip"),
     ("br", "brotli data", "brotli -d"),
     ("lzma", "lzma data", "xz -d"),
     ("lzo", "LZO data", "lzop -d"),
@@ -53,6 +78,22 @@ static FOREIGN_NAMES: [(&str, &str, &str); 7] = [
     ("xls", "a spreadsheet", "soffice --headless --convert-to csv"),
     ("xlsx", "a spreadsheet", "soffice --headless --convert-to csv"),
 ];
+
+/// Formats that lie among text files in folders of sources and documents. They cost a job a note, not its result.
+static MEDIA: [(&[u8], &str); 7] = [
+    (b"%PDF-", "a PDF document"),
+    (b"\x89PNG\r\n", "a PNG image"),
+    (b"\xff\xd8\xff", "a JPEG image"),
+    (b"GIF87a", "a GIF image"),
+    (b"GIF89a", "a GIF image"),
+    (b"\x7fELF", "a program"),
+    (b"OggS\0", "a sound file"),
+];
+
+/// The name of the format, if `head` begins an image, a program or the like.
+pub(crate) fn media(head: &[u8]) -> Option<&'static str> {
+    MEDIA.iter().find(|(mark, _)| head.starts_with(mark)).map(|(_, format)| *format)
+}
 
 /// The codec of an input that begins with `head`, of which [`HEAD`] bytes are enough. `None` if the input is not
 /// compressed, even if its extension names a codec.
@@ -72,12 +113,26 @@ pub fn detect(name: &Path, head: &[u8]) -> Result<Option<Compression>, Foreign> 
         let named = foreign.filter(|_| mark == ZIP_MAGIC).map(|&(_, format, unpacker)| Foreign { format, unpacker });
         return Err(named.unwrap_or(Foreign { format, unpacker }));
     }
+    // These marks could begin a line of text.
+    if head.starts_with(b"ORC") && !is_text(head) {
+        return Err(Foreign { format: "an ORC file", unpacker: "pyarrow.orc.read_table" });
+    }
+    if head.starts_with(b"\xff\xff\xff\xff") && begins(8, b"\x10\0\0\0") {
+        return Err(Foreign { format: "an Arrow stream", unpacker: "pyarrow.ipc.open_stream" });
+    }
+    if matches!(head, [0x78, 0x01 | 0xda, ..]) && !is_text(head) {
+        return Ok(Some(Compression::Deflate));
+    }
+    // An empty file is no text, nor is one that ends within a magic number: both may be truncated.
+    let is_whole_text = !may_be_marked(head) && !matches!(head, [0x78, 0x01 | 0xda, ..]) && is_text(head);
+    if extension.eq_ignore_ascii_case("xz") && !is_whole_text {
+        return Err(XZ);
+    }
     match (Compression::of(name), foreign) {
         // pzstd writes a skippable frame before each compressed frame.
         (None, None) if matches!(head, [0x50..=0x5f, 0x2a, 0x4d, 0x18, ..]) => Ok(Some(Compression::Zstd)),
         (None, None) => Ok(None),
-        // An empty file is not text: it may be a truncated compressed file.
-        _ if !head.is_empty() && is_text(head) => Ok(None),
+        _ if is_whole_text => Ok(None),
         // compress(1) always writes its magic number, and other formats use the extension .z too.
         (Some(Compression::Lzw), _) if !head.is_empty() => Ok(None),
         (_, Some(&(_, format, unpacker))) => Err(Foreign { format, unpacker }),

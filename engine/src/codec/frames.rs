@@ -9,7 +9,8 @@ use flate2::{Decompress, FlushDecompress, Status};
 use zstd::stream::raw::{self, DParameter, Operation};
 
 use super::input_buffer::Compressed;
-use super::{Compression, ZSTD_WINDOW_LOG_MAX, blocks, gzip, lz4, lzw};
+use super::window::Windows;
+use super::{Compression, blocks, gzip, lz4, lzw};
 
 pub(super) trait Codec<'s>: Send {
     fn compressed(&mut self) -> &mut Compressed<'s>;
@@ -22,10 +23,14 @@ pub(super) trait Codec<'s>: Send {
     fn read_frame(&mut self, out: &mut [u8]) -> io::Result<usize>;
 }
 
-pub(super) fn codec<'s>(kind: Compression, compressed: Compressed<'s>) -> io::Result<Box<dyn Codec<'s> + 's>> {
+pub(super) fn codec<'s>(
+    kind: Compression,
+    compressed: Compressed<'s>,
+    windows: Option<Windows>,
+) -> io::Result<Box<dyn Codec<'s> + 's>> {
     Ok(match kind {
         Compression::Gzip => Box::new(gzip::Gzip::new(compressed)),
-        Compression::Zstd => Box::new(Zstd::new(compressed)?),
+        Compression::Zstd => Box::new(Zstd::new(compressed, windows)?),
         Compression::Bzip2 => Box::new(Bzip2::new(compressed)),
         Compression::Lz4 => Box::new(lz4::Lz4::new(compressed)),
         Compression::Deflate => Box::new(Zlib::new(compressed)),
@@ -84,13 +89,33 @@ struct Zstd<'s> {
     decoder: raw::Decoder<'static>,
     compressed: Compressed<'s>,
     ended: bool,
+    windows: Windows,
+    /// Bytes of the frame's window, and those that were decoded of the frame.
+    window: u64,
+    decoded: u64,
+}
+
+/// The largest window that zstd writes.
+const LONGEST_WINDOW_LOG: u32 = 31;
+
+/// Bytes of the window of a frame with this header (RFC 8878, section 3.1.1.1). A frame of one segment has its whole
+/// content in the window.
+fn zstd_window(header: &[u8]) -> u64 {
+    match *header {
+        [.., flags, size] if flags & 0x20 == 0 => (8 + u64::from(size & 7)) << (7 + (size >> 3)),
+        _ => u64::MAX,
+    }
 }
 
 impl<'s> Zstd<'s> {
-    fn new(compressed: Compressed<'s>) -> io::Result<Self> {
+    fn new(compressed: Compressed<'s>, windows: Option<Windows>) -> io::Result<Self> {
         let mut decoder = raw::Decoder::new()?;
-        decoder.set_parameter(DParameter::WindowLogMax(ZSTD_WINDOW_LOG_MAX))?;
-        Ok(Self { decoder, compressed, ended: true })
+        decoder.set_parameter(DParameter::WindowLogMax(if windows.is_none() {
+            super::ZSTD_WINDOW_LOG_MAX
+        } else {
+            LONGEST_WINDOW_LOG
+        }))?;
+        Ok(Self { decoder, compressed, ended: true, windows: windows.unwrap_or_default(), window: 0, decoded: 0 })
     }
 }
 
@@ -100,7 +125,7 @@ impl<'s> Codec<'s> for Zstd<'s> {
     }
 
     fn open_frame(&mut self) -> io::Result<()> {
-        self.ended = false;
+        (self.ended, self.window, self.decoded) = (false, zstd_window(self.compressed.peek(6)?), 0);
         self.decoder.reinit()
     }
 
@@ -111,6 +136,10 @@ impl<'s> Codec<'s> for Zstd<'s> {
             let step = self.decoder.run_on_buffers(input, out)?;
             self.compressed.consume(step.bytes_read);
             self.ended = step.remaining == 0;
+            self.decoded += step.bytes_written as u64;
+            if !self.windows.grow(self.decoded.min(self.window)) {
+                return Err(io::ErrorKind::OutOfMemory.into());
+            }
             if step.bytes_written > 0 {
                 return Ok(step.bytes_written);
             }

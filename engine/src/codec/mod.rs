@@ -2,7 +2,7 @@
 //! reports truncated files, and an [`Encoder`] writes outputs. [`charset`] converts other encodings of text to UTF-8.
 //!
 //! Formats: gzip (RFC 1952), Zstandard (RFC 8878), bzip2, the LZ4 frame format (lz4/doc/lz4_Frame_format.md, version
-//! 1.6), zlib (RFC 1950), Hadoop's block format for snappy and LZ4, and the LZW of compress(1). A compressed file
+//! 1.6), zlib (RFC 1950), Hadoop's block format for snappy and LZ4, the LZW of compress(1), and xz. A compressed file
 //! cannot be split: one reader decodes it from its first byte to its last. This module does not open files.
 //! Libraries decode most formats; gzip, the most common for large inputs, has a faster decoder here (`gzip`, `inflate`).
 
@@ -19,6 +19,8 @@ mod input_buffer;
 mod lz4;
 mod lzw;
 mod phrase;
+pub(crate) mod window;
+pub(crate) mod xz;
 
 use std::ffi::OsStr;
 use std::fmt;
@@ -28,12 +30,12 @@ use std::str::FromStr;
 use std::sync::Arc;
 
 pub use decode::Decoder;
-pub(crate) use detect::may_be_marked;
 pub use detect::{Foreign, HEAD, detect};
+pub(crate) use detect::{PARQUET, XZ, may_be_marked, media};
 pub use encode::Encoder;
 
-/// Largest zstd window that a [`Decoder`] accepts: 2^27 bytes = 128 MiB. `zstd -d` has the same limit unless it is
-/// given `--long=28` or more.
+/// Largest zstd window that needs no share of a job's memory, and that [`Decoder::new`] accepts: 2^27 bytes = 128 MiB.
+/// `zstd -d` has the same limit unless it is given `--long=28` or more.
 pub const ZSTD_WINDOW_LOG_MAX: u32 = 27;
 
 /// A codec, chosen by a file's first bytes or by a job's settings.

@@ -80,6 +80,16 @@ pub enum Error {
         /// The record's first bytes, escaped.
         excerpt: String,
     },
+    /// A row cannot be written in the format of the output.
+    #[error("cannot write the row {row} as {format}: {why}")]
+    Unfit {
+        /// The format.
+        format: &'static str,
+        /// The start of the row, as JSON.
+        row: String,
+        /// What is wrong with it.
+        why: String,
+    },
     /// The app panicked.
     #[error("the app panicked in {phase} ({place}): {message}")]
     Panic {

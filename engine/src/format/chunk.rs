@@ -4,7 +4,8 @@
 
 pub use super::Format;
 pub use super::csv::Csv;
-use super::csv::{Columns, Header};
+use super::csv::Header;
+pub use super::csv::{Cells, Table};
 pub use super::delimiter::Delimiter;
 use super::separators::Separators;
 use super::warnings::{InputWarning, InputWarnings};
@@ -31,6 +32,8 @@ pub struct Chunk<'c> {
     rows: u64,
     /// `None` for samples.
     warnings: Option<&'c InputWarnings>,
+    /// Whether the job writes rows for `--output-format`.
+    pub(crate) is_for_rows: bool,
 }
 
 impl<'c> Chunk<'c> {
@@ -40,7 +43,8 @@ impl<'c> Chunk<'c> {
     }
 
     pub(crate) fn new_with(bytes: &'c [u8], format: Format, input: InputId, name: &'c str, isa: Isa) -> Self {
-        Self { bytes, format, isa, input, name, offset: 0, begins_input: true, header: &[], rows: 0, warnings: None }
+        let (offset, header, rows, warnings, is_for_rows) = Default::default();
+        Self { bytes, format, isa, input, name, offset, begins_input: true, header, rows, warnings, is_for_rows }
     }
 
     /// Sets the chunk's offset in its input. Drops a byte order mark at the start of the input.
@@ -53,11 +57,12 @@ impl<'c> Chunk<'c> {
     /// Sets the separator and the header of a CSV input that begins with `start`.
     pub(crate) fn of_table(self, csv: Csv, start: &'c [u8]) -> Self {
         let Header { csv, row } = csv.header(start);
-        Self { format: Format::Csv(csv), rows: row.end as u64, header: &start[row], ..self }
+        let rows = if csv.has_names() { row.end } else { row.start } as u64;
+        Self { format: Format::Csv(csv), rows, header: &start[row], ..self }
     }
 
-    /// The header row of a CSV input, with its line end. It is also a record of the input's first chunk. Empty for
-    /// other formats.
+    /// The header row of a CSV input, with its line end. It is also a record of the input's first chunk. For a file
+    /// without a header, its first row. Empty for other formats.
     pub fn header(&self) -> &'c [u8] {
         self.header
     }
@@ -83,11 +88,18 @@ impl<'c> Chunk<'c> {
         self.offset_of(record) >= self.rows
     }
 
-    /// Raises a warning if the header of a CSV input does not fit its first row.
-    pub(crate) fn check_header(&self, columns: Columns) {
-        if self.begins_input {
-            let row = Self { bytes: self.rows(), ..*self }.records().next().unwrap_or_default();
-            columns.warning(self.header, row).into_iter().for_each(|warning| self.raise(warning));
+    /// Raises a warning for each sign that a CSV input has another header than the one that was found.
+    pub(crate) fn check_header(&self, csv: Csv) {
+        let Some(warnings) = self.warnings.filter(|_| self.begins_input) else { return };
+        let row = Self { bytes: self.rows(), ..*self }.records().next().unwrap_or_default();
+        let is_title = |row: &[u8]| !self.follows_header(row) && !self.is_header(row) && !csv.is_blank(row);
+        let has_titles = self.records().find(|row| !row.starts_with(b"sep=")).is_some_and(is_title);
+        let titles = (has_titles && csv.guesses_header()).then_some(InputWarning::Titles);
+        for warning in titles.into_iter().chain(csv.warning(self.header, row)) {
+            warnings.raise_at(warning, self.input, self.header);
+        }
+        if csv.has_names() && !self.header.is_empty() {
+            warnings.add_header(self.input, csv.filled(self.header).join(&b','));
         }
     }
 
@@ -340,6 +352,8 @@ mod tests {
             "csv",
             "csv:;",
             r"csv:\t",
+            r"csv:\t,header=none,quote=none",
+            "csv:,,header=3,quote=single,escape=backslash",
             "json",
             "xml:a:b",
         ];
@@ -356,6 +370,8 @@ mod tests {
             "delimiter:",
             "csv:",
             "csv;",
+            "csv,header=0",
+            "csv,quote",
             "csv:\"",
             "xml:<a>",
         ] {

@@ -9,6 +9,7 @@
 pub mod chunk;
 pub(crate) mod csv;
 pub(crate) mod delimiter;
+pub(crate) mod json;
 pub mod records;
 pub(crate) mod separators;
 pub(crate) mod warnings;
@@ -57,7 +58,8 @@ impl FromStr for Format {
             "lines" => return Ok(Self::Lines),
             "whole" => return Ok(Self::Whole),
             "nul" => return Ok(Self::Nul),
-            "json" | "jsonl" => return Ok(Self::Json),
+            // Parquet files are recognised by their content, and their rows are records of JSON for most apps.
+            "json" | "jsonl" | "parquet" => return Ok(Self::Json),
             _ => {}
         }
         if let Some(text) = s.strip_prefix("delimiter:") {
@@ -72,7 +74,7 @@ impl FromStr for Format {
         let size = s.strip_prefix("fixed:").and_then(|n| n.parse().ok()).filter(|n| (1..=1 << 30).contains(n));
         size.map(Self::Fixed).ok_or_else(|| {
             format!(
-                "'{s}' is not lines, whole, csv, json, xml:NAME, nul, delimiter:STRING or fixed:N with N from 1 to 2^30 \
+                "'{s}' is not lines, whole, csv, json, parquet, xml:NAME, nul, delimiter:STRING or fixed:N with N from 1 to 2^30 \
                  bytes"
             )
         })

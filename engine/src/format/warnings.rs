@@ -1,7 +1,12 @@
 //! Signs that an input is not what the job takes it for. They never change a result: each becomes one note for the user,
 //! which names the first input that showed it.
 
+use std::collections::BTreeMap;
+use std::sync::Mutex;
 use std::sync::atomic::{AtomicU32, Ordering};
+
+use crate::error::excerpt;
+use crate::sync::lock;
 
 /// A sign that an input may have been misread.
 #[derive(Clone, Copy, Debug)]
@@ -17,10 +22,17 @@ pub(crate) enum InputWarning {
     Titles,
     QuotedFields,
     OddNumbers,
+    NumbersInHeader,
+    OtherHeader,
+    JsonArray,
+    ParquetAsJson,
+    NotParquet,
+    Media,
 }
 
-/// The text after the input's name in the note of each warning, in the order of [`InputWarning`].
-const NOTES: [&str; 11] = [
+/// The text after the input's name in the note of each warning, in the order of [`InputWarning`]. `{}` stands for the
+/// warning's detail.
+const NOTES: [&str; 17] = [
     "is not UTF-8 and was read as it is; if all inputs have another encoding, name it with --encoding",
     "has NUL bytes at a line end and was read as it is; if it is UTF-16, add --encoding utf-16le or utf-16be",
     "ends its lines with CR alone and was read as one line; convert it with tr '\\r' '\\n'",
@@ -30,37 +42,78 @@ const NOTES: [&str; 11] = [
     "was read as a table of one column; if | separates its cells, use --input-format 'csv:|'",
     "has a header with repeated names, or with fewer names than the next row has cells; name each column once, and \
      remove rows above the names",
-    "has rows above its header, which were left out",
+    "has rows above its header, which were left out; if '{}' is not the header, name its row, as in --input-format \
+     csv,header=1",
     "has fields in quotes, which were split and compared as plain text; to sort by cells, add --input-format csv",
     "has keys that are not plain numbers, and only the digits at their start were compared; for numbers such as 1,5 or \
      1,200.50, add --decimal-mark",
+    "has numbers in its header, '{}'; if that row is data, use --input-format csv,header=none, otherwise csv,header=1",
+    "has another header than the first input: '{}'; if the files have no header, use --input-format csv,header=none",
+    "is one JSON array, whose elements were read as records; for one record, use --input-format whole",
+    "is a Parquet file, whose rows were read as lines of JSON; for the text of one column, add --columns NAME",
+    "is no Parquet file, so --columns has no effect on it",
+    "is {}, whose bytes were read as text; leave it out, or use --input-format whole",
 ];
 
-/// For each warning, the lowest number of an input that showed it, or `u32::MAX`.
+/// The warnings of a job or task.
 #[derive(Debug)]
-pub(crate) struct InputWarnings([AtomicU32; NOTES.len()]);
+pub(crate) struct InputWarnings {
+    /// For each warning, the lowest number of an input that showed it, or `u32::MAX`.
+    first: [AtomicU32; NOTES.len()],
+    /// The details of warnings, by their numbers and inputs.
+    details: Mutex<BTreeMap<(usize, u32), String>>,
+    /// The two first distinct headers, each with the first input that has it.
+    headers: Mutex<BTreeMap<Vec<u8>, u32>>,
+}
 
 impl Default for InputWarnings {
     fn default() -> Self {
-        Self(std::array::from_fn(|_| AtomicU32::new(u32::MAX)))
+        Self {
+            first: std::array::from_fn(|_| AtomicU32::new(u32::MAX)),
+            details: Mutex::default(),
+            headers: Mutex::default(),
+        }
     }
 }
 
 impl InputWarnings {
     /// Whether this input could still change the note of a warning. If not, it need not be examined.
     pub(crate) fn is_open(&self, warning: InputWarning, input: u32) -> bool {
-        input < self.0[warning as usize].load(Ordering::Relaxed)
+        input < self.first[warning as usize].load(Ordering::Relaxed)
     }
 
     pub(crate) fn raise(&self, warning: InputWarning, input: u32) {
-        self.0[warning as usize].fetch_min(input, Ordering::Relaxed);
+        self.first[warning as usize].fetch_min(input, Ordering::Relaxed);
+    }
+
+    /// Raises a warning whose note shows the start of a row.
+    pub(crate) fn raise_at(&self, warning: InputWarning, input: u32, row: &[u8]) {
+        if self.first[warning as usize].fetch_min(input, Ordering::Relaxed) > input {
+            lock(&self.details).insert((warning as usize, input), excerpt(row.trim_ascii_end()));
+        }
+    }
+
+    /// Records the names in the header of an input, so that the first input with other names gets a note.
+    pub(crate) fn add_header(&self, input: u32, names: Vec<u8>) {
+        let mut headers = lock(&self.headers);
+        headers.entry(names).and_modify(|first| *first = input.min(*first)).or_insert(input);
+        if let Some(last) = headers.values().max().copied().filter(|_| headers.len() > 2) {
+            headers.retain(|_, first| *first != last);
+        }
     }
 
     /// The notes for the user. `names` are the names of all inputs.
     pub(crate) fn notes(&self, names: &[String]) -> Vec<String> {
-        let note = |(first, text): (&AtomicU32, &str)| {
-            Some(format!("{} {text}", names.get(first.load(Ordering::Relaxed) as usize)?))
+        let headers = lock(&self.headers);
+        if let Some((header, input)) = headers.iter().max_by_key(|(_, input)| **input).filter(|_| headers.len() > 1) {
+            self.raise_at(InputWarning::OtherHeader, *input, header);
+        }
+        let details = lock(&self.details);
+        let note = |(warning, text): (usize, &str)| {
+            let input = self.first[warning].load(Ordering::Relaxed);
+            let detail = details.get(&(warning, input)).map_or("", String::as_str);
+            Some(format!("{} {}", names.get(input as usize)?, text.replace("{}", detail)))
         };
-        self.0.iter().zip(NOTES).filter_map(note).collect()
+        NOTES.into_iter().enumerate().filter_map(note).collect()
     }
 }

@@ -1,10 +1,11 @@
 //! The steps of a job and what each reads. User code describes them as JSON, so [`Graph::check`] trusts nothing.
 //!
-//! `progress` turns steps into passes (`pass`), and `join` decides which side of a join is sent to all maps. Nothing
-//! here runs a job: [`crate::steps`] does, and exports these types.
+//! `progress` turns steps into passes (`pass`), and `join` decides which side of a join is sent to all maps.
+//! `conversion` is the step of `--output-format`. Nothing here runs a job: [`crate::steps`] does, and exports these types.
 
 #![warn(missing_docs)]
 
+pub(crate) mod conversion;
 mod join;
 mod pass;
 mod progress;
@@ -13,6 +14,7 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use serde::{Deserialize, Serialize};
 
+pub use conversion::conversion_of;
 pub use join::Join;
 pub use pass::{Pass, Work, Writes};
 pub use progress::{Call, Outcome, Progress, StepReport};
@@ -99,6 +101,10 @@ impl Graph {
     /// # Errors
     /// Says what is wrong with the first step or input that has a mistake.
     pub fn check(&self) -> Result<(), String> {
+        if let Some(format) = self.conversion() {
+            let is_usual = *self == self.with_conversion(format) && self.own().conversion().is_none();
+            return if is_usual { self.own().check() } else { Err("a step cannot have a space in its name".into()) };
+        }
         if self.inputs.is_empty() || !(1..=MAX_STEPS).contains(&self.steps.len()) {
             return Err(format!("a job needs an input, and 1 to {MAX_STEPS} steps"));
         }
@@ -158,9 +164,9 @@ impl Graph {
         }
     }
 
-    /// A checksum of all that the graph says.
+    /// A checksum of all that the graph says about the job's own steps.
     pub fn checksum(&self) -> u32 {
-        crc32c::crc32c(self.to_string().as_bytes())
+        crc32c::crc32c(self.own().to_string().as_bytes())
     }
 
     /// The number of the input with this name.
@@ -176,7 +182,7 @@ impl Graph {
 
     /// The steps whose results `--keep-steps` writes: all but the last.
     pub fn kept(&self) -> &[Step] {
-        self.steps.split_last().map_or(&[], |(_, kept)| kept)
+        self.own_steps().split_last().map_or(&[], |(_, kept)| kept)
     }
 
     /// The files of each input, from those that the user gave by name, or else without one.
@@ -254,6 +260,9 @@ impl Step {
 /// What the step does, as `--explain` prints it.
 impl std::fmt::Display for Step {
     fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
+        if conversion_of(&self.name).is_some() {
+            return f.write_str("convert each part");
+        }
         let names = |all: &mut dyn Iterator<Item = &Source>| Vec::from_iter(all.map(|one| &*one.name)).join(", ");
         let (all, mapped) = (names(&mut self.sources.iter()), names(&mut self.sources.iter().filter(|one| one.maps)));
         if !mapped.is_empty() {

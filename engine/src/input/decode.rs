@@ -10,14 +10,18 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicU32, AtomicUsize, Ordering};
 
 use super::load::stream::Cutter;
-use super::load::{Loaded, Visit};
+use super::load::{Content, Loaded, Visit};
 use crate::codec::charset::{Encoding, Recoded};
-use crate::codec::{Compression, Decoder, Foreign, HEAD, detect, may_be_marked};
+use crate::codec::window::Windows;
+use crate::codec::{Compression, Decoder, Foreign, HEAD, PARQUET, XZ, detect, may_be_marked, media, xz};
 use crate::error::Error;
 use crate::format::chunk::{Chunk, Format};
+use crate::format::csv::BadQuote;
+use crate::format::json::{self, Relined};
 use crate::format::warnings::{InputWarning, InputWarnings};
 use crate::mem::isa::Isa;
 use crate::options::Options;
+use crate::row::Rows;
 use crate::value::Stable;
 
 /// Number of bytes at the start of each chunk that are checked to be UTF-8. Checking whole chunks would slow down fast
@@ -44,6 +48,14 @@ pub(crate) struct ReadOptions {
     binary: bool,
     /// Whether a CR without an LF ends a line, as it does for user code.
     ends_at_cr: bool,
+    /// The columns of Parquet files to read, and whether the job writes rows.
+    pub(super) rows: Rows,
+    /// Whether the rows of Parquet files are passed on as batches, not as lines.
+    pub(crate) takes_batches: bool,
+    /// Whether a damaged file is a bad record, not an error.
+    pub(crate) skips: bool,
+    /// The memory for the windows of codecs.
+    windows: Windows,
     warnings: Arc<InputWarnings>,
     /// The part of [`CHECKED_FIRST`] that is left.
     unchecked: Arc<AtomicUsize>,
@@ -67,6 +79,10 @@ impl ReadOptions {
             encoding: options.encoding,
             binary: format.is_binary(),
             ends_at_cr: false,
+            rows: Rows::default(),
+            takes_batches: false,
+            skips: options.skip_bad_records > 0,
+            windows: Windows::new(options.memory / 2),
             warnings: Arc::default(),
             unchecked: Arc::new(AtomicUsize::new(CHECKED_FIRST)),
             malformed: Arc::new(AtomicU32::new(NONE)),
@@ -79,18 +95,29 @@ impl ReadOptions {
         Self { binary: new.binary || format == Format::Whole, ends_at_cr: true, ..new }
     }
 
-    /// Whether the file extension names a codec. Such an input is examined before it is split, even if it is small.
-    pub(crate) fn is_packed_by_name(name: &str) -> bool {
-        Compression::of(Path::new(name)).is_some()
+    pub(crate) fn with_rows(self, rows: &Rows) -> Self {
+        Self { rows: rows.clone(), ..self }
     }
 
-    /// Whether an input that begins with `head` must be read from its start, because it is compressed or must be
-    /// converted to UTF-8. Other inputs can be read from any offset.
+    /// Whether the file extension names a codec. Such an input is examined before it is split, even if it is small.
+    pub(crate) fn is_packed_by_name(name: &str) -> bool {
+        Compression::of(Path::new(name)).is_some() || name.ends_with(".xz")
+    }
+
+    /// Whether an input that begins with `head` must be read from its start, because it is compressed, or must be
+    /// converted to UTF-8 or to JSON Lines. Other inputs can be read from any offset.
     ///
     /// # Errors
     /// Fails for known but unsupported formats.
     pub(crate) fn is_stream(&self, name: &str, head: &[u8]) -> Result<bool, Error> {
-        Ok(self.codec(name, head)?.is_some() || self.encoding(head).is_some())
+        if self.is_parquet(name, head) {
+            return Ok(false);
+        }
+        Ok(self.codec(name, head)?.is_some() || self.encoding(head).is_some() || self.needs_lines(name, head))
+    }
+
+    fn needs_lines(&self, name: &str, head: &[u8]) -> bool {
+        self.format == Format::Json && json::needs_lines(name, &head[..head.len().min(HEAD)])
     }
 
     /// Whether inputs in unsupported formats are read unchanged instead of rejected.
@@ -98,12 +125,17 @@ impl ReadOptions {
         self.binary || self.format == Format::Whole
     }
 
-    fn codec(&self, name: &str, head: &[u8]) -> Result<Option<Compression>, Error> {
+    fn codec(&self, name: &str, head: &[u8]) -> Result<Option<Packing>, Error> {
         if self.binary && !Self::is_packed_by_name(name) {
             return Ok(None);
         }
-        detect(Path::new(name), head)
-            .or_else(|foreign| if self.takes_any() { Ok(None) } else { Err(refused(name, foreign)) })
+        match detect(Path::new(name), head) {
+            Ok(kind) => Ok(kind.map(Packing::Codec)),
+            // Earlier releases gave code the raw bytes of such files.
+            Err(_) if self.takes_any() => Ok(None),
+            Err(XZ) => Ok(Some(Packing::Xz)),
+            Err(foreign) => Err(refused(name, foreign)),
+        }
     }
 
     /// The encoding to convert from; `None` for UTF-8 and raw bytes.
@@ -122,38 +154,79 @@ impl ReadOptions {
     pub(crate) fn open<'s>(&self, (input, name): Named<'_>, mut raw: Stream<'s>) -> Result<Stream<'s>, Error> {
         let failed = |source| Error::Read { name: name.into(), offset: 0, source };
         let mut head = first_bytes(&mut raw).map_err(failed)?;
-        if let Some(kind) = self.codec(name, &head)? {
-            let packed = Box::new(io::Cursor::new(head).chain(Patient(raw)));
-            raw = Box::new(Decoder::new(kind, packed, name.into()).map_err(failed)?);
+        let whole = |head, rest| Box::new(io::Cursor::new(head).chain(Patient(rest)));
+        if let Some(packing) = self.codec(name, &head)? {
+            let (packed, windows) = (whole(head, raw), self.windows.clone());
+            raw = match packing {
+                Packing::Xz => Box::new(xz::Decoder::new(packed, windows).map_err(failed)?),
+                Packing::Codec(kind) => Box::new(Decoder::within(kind, packed, name.into(), windows).map_err(failed)?),
+            };
             head = first_bytes(&mut raw).map_err(failed)?;
-            self.check_unpacked(kind, name, &head)?;
+            self.check_unpacked(packing, name, &head)?;
         }
-        let encoding = self.encoding(&head);
-        let whole = io::Cursor::new(head).chain(raw);
-        Ok(match encoding {
-            None => Box::new(whole),
-            Some(encoding) => {
-                let malformed = (input, self.malformed.clone());
-                Box::new(Recoded::new(encoding, Patient(Box::new(whole)), malformed))
-            }
-        })
+        if let Some(encoding) = self.encoding(&head) {
+            raw = Box::new(Recoded::new(encoding, whole(head, raw), (input, self.malformed.clone())));
+            head = if self.format == Format::Json { first_bytes(&mut raw).map_err(failed)? } else { Vec::new() };
+        }
+        if !self.needs_lines(name, &head) {
+            return Ok(Box::new(io::Cursor::new(head).chain(raw)));
+        }
+        let lines = Relined::new(name, whole(head, raw)).map_err(failed)?;
+        if lines.is_array {
+            self.warnings.raise(InputWarning::JsonArray, input);
+        }
+        Ok(Box::new(lines))
+    }
+
+    /// If the job may skip bad records and this stream is damaged, reports it as one and returns `true`. The stream is read
+    /// to its end for that, because the records before the damage may be wrong too, and so none of them may be mapped.
+    pub(crate) fn skip_damaged<'s>(
+        &self,
+        named: Named<'_>,
+        open: impl FnOnce() -> Result<Stream<'s>, Error>,
+        visit: &mut Visit<'_>,
+    ) -> Result<bool, Error> {
+        if !self.skips {
+            return Ok(false);
+        }
+        let damage = match open().map(|mut stream| io::copy(&mut stream, &mut io::sink())) {
+            Ok(Err(source)) | Err(Error::Read { source, .. }) if is_damage(&source) => source,
+            // Any other error occurs again when the input is loaded.
+            _ => return Ok(false),
+        };
+        self.give_damage(named, 0, &format!("the whole file is lost: {damage}"), visit).map(|()| true)
+    }
+
+    /// Reports damage at an offset of an input as a bad record.
+    pub(super) fn give_damage(&self, named: Named<'_>, at: u64, why: &str, visit: &mut Visit<'_>) -> Result<(), Error> {
+        visit(&Loaded { chunk: self.chunk(named, &[]).at(at), stable: Stable::NONE, content: Content::Damage(why) })
+    }
+
+    pub(super) fn chunk<'c>(&'c self, (input, name): Named<'c>, bytes: &'c [u8]) -> Chunk<'c> {
+        let mut chunk = Chunk::new_with(bytes, self.format, input, name, self.isa).reporting_to(&self.warnings);
+        chunk.is_for_rows = self.rows.writes;
+        chunk
     }
 
     /// Rejects compressed archives, and data that was compressed twice.
-    fn check_unpacked(&self, kind: Compression, name: &str, head: &[u8]) -> Result<(), Error> {
+    fn check_unpacked(&self, packing: Packing, name: &str, head: &[u8]) -> Result<(), Error> {
         match detect(Path::new(""), head) {
             _ if self.takes_any() => Ok(()),
             Ok(None) => Ok(()),
-            Ok(Some(_)) => {
-                Err(refused(name, Foreign { format: "data that was compressed twice", unpacker: kind.unpacker() }))
+            Ok(Some(_)) | Err(XZ) => {
+                let unpacker = if let Packing::Codec(kind) = packing { kind.unpacker() } else { XZ.unpacker };
+                Err(refused(name, Foreign { format: "data that was compressed twice", unpacker }))
             }
             Err(foreign) => Err(refused(name, foreign)),
         }
     }
 
     /// Reads a whole input on the calling thread. Returns its size in bytes, after decompression and conversion.
-    pub(crate) fn load(&self, named: Named<'_>, raw: Stream<'_>, visit: &mut Visit<'_>) -> Result<u64, Error> {
-        let mut stream = self.open(named, raw)?;
+    pub(crate) fn load(&self, named: Named<'_>, raw: &[u8], visit: &mut Visit<'_>) -> Result<u64, Error> {
+        if self.skip_damaged(named, || self.open(named, Box::new(raw)), visit)? {
+            return Ok(0);
+        }
+        let mut stream = self.open(named, Box::new(raw))?;
         let (mut cutter, mut chunks, mut buffer) = (Cutter::new(self), Chunks::new(self), Vec::new());
         while let len @ 1.. = cutter.next(&mut stream, &mut buffer, named.1)? {
             chunks.give(self, named, &buffer[..len], visit)?;
@@ -180,13 +253,13 @@ impl ReadOptions {
     /// input, at least as much as [`Csv::start`](crate::format::csv::Csv::start) returns.
     pub(crate) fn give(
         &self,
-        (input, name): Named<'_>,
+        named: Named<'_>,
         (bytes, offset, stable): (&[u8], u64, Stable),
         start: &[u8],
         visit: &mut Visit<'_>,
     ) -> Result<(), Error> {
-        let chunk = Chunk::new_with(bytes, self.format, input, name, self.isa);
-        let mut chunk = chunk.at(offset).reporting_to(&self.warnings);
+        let mut chunk = self.chunk(named, bytes).at(offset);
+        self.check_start(&chunk);
         self.check_encoding(&chunk);
         self.check_line_end(&chunk);
         match self.format {
@@ -202,7 +275,20 @@ impl ReadOptions {
             }
             _ => {}
         }
-        visit(&Loaded { chunk, stable })
+        visit(&Loaded { chunk, stable, content: Content::Records })
+    }
+
+    /// Checks whether an input is an image or the like, or lacks the columns that the user has selected.
+    fn check_start(&self, chunk: &Chunk<'_>) {
+        if !chunk.begins_input() || self.takes_any() {
+            return;
+        }
+        if let Some(format) = media(chunk.bytes()) {
+            self.warnings.raise_at(InputWarning::Media, chunk.input(), format.as_bytes());
+        }
+        if !self.rows.columns.is_empty() {
+            chunk.raise(InputWarning::NotParquet);
+        }
     }
 
     /// Checks that a chunk is UTF-8: its start, or more while [`CHECKED_FIRST`] lasts.
@@ -302,17 +388,40 @@ impl Chunks {
     }
 }
 
-/// Rejects rows with a quote that is not closed: it would hide all rows after it.
+/// Rejects rows with a quote that begins no valid cell: it would hide rows after it.
 fn check_quotes(chunk: &Chunk<'_>) -> Result<(), Error> {
     let Format::Csv(csv) = chunk.format() else { return Ok(()) };
-    let Some(at) = csv.unclosed(chunk.bytes()) else { return Ok(()) };
-    let what = "the cell that begins there with a quote has no closing quote within 16 MiB; correct it, or use \
-                --input-format lines if quotes are ordinary characters";
+    let Some((at, fault)) = csv.bad_quote(chunk.bytes()) else { return Ok(()) };
+    let fault = match fault {
+        BadQuote::Unclosed => "has no closing quote within 16 MiB",
+        BadQuote::TextAfter => "has text after its closing quote",
+    };
+    let what = format!(
+        "the cell that begins there with a quote {fault}; correct it, or use --input-format csv,quote=none if quotes are \
+         ordinary characters, or csv,escape=backslash if a backslash escapes them"
+    );
     let (name, offset) = (chunk.input_name().into(), chunk.offset() + at as u64);
     Err(Error::Read { name, offset, source: io::Error::new(io::ErrorKind::InvalidData, what) })
 }
 
-fn refused(name: &str, Foreign { format, unpacker }: Foreign) -> Error {
+/// How an input is compressed. [`Compression`] cannot get further variants without breaking its users.
+#[derive(Clone, Copy)]
+enum Packing {
+    Codec(Compression),
+    Xz,
+}
+
+/// Whether an error says that the bytes of an input are wrong, not that they cannot be read.
+pub(super) fn is_damage(e: &io::Error) -> bool {
+    let is_read = matches!(e.get_ref().and_then(|e| e.downcast_ref()), Some(crate::codec::Error::Read { .. }));
+    !is_read && matches!(e.kind(), io::ErrorKind::InvalidData | io::ErrorKind::UnexpectedEof)
+}
+
+fn refused(name: &str, foreign @ Foreign { format, unpacker }: Foreign) -> Error {
+    if foreign == PARQUET {
+        let rule = "is read only from a file or a bucket, without further compression, and not with --input-format";
+        return Error::Usage(format!("{name} is a Parquet file, which {rule} other than parquet"));
+    }
     Error::Foreign { name: name.into(), format, unpacker }
 }
 

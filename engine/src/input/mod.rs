@@ -6,6 +6,7 @@
 pub(crate) mod decode;
 mod list;
 pub(crate) mod load;
+pub(crate) mod parquet;
 pub(crate) mod sample;
 pub(crate) mod source;
 pub(crate) mod spans;

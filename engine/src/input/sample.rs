@@ -9,7 +9,9 @@ use std::ops::Range;
 use std::sync::Mutex;
 use std::sync::atomic::{AtomicUsize, Ordering};
 
-use super::decode::ReadOptions;
+use super::decode::{ReadOptions, is_damage};
+use super::load::Access;
+use super::parquet::Opened;
 use crate::codec::HEAD;
 use crate::error::Error;
 use crate::format::chunk::Format;
@@ -71,6 +73,7 @@ pub(crate) trait Sampled: Sync {
     fn name(&self, input: u32) -> &str;
     fn read_error(&self, input: u32, offset: u64, e: io::Error) -> Error;
     fn open(&self, input: u32) -> Result<ReadSome<'_>, Error>;
+    fn parquet(&self, input: u32) -> Result<Opened, Error>;
     /// Opens a stream at its start. `None` if it cannot be read twice, like a pipe.
     fn stream(&self, input: u32) -> Result<Option<Box<dyn Read + '_>>, Error>;
 }
@@ -107,14 +110,24 @@ struct Row {
 impl Row {
     fn take(&self, reading: &ReadOptions, size: usize, inputs: &dyn Sampled) -> Result<Vec<Records>, Error> {
         let Stretch { input, start, end, stream } = self.stretch;
-        let first = || Ok(first_records(input, reading.format, inputs)?.into_iter().collect());
+        let first = || match first_records(input, reading.format, inputs) {
+            // The map skips the file.
+            Err(Error::Read { source, .. }) if reading.skips && is_damage(&source) => Ok(Vec::new()),
+            records => Ok(records?.into_iter().collect()),
+        };
         if stream {
             return first();
         }
         let read = inputs.open(input)?;
         let head = read_at(&read, 0, HEAD).map_err(|e| inputs.read_error(input, 0, e))?;
-        if reading.is_stream(inputs.name(input), &head)? {
-            return if self.numbers.start == 0 { first() } else { Ok(Vec::new()) };
+        match reading.access(inputs.name(input), &head)? {
+            Access::Ranges => {}
+            _ if self.numbers.start > 0 => return Ok(Vec::new()),
+            Access::Stream => return first(),
+            Access::Parquet => {
+                let bytes = size.saturating_mul(self.share as usize);
+                return Ok(reading.sample_parquet(input, &inputs.parquet(input)?, start..end, bytes));
+            }
         }
         let mut all = Vec::new();
         for k in self.numbers.clone() {

@@ -40,10 +40,11 @@ pub(crate) trait InputSource: Sync {
     /// Releases the pages of inputs that stay mapped. The kernel reads them again on the next access.
     fn release_pinned(&self) {}
 
-    /// Takes the bad records that the source itself found while it loaded a unit, with the number of their input.
-    fn bad_records(&self, unit: u64) -> Option<(InputId, Vec<Bad>)> {
+    /// Takes the bad records that the source itself found while it loaded a unit, each with the number and the name
+    /// of its input.
+    fn bad_records(&self, unit: u64) -> Vec<(InputId, &str, Bad)> {
         let _ = unit;
-        None
+        Vec::new()
     }
 
     /// Notes for the user about the inputs that were read.

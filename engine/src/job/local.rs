@@ -12,7 +12,7 @@ use crate::codec::Encoder;
 use crate::error::Error;
 use crate::input::Input;
 use crate::input::decode::ReadOptions;
-use crate::input::load::Sources;
+use crate::input::load::{Access, Sources};
 use crate::options::Options;
 use crate::output::commit::{BAD_RECORDS, Manifest, PartEntry, Pending, leftover, part_name};
 use crate::output::in_order::InOrder;
@@ -21,6 +21,7 @@ use crate::output::side_files::{self, Content, MAX_FILES, SideFiles};
 use crate::output::write_behind::WriteBehind;
 use crate::pipeline::{Finished, MappingPolicy, Pipeline, Store, check, parts};
 use crate::report::{Context, Plan, Report};
+use crate::row::Rows;
 use crate::scratch::{Folder, Scratch};
 use crate::sync::lock;
 
@@ -48,7 +49,7 @@ pub(crate) fn describe(
     Plan {
         inputs: sources.inputs.len(),
         input_bytes: sources.known_bytes(),
-        streams: sources.streams.iter().filter(|stream| **stream).count(),
+        streams: sources.access.iter().filter(|how| **how == Access::Stream).count(),
         units,
         parts,
         format: sources.reading.format.to_string(),
@@ -71,7 +72,7 @@ fn refuse_extra_files<A: App>(app: &A, inputs: &[String]) -> Result<(), Error> {
 }
 
 pub(crate) fn run<A: App>(
-    app: &A,
+    (app, rows): (&A, &Rows),
     name: &str,
     inputs: Vec<Input>,
     options: &Options,
@@ -80,7 +81,7 @@ pub(crate) fn run<A: App>(
 ) -> Result<Report, Error> {
     check(app, options)?;
     let format = options.format.unwrap_or(app.format());
-    let mut sources = Sources::new(inputs, ReadOptions::new(format, options))?;
+    let mut sources = Sources::new(inputs, ReadOptions::new(format, options).with_rows(rows))?;
     let held = MappingPolicy::new::<A>(sources.mapped_bytes(), options);
     (sources.release, sources.pin) = (held.release, held.pin);
     if A::SHUFFLE == Shuffle::Fold && context.exec.threads() > 1 {
@@ -94,7 +95,7 @@ pub(crate) fn run<A: App>(
     let scratch: Arc<dyn Scratch> = Arc::new(Folder::new(&options.scratch));
     // No memory limit: parts wait only if all data fits in memory.
     let output = Output::begin(target, options, &scratch, usize::MAX)?;
-    let done = Pipeline::new(app, options, context, &sources, parts, scratch).run(&output)?;
+    let done = Pipeline::new(app, options, context, &sources, parts, scratch).with_rows(rows).run(&output)?;
     sources.release_pinned_on(context.exec);
     output.publish(name, app.extra_files(&sources.names), done, context)
 }

@@ -9,8 +9,9 @@ use crate::app::Format;
 use crate::error::Error;
 use crate::input::Input;
 use crate::input::decode::ReadOptions;
-use crate::input::load::Sources;
+use crate::input::load::{Access, Sources};
 use crate::job::{Context, Job, Options, Plan, Report, Target};
+use crate::output::side_files::OnScratch;
 use crate::pipeline::{MapChunk, MappingPolicy, Shared};
 use crate::scratch::{Folder, Scratch};
 use crate::task::plan::even_share;
@@ -59,7 +60,7 @@ pub(crate) fn even_chunk(input_bytes: u64) -> usize {
 /// Whether several threads may work on one part. A chunk's output then waits for the chunks before it, so the input must
 /// be small.
 fn shares_parts(sources: &Sources) -> bool {
-    sources.reading.chunk < Options::default().chunk && !sources.streams.contains(&true)
+    sources.reading.chunk < Options::default().chunk && !sources.access.iter().any(|how| *how != Access::Ranges)
 }
 
 impl Job for MapJob {
@@ -113,11 +114,12 @@ impl Tasks for MapJob {
         let (reading, held) =
             (ReadOptions::new(self.format(options), options), MappingPolicy { release: true, pin: false });
         let input = TaskInput::new((objects, task.inputs), task.ranges, reading, held)?;
-        task::write_part((task.which.number, task.file), scratch, options, |store| {
-            Ok(Shared::new(options, context, &input, 1, None, scratch.clone())
-                .map_only(store, &self.map, false)?
-                .report)
-        })
-        .map_err(Error::without_skipping)
+        let (made, side_files) = OnScratch::during(scratch, task.file, |files| {
+            task::write_part((task.which.number, task.file), scratch, options, |store| {
+                let shared = Shared::new(options, context, &input, 1, None, scratch.clone()).of_task();
+                task::keep_bad_records(shared.map_only(store, &self.map, false)?, files)
+            })
+        })?;
+        Ok(PartOutput { side_files, ..made })
     }
 }

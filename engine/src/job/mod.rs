@@ -18,6 +18,7 @@ use crate::graph::{Graph, Pass};
 use crate::input::Input;
 pub use crate::options::*;
 pub use crate::report::*;
+use crate::row::{NO_ROWS, OutputFormat, Rows};
 use crate::scratch::Scratch;
 use crate::task::{self, MapOutput, MapTask, Object, Objects, PartOutput, ReduceTask, TaskPlan};
 #[doc(hidden)]
@@ -112,6 +113,17 @@ pub trait Job: Send + Sync {
         Vec::new()
     }
 
+    /// The format that the job's last step converts its output to, if it has one.
+    fn output_format(&self) -> Option<OutputFormat> {
+        None
+    }
+
+    /// The same job of an app with these settings, and the names of the app's columns. `None` for other jobs.
+    #[doc(hidden)]
+    fn with_rows(self: Box<Self>, _: Rows) -> Option<(Box<dyn Job>, &'static [&'static str])> {
+        None
+    }
+
     /// How the values of a key are grouped.
     fn shuffle(&self) -> Shuffle {
         Shuffle::Group
@@ -123,9 +135,49 @@ pub trait Job: Send + Sync {
 /// The [`Job`] of an app.
 pub struct AppJob<A>(pub A);
 
-impl<A: App> Job for AppJob<A> {
+/// The job of an app with flags about rows.
+struct RowsJob<A>(A, Rows);
+
+/// A job that runs an app.
+trait OfApp: Send + Sync + 'static {
+    type App: App;
+
+    fn parts(&self) -> (&Self::App, &Rows);
+
+    fn into_app(self) -> Self::App;
+
+    fn app(&self) -> &Self::App {
+        self.parts().0
+    }
+}
+
+impl<A: App> OfApp for AppJob<A> {
+    type App = A;
+
+    fn parts(&self) -> (&A, &Rows) {
+        (&self.0, &NO_ROWS)
+    }
+
+    fn into_app(self) -> A {
+        self.0
+    }
+}
+
+impl<A: App> OfApp for RowsJob<A> {
+    type App = A;
+
+    fn parts(&self) -> (&A, &Rows) {
+        (&self.0, &self.1)
+    }
+
+    fn into_app(self) -> A {
+        self.0
+    }
+}
+
+impl<J: OfApp> Job for J {
     fn plan(&self, inputs: &[Input], options: &Options, threads: usize) -> Result<Plan, Error> {
-        local::plan(&self.0, inputs, options, threads)
+        local::plan(self.app(), inputs, options, threads)
     }
 
     fn run(
@@ -136,15 +188,20 @@ impl<A: App> Job for AppJob<A> {
         target: Target,
         context: &Context<'_>,
     ) -> Result<Report, Error> {
-        local::run(&self.0, app, inputs, options, target, context)
+        local::run(self.parts(), app, inputs, options, target, context)
     }
 
     fn writes_only_parts(&self) -> bool {
-        self.0.extra_files(&[]).is_empty()
+        self.app().extra_files(&[]).is_empty()
+    }
+
+    fn with_rows(self: Box<Self>, rows: Rows) -> Option<(Box<dyn Job>, &'static [&'static str])> {
+        let columns = self.app().columns();
+        Some((Box::new(RowsJob(self.into_app(), rows)), columns))
     }
 
     fn shuffle(&self) -> Shuffle {
-        A::SHUFFLE
+        J::App::SHUFFLE
     }
 
     fn tasks(&self) -> Option<&dyn Tasks> {
@@ -152,13 +209,13 @@ impl<A: App> Job for AppJob<A> {
     }
 }
 
-impl<A: App> Tasks for AppJob<A> {
+impl<J: OfApp> Tasks for J {
     fn folds_to_few_keys(&self) -> bool {
-        A::SHUFFLE == Shuffle::Fold && self.0.has_few_keys()
+        J::App::SHUFFLE == Shuffle::Fold && self.app().has_few_keys()
     }
 
     fn divide(&self, objects: &[Object], options: &Options, target: u64) -> Result<TaskPlan, Error> {
-        task::plan::plan(&self.0, objects, options, target)
+        task::plan::plan(self.app(), objects, options, target)
     }
 
     fn survey(
@@ -168,7 +225,7 @@ impl<A: App> Tasks for AppJob<A> {
         objects: &dyn Objects,
         options: &Options,
     ) -> Result<Vec<Vec<u8>>, Error> {
-        task::survey(&self.0, inputs, parts, objects, options)
+        task::survey(self.parts(), inputs, parts, objects, options)
     }
 
     fn map_task(
@@ -179,7 +236,7 @@ impl<A: App> Tasks for AppJob<A> {
         options: &Options,
         context: &Context<'_>,
     ) -> Result<MapOutput, Error> {
-        task::map(&self.0, task, objects, scratch, options, context)
+        task::map(self.parts(), task, objects, scratch, options, context)
     }
 
     fn reduce_task(
@@ -189,10 +246,10 @@ impl<A: App> Tasks for AppJob<A> {
         options: &Options,
         context: &Context<'_>,
     ) -> Result<PartOutput, Error> {
-        task::reduce(&self.0, task, scratch, options, context)
+        task::reduce(self.parts(), task, scratch, options, context)
     }
 
     fn extra_files(&self, inputs: &[String]) -> Vec<(String, Vec<u8>)> {
-        self.0.extra_files(inputs)
+        self.app().extra_files(inputs)
     }
 }

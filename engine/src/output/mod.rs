@@ -7,6 +7,7 @@ pub mod commit;
 pub(crate) mod in_order;
 pub(crate) mod part;
 pub(crate) mod pieces;
+pub(crate) mod rows;
 pub mod side_files;
 pub(crate) mod write_behind;
 
@@ -14,6 +15,7 @@ use std::ptr::copy_nonoverlapping;
 
 use crate::error::Error;
 use crate::mem::prefixed;
+use crate::row::Value;
 use crate::scratch::Scratch;
 use crate::stats::Tally;
 use crate::stats::heavy::Heaviest;
@@ -51,6 +53,8 @@ pub struct Output<'o> {
     pub(crate) buffers: Vec<Vec<u8>>,
     /// Takes the values of a key that exceed those buffers.
     pub(crate) scratch: &'o dyn Scratch,
+    /// Set if the app must write rows.
+    pub(crate) columns: Option<Box<rows::Columns>>,
 }
 
 impl<'o> Output<'o> {
@@ -60,9 +64,9 @@ impl<'o> Output<'o> {
         top: Option<usize>,
         scratch: &'o dyn Scratch,
     ) -> Self {
-        let (buf, heaviest, tally, failed, buffers) = Default::default();
+        let (buf, heaviest, tally, failed, buffers, columns) = Default::default();
         let top = top.map(Top::new);
-        Self { buf, records: 0, names, separator, flush: None, top, heaviest, tally, failed, buffers, scratch }
+        Self { buf, records: 0, names, separator, flush: None, top, heaviest, tally, failed, buffers, scratch, columns }
     }
 
     /// Passes full buffers to `flush` instead of growing them. Ignored if records are ranked, because ranked records
@@ -139,6 +143,9 @@ impl<'o> Output<'o> {
     /// Writes a record of `key`, TAB, `n` in decimal and LF.
     #[inline]
     pub fn pair(&mut self, key: &[u8], n: u64) {
+        if self.wants_rows() {
+            return self.row([Value::text(key), Value::Int(n.into())]);
+        }
         self.put(key);
         self.put(b"\t");
         self.number(n);
@@ -157,6 +164,9 @@ impl<'o> Output<'o> {
     /// Writes a record in the input's format: `bytes` and the separator, if the format has one.
     #[inline]
     pub fn record(&mut self, bytes: &[u8]) {
+        if self.wants_rows() {
+            return self.record_as_row(bytes);
+        }
         self.put(bytes);
         if let Some(separator) = self.separator {
             self.put(&[separator]);

@@ -1,5 +1,5 @@
 //! Files that user code adds to a job's output: those that a task leaves, and the parts of an output that is split by
-//! key. On one machine they go straight into the output. A task of a cluster keeps them on scratch, and its worker
+//! key or has an output format. On one machine they go straight into the output. A task of a cluster keeps them on scratch, and its worker
 //! uploads them.
 
 use std::io::{self, Write};
@@ -15,7 +15,7 @@ use crate::sync::lock;
 pub const MAX_FILES: usize = 100_000;
 
 /// Writes the content of a file. Returns its summary if the file is a part.
-pub(crate) type Content<'c> = dyn FnMut(&mut dyn Write) -> io::Result<Option<PartSummary>> + 'c;
+pub(crate) type Content<'c> = dyn FnMut(&mut (dyn Write + Send)) -> io::Result<Option<PartSummary>> + 'c;
 
 /// The destination of side files.
 pub(crate) trait SideFiles: Sync {

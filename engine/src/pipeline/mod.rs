@@ -32,6 +32,7 @@ use crate::input::source::InputSource;
 use crate::options::{MAX_PARTS, MIN_MEMORY, Options};
 use crate::output::PartSummary;
 use crate::report::{Context, Phase, Report};
+use crate::row::Rows;
 use crate::scratch::Scratch;
 use crate::stats::MAX_BAD;
 use crate::value::Value;
@@ -126,7 +127,17 @@ impl<'r, A: App> Pipeline<'r, A> {
         self.combines_only = true;
         self.shared.splitters = Some(splitters);
         self.shared.top = None;
-        self.shared.bad = self.shared.bad.of_task();
+        self.of_task()
+    }
+
+    /// Leaves the limit of bad records to the job.
+    pub(crate) fn of_task(self) -> Self {
+        Self { shared: self.shared.of_task(), ..self }
+    }
+
+    /// Makes the app write rows in place of text, if the job asks for them.
+    pub(crate) fn with_rows(mut self, rows: &Rows) -> Self {
+        self.shared.columns = rows.writes.then(|| self.app.columns());
         self
     }
 

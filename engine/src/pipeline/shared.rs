@@ -12,18 +12,19 @@ use super::{Finished, MAX_IN_MEMORY};
 use crate::error::Error;
 use crate::exec::{Exec, in_order};
 use crate::format::chunk::Chunk;
-use crate::input::load::{Loaded, Loader};
+use crate::input::load::{Content, Loaded, Loader};
 use crate::input::source::InputSource;
 use crate::input::spans::Spans;
 use crate::options::Options;
 use crate::output::commit::{part_name, totals};
 use crate::output::part::Spare;
+use crate::output::rows::Columns;
 use crate::output::{Output, PartSummary};
 use crate::report::{Context, Report};
 use crate::scratch::Scratch;
 use crate::spill::runs::Runs;
-use crate::stats::Tally;
 use crate::stats::heavy::HeavyKey;
+use crate::stats::{Bad, Tally};
 use crate::sync::lock;
 
 pub(crate) struct Shared<'r> {
@@ -35,6 +36,8 @@ pub(crate) struct Shared<'r> {
     pub(super) splitters: Option<&'r [Vec<u8>]>,
     /// Number of records to keep, if the app keeps only those with the highest scores.
     pub(super) top: Option<usize>,
+    /// The names of the columns, if the app must write rows.
+    pub(super) columns: Option<&'static [&'static str]>,
     pub(super) spans: Spans,
     pub(crate) runs: Runs,
     pub(super) bad: BadRecords,
@@ -63,6 +66,7 @@ impl<'r> Shared<'r> {
             parts,
             splitters: None,
             top,
+            columns: None,
             spans: Spans::new(source.units(), context.exec.threads()),
             runs: Runs::new(scratch, parts),
             bad: BadRecords::new(options.skip_bad_records),
@@ -165,6 +169,10 @@ impl<'r> Shared<'r> {
             return Ok(());
         }
         let loaded = self.source.load(unit, loader, self.context.stop, &mut |loaded| {
+            if let Content::Damage(reason) = loaded.content {
+                self.bad.take(unit, &loaded.chunk, vec![Bad { at: 0, reason: reason.into(), record: Vec::new() }]);
+                return Ok(());
+            }
             let mapped = catch_unwind(AssertUnwindSafe(|| map(loaded)));
             let tally = mapped.unwrap_or_else(|panic| {
                 let place = format!("{} after byte {}", loaded.chunk.input_name(), loaded.chunk.offset());
@@ -186,10 +194,17 @@ impl<'r> Shared<'r> {
 
     /// Adds the bad records that the source found in a unit.
     pub(super) fn take_bad_records(&self, unit: u64) {
-        if let Some((input, bad)) = self.source.bad_records(unit) {
-            let chunk = Chunk::new(&[], self.source.format(), input, &self.source.names()[input as usize]);
-            self.bad.take(unit, &chunk, bad);
+        let mut all = self.source.bad_records(unit).into_iter().peekable();
+        while let Some((input, name, first)) = all.next() {
+            let more = std::iter::from_fn(|| all.next_if(|(own, ..)| *own == input).map(|(.., bad)| bad));
+            let bad = std::iter::once(first).chain(more).collect();
+            self.bad.take(unit, &Chunk::new(&[], self.source.format(), input, name), bad);
         }
+    }
+
+    /// Leaves the limit of bad records to the job that this task is a part of.
+    pub(crate) fn of_task(self) -> Self {
+        Self { bad: self.bad.of_task(), ..self }
     }
 
     /// Adds the bad records and counters of a chunk to the totals.
@@ -215,6 +230,7 @@ impl<'r> Shared<'r> {
     pub(super) fn output(&self) -> Output<'_> {
         let mut out = Output::new(self.source.names(), self.source.format().separator(), self.top, &*self.runs.scratch);
         out.buf = self.spare.get();
+        out.columns = self.columns.map(|names| Columns::new(names, self.source.format()));
         out
     }
 

@@ -68,7 +68,8 @@ impl<A: App> Pipeline<'_, A> {
         };
         let tasks: Vec<(usize, Task<'t>)> = tasks.into_iter().map(number).collect();
         self.shared.begin_reduce(outputs, &pieces, tasks.len())?;
-        let (best, is_identity) = (Mutex::default(), self.app.is_identity() && self.shared.top.is_none());
+        let (best, is_identity) =
+            (Mutex::default(), self.app.is_identity() && self.shared.top.is_none() && self.shared.columns.is_none());
         self.shared.each_task(&counts, outputs, &|i, sorter: &mut Sorter<Entry>| {
             let (first, task) = &tasks[i];
             // SAFETY: sort buffers and input are alive.

@@ -9,7 +9,7 @@ use super::shared::panic_message;
 use super::sorting::map_log;
 use crate::app::{App, Chunk};
 use crate::error::Error;
-use crate::input::load::Loaded;
+use crate::input::load::{Content, Loaded};
 use crate::input::sample::Records;
 use crate::input::source::InputSource;
 use crate::mem::isa::Isa;
@@ -115,7 +115,7 @@ impl Sample {
             let name = &feed.names()[input as usize];
             // Never pass offset 0: apps may treat the first record of an input differently, for example as a header.
             let chunk = Chunk::new_with(&bytes, feed.format(), input, name, isa).at(offset.max(1));
-            let loaded = Loaded { chunk, stable: Stable::NONE };
+            let loaded = Loaded { chunk, stable: Stable::NONE, content: Content::Records };
             let mapped = catch_unwind(AssertUnwindSafe(|| {
                 map_log(app, &mut log, &mut tally, &ranges, &shapes, &loaded);
             }));

@@ -25,6 +25,7 @@ use crate::output::part::{Part, Sink};
 use crate::output::side_files::SideFiles;
 use crate::pipeline::{Finished, Pipeline, Store, write_error};
 use crate::report::{Context, Observer, Phase, Report};
+use crate::row::NO_ROWS;
 use crate::scratch::{Scratch, Spool};
 use crate::stats::counters;
 use crate::sync::lock;
@@ -55,7 +56,7 @@ pub(crate) struct UserCodeRun<'c> {
     /// Whether user code reports the progress of the current phase, instead of the pipeline.
     advances: AtomicBool,
     /// Takes the files that the code adds to the output.
-    files: &'c dyn SideFiles,
+    pub(super) files: &'c dyn SideFiles,
 }
 
 impl<'c> UserCodeRun<'c> {
@@ -92,6 +93,7 @@ impl<'c> UserCodeRun<'c> {
         let source = Mapped::new(self, input);
         let (app, options, context) = (self.job.pairs(parts), self.job.left(self.options), self.context());
         let run = Pipeline::new(&app, &options, &context, &source, parts, self.scratch.clone());
+        let run = if self.is_task && !self.which.keep { run.of_task() } else { run };
         let mut done = match self.job.reduces {
             // A task that small files share is repeated for debugging. It has one part, which its first unit writes.
             _ if self.which.reduces == 0 && self.is_task && input.count() > 1 => run.run_units(&|n| match n {
@@ -114,7 +116,8 @@ impl<'c> UserCodeRun<'c> {
     /// Runs a reduce task.
     pub(crate) fn reduce(&self, task: ReduceTask<'_>, store: &dyn Store) -> Result<Report, Error> {
         let (app, options) = (self.job.pairs(self.which.reduces), self.job.left(self.options));
-        let merge = |store: &dyn Store| task::merge(&app, task, self.scratch, &options, &self.context(), store);
+        let merge =
+            |store: &dyn Store| task::merge((&app, &NO_ROWS), task, self.scratch, &options, &self.context(), store);
         let mut report = self.reducing(1, store, merge)?;
         self.add_to(&mut report);
         Ok(report)

@@ -23,6 +23,7 @@ use crate::options::{MAX_ATTEMPTS, MAX_PARTS, MIN_MEMORY, Options};
 use crate::output::side_files::{OnScratch, SideFile};
 use crate::pipeline::{MappingPolicy, check_skipping};
 use crate::report::{Context, Plan, Report};
+use crate::row::Rows;
 use crate::scratch::{Folder, Scratch};
 use crate::steps::Steps;
 use crate::sync::lock;
@@ -60,6 +61,8 @@ pub struct RunnerJob {
     pub reads_records: bool,
     /// The code writes the output as [`records`], not as lines. Only for [`Shape::Packed`].
     pub writes_records: bool,
+    /// The columns of Parquet inputs to read; all if empty.
+    pub columns: Vec<String>,
     /// Keep the values of a key in input order, also in small jobs of scripts.
     pub is_stable: bool,
     /// Leave out parts without records.
@@ -87,6 +90,7 @@ impl RunnerJob {
             parts_by_size: false,
             reads_records: false,
             writes_records: false,
+            columns: Vec::new(),
             is_stable: false,
             lazy,
             splits_by_key: false,
@@ -127,7 +131,10 @@ impl RunnerJob {
     }
 
     fn reading(&self, options: &Options) -> ReadOptions {
-        ReadOptions::for_code(self.format(options), options)
+        let rows = Rows { columns: self.columns.clone(), writes: false };
+        let mut reading = ReadOptions::for_code(self.format(options), options).with_rows(&rows);
+        reading.takes_batches = self.runner.batches().is_some();
+        reading
     }
 
     pub(crate) fn check(&self, options: &Options) -> Result<(), Error> {
@@ -141,12 +148,6 @@ impl RunnerJob {
                 "map tasks of a number of lines need lines, not records of format {}",
                 self.format(options)
             )),
-            _ if options.skip_bad_records > 0 && self.format(options) != Format::Json => {
-                fail("user code cannot report bad records; leave --skip-bad-records out, and skip them in map".into())
-            }
-            _ if options.skip_bad_records > 0 && self.reduces == Reduces::None => {
-                fail("a job that only maps cannot skip bad records; leave --skip-bad-records out".into())
-            }
             _ if parts == 0 || parts > MAX_PARTS => {
                 fail(format!("the number of reducers must be 1 to {MAX_PARTS}, not {parts}"))
             }
@@ -347,7 +348,9 @@ impl Tasks for RunnerJob {
     ) -> Result<PartOutput, Error> {
         let to = (task.which.number, task.file);
         let (made, side_files) = self.over(task, objects, scratch, options, context, |code, input| {
-            task::write_part(to, scratch, options, |store| Ok(code.run(input, 1, store)?.report))
+            task::write_part(to, scratch, options, |store| {
+                task::keep_bad_records(code.run(input, 1, store)?, code.files)
+            })
         })?;
         Ok(PartOutput { side_files, ..made })
     }

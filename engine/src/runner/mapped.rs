@@ -4,20 +4,20 @@
 use std::cell::{Cell, RefCell};
 use std::collections::BTreeMap;
 use std::hash::{DefaultHasher, Hash, Hasher};
-use std::io::{Read, Write};
+use std::io::{self, Read, Write};
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, Mutex, PoisonError};
 
 use super::attempt::{Work, until_done};
 use super::code::{PerPart, RunPart, UserCodeRun, aside, settled, write_to};
 use super::packed::{pack, whole_records};
-use super::splits::{Rows, Splits, TakeAt, fed_text, offset_of};
+use super::splits::{At, Rows, Splits, TakeAt, fed_text, offset_of};
 use super::text::{AfterSort, Shape, ShuffleApp, Text, whole_lines};
-use super::{Attempt, Bad, Counters, SplitOf, Stage, ties};
+use super::{Attempt, BATCHES, Bad, Counters, SplitOf, Stage, ties};
 use crate::error::Error;
 use crate::exec::Inline;
 use crate::format::chunk::{Chunk, Format, InputId};
-use crate::input::load::{Loaded, Loader, Split, Visit};
+use crate::input::load::{Content, Loaded, Loader, Split, Visit};
 use crate::input::source::InputSource;
 use crate::mem::isa::Isa;
 use crate::options::{MIN_MEMORY, Options};
@@ -32,8 +32,8 @@ use crate::value::Stable;
 pub(super) struct Mapped<'m> {
     code: &'m UserCodeRun<'m>,
     input: &'m dyn Splits,
-    /// Bad records that mappers reported, by split.
-    bad: Mutex<BTreeMap<u64, Vec<Bad>>>,
+    /// The bad records of each split, with their inputs.
+    bad: Mutex<BTreeMap<u64, Vec<(InputId, Bad)>>>,
     /// Held during [`ties::sort`], so that its memory does not grow with the number of threads.
     sorting: Mutex<()>,
 }
@@ -53,7 +53,10 @@ impl<'m> Mapped<'m> {
     pub(super) fn map(&self, n: u32, loader: &mut Loader) -> Result<Spool, Error> {
         let of = self.split_of(n);
         let code = self.code;
-        let attempt = code.attempt(Stage::Map, n, Some(of));
+        let mut attempt = code.attempt(Stage::Map, n, Some(of));
+        if code.job.runner.batches().is_some() && self.input.is_parquet(self.input.split(n).input) {
+            attempt.format = BATCHES;
+        }
         let mut written = code.spool(code.share());
         let again = RefCell::new(Loader::default());
         // Start of the current stretch within the split, bytes sent before it, and progress reported so far.
@@ -69,10 +72,14 @@ impl<'m> Mapped<'m> {
             at.set((0, 0));
             let to = (code.context, &code.halt, &progress as &dyn Fn(u64));
             let mut work = Work::begin(&*code.job.runner, attempt, to, &code.job.shape)?;
-            let (mut failed, mut base, mut first) = (None, ((self.input.split(n).input, of.start), 0), None);
-            let read = self.lines(n, loader, &mut |position, bytes| {
-                first.get_or_insert(position.1);
+            let (mut failed, mut base) = (None, ((self.input.split(n).input, of.start), 0));
+            let (mut bases, mut bad) = (Vec::new(), Vec::new());
+            let read = self.lines(n, loader, &mut bad, &mut |position, bytes| {
                 base = (position, work.given());
+                // Without skipping, only a line can be a bad record, and lines are sent as they are.
+                if bases.is_empty() || attempt.skip_bad_records > 0 {
+                    bases.push(base);
+                }
                 at.set((position.1.saturating_sub(of.start), work.given()));
                 let given = work.give(bytes, &mut |bytes| Ok(written.write(bytes)?));
                 given.map_err(|error| aside(error, &mut failed))
@@ -80,14 +87,13 @@ impl<'m> Mapped<'m> {
             let files = &mut |name: &str, content: &mut dyn Read| code.add_file(attempt, name, content);
             let done = settled(read, failed).and_then(|read| {
                 let counters = work.finish(&mut |bytes| Ok(written.write(bytes)?), files)?;
-                let mut bad = work.bad_records();
-                bad.iter_mut().for_each(|bad| bad.at += first.unwrap_or(0) as usize);
+                bad.extend(work.bad_records().into_iter().map(|bad| placed(bad, &bases)));
                 Ok((read, counters, bad))
             });
             if done.is_err() {
                 let ((input, offset), before) = base;
                 let name = &self.input.names()[input as usize];
-                *place = match code.format() {
+                *place = match attempt.format {
                     // The user does not know the files of a dataset.
                     _ if code.job.reads_records => String::new(),
                     format if format.is_lines() => {
@@ -105,7 +111,7 @@ impl<'m> Mapped<'m> {
             false => (1, false),
         };
         let again = keep.then_some(|to: &mut dyn Write| {
-            self.lines(n, &mut again.borrow_mut(), &mut |_, bytes| write_to(to, bytes)).map(drop)
+            self.lines(n, &mut again.borrow_mut(), &mut Vec::new(), &mut |_, bytes| write_to(to, bytes)).map(drop)
         });
         let (read, counters, bad) = until_done(&*code.job.runner, (attempt, most), once, again)?;
         code.count(counters)?;
@@ -118,11 +124,38 @@ impl<'m> Mapped<'m> {
     }
 
     /// Passes the input of a split to `take` in the form that mappers read, each block with its position in the input.
-    fn lines(&self, n: u32, loader: &mut Loader, take: &mut TakeAt<'_>) -> Result<u64, Error> {
+    /// What is damaged and skipped is added to `bad`.
+    fn lines(
+        &self,
+        n: u32,
+        loader: &mut Loader,
+        bad: &mut Vec<(InputId, Bad)>,
+        take: &mut TakeAt<'_>,
+    ) -> Result<u64, Error> {
         let (mut made, mut rows) = (Vec::new(), Rows::default());
         let read = self.input.load(n, loader, self.code.context.stop, &mut |loaded| {
             let chunk = &loaded.chunk;
             let at = |offset| (chunk.input(), offset);
+            match (loaded.content, self.code.job.runner.batches()) {
+                (Content::Damage(reason), _) => {
+                    bad.push((
+                        chunk.input(),
+                        Bad { at: chunk.offset() as usize, reason: reason.into(), record: Vec::new() },
+                    ));
+                    return Ok(());
+                }
+                (Content::Batch(batch), Some(encoder)) => {
+                    made.clear();
+                    let unreadable = |e| Error::Read {
+                        name: chunk.input_name().into(),
+                        offset: 0,
+                        source: io::Error::new(io::ErrorKind::InvalidData, e),
+                    };
+                    encoder.encode(batch, self.code.context.observer, &mut made).map_err(unreadable)?;
+                    return take(at(chunk.offset()), &made);
+                }
+                _ => {}
+            }
             match (&self.code.job.shape, chunk.format()) {
                 (Shape::Text(text), _) => fed_text(&text.fed, chunk, &mut made, take),
                 (Shape::Packed, format) if format.is_lines() || self.code.job.reads_records => {
@@ -249,8 +282,19 @@ impl KeySequence {
     }
 }
 
+/// A bad record with its place in the input. `bases` has the position of each block, and the bytes that were sent before it.
+fn placed(bad: Bad, bases: &[(At, u64)]) -> (InputId, Bad) {
+    let block = bases[..bases.partition_point(|(_, before)| *before <= bad.at as u64)].last();
+    let ((input, offset), before) = block.copied().unwrap_or_default();
+    (input, Bad { at: (offset + bad.at as u64 - before) as usize, ..bad })
+}
+
 fn chunk_of<'c>(bytes: &'c [u8], input: u32, name: &'c str) -> Loaded<'c> {
-    Loaded { chunk: Chunk::new_with(bytes, Format::Lines, input, name, Isa::best()), stable: Stable::NONE }
+    Loaded {
+        chunk: Chunk::new_with(bytes, Format::Lines, input, name, Isa::best()),
+        stable: Stable::NONE,
+        content: Content::Records,
+    }
 }
 
 impl InputSource for Mapped<'_> {
@@ -269,8 +313,13 @@ impl InputSource for Mapped<'_> {
     fn notes(&self) -> Vec<String> {
         self.input.notes()
     }
-    fn bad_records(&self, unit: u64) -> Option<(InputId, Vec<Bad>)> {
-        Some((self.input.split(unit as u32).input, lock(&self.bad).remove(&unit)?))
+    fn bad_records(&self, unit: u64) -> Vec<(InputId, &str, Bad)> {
+        let named = |(input, bad)| match self.code.job.reads_records {
+            // The user does not know the files of a dataset, and a cluster has others.
+            true => (input, "the result of a step", Bad { at: 0, ..bad }),
+            false => (input, &*self.names()[input as usize], bad),
+        };
+        lock(&self.bad).remove(&unit).into_iter().flatten().map(named).collect()
     }
 
     fn load(&self, unit: u64, loader: &mut Loader, _: &AtomicBool, visit: &mut Visit<'_>) -> Result<u64, Error> {

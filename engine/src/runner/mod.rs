@@ -43,9 +43,10 @@ pub use job::{Reduces, RunnerJob};
 pub use keys::{Comparator, KeySpec, Partition};
 pub use text::{Between, Fed, Fields, PairFields, Shape, Text, Written};
 
-use crate::app::Format;
+use crate::app::{Delimiter, Format};
 use crate::error::Error;
 use crate::report::{Context, Observer};
+use crate::row::Batch;
 pub use crate::stats::{Bad, Counters};
 use crate::steps::Steps;
 use crate::task::plan::even_share;
@@ -158,10 +159,17 @@ pub trait Runner: Send + Sync {
     }
 
     /// Whether mappers of packed records parse CSV and JSON. Each record of CSV is then a block of whole rows, except
-    /// the first record of a task: the separator of the cells, as one byte, and the header row. Mappers that do not
-    /// parse get each row as a record, and JSON as lines.
+    /// the first record of a task: the separator of the cells, as one byte, and the header row.
+    /// [`Table`](crate::format::chunk::Table) splits them into cells. Such mappers can report bad records. Mappers that do
+    /// not parse get each row as a record, and JSON as lines.
     fn parses(&self) -> bool {
         false
+    }
+
+    /// How mappers get the typed rows of Parquet inputs, if they do. Their attempts then have the format [`BATCHES`].
+    /// Other mappers get lines.
+    fn batches(&self) -> Option<&dyn EncodeBatch> {
+        None
     }
 
     /// Converts keys and counts values of the code's packed records, for reports.
@@ -179,6 +187,18 @@ pub trait Runner: Send + Sync {
     /// Saves what is needed to repeat a failed attempt by hand, and returns the command for it. `input` writes the
     /// input that the code was given.
     fn keep(&self, attempt: &Attempt<'_>, input: &mut Input<'_>) -> Option<String>;
+}
+
+/// The format of an attempt whose input is what [`EncodeBatch`] has written.
+pub const BATCHES: Format = Format::Delimited(Delimiter::of_byte(0xf7));
+
+/// Encodes the rows of Parquet inputs for mappers.
+pub trait EncodeBatch {
+    /// Appends a batch. A mapper reports a bad row at the offset of these bytes plus the row's number in the batch.
+    ///
+    /// # Errors
+    /// Says why the code cannot get a row.
+    fn encode(&self, batch: &Batch, observer: &dyn Observer, out: &mut Vec<u8>) -> Result<(), String>;
 }
 
 /// Receives a file that user code left for the job's output: its path there, and its content.

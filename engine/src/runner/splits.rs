@@ -6,7 +6,6 @@ use super::text::{Fed, PairFields, lines};
 use crate::error::Error;
 use crate::format::MARK;
 use crate::format::chunk::{Chunk, Csv, Format, InputId};
-use crate::format::csv::Columns;
 use crate::input::load::{Loader, Sources, Split, Visit};
 use crate::input::source::InputSource;
 use crate::task::{Range, TaskInput};
@@ -37,6 +36,9 @@ pub(crate) trait Splits: Sync {
     /// Passes the records of split `n` to `visit`, in order. Returns the number of input bytes read.
     fn load(&self, n: u32, loader: &mut Loader, stop: &AtomicBool, visit: &mut Visit<'_>) -> Result<u64, Error>;
 
+    /// Whether an input is a Parquet file.
+    fn is_parquet(&self, input: u32) -> bool;
+
     /// Whether split `n` can be read again.
     fn lasts(&self, n: u32) -> bool;
 
@@ -62,6 +64,9 @@ impl Splits for Local<'_> {
     }
     fn load(&self, n: u32, loader: &mut Loader, stop: &AtomicBool, visit: &mut Visit<'_>) -> Result<u64, Error> {
         self.1[n as usize].iter().map(|split| self.0.load_split(*split, loader, stop, visit)).sum()
+    }
+    fn is_parquet(&self, input: u32) -> bool {
+        self.0.is_parquet(input)
     }
     fn lasts(&self, n: u32) -> bool {
         // A pipe can be read only once.
@@ -90,6 +95,9 @@ impl Splits for TaskSplits<'_> {
     }
     fn load(&self, n: u32, loader: &mut Loader, _: &AtomicBool, visit: &mut Visit<'_>) -> Result<u64, Error> {
         self.1[n as usize].iter().map(|range| self.0.load_range(*range, loader, visit)).sum()
+    }
+    fn is_parquet(&self, input: u32) -> bool {
+        (input as usize) < self.0.names().len() && self.0.is_parquet(input)
     }
     fn lasts(&self, _: u32) -> bool {
         true
@@ -120,7 +128,7 @@ pub(super) struct Rows {
 impl Rows {
     pub(super) fn push(&mut self, csv: Csv, chunk: &Chunk<'_>, take: &mut TakeAt<'_>) -> Result<(), Error> {
         if !std::mem::replace(&mut self.begun, true) {
-            chunk.check_header(Columns::new(csv, chunk.header()));
+            chunk.check_header(csv);
             self.at = (chunk.input(), chunk.offset());
             self.block.extend(csv.separator());
             self.block.extend_from_slice(chunk.header());

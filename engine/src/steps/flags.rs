@@ -79,7 +79,8 @@ impl Request {
     }
 }
 
-/// The error for `--skip-bad-records`.
+/// The error of earlier releases for `--skip-bad-records`.
+#[doc(hidden)]
 pub const NO_SKIPPING: &str =
     "a job with steps cannot skip bad records; leave --skip-bad-records out, and skip them in map";
 /// The error for a folder of `--keep-steps` whose results would get in the way.

@@ -5,14 +5,15 @@ use std::collections::BTreeMap;
 use std::path::{Path, PathBuf};
 use std::sync::{Arc, Mutex, PoisonError};
 
-use super::flags::{KEPT_APART, NO_SKIPPING};
+use super::flags::KEPT_APART;
 use super::{Call, MemoryDataset, Outcome, Progress, Steps, Writes};
 use crate::error::Error;
+use crate::graph::conversion::ROWS;
 use crate::input::{self, Input, Source};
-use crate::job::Target;
 use crate::job::map_only::even_chunk;
+use crate::job::{Job, Target};
 use crate::options::{MIN_MEMORY, Options};
-use crate::output::commit;
+use crate::output::commit::{self, Pending};
 use crate::report::{Context, Report};
 use crate::scratch::{TempFolder, remove_folder};
 use crate::stats::counters;
@@ -54,10 +55,8 @@ impl LocalJob<'_> {
     fn run_passes(&self, target: Option<Target>, context: &Context<'_>) -> Result<Report, Error> {
         let scratch = &self.options.scratch;
         let folder = TempFolder::new(scratch, "steps").map_err(Error::write("create a folder in", scratch))?;
-        // The command line sets one reducer for standard output by default, so there only more than one is a request.
-        let has_reducers = self.options.reducers.is_some_and(|n| n > 1 || !matches!(target, Some(Target::Writer(_))));
-        let report = Report::default();
-        let mut passes = Passes { job: self, folder: folder.path(), held: BTreeMap::new(), target, context, report };
+        let (has_reducers, (held, bad, report)) = (self.options.reducers.is_some(), Default::default());
+        let mut passes = Passes { job: self, folder: folder.path(), held, bad, target, context, report };
         let (graph, mut progress) = (&self.steps.graph, Progress::new(self.keep.is_some()).with_reducers(has_reducers));
         context.observer.steps(graph, &progress);
         while let Some(call) = progress.next(graph) {
@@ -78,9 +77,6 @@ impl LocalJob<'_> {
     /// Finds the mistakes that would otherwise show only after some steps have run.
     fn check(&self, target: &Target) -> Result<(), Error> {
         let graph = &self.steps.graph;
-        if self.options.skip_bad_records > 0 {
-            return Err(Error::Usage(NO_SKIPPING.into()));
-        }
         for (input, files) in graph.inputs.iter().zip(&self.inputs) {
             let pipe = files.iter().find(|file| !file.source.lasts());
             if let Some(pipe) = pipe.filter(|_| graph.readers(&input.name).count() > 1) {
@@ -115,6 +111,8 @@ struct Passes<'p> {
     folder: &'p Path,
     /// The parts of the datasets that were written to a [`MemoryDataset`], by name.
     held: BTreeMap<String, Vec<Input>>,
+    /// The bad records that the passes have skipped, a line each.
+    bad: Vec<u8>,
     /// The job's output, until the last pass takes it.
     target: Option<Target>,
     context: &'p Context<'p>,
@@ -123,9 +121,10 @@ struct Passes<'p> {
 
 impl Passes<'_> {
     fn pass(&mut self, call: &Call) -> Result<Report, Error> {
-        let LocalJob { app, steps, inputs, options: all, keep } = self.job;
+        let LocalJob { steps, inputs, options: all, keep, .. } = self.job;
         let job = (steps.job)(&call.pass).map_err(Error::Usage)?;
-        let mut options = Options { format: None, encoding: None, ..Options::clone(all) };
+        let skip_bad_records = all.skip_bad_records.saturating_sub(self.report.bad_records);
+        let mut options = Options { format: None, encoding: None, skip_bad_records, ..Options::clone(all) };
         let inputs = match call.input {
             Some(n) => {
                 options.format = steps.graph.inputs[n].format().map_err(Error::Usage)?.or(all.format);
@@ -138,25 +137,47 @@ impl Passes<'_> {
         let room = most_held(all.memory).saturating_sub(in_memory);
         options.chunk = options.chunk.min(even_chunk(bytes));
         // The output of a pass is seldom much smaller than its input.
-        let holds = job.writes_only_parts() && bytes <= room;
+        let holds = job.writes_only_parts() && bytes <= room && skip_bad_records == 0 && call.folder != ROWS;
+        // With one part, all of standard output is in the order of its keys.
+        let is_printed = matches!(self.target, Some(Target::Writer(_)));
         let held =
             Arc::new(MemoryDataset::new(self.folder.join(&call.folder), room, bytes.min(even_share(bytes)) as usize));
         let folder = |path: PathBuf, overwrite| Target::Folder { path, overwrite };
-        let target = match (call.pass.writes, keep, self.target.take_if(|_| call.pass.writes == Writes::Output)) {
+        let target = match (call.pass.writes, keep, self.target.take_if(|_| call.is_last())) {
             (_, _, Some(target)) => target,
             (Writes::Kept, Some((keep, overwrite)), _) => folder(keep.join(&call.folder), *overwrite),
             _ if holds => Target::Memory(held.clone()),
             _ => folder(held.folder.clone(), false),
         };
         match call.pass.writes {
-            Writes::Output => options.compress = all.compress.or(job.compression()),
-            _ => (options.reducers, options.compress, options.sync, options.write_behind) = Default::default(),
+            Writes::Output => options.reducers = all.reducers.or(is_printed.then_some(1)),
+            _ => options.reducers = None,
+        }
+        match call.is_last() {
+            true => options.compress = all.compress.or(job.compression()),
+            false => (options.compress, options.sync, options.write_behind) = Default::default(),
         }
         let is_held = matches!(target, Target::Memory(_));
         options.memory -= in_memory + if is_held { room } else { 0 };
-        let report = job.run(app, inputs, &options, target, self.context)?;
+        let report = self.run_job(&*job, inputs, &options, target)?;
+        if report.bad_records > 0 && !call.is_last() {
+            self.bad.extend(commit::bad_records(&held.folder).map_err(Error::write("read", &held.folder))?);
+        }
         self.held.extend(is_held.then(|| (call.folder.clone(), held.take())));
         Ok(report)
+    }
+
+    /// Runs the job of a pass. The job's output also gets the bad records of the passes before.
+    fn run_job(&self, job: &dyn Job, inputs: Vec<Input>, options: &Options, target: Target) -> Result<Report, Error> {
+        let run = |target| job.run(self.job.app, inputs, options, target, self.context);
+        match target {
+            Target::Folder { path, overwrite } if self.target.is_none() && !self.bad.is_empty() => {
+                let output = Pending::begin(&path, overwrite)?;
+                let report = run(Target::Folder { path: output.inner(), overwrite: false })?;
+                output.publish_inner(&self.bad, options.sync).map(|()| report)
+            }
+            target => run(target),
+        }
     }
 
     /// The parts of these datasets, in the order of [`input::list`].
@@ -180,7 +201,9 @@ impl Passes<'_> {
     /// Runs a pass, and adds it to the report.
     fn run(&mut self, call: &Call) -> Result<Outcome, Error> {
         self.context.observer.step(&call.label);
-        let done = self.pass(call).map_err(|e| match e.without_skipping() {
+        let done = self.pass(call).map_err(|e| match e {
+            // The user has written no step.
+            e if call.pass.is_whole_job() || call.pass.converts() => e,
             Error::Code(mut failed) => {
                 failed.task = format!("{}: {}", call.label, failed.task);
                 Error::Code(failed)
@@ -197,11 +220,15 @@ impl Passes<'_> {
             all.input_bytes += done.input_bytes;
         }
         all.emitted += done.emitted;
+        all.bad_records += done.bad_records;
         all.spilled_runs += done.spilled_runs;
         all.spilled_bytes += done.spilled_bytes;
         // The last pass writes the output.
         (all.output_records, all.output_bytes) = (done.output_records, done.output_bytes);
-        (all.parts, all.heaviest) = (done.parts, done.heaviest);
+        all.parts = done.parts;
+        if !call.pass.converts() {
+            all.heaviest = done.heaviest;
+        }
         let Report { input_bytes, output_records: records, output_bytes: bytes, counters, .. } = done;
         Ok(Outcome { input_bytes, records, bytes, counters })
     }

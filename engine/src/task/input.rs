@@ -12,7 +12,8 @@ use super::plan::{Object, Range};
 use crate::error::Error;
 use crate::format::chunk::Format;
 use crate::input::decode::{Named, ReadOptions};
-use crate::input::load::{Loader, Visit};
+use crate::input::load::{Access, Loader, Visit};
+use crate::input::parquet::{Opened, read_mapping};
 use crate::input::sample::{ReadSome, Records, Sampled, Sequential, Stretch, sample};
 use crate::input::source::InputSource;
 use crate::pipeline::MappingPolicy;
@@ -80,12 +81,12 @@ impl<'t> TaskInput<'t> {
         Error::Read { name: self.names[object as usize].clone(), offset, source }
     }
 
-    /// The mapping of an object, and whether it must be read from its start.
-    fn map(&self, object: u32, loader: &mut Loader) -> Result<(Arc<dyn Mapping>, bool), Error> {
-        if let Some((current, mapping, stream)) = &loader.object
+    /// The mapping of an object, and how it is read.
+    fn map(&self, object: u32, loader: &mut Loader) -> Result<(Arc<dyn Mapping>, Access), Error> {
+        if let Some((current, mapping, access)) = &loader.object
             && *current == object
         {
-            return Ok((mapping.clone(), *stream));
+            return Ok((mapping.clone(), *access));
         }
         let mut all = lock(&self.mapped);
         let mapping = match all.get(&object).and_then(Weak::upgrade) {
@@ -102,9 +103,9 @@ impl<'t> TaskInput<'t> {
         };
         drop(all);
         self.check(object, &*mapping)?;
-        let stream = self.reading.is_stream(&self.names[object as usize], self.bytes(object, &*mapping))?;
-        loader.object = Some((object, mapping.clone(), stream));
-        Ok((mapping, stream))
+        let access = self.reading.access(&self.names[object as usize], self.bytes(object, &*mapping))?;
+        loader.object = Some((object, mapping.clone(), access));
+        Ok((mapping, access))
     }
 
     /// The content of an object. Bytes that were appended after the listing are not part of it.
@@ -120,15 +121,24 @@ impl<'t> TaskInput<'t> {
         Err(Error::Shrank { name: self.names[object as usize].clone(), offset: now })
     }
 
+    /// Whether an object is a Parquet file. If it cannot be read, loading it reports that.
+    pub(crate) fn is_parquet(&self, object: u32) -> bool {
+        self.map(object, &mut Loader::default()).is_ok_and(|(_, access)| access == Access::Parquet)
+    }
+
     /// Passes the records of one of the task's ranges to `visit`, in order. Returns the bytes of input read.
     pub(crate) fn load_range(&self, range: Range, loader: &mut Loader, visit: &mut Visit<'_>) -> Result<u64, Error> {
         let Range { object, start, end } = range;
-        let (mapping, stream) = self.map(object, loader)?;
+        let (mapping, access) = self.map(object, loader)?;
+        if access == Access::Parquet {
+            let file = loader.parquet(object, || self.parquet(object))?;
+            return self.reading.load_parquet(self.named(object), file, start..end, visit);
+        }
         let all = self.bytes(object, &*mapping);
-        if stream {
+        if access == Access::Stream {
             // The range at the start gets all records. There may be others: the plan splits an object if it does not
             // know that it must be read from its start.
-            let read = if start == 0 { self.reading.load(self.named(object), Box::new(all), visit)? } else { 0 };
+            let read = if start == 0 { self.reading.load(self.named(object), all, visit)? } else { 0 };
             self.check(object, &*mapping)?;
             return Ok(read);
         }
@@ -245,6 +255,11 @@ impl Sampled for TaskInput<'_> {
             let most = usize::try_from(len.saturating_sub(at)).unwrap_or(usize::MAX).min(buf.len());
             if most == 0 { Ok(0) } else { self.objects.read_at(input, &mut buf[..most], at) }
         }))
+    }
+
+    fn parquet(&self, input: u32) -> Result<Opened, Error> {
+        let (mapping, _) = self.map(input, &mut Loader::default())?;
+        self.reading.open_parquet(input, &self.names, read_mapping(mapping), self.listing[input as usize].len)
     }
 
     fn stream(&self, input: u32) -> Result<Option<Box<dyn Read + '_>>, Error> {

@@ -17,6 +17,7 @@ use crate::options::{MAX_PARTS, Options};
 use crate::output::side_files::SideFile;
 use crate::pipeline::{Finished, MappingPolicy, Pipeline, Store, check};
 use crate::report::Context;
+use crate::row::Rows;
 use crate::scratch::{self, Scratch};
 
 /// The input of a map task.
@@ -79,7 +80,7 @@ pub struct MapOutput {
 }
 
 pub(crate) fn map<A: App>(
-    app: &A,
+    (app, rows): (&A, &Rows),
     task: MapTask<'_>,
     objects: &dyn Objects,
     scratch: &Arc<dyn Scratch>,
@@ -89,7 +90,8 @@ pub(crate) fn map<A: App>(
     check_task(app, task, options)?;
     let format = options.format.unwrap_or(app.format());
     let held = MappingPolicy::new::<A>(task.ranges.iter().map(|r| r.end - r.start).sum(), options);
-    let input = TaskInput::new((objects, task.inputs), task.ranges, ReadOptions::new(format, options), held)?;
+    let input =
+        TaskInput::new((objects, task.inputs), task.ranges, ReadOptions::new(format, options).with_rows(rows), held)?;
     let run = Pipeline::new(app, options, context, &input, task.parts, scratch.clone()).of_map_task(task.splitters);
     // The segments of an app with few keys are small beside its input, so that LZ4 would cost more than it saves.
     let compresses = !(A::SHUFFLE == Shuffle::Fold && app.has_few_keys());

@@ -27,7 +27,7 @@ pub use segment_file::SegmentEntry;
 
 pub(crate) use input::TaskInput;
 pub(crate) use map::{map, write_segments};
-pub(crate) use reduce::{merge, reduce, write_part};
+pub(crate) use reduce::{keep_bad_records, merge, reduce, write_part};
 pub(crate) use survey::survey;
 
 use crate::error::Error;

@@ -16,12 +16,13 @@ use crate::input::source::InputSource;
 use crate::mem::digest::{Digest, Digester, Digesting};
 use crate::options::Options;
 use crate::output::PartSummary;
-use crate::output::commit::part_name;
+use crate::output::commit::{BAD_RECORDS, part_name};
 use crate::output::in_order::{InOrder, WAITING};
 use crate::output::part::Part;
-use crate::output::side_files::SideFile;
-use crate::pipeline::{Pipeline, Store, check};
+use crate::output::side_files::{SideFile, SideFiles};
+use crate::pipeline::{Finished, Pipeline, Store, check};
 use crate::report::{Context, Report};
+use crate::row::Rows;
 use crate::scratch::{self, Mapping, Scratch, Slice};
 use crate::spill::runs::Bytes;
 use crate::spill::segment::FOOTER_LEN;
@@ -96,12 +97,12 @@ pub struct PartOutput {
     pub heaviest: Vec<HeavyKey>,
     /// Counters of user code, in two's complement.
     pub counters: BTreeMap<String, u64>,
-    /// Files that user code added to the job's output.
+    /// Files that user code added to the job's output. A map task lists its bad records in one named [`BAD_RECORDS`].
     pub side_files: Vec<SideFile>,
 }
 
 pub(crate) fn reduce<A: App>(
-    app: &A,
+    (app, rows): (&A, &Rows),
     task: ReduceTask<'_>,
     scratch: &Arc<dyn Scratch>,
     options: &Options,
@@ -109,7 +110,7 @@ pub(crate) fn reduce<A: App>(
 ) -> Result<PartOutput, Error> {
     check(app, options)?;
     let (part, file) = (task.part, task.file);
-    write_part((part, file), scratch, options, |store| merge(app, task, scratch, options, context, store))
+    write_part((part, file), scratch, options, |store| merge((app, rows), task, scratch, options, context, store))
 }
 
 /// Runs a task that writes part `number` of the output into a file.
@@ -140,9 +141,17 @@ pub(crate) fn write_part(
     })
 }
 
+/// Keeps the bad records of a map task that has written a part, and returns its report.
+pub(crate) fn keep_bad_records(Finished { report, bad }: Finished, files: &dyn SideFiles) -> Result<Report, Error> {
+    if !bad.is_empty() {
+        files.add(BAD_RECORDS, &mut |file| file.write_all(&bad).map(|()| None))?;
+    }
+    Ok(report)
+}
+
 /// Merges all segments by key, and reduces them into `store`.
 pub(crate) fn merge<A: App>(
-    app: &A,
+    (app, rows): (&A, &Rows),
     task: ReduceTask<'_>,
     scratch: &Arc<dyn Scratch>,
     options: &Options,
@@ -150,7 +159,7 @@ pub(crate) fn merge<A: App>(
     store: &dyn Store,
 ) -> Result<Report, Error> {
     let nothing = Names { names: task.inputs, format: options.format.unwrap_or(app.format()) };
-    let run = Pipeline::new(app, options, context, &nothing, 1, scratch.clone());
+    let run = Pipeline::new(app, options, context, &nothing, 1, scratch.clone()).with_rows(rows);
     let mut room = options.memory / IN_MEMORY;
     let (part, input_bytes) = (task.part, task.segments.iter().map(Segment::len).sum());
     for (number, segment) in task.segments.into_iter().enumerate() {

@@ -10,10 +10,11 @@ use crate::error::Error;
 use crate::input::decode::ReadOptions;
 use crate::options::Options;
 use crate::pipeline::{MappingPolicy, check, splitters};
+use crate::row::Rows;
 
 /// The first key of each part except the first; empty if the job divides keys by a hash.
 pub(crate) fn survey<A: App>(
-    app: &A,
+    (app, rows): (&A, &Rows),
     inputs: &[Object],
     parts: u32,
     objects: &dyn Objects,
@@ -27,6 +28,6 @@ pub(crate) fn survey<A: App>(
     let ranges: Vec<Range> = inputs.iter().enumerate().map(whole).collect();
     let format = options.format.unwrap_or(app.format());
     let held = MappingPolicy { release: false, pin: false };
-    let input = TaskInput::new((objects, inputs), &ranges, ReadOptions::new(format, options), held)?;
+    let input = TaskInput::new((objects, inputs), &ranges, ReadOptions::new(format, options).with_rows(rows), held)?;
     splitters(app, &input, options.isa, parts)
 }

@@ -8,6 +8,8 @@ use axum::body::Body;
 use axum::extract::Request;
 use axum::http::Method;
 use axum::response::{Html, IntoResponse as _, Response};
+use gristmill_engine::row::OutputFormat;
+use gristmill_engine::steps::conversion_of;
 use gristmill_proto::v1 as api;
 use serde::Deserialize;
 use tokio_stream::StreamExt as _;
@@ -231,7 +233,8 @@ impl Subject for OneJob {
 /// The first lines of a result, or why the user cannot get it. `None` if the result is empty or is not text.
 async fn preview(visit: &Visit, job: &api::JobStatus) -> Option<Preview> {
     let spec = job.spec.as_ref()?;
-    let is_text = spec.compress() == api::Compression::Unspecified && spec.phase() != api::Phase::Map;
+    let is_parquet = job.steps.last().and_then(|last| conversion_of(&last.name)) == Some(OutputFormat::Parquet);
+    let is_text = !is_parquet && spec.compress() == api::Compression::Unspecified && spec.phase() != api::Phase::Map;
     let ((lines, bytes), mut text) = (PREVIEW, Vec::<u8>::new());
     for part in 0..PREVIEW_PARTS {
         let request = visit.call.request(api::ResultRequest { job: job.id.clone(), part: Some(part) });

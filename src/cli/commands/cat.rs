@@ -3,14 +3,15 @@
 
 use std::collections::BTreeMap;
 use std::ffi::OsString;
-use std::io::{self, Read, Write};
+use std::io::{self, Read};
 use std::path::{Component, Path, PathBuf};
 
 use clap::builder::{OsStringValueParser, TypedValueParser as _};
 use clap::{Arg, ArgAction, ArgMatches, Command, ValueHint};
-use gristmill_engine::error::Error;
+use gristmill_engine::convert::Printer;
 use gristmill_engine::input::Input;
 use gristmill_engine::output::commit::{Manifest, PartEntry, SUCCESS, decompressed, open_part};
+use gristmill_engine::row::OutputFormat;
 use gristmill_engine::sizes::{counted, grouped};
 
 use crate::cli::location;
@@ -28,7 +29,7 @@ pub(crate) fn command(program: &str) -> Command {
         .about("Print the parts of an output, in order and decompressed")
         .long_about(
             "Print the parts of an output, in order and decompressed\n\n\
-             Checks every part against its length and checksum in _SUCCESS. If they differ, cat fails at the end of \
+             Parts of CSV are printed with one header, and parts of Parquet as JSON Lines. Checks every part against its length and checksum in _SUCCESS. If they differ, cat fails at the end of \
              that part: do not trust what it has printed.",
         )
         .arg(folder.value_hint(ValueHint::DirPath).help("Folder or bucket of the output, as given to run -o"))
@@ -44,7 +45,8 @@ pub(crate) fn cat(of: &ArgMatches) -> Result<(), Failure> {
         return Err(Failure::Output(format!("{} holds {text}", folder.display())));
     }
     let remote = remote_parts(folder)?;
-    let mut out = stdout::open()?;
+    let format = manifest.parts.first().and_then(|part| OutputFormat::of_part(&part.name));
+    let mut out = Printer::new(stdout::open()?, format);
     let mut buffer = vec![0; BUFFER];
     for part in &manifest.parts {
         let mut copied = Copied { bytes: 0, crc32c: 0 };
@@ -53,13 +55,14 @@ pub(crate) fn cat(of: &ArgMatches) -> Result<(), Failure> {
             if !of.get_flag("no-verify") {
                 copied.crc32c = crc32c::crc32c_append(copied.crc32c, bytes);
             }
-            out.write_all(bytes).map_err(|e| Error::Stdout(e).into())
+            Ok(out.push(bytes)?)
         })?;
         if !of.get_flag("no-verify") {
             copied.check(folder, part)?;
         }
+        out.end_part(&part.name)?;
     }
-    out.flush().map_err(|e| Error::Stdout(e).into())
+    Ok(())
 }
 
 struct Copied {

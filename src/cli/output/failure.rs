@@ -193,7 +193,7 @@ fn engine_code(error: &Error) -> u8 {
         // Files in an unsupported format are rejected before the job begins, but standard input only while it is read.
         Error::Foreign { name, .. } if name == input::STDIN_NAME => 3,
         Error::BadRecord { .. } | Error::Panic { .. } | Error::Code(_) | Error::Segment(_) => 3,
-        Error::Counters { .. } => 3,
+        Error::Counters { .. } | Error::Unfit { .. } => 3,
         _ => 1,
     }
 }

@@ -7,7 +7,7 @@ use std::time::Duration;
 
 use gristmill_engine::job::Report;
 use gristmill_engine::output::PartSummary;
-use gristmill_engine::steps::StepReport;
+use gristmill_engine::steps::{StepReport, conversion_of};
 
 use gristmill_engine::mem::limit;
 use gristmill_engine::sizes::{Size, counted, signed};
@@ -106,6 +106,8 @@ impl Summary<'_> {
 
 /// A line about the result of each step, unless the summary says it all.
 fn step_lines(steps: &[StepReport]) -> impl Iterator<Item = String> {
+    let steps =
+        &steps[..steps.len() - usize::from(steps.last().is_some_and(|last| conversion_of(&last.name).is_some()))];
     steps.iter().filter(|step| steps.len() > 1 || step.broadcast.is_some()).map(|step| {
         let rounds = if step.rounds > 1 { format!(" after {}", counted(step.rounds, "round")) } else { String::new() };
         let with = step.broadcast.as_ref().map(|name| format!(", with {name} in memory")).unwrap_or_default();

@@ -260,8 +260,7 @@ impl<E: MasterEnv> Operations<E> {
         let unreadable = || {
             EffectError::Later("the stored bad records do not exceed the job's limit, but the reported ones do".into())
         };
-        let error = error.ok_or_else(unreadable)?;
-        let message = if job.pass.is_some() { error.without_skipping() } else { error }.to_string();
+        let message = error.ok_or_else(unreadable)?.to_string();
         Ok(JobError { reason: Reason::BadRecord.into(), message, next_step: String::new() })
     }
 
@@ -293,6 +292,34 @@ impl<E: MasterEnv> Operations<E> {
                 never(Reason::Output, format!("the output cannot be published: {e}"), advice)
             }
         })
+    }
+
+    /// Carries bad records from pass to pass. The last pass puts those of the others before its own, and returns their
+    /// number. Any other stores its own.
+    async fn pass_on_bad_records(
+        &self,
+        cluster: u64,
+        of: &Publication,
+        own: &mut Vec<Vec<u8>>,
+    ) -> Result<u64, EffectError> {
+        let state = self.state();
+        let parent = state.job(of.owner).filter(|parent| of.job != parent.id && parent.spec.skip_bad_records > 0);
+        let Some(parent) = parent else { return Ok(0) };
+        let (folder, failed) = (commit::bad_records_of_passes(cluster, parent), step_failed(Reason::Output));
+        if of.output != parent.spec.output.trim_end_matches('/') {
+            if !own.is_empty() {
+                objects::put(&self.env, &format!("{folder}{:020}", of.job), Arc::new(own.concat()))
+                    .await
+                    .map_err(failed)?;
+            }
+            return Ok(0);
+        }
+        let listed =
+            objects::patiently::<E::Rt, _, _>(|| store::list_all(self.env.store(), &folder)).await.map_err(failed)?;
+        let earlier = self.read_all(&Vec::from_iter(listed.iter().map(|(name, _)| name.to_string()))).await?;
+        let n = earlier.iter().flatten().filter(|byte| **byte == b'\n').count();
+        own.splice(..0, earlier);
+        Ok(n as u64)
     }
 
     /// Collects the parts of an output, its other files and its manifest.
@@ -329,9 +356,10 @@ impl<E: MasterEnv> Operations<E> {
         if *segments {
             files.push(self.index_of(publication).await?);
         }
-        let kept = self.read_all(&bad.0).await?;
+        let mut kept = self.read_all(&bad.0).await?;
+        let earlier = self.pass_on_bad_records(cluster, publication, &mut kept).await?;
         files.extend(task::bad_records(kept.iter().map(Vec::as_slice)));
-        let manifest = Manifest::new(app, parts, from_bits(counters.clone()), bad.1);
+        let manifest = Manifest::new(app, parts, from_bits(counters.clone()), bad.1 + earlier);
         let (job_name, segments) = (Some(ids::job_name(cluster, *owner)), *segments);
         let manifest = Manifest { job: job_name, segments, ..manifest };
         Ok(publish::Decision {

@@ -4,6 +4,7 @@
 use std::time::Duration;
 
 use gristmill_engine::registry::Files;
+use gristmill_engine::steps::Graph;
 use gristmill_proto::internal::v1 as wire;
 use gristmill_proto::internal::v1::command::Action;
 use gristmill_proto::internal::v1::reply::Outcome;
@@ -115,14 +116,22 @@ impl<E: MasterEnv> MasterNode<E> {
         // Parsing the flags runs the app's own code, which may panic.
         let env = self.inner.env.clone();
         let build = move || env.apps().job(&app.name, &app.arguments, Files::Elsewhere);
-        let built = self.inner.env.blocking(move || build().map(|job| (job.compression(), job.graph()))).await;
+        let built = self
+            .inner
+            .env
+            .blocking(move || build().map(|job| (job.compression(), job.graph(), job.output_format())))
+            .await;
         let built = built.unwrap_or_else(|| Err("the app panicked while it read its flags".into()));
-        let (compression, graph) = built.map_err(invalid)?;
+        let (compression, graph, format) = built.map_err(invalid)?;
         if let (api::Compression::Unspecified, Some(kind)) = (job.compress(), compression) {
             job.set_compress(spec::codec(kind));
         }
         if let Some(graph) = graph {
             job.app.get_or_insert_default().steps = graph.to_string();
+        }
+        if let (Some(format), Some(app)) = (format, &mut job.app) {
+            let graph = if app.steps.is_empty() { Ok(Graph::of_whole_job()) } else { app.steps.parse() };
+            app.steps = graph.map_err(invalid)?.with_conversion(format).to_string();
         }
         Steps::of(job).map(drop).map_err(|e| refused(Code::Invalid, e, ""))
     }

@@ -28,6 +28,7 @@ use crate::store::{self, Name, Store as _};
 use gristmill_engine::error::Error;
 use gristmill_engine::exec::Exec;
 use gristmill_engine::job::{Context, Job, LiveCounters, Observer, Options, Phase};
+use gristmill_engine::output::commit::BAD_RECORDS;
 use gristmill_engine::output::side_files::SideFile;
 use gristmill_engine::sizes::counted;
 use gristmill_engine::stats::counters::to_bits;
@@ -347,10 +348,7 @@ impl<E: Env> Inner<E> {
             let found = counted(bad_records, "bad record");
             let message = format!("found {found}; if the job completes, see _bad/ of its output");
             controls.log.append(self.env.wall_ms(), &message);
-            let (task_id, attempt) = (task.partition, task.attempt.unwrap_or_default().into());
-            let name = commit::bad_records(assignment.cluster, task.job, task_id, attempt);
-            let bytes = spool::map(&self.env, bad.file.clone()).await.map_err(of_scratch)?;
-            objects::put(&self.env, &name, bytes).await.map_err(of_store)?;
+            self.put_bad_records(assignment.cluster, task, bad.file.clone()).await?;
         }
         self.put_side_files(assignment.cluster, task, &made.side_files).await?;
         let slots = made.segments.iter().map(slot).collect();
@@ -373,6 +371,14 @@ impl<E: Env> Inner<E> {
             file_digest: if map.store_segments { made.file_digest.0.to_vec().into() } else { Default::default() },
             ..Default::default()
         })
+    }
+
+    /// Uploads a map's file of bad records. Returns their number.
+    async fn put_bad_records(&self, cluster: u64, task: &wire::Task, file: String) -> Result<u64, wire::Failure> {
+        let name = commit::bad_records(cluster, task.job, task.partition, task.attempt.unwrap_or_default().into());
+        let lines = spool::map(&self.env, file).await.map_err(of_scratch)?;
+        objects::put(&self.env, &name, lines.clone()).await.map_err(of_store)?;
+        Ok(lines.bytes().iter().filter(|byte| **byte == b'\n').count() as u64)
     }
 
     fn log_spilled(&self, controls: &Controls, runs: u64) {
@@ -463,7 +469,7 @@ impl<E: Env> Inner<E> {
         assignment: &wire::Assignment,
         task: &wire::Task,
         file: String,
-        made: PartOutput,
+        mut made: PartOutput,
     ) -> Result<wire::Done, wire::Failure> {
         let cluster = assignment.cluster;
         let name = commit::part(cluster, task.job, task.partition, task.attempt.unwrap_or_default().into());
@@ -472,6 +478,10 @@ impl<E: Env> Inner<E> {
         if let Some(name) = self.fetched_later(assignment, task.partition) {
             self.inputs.keep(&self.env, name, bytes).await;
         }
+        let bad_records = match made.side_files.pop_if(|last| last.name == BAD_RECORDS) {
+            Some(bad) => self.put_bad_records(cluster, task, bad.file).await?,
+            None => 0,
+        };
         self.put_side_files(cluster, task, &made.side_files).await?;
         self.env.reached(Point::Uploaded);
         let parts = || made.side_files.iter().filter_map(|side| side.part).chain([made.summary]);
@@ -486,6 +496,7 @@ impl<E: Env> Inner<E> {
             output_records,
             output_bytes,
             counters: on_wire(made.counters).collect(),
+            bad_records,
             crc32c: made.summary.crc32c,
             ..Default::default()
         })

@@ -55,6 +55,6 @@ def told(error: BaseException, name: str, task: Task | None) -> dict[str, Any]:
     ours = [frame for frame in frames if frame.filename == name]
     if ours:
         what += f" ({name}, line {ours[-1].lineno}, in {ours[-1].name})"
-    if task and task.at is not None:
+    if task and task.at is not None and getattr(error, "has_record", True):
         what += f", at {shown(task.at)}"
     return {"what": what + advice(error, task), "words": words, "done": task.done() if task else 0}

@@ -1,12 +1,13 @@
 """The streams of frames between an interpreter and the program that sends it tasks.
 
 A frame consists of the length of its content (32 bits, little-endian), a letter for its kind, and the content.
-In:  T task (JSON), L lines, R records (each after its length; for CSV, the first is the separator with the header, and others
-     are blocks of rows), M pairs of an earlier step, G groups (a list of keys with lists of values), H groups whose values
+In:  T task (JSON), L lines, R records (each after its length), C rows (the bytes of input that they stand for and the
+     number of offsets, then the offset of each row, all in 32 bits, then a pickled list), Z the same with a stream in
+     Arrow's IPC format, M pairs of an earlier step, G groups (a list of keys with lists of values), H groups whose values
      come in pieces (a list, or bytes that are a pickled list), B V E a group in several frames, F the end of a task. In a
      join, a group has a tuple with such a list for each source.
 Out: I functions of the file (JSON), P pairs (the part in 32 bits, then a dict from keys to values), Q the same with pickled
-     values, W pairs for a later step, O lines of the output, B a bad record (its offset in 64 bits, the length of the reason in
+     values, W pairs for a later step, O lines of the output, R rows one after the other, N a note, B a bad record (its offset in 64 bits, the length of the reason in
      32 bits, the reason, the record), A a frame of input was processed, K heartbeat, D a task is complete (JSON), X the job's
      code failed (JSON).
 M and W are a list in which keys and values alternate; a value of type bytes is a pickled list of the real value.
@@ -16,6 +17,7 @@ Other structured content has the format of the module marshal, version 2.
 from __future__ import annotations
 
 import codecs
+import io
 import json
 import marshal
 import os
@@ -25,6 +27,8 @@ import sys
 import threading
 import time
 from typing import Any, Callable
+
+from gristmill_keys import restored
 
 HEAD = struct.Struct("<IB")
 # Target bytes of a frame of pairs.
@@ -111,11 +115,15 @@ class Again(Streams):
         if kind in "PQ":
             for key, values in marshal.loads(content[4:]).items():
                 for value in pickle.loads(values) if kind == "Q" else values:
-                    text += f"{key!r}\t{value!r}\n"
+                    text += f"{restored(key)!r}\t{value!r}\n"
         elif kind == "W":
             pairs = marshal.loads(content)
             for key, value in zip(pairs[::2], pairs[1::2]):
-                text += f"{key!r}\t{pickle.loads(value)[0] if type(value) is bytes else value!r}\n"
+                text += f"{restored(key)!r}\t{pickle.loads(value)[0] if type(value) is bytes else value!r}\n"
+        elif kind == "R":
+            rows = io.BytesIO(content)
+            while rows.tell() < len(content):
+                text += f"{marshal.load(rows)!r}\n"
         elif kind == "X":
             told = json.loads(text)
             sys.stderr.write("\n".join(told["words"] + [told["what"]]) + "\n")

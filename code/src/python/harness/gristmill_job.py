@@ -19,7 +19,7 @@ class Job:
     """The functions of a file. Older names of functions are accepted too."""
 
     def __init__(self, path: str) -> None:
-        name = os.path.basename(path)
+        name = self.name = os.path.basename(path)
         stem = (name[:-3] if name.endswith(".py") else name).replace(".", "_")
         while stem in sys.modules:
             stem += "_"
@@ -33,6 +33,9 @@ class Job:
         vars(module).update(step=gristmill_steps.step, until=gristmill_steps.until)
         exec(code, module.__dict__)
         self.graph, self.notes = None, []
+        self.batch_format = module.__dict__.get("batch_format", "list")
+        if self.batch_format not in ("list", "pyarrow"):
+            raise Wrong(f"batch_format must be 'list' or 'pyarrow', not {self.batch_format!r}")
         if gristmill_steps.has_steps(module.__dict__):
             try:
                 self.graph = gristmill_steps.Graph(module.__dict__)
@@ -56,6 +59,10 @@ class Job:
             raise Wrong(f"{name} has no function map(key, value)")
         self.map = self.map and with_two(self.map, with_value)
         self.reduce = self.reduce and with_two(self.reduce, lambda reduce, key, values: reduce((key, values)))
+
+    def takes_arrow(self) -> bool:
+        """Whether map_batch gets batches of pyarrow."""
+        return bool(self.batch_format == "pyarrow")
 
     def of_pass(self, pass_: dict[str, Any]) -> tuple[Any, str | None]:
         """The functions of a pass, and the key for the records of its input, unless that is the name of their file."""

@@ -7,10 +7,11 @@ names and limits.
 from __future__ import annotations
 
 import inspect
+import itertools
 import pickle
 from typing import Any, Callable, Iterator, NamedTuple, Optional, Sequence
 
-from gristmill_values import outputs
+from gristmill_values import PLAIN, outputs
 
 Function = Optional[Callable[..., Any]]
 
@@ -191,11 +192,21 @@ def nested_loops(join: Callable[..., Any], how: str) -> Function:
 
     def reduce(key: Any, sides: Sequence[Sequence[Any]]) -> Iterator[tuple[Any, Any]]:
         lefts, rights = sides
+        rights = rights or ([None] if how == "left" else [])
+        is_shared = len(lefts) > 1
         for left in lefts or ([None] if how == "right" else []):
-            for right in rights or ([None] if how == "left" else []):
-                yield from outputs(key, join(key, left, right))
+            for own, right in zip(copies(left, len(rights)), rights):
+                yield from outputs(key, join(key, own, next(copies(right, 2)) if is_shared else right))
 
     return reduce
+
+
+def copies(value: Any, n: int) -> Iterator[Any]:
+    """A value for each of n calls of a function, which may change it. The last one is the value itself."""
+    if n > 1 and type(value) not in PLAIN:
+        packed = pickle.dumps(value, 5)
+        return itertools.chain(map(pickle.loads, itertools.repeat(packed, n - 1)), (value,))
+    return itertools.repeat(value, n)
 
 
 def probing(join: Callable[..., Any], source: int) -> Function:
@@ -205,8 +216,8 @@ def probing(join: Callable[..., Any], source: int) -> Function:
         return pickle.loads(value)[0] if type(value) is bytes else value
 
     def probe(key: Any, found: tuple[Any, list[Any]]) -> Iterator[tuple[Any, Any]]:
-        value = restored(found[0])
-        for match in map(restored, found[1] or [None]):
+        matches = found[1] or [None]
+        for value, match in zip(copies(restored(found[0]), len(matches)), map(restored, matches)):
             yield from outputs(key, join(key, match, value) if source else join(key, value, match))
 
     return probe

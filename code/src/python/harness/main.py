@@ -72,17 +72,19 @@ def main(path: str) -> None:
         gc.freeze()
         gc.set_threshold(100_000, 20, 100)
         streams.live(lambda: task and task.progress())
-        streams.write("I", as_json({"notes": job.notes, "graph": job.graph and job.graph.describe()}))
+        streams.write("I", as_json({"notes": job.notes, "graph": job.graph and job.graph.describe(), "arrow": job.takes_arrow()}))
         while True:
             kind, payload = streams.read()
             if kind == "T":
-                task = Task(job, streams, json.loads(payload))
+                task = Task(job, streams, json.loads(payload), counts)
                 continue
             assert task, "a task comes before its input"
             if kind == "L":
                 task.map_lines(payload)
             elif kind == "R":
-                task.map_rows(payload) if task.parsed == "csv" else task.map_records(payload)
+                task.map_records(payload)
+            elif kind in "CZ":
+                task.map_rows(payload, is_arrow=kind == "Z")
             elif kind == "M":
                 task.map_pairs(marshal.loads(payload))
             elif kind == "G":
@@ -98,7 +100,7 @@ def main(path: str) -> None:
                 counts.clear()
                 task = None
                 continue
-            task.write_pairs()
+            task.end_frame()
             streams.write("A")
     except BaseException as error:
         flush()

@@ -178,6 +178,10 @@ impl App for SortWhole {
         chunk.records().for_each(|record| out.emit(record, ()));
     }
 
+    fn columns(&self) -> &'static [&'static str] {
+        &["record"]
+    }
+
     #[inline]
     fn reduce<V: Values<()>>(&self, record: &[u8], values: &mut V, out: &mut Output<'_>) {
         while values.next().is_some() {
@@ -260,6 +264,10 @@ impl App for SortBy {
         if missing > 0 {
             out.count("missing fields", missing);
         }
+    }
+
+    fn columns(&self) -> &'static [&'static str] {
+        &["record"]
     }
 
     #[inline]

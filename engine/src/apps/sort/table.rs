@@ -4,8 +4,9 @@ use std::borrow::Cow;
 
 use super::{Part, Separator, SortBy};
 use crate::app::{Bytes, Chunk, Csv, Emit, Format};
-use crate::format::csv::Columns;
+use crate::format::chunk::Cells;
 use crate::format::warnings::InputWarning;
+use crate::row::Value;
 
 /// Bytes at the start of a chunk of lines that are searched for quotes.
 const SEARCHED: usize = 64 << 10;
@@ -22,11 +23,12 @@ impl SortBy {
         if self.header {
             chunk.check_header(columns);
         }
+        let names = (self.header && chunk.is_for_rows).then(|| columns.names(chunk.header()).unwrap_or_default());
+        let mut encoded = Vec::new();
         for row in chunk.records() {
             if self.header && !chunk.follows_header(row) {
-                match chunk.is_header(row) {
-                    true => out.emit(b"", row),
-                    false => chunk.raise(InputWarning::Titles),
+                if chunk.is_header(row) && names.is_none() {
+                    out.emit(b"", row);
                 }
                 continue;
             }
@@ -45,7 +47,11 @@ impl SortBy {
                 }
                 order.encode(key, &mut made);
             }
-            out.emit(&made, row);
+            match &names {
+                None => out.emit(&made, row),
+                Some(_) if columns.is_blank(row) => {}
+                Some(names) => out.emit(&made, encode(names, columns.cells(row), &mut encoded)),
+            }
         }
         if missing > 0 {
             out.count("missing fields", missing);
@@ -53,20 +59,20 @@ impl SortBy {
     }
 
     /// The columns of a chunk, by `--separator` or else by the header. A sample has no header: its rows must do.
-    fn columns(&self, csv: Csv, chunk: &Chunk<'_>) -> Columns {
+    fn columns(&self, csv: Csv, chunk: &Chunk<'_>) -> Csv {
         let given = match self.separator {
-            Separator::Byte(byte) if self.separator != Separator::default() => Csv::separated_by(byte).ok(),
+            Separator::Byte(byte) if self.separator != Separator::default() => csv.with_separator(byte).ok(),
             _ => None,
         };
         let shown = || if csv.separator().is_some() { csv } else { csv.header(chunk.bytes()).csv };
-        Columns::new(given.unwrap_or_else(shown), chunk.header())
+        given.map_or_else(shown, |given| given.spaced_as(chunk.header()))
     }
 
     /// Examines some lines of a chunk for keys that their cells or their numbers would sort differently.
     #[inline(never)]
     pub(super) fn check_lines(&self, chunk: &Chunk<'_>) {
         let Separator::Byte(separator @ (b',' | b';' | b'\t' | b'|')) = self.separator else { return };
-        let (Format::Lines, Ok(csv)) = (chunk.format(), Csv::separated_by(separator)) else { return };
+        let (Format::Lines, Ok(columns)) = (chunk.format(), Csv::separated_by(separator)) else { return };
         let fields = || {
             self.keys.iter().filter_map(|(part, order)| match part {
                 Part::Field(n) => Some((*n, *order)),
@@ -76,7 +82,6 @@ impl SortBy {
         if fields().next().is_none() {
             return;
         }
-        let columns = Columns::new(csv, b"");
         let is_quoted =
             |line: &[u8]| fields().any(|(n, _)| columns.cells(line).nth(n).as_deref() != self.separator.field(line, n));
         let start = &chunk.bytes()[..chunk.bytes().len().min(SEARCHED)];
@@ -97,6 +102,18 @@ impl SortBy {
             chunk.raise(InputWarning::OddNumbers);
         }
     }
+}
+
+/// The cells of a row under their names, as [`Output::record`](crate::app::Output::record) takes them for `--output-format`.
+/// Cells without a name of their own are named by their number.
+fn encode<'b>(names: &[Vec<u8>], cells: Cells<'_>, buffer: &'b mut Vec<u8>) -> &'b [u8] {
+    let name = |n: usize| match names.get(n).filter(|name| !name.is_empty() && !names[..n].contains(name)) {
+        Some(name) => Cow::from(name),
+        None => format!("column{}", n + 1).into_bytes().into(),
+    };
+    buffer.clear();
+    Value::Struct(cells.enumerate().map(|(n, cell)| (name(n), Value::Text(cell))).collect()).encode(buffer);
+    buffer
 }
 
 /// The line that contains the byte at `at`, without its line end.

@@ -1,71 +1,160 @@
-//! The cells of rows without their quotes, as Python's module csv reads them, and checks of a table's header.
+//! The cells of rows, without their quotes. All apps and Python functions get their cells from here.
 
 use std::borrow::Cow;
 
-use super::{Csv, ONE_COLUMN, after_cell};
-use crate::format::warnings::InputWarning;
+use super::header::without_end;
+use super::{Csv, ONE_COLUMN};
 
-/// Splits the rows of one table into cells.
-#[derive(Clone, Copy, Debug)]
-pub(crate) struct Columns {
-    separator: u8,
-    /// Whether spaces follow each separator, as they do in the header. They are not part of the cells.
-    spaced: bool,
+/// Iterator over the cells of a row.
+#[derive(Clone, Debug)]
+pub struct Cells<'r> {
+    csv: Csv,
+    left: Option<&'r [u8]>,
 }
 
-impl Columns {
-    /// The columns of a table with this header, which may be empty.
-    pub(crate) fn new(csv: Csv, header: &[u8]) -> Self {
-        let plain = Self { separator: csv.separator.unwrap_or(ONE_COLUMN), spaced: false };
-        let mut names = plain.cells(header).skip(1).peekable();
-        Self { spaced: names.peek().is_some() && names.all(|name| name.starts_with(b" ")), ..plain }
+impl<'r> Cells<'r> {
+    /// The next cell as it is in the file, after any spaces, and how many of its first bytes are in quotes.
+    fn next_raw(&mut self) -> Option<(&'r [u8], usize)> {
+        let (csv, rest) = (self.csv, self.left?);
+        let rest = &rest[rest.iter().take_while(|byte| csv.spaced && **byte == b' ').count()..];
+        let (quoted, separator) = (csv.quoted(rest), csv.separator.unwrap_or(ONE_COLUMN));
+        let end = rest[quoted..].iter().position(|byte| *byte == separator).map(|n| quoted + n);
+        self.left = end.map(|end| &rest[end + 1..]);
+        Some((&rest[..end.unwrap_or(rest.len())], quoted))
+    }
+}
+
+impl<'r> Iterator for Cells<'r> {
+    type Item = Cow<'r, [u8]>;
+
+    fn next(&mut self) -> Option<Self::Item> {
+        let (cell, quoted) = self.next_raw()?;
+        Some(self.csv.unquoted(cell, quoted))
+    }
+}
+
+impl Csv {
+    /// The cells of a row without its line end.
+    pub(crate) fn cells(self, row: &[u8]) -> Cells<'_> {
+        Cells { csv: self, left: Some(row) }
     }
 
-    /// The cells of a row.
-    pub(crate) fn cells(self, row: &[u8]) -> impl Iterator<Item = Cow<'_, [u8]>> {
-        let mut left = Some(row);
-        std::iter::from_fn(move || {
-            let rest = left?;
-            let rest = &rest[rest.iter().take_while(|byte| self.spaced && **byte == b' ').count()..];
-            let quoted = if rest.starts_with(b"\"") { after_cell(rest, 0) } else { 0 };
-            let end = rest[quoted..].iter().position(|byte| *byte == self.separator).map(|n| quoted + n);
-            left = end.map(|end| &rest[end + 1..]);
-            Some(unquoted(&rest[..end.unwrap_or(rest.len())], quoted))
-        })
+    /// Number of cells of a row.
+    pub(super) fn width(self, row: &[u8]) -> usize {
+        let mut cells = self.cells(row);
+        std::iter::from_fn(|| cells.next_raw()).count()
     }
 
-    /// A sign that `header` does not name the cells of `row`, the row after it.
-    pub(crate) fn warning(self, header: &[u8], row: &[u8]) -> Option<InputWarning> {
-        if self.separator == ONE_COLUMN {
-            return header.contains(&b'|').then_some(InputWarning::PipeInHeader);
+    /// The dialect with spaces after each separator, if this header has them.
+    pub(crate) fn spaced_as(self, header: &[u8]) -> Self {
+        let mut cells = Self { spaced: true, ..self }.cells(header);
+        let mut after_separators = std::iter::from_fn(|| cells.next_raw().and(cells.left)).peekable();
+        let is_spaced = after_separators.peek().is_some() && after_separators.all(|rest| rest.starts_with(b" "));
+        Self { spaced: is_spaced && self.separator != Some(b' '), ..self }
+    }
+
+    /// Length of the quoted text that `rest` begins with, with its quotes; 0 if there is none.
+    fn quoted(self, rest: &[u8]) -> usize {
+        let Some(quote) = self.quote.filter(|quote| rest.first() == Some(quote)) else { return 0 };
+        let (escape, mut at) = (if self.backslash { b'\\' } else { quote }, 1);
+        while let Some(found) = rest.get(at..).and_then(|rest| memchr::memchr2(quote, escape, rest)).map(|n| at + n) {
+            if rest[found] == quote && rest.get(found + 1) != Some(&quote) {
+                return found + 1;
+            }
+            at = found + 2;
         }
-        let mut names = self.filled(header);
-        let n = names.len();
-        names.sort_unstable();
-        names.dedup();
-        (names.len() < n || self.filled(row).len() > n).then_some(InputWarning::OddHeader)
+        rest.len()
     }
 
-    /// The cells of a row without spaces around them, up to the last cell that has text.
-    fn filled(self, row: &[u8]) -> Vec<Vec<u8>> {
-        let mut cells: Vec<_> = self.cells(row).map(|cell| cell.trim_ascii().to_vec()).collect();
-        while cells.pop_if(|last| last.is_empty()).is_some() {}
-        cells
+    /// The text of a cell whose first `quoted` bytes are in quotes.
+    fn unquoted(self, cell: &[u8], quoted: usize) -> Cow<'_, [u8]> {
+        let ([quote, inner @ ..], after) = cell.split_at(quoted) else { return cell.into() };
+        let inner = inner.strip_suffix(&[*quote]).unwrap_or(inner);
+        let escape = if self.backslash { b'\\' } else { *quote };
+        if after.is_empty() && memchr::memchr2(*quote, escape, inner).is_none() {
+            return inner.into();
+        }
+        let (mut text, mut bytes) = (Vec::with_capacity(cell.len()), inner.iter().copied().peekable());
+        while let Some(byte) = bytes.next() {
+            // A backslash before any other character stays, as in a path of Windows.
+            let is_escape = byte == *quote || byte == escape;
+            text.push(bytes.next_if(|next| is_escape && (next == quote || *next == byte)).unwrap_or(byte));
+        }
+        text.extend_from_slice(after);
+        text.into()
     }
 }
 
-/// The text of a cell whose first `quoted` bytes are in quotes.
-fn unquoted(cell: &[u8], quoted: usize) -> Cow<'_, [u8]> {
-    let ([_, inner @ ..], after) = cell.split_at(quoted) else { return cell.into() };
-    let inner = inner.strip_suffix(b"\"").unwrap_or(inner);
-    if after.is_empty() && !inner.contains(&b'"') {
-        return inner.into();
+/// The columns of one CSV file, for mappers that [parse](crate::runner::Runner::parses) its rows.
+#[derive(Clone, Debug)]
+pub struct Table {
+    csv: Csv,
+    names: Option<Vec<Vec<u8>>>,
+}
+
+impl Table {
+    /// The table of a task's first record: the separator, then the header.
+    pub fn new(csv: Csv, record: &[u8]) -> Self {
+        let header = without_end(record.get(1..).unwrap_or_default());
+        let csv = Csv { separator: record.first().copied(), ..csv }.spaced_as(header);
+        Self { csv, names: csv.names(header) }
     }
-    // Two quotes stand for one.
-    let mut odd = false;
-    let single = inner.iter().filter(|byte| {
-        odd = **byte == b'"' && !odd;
-        !odd
-    });
-    single.chain(after).copied().collect()
+
+    /// The names of the columns, unless the file has no header.
+    pub fn names(&self) -> Option<&[Vec<u8>]> {
+        self.names.as_deref()
+    }
+
+    /// The rows of a block, each with its offset there.
+    pub fn rows<'b>(&self, block: &'b [u8]) -> impl Iterator<Item = (usize, Cells<'b>)> + use<'b> {
+        let (csv, mut rest) = (self.csv, block);
+        let rows = std::iter::from_fn(move || csv.next(&mut rest)).filter(move |row| !csv.is_blank(row));
+        rows.map(move |row| (row.as_ptr().addr() - block.as_ptr().addr(), csv.cells(row)))
+    }
+}
+
+impl Csv {
+    /// The cells of a header without spaces around them, unless files have no header.
+    pub(crate) fn names(self, header: &[u8]) -> Option<Vec<Vec<u8>>> {
+        let trimmed = |name: Cow<'_, [u8]>| match str::from_utf8(&name) {
+            Ok(text) => text.trim().into(),
+            Err(_) => name.trim_ascii().to_vec(),
+        };
+        self.has_names().then(|| self.cells(without_end(header)).map(trimmed).collect())
+    }
+
+    /// Whether a row has only spaces, or several cells that are all empty, as spreadsheets write them. A single empty cell
+    /// in quotes is a missing value.
+    pub(crate) fn is_blank(self, row: &[u8]) -> bool {
+        let is_one_blank = row.trim_ascii().is_empty() && self.width(row) == 1;
+        is_one_blank || (self.cells(row).all(|cell| cell.is_empty()) && self.width(row) > 1)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use proptest::collection::vec;
+    use proptest::prelude::*;
+
+    use super::*;
+
+    proptest! {
+        #[test]
+        fn written_cells_are_read_back(
+            rows in vec(vec("[a\"'\\\\, \n]{1,5}", 2..5), 1..5),
+            (backslash, single, spaced) in any::<(bool, bool, bool)>(),
+        ) {
+            let (quote, separator) = (if single { "'" } else { "\"" }, if spaced { ", " } else { "," });
+            let written = |cell: &String| match backslash {
+                true => format!("{quote}{}{quote}", cell.replace('\\', "\\\\").replace(quote, &format!("\\{quote}"))),
+                false => format!("{quote}{}{quote}", cell.replace(quote, &quote.repeat(2))),
+            };
+            let text: String = rows.iter().map(|row| Vec::from_iter(row.iter().map(written)).join(separator) + "\n").collect();
+            let csv = Csv { backslash, quote: quote.bytes().next(), ..Csv::default() };
+            let table = Table::new(csv, format!(",a{separator}b\n").as_bytes());
+            prop_assert_eq!(table.csv.bad_quote(text.as_bytes()), None);
+            let text_of = |cells: Cells<'_>| Vec::from_iter(cells.map(|cell| String::from_utf8(cell.into()).unwrap()));
+            prop_assert_eq!(Vec::from_iter(table.rows(text.as_bytes()).map(|(_, cells)| text_of(cells))), rows);
+        }
+    }
 }

@@ -11,8 +11,10 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use serde::{Deserialize, Serialize};
 
+use super::conversion::{COLUMNS, ROWS};
 use super::{Graph, Pass, Repeat, Step, Until, Work, Writes};
 use crate::mem::multimap::Multimap;
+use crate::row::OutputFormat;
 use crate::stats::Counters;
 
 /// A pass to run.
@@ -24,8 +26,15 @@ pub struct Call {
     pub label: String,
     /// The number of the job's input that it reads, if it reads no datasets.
     pub input: Option<usize>,
-    /// Name of the folder to write, unless it writes the job's output.
+    /// Name of the folder to write, unless it [is the last](Call::is_last).
     pub folder: String,
+}
+
+impl Call {
+    /// Whether it writes the job's output. A pass before a conversion shapes the output, but writes to its folder.
+    pub fn is_last(&self) -> bool {
+        self.pass.writes == Writes::Output && self.folder != ROWS
+    }
 }
 
 /// What a pass has read, written and counted.
@@ -68,6 +77,9 @@ pub struct Progress {
     pub input_bytes: BTreeMap<String, u64>,
     /// Messages for the user, by the number of their step.
     pub notes: BTreeMap<usize, String>,
+    /// Number of bad records that the passes have skipped. Their runner adds to it.
+    #[serde(default)]
+    pub bad_records: u64,
     /// Whether the result of each step but the last is also written as text.
     keeps: bool,
     /// Whether the user has set the output's number of parts. Only a shuffle can produce that number.
@@ -161,7 +173,7 @@ impl Progress {
         }
         round.passes += 1;
         if round.passes == calls.len() {
-            self.end_round(step, pass.writes, pass.step + 1 == graph.steps.len());
+            self.end_round(step, pass.writes, pass.step + 1 == graph.own_steps().len());
         }
     }
 
@@ -214,8 +226,12 @@ impl Progress {
     /// The passes of the current round, or the one that writes a step's result as text.
     fn calls(&self, graph: &Graph) -> Vec<Call> {
         let Some(step) = graph.steps.get(self.step) else { return Vec::new() };
-        let is_last = self.step + 1 == graph.steps.len();
+        let is_last = self.step + 1 == graph.own_steps().len();
         let mut calls = Calls { graph, progress: self, all: Vec::new() };
+        if let Some(format) = graph.conversion().filter(|_| self.step == graph.own_steps().len()) {
+            calls.add_conversion(format, &step.name);
+            return calls.all;
+        }
         if let Some(report) = self.steps.get(self.step) {
             let (result, label) = (result(self.step, report.rounds), format!("step {}, as text", step.name));
             let writes = if is_last { Writes::Output } else { Writes::Kept };
@@ -286,6 +302,20 @@ impl Calls<'_> {
         }
     }
 
+    fn add_conversion(&mut self, format: OutputFormat, name: &str) {
+        let mut data = vec![Data::Dataset(ROWS.into())];
+        if format != OutputFormat::Jsonl {
+            self.add(
+                (0, format!("step {name}, columns")),
+                (Work::MapReduce, 0),
+                &data,
+                (Writes::Dataset, COLUMNS.into()),
+            );
+            data.push(Data::Dataset(COLUMNS.into()));
+        }
+        self.add((1, format!("step {name}")), (Work::Map, 0), &data, (Writes::Output, String::new()));
+    }
+
     /// The source that a join broadcasts. `None` if the join sorts, or if a source is not mapped yet.
     fn broadcast(&self, step: &Step, sources: &[Data], writes: Writes) -> Option<usize> {
         let Progress { sizes, has_reducers, .. } = self.progress;
@@ -310,6 +340,8 @@ impl Calls<'_> {
         }
         let pass =
             Pass { step: self.progress.step, round, work, source, reads, writes, graph: Some(self.graph.checksum()) };
+        let has_rows = writes == Writes::Output && pass.step + 1 < self.graph.steps.len();
+        let folder = if has_rows { ROWS.into() } else { folder };
         self.all.push(Call { pass, label, input, folder });
     }
 }

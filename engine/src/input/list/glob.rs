@@ -113,7 +113,7 @@ impl Glob {
     fn hides(&self, name: &OsStr) -> bool {
         match name.as_bytes().first() {
             Some(b'.') => !self.dots,
-            Some(b'_') => !self.underscores,
+            Some(b'_') => !self.underscores && !name.as_bytes().contains(&b'='),
             _ => false,
         }
     }

@@ -20,9 +20,11 @@ use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::thread;
 
+use super::parquet::read_mapping;
 use super::sample::{ReadSome, Sequential, read_at};
 use crate::codec::{Compression, HEAD, detect};
 pub use crate::error::input::Error;
+use crate::row::ReadAt;
 use crate::scratch::{Mapping, map_file};
 use glob::Glob;
 pub use remote::{ReadRemote, Remote};
@@ -138,6 +140,23 @@ impl Input {
             Source::Remote(Remote(bytes)) => Ok(Box::new(|buf, at| bytes.peek_at(buf, at))),
             _ => self.open(),
         }
+    }
+
+    /// Opens a file or a remote input for reads of exact ranges, with nothing read ahead.
+    pub(crate) fn read_exactly(&self) -> io::Result<ReadAt> {
+        let read: Box<dyn Fn(&mut [u8], u64) -> io::Result<usize> + Send + Sync> = match self.source.clone() {
+            Source::Remote(Remote(bytes)) => Box::new(move |buf, at| bytes.peek_at(buf, at)),
+            Source::Memory(bytes) => return Ok(read_mapping(bytes)),
+            _ => {
+                let file = File::open(&self.path)?;
+                Box::new(move |buf, at| file.read_at(buf, at))
+            }
+        };
+        Ok(Arc::new(move |buf, start| {
+            let from_start = Box::new(|buf: &mut [u8], at| read(buf, start + at));
+            // A file that has shrunk is not damaged.
+            Sequential::new(from_start).read_exact(buf).map_err(io::Error::other)
+        }))
     }
 
     /// Opens a file or a remote input for reads at any offset.

@@ -279,9 +279,9 @@ fn or_current(folder: &Path) -> &Path {
     if folder.as_os_str().is_empty() { Path::new(".") } else { folder }
 }
 
-/// Whether to skip the name. The rule is that of Hadoop's `FileInputFormat`.
+/// Whether to skip the name. The rule is that of Hadoop's `FileInputFormat`, with Spark's exception for partitions.
 fn is_hidden(name: &OsStr) -> bool {
-    matches!(name.as_bytes().first(), Some(b'_' | b'.'))
+    name.as_bytes().starts_with(b".") || (name.as_bytes().starts_with(b"_") && !name.as_bytes().contains(&b'='))
 }
 
 fn without_trailing_slashes(folder: &Path) -> &Path {

@@ -3,7 +3,7 @@
 use std::io::{ErrorKind, Read};
 use std::sync::atomic::{AtomicBool, Ordering};
 
-use super::{Sources, Split};
+use super::{Access, Sources, Split};
 use crate::codec::HEAD;
 use crate::error::Error;
 use crate::input::decode::ReadOptions;
@@ -42,7 +42,7 @@ impl Sources {
                 Err(e) if e.kind() == ErrorKind::Interrupted => continue,
                 Err(e) => return Err(self.read_error(i, at, e)),
             };
-            if at == 0 && self.reading.is_stream(name, &block[..n.min(HEAD)])? {
+            if at == 0 && self.reading.access(name, &block[..n.min(HEAD)])? != Access::Ranges {
                 return Err(indivisible(name));
             }
             ends.find(&block[..n], at, |end| splits.line(end))?;
@@ -53,7 +53,7 @@ impl Sources {
 }
 
 fn indivisible(name: &str) -> Error {
-    Error::Usage(format!("{name} is a pipe, compressed or not UTF-8, so it cannot be divided by lines"))
+    Error::Usage(format!("{name} is a pipe, compressed, Parquet or not UTF-8, so it cannot be divided by lines"))
 }
 
 /// Like [`Sources::splits_of_lines`], for inputs in memory: their names and contents. Empty if all inputs are.
@@ -64,7 +64,7 @@ pub(crate) fn splits_of_contents(
 ) -> Result<Vec<Split>, Error> {
     let mut splits = LineSplits { all: Vec::new(), lines, input: 0, start: 0, count: 0 };
     for (i, (name, content)) in (0..).zip(inputs).filter(|(_, (_, content))| !content.is_empty()) {
-        if reading.is_stream(name, &content[..content.len().min(HEAD)])? {
+        if reading.access(name, &content[..content.len().min(HEAD)])? != Access::Ranges {
             return Err(indivisible(name));
         }
         (splits.input, splits.start, splits.count) = (i, 0, 0);

@@ -8,30 +8,30 @@
 
 mod interruptible;
 mod lines;
+mod mapped;
 pub(crate) mod stream;
 mod turns;
 
 pub(crate) use lines::splits_of_contents;
 
 use std::collections::{BTreeMap, HashMap};
-use std::fs::File;
 use std::io::{BufReader, Read};
 use std::ops::Range;
-use std::os::unix::fs::MetadataExt as _;
 use std::sync::atomic::AtomicBool;
 use std::sync::{Arc, Mutex, Weak};
 
 use super::decode::{LastCut, Named, ReadOptions};
+use super::parquet::{Opened, read_mapping};
 use super::sample::{ReadSome, Records, STREAM_HEAD, Sampled, Sequential, Stretch, sample};
 use super::{Input, Source};
 use crate::error::Error;
-use crate::exec::{Exec, in_order};
 use crate::format::chunk::{Chunk, Format};
 use crate::format::window::Window;
-use crate::mem::sigbus::Guard;
+use crate::row::Batch;
 use crate::scratch::Mapping;
 use crate::sync::lock;
 use crate::value::Stable;
+use mapped::Mapped;
 use turns::Turns;
 
 /// Files shorter than this are read, not mapped: mapping, faulting and unmapping cost more than a copy.
@@ -53,9 +53,9 @@ pub(crate) struct Sources {
     pub(crate) inputs: Vec<Input>,
     pub(crate) names: Vec<String>,
     pub(crate) reading: ReadOptions,
-    /// Whether each input must be read from its start. Small files are examined only when they are loaded, unless their
+    /// How each input is read. Small files are examined only when they are loaded, unless their
     /// extension names a codec.
-    pub(crate) streams: Vec<bool>,
+    pub(crate) access: Vec<Access>,
     pieces: Vec<Piece>,
     mapped: Mutex<HashMap<u32, Weak<Mapped>>>,
     /// Mappings that are kept until the job ends, because pairs refer to the input.
@@ -86,19 +86,44 @@ enum Kind {
     Stream(u32),
 }
 
-pub(crate) struct Mapped {
-    // Declared before the mapping so that it is dropped first.
-    guard: Guard,
-    map: memmap2::Mmap,
-    /// Device and inode of the file.
-    of: (u64, u64),
-}
-
 /// A loaded chunk.
 pub(crate) struct Loaded<'l> {
     pub(crate) chunk: Chunk<'l>,
     /// Bytes of the chunk that stay in memory until the job ends.
     pub(crate) stable: Stable,
+    pub(crate) content: Content<'l>,
+}
+
+/// What a loaded chunk stands for. It has bytes only for records.
+#[derive(Clone, Copy)]
+pub(crate) enum Content<'l> {
+    Records,
+    /// Rows of a Parquet file. The chunk's offset is the number of the first.
+    Batch(&'l Batch),
+    /// A file or a row group that is skipped, with the reason. It counts as one bad record.
+    Damage(&'l str),
+}
+
+/// How an input is read.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum Access {
+    /// From any offset.
+    Ranges,
+    /// From its start.
+    Stream,
+    /// By row groups.
+    Parquet,
+}
+
+impl ReadOptions {
+    /// How an input that begins with `head` is read.
+    pub(crate) fn access(&self, name: &str, head: &[u8]) -> Result<Access, Error> {
+        Ok(match self.is_stream(name, head)? {
+            true => Access::Stream,
+            false if self.is_parquet(name, head) => Access::Parquet,
+            false => Access::Ranges,
+        })
+    }
 }
 
 /// A thread's buffer and mappings, reused from unit to unit.
@@ -106,14 +131,24 @@ pub(crate) struct Loaded<'l> {
 pub(crate) struct Loader {
     buffer: Vec<u8>,
     current: Option<(u32, Arc<Mapped>)>,
-    /// The current input if it is a store object: its number, its mapping, and whether it must be read from its start.
-    /// `current` is for local files.
-    pub(crate) object: Option<(u32, Arc<dyn Mapping>, bool)>,
+    /// The current input if it is a store object: its number, its mapping, and how it is read. `current` is for local
+    /// files.
+    pub(crate) object: Option<(u32, Arc<dyn Mapping>, Access)>,
+    /// The Parquet file that was read last, with its number.
+    parquet: Option<(u32, Opened)>,
     pub(crate) last: LastCut,
     /// Asks to keep the local files of the next units mapped until the job ends.
     pub(crate) pin: bool,
     /// The bytes of the current input that were used last and are not yet released.
     used: Range<u64>,
+}
+
+impl Loader {
+    /// Input number `i`, a Parquet file. Its footer is read once for consecutive units.
+    pub(crate) fn parquet(&mut self, i: u32, open: impl FnOnce() -> Result<Opened, Error>) -> Result<&Opened, Error> {
+        let kept = self.parquet.take().filter(|(own, _)| *own == i);
+        Ok(&self.parquet.insert(kept.map_or_else(|| open().map(|file| (i, file)), Ok)?).1)
+    }
 }
 
 pub(crate) type Visit<'v> = dyn FnMut(&Loaded<'_>) -> Result<(), Error> + 'v;
@@ -130,10 +165,11 @@ pub(crate) struct Split {
 impl Sources {
     pub(crate) fn new(inputs: Vec<Input>, reading: ReadOptions) -> Result<Self, Error> {
         let names: Vec<String> = inputs.iter().map(|i| i.name().to_string()).collect();
-        let streams = inputs.iter().zip(&names).map(|(input, name)| is_stream(&reading, input, name));
-        let streams = streams.collect::<Result<Vec<_>, _>>()?;
+        let access = inputs.iter().zip(&names).map(|(input, name)| access(&reading, input, name));
+        let access = access.collect::<Result<Vec<_>, _>>()?;
         if let Format::Fixed(size) = reading.format {
-            for ((input, name), _) in inputs.iter().zip(&names).zip(&streams).filter(|(_, stream)| !**stream) {
+            for ((input, name), _) in inputs.iter().zip(&names).zip(&access).filter(|(_, how)| **how != Access::Stream)
+            {
                 if input.len % size as u64 != 0 {
                     return Err(Error::Ragged { name: name.clone(), len: input.len, size });
                 }
@@ -143,7 +179,7 @@ impl Sources {
             inputs,
             names,
             reading,
-            streams,
+            access,
             pieces: Vec::new(),
             mapped: Mutex::default(),
             pinned: Mutex::default(),
@@ -157,7 +193,13 @@ impl Sources {
     }
 
     fn is_stream(&self, i: u32) -> bool {
-        self.streams[i as usize]
+        self.access[i as usize] == Access::Stream
+    }
+
+    /// Whether an input is a Parquet file. For a small file this reads its first bytes.
+    pub(crate) fn is_parquet(&self, i: u32) -> bool {
+        let (input, name) = (&self.inputs[i as usize], &self.names[i as usize]);
+        input.source.lasts() && input.head().is_ok_and(|head| self.reading.is_parquet(name, &head))
     }
 
     fn named(&self, i: u32) -> Named<'_> {
@@ -195,6 +237,10 @@ impl Sources {
 
     /// Lets several threads load each compressed file at once. Their chunks are then in no order.
     pub(crate) fn share_streams(&mut self) {
+        if self.reading.skips {
+            // A file is checked for damage before its first chunk.
+            return;
+        }
         let is_file = |p: &&Piece| matches!(p.kind, Kind::Stream(i) if self.inputs[i as usize].source == Source::File);
         self.turns = self.pieces.iter().filter(is_file).map(|piece| (piece.first_unit, Turns::default())).collect();
     }
@@ -307,6 +353,9 @@ impl Sources {
         loader: &mut Loader,
         visit: &mut Visit<'_>,
     ) -> Result<u64, Error> {
+        if self.access[i as usize] == Access::Parquet {
+            return self.reading.load_parquet(self.named(i), loader.parquet(i, || self.parquet(i))?, start..end, visit);
+        }
         if let Source::Memory(all) = &self.inputs[i as usize].source {
             let range = self.cut(i, all, start..end, loader);
             let bytes = &all[range.clone()];
@@ -392,13 +441,16 @@ impl Sources {
 
     /// Passes the records of a whole input that is in memory to `visit`. Returns their bytes.
     fn give_whole(&self, i: u32, bytes: &[u8], visit: &mut Visit<'_>) -> Result<u64, Error> {
-        if self.reading.is_stream(&self.names[i as usize], bytes)? {
-            return self.reading.load(self.named(i), Box::new(bytes), visit);
+        let len = bytes.len() as u64;
+        match self.reading.access(&self.names[i as usize], bytes)? {
+            Access::Stream => self.reading.load(self.named(i), bytes, visit),
+            Access::Parquet => {
+                let file = self.reading.open_parquet(i, &self.names, read_mapping(Arc::new(bytes.to_vec())), len)?;
+                self.reading.load_parquet(self.named(i), &file, 0..len, visit)
+            }
+            Access::Ranges if bytes.is_empty() => Ok(0),
+            Access::Ranges => self.reading.give(self.named(i), (bytes, 0, Stable::NONE), bytes, visit).map(|()| len),
         }
-        if !bytes.is_empty() {
-            self.reading.give(self.named(i), (bytes, 0, Stable::NONE), bytes, visit)?;
-        }
-        Ok(bytes.len() as u64)
     }
 
     fn load_small(&self, i: u32, loader: &mut Loader, visit: &mut Visit<'_>) -> Result<u64, Error> {
@@ -423,55 +475,6 @@ impl Sources {
             }
         }
         Ok(&loader.buffer[..n])
-    }
-
-    /// The mapping of a large file, shared by all threads; `None` for remote inputs.
-    fn map(&self, i: u32) -> Result<Option<Arc<Mapped>>, Error> {
-        if self.inputs[i as usize].source != Source::File {
-            return Ok(None);
-        }
-        let mut all = lock(&self.mapped);
-        if let Some(mapped) = all.get(&i).and_then(Weak::upgrade) {
-            return Ok(Some(mapped));
-        }
-        let mapped = Arc::new(self.open(i)?);
-        all.insert(i, Arc::downgrade(&mapped));
-        Ok(Some(mapped))
-    }
-
-    fn open(&self, i: u32) -> Result<Mapped, Error> {
-        let input = &self.inputs[i as usize];
-        let fail = |e| self.read_error(i, 0, e);
-        let file = File::open(&input.path).map_err(|e| self.open_error(i, e))?;
-        let now = file.metadata().map_err(fail)?;
-        if now.len() < input.len {
-            return Err(self.shrank(i, now.len()));
-        }
-        let of = (now.dev(), now.ino());
-        // SAFETY: others may write to the file while it is mapped. Bytes are read through plain loads that make no
-        // assumption about their values, a file that shrinks is caught by the guard, and a writer can at worst make
-        // this job's result reflect some of its changes, as reading would.
-        let map = unsafe { memmap2::MmapOptions::new().len(input.len as usize).map(&file) }.map_err(fail)?;
-        Ok(Mapped { guard: Guard::new(map.as_ptr(), map.len()), map, of })
-    }
-
-    /// Fails if the file shrank below `end`: bytes read from the mapping may then be zeros instead of the file's.
-    fn check(&self, i: u32, mapped: &Mapped, end: u64) -> Result<(), Error> {
-        let now = match std::fs::metadata(&self.inputs[i as usize].path) {
-            Ok(now) if (now.dev(), now.ino()) == mapped.of => now.len(),
-            // Deleted or replaced: the mapping still shows the old file, which cannot be truncated under this name any
-            // more.
-            Ok(_) => end,
-            Err(e) if e.kind() == std::io::ErrorKind::NotFound => end,
-            Err(e) => return Err(self.read_error(i, 0, e)),
-        };
-        // In the last page of a shrunken file, reads beyond the end give zeros without a fault.
-        if now < end || mapped.guard.was_hit() { Err(self.shrank(i, now)) } else { Ok(()) }
-    }
-
-    /// Fails if an input that stays mapped until the job ends has shrunk.
-    pub(crate) fn check_pinned(&self) -> Result<(), Error> {
-        lock(&self.pinned).iter().try_for_each(|(i, mapped)| self.check(*i, mapped, mapped.map.len() as u64))
     }
 
     /// See [`sample`].
@@ -499,24 +502,6 @@ impl Sources {
     fn shrank(&self, i: u32, offset: u64) -> Error {
         Error::Shrank { name: self.names[i as usize].clone(), offset }
     }
-
-    /// Releases the pages of pinned mappings. The kernel reads them again on the next access.
-    pub(crate) fn release_pinned(&self) {
-        for mapped in lock(&self.pinned).values() {
-            mapped.release(0..mapped.map.len());
-        }
-    }
-
-    /// The same on all threads, for the end of a job. Unmapping would do it on one.
-    pub(crate) fn release_pinned_on(&self, exec: &dyn Exec) {
-        let (pinned, step) = (lock(&self.pinned), RELEASED as usize);
-        let starts = pinned.values().flat_map(|mapped| (0..mapped.map.len()).step_by(step).map(move |at| (mapped, at)));
-        let starts: Vec<_> = starts.collect();
-        in_order(exec, starts.len(), &|i| {
-            let (mapped, start) = starts[i];
-            mapped.release(start..mapped.map.len().min(start + step));
-        });
-    }
 }
 
 impl Sampled for Sources {
@@ -537,6 +522,11 @@ impl Sampled for Sources {
         self.inputs[i as usize].peek().map_err(|e| self.open_error(i, e))
     }
 
+    fn parquet(&self, i: u32) -> Result<Opened, Error> {
+        let input = &self.inputs[i as usize];
+        self.reading.open_parquet(i, &self.names, input.read_exactly().map_err(|e| self.open_error(i, e))?, input.len)
+    }
+
     fn stream(&self, i: u32) -> Result<Option<Box<dyn Read + '_>>, Error> {
         match self.inputs[i as usize].source {
             Source::File | Source::Memory(_) => Ok(Some(self.open_file(i)?)),
@@ -550,36 +540,20 @@ impl Sampled for Sources {
     }
 }
 
-impl Mapped {
-    /// Drops the pages of a range from memory. Files are mapped whole and released in ranges: if each range had a
-    /// mapping of its own, records would cross their borders.
-    fn release(&self, range: Range<usize>) {
-        if self.guard.was_hit() {
-            return;
-        }
-        const PAGE: usize = 4096;
-        let (start, end) = (range.start / PAGE * PAGE, range.end / PAGE * PAGE);
-        if start < end {
-            // SAFETY: the mapping is backed by a file, so the kernel reads dropped pages from it again.
-            let _ = unsafe { self.map.unchecked_advise_range(memmap2::UncheckedAdvice::DontNeed, start, end - start) };
-        }
-    }
-}
-
-/// Whether an input must be read from its start. Small files are never split, so they are examined only if their
+/// How an input is read. Small files are never split, so they are examined only if their
 /// extension names a codec.
-fn is_stream(reading: &ReadOptions, input: &Input, name: &str) -> Result<bool, Error> {
+fn access(reading: &ReadOptions, input: &Input, name: &str) -> Result<Access, Error> {
     let named = ReadOptions::is_packed_by_name(name);
     let is_remote = matches!(input.source, Source::Remote(_));
     if !input.source.lasts() || (is_remote && reading.format.looks_back()) {
-        return Ok(true);
+        return Ok(Access::Stream);
     }
     if input.len < SMALL.min(reading.chunk as u64) && !named {
-        return Ok(false);
+        return Ok(Access::Ranges);
     }
     match input.head() {
-        Ok(head) => reading.is_stream(name, &head),
+        Ok(head) => reading.access(name, &head),
         // The error is returned when the input is loaded.
-        Err(_) => Ok(named),
+        Err(_) => Ok(if named { Access::Stream } else { Access::Ranges }),
     }
 }

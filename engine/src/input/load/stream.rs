@@ -21,6 +21,11 @@ const GROWTH: usize = 64 << 10;
 
 impl Sources {
     pub(super) fn load_stream(&self, i: u32, stop: &AtomicBool, visit: &mut Visit<'_>) -> Result<u64, Error> {
+        if self.inputs[i as usize].source.lasts()
+            && self.reading.skip_damaged(self.named(i), || self.open_file(i), visit)?
+        {
+            return Ok(0);
+        }
         std::thread::scope(|scope| {
             let (full, chunks) = std::sync::mpsc::sync_channel::<Result<Vec<u8>, Error>>(AHEAD);
             let (empty, spare) = std::sync::mpsc::channel::<Vec<u8>>();

@@ -13,7 +13,7 @@ use std::path::{Path, PathBuf};
 use rustix::fs::{CWD, RenameFlags, renameat_with};
 
 use super::target::{check, is_replaceable, neighbours, plain};
-use super::{Manifest, PartEntry, SUCCESS};
+use super::{BAD_RECORDS, Manifest, PartEntry, SUCCESS};
 use crate::error::Error;
 
 /// Maximum attempts to create a hidden folder. An attempt fails if another job removes the folder or its parent.
@@ -81,7 +81,7 @@ impl Pending {
     pub(crate) fn write<T>(
         &self,
         name: &str,
-        content: impl FnOnce(&mut dyn Write) -> io::Result<T>,
+        content: impl FnOnce(&mut (dyn Write + Send)) -> io::Result<T>,
         sync: bool,
     ) -> Result<T, Error> {
         let path = self.hidden.join(name);
@@ -96,6 +96,29 @@ impl Pending {
     /// Removes a file from the hidden folder.
     pub(crate) fn remove(&self, name: &str) -> Result<(), Error> {
         fs::remove_file(self.hidden.join(name)).map_err(Error::write("remove", self.target.join(name)))
+    }
+
+    /// A path in the hidden folder, to which a job can write an output for [`Pending::publish_inner`].
+    pub(crate) fn inner(&self) -> PathBuf {
+        self.hidden.join(".inner")
+    }
+
+    /// Publishes the output at [`Pending::inner`], with these lines of bad records before its own.
+    pub(crate) fn publish_inner(self, earlier: &[u8], sync: bool) -> Result<(), Error> {
+        let inner = self.inner();
+        let move_up = || {
+            let (manifest, bad) = (Manifest::read(&inner)?, super::bad_records(&inner)?);
+            for entry in fs::read_dir(&inner)?.collect::<io::Result<Vec<_>>>()? {
+                if entry.file_name() != SUCCESS && !Path::new(BAD_RECORDS).starts_with(entry.file_name()) {
+                    fs::rename(entry.path(), self.hidden.join(entry.file_name()))?;
+                }
+            }
+            fs::remove_dir_all(&inner).map(|()| (manifest, bad))
+        };
+        let (mut manifest, own) = move_up().map_err(Error::write("publish", &self.target))?;
+        manifest.bad_records += memchr::memchr_iter(b'\n', earlier).count() as u64;
+        self.write(BAD_RECORDS, |file| file.write_all(earlier).and_then(|()| file.write_all(&own)), sync)?;
+        self.publish(&manifest, sync)
     }
 
     /// Publishes the output with its manifest. `sync` makes all of it durable first.

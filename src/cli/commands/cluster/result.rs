@@ -7,7 +7,9 @@ use bytes::Bytes;
 use clap::ArgMatches;
 use gristmill_cluster::node;
 use gristmill_engine::codec::{Compression, Decoder};
-use gristmill_engine::error::Error;
+use gristmill_engine::convert::Printer;
+use gristmill_engine::row::OutputFormat;
+use gristmill_engine::steps::conversion_of;
 use gristmill_proto::v1 as api;
 use gristmill_proto::v1::jobs_client::JobsClient;
 
@@ -24,15 +26,35 @@ const PIECES: usize = 4;
 pub(super) fn result(mut client: JobsClient<Client>, job: String, of: &ArgMatches) -> Result<(), Failure> {
     let part = of.get_one::<u32>("part").copied();
     let status = block_on(answered(client.get(grpc_status::request(api::GetJobRequest { job: job.clone() }, WITHIN))))?;
-    let codec = node::compression(status.spec.unwrap_or_default().compress()).filter(|_| !of.get_flag("raw"));
-    let mut out = stdout::open()?;
-    let request = api::ResultRequest { job: job.clone(), part };
+    let is_raw = of.get_flag("raw");
+    let format = status.steps.last().and_then(|last| conversion_of(&last.name)).filter(|_| !is_raw);
+    let is_packed = !is_raw && format != Some(OutputFormat::Parquet);
+    let codec = node::compression(status.spec.unwrap_or_default().compress()).filter(|_| is_packed);
+    // Each task of a conversion writes a part, which is printed on its own.
+    let parts = match (part, format) {
+        (None, Some(_)) => (0..status.maps.unwrap_or_default().total).map(Some).collect(),
+        _ => vec![part],
+    };
+    let (mut out, name) = (Printer::new(stdout::open()?, format), format!("the result of job {job}"));
+    for part in parts {
+        out = print(client.clone(), api::ResultRequest { job: job.clone(), part }, codec, &name, out)?;
+        out.end_part(&name)?;
+    }
+    Ok(())
+}
+
+fn print<W: Write + Send + 'static>(
+    client: JobsClient<Client>,
+    request: api::ResultRequest,
+    codec: Option<Compression>,
+    name: &str,
+    mut out: Printer<W>,
+) -> Result<Printer<W>, Failure> {
     let Some(codec) = codec else {
-        block_on(bring(client, request, &mut |piece| out.write_all(piece).map_err(|e| Error::Stdout(e).into())))?;
-        return out.flush().map_err(|e| Error::Stdout(e).into());
+        return block_on(bring(client, request, &mut |piece| Ok(out.push(piece)?))).map(|()| out);
     };
     let (send, receive) = std::sync::mpsc::sync_channel::<Bytes>(PIECES);
-    let name = format!("the result of job {job}");
+    let name = name.to_string();
     let unpacking = std::thread::spawn(move || unpack(codec, name, Pieces { receive, piece: Bytes::new() }, out));
     // If the decompressor fails, sending to it fails too. Report the decompressor's own error.
     let brought = block_on(bring(client, request, &mut |piece| {
@@ -57,14 +79,19 @@ async fn bring(
     each_piece(&mut pieces, each).await
 }
 
-fn unpack(codec: Compression, name: String, pieces: Pieces, mut out: impl Write) -> Result<(), Failure> {
+fn unpack<W: Write>(
+    codec: Compression,
+    name: String,
+    pieces: Pieces,
+    mut out: Printer<W>,
+) -> Result<Printer<W>, Failure> {
     let damaged = |e: io::Error| Failure::Output(e.to_string());
     let mut decoder = Decoder::new(codec, Box::new(pieces), name.into()).map_err(damaged)?;
     let mut buffer = vec![0; BUFFER];
     loop {
         match decoder.read(&mut buffer) {
-            Ok(0) => return out.flush().map_err(|e| Error::Stdout(e).into()),
-            Ok(n) => out.write_all(&buffer[..n]).map_err(Error::Stdout)?,
+            Ok(0) => return Ok(out),
+            Ok(n) => out.push(&buffer[..n])?,
             Err(e) => return Err(damaged(e)),
         }
     }

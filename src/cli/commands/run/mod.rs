@@ -110,6 +110,8 @@ impl PreparedJob {
                 Some(steps) => {
                     let inputs = steps.graph.assign(self.named.clone(), inputs).map_err(Failure::Usage)?;
                     let keep = self.request.keep.as_ref().map(|folder| (Path::new(folder), self.flags.overwrite));
+                    // Only the user's own number makes a join sort.
+                    let options = &Options { reducers: self.flags.reducers, ..options.clone() };
                     LocalJob { app, steps: &steps, inputs, options, keep }.run(destination.target()?, &context)?
                 }
             };

@@ -5,7 +5,7 @@
 //! decoding would return another type, `encode` reports it, and the value carries the original key.
 //!
 //! A number is encoded as its integer part, truncated towards zero (two bytes for sign and length, then its bytes), and
-//! its fraction.
+//! its fraction. `gristmill_keys.py` turns keys of other types into tuples that begin with `...` or `StopIteration`.
 
 use super::marshal::{Reader, mark};
 
@@ -17,6 +17,14 @@ const NAN: u8 = 0x22;
 const BYTES: u8 = 0x30;
 const STR: u8 = 0x40;
 const TUPLE: u8 = 0x50;
+/// Begins the tuple of a key of another type, which so sorts after all others.
+const TYPED: u8 = 0x60;
+/// Follows a number, before the fraction of a Decimal that lies between it and the next number.
+const ABOVE: u8 = 0xf0;
+/// How a tuple begins whose second item is the key, and whose third is its pickled original or the fraction of a Decimal.
+const ANNOTATED: &[u8] = b"(\x03\0\0\0S";
+/// How a tuple begins whose second item names a type, and whose third orders its keys.
+const OF_TYPE: &[u8] = b"(\x03\0\0\0.";
 /// The end of a tuple. It sorts before anything that may follow in a longer tuple.
 const END: u8 = 0;
 
@@ -31,16 +39,63 @@ const DEEPEST: usize = 100;
 
 /// Appends the encoding of a key. Returns whether [`decode`] restores the same key; `None` if `key` is invalid.
 pub(super) fn encode(key: &[u8], out: &mut Vec<u8>) -> Option<bool> {
-    let mut reader = Reader(key);
+    let plain = without_original(key);
+    let mut reader = Reader(plain);
     let same = one(&mut reader, out, 0)?;
-    reader.0.is_empty().then_some(same)
+    reader.0.is_empty().then_some(same && plain.len() == key.len())
+}
+
+/// The part of a key that sorts.
+fn without_original(key: &[u8]) -> &[u8] {
+    let Some(mut items) = key.strip_prefix(ANNOTATED).map(Reader) else { return key };
+    items.value().filter(|_| items.0.starts_with(&[mark::BYTES])).unwrap_or(key)
+}
+
+/// The type of a key for a message, as in `tuple(str, number)`. `None` if it is or contains None, which any column may have.
+pub(super) fn type_name(key: &[u8]) -> Option<String> {
+    fn of(key: &mut Reader<'_>, depth: usize) -> Option<String> {
+        let value = key.value().filter(|_| depth < DEEPEST)?;
+        Some(match value[0] {
+            mark::NONE => return None,
+            mark::STR => "str".into(),
+            mark::BYTES => "bytes".into(),
+            _ if value.starts_with(OF_TYPE) => {
+                String::from_utf8_lossy(Reader(value.get(OF_TYPE.len() + 1..)?).sized()?).into()
+            }
+            mark::TUPLE if !value.starts_with(ANNOTATED) => {
+                let mut items = Reader(&value[1..]);
+                format!(
+                    "tuple({})",
+                    (0..items.len()?).map(|_| of(&mut items, depth + 1)).collect::<Option<Vec<_>>>()?.join(", ")
+                )
+            }
+            _ => "number".into(),
+        })
+    }
+    of(&mut Reader(without_original(key)), 0)
+}
+
+/// Reads an integer after its mark; `None` if it has more than 127 bits.
+pub(super) fn long(from: &mut Reader<'_>) -> Option<i128> {
+    let digits = from.number()?;
+    let magnitude = from_digits(from.take((digits.unsigned_abs() as usize).checked_mul(2)?)?)?;
+    let n = magnitude.iter().try_fold(0i128, |n, byte| n.checked_mul(256)?.checked_add((*byte).into()))?;
+    Some(if digits < 0 { -n } else { n })
 }
 
 fn one(key: &mut Reader<'_>, out: &mut Vec<u8>, depth: usize) -> Option<bool> {
+    if let Some(rest @ [mark::INT | mark::LONG | mark::FLOAT, ..]) = key.0.strip_prefix(ANNOTATED) {
+        key.0 = rest;
+        one(key, out, depth)?;
+        out.push(ABOVE);
+        escaped(key.byte().and_then(|_| key.sized())?, out);
+        return Some(false);
+    }
     let kind = key.byte()?;
     let mut same = true;
     match kind {
         mark::NONE => out.push(NONE),
+        mark::ELLIPSIS => out.push(TYPED),
         mark::TRUE | mark::FALSE => {
             put_integer(false, if kind == mark::TRUE { &[1] } else { &[] }, out)?;
             out.push(WHOLE);
@@ -195,6 +250,14 @@ pub(super) fn written(bytes: &[u8]) -> Vec<u8> {
 }
 
 fn write(key: &mut Reader<'_>, out: &mut Vec<u8>, depth: usize) -> Option<()> {
+    if let Some(rest) = key.0.strip_prefix(OF_TYPE) {
+        key.0 = rest;
+        return key.value().and_then(|_| write(key, out, depth));
+    }
+    if let Some(rest) = key.0.strip_prefix(ANNOTATED) {
+        key.0 = rest;
+        return write(key, out, depth).and_then(|()| key.value().map(drop));
+    }
     match key.byte()? {
         mark::INT => out.extend_from_slice(key.number()?.to_string().as_bytes()),
         mark::LONG => {
@@ -240,8 +303,10 @@ fn again(bytes: &mut Reader<'_>, out: &mut Vec<u8>, depth: usize) -> Option<()> 
         out.push(mark::FLOAT);
         out.extend_from_slice(&x.to_le_bytes());
     };
+    let start = out.len();
     match bytes.byte()? {
         NONE => out.push(mark::NONE),
+        TYPED => out.push(mark::ELLIPSIS),
         LESS => float(f64::NEG_INFINITY, out),
         MORE => float(f64::INFINITY, out),
         NAN => float(f64::NAN, out),
@@ -279,6 +344,13 @@ fn again(bytes: &mut Reader<'_>, out: &mut Vec<u8>, depth: usize) -> Option<()> 
             out[at + 1..at + 5].copy_from_slice(&n.to_le_bytes());
         }
         _ => return None,
+    }
+    if let Some(rest) = bytes.0.strip_prefix(&[ABOVE]) {
+        bytes.0 = rest;
+        let fraction = unescaped(bytes)?;
+        out.splice(start..start, ANNOTATED.iter().copied());
+        super::marshal::begin(mark::STR, fraction.len(), out);
+        out.extend_from_slice(&fraction);
     }
     Some(())
 }
@@ -319,139 +391,4 @@ fn unescaped(bytes: &mut Reader<'_>) -> Option<Vec<u8>> {
 }
 
 #[cfg(test)]
-mod tests {
-    use super::*;
-    use crate::python::marshal::begin;
-
-    fn int(n: i32) -> Vec<u8> {
-        [&[mark::INT][..], &n.to_le_bytes()].concat()
-    }
-    fn long(negative: bool, digits: &[u16]) -> Vec<u8> {
-        let n = digits.len() as i32;
-        let mut all = [&[mark::LONG][..], &if negative { -n } else { n }.to_le_bytes()].concat();
-        digits.iter().for_each(|digit| all.extend_from_slice(&digit.to_le_bytes()));
-        all
-    }
-    fn real(x: f64) -> Vec<u8> {
-        [&[mark::FLOAT][..], &x.to_le_bytes()].concat()
-    }
-    fn text(kind: u8, bytes: &[u8]) -> Vec<u8> {
-        let mut all = Vec::new();
-        begin(kind, bytes.len(), &mut all);
-        [all, bytes.to_vec()].concat()
-    }
-    fn tuple(items: &[Vec<u8>]) -> Vec<u8> {
-        let mut all = Vec::new();
-        begin(mark::TUPLE, items.len(), &mut all);
-        [all, items.concat()].concat()
-    }
-    fn encoded(key: &[u8]) -> (Vec<u8>, bool) {
-        let mut out = Vec::new();
-        let same = encode(key, &mut out).unwrap();
-        (out, same)
-    }
-
-    #[test]
-    fn keys_sort_as_in_python() {
-        let s = |bytes: &str| text(mark::STR, bytes.as_bytes());
-        let keys = [
-            vec![mark::NONE],
-            real(f64::NEG_INFINITY),
-            real(-1e300),
-            long(true, &[0, 0, 0, 1]),
-            int(-70_000),
-            int(-256),
-            int(-255),
-            real(-1.5),
-            int(-1),
-            real(-0.75),
-            real(-1e-300),
-            int(0),
-            real(1e-300),
-            real(0.25),
-            real(0.5),
-            int(1),
-            real(1.25),
-            int(2),
-            int(255),
-            int(256),
-            real(256.5),
-            int(i32::MAX),
-            long(false, &[0, 0, 2]),
-            long(false, &[1, 0, 2]),
-            real(1e300),
-            real(f64::INFINITY),
-            text(mark::BYTES, b"a"),
-            s(""),
-            s("a"),
-            s("a\0"),
-            s("ab"),
-            s("b"),
-            tuple(&[]),
-            tuple(&[int(1)]),
-            tuple(&[int(1), s("a")]),
-            tuple(&[int(1), s("a\0")]),
-            tuple(&[int(1), s("ab")]),
-            tuple(&[int(2)]),
-            tuple(&[tuple(&[s("z")]), int(1)]),
-        ];
-        let all: Vec<Vec<u8>> = keys.iter().map(|key| encoded(key).0).collect();
-        for (i, pair) in all.windows(2).enumerate() {
-            assert!(pair[0] < pair[1], "{:?} before {:?}", keys[i], keys[i + 1]);
-        }
-        for (key, (bytes, same)) in keys.iter().map(|key| (key, encoded(key))) {
-            let mut back = Vec::new();
-            decode(&bytes, &mut back).unwrap();
-            assert!(!same || back == *key, "{key:?} was decoded as {back:?}");
-            // Only floats without a fraction are not restored.
-            assert!(same || key[0] == mark::FLOAT, "{key:?}");
-        }
-    }
-
-    #[test]
-    fn equal_numbers_are_one_key() {
-        let same = |keys: &[Vec<u8>]| {
-            let all: Vec<Vec<u8>> = keys.iter().map(|key| encoded(key).0).collect();
-            assert!(all.windows(2).all(|pair| pair[0] == pair[1]), "{keys:?}: {all:?}");
-        };
-        same(&[int(1), real(1.0), vec![mark::TRUE], long(false, &[1])]);
-        same(&[int(0), real(0.0), real(-0.0), vec![mark::FALSE]]);
-        same(&[int(-70_000), real(-70_000.0), long(true, &[4464, 2])]);
-        // 2 to the 70th.
-        same(&[real(1_180_591_620_717_411_303_424.0), long(false, &[0, 0, 0, 0, 1 << 10])]);
-        same(&[tuple(&[int(3)]), tuple(&[real(3.0)])]);
-        assert!(!encoded(&tuple(&[real(3.0)])).1 && encoded(&tuple(&[int(3)])).1);
-    }
-
-    #[test]
-    fn keys_are_shown_as_in_the_output() {
-        let s = |bytes: &str| text(mark::STR, bytes.as_bytes());
-        for (key, expected) in [
-            (vec![mark::NONE], "None"),
-            (s("caf\u{e9} \"x\""), "caf\u{e9} \"x\""),
-            (text(mark::BYTES, b"raw"), "raw"),
-            (int(-70_000), "-70000"),
-            (real(0.25), "0.25"),
-            (real(f64::INFINITY), "inf"),
-            (long(true, &[0, 0, 0, 0, 1 << 10]), "-1180591620717411303424"),
-            (tuple(&[s("a \"b\""), int(1), tuple(&[]), vec![mark::NONE]]), "[\"a \\\"b\\\"\", 1, [], null]"),
-        ] {
-            assert_eq!(String::from_utf8_lossy(&written(&encoded(&key).0)), expected);
-        }
-        let large = written(&encoded(&long(false, &[0, 0, 0, 0, 0, 0, 0, 0, 0, 1])).0);
-        assert_eq!(large, format!("0x80{}", "00".repeat(16)).into_bytes());
-        assert_eq!(written(b"\x99"), b"\x99", "an invalid key is shown as its bytes");
-    }
-
-    #[test]
-    fn invalid_keys_are_rejected() {
-        let mut out = Vec::new();
-        assert_eq!(encode(&text(mark::DICT, b""), &mut out), None);
-        assert_eq!(encode(b"i\0\0", &mut out), None);
-        assert_eq!(encode(b"NN", &mut out), None);
-        assert_eq!(encode(&b"(\x01\0\0\0".repeat(200), &mut out), None);
-        for bytes in [&b""[..], b"\x20", b"\x20\x80\x01", b"\x50\x10", b"\x50\x40a", b"\x99"] {
-            assert_eq!(decode(bytes, &mut out), None, "{bytes:?}");
-        }
-    }
-}
+mod tests;

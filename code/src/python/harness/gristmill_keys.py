@@ -1,0 +1,124 @@
+"""Keys of other types than str, bytes, numbers, None and tuples: a plain key that sorts like each, and the way back.
+
+Such a key is sent as (StopIteration, the plain key, the pickled original). Within a plain key, (..., type, content) stands
+for a value of another type, and (StopIteration, number, digits) for a Decimal just above that number. key.rs reads them.
+"""
+
+from __future__ import annotations
+
+import dataclasses
+import enum
+import math
+import pickle
+import struct
+from datetime import date, datetime, time, timedelta
+from decimal import Decimal
+from typing import Any
+
+from gristmill_types import Unknown, is_missing, is_named, is_uuid, simpler, tagged
+from gristmill_values import PLAIN, Wrong, shown
+
+TYPES = "str, bytes, numbers, None, dates, times, Decimals, UUIDs, enums, frozensets, frozen dataclasses or tuples of these"
+# Most digits of a Decimal on either side of its point.
+MAX_DIGITS = 4000
+
+
+def sent(key: Any) -> Any:
+    """The key in a form that can be sorted and sent."""
+    if type(key) in PLAIN:
+        return key
+    changed: list[object] = []
+    plain = sortable(key, changed)
+    if not changed:
+        return plain
+    try:
+        return StopIteration, plain, pickle.dumps(key, 5)
+    except Exception as error:
+        # A named tuple that a function has defined still works as a plain one.
+        if all(map(is_named, changed)):
+            return plain
+        raise Wrong(f"a key cannot be pickled: {error}") from error
+
+
+def restored(key: Any) -> Any:
+    return pickle.loads(key[2]) if key.__class__ is tuple and key and key[0] is StopIteration else key
+
+
+def sortable(key: Any, changed: list[object]) -> Any:
+    """A plain key with the order and the equality of this one. Adds the values whose types are lost to `changed`."""
+    if type(key) in PLAIN:
+        return key
+    if isinstance(key, tuple):
+        changed += [key] if is_named(key) else []
+        return tuple(sortable(item, changed) for item in key)
+    if isinstance(key, str):
+        return str.__str__(key)
+    if isinstance(key, (bytes, float)):
+        return bytes(key) if isinstance(key, bytes) else float(key)
+    if is_missing(key):
+        return None
+    if hasattr(key, "dtype") and hasattr(key, "item"):
+        return sortable(simpler(key), changed)
+    if hasattr(key, "__index__"):
+        return key.__index__()
+    changed.append(key)
+    return of_decimal(key) if isinstance(key, Decimal) else (..., *typed(key, changed))
+
+
+def typed(key: Any, changed: list[object]) -> tuple[Any, ...]:
+    """The name of a key's type, and what orders the keys of that type."""
+    if isinstance(key, enum.Enum):
+        members = list(type(key))
+        return type(key).__qualname__, members.index(key) if key in members else (sortable(key.value, changed),)
+    if isinstance(key, frozenset):
+        return "frozenset", tuple(sorted((sortable(item, changed) for item in key), key=rank))
+    if hasattr(type(key), "__dataclass_fields__"):
+        fields = (getattr(key, field.name) for field in dataclasses.fields(key) if field.compare)
+        return type(key).__qualname__, tuple(sortable(value, changed) for value in fields)
+    if isinstance(key, date) and not isinstance(key, datetime):
+        return "date", key.isoformat()
+    try:
+        found = tagged(key) if isinstance(key, (datetime, time, timedelta)) or is_uuid(key) else None
+    except Unknown:
+        found = None
+    if not found:
+        raise Wrong(f"keys must be {TYPES}, not {type(key).__name__}: {shown(key)}")
+    return {"l": "datetime", "z": "datetime with a zone", "t": "time", "p": "timedelta", "u": "UUID"}[found[0]], found[1]
+
+
+def rank(plain: Any) -> tuple[Any, ...]:
+    """Orders plain keys of different types."""
+    if isinstance(plain, tuple):
+        return 4, [rank(item) for item in plain]
+    if isinstance(plain, (int, float)):
+        return 1, plain
+    return (2, plain) if isinstance(plain, bytes) else (3, plain) if isinstance(plain, str) else (0, repr(plain))
+
+
+def of_decimal(key: Decimal) -> Any:
+    """An equal integer or float if there is one. Otherwise the greatest of these below it, with the Decimal's fraction."""
+    if not key.is_finite():
+        return math.nan if key.is_nan() else float(key)
+    places = -int(key.as_tuple().exponent)
+    if max(places, key.adjusted()) > MAX_DIGITS:
+        raise Wrong(f"a Decimal in a key may have {MAX_DIGITS} digits on each side of its point, unlike {shown(key)}")
+    numerator, denominator = key.as_integer_ratio()
+    whole, rest = divmod(numerator, denominator)
+    if not rest:
+        return whole
+    below: float = whole
+    if abs(whole) < 2**53:
+        below = float(key)
+        # A comparison of a Decimal with a float may be trapped.
+        if Decimal.from_float(below) == key:
+            return below
+        if Decimal.from_float(below) > key:
+            below = next_below(below)
+    return StopIteration, below, str(rest * 10**places // denominator).zfill(places).rstrip("0")
+
+
+def next_below(x: float) -> float:
+    if x == 0:
+        return -5e-324
+    (bits,) = struct.unpack("<q", struct.pack("<d", x))
+    return float(struct.unpack("<d", struct.pack("<q", bits - 1 if x > 0 else bits + 1))[0])

@@ -1,0 +1,203 @@
+"""The three destinations of a task's pairs: lines of the output, rows for --output-format, and pairs for a later step."""
+
+from __future__ import annotations
+
+import json
+import marshal
+import re
+from decimal import Decimal
+from typing import Any, Iterable
+
+from gristmill_frames import Streams
+from gristmill_keys import sent
+from gristmill_large_group import LargeGroup
+from gristmill_types import Unknown, as_json, is_record, simpler, tagged
+from gristmill_values import PLAIN, Wrong, checked, is_plain, note, pickled, shown
+
+# Target bytes of a frame, and maximum pairs in one.
+BYTES, PAIRS = 256 << 10, 10_000
+JSON = json.JSONEncoder(ensure_ascii=False, default=as_json).encode
+# Halves of surrogate pairs. Those in between stand for bytes that were not UTF-8.
+HALF = re.compile("[\ud800-\udc7f\udd00-\udfff]")
+NUMBERS = PLAIN - {str, bytes, type(None)}
+AS_TABLE = "for output that can be read back, add --output-format jsonl, csv or parquet"
+
+
+class Lines:
+    """Each pair is a line: key, tab, value. If one of them is None, the line has only the other."""
+
+    def __init__(self, streams: Streams) -> None:
+        self.streams, self.n = streams, 0
+        self.lines: list[str] = []
+        self.bytes = 0
+        # Numbers of lines that have only a value, and of those with both.
+        self.keyless = self.whole = 0
+
+    def write(self, pairs: Iterable[Any]) -> None:
+        for pair in pairs:
+            key, value = pair if type(pair) is tuple else checked(pair)
+            if value is None:
+                line = ("" if key is None else field(key)) + "\n"
+            elif key is None:
+                line, self.keyless = field(value) + "\n", self.keyless + 1
+            else:
+                line, self.whole = f"{field(key)}\t{field(value)}\n", self.whole + 1
+            self.lines.append(line)
+            self.bytes += len(line)
+            self.n += 1
+            if self.bytes > BYTES:
+                self.flush()
+
+    def flush(self) -> None:
+        if not self.lines:
+            return
+        text = "".join(self.lines)
+        if text.count("\n") > len(self.lines):
+            note(f"writes text with line feeds, so that one pair takes several lines; {AS_TABLE}")
+        if self.keyless and self.whole:
+            note(f"has the key None beside others, and its lines have only a value; give it a name, or {AS_TABLE}")
+        self.streams.write("O", text.encode("utf-8", "gristmill"))
+        self.lines, self.bytes = [], 0
+
+
+def field(value: Any) -> str:
+    if isinstance(value, str):
+        return str.__str__(value)
+    if type(value) in NUMBERS:
+        return str(value)
+    if isinstance(value, bytes):
+        return value.decode("utf-8", "surrogateescape")
+    if not isinstance(value, (tuple, list, dict, LargeGroup)):
+        text = str(value)
+        if text.startswith("<") and " at 0x" in text:
+            note(f"writes a {type(value).__name__}, which has no text of its own; convert it, as in list(value)")
+        # Arrays and data frames shorten their text, and wrap it.
+        if not getattr(value, "shape", None) and not (is_record(value) and ("..." in text or "\n" in text)):
+            return text
+    try:
+        text = dumped(value)
+    except (TypeError, ValueError) as error:
+        note(f"writes the text of Python in place of JSON, which cannot hold a value ({error}); convert that value")
+        return repr(value)
+    return text if text.isascii() else HALF.sub(lambda half: f"\\u{ord(half[0]):04x}", text)
+
+
+def dumped(value: Any) -> str:
+    try:
+        return JSON(value)
+    except Unknown:
+        raise
+    except TypeError:
+        return JSON(with_names(value))
+
+
+def with_names(value: Any) -> Any:
+    """The value with text for those keys of its dictionaries that the module json rejects."""
+    if isinstance(value, dict):
+        return {name_of(key): with_names(item) for key, item in value.items()}
+    if isinstance(value, (list, tuple)):
+        return [with_names(item) for item in value]
+    return value if isinstance(value, (str, int, float, type(None))) else with_names(as_json(value))
+
+
+def name_of(key: Any) -> str:
+    """The key of a dictionary as the name of a field."""
+    text = JSON(key)
+    return str(json.loads(text)) if text.startswith('"') else text
+
+
+class Rows:
+    """Each pair is a row. Rows are packed at once, because a function may change a record after it has yielded it."""
+
+    def __init__(self, streams: Streams) -> None:
+        self.streams, self.n = streams, 0
+        self.rows = bytearray()
+
+    def write(self, pairs: Iterable[Any]) -> None:
+        for pair in pairs:
+            key, value = pair if type(pair) is tuple else checked(pair)
+            try:
+                self.rows += marshal.dumps(row_of(key, value), 2)
+            except (Unknown, RecursionError) as error:
+                what = error if isinstance(error, Unknown) else "a value that contains itself"
+                raise Wrong(f"--output-format cannot write {what}, in {shown(value if key is None else pair)}") from None
+            self.n += 1
+            if len(self.rows) > BYTES:
+                self.flush()
+
+    def flush(self) -> None:
+        if self.rows:
+            self.streams.write("R", bytes(self.rows))
+            self.rows.clear()
+
+
+def row_of(key: Any, value: Any) -> Any:
+    """The fields of a record, after the key if there is one. Any other value and its key are two columns."""
+    if type(value) is not dict and not is_record(value):
+        return {"key": packable(key), "value": packable(value)}
+    row = packable(value)
+    if key is None:
+        return row
+    key = packable(key)
+    if row.get("key", key) != key:
+        raise Unknown("a key beside a record with another field 'key'; yield the record alone")
+    return {"key": key, **row}
+
+
+def packable(value: Any) -> Any:
+    """The value in types that marshal preserves. (..., tag, content) stands for a date, a time, a Decimal or a UUID."""
+    kind = type(value)
+    if kind in PLAIN:
+        return value
+    if kind is dict:
+        if set(map(type, value)) <= {str}:
+            if set(map(type, value.values())) <= PLAIN:
+                return value
+            return {name: item if type(item) in PLAIN else packable(item) for name, item in value.items()}
+        if None in value:
+            raise Unknown("a field with the name None, as a row of CSV has for cells beyond its header")
+        named = {name_of(name): packable(item) for name, item in value.items()}
+        if len(named) < len(value):
+            raise Unknown("two keys of a dictionary that have the same text")
+        return named
+    if kind is list or kind is tuple:
+        return value if set(map(type, value)) <= PLAIN else kind(map(packable, value))
+    found = tagged(value)
+    if found:
+        return (..., *found)
+    return float(value) if isinstance(value, Decimal) else packable(simpler(value))
+
+
+class Pairs:
+    """Keys and values for a later step."""
+
+    def __init__(self, streams: Streams) -> None:
+        self.streams, self.n = streams, 0
+        # The number of keys and values at which they are sent is small until their size is known.
+        self.pairs: list[Any] = []
+        self.most = 16
+
+    def write(self, pairs: Iterable[Any]) -> None:
+        for pair in pairs:
+            key, value = pair if type(pair) is tuple else checked(pair)
+            self.pairs += key, value
+            self.n += 1
+            if len(self.pairs) > self.most:
+                self.flush()
+
+    def flush(self) -> None:
+        if not self.pairs:
+            return
+        pairs, self.pairs = self.pairs, []
+        keys, values = pairs[::2], pairs[1::2]
+        try:
+            if not is_plain(keys, {tuple}):
+                pairs[::2] = map(sent, keys)
+            if bytes in set(map(type, values)) or not is_plain(values):
+                pairs[1::2] = (one if type(one) is not bytes and is_plain([one]) else pickled([one]) for one in values)
+        except Wrong as error:
+            error.has_record = False
+            raise
+        payload = marshal.dumps(pairs, 2)
+        self.most = min(PAIRS, len(pairs) * BYTES // len(payload))
+        self.streams.write("W", payload)

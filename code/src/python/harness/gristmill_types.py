@@ -1,0 +1,130 @@
+"""Values of types that JSON and Parquet lack: what each of them stands for. docs/formats.md has the table."""
+
+from __future__ import annotations
+
+import array
+import dataclasses
+import enum
+import os
+import sys
+from collections.abc import Collection, Mapping
+from datetime import date, datetime, time, timedelta, timezone
+from decimal import Decimal
+from typing import Any
+
+EPOCH = datetime(1970, 1, 1)
+UTC_EPOCH = EPOCH.replace(tzinfo=timezone.utc)
+
+
+class Unknown(TypeError):
+    """No type of the table stands for a value."""
+
+
+def is_uuid(value: object) -> bool:
+    # Importing the module takes milliseconds, and no value can have its class before.
+    return isinstance(value, getattr(sys.modules.get("uuid"), "UUID", ()))
+
+
+def is_missing(value: object) -> bool:
+    """Whether a value is NA or NaT of pandas."""
+    return type(value).__name__ in ("NAType", "NaTType")
+
+
+def is_named(value: object) -> bool:
+    return isinstance(value, tuple) and hasattr(value, "_fields")
+
+
+def is_record(value: object) -> bool:
+    return isinstance(value, Mapping) or is_named(value) or hasattr(type(value), "__dataclass_fields__")
+
+
+def simpler(value: Any) -> Any:
+    """What a value stands for, unless it is a date, a time, a Decimal or a UUID. Its items are not converted."""
+    if is_missing(value):
+        return None
+    if isinstance(value, enum.Enum):
+        return value.value
+    if is_named(value):
+        return value._asdict()
+    if hasattr(type(value), "__dataclass_fields__"):
+        return {field.name: getattr(value, field.name) for field in dataclasses.fields(value)}
+    if isinstance(value, Mapping):
+        return dict(value)
+    if hasattr(value, "iloc"):
+        return value.to_dict("records") if hasattr(value, "columns") else value.to_dict()
+    if getattr(getattr(value, "dtype", None), "kind", "") in ("M", "m"):
+        return numpy_times(value)
+    for method in ("to_pylist", "as_py", "tolist"):
+        if hasattr(value, method) and not isinstance(value, memoryview):
+            made = getattr(value, method)()
+            # NumPy returns its long doubles as they are.
+            return float(made) if type(made) is type(value) and hasattr(made, "__float__") else made
+    return built_in(value)
+
+
+def built_in(value: Any) -> Any:
+    if isinstance(value, str):
+        return str.__str__(value)
+    if isinstance(value, (int, float)):
+        return int(value) if isinstance(value, int) else float(value)
+    if isinstance(value, (bytes, bytearray, memoryview)):
+        return bytes(value)
+    if isinstance(value, os.PathLike):
+        return os.fspath(value)
+    if isinstance(value, (set, frozenset)):
+        try:
+            return sorted(value)
+        except TypeError:
+            return sorted(value, key=repr)
+    if isinstance(value, (Collection, array.array)):
+        return tuple(value) if isinstance(value, tuple) else list(value)
+    raise Unknown(f"a value of type {type(value).__name__}")
+
+
+def numpy_times(value: Any) -> Any:
+    """Times of NumPy as those of Python. Its own tolist gives integers for nanoseconds."""
+    if not value.dtype.name.endswith("[ns]"):
+        return value.tolist()
+    micros = value.astype(value.dtype.name.replace("[ns]", "[us]"))
+    if ((micros != value) & (value == value)).any():
+        raise Unknown("a time of NumPy with nanoseconds")
+    return micros.tolist()
+
+
+def nanos(span: timedelta, value: object) -> int:
+    """The nanoseconds of a span, with those that the types of pandas add to `value`."""
+    whole = (span.days * 86400 + span.seconds) * 1_000_000 + span.microseconds
+    return whole * 1000 + int(getattr(value, "nanosecond", 0) or getattr(value, "nanoseconds", 0))
+
+
+def tagged(value: Any) -> tuple[str, Any] | None:
+    """A letter for the type of a date, a time, a finite Decimal or a UUID, and its content. None for other values."""
+    if isinstance(value, Decimal):
+        return ("m", format(value, "f")) if value.is_finite() else None
+    if isinstance(value, datetime):
+        if is_missing(value):
+            return None
+        tag, epoch = ("l", EPOCH) if value.utcoffset() is None else ("z", UTC_EPOCH)
+        return tag, nanos(datetime.__sub__(value, epoch), value)
+    if isinstance(value, date):
+        return "d", value.toordinal() - EPOCH.toordinal()
+    if isinstance(value, timedelta):
+        return "p", nanos(value, value)
+    if isinstance(value, time):
+        if value.tzinfo:
+            raise Unknown("a time of day with a time zone")
+        return "t", nanos(datetime.combine(EPOCH, value) - EPOCH, value)
+    return ("u", value.bytes) if is_uuid(value) else None
+
+
+def as_json(value: Any) -> Any:
+    """A value that the module json cannot write, in a form that it can."""
+    if isinstance(value, (bytes, bytearray)):
+        return value.decode("utf-8", "surrogateescape")
+    if isinstance(value, (date, time)) and not is_missing(value):
+        return value.isoformat()
+    if isinstance(value, timedelta):
+        return value.total_seconds()
+    if isinstance(value, Decimal):
+        return format(value, "f")
+    return str(value) if is_uuid(value) else simpler(value)

@@ -1,0 +1,56 @@
+//! The memory for the windows of zstd and xz, which hold the bytes that were decoded last. The system commits a window's
+//! pages only as they are written, so a small file may have any window.
+
+use std::sync::Arc;
+use std::sync::atomic::{AtomicU64, Ordering};
+
+use super::ZSTD_WINDOW_LOG_MAX;
+
+/// Bytes of a window that every decoder may have.
+const FREE: u64 = 1 << ZSTD_WINDOW_LOG_MAX;
+
+/// A decoder's share of the memory that all larger windows of a job may take together.
+#[derive(Debug, Default)]
+pub(crate) struct Windows {
+    left: Arc<AtomicU64>,
+    own: u64,
+}
+
+impl Windows {
+    pub(crate) fn new(bytes: u64) -> Self {
+        Self { left: Arc::new(bytes.into()), own: 0 }
+    }
+
+    /// Bytes that this decoder could have now.
+    pub(super) fn most(&self) -> u64 {
+        FREE.max(self.own + self.left.load(Ordering::Relaxed))
+    }
+
+    /// Grows the share to `bytes`. Returns whether that is possible.
+    pub(super) fn grow(&mut self, bytes: u64) -> bool {
+        if bytes <= FREE.max(self.own) {
+            return true;
+        }
+        let taken =
+            self.left.fetch_update(Ordering::Relaxed, Ordering::Relaxed, |left| left.checked_sub(bytes - self.own));
+        self.own = if taken.is_ok() { bytes } else { self.own };
+        taken.is_ok()
+    }
+}
+
+/// Another share, which is empty.
+impl Clone for Windows {
+    fn clone(&self) -> Self {
+        Self { left: self.left.clone(), own: 0 }
+    }
+}
+
+impl Drop for Windows {
+    fn drop(&mut self) {
+        self.left.fetch_add(self.own, Ordering::Relaxed);
+    }
+}
+
+/// What to do if the windows exceed their memory.
+pub(super) const ADVICE: &str = "the windows of all files that are read at once may take half of --memory (on a cluster, \
+                                 of a task's memory); raise it, or lower --threads";

@@ -1,0 +1,61 @@
+//! Decodes the .xz format with liblzma: all streams of a file, with their checksums and padding.
+
+use std::io::{self, BufRead, BufReader, Read};
+
+use liblzma::stream::{Action, CONCATENATED, Error, Status, Stream};
+
+use super::window::{ADVICE, Windows};
+
+/// Reads the decompressed content of a file. Errors about its content are `InvalidData`.
+pub(crate) struct Decoder<R> {
+    packed: BufReader<R>,
+    stream: Stream,
+    windows: Windows,
+    has_ended: bool,
+}
+
+impl<R: Read> Decoder<R> {
+    pub(crate) fn new(packed: R, windows: Windows) -> io::Result<Self> {
+        // The lowest limit makes liblzma report each dictionary before it allocates it.
+        let stream = Stream::new_stream_decoder(1, CONCATENATED)?;
+        Ok(Self { packed: BufReader::with_capacity(64 << 10, packed), stream, windows, has_ended: false })
+    }
+
+    /// Raises the limit of memory until the next dictionary fits.
+    fn make_room(&mut self) -> io::Result<()> {
+        let mut limits = std::iter::successors(Some(1u64 << 20), |limit| limit.checked_add(limit / 4));
+        let fits = limits.find(|limit| *limit > self.windows.most() || self.stream.set_memlimit(*limit).is_ok());
+        if fits.is_some_and(|limit| self.windows.grow(limit)) {
+            return Ok(());
+        }
+        Err(io::Error::new(io::ErrorKind::Unsupported, format!("the xz data has a window that is too large; {ADVICE}")))
+    }
+}
+
+impl<R: Read> Read for Decoder<R> {
+    fn read(&mut self, out: &mut [u8]) -> io::Result<usize> {
+        let invalid = |what: String| io::Error::new(io::ErrorKind::InvalidData, what + "; check the file with 'xz -t'");
+        while !self.has_ended && !out.is_empty() {
+            let (input, before) = (self.packed.fill_buf()?, (self.stream.total_in(), self.stream.total_out()));
+            let is_last = input.is_empty();
+            let status = self.stream.process(input, out, if is_last { Action::Finish } else { Action::Run });
+            self.packed.consume((self.stream.total_in() - before.0) as usize);
+            let (offset, len) = (self.stream.total_in(), (self.stream.total_out() - before.1) as usize);
+            match status {
+                Ok(Status::StreamEnd) => self.has_ended = true,
+                Ok(_) if is_last && len == 0 => {
+                    return Err(invalid(format!("truncated xz data: it ends at byte {offset}")));
+                }
+                Ok(_) => {}
+                Err(Error::MemLimit) => self.make_room()?,
+                Err(e) => {
+                    return Err(invalid(format!("corrupt xz data near byte {offset} of the compressed file: {e}")));
+                }
+            }
+            if len > 0 {
+                return Ok(len);
+            }
+        }
+        Ok(0)
+    }
+}

@@ -1,0 +1,145 @@
+//! Jobs with `--output-format` and `--columns`.
+//!
+//! A job with an output format runs as a job with steps, whose last step is a [conversion](crate::steps::Graph::conversion).
+//! The job itself writes typed rows. `columns` is the pass that finds their schema, and `parts` the one that writes them.
+
+#![warn(missing_docs)]
+
+mod columns;
+mod parts;
+mod print;
+
+use std::sync::Arc;
+
+use crate::codec::Compression;
+use crate::error::Error;
+use crate::graph::{Graph, Pass, Writes};
+use crate::input::Input;
+use crate::job::{AppJob, Context, Job, Options, Plan, Report, Steps, Target};
+use crate::row::{OutputFormat, Rows, parquet};
+use crate::steps::local::LocalJob;
+
+pub use print::Printer;
+
+// No documentation comment: clap would take it for the help of the app.
+#[derive(Clone, Debug, clap::Args)]
+#[expect(missing_docs, reason = "clap would print it")]
+pub struct RowFlags {
+    /// Read only these columns of Parquet files
+    #[arg(id = "rows.columns", long = "columns", value_name = "NAMES", value_delimiter = ',', help_heading = "Input")]
+    columns: Vec<String>,
+    /// Write the result as a table for other tools, with the same columns in all parts
+    #[arg(id = "rows.format", long = "output-format", value_name = "FORMAT", help_heading = "Output")]
+    format: Option<OutputFormat>,
+}
+
+/// Builds a job with these settings, or one of its own passes. Also returns the names of its columns, if they are fixed.
+pub type Build =
+    Arc<dyn Fn(Rows, Option<Pass>) -> Result<(Box<dyn Job>, &'static [&'static str]), String> + Send + Sync>;
+
+impl RowFlags {
+    /// Whether the job has an output format.
+    pub fn converts(&self) -> bool {
+        self.format.is_some()
+    }
+
+    /// Whether the user has given none of the flags.
+    pub(crate) fn are_unset(&self) -> bool {
+        self.columns.is_empty() && self.format.is_none()
+    }
+
+    /// The whole job, or the job of a pass.
+    ///
+    /// # Errors
+    /// Fails if `build` does, or if the flags ask for what this build or this job cannot do.
+    pub fn job(&self, pass: Option<Pass>, build: &Build) -> Result<Box<dyn Job>, String> {
+        let rows = Rows { columns: self.columns.clone(), writes: self.converts() };
+        if let Some(name) = rows.columns.iter().enumerate().find(|(n, name)| rows.columns[..*n].contains(name)) {
+            return Err(format!("--columns names {} twice", name.1));
+        }
+        let Some(format) = self.format else { return Ok(build(rows, pass)?.0) };
+        match pass {
+            Some(pass) if pass.converts() && pass.writes == Writes::Dataset => {
+                Ok(Box::new(AppJob(columns::Columns { has_types: format == OutputFormat::Parquet })))
+            }
+            Some(pass) if pass.converts() => Ok(Box::new(parts::Parts { format, names: build(rows, None)?.1, pass })),
+            Some(pass) => Ok(build(rows, Some(pass).filter(|pass| !pass.is_whole_job()))?.0),
+            None => {
+                let inner = build(rows, None)?.0;
+                if inner.tasks().is_some_and(|tasks| !tasks.extra_files(&[]).is_empty()) {
+                    return Err(
+                        "with these flags the app writes further files, which --output-format cannot hold".into()
+                    );
+                }
+                if format == OutputFormat::Parquet {
+                    parquet::check_feature()?;
+                }
+                Ok(Box::new(Converted { inner, format, flags: self.clone(), build: build.clone() }))
+            }
+        }
+    }
+}
+
+/// Checks that files of a format can have this codec.
+fn check_codec(format: OutputFormat, options: &Options) -> Result<(), Error> {
+    match (format, options.compress) {
+        (OutputFormat::Parquet, Some(codec)) if !matches!(codec, Compression::Gzip | Compression::Zstd) => {
+            Err(Error::Usage(format!("Parquet has no {codec}; use zstd or gzip, or leave --compress out for Snappy")))
+        }
+        _ => Ok(()),
+    }
+}
+
+/// A whole job with an output format.
+struct Converted {
+    inner: Box<dyn Job>,
+    format: OutputFormat,
+    flags: RowFlags,
+    build: Build,
+}
+
+impl Converted {
+    fn all_steps(&self, options: &Options, context: &Context<'_>) -> Result<Steps, Error> {
+        check_codec(self.format, options)?;
+        let own = self.inner.steps(options, context)?;
+        let (graph, own_flags) = own.map_or_else(|| (Graph::of_whole_job(), Vec::new()), |own| (own.graph, own.flags));
+        let (flags, build) = (self.flags.clone(), self.build.clone());
+        let job = Box::new(move |pass: &Pass| flags.job(Some(pass.clone()), &build));
+        Ok(Steps { graph: graph.with_conversion(self.format), job, flags: own_flags })
+    }
+}
+
+impl Job for Converted {
+    fn plan(&self, inputs: &[Input], options: &Options, threads: usize) -> Result<Plan, Error> {
+        self.inner.plan(inputs, options, threads)
+    }
+
+    fn run(
+        &self,
+        app: &str,
+        inputs: Vec<Input>,
+        options: &Options,
+        target: Target,
+        context: &Context<'_>,
+    ) -> Result<Report, Error> {
+        let steps = &self.all_steps(options, context)?;
+        let inputs = steps.graph.assign(Default::default(), inputs).map_err(Error::Usage)?;
+        LocalJob { app, steps, inputs, options, keep: None }.run(target, context)
+    }
+
+    fn steps(&self, options: &Options, context: &Context<'_>) -> Result<Option<Steps>, Error> {
+        self.all_steps(options, context).map(Some)
+    }
+
+    fn attempts(&self) -> Option<u32> {
+        self.inner.attempts()
+    }
+
+    fn notes(&self) -> Vec<String> {
+        self.inner.notes()
+    }
+
+    fn output_format(&self) -> Option<OutputFormat> {
+        Some(self.format)
+    }
+}

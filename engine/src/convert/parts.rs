@@ -1,0 +1,299 @@
+//! The pass that writes each part of the rows as a file of the output's format. The files are side files, because only
+//! those have names of their own on a cluster.
+
+use std::io::{self, BufWriter, Write};
+use std::sync::atomic::Ordering;
+use std::sync::{Arc, Mutex};
+
+use crate::codec::{Compression, Encoder};
+use crate::error::Error;
+use crate::exec::in_order;
+use crate::format::records::{self, DAMAGED};
+use crate::graph::Pass;
+use crate::input::Input;
+use crate::job::local::Output;
+use crate::job::map_only::MapJob;
+use crate::job::tasks::Tasks;
+use crate::job::{Context, Job, Options, Phase, Plan, Report, Target};
+use crate::output::PartSummary;
+use crate::output::side_files::{OnScratch, SideFiles};
+use crate::pipeline::Finished;
+use crate::row::schema::Fields;
+use crate::row::{OutputFormat, Value, parquet, text};
+use crate::scratch::{Folder, Mapping, Scratch};
+use crate::sync::lock;
+use crate::task::{self, MapTask, Object, Objects, PartOutput, Range, TaskPlan};
+
+/// Bytes of rows that are read at a time, and bytes of text that are written at a time.
+const BLOCK: usize = 1 << 20;
+/// Bytes of memory that a writer of Parquet may take. The job's memory bounds how many run at once.
+const WRITER_BYTES: u64 = 160 << 20;
+
+/// The job of the pass.
+pub(super) struct Parts {
+    pub(super) format: OutputFormat,
+    /// The columns of an output without rows.
+    pub(super) names: &'static [&'static str],
+    pub(super) pass: Pass,
+}
+
+/// Maps a part of a dataset.
+type Open<'o> = dyn Fn() -> io::Result<Arc<dyn Mapping>> + Sync + 'o;
+
+/// A part of a dataset, with its name.
+type Stored<'s> = (String, Box<Open<'s>>);
+
+impl Parts {
+    fn has_rows(&self, part: &str) -> bool {
+        self.pass.dataset_of(part) == Some(0)
+    }
+
+    /// The columns in the parts of their dataset.
+    fn columns(&self, parts: &[Stored<'_>], context: &Context<'_>) -> Result<Fields, Error> {
+        let mut columns = Fields::default();
+        each_row(parts, context, &mut |example, _| {
+            columns.add(example, true);
+            Ok(())
+        })?;
+        if columns.all.is_empty() {
+            let names = self.names.iter().map(|name| (name.as_bytes().into(), Value::Null));
+            columns.add(&Value::Struct(names.collect()), true);
+        }
+        Ok(columns)
+    }
+
+    /// Adds the file of part `number` to the output.
+    fn add(&self, number: usize, table: &Table<'_>, rows: &[Stored<'_>], files: &dyn SideFiles) -> Result<(), Error> {
+        let codec = table.compress.filter(|_| self.format != OutputFormat::Parquet);
+        let ending = codec.map(|codec| format!(".{}", codec.extension())).unwrap_or_default();
+        let mut failed = None;
+        let added = files.add(&format!("part-{number:05}.{}{ending}", self.format.name()), &mut |file| {
+            let written = match codec {
+                None => table.write(rows, file),
+                Some(codec) => {
+                    let mut file = Encoder::new(codec, file)?;
+                    table.write(rows, &mut file).and_then(|part| file.finish().map(|_| part))
+                }
+            };
+            written.map(Some).map_err(|e| e.downcast().map_or_else(|e| e, |own| stop(own, &mut failed)))
+        });
+        failed.map_or(added, Err)
+    }
+}
+
+/// Keeps an error about the rows, which the destination would report as one of its own.
+fn stop(error: Error, failed: &mut Option<Error>) -> io::Error {
+    *failed = Some(error);
+    io::ErrorKind::Other.into()
+}
+
+/// Calls `f` with each row of these parts, and with its stored form.
+fn each_row(
+    parts: &[Stored<'_>],
+    context: &Context<'_>,
+    f: &mut dyn FnMut(&Value<'_>, &[u8]) -> Result<(), Error>,
+) -> Result<(), Error> {
+    for (name, open) in parts {
+        let unreadable = |source| Error::Open { name: name.clone(), source };
+        let (part, mut reader, mut done) = (open().map_err(unreadable)?, records::Reader::default(), Ok(()));
+        for (n, block) in part.bytes().chunks(BLOCK).enumerate() {
+            let read = reader.push(block, |stored| {
+                done = f(&Value::decode(stored)?, stored);
+                done.is_ok().then_some(())
+            });
+            std::mem::replace(&mut done, Ok(()))?;
+            read.ok_or_else(|| unreadable(io::Error::other(DAMAGED)))?;
+            part.release(n * BLOCK..n * BLOCK + block.len());
+            context.observer.advance(block.len() as u64);
+            if context.stop.load(Ordering::Relaxed) {
+                return Err(Error::Interrupted);
+            }
+        }
+        if !reader.is_complete() || !part.is_intact() {
+            return Err(unreadable(io::Error::other(DAMAGED)));
+        }
+    }
+    Ok(())
+}
+
+/// What all files of an output share.
+struct Table<'t> {
+    format: OutputFormat,
+    columns: Fields,
+    compress: Option<Compression>,
+    context: &'t Context<'t>,
+}
+
+impl Table<'_> {
+    /// Writes these parts as one file. An error about a row is an [`Error`] within the `io::Error`.
+    fn write(&self, rows: &[Stored<'_>], to: &mut (dyn Write + Send)) -> io::Result<PartSummary> {
+        let mut file = BufWriter::with_capacity(BLOCK, Summed { to, summary: PartSummary::default() });
+        let records = match self.format {
+            OutputFormat::Parquet => {
+                let mut writer = parquet::Writer::new(&self.columns, self.compress, &mut file)?;
+                let records = self.each(rows, &mut |row, stored| writer.check(row).map(|()| writer.push(stored)))?;
+                writer.finish().map(|_| records)
+            }
+            _ => self.write_text(rows, &mut file),
+        }?;
+        file.flush()?;
+        Ok(PartSummary { records, ..file.get_ref().summary })
+    }
+
+    fn write_text(&self, rows: &[Stored<'_>], file: &mut dyn Write) -> io::Result<u64> {
+        let mut line = Vec::new();
+        if self.format == OutputFormat::Csv {
+            let names = Vec::from_iter(self.columns.all.iter().map(|(name, _)| Value::text(name)));
+            let unfit = |why| io::Error::other(Error::Unfit { format: "csv", row: "of names".into(), why });
+            text::csv_row(&Vec::from_iter(&names), &mut line).map_err(unfit)?;
+            file.write_all(&line)?;
+        }
+        self.each(rows, &mut |row, _| {
+            line.clear();
+            match self.format {
+                OutputFormat::Csv => text::csv_row(&self.columns.arrange(row)?, &mut line)?,
+                _ => row.json(&mut line).map(|()| line.push(b'\n'))?,
+            }
+            Ok(file.write_all(&line))
+        })
+    }
+
+    /// Calls `write` with each row, and returns their number. It says why a row does not fit, or returns the result of
+    /// writing it.
+    fn each(
+        &self,
+        rows: &[Stored<'_>],
+        write: &mut dyn FnMut(&Value<'_>, &[u8]) -> Result<io::Result<()>, String>,
+    ) -> io::Result<u64> {
+        let (mut records, mut written) = (0, Ok(()));
+        let read = each_row(rows, self.context, &mut |row, stored| {
+            records += 1;
+            written = write(row, stored).map_err(|why| Error::Unfit {
+                format: self.format.name(),
+                row: row.excerpt(),
+                why,
+            })?;
+            if written.is_ok() { Ok(()) } else { Err(Error::Interrupted) }
+        });
+        written.and(read.map_err(io::Error::other)).map(|()| records)
+    }
+}
+
+/// A writer that counts and checksums its bytes.
+struct Summed<'s> {
+    to: &'s mut (dyn Write + Send),
+    summary: PartSummary,
+}
+
+impl Write for Summed<'_> {
+    fn write(&mut self, bytes: &[u8]) -> io::Result<usize> {
+        let n = self.to.write(bytes)?;
+        self.summary.bytes += n as u64;
+        self.summary.crc32c = crc32c::crc32c_append(self.summary.crc32c, &bytes[..n]);
+        Ok(n)
+    }
+
+    fn flush(&mut self) -> io::Result<()> {
+        self.to.flush()
+    }
+}
+
+impl Job for Parts {
+    fn plan(&self, inputs: &[Input], options: &Options, threads: usize) -> Result<Plan, Error> {
+        MapJob { format: records::FORMAT, map: Box::new(|_, _| ()), is_hidden: false }.plan(inputs, options, threads)
+    }
+
+    fn run(
+        &self,
+        app: &str,
+        inputs: Vec<Input>,
+        options: &Options,
+        target: Target,
+        context: &Context<'_>,
+    ) -> Result<Report, Error> {
+        context.observer.phase(Phase::Map, inputs.iter().map(|input| input.len).sum());
+        let stored = inputs.iter().map(|input| -> Stored<'_> { (input.name().into(), Box::new(|| input.map())) });
+        let (rows, columns): (Vec<_>, Vec<_>) = stored.partition(|(name, _)| self.has_rows(name));
+        let table = Table {
+            format: self.format,
+            columns: self.columns(&columns, context)?,
+            compress: options.compress,
+            context,
+        };
+        if let Target::Writer(mut to) = target {
+            let part = table.write(&rows, &mut to).map_err(|e| e.downcast().unwrap_or_else(Error::Stdout))?;
+            return Ok(Report {
+                output_records: part.records,
+                output_bytes: part.bytes,
+                parts: vec![part],
+                ..Report::default()
+            });
+        }
+        let scratch: Arc<dyn Scratch> = Arc::new(Folder::new(&options.scratch));
+        let output = Output::begin(target, options, &scratch, 0)?;
+        let writers = (options.memory / WRITER_BYTES).clamp(1, context.exec.threads() as u64) as usize;
+        // The error of the first part that fails, whichever is noticed first: parts are begun in order.
+        let (next, failed) = (Mutex::new(0..rows.len()), Mutex::new(None::<(usize, Error)>));
+        let take = || lock(&next).next();
+        in_order(context.exec, writers, &|_| {
+            while let Some(n) = take() {
+                if let Err(e) = self.add(n, &table, &rows[n..=n], &output) {
+                    *lock(&next) = 0..0;
+                    let mut failed = lock(&failed);
+                    *failed = failed.take().filter(|(first, _)| *first < n).or(Some((n, e)));
+                }
+            }
+        });
+        lock(&failed).take().map_or(Ok(()), |(_, e)| Err(e))?;
+        context.observer.phase(Phase::Commit, 1);
+        output.publish(app, Vec::new(), Finished { report: Report::default(), bad: Vec::new() }, context)
+    }
+
+    fn tasks(&self) -> Option<&dyn Tasks> {
+        Some(self)
+    }
+}
+
+impl Tasks for Parts {
+    /// Each task gets one part of the rows, and all of the columns.
+    fn divide(&self, objects: &[Object], options: &Options, _: u64) -> Result<TaskPlan, Error> {
+        super::check_codec(self.format, options)?;
+        let whole = (0..).zip(objects).map(|(object, Object { len, .. })| Range { object, start: 0, end: *len });
+        let (rows, columns): (Vec<_>, Vec<_>) =
+            whole.partition(|range| self.has_rows(&objects[range.object as usize].name));
+        let tasks = rows.into_iter().map(|own| [&columns[..], &[own]].concat()).collect();
+        let bytes = objects.iter().map(|object| object.len).sum();
+        Ok(TaskPlan { format: records::FORMAT, parts: 0, tasks, bytes, survey: false, shareable: false })
+    }
+
+    fn part_task(
+        &self,
+        task: MapTask<'_>,
+        objects: &dyn Objects,
+        scratch: &Arc<dyn Scratch>,
+        options: &Options,
+        context: &Context<'_>,
+    ) -> Result<PartOutput, Error> {
+        let input_bytes = task.ranges.iter().map(|range| range.end - range.start).sum();
+        context.observer.phase(Phase::Map, input_bytes);
+        let stored = |range: &Range| -> Option<Stored<'_>> {
+            let number = range.object;
+            Some((task.inputs.get(number as usize)?.name.clone(), Box::new(move || objects.map(number))))
+        };
+        let (rows, columns): (Vec<_>, Vec<_>) =
+            task.ranges.iter().filter_map(stored).partition(|(name, _)| self.has_rows(name));
+        let table = Table {
+            format: self.format,
+            columns: self.columns(&columns, context)?,
+            compress: options.compress,
+            context,
+        };
+        let (made, side_files) = OnScratch::during(scratch, task.file, |files| {
+            self.add(task.which.number as usize, &table, &rows, files)?;
+            // The task's own part stays empty.
+            let report = Report { input_bytes, parts: vec![PartSummary::default()], ..Report::default() };
+            task::write_part((task.which.number, task.file), scratch, options, |_| Ok(report))
+        })?;
+        Ok(PartOutput { side_files, ..made })
+    }
+}

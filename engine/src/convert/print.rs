@@ -1,0 +1,75 @@
+//! Prints the parts of an output as one text: CSV with one header, and Parquet as JSON Lines.
+
+#![expect(clippy::disallowed_types, reason = "a part is buffered in a temporary file")]
+
+use std::fs::File;
+use std::io::{self, Write};
+use std::os::unix::fs::FileExt as _;
+use std::sync::Arc;
+
+use crate::error::Error;
+use crate::format::Format;
+use crate::input::decode::ReadOptions;
+use crate::options::Options;
+use crate::row::OutputFormat;
+
+/// Takes the decompressed bytes of one part after the other.
+#[derive(Debug)]
+pub struct Printer<W> {
+    to: W,
+    format: Option<OutputFormat>,
+    /// Within a header that is left out: whether a quote is open.
+    header: Option<bool>,
+    /// The bytes so far of a Parquet part, which can only be read from its end, and their number.
+    parquet: Option<(File, u64)>,
+}
+
+impl<W: Write> Printer<W> {
+    /// Prints parts of this format. Those without one are printed as they are.
+    pub fn new(to: W, format: Option<OutputFormat>) -> Self {
+        Self { to, format, header: None, parquet: None }
+    }
+
+    /// Takes the next bytes of a part.
+    ///
+    /// # Errors
+    /// Fails if the destination or the temporary folder cannot be written.
+    pub fn push(&mut self, mut bytes: &[u8]) -> Result<(), Error> {
+        if self.format == Some(OutputFormat::Parquet) {
+            return self.keep(bytes).map_err(Error::write("keep a part in", std::env::temp_dir()));
+        }
+        while let Some(is_quoted) = self.header
+            && let Some(byte) = bytes.split_off_first()
+        {
+            self.header = (is_quoted || *byte != b'\n').then_some(is_quoted ^ (*byte == b'"'));
+        }
+        self.to.write_all(bytes).map_err(Error::Stdout)
+    }
+
+    fn keep(&mut self, bytes: &[u8]) -> io::Result<()> {
+        let (mut file, len) = self.parquet.take().map_or_else(|| tempfile::tempfile().map(|file| (file, 0)), Ok)?;
+        file.write_all(bytes)?;
+        self.parquet = Some((file, len + bytes.len() as u64));
+        Ok(())
+    }
+
+    /// Ends a part, which errors call `name`, and flushes the destination.
+    ///
+    /// # Errors
+    /// Fails if the destination cannot be written, or the part is damaged.
+    pub fn end_part(&mut self, name: &str) -> Result<(), Error> {
+        self.header = (self.format == Some(OutputFormat::Csv)).then_some(false);
+        if let Some((file, len)) = self.parquet.take() {
+            let (reading, read) = (ReadOptions::new(Format::Json, &Options::default()), move |out: &mut [u8], at| {
+                file.read_exact_at(out, at)
+            });
+            // Without its folders, which would add columns.
+            let file =
+                reading.open_parquet(0, &[name.rsplit('/').next().unwrap_or(name).into()], Arc::new(read), len)?;
+            reading.load_parquet((0, name), &file, 0..len, &mut |rows| {
+                self.to.write_all(rows.chunk.bytes()).map_err(Error::Stdout)
+            })?;
+        }
+        self.to.flush().map_err(Error::Stdout)
+    }
+}

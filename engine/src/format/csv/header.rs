@@ -1,0 +1,191 @@
+//! Finds the header of a CSV file, and what it shows of the file's dialect: the separator, and whether spaces follow it.
+
+use std::ops::Range;
+
+use super::dialect::HeaderRow;
+use super::{Csv, MARK, ONE_COLUMN, SEPARATORS};
+use crate::format::warnings::InputWarning;
+
+/// Bytes at the start of a file in which a guessed header begins.
+const START: usize = 64 << 10;
+/// Rows at the start of a file among which the header is searched. Bounds the time for tables of one column.
+const FIRST_ROWS: usize = 50;
+
+/// The header of a file.
+pub(crate) struct Header {
+    /// The file's dialect.
+    pub(crate) csv: Csv,
+    /// The header row with its line end, or the first row of a file without a header. Rows before it are titles.
+    pub(crate) row: Range<usize>,
+}
+
+impl Csv {
+    /// Finds the header at the start of a file. A first line such as `sep=;` names the separator, as it does for
+    /// spreadsheets.
+    pub(crate) fn header(mut self, start: &[u8]) -> Header {
+        let mut at = if start.starts_with(MARK) { MARK.len() } else { 0 };
+        let mut above = 0;
+        if let [b's', b'e', b'p', b'=', separator, b'\r' | b'\n', ..] = start[at..]
+            && let Ok(named) = Self::separated_by(self.separator.unwrap_or(separator))
+        {
+            self.separator = named.separator;
+            (at, above) = (self.row_at(start, at).end, 1);
+        }
+        match self.header {
+            HeaderRow::Guessed => return self.guess(start, at),
+            HeaderRow::Number(n) => (above + 1..n).for_each(|_| at = self.row_at(start, at).end),
+            HeaderRow::None => {}
+        }
+        at += start[at..].iter().take_while(|byte| matches!(byte, b'\n' | b'\r')).count();
+        let csv = self.detect(&start[self.row_at(start, at)]);
+        Header { csv, row: csv.row_at(start, at) }
+    }
+
+    /// The row that begins at `at`, with its line end.
+    fn row_at(self, text: &[u8], at: usize) -> Range<usize> {
+        at..self.end(text, at, None).unwrap_or(text.len())
+    }
+
+    /// The first row with text in a cell after the first. Rows before it are titles, but only if most of the first rows
+    /// have as many cells as it. Without such a row, the first row is the header.
+    fn guess(self, start: &[u8], mut at: usize) -> Header {
+        let text = &start[..start.len().min(START)];
+        let mut first: Option<Header> = None;
+        let (mut rows, mut after_empty) = (0, false);
+        while at < text.len() && rows < FIRST_ROWS {
+            let end = self.row_at(text, at).end;
+            let row = without_end(&text[at..end]);
+            if row.is_empty() {
+                (at, after_empty) = (end, true);
+                continue;
+            }
+            let csv = self.detect(row);
+            let whole = || Header { csv, row: csv.row_at(start, at) };
+            let has_names = csv.cells(row).skip(1).any(|cell| !cell.trim_ascii().is_empty());
+            // After an empty line, half of the rows are enough: the table may have only its header.
+            let usual = || csv.balance(text, 2 * rows + FIRST_ROWS, csv.width(row)) + isize::from(after_empty) > 0;
+            let follows_titles = || usual() && !csv.cells(row).all(|cell| is_number(&cell));
+            let is_comment = csv.is_comment(row, &text[end..]);
+            if has_names && !is_comment && (first.is_none() || follows_titles()) {
+                return whole();
+            }
+            first.get_or_insert_with(whole);
+            (at, rows, after_empty) = (end, rows + 1, false);
+        }
+        first.unwrap_or(Header { csv: self.detect(b""), row: at..at })
+    }
+
+    /// Whether a row is a comment. One with as many cells as the row after it names them, as NumPy's `savetxt` does.
+    fn is_comment(self, row: &[u8], mut after: &[u8]) -> bool {
+        is_marked(row)
+            && self.next(&mut after).is_some_and(|next| is_marked(next) || self.width(next) != self.width(row))
+    }
+
+    /// Number of the first `rows` rows that have `n` cells, minus the number of those that do not. Comments do not count.
+    fn balance(self, mut text: &[u8], rows: usize, n: usize) -> isize {
+        let first = std::iter::from_fn(|| self.next(&mut text)).take(rows).filter(|row| !is_marked(row));
+        first.map(|row| if self.width(row) == n { 1 } else { -1 }).sum()
+    }
+
+    /// As much of a file's start as [`Csv::header`] needs to find the same header.
+    pub(crate) fn start(self, file: &[u8]) -> &[u8] {
+        &file[..self.header(file).row.end.max(START).min(file.len())]
+    }
+
+    /// Whether the start of a stream has the whole header.
+    pub(crate) fn has_header(self, start: &[u8]) -> bool {
+        start.len() >= START && self.header(start).row.end < start.len()
+    }
+
+    /// The dialect whose separator gives a row the most cells, or has [`ONE_COLUMN`].
+    fn detect(self, row: &[u8]) -> Self {
+        let row = without_end(row);
+        let with = |separator: &u8| Self { separator: Some(*separator), ..self }.spaced_as(row);
+        let all = self.separator.as_ref().map_or(SEPARATORS, std::slice::from_ref).iter().map(with);
+        // Of several maxima, `max_by_key` returns the last.
+        let best = all.max_by_key(|csv| csv.width(row)).filter(|csv| self.separator.is_some() || csv.width(row) > 1);
+        best.unwrap_or(Self { separator: Some(ONE_COLUMN), ..self })
+    }
+
+    /// A sign that `header` does not name the cells of `row`, the row after it.
+    pub(crate) fn warning(self, header: &[u8], row: &[u8]) -> Option<InputWarning> {
+        let header = without_end(header);
+        if self.separator == Some(ONE_COLUMN) && header.contains(&b'|') {
+            return Some(InputWarning::PipeInHeader);
+        }
+        let mut names = self.filled(header);
+        if self.header == HeaderRow::Guessed && names.iter().any(|name| is_number(name)) {
+            return Some(InputWarning::NumbersInHeader);
+        }
+        let n = names.len();
+        names.sort_unstable();
+        names.dedup();
+        (self.has_names() && (names.len() < n || self.filled(row).len() > n)).then_some(InputWarning::OddHeader)
+    }
+
+    /// The cells of a row without spaces around them, up to the last cell that has text.
+    pub(crate) fn filled(self, row: &[u8]) -> Vec<Vec<u8>> {
+        let mut cells: Vec<_> = self.cells(without_end(row)).map(|cell| cell.trim_ascii().to_vec()).collect();
+        while cells.pop_if(|last| last.is_empty()).is_some() {}
+        cells
+    }
+}
+
+/// Whether a row begins as comments do.
+fn is_marked(row: &[u8]) -> bool {
+    row.starts_with(b"# ") || row.starts_with(b"##")
+}
+
+fn is_number(cell: &[u8]) -> bool {
+    let cell = cell.trim_ascii();
+    cell.last().is_some_and(u8::is_ascii_digit) && str::from_utf8(cell).is_ok_and(|text| text.parse::<f64>().is_ok())
+}
+
+/// A row without its line end.
+pub(super) fn without_end(row: &[u8]) -> &[u8] {
+    &row[..row.iter().rposition(|byte| !matches!(byte, b'\n' | b'\r')).map_or(0, |last| last + 1)]
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn the_header_follows_titles_and_shows_the_separator() {
+        for (text, header, separator) in [
+            ("a,b\n1,2\n", "a,b\n", ','),
+            ("\u{feff}a;b,c;d\r\n1;2;3\r\n", "a;b,c;d\r\n", ';'),
+            ("\r\n\"a\n,\"\tb", "\"a\n,\"\tb", '\t'),
+            ("sep=;\na;b\n1;2", "a;b\n", ';'),
+            ("sep=|\r\na|b,c\r\n", "a|b,c\r\n", '|'),
+            ("Sales, north;;\n;;\ndate;region;sum\n1;2;3\n", "date;region;sum\n", ';'),
+            ("Sales of 2024\n\ndate,sum\n", "date,sum\n", ','),
+            ("Sales\nNorth\ndate,sum\n1,2\n3,4\n", "date,sum\n", ','),
+            // Tables of one column, and one whose first column has no name.
+            ("text\n\"a, b\"\nc, d\ne\n", "text\n", '\x1f'),
+            ("text\ne\na; b\nc; d\ne\n", "text\n", '\x1f'),
+            ("text\ne\na; b\n", "text\n", '\x1f'),
+            (",n\n0,5\n", ",n\n", ','),
+            ("id;\n1;\n", "id;\n", ';'),
+            ("name;town, country\n", "name;town, country\n", ';'),
+            ("", "", '\x1f'),
+            // Comments, a comment that names the columns, and numbers, which name none.
+            ("# Mill 2, east\n# in kg\nday,rye,oats\n1,2,3\n", "day,rye,oats\n", ','),
+            ("# x,y\n1,2\n", "# x,y\n", ','),
+            ("n,,\n1,2,3\n4,5,6\n", "n,,\n", ','),
+        ] {
+            let found = Csv::default().header(text.as_bytes());
+            assert_eq!((&text[found.row], found.csv.separator()), (header, Some(separator as u8)), "{text:?}");
+        }
+        let wide = format!("{}\n1\n", "name,".repeat(50_000));
+        assert_eq!(Csv::default().header(wide.as_bytes()).row, 0..wide.len() - 2);
+    }
+
+    #[test]
+    fn options_set_the_header() {
+        for (options, header) in [(",header=none", "a,b\n"), (",header=1", "a,b\n"), (",header=3", "c;d\n")] {
+            let text = "a,b\n\nc;d\ne;f\n";
+            assert_eq!(&text[options.parse::<Csv>().unwrap().header(text.as_bytes()).row], header, "{options}");
+        }
+    }
+}

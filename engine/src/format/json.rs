@@ -1,0 +1,186 @@
+//! JSON that is not one value on each line: one array, values of several lines, or values without line ends between them.
+//! [`Relined`] turns such text into JSON Lines. It only follows strings and brackets; mappers parse the values.
+
+use std::io::{self, BufRead, BufReader, Read};
+
+use serde::de::IgnoredAny;
+
+/// Bytes of a first line that are searched for its end. A longer line that begins an array is the whole file.
+const FIRST_LINE: u64 = 16 << 20;
+
+/// Whether a file that begins with `head` may have to be read by [`Relined`].
+pub(crate) fn needs_lines(name: &str, head: &[u8]) -> bool {
+    let text = head.strip_prefix(super::MARK).unwrap_or(head).trim_ascii_start();
+    let line = text.split(|byte| *byte == b'\n').next().unwrap_or_default();
+    let mut values = serde_json::Deserializer::from_slice(text).into_iter::<IgnoredAny>();
+    let is_valid = matches!(text.first(), Some(b'[' | b'{'));
+    match values.next().filter(|_| is_valid) {
+        None => false,
+        // JSON Lines whose first record is bad.
+        Some(Err(e)) if !e.is_eof() => false,
+        Some(Err(_)) => text[0] == b'[' || (line.len() < text.trim_ascii_end().len()),
+        Some(Ok(_)) => match line.get(values.byte_offset()..).map(<[u8]>::trim_ascii_start) {
+            None => true,
+            Some([]) => text[0] == b'[' && text[line.len()..].trim_ascii().is_empty() && is_table(name, text),
+            Some(after) => after[0] == b'{',
+        },
+    }
+}
+
+/// Whether an array that is a file's only line holds its records, and is not its only record.
+fn is_table(name: &str, array: &[u8]) -> bool {
+    let endings = name.rsplit('/').next().unwrap_or(name).split('.').skip(1);
+    match endings.filter(|ending| matches!(*ending, "json" | "jsonl" | "ndjson")).last() {
+        Some(ending) => ending == "json",
+        None => array[1..].trim_ascii_start().starts_with(b"{"),
+    }
+}
+
+/// A stream of JSON values, each on one line. Line ends within values become spaces, and so offsets stay the same, except
+/// after values that had nothing between them.
+pub(crate) struct Relined<R> {
+    text: BufReader<io::Chain<io::Cursor<Vec<u8>>, R>>,
+    /// Whether the text is one array, whose elements are the values.
+    pub(crate) is_array: bool,
+    /// Whether the text turned out to be JSON Lines.
+    is_lines: bool,
+    /// Number of open brackets.
+    depth: u64,
+    state: State,
+}
+
+#[derive(Clone, Copy, PartialEq, Eq)]
+enum State {
+    Outside,
+    InString,
+    AfterBackslash,
+    /// A value has ended, and its line has not.
+    AfterValue,
+    /// The array of all values has ended.
+    AfterArray,
+}
+
+impl<R: Read> Relined<R> {
+    pub(crate) fn new(name: &str, mut text: R) -> io::Result<Self> {
+        let mut start = Vec::new();
+        let mut read = |start: &mut Vec<u8>| text.by_ref().take(start.len().max(4096) as u64).read_to_end(start);
+        // The first line and the text after it show whether an array is the first of many.
+        while read(&mut start)? > 0 && !start.trim_ascii().contains(&b'\n') && (start.len() as u64) < FIRST_LINE {}
+        let first = start.strip_prefix(super::MARK).unwrap_or(&start).trim_ascii();
+        let line = first.split(|byte| *byte == b'\n').next().unwrap_or_default();
+        let is_one_line = line.len() == first.len();
+        let is_lines = match is_one_line {
+            true => first.starts_with(b"[") && !is_table(name, first),
+            false => serde_json::from_slice::<IgnoredAny>(line).is_ok(),
+        };
+        let is_array = !is_lines && first.starts_with(b"[");
+        let text = BufReader::with_capacity(64 << 10, io::Cursor::new(start).chain(text));
+        Ok(Self { text, is_array, is_lines, depth: 0, state: State::Outside })
+    }
+
+    /// The byte that stands for the next one.
+    fn convert(&mut self, byte: u8) -> io::Result<u8> {
+        let (is_end, outer) = (matches!(byte, b'\n' | b'\r'), u64::from(self.is_array));
+        match (self.state, byte) {
+            (State::InString | State::AfterBackslash, _) if is_end => return Err(invalid("a JSON string has no end")),
+            (State::InString, b'"') => self.state = State::Outside,
+            (State::InString, b'\\') => self.state = State::AfterBackslash,
+            (State::InString | State::AfterBackslash, _) => self.state = State::InString,
+            (State::AfterArray, _) if byte.is_ascii_whitespace() => return Ok(b'\n'),
+            (State::AfterArray, _) => return Err(invalid("text follows the JSON array; put each array into a file")),
+            (_, b'"') => self.state = State::InString,
+            (_, b'[' | b'{') => {
+                self.depth += 1;
+                return Ok(if self.depth == outer { b' ' } else { byte });
+            }
+            (_, b']') if self.is_array && self.depth == 1 => {
+                (self.depth, self.state) = (0, State::AfterArray);
+                return Ok(b'\n');
+            }
+            (_, b']' | b'}') => {
+                self.depth = self.depth.checked_sub(1).ok_or_else(|| invalid("a bracket closes no JSON value"))?;
+                self.state = if self.depth == 0 { State::AfterValue } else { State::Outside };
+            }
+            (_, b',') if self.is_array && self.depth == 1 => return Ok(b'\n'),
+            _ if is_end => return Ok(if self.depth == 0 { b'\n' } else { b' ' }),
+            _ => {}
+        }
+        Ok(byte)
+    }
+}
+
+impl<R: Read> Read for Relined<R> {
+    fn read(&mut self, out: &mut [u8]) -> io::Result<usize> {
+        if self.is_lines || out.is_empty() {
+            return self.text.read(out);
+        }
+        if self.text.fill_buf()?.is_empty() {
+            return if self.depth == 0 { Ok(0) } else { Err(invalid("the file ends within a JSON value")) };
+        }
+        let (mut taken, mut len) = (0, 0);
+        while let Some(byte) = self.text.buffer().get(taken).copied().filter(|_| len < out.len()) {
+            if self.state == State::AfterValue {
+                (out[len], self.state) = (b'\n', State::Outside);
+                taken += usize::from(byte.is_ascii_whitespace());
+            } else {
+                out[len] = self.convert(byte)?;
+                taken += 1;
+            }
+            len += 1;
+        }
+        self.text.consume(taken);
+        Ok(len)
+    }
+}
+
+fn invalid(what: &str) -> io::Error {
+    io::Error::new(io::ErrorKind::InvalidData, what)
+}
+
+#[cfg(test)]
+mod tests {
+    use proptest::collection::{btree_map, vec};
+    use proptest::prelude::*;
+    use serde_json::Value;
+
+    use super::*;
+
+    fn records(name: &str, text: &str) -> io::Result<Vec<Value>> {
+        let mut lines = text.to_string();
+        if needs_lines(name, &text.as_bytes()[..text.len().min(crate::codec::HEAD)]) {
+            lines = io::read_to_string(Relined::new(name, text.as_bytes())?)?;
+        }
+        lines.lines().filter(|line| !line.trim().is_empty()).map(|line| Ok(serde_json::from_str(line)?)).collect()
+    }
+
+    #[test]
+    fn an_array_is_a_record_among_others_and_by_the_name_of_its_file() {
+        let long = format!("[{}1]\n", "1,".repeat(9000));
+        for (name, text, n) in [
+            ("a", "[1,2]\n[3]\n", 2),
+            ("a", &long.repeat(2), 2),
+            ("a", "[1,2,3]\n", 1),
+            ("a.json.gz", "[1,2,3]\n", 3),
+            ("a", "[{},{}]", 2),
+            ("a.jsonl", "[{},{}]", 1),
+            ("a", "[\n]", 0),
+        ] {
+            assert_eq!(records(name, text).unwrap().len(), n, "{name}: {text}");
+        }
+        for text in ["[\n{},\n{}", "[\n{}]\n[{}]", "{\n\"a\": 1}\n{\"b\n\": 2}"] {
+            assert_eq!(records("a", text).unwrap_err().kind(), io::ErrorKind::InvalidData, "{text}");
+        }
+    }
+
+    proptest! {
+        #[test]
+        fn all_layouts_give_the_same_records(objects in vec(btree_map("[a\"\\\\\n,{\\]]{0,3}", vec(any::<i8>(), 0..3), 0..3), 1..40)) {
+            let want = Vec::from_iter(objects.iter().map(|object| serde_json::json!(object)));
+            let (flat, pretty): (Vec<_>, Vec<_>) = want.iter().map(|one| (format!("{one}"), format!("{one:#}"))).unzip();
+            let array = serde_json::json!(want);
+            for text in [flat.join("\n"), flat.concat(), pretty.concat(), format!("{array}"), format!("{array:#}\r\n")] {
+                prop_assert_eq!(&records("a", &text).unwrap(), &want, "{}", text);
+            }
+        }
+    }
+}

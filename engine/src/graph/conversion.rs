@@ -1,0 +1,72 @@
+//! The last step of a job with `--output-format`. The job's own last pass writes rows to a dataset. This step finds the
+//! columns of all rows, and then converts each part, so that all parts have one schema wherever they are written.
+
+use std::borrow::Cow;
+
+use super::{Graph, NamedInput, Pass, Source, Step};
+use crate::row::OutputFormat;
+
+/// Names of the dataset with the rows, and of that with their columns.
+pub(crate) const ROWS: &str = "rows";
+pub(crate) const COLUMNS: &str = "columns";
+
+/// A step that maps one source.
+fn step(name: String, source: &str, reduces: bool) -> Step {
+    let sources = vec![Source { name: source.into(), maps: true, is_lookup: false }];
+    Step { name, sources, reduces, repeat: None, join: None }
+}
+
+/// The name of a conversion. No step of a user has it, because of its space.
+fn name(format: OutputFormat) -> String {
+    format!("as {}", format.name())
+}
+
+impl Graph {
+    /// The graph of a job that has no steps of its own.
+    pub fn of_whole_job() -> Self {
+        let input = NamedInput { name: "all-inputs".into(), format: None };
+        Self { steps: vec![step("job".into(), &input.name, true)], inputs: vec![input] }
+    }
+
+    /// The same steps, and then one that converts the output to this format.
+    pub fn with_conversion(&self, format: OutputFormat) -> Self {
+        let mut graph = self.own().into_owned();
+        let last = graph.steps.last().map(|last| step(name(format), &last.name, false));
+        graph.steps.extend(last);
+        graph
+    }
+
+    /// The format of the output, if the last step converts it.
+    pub fn conversion(&self) -> Option<OutputFormat> {
+        self.steps.last().filter(|_| self.steps.len() > 1).and_then(|last| conversion_of(&last.name))
+    }
+
+    /// The graph without its conversion.
+    pub fn own(&self) -> Cow<'_, Self> {
+        match self.conversion() {
+            Some(_) => Cow::Owned(Self { inputs: self.inputs.clone(), steps: self.own_steps().to_vec() }),
+            None => Cow::Borrowed(self),
+        }
+    }
+
+    pub(super) fn own_steps(&self) -> &[Step] {
+        &self.steps[..self.steps.len() - usize::from(self.conversion().is_some())]
+    }
+}
+
+/// The format that the step of this name converts to, if it is a conversion.
+pub fn conversion_of(step: &str) -> Option<OutputFormat> {
+    OutputFormat::ALL.into_iter().find(|format| step == name(*format))
+}
+
+impl Pass {
+    /// Whether the pass belongs to a conversion.
+    pub(crate) fn converts(&self) -> bool {
+        self.reads.first().is_some_and(|dataset| dataset == ROWS)
+    }
+
+    /// Whether the pass runs all of a job that has no steps of its own.
+    pub(crate) fn is_whole_job(&self) -> bool {
+        self.graph == Some(Graph::of_whole_job().checksum())
+    }
+}

@@ -1,0 +1,106 @@
+//! The mappings of large files: shared by all threads, guarded against files that shrink, and released in ranges.
+
+use std::fs::File;
+use std::ops::Range;
+use std::os::unix::fs::MetadataExt as _;
+use std::sync::{Arc, Weak};
+
+use super::{RELEASED, Sources};
+use crate::error::Error;
+use crate::exec::{Exec, in_order};
+use crate::input::Source;
+use crate::mem::sigbus::Guard;
+use crate::sync::lock;
+
+pub(crate) struct Mapped {
+    // Declared before the mapping so that it is dropped first.
+    guard: Guard,
+    pub(super) map: memmap2::Mmap,
+    /// Device and inode of the file.
+    of: (u64, u64),
+}
+
+impl Sources {
+    /// The mapping of a large file, shared by all threads; `None` for remote inputs.
+    pub(super) fn map(&self, i: u32) -> Result<Option<Arc<Mapped>>, Error> {
+        if self.inputs[i as usize].source != Source::File {
+            return Ok(None);
+        }
+        let mut all = lock(&self.mapped);
+        if let Some(mapped) = all.get(&i).and_then(Weak::upgrade) {
+            return Ok(Some(mapped));
+        }
+        let mapped = Arc::new(self.open(i)?);
+        all.insert(i, Arc::downgrade(&mapped));
+        Ok(Some(mapped))
+    }
+
+    fn open(&self, i: u32) -> Result<Mapped, Error> {
+        let input = &self.inputs[i as usize];
+        let fail = |e| self.read_error(i, 0, e);
+        let file = File::open(&input.path).map_err(|e| self.open_error(i, e))?;
+        let now = file.metadata().map_err(fail)?;
+        if now.len() < input.len {
+            return Err(self.shrank(i, now.len()));
+        }
+        let of = (now.dev(), now.ino());
+        // SAFETY: others may write to the file while it is mapped. Bytes are read through plain loads that make no
+        // assumption about their values, a file that shrinks is caught by the guard, and a writer can at worst make
+        // this job's result reflect some of its changes, as reading would.
+        let map = unsafe { memmap2::MmapOptions::new().len(input.len as usize).map(&file) }.map_err(fail)?;
+        Ok(Mapped { guard: Guard::new(map.as_ptr(), map.len()), map, of })
+    }
+
+    /// Fails if the file shrank below `end`: bytes read from the mapping may then be zeros instead of the file's.
+    pub(super) fn check(&self, i: u32, mapped: &Mapped, end: u64) -> Result<(), Error> {
+        let now = match std::fs::metadata(&self.inputs[i as usize].path) {
+            Ok(now) if (now.dev(), now.ino()) == mapped.of => now.len(),
+            // Deleted or replaced: the mapping still shows the old file, which cannot be truncated under this name any
+            // more.
+            Ok(_) => end,
+            Err(e) if e.kind() == std::io::ErrorKind::NotFound => end,
+            Err(e) => return Err(self.read_error(i, 0, e)),
+        };
+        // In the last page of a shrunken file, reads beyond the end give zeros without a fault.
+        if now < end || mapped.guard.was_hit() { Err(self.shrank(i, now)) } else { Ok(()) }
+    }
+
+    /// Fails if an input that stays mapped until the job ends has shrunk.
+    pub(crate) fn check_pinned(&self) -> Result<(), Error> {
+        lock(&self.pinned).iter().try_for_each(|(i, mapped)| self.check(*i, mapped, mapped.map.len() as u64))
+    }
+
+    /// Releases the pages of pinned mappings. The kernel reads them again on the next access.
+    pub(crate) fn release_pinned(&self) {
+        for mapped in lock(&self.pinned).values() {
+            mapped.release(0..mapped.map.len());
+        }
+    }
+
+    /// The same on all threads, for the end of a job. Unmapping would do it on one.
+    pub(crate) fn release_pinned_on(&self, exec: &dyn Exec) {
+        let (pinned, step) = (lock(&self.pinned), RELEASED as usize);
+        let starts = pinned.values().flat_map(|mapped| (0..mapped.map.len()).step_by(step).map(move |at| (mapped, at)));
+        let starts: Vec<_> = starts.collect();
+        in_order(exec, starts.len(), &|i| {
+            let (mapped, start) = starts[i];
+            mapped.release(start..mapped.map.len().min(start + step));
+        });
+    }
+}
+
+impl Mapped {
+    /// Drops the pages of a range from memory. Files are mapped whole and released in ranges: if each range had a
+    /// mapping of its own, records would cross their borders.
+    pub(super) fn release(&self, range: Range<usize>) {
+        if self.guard.was_hit() {
+            return;
+        }
+        const PAGE: usize = 4096;
+        let (start, end) = (range.start / PAGE * PAGE, range.end / PAGE * PAGE);
+        if start < end {
+            // SAFETY: the mapping is backed by a file, so the kernel reads dropped pages from it again.
+            let _ = unsafe { self.map.unchecked_advise_range(memmap2::UncheckedAdvice::DontNeed, start, end - start) };
+        }
+    }
+}

@@ -1,0 +1,166 @@
+//! Parquet files as inputs. A range of a file's bytes stands for the row groups that begin in it, so such files are divided
+//! into chunks and tasks like text. Mappers that take typed rows get batches; all others get lines.
+
+use std::io;
+use std::ops::Range;
+use std::sync::Arc;
+
+use super::decode::{Named, ReadOptions, is_damage};
+use super::load::{Content, Loaded, Visit};
+use super::sample::Records;
+use crate::error::Error;
+use crate::format::Format;
+use crate::format::warnings::InputWarning;
+use crate::row::parquet::Reader;
+use crate::row::{Batch, Group, ReadAt, Value};
+use crate::scratch::Mapping;
+use crate::value::Stable;
+
+/// Maximum number of row groups of a file whose first rows are sampled.
+const SAMPLED_GROUPS: usize = 16;
+/// The value of a folder that holds the rows without one, as Hive and Spark name it.
+const NO_VALUE: &str = "__HIVE_DEFAULT_PARTITION__";
+
+/// A Parquet input whose footer was read, or the reason why it is damaged.
+pub(crate) type Opened = Result<Reader, io::Error>;
+
+/// Reads from a mapping, and releases the pages that were read.
+pub(crate) fn read_mapping(mapping: Arc<dyn Mapping>) -> ReadAt {
+    Arc::new(move |out, at| {
+        let range = at as usize..at as usize + out.len();
+        out.copy_from_slice(mapping.bytes().get(range.clone()).ok_or(io::ErrorKind::UnexpectedEof)?);
+        mapping.release(range);
+        if mapping.is_intact() { Ok(()) } else { Err(io::Error::other("it shrank while it was read")) }
+    })
+}
+
+impl ReadOptions {
+    /// Whether an input that begins with `head` is read as Parquet. A page header or the footer follows the magic number,
+    /// and each begins with the byte 0x15.
+    pub(crate) fn is_parquet(&self, name: &str, head: &[u8]) -> bool {
+        let is_named = name.ends_with(".parquet") && !head.is_empty() && b"PAR".starts_with(&head[..head.len().min(3)]);
+        self.format.is_lines() && (head.starts_with(b"PAR1\x15") || is_named)
+    }
+
+    /// Reads the footer of input number `input`, and selects its columns. `names` are the names of all inputs.
+    pub(crate) fn open_parquet(&self, input: u32, names: &[String], read: ReadAt, len: u64) -> Result<Opened, Error> {
+        let name = &names[input as usize];
+        match Reader::open(read, len) {
+            Ok(mut file) => {
+                let selected = file.select(&self.rows.columns, folder_columns(name, names));
+                selected.map(|()| Ok(file)).map_err(|e| Error::Usage(format!("{name} {e}")))
+            }
+            Err(e) if self.skips && is_damage(&e) => Ok(Err(e)),
+            Err(source) => Err(Error::Read { name: name.clone(), offset: len, source }),
+        }
+    }
+
+    /// Passes the rows of the row groups that begin in a range to `visit`. Returns the length of the range.
+    pub(crate) fn load_parquet(
+        &self,
+        named: Named<'_>,
+        file: &Opened,
+        range: Range<u64>,
+        visit: &mut Visit<'_>,
+    ) -> Result<u64, Error> {
+        let file = match file {
+            Ok(file) => file,
+            Err(e) if range.start == 0 => return self.give_damage(named, 0, &e.to_string(), visit).map(|()| range.end),
+            Err(_) => return Ok(range.end - range.start),
+        };
+        for group in file.groups(range.clone()) {
+            // A row group is skipped whole or not at all.
+            match self.skips.then(|| file.batches(&group).find_map(Result::err)).flatten().filter(is_damage) {
+                None => self.load_group(named, file, &group, visit)?,
+                Some(e) => {
+                    let reason = format!("{} rows from row {} on are lost: {e}", group.rows, group.first_row);
+                    self.give_damage(named, group.offset, &reason, visit)?;
+                }
+            }
+        }
+        Ok(range.end - range.start)
+    }
+
+    fn load_group(&self, named: Named<'_>, file: &Reader, group: &Group, visit: &mut Visit<'_>) -> Result<(), Error> {
+        let (mut row, mut lines) = (group.first_row, Vec::new());
+        for batch in file.batches(group) {
+            let batch = batch.map_err(|e| unreadable(named.1, group, e))?;
+            lines.clear();
+            if !self.takes_batches {
+                self.write_lines(&batch, &mut lines).map_err(|e| unreadable(named.1, group, e))?;
+            }
+            // The number of its first row stands for a chunk's offset. An app may take the first line for a header.
+            let chunk = self.chunk(named, &lines).at(row.max(u64::from(!self.takes_batches)));
+            if !self.takes_batches && self.format == Format::Lines && self.rows.columns.is_empty() {
+                chunk.raise(InputWarning::ParquetAsJson);
+            }
+            let content = if self.takes_batches { Content::Batch(&batch) } else { Content::Records };
+            visit(&Loaded { chunk, stable: Stable::NONE, content })?;
+            row += batch.rows().len() as u64;
+        }
+        Ok(())
+    }
+
+    /// Appends each row as a line of JSON. If the user has selected one column and asks for no JSON, as its text.
+    fn write_lines(&self, batch: &Batch, out: &mut Vec<u8>) -> io::Result<()> {
+        let is_plain = self.rows.columns.len() == 1 && self.format == Format::Lines;
+        let written = batch.rows().try_for_each(|row| {
+            match row? {
+                row if is_plain => row.fields().iter().try_for_each(|(_, cell)| cell.plain(out))?,
+                row => row.json(out)?,
+            }
+            out.push(b'\n');
+            Ok::<(), String>(())
+        });
+        written.map_err(|e| io::Error::new(io::ErrorKind::InvalidData, e))
+    }
+
+    /// The first rows of some row groups that begin in a range, as lines.
+    pub(crate) fn sample_parquet(&self, input: u32, file: &Opened, range: Range<u64>, bytes: usize) -> Vec<Records> {
+        let Ok(file) = file else { return Vec::new() };
+        let groups = file.groups(range);
+        let groups = groups.iter().step_by(groups.len().div_ceil(SAMPLED_GROUPS).max(1));
+        let share = bytes / groups.len().max(1);
+        // The map reports a row group that cannot be read.
+        let first_rows = |group: &Group| {
+            let mut bytes = Vec::new();
+            self.write_lines(&file.batches(group).next()?.ok()?, &mut bytes).ok()?;
+            bytes.truncate(Format::Lines.cut(&bytes, 0, share.max(1)).end);
+            Some(Records { input, offset: group.offset, bytes })
+        };
+        groups.filter_map(first_rows).collect()
+    }
+}
+
+fn unreadable(name: &str, group: &Group, source: io::Error) -> Error {
+    Error::Read { name: name.into(), offset: group.offset, source }
+}
+
+/// The folders of a path that are named `column=value`.
+fn folders(name: &str) -> impl Iterator<Item = (&str, &str)> {
+    name.rsplit('/').skip(1).filter_map(|folder| folder.split_once('=')).filter(|(column, _)| !column.is_empty())
+}
+
+/// The columns that the folders of an input give, from the outermost on: name, value, and whether it has numbers. As in
+/// pyarrow, a column has numbers if its value is an integer for all inputs.
+fn folder_columns(name: &str, names: &[String]) -> Vec<(String, Value<'static>, bool)> {
+    let number = |value: &str| value.parse::<i64>().ok();
+    let column = |(column, value): (&str, &str)| {
+        let mut values = names.iter().flat_map(|name| folders(name)).filter(|(own, _)| *own == column);
+        let is_number = values.all(|(_, value)| value == NO_VALUE || number(value).is_some());
+        let value = match number(value) {
+            _ if value == NO_VALUE => Value::Null,
+            Some(n) if is_number => Value::Int(n.into()),
+            _ => Value::Text(unescaped(value).into_bytes().into()),
+        };
+        (unescaped(column), value, is_number)
+    };
+    let mut columns = Vec::from_iter(folders(name).map(column));
+    columns.reverse();
+    columns
+}
+
+/// Decodes `%XX`, with which writers escape the names of folders.
+fn unescaped(text: &str) -> String {
+    percent_encoding::percent_decode_str(text).decode_utf8().map_or_else(|_| text.into(), Into::into)
+}

@@ -1,0 +1,65 @@
+//! The rows that built-in apps write in place of lines, for `--output-format`.
+
+use super::{Output, is_full};
+use crate::error::{Error, excerpt};
+use crate::format::Format;
+use crate::row::Value;
+
+/// The columns of an app's rows.
+pub(crate) struct Columns {
+    names: &'static [&'static str],
+    /// Format of the input's records.
+    format: Format,
+    buffer: Vec<u8>,
+}
+
+impl Columns {
+    pub(crate) fn new(names: &'static [&'static str], format: Format) -> Box<Self> {
+        Box::new(Self { names, format, buffer: Vec::new() })
+    }
+}
+
+impl Output<'_> {
+    /// Whether the app must write rows.
+    #[inline(always)]
+    pub(crate) fn wants_rows(&self) -> bool {
+        self.columns.is_some()
+    }
+
+    /// Writes a row with a cell for each of the app's [columns](crate::app::App::columns).
+    #[cold]
+    pub(crate) fn row<const N: usize>(&mut self, cells: [Value<'_>; N]) {
+        let names = self.columns.iter().flat_map(|columns| columns.names).map(|name| name.as_bytes().into());
+        self.store(&Value::Struct(names.zip(cells).collect()));
+    }
+
+    /// Writes a record of the input as a row. Records of JSON have columns of their own, and so have those of CSV, which
+    /// the app must have encoded as rows.
+    #[cold]
+    pub(super) fn record_as_row(&mut self, record: &[u8]) {
+        let row = match self.columns.as_ref().map(|columns| columns.format) {
+            Some(Format::Json) if record.trim_ascii().is_empty() => return,
+            Some(Format::Json) => Value::of_json(record)
+                .map_err(|e| format!("--output-format needs JSON, but '{}' is none: {e}", excerpt(record))),
+            Some(Format::Csv(_)) => Value::decode(record).filter(|row| !row.fields().is_empty()).ok_or_else(|| {
+                "--output-format takes rows of CSV only from sort --header and from Python functions".into()
+            }),
+            Some(Format::Fixed(_)) => return self.row([Value::Bytes(record.into())]),
+            _ => return self.row([Value::text(record)]),
+        };
+        match row {
+            Ok(row) => self.store(&row),
+            Err(e) => _ = self.failed.get_or_insert(Error::Usage(e)),
+        }
+    }
+
+    fn store(&mut self, row: &Value<'_>) {
+        if is_full(&self.buf) {
+            self.full(0);
+        }
+        if let Some(columns) = &mut self.columns {
+            row.store(&mut columns.buffer, &mut self.buf);
+        }
+        self.end();
+    }
+}

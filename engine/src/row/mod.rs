@@ -1,0 +1,159 @@
+//! Typed rows: those of Parquet inputs, and those that jobs write for `--output-format`.
+//!
+//! A row is a [`Value::Struct`]. `stored` is its form between passes, `text` writes it as JSON or CSV, and `parquet` reads
+//! and writes Parquet files. `schema` finds the one type of each column. `docs/formats.md` has the table of conversions.
+
+#![warn(missing_docs)]
+
+#[cfg_attr(not(feature = "parquet"), path = "parquet/absent.rs")]
+pub(crate) mod parquet;
+mod parse;
+pub(crate) mod schema;
+mod stored;
+pub(crate) mod text;
+
+use std::borrow::Cow;
+use std::io;
+use std::sync::Arc;
+
+use jiff::civil;
+
+pub use parquet::Batch;
+
+/// Deepest nesting of lists and structs.
+pub const MAX_DEPTH: usize = 64;
+/// Nanoseconds of a day.
+const DAY: i128 = 86_400 * SECOND;
+const SECOND: i128 = 1_000_000_000;
+
+/// Bytes that a value borrows or owns.
+pub type Text<'v> = Cow<'v, [u8]>;
+
+/// A cell of a row, or a whole row.
+#[derive(Clone, Debug, PartialEq)]
+pub enum Value<'v> {
+    /// A missing value.
+    Null,
+    /// True or false.
+    Bool(bool),
+    /// An integer.
+    Int(i128),
+    /// A float, NaN and the infinities included.
+    Float(f64),
+    /// A decimal number without an exponent, such as `-1.10`.
+    Decimal(Cow<'v, str>),
+    /// Text. It should be UTF-8; writers reject what their format cannot hold.
+    Text(Text<'v>),
+    /// Raw bytes.
+    Bytes(Text<'v>),
+    /// A UUID.
+    Uuid(u128),
+    /// Days since 1970-01-01.
+    Date(i32),
+    /// Nanoseconds since midnight.
+    Time(i64),
+    /// Nanoseconds since the start of 1970, on a clock without a time zone.
+    DateTime(i128),
+    /// Nanoseconds since the start of 1970 in UTC.
+    Instant(i128),
+    /// Nanoseconds.
+    Duration(i128),
+    /// Items of one type.
+    List(Vec<Value<'v>>),
+    /// Items whose types may differ by their position.
+    Tuple(Vec<Value<'v>>),
+    /// Fields with their names.
+    Struct(Vec<(Text<'v>, Value<'v>)>),
+}
+
+impl<'v> Value<'v> {
+    /// Borrowed text.
+    pub fn text(bytes: &'v [u8]) -> Self {
+        Self::Text(bytes.into())
+    }
+
+    /// The fields of a struct; none for other values.
+    pub(crate) fn fields(&self) -> &[(Text<'v>, Self)] {
+        if let Self::Struct(fields) = self { fields } else { &[] }
+    }
+}
+
+/// The year, month, day, hour, minute, second and nanosecond that lie `nanos` after the start of 1970.
+///
+/// # Errors
+/// Fails outside of the years 1 to 9999, which are those of Python and of most readers of ISO 8601.
+pub fn calendar(nanos: i128) -> Result<[i32; 7], String> {
+    let days = i64::try_from(nanos.div_euclid(DAY)).ok().and_then(|days| jiff::Span::new().try_days(days).ok());
+    let date = days.and_then(|days| civil::date(1970, 1, 1).checked_add(days).ok()).filter(|date| date.year() > 0);
+    let date = date.ok_or("a date lies outside of the years 1 to 9999")?;
+    let (second, nano) = ((nanos.rem_euclid(DAY) / SECOND) as i32, nanos.rem_euclid(SECOND) as i32);
+    Ok([date.year().into(), date.month().into(), date.day().into(), second / 3600, second / 60 % 60, second % 60, nano])
+}
+
+/// Nanoseconds from the start of 1970 to that of a [`Value::Date`].
+pub fn start_of(days: i32) -> i128 {
+    i128::from(days) * DAY
+}
+
+/// A format of parts that other tools read as a table.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, clap::ValueEnum)]
+#[non_exhaustive]
+pub enum OutputFormat {
+    /// An object of JSON on each line: .jsonl
+    #[value(alias = "json")]
+    Jsonl,
+    /// Cells separated by commas, below a header: .csv
+    Csv,
+    /// Parquet: .parquet
+    Parquet,
+}
+
+impl OutputFormat {
+    /// All formats.
+    pub(crate) const ALL: [Self; 3] = [Self::Jsonl, Self::Csv, Self::Parquet];
+
+    /// The format's name, which is also the ending of its files.
+    pub fn name(self) -> &'static str {
+        match self {
+            Self::Jsonl => "jsonl",
+            Self::Csv => "csv",
+            Self::Parquet => "parquet",
+        }
+    }
+
+    /// The format of a part, by its name.
+    pub fn of_part(name: &str) -> Option<Self> {
+        let ending = name.rsplit('/').next()?.split('.').nth(1)?;
+        Self::ALL.into_iter().find(|format| format.name() == ending)
+    }
+}
+
+/// Fills a buffer with the bytes of a file from an offset on.
+pub(crate) type ReadAt = Arc<dyn Fn(&mut [u8], u64) -> io::Result<()> + Send + Sync>;
+
+/// A row group of a Parquet file.
+#[derive(Clone, Copy, Debug)]
+#[cfg_attr(not(feature = "parquet"), expect(dead_code, reason = "only the reader of Parquet has row groups"))]
+pub(crate) struct Group {
+    number: usize,
+    /// Offset of its first byte.
+    pub(crate) offset: u64,
+    /// Numbers of its first row in the file, and of its rows.
+    pub(crate) first_row: u64,
+    pub(crate) rows: u64,
+}
+
+/// How a job reads and writes rows.
+#[derive(Clone, Debug, Default)]
+pub struct Rows {
+    /// The columns of Parquet inputs to read; all if empty.
+    pub columns: Vec<String>,
+    /// Whether the job writes rows with [`Value::store`], which a later pass converts, instead of text.
+    pub writes: bool,
+}
+
+/// The settings of a job without flags about rows.
+pub(crate) static NO_ROWS: Rows = Rows { columns: Vec::new(), writes: false };
+
+#[cfg(test)]
+mod tests;

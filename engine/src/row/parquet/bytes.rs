@@ -1,0 +1,91 @@
+//! The bytes of a Parquet file for its reader, which takes the pages of all columns in turn. Each column of a row group has
+//! a window of its own, so that a bucket gets few and large requests, and memory does not grow with the row group.
+
+use std::io::{self, Read};
+use std::ops::Range;
+use std::sync::{Arc, Mutex};
+
+use bytes::Bytes;
+use parquet::errors::{ParquetError, Result};
+use parquet::file::reader::{ChunkReader, Length};
+
+use crate::row::ReadAt;
+use crate::sync::lock;
+
+/// Bytes of all windows together, and the bounds of each.
+const WINDOWS: u64 = 32 << 20;
+const MIN_WINDOW: u64 = 16 << 10;
+const MAX_WINDOW: u64 = 8 << 20;
+
+/// A file, with windows on some of its column chunks.
+#[derive(Clone)]
+pub(super) struct Windows(Arc<Shared>);
+
+struct Shared {
+    read: ReadAt,
+    len: u64,
+    /// The column chunks in the order of the file, each with the offset and the bytes of its window.
+    columns: Vec<(Range<u64>, Mutex<(u64, Bytes)>)>,
+    /// The error of a failed read. The reader reports all errors alike, but this one says nothing about the file.
+    failed: Mutex<Option<io::Error>>,
+}
+
+impl Windows {
+    pub(super) fn new(read: ReadAt, len: u64, mut columns: Vec<Range<u64>>) -> Self {
+        columns.sort_by_key(|column| column.start);
+        let columns = columns.into_iter().map(|column| (column, Mutex::default())).collect();
+        Self(Arc::new(Shared { read, len, columns, failed: Mutex::default() }))
+    }
+
+    pub(super) fn take_failure(&self) -> Option<io::Error> {
+        lock(&self.0.failed).take()
+    }
+
+    fn fetch(&self, range: Range<u64>) -> Result<Bytes> {
+        let mut bytes = vec![0; (range.end - range.start) as usize];
+        (self.0.read)(&mut bytes, range.start).map(|()| bytes.into()).map_err(|e| {
+            *lock(&self.0.failed) = Some(e);
+            ParquetError::General("the file cannot be read".into())
+        })
+    }
+}
+
+impl Length for Windows {
+    fn len(&self) -> u64 {
+        self.0.len
+    }
+}
+
+impl ChunkReader for Windows {
+    type T = Onward;
+
+    fn get_read(&self, start: u64) -> Result<Onward> {
+        Ok(Onward(self.clone(), start))
+    }
+
+    fn get_bytes(&self, start: u64, len: usize) -> Result<Bytes> {
+        let Shared { columns, len: all, .. } = &*self.0;
+        let end = start.checked_add(len as u64).filter(|end| end <= all);
+        let end = end.ok_or_else(|| ParquetError::EOF(format!("it needs {len} bytes from byte {start} on")))?;
+        let column = columns[..columns.partition_point(|(column, _)| column.start <= start)].last();
+        let Some((column, window)) = column else { return self.fetch(start..end) };
+        let (at, bytes) = &mut *lock(window);
+        if start < *at || end > *at + bytes.len() as u64 {
+            let size = (WINDOWS / columns.len() as u64).clamp(MIN_WINDOW, MAX_WINDOW);
+            (*at, *bytes) = (start, self.fetch(start..(start + size).min(column.end).min(*all).max(end))?);
+        }
+        Ok(bytes.slice((start - *at) as usize..(end - *at) as usize))
+    }
+}
+
+/// Reads from an offset on.
+pub(super) struct Onward(Windows, u64);
+
+impl Read for Onward {
+    fn read(&mut self, out: &mut [u8]) -> io::Result<usize> {
+        let n = self.0.len().saturating_sub(self.1).min(out.len() as u64) as usize;
+        out[..n].copy_from_slice(&self.0.get_bytes(self.1, n)?);
+        self.1 += n as u64;
+        Ok(n)
+    }
+}

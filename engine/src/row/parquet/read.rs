@@ -1,0 +1,211 @@
+//! Reads the row groups of a Parquet file as batches of rows, with the selected columns and those of its folders.
+
+use std::io;
+use std::ops::Range;
+use std::panic::{AssertUnwindSafe, catch_unwind};
+use std::sync::Arc;
+
+use arrow_array::{ArrayRef, Int64Array, RecordBatch, RecordBatchOptions, StringArray};
+use arrow_schema::{DataType, Field, FieldRef, Schema, TimeUnit};
+use parquet::arrow::ProjectionMask;
+use parquet::arrow::arrow_reader::{ArrowReaderMetadata, ArrowReaderOptions, ParquetRecordBatchReaderBuilder};
+use parquet::basic::Type as Physical;
+use parquet::errors::ParquetError;
+use parquet::file::metadata::ColumnChunkMetaData;
+
+use super::Batch;
+use super::bytes::Windows;
+use crate::row::{Group, ReadAt, Value};
+
+/// Target bytes of a batch, and its maximum number of rows.
+const BATCH_BYTES: u64 = 256 << 10;
+const BATCH_ROWS: u64 = 8192;
+/// Maximum rows of a batch if the file does not say how large its dictionaries of text make them.
+const UNSIZED_ROWS: u64 = 1024;
+
+/// An open file.
+pub(crate) struct Reader {
+    read: ReadAt,
+    len: u64,
+    metadata: ArrowReaderMetadata,
+    groups: Vec<Group>,
+    mask: ProjectionMask,
+    /// The columns of each batch.
+    columns: Vec<Column>,
+}
+
+enum Column {
+    /// The column with this number among those that are read.
+    Stored(usize),
+    /// A column from the name of a folder: its name, its value, and whether its values are numbers.
+    Folder(String, Value<'static>, bool),
+}
+
+impl Reader {
+    /// Reads the footer of a file of `len` bytes.
+    pub(crate) fn open(read: ReadAt, len: u64) -> io::Result<Self> {
+        let file = Windows::new(read.clone(), len, Vec::new());
+        let metadata = guarded(&file, || with_whole_years(ArrowReaderMetadata::load(&file, Default::default())?))?;
+        let (mut groups, mut first_row) = (Vec::new(), 0u64);
+        for (number, group) in metadata.metadata().row_groups().iter().enumerate() {
+            let rows = u64::try_from(group.num_rows()).unwrap_or(0);
+            // Some range of the file must own the group, whatever the footer says.
+            let offset = group.columns().first().map_or(0, |first| range_of(first).start).min(len - 1);
+            groups.push(Group { number, offset, first_row, rows });
+            first_row = first_row.saturating_add(rows);
+        }
+        let columns = (0..metadata.schema().fields().len()).map(Column::Stored).collect();
+        Ok(Self { read, len, metadata, groups, mask: ProjectionMask::all(), columns })
+    }
+
+    /// Selects the columns with these names, or all. `folders` are the columns from the file's path; a stored column of
+    /// the same name takes precedence.
+    pub(crate) fn select(
+        &mut self,
+        names: &[String],
+        mut folders: Vec<(String, Value<'static>, bool)>,
+    ) -> Result<(), String> {
+        let schema = self.metadata.schema();
+        folders.retain(|(name, ..)| schema.index_of(name).is_err());
+        if names.is_empty() {
+            self.columns
+                .extend(folders.into_iter().map(|(name, value, is_number)| Column::Folder(name, value, is_number)));
+            return Ok(());
+        }
+        let mut roots = Vec::from_iter(names.iter().filter_map(|name| schema.index_of(name).ok()));
+        roots.sort_unstable();
+        roots.dedup();
+        let column = |name: &String| match folders.iter().find(|(own, ..)| own == name).cloned() {
+            Some((name, value, is_number)) => Ok(Column::Folder(name, value, is_number)),
+            None => {
+                schema.index_of(name).map(|root| Column::Stored(roots.partition_point(|n| *n < root))).map_err(|_| {
+                    let all =
+                        schema.fields().iter().map(|field| field.name()).chain(folders.iter().map(|(name, ..)| name));
+                    format!(
+                        "has no column {name}; its columns are {}",
+                        Vec::from_iter(all.map(String::as_str)).join(", ")
+                    )
+                })
+            }
+        };
+        self.columns = names.iter().map(column).collect::<Result<_, _>>()?;
+        self.mask = ProjectionMask::roots(self.metadata.parquet_schema(), roots);
+        Ok(())
+    }
+
+    /// The row groups that begin in a range of bytes.
+    pub(crate) fn groups(&self, range: Range<u64>) -> Vec<Group> {
+        self.groups.iter().filter(|group| group.rows > 0 && range.contains(&group.offset)).copied().collect()
+    }
+
+    /// The rows of a group. The batches depend only on the file and the selected columns.
+    pub(crate) fn batches(&self, group: &Group) -> impl Iterator<Item = io::Result<Batch>> {
+        let chunks = self.metadata.metadata().row_group(group.number).columns().iter().enumerate();
+        let chunks = Vec::from_iter(chunks.filter(|(n, _)| self.mask.leaf_included(*n)).map(|(_, chunk)| chunk));
+        let file = Windows::new(self.read.clone(), self.len, chunks.iter().map(|chunk| range_of(chunk)).collect());
+        let builder = ParquetRecordBatchReaderBuilder::new_with_metadata(file.clone(), self.metadata.clone());
+        let builder = builder.with_row_groups(vec![group.number]).with_projection(self.mask.clone());
+        let builder = builder.with_batch_size(batch_rows(&chunks, group.rows));
+        let (mut builder, mut reader, mut left) = (Some(builder), None, group.rows);
+        std::iter::from_fn(move || {
+            let next = guarded(&file, || {
+                if let Some(builder) = builder.take() {
+                    reader = Some(builder.build()?);
+                }
+                let batch = reader.as_mut().and_then(Iterator::next).transpose()?;
+                match &batch {
+                    Some(batch) => left = left.saturating_sub(batch.num_rows() as u64),
+                    None if left > 0 => return Err(ParquetError::General(format!("a row group lacks {left} rows"))),
+                    None => {}
+                }
+                batch.map(|batch| self.arrange(&batch)).transpose()
+            });
+            if next.is_err() {
+                (reader, left) = (None, 0);
+            }
+            next.transpose()
+        })
+    }
+
+    /// Orders the columns of a batch, and adds those of folders.
+    fn arrange(&self, batch: &RecordBatch) -> Result<Batch, ParquetError> {
+        let rows = batch.num_rows();
+        let column = |column: &Column| -> (FieldRef, ArrayRef) {
+            let (name, array): (_, ArrayRef) = match column {
+                Column::Stored(n) => return (batch.schema_ref().fields()[*n].clone(), batch.column(*n).clone()),
+                Column::Folder(name, value, true) => {
+                    let n = if let Value::Int(n) = value { i64::try_from(*n).ok() } else { None };
+                    (name, Arc::new(Int64Array::from(vec![n; rows])))
+                }
+                Column::Folder(name, value, false) => {
+                    let text = if let Value::Text(text) = value { str::from_utf8(text).ok() } else { None };
+                    (name, Arc::new(StringArray::from(vec![text; rows])))
+                }
+            };
+            (Field::new(name, array.data_type().clone(), true).into(), array)
+        };
+        let (fields, arrays): (Vec<_>, Vec<_>) = self.columns.iter().map(column).unzip();
+        let options = RecordBatchOptions::new().with_row_count(Some(rows));
+        Ok(Batch(RecordBatch::try_new_with_options(Schema::new(fields).into(), arrays, &options)?))
+    }
+}
+
+/// The bytes of a column chunk. `ColumnChunkMetaData::byte_range` panics for negative numbers, and some writers set the
+/// offset of a missing dictionary to 0.
+fn range_of(chunk: &ColumnChunkMetaData) -> Range<u64> {
+    let start = chunk.dictionary_page_offset().filter(|offset| *offset > 0).unwrap_or(chunk.data_page_offset());
+    start.max(0) as u64..start.saturating_add(chunk.compressed_size()).max(0) as u64
+}
+
+/// Rows of a batch of these column chunks.
+fn batch_rows(chunks: &[&ColumnChunkMetaData], rows: u64) -> usize {
+    let size = |chunk: &&ColumnChunkMetaData| {
+        let text = chunk.unencoded_byte_array_data_bytes().unwrap_or(0);
+        text.max(chunk.uncompressed_size()).max(chunk.num_values().saturating_mul(8)).max(0) as u64
+    };
+    let is_unsized = |chunk: &&ColumnChunkMetaData| {
+        chunk.column_type() == Physical::BYTE_ARRAY && chunk.unencoded_byte_array_data_bytes().is_none()
+    };
+    let row = chunks.iter().map(size).fold(0, u64::saturating_add) / rows.max(1);
+    (BATCH_BYTES / row.max(1)).clamp(1, if chunks.iter().any(is_unsized) { UNSIZED_ROWS } else { BATCH_ROWS }) as usize
+}
+
+/// Reads the timestamps of Spark and Hive (INT96) as microseconds. As nanoseconds, which is the crate's default, those
+/// before 1677 and after 2262 silently wrap around.
+fn with_whole_years(metadata: ArrowReaderMetadata) -> Result<ArrowReaderMetadata, ParquetError> {
+    fn changed(field: &FieldRef, leaves: &mut dyn Iterator<Item = Physical>) -> FieldRef {
+        let of = match field.data_type() {
+            DataType::Struct(fields) => DataType::Struct(fields.iter().map(|field| changed(field, leaves)).collect()),
+            DataType::List(item) => DataType::List(changed(item, leaves)),
+            DataType::LargeList(item) => DataType::LargeList(changed(item, leaves)),
+            DataType::FixedSizeList(item, n) => DataType::FixedSizeList(changed(item, leaves), *n),
+            DataType::Map(entry, is_sorted) => DataType::Map(changed(entry, leaves), *is_sorted),
+            leaf => match (leaves.next(), leaf) {
+                (Some(Physical::INT96), DataType::Timestamp(_, zone)) => {
+                    DataType::Timestamp(TimeUnit::Microsecond, zone.clone())
+                }
+                _ => leaf.clone(),
+            },
+        };
+        Field::clone(field).with_data_type(of).into()
+    }
+    let mut leaves = metadata.parquet_schema().columns().iter().map(|leaf| leaf.physical_type());
+    let fields: arrow_schema::Fields =
+        metadata.schema().fields().iter().map(|field| changed(field, &mut leaves)).collect();
+    if fields == *metadata.schema().fields() {
+        return Ok(metadata);
+    }
+    let options = ArrowReaderOptions::new().with_schema(Schema::new(fields).into());
+    ArrowReaderMetadata::try_new(metadata.metadata().clone(), options)
+}
+
+/// Runs code of the crate `parquet`, which panics on some damaged files. Errors about the content are `InvalidData`.
+fn guarded<T>(file: &Windows, read: impl FnOnce() -> Result<T, ParquetError>) -> io::Result<T> {
+    let cause = match catch_unwind(AssertUnwindSafe(read)) {
+        Ok(Ok(done)) => return Ok(done),
+        Ok(Err(e)) => e.to_string().rsplit("error: ").next().unwrap_or_default().to_string(),
+        Err(_) => "its content is inconsistent".into(),
+    };
+    let what = format!("the Parquet file is cut short or damaged, or uses a feature that is not supported: {cause}");
+    Err(file.take_failure().unwrap_or_else(|| io::Error::new(io::ErrorKind::InvalidData, what)))
+}

@@ -1,0 +1,177 @@
+//! The type of each column of an output, found from all of its rows.
+//!
+//! A type widens to hold each value that it sees, if it can. Otherwise it stays, and the writer rejects the value with its
+//! row. Types are passed on as [examples](Type::example), so seeing an example merges two types.
+
+use std::collections::BTreeMap;
+
+use super::Value;
+
+/// Maximum number of columns of an output, and of fields of a nested struct.
+pub(crate) const MAX_FIELDS: usize = 10_000;
+/// Maximum number of digits of a decimal number, as in DuckDB and Spark.
+pub(crate) const MAX_DIGITS: usize = 38;
+/// Longest tuple whose items may have different types.
+const MAX_TUPLE: usize = 100;
+
+/// The type of a column, or of whole rows.
+#[derive(Clone, Debug, Default, PartialEq)]
+pub(crate) enum Type {
+    /// All values were missing.
+    #[default]
+    Null,
+    Bool,
+    Int,
+    Float,
+    /// Has this many digits after the point. Integers beyond 64 bits have this type too.
+    Decimal(usize),
+    Text,
+    Bytes,
+    Uuid,
+    Date,
+    Time(Unit),
+    DateTime(Unit),
+    Instant(Unit),
+    Duration(Unit),
+    List(Box<Type>),
+    Tuple(Vec<Type>),
+    Struct(Fields),
+}
+
+/// The nanoseconds of the coarsest unit that holds all values: microseconds, unless one needs more digits.
+pub(crate) type Unit = i128;
+pub(crate) const MICRO: Unit = 1000;
+
+/// The fields of a struct, in the order in which they were first seen.
+#[derive(Clone, Debug, Default, PartialEq)]
+pub(crate) struct Fields {
+    pub(crate) all: Vec<(Vec<u8>, Type)>,
+    numbers: BTreeMap<Vec<u8>, usize>,
+}
+
+impl Fields {
+    /// The number of a field. Rows mostly have the same fields, so the one at `likely` is tried first.
+    pub(crate) fn find(&self, name: &[u8], likely: usize) -> Option<usize> {
+        let is_likely = self.all.get(likely).is_some_and(|(own, _)| own == name);
+        if is_likely { Some(likely) } else { self.numbers.get(name).copied() }
+    }
+
+    /// The value of each field in a struct.
+    pub(crate) fn arrange<'r, 'v>(&self, row: &'r Value<'v>) -> Result<Vec<&'r Value<'v>>, String> {
+        let mut cells = vec![&Value::Null; self.all.len()];
+        for (n, (name, value)) in row.fields().iter().enumerate() {
+            let too_many =
+                || format!("there are more than {MAX_FIELDS} names of fields; write such data as a list of pairs");
+            cells[self.find(name, n).ok_or_else(too_many)?] = value;
+        }
+        Ok(cells)
+    }
+
+    /// Adds the fields of a struct. Without `has_types`, only their names are kept.
+    pub(crate) fn add(&mut self, row: &Value<'_>, has_types: bool) {
+        for (n, (name, value)) in row.fields().iter().enumerate() {
+            let number = match self.find(name, n) {
+                Some(number) => number,
+                None if self.all.len() == MAX_FIELDS => continue,
+                None => {
+                    self.numbers.insert(name.to_vec(), self.all.len());
+                    self.all.push((name.to_vec(), Type::Null));
+                    self.all.len() - 1
+                }
+            };
+            if has_types {
+                self.all[number].1.add(value);
+            }
+        }
+    }
+
+    pub(crate) fn example(&self) -> Value<'static> {
+        Value::Struct(self.all.iter().map(|(name, of)| (name.clone().into(), of.example())).collect())
+    }
+}
+
+impl Type {
+    /// The type of a value, without the types of its items or fields.
+    pub(crate) fn of(value: &Value<'_>) -> Self {
+        let unit = |nanos: &i128| if nanos % MICRO == 0 { MICRO } else { 1 };
+        match value {
+            Value::Null => Self::Null,
+            Value::Bool(_) => Self::Bool,
+            Value::Int(n) if i64::try_from(*n).is_ok() => Self::Int,
+            Value::Int(_) => Self::Decimal(0),
+            Value::Float(_) => Self::Float,
+            Value::Decimal(text) => Self::Decimal(text.split_once('.').map_or(0, |(_, end)| end.len().min(MAX_DIGITS))),
+            Value::Text(_) => Self::Text,
+            Value::Bytes(_) => Self::Bytes,
+            Value::Uuid(_) => Self::Uuid,
+            Value::Date(_) => Self::Date,
+            Value::Time(nanos) => Self::Time(unit(&(*nanos).into())),
+            Value::DateTime(nanos) => Self::DateTime(unit(nanos)),
+            Value::Instant(nanos) => Self::Instant(unit(nanos)),
+            Value::Duration(nanos) => Self::Duration(unit(nanos)),
+            Value::Tuple(items) if items.len() <= MAX_TUPLE => Self::Tuple(vec![Self::Null; items.len()]),
+            Value::List(_) | Value::Tuple(_) => Self::List(Box::default()),
+            Value::Struct(_) => Self::Struct(Fields::default()),
+        }
+    }
+
+    /// Widens the type so that it holds a value, if it can.
+    pub(crate) fn add(&mut self, value: &Value<'_>) {
+        if *self == Self::Null {
+            *self = Self::of(value);
+        }
+        match (&mut *self, value) {
+            (Self::Struct(fields), Value::Struct(_)) => fields.add(value, true),
+            (Self::Tuple(types), Value::Tuple(items)) if types.len() == items.len() => {
+                types.iter_mut().zip(items).for_each(|(of, item)| of.add(item));
+            }
+            (Self::Tuple(types), Value::Tuple(_) | Value::List(_)) => {
+                *self = Self::List(Box::new(Self::common(types)));
+                self.add(value);
+            }
+            (Self::List(of), Value::List(items) | Value::Tuple(items)) => items.iter().for_each(|item| of.add(item)),
+            _ => self.widen(Self::of(value)),
+        }
+    }
+
+    fn widen(&mut self, other: Self) {
+        match (&mut *self, &other) {
+            (Self::Int, Self::Float | Self::Decimal(_)) => *self = other,
+            (Self::Decimal(scale), Self::Decimal(more)) => *scale = *more.max(scale),
+            (Self::Time(unit), Self::Time(finer))
+            | (Self::DateTime(unit), Self::DateTime(finer))
+            | (Self::Instant(unit), Self::Instant(finer))
+            | (Self::Duration(unit), Self::Duration(finer)) => *unit = *finer.min(unit),
+            _ => {}
+        }
+    }
+
+    /// The type that holds as many of these as it can.
+    pub(crate) fn common(types: &[Self]) -> Self {
+        let mut common = Self::Null;
+        types.iter().for_each(|of| common.add(&of.example()));
+        common
+    }
+
+    /// A value of exactly this type.
+    pub(crate) fn example(&self) -> Value<'static> {
+        match self {
+            Self::Null => Value::Null,
+            Self::Bool => Value::Bool(false),
+            Self::Int => Value::Int(0),
+            Self::Float => Value::Float(0.0),
+            Self::Decimal(scale) => Value::Decimal(format!("{:.scale$}", 0.0).into()),
+            Self::Text => Value::text(b""),
+            Self::Bytes => Value::Bytes(b"".into()),
+            Self::Uuid => Value::Uuid(0),
+            Self::Date => Value::Date(0),
+            Self::Time(unit) => Value::Time(*unit as i64),
+            Self::DateTime(unit) => Value::DateTime(*unit),
+            Self::Instant(unit) => Value::Instant(*unit),
+            Self::Duration(unit) => Value::Duration(*unit),
+            Self::List(of) => Value::List(vec![of.example()]),
+            Self::Tuple(types) => Value::Tuple(types.iter().map(Self::example).collect()),
+            Self::Struct(fields) => fields.example(),
+        }
+    }
+}

@@ -1,0 +1,137 @@
+//! Rows between the pass that makes them and the passes that convert them. Each is a record of a dataset.
+//!
+//! A value is a letter for its type, then its content. Numbers and lengths are LEB128, signed ones after zigzag encoding.
+
+use super::{MAX_DEPTH, Value};
+use crate::format::records;
+
+impl<'v> Value<'v> {
+    /// Appends the value as a record of a dataset. `buffer` is overwritten.
+    pub fn store(&self, buffer: &mut Vec<u8>, out: &mut Vec<u8>) {
+        buffer.clear();
+        self.encode(buffer);
+        records::write(buffer, out);
+    }
+
+    pub(crate) fn encode(&self, out: &mut Vec<u8>) {
+        let signed = |tag, n: i128, out: &mut Vec<u8>| tagged(tag, (n << 1 ^ n >> 127) as u128, out);
+        let bytes = |tag, bytes: &[u8], out: &mut Vec<u8>| {
+            tagged(tag, bytes.len() as u128, out);
+            out.extend_from_slice(bytes);
+        };
+        match self {
+            Self::Null => out.push(b'N'),
+            Self::Bool(is) => out.push(if *is { b'T' } else { b'F' }),
+            Self::Int(n) => signed(b'i', *n, out),
+            Self::Float(x) => {
+                out.push(b'f');
+                out.extend_from_slice(&x.to_le_bytes());
+            }
+            Self::Decimal(digits) => bytes(b'm', digits.as_bytes(), out),
+            Self::Text(text) => bytes(b's', text, out),
+            Self::Bytes(raw) => bytes(b'b', raw, out),
+            Self::Uuid(n) => tagged(b'u', *n, out),
+            Self::Date(days) => signed(b'd', (*days).into(), out),
+            Self::Time(nanos) => signed(b't', (*nanos).into(), out),
+            Self::DateTime(nanos) => signed(b'l', *nanos, out),
+            Self::Instant(nanos) => signed(b'z', *nanos, out),
+            Self::Duration(nanos) => signed(b'p', *nanos, out),
+            Self::List(items) | Self::Tuple(items) => {
+                tagged(if matches!(self, Self::List(_)) { b'[' } else { b'(' }, items.len() as u128, out);
+                items.iter().for_each(|item| item.encode(out));
+            }
+            Self::Struct(fields) => {
+                tagged(STRUCT, fields.len() as u128, out);
+                for (name, value) in fields {
+                    number(name.len() as u128, out);
+                    out.extend_from_slice(name);
+                    value.encode(out);
+                }
+            }
+        }
+    }
+
+    /// The value that [`Value::encode`] has written; `None` for other bytes.
+    pub(crate) fn decode(bytes: &'v [u8]) -> Option<Self> {
+        let mut reader = Reader(bytes);
+        reader.value(0).filter(|_| reader.0.is_empty())
+    }
+}
+
+/// Begins each row. No text does.
+const STRUCT: u8 = 1;
+
+fn tagged(tag: u8, n: u128, out: &mut Vec<u8>) {
+    out.push(tag);
+    number(n, out);
+}
+
+fn number(mut n: u128, out: &mut Vec<u8>) {
+    while n >= 0x80 {
+        out.push(n as u8 | 0x80);
+        n >>= 7;
+    }
+    out.push(n as u8);
+}
+
+struct Reader<'v>(&'v [u8]);
+
+impl<'v> Reader<'v> {
+    fn number(&mut self) -> Option<u128> {
+        let mut n = 0;
+        for shift in (0..128).step_by(7) {
+            let byte = *self.0.split_off_first()?;
+            n |= u128::from(byte & 0x7f) << shift;
+            if byte < 0x80 {
+                return Some(n);
+            }
+        }
+        None
+    }
+
+    fn signed(&mut self) -> Option<i128> {
+        self.number().map(|n| (n >> 1) as i128 ^ -((n & 1) as i128))
+    }
+
+    /// A number of bytes or items, which cannot exceed the bytes that are left.
+    fn len(&mut self) -> Option<usize> {
+        usize::try_from(self.number()?).ok().filter(|len| *len <= self.0.len())
+    }
+
+    fn bytes(&mut self) -> Option<&'v [u8]> {
+        let len = self.len()?;
+        self.0.split_off(..len)
+    }
+
+    fn items<T>(&mut self, mut item: impl FnMut(&mut Self) -> Option<T>) -> Option<Vec<T>> {
+        let len = self.len()?;
+        let mut all = Vec::with_capacity(len.min(1024));
+        for _ in 0..len {
+            all.push(item(self)?);
+        }
+        Some(all)
+    }
+
+    fn value(&mut self, depth: usize) -> Option<Value<'v>> {
+        Some(match *self.0.split_off_first().filter(|_| depth <= MAX_DEPTH)? {
+            b'N' => Value::Null,
+            b'T' => Value::Bool(true),
+            b'F' => Value::Bool(false),
+            b'i' => Value::Int(self.signed()?),
+            b'f' => Value::Float(f64::from_le_bytes(self.0.split_off(..8)?.try_into().ok()?)),
+            b'm' => Value::Decimal(str::from_utf8(self.bytes()?).ok()?.into()),
+            b's' => Value::text(self.bytes()?),
+            b'b' => Value::Bytes(self.bytes()?.into()),
+            b'u' => Value::Uuid(self.number()?),
+            b'd' => Value::Date(self.signed()?.try_into().ok()?),
+            b't' => Value::Time(self.signed()?.try_into().ok()?),
+            b'l' => Value::DateTime(self.signed()?),
+            b'z' => Value::Instant(self.signed()?),
+            b'p' => Value::Duration(self.signed()?),
+            b'[' => Value::List(self.items(|rest| rest.value(depth + 1))?),
+            b'(' => Value::Tuple(self.items(|rest| rest.value(depth + 1))?),
+            STRUCT => Value::Struct(self.items(|rest| Some((rest.bytes()?.into(), rest.value(depth + 1)?)))?),
+            _ => return None,
+        })
+    }
+}

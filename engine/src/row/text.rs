@@ -1,0 +1,166 @@
+//! Writes values as JSON (RFC 8259) and as cells of CSV (RFC 4180). Types that these formats lack become the same text in
+//! both.
+
+use std::io::Write as _;
+
+use base64::Engine as _;
+use base64::engine::general_purpose::STANDARD;
+
+use super::{SECOND, Value, calendar, start_of};
+
+pub(crate) const NOT_UTF8: &str =
+    "text that is not UTF-8; name the encoding of the input with --encoding, or use bytes";
+
+/// Appends formatted text. Writing to a vector cannot fail.
+macro_rules! put {
+    ($out:expr, $($text:tt)*) => {{
+        let _ = write!($out, $($text)*);
+    }};
+}
+
+impl Value<'_> {
+    /// Appends the value as JSON, or says why it has no such form.
+    pub(crate) fn json(&self, out: &mut Vec<u8>) -> Result<(), String> {
+        match self {
+            Self::Null => out.extend_from_slice(b"null"),
+            Self::Float(x) if x.is_nan() => out.extend_from_slice(b"null"),
+            Self::Bool(_) | Self::Int(_) | Self::Duration(_) => self.plain(out)?,
+            Self::Float(x) if x.is_finite() => self.plain(out)?,
+            Self::Text(text) => string(text, out)?,
+            Self::List(items) | Self::Tuple(items) => enclosed(*b"[]", items, out, Self::json)?,
+            Self::Struct(fields) => enclosed(*b"{}", fields, out, |(name, value), out| {
+                string(name, out)?;
+                out.push(b':');
+                value.json(out)
+            })?,
+            _ => {
+                out.push(b'"');
+                self.plain(out)?;
+                out.push(b'"');
+            }
+        }
+        Ok(())
+    }
+
+    /// Appends the value as text without quotes or escapes. Nested values are JSON.
+    pub(crate) fn plain(&self, out: &mut Vec<u8>) -> Result<(), String> {
+        match self {
+            Self::Null => {}
+            Self::Bool(is) => put!(out, "{is}"),
+            Self::Int(n) => put!(out, "{n}"),
+            Self::Float(x) if x.is_infinite() => put!(out, "{}Infinity", if *x < 0.0 { "-" } else { "" }),
+            Self::Float(x) => put!(out, "{x:?}"),
+            Self::Decimal(digits) => out.extend_from_slice(digits.as_bytes()),
+            Self::Text(text) => out.extend_from_slice(text),
+            Self::Bytes(raw) => out.extend_from_slice(STANDARD.encode(raw).as_bytes()),
+            Self::Uuid(n) => {
+                let hex = format!("{n:032x}");
+                put!(out, "{}-{}-{}-{}-{}", &hex[..8], &hex[8..12], &hex[12..16], &hex[16..20], &hex[20..]);
+            }
+            Self::Date(days) => date(calendar(start_of(*days))?, out),
+            Self::Time(nanos) => time(calendar((*nanos).into())?, out),
+            Self::DateTime(nanos) | Self::Instant(nanos) => {
+                let fields = calendar(*nanos)?;
+                date(fields, out);
+                out.push(b'T');
+                time(fields, out);
+                out.extend_from_slice(if let Self::Instant(_) = self { b"+00:00" } else { b"" });
+            }
+            Self::Duration(nanos) => {
+                let (sign, whole) = (if *nanos < 0 { "-" } else { "" }, (nanos / SECOND).unsigned_abs());
+                let fraction = format!("{:09}", (nanos % SECOND).unsigned_abs());
+                put!(out, "{sign}{whole}.{:0<1}", fraction.trim_end_matches('0'));
+            }
+            Self::List(_) | Self::Tuple(_) | Self::Struct(_) => self.json(out)?,
+        }
+        Ok(())
+    }
+
+    /// Appends the value as a cell of CSV. A missing value is an empty cell, and empty text is `""`.
+    fn cell(&self, out: &mut Vec<u8>) -> Result<(), String> {
+        let start = out.len();
+        self.plain(out)?;
+        let text = str::from_utf8(&out[start..]).map_err(|_| format!("it has {NOT_UTF8}"))?;
+        // Readers that guess the separator may take any of these for it, and some trim spaces or skip comments.
+        let has_marks = text.bytes().any(|byte| matches!(byte, b',' | b';' | b'\t' | b'"' | b'\n' | b'\r'));
+        let is_odd = text.is_empty() || text.starts_with([' ', '#', '\u{feff}']);
+        if has_marks || (is_odd && *self != Self::Null) {
+            let quoted = format!("\"{}\"", text.replace('"', "\"\""));
+            out.splice(start.., quoted.into_bytes());
+        }
+        Ok(())
+    }
+
+    /// The start of the value, for a message.
+    pub(crate) fn excerpt(&self) -> String {
+        const MAX_CHARS: usize = 200;
+        let mut json = Vec::new();
+        let is_whole = self.json(&mut json).is_ok();
+        let text = String::from_utf8_lossy(&json);
+        let shown: String = text.chars().take(MAX_CHARS).collect();
+        if is_whole && shown.len() == text.len() { shown } else { shown + "…" }
+    }
+}
+
+/// Appends a row of CSV.
+pub(crate) fn csv_row(cells: &[&Value<'_>], out: &mut Vec<u8>) -> Result<(), String> {
+    for (n, cell) in cells.iter().enumerate() {
+        out.extend_from_slice(if n > 0 { b"," } else { b"" });
+        cell.cell(out)?;
+    }
+    // Readers skip empty lines.
+    out.extend_from_slice(if cells == [&Value::Null] { b"\"\"\n" } else { b"\n" });
+    Ok(())
+}
+
+fn date([year, month, day, ..]: [i32; 7], out: &mut Vec<u8>) {
+    put!(out, "{year:04}-{month:02}-{day:02}");
+}
+
+/// As Python's `isoformat` writes it, with more digits if the time has nanoseconds.
+fn time([.., hour, minute, second, nano]: [i32; 7], out: &mut Vec<u8>) {
+    put!(out, "{hour:02}:{minute:02}:{second:02}");
+    match nano {
+        0 => {}
+        _ if nano % 1000 == 0 => put!(out, ".{:06}", nano / 1000),
+        _ => put!(out, ".{nano:09}"),
+    }
+}
+
+fn enclosed<T>(
+    [open, close]: [u8; 2],
+    items: &[T],
+    out: &mut Vec<u8>,
+    write: impl Fn(&T, &mut Vec<u8>) -> Result<(), String>,
+) -> Result<(), String> {
+    out.push(open);
+    for (n, item) in items.iter().enumerate() {
+        out.extend_from_slice(if n > 0 { b"," } else { b"" });
+        write(item, out)?;
+    }
+    out.push(close);
+    Ok(())
+}
+
+/// Appends a string of JSON. Half of a surrogate pair, which Python encodes like a character, stays an escape.
+fn string(mut text: &[u8], out: &mut Vec<u8>) -> Result<(), String> {
+    out.push(b'"');
+    loop {
+        let valid = text.utf8_chunks().next().map_or("", |chunk| chunk.valid());
+        let start = out.len();
+        serde_json::to_writer(&mut *out, valid).map_err(|e| e.to_string())?;
+        // Remove its quotes.
+        out.remove(start);
+        out.pop();
+        match text[valid.len()..] {
+            [] => break,
+            [0xed, high @ 0xa0..=0xbf, low @ 0x80..=0xbf, ..] => {
+                put!(out, "\\u{:04x}", 0xd000 | u16::from(high & 0x3f) << 6 | u16::from(low & 0x3f));
+                text = &text[valid.len() + 3..];
+            }
+            _ => return Err(format!("it has {NOT_UTF8}")),
+        }
+    }
+    out.push(b'"');
+    Ok(())
+}
