@@ -19,6 +19,8 @@ pub(crate) mod steps;
 #[cfg(feature = "scripts")]
 mod streaming;
 #[cfg(feature = "scripts")]
+mod tables;
+#[cfg(feature = "scripts")]
 mod ties;
 #[cfg(feature = "wasm")]
 mod wasm;
