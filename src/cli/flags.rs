@@ -32,7 +32,7 @@ pub(crate) struct JobFlags {
     /// Files, folders, quoted globs ('logs/**/*.gz'), the same in buckets (s3://bucket/logs/), or - for standard input
     ///
     /// A folder stands for all files below it, except those whose names begin with '_' or '.'. Compressed data is
-    /// recognised by its content and decompressed: gzip, zstd, bzip2, lz4, compress and zlib. Hadoop's snappy and LZ4
+    /// recognised by its content and decompressed: gzip, zstd, bzip2, xz, lz4, compress and zlib. Hadoop's snappy and LZ4
     /// files are recognised by their names. An input that is given twice is read twice, as two documents of the same
     /// name. A URL such as file:///logs names a path of this machine. URLs with s3://, az:// and gs:// name objects in
     /// buckets of Amazon S3, Azure and Google Cloud; credentials are read from the environment variables of their own
@@ -45,7 +45,7 @@ pub(crate) struct JobFlags {
     #[arg(id = "job.inputs-from", long = "inputs-from", value_name = "FILE", value_hint = ValueHint::FilePath)]
     #[arg(help_heading = INPUT)]
     pub(crate) inputs_from: Option<PathBuf>,
-    /// How to split inputs into records: lines, csv (rows; csv:; for another separator), json (one value per line),
+    /// How to split inputs into records: lines, csv (rows; options as in csv:;,header=none,quote=none), json (values),
     /// xml:NAME (elements), whole (one per file), fixed:N (N bytes each), nul (each ends in a NUL) or delimiter:STRING,
     /// as in 'delimiter:\n\n'; the default depends on the app
     #[arg(id = "job.input-format", long = "input-format", value_name = "FORMAT", help_heading = INPUT)]
@@ -89,7 +89,7 @@ pub(crate) struct JobFlags {
     #[arg(id = "job.temp-dir", long = "temp-dir", value_name = "DIR", value_hint = ValueHint::DirPath)]
     #[arg(help_heading = RUNNING)]
     pub(crate) temp_dir: Option<PathBuf>,
-    /// Skip up to N records that the app reports as bad, and keep them in _bad/ of the output
+    /// Skip up to N bad records and damaged files, and keep them in _bad/ of the output
     #[arg(id = "job.skip-bad-records", long = "skip-bad-records", value_name = "N", default_value_t = 0)]
     #[arg(hide_default_value = true, help_heading = RUNNING)]
     pub(crate) skip_bad_records: u64,

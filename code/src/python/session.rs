@@ -7,6 +7,7 @@ use std::sync::{LazyLock, Mutex};
 
 use gristmill_engine::job::Observer;
 use gristmill_engine::runner::{Attempt, AttemptError, Bad, Counters, Failed, Session};
+use gristmill_engine::stats::counters;
 use gristmill_engine::steps::Graph;
 use gristmill_engine::sync::lock;
 use serde::Deserialize;
@@ -325,7 +326,7 @@ impl Session for Task<'_> {
             interpreter.process.settle();
             interpreter.process.take_lines().for_each(|line| self.observer.log(&self.name, &line));
             for (name, n) in interpreter.process.counters() {
-                *counters.entry(name).or_default() += n;
+                counters::add(&mut counters, name, n);
             }
             self.pool.put(interpreter);
         }

@@ -72,12 +72,28 @@ const JOBS: &[(&str, Same, &str)] = &[
     ("smlx", Lines, "python join.py --input left=@/text --input right=@/text"),
     ("sm", Bytes, "python join.py --input left=@/text --input right=@/text --reducers 2"),
     ("smfl", Bytes, "python rounds.py @/text"),
+    ("sml", Bytes, "wordcount @/text --reducers 3 --output-format parquet"),
+    ("sm", Bytes, "sort @/rows.csv --input-format csv --header --reducers 2 --output-format csv --compress gzip"),
+    ("smx", Bytes, "sort @/rows.parquet --columns key --reducers 3"),
+    ("smx", Bytes, "python sums.py @/rows.parquet --reducers 2 --output-format csv"),
+    ("sm", Bytes, "python sums.py @/rows.json --input-format json"),
+    ("sm", Lines, "python odd.py @/text @/cut.gz --map-only --output-format jsonl --skip-bad-records 9"),
+    ("sm", Bytes, "python odd.py @/text --output-format parquet --skip-bad-records 9"),
+    ("sm", Bytes, "python rounds.py @/text --reducers 2 --output-format parquet"),
     #[cfg(feature = "wasm")]
     ("sm", Bytes, "wasm lines.wasm @/text --reducers 2"),
 ];
 
 /// The code of the jobs.
-const CODE: [(&str, &str); 5] = [
+const CODE: [(&str, &str); 6] = [
+    (
+        "odd.py",
+        "from datetime import date
+def map(_, line):
+    key, n, text = line.split('\\t')
+    yield {'key': key, 'n': int(n), 'text': text, 'day': date.fromordinal(int(n))}
+",
+    ),
     (
         "count.sh",
         r#"#!/bin/sh
@@ -142,13 +158,19 @@ impl Size {
         }
         let write = |name: &str, content: &dyn Fn() -> Vec<u8>| {
             if self.jobs().any(|(_, job)| job.contains(name)) {
-                both.file(&format!("{}/{name}", self.letter), content());
+                both.file(&format!("{}/{}", self.letter, name.trim_end()), content());
             }
         };
         write("text.gz", &|| gzip(lines.concat().as_bytes()));
         let csv = |(key, n, text)| format!("{key},{n},\"{text},\n\"\"\"\n");
         write("rows.csv", &|| ("key,n,text\n".to_string() + &String::from_iter(rows().map(csv))).into());
         let json = |(key, n, text)| format!("{}\n", serde_json::json!({"key": key, "n": n, "text": text}));
+        write("cut.gz", &|| gzip(lines.concat().as_bytes())[..50].into());
+        write("rows.json ", &|| format!("[{}]", Vec::from_iter(rows().map(json)).join(",")).into());
+        if self.jobs().any(|(_, job)| job.contains("rows.parquet")) {
+            let job = format!("run python odd.py {0}/text -o {0}/rows.parquet --output-format parquet", self.letter);
+            both.json(&format!("{job} --skip-bad-records 9 --json"));
+        }
         write("rows.jsonl", &|| (String::from_iter(rows().map(json)) + "{\n").into());
     }
 

@@ -49,7 +49,7 @@ fn a_guessed_header_is_told_and_can_be_set() {
     );
     rows("spelt,4\nemmer,9\n", "csv").noted("csv,header=none");
     assert_eq!(rows("spelt, 4\nemmer, 9\n", "csv,header=none").silent(), "[\"spelt\", \"4\"]\n[\"emmer\", \"9\"]\n");
-    rows("k,,\nx,,\ny,1,2\n", "csv").noted("keeps only the last");
+    rows("k,,\n1,,\n2,3,4\n", "csv").noted("keeps only the last");
     assert_eq!(rows("kg\n\"\"\n \n2\n", "csv").silent(), "{\"kg\": \"\"}\n{\"kg\": \"2\"}\n");
 }
 

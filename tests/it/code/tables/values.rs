@@ -100,8 +100,8 @@ fn joined(left: &str, right: &str, join: &str) -> [Ended; 2] {
         "inputs = {{'a': 'json', 'b': 'json'}}\ndef by(_, row):\n    yield row['k'], row\n\
          def both(key, a, b):\n    {join}\nsteps = [step(map=by, join=both)]\n"
     );
-    let ends = ["", "--reducers 1"].map(|flag| f.job(&code, &format!("--input a=a --input b=b {flag}")));
-    assert!(ends[0].err.contains("in memory") && !ends[1].err.contains("in memory"), "{ends:?}");
+    let ends = ["", "--reducers 1"].map(|flag| f.job(&code, &format!("--input a=a --input b=b --json {flag}")));
+    assert!(ends[0].err.contains("broadcast") && !ends[1].err.contains("broadcast"), "{ends:?}");
     ends
 }
 

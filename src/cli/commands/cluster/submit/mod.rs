@@ -67,7 +67,7 @@ struct SubmitFlags {
     /// default, as long as each slot of the cluster gets a task
     #[arg(id = "job.map-task-size", long = "map-task-size", value_name = "SIZE")]
     map_task_size: Option<Size>,
-    /// How to split inputs into records: lines, csv (rows; csv:; for another separator), json (one value per line),
+    /// How to split inputs into records: lines, csv (rows; options as in csv:;,header=none,quote=none), json (values),
     /// xml:NAME (elements), whole (one per file), fixed:N (N bytes each), nul (each ends in a NUL) or delimiter:STRING,
     /// as in 'delimiter:\n\n'
     #[arg(id = "job.input-format", long = "input-format", value_name = "FORMAT")]
