@@ -8,7 +8,7 @@ pub(crate) mod memory_dataset;
 pub mod tasks;
 
 use std::io::Write;
-use std::path::PathBuf;
+use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
 use crate::app::{App, Shuffle};
@@ -85,6 +85,15 @@ pub trait Job: Send + Sync {
     /// # Errors
     /// Fails if the code cannot be loaded, or its steps have a mistake.
     fn steps(&self, _: &Options, _: &Context<'_>) -> Result<Option<Steps>, Error> {
+        Ok(None)
+    }
+
+    /// The file to read in place of an input, if the job's code writes that input itself when it is loaded. The file
+    /// lasts as long as the job. May run user code.
+    ///
+    /// # Errors
+    /// Fails if the code cannot be loaded.
+    fn own_input(&self, _: &Path, _: &Options, _: &Context<'_>) -> Result<Option<PathBuf>, Error> {
         Ok(None)
     }
 

@@ -1,5 +1,6 @@
 //! The job over a [`Runner`]: its settings, and how each way to run it sets up the code.
 
+use std::path::{Path, PathBuf};
 use std::sync::atomic::AtomicBool;
 use std::sync::{Arc, Mutex};
 
@@ -289,6 +290,10 @@ impl Job for RunnerJob {
 
     fn steps(&self, options: &Options, context: &Context<'_>) -> Result<Option<Steps>, Error> {
         self.runner.steps(&options.scratch, context)
+    }
+
+    fn own_input(&self, input: &Path, options: &Options, context: &Context<'_>) -> Result<Option<PathBuf>, Error> {
+        self.runner.own_input(input, &options.scratch, context)
     }
 
     fn attempts(&self) -> Option<u32> {

@@ -33,7 +33,7 @@ mod ties;
 
 use std::fmt;
 use std::io::{Read, Write};
-use std::path::Path;
+use std::path::{Path, PathBuf};
 
 pub use attempt::AttemptError;
 #[doc(hidden)]
@@ -142,6 +142,15 @@ pub trait Runner: Send + Sync {
     /// Fails if the code cannot be loaded, or its steps have a mistake.
     fn steps(&self, folder: &Path, context: &Context<'_>) -> Result<Option<Steps>, Error> {
         let _ = (folder, context);
+        Ok(None)
+    }
+
+    /// See [`Job::own_input`](crate::job::Job::own_input). It may use `folder` as [`Runner::prepare`] does.
+    ///
+    /// # Errors
+    /// Fails if the code cannot be loaded.
+    fn own_input(&self, input: &Path, folder: &Path, context: &Context<'_>) -> Result<Option<PathBuf>, Error> {
+        let _ = (input, folder, context);
         Ok(None)
     }
 

@@ -27,7 +27,7 @@ use crate::cli::inputs::Named;
 use crate::cli::output::progress::{self, ProgressDisplay, ProgressObserver};
 use crate::cli::output::report::Summary;
 use crate::cli::output::{Failure, say, stdout};
-use crate::cli::{inputs, signals};
+use crate::cli::{inputs, program, signals};
 use destination::Destination;
 
 /// Bytes of input below which the output always stays in the system's cache.
@@ -39,6 +39,7 @@ pub(crate) struct UnlistedJob {
     pub(crate) flags: JobFlags,
     request: Request,
     job: Box<dyn Job>,
+    brings_code: bool,
     /// Whether its output is temporary, and only for the next job.
     pub(crate) is_passed_on: bool,
 }
@@ -54,7 +55,14 @@ impl UnlistedJob {
         let request = Request::new(matches, flags.has_inputs()).map_err(Failure::Usage)?;
         flags.check(request.keep.is_some())?;
         let job = entry.job(matches, Files::Here)?;
-        Ok(Self { app: entry.name().into(), flags, request, job, is_passed_on: false })
+        Ok(Self {
+            app: entry.name().into(),
+            flags,
+            request,
+            job,
+            brings_code: entry.brings_code(),
+            is_passed_on: false,
+        })
     }
 
     /// Whether the user has named inputs.
@@ -62,9 +70,26 @@ impl UnlistedJob {
         self.flags.has_inputs() || !self.request.inputs.is_empty()
     }
 
+    /// Replaces the inputs that the job's code writes itself.
+    fn use_own_inputs(&mut self) -> Result<(), Failure> {
+        let exec = Threads::new(1).map_err(|e| Failure::System("start threads", e))?;
+        let (options, observer) = (self.flags.options(), ProgressObserver::new(&program(), self.flags.talks()));
+        let context = Context { exec: &exec, observer: &observer, stop: &signals::STOP };
+        for input in &mut self.flags.input {
+            if let Some(own) = self.job.own_input(Path::new(input), &options, &context)? {
+                *input = own.into();
+            }
+        }
+        Ok(())
+    }
+
     /// Lists the job's inputs.
-    pub(crate) fn list(self) -> Result<PreparedJob, Failure> {
-        let (begun, Self { app, flags, request, job, is_passed_on }) = (Instant::now(), self);
+    pub(crate) fn list(mut self) -> Result<PreparedJob, Failure> {
+        let begun = Instant::now();
+        if self.brings_code {
+            self.use_own_inputs()?;
+        }
+        let Self { app, flags, request, job, is_passed_on, .. } = self;
         let listed = if_slow(&flags, "listing the inputs", || inputs::list(&flags, &request.inputs));
         let (listing, named) = listed.map_err(or_interrupted)?;
         let (mut options, threads) = (flags.options(), flags.threads(&listing.inputs));
