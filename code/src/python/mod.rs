@@ -61,6 +61,7 @@ const PROGRAMS: Programs = &[
     ("harness.py", include_str!("harness/main.py")),
     ("gristmill_errors.py", include_str!("harness/gristmill_errors.py")),
     ("gristmill_frames.py", include_str!("harness/gristmill_frames.py")),
+    ("gristmill_hidden.py", include_str!("harness/gristmill_hidden.py")),
     ("gristmill_job.py", include_str!("harness/gristmill_job.py")),
     ("gristmill_keys.py", include_str!("harness/gristmill_keys.py")),
     ("gristmill_large_group.py", include_str!("harness/gristmill_large_group.py")),

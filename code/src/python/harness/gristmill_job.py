@@ -11,6 +11,7 @@ import types
 import warnings
 from typing import Any, Callable, Iterator
 
+import gristmill_hidden
 import gristmill_steps
 from gristmill_values import Wrong
 
@@ -44,6 +45,7 @@ class Job:
         else:
             self.find_functions(module, name)
             self.notes = [f"{name} {mistake}" for mistake in reduce_mistakes(source, self.reduce)]
+        gristmill_hidden.reveal(vars(module))
         setup = self.find(module, "setup")
         if setup:
             setup()

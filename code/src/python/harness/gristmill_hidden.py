@@ -1,0 +1,27 @@
+"""A job's functions `map` and `reduce` hide Python's functions of these names. This keeps both usable."""
+
+from __future__ import annotations
+
+import functools
+from typing import Any, Callable
+
+HIDDEN: dict[str, Callable[..., Any]] = {"map": map, "reduce": functools.reduce}
+
+
+def reveal(namespace: dict[str, Any]) -> None:
+    """Lets a call such as `map(int, cells)` in a loaded file reach Python's function. The job's never gets a function as key."""
+    steps = namespace.get("steps")
+    for name, usual in HIDDEN.items():
+        own = namespace.get(name)
+        # In a file with steps, a function of this name may be a helper.
+        is_jobs = not isinstance(steps, (list, tuple)) or any(getattr(step, name, None) is own for step in steps)
+        if is_jobs and getattr(own, "__globals__", None) is namespace:
+            namespace[name] = either(own, usual)
+
+
+def either(own: Any, usual: Callable[..., Any]) -> Callable[..., Any]:
+    @functools.wraps(own)
+    def call(*arguments: Any, **named: Any) -> Any:
+        return (usual if len(arguments) > 1 and callable(arguments[0]) else own)(*arguments, **named)
+
+    return call
