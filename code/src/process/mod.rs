@@ -3,7 +3,8 @@
 //! `Command` holds the program, its folder and limits. `session` sends input and reads output over pipes, on the
 //! calling thread. `side_files` reads the files that a task leaves for the output. `stderr` collects counters, status
 //! and the last lines. `folder` manages the files of a job, `archive` unpacks archives among them, and `words` splits
-//! command lines as Hadoop does. `mistakes` explains why a command fails.
+//! command lines as Hadoop does. `mistakes` and `causes` explain why a command fails, and `python_path`
+//! adapts Python to the sandbox.
 //!
 //! Each process runs below a `supervisor`, which starts it in its sandbox and ends all processes that it started.
 //! `link` is the socket over which session and supervisor exchange a `plan` and reports, `tree` lists and measures
@@ -11,11 +12,13 @@
 //! `streaming` define what input and output mean.
 
 pub(crate) mod archive;
+mod causes;
 pub(crate) mod child;
 pub(crate) mod folder;
 mod link;
 mod mistakes;
 mod plan;
+pub(crate) mod python_path;
 pub(crate) mod script;
 pub(crate) mod session;
 mod side_files;
@@ -48,8 +51,10 @@ pub(crate) struct Command {
     pub(crate) folder: PathBuf,
     /// The sandbox; `None` runs the process without one.
     pub(crate) sandbox: Option<Sandbox>,
-    /// Advice to add to errors that the sandbox may have caused.
-    pub(crate) advice: &'static str,
+    /// Whether the job comes from another machine, where other flags give it more rights.
+    pub(crate) is_foreign: bool,
+    /// The folder with the copies of the job's files.
+    pub(crate) shipped: PathBuf,
     /// Resource limits of the process.
     pub(crate) limits: Limits,
     /// Prefix of lines on standard error that report a counter or a status.
@@ -60,10 +65,19 @@ pub(crate) struct Command {
     pub(crate) codes_count: bool,
 }
 
+impl Command {
+    /// Advice for the failure that these last lines of the process report; empty if there is none.
+    pub(crate) fn advice(&self, lines: &[String]) -> String {
+        causes::denial(self, lines).or_else(|| causes::missing(lines)).unwrap_or_default()
+    }
+}
+
 /// The files and limits of a job's processes, set when the job begins.
 pub(crate) struct Place {
     pub(crate) files: Files,
     pub(crate) limits: Limits,
+    /// The first entries of `PYTHONPATH`.
+    python_path: Vec<PathBuf>,
 }
 
 impl Place {
@@ -81,7 +95,8 @@ impl Place {
         let limits = sandbox.limits(context.exec.threads());
         let mut room = Room::new(limits.scratch, context.stop);
         let files = Files::new(parent, shipped, &mut room)?;
-        Ok((Self { files, limits }, room))
+        let python_path = python_path::install(&files.shipped())?;
+        Ok((Self { files, limits, python_path }, room))
     }
 
     /// A command that works in `folder`, without a time limit.
@@ -94,23 +109,44 @@ impl Place {
     ) -> Command {
         Command {
             sandbox: sandbox.sandbox(&words, &environment, folder, self.files.readable()),
-            advice: sandbox.advice(),
+            is_foreign: sandbox.foreign,
+            shipped: self.files.shipped(),
             limits: self.limits,
             words,
-            environment,
+            environment: self.completed(environment),
             folder: folder.into(),
             prefix: "reporter:".into(),
             patience: None,
             codes_count: true,
         }
     }
+
+    /// Adds the job's own entries to `PYTHONPATH`.
+    pub(crate) fn completed(&self, mut environment: Vec<(OsString, OsString)>) -> Vec<(OsString, OsString)> {
+        let at = environment.iter().position(|(name, _)| name == python_path::NAME);
+        let others = at.map(|at| PathBuf::from(environment.remove(at).1)).filter(|all| !all.as_os_str().is_empty());
+        environment.push((python_path::NAME.into(), python_path::joined(self.python_path.iter().chain(&others))));
+        environment
+    }
 }
 
 /// The variables of this process's environment that user code inherits.
 pub(crate) fn inherited() -> BTreeMap<OsString, OsString> {
     const NAMES: [&str; 9] = ["HOME", "USER", "LOGNAME", "SHELL", "TZ", "LANG", "LANGUAGE", "LD_LIBRARY_PATH", "PATH"];
-    let kept = |name: &str| NAMES.contains(&name) || name.starts_with("LC_");
-    std::env::vars_os().filter(|(name, _)| name.to_str().is_some_and(kept)).collect()
+    let kept = |name: &str| NAMES.contains(&name) || name.starts_with("LC_") || name.ends_with("_NUM_THREADS");
+    let mut all: BTreeMap<_, _> = std::env::vars_os().filter(|(name, _)| name.to_str().is_some_and(kept)).collect();
+    let entries = Some(python_path::inherited()).filter(|entries| !entries.is_empty());
+    all.extend(entries.map(|entries| (python_path::NAME.into(), python_path::joined(entries))));
+    all
+}
+
+/// Splits the values of a flag for variables, each `NAME=VALUE`.
+pub(crate) fn variables(cmdenv: &[String]) -> Result<Vec<(String, String)>, String> {
+    let pair = |text: &String| match text.split_once('=') {
+        Some((name, value)) if !name.is_empty() => Ok((name.to_string(), value.to_string())),
+        _ => Err(format!("-cmdenv {text} is not NAME=VALUE")),
+    };
+    cmdenv.iter().map(pair).collect()
 }
 
 /// The environment of a process that works in `folder`, which comes first in its `PATH`.

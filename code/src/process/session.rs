@@ -17,8 +17,7 @@ use rustix::process::Signal;
 use super::link::Supervisor;
 use super::plan::{Bound, End, SupervisorReport};
 use super::stderr::StderrLog;
-use super::{Command, mistakes};
-use crate::sandbox::Limits;
+use super::{Command, causes, mistakes};
 use gristmill_engine::sizes::Size;
 
 /// Longest wait before checking whether the job was stopped.
@@ -37,10 +36,7 @@ pub(crate) struct Process {
     supervisor: Supervisor,
     /// Whether the supervisor has reported that no process is left.
     idle: bool,
-    program: String,
-    limits: Limits,
-    /// Advice to add to errors that the sandbox may have caused; empty without a sandbox.
-    advice: &'static str,
+    command: Command,
     /// Advice for a mistake in the command, which takes the place of all other advice.
     mistake: Option<&'static str>,
     input: Option<OwnedFd>,
@@ -50,8 +46,6 @@ pub(crate) struct Process {
     stderr: StderrLog,
     /// Lines of standard error to show to the user, not fetched yet.
     shown: Vec<String>,
-    patience: Option<Duration>,
-    codes_count: bool,
     /// Time of the last input or output, plus the time spent between calls, so that only idle time within calls counts.
     active: Instant,
     /// When the last call ended.
@@ -67,15 +61,13 @@ impl Process {
     /// # Errors
     /// Fails if the machine cannot start the supervisor. A missing program is reported later.
     pub(crate) fn begin(command: &Command) -> Result<Self, AttemptError> {
-        let program = command.words.first().ok_or_else(|| failed("its command is empty"))?;
+        command.words.first().ok_or_else(|| failed("its command is empty"))?;
         let unstarted =
             |source| Error::Write { action: "start a supervisor for", path: command.folder.clone(), source };
         let mut process = Self {
             supervisor: Supervisor::start(command).map_err(unstarted)?,
             idle: true,
-            program: program.clone(),
-            limits: command.limits,
-            advice: command.sandbox.as_ref().map_or("", |_| command.advice),
+            command: command.clone(),
             mistake: mistakes::advice(&command.words, &command.folder),
             input: None,
             output: None,
@@ -83,8 +75,6 @@ impl Process {
             unread: 0,
             stderr: StderrLog::new(&command.prefix),
             shown: Vec::new(),
-            patience: command.patience,
-            codes_count: command.codes_count,
             active: Instant::now(),
             left: None,
             end: None,
@@ -229,7 +219,7 @@ impl Process {
                 SupervisorReport::Ended(end) => self.end = Some(end),
                 SupervisorReport::Idle => self.idle = true,
                 SupervisorReport::NoSandbox(why) => {
-                    let advice = self.advice;
+                    let advice = causes::general(&self.command);
                     return Err(self.failure(format!("it was not started, because its sandbox failed: {why}{advice}")));
                 }
             }
@@ -249,39 +239,39 @@ impl Process {
     fn outcome(&mut self, end: End) -> Result<(), Failed> {
         let what = match end {
             End::Code(0) => return Ok(()),
-            End::Code(_) if !self.codes_count => return Ok(()),
+            End::Code(_) if !self.command.codes_count => return Ok(()),
             // Shells report a signal as 128 plus its number.
             End::Code(code) if code == 128 + Signal::XCPU.as_raw() || code == 128 + Signal::XFSZ.as_raw() => {
                 return self.outcome(End::Signal(code - 128));
             }
             End::Code(code) => format!("it exited with code {code}"),
             End::NotBegun(error) => {
-                let advice = if error == Errno::ACCESS.raw_os_error() { self.advice } else { "" };
+                let advice = if error == Errno::ACCESS.raw_os_error() { causes::general(&self.command) } else { "" };
                 let error = io::Error::from_raw_os_error(error);
                 let remedy = if self.mistake.is_some() { "" } else { remedy(&error) };
-                format!("cannot start '{}': {error}{remedy}{advice}", self.program)
+                format!("cannot start '{}': {error}{remedy}{advice}", self.command.words[0])
             }
             End::Signal(signal) if signal == Signal::XCPU.as_raw() => {
-                let seconds = self.limits.cpu.unwrap_or_default();
+                let seconds = self.command.limits.cpu.unwrap_or_default();
                 format!("it was killed because a process used {seconds} s of CPU time, the limit (--task-cpu)")
             }
             End::Signal(signal) if signal == Signal::XFSZ.as_raw() => {
-                let most = Size(self.limits.scratch);
+                let most = Size(self.command.limits.scratch);
                 format!("it was killed because a file reached {most}, the limit of a task (--task-scratch)")
             }
             End::Signal(signal) => format!("it was killed by signal {signal}{}", called(signal)),
             End::Over(Bound::Memory, used) => {
-                let (used, most) = (Size(used), Size(self.limits.memory));
+                let (used, most) = (Size(used), Size(self.command.limits.memory));
                 format!("it was killed because it used {used} of memory; the limit is {most} (--task-memory)")
             }
             End::Over(Bound::Scratch, used) => {
-                let (used, most) = (Size(used), Size(self.limits.scratch));
+                let (used, most) = (Size(used), Size(self.command.limits.scratch));
                 format!("it was killed because its folder grew to {used}; the limit is {most} (--task-scratch)")
             }
             End::Over(Bound::Processes, used) => {
                 format!(
                     "it was killed because it had {used} processes and threads; the limit is {} (--task-processes)",
-                    self.limits.processes
+                    self.command.limits.processes
                 )
             }
         };
@@ -290,6 +280,14 @@ impl Process {
 
     /// Ends the process, and returns a failure with the last lines of its standard error.
     fn failure(&mut self, what: String) -> Failed {
+        let (status, mut words) = self.last_words();
+        let place = causes::crash(&mut words).unwrap_or_default();
+        let advice = self.mistake.map_or_else(|| self.command.advice(&words), String::from);
+        Failed { what: what + &place + &status + &advice, words }
+    }
+
+    /// Ends the process. Returns its last status for an error, and the last lines of its standard error.
+    fn last_words(&mut self) -> (String, Vec<String>) {
         self.kill();
         let shown = &mut self.shown;
         // A process that could not be ended might write forever.
@@ -302,17 +300,11 @@ impl Process {
         }
         self.stderr.end(&mut |line| shown.push(line.into()));
         let status = self.stderr.status.as_ref().map_or(String::new(), |it| format!(" (its last status: {it})"));
-        let words: Vec<String> = self.stderr.words.iter().cloned().collect();
-        let advice = match words.iter().any(|line| is_refusal(line)) {
-            true => self.advice,
-            false if words.iter().any(|line| line.contains("No such file")) => "; ship missing files with --file",
-            false => "",
-        };
-        Failed { what: what + &status + self.mistake.unwrap_or(advice), words }
+        (status, self.stderr.words.iter().cloned().collect())
     }
 
     fn be_patient(&mut self) -> Result<(), Failed> {
-        match self.patience {
+        match self.command.patience {
             Some(patience) if self.active.elapsed() > patience => {
                 let seconds = patience.as_secs_f64();
                 let what = format!("it was killed because it had no input, output or messages for {seconds} s");
@@ -374,9 +366,9 @@ impl Process {
 
     /// A failure that the code itself reported. `words` are added to its last lines.
     pub(crate) fn failed(&mut self, what: String, words: Vec<String>) -> Failed {
-        let mut failed = self.failure(what);
-        failed.words.extend(words);
-        failed
+        let (status, mut all) = self.last_words();
+        all.extend(words);
+        Failed { what: what + &status + &causes::denial(&self.command, &all).unwrap_or_default(), words: all }
     }
 
     /// Ends the process and all processes that it started.
@@ -456,11 +448,6 @@ fn poll(fds: &[(Descriptor, BorrowedFd<'_>, PollFlags)], wait: Duration) -> io::
     }
     let ready = polled.iter().zip(fds).filter(|(polled, _)| !polled.revents().is_empty());
     Ok(ready.map(|(_, (who, ..))| *who).collect())
-}
-
-/// Whether a line reports a denied permission, as the sandbox may cause.
-fn is_refusal(line: &str) -> bool {
-    ["Permission denied", "Operation not permitted"].iter().any(|refusal| line.contains(refusal))
 }
 
 fn failed(what: &str) -> Failed {

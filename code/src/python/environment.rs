@@ -10,6 +10,7 @@ use std::os::unix::fs::symlink;
 use std::path::{Component, Path, PathBuf};
 
 use gristmill_engine::error::Error;
+use gristmill_engine::job::Observer;
 
 use super::PACKED;
 use crate::process::archive::{self, Room};
@@ -64,6 +65,7 @@ impl Source {
         files: &Path,
         room: &mut Room<'_>,
         probe: &Probe<'_>,
+        observer: &dyn Observer,
     ) -> Result<Python, Error> {
         let plain = |program: String| Ok(Python { base: program.clone(), program });
         let folder = match self {
@@ -89,7 +91,14 @@ impl Source {
             return Err(wrong(format!("it has no {CONFIGURATION} of its own")));
         }
         let configuration = Configuration::read(&files.join(folder)).map_err(wrong)?;
-        let (base, real) = configuration.interpreter(probe)?.map_err(wrong)?;
+        let (base, real) = match configuration.interpreter(probe)? {
+            // The user has only activated the environment. The job may not need it.
+            Err(e) if !python.contains('/') => {
+                observer.note(&format!("a worker runs its own {python} instead of your virtual environment: {e}"));
+                return plain(python.into());
+            }
+            found => found.map_err(wrong)?,
+        };
         let path = files.join(LINKED);
         match configuration.link(&path, folder, &real) {
             Ok(program) => Ok(Python { program: program.to_string_lossy().into_owned(), base }),

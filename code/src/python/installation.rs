@@ -15,7 +15,7 @@ use super::environment::{self, Python, Source};
 use super::{PACKED, wheels};
 use crate::process::folder::{self, Shipped, TMP};
 use crate::process::session::Process;
-use crate::process::{self, Command, Place, archive};
+use crate::process::{self, Command, Place, archive, python_path};
 use crate::sandbox::flags::SandboxFlags;
 
 /// The folder for packages from wheels, within the job's files.
@@ -25,6 +25,11 @@ const WHEELS: &str = ".wheels";
 const OURS: &str = ".harness";
 /// Maximum bytes that an interpreter may print when it is asked for its version.
 const PROBE_BYTES: usize = 8 << 10;
+/// Variables of every interpreter. With a fixed hash seed, sets have the same order on every machine, and jobs the same
+/// result.
+const VARIABLES: [(&str, &str); 3] = [("PYTHONHASHSEED", "0"), ("PYTHONDONTWRITEBYTECODE", "1"), ("PYTHONUTF8", "1")];
+/// The variable for the threads of numerical libraries. Its default is 1 here, since each core has an interpreter.
+const THREADS: &str = "OMP_NUM_THREADS";
 
 // A documentation comment here would replace the help of the app.
 #[derive(Clone, Debug, clap::Args)]
@@ -32,7 +37,7 @@ pub(crate) struct ScriptFlags {
     /// Python file of the job
     #[arg(id = "python.script", value_name = "SCRIPT.py")]
     pub(crate) script: PathBuf,
-    /// Python interpreter, version 3.8 or newer; submit ships its virtual environment
+    /// Python interpreter, version 3.8 or newer; submit ships its virtual environment, by default the active one
     #[arg(long, value_name = "COMMAND", default_value = "python3")]
     pub(super) python: String,
     /// Folder with wheels of the packages that the file imports; nothing is downloaded
@@ -48,6 +53,9 @@ pub(crate) struct ScriptFlags {
     /// archive's name, or NAME with FILE#NAME. --python may name an interpreter in one
     #[arg(long, value_name = "FILES", value_delimiter = ',')]
     pub(crate) archives: Vec<String>,
+    /// Environment variable of the code; may be given several times
+    #[arg(long, value_name = "NAME=VALUE")]
+    cmdenv: Vec<String>,
 }
 
 impl ScriptFlags {
@@ -63,6 +71,21 @@ impl ScriptFlags {
             shipped.push(Shipped::new(self.name(), self.script.clone()));
         }
         Ok(shipped)
+    }
+
+    /// Notes about variables of this process that the job's file reads, but does not get.
+    fn notes(&self, variables: &[(String, String)]) -> Vec<String> {
+        let text = std::fs::read_to_string(&self.script).unwrap_or_default();
+        let lines: Vec<&str> =
+            text.lines().filter(|line| line.contains("environ") || line.contains("getenv")).collect();
+        let passed = environment(Path::new(""), variables);
+        let note = |name: String| {
+            let is_read = |line: &&str| line.split(['"', '\'']).any(|quoted| quoted == name);
+            (lines.iter().any(is_read) && passed.iter().all(|(other, _)| *other != *name)).then(|| {
+                format!("{} does not get {name} from your environment; add --cmdenv {name}=\"${name}\"", self.name())
+            })
+        };
+        std::env::vars_os().filter_map(|(name, _)| note(name.into_string().ok()?)).collect()
     }
 
     /// The paths of all files and folders that tasks need.
@@ -87,6 +110,10 @@ pub(crate) struct Installation {
     /// The value of `--python`, and where that interpreter is.
     python: String,
     source: Source,
+    /// Variables that replace the inherited ones.
+    pub(crate) variables: Vec<(String, String)>,
+    /// Notes for the user.
+    pub(crate) notes: Vec<String>,
 }
 
 impl Installation {
@@ -118,7 +145,16 @@ impl Installation {
             (Some(folder), Files::Here) => wheels::below(folder)?,
             (Some(folder), Files::Copies(all)) => wheels::among(folder, folder::copies_of(folder, all)?)?,
         };
-        Ok(Self { name: flags.name(), programs, shipped, wheels, python, source })
+        let threads = std::env::var(THREADS).unwrap_or_else(|_| "1".into());
+        let own = VARIABLES.into_iter().chain([(THREADS, &*threads)]).map(|(name, value)| (name.into(), value.into()));
+        let variables: Vec<_> = own.chain(process::variables(&flags.cmdenv)?).collect();
+        let notes = if let Files::Here = files { flags.notes(&variables) } else { Vec::new() };
+        Ok(Self { name: flags.name(), programs, shipped, wheels, python, source, variables, notes })
+    }
+
+    /// The environment of an interpreter that works in `folder`.
+    pub(crate) fn environment(&self, folder: &Path) -> Vec<(OsString, OsString)> {
+        environment(folder, &self.variables)
     }
 
     /// Copies everything into a new folder below `folder`, and chooses the interpreter.
@@ -130,24 +166,20 @@ impl Installation {
     ) -> Result<(Place, Launcher), Error> {
         let (here, mut room) = Place::new(sandbox, &self.shipped, folder, context)?;
         let files = here.files.shipped();
-        for (name, text) in self.programs {
-            let path = files.join(OURS).join(name);
-            let written = std::fs::create_dir_all(files.join(OURS)).and_then(|()| std::fs::write(&path, text));
-            written.map_err(|source| Error::Write { action: "write", path, source })?;
-        }
+        python_path::write(&files.join(OURS), self.programs)?;
         for wheel in &self.wheels {
             archive::unpack("wheel.whl", wheel, &files.join(WHEELS), &mut room)?;
         }
         let probe = |python: &str| {
             let folder = here.files.attempt()?;
             let words = [python, "-I", "-c", environment::PROBE].map(String::from).into();
-            let command = here.command(sandbox, words, environment(folder.path()), folder.path());
+            let command = here.command(sandbox, words, self.environment(folder.path()), folder.path());
             match output(&command, PROBE_BYTES, context.stop) {
                 Err(AttemptError::Job(error)) => Err(error),
                 out => Ok(String::from_utf8_lossy(&out.unwrap_or_default()).into_owned()),
             }
         };
-        let python = self.source.prepare(&self.python, &files, &mut room, &probe)?;
+        let python = self.source.prepare(&self.python, &files, &mut room, &probe, context.observer)?;
         let program = files.join(OURS).join(self.programs.first().map_or("", |program| program.0));
         Ok((here, Launcher { python, program, script: files.join(&self.name) }))
     }
@@ -171,16 +203,11 @@ impl Launcher {
     }
 }
 
-/// Variables of every interpreter. With a fixed hash seed, sets have the same order on every machine, and jobs the same
-/// result.
-pub(crate) const VARIABLES: [(&str, &str); 3] =
-    [("PYTHONHASHSEED", "0"), ("PYTHONDONTWRITEBYTECODE", "1"), ("PYTHONUTF8", "1")];
-
-/// The environment of an interpreter that works in `folder`.
-pub(crate) fn environment(folder: &Path) -> Vec<(OsString, OsString)> {
+/// The environment of an interpreter that works in `folder`, with these variables.
+fn environment(folder: &Path, variables: &[(String, String)]) -> Vec<(OsString, OsString)> {
     let mut all: BTreeMap<OsString, OsString> = process::inherited();
     all.insert("TMPDIR".into(), folder.join(TMP).into());
-    all.extend(VARIABLES.map(|(name, value)| (name.into(), value.into())));
+    all.extend(variables.iter().map(|(name, value)| (name.into(), value.into())));
     process::with_path(folder, all)
 }
 

@@ -41,7 +41,8 @@ use gristmill_engine::runner::{
 use gristmill_engine::steps::flags::{InputFlags, PassFlags};
 use gristmill_engine::steps::{Join, Load, LookupJob, Pass, Steps, Writes};
 
-use crate::process::{Command, Place};
+pub use crate::process::python_path::MODULES;
+use crate::process::{Command, Place, python_path};
 use crate::sandbox::flags::{Policy, SandboxFlags};
 use feeder::Feeder;
 use feeder::value::Values;
@@ -59,6 +60,7 @@ pub const PACKED: &str = ".python-environment.tar.zst";
 /// The program that interpreters run, and its modules.
 const PROGRAMS: Programs = &[
     ("harness.py", include_str!("harness/main.py")),
+    python_path::SITE,
     ("gristmill_errors.py", include_str!("harness/gristmill_errors.py")),
     ("gristmill_frames.py", include_str!("harness/gristmill_frames.py")),
     ("gristmill_hidden.py", include_str!("harness/gristmill_hidden.py")),
@@ -135,11 +137,11 @@ fn job(file: Arc<File>, rows: Rows, pass: Option<Pass>) -> Box<dyn Job> {
 
 fn job_with(file: Arc<File>, mut rows: Rows, pass: Option<Pass>, table: Option<Arc<Table>>) -> Box<dyn Job> {
     let reduces = if file.flags.map_only { Reduces::None } else { Reduces::Code };
-    let splits_by_key = file.flags.split_by_key;
+    let (splits_by_key, notes) = (file.flags.split_by_key, file.installation.notes.clone());
     rows.writes &= pass.as_ref().is_none_or(|pass| pass.writes == Writes::Output);
     let functions = Box::new(Functions { file, rows: rows.clone(), pass: pass.clone(), table });
     let mut job = RunnerJob::new(functions, Shape::Packed, reduces, None, false);
-    job.splits_by_key = splits_by_key;
+    (job.splits_by_key, job.notes) = (splits_by_key, notes);
     pass.iter().for_each(|pass| steps::set_up(&mut job, pass));
     job.writes_records |= rows.writes;
     job.columns = if job.reads_records { Vec::new() } else { rows.columns };
@@ -166,7 +168,7 @@ struct Loaded {
 impl File {
     /// The command of an interpreter that runs the functions in `folder`.
     fn command(&self, loaded: &Loaded, folder: &Path) -> Command {
-        let (place, environment) = (&loaded.place, installation::environment(folder));
+        let (place, environment) = (&loaded.place, self.installation.environment(folder));
         let command =
             loaded.launcher.command(&[], |words| place.command(&self.flags.sandbox, words, environment, folder));
         Command { patience: (self.flags.timeout > 0).then(|| Duration::from_secs(self.flags.timeout)), ..command }

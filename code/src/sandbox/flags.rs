@@ -50,7 +50,7 @@ pub(crate) struct SandboxFlags {
     pub(crate) task_cpu: Option<u64>,
     /// The job comes from another machine, so paths that its command and variables name do not become readable.
     #[arg(skip)]
-    foreign: bool,
+    pub(crate) foreign: bool,
 }
 
 /// Permissions and limits of user code from cluster jobs on a worker.
@@ -155,18 +155,6 @@ impl SandboxFlags {
             writable: self.sandbox_write.clone(),
             network: self.network,
         })
-    }
-
-    /// Advice to add to errors that the sandbox may have caused.
-    pub(crate) fn advice(&self) -> &'static str {
-        match self.foreign {
-            true => {
-                "; the sandbox may be the cause: --processes and --sandbox-read of the worker give code more rights"
-            }
-            false => {
-                "; the sandbox may be the cause: --sandbox-read PATH, --network and --sandbox=off give code more rights"
-            }
-        }
     }
 
     /// Checks the sandbox before code is started. Returns a note if it is incomplete.

@@ -154,6 +154,12 @@ impl Sandbox {
         calls::restrict(self.network, identity == Identity::Same)
     }
 
+    /// Whether the code may read a path that has no links.
+    pub(crate) fn can_read(&self, path: &Path) -> bool {
+        let mut all = paths::SYSTEM.iter().map(PathBuf::from).chain(paths::of_etc()).chain(self.readable.clone());
+        all.any(|allowed| allowed.canonicalize().is_ok_and(|allowed| path.starts_with(allowed)))
+    }
+
     fn restrict_files(&self) -> Result<RulesetStatus, landlock::RulesetError> {
         let read = AccessFs::from_read(LANDLOCK);
         let write = AccessFs::from_all(LANDLOCK) & !(AccessFs::MakeChar | AccessFs::MakeBlock);

@@ -12,6 +12,7 @@ mrjob 0.7 no longer has `--steps`, so this calls the methods with which `MRJob` 
 from __future__ import annotations
 
 import gc
+import importlib
 import json
 import os
 import runpy
@@ -19,8 +20,10 @@ import shlex
 import shutil
 import subprocess
 import sys
+import urllib
 from collections import defaultdict
 from itertools import chain, islice
+from types import ModuleType
 from typing import Any, Callable, Iterable, Iterator, Tuple
 
 Pair = Tuple[Any, Any]
@@ -39,10 +42,22 @@ PAIRS, KEYS, BATCH = 4_000_000, 500_000, 100_000
 BYTES = 16 << 20
 # Maximum number of files beside the script that it finds in the current folder while it is described.
 SIBLINGS = 10_000
+# Modules that mrjob imports but tasks do not need, with the functions that it takes from them. They take most of its start time.
+DEFERRED = {
+    "distutils": [],
+    "distutils.spawn": ["find_executable"],
+    "distutils.version": ["LooseVersion"],
+    "urllib.request": ["pathname2url", "urlopen"],
+    "yaml": [],
+}
+DRIVER = (
+    "it starts its jobs itself, by make_runner; name the file of the job's class instead, "
+    "or run it with python and -r hadoop (docs/hadoop.md)"
+)
 
 
-def describe(job: Any, folder: str) -> dict[str, Any]:
-    """The steps of a job whose script is in this folder, with everything that their tasks need."""
+def describe(job: Any, siblings: Siblings) -> dict[str, Any]:
+    """The steps of a job, with everything that their tasks need."""
     from mrjob.conf import combine_jobconfs
     from mrjob.util import expand_path
 
@@ -80,7 +95,7 @@ def describe(job: Any, folder: str) -> dict[str, Any]:
         "input_format": given["hadoop_input_format"],
         "output_format": given["hadoop_output_format"],
         "variables": [f"{name}={value}" for name, value in variables.items() if value is not None],
-        "files": [expand_path(path.rstrip("/")) for path in files] + own_modules(folder),
+        "files": [expand_path(path.rstrip("/")) for path in files] + own_modules(siblings.folder) + siblings.needed(),
         "archives": [expand_path(path) for path in given["upload_archives"]],
     }
 
@@ -164,7 +179,7 @@ def speed_up_json() -> None:
 
 
 def saved_input() -> list[str]:
-    """Saves the input in a file, for mapper_raw. Returns its path, and the URI of the original."""
+    """Saves the input in a file, for mapper_raw. Returns its path, and the name of the original."""
     uri = os.environ["mapreduce_map_input_file"]
     stem, extension = os.path.splitext(os.path.basename(uri))
     path = os.path.join(os.environ["TMPDIR"], stem if extension in (".gz", ".bz2") else stem + extension)
@@ -259,11 +274,78 @@ class Combiner:
         self.job.stdout.writelines(self.encode(key, value) + b"\n" for key, value in pairs)
 
 
-def link_siblings(folder: str) -> None:
-    """Links the files beside the script into the current folder, where its tasks will find those that it ships."""
-    for entry in islice(os.scandir(folder), SIBLINGS):
-        if not os.path.lexists(entry.name):
-            os.symlink(entry.path, entry.name)
+class Siblings:
+    """Links the files beside the script into the current folder, and notes which of them the script opens."""
+
+    def __init__(self, folder: str) -> None:
+        self.folder, self.here = folder, os.getcwd()
+        self.opened: set[str] = set()
+        self.linked = {entry.name for entry in islice(os.scandir(folder), SIBLINGS) if not os.path.lexists(entry.name)}
+        for name in self.linked:
+            os.symlink(os.path.join(folder, name), name)
+        sys.addaudithook(self.audit)
+
+    def audit(self, event: str, arguments: Any) -> None:
+        # Imports open files too, and tracebacks their sources.
+        if event != "open" or isinstance(arguments[0], int) or os.fsdecode(arguments[0]).endswith((".py", ".pyc")):
+            return
+        path, flags = os.path.abspath(os.fsdecode(arguments[0])), arguments[2]
+        writes = flags & (os.O_WRONLY | os.O_RDWR)
+        start = self.here if path.startswith(self.here + os.sep) else self.folder
+        name, _, below = os.path.relpath(path, start).partition(os.sep)
+        if name not in self.linked:
+            return
+        if writes and start == self.here and not below:
+            # The sandbox protects the original. Each task writes its own file too.
+            self.linked.remove(name)
+            os.unlink(path)
+            if not flags & os.O_TRUNC:
+                shutil.copyfile(os.path.join(self.folder, name), path)
+        # A virtual environment may be in the same folder.
+        elif not writes and os.path.exists(path) and not (below and is_installed(path)):
+            self.opened.add(name)
+
+    def needed(self) -> list[str]:
+        """The files and folders that the script has read. Tasks load it again, and so need them."""
+        return [os.path.join(self.folder, name) for name in sorted(self.opened & self.linked)]
+
+
+def is_installed(path: str) -> bool:
+    return "site-packages" in path or os.path.join("lib", "python") in path
+
+
+def import_mrjob() -> Any:
+    """The class MRJob. While it is imported, stand-ins take the place of the modules in `DEFERRED`."""
+
+    def stand_in(name: str) -> ModuleType:
+        def real(attribute: str) -> Any:
+            if attribute.startswith("__"):
+                raise AttributeError(attribute)
+            return getattr(importlib.import_module(name), attribute)
+
+        def deferred(function: str) -> Callable[..., Any]:
+            return lambda *arguments, **named: real(function)(*arguments, **named)
+
+        module = ModuleType(name)
+        vars(module).update({function: deferred(function) for function in DEFERRED[name]}, __getattr__=real)
+        return module
+
+    def of_urllib(name: str) -> Any:
+        # Scripts may rely on mrjob's import.
+        if name not in ("request", "error"):
+            raise AttributeError(f"module 'urllib' has no attribute '{name}'")
+        return importlib.import_module(f"urllib.{name}")
+
+    vars(urllib).update(__getattr__=of_urllib)
+    names = [name for name in DEFERRED if name not in sys.modules]
+    sys.modules.update({name: stand_in(name) for name in names})
+    try:
+        from mrjob.job import MRJob
+    except ImportError as error:
+        sys.exit(f"{sys.executable} cannot import mrjob ({error}); install it there, or name another --python")
+    for name in names:
+        del sys.modules[name]
+    return MRJob
 
 
 def main(copy: str, mode: str, *arguments: str) -> None:
@@ -272,30 +354,32 @@ def main(copy: str, mode: str, *arguments: str) -> None:
     folder, shipped = os.path.dirname(script), os.path.dirname(copy)
     sys.argv = [script, *arguments]
     sys.path[:1] = [folder, shipped, os.path.join(shipped, ".wheels")]
-    try:
-        from mrjob.job import MRJob
-    except ImportError as error:
-        sys.exit(f"{sys.executable} cannot import mrjob ({error}); install it there, or name another --python")
-    # mrjob's own runners give a URI.
-    for name in ("mapreduce_map_input_file", "map_input_file"):
-        if os.environ.get(name, "").startswith("/"):
-            os.environ[name] = "file://" + os.environ[name]
+    base = import_mrjob()
     # The script may print while it is described.
     out = os.dup(1)
     if mode == "describe":
         os.dup2(2, 1)
-        link_siblings(folder)
+        siblings = Siblings(folder)
+        base.make_runner = lambda _: sys.exit(DRIVER)
 
     def execute(job: Any) -> None:
         if mode == "describe":
             with open(out, "w") as file:
-                json.dump(describe(job, folder), file)
+                json.dump(describe(job, siblings), file)
         else:
             run_task(job, mode == "combine")
         sys.exit()
 
-    MRJob.execute = execute
-    runpy.run_path(script, run_name="__main__")
+    base.execute = execute
+    try:
+        runpy.run_path(script, run_name="__main__")
+    except (IndexError, SystemExit) as error:
+        # A driver may fail before it starts a job, because it gets no inputs as arguments.
+        if mode == "describe" and getattr(error, "code", 2) in (1, 2):
+            with open(script, "rb") as file:
+                if b"make_runner(" in file.read():
+                    sys.exit(DRIVER)
+        raise
     sys.exit("it does not start a job; end it with: if __name__ == '__main__': YourJob.run()")
 
 

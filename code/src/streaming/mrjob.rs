@@ -6,7 +6,8 @@
 
 use std::collections::BTreeSet;
 use std::ffi::OsString;
-use std::path::{Path, PathBuf};
+use std::path::{Component, Path, PathBuf};
+use std::sync::OnceLock;
 
 use gristmill_engine::error::Error;
 use gristmill_engine::job::{Context, Job};
@@ -18,7 +19,8 @@ use serde::{Deserialize, Serialize};
 
 use super::scripts::{self, Code, Kit, Setup};
 use super::settings::{Classes, Settings};
-use crate::process::folder;
+use crate::process::folder::{self, Folder, Shipped};
+use crate::process::{Place, python_path};
 use crate::python::installation::{self, Installation, Programs, ScriptFlags};
 use crate::sandbox::flags::{Policy, SandboxFlags};
 
@@ -105,8 +107,13 @@ pub fn entry(policy: Option<Policy>) -> Entry {
             return pass_job(&flags, description, pass, files);
         }
         let installation = Installation::new(&flags.script, PROGRAMS, files)?;
-        let runner = Box::new(LazyMrjob { flags, installation });
-        Ok(Box::new(RunnerJob::new(runner, Shape::Packed, Reduces::Code, None, false)))
+        // mrjob's own --cmdenv may pass the variables that the notes are about.
+        let has_cmdenv = flags.arguments.iter().any(|word| word.starts_with("--cmdenv"));
+        let notes = if has_cmdenv { Vec::new() } else { installation.notes.clone() };
+        let runner = Box::new(LazyMrjob { flags, installation, loaded: OnceLock::new() });
+        let mut job = RunnerJob::new(runner, Shape::Packed, Reduces::Code, None, false);
+        job.notes = notes;
+        Ok(Box::new(job))
     };
     let named = |flags: &Flags| match &flags.description {
         Some(description) => description.with_files(&flags.script).paths(),
@@ -141,7 +148,14 @@ fn pass_job(flags: &Flags, description: &Description, pass: &Pass, files: Files<
         ..Classes::default()
     };
     let settings = Settings::new(&step.settings)?;
-    let fixed = installation::VARIABLES.map(|(name, value)| format!("{name}={value}"));
+    // As in mrjob, the script's entries of `PYTHONPATH` come before the inherited ones.
+    let extended = |variable: &String| match variable.split_once('=') {
+        Some((python_path::NAME, _)) => {
+            let all = std::iter::once(PathBuf::from(variable)).chain(python_path::inherited());
+            python_path::joined(all).to_string_lossy().into_owned()
+        }
+        _ => variable.clone(),
+    };
     let mut job = Setup {
         mapper: step.mapper.as_ref().map_or(Code::Identity, Start::code),
         combiner: step.combiner.as_ref().map(Start::code),
@@ -150,7 +164,7 @@ fn pass_job(flags: &Flags, description: &Description, pass: &Pass, files: Files<
         reads_files: step.reads_files,
         parts: scripts::reducers(None, &settings)?,
         settings,
-        variables: &[&fixed[..], &description.variables].concat(),
+        variables: &description.variables.iter().map(extended).collect::<Vec<_>>(),
         kit: Kit::Python(Installation::new(&description.with_files(&flags.script), PROGRAMS, files)?),
         sandbox: flags.sandbox.clone(),
     }
@@ -182,9 +196,24 @@ impl Description {
         Graph { inputs, steps: self.steps.iter().enumerate().map(step).collect() }
     }
 
+    /// Removes the files that are `known`, or listed before, by the same name but another path.
+    fn remove_repeated(&mut self, mut known: Vec<Shipped>) {
+        let mut is_new = |file: &String| {
+            let Ok(Some(file)) = folder::shipped(&[], std::slice::from_ref(file), &[]).map(|mut one| one.pop()) else {
+                return true;
+            };
+            let is_same = |other: &Shipped| other.name == file.name && other.is_meant(&file.path.to_string_lossy());
+            let is_new = !known.iter().any(is_same);
+            known.push(file);
+            is_new
+        };
+        self.files.retain(&mut is_new);
+        self.archives.retain(is_new);
+    }
+
     /// Checks the files that the script asks for. They are copied outside of the sandbox, so each must be one that the
     /// script could read anyway, or that the user has named.
-    fn check_files(&self, flags: &Flags, home: &Path) -> Result<(), String> {
+    fn check_files(&self, flags: &Flags, homes: &[PathBuf]) -> Result<(), String> {
         let words = flags.arguments.iter().flat_map(|word| word.split(['=', ',', '#']));
         let named = words.map(String::from).chain(flags.script.paths()?);
         let named: Vec<PathBuf> = named.filter_map(|path| Path::new(&path).canonicalize().ok()).collect();
@@ -197,7 +226,7 @@ impl Description {
                 if named.contains(&real) {
                     continue;
                 }
-                if !real.starts_with(home) {
+                if !homes.iter().any(|home| real.starts_with(home)) {
                     let path = path.display();
                     return Err(format!(
                         "it asks for {path}, which is outside of its folder; name it with --files too"
@@ -219,10 +248,22 @@ impl Description {
 struct LazyMrjob {
     flags: Flags,
     installation: Installation,
+    loaded: OnceLock<Loaded>,
+}
+
+/// A script that has run once.
+struct Loaded {
+    description: Description,
+    /// The folder in which it ran, with the files that it wrote. It is below `_place`.
+    folder: Folder,
+    _place: Place,
 }
 
 impl LazyMrjob {
-    fn describe(&self, folder: &Path, context: &Context<'_>) -> Result<Description, Error> {
+    fn load(&self, folder: &Path, context: &Context<'_>) -> Result<&Loaded, Error> {
+        if let Some(loaded) = self.loaded.get() {
+            return Ok(loaded);
+        }
         let (Flags { script, arguments, sandbox, .. }, name) = (&self.flags, &self.installation.name);
         let wrong = |e: String| Error::Usage(format!("{name} cannot be loaded: {e}"));
         let real = script.script.canonicalize().map_err(|e| wrong(e.to_string()))?;
@@ -231,33 +272,42 @@ impl LazyMrjob {
         sandbox.sandbox_read.push(home.into());
         let (place, launcher) = self.installation.prepare(&sandbox, folder, context)?;
         let folder = place.files.attempt()?;
-        let mut environment = installation::environment(folder.path());
+        let mut environment = self.installation.environment(folder.path());
         environment.push(("GRISTMILL_SCRIPT".into(), real.clone().into()));
         let arguments = [&["describe".to_string()], &arguments[..]].concat();
         let command = launcher.command(&arguments, |words| place.command(&sandbox, words, environment, folder.path()));
         let printed = installation::output(&command, DESCRIPTION_BYTES, context.stop).map_err(|mut error| {
             // The last line of Python has the cause.
             if let AttemptError::Code(failed) = &mut error {
-                failed.what = failed.words.pop().unwrap_or_else(|| failed.what.clone());
+                let advice = command.advice(&failed.words);
+                failed.what = failed.words.pop().map_or_else(|| failed.what.clone(), |last| last + &advice);
             }
             installation::unloaded(name, error, context)
         })?;
         let mut description: Description = serde_json::from_slice(&printed).map_err(|_| {
             wrong("it ended without describing its steps; to see its options, run it with --help".into())
         })?;
-        description.check_files(&self.flags, home).map_err(wrong)?;
-        // The user may ship the same file by another path.
-        let own = script.shipped().map_err(wrong)?;
-        let is_new = |file: &String| !own.iter().any(|own| own.is_meant(file) && Path::new(file).ends_with(&own.name));
-        description.files.retain(is_new);
-        description.archives.retain(is_new);
-        Ok(description)
+        description.remove_repeated(script.shipped().map_err(wrong)?);
+        let readable = |entry: &PathBuf| command.sandbox.as_ref().is_none_or(|sandbox| sandbox.can_read(entry));
+        let entries = python_path::inherited().into_iter().filter_map(|entry| entry.canonicalize().ok());
+        let homes: Vec<PathBuf> = entries.filter(readable).chain([home.into()]).collect();
+        description.check_files(&self.flags, &homes).map_err(wrong)?;
+        Ok(self.loaded.get_or_init(|| Loaded { description, folder, _place: place }))
     }
 }
 
 impl Runner for LazyMrjob {
+    fn own_input(&self, input: &Path, folder: &Path, context: &Context<'_>) -> Result<Option<PathBuf>, Error> {
+        if !input.components().all(|part| matches!(part, Component::Normal(_) | Component::CurDir)) {
+            return Ok(None);
+        }
+        let path = self.load(folder, context)?.folder.path().canonicalize().map(|folder| folder.join(input));
+        // A link could lead to a file that the script may not read.
+        Ok(path.ok().filter(|path| path.canonicalize().is_ok_and(|real| real == *path && real.is_file())))
+    }
+
     fn steps(&self, folder: &Path, context: &Context<'_>) -> Result<Option<Steps>, Error> {
-        let (description, flags) = (self.describe(folder, context)?, self.flags.clone());
+        let (description, flags) = (self.load(folder, context)?.description.clone(), self.flags.clone());
         let wrong = |e: String| Error::Usage(format!("{}: {e}", self.installation.name));
         let graph = description.graph();
         graph.check().map_err(wrong)?;

@@ -1,7 +1,7 @@
 //! The scripts of a job as its runner: which command runs each stage, and the environment that it gets.
 
 use std::ffi::OsString;
-use std::path::Path;
+use std::path::{Path, PathBuf};
 use std::sync::{Arc, OnceLock};
 
 use gristmill_engine::app::Format;
@@ -17,7 +17,7 @@ use super::{NAME, identity};
 use crate::process::folder::{OUTPUT, Shipped, TMP};
 use crate::process::script::{Idle, Running, Script};
 use crate::process::{self, Command, Place, words};
-use crate::python::installation::{self, Installation, Launcher};
+use crate::python::installation::{Installation, Launcher};
 use crate::sandbox::flags::SandboxFlags;
 
 /// Attempts per task, unless the job's settings say otherwise.
@@ -62,12 +62,15 @@ impl Setup<'_> {
             None => Reduces::Identity,
             Some(_) => Reduces::Code,
         };
+        let mut environment = if let Kit::Python(python) = &kit { python.variables.clone() } else { Vec::new() };
+        environment.extend(process::variables(self.variables)?);
         let scripts = Scripts {
             mapper,
             combiner,
             reducer,
             text: text.clone(),
-            environment: variables(self.variables)?,
+            environment,
+            reads_files: self.reads_files,
             patience: settings.patience()?,
             prefix: settings.get("stream.stderr.reporter.prefix").unwrap_or("reporter:").into(),
             codes_count: settings.is("stream.non.zero.exit.is.failure", true)?,
@@ -96,14 +99,6 @@ pub(super) fn reducers(flag: Option<u32>, settings: &Settings) -> Result<Option<
 
 /// Maximum number of attempts per task that a job can ask for.
 const MAX_ATTEMPTS: u64 = 100;
-
-fn variables(cmdenv: &[String]) -> Result<Vec<(String, String)>, String> {
-    let pair = |text: &String| match text.split_once('=') {
-        Some((name, value)) if !name.is_empty() => Ok((name.to_string(), value.to_string())),
-        _ => Err(format!("-cmdenv {text} is not NAME=VALUE")),
-    };
-    cmdenv.iter().map(pair).collect()
-}
 
 /// The code of a stage: a command, or one that is built in.
 #[derive(Clone)]
@@ -141,6 +136,7 @@ struct Scripts {
     reducer: Option<Code>,
     text: Arc<Text>,
     environment: Vec<(String, String)>,
+    reads_files: bool,
     patience: Option<std::time::Duration>,
     prefix: String,
     codes_count: bool,
@@ -172,12 +168,21 @@ impl Scripts {
             Code::Python(arguments) => launcher.as_ref()?.command(arguments, build),
             Code::Aggregate | Code::Identity => return None,
         };
-        if let Some(launcher) = launcher {
+        if let (Some(launcher), Kit::Python(python)) = (launcher, &self.kit) {
             // The code itself has chosen these words and variables, so paths in them must not become readable.
-            let own = |words| here.command(&self.sandbox, words, installation::environment(folder), folder);
+            let own = |words| here.command(&self.sandbox, words, python.environment(folder), folder);
             command.sandbox = launcher.command(&[], own).sandbox;
         }
+        if let Some(sandbox) = &mut command.sandbox {
+            sandbox.readable.extend(self.whole_file(attempt));
+        }
         Some(Command { prefix: self.prefix.clone(), patience: self.patience, codes_count: self.codes_count, ..command })
+    }
+
+    /// The file of this machine that is the whole input of an attempt, which may then open it too.
+    fn whole_file(&self, attempt: &Attempt<'_>) -> Option<PathBuf> {
+        let split = attempt.split.filter(|_| self.reads_files && attempt.job.is_empty())?;
+        std::path::absolute(split.name).ok().filter(|path| path.is_file())
     }
 
     /// Later variables replace earlier ones of the same name. Their order: inherited variables, the job's settings,
@@ -227,6 +232,12 @@ impl Scripts {
             let whole = std::path::absolute(split.name).map(|path| path.to_string_lossy().into_owned());
             // On a cluster this is a name in the store, not a path.
             let path = whole.ok().filter(|_| attempt.job.is_empty()).unwrap_or_else(|| split.name.into());
+            // mrjob's inline runner keeps the name as it was given, except for `mapper_raw`.
+            let path = match self.kit {
+                Kit::Python(_) if split.name.contains("://") => split.name.into(),
+                Kit::Python(_) if !self.reads_files => format!("file://{}", split.name),
+                _ => path,
+            };
             all.push((&["mapreduce_map_input_file", "map_input_file"], path));
             all.push((&["mapreduce_map_input_start", "map_input_start"], split.start.to_string()));
             all.push((&["mapreduce_map_input_length", "map_input_length"], split.len.to_string()));
@@ -266,7 +277,10 @@ impl Runner for Scripts {
         }
         let missing = || failed("the files of its job are missing".into());
         let (here, _) = self.here.get().ok_or_else(missing)?;
-        let script = match self.idle.restart(attempt.stage, |folder| self.environment(attempt, folder)) {
+        let environment = |folder: &Path| here.completed(self.environment(attempt, folder));
+        // The sandbox of an earlier attempt does not allow this one's file.
+        let may_reuse = self.whole_file(attempt).is_none();
+        let script = match may_reuse.then(|| self.idle.restart(attempt.stage, environment)).flatten() {
             Some(script) => script,
             None => {
                 let folder = here.files.attempt()?;

@@ -1,6 +1,8 @@
 //! User code on one machine: scripts, Python and WebAssembly.
 
 #[cfg(feature = "scripts")]
+mod causes;
+#[cfg(feature = "scripts")]
 pub(crate) mod environments;
 #[cfg(feature = "scripts")]
 mod hadoop;

@@ -269,6 +269,67 @@ fn mistakes_are_named() {
     assert!(s.run("code/job.py in").err.contains("cannot import mrjob (none); install it there"));
 }
 
+const LENGTHS: &str = "def mapper(self, _, line): yield line, len(line)";
+
+#[test]
+fn scripts_find_what_they_find_with_the_inline_runner() {
+    let Some(s) = Scripts::new() else { return };
+    s.f.file("code/unit.txt", "kg");
+    s.f.file("code/tables/size.txt", "9");
+    s.f.file("code/grain/__init__.py", "");
+    s.f.file("src/shared/names.py", "NAME = 'spelt'");
+    s.save(
+        "import grain, urllib
+from shared import names
+UNIT = open('unit.txt').read() + open(os.path.join(os.path.dirname(__file__), 'tables/size.txt')).read()",
+        "DIRS = ['grain/../grain']
+def mapper(self, _, line):
+    yield os.environ['mapreduce_map_input_file'], [UNIT, names.NAME, urllib.request.url2pathname('a%20b')]",
+    );
+    s.f.file("one", "line\n");
+    let mut command = s.f.gristmill(&format!("run mrjob --python {} code/job.py one", s.python.display()));
+    let done = ended(command.env("PYTHONPATH", "src").output().unwrap());
+    assert_eq!(done.out, "\"file://one\"\t[\"kg9\", \"spelt\", \"a b\"]\n", "{}", done.err);
+    s.save("", "def mapper_raw(self, _, name): yield name, open(name).read()");
+    s.same("inline", "code/job.py", "in/a.txt in/b.txt one", "");
+}
+
+#[test]
+fn a_script_may_write_its_own_input() {
+    let Some(s) = Scripts::new() else { return };
+    s.save("with open('made', 'w') as file: file.write('new')\nos.symlink('/etc/passwd', 'link')", LENGTHS);
+    assert_eq!(s.run("code/job.py made").out, "\"new\"\t3\n");
+    assert!(s.run("code/job.py link").err.contains("link: no such file"));
+    for name in ["made", "code/made"] {
+        s.f.file(name, "older");
+    }
+    assert_eq!(s.run("code/job.py ./made").out, "\"new\"\t3\n");
+    assert_eq!(s.f.read("code/made"), "older");
+}
+
+#[test]
+fn errors_at_the_start_of_a_script_name_the_way_out() {
+    let Some(s) = Scripts::new() else { return };
+    let outside = s.f.path().join("in/a.txt").canonicalize().unwrap().display().to_string();
+    for (before, message) in [
+        (format!("open('{outside}')"), format!("add --sandbox-read {outside}")),
+        ("MRJob([]).make_runner()".into(), "it starts its jobs itself".into()),
+        ("import sys\nMRJob([sys.argv[1]]).make_runner()".into(), "it starts its jobs itself".into()),
+    ] {
+        s.save(&before, LENGTHS);
+        let done = s.run("code/job.py in");
+        assert!(done.code == Some(2) && done.err.contains(&message), "{message}: {done:?}");
+    }
+}
+
+#[test]
+fn tasks_start_without_the_slow_imports_of_mrjob() {
+    let Some(s) = Scripts::new() else { return };
+    let mapper = "def mapper_final(self): yield 'slow', sorted({'distutils', 'yaml', 'ssl'} & set(sys.modules))";
+    s.save("import sys", &format!("{mapper}\ndef mapper(self, _, line): pass"));
+    assert_eq!(s.run("code/job.py in/b.txt").out, "\"slow\"\t[]\n");
+}
+
 #[cfg(feature = "cluster")]
 #[test]
 fn a_cluster_gets_the_environment_and_the_files_of_a_script() {

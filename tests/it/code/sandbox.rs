@@ -80,9 +80,7 @@ fn scripts_cannot_read_files_outside_of_their_sandbox() {
         ] {
             refused(user, &format!("sh -c 'cat {path}'"), &[], "Permission denied");
         }
-        let why =
-            "the sandbox may be the cause: --sandbox-read PATH, --network and --sandbox=off give code more rights";
-        refused(user, "sh -c 'ls /tmp'", &[], why);
+        refused(user, "sh -c 'ls /tmp'", &[], "the sandbox denies /tmp: add --sandbox-read /tmp");
         refused(user, "sh -c 'cat /proc/$PPID/environ'", &[], "Permission denied");
         refused(user, "sh -c 'ls /proc/$PPID/cwd/'", &[], "denied");
     }

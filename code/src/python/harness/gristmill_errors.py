@@ -6,6 +6,7 @@ import os
 import traceback
 from typing import Any
 
+from gristmill_site import denied_folders
 from gristmill_task import Task
 from gristmill_values import Wrong, shown
 
@@ -26,7 +27,7 @@ def without_ours(told: traceback.TracebackException | None) -> None:
 
 def advice(error: BaseException, task: Task | None) -> str:
     """What to do about an error that comes from the way in which jobs run, or "" for any other."""
-    if isinstance(error, ModuleNotFoundError):
+    if isinstance(error, ModuleNotFoundError) and not denied_folders(error):
         return "; ship a module of your own with --file, and packages with --requirements"
     if isinstance(error, FileNotFoundError):
         return "; a job has only the files that you ship with --file"
@@ -51,7 +52,7 @@ def told(error: BaseException, name: str, task: Task | None) -> dict[str, Any]:
             # The code has returned an invalid value, which failed in this file.
             what = f"expected a pair of a hashable key and a value: {error}"
         else:
-            words = "".join(whole.format()).splitlines()[-40:]
+            words = denied_folders(error) + "".join(whole.format()).splitlines()[-40:]
     ours = [frame for frame in frames if frame.filename == name]
     if ours:
         what += f" ({name}, line {ours[-1].lineno}, in {ours[-1].name})"

@@ -1,0 +1,162 @@
+//! Finds the cause of a failure in the last lines that the code wrote: a denial by the sandbox, a missing file, or the
+//! Python line of a crash. The kernel does not report denials, so their messages are the only evidence. The lines are
+//! untrusted, and only choose advice.
+
+use std::path::{Path, PathBuf};
+
+use super::Command;
+
+/// How programs report a denied file (EACCES), and a denied system call (EPERM).
+const DENIED: &str = "Permission denied";
+const NOT_PERMITTED: &str = "Operation not permitted";
+/// How programs report that they cannot reach a name server or a host.
+const UNREACHABLE: [&str; 7] = [
+    "failure in name resolution",
+    "Name or service not known",
+    "not resolve host",
+    "unable to resolve host",
+    "Couldn't connect to server",
+    "UnknownHostException",
+    "EAI_AGAIN",
+];
+/// Words that show that a denied system call was for the network.
+const SOCKETS: [&str; 4] = ["socket", "Socket", "urlopen", "/dev/tcp"];
+/// Words that show that it was for a socket of this machine, which `--network` does not allow.
+const LOCAL_SOCKETS: [&str; 3] = ["AF_UNIX", "socketpair", "multiprocessing/connection.py"];
+/// SQLite's message for a file that is denied or missing.
+const NO_DATABASE: &str = "unable to open database file";
+/// How programs report that they cannot start a process or a thread.
+const TOO_MANY: [&str; 3] = ["can't start new thread", "pthread_create failed", "Cannot fork"];
+/// Parts of the paths of Python files that are not the job's.
+const LIBRARIES: [&str; 5] = ["/lib/python", "/lib64/python", "/.harness/", "/.wheels/", "<frozen "];
+
+/// Advice for the last denial in these lines, to be appended to an error.
+pub(super) fn denial(command: &Command, lines: &[String]) -> Option<String> {
+    let sandbox = command.sandbox.as_ref()?;
+    let has = |line: &str, words: &[&str]| words.iter().any(|word| line.contains(word));
+    let any_has = |words: &[&str]| lines.iter().any(|line| has(line, words));
+    let names_socket = any_has(&SOCKETS) && !any_has(&LOCAL_SOCKETS);
+    lines.iter().rev().find_map(|line| {
+        let is_network = has(line, &UNREACHABLE) || (line.contains(NOT_PERMITTED) && names_socket);
+        let path = line.contains(DENIED).then(|| path_in(line)).flatten();
+        match path {
+            Some(path) => Some(of_path(command, Path::new(path))),
+            None if is_network && !sandbox.network => Some(match command.is_foreign {
+                true => "; the sandbox denies the network: add --network, for workers with --processes network".into(),
+                false => "; the sandbox denies the network: add --network".into(),
+            }),
+            None if has(line, &TOO_MANY) => {
+                let most = command.limits.processes;
+                Some(format!("; the sandbox allows {most} processes and threads (--task-processes)"))
+            }
+            None => has(line, &[DENIED, NOT_PERMITTED, NO_DATABASE]).then(|| general(command).into()),
+        }
+    })
+}
+
+/// Advice for an error that the sandbox may have caused; empty without a sandbox.
+pub(super) fn general(command: &Command) -> &'static str {
+    match (&command.sandbox, command.is_foreign) {
+        (None, _) => "",
+        (_, true) => {
+            "; the sandbox may be the cause: --processes and --sandbox-read of the worker give code more rights"
+        }
+        (_, false) => {
+            "; the sandbox may be the cause: --sandbox-read PATH, --network and --sandbox=off give code more rights"
+        }
+    }
+}
+
+/// The path in a message: the last text in quotes, or else the text before the cause.
+fn path_in(line: &str) -> Option<&str> {
+    let within = |(open, close): (char, char)| Some(line.rsplit_once(close)?.0.rsplit_once(open)?.1);
+    let quoted = [('\'', '\''), ('‘', '’'), ('"', '"')].into_iter().find_map(within);
+    let before = || {
+        let text = line.split_once(DENIED)?.0;
+        let text = text.strip_suffix(": ").or(text.strip_suffix(" ("))?;
+        // A single word is the name of the program.
+        Some(text.rsplit_once(" /").map_or(text.rsplit_once(' ')?.1, |(start, _)| &text[start.len() + 1..]))
+    };
+    quoted.or_else(before).filter(|path| !path.is_empty() && !path.contains(DENIED))
+}
+
+/// Advice for a denied path, which may be relative to the command's folder.
+fn of_path(command: &Command, named: &Path) -> String {
+    let Some(sandbox) = &command.sandbox else { return String::new() };
+    let whole = command.folder.join(named);
+    // On a worker, nothing but the code's own words may reach its user.
+    let path = if command.is_foreign { whole } else { resolved(&whole) };
+    let is_below = |folders: &[PathBuf]| folders.iter().any(|folder| path.starts_with(resolved(folder)));
+    let (shown, folder) = (path.display(), path.parent().unwrap_or(&path).display());
+    let is_shipped = is_below(std::slice::from_ref(&command.shipped));
+    match command.is_foreign {
+        _ if path.starts_with("/dev/shm") => {
+            "; the sandbox denies shared memory in /dev/shm: use threads or forked processes, or run with --sandbox=off"
+                .into()
+        }
+        false if is_shipped => {
+            format!("; the sandbox keeps shipped files read-only: write to a copy of {}", named.display())
+        }
+        // The modes of the file deny it.
+        _ if is_below(&sandbox.own) || is_below(&sandbox.writable) => general(command).into(),
+        true => format!(
+            "; the sandbox denies {shown}: ship it with --file, or start workers with --sandbox-read {shown}; code can \
+             write only in its own folder"
+        ),
+        // Reading a missing file gives another error.
+        false if !path.exists() => format!("; the sandbox denies creating {shown}: add --sandbox-write {folder}"),
+        false if sandbox.can_read(&path) => {
+            format!("; the sandbox denies writing {shown}: add --sandbox-write {shown}")
+        }
+        false => format!("; the sandbox denies {shown}: add --sandbox-read {shown}, or --sandbox-write to change it"),
+    }
+}
+
+/// The path without links. Its last component need not exist.
+fn resolved(path: &Path) -> PathBuf {
+    let of_parent = || Some(path.parent()?.canonicalize().ok()?.join(path.file_name()?));
+    path.canonicalize().ok().or_else(of_parent).unwrap_or_else(|| path.into())
+}
+
+/// Advice if these lines report a missing file or module.
+pub(super) fn missing(lines: &[String]) -> Option<String> {
+    let is_missing = |line: &String| line.contains("No such file") || line.contains("No module named");
+    lines.iter().any(is_missing).then(|| "; ship missing files with --file".into())
+}
+
+/// The place of a crash in the job's Python code, from the stack that `faulthandler` prints, innermost call first.
+/// Moves the line with the kind of crash to the end, which errors show.
+pub(super) fn crash(lines: &mut [String]) -> Option<String> {
+    let place = lines.iter().find_map(|line| {
+        let (path, rest) = line.strip_prefix("  File \"")?.split_once("\", line ")?;
+        // A traceback has a comma after the number.
+        let (number, function) = rest.split_once(" in ").filter(|(number, _)| number.parse::<u32>().is_ok())?;
+        let name = path.rsplit('/').next()?;
+        LIBRARIES.iter().all(|part| !path.contains(part)).then(|| format!(" ({name}, line {number}, in {function})"))
+    });
+    if let Some(at) = lines.iter().rposition(|line| line.starts_with("Fatal Python error")) {
+        lines[at..].rotate_left(1);
+    }
+    place
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn paths_are_found_in_the_messages_of_common_programs() {
+        for (line, path) in [
+            ("PermissionError: [Errno 13] Permission denied: '/a/b c'", Some("/a/b c")),
+            ("PermissionError: [Errno 13] Permission denied", None),
+            ("cat: /a/b c: Permission denied", Some("/a/b c")),
+            ("sh: 1: cannot create b: Permission denied", Some("b")),
+            ("ls: cannot open directory ‘/a’: Permission denied", Some("/a")),
+            ("Can't open /a/b: Permission denied at map.pl line 3.", Some("/a/b")),
+            ("java.io.FileNotFoundException: /a/b (Permission denied)", Some("/a/b")),
+            ("tool: Permission denied", None),
+        ] {
+            assert_eq!(path_in(line), path, "{line}");
+        }
+    }
+}

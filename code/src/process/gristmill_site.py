@@ -1,0 +1,114 @@
+"""Adapts an interpreter to the sandbox. It runs at every start, so it imports little.
+
+- A crash prints the stack of Python calls.
+- A missing module prints the folders of `sys.path` that cannot be read. Python skips them in silence.
+- `multiprocessing` gets its locks without /dev/shm, which all processes of the machine share.
+"""
+
+from __future__ import annotations
+
+import faulthandler
+import os
+import sys
+
+TYPE_CHECKING = False
+if TYPE_CHECKING:
+    from typing import Any
+
+# The module that creates all locks of `multiprocessing`.
+LOCKS = "multiprocessing.synchronize"
+
+
+def install() -> None:
+    faulthandler.enable(2, all_threads=False)
+    sys.meta_path.insert(0, LocksFinder())
+    usual = sys.excepthook
+
+    def excepthook(kind: type[BaseException], error: BaseException, traceback: Any) -> None:
+        sys.stderr.writelines(line + "\n" for line in denied_folders(error))
+        usual(kind, error, traceback)
+
+    sys.excepthook = excepthook
+
+
+def denied_folders(error: BaseException) -> list[str]:
+    """For a missing module, a line for each unreadable folder of `sys.path` that has it."""
+    if not isinstance(error, ModuleNotFoundError) or not error.name:
+        return []
+    name, lines = error.name.partition(".")[0], []
+    for folder in sys.path:
+        if any(os.path.exists(os.path.join(folder, name + end)) for end in ("", ".py")):
+            try:
+                os.scandir(folder or ".").close()
+            except PermissionError as denied:
+                lines.append(f"cannot import {name}: {denied}")
+    return lines
+
+
+class LocksFinder:
+    """Replaces the semaphores of `LOCKS` when it is imported, if named ones are denied.
+
+    `_multiprocessing` itself stays as it is: joblib tries it, and works without processes if it fails.
+    """
+
+    def find_spec(self, name: str, path: Any, target: Any = None) -> Any:
+        if name != LOCKS:
+            return None
+        from importlib.machinery import PathFinder
+
+        spec: Any = PathFinder.find_spec(name, path)
+        if spec:
+            execute = spec.loader.exec_module
+
+            def exec_module(module: Any) -> None:
+                execute(module)
+                replace_semaphores(module)
+
+            spec.loader.exec_module = exec_module
+        return spec
+
+
+def replace_semaphores(module: Any) -> None:
+    from types import SimpleNamespace
+
+    try:
+        module._multiprocessing.SemLock(module.SEMAPHORE, 1, 1, f"/gristmill-{os.urandom(8).hex()}", True)
+    except OSError:
+        # Python calls sem_close on each semaphore. Only glibc tolerates that for an unnamed one.
+        if "CS_GNU_LIBC_VERSION" in os.confstr_names:
+            module._multiprocessing = SimpleNamespace(SemLock=UnnamedSemaphore)
+
+
+class UnnamedSemaphore:
+    """A semaphore of sem_init(3) in anonymous memory. Threads and forked processes share it."""
+
+    name = None
+
+    def __init__(self, kind: int, value: int, most: int, name: str, unlink: bool) -> None:
+        import ctypes
+        import mmap
+        from _multiprocessing import SemLock
+
+        self.memory = mmap.mmap(-1, mmap.PAGESIZE)
+        address = ctypes.addressof(ctypes.c_char.from_buffer(self.memory))
+        if ctypes.CDLL(None).sem_init(ctypes.c_void_p(address), 1, ctypes.c_uint(value)):
+            raise ValueError(f"invalid value of a semaphore: {value}")
+        self.inner = SemLock._rebuild(address, kind, most, None)
+
+    # Callers keep these bound methods, which must keep the memory alive.
+    def acquire(self, *arguments: Any, **named: Any) -> Any:
+        return self.inner.acquire(*arguments, **named)
+
+    def release(self) -> None:
+        self.inner.release()
+
+    @property
+    def handle(self) -> UnnamedSemaphore:
+        """It is pickled for a process that is not forked, and so lacks the memory."""
+        return self
+
+    def __reduce__(self) -> str:
+        raise PermissionError(13, "Permission denied", "/dev/shm")
+
+    def __getattr__(self, name: str) -> Any:
+        return getattr(self.inner, name)

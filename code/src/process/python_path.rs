@@ -1,0 +1,43 @@
+//! The `PYTHONPATH` of user code: our `sitecustomize.py`, which adapts interpreters to the sandbox, then the modules
+//! that `submit` has shipped, then the folders that the user has named.
+
+use std::ffi::{OsStr, OsString};
+use std::fs;
+use std::path::{Path, PathBuf};
+
+use gristmill_engine::error::Error;
+
+pub(crate) const NAME: &str = "PYTHONPATH";
+/// Name of the shipped archive with the modules of the user's `PYTHONPATH`. Its entries are `0`, `1` and so on.
+pub const MODULES: &str = ".python-path.tar.zst";
+/// The module that adapts an interpreter, by its name.
+pub(crate) const SITE: (&str, &str) = ("gristmill_site.py", include_str!("gristmill_site.py"));
+/// The folder for our files, within the job's files.
+const OURS: &str = ".harness/site";
+
+/// The entries of this process's `PYTHONPATH`. They are absolute, since user code works in other folders.
+pub(crate) fn inherited() -> Vec<PathBuf> {
+    let Some(value) = std::env::var_os(NAME).filter(|value| !value.is_empty()) else { return Vec::new() };
+    // An empty entry means the current folder.
+    std::env::split_paths(&value).filter_map(|entry| std::path::absolute(Path::new(".").join(entry)).ok()).collect()
+}
+
+/// The value for these entries.
+pub(crate) fn joined(entries: impl IntoIterator<Item = impl AsRef<OsStr>>) -> OsString {
+    entries.into_iter().map(|entry| entry.as_ref().to_owned()).collect::<Vec<_>>().join(OsStr::new(":"))
+}
+
+/// Writes our files among the job's `files`. Returns the entries that come before the user's.
+pub(super) fn install(files: &Path) -> Result<Vec<PathBuf>, Error> {
+    write(&files.join(OURS), &[SITE, ("sitecustomize.py", include_str!("sitecustomize.py"))])?;
+    let modules = (0_u32..).map(|n| files.join(MODULES).join(n.to_string())).take_while(|entry| entry.exists());
+    Ok(std::iter::once(files.join(OURS)).chain(modules).collect())
+}
+
+/// Creates a folder with these files, each a name and a text.
+pub(crate) fn write(folder: &Path, files: &[(&str, &str)]) -> Result<(), Error> {
+    files.iter().try_for_each(|(name, text)| {
+        let written = fs::create_dir_all(folder).and_then(|()| fs::write(folder.join(name), text));
+        written.map_err(|source| Error::Write { action: "write", path: folder.join(name), source })
+    })
+}
