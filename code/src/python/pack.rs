@@ -1,12 +1,15 @@
 //! Packs the virtual environment of `--python` for a cluster: its packages and its `pyvenv.cfg`, but not its programs,
 //! which work only on this machine. The same files give the same bytes, so a cluster stores them once. `environment`
-//! unpacks them on a worker.
+//! unpacks them on a worker. The modules of `PYTHONPATH` are packed in the same way.
 
+use std::ffi::OsString;
+use std::fmt::Display;
 use std::fs::{self, File};
 use std::io::{self, Read as _};
 use std::os::unix::fs::PermissionsExt as _;
-use std::path::Path;
+use std::path::{Path, PathBuf};
 
+use clap::parser::ValueSource;
 use clap::{ArgMatches, FromArgMatches as _};
 use gristmill_engine::codec::{Compression, Encoder};
 use gristmill_engine::sizes::Size;
@@ -15,9 +18,12 @@ use tempfile::NamedTempFile;
 use super::environment::{self, CONFIGURATION, FOLDERS};
 use super::installation::ScriptFlags;
 use crate::process::folder::Bounded;
+use crate::process::python_path;
 
 /// Maximum depth of folders. Links can form a cycle.
 const DEPTH: usize = 32;
+/// Endings of modules, and of the folders that `pip install --target` puts beside packages.
+const IMPORTED: [&str; 5] = [".py", ".so", ".dist-info", ".egg-info", ".libs"];
 
 /// The virtual environment of a job, ready to be uploaded.
 #[derive(Default)]
@@ -35,6 +41,13 @@ pub struct Packed {
 pub fn pack(of: &ArgMatches, most_bytes: u64) -> Result<Packed, String> {
     let flags = ScriptFlags::from_arg_matches(of).map_err(|e| e.to_string())?;
     let (python, path) = (&flags.python, Path::new(&flags.python));
+    if let Some(root) = active(python).filter(|_| of.value_source("python") == Some(ValueSource::DefaultValue)) {
+        let shown = root.display();
+        let mut packed = environment_in(&root, most_bytes).unwrap_or_else(|e| left_behind(&shown, &e, most_bytes));
+        let note = format!("shipping the virtual environment {shown}; with --python {python}, workers use their own");
+        packed.notes.extend(packed.archive.is_some().then_some(note));
+        return Ok(packed);
+    }
     if !python.contains('/') || environment::shipped_with(python, &flags.shipped()?).is_some() {
         return Ok(Packed::default());
     }
@@ -46,46 +59,90 @@ pub fn pack(of: &ArgMatches, most_bytes: u64) -> Result<Packed, String> {
             false => Err(format!("--python {python} is not in a virtual environment; {advice}")),
         };
     };
-    packed(root, most_bytes).or_else(|e| {
-        let why = match e.kind() {
-            io::ErrorKind::FileTooLarge => format!("it exceeds {} when compressed", Size(most_bytes)),
-            _ => e.to_string(),
-        };
-        let what = format!("cannot ship the environment of {python}: {why}");
-        match path.is_absolute() {
-            true => Ok(Packed { archive: None, notes: vec![format!("{what}; the workers must have it")] }),
-            false => Err(format!("{what}; install it on the workers, and name its absolute path")),
+    let name = format!("the environment of {python}");
+    environment_in(root, most_bytes).or_else(|e| match path.is_absolute() {
+        true => Ok(left_behind(&name, &e, most_bytes)),
+        false => {
+            Err(format!("{}; install it on the workers, and name its absolute path", unshipped(&name, &e, most_bytes)))
         }
     })
 }
 
-fn packed(root: &Path, most_bytes: u64) -> io::Result<Packed> {
+/// Packs the modules and packages of this process's `PYTHONPATH` into at most `most_bytes`. The archive is to be shipped
+/// as [`super::MODULES`], and unpacked.
+pub fn modules(most_bytes: u64) -> Packed {
+    // Only those that `run` lets code read.
+    let readable = crate::sandbox::needed(&[], |name| match name {
+        python_path::NAME => python_path::joined(python_path::inherited()).into_string().ok(),
+        "HOME" => std::env::var(name).ok(),
+        _ => None,
+    });
+    let entries = python_path::inherited().into_iter().filter_map(|entry| entry.canonicalize().ok());
+    let entries: Vec<PathBuf> = entries.filter(|entry| readable.contains(entry)).collect();
+    if entries.is_empty() {
+        return Packed::default();
+    }
+    let name = format!("the modules of PYTHONPATH ({})", python_path::joined(&entries).display());
+    let add = |packer: &mut Packer| {
+        packer.notes.push(format!("shipping {name}"));
+        entries.iter().enumerate().try_for_each(|(n, entry)| {
+            let name = PathBuf::from(n.to_string());
+            if entry.is_file() {
+                return packer.add(entry, &name);
+            }
+            packer.folder(&name).and_then(|()| packer.add_modules(entry, &name))
+        })
+    };
+    packed(None, most_bytes, add).unwrap_or_else(|e| left_behind(&name, &e, most_bytes))
+}
+
+/// The virtual environment of the program that this name finds in `PATH`.
+fn active(program: &str) -> Option<PathBuf> {
+    let folder = std::env::split_paths(&std::env::var_os("PATH")?).find(|folder| folder.join(program).is_file())?;
+    folder.parent().filter(|root| root.join(CONFIGURATION).is_file()).map(Path::to_path_buf)
+}
+
+fn unshipped(name: &dyn Display, e: &io::Error, most_bytes: u64) -> String {
+    match e.kind() {
+        io::ErrorKind::FileTooLarge => format!("cannot ship {name}: it exceeds {} when compressed", Size(most_bytes)),
+        _ => format!("cannot ship {name}: {e}"),
+    }
+}
+
+fn left_behind(name: &dyn Display, e: &io::Error, most_bytes: u64) -> Packed {
+    Packed { archive: None, notes: vec![format!("{}; the workers must have it", unshipped(name, e, most_bytes))] }
+}
+
+fn environment_in(root: &Path, most_bytes: u64) -> io::Result<Packed> {
     let root = root.canonicalize()?;
     environment::Configuration::read(&root).map_err(io::Error::other)?;
+    packed(Some(&root), most_bytes, |packer| {
+        FOLDERS.into_iter().chain([CONFIGURATION]).try_for_each(|name| packer.add(&root.join(name), Path::new(name)))
+    })
+}
+
+fn packed(root: Option<&Path>, most_bytes: u64, add: impl Fn(&mut Packer) -> io::Result<()>) -> io::Result<Packed> {
     let archive = NamedTempFile::new()?;
     let to = Encoder::new(Compression::Zstd, Bounded { file: archive.reopen()?, left: most_bytes })?;
-    let mut packer = Packer { root: &root, tar: tar::Builder::new(to), notes: Vec::new() };
-    for name in FOLDERS.into_iter().chain([CONFIGURATION]) {
-        packer.add(Path::new(name))?;
-    }
+    let inside = root.into_iter().flat_map(|root| FOLDERS.map(|name| root.join(name))).collect();
+    let mut packer = Packer { inside, tar: tar::Builder::new(to), notes: Vec::new() };
+    add(&mut packer)?;
     packer.tar.into_inner()?.finish()?;
     Ok(Packed { archive: Some(archive), notes: packer.notes })
 }
 
-struct Packer<'p> {
-    /// The environment's folder, without links.
-    root: &'p Path,
+struct Packer {
+    /// Relative links into these folders stay links. Others are followed.
+    inside: Vec<PathBuf>,
     tar: tar::Builder<Encoder<Bounded>>,
     notes: Vec<String>,
 }
 
-impl Packer<'_> {
-    /// Adds a file or folder of the environment, if it exists. Relative links within it stay links, and others are
-    /// followed.
-    fn add(&mut self, name: &Path) -> io::Result<()> {
-        let path = self.root.join(name);
+impl Packer {
+    /// Adds a file or folder under this name, if it exists.
+    fn add(&mut self, path: &Path, name: &Path) -> io::Result<()> {
         let failed = |e: io::Error| io::Error::new(e.kind(), format!("{}: {e}", path.display()));
-        let meta = match fs::metadata(&path) {
+        let meta = match fs::metadata(path) {
             Err(e) if e.kind() == io::ErrorKind::NotFound => return Ok(()),
             meta => meta.map_err(failed)?,
         };
@@ -93,15 +150,15 @@ impl Packer<'_> {
         header.set_size(0);
         header.set_mode(if meta.permissions().mode() & 0o111 == 0 { 0o644 } else { 0o755 });
         let is_inside =
-            || path.canonicalize().is_ok_and(|real| FOLDERS.iter().any(|f| real.starts_with(self.root.join(f))));
-        if let Some(target) = fs::read_link(&path).ok().filter(|target| target.is_relative() && is_inside()) {
+            || path.canonicalize().is_ok_and(|real| self.inside.iter().any(|folder| real.starts_with(folder)));
+        if let Some(target) = fs::read_link(path).ok().filter(|target| target.is_relative() && is_inside()) {
             header.set_entry_type(tar::EntryType::Symlink);
             return self.tar.append_link(&mut header, name, target);
         }
         if meta.is_file() {
-            self.notes.extend(note_if_editable(&path));
+            self.notes.extend(note_if_editable(path));
             header.set_size(meta.len());
-            return self.tar.append_data(&mut header, name, File::open(&path).map_err(failed)?.take(meta.len()));
+            return self.tar.append_data(&mut header, name, File::open(path).map_err(failed)?.take(meta.len()));
         }
         // Compiled modules are only valid with the modification times of their sources, which are not kept.
         if !meta.is_dir() || name.ends_with("__pycache__") {
@@ -110,13 +167,44 @@ impl Packer<'_> {
         if name.components().count() > DEPTH {
             return Err(failed(io::Error::other(format!("it is more than {DEPTH} folders deep"))));
         }
-        header.set_entry_type(tar::EntryType::Directory);
-        self.tar.append_data(&mut header, name, io::empty())?;
-        let names = fs::read_dir(&path).map_err(failed)?.map(|entry| entry.map(|entry| entry.file_name()));
-        let mut names = names.collect::<io::Result<Vec<_>>>().map_err(failed)?;
-        names.sort();
-        names.iter().try_for_each(|below| self.add(&name.join(below)))
+        self.folder(name)?;
+        names_in(path).map_err(failed)?.iter().try_for_each(|below| self.add(&path.join(below), &name.join(below)))
     }
+
+    fn folder(&mut self, name: &Path) -> io::Result<()> {
+        let mut header = tar::Header::new_gnu();
+        header.set_size(0);
+        header.set_mode(0o755);
+        header.set_entry_type(tar::EntryType::Directory);
+        self.tar.append_data(&mut header, name, io::empty())
+    }
+
+    /// Adds what Python can import from a folder, and not the data of a project beside it.
+    fn add_modules(&mut self, folder: &Path, name: &Path) -> io::Result<()> {
+        // Python skips a folder that it cannot read.
+        for below in names_in(folder).unwrap_or_default() {
+            let (path, name, text) = (folder.join(&below), name.join(&below), below.to_string_lossy());
+            let is_identifier = text.chars().all(|c| c.is_alphanumeric() || c == '_');
+            if IMPORTED.iter().any(|end| text.ends_with(end)) || (is_identifier && path.join("__init__.py").is_file()) {
+                self.add(&path, &name)?;
+            } else if is_identifier && is_namespace(&path) && name.components().count() < DEPTH {
+                self.add_modules(&path, &name)?;
+            }
+        }
+        Ok(())
+    }
+}
+
+/// Whether a path may be a package without `__init__.py` (PEP 420). Links are left out, since they may form a cycle.
+fn is_namespace(path: &Path) -> bool {
+    fs::symlink_metadata(path).is_ok_and(|meta| meta.is_dir()) && !path.join(CONFIGURATION).exists()
+}
+
+/// The sorted names in a folder.
+fn names_in(folder: &Path) -> io::Result<Vec<OsString>> {
+    let mut names = fs::read_dir(folder)?.map(|entry| Ok(entry?.file_name())).collect::<io::Result<Vec<_>>>()?;
+    names.sort();
+    Ok(names)
 }
 
 /// A note if this file makes Python import from a folder outside of the environment, as `pip install -e` does.

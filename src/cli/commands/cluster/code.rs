@@ -107,7 +107,7 @@ pub(super) fn rest(tasks: u64) -> u64 {
 }
 
 /// Adds to the `arguments` of a submission what they refer to on this machine: the settings of `-conf`, or the virtual
-/// environment of `--python`. Returns the files that it has uploaded for them, and passes its notes to `tell`.
+/// environment and the modules of Python. Returns the files that it has uploaded for them, and passes its notes to `tell`.
 #[cfg(feature = "scripts")]
 pub(super) fn portable(
     at: &ClusterArgs,
@@ -120,13 +120,19 @@ pub(super) fn portable(
             streaming::inline_settings(of, arguments).map_err(Failure::Usage)?.iter().for_each(|note| tell(note));
         }
         python::NAME | mrjob::NAME if entry.brings_code() => {
-            let packed =
-                python::pack::pack(of, gristmill_cluster::control::limits::FILE_BYTES).map_err(Failure::Usage)?;
-            packed.notes.iter().for_each(|note| tell(note));
-            if let Some(archive) = packed.archive {
-                arguments.insert(0, format!("--file={}", python::PACKED));
-                return super::app::send(at.clone().channel()?, &[(python::PACKED.into(), archive.path().into())]);
+            let most = gristmill_cluster::control::limits::FILE_BYTES;
+            let environment = python::pack::pack(of, most).map_err(Failure::Usage)?;
+            let all =
+                [("file", python::PACKED, environment), ("archives", python::MODULES, python::pack::modules(most))];
+            let mut files = Vec::new();
+            for (flag, name, packed) in all {
+                packed.notes.iter().for_each(|note| tell(note));
+                if let Some(archive) = packed.archive {
+                    arguments.insert(0, format!("--{flag}={name}"));
+                    files.extend(super::app::send(at.clone().channel()?, &[(name.into(), archive.path().into())])?);
+                }
             }
+            return Ok(files);
         }
         _ => {}
     }

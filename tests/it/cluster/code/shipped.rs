@@ -5,7 +5,7 @@ use std::os::unix::fs::symlink;
 
 use crate::cluster::nodes::Cluster;
 use crate::code::environments::LOUD;
-use crate::program::Folder;
+use crate::program::{Folder, ended};
 
 fn cluster() -> Cluster {
     let cluster = Cluster::with(Folder::new(), 1, 1, "--processes isolated");
@@ -49,6 +49,38 @@ fn virtual_environments_travel_to_workers() {
     assert!(failed.err.contains("mine.pth names code outside of the environment"), "{}", failed.err);
     let refused = cluster.ask("submit python job.py in --python other/bin/python -o out/other");
     assert!(refused.code == Some(2) && refused.err.contains("not in a virtual environment"), "{}", refused.err);
+}
+
+#[test]
+fn the_active_environment_and_pythonpath_work_as_with_run() {
+    let cluster = cluster();
+    let f = &cluster.folder;
+    f.environment("env", "!");
+    f.file("in", "a\n");
+    f.file("src/first.py", "WORD = 'first'");
+    f.file("src/data/large.csv", "");
+    f.file("more/first.py", "WORD = 'hidden'");
+    f.file("more/space/kit/__init__.py", "import pkgutil\nWORD = pkgutil.get_data(__name__, 'word').decode()");
+    f.file("more/space/kit/word", "kit");
+    let words = "loud.say(line + first.WORD + kit.WORD), None";
+    f.file("job.py", format!("import loud, first\nfrom space import kit\ndef map(key, line):\n    yield {words}\n"));
+    let activated = |arguments: &str| {
+        let path = format!("{}/env/bin:{}", f.path().display(), std::env::var("PATH").unwrap());
+        ended(f.gristmill(arguments).env("PATH", path).env("PYTHONPATH", "src:more").output().unwrap())
+    };
+    let submit = |out: &str| {
+        let done = activated(&format!("submit python job.py in -o {out} --at {}", cluster.masters[0].address));
+        assert_eq!(done.code, Some(0), "{}", done.err);
+        (f.read(&format!("store/{out}/part-00000")), done.err)
+    };
+    assert_eq!(activated("run python job.py in").out, "AFIRSTKIT!\n");
+    assert_eq!(submit("out").0, "AFIRSTKIT!\n");
+    // A job that does not need the environment also runs on workers that lack its version of Python.
+    f.file("env/pyvenv.cfg", "home = /nowhere\nversion = 3.99.0\n");
+    let has_data = "os.path.exists(os.path.dirname(first.__file__) + '/data')";
+    f.file("job.py", format!("import first, os\ndef map(key, line):\n    yield line, str({has_data})\n"));
+    let (result, notes) = submit("other");
+    assert!(result == "a\tFalse\n" && notes.contains("it needs Python 3.99"), "{result} {notes}");
 }
 
 #[test]
