@@ -4,12 +4,15 @@
 //! Each function only calls the internal one. This module is not part of the public interface: it changes with the
 //! engine.
 
+use std::io::Read as _;
 use std::ops::Range;
 
 use crate::app::{Bytes, Chunk, Format, Value};
 use crate::chain::{Table, slices};
 use crate::exec::Inline;
+use crate::format::json::Relined;
 use crate::mem::isa::Isa;
+use crate::row;
 use crate::spill::segment::sealed;
 
 pub use sealed::Block;
@@ -41,6 +44,19 @@ pub fn dataset(bytes: &[u8]) -> Option<Vec<(Pair, Vec<Numbered>)>> {
     let (lookup, owned) = (table.typed::<(u8, Bytes)>(), |(n, bytes): (u8, &[u8])| (n, bytes.to_vec()));
     let found = |(key, value): (&[u8], _)| ((key.to_vec(), owned(value)), lookup.all(key).map(owned).collect());
     Some(lookup.iter().map(found).collect())
+}
+
+/// JSON of any layout as JSON Lines; `None` if its strings or brackets do not end.
+pub fn json_lines(text: &[u8]) -> Option<Vec<u8>> {
+    let mut lines = Vec::new();
+    Relined::new("fuzz.json", text).and_then(|mut text| text.read_to_end(&mut lines)).ok().map(|_| lines)
+}
+
+/// A stored row as JSON; `None` if it is damaged or has no such form.
+pub fn row_as_json(stored: &[u8]) -> Option<Vec<u8>> {
+    let (row, mut json) = (row::Value::decode(stored)?, Vec::new());
+    row::schema::Fields::default().add(&row, true);
+    row.json(&mut json).ok().map(|()| json)
 }
 
 /// A segment of these blocks with valid checksums and these totals in its footer: number of records, number of

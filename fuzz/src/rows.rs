@@ -1,11 +1,14 @@
 //! Fuzzes records of several lines: rows of CSV, elements of XML, and records between two marks. They must not depend
-//! on how the text is cut into chunks. Except for elements, they must also be those that a naive parser finds.
+//! on how the text is cut into chunks. Except for elements, they must also be those that a naive parser finds. The
+//! same text also goes through the other dialects of CSV, the layouts of JSON, and the decoder of stored rows.
 //!
 //! Input: format, chunk size, text.
 
 use gristmill_engine::app::{Csv, Format, Marks};
+use gristmill_engine::format::chunk::Table;
 use gristmill_engine::fuzz;
 use gristmill_engine::mem::isa::Isa;
+use serde_json::Value;
 
 use crate::bytes::Bytes;
 use crate::chunks::{Records, cut, streamed};
@@ -30,6 +33,31 @@ pub fn run(data: &[u8]) {
     assert_eq!(cut(format, text, size), whole, "{format}, chunks of {size}");
     assert_eq!(streamed(format, text, size), whole, "{format}, read by {size}");
     assert!(want.is_none_or(|want| want == whole), "{format}: {whole:?}");
+    in_other_dialects(kind, text, size);
+    as_json(text);
+}
+
+fn in_other_dialects(kind: u8, text: &[u8], size: usize) {
+    let options = [",quote=none", ",quote=single", ",escape=backslash", ",header=none"][usize::from(kind) / 5 % 4];
+    let csv: Csv = format!(":,{options}").parse().expect("it is a dialect");
+    let format = Format::Csv(csv);
+    // Chunks take spaces before quotes from the header, which a bare chunk lacks.
+    if !text.windows(2).any(|pair| pair[0] == b' ' && b"\"'".contains(&pair[1])) {
+        let whole: Records<'_> = fuzz::chunk(text, format, Isa::best()).records().collect();
+        assert_eq!(cut(format, text, size), whole, "{format}, chunks of {size}");
+    }
+    let cells = Table::new(csv, b",a, b").rows(text).flat_map(|(_, cells)| cells);
+    assert!(cells.map(|cell| cell.len()).sum::<usize>() <= text.len());
+}
+
+fn as_json(text: &[u8]) {
+    let lines = fuzz::json_lines(text);
+    if let Ok(Value::Array(want)) = serde_json::from_slice(text) {
+        let lines = lines.expect("a valid array has lines");
+        let filled = lines.split(|byte| *byte == b'\n').filter(|line| !line.trim_ascii().is_empty());
+        assert_eq!(Vec::from_iter(filled.filter_map(|line| serde_json::from_slice::<Value>(line).ok())), want);
+    }
+    let _ = fuzz::row_as_json(text);
 }
 
 /// The rows that a parser finds byte by byte.

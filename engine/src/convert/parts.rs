@@ -43,6 +43,9 @@ type Open<'o> = dyn Fn() -> io::Result<Arc<dyn Mapping>> + Sync + 'o;
 /// A part of a dataset, with its name.
 type Stored<'s> = (String, Box<Open<'s>>);
 
+/// Takes a row, and its stored form.
+type TakeRow<'t, T> = dyn FnMut(&Value<'_>, &[u8]) -> T + 't;
+
 impl Parts {
     fn has_rows(&self, part: &str) -> bool {
         self.pass.dataset_of(part) == Some(0)
@@ -87,12 +90,8 @@ fn stop(error: Error, failed: &mut Option<Error>) -> io::Error {
     io::ErrorKind::Other.into()
 }
 
-/// Calls `f` with each row of these parts, and with its stored form.
-fn each_row(
-    parts: &[Stored<'_>],
-    context: &Context<'_>,
-    f: &mut dyn FnMut(&Value<'_>, &[u8]) -> Result<(), Error>,
-) -> Result<(), Error> {
+/// Calls `f` with each row of these parts.
+fn each_row(parts: &[Stored<'_>], context: &Context<'_>, f: &mut TakeRow<'_, Result<(), Error>>) -> Result<(), Error> {
     for (name, open) in parts {
         let unreadable = |source| Error::Open { name: name.clone(), source };
         let (part, mut reader, mut done) = (open().map_err(unreadable)?, records::Reader::default(), Ok(()));
@@ -160,11 +159,7 @@ impl Table<'_> {
 
     /// Calls `write` with each row, and returns their number. It says why a row does not fit, or returns the result of
     /// writing it.
-    fn each(
-        &self,
-        rows: &[Stored<'_>],
-        write: &mut dyn FnMut(&Value<'_>, &[u8]) -> Result<io::Result<()>, String>,
-    ) -> io::Result<u64> {
+    fn each(&self, rows: &[Stored<'_>], write: &mut TakeRow<'_, Result<io::Result<()>, String>>) -> io::Result<u64> {
         let (mut records, mut written) = (0, Ok(()));
         let read = each_row(rows, self.context, &mut |row, stored| {
             records += 1;

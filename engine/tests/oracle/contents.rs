@@ -148,8 +148,8 @@ fn unsupported_formats_are_rejected() {
         world.run(Listing::<Places>::new(Keys::Within), Shape { format, ..Shape::parts(1) }, Run::PLAIN)
     };
     let xz = b"\xfd7zXZ\0\0\x04 and so on";
-    let refused = run("a.txt", xz, Format::Lines).unwrap_err();
-    assert!(matches!(refused, Error::Foreign { unpacker: "xz -d", .. }), "{refused}");
+    let refused = run("a.txt", b"LZIP\x01 and so on", Format::Lines).unwrap_err();
+    assert!(matches!(refused, Error::Foreign { unpacker: "lzip -d", .. }), "{refused}");
     let twice = compressed(Compression::Gzip, &compressed(Compression::Gzip, b"a:1\n"));
     assert!(matches!(run("a.gz", &twice, Format::Lines), Err(Error::Foreign { .. })));
     // Records of a fixed length and whole files are data, whatever they begin with.

@@ -388,7 +388,7 @@ fn damaged_and_foreign_bytes_from_a_pipe_are_not_taken_for_text() {
     for (bytes, code, told) in [
         (&b"BZh91AY&SYxxxx"[..], 3, "bzip2 data"),
         (b"\x04\x22\x4d\x18xxxx", 3, "lz4 data"),
-        (b"\xfd7zXZ\0xxxx", 3, "standard input is xz data, which is not supported; unpack it first with 'xz -d'"),
+        (b"\xfd7zXZ\0xxxx", 3, "xz data"),
         (b"PK\x03\x04xxxx", 3, "standard input is a zip archive, which is not supported; unpack it first with 'unzip'"),
     ] {
         fails(&f, &f.fed("run wordcount - -o out", bytes), code, told);

@@ -35,6 +35,8 @@ def advice(error: BaseException, task: Task | None) -> str:
         for format_ in ("csv", "json"):
             if f".{format_}" in task.name.lower():
                 return f"; map gets lines of text unless you add --input-format {format_}"
+    if task and task.parsed == "parquet" and str(error).startswith(("list indices", "'list' object has no attribute")):
+        return '; map_batch gets a list of rows unless the file has batch_format = "pyarrow"' if task.job.map_batch else ""
     return ""
 
 

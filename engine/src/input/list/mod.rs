@@ -144,19 +144,18 @@ impl Input {
 
     /// Opens a file or a remote input for reads of exact ranges, with nothing read ahead.
     pub(crate) fn read_exactly(&self) -> io::Result<ReadAt> {
-        let read: Box<dyn Fn(&mut [u8], u64) -> io::Result<usize> + Send + Sync> = match self.source.clone() {
-            Source::Remote(Remote(bytes)) => Box::new(move |buf, at| bytes.peek_at(buf, at)),
-            Source::Memory(bytes) => return Ok(read_mapping(bytes)),
+        // Errors have another kind than those of damage: a file that has shrunk is not damaged.
+        Ok(match self.source.clone() {
+            Source::Remote(Remote(bytes)) => Arc::new(move |buf, start| {
+                let from_start = Box::new(|buf: &mut [u8], at| bytes.peek_at(buf, start + at));
+                Sequential::new(from_start).read_exact(buf).map_err(io::Error::other)
+            }),
+            Source::Memory(bytes) => read_mapping(bytes),
             _ => {
                 let file = File::open(&self.path)?;
-                Box::new(move |buf, at| file.read_at(buf, at))
+                Arc::new(move |buf, start| file.read_exact_at(buf, start).map_err(io::Error::other))
             }
-        };
-        Ok(Arc::new(move |buf, start| {
-            let from_start = Box::new(|buf: &mut [u8], at| read(buf, start + at));
-            // A file that has shrunk is not damaged.
-            Sequential::new(from_start).read_exact(buf).map_err(io::Error::other)
-        }))
+        })
     }
 
     /// Opens a file or a remote input for reads at any offset.

@@ -21,11 +21,14 @@ const MAX_WINDOW: u64 = 8 << 20;
 #[derive(Clone)]
 pub(super) struct Windows(Arc<Shared>);
 
+/// An offset, and the bytes from there on.
+type Window = (u64, Bytes);
+
 struct Shared {
     read: ReadAt,
     len: u64,
-    /// The column chunks in the order of the file, each with the offset and the bytes of its window.
-    columns: Vec<(Range<u64>, Mutex<(u64, Bytes)>)>,
+    /// The column chunks in the order of the file, each with its window.
+    columns: Vec<(Range<u64>, Mutex<Window>)>,
     /// The error of a failed read. The reader reports all errors alike, but this one says nothing about the file.
     failed: Mutex<Option<io::Error>>,
 }
