@@ -38,7 +38,8 @@ pub(super) fn of_batch(batch: &Batch, as_arrow: bool, out: &mut Vec<u8>) -> Resu
     }
     frame(b'C', None, &[], out, |out| {
         let mut rows = Pickler::new(out);
-        batch.rows().try_for_each(|row| rows.value(&row?))?;
+        let advice = |e| format!("{e}; leave its column out with --columns, or use batch_format = \"pyarrow\"");
+        batch.rows().try_for_each(|row| rows.value(&row?).map_err(advice))?;
         let note = rows.has_lost_nanos.then_some(LOST_NANOS);
         rows.finish();
         Ok(note)

@@ -31,7 +31,7 @@ pub(crate) const PARQUET: Foreign = Foreign { format: "a Parquet file", unpacker
 
 /// Other formats with a magic number: its offset and bytes, then the fields of `Foreign`. Supported text never
 /// contains one.
-static FOREIGN: [(usize, &[u8], &str, &str); 31] = [
+static FOREIGN: [(usize, &[u8], &str, &str); 29] = [
     (0, b"\xfd7zXZ\0", XZ.format, XZ.unpacker),
     (0, b"\x89LZO\0\r\n\x1a\n", "lzop data", "lzop -d"),
     (0, b"\xff\x06\0\0sNaPpY", "framed snappy data", "snzip -d"),
@@ -43,8 +43,6 @@ static FOREIGN: [(usize, &[u8], &str, &str); 31] = [
     (257, b"ustar  \0", "a tar archive", "tar -xf"),
     (0, b"SEQ\x06", "a Hadoop sequence file", "hadoop fs -text"),
     (0, b"Obj\x01", "an Avro file", "avro-tools tojson"),
-    (0, b"PAR1\x15", PARQUET.format, PARQUET.unpacker),
-    (0, b"PARE\x15", "an encrypted Parquet file", "pyarrow.parquet.read_table"),
     (0, b"\x5d\0\0", "lzma data", "xz -d"),
     (0, b"LZIP\x01", "lzip data", "lzip -d"),
     (0, b"PK\x05\x06", "a zip archive", "unzip"),
@@ -63,6 +61,13 @@ static FOREIGN: [(usize, &[u8], &str, &str); 31] = [
     (0, b"$FL2@(#) ", "an SPSS file", "pspp-convert"),
     (0, b"<stata_dta><header>", "a Stata file", "pandas.read_stata"),
     (0, b"\xff\xfe\0\0", "UTF-32 text", "iconv -f UTF-32 -t UTF-8"),
+];
+
+/// Formats whose magic number could also begin a line of text.
+static LETTERS: [(&[u8], Foreign); 3] = [
+    (b"PAR1", PARQUET),
+    (b"PARE", Foreign { format: "an encrypted Parquet file", unpacker: "pyarrow.parquet.read_table" }),
+    (b"ORC", Foreign { format: "an ORC file", unpacker: "pyarrow.orc.read_table" }),
 ];
 
 /// Unsupported formats without a magic number, or whose files may be cut before it: file extension, then the fields of `Foreign`.
@@ -113,9 +118,8 @@ pub fn detect(name: &Path, head: &[u8]) -> Result<Option<Compression>, Foreign> 
         let named = foreign.filter(|_| mark == ZIP_MAGIC).map(|&(_, format, unpacker)| Foreign { format, unpacker });
         return Err(named.unwrap_or(Foreign { format, unpacker }));
     }
-    // These marks could begin a line of text.
-    if head.starts_with(b"ORC") && !is_text(head) {
-        return Err(Foreign { format: "an ORC file", unpacker: "pyarrow.orc.read_table" });
+    if let Some((_, foreign)) = LETTERS.iter().find(|(mark, _)| begins(0, mark) && !is_text(head)) {
+        return Err(*foreign);
     }
     if head.starts_with(b"\xff\xff\xff\xff") && begins(8, b"\x10\0\0\0") {
         return Err(Foreign { format: "an Arrow stream", unpacker: "pyarrow.ipc.open_stream" });
@@ -169,7 +173,8 @@ fn marked(head: &[u8]) -> Option<Compression> {
 pub(crate) fn may_be_marked(head: &[u8]) -> bool {
     let marks = [GZIP_MAGIC, ZSTD_MAGIC, LZ4_MAGIC, LZ4_LEGACY_MAGIC, LZW_MAGIC, BZIP2_MAGIC, b"\x78\x9c"];
     let begins = |mark: &[u8]| mark.starts_with(&head[..head.len().min(mark.len())]);
-    head.len() < 10 && marks.into_iter().chain(FOREIGN.iter().filter(|f| f.0 == 0).map(|f| f.1)).any(begins)
+    head.len() < 10
+        && marks.into_iter().chain([&b"PAR1"[..]]).chain(FOREIGN.iter().filter(|f| f.0 == 0).map(|f| f.1)).any(begins)
 }
 
 /// Whether these first bytes are text in UTF-8, in a legacy encoding or in marked UTF-16: without control characters

@@ -205,7 +205,7 @@ fn codecs_are_detected_by_magic_number_or_else_by_extension() {
         b"plain\n",
         b"BZh9 is a mark\n",
         b"x^2 + 1",
-        b"PK",
+        b"PKG",
         b"caf\xe9\n",
         b"\xff\xfea\0",
         b"PAR1 SEQ Obj 7z",

@@ -46,8 +46,8 @@ pub(crate) struct ReadOptions {
     /// Whether records are raw bytes, not text. Raw input is decompressed only if its file extension names a codec, and
     /// converted to UTF-8 only if the user sets an encoding.
     binary: bool,
-    /// Whether a CR without an LF ends a line, as it does for user code.
-    ends_at_cr: bool,
+    /// Whether user code reads the input. For it, a CR without an LF ends a line.
+    pub(super) is_for_code: bool,
     /// The columns of Parquet files to read, and whether the job writes rows.
     pub(super) rows: Rows,
     /// Whether the rows of Parquet files are passed on as batches, not as lines.
@@ -78,7 +78,7 @@ impl ReadOptions {
             isa: options.isa,
             encoding: options.encoding,
             binary: format.is_binary(),
-            ends_at_cr: false,
+            is_for_code: false,
             rows: Rows::default(),
             takes_batches: false,
             skips: options.skip_bad_records > 0,
@@ -92,7 +92,7 @@ impl ReadOptions {
     /// For jobs of user code, which reads `Format::Whole` as raw bytes.
     pub(crate) fn for_code(format: Format, options: &Options) -> Self {
         let new = Self::new(format, options);
-        Self { binary: new.binary || format == Format::Whole, ends_at_cr: true, ..new }
+        Self { binary: new.binary || format == Format::Whole, is_for_code: true, ..new }
     }
 
     pub(crate) fn with_rows(self, rows: &Rows) -> Self {
@@ -325,7 +325,7 @@ impl ReadOptions {
             return chunk.raise(InputWarning::UnmarkedUtf16);
         }
         let is_one_line = end.is_none_or(|end| end + 1 == chunk.bytes().len());
-        if is_one_line && self.format.is_lines() && !self.ends_at_cr && start.trim_ascii_end().contains(&b'\r') {
+        if is_one_line && self.format.is_lines() && !self.is_for_code && start.trim_ascii_end().contains(&b'\r') {
             chunk.raise(InputWarning::LoneCr);
         }
     }

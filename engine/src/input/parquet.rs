@@ -3,11 +3,13 @@
 
 use std::io;
 use std::ops::Range;
+use std::path::Path;
 use std::sync::Arc;
 
 use super::decode::{Named, ReadOptions, is_damage};
 use super::load::{Content, Loaded, Visit};
 use super::sample::Records;
+use crate::codec::{PARQUET, detect};
 use crate::error::Error;
 use crate::format::Format;
 use crate::format::warnings::InputWarning;
@@ -35,11 +37,10 @@ pub(crate) fn read_mapping(mapping: Arc<dyn Mapping>) -> ReadAt {
 }
 
 impl ReadOptions {
-    /// Whether an input that begins with `head` is read as Parquet. A page header or the footer follows the magic number,
-    /// and each begins with the byte 0x15.
+    /// Whether an input that begins with `head` is read as Parquet. One that is cut within its mark has only its name.
     pub(crate) fn is_parquet(&self, name: &str, head: &[u8]) -> bool {
-        let is_named = name.ends_with(".parquet") && !head.is_empty() && b"PAR".starts_with(&head[..head.len().min(3)]);
-        self.format.is_lines() && (head.starts_with(b"PAR1\x15") || is_named)
+        let is_cut = name.ends_with(".parquet") && !head.is_empty() && b"PAR1".starts_with(head);
+        self.format.is_lines() && (is_cut || (head.starts_with(b"PAR1") && detect(Path::new(""), head) == Err(PARQUET)))
     }
 
     /// Reads the footer of input number `input`, and selects its columns. `names` are the names of all inputs.
@@ -91,7 +92,7 @@ impl ReadOptions {
             }
             // The number of its first row stands for a chunk's offset. An app may take the first line for a header.
             let chunk = self.chunk(named, &lines).at(row.max(u64::from(!self.takes_batches)));
-            if !self.takes_batches && self.format == Format::Lines && self.rows.columns.is_empty() {
+            if !self.is_for_code && self.format == Format::Lines && self.rows.columns.is_empty() {
                 chunk.raise(InputWarning::ParquetAsJson);
             }
             let content = if self.takes_batches { Content::Batch(&batch) } else { Content::Records };

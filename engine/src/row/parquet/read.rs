@@ -11,7 +11,7 @@ use parquet::arrow::ProjectionMask;
 use parquet::arrow::arrow_reader::{ArrowReaderMetadata, ArrowReaderOptions, ParquetRecordBatchReaderBuilder};
 use parquet::basic::Type as Physical;
 use parquet::errors::ParquetError;
-use parquet::file::metadata::ColumnChunkMetaData;
+use parquet::file::metadata::{ColumnChunkMetaData, FileMetaData, ParquetMetaData, ParquetMetaDataReader};
 
 use super::Batch;
 use super::bytes::Windows;
@@ -45,7 +45,10 @@ impl Reader {
     /// Reads the footer of a file of `len` bytes.
     pub(crate) fn open(read: ReadAt, len: u64) -> io::Result<Self> {
         let file = Windows::new(read.clone(), len, Vec::new());
-        let metadata = guarded(&file, || with_whole_years(ArrowReaderMetadata::load(&file, Default::default())?))?;
+        let metadata = guarded(&file, || {
+            let footer = ParquetMetaDataReader::new().parse_and_finish(&file)?;
+            with_whole_years(ArrowReaderMetadata::try_new(with_row_count(footer).into(), Default::default())?)
+        })?;
         let (mut groups, mut first_row) = (Vec::new(), 0u64);
         for (number, group) in metadata.metadata().row_groups().iter().enumerate() {
             let rows = u64::try_from(group.num_rows()).unwrap_or(0);
@@ -168,6 +171,24 @@ fn batch_rows(chunks: &[&ColumnChunkMetaData], rows: u64) -> usize {
     };
     let row = chunks.iter().map(size).fold(0, u64::saturating_add) / rows.max(1);
     (BATCH_BYTES / row.max(1)).clamp(1, if chunks.iter().any(is_unsized) { UNSIZED_ROWS } else { BATCH_ROWS }) as usize
+}
+
+/// Some writers leave the file's number of rows at 0, and the crate reads no more rows at once than that.
+fn with_row_count(footer: ParquetMetaData) -> ParquetMetaData {
+    let (file, groups) = (footer.file_metadata(), footer.row_groups());
+    let rows = groups.iter().map(|group| group.num_rows()).fold(0, i64::saturating_add);
+    if rows == file.num_rows() {
+        return footer;
+    }
+    let file = FileMetaData::new(
+        file.version(),
+        rows,
+        None,
+        file.key_value_metadata().cloned(),
+        file.schema_descr_ptr(),
+        None,
+    );
+    ParquetMetaData::new(file, groups.into())
 }
 
 /// Reads the timestamps of Spark and Hive (INT96) as microseconds. As nanoseconds, which is the crate's default, those
