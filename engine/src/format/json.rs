@@ -12,7 +12,9 @@ const FIRST_LINE: u64 = 16 << 20;
 pub(crate) fn needs_lines(name: &str, head: &[u8]) -> bool {
     let text = head.strip_prefix(super::MARK).unwrap_or(head).trim_ascii_start();
     let line = text.split(|byte| *byte == b'\n').next().unwrap_or_default();
-    let mut values = serde_json::Deserializer::from_slice(text).into_iter::<IgnoredAny>();
+    // serde_json takes a number that is cut after a sign, a point or an `e` for invalid, not for incomplete.
+    let whole = text.len() - text.iter().rev().take_while(|byte| b"+-.eE".contains(byte)).count();
+    let mut values = serde_json::Deserializer::from_slice(&text[..whole]).into_iter::<IgnoredAny>();
     let is_valid = matches!(text.first(), Some(b'[' | b'{'));
     match values.next().filter(|_| is_valid) {
         None => false,
@@ -170,6 +172,12 @@ mod tests {
         for text in ["[\n{},\n{}", "[\n{}]\n[{}]", "{\n\"a\": 1}\n{\"b\n\": 2}"] {
             assert_eq!(records("a", text).unwrap_err().kind(), io::ErrorKind::InvalidData, "{text}");
         }
+    }
+
+    #[test]
+    fn the_head_of_an_array_may_end_anywhere() {
+        let text = b"[\n{\"a\\u00e9\": [-1.5e+3, true, null]}\n]";
+        assert!((1..text.len()).all(|len| needs_lines("a", &text[..len])));
     }
 
     proptest! {
