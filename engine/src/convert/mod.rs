@@ -81,8 +81,11 @@ impl RowFlags {
 }
 
 /// Checks that files of a format can have this codec.
-fn check_codec(format: OutputFormat, options: &Options) -> Result<(), Error> {
-    match (format, options.compress) {
+///
+/// # Errors
+/// Names the codecs that they can have.
+pub fn check_codec(format: OutputFormat, codec: Option<Compression>) -> Result<(), Error> {
+    match (format, codec) {
         (OutputFormat::Parquet, Some(codec)) if !matches!(codec, Compression::Gzip | Compression::Zstd) => {
             Err(Error::Usage(format!("Parquet has no {codec}; use zstd or gzip, or leave --compress out for Snappy")))
         }
@@ -100,7 +103,7 @@ struct Converted {
 
 impl Converted {
     fn all_steps(&self, options: &Options, context: &Context<'_>) -> Result<Steps, Error> {
-        check_codec(self.format, options)?;
+        check_codec(self.format, options.compress)?;
         let own = self.inner.steps(options, context)?;
         let (graph, own_flags) = own.map_or_else(|| (Graph::of_whole_job(), Vec::new()), |own| (own.graph, own.flags));
         let (flags, build) = (self.flags.clone(), self.build.clone());
@@ -128,7 +131,8 @@ impl Job for Converted {
     }
 
     fn steps(&self, options: &Options, context: &Context<'_>) -> Result<Option<Steps>, Error> {
-        self.all_steps(options, context).map(Some)
+        // Without steps of its own, it is an ordinary job to its caller. Masters add the steps themselves.
+        Ok(Some(self.all_steps(options, context)?).filter(|steps| *steps.graph.own() != Graph::of_whole_job()))
     }
 
     fn attempts(&self) -> Option<u32> {

@@ -251,8 +251,7 @@ impl Job for Parts {
 
 impl Tasks for Parts {
     /// Each task gets one part of the rows, and all of the columns.
-    fn divide(&self, objects: &[Object], options: &Options, _: u64) -> Result<TaskPlan, Error> {
-        super::check_codec(self.format, options)?;
+    fn divide(&self, objects: &[Object], _: &Options, _: u64) -> Result<TaskPlan, Error> {
         let whole = (0..).zip(objects).map(|(object, Object { len, .. })| Range { object, start: 0, end: *len });
         let (rows, columns): (Vec<_>, Vec<_>) =
             whole.partition(|range| self.has_rows(&objects[range.object as usize].name));

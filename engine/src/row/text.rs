@@ -104,12 +104,15 @@ impl Value<'_> {
 
 /// Appends a row of CSV.
 pub(crate) fn csv_row(cells: &[&Value<'_>], out: &mut Vec<u8>) -> Result<(), String> {
+    // Readers skip empty lines, and some skip lines of separators.
+    if cells.iter().all(|cell| **cell == Value::Null) {
+        out.extend_from_slice(b"\"\"");
+    }
     for (n, cell) in cells.iter().enumerate() {
         out.extend_from_slice(if n > 0 { b"," } else { b"" });
         cell.cell(out)?;
     }
-    // Readers skip empty lines.
-    out.extend_from_slice(if cells == [&Value::Null] { b"\"\"\n" } else { b"\n" });
+    out.push(b'\n');
     Ok(())
 }
 

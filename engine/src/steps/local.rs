@@ -55,7 +55,9 @@ impl LocalJob<'_> {
     fn run_passes(&self, target: Option<Target>, context: &Context<'_>) -> Result<Report, Error> {
         let scratch = &self.options.scratch;
         let folder = TempFolder::new(scratch, "steps").map_err(Error::write("create a folder in", scratch))?;
-        let (has_reducers, (held, bad, report)) = (self.options.reducers.is_some(), Default::default());
+        // The command line sets one reducer for standard output by default, so there only more than one is a request.
+        let has_reducers = self.options.reducers.is_some_and(|n| n > 1 || !matches!(target, Some(Target::Writer(_))));
+        let (held, bad, report) = Default::default();
         let mut passes = Passes { job: self, folder: folder.path(), held, bad, target, context, report };
         let (graph, mut progress) = (&self.steps.graph, Progress::new(self.keep.is_some()).with_reducers(has_reducers));
         context.observer.steps(graph, &progress);
@@ -138,8 +140,6 @@ impl Passes<'_> {
         options.chunk = options.chunk.min(even_chunk(bytes));
         // The output of a pass is seldom much smaller than its input.
         let holds = job.writes_only_parts() && bytes <= room && skip_bad_records == 0 && call.folder != ROWS;
-        // With one part, all of standard output is in the order of its keys.
-        let is_printed = matches!(self.target, Some(Target::Writer(_)));
         let held =
             Arc::new(MemoryDataset::new(self.folder.join(&call.folder), room, bytes.min(even_share(bytes)) as usize));
         let folder = |path: PathBuf, overwrite| Target::Folder { path, overwrite };
@@ -149,10 +149,7 @@ impl Passes<'_> {
             _ if holds => Target::Memory(held.clone()),
             _ => folder(held.folder.clone(), false),
         };
-        match call.pass.writes {
-            Writes::Output => options.reducers = all.reducers.or(is_printed.then_some(1)),
-            _ => options.reducers = None,
-        }
+        options.reducers = all.reducers.filter(|_| call.pass.writes == Writes::Output);
         match call.is_last() {
             true => options.compress = all.compress.or(job.compression()),
             false => (options.compress, options.sync, options.write_behind) = Default::default(),
@@ -202,7 +199,7 @@ impl Passes<'_> {
     fn run(&mut self, call: &Call) -> Result<Outcome, Error> {
         self.context.observer.step(&call.label);
         let done = self.pass(call).map_err(|e| match e {
-            // The user has written no step.
+            // The user has not written these steps.
             e if call.pass.is_whole_job() || call.pass.converts() => e,
             Error::Code(mut failed) => {
                 failed.task = format!("{}: {}", call.label, failed.task);

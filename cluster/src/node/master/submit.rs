@@ -3,6 +3,7 @@
 
 use std::time::Duration;
 
+use gristmill_engine::convert::check_codec;
 use gristmill_engine::registry::Files;
 use gristmill_engine::steps::Graph;
 use gristmill_proto::internal::v1 as wire;
@@ -129,7 +130,9 @@ impl<E: MasterEnv> MasterNode<E> {
         if let Some(graph) = graph {
             job.app.get_or_insert_default().steps = graph.to_string();
         }
+        let codec = spec::compression(job.compress());
         if let (Some(format), Some(app)) = (format, &mut job.app) {
+            check_codec(format, codec).map_err(|e| refused(Code::Invalid, e.to_string(), ""))?;
             let graph = if app.steps.is_empty() { Ok(Graph::of_whole_job()) } else { app.steps.parse() };
             app.steps = graph.map_err(invalid)?.with_conversion(format).to_string();
         }

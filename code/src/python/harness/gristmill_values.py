@@ -75,7 +75,10 @@ def records_or_pairs(made: Any, what: str) -> Iterator[Any]:
     if is_table(made) or (is_record(made) and not isinstance(made, Counter)):
         made = [made]
     for one in pairs_of(made, what):
-        if type(one) is dict or (type(one) is not tuple and is_record(one)):
+        if type(one) is dict:
+            # The function may change it before it is sent.
+            yield None, one.copy()
+        elif type(one) is not tuple and is_record(one):
             yield None, one
         elif type(one) is not tuple and is_table(one):
             yield from zip(repeat(None), simpler(one))

@@ -123,11 +123,11 @@ impl Csv {
         self.has_names().then(|| self.cells(without_end(header)).map(trimmed).collect())
     }
 
-    /// Whether a row has only spaces, or several cells that are all empty, as spreadsheets write them. A single empty cell
-    /// in quotes is a missing value.
+    /// Whether a row has only spaces, or only separators, as spreadsheets write empty rows. An empty cell in quotes is a
+    /// value.
     pub(crate) fn is_blank(self, row: &[u8]) -> bool {
-        let is_one_blank = row.trim_ascii().is_empty() && self.width(row) == 1;
-        is_one_blank || (self.cells(row).all(|cell| cell.is_empty()) && self.width(row) > 1)
+        row.trim_ascii().is_empty()
+            || row.iter().all(|byte| Some(*byte) == self.separator || (self.spaced && *byte == b' '))
     }
 }
 

@@ -58,7 +58,7 @@ pub(crate) fn explain(
     if let Some(steps) = &steps {
         // These lines are about a single pass.
         lines.retain(|(label, _)| !["input", "records", "work", "shuffle"].contains(label));
-        let has_reducers = flags.reducers.is_some();
+        let has_reducers = flags.reducers.is_some_and(|n| n > 1 || folder.is_some());
         lines.splice(1..1, step_lines(steps, &plan, has_reducers));
     }
     lines.extend(refused.map(|e| ("refused", e)));

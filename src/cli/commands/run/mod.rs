@@ -7,6 +7,7 @@ pub(crate) mod limits;
 pub(crate) mod then;
 
 use std::ffi::OsString;
+use std::io::{self, IsTerminal as _};
 use std::path::Path;
 use std::sync::Arc;
 use std::time::Instant;
@@ -17,6 +18,7 @@ use gristmill_engine::input::{Input, Listing};
 use gristmill_engine::job::{Context, Job, Observer, Options, Report};
 use gristmill_engine::mem::limit;
 use gristmill_engine::registry::{Entry, Files};
+use gristmill_engine::row::OutputFormat;
 use gristmill_engine::scratch::TempFolder;
 use gristmill_engine::steps::Steps;
 use gristmill_engine::steps::flags::Request;
@@ -92,6 +94,12 @@ impl UnlistedJob {
         let Self { app, flags, request, job, is_passed_on, .. } = self;
         let listed = if_slow(&flags, "listing the inputs", || inputs::list(&flags, &request.inputs));
         let (listing, named) = listed.map_err(or_interrupted)?;
+        if job.output_format() == Some(OutputFormat::Parquet) && flags.folder().is_none() && io::stdout().is_terminal()
+        {
+            return Err(Failure::Usage(
+                "Parquet is no text for a terminal; add -o DIR, or redirect it to a file".into(),
+            ));
+        }
         let (mut options, threads) = (flags.options(), flags.threads(&listing.inputs));
         options.compress = options.compress.or(job.compression());
         // By default Linux begins to write dirty pages at a tenth of the memory, so such an output goes to disk anyway.
@@ -135,8 +143,6 @@ impl PreparedJob {
                 Some(steps) => {
                     let inputs = steps.graph.assign(self.named.clone(), inputs).map_err(Failure::Usage)?;
                     let keep = self.request.keep.as_ref().map(|folder| (Path::new(folder), self.flags.overwrite));
-                    // Only the user's own number makes a join sort.
-                    let options = &Options { reducers: self.flags.reducers, ..options.clone() };
                     LocalJob { app, steps: &steps, inputs, options, keep }.run(destination.target()?, &context)?
                 }
             };

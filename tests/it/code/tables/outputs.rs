@@ -63,6 +63,7 @@ fn functions_may_give_records_or_pairs() {
         ("yield {'a': 1, 'b': 2}; yield Pair(3, 4); yield Sack(5)", "", "a,b\n1,2\n3,4\n5,\n"),
         ("return {'a': 1, 'b': 2}", "--map-only", "a,b\n1,2\n"),
         ("row = {}\n    for row['a'] in 1, 2: yield row", "--map-only", "a\n1\n2\n"),
+        ("row = {}\n    for row['a'] in 1, 2: yield row", "", "a\n1\n2\n"),
         ("yield 'k', Sack(1); yield 'l', 2", "", "key,a,value\nk,1,\nl,,2\n"),
         ("return {'k': 1}\ndef reduce(key, values):\n    return Pair(key, len(values))", "", "a,b\nk,1\n"),
         ("yield 'k', 1\ndef last(key, n):\n    yield Sack(n)\nsteps = [step(map=map), step(map=last)]", "", "a\n1\n"),
@@ -78,6 +79,8 @@ fn functions_may_give_records_or_pairs() {
             "{rest}"
         );
     }
+    let empty = f.job(&format!("{start}yield Pair(None, None); yield Pair('', '')"), "in --output-format csv -o empty");
+    assert_eq!((empty.code, f.job(SAME, "empty --input-format csv").silent().lines().count()), (Some(0), 2));
     f.job(&format!("{start}yield {{'z': 1j}}"), "in --output-format jsonl").refused("type complex, in {'z': 1j}");
 }
 

@@ -100,7 +100,7 @@ fn joined(left: &str, right: &str, join: &str) -> [Ended; 2] {
         "inputs = {{'a': 'json', 'b': 'json'}}\ndef by(_, row):\n    yield row['k'], row\n\
          def both(key, a, b):\n    {join}\nsteps = [step(map=by, join=both)]\n"
     );
-    let ends = ["", "--reducers 1"].map(|flag| f.job(&code, &format!("--input a=a --input b=b --json {flag}")));
+    let ends = ["", "--reducers 2"].map(|flag| f.job(&code, &format!("--input a=a --input b=b --json {flag}")));
     assert!(ends[0].err.contains("broadcast") && !ends[1].err.contains("broadcast"), "{ends:?}");
     ends
 }
@@ -115,10 +115,11 @@ fn a_join_function_may_change_its_rows() {
 
 #[test]
 fn a_join_of_keys_of_different_types_gets_a_note_and_missing_keys_match() {
-    for done in joined("{\"k\": null}\n{\"k\": 1}\n", "{\"k\": \"1\"}\n{\"k\": null}\n", "return 'both'") {
+    let rows = |quote| String::from_iter((0..9).map(|n| format!("{{\"k\": {quote}{n}{quote}}}\n"))) + "{\"k\": null}\n";
+    for done in joined(&rows(""), &rows("\""), "return 'both'") {
         assert_eq!(done.noted("keys of the types number and str"), "both\n");
     }
-    for done in joined("{\"k\": NaN}\n{\"k\": 1}\n", "{\"k\": NaN}\n{\"k\": \"1\"}\n", "return 'both'") {
+    for done in joined("{\"k\": NaN}\n", "{\"k\": NaN}\n", "return 'both'") {
         assert_eq!((done.result(), done.err.contains("types")), ("nan\tboth\n", false));
     }
 }
