@@ -188,7 +188,6 @@ fn mistakes_of_a_spec_are_named() {
         (JobSpec { input_names: names(&["other"]), ..with_steps("out") }, "there is no input other"),
         (JobSpec { input_names: names(&["in", "in"]), ..with_steps("out") }, "a name for each input"),
         (JobSpec { phase: Phase::Map.into(), ..with_steps("out") }, "--phase"),
-        (JobSpec { skip_bad_records: 1, ..with_steps("out") }, "cannot skip"),
         (JobSpec { keep_steps: "out/kept".into(), ..with_steps("out") }, "outside of the output"),
     ] {
         let e = Steps::of(&spec).err().unwrap();

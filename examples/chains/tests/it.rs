@@ -82,7 +82,7 @@ fn ranks_are_those_of_a_plain_program() {
 }
 
 /// The whole message for a bad link. It does not advise skipping it, which a job with steps cannot.
-const BAD: &str = "map failed at a bad record in in/bad at byte 4: it does not have two numbers below 2^32; \
+const BAD: &str = "bad record in in/bad at byte 4: it does not have two numbers below 2^32; \
                    it begins with '3 4294967296'";
 
 #[test]
@@ -95,13 +95,15 @@ fn steps_are_explained_and_kept_and_mistakes_named() {
     folder.run("run pagerank in/links --keep-steps kept").unwrap();
     assert_eq!(folder.run("cat kept/degrees").unwrap(), "\0\0\0\x01\t2\n");
     for (line, message) in [
-        ("run pagerank in/bad", &*format!("step edges: {BAD}")),
+        ("run pagerank in/bad", BAD),
         ("run pagerank in/links --rounds 0", "step shares must have 1 to 10000 rounds"),
         ("run join --input left=in/links", "input right is missing"),
     ] {
         let e = folder.run(line).unwrap_err();
-        assert!(e.contains(message) && !e.contains("skip"), "{e}");
+        assert!(e.contains(message), "{e}");
     }
+    folder.run("run pagerank in/bad --skip-bad-records 1 --rounds 1 -o skipped").unwrap();
+    assert_eq!(folder.run("cat skipped").unwrap().lines().count(), 2);
 }
 
 /// A process that is killed when it is dropped.
@@ -133,5 +135,8 @@ fn a_cluster_gives_the_bytes_of_one_machine() {
     }
     fs::write(folder.0.path().join("in/bad"), "1 2\n3 4294967296\n").unwrap();
     let e = folder.run(&format!("submit pagerank in/bad -o bad --at 127.0.0.1:{port}")).unwrap_err();
-    assert!(e.contains("chains: step edges: map 0") && e.contains(BAD) && !e.contains("skip"), "{e}");
+    assert!(e.contains(&format!("chains: step edges: {BAD}")), "{e}");
+    let job = "pagerank in/bad --skip-bad-records 1 --rounds 1";
+    folder.run(&format!("submit {job} -o bad --at 127.0.0.1:{port}")).unwrap();
+    assert_eq!(folder.run("cat bad").unwrap(), folder.run(&format!("run {job}")).unwrap());
 }

@@ -54,7 +54,7 @@ fn tables() -> Vec<Case> {
         case(SORT, TABLE, SORTED, ""),
         case(SORT, utf16(&format!("\u{feff}{}", separated(TABLE, "\t"))), &separated(SORTED, "\t"), ""),
         case(SORT, titled, &separated(SORTED, ";"), "rows above its header"),
-        case(SORT, format!("sep=|\r\n{}", separated(TABLE, "|")), &separated(SORTED, "|"), "rows above its header"),
+        case(SORT, format!("sep=|\r\n{}", separated(TABLE, "|")), &separated(SORTED, "|"), ""),
         case(SORT, "a, b\rx, \"10\"\r\"y,z\", 9\r", "a, b\n\"y,z\", 9\nx, \"10\"\n", ""),
         case(SORT, "a|b\nx|2\n", "a|b\nx|2\n", "table of one column"),
         case(SORT, "n;sum\nb;9,75\nc;9,5\n", "n;sum\nb;9,75\nc;9,5\n", "add --decimal-mark"),
@@ -62,13 +62,14 @@ fn tables() -> Vec<Case> {
         case("sort --input-format csv --field 1:n --decimal-mark .", english.0, english.1, ""),
         case(
             "sort --input-format csv --field 1",
-            "\"b\"\"\"\n\"b\"!\nb#\n\"a\"\n",
-            "\"a\"\n\"b\"!\n\"b\"\"\"\nb#\n",
+            "\"b\"\"\"\n\"b!\"\nb#\n\"a\"\n",
+            "\"a\"\n\"b!\"\n\"b\"\"\"\nb#\n",
             "",
         ),
         case("sort -t , --field 2", "\"a,z\",1\nb,2\n", "b,2\n\"a,z\",1\n", "add --input-format csv"),
         case("sort -t ; --field 2:n", "a;1,5\n", "a;1,5\n", "add --decimal-mark"),
         (SORT, b"a,b\n1,\"2\n".to_vec(), None, "no closing quote"),
+        (SORT, b"a,b\n\"1\"!,2\n".to_vec(), None, "text after its closing quote"),
     ]
 }
 

@@ -300,7 +300,7 @@ fn invalid_files_and_results_are_refused() {
         ("return 1", "map must return or yield pairs of a key and a value, not 1"),
         ("yield 1", "expected a pair of a hashable key and a value"),
         ("yield [], 1", "expected a pair of a hashable key and a value"),
-        ("yield frozenset(), 1", "keys must be str, bytes, int, float, None or tuples of these, not frozenset"),
+        ("yield range(3), 1", "frozen dataclasses or tuples of these, not range"),
         ("yield 1, (lambda: 1)", "a value cannot be pickled"),
         ("import os; os._exit(0)", "it ended before the task was complete"),
         ("import os; os._exit(7)", "it exited with code 7"),

@@ -325,7 +325,6 @@ fn mistakes_are_found_before_any_step_runs() {
         (two, "--input in", "write NAME=INPUT"),
         ("steps = [step(map=fail), step(inputs=['input', '1'], map=fail, reduce=print)]", "-", "read only once"),
         (one, "in --map-only", "--map-only does not apply to steps"),
-        (one, "in --skip-bad-records 1", "cannot skip bad records"),
         (one, "in -o out --keep-steps out/steps", "outside of the output"),
         ("map = fail", "--input a=in", "--input NAME=INPUT needs a job with steps"),
         ("map = fail", "in --keep-steps kept", "--keep-steps needs a job with steps"),

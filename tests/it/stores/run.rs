@@ -56,6 +56,21 @@ async fn jobs_on_one_machine_read_and_write_buckets() {
     }
 }
 
+#[cfg(feature = "parquet")]
+#[test]
+fn parquet_is_written_to_buckets_and_read_there() {
+    for emulator in Emulator::all() {
+        let folder = Folder::new();
+        folder.file("in", (0..300_000).map(|n| format!("w{}\n", n % 200_000)).collect::<String>());
+        let url = emulator.url("parquet");
+        out(&folder, emulator, &format!("run wordcount in -q --reducers 2 --output-format parquet -o {url}/out"));
+        folder.out("run wordcount in -q --reducers 2 --output-format parquet -o ref");
+        let rows = out(&folder, emulator, &format!("run sort {url}/out -q"));
+        assert_eq!(rows.lines().count(), 200_000, "{}", emulator.kind);
+        assert!(rows == folder.out("run sort ref -q"), "{}: the rows differ from those of a local run", emulator.kind);
+    }
+}
+
 #[tokio::test(flavor = "multi_thread")]
 async fn outputs_in_buckets_are_complete_and_replaced_only_on_request() {
     for emulator in Emulator::all() {
