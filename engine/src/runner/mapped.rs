@@ -11,7 +11,8 @@ use std::sync::{Arc, Mutex, PoisonError};
 use super::attempt::{Work, until_done};
 use super::code::{PerPart, RunPart, UserCodeRun, aside, settled, write_to};
 use super::packed::{pack, whole_records};
-use super::splits::{At, Rows, Splits, TakeAt, fed_text, offset_of};
+use super::slices::{self, Mapping};
+use super::splits::{At, Give, Rows, Splits, TakeAt, fed_text, offset_of};
 use super::text::{AfterSort, Shape, ShuffleApp, Text, whole_lines};
 use super::{Attempt, BATCHES, Bad, Counters, SplitOf, Stage, ties};
 use crate::error::Error;
@@ -51,6 +52,23 @@ impl<'m> Mapped<'m> {
 
     /// Maps one split. Returns the mapper's output.
     pub(super) fn map(&self, n: u32, loader: &mut Loader) -> Result<Spool, Error> {
+        let code = self.code;
+        let Mapping { written, bad, read } = if code.job.runner.divides_streams() && self.input.is_shared(n) {
+            let read = |bad: &mut _, take: &mut TakeAt<'_>| self.lines(n, &mut Loader::default(), bad, take);
+            slices::map(code, &read, &|slice| self.attempts(n, slice.start(), &|_, take| slice.give(take)))?
+        } else {
+            let loader = RefCell::new(loader);
+            self.attempts(n, self.split_of(n).start, &|bad, take| self.lines(n, &mut loader.borrow_mut(), bad, take))?
+        };
+        if !bad.is_empty() {
+            lock(&self.bad).insert(n.into(), bad);
+        }
+        code.read.fetch_add(read, Ordering::Relaxed);
+        Ok(written)
+    }
+
+    /// Maps the records that `input` gives, which begin at offset `start` of split `n`'s input, until an attempt succeeds.
+    fn attempts(&self, n: u32, start: u64, input: &Give<'_>) -> Result<Mapping, Error> {
         let of = self.split_of(n);
         let code = self.code;
         let mut attempt = code.attempt(Stage::Map, n, Some(of));
@@ -58,8 +76,7 @@ impl<'m> Mapped<'m> {
             attempt.format = BATCHES;
         }
         let mut written = code.spool(code.share());
-        let again = RefCell::new(Loader::default());
-        // Start of the current stretch within the split, bytes sent before it, and progress reported so far.
+        // Start of the current stretch after `start`, bytes sent before it, and progress reported so far.
         let (at, told) = (Cell::new((0, 0)), Cell::new(0));
         let progress = |given: u64| {
             let (start, before) = at.get();
@@ -72,15 +89,15 @@ impl<'m> Mapped<'m> {
             at.set((0, 0));
             let to = (code.context, &code.halt, &progress as &dyn Fn(u64));
             let mut work = Work::begin(&*code.job.runner, attempt, to, &code.job.shape)?;
-            let (mut failed, mut base) = (None, ((self.input.split(n).input, of.start), 0));
+            let (mut failed, mut base) = (None, ((self.input.split(n).input, start), 0));
             let (mut bases, mut bad) = (Vec::new(), Vec::new());
-            let read = self.lines(n, loader, &mut bad, &mut |position, bytes| {
+            let read = input(&mut bad, &mut |position, bytes| {
                 base = (position, work.given());
                 // Without skipping, only a line can be a bad record, and lines are sent as they are.
                 if bases.is_empty() || attempt.skip_bad_records > 0 {
                     bases.push(base);
                 }
-                at.set((position.1.saturating_sub(of.start), work.given()));
+                at.set((position.1.saturating_sub(start), work.given()));
                 let given = work.give(bytes, &mut |bytes| Ok(written.write(bytes)?));
                 given.map_err(|error| aside(error, &mut failed))
             });
@@ -110,17 +127,12 @@ impl<'m> Mapped<'m> {
             true => (code.most(Stage::Map), code.which.keep),
             false => (1, false),
         };
-        let again = keep.then_some(|to: &mut dyn Write| {
-            self.lines(n, &mut again.borrow_mut(), &mut Vec::new(), &mut |_, bytes| write_to(to, bytes)).map(drop)
-        });
+        let again =
+            keep.then_some(|to: &mut dyn Write| input(&mut Vec::new(), &mut |_, bytes| write_to(to, bytes)).map(drop));
         let (read, counters, bad) = until_done(&*code.job.runner, (attempt, most), once, again)?;
         code.count(counters)?;
-        if !bad.is_empty() {
-            lock(&self.bad).insert(n.into(), bad);
-        }
-        code.read.fetch_add(read, Ordering::Relaxed);
         code.context.observer.advance(read.saturating_sub(told.get()));
-        Ok(written)
+        Ok(Mapping { written, bad, read })
     }
 
     /// Passes the input of a split to `take` in the form that mappers read, each block with its position in the input.

@@ -7,7 +7,7 @@
 //!
 //! 1. `mapped` is the pipeline's source: a task is a split of one input or several small inputs (`division`, `splits`).
 //!    Its records go through a mapper, are sorted, and go through a combiner. Only the output of successful attempts is
-//!    passed on.
+//!    passed on. `slices` shares a compressed file among several mappers.
 //! 2. `text`: lines are divided into keys and values, shuffled like those of any job, and joined to lines again. `keys`
 //!    defines parts and order, `ties` the order of equal keys. Packed records (`packed`) have a key and a value already.
 //! 3. `code` is the pipeline's sink: each part's pairs go through a reducer and into the output, or by `by_key` into
@@ -27,6 +27,7 @@ mod mapped;
 pub mod normalise_flags;
 pub mod packed;
 mod quicksort;
+mod slices;
 mod splits;
 mod text;
 mod ties;
@@ -172,6 +173,12 @@ pub trait Runner: Send + Sync {
     /// [`Table`](crate::format::chunk::Table) splits them into cells. Such mappers can report bad records. Mappers that do
     /// not parse get each row as a record, and JSON as lines.
     fn parses(&self) -> bool {
+        false
+    }
+
+    /// Whether several mappers of packed records may share a compressed file on one machine. Each attempt then gets a
+    /// slice of the task's records.
+    fn divides_streams(&self) -> bool {
         false
     }
 

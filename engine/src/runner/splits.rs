@@ -6,8 +6,9 @@ use super::text::{Fed, PairFields, lines};
 use crate::error::Error;
 use crate::format::MARK;
 use crate::format::chunk::{Chunk, Csv, Format, InputId};
-use crate::input::load::{Loader, Sources, Split, Visit};
+use crate::input::load::{Access, Loader, Sources, Split, Visit};
 use crate::input::source::InputSource;
+use crate::stats::Bad;
 use crate::task::{Range, TaskInput};
 
 /// Converted lines are sent to a mapper in blocks of about this many bytes.
@@ -18,6 +19,9 @@ pub(super) type At = (InputId, u64);
 
 /// Receives lines with the position where they begin.
 pub(super) type TakeAt<'t> = dyn FnMut(At, &[u8]) -> Result<(), Error> + 't;
+
+/// Passes the input of a mapper on, and adds what is damaged and skipped to the list. Returns the number of bytes read.
+pub(super) type Give<'g> = dyn Fn(&mut Vec<(InputId, Bad)>, &mut TakeAt<'_>) -> Result<u64, Error> + 'g;
 
 /// Inputs that are read in splits. Each split is a map task.
 pub(crate) trait Splits: Sync {
@@ -41,6 +45,9 @@ pub(crate) trait Splits: Sync {
 
     /// Whether split `n` can be read again.
     fn lasts(&self, n: u32) -> bool;
+
+    /// Whether split `n` is a compressed file that several mappers may share.
+    fn is_shared(&self, n: u32) -> bool;
 
     /// See [`InputSource::notes`].
     fn notes(&self) -> Vec<String>;
@@ -72,6 +79,10 @@ impl Splits for Local<'_> {
         // A pipe can be read only once.
         self.1[n as usize].iter().all(|split| self.0.inputs[split.input as usize].source.lasts())
     }
+    fn is_shared(&self, n: u32) -> bool {
+        // A pipe is not shared: its records would wait until they fill a slice.
+        self.lasts(n) && matches!(self.1[n as usize][..], [one] if self.0.access[one.input as usize] == Access::Stream)
+    }
     fn notes(&self) -> Vec<String> {
         self.0.notes()
     }
@@ -101,6 +112,10 @@ impl Splits for TaskSplits<'_> {
     }
     fn lasts(&self, _: u32) -> bool {
         true
+    }
+    fn is_shared(&self, _: u32) -> bool {
+        // The limits of a worker's slot are for one mapper at a time.
+        false
     }
     fn notes(&self) -> Vec<String> {
         self.0.notes()

@@ -1,0 +1,162 @@
+//! A compressed file that several mappers share. A thread reads it and cuts it into slices, all idle threads map these,
+//! and their output is joined in order. So values and errors have the order of the input, as with one mapper.
+
+use std::collections::VecDeque;
+use std::sync::Mutex;
+use std::sync::atomic::{AtomicUsize, Ordering};
+use std::sync::mpsc::{self, Receiver, Sender};
+
+use super::code::UserCodeRun;
+use super::splits::{At, TakeAt};
+use crate::error::Error;
+use crate::format::chunk::{Format, InputId};
+use crate::scratch::Spool;
+use crate::stats::Bad;
+use crate::sync::lock;
+
+/// A slice ends with the first record that ends at or after this many bytes.
+const SLICE: usize = 4 << 20;
+
+/// What a mapper has made of its input.
+pub(super) struct Mapping {
+    pub(super) written: Spool,
+    pub(super) bad: Vec<(InputId, Bad)>,
+    /// Bytes of input.
+    pub(super) read: u64,
+}
+
+/// Blocks of a mapper's input, each with its position.
+#[derive(Default)]
+pub(super) struct Slice {
+    blocks: Vec<(At, Vec<u8>)>,
+    len: usize,
+}
+
+impl Slice {
+    /// Offset of the first block in the input.
+    pub(super) fn start(&self) -> u64 {
+        self.blocks.first().map_or(0, |((_, offset), _)| *offset)
+    }
+
+    pub(super) fn give(&self, take: &mut TakeAt<'_>) -> Result<u64, Error> {
+        self.blocks.iter().try_for_each(|(at, block)| take(*at, block)).map(|()| self.len as u64)
+    }
+
+    fn push(&mut self, at: At, block: &[u8]) {
+        self.blocks.push((at, block.into()));
+        self.len += block.len();
+    }
+}
+
+type Mapped = Result<Mapping, Error>;
+
+/// Maps the input that `read` gives, in slices. `map` maps one.
+pub(super) fn map(
+    code: &UserCodeRun<'_>,
+    read: &(impl Fn(&mut Vec<(InputId, Bad)>, &mut TakeAt<'_>) -> Result<u64, Error> + Sync),
+    map: &(dyn Fn(&Slice) -> Mapped + Sync),
+) -> Mapped {
+    let ((queue, slices), mappers) = (mpsc::channel(), &AtomicUsize::new(0));
+    let slices = Mutex::new(slices);
+    std::thread::scope(|scope| {
+        let reader = move || {
+            let all = Mapping { written: code.spool(code.share()), bad: Vec::new(), read: 0 };
+            let (slice, header, pending) = Default::default();
+            code.halting(Slicer { code, queue, mappers, slice, header, pending, all }.run(read))
+        };
+        let reader = std::thread::Builder::new().spawn_scoped(scope, reader);
+        let reader = reader.map_err(Error::write("start a thread for", "a compressed input"))?;
+        code.context.exec.run(code.context.exec.threads(), &|_| {
+            mappers.fetch_add(1, Ordering::Relaxed);
+            for (slice, done) in std::iter::from_fn(|| lock(&slices).recv().ok()) {
+                // After an error the reader no longer waits for the result.
+                let _ = done.send(map(&slice));
+            }
+        });
+        reader.join().unwrap_or_else(|panic| std::panic::resume_unwind(panic))
+    })
+}
+
+/// The thread that reads: it queues slices, and collects their results.
+struct Slicer<'s> {
+    code: &'s UserCodeRun<'s>,
+    queue: Sender<(Slice, Sender<Mapped>)>,
+    /// Number of threads that take slices. Two are read ahead for each, which bounds memory.
+    mappers: &'s AtomicUsize,
+    slice: Slice,
+    /// The first block of CSV, with which each slice begins.
+    header: Option<Vec<u8>>,
+    pending: VecDeque<Receiver<Mapped>>,
+    all: Mapping,
+}
+
+impl Slicer<'_> {
+    fn run(mut self, read: &impl Fn(&mut Vec<(InputId, Bad)>, &mut TakeAt<'_>) -> Result<u64, Error>) -> Mapped {
+        let mut damaged = Vec::new();
+        let done = read(&mut damaged, &mut |at, block| self.push(at, block)).and_then(|read| {
+            // A mapper also runs for an empty input.
+            if self.slice.len > 0 || self.pending.is_empty() {
+                self.send();
+            }
+            self.collect(0).map(|()| read)
+        });
+        match done {
+            Err(Error::Interrupted) if self.has_too_many_bad() => {}
+            done => self.all.read = done?,
+        }
+        self.all.bad.append(&mut damaged);
+        Ok(self.all)
+    }
+
+    fn push(&mut self, (input, mut offset): At, mut block: &[u8]) -> Result<(), Error> {
+        let format = self.code.format();
+        if matches!(format, Format::Csv(_)) && self.code.job.runner.parses() {
+            match &self.header {
+                None => self.header = Some(block.into()),
+                Some(header) if self.slice.blocks.is_empty() => self.slice.push((input, offset), header),
+                Some(_) => {}
+            }
+        }
+        while !block.is_empty() {
+            // Lines arrive in chunks, whose size must not shape the slices. Other blocks are one record each.
+            let last = (SLICE - 1).saturating_sub(self.slice.len);
+            let rest = block.get(last..).filter(|_| format.is_lines()).unwrap_or_default();
+            let len = memchr::memchr(b'\n', rest).map_or(block.len(), |end| last + end + 1);
+            self.slice.push((input, offset), &block[..len]);
+            (block, offset) = (&block[len..], offset + len as u64);
+            if self.slice.len >= SLICE {
+                self.send();
+                self.collect(2 * self.mappers.load(Ordering::Relaxed).max(1))?;
+            }
+        }
+        Ok(())
+    }
+
+    fn send(&mut self) {
+        let (done, result) = mpsc::channel();
+        // The queue is open until this thread has ended.
+        let _ = self.queue.send((std::mem::take(&mut self.slice), done));
+        self.pending.push_back(result);
+    }
+
+    /// Waits for the oldest results until at most this many are pending.
+    fn collect(&mut self, most: usize) -> Result<(), Error> {
+        while self.pending.len() > most
+            && let Some(result) = self.pending.pop_front()
+        {
+            // A mapper that has panicked sends nothing.
+            let Mapping { written, bad, .. } = result.recv().unwrap_or(Err(Error::Interrupted))?;
+            written.blocks(|block| self.all.written.write(block))?;
+            self.all.bad.extend(bad);
+            if self.has_too_many_bad() {
+                return Err(Error::Interrupted);
+            }
+        }
+        Ok(())
+    }
+
+    /// Whether the job fails for its bad records, so that the rest of the input does not matter.
+    fn has_too_many_bad(&self) -> bool {
+        self.all.bad.len() as u64 > self.code.options.skip_bad_records
+    }
+}
