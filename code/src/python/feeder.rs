@@ -5,11 +5,12 @@ use std::collections::VecDeque;
 
 use gristmill_engine::app::Format;
 use gristmill_engine::format::records;
-use gristmill_engine::runner::{Attempt, BATCHES, Stage};
+use gristmill_engine::runner::{Attempt, BATCHES, Bad, Stage};
 use gristmill_engine::steps::Pass;
 use serde_json::json;
 
 use super::groups::Groups;
+use super::json::JsonRows;
 use super::marshal::{begin, mark};
 use super::pairs;
 use super::probe::Probe;
@@ -17,6 +18,8 @@ use super::rows::CsvRows;
 
 /// Bytes of lines or records in a frame.
 const BATCH: usize = 256 << 10;
+/// Bytes that an interpreter turns into objects at a time, so that these stay in the processor's cache.
+pub(super) const CACHED: usize = 16 << 10;
 /// Longest record in bytes.
 const LONGEST: usize = 256 << 20;
 /// Error for a record that is too long.
@@ -92,6 +95,7 @@ pub(super) struct Feeder {
 
 enum Kind {
     Lines,
+    Json(JsonRows),
     /// Length-prefixed records. Holds the offset of the first record in the batch that was not parsed yet.
     Records(usize),
     /// Length-prefixed blocks of CSV.
@@ -110,7 +114,8 @@ impl Feeder {
         let kind = match (attempt.stage, attempt.format) {
             (Stage::Reduce, _) => Kind::Groups(Groups::new(datasets.max(1))),
             _ if datasets > 0 => Kind::Pairs(records::Reader::default(), 0, probe),
-            (_, Format::Lines | Format::Json) => Kind::Lines,
+            (_, Format::Lines) => Kind::Lines,
+            (_, Format::Json) => Kind::Json(JsonRows::new(attempt.skip_bad_records)),
             (_, Format::Csv(csv)) => Kind::Csv(CsvRows::new(csv)),
             (_, BATCHES) => Kind::Frames,
             _ => Kind::Records(0),
@@ -132,7 +137,7 @@ impl Feeder {
         feeder
     }
 
-    /// Adds input. Returns how many bytes were taken: a join stops after a frame, because a pair may have many matches.
+    /// Adds input. Returns how many bytes were taken: a join stops after a batch, because a pair may have many matches.
     ///
     /// # Errors
     /// Fails if a record is too long or invalid.
@@ -140,8 +145,11 @@ impl Feeder {
         match &mut self.kind {
             Kind::Groups(groups) => return groups.push(bytes, &mut self.frames).map(|()| bytes.len()).ok_or(DAMAGED),
             Kind::Pairs(reader, n, probe) => {
-                let (mut taken, before) = (0, self.frames.len());
-                while taken < bytes.len() && self.frames.len() == before {
+                let (mut taken, mut prepared, before) = (0, 0, self.frames.len());
+                while taken < bytes.len() && self.frames.len() < before + BATCH {
+                    if let Some(probe) = probe.as_mut().filter(|_| taken >= prepared) {
+                        prepared += probe.look_ahead(&bytes[taken..]);
+                    }
                     let block = if probe.is_some() { records::first(&bytes[taken..]) } else { bytes };
                     let add = |record: &[u8]| {
                         let (key, value) = pairs::split(record)?;
@@ -152,8 +160,8 @@ impl Feeder {
                                 *n += 1;
                             }
                         }
-                        if self.batch.len() >= BATCH {
-                            give_pairs(n, &mut self.batch, &mut self.frames);
+                        if self.batch.len() >= CACHED {
+                            give_pairs(n, probe.is_some(), &mut self.batch, &mut self.frames);
                         }
                         Some(())
                     };
@@ -166,7 +174,7 @@ impl Feeder {
                 self.frames.extend_from_slice(bytes);
                 return Ok(bytes.len());
             }
-            Kind::Lines | Kind::Records(_) | Kind::Csv(_) => {}
+            Kind::Lines | Kind::Json(_) | Kind::Records(_) | Kind::Csv(_) => {}
         }
         self.batch.extend_from_slice(bytes);
         let mut from = 0;
@@ -183,7 +191,7 @@ impl Feeder {
     fn complete_batch(&mut self, from: usize) -> Option<usize> {
         let rest = &self.batch[from..];
         match &mut self.kind {
-            Kind::Lines => Some(BATCH + memchr::memchr(b'\n', rest.get(BATCH - 1..)?)?),
+            Kind::Lines | Kind::Json(_) => Some(BATCH + memchr::memchr(b'\n', rest.get(BATCH - 1..)?)?),
             Kind::Records(at) => {
                 // The offset of the next record is known from the last call.
                 while *at < BATCH {
@@ -205,6 +213,7 @@ impl Feeder {
         if from < to {
             match &mut self.kind {
                 Kind::Csv(rows) => rows.push(&self.batch[from + 4..to], &mut self.frames),
+                Kind::Json(rows) => rows.push(&self.batch[from..to], &mut self.frames),
                 Kind::Lines => frame(b'L', &[&self.batch[from..to]], &mut self.frames),
                 _ => frame(b'R', &[&self.batch[from..to]], &mut self.frames),
             }
@@ -220,12 +229,17 @@ impl Feeder {
         match &mut self.kind {
             Kind::Groups(groups) => groups.finish(&mut self.frames),
             Kind::Pairs(reader, ..) if !reader.is_complete() => return Err(DAMAGED),
-            Kind::Pairs(_, n, _) => give_pairs(n, &mut self.batch, &mut self.frames),
-            Kind::Lines | Kind::Records(_) => self.give(0, self.batch.len()),
+            Kind::Pairs(_, n, probe) => give_pairs(n, probe.is_some(), &mut self.batch, &mut self.frames),
+            Kind::Lines | Kind::Json(_) | Kind::Records(_) => self.give(0, self.batch.len()),
             Kind::Csv(_) | Kind::Frames => {}
         }
         frame(b'F', &[], &mut self.frames);
         Ok(())
+    }
+
+    /// Takes the records that could not be parsed.
+    pub(super) fn bad_records(&mut self) -> Vec<Bad> {
+        if let Kind::Json(rows) = &mut self.kind { std::mem::take(&mut rows.bad) } else { Vec::new() }
     }
 
     /// A note for the user about the whole input.
@@ -234,7 +248,7 @@ impl Feeder {
             Kind::Csv(rows) => rows.note.map(Into::into),
             Kind::Groups(groups) => groups.types.note(),
             Kind::Pairs(.., probe) => probe.as_ref()?.types.note(),
-            Kind::Lines | Kind::Records(_) | Kind::Frames => None,
+            Kind::Lines | Kind::Json(_) | Kind::Records(_) | Kind::Frames => None,
         }
     }
 }
@@ -243,10 +257,10 @@ impl Feeder {
 pub(super) const DAMAGED: &str = "the stored copy of its input is damaged";
 
 /// Moves a batch of `n` pairs into a frame.
-fn give_pairs(n: &mut usize, batch: &mut Vec<u8>, frames: &mut Vec<u8>) {
-    let mut head = Vec::new();
-    begin(mark::LIST, 2 * std::mem::take(n), &mut head);
-    frame(b'M', &[&head, batch], frames);
+fn give_pairs(n: &mut usize, has_matches: bool, batch: &mut Vec<u8>, frames: &mut Vec<u8>) {
+    let (mut head, (kind, items)) = (Vec::new(), if has_matches { (b'J', 3) } else { (b'M', 2) });
+    begin(mark::LIST, items * std::mem::take(n), &mut head);
+    frame(kind, &[&head, batch], frames);
     batch.clear();
 }
 

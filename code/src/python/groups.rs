@@ -5,14 +5,12 @@
 
 use gristmill_engine::runner::packed::Records;
 
-use super::feeder::frame;
 use super::feeder::value::Values;
+use super::feeder::{CACHED, frame};
 use super::key;
 use super::marshal::{begin, mark};
 use super::probe::KeyTypes;
 
-/// Bytes of groups in a frame.
-const GROUPS: usize = 256 << 10;
 /// Bytes of values beyond which a group is divided into several frames.
 const LARGE: usize = 4 << 20;
 
@@ -155,7 +153,7 @@ impl Groups {
             return;
         }
         let in_pieces = self.sides.iter().flat_map(|side| &side.pieces).any(|piece| piece.pickled);
-        if in_pieces != self.in_pieces || self.batch.len() > GROUPS {
+        if in_pieces != self.in_pieces || self.batch.len() > CACHED {
             self.give(frames);
         }
         self.in_pieces = in_pieces;

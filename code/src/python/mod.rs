@@ -4,7 +4,7 @@
 //! and output are exchanged in batches (`feeder`, `groups`), in Python's own format for plain values (`marshal`). Only
 //! keys are decoded: `key` encodes them as bytes that sort in the same order. `steps` sets up the passes of a file with
 //! steps, `pairs` is what lies between them, and `probe` joins them without sorting. `rows` sends the rows of CSV and
-//! Parquet, by `pickle`, and takes those for `--output-format`.
+//! Parquet, and `json` the values of JSON, both by `pickle`; `rows` also takes those for `--output-format`.
 //!
 //! `installation` puts the file and its interpreter in place: `wheels` finds the packages that the file imports, `pack`
 //! packs a virtual environment for a cluster, and `environment` chooses the interpreter. The sandbox restricts the
@@ -14,6 +14,7 @@ mod environment;
 mod feeder;
 mod groups;
 pub(crate) mod installation;
+mod json;
 mod key;
 mod marshal;
 pub mod pack;
@@ -68,6 +69,7 @@ const PROGRAMS: Programs = &[
     ("gristmill_keys.py", include_str!("harness/gristmill_keys.py")),
     ("gristmill_large_group.py", include_str!("harness/gristmill_large_group.py")),
     ("gristmill_output.py", include_str!("harness/gristmill_output.py")),
+    ("gristmill_shuffle.py", include_str!("harness/gristmill_shuffle.py")),
     ("gristmill_steps.py", include_str!("harness/gristmill_steps.py")),
     ("gristmill_task.py", include_str!("harness/gristmill_task.py")),
     ("gristmill_types.py", include_str!("harness/gristmill_types.py")),
@@ -278,6 +280,10 @@ impl Runner for Functions {
         true
     }
 
+    fn divides_streams(&self) -> bool {
+        true
+    }
+
     fn batches(&self) -> Option<&dyn EncodeBatch> {
         Some(&*self.file)
     }
@@ -339,7 +345,7 @@ impl std::io::Write for Framed<'_> {
 }
 
 /// Parses bytes as if an interpreter had sent them, as batches of keys with their values, as pairs of a step, as rows, and as a
-/// key. Also reads them as a dataset.
+/// key. Also reads them as a dataset, and as JSON Lines.
 ///
 /// # Panics
 /// Panics if encoding and decoding changes a key.
@@ -353,7 +359,9 @@ pub fn fuzz(bytes: &[u8]) {
         Some(())
     });
     let _ = pairs::write(bytes, &mut Vec::new());
+    let _ = pairs::Packer::default().pack_list(bytes, 3, &mut Vec::new());
     let _ = probe::table(&[bytes]);
+    json::JsonRows::new(u64::MAX).push(bytes, &mut Vec::new());
     let _ = rows::store(bytes, &mut Vec::new());
     let _ = Unmapped::new(0, 3).exchange(bytes, &mut Vec::new());
     let (mut sorts, mut key, mut again) = (Vec::new(), Vec::new(), Vec::new());

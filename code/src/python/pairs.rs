@@ -12,15 +12,23 @@ use super::feeder::value::Values;
 use super::key;
 use super::marshal::{Reader, mark};
 
-/// Appends the records of a list in which keys and values alternate; `None` if it is no such list.
-pub(super) fn write(list: &[u8], out: &mut Vec<u8>) -> Option<()> {
+/// Calls `f` with each pair of a list in which keys and values alternate, and the length of its key. `None` if it is no
+/// such list.
+fn each(list: &[u8], mut f: impl FnMut(&[u8], usize) -> Option<()>) -> Option<()> {
     let mut reader = Reader(list.strip_prefix(&[mark::LIST])?);
     for _ in 0..reader.len()? / 2 {
-        let start = reader.0;
-        let len = reader.value()?.len() + reader.value()?.len();
-        records::write(&start[..len], out);
+        let (start, key) = (reader.0, reader.value()?.len());
+        f(&start[..key + reader.value()?.len()], key)?;
     }
     reader.0.is_empty().then_some(())
+}
+
+/// Appends the records of a list of pairs.
+pub(super) fn write(list: &[u8], out: &mut Vec<u8>) -> Option<()> {
+    each(list, |pair, _| {
+        records::write(pair, out);
+        Some(())
+    })
 }
 
 /// The key and the value of a record; `None` if it has anything else.
@@ -61,6 +69,17 @@ impl Packer {
         Values { key: (!same).then_some(key), ..values }.write(&mut self.value);
         (self.key.len() + self.value.len() <= LONGEST).then(|| pack(&self.key, &self.value, out))
     }
+
+    /// Appends the record of one pair, which comes from this source of a join.
+    fn pack_pair(&mut self, (key, bytes): (&[u8], &[u8]), side: usize, parts: u32, out: &mut Vec<u8>) -> Option<()> {
+        let values = Values { key: None, side, pickled: bytes.starts_with(&[mark::BYTES]), n: 1, bytes };
+        self.pack((None, parts), key, values, out)
+    }
+
+    /// Appends the records of a list of pairs.
+    pub(super) fn pack_list(&mut self, list: &[u8], parts: u32, out: &mut Vec<u8>) -> Option<()> {
+        each(list, |pair, key| self.pack_pair(pair.split_at(key), 0, parts, out))
+    }
 }
 
 /// The map task of a pass without a map function.
@@ -82,9 +101,7 @@ impl Session for Unmapped {
     fn exchange(&mut self, input: &[u8], out: &mut Vec<u8>) -> Result<usize, Failed> {
         let mut what = DAMAGED;
         let read = self.reader.push(input, |record| {
-            let (key, bytes) = split(record)?;
-            let values = Values { key: None, side: self.side, pickled: bytes.starts_with(&[mark::BYTES]), n: 1, bytes };
-            let packed = self.packer.pack((None, self.parts), key, values, out);
+            let packed = self.packer.pack_pair(split(record)?, self.side, self.parts, out);
             if packed.is_none() {
                 what = TOO_LARGE;
             }

@@ -3,9 +3,12 @@
 //!
 //! Source: `Lib/pickletools.py` of CPython, which documents each opcode.
 
+use std::borrow::Cow;
 use std::collections::HashMap;
 
 use gristmill_engine::row::{Value, calendar, start_of};
+
+use super::feeder::CACHED;
 
 /// Objects that values need, by module and name. Each is imported at its first use.
 const DATE: &str = "datetime\ndate";
@@ -16,41 +19,111 @@ const UTC: &str = "datetime\ntimezone.utc";
 const DECIMAL: &str = "decimal\nDecimal";
 const UUID: &str = "uuid\nUUID";
 
-/// Appends one list.
+/// Fewest rows in a list but the last, so that wide rows share their names too.
+const MIN_ROWS: usize = 32;
+
+/// Appends lists of rows, each after its length in 32 bits.
 pub(super) struct Pickler<'o> {
     out: &'o mut Vec<u8>,
-    /// The numbers of the names and objects in the unpickler's memo.
-    names: HashMap<Vec<u8>, u32>,
-    objects: HashMap<&'static str, u32>,
+    /// Where the current list begins, and its number of rows.
+    start: usize,
+    rows: usize,
+    /// The names and the paths of objects in the unpickler's memo, in its order.
+    memo: Vec<Memoized>,
+    names: HashMap<Vec<u8>, usize>,
+    objects: HashMap<&'static str, usize>,
+    /// The number of the last name.
+    last: usize,
     /// Whether a time had digits beyond the microseconds of Python.
     pub(super) has_lost_nanos: bool,
 }
 
+struct Memoized {
+    /// `None` for an object.
+    name: Option<Vec<u8>>,
+    /// The number of the name that last followed it. Rows mostly repeat the order of their names, which spares hashing them.
+    next: usize,
+}
+
+/// Text in UTF-8 whose other bytes have become surrogates, as with the error handler `surrogateescape`.
+pub(super) fn with_surrogates(text: &[u8]) -> Cow<'_, [u8]> {
+    if text.is_ascii() || str::from_utf8(text).is_ok() {
+        return text.into();
+    }
+    let mut escaped = Vec::new();
+    for chunk in text.utf8_chunks() {
+        escaped.extend_from_slice(chunk.valid().as_bytes());
+        escaped.extend(chunk.invalid().iter().flat_map(|byte| [0xed, 0xb0 | byte >> 6, 0x80 | byte & 0x3f]));
+    }
+    escaped.into()
+}
+
 impl<'o> Pickler<'o> {
-    /// Begins the list.
+    /// Begins the first list.
     pub(super) fn new(out: &'o mut Vec<u8>) -> Self {
-        out.extend_from_slice(b"\x80\x04(");
-        Self { out, names: HashMap::new(), objects: HashMap::new(), has_lost_nanos: false }
+        let (memo, names, objects) = Default::default();
+        let mut to = Self { out, start: 0, rows: 0, memo, names, objects, last: 0, has_lost_nanos: false };
+        to.begin();
+        to
+    }
+
+    fn begin(&mut self) {
+        (self.start, self.rows) = (self.out.len(), 0);
+        self.return_to((self.start, 0));
+        self.out.extend_from_slice(b"\0\0\0\0\x80\x04(");
+    }
+
+    /// Announces a row, which begins another list if this one is full.
+    pub(super) fn next_row(&mut self) {
+        if self.rows >= MIN_ROWS && self.out.len() - self.start >= CACHED {
+            self.finish();
+            self.begin();
+        }
+        self.rows += 1;
     }
 
     /// Ends the list.
-    pub(super) fn finish(self) {
+    pub(super) fn finish(&mut self) {
         self.out.extend_from_slice(b"l.");
+        let len = self.out.len() - self.start - 4;
+        self.out[self.start..][..4].copy_from_slice(&(len as u32).to_le_bytes());
     }
 
-    /// Appends a dictionary, whose keys and values `items` appends in turn.
-    pub(super) fn dict<T>(&mut self, items: impl FnOnce(&mut Self) -> T) -> T {
-        self.enclosed(b"}(", b"u", items)
+    /// The place between two items of the list.
+    pub(super) fn mark(&self) -> (usize, usize) {
+        (self.out.len(), self.memo.len())
     }
 
-    pub(super) fn list<T>(&mut self, items: impl FnOnce(&mut Self) -> T) -> T {
-        self.enclosed(b"(", b"l", items)
+    /// Removes all that was appended after a mark.
+    pub(super) fn return_to(&mut self, (len, memoized): (usize, usize)) {
+        self.out.truncate(len);
+        self.objects.retain(|_, number| *number < memoized);
+        for name in self.memo.drain(memoized..).filter_map(|one| one.name) {
+            self.names.remove(&name);
+        }
     }
 
-    fn enclosed<T>(&mut self, before: &[u8], after: &[u8], items: impl FnOnce(&mut Self) -> T) -> T {
-        self.out.extend_from_slice(before);
+    /// Begins a dictionary. Its keys and values follow in turn.
+    pub(super) fn begin_dict(&mut self) {
+        self.out.extend_from_slice(b"}(");
+    }
+
+    pub(super) fn end_dict(&mut self) {
+        self.out.push(b'u');
+    }
+
+    pub(super) fn begin_list(&mut self) {
+        self.out.push(b'(');
+    }
+
+    pub(super) fn end_list(&mut self) {
+        self.out.push(b'l');
+    }
+
+    fn tuple<T>(&mut self, items: impl FnOnce(&mut Self) -> T) -> T {
+        self.out.push(b'(');
         let done = items(self);
-        self.out.extend_from_slice(after);
+        self.out.push(b't');
         done
     }
 
@@ -58,46 +131,76 @@ impl<'o> Pickler<'o> {
         self.out.push(b'N');
     }
 
-    /// Appends a string. Bytes that are not UTF-8 become surrogates, as with the error handler `surrogateescape`.
-    pub(super) fn text(&mut self, text: &[u8]) {
-        if str::from_utf8(text).is_ok() {
-            return self.sized(b'X', text);
-        }
-        let mut escaped = Vec::new();
-        for chunk in text.utf8_chunks() {
-            escaped.extend_from_slice(chunk.valid().as_bytes());
-            escaped.extend(chunk.invalid().iter().flat_map(|byte| [0xed, 0xb0 | byte >> 6, 0x80 | byte & 0x3f]));
-        }
-        self.sized(b'X', &escaped);
+    pub(super) fn bool(&mut self, is: bool) {
+        self.out.push(if is { 0x88 } else { 0x89 });
     }
 
-    /// Appends a string that many rows have.
+    pub(super) fn float(&mut self, x: f64) {
+        self.out.push(b'G');
+        self.out.extend_from_slice(&x.to_be_bytes());
+    }
+
+    /// Appends an integer from its sign and decimal digits.
+    pub(super) fn digits(&mut self, digits: &[u8]) {
+        self.out.push(b'L');
+        self.out.extend_from_slice(digits);
+        self.out.push(b'\n');
+    }
+
+    /// Appends a string of any bytes.
+    pub(super) fn text(&mut self, text: &[u8]) {
+        self.unicode(&with_surrogates(text));
+    }
+
+    /// Appends a string that is UTF-8, apart from surrogates.
+    pub(super) fn unicode(&mut self, text: &[u8]) {
+        self.sized(b'X', text);
+    }
+
+    /// Like `text`, for a string that many rows have.
     pub(super) fn name(&mut self, name: &[u8]) {
-        if let Some(number) = self.names.get(name) {
-            return self.numbered(b'j', *number);
+        self.unicode_name(&with_surrogates(name));
+    }
+
+    /// Like `unicode`, for a string that many rows have.
+    pub(super) fn unicode_name(&mut self, name: &[u8]) {
+        let is_name = |number: &usize| self.memo.get(*number).is_some_and(|one| one.name.as_deref() == Some(name));
+        let expected = self.memo.get(self.last).map(|last| last.next).filter(is_name);
+        let number = match expected.or_else(|| self.names.get(name).copied()) {
+            Some(number) => {
+                self.numbered(b'j', number as u32);
+                number
+            }
+            None => {
+                self.unicode(name);
+                self.names.insert(name.into(), self.memo.len());
+                self.memorize(Some(name.into()))
+            }
+        };
+        if let Some(last) = self.memo.get_mut(self.last) {
+            last.next = number;
         }
-        self.text(name);
-        let number = self.memorize();
-        self.names.insert(name.into(), number);
+        self.last = number;
     }
 
     fn object(&mut self, path: &'static str) {
         if let Some(number) = self.objects.get(path) {
-            return self.numbered(b'j', *number);
+            return self.numbered(b'j', *number as u32);
         }
         self.out.extend_from_slice(format!("c{path}\n").as_bytes());
-        let number = self.memorize();
+        let number = self.memorize(None);
         self.objects.insert(path, number);
     }
 
-    fn memorize(&mut self) -> u32 {
+    fn memorize(&mut self, name: Option<Vec<u8>>) -> usize {
         self.out.push(0x94);
-        (self.names.len() + self.objects.len()) as u32
+        self.memo.push(Memoized { name, next: 0 });
+        self.memo.len() - 1
     }
 
     fn numbered(&mut self, opcode: u8, n: u32) {
-        self.out.push(opcode);
-        self.out.extend_from_slice(&n.to_le_bytes());
+        let [a, b, c, d] = n.to_le_bytes();
+        self.out.extend_from_slice(&[opcode, a, b, c, d]);
     }
 
     fn sized(&mut self, opcode: u8, bytes: &[u8]) {
@@ -105,7 +208,7 @@ impl<'o> Pickler<'o> {
         self.out.extend_from_slice(bytes);
     }
 
-    fn int(&mut self, n: i128) {
+    pub(super) fn int(&mut self, n: i128) {
         match i32::try_from(n) {
             Ok(small) => self.numbered(b'J', small as u32),
             Err(_) => self.sized(0x8b, &n.to_le_bytes()),
@@ -114,7 +217,8 @@ impl<'o> Pickler<'o> {
 
     fn call(&mut self, class: &'static str, arguments: impl FnOnce(&mut Self)) {
         self.object(class);
-        self.enclosed(b"(", b"tR", arguments);
+        self.tuple(arguments);
+        self.out.push(b'R');
     }
 
     /// Appends a date or a time, from a range of the fields of [`calendar`].
@@ -141,12 +245,9 @@ impl<'o> Pickler<'o> {
     pub(super) fn value(&mut self, value: &Value<'_>) -> Result<(), String> {
         match value {
             Value::Null => self.none(),
-            Value::Bool(is) => self.out.push(if *is { 0x88 } else { 0x89 }),
+            Value::Bool(is) => self.bool(*is),
             Value::Int(n) => self.int(*n),
-            Value::Float(x) => {
-                self.out.push(b'G');
-                self.out.extend_from_slice(&x.to_be_bytes());
-            }
+            Value::Float(x) => self.float(*x),
             Value::Decimal(digits) => self.call(DECIMAL, |to| to.text(digits.as_bytes())),
             Value::Text(text) => self.text(text),
             Value::Bytes(bytes) => self.sized(b'B', bytes),
@@ -159,14 +260,20 @@ impl<'o> Pickler<'o> {
                 self.has_lost_nanos |= nanos % 1000 != 0;
                 self.call(TIMEDELTA, |to| [0, 0, nanos.div_euclid(1000)].into_iter().for_each(|n| to.int(n)));
             }
-            Value::List(items) => self.list(|to| items.iter().try_for_each(|item| to.value(item)))?,
-            Value::Tuple(items) => self.enclosed(b"(", b"t", |to| items.iter().try_for_each(|item| to.value(item)))?,
-            Value::Struct(fields) => self.dict(|to| {
-                fields.iter().try_for_each(|(name, value)| {
-                    to.name(name);
-                    to.value(value)
-                })
-            })?,
+            Value::List(items) => {
+                self.begin_list();
+                items.iter().try_for_each(|item| self.value(item))?;
+                self.end_list();
+            }
+            Value::Tuple(items) => self.tuple(|to| items.iter().try_for_each(|item| to.value(item)))?,
+            Value::Struct(fields) => {
+                self.begin_dict();
+                for (name, value) in fields {
+                    self.name(name);
+                    self.value(value)?;
+                }
+                self.end_dict();
+            }
         }
         Ok(())
     }

@@ -7,8 +7,11 @@ use std::sync::Arc;
 use gristmill_engine::format::records;
 use gristmill_engine::mem::multimap::{Builder, Multimap};
 
-use super::marshal::{begin, mark};
+use super::marshal::{Reader, begin, mark};
 use super::{key, pairs};
+
+/// Number of keys whose lookups are prepared together.
+const AHEAD: usize = 128;
 
 /// The small side of a join.
 pub(super) struct Table {
@@ -87,7 +90,22 @@ impl Probe {
         Self { types: table.types.clone(), table, keeps_unmatched, encoded: Vec::new() }
     }
 
-    /// Appends a key, and a tuple of its value and the list of its matches. Returns whether the join keeps the pair.
+    /// Prepares the lookups of the first records of a dataset's bytes, and returns their length. A key that is cut or has
+    /// an escape is only looked up more slowly.
+    pub(super) fn look_ahead(&mut self, bytes: &[u8]) -> usize {
+        let (mut len, mut ends) = (0, [0; AHEAD + 1]);
+        self.encoded.clear();
+        for end in &mut ends[1..] {
+            let record = records::first(&bytes[len..]);
+            len += record.len();
+            Reader(record).value().and_then(|key| key::encode(key, &mut self.encoded));
+            *end = self.encoded.len();
+        }
+        self.table.values.prefetch(ends.windows(2).map(|key| &self.encoded[key[0]..key[1]]));
+        len
+    }
+
+    /// Appends a key, its value, and the list of its matches. Returns whether the join keeps the pair.
     pub(super) fn join(&mut self, key: &[u8], value: &[u8], out: &mut Vec<u8>) -> bool {
         let encoded = comparable(key, &mut self.encoded);
         let matches = self.table.values.all(encoded).count();
@@ -96,7 +114,6 @@ impl Probe {
             return false;
         }
         out.extend_from_slice(key);
-        begin(mark::TUPLE, 2, out);
         out.extend_from_slice(value);
         begin(mark::LIST, matches, out);
         self.table.values.all(encoded).for_each(|value| out.extend_from_slice(value));

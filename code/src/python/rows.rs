@@ -14,7 +14,7 @@ const LOST_CELLS: &str = "a CSV input has cells under names that its header repe
                           only the last of them; name each column once, or use --input-format csv,header=none";
 
 /// Appends a frame of rows. It stands for `len` bytes of input, or else for its own. `content` appends the rows.
-fn frame<T>(
+pub(super) fn frame<T>(
     kind: u8,
     len: Option<usize>,
     offsets: &[u32],
@@ -39,7 +39,10 @@ pub(super) fn of_batch(batch: &Batch, as_arrow: bool, out: &mut Vec<u8>) -> Resu
     frame(b'C', None, &[], out, |out| {
         let mut rows = Pickler::new(out);
         let advice = |e| format!("{e}; leave its column out with --columns, or use batch_format = \"pyarrow\"");
-        batch.rows().try_for_each(|row| rows.value(&row?).map_err(advice))?;
+        for row in batch.rows() {
+            rows.next_row();
+            rows.value(&row?).map_err(advice)?;
+        }
         let note = rows.has_lost_nanos.then_some(LOST_NANOS);
         rows.finish();
         Ok(note)
@@ -69,6 +72,7 @@ impl CsvRows {
             offsets.push(offset as u32);
             cells.clear();
             cells.extend(row);
+            rows.next_row();
             write_row(self.table.as_ref().and_then(Table::names), &cells, &mut rows);
             let is_lost = |(first, later): &(usize, usize)| {
                 cells.get(*first).is_some_and(|cell| !cell.is_empty() && Some(cell) != cells.get(*later))
@@ -90,20 +94,24 @@ impl CsvRows {
 /// A row as `csv.DictReader` gives it: missing cells are None, and further cells a list under the key None. Without names,
 /// a list.
 fn write_row(names: Option<&[Vec<u8>]>, cells: &[std::borrow::Cow<'_, [u8]>], to: &mut Pickler<'_>) {
-    let Some(names) = names else { return to.list(|to| cells.iter().for_each(|cell| to.text(cell))) };
-    to.dict(|to| {
-        for (n, name) in names.iter().enumerate() {
-            to.name(name);
-            match cells.get(n) {
-                Some(cell) => to.text(cell),
-                None => to.none(),
-            }
+    let Some(names) = names else {
+        to.begin_list();
+        cells.iter().for_each(|cell| to.text(cell));
+        return to.end_list();
+    };
+    to.begin_dict();
+    for (n, name) in names.iter().enumerate() {
+        to.name(name);
+        match cells.get(n) {
+            Some(cell) => to.text(cell),
+            None => to.none(),
         }
-        if let Some(further @ [_, ..]) = cells.get(names.len()..) {
-            to.none();
-            write_row(None, further, to);
-        }
-    });
+    }
+    if let Some(further @ [_, ..]) = cells.get(names.len()..) {
+        to.none();
+        write_row(None, further, to);
+    }
+    to.end_dict();
 }
 
 const INVALID: &str = "its rows are invalid";

@@ -252,6 +252,7 @@ impl<'t> Task<'t> {
     fn handle_frame(&mut self, kind: u8, payload: &[u8], out: &mut Vec<u8>) -> Result<(), Failed> {
         match kind {
             b'P' | b'Q' => self.pairs(payload, kind == b'Q', out).ok_or_else(|| failed(TOO_LARGE)),
+            b'S' => self.packer.pack_list(payload, self.parts, out).ok_or_else(|| failed(TOO_LARGE)),
             b'W' => pairs::write(payload, out).ok_or_else(|| failed("its pairs are invalid")),
             b'R' => rows::store(payload, out).map_err(failed),
             b'N' => {
@@ -338,6 +339,8 @@ impl Session for Task<'_> {
     }
 
     fn bad_records(&mut self) -> Vec<Bad> {
+        self.bad.append(&mut self.feeder.bad_records());
+        self.bad.sort_by_key(|bad| bad.at);
         std::mem::take(&mut self.bad)
     }
 

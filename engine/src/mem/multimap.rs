@@ -2,6 +2,7 @@
 //! in which they were added, so that lookups in that order read them from start to end.
 
 use super::hash::{Seed, seeded_hash};
+use super::prefetch::{TOUCHED, touch};
 use super::prefixed;
 
 /// The end of a bucket's list.
@@ -86,6 +87,18 @@ impl Multimap {
                 }
             },
         )
+    }
+
+    /// Brings the pairs of keys into the cache. These loads wait together, and those of lookups one after the other.
+    pub fn prefetch<'k>(&self, keys: impl Iterator<Item = &'k [u8]>) {
+        let (mut numbers, mask) = ([NONE; TOUCHED], self.buckets.len().wrapping_sub(1));
+        numbers.iter_mut().zip(keys).for_each(|(n, key)| *n = (seeded_hash(key, self.seed) as usize & mask) as u32);
+        numbers.iter_mut().for_each(|n| *n = self.buckets.get(*n as usize).copied().unwrap_or(NONE));
+        let entries = numbers.map(|n| self.entries.get(n as usize).map(|entry| (entry.start, entry.next)));
+        for (start, next) in entries.into_iter().flatten() {
+            self.bytes.get(start as usize).into_iter().for_each(touch);
+            self.entries.get(next as usize).into_iter().for_each(|entry| touch(&entry.hash));
+        }
     }
 
     pub(crate) fn len(&self) -> usize {

@@ -8,7 +8,7 @@ from typing import Any
 
 from gristmill_site import denied_folders
 from gristmill_task import Task
-from gristmill_values import Wrong, shown
+from gristmill_values import Wrong, shown, state
 
 
 def is_ours(path: str) -> bool:
@@ -42,6 +42,10 @@ def advice(error: BaseException, task: Task | None) -> str:
 
 def told(error: BaseException, name: str, task: Task | None) -> dict[str, Any]:
     """The description of an error in the job's code."""
+    last_frame = traceback.extract_tb(error.__traceback__)[-1]
+    if isinstance(error, RuntimeError) and isinstance(error.__cause__, StopIteration) and is_ours(last_frame.filename):
+        # A generator has converted it, perhaps one of ours.
+        error = error.__cause__
     whole = traceback.TracebackException.from_exception(error)
     without_ours(whole)
     frames, words = whole.stack, []
@@ -58,6 +62,6 @@ def told(error: BaseException, name: str, task: Task | None) -> dict[str, Any]:
     ours = [frame for frame in frames if frame.filename == name]
     if ours:
         what += f" ({name}, line {ours[-1].lineno}, in {ours[-1].name})"
-    if task and task.at is not None and getattr(error, "has_record", True):
-        what += f", at {shown(task.at)}"
+    if task and state.at is not None and getattr(error, "has_record", True):
+        what += f", at {shown(state.at)}"
     return {"what": what + advice(error, task), "words": words, "done": task.done() if task else 0}

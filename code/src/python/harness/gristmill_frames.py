@@ -2,15 +2,16 @@
 
 A frame consists of the length of its content (32 bits, little-endian), a letter for its kind, and the content.
 In:  T task (JSON), L lines, R records (each after its length), C rows (the bytes of input that they stand for and the
-     number of offsets, then the offset of each row, all in 32 bits, then a pickled list), Z the same with a stream in
-     Arrow's IPC format, M pairs of an earlier step, G groups (a list of keys with lists of values), H groups whose values
-     come in pieces (a list, or bytes that are a pickled list), B V E a group in several frames, F the end of a task. In a
-     join, a group has a tuple with such a list for each source.
+     number of offsets, then the offset of each row, all in 32 bits, then pickled lists, each after its length), Z the
+     same with a stream in Arrow's IPC format, M pairs of an earlier step, J the same with a list of matches after each pair,
+     G groups (a list of keys with lists of values), H groups whose values come in pieces (a list, or bytes that are a
+     pickled list), B V E a group in several frames, F the end of a task. In a join, a group has a tuple with such a list for
+     each source.
 Out: I functions of the file (JSON), P pairs (the part in 32 bits, then a dict from keys to values), Q the same with pickled
-     values, W pairs for a later step, O lines of the output, R rows one after the other, N a note, B a bad record (its offset in 64 bits, the length of the reason in
-     32 bits, the reason, the record), A a frame of input was processed, K heartbeat, D a task is complete (JSON), X the job's
-     code failed (JSON).
-M and W are a list in which keys and values alternate; a value of type bytes is a pickled list of the real value.
+     values, S pairs that are not grouped, W pairs for a later step, O lines of the output, R rows one after the other, N a
+     note, B a bad record (its offset in 64 bits, the length of the reason in 32 bits, the reason, the record), A a frame of
+     records was processed, K heartbeat, D a task is complete (JSON), X the job's code failed (JSON).
+M, S and W are a list in which keys and values alternate; a value of type bytes is a pickled list of the real value.
 Other structured content has the format of the module marshal, version 2.
 """
 
@@ -33,6 +34,8 @@ from gristmill_keys import restored
 HEAD = struct.Struct("<IB")
 # Target bytes of a frame of pairs.
 WANTED = 4 << 20
+# Bytes of frames with pairs that are sent together. Each write wakes the reader.
+BUFFERED = 256 << 10
 # Seconds between two heartbeats.
 ALIVE = 1.0
 
@@ -66,6 +69,7 @@ class Streams:
     def __init__(self) -> None:
         self.input = os.fdopen(os.dup(0), "rb", 1 << 20)
         self.output, self.lock = os.dup(1), threading.Lock()
+        self.unsent = bytearray()
         nothing = os.open(os.devnull, os.O_RDONLY)
         os.dup2(nothing, 0)
         os.close(nothing)
@@ -85,11 +89,11 @@ class Streams:
         return chr(kind), payload
 
     def write(self, kind: str, *payload: bytes) -> None:
-        length = sum(map(len, payload))
-        data = memoryview(b"".join((HEAD.pack(length, ord(kind)), *payload)))
         with self.lock:
-            while data:
-                data = data[os.write(self.output, data) :]
+            for part in (HEAD.pack(sum(map(len, payload)), ord(kind)), *payload):
+                self.unsent += part
+            while self.unsent and (kind not in "PQSW" or len(self.unsent) > BUFFERED):
+                del self.unsent[: os.write(self.output, self.unsent)]
 
     def live(self, progress: Callable[[], object]) -> None:
         """Sends a heartbeat whenever the task has made progress."""
@@ -116,7 +120,7 @@ class Again(Streams):
             for key, values in marshal.loads(content[4:]).items():
                 for value in pickle.loads(values) if kind == "Q" else values:
                     text += f"{restored(key)!r}\t{value!r}\n"
-        elif kind == "W":
+        elif kind in "SW":
             pairs = marshal.loads(content)
             for key, value in zip(pairs[::2], pairs[1::2]):
                 text += f"{restored(key)!r}\t{pickle.loads(value)[0] if type(value) is bytes else value!r}\n"

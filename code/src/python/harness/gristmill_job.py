@@ -56,6 +56,7 @@ class Job:
         self.combine = self.find(module, "combine", "combine_function", "combiner")
         self.reduce = self.find(module, "reduce", "reduce_function", "reducer")
         self.partition = self.find(module, "partition", "partition_function", "partitioner")
+        self.join: Any = None
         self.shuffle = self.find(module, "shuffle_function")
         if not (self.map or self.map_batch):
             raise Wrong(f"{name} has no function map(key, value)")

@@ -1,4 +1,4 @@
-"""The three destinations of a task's pairs: lines of the output, rows for --output-format, and pairs for a later step."""
+"""Three destinations of a task's pairs: lines of the output, rows for --output-format, and pairs for a later step."""
 
 from __future__ import annotations
 
@@ -12,14 +12,17 @@ from gristmill_frames import Streams
 from gristmill_keys import sent
 from gristmill_large_group import LargeGroup
 from gristmill_types import Unknown, as_json, is_record, simpler, tagged
-from gristmill_values import PLAIN, Wrong, checked, is_plain, note, pickled, shown
+from gristmill_values import PLAIN, Wrong, checked, marshalled, note, pickled, shown
 
-# Target bytes of a frame, and maximum pairs in one.
-BYTES, PAIRS = 256 << 10, 10_000
+# Target bytes of a frame, and maximum keys and values in one, which stay in the processor's cache.
+BYTES, ITEMS = 256 << 10, 4_000
+# Types that such a frame has as they are.
+UNCHANGED = PLAIN - {bytes}
 JSON = json.JSONEncoder(ensure_ascii=False, default=as_json).encode
 # Halves of surrogate pairs. Those in between stand for bytes that were not UTF-8.
 HALF = re.compile("[\ud800-\udc7f\udd00-\udfff]")
-NUMBERS = PLAIN - {str, bytes, type(None)}
+# Types that are written as Python shows them.
+SHOWN = PLAIN - {bytes, type(None)}
 AS_TABLE = "for output that can be read back, add --output-format jsonl, csv or parquet"
 
 
@@ -36,7 +39,9 @@ class Lines:
     def write(self, pairs: Iterable[Any]) -> None:
         for pair in pairs:
             key, value = pair if type(pair) is tuple else checked(pair)
-            if value is None:
+            if type(key) in SHOWN and type(value) in SHOWN:
+                line, self.whole = f"{key}\t{value}\n", self.whole + 1
+            elif value is None:
                 line = ("" if key is None else field(key)) + "\n"
             elif key is None:
                 line, self.keyless = field(value) + "\n", self.keyless + 1
@@ -63,7 +68,7 @@ class Lines:
 def field(value: Any) -> str:
     if isinstance(value, str):
         return str.__str__(value)
-    if type(value) in NUMBERS:
+    if type(value) in SHOWN:
         return str(value)
     if isinstance(value, bytes):
         return value.decode("utf-8", "surrogateescape")
@@ -169,35 +174,59 @@ def packable(value: Any) -> Any:
 
 
 class Pairs:
-    """Keys and values for a later step."""
+    """Keys and values for a later step, or for the shuffle."""
 
-    def __init__(self, streams: Streams) -> None:
-        self.streams, self.n = streams, 0
+    def __init__(self, streams: Streams, is_shuffled: bool = False) -> None:
+        self.streams, self.is_shuffled = streams, is_shuffled
         # The number of keys and values at which they are sent is small until their size is known.
-        self.pairs: list[Any] = []
-        self.most = 16
+        self.items: list[Any] = []
+        self.most, self.n = 16, 0
 
     def write(self, pairs: Iterable[Any]) -> None:
+        items, most, is_shuffled = self.items, self.most, self.is_shuffled
         for pair in pairs:
             key, value = pair if type(pair) is tuple else checked(pair)
-            self.pairs += key, value
-            self.n += 1
-            if len(self.pairs) > self.most:
+            if is_shuffled:
+                # A key that cannot be grouped fails at its record.
+                hash(key)
+            items.append(key)
+            items.append(value)
+            if len(items) > most:
                 self.flush()
+                most = self.most
 
     def flush(self) -> None:
-        if not self.pairs:
+        items = self.items
+        if not items:
             return
-        pairs, self.pairs = self.pairs, []
-        keys, values = pairs[::2], pairs[1::2]
-        try:
-            if not is_plain(keys, {tuple}):
-                pairs[::2] = map(sent, keys)
-            if bytes in set(map(type, values)) or not is_plain(values):
-                pairs[1::2] = (one if type(one) is not bytes and is_plain([one]) else pickled([one]) for one in values)
-        except Wrong as error:
-            error.has_record = False
-            raise
-        payload = marshal.dumps(pairs, 2)
-        self.most = min(PAIRS, len(pairs) * BYTES // len(payload))
-        self.streams.write("W", payload)
+        kinds = set(map(type, items))
+        payload = marshal.dumps(items, 2) if kinds <= UNCHANGED else None
+        if not payload and bytes not in kinds and (self.is_shuffled or is_hashable(tuple(items[::2]))):
+            payload = marshalled(items)
+        payload = payload or marshal.dumps(converted(items), 2)
+        self.most, self.n = min(ITEMS, len(items) * BYTES // len(payload)), self.n + len(items)
+        items.clear()
+        self.streams.write("S" if self.is_shuffled else "W", payload)
+
+
+def is_hashable(value: Any) -> bool:
+    try:
+        hash(value)
+    except TypeError:
+        return False
+    return True
+
+
+def converted(items: list[Any]) -> list[Any]:
+    """Alternating keys and values, in types that marshal preserves."""
+
+    def is_plain(value: Any) -> bool:
+        return type(value) in UNCHANGED or (type(value) in (tuple, list, dict) and bool(marshalled(value)))
+
+    try:
+        items[::2] = map(sent, items[::2])
+        items[1::2] = (value if is_plain(value) else pickled([value]) for value in items[1::2])
+    except Wrong as error:
+        error.has_record = False
+        raise
+    return items

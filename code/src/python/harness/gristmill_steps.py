@@ -9,9 +9,9 @@ from __future__ import annotations
 import inspect
 import itertools
 import pickle
-from typing import Any, Callable, Iterator, NamedTuple, Optional, Sequence
+from typing import Any, Callable, Iterable, Iterator, NamedTuple, Optional, Sequence
 
-from gristmill_values import PLAIN, outputs
+from gristmill_values import PLAIN, outputs, unpickled
 
 Function = Optional[Callable[..., Any]]
 
@@ -107,6 +107,7 @@ class Functions(NamedTuple):
     reduce: Function = None
     partition: Function = None
     shuffle: Function = None
+    join: Function = None
 
 
 def has_steps(file: dict[str, Any]) -> bool:
@@ -174,7 +175,7 @@ class Graph:
         if work == "compare":
             return Functions(reduce=comparison(one.repeat)), None
         if one.join and work == "probe":
-            return Functions(map=probing(one.join, pass_["source"])), None
+            return Functions(join=one.join), None
         if one.join and work == "reduce":
             return Functions(reduce=nested_loops(one.join, one.how)), None
         source, reduce = (one.inputs or [])[pass_["source"]], one.reduce
@@ -190,15 +191,15 @@ def mapper(one: Step, source: str) -> Function:
 def nested_loops(join: Callable[..., Any], how: str) -> Function:
     """The reduce function of a join whose sources are sorted."""
 
-    def reduce(key: Any, sides: Sequence[Sequence[Any]]) -> Iterator[tuple[Any, Any]]:
+    def calls(key: Any, sides: Sequence[Sequence[Any]]) -> Iterator[tuple[Any, Any, Any]]:
         lefts, rights = sides
         rights = rights or ([None] if how == "left" else [])
         is_shared = len(lefts) > 1
         for left in lefts or ([None] if how == "right" else []):
             for own, right in zip(copies(left, len(rights)), rights):
-                yield from outputs(key, join(key, own, next(copies(right, 2)) if is_shared else right))
+                yield key, own, next(copies(right, 2)) if is_shared else right
 
-    return reduce
+    return lambda key, sides: outputs(join, calls(key, sides))
 
 
 def copies(value: Any, n: int) -> Iterator[Any]:
@@ -209,18 +210,15 @@ def copies(value: Any, n: int) -> Iterator[Any]:
     return itertools.repeat(value, n)
 
 
-def probing(join: Callable[..., Any], source: int) -> Function:
-    """The map function of a join that reads this source. It gets each value with its matches in the other one."""
-
-    def restored(value: Any) -> Any:
-        return pickle.loads(value)[0] if type(value) is bytes else value
-
-    def probe(key: Any, found: tuple[Any, list[Any]]) -> Iterator[tuple[Any, Any]]:
-        matches = found[1] or [None]
-        for value, match in zip(copies(restored(found[0]), len(matches)), map(restored, matches)):
-            yield from outputs(key, join(key, match, value) if source else join(key, value, match))
-
-    return probe
+def probes(found: Iterable[tuple[Any, Any, list[Any]]], source: int) -> Iterator[tuple[Any, Any, Any]]:
+    """The calls of a join that reads this source, from each key and value with its matches in the other one."""
+    for key, value, matches in found:
+        if len(matches) == 1 and type(matches[0]) is not bytes:
+            yield (key, matches[0], value) if source else (key, value, matches[0])
+            continue
+        matches = unpickled(matches) or [None]
+        for own, match in zip(copies(value, len(matches)), matches):
+            yield (key, match, own) if source else (key, own, match)
 
 
 def comparison(repeat: Any) -> Function:

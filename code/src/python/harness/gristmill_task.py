@@ -2,43 +2,27 @@
 
 from __future__ import annotations
 
-import json
 import marshal
 import pickle
 import re
 import struct
 import traceback
-import types
-from collections import defaultdict
 from itertools import chain, repeat
+from operator import itemgetter
+from types import GeneratorType
 from typing import Any, Callable, Iterable, Iterator, Sequence
 
-from gristmill_frames import WANTED, Streams
+from gristmill_frames import Streams
 from gristmill_job import Job
-from gristmill_keys import restored, sent
+from gristmill_keys import restored
 from gristmill_large_group import LargeGroup
 from gristmill_output import Lines, Pairs, Rows, field
-from gristmill_values import (
-    State,
-    Wrong,
-    checked,
-    combined_values,
-    is_plain,
-    outputs,
-    pairs_of,
-    pickled,
-    records_or_pairs,
-    shown,
-    unpacked,
-)
+from gristmill_shuffle import Shuffle
+from gristmill_steps import probes
+from gristmill_values import outputs, pairs_of, records_or_pairs, state, unpacked, unpickled
 
-HASH = struct.pack("<I", 0xFFFFFFFF)
-# Maximum pairs held before they are sent, and its initial value.
-PAIRS, FIRST = 200_000, 10_000
 # Each of these ends a line, as in Hadoop.
 LINE_END = re.compile(rb"\r\n?|\n")
-# Parses the JSON value at an offset of a string.
-VALUE = json.JSONDecoder().scan_once  # type: ignore[attr-defined]
 
 
 class Task:
@@ -46,32 +30,30 @@ class Task:
 
     def __init__(self, job: Job, streams: Streams, told: dict[str, Any], counts: dict[str, int]) -> None:
         self.job, self.streams, self.counts = job, streams, counts
-        self.name, self.parts, self.map_only = told["name"], told["parts"], told["map_only"]
-        self.takes_arrow, self.file = job.takes_arrow(), job.name
-        # The key with which records are mapped; the number of sources of a join, or 1.
-        self.key, self.sides = self.name, 1
-        self.out: Lines | Rows | Pairs = Rows(streams) if told["rows"] else Lines(streams)
+        self.name, self.takes_arrow, self.file = told["name"], job.takes_arrow(), job.name
+        # The key with which records are mapped; the number of sources of a join, or 1; the source that is mapped.
+        self.key, self.sides, self.source = self.name, 1, 0
+        self.out: Lines | Rows | Pairs | Shuffle = Rows(streams) if told["rows"] else Lines(streams)
         pass_ = told["pass"]
         if pass_:
             self.job, key = job.of_pass(pass_)
-            self.key, self.sides = key or self.name, max(len(pass_["reads"]), 1)
+            self.key, self.sides, self.source = key or self.name, max(len(pass_["reads"]), 1), pass_["source"]
             self.out = Pairs(streams) if pass_["writes"] == "dataset" else self.out
-        State.takes_records = told["rows"] and (told["stage"] == "reduce" or self.map_only or not self.job.reduce)
-        self.groups: dict[Any, list[Any]] = defaultdict(list)
-        self.n, self.most = 0, FIRST
+        if told["stage"] == "map" and not told["map_only"]:
+            self.out = Shuffle(streams, self.job, told["parts"])
+        state.takes_records = told["rows"] and not (isinstance(self.out, Shuffle) and self.job.reduce)
+        state.at = state.left = None
         # Bytes of input before the current frame; its content; offsets of its records, or None if they are its lines.
         self.before, self.data = 0, b""
         self.records: Sequence[int] | None = None
-        # Number of its records; those that are left; current key or record.
+        # Number of its records through the end of `state.left`.
         self.count = 0
-        self.left: Any = None
-        self.at: Any = None
         # Parsed format: "csv", "json", "parquet" or "" for none.
         self.parsed = told["parsed"]
         # Number of bad records that may still be skipped; below 0, the job fails, and later frames are ignored.
         self.skip = told["skip"]
-        # Whether an exception makes a record bad. A join function fails the job, as it does if the join sorts.
-        self.catches = self.skip > 0 and not (pass_ and pass_["work"] == "probe")
+        # Whether an exception of a map function makes a record bad.
+        self.catches = self.skip > 0
 
     # Mapping.
 
@@ -79,37 +61,11 @@ class Task:
         text = data.decode("utf-8", "surrogateescape")
         if "\r" in text:
             text = text.replace("\r\n", "\n").replace("\r", "\n")
-        values = text.split("\n") if self.skip >= 0 else [""]
+        values = text.split("\n")
         if not values[-1]:
             values.pop()
         self.records, self.data = None, data
-        self.map_values(self.json_values(values) if self.parsed == "json" else values, len(data))
-
-    def json_values(self, lines: list[str]) -> list[Any]:
-        """The values of JSON Lines. Empty lines are left out. Others without a value are reported as bad records."""
-        values, kept, is_odd = [], [], False
-        for n, line in enumerate(lines):
-            try:
-                value, end = VALUE(line, 0)
-                if end == len(line):
-                    values.append(value)
-                    kept.append(n)
-                    continue
-            except (StopIteration, ValueError, RecursionError):
-                pass
-            is_odd = True
-            try:
-                found = values_of(line)
-            except (ValueError, RecursionError) as error:
-                self.report(n, f"the line is no JSON value: {error}", line)
-                if self.skip < 0:
-                    break
-                continue
-            values += found
-            kept += [n] * len(found)
-        if is_odd:
-            self.records = [self.offset(n) for n in kept]
-        return values
+        self.map_values([values], len(data))
 
     def map_rows(self, data: bytes, is_arrow: bool) -> None:
         length, n = struct.unpack_from("<II", data)
@@ -117,12 +73,12 @@ class Task:
         if is_arrow:
             import pyarrow
 
-            values = pyarrow.ipc.open_stream(content).read_next_batch()
-            values = values if self.job.map_batch else values.to_pylist()
+            batch = pyarrow.ipc.open_stream(content).read_next_batch()
+            lists: Iterable[Any] = [batch if self.job.map_batch else batch.to_pylist()]
         else:
-            values = pickle.loads(content)
-        self.records, self.data = offsets.cast("I") if n else range(len(values)), b""
-        self.map_values(values if self.skip >= 0 else [], length)
+            lists = (pickle.loads(content[start : start + size]) for start, size in records_of(content))
+        self.records, self.data = offsets.cast("I") if n else range(2**32), b""
+        self.map_values(lists, length)
 
     def map_records(self, data: bytes) -> None:
         starts, values = [], []
@@ -130,33 +86,47 @@ class Task:
             starts.append(start - 4)
             values.append(data[start : start + length].decode("utf-8", "surrogateescape"))
         self.records, self.data = starts, data
-        self.map_values(values if self.skip >= 0 else [], len(data))
+        self.map_values([values], len(data))
 
-    def map_pairs(self, pairs: list[Any]) -> None:
-        keys, values = pairs[::2], pairs[1::2]
-        if tuple in set(map(type, keys)):
-            keys = list(map(restored, keys))
-        if bytes in set(map(type, values)):
-            values = [pickle.loads(value)[0] if type(value) is bytes else value for value in values]
-        self.records, self.count = [0] * len(values), len(values)
-        self.each(keys, values if self.skip >= 0 else [])
-        self.flush()
+    def map_pairs(self, data: bytes) -> None:
+        items, self.count = marshal.loads(data), 0
+        self.records = [0] * len(items)
+        if self.skip >= 0:
+            self.each(zip([all_restored(items[::2])], [unpickled(items[1::2])]))
+        self.end_frame(len(data))
 
-    def map_values(self, values: Any, length: int) -> None:
-        """Maps the records of a frame, which stands for `length` bytes of input."""
-        job, self.count = self.job, len(values)
-        if job.map_batch:
-            self.left = None
+    def probe(self, items: list[Any]) -> None:
+        """Joins keys and values with their matches. An exception fails the job, as it does if the join sorts."""
+        found = zip(all_restored(items[::3]), unpickled(items[1::3]), items[2::3])
+        self.out.write(outputs(self.job.join, probes(found, self.source)))
+        self.end_frame(0)
+
+    def map_values(self, lists: Iterable[Any], length: int) -> None:
+        """Maps the lists of records of a frame, which stands for `length` bytes of input."""
+        self.count = 0
+        if self.skip < 0:
+            pass
+        elif self.job.map_batch:
+            values = joined(lists)
             # A frame may have only a header, or empty lines.
-            if self.count:
+            if len(values):
                 self.map_batch(values, 0)
-        elif job.shuffle and not self.map_only:
-            self.shuffled(values)
+            # The function may use the same objects for its next batch.
+            self.out.flush()
+        elif self.job.shuffle and isinstance(self.out, Shuffle):
+            self.shuffled(joined(lists), self.out)
         else:
-            self.each(repeat(self.key), values)
-        self.flush()
+            self.each(zip(repeat(repeat(self.key)), lists))
+        self.end_frame(length)
         self.before += length
-        self.at = None
+
+    def end_frame(self, length: int) -> None:
+        state.left = state.at = None
+        if isinstance(self.out, Shuffle):
+            self.out.hold(length)
+        elif isinstance(self.out, Pairs):
+            # A function may still change them.
+            self.out.flush()
 
     def map_batch(self, values: Any, first: int) -> None:
         """Maps records, from number `first` of the frame on. If bad ones may be skipped, halving the batch finds them."""
@@ -177,32 +147,24 @@ class Task:
                 self.map_batch(part, first + start)
             return
         if made is not None:
-            self.add((records_or_pairs if State.takes_records else pairs_of)(made, "map_batch"))
+            self.out.write((records_or_pairs if state.takes_records else pairs_of)(made, "map_batch"))
 
-    def each(self, keys: Iterable[Any], values: list[Any]) -> None:
-        map_, groups, takes_records = self.mapper(), self.groups, State.takes_records
-        self.left = left = iter(values)
-        n, type_, tuple_ = 0, type, tuple
-        for key, value in zip(keys, left):
-            self.at = value
-            made = map_(key, value)
-            if made is None:
-                continue
-            if takes_records:
-                made = records_or_pairs(made, "map")
-            elif made.__class__ is not types.GeneratorType:
-                made = pairs_of(made, "map")
-            if self.map_only:
-                self.out.write(made)
-                continue
-            for pair in made:
-                k, v = pair if type_(pair) is tuple_ else checked(pair)
-                groups[k].append(v)
-                n += 1
-            if n > self.most:
-                n = 0
-                self.flush()
-                groups = self.groups
+    def each(self, batches: Iterable[tuple[Iterable[Any], list[Any]]]) -> None:
+        """Maps batches of keys and values."""
+
+        def results() -> Iterator[Iterable[Any]]:
+            map_, takes_records = self.mapper(), state.takes_records
+            for keys, values in batches:
+                state.left, self.count = iter(values), self.count + len(values)
+                for key, value in zip(keys, state.left):
+                    state.at = value
+                    made = map_(key, value)
+                    if type(made) is GeneratorType and not takes_records:
+                        yield made
+                    elif made is not None:
+                        yield (records_or_pairs if takes_records else pairs_of)(made, "map")
+
+        self.out.write(chain.from_iterable(results()))
 
     def mapper(self) -> Callable[[Any, Any], Any]:
         """The map function. If bad records may be skipped, one that gives all pairs of a record, or none."""
@@ -219,90 +181,27 @@ class Task:
 
         return catching if self.catches else map_
 
-    def add(self, pairs: Iterable[Any]) -> None:
-        if self.map_only:
-            return self.out.write(pairs)
-        for pair in pairs:
-            k, v = pair if type(pair) is tuple else checked(pair)
-            self.groups[k].append(v)
-            self.n += 1
-            if self.n > self.most:
-                self.flush()
-
-    def shuffled(self, values: list[Any]) -> None:
+    def shuffled(self, values: list[Any], out: Shuffle) -> None:
         """For older files, which group all pairs of a batch with their own shuffle_function."""
         map_, name = self.mapper(), self.name
         all_: list[Any] = []
-        self.left = iter(values)
-        for value in self.left:
-            self.at = value
+        state.left, self.count = iter(values), len(values)
+        for value in state.left:
+            state.at = value
             made = map_(name, value)
             all_.extend(() if made is None else pairs_of(made, "map_function"))
-        for k, of_key in pairs_of(self.job.shuffle(all_) or (), "shuffle_function"):
-            of_key = of_key if isinstance(of_key, (list, tuple)) else [of_key]
-            self.groups[k].extend(of_key)
-
-    def flush(self) -> None:
-        """Combines and sends the mapped pairs."""
-        groups, self.groups, self.n = self.groups, defaultdict(list), 0
-        if not groups:
-            return self.write_out()
-        # An error from here on can come from any record of the batch.
-        left, self.left, self.at = self.left, None, None
-        combine = self.job.combine
-        if combine:
-            combined = {}
-            for key, values in groups.items():
-                self.at = key
-                values = list(combined_values(key, values, combine(key, values)))
-                if values:
-                    combined[key] = values
-            groups = combined
-        self.part(groups)
-        self.left, self.at = left, None
-
-    def part(self, groups: dict[Any, Any]) -> None:
-        """Sends groups, separately for each part if the job has a partition function."""
-        partition = self.job.partition
-        if not partition or self.parts < 2:
-            return self.send(HASH, groups)
-        parts: dict[int, dict[Any, Any]] = {}
-        for key, values in groups.items():
-            self.at = key
-            part = partition(key, self.parts)
-            if type(part) is not int or not 0 <= part < self.parts:
-                raise Wrong(f"partition must return a number from 0 to {self.parts - 1}, not {shown(part)}")
-            parts.setdefault(part, {})[key] = values
-        for part, groups in parts.items():
-            self.send(struct.pack("<I", part), groups)
-
-    def send(self, part: bytes, groups: dict[Any, Any]) -> None:
-        if not is_plain(groups, {tuple}):
-            plain = defaultdict(list)
-            for key, values in groups.items():
-                self.at = key
-                plain[sent(key)].extend(values)
-            groups = plain
-        kind, values = "P", list(chain.from_iterable(groups.values()))
-        if not is_plain(values):
-            kind = "Q"
-            for key in groups:
-                self.at = key
-                groups[key] = pickled(groups[key])
-        payload = marshal.dumps(dict(groups), 2)
-        self.most = max(1, min(PAIRS, len(values) * WANTED // len(payload)))
-        self.streams.write(kind, part, payload)
+        for key, of_key in pairs_of(self.job.shuffle(all_) or (), "shuffle_function"):
+            out.groups[key].extend(of_key if isinstance(of_key, (list, tuple)) else [of_key])
+        out.flush()
 
     # Reducing.
 
-    def reduce_groups(self, groups: list[Any]) -> None:
-        for key, values in groups:
-            self.reduce(key, values)
-
     def reduce_pieces(self, groups: list[Any]) -> None:
-        for key, pieces in groups:
+        def whole(key: Any, pieces: Any) -> tuple[Any, Any]:
             sides = [list(unpacked(side)) for side in self.each_side(pieces)]
-            self.reduce(key, sides if self.sides > 1 else sides[0])
+            return key, sides if self.sides > 1 else sides[0]
+
+        self.reduce_groups([whole(*group) for group in groups])
 
     def each_side(self, values: Any) -> Any:
         return values if self.sides > 1 else (values,)
@@ -321,30 +220,28 @@ class Task:
             kind, payload = self.streams.read()
         # A side with few values is a list, as in any other group.
         values = [side if side.is_large() or self.sides == 1 else list(side) for side in sides]
-        self.reduce(key, values if self.sides > 1 else values[0])
+        self.reduce_groups([(key, values if self.sides > 1 else values[0])])
 
-    def reduce(self, key: Any, values: Any) -> None:
-        self.at = key = restored(key) if key.__class__ is tuple else key
-        reduce = self.job.reduce
-        if reduce:
-            self.out.write(outputs(key, reduce(key, values)))
-        else:
-            self.out.write((key, value) for value in values)
+    def reduce_groups(self, groups: list[Any]) -> None:
+        if tuple in map(type, map(itemgetter(0), groups)):
+            groups = [(restored(key), values) for key, values in groups]
+        self.out.write(outputs(self.job.reduce or unreduced, groups))
+        self.end_frame(0)
 
-    def end_frame(self) -> None:
-        """Sends the pairs for a later step, which a function may still change."""
-        if isinstance(self.out, Pairs):
-            self.out.flush()
-
-    def write_out(self) -> None:
+    def end(self) -> None:
+        """Sends all that is held."""
         self.out.flush()
-        for text in [text for text, is_sent in State.notes.items() if not is_sent]:
+        self.send_notes()
+
+    def send_notes(self) -> None:
+        for text in [text for text, is_sent in state.notes.items() if not is_sent]:
             self.streams.write("N", f"{self.file} {text}".encode("utf-8", "replace"))
-            State.notes[text] = True
+            state.notes[text] = True
 
     def progress(self) -> object:
         """A value that changes with every processed record or group."""
-        return self.before, self.n, self.out.n, id(self.at), self.left and self.left.__length_hint__(), LargeGroup.read
+        left = state.left
+        return self.before, self.count, self.out.n, id(state.at), left and left.__length_hint__(), LargeGroup.read
 
     # Failing.
 
@@ -362,7 +259,7 @@ class Task:
 
     def index(self) -> int:
         """Number of the record that is being mapped, in its frame."""
-        return max(self.count - int(self.left.__length_hint__()) - 1, 0)
+        return max(self.count - int(state.left.__length_hint__()) - 1, 0)
 
     def offset(self, number: int) -> int:
         """Offset of a record in its frame."""
@@ -372,19 +269,22 @@ class Task:
 
     def done(self) -> int:
         """Bytes of input before the record that was being mapped."""
-        return self.before if self.left is None else self.before + self.offset(self.index())
+        return self.before if state.left is None else self.before + self.offset(self.index())
 
 
-def values_of(line: str) -> list[Any]:
-    """The values of a line of JSON: none if it is empty, and several if it has objects one after the other."""
-    values, rest = [], line.strip()
-    while rest.startswith("{"):
-        value, end = json.JSONDecoder().raw_decode(rest)
-        if not rest[end:].lstrip().startswith("{"):
-            break
-        values.append(value)
-        rest = rest[end:].lstrip()
-    return [*values, json.loads(rest if values else line)] if rest else []
+def joined(lists: Iterable[Any]) -> Any:
+    """The records of a frame as one list, or one batch of pyarrow."""
+    first, *others = lists
+    return list(chain(first, *others)) if others else first
+
+
+def all_restored(keys: list[Any]) -> list[Any]:
+    return list(map(restored, keys)) if tuple in map(type, keys) else keys
+
+
+def unreduced(key: Any, values: Any) -> Iterator[tuple[Any, Any]]:
+    """The reduce function of a job without one."""
+    return zip(repeat(key), values)
 
 
 def as_arrow(rows: list[Any]) -> Any:
@@ -401,7 +301,7 @@ def line_starts(data: bytes) -> list[int]:
     return [0, *(end.end() for end in LINE_END.finditer(data))]
 
 
-def records_of(data: bytes) -> Iterator[tuple[int, int]]:
+def records_of(data: bytes | memoryview) -> Iterator[tuple[int, int]]:
     """Start and length of each record in a frame."""
     at = 0
     while at < len(data):

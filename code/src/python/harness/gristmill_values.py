@@ -2,22 +2,22 @@
 
 from __future__ import annotations
 
-import gc
-import operator
+import marshal
 import pickle
 from collections import Counter
 from collections.abc import Mapping, Set
 from itertools import repeat
-from typing import Any, ClassVar, Iterable, Iterator
+from types import GeneratorType
+from typing import Any, Callable, Iterable, Iterator
 
 from gristmill_types import is_named, is_record, simpler
 
 # Types that marshal preserves. It silently turns some other types into bytes.
 PLAIN = {int, str, float, bool, bytes, type(None)}
-NUMBERS = PLAIN - {str, bytes}
-# The containers that it preserves too. Values with more levels, or more items or characters on a level, are pickled.
-CONTAINERS: set[type] = {tuple, list, dict}
-LEVELS, MAX_ITEMS = 5, 4_000_000
+# Types of results that are one value, whatever the function.
+SCALARS = PLAIN - {type(None)}
+# Larger values are pickled, which writes each object once.
+MAX_BYTES = 32 << 20
 COLLECTIONS = (list, set, frozenset)
 
 
@@ -29,17 +29,24 @@ class Wrong(Exception):
 
 
 class State:
-    """What the functions of this file share with the running task."""
+    """What all parts of the running task share."""
 
-    # Whether the task's function may give records in place of pairs.
-    takes_records = False
-    # The notes of this interpreter, each with whether it was sent.
-    notes: ClassVar[dict[str, bool]] = {}
+    def __init__(self) -> None:
+        # Whether the task's function may give records in place of pairs.
+        self.takes_records = False
+        # The notes of this interpreter, each with whether it was sent.
+        self.notes: dict[str, bool] = {}
+        # For errors: the current key or record, and an iterator of the records after it.
+        self.at: Any = None
+        self.left: Any = None
+
+
+state = State()
 
 
 def note(text: str) -> None:
     """Tells the user of a likely mistake, once. The text follows the name of the job's file."""
-    State.notes.setdefault(text, False)
+    state.notes.setdefault(text, False)
 
 
 def pairs_of(made: Any, what: str) -> Any:
@@ -95,24 +102,32 @@ def is_pair(made: object) -> bool:
     return isinstance(made, tuple) and len(made) == 2
 
 
-def outputs(key: Any, made: Any) -> Iterator[tuple[Any, Any]]:
-    """The result of reduce as pairs. A value that is not a pair gets the group's key."""
-    if made is None:
-        return
-    for one in made if hasattr(made, "__next__") else (made,):
-        if type(one) is tuple and len(one) == 2:
-            yield one
-        elif State.takes_records and (is_record(one) or is_table(one)):
-            yield from records_or_pairs([one], "reduce")
-        elif not is_pair(one):
-            yield key, one
-        else:
-            if is_named(one) and not is_same(one[0], key):
-                note(
-                    f"gives a named tuple of two fields, {type(one).__name__}, which was taken for a pair, so that its "
-                    "first field replaces the key; write `yield key, value` to keep the key, or give a plain tuple"
-                )
-            yield one
+def outputs(function: Callable[..., Any], calls: Iterable[tuple[Any, ...]]) -> Iterator[tuple[Any, Any]]:
+    """The results of reduce or join as pairs. Each call's arguments begin with the key, which a value without one gets."""
+    for arguments in calls:
+        state.at = key = arguments[0]
+        made = function(*arguments)
+        if type(made) in SCALARS:
+            yield key, made
+        elif made is not None:
+            for one in made if type(made) is GeneratorType or hasattr(made, "__next__") else (made,):
+                if type(one) is tuple and len(one) == 2:
+                    yield one
+                elif state.takes_records and (is_record(one) or is_table(one)):
+                    yield from records_or_pairs([one], "reduce")
+                else:
+                    yield as_pair(key, one)
+
+
+def as_pair(key: Any, one: Any) -> Any:
+    if not is_pair(one):
+        return key, one
+    if is_named(one) and not is_same(one[0], key):
+        note(
+            f"gives a named tuple of two fields, {type(one).__name__}, which was taken for a pair, so that its "
+            "first field replaces the key; write `yield key, value` to keep the key, or give a plain tuple"
+        )
+    return one
 
 
 def is_same(value: Any, key: Any) -> bool:
@@ -145,23 +160,37 @@ def combined_values(key: Any, values: list[Any], made: Any) -> Iterator[Any]:
             raise Wrong(f"combine must keep the key, but returned {shown(one)}")
 
 
-def is_plain(values: Iterable[Any], containers: set[type] = CONTAINERS) -> bool:
-    """Whether marshal preserves all of these values, and they are not too large for it."""
-    kinds = set(map(type, values))
-    if kinds <= PLAIN:
-        return True
-    for _ in range(LEVELS):
-        if not kinds <= PLAIN | containers:
-            break
-        # Unlike pickle, marshal repeats an object wherever it is referred to.
-        if not kinds <= NUMBERS and sum(map(operator.length_hint, values)) > MAX_ITEMS:
-            break
-        if kinds <= PLAIN:
-            return True
-        # The items of all containers. Keys of dictionaries may be missing only if all of them are of type str.
-        values = gc.get_referents(*values)
-        kinds = set(map(type, values))
-    return False
+class Bounded:
+    """A file that keeps nothing, and fails beyond `MAX_BYTES`."""
+
+    room = MAX_BYTES
+
+    def write(self, data: Any) -> None:
+        self.room -= len(data)
+        if self.room < 0:
+            raise ValueError
+
+
+class Probe(pickle.Pickler):
+    """Fails at any object that pickle has no opcode for. Like marshal, it repeats an object wherever it is referred to."""
+
+    def __init__(self, protocol: int) -> None:
+        super().__init__(Bounded(), protocol)
+        self.fast = True
+
+    def reducer_override(self, value: object) -> Any:
+        raise ValueError
+
+
+def marshalled(value: Any) -> bytes | None:
+    """A value in marshal's format, if it has only plain types, tuples, lists and dictionaries, and is not too large."""
+    try:
+        # Only protocol 4 writes as it goes, and only protocol 3 lacks opcodes for sets, whose order marshal changes.
+        Probe(4).dump(value)
+        Probe(3).dump(value)
+        return marshal.dumps(value, 2)
+    except (ValueError, RecursionError, pickle.PicklingError):
+        return None
 
 
 def pickled(values: list[Any]) -> bytes:
@@ -182,3 +211,10 @@ def shown(value: object, most: int = 200) -> str:
 def unpacked(pieces: Iterable[Any]) -> Iterator[Any]:
     for piece in pieces:
         yield from pickle.loads(piece) if type(piece) is bytes else piece
+
+
+def unpickled(values: list[Any]) -> list[Any]:
+    """The values of pairs, among which bytes stand for a pickled list of the real value."""
+    if bytes not in map(type, values):
+        return values
+    return [pickle.loads(value)[0] if type(value) is bytes else value for value in values]

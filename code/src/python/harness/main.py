@@ -86,7 +86,9 @@ def main(path: str) -> None:
             elif kind in "CZ":
                 task.map_rows(payload, is_arrow=kind == "Z")
             elif kind == "M":
-                task.map_pairs(marshal.loads(payload))
+                task.map_pairs(payload)
+            elif kind == "J":
+                task.probe(marshal.loads(payload))
             elif kind == "G":
                 task.reduce_groups(marshal.loads(payload))
             elif kind == "H":
@@ -94,14 +96,15 @@ def main(path: str) -> None:
             elif kind == "B":
                 task.reduce_stream(*marshal.loads(payload))
             elif kind == "F":
-                task.write_out()
+                task.end()
                 flush()
                 streams.write("D", as_json(counts))
                 counts.clear()
                 task = None
                 continue
-            task.end_frame()
-            streams.write("A")
+            task.send_notes()
+            if kind in "LRCZ":
+                streams.write("A")
     except BaseException as error:
         flush()
         if os.getpid() != pid:

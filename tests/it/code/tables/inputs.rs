@@ -3,7 +3,7 @@
 use std::io::Write as _;
 
 use super::SAME;
-use crate::program::{Folder, gzip};
+use crate::program::{Folder, ended, gzip};
 
 const COUNT: &str = "def map(_, row):\n    yield repr(row), 1\ndef reduce(key, values):\n    return sum(values)\n";
 
@@ -137,4 +137,16 @@ fn partitions_whose_names_begin_with_an_underscore_are_read() {
     f.file("in/_load=1/a", "rye\n");
     f.file("in/_temporary/a", "oats\n");
     assert_eq!((f.out("run wordcount in"), f.out("run wordcount in/*/a")), ("rye\t1\n".into(), "rye\t1\n".into()));
+}
+
+#[test]
+fn random_lines_give_the_values_of_pythons_own_parser() {
+    let f = Folder::new();
+    let made = ended(f.command("python3").args(["-c", include_str!("json_lines.py"), "1"]).output().unwrap());
+    let bad = made.result().trim();
+    let code = "def map(_, value):\n    yield None, ascii(value)\n";
+    let done = f.job(code, &format!("in.jsonl --input-format json --map-only --skip-bad-records {bad}"));
+    let want = std::fs::read_to_string(f.path().join("want")).unwrap();
+    assert_eq!(done.result().lines().zip(want.lines()).find(|(got, want)| got != want), None);
+    assert_eq!(done.out.len(), want.len());
 }

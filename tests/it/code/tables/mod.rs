@@ -1,9 +1,10 @@
 //! Rows in and out of jobs: `inputs` of CSV and JSON, `parquet` inputs, `outputs` for other tools, the `values` and keys of
-//! Python functions, and `skipping` what is bad.
+//! Python functions, their `batches`, and `skipping` what is bad.
 //!
 //! pyarrow, DuckDB and NumPy are installed in the folder that `GRISTMILL_EMULATORS` names. Without that variable the tests
 //! that need them are skipped.
 
+mod batches;
 mod inputs;
 #[cfg(feature = "parquet")]
 mod outputs;

@@ -123,3 +123,12 @@ fn a_join_of_keys_of_different_types_gets_a_note_and_missing_keys_match() {
         assert_eq!((done.result(), done.err.contains("types")), ("nan\tboth\n", false));
     }
 }
+
+#[test]
+fn combine_gets_the_values_of_many_batches_and_every_key() {
+    let f = Folder::new();
+    f.file("in", format!("{:>999}\n", "a").repeat(3000) + "b\n");
+    let code = "def map(_, line):\n    yield line.strip(), 0\ndef combine(key, values):\n    return len(values)\n\
+                def reduce(key, counts):\n    return [sum(counts), len(counts)]\n";
+    assert_eq!(f.job(code, "in").silent(), "a\t[3000, 2]\nb\t[1, 1]\n");
+}

@@ -1,0 +1,116 @@
+"""The destination of pairs that a reducer will get: groups them by key where that pays, combines them, and sends them."""
+
+from __future__ import annotations
+
+import marshal
+import struct
+from collections import defaultdict
+from itertools import repeat
+from operator import length_hint
+from typing import Any, Iterable
+
+from gristmill_frames import WANTED, Streams
+from gristmill_keys import sent
+from gristmill_output import Pairs
+from gristmill_values import SCALARS, Wrong, checked, combined_values, marshalled, pickled, shown, state
+
+HASH = struct.pack("<I", 0xFFFFFFFF)
+# Maximum pairs held before they are sent, and its initial value. With a combine function, which gains from larger groups,
+# the former is this many times as high.
+PAIRS, FIRST, FOR_COMBINE = 200_000, 10_000, 4
+# Maximum bytes of input whose pairs are held, and its value until the size of some pairs is known.
+HELD, FIRST_HELD = 16 << 20, 128 << 10
+# Grouping pays from this many values per key. Below that, only as many keys are held as fit into the processor's cache.
+REPEATS, CACHED = 1.25, 4096
+
+
+class Shuffle:
+    """Groups pairs. If nearly all keys of a batch were new and no function needs groups, the task's later pairs are
+    `ungrouped`."""
+
+    def __init__(self, streams: Streams, job: Any, parts: int) -> None:
+        self.streams, self.parts = streams, parts
+        self.combine, self.partition = job.combine, job.partition if parts > 1 else None
+        self.needs_groups = bool(self.combine or self.partition or job.shuffle)
+        self.groups: dict[Any, list[Any]] = defaultdict(list)
+        self.ungrouped: Pairs | None = None
+        # Number of pairs held, its maximum, and the bytes of input whose pairs may still be added.
+        self.n, self.most, self.room = 0, FIRST, FIRST_HELD
+
+    def write(self, pairs: Iterable[Any]) -> None:
+        pairs = iter(pairs)
+        while not self.ungrouped:
+            groups, room = self.groups, repeat(None, self.most - self.n + 1)
+            for _, pair in zip(room, pairs):
+                key, value = pair if type(pair) is tuple else checked(pair)
+                groups[key].append(value)
+            self.n = self.most - length_hint(room)
+            if self.n < self.most:
+                return
+            self.flush()
+        self.ungrouped.write(pairs)
+
+    def hold(self, length: int) -> None:
+        """Ends a frame of `length` bytes. Its pairs are grouped with those of later frames, if that pays."""
+        self.room -= length
+        if self.ungrouped or self.room < 0 or max(CACHED, self.n / REPEATS) < len(self.groups):
+            self.flush()
+
+    def flush(self) -> None:
+        """Combines and sends the pairs."""
+        if self.ungrouped:
+            return self.ungrouped.flush()
+        groups, n = self.groups, self.n
+        if not groups:
+            return
+        self.groups, self.n, self.room = defaultdict(list), 0, HELD
+        # An error from here on can come from any record of the batch.
+        place, state.left, state.at = (state.left, state.at), None, None
+        self.part(self.combined(groups) if self.combine else groups)
+        state.left, state.at = place
+        if not self.needs_groups and n < REPEATS * len(groups):
+            self.ungrouped = Pairs(self.streams, is_shuffled=True)
+
+    def combined(self, groups: dict[Any, list[Any]]) -> dict[Any, list[Any]]:
+        combine, combined = self.combine, {}
+        for key, values in groups.items():
+            state.at = key
+            made = combine(key, values)
+            values = [made] if type(made) in SCALARS else list(combined_values(key, values, made))
+            if values:
+                combined[key] = values
+        return combined
+
+    def part(self, groups: dict[Any, Any]) -> None:
+        """Sends groups, separately for each part if the job has a partition function."""
+        if not self.partition:
+            return self.send(HASH, groups)
+        parts: dict[int, dict[Any, Any]] = {}
+        for key, values in groups.items():
+            state.at = key
+            part = self.partition(key, self.parts)
+            if type(part) is not int or not 0 <= part < self.parts:
+                raise Wrong(f"partition must return a number from 0 to {self.parts - 1}, not {shown(part)}")
+            parts.setdefault(part, {})[key] = values
+        for part, groups in parts.items():
+            self.send(struct.pack("<I", part), groups)
+
+    def send(self, part: bytes, groups: dict[Any, Any]) -> None:
+        kind, payload = "P", marshalled(dict(groups))
+        if not payload and not marshalled(list(groups)):
+            plain = defaultdict(list)
+            for key, values in groups.items():
+                state.at = key
+                plain[sent(key)].extend(values)
+            groups = plain
+        n = sum(map(len, groups.values()))
+        if not payload and not marshalled(list(groups.values())):
+            kind = "Q"
+            for key in groups:
+                state.at = key
+                groups[key] = pickled(groups[key])
+        # Without groups, such values would be pickled one by one.
+        self.needs_groups = self.needs_groups or kind == "Q" or type(next(iter(groups.values()), [0])[0]) is bytes
+        payload = payload or marshal.dumps(dict(groups), 2)
+        self.most = max(1, min(PAIRS, n * WANTED // len(payload))) * (FOR_COMBINE if self.combine else 1)
+        self.streams.write(kind, part, payload)
