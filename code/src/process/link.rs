@@ -24,7 +24,7 @@ use super::{Command, supervisor};
 /// Maximum bytes of a request. No system starts a process with that many arguments and variables.
 const LONGEST: usize = 64 << 20;
 /// Timeout for a supervisor to end all processes.
-const END: Duration = Duration::from_secs(10);
+pub(super) const END: Duration = Duration::from_secs(10);
 
 /// A supervisor, as the program that started it sees it. Dropping it ends the supervisor and all its processes.
 pub(super) struct Supervisor {
@@ -58,6 +58,7 @@ impl Supervisor {
             folder: command.folder.clone(),
             sandbox: command.sandbox.clone(),
             limits: command.limits,
+            forks: command.forks,
         };
         supervisor.request(&serde_json::to_vec(&plan)?, &[])?;
         Ok(supervisor)
@@ -65,16 +66,7 @@ impl Supervisor {
 
     /// Sends a request with up to three descriptors.
     pub(super) fn request(&self, payload: &[u8], streams: &[BorrowedFd<'_>]) -> io::Result<()> {
-        if payload.len() > LONGEST {
-            return Err(Errno::TOOBIG.into());
-        }
-        let message = [&(payload.len() as u32).to_le_bytes()[..], payload].concat();
-        let mut space = [MaybeUninit::uninit(); rustix::cmsg_space!(ScmRights(3))];
-        let mut control = SendAncillaryBuffer::new(&mut space);
-        control.push(SendAncillaryMessage::ScmRights(streams));
-        let bytes = [IoSlice::new(&message)];
-        let sent = retry_on_intr(|| rustix::net::sendmsg(&self.socket, &bytes, &mut control, SendFlags::NOSIGNAL))?;
-        send_all(&self.socket, &message[sent..])
+        send(&self.socket, payload, streams)
     }
 
     /// The next report that has arrived. Does not wait.
@@ -126,6 +118,20 @@ impl Drop for Supervisor {
         self.end();
         let _ = self.child.wait();
     }
+}
+
+/// Sends a request after its length.
+pub(super) fn send(socket: &UnixStream, payload: &[u8], streams: &[BorrowedFd<'_>]) -> io::Result<()> {
+    if payload.len() > LONGEST {
+        return Err(Errno::TOOBIG.into());
+    }
+    let message = [&(payload.len() as u32).to_le_bytes()[..], payload].concat();
+    let mut space = [MaybeUninit::uninit(); rustix::cmsg_space!(ScmRights(3))];
+    let mut control = SendAncillaryBuffer::new(&mut space);
+    control.push(SendAncillaryMessage::ScmRights(streams));
+    let bytes = [IoSlice::new(&message)];
+    let sent = retry_on_intr(|| rustix::net::sendmsg(socket, &bytes, &mut control, SendFlags::NOSIGNAL))?;
+    send_all(socket, &message[sent..])
 }
 
 /// Waits for a request, in the supervisor. Returns its payload and its descriptors; fails once the socket is closed.

@@ -8,13 +8,14 @@
 //!
 //! Each process runs below a `supervisor`, which starts it in its sandbox and ends all processes that it started.
 //! `link` is the socket over which session and supervisor exchange a `plan` and reports, `tree` lists and measures
-//! processes, and `child` starts one. `script` passes a supervisor on from attempt to attempt. Callers such as
+//! processes, and `child` starts one, or else a `fork_server` does. `script` passes a supervisor on from attempt to attempt. Callers such as
 //! `streaming` define what input and output mean.
 
 pub(crate) mod archive;
 mod causes;
 pub(crate) mod child;
 pub(crate) mod folder;
+mod fork_server;
 mod link;
 mod mistakes;
 mod plan;
@@ -63,6 +64,8 @@ pub(crate) struct Command {
     pub(crate) patience: Option<Duration>,
     /// Whether an exit code other than zero is a failure.
     pub(crate) codes_count: bool,
+    /// Whether the program is a `fork_server`, which is started once for all processes of a supervisor.
+    pub(crate) forks: bool,
 }
 
 impl Command {
@@ -118,6 +121,7 @@ impl Place {
             prefix: "reporter:".into(),
             patience: None,
             codes_count: true,
+            forks: false,
         }
     }
 

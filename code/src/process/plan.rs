@@ -17,6 +17,8 @@ pub(crate) struct Plan {
     pub(crate) sandbox: Option<Sandbox>,
     /// Resource limits of the process.
     pub(crate) limits: Limits,
+    /// Whether the program is a fork server.
+    pub(crate) forks: bool,
 }
 
 /// How user code ended.

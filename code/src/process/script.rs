@@ -1,15 +1,13 @@
 //! A script as the session of an attempt, and the reuse of its supervisor.
 //!
-//! A supervisor with its sandbox and folder costs several times as much as a small process. So the next attempt at the
-//! same stage of the job takes them over, if the script has left no process and no file. It still gets a new process.
+//! A supervisor with its sandbox and folder costs several times as much as a small process. So the job's next attempt with
+//! the same command takes them over, if the script has left no process and no file. It still gets a new process.
 
-use std::ffi::OsString;
-use std::path::Path;
 use std::sync::Mutex;
 
 use gristmill_engine::error::Error;
 use gristmill_engine::job::Observer;
-use gristmill_engine::runner::{Attempt, AttemptError, Counters, Failed, Session, Stage, TakeFile};
+use gristmill_engine::runner::{Attempt, AttemptError, Counters, Failed, Session, TakeFile};
 use gristmill_engine::sync::lock;
 
 use super::folder::{Files, Folder, OUTPUT};
@@ -19,17 +17,16 @@ use super::{Command, side_files};
 /// Maximum number of a job's supervisors that wait for another attempt.
 const MAX_IDLE: usize = 64;
 
-/// The process of a stage with its folder. Dropping it ends the process, and then removes the folder.
+/// A process with its folder. Dropping it ends the process, and then removes the folder.
 pub(crate) struct Script {
-    stage: Stage,
     process: Process,
     folder: Folder,
 }
 
 impl Script {
     /// Starts a command, which works in `folder`, below a new supervisor.
-    pub(crate) fn begin(stage: Stage, command: &Command, folder: Folder) -> Result<Self, AttemptError> {
-        Ok(Self { stage, process: Process::begin(command)?, folder })
+    pub(crate) fn begin(command: &Command, folder: Folder) -> Result<Self, AttemptError> {
+        Ok(Self { process: Process::begin(command)?, folder })
     }
 }
 
@@ -38,18 +35,14 @@ impl Script {
 pub(crate) struct Idle(Mutex<Vec<Script>>);
 
 impl Idle {
-    /// Starts the script of a stage again, with the environment for its folder; `None` if no supervisor waits for that.
-    pub(crate) fn restart(
-        &self,
-        stage: Stage,
-        environment: impl FnOnce(&Path) -> Vec<(OsString, OsString)>,
-    ) -> Option<Script> {
+    /// Starts a script whose command `fits` again, after a `change` of that; `None` if no such supervisor waits.
+    pub(crate) fn restart(&self, fits: impl Fn(&Command) -> bool, change: impl FnOnce(&mut Command)) -> Option<Script> {
         let mut script = {
             let mut all = lock(&self.0);
-            let at = all.iter().rposition(|script| script.stage == stage)?;
+            let at = all.iter().rposition(|script| fits(&script.process.command))?;
             all.remove(at)
         };
-        script.process.start(&environment(script.folder.path())).ok()?;
+        script.process.restart(change).ok()?;
         Some(script)
     }
 
@@ -67,7 +60,8 @@ impl Idle {
 pub(crate) struct Running<'a> {
     /// `None` once the attempt has succeeded and the script was passed to `idle`.
     script: Option<Script>,
-    idle: &'a Idle,
+    /// `None` if no other attempt may have this sandbox.
+    idle: Option<&'a Idle>,
     files: &'a Files,
     /// The attempt's name. The observer logs it with each line of the script's standard error.
     name: String,
@@ -75,7 +69,7 @@ pub(crate) struct Running<'a> {
 }
 
 impl<'a> Running<'a> {
-    pub(crate) fn new(script: Script, attempt: &Attempt<'a>, idle: &'a Idle, files: &'a Files) -> Self {
+    pub(crate) fn new(script: Script, attempt: &Attempt<'a>, idle: Option<&'a Idle>, files: &'a Files) -> Self {
         // Log only the first attempt's messages: later attempts mostly repeat them, and the error holds those of the
         // last attempt.
         let observer = if attempt.number == 0 { attempt.observer } else { &() };
@@ -104,8 +98,8 @@ impl Session for Running<'_> {
     }
     fn files(&mut self, take: &mut TakeFile<'_>) -> Result<(), Error> {
         let Some(mut script) = self.script.take() else { return Ok(()) };
-        if script.process.is_idle() && self.files.is_unchanged(&script.folder) {
-            self.idle.put(script);
+        if let Some(idle) = self.idle.filter(|_| script.process.is_idle() && self.files.is_unchanged(&script.folder)) {
+            idle.put(script);
             return Ok(());
         }
         // Processes that the code left behind could still write there.

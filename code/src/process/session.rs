@@ -1,7 +1,6 @@
 //! A process that runs an attempt: sends its input, and reads its output and standard error, all on the calling thread
 //! by poll(2). A supervisor starts and ends the process, and reports how it ended.
 
-use std::ffi::OsString;
 use std::io;
 use std::os::fd::{AsFd, BorrowedFd, OwnedFd};
 use std::os::unix::ffi::OsStrExt;
@@ -36,7 +35,7 @@ pub(crate) struct Process {
     supervisor: Supervisor,
     /// Whether the supervisor has reported that no process is left.
     idle: bool,
-    command: Command,
+    pub(super) command: Command,
     /// Advice for a mistake in the command, which takes the place of all other advice.
     mistake: Option<&'static str>,
     input: Option<OwnedFd>,
@@ -80,17 +79,24 @@ impl Process {
             end: None,
             buffer: vec![0; READ],
         };
-        process.start(&command.environment).map_err(unstarted)?;
+        process.start().map_err(unstarted)?;
         Ok(process)
     }
 
-    /// Starts a new process of the command, with this environment. The supervisor must be idle, and `PATH` the same.
+    /// Starts a new process of the command after `change`, which must keep the supervisor's plan and `PATH`. The supervisor
+    /// must be idle.
     ///
     /// # Errors
     /// Fails if the pipes cannot be created, or the supervisor is gone.
-    pub(crate) fn start(&mut self, environment: &[(OsString, OsString)]) -> io::Result<()> {
+    pub(crate) fn restart(&mut self, change: impl FnOnce(&mut Command)) -> io::Result<()> {
+        change(&mut self.command);
+        self.stderr = StderrLog::new(&self.command.prefix);
+        self.start()
+    }
+
+    fn start(&mut self) -> io::Result<()> {
         let mut variables = Vec::new();
-        for (name, value) in environment {
+        for (name, value) in &self.command.environment {
             if name.as_bytes().contains(&0) || value.as_bytes().contains(&0) {
                 return Err(io::Error::other(format!("the variable {} contains NUL", name.to_string_lossy())));
             }

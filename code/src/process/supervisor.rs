@@ -23,6 +23,7 @@ use rustix::io::Errno;
 use rustix::process::{Pid, PidfdFlags, WaitOptions};
 
 use super::child::Program;
+use super::fork_server::ForkServer;
 use super::plan::{Bound, End, Plan, SupervisorReport};
 use super::{link, tree};
 use crate::sandbox::Identity;
@@ -57,18 +58,18 @@ fn supervise() -> io::Result<()> {
     signal_hook::flag::register(signal_hook::consts::SIGTERM, told_to_end.clone())?;
     rustix::process::set_child_subreaper(Some(rustix::process::getpid()))?;
     let starter = Starter::new(&plan);
+    // Dropping `watch` ends all remaining processes, so none of them survives an error here.
+    let (child, server) = Default::default();
+    let mut watch = Watch { plan: &plan, child, server, is_forked: false, none_left: true, measured: Instant::now() };
     loop {
         // SIGTERM interrupts this wait, and so ends an idle supervisor.
         rustix::event::poll(&mut [PollFd::new(&socket, PollFlags::IN)], None)?;
         let (environment, streams) = link::receive(&socket)?;
         let streams = streams.try_into().map_err(|_| io::ErrorKind::InvalidData)?;
-        let child = match starter.as_ref().map_err(Clone::clone).and_then(|it| it.start(environment, streams)) {
-            Ok(child) => child,
-            Err(report) => return link::report(&socket, &[report]),
-        };
-        // Dropping `watch` ends all remaining processes, so none of them survives an error here.
-        let mut watch =
-            Watch { plan: &plan, group: child, child: Some(child), none_left: false, measured: Instant::now() };
+        if let Err(report) = starter.as_ref().map_err(Clone::clone).and_then(|it| watch.start(it, environment, streams))
+        {
+            return link::report(&socket, &[report]);
+        }
         if !watch.until_idle(&socket, &told_to_end)? {
             return Ok(());
         }
@@ -107,8 +108,6 @@ impl Starter {
 
     /// Starts the code.
     fn start(&self, environment: Vec<u8>, streams: [OwnedFd; 3]) -> Result<Pid, SupervisorReport> {
-        // Code may open its streams again by name, as `/dev/stderr`, so it must own them.
-        self.identity.give_streams(&streams);
         // If the thread has ended, its answer says why.
         let _ = self.requests.send((environment, streams));
         let panicked = |_| Err(SupervisorReport::NoSandbox("the thread that starts the code panicked".into()));
@@ -142,27 +141,74 @@ fn user(plan: &Plan) -> Result<(Identity, u64), SupervisorReport> {
 /// The running code. Dropping it ends all processes that are left.
 struct Watch<'p> {
     plan: &'p Plan,
-    /// The process group of the code.
-    group: Pid,
-    /// The process that was started, until it has ended.
+    /// The process that was started, until it has ended. It leads the code's process group.
     child: Option<Pid>,
-    /// Whether all processes of the code have ended.
+    /// That process, if it is a fork server, and whether it has yet to report the end of a fork.
+    server: Option<ForkServer>,
+    is_forked: bool,
+    /// Whether all processes have ended.
     none_left: bool,
     measured: Instant,
 }
 
 impl Watch<'_> {
+    /// Starts the code.
+    fn start(
+        &mut self,
+        starter: &Starter,
+        environment: Vec<u8>,
+        streams: [OwnedFd; 3],
+    ) -> Result<(), SupervisorReport> {
+        // Code may open its streams again by name, as `/dev/stderr`, so it must own them.
+        starter.identity.give_streams(&streams);
+        self.reap();
+        self.measured = Instant::now();
+        if !self.plan.forks {
+            return self.spawn(starter, environment, streams).map(drop);
+        }
+        let failed = |e: io::Error| SupervisorReport::Ended(End::NotBegun(e.raw_os_error().unwrap_or(0)));
+        if self.server.is_none() {
+            // The first task gets the messages of a server that cannot start.
+            let ((ours, theirs), [_, output, error]) = (UnixStream::pair().map_err(failed)?, &streams);
+            let own = [theirs.into(), output.try_clone().map_err(failed)?, error.try_clone().map_err(failed)?];
+            self.server = Some(ForkServer::new(self.spawn(starter, environment.clone(), own)?, ours));
+        }
+        self.is_forked = true;
+        match self.server.iter().try_for_each(|server| server.fork(&environment, &streams)) {
+            // The server has ended, and its status says why.
+            Err(e) if e.kind() == io::ErrorKind::BrokenPipe => Ok(()),
+            sent => sent.map_err(failed),
+        }
+    }
+
+    fn spawn(
+        &mut self,
+        starter: &Starter,
+        environment: Vec<u8>,
+        streams: [OwnedFd; 3],
+    ) -> Result<Pid, SupervisorReport> {
+        let child = starter.start(environment, streams)?;
+        (self.child, self.none_left) = (Some(child), false);
+        Ok(child)
+    }
+
+    /// Whether no process is left but the fork server.
+    fn is_idle(&self) -> bool {
+        self.none_left
+            || self.server.as_ref().is_some_and(|server| !self.is_forked && tree::descendants() == [server.pid])
+    }
+
     /// Watches the code and reports its end. Returns `true` when no process is left, `false` if the supervisor must end.
     fn until_idle(&mut self, socket: &UnixStream, told_to_end: &AtomicBool) -> io::Result<bool> {
         loop {
             let closed = self.wait(socket);
             let mut reports = Vec::from_iter(self.reap().map(SupervisorReport::Ended));
-            let ends = closed || told_to_end.load(Ordering::Relaxed);
-            if self.none_left && !ends {
+            let (ends, is_idle) = (closed || told_to_end.load(Ordering::Relaxed), self.is_idle());
+            if is_idle && !ends {
                 reports.push(SupervisorReport::Idle);
             }
             link::report(socket, &reports)?;
-            if self.none_left || ends {
+            if is_idle || ends {
                 return Ok(!ends);
             }
             if let Some((bound, used)) = self.over() {
@@ -180,18 +226,23 @@ impl Watch<'_> {
         let end = self.child.and_then(|pid| rustix::process::pidfd_open(pid, PidfdFlags::empty()).ok());
         let mut fds = vec![PollFd::new(socket, PollFlags::IN)];
         fds.extend(end.iter().map(|end| PollFd::new(end, PollFlags::IN)));
+        fds.extend(self.server.iter().filter(|_| self.is_forked).map(|server| PollFd::new(server, PollFlags::IN)));
         let _ = rustix::event::poll(&mut fds, Some(&wait));
         !fds[0].revents().is_empty()
     }
 
     /// Collects all processes that have ended. Returns how the code ended, if it did.
     fn reap(&mut self) -> Option<End> {
-        let mut end = None;
+        let mut end = self.server.as_ref().filter(|_| self.is_forked).and_then(ForkServer::end);
+        self.is_forked &= end.is_none();
         loop {
             match rustix::process::wait(WaitOptions::NOHANG) {
                 Ok(Some((pid, status))) if self.child == Some(pid) => {
-                    self.child = None;
-                    end = status.terminating_signal().map(End::Signal).or(status.exit_status().map(End::Code));
+                    // The end of a fork server is that of the code only while this runs.
+                    if self.server.take().is_none() || self.is_forked {
+                        end = status.terminating_signal().map(End::Signal).or(status.exit_status().map(End::Code));
+                    }
+                    (self.child, self.is_forked) = (None, false);
                 }
                 Ok(Some(_)) | Err(Errno::INTR) => {}
                 Ok(None) => return end,
@@ -234,9 +285,9 @@ impl Watch<'_> {
         self.reap();
         while !self.none_left && begun.elapsed() < GONE {
             tree::end_all();
-            if self.child.is_some() {
+            if let Some(group) = self.child {
                 // If the children cannot be listed, this ends at least the code's process group.
-                let _ = rustix::process::kill_process_group(self.group, rustix::process::Signal::KILL);
+                let _ = rustix::process::kill_process_group(group, rustix::process::Signal::KILL);
             }
             std::thread::sleep(Duration::from_millis(1));
             self.reap();

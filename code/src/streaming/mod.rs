@@ -186,8 +186,9 @@ fn job(flags: &Flags, files: Files<'_>, policy: Option<&Policy>) -> Result<Box<d
     };
     let (mapper, notes) = (code(&flags.mapper, "-mapper")?, settings.notes());
     let (variables, kit) = (&flags.cmdenv, Kit::Files(shipped));
+    let (reads_files, prepared) = Default::default();
     let setup =
-        Setup { mapper, combiner, reducer, map_only, parts, reads_files: false, settings, variables, kit, sandbox };
+        Setup { mapper, combiner, reducer, map_only, parts, reads_files, settings, variables, kit, sandbox, prepared };
     let mut job = setup.job(&classes)?;
     job.division.combines |= flags.combine_files;
     if job.division.combines && job.division.lines.is_some() {

@@ -1,6 +1,7 @@
 """Runs a script of mrjob as `python job.py` would, but takes over where the script calls `MRJob.run`.
 
-Arguments: the script, a mode, and the script's own arguments. The modes:
+Arguments: the script, a mode, and the script's own arguments. Given only the script, it imports mrjob, forks for each task,
+and takes the other arguments from the task's environment. The modes:
   describe  prints the job's steps and files as JSON
   task      runs a mapper, combiner or reducer, as Hadoop Streaming would
   combine   runs a mapper, and its combiner in the same process
@@ -11,6 +12,7 @@ mrjob 0.7 no longer has `--steps`, so this calls the methods with which `MRJob` 
 
 from __future__ import annotations
 
+import array
 import gc
 import importlib
 import json
@@ -18,6 +20,10 @@ import os
 import runpy
 import shlex
 import shutil
+import signal
+import socket
+import stat
+import struct
 import subprocess
 import sys
 import urllib
@@ -50,6 +56,7 @@ DEFERRED = {
     "urllib.request": ["pathname2url", "urlopen"],
     "yaml": [],
 }
+PR_SET_PDEATHSIG = 1
 DRIVER = (
     "it starts its jobs itself, by make_runner; name the file of the job's class instead, "
     "or run it with python and -r hadoop (docs/hadoop.md)"
@@ -348,13 +355,60 @@ def import_mrjob() -> Any:
     return MRJob
 
 
-def main(copy: str, mode: str, *arguments: str) -> None:
+def parent_death_signal() -> Callable[[], object]:
+    """A function after which a process is killed if its parent ends. Without ctypes it does nothing."""
+    try:
+        import ctypes
+    except ImportError:
+        return lambda: None
+    prctl = ctypes.CDLL(None).prctl
+    return lambda: prctl(PR_SET_PDEATHSIG, ctypes.c_ulong(signal.SIGKILL))
+
+
+def serve_forks() -> None:
+    """Forks for each request of process/fork_server.rs. Returns in the new process, with its streams and environment."""
+    requests = socket.socket(fileno=os.dup(0))
+    # The first task's streams must close with its process.
+    nothing = os.open(os.devnull, os.O_RDWR)
+    for number in range(3):
+        os.dup2(nothing, number)
+    os.close(nothing)
+    end_with_parent = parent_death_signal()
+    # A collection would copy the shared pages.
+    gc.freeze()
+    while True:
+        streams = array.array("i")
+        length, control, _, _ = requests.recvmsg(4, socket.CMSG_LEN(3 * streams.itemsize), socket.MSG_WAITALL)
+        if not length:
+            os._exit(0)
+        streams.frombytes(control[0][2])
+        environment = requests.recv(int.from_bytes(length, "little"), socket.MSG_WAITALL)
+        pid = os.fork()
+        for number, stream in enumerate(streams):
+            if not pid:
+                os.dup2(stream, number)
+            os.close(stream)
+        if not pid:
+            break
+        _, status = os.waitpid(pid, 0)
+        requests.sendall(struct.pack("<i", os.WEXITSTATUS(status) if os.WIFEXITED(status) else -os.WTERMSIG(status)))
+    requests.close()
+    end_with_parent()
+    os.environb.clear()
+    os.environb.update(variable.partition(b"=")[::2] for variable in environment.split(b"\0")[:-1])
+
+
+def main(copy: str, *words: str) -> None:
     # In the mode `describe`, the script runs where the user saved it, so that it finds the modules beside it.
     script = os.environ.pop("GRISTMILL_SCRIPT", copy)
     folder, shipped = os.path.dirname(script), os.path.dirname(copy)
-    sys.argv = [script, *arguments]
     sys.path[:1] = [folder, shipped, os.path.join(shipped, ".wheels")]
     base = import_mrjob()
+    # A task that is repeated by hand reads a file.
+    if not words and stat.S_ISSOCK(os.fstat(0).st_mode):
+        serve_forks()
+    mode, *arguments = words or json.loads(os.environ.pop("GRISTMILL_ARGUMENTS"))
+    sys.argv = [script, *arguments]
     # The script may print while it is described.
     out = os.dup(1)
     if mode == "describe":

@@ -7,7 +7,7 @@
 use std::collections::BTreeSet;
 use std::ffi::OsString;
 use std::path::{Component, Path, PathBuf};
-use std::sync::OnceLock;
+use std::sync::{Arc, OnceLock};
 
 use gristmill_engine::error::Error;
 use gristmill_engine::job::{Context, Job};
@@ -17,7 +17,7 @@ use gristmill_engine::steps::flags::PassFlags;
 use gristmill_engine::steps::{Graph, NamedInput, Pass, Source, Step, Steps, Work, Writes};
 use serde::{Deserialize, Serialize};
 
-use super::scripts::{self, Code, Kit, Setup};
+use super::scripts::{self, Code, Kit, Prepared, Setup};
 use super::settings::{Classes, Settings};
 use crate::process::folder::{self, Folder, Shipped};
 use crate::process::{Place, python_path};
@@ -104,7 +104,7 @@ pub fn entry(policy: Option<Policy>) -> Entry {
     let build = move |mut flags: Flags, files: Files<'_>| {
         flags.sandbox = flags.sandbox.under(files, policy.as_ref())?;
         if let (Some(description), Some(pass)) = (&flags.description, &flags.passes.pass) {
-            return pass_job(&flags, description, pass, files);
+            return pass_job(&flags, description, pass, files, Arc::default());
         }
         let installation = Installation::new(&flags.script, PROGRAMS, files)?;
         // mrjob's own --cmdenv may pass the variables that the notes are about.
@@ -133,7 +133,13 @@ pub fn with_arguments(mut words: Vec<OsString>) -> Vec<OsString> {
 }
 
 /// The job of a pass.
-fn pass_job(flags: &Flags, description: &Description, pass: &Pass, files: Files<'_>) -> Result<Box<dyn Job>, String> {
+fn pass_job(
+    flags: &Flags,
+    description: &Description,
+    pass: &Pass,
+    files: Files<'_>,
+    prepared: Arc<Prepared>,
+) -> Result<Box<dyn Job>, String> {
     let copy = StepDescription::default();
     let step = match pass.work {
         Work::Write => &copy,
@@ -167,6 +173,7 @@ fn pass_job(flags: &Flags, description: &Description, pass: &Pass, files: Files<
         variables: &description.variables.iter().map(extended).collect::<Vec<_>>(),
         kit: Kit::Python(Installation::new(&description.with_files(&flags.script), PROGRAMS, files)?),
         sandbox: flags.sandbox.clone(),
+        prepared,
     }
     .job(&classes)?;
     (job.is_stable, job.parts_by_size) = (true, true);
@@ -315,10 +322,12 @@ impl Runner for LazyMrjob {
         for (step, of) in graph.steps.iter().enumerate() {
             let (work, writes) = (Work::MapReduce, Writes::Output);
             let pass = Pass { step, round: 1, work, source: 0, reads: Vec::new(), writes, graph: None };
-            pass_job(&flags, &description, &pass, Files::Here).map_err(|e| wrong(format!("step {}: {e}", of.name)))?;
+            pass_job(&flags, &description, &pass, Files::Here, Arc::default())
+                .map_err(|e| wrong(format!("step {}: {e}", of.name)))?;
         }
         let for_workers = vec![format!("--description={}", serde_json::json!(description))];
-        let job = Box::new(move |pass: &Pass| pass_job(&flags, &description, pass, Files::Here));
+        let prepared = Arc::<Prepared>::default();
+        let job = Box::new(move |pass: &Pass| pass_job(&flags, &description, pass, Files::Here, prepared.clone()));
         Ok(Some(Steps { graph, job, flags: for_workers }))
     }
 

@@ -39,6 +39,7 @@ pub(super) struct Setup<'s> {
     pub(super) variables: &'s [String],
     pub(super) kit: Kit,
     pub(super) sandbox: SandboxFlags,
+    pub(super) prepared: Arc<Prepared>,
 }
 
 /// What is shipped with the scripts.
@@ -46,6 +47,14 @@ pub(super) enum Kit {
     Files(Vec<Shipped>),
     /// A Python file, with its interpreter and other files.
     Python(Installation),
+}
+
+/// The files and the waiting supervisors of a job on this machine. Its passes share them.
+#[derive(Default)]
+pub(super) struct Prepared {
+    /// Declared before `here`, so that supervisors end before the files are removed.
+    idle: Idle,
+    here: OnceLock<(Place, Option<Launcher>)>,
 }
 
 impl Setup<'_> {
@@ -79,8 +88,7 @@ impl Setup<'_> {
             settings,
             kit,
             sandbox,
-            idle: Idle::default(),
-            here: OnceLock::new(),
+            prepared: self.prepared,
         };
         let mut job = RunnerJob::new(Box::new(scripts), Shape::Text(text), then, parts, false);
         (job.compression, job.division) = (compression, division);
@@ -97,6 +105,9 @@ pub(super) fn reducers(flag: Option<u32>, settings: &Settings) -> Result<Option<
     }
 }
 
+/// The variable with the arguments of a forked process, as JSON.
+const ARGUMENTS: &str = "GRISTMILL_ARGUMENTS";
+
 /// Maximum number of attempts per task that a job can ask for.
 const MAX_ATTEMPTS: u64 = 100;
 
@@ -104,7 +115,7 @@ const MAX_ATTEMPTS: u64 = 100;
 #[derive(Clone)]
 pub(super) enum Code {
     Process(Vec<String>),
-    /// The program of [`Kit::Python`], with these arguments.
+    /// A fork of the program of [`Kit::Python`], which gets these arguments in [`ARGUMENTS`].
     Python(Vec<String>),
     Aggregate,
     Identity,
@@ -145,9 +156,7 @@ struct Scripts {
     settings: Settings,
     kit: Kit,
     sandbox: SandboxFlags,
-    /// Declared before `here`, so that supervisors end before the files are removed.
-    idle: Idle,
-    here: OnceLock<(Place, Option<Launcher>)>,
+    prepared: Arc<Prepared>,
 }
 
 impl Scripts {
@@ -161,11 +170,11 @@ impl Scripts {
 
     /// The command of an attempt that works in `folder`; `None` if its stage needs no process.
     fn command(&self, attempt: &Attempt<'_>, folder: &Path) -> Option<Command> {
-        let (here, launcher) = self.here.get()?;
+        let (here, launcher) = self.prepared.here.get()?;
         let build = |words| here.command(&self.sandbox, words, self.environment(attempt, folder), folder);
         let mut command = match self.code(attempt.stage)? {
             Code::Process(words) => build(words.clone()),
-            Code::Python(arguments) => launcher.as_ref()?.command(arguments, build),
+            Code::Python(_) => Command { forks: true, ..launcher.as_ref()?.command(&[], build) },
             Code::Aggregate | Code::Identity => return None,
         };
         if let (Some(launcher), Kit::Python(python)) = (launcher, &self.kit) {
@@ -176,7 +185,12 @@ impl Scripts {
         if let Some(sandbox) = &mut command.sandbox {
             sandbox.readable.extend(self.whole_file(attempt));
         }
-        Some(Command { prefix: self.prefix.clone(), patience: self.patience, codes_count: self.codes_count, ..command })
+        self.apply_settings(&mut command);
+        Some(command)
+    }
+
+    fn apply_settings(&self, to: &mut Command) {
+        (to.prefix, to.patience, to.codes_count) = (self.prefix.clone(), self.patience, self.codes_count);
     }
 
     /// The file of this machine that is the whole input of an attempt, which may then open it too.
@@ -202,6 +216,9 @@ impl Scripts {
         }
         all.insert("TMPDIR".into(), folder.join(TMP).into());
         all.extend(self.environment.iter().map(|(name, value)| (name.into(), value.into())));
+        if let Some(Code::Python(arguments)) = self.code(attempt.stage) {
+            all.insert(ARGUMENTS.into(), serde_json::json!(arguments).to_string().into());
+        }
         process::with_path(folder, all)
     }
 
@@ -248,11 +265,15 @@ impl Scripts {
 
 impl Runner for Scripts {
     fn prepare(&self, folder: &Path, context: &Context<'_>) -> Result<(), Error> {
+        if self.prepared.here.get().is_some() {
+            return Ok(());
+        }
         let here = match &self.kit {
             Kit::Files(shipped) => (Place::new(&self.sandbox, shipped, folder, context)?.0, None),
             Kit::Python(python) => python.prepare(&self.sandbox, folder, context).map(|it| (it.0, Some(it.1)))?,
         };
-        self.here.set(here).map_err(|_| Error::Usage("a job of scripts runs once".into()))
+        self.prepared.here.get_or_init(|| here);
+        Ok(())
     }
 
     fn has(&self, stage: Stage) -> bool {
@@ -276,22 +297,29 @@ impl Runner for Scripts {
             Some(Code::Process(_) | Code::Python(_)) => {}
         }
         let missing = || failed("the files of its job are missing".into());
-        let (here, _) = self.here.get().ok_or_else(missing)?;
-        let environment = |folder: &Path| here.completed(self.environment(attempt, folder));
-        // The sandbox of an earlier attempt does not allow this one's file.
+        let (idle, (here, _)) = (&self.prepared.idle, self.prepared.here.get().ok_or_else(missing)?);
+        let fits = |command: &Command| match self.code(attempt.stage) {
+            Some(Code::Process(words)) => command.words == *words,
+            _ => command.forks,
+        };
+        let change = |command: &mut Command| {
+            command.environment = here.completed(self.environment(attempt, &command.folder));
+            self.apply_settings(command);
+        };
+        // Only this attempt's sandbox allows its file.
         let may_reuse = self.whole_file(attempt).is_none();
-        let script = match may_reuse.then(|| self.idle.restart(attempt.stage, environment)).flatten() {
+        let script = match may_reuse.then(|| idle.restart(fits, change)).flatten() {
             Some(script) => script,
             None => {
                 let folder = here.files.attempt()?;
-                Script::begin(attempt.stage, &self.command(attempt, folder.path()).ok_or_else(missing)?, folder)?
+                Script::begin(&self.command(attempt, folder.path()).ok_or_else(missing)?, folder)?
             }
         };
-        Ok(Box::new(Running::new(script, attempt, &self.idle, &here.files)))
+        Ok(Box::new(Running::new(script, attempt, may_reuse.then_some(idle), &here.files)))
     }
 
     fn keep(&self, attempt: &Attempt<'_>, input: &mut Input<'_>) -> Option<String> {
-        let (here, _) = self.here.get()?;
+        let (here, _) = self.prepared.here.get()?;
         let folder = here.files.attempt().ok()?;
         let command = self.command(attempt, folder.path())?;
         let kept = here.files.keep(&command, input).ok()?;

@@ -357,3 +357,37 @@ def steps(self):
     assert_eq!(done.code, Some(0), "{}", done.err);
     assert_eq!(cluster.folder.read("store/out/part-00000"), want);
 }
+
+#[test]
+fn tasks_of_all_steps_are_forks_of_one_interpreter_and_share_nothing() {
+    let Some(s) = Scripts::new() else { return };
+    s.save(
+        "import sys",
+        "def seen(self, key, value):\n    \
+             yield os.getppid(), (os.getpid(), hasattr(sys, 'mark'), os.environ.get('MARK'), os.environ.get('own'))\n\
+         def last(self):\n    sys.mark = os.environ['MARK'] = 'left'\n\
+         def again(self, key, value):\n    yield key, value\n    yield from self.seen(key, value)\n\
+         def steps(self):\n    return [MRStep(mapper=self.seen, mapper_final=self.last, jobconf={'own': 'first'}),\n        \
+             MRStep(mapper=self.again, mapper_final=self.last)]",
+    );
+    let done = s.run("code/job.py in --threads 1");
+    assert_eq!(done.code, Some(0), "{}", done.err);
+    let lines = std::collections::BTreeSet::from_iter(done.out.lines().map(|line| line.split_once('\t').unwrap()));
+    let count = |end: &str| lines.iter().filter(|(_, value)| value.ends_with(end)).count();
+    assert_eq!((lines.len(), count("false, null, \"first\"]"), count("false, null, null]")), (4, 2, 2), "{lines:?}");
+    assert!(lines.iter().all(|(parent, _)| Some(parent) == lines.first().map(|first| &first.0)), "{lines:?}");
+}
+
+#[test]
+fn the_end_of_a_forked_task_or_of_its_server_is_reported() {
+    let Some(s) = Scripts::new() else { return };
+    for (end, message) in [
+        ("os._exit(7)", "exited with code 7"),
+        ("os.kill(os.getpid(), 15)", "killed by signal 15"),
+        ("os.kill(os.getppid(), 9); time.sleep(600)", "killed by signal 9"),
+    ] {
+        s.save("import time", &format!("def mapper(self, _, line):\n    {end}"));
+        let done = s.run("code/job.py in/a.txt");
+        assert!(done.code == Some(3) && done.err.contains(message), "{end}: {}", done.err);
+    }
+}

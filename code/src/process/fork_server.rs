@@ -1,0 +1,49 @@
+//! The supervisor's side of a fork server: a program that loads its libraries once, and forks for each request. Each task
+//! still gets a process of its own. `streaming/mrjob.py` has the other side.
+//!
+//! The server's standard input is a socket. It gets the supervisor's requests (`link`), and answers each with 32 bits when the
+//! forked process has ended: its exit code, or the negated number of its signal. It runs in the sandbox, and is not trusted.
+
+use std::io;
+use std::os::fd::{AsFd, BorrowedFd, OwnedFd};
+use std::os::unix::net::UnixStream;
+
+use rustix::net::RecvFlags;
+use rustix::process::Pid;
+
+use super::link;
+use super::plan::End;
+
+/// A running fork server.
+pub(super) struct ForkServer {
+    pub(super) pid: Pid,
+    socket: UnixStream,
+}
+
+impl ForkServer {
+    /// The server with this process, which has the other end of the socket.
+    pub(super) fn new(pid: Pid, socket: UnixStream) -> Self {
+        Self { pid, socket }
+    }
+
+    /// Asks for a process with this environment and these standard streams.
+    pub(super) fn fork(&self, environment: &[u8], streams: &[OwnedFd; 3]) -> io::Result<()> {
+        self.socket.set_write_timeout(Some(link::END))?;
+        link::send(&self.socket, environment, &streams.each_ref().map(AsFd::as_fd))
+    }
+
+    /// How the forked process has ended, if the server has said so. Does not wait.
+    pub(super) fn end(&self) -> Option<End> {
+        let mut status = [0; 4];
+        let (4, _) = rustix::net::recv(&self.socket, &mut status[..], RecvFlags::DONTWAIT).ok()? else { return None };
+        let status = i32::from_le_bytes(status);
+        Some(if status < 0 { End::Signal(status.saturating_neg()) } else { End::Code(status) })
+    }
+}
+
+/// Becomes readable when the forked process or the server has ended.
+impl AsFd for ForkServer {
+    fn as_fd(&self) -> BorrowedFd<'_> {
+        self.socket.as_fd()
+    }
+}
