@@ -40,7 +40,7 @@ duckdb.sql(f"copy (select key, l.rest, r.rest from {left} as l join {right} as r
 """
 HERE = Path(__file__).resolve().parent
 # Cases whose commands must write the same lines.
-COMPARED = ("mrjob", "join-small")
+COMPARED = ("mrjob", "join-small", *(f"python-{job}" for job in "sum sumcsv sumarrow sessions join wc gzip".split()))
 
 
 class Run(NamedTuple):
@@ -76,10 +76,17 @@ def cases(gristmill: str, by_hand: str) -> dict[str, dict[str, str]]:
         peer = shlex.join([sys.executable, "-c", DUCKDB_JOIN, left, right])
         return {"run": ours(f"run join --input left={left} --input right={right} {flags}"), "DuckDB": peer}
 
-    def python_job(name: str) -> dict[str, str]:
-        peer = f"{python} {code}/multiprocessing_count.py prose120.txt {OUT} 2"
-        return {"run": ours(f"run python {code}/{name}.py prose120.txt"), "multiprocessing": peer}
+    def python_job(job: str, inputs: str, command: str = "run") -> str:
+        return ours(f"{command} python {everyday}/jobs/{job}.py --python {python} {inputs}")
 
+    def with_limit(job: str, inputs: str) -> dict[str, str]:
+        return {"run": python_job(job, inputs), "limit": f"{python} {everyday}/limit.py {job} {OUT}"}
+
+    def with_peer(peer: str, job: str, inputs: str) -> dict[str, str]:
+        return {"run": python_job(job, inputs), peer: f"env SPARK_LOCAL_IP=127.0.0.1 {python} {everyday}/peers.py {peer}_{job} {OUT}"}
+
+    everyday = shlex.quote(str(HERE / "everyday"))
+    events, both = "--input-format json events.jsonl", "--input users=users.csv --input events=events.jsonl"
     python, code, scripts = (shlex.quote(str(path)) for path in (sys.executable, HERE / "usercode", HERE.parent / "examples/streaming"))
     pipeline = f"{scripts}/map.py < prose120.txt | LC_ALL=C sort | {scripts}/reduce.py > {OUT}"
     words = shlex.quote(f"{sysconfig.get_path('purelib')}/mrjob/examples/mr_word_freq_count.py")
@@ -98,8 +105,21 @@ def cases(gristmill: str, by_hand: str) -> dict[str, dict[str, str]]:
         "gzip": {"run": ours("run wordcount prose.txt.gz"), "igzip": "igzip -dc prose.txt.gz"},
         "small": {"300 files": ours(f"run {AWK} small300"), "one file": ours(f"run {AWK} joined300")},
         "small-combined": {"300 files": ours(f"run {AWK} --combine-files small300"), "one file": ours(f"run {AWK} joined300")},
-        "python-counter": python_job("counter"),
-        "python-pairs": python_job("yields"),
+        "python-counter": {
+            "run": ours(f"run python {code}/counter.py prose120.txt"),
+            "multiprocessing": f"{python} {code}/multiprocessing_count.py prose120.txt {OUT} 2",
+        },
+        "python-sum": with_limit("sum", events),
+        "python-sessions": with_limit("sessions", events),
+        "python-join": with_limit("join", both),
+        "python-wc": with_limit("wc", "prose120.txt"),
+        "python-sumcsv": with_peer("plain", "sumcsv", "--input-format csv events.csv"),
+        "python-sumarrow": with_peer("duckdb", "sumarrow", "--columns user,status,amount events.parquet"),
+        "python-gzip": {"gzip": python_job("sum", f"{events}.gz"), "plain": python_job("sum", events)},
+        "python-sum-spark": with_peer("spark", "sum", events),
+        "python-join-spark": with_peer("spark", "join", both),
+        "python-rank-spark": with_peer("spark", "rank", "links.tsv"),
+        "cluster-python": {"submit": python_job("sum", events, "submit"), "run": python_job("sum", events)},
         "streaming": {
             "run": ours(f"run streaming -mapper {scripts}/map.py -reducer {scripts}/reduce.py -numReduceTasks 2 prose120.txt"),
             "pipeline": shlex.join(["sh", "-c", pipeline]),
