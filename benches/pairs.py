@@ -77,7 +77,9 @@ def cases(gristmill: str, by_hand: str) -> dict[str, dict[str, str]]:
         return {"run": ours(f"run join --input left={left} --input right={right} {flags}"), "DuckDB": peer}
 
     def python_job(job: str, inputs: str, command: str = "run") -> str:
-        return ours(f"{command} python {everyday}/jobs/{job}.py --python {python} {inputs}")
+        # Only one job needs packages. With the peers in it, this environment is too large for `submit` to upload.
+        interpreter = python if job == "sumarrow" else "python3"
+        return ours(f"{command} python {everyday}/jobs/{job}.py --python {interpreter} {inputs}")
 
     def with_limit(job: str, inputs: str) -> dict[str, str]:
         return {"run": python_job(job, inputs), "limit": f"{python} {everyday}/limit.py {job} {OUT}"}

@@ -120,7 +120,7 @@ impl Drop for Supervisor {
     }
 }
 
-/// Sends a request after its length.
+/// Sends a length-prefixed request, with up to three descriptors.
 pub(super) fn send(socket: &UnixStream, payload: &[u8], streams: &[BorrowedFd<'_>]) -> io::Result<()> {
     if payload.len() > LONGEST {
         return Err(Errno::TOOBIG.into());

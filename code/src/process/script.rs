@@ -35,7 +35,7 @@ impl Script {
 pub(crate) struct Idle(Mutex<Vec<Script>>);
 
 impl Idle {
-    /// Starts a script whose command `fits` again, after a `change` of that; `None` if no such supervisor waits.
+    /// Takes an idle script whose command `fits`, applies `change` to the command, and starts it. `None` if none fits.
     pub(crate) fn restart(&self, fits: impl Fn(&Command) -> bool, change: impl FnOnce(&mut Command)) -> Option<Script> {
         let mut script = {
             let mut all = lock(&self.0);

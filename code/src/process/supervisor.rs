@@ -143,8 +143,9 @@ struct Watch<'p> {
     plan: &'p Plan,
     /// The process that was started, until it has ended. It leads the code's process group.
     child: Option<Pid>,
-    /// That process, if it is a fork server, and whether it has yet to report the end of a fork.
+    /// Set if `child` is a fork server.
     server: Option<ForkServer>,
+    /// Whether the server has forked a task and not yet reported its end.
     is_forked: bool,
     /// Whether all processes have ended.
     none_left: bool,

@@ -1,6 +1,6 @@
-//! Parses JSON Lines for a mapper, straight into the `pickle` format: an interpreter loads that several times as fast.
+//! Parses JSON Lines for a mapper, straight into the `pickle` format, which an interpreter loads faster than JSON.
 //!
-//! The values are those of Python's `json.loads`. It also reads `NaN`, `Infinity`, integers of any size and halves of
+//! The values are those of Python's `json.loads`. That also reads `NaN`, `Infinity`, very long integers and halves of
 //! surrogate pairs, which the JSON crates refuse or round. Source: `Lib/json/decoder.py` and `scanner.py` of CPython.
 
 use gristmill_engine::runner::Bad;
@@ -165,7 +165,7 @@ impl Parser<'_, '_> {
             Some(b'1'..=b'9') => digits(sign),
             _ => return Err(NONE),
         };
-        // The length of a fraction or an exponent whose digits follow `head` bytes; 0 without digits.
+        // Length of a fraction or exponent at `from`: a prefix of `head` bytes (`.`, `e+`), then digits. 0 if no digit follows.
         let part = |from: usize, head: usize| Some(digits(from + head)).filter(|n| *n > 0).map_or(0, |n| head + n);
         let mut len = sign + whole;
         if rest.get(len) == Some(&b'.') {
@@ -241,7 +241,7 @@ impl<'o> Parser<'_, 'o> {
     }
 }
 
-/// The number of an escape such as `\u00e9`.
+/// Parses an escape such as `\u00e9` into its UTF-16 code unit.
 fn code_unit(text: &[u8]) -> Option<u32> {
     let digits = text.strip_prefix(b"\\u")?.get(..4)?;
     digits.iter().try_fold(0, |code, digit| Some(code << 4 | char::from(*digit).to_digit(16)?))
@@ -252,7 +252,7 @@ fn plain_len(text: &[u8]) -> usize {
     const ONES: u64 = u64::MAX / 255;
     let (words, rest) = text.as_chunks::<8>();
     for (n, word) in words.iter().map(|word| u64::from_le_bytes(*word)).enumerate() {
-        // Sets the top bit of the first byte below `limit`, and perhaps of later ones.
+        // Marks bytes below `limit` by their top bit. A borrow can mark later bytes too, so only the first mark is exact.
         let below = |word: u64, limit: u64| word.wrapping_sub(ONES * limit) & !word & (ONES << 7);
         let found = below(word ^ (ONES * 0x22), 1) | below(word ^ (ONES * 0x5c), 1) | below(word, 0x20);
         if found != 0 {

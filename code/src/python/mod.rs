@@ -3,8 +3,8 @@
 //! Each thread has an interpreter for the whole job (`session`). It runs `harness/`, which calls the functions. Input
 //! and output are exchanged in batches (`feeder`, `groups`), in Python's own format for plain values (`marshal`). Only
 //! keys are decoded: `key` encodes them as bytes that sort in the same order. `steps` sets up the passes of a file with
-//! steps, `pairs` is what lies between them, and `probe` joins them without sorting. `rows` sends the rows of CSV and
-//! Parquet, and `json` the values of JSON, both by `pickle`; `rows` also takes those for `--output-format`.
+//! steps, `pairs` is what lies between them, and `probe` joins them without sorting. `rows` sends rows of CSV and Parquet
+//! to the interpreter, and receives rows for `--output-format`. `json` parses JSON Lines. Both write with `pickle`.
 //!
 //! `installation` puts the file and its interpreter in place: `wheels` finds the packages that the file imports, `pack`
 //! packs a virtual environment for a cluster, and `environment` chooses the interpreter. The sandbox restricts the

@@ -32,7 +32,7 @@ pub(super) struct Pickler<'o> {
     memo: Vec<Memoized>,
     names: HashMap<Vec<u8>, usize>,
     objects: HashMap<&'static str, usize>,
-    /// The number of the last name.
+    /// Memo index of the field name that was written last.
     last: usize,
     /// Whether a time had digits beyond the microseconds of Python.
     pub(super) has_lost_nanos: bool,
@@ -41,7 +41,7 @@ pub(super) struct Pickler<'o> {
 struct Memoized {
     /// `None` for an object.
     name: Option<Vec<u8>>,
-    /// The number of the name that last followed it. Rows mostly repeat the order of their names, which spares hashing them.
+    /// Memo index of the name that followed this one last time. Rows mostly repeat that order, which spares hashing.
     next: usize,
 }
 

@@ -89,7 +89,7 @@ impl Multimap {
         )
     }
 
-    /// Brings the pairs of keys into the cache. These loads wait together, and those of lookups one after the other.
+    /// Loads the entries of the first 128 keys into the cache. Here their cache misses overlap; in lookups they do not.
     pub fn prefetch<'k>(&self, keys: impl Iterator<Item = &'k [u8]>) {
         let (mut numbers, mask) = ([NONE; TOUCHED], self.buckets.len().wrapping_sub(1));
         numbers.iter_mut().zip(keys).for_each(|(n, key)| *n = (seeded_hash(key, self.seed) as usize & mask) as u32);

@@ -44,7 +44,7 @@ def told(error: BaseException, name: str, task: Task | None) -> dict[str, Any]:
     """The description of an error in the job's code."""
     last_frame = traceback.extract_tb(error.__traceback__)[-1]
     if isinstance(error, RuntimeError) and isinstance(error.__cause__, StopIteration) and is_ours(last_frame.filename):
-        # A generator has converted it, perhaps one of ours.
+        # Python turns a StopIteration that leaves a generator into a RuntimeError. Show the original.
         error = error.__cause__
     whole = traceback.TracebackException.from_exception(error)
     without_ours(whole)

@@ -125,7 +125,7 @@ class Task:
         if isinstance(self.out, Shuffle):
             self.out.hold(length)
         elif isinstance(self.out, Pairs):
-            # A function may still change them.
+            # Serialise the pairs now, before a later call can change their objects.
             self.out.flush()
 
     def map_batch(self, values: Any, first: int) -> None:
