@@ -67,6 +67,11 @@ pub(crate) fn inputs(cluster: u64, job: u64, input: usize) -> String {
     format!("{}inputs-{input}", scratch(cluster, job))
 }
 
+/// Name of the progress of a failed job with steps, for its retries. Its scratch folder then stays for a while.
+pub fn resumable(cluster: u64, job: u64) -> String {
+    format!("{}resumable", scratch(cluster, job))
+}
+
 /// Folder of the datasets of a job with steps, after it has begun anew `restarts` times.
 pub fn datasets(cluster: u64, job: u64, restarts: u32) -> String {
     format!("{}datasets/{restarts}", scratch(cluster, job))

@@ -4,7 +4,8 @@
 //!
 //! A pass starts only when the one before is archived, and the parent is archived last. So no late publisher outlives
 //! the parent's claim on the output, and the datasets of a pass stay until its history is stored. They are in the
-//! parent's scratch folder, so whatever ends the job also deletes them.
+//! parent's scratch folder, so whatever ends the job also deletes them. Only a failed job keeps them for a retry
+//! (`node/master/resume.rs`).
 
 use std::collections::BTreeMap;
 
@@ -17,6 +18,15 @@ use gristmill_proto::v1::{JobSpec, JobState, JobStatus, PassStatus, Phase, StepS
 use super::ids::job_name;
 use super::job::Job;
 use super::{commit, spec};
+
+/// What a retry needs to go on where a job has failed.
+#[derive(serde::Serialize, serde::Deserialize)]
+pub(crate) struct Resumable {
+    /// The build that has written the datasets.
+    pub(crate) build: String,
+    /// It has the folders of all its datasets.
+    pub(crate) progress: Progress,
+}
 
 /// The steps of a job, and what they read and keep.
 pub struct Steps<'s> {
@@ -62,6 +72,11 @@ impl<'s> Steps<'s> {
         &self.inputs
     }
 
+    /// The names of the job's inputs.
+    pub(crate) fn input_names(&self) -> impl Iterator<Item = &String> {
+        self.graph.inputs.iter().map(|input| &input.name)
+    }
+
     /// The progress after the latest pass, or before it unless it has completed.
     fn progress(&self, passes: &wire::Passes) -> Result<Progress, String> {
         if passes.progress.is_empty() {
@@ -71,6 +86,7 @@ impl<'s> Steps<'s> {
         let mut progress: Progress = serde_json::from_str(&passes.progress).map_err(unreadable)?;
         if let Some(pass) = passes.ended.as_ref().filter(|pass| pass.state() == JobState::Completed) {
             progress.bad_records = progress.bad_records.saturating_add(pass.bad_records);
+            progress.add_time(&self.graph, pass.ended_ms.saturating_sub(pass.submitted_ms));
             let JobStatus { input_bytes, output_records: records, output_bytes: bytes, .. } = *pass;
             progress.advance(&self.graph, &Outcome { input_bytes, records, bytes, counters: pass.all_counters() });
         }
@@ -78,7 +94,7 @@ impl<'s> Steps<'s> {
     }
 
     /// The spec of a pass. `datasets` is the folder of the job's datasets.
-    fn spec(&self, call @ Call { pass, input, folder, .. }: &Call, datasets: &str) -> JobSpec {
+    fn spec(&self, call @ Call { pass, input, folder, .. }: &Call, datasets: &str, progress: &Progress) -> JobSpec {
         let mut spec = self.spec.clone();
         (spec.then, spec.input_names, spec.keep_steps) = Default::default();
         let app = spec.app.get_or_insert_default();
@@ -90,7 +106,11 @@ impl<'s> Steps<'s> {
                 spec.format = self.graph.inputs[n].format.clone().unwrap_or(spec.format);
             }
             None => {
-                spec.inputs = pass.reads.iter().map(|name| below(datasets, name) + "/").collect();
+                spec.inputs = pass
+                    .reads
+                    .iter()
+                    .map(|name| below(progress.folder_of(name).unwrap_or(datasets), name) + "/")
+                    .collect();
                 (spec.format, spec.encoding) = Default::default();
             }
         }
@@ -122,6 +142,7 @@ pub fn statuses(graph: &Graph, progress: &Progress) -> Vec<StepStatus> {
         rounds: progress.rounds(n),
         records: progress.steps.get(n).map_or(0, |report| report.records),
         bytes: progress.steps.get(n).map_or(0, |report| report.bytes),
+        duration_ms: progress.step_ms.get(&n).copied().unwrap_or(0),
         note: progress.notes.get(&n).cloned().unwrap_or_default(),
     };
     graph.steps.iter().enumerate().map(status).collect()
@@ -154,13 +175,14 @@ impl Job {
     }
 
     /// The command that starts the next pass. Call it only while no pass of the job is running.
-    pub(super) fn next_pass(&self, cluster: u64) -> Result<wire::StartPass, String> {
-        let (steps, passes, mut progress) = self.steps()?;
+    pub(super) fn next_pass(&self, cluster: u64, resumed: Option<&Progress>) -> Result<wire::StartPass, String> {
+        let (steps, passes, progress) = self.steps()?;
+        let mut progress = resumed.filter(|_| passes.started == 0).cloned().unwrap_or(progress);
         counters::check(progress.counters.keys()).map_err(|e| e.to_string())?;
         let call = progress.next(&steps.graph).ok_or("no pass of the job has written its output")?;
         let datasets = commit::datasets(cluster, self.id, passes.restarts);
         let obsolete = progress.take_obsolete(&steps.graph).iter().map(|name| below(&datasets, name)).collect();
-        let (mut spec, is_last) = (steps.spec(&call, &datasets), call.is_last());
+        let (mut spec, is_last) = (steps.spec(&call, &datasets, &progress), call.is_last());
         spec.skip_bad_records = spec.skip_bad_records.saturating_sub(progress.bad_records);
         // A restarted job may have written this kept step before its restart.
         spec.overwrite |= passes.restarts > 0 && call.pass.writes == Writes::Kept;
@@ -170,6 +192,21 @@ impl Job {
             spec: Some(spec),
             progress: serde_json::json!(progress).to_string(),
         })
+    }
+
+    /// What a retry can use of a failed job. Skipped records are stored beside the datasets, and would be lost.
+    pub(crate) fn resumable(&self, cluster: u64) -> Option<Resumable> {
+        let (steps, passes, mut progress) = self.steps().ok().filter(|_| self.state == super::job::JobState::Failed)?;
+        progress.take_obsolete(&steps.graph);
+        progress.bequeath(&commit::datasets(cluster, self.id, passes.restarts));
+        let (build, has_datasets) = (self.spec.app.as_ref()?.build.clone(), progress.inherited().next().is_some());
+        (has_datasets && progress.bad_records == 0).then_some(Resumable { build, progress })
+    }
+
+    /// The earlier jobs whose datasets this one reads.
+    pub(crate) fn inherits_from(&self, cluster: u64) -> Vec<u64> {
+        let Ok((.., progress)) = self.steps() else { return Vec::new() };
+        progress.inherited().filter_map(|folder| commit::job_of(cluster, folder)).collect()
     }
 
     /// Adds steps and passes to the status of a job that has some. `running` is the status of its latest pass, unless

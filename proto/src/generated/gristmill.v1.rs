@@ -2970,6 +2970,9 @@ pub struct StepStatus {
     /// For the user, such as that it has not converged. May be empty.
     #[prost(string, tag = "8")]
     pub note: ::prost::alloc::string::String,
+    /// Time that its finished passes have taken, in milliseconds.
+    #[prost(uint64, tag = "9")]
+    pub duration_ms: u64,
 }
 /// An input of a job or a step, as a step reads it.
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]

@@ -13,10 +13,13 @@ pub(super) fn check(run: &FinishedRun<'_>) -> Vec<Violation> {
 }
 
 /// Files and objects of ended jobs that should have been deleted, in the store and on the workers' scratch. Outputs,
-/// histories, logs and the workers' input caches may stay.
+/// histories, logs, the workers' input caches, and what a failed job keeps for a retry may stay.
 pub(super) fn left(run: &FinishedRun<'_>) -> Vec<String> {
     let root = format!("{}/", gristmill_cluster::control::commit::ROOT);
-    let stored = objects(run.store(), &root).into_keys().filter(|name| is_temporary(name));
+    let names = Vec::from_iter(objects(run.store(), &root).into_keys());
+    let kept = Vec::from_iter(names.iter().filter_map(|name| name.strip_suffix("resumable")));
+    let is_left = |name: &&String| is_temporary(name) && !kept.iter().any(|folder| name.starts_with(folder));
+    let stored = names.iter().filter(is_left).cloned();
     let scratch = run.cluster.workers().filter_map(|machine| Some((machine, machine.scratch()?)));
     let files = scratch.flat_map(|(machine, scratch)| {
         let files = scratch.list("").unwrap_or_default().into_iter().map(|(name, _)| name);

@@ -49,6 +49,8 @@ struct Inner {
     known_bytes: u64,
     mapped_bytes: u64,
     steps: Vec<api::StepStatus>,
+    /// The step of the current pass, and when that began, in Unix milliseconds.
+    pass: Option<(usize, u64)>,
 }
 
 impl Pieces {
@@ -59,7 +61,13 @@ impl Pieces {
     /// Updates the status of the steps, and resets the count of mapped bytes for the next pass.
     pub(crate) fn steps(&self, graph: &Graph, progress: &Progress) {
         let mut inner = self.lock();
-        (inner.steps, inner.mapped_bytes) = (passes::statuses(graph, progress), 0);
+        let (mut steps, now) = (passes::statuses(graph, progress), now_ms());
+        steps.iter_mut().zip(&inner.steps).for_each(|(step, before)| step.duration_ms = before.duration_ms);
+        let next = progress.next(graph).map(|call| (call.pass.step, now));
+        if let Some((step, begun_ms)) = std::mem::replace(&mut inner.pass, next) {
+            steps[step].duration_ms += now.saturating_sub(begun_ms);
+        }
+        (inner.steps, inner.mapped_bytes) = (steps, 0);
     }
 
     pub(crate) fn phase(&self, phase: Phase, total: u64) {

@@ -4,6 +4,7 @@
 use std::sync::Arc;
 use std::time::Duration;
 
+use gristmill_engine::steps::Progress;
 use gristmill_proto::internal::v1 as wire;
 use gristmill_proto::internal::v1::command::Action;
 use gristmill_proto::v1::{JobError, Phase, job_error::Reason};
@@ -57,6 +58,8 @@ pub(super) struct Lifecycle {
     pub(super) plan: Option<Arc<Plan>>,
     /// The error with which the job must fail, and whether the cause is that its decided output cannot be published.
     fatal: Option<(JobError, bool)>,
+    /// The progress with which the retry of a job with steps begins.
+    resumed: Option<Progress>,
     published: bool,
     /// Digest of the stored history.
     history: Option<Digest>,
@@ -78,6 +81,9 @@ impl Lifecycle {
         }
         match job.state {
             _ if has_pass => None,
+            JobState::Queued if job.passes.is_some() && job.retry_of != 0 && self.plan.is_none() => {
+                Some(Operation::Plan)
+            }
             JobState::Queued | JobState::Mapping if job.passes.is_some() => Some(Operation::ProposePass),
             JobState::Queued => Some(if self.plan.is_some() { Operation::ProposePlan } else { Operation::Plan }),
             JobState::Committing => Some(if self.published { Operation::ProposePublished } else { Operation::Publish }),
@@ -183,7 +189,7 @@ impl Master {
         let situation = Situation { lacks_plan, has_pass: self.state.pass_of(&job).is_some() };
         let Some(operation) = lifecycle.start(&job, situation, self.now.mono) else { return };
         match operation {
-            Operation::ProposePass => match job.next_pass(self.state.cluster()) {
+            Operation::ProposePass => match job.next_pass(self.state.cluster(), lifecycle.resumed.as_ref()) {
                 Ok(pass) => self.outbox.propose(self.now, Proposal::Operation(id), Action::StartPass(pass)),
                 Err(message) => {
                     self.fail(id, JobError { reason: Reason::Arguments.into(), message, ..Default::default() }, false);
@@ -206,6 +212,11 @@ impl Master {
                 }
             }
         }
+    }
+
+    /// Sets the progress from which the first pass of a retry is chosen; `None` for the first step.
+    pub fn resume(&mut self, job: u64, progress: Option<Progress>) {
+        self.lifecycles.get_mut(&job).into_iter().for_each(|lifecycle| lifecycle.resumed.clone_from(&progress));
     }
 
     /// Ends the current operation of a job, and starts the next one.

@@ -179,7 +179,8 @@ pub enum Effect {
         /// The answer, with the sequence number of the poll.
         answer: wire::PollAnswer,
     },
-    /// List a job's inputs, split them, and put the plan into the store.
+    /// List a job's inputs, split them, and put the plan into the store. For the retry of a job with steps, which has no
+    /// plan: call [`Master::resume`], and answer with any plan.
     Plan(Arc<Job>),
     /// Read a job's plan from the store.
     LoadPlan(Arc<Job>),

@@ -46,7 +46,7 @@ impl<E: MasterEnv> Operations<E> {
     }
 
     /// Lists an input of a job with steps and stores the list after its digest, unless it is stored already.
-    async fn store_list(&self, name: &str, spec: &JobSpec, patterns: &[String]) -> Result<(), EffectError> {
+    pub(super) async fn store_list(&self, name: &str, spec: &JobSpec, patterns: &[String]) -> Result<(), EffectError> {
         let key = Name::new(name).map_err(step_failed(Reason::Output))?;
         match objects::patiently::<E::Rt, _, _>(|| self.env.store().head(&key)).await {
             Err(e) if e.kind == Kind::NotFound => {}
@@ -59,7 +59,7 @@ impl<E: MasterEnv> Operations<E> {
         objects::put(&self.env, name, Arc::new(bytes)).await.map_err(step_failed(Reason::Output))
     }
 
-    async fn stored_list(&self, name: &str) -> Listed {
+    pub(super) async fn stored_list(&self, name: &str) -> Listed {
         let bytes = objects::whole(&self.env, name).await.map_err(step_failed(Reason::Input))?;
         let intact = bytes.split_first_chunk().filter(|(digest, list)| **digest == ids::digest(&[list]));
         let list = intact.and_then(|(_, list)| wire::PlanFile::decode(list).ok());

@@ -204,7 +204,8 @@ impl<E: MasterEnv> Operations<E> {
         objects::message(&self.env, &name, &digest).await.map_err(step_failed(Reason::Input))
     }
 
-    /// Stores the history of an ended job, then deletes the objects that its attempts left in the store.
+    /// Stores the history of an ended job, then deletes the objects that it has left in the store, unless a retry can
+    /// use them.
     pub(super) async fn retire(&self, job: &Job) -> Result<Digest, EffectError> {
         let cluster = self.state().cluster();
         let (status, events) = (Some(job.status(cluster)), history::events(cluster, job, 0));
@@ -212,6 +213,9 @@ impl<E: MasterEnv> Operations<E> {
         let digest = ids::digest(&[&history]);
         objects::put(&self.env, &commit::history(cluster, job.id), Arc::new(history)).await.map_err(later)?;
         self.env.reached(Point::HistoryStored);
+        if self.keep_for_retry(cluster, job).await.map_err(later)? {
+            return Ok(digest);
+        }
         let (cluster, id) = (format!("{cluster:016x}"), ids::job_name(cluster, job.id));
         let store = self.env.store();
         objects::patiently::<E::Rt, _, _>(|| publish::clear(store, &cluster, &id)).await.map_err(later)?;
@@ -244,6 +248,7 @@ impl<E: MasterEnv> Operations<E> {
         upto: u64,
         keep: &BTreeSet<u64>,
     ) -> Result<(), store::Error> {
+        let keep = keep | &self.kept_for_retries(&found);
         for (name, _) in &found {
             let job = commit::job_of(cluster, name.as_str());
             if job.is_some_and(|job| job <= upto && !keep.contains(&job)) {

@@ -1,7 +1,8 @@
 //! A master: a member of the replicated log. While it leads, it passes events to a [`Master`] and carries out the
 //! returned effects. Other masters answer with the leader's address, and the transport forwards the request.
 //!
-//! `lifecycle` plans, publishes and archives jobs, and `inputs` lists their inputs. `api` and `submit` serve clients,
+//! `lifecycle` plans, publishes and archives jobs, `inputs` lists their inputs, and `resume` lets a retry skip
+//! finished steps. `api` and `submit` serve clients,
 //! and `workers` the polls of workers. `access` and `users` manage accounts, `passwords` and `gate` check passwords and
 //! tokens, `first_user` creates the first account, `audit` keeps the audit log. `pools` creates and removes workers,
 //! `backup` stores the state, `notes` and `metrics` inform operators.
@@ -21,6 +22,7 @@ mod metrics;
 mod notes;
 mod passwords;
 mod pools;
+mod resume;
 mod split_phases;
 mod submit;
 mod users;
@@ -352,6 +354,16 @@ impl<E: MasterEnv> Inner<E> {
                 Effect::Propose { ticket, command, pause } => {
                     let node = self.clone();
                     drop(E::Rt::spawn(async move { node.propose_for_leader(ticket, *command, pause).await }));
+                }
+                Effect::Plan(of) if of.passes.is_some() => {
+                    let (job, node, work) = (of.id, self.clone(), async move { operations.resume(&of).await });
+                    self.run_step("resuming", job, work, move |result| {
+                        let result = result.map(|progress| {
+                            node.leading().iter_mut().for_each(|leading| leading.master.resume(job, progress.clone()));
+                            Default::default()
+                        });
+                        Input::Planned { job, result }
+                    });
                 }
                 Effect::Plan(of) => {
                     let (job, work) = (of.id, async move { operations.plan(&of).await });

@@ -80,6 +80,9 @@ pub struct Progress {
     /// Number of bad records that the passes have skipped. Their runner adds to it.
     #[serde(default)]
     pub bad_records: u64,
+    /// Milliseconds that the passes of each step have taken, by its number, if their runner measures them.
+    #[serde(default)]
+    pub step_ms: BTreeMap<usize, u64>,
     /// Whether the result of each step but the last is also written as text.
     keeps: bool,
     /// Whether the user has set the output's number of parts. Only a shuffle can produce that number.
@@ -93,6 +96,9 @@ pub struct Progress {
     /// Bytes that each stored dataset would take as a lookup table. Empty unless the job has a [`Step::join`].
     #[serde(default)]
     sizes: BTreeMap<String, u64>,
+    /// The datasets that an earlier run of the job has written, each with the folder that has it.
+    #[serde(default)]
+    inherited: BTreeMap<String, String>,
 }
 
 /// The current round of a step.
@@ -140,6 +146,29 @@ impl Progress {
     pub fn rounds(&self, step: usize) -> u64 {
         let running = if step == self.step { self.round.before } else { 0 };
         self.steps.get(step).map_or(running, |report| report.rounds)
+    }
+
+    /// Adds the time of [`Progress::next`] to that of its step.
+    pub fn add_time(&mut self, graph: &Graph, ms: u64) {
+        if let Some(call) = self.next(graph) {
+            let sum = self.step_ms.entry(call.pass.step).or_default();
+            *sum = sum.saturating_add(ms);
+        }
+    }
+
+    /// Leaves this run's datasets, which are in `folder`, to a later run that goes on from here.
+    pub fn bequeath(&mut self, folder: &str) {
+        self.inherited.extend(std::mem::take(&mut self.stored).into_iter().map(|name| (name, folder.into())));
+    }
+
+    /// The folder of each dataset that an earlier run has left.
+    pub fn inherited(&self) -> impl Iterator<Item = &str> {
+        self.inherited.values().map(String::as_str)
+    }
+
+    /// The folder that has a dataset, if an earlier run has left it.
+    pub fn folder_of(&self, dataset: &str) -> Option<&str> {
+        self.inherited.get(dataset).map(String::as_str)
     }
 
     /// Moves past [`Progress::next`], which has ended with this outcome.
@@ -220,6 +249,7 @@ impl Progress {
         });
         let needed = BTreeSet::from_iter(of_round.chain(results));
         self.sizes.retain(|name, _| needed.contains(name));
+        self.inherited.retain(|name, _| needed.contains(name));
         self.stored.extract_if(.., |name| !needed.contains(name)).collect()
     }
 

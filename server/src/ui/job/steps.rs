@@ -9,7 +9,7 @@ use gristmill_proto::v1 as api;
 use maud::{Markup, html};
 
 use crate::trace::report::step_result;
-use crate::ui::size;
+use crate::ui::{duration, size};
 
 /// Width and height of a box, and the distance between the left sides of two boxes, in pixels.
 const WIDTH: usize = 120;
@@ -69,7 +69,7 @@ pub(super) fn steps(job: &api::JobStatus) -> Markup {
             h2 { "Steps" }
             div.scrolls { (drawn(job)) }
             div.scrolls { table {
-                thead { tr { th { "Step" } th { "State" } th { "Does" } th { "Result" } } }
+                thead { tr { th { "Step" } th { "State" } th { "Does" } th { "Result" } th { "Time" } } }
                 tbody { @for step in &job.steps {
                     @let state = state(job, step);
                     tr {
@@ -77,6 +77,7 @@ pub(super) fn steps(job: &api::JobStatus) -> Markup {
                         td { span class=(format!("badge {state}")) { (state) } }
                         td.text { (step.description) @if !step.note.is_empty() { small { (step.note) } } }
                         td { (step_result(step)) }
+                        td { @if step.duration_ms > 0 { (duration(step.duration_ms)) } }
                     }
                 } }
             } }

@@ -80,7 +80,7 @@ fn as_json(job: &api::JobStatus) -> Value {
     };
     let spec = job.spec.clone().unwrap_or_default();
     let heavy = |h: &api::HeavyKey| json!({"key": String::from_utf8_lossy(&h.key), "values": h.values, "part": h.part});
-    let step = |s: &api::StepStatus| json!({"name": s.name, "done": s.done, "rounds": s.rounds, "records": s.records, "bytes": s.bytes, "note": s.note});
+    let step = |s: &api::StepStatus| json!({"name": s.name, "done": s.done, "rounds": s.rounds, "records": s.records, "bytes": s.bytes, "note": s.note, "duration_ms": s.duration_ms});
     json!({
         "id": job.id, "app": app(job), "state": state(job), "user": job.principal, "inputs": spec.inputs,
         "output": spec.output, "submitted_ms": job.submitted_ms, "started_ms": job.started_ms, "ended_ms": job.ended_ms,

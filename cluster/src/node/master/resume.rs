@@ -1,0 +1,82 @@
+//! Lets the retry of a failed job with steps begin at the pass that has failed.
+//!
+//! Such a job keeps its scratch folder for a day, with a file that has its progress. The leader starts the first pass of a
+//! retry from that progress, and passes read the old job's datasets where they are. If anything has changed or expired, the
+//! retry begins with the first step. The replicated state knows nothing of this.
+
+use std::collections::BTreeSet;
+use std::sync::Arc;
+
+use gristmill_engine::steps::Progress;
+use gristmill_proto::v1::job_error::Reason;
+
+use super::MasterEnv;
+use super::lifecycle::{Operations, step_failed};
+use crate::control::commit;
+use crate::control::job::Job;
+use crate::control::master::EffectError;
+use crate::control::passes::{Resumable, Steps};
+use crate::control::state::State;
+use crate::node::objects;
+use crate::store::{self, Kind, Meta, Name};
+
+/// Time after a job's end within which a retry may use its datasets, in milliseconds.
+const RESUMABLE_MS: u64 = 24 * 60 * 60 * 1000;
+/// They are deleted this much later, so that a retry which has just chosen them is in the state by then.
+const GRACE_MS: u64 = 60 * 60 * 1000;
+
+impl<E: MasterEnv> Operations<E> {
+    /// Stores the progress of an ended job, if a retry can use it. Returns whether its scratch folder must stay.
+    pub(super) async fn keep_for_retry(&self, cluster: u64, job: &Job) -> Result<bool, store::Error> {
+        let Some(resumable) = job.resumable(cluster) else { return Ok(false) };
+        let bytes = serde_json::json!(resumable).to_string().into_bytes();
+        objects::put(&self.env, &commit::resumable(cluster, job.id), Arc::new(bytes)).await.map(|()| true)
+    }
+
+    /// The progress with which a retry begins, if it need not begin with the first step.
+    pub(super) async fn resume(&self, job: &Job) -> Result<Option<Progress>, EffectError> {
+        let (state, old) = (self.state(), job.retry_of);
+        let cluster = state.cluster();
+        let resumable = match state.job(old) {
+            Some(old) => old.resumable(cluster),
+            None => match objects::whole(&self.env, &commit::resumable(cluster, old)).await {
+                Err(e) if e.kind == Kind::Retryable => return Err(step_failed(Reason::Input)(e)),
+                read => read.ok().and_then(|bytes| serde_json::from_slice(&bytes).ok()),
+            },
+        };
+        let (Some(Resumable { build, progress }), Ok(Some(steps))) = (resumable, Steps::of(&job.spec)) else {
+            return Ok(None);
+        };
+        let is_kept = |folder: &str| commit::job_of(cluster, folder).is_some_and(|of| self.is_recent(&state, of, 0));
+        if job.spec.app.as_ref().is_none_or(|app| app.build != build) || !progress.inherited().all(is_kept) {
+            return Ok(None);
+        }
+        for (n, (name, patterns)) in steps.input_names().zip(steps.inputs()).enumerate() {
+            let [before, now] = [old, job.id].map(|job| commit::inputs(cluster, job, n));
+            self.store_list(&now, &job.spec, patterns).await?;
+            // An input that no finished pass has read may have been corrected.
+            if progress.input_bytes.contains_key(name)
+                && self.stored_list(&before).await.ok() != Some(self.stored_list(&now).await?)
+            {
+                return Ok(None);
+            }
+        }
+        Ok(Some(progress))
+    }
+
+    /// The ended jobs whose scratch folders are among these objects, and that a retry uses or may still use.
+    pub(super) fn kept_for_retries(&self, found: &[(Name, Meta)]) -> BTreeSet<u64> {
+        let state = self.state();
+        let cluster = state.cluster();
+        let marked = found.iter().filter_map(|(name, _)| {
+            commit::job_of(cluster, name.as_str()).filter(|job| name.as_str() == commit::resumable(cluster, *job))
+        });
+        let used = state.jobs().filter(|job| job.retry_of != 0).flat_map(|job| job.inherits_from(cluster));
+        marked.filter(|job| self.is_recent(&state, *job, GRACE_MS)).chain(used).collect()
+    }
+
+    fn is_recent(&self, state: &State, job: u64, grace_ms: u64) -> bool {
+        let ended_ms = state.job(job).map(|job| job.ended_ms).or(state.archived(job).map(|row| row.ended_ms));
+        ended_ms.is_some_and(|ended_ms| self.env.wall_ms() < ended_ms.saturating_add(RESUMABLE_MS + grace_ms))
+    }
+}
