@@ -131,6 +131,11 @@ impl<'w> Work<'w> {
         }
     }
 
+    /// See [`Session::has_enough`].
+    pub(crate) fn has_enough(&self) -> bool {
+        self.session.has_enough()
+    }
+
     /// See [`Session::bad_records`].
     pub(crate) fn bad_records(&mut self) -> Vec<Bad> {
         self.session.bad_records()

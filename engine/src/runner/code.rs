@@ -9,6 +9,7 @@ use std::sync::{Arc, Mutex};
 
 use super::attempt::{AttemptError, Work, until_done};
 use super::by_key::ByKey;
+use super::checkpoint::{Kept, KeptTask, Outcome};
 use super::job::{Reduces, RunnerJob};
 use super::mapped::Mapped;
 use super::splits::Splits;
@@ -18,6 +19,7 @@ use crate::error::{Error, excerpt};
 use crate::format::chunk::Format;
 use crate::format::records;
 use crate::input::load::Loader;
+use crate::mem::digest::Digester;
 use crate::options::Options;
 use crate::output::PartSummary;
 use crate::output::commit::{BAD_RECORDS, SUCCESS};
@@ -55,6 +57,8 @@ pub(crate) struct UserCodeRun<'c> {
     pub(super) orders_ties: bool,
     /// Whether user code reports the progress of the current phase, instead of the pipeline.
     advances: AtomicBool,
+    /// The tasks of the job's checkpoint.
+    pub(super) kept: Option<&'c Kept<'c>>,
     /// Takes the files that the code adds to the output.
     pub(super) files: &'c dyn SideFiles,
 }
@@ -84,6 +88,7 @@ impl<'c> UserCodeRun<'c> {
             by_part,
             orders_ties: false,
             advances,
+            kept: None,
             files,
         })
     }
@@ -138,7 +143,7 @@ impl<'c> UserCodeRun<'c> {
             if !has_reducer {
                 return self.write(pairs, None, store, part);
             }
-            let (mut written, counters) = self.through(self.attempt(Stage::Reduce, part as u32, None), pairs)?;
+            let (mut written, counters) = self.reduced(part, pairs)?;
             self.count(counters)?;
             if pairs.len() == 0 {
                 // As in Hadoop, a reducer without input runs, but its output is dropped.
@@ -151,6 +156,28 @@ impl<'c> UserCodeRun<'c> {
         // The pairs of all parts are held at once and share an eighth of the memory.
         let most = self.options.memory / 8 / u64::from(parts);
         run(&PerPart { code: self, most, late: true, run: &|part, pairs| self.halting(reduce(part, pairs)) })
+    }
+
+    /// The output and the counters of a part's reducer, from the checkpoint if it has them.
+    fn reduced(&self, part: usize, pairs: &Spool) -> Result<(Spool, Counters), Error> {
+        let attempt = self.attempt(Stage::Reduce, part as u32, None);
+        let Some(kept) = self.kept_task(&attempt, &part.to_string()) else { return self.through(attempt, pairs) };
+        let (mut written, mut input) = (self.spool(self.share()), Digester::default());
+        pairs.blocks(|block| {
+            input.update(block);
+            Ok::<_, Error>(())
+        })?;
+        if let Some(outcome) = kept.load(&mut written, || Ok(input.finish()))? {
+            return Ok((written, outcome.counters));
+        }
+        let (written, counters) = self.through(attempt, pairs)?;
+        kept.save(input.finish(), Outcome { counters: counters.clone(), ..Outcome::default() }, &written)?;
+        Ok((written, counters))
+    }
+
+    /// The place of a task with this name in the checkpoint, if it has one.
+    pub(super) fn kept_task(&self, attempt: &Attempt<'_>, name: &str) -> Option<KeptTask<'c>> {
+        Some(self.kept?.task(attempt.stage, name, self.job.runner.fingerprint(attempt)?))
     }
 
     /// The pipeline's context, in which the code reports its own progress.

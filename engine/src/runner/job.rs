@@ -4,6 +4,7 @@ use std::path::{Path, PathBuf};
 use std::sync::atomic::AtomicBool;
 use std::sync::{Arc, Mutex};
 
+use super::checkpoint::{Checkpoint, Kept};
 use super::code::UserCodeRun;
 use super::division::Division;
 use super::splits::{Local, Splits, TaskSplits};
@@ -11,6 +12,7 @@ use super::text::{AfterSort, Shape, ShuffleApp};
 use super::{Runner, Stage, ties};
 use crate::app::Format;
 use crate::codec::Compression;
+use crate::codec::charset::Encoding;
 use crate::error::Error;
 use crate::exec::Inline;
 use crate::format::records;
@@ -74,6 +76,12 @@ pub struct RunnerJob {
     pub compression: Option<Compression>,
     /// How the input is divided into map tasks.
     pub division: Division,
+    /// Give one machine and a cluster the same map tasks, and a small input several.
+    pub has_even_tasks: bool,
+    /// Encoding of the input, whatever the options say.
+    pub encoding: Option<Encoding>,
+    /// Keeps the tasks of a run on one machine.
+    pub checkpoint: Option<Checkpoint>,
     /// Notes for the user about the job's settings.
     pub notes: Vec<String>,
     /// Whether [`Runner::prepare`] has succeeded.
@@ -97,6 +105,9 @@ impl RunnerJob {
             splits_by_key: false,
             compression: None,
             division: Division::default(),
+            has_even_tasks: false,
+            encoding: None,
+            checkpoint: None,
             notes: Vec::new(),
             ready: Mutex::new(false),
         }
@@ -133,6 +144,7 @@ impl RunnerJob {
 
     fn reading(&self, options: &Options) -> ReadOptions {
         let rows = Rows { columns: self.columns.clone(), writes: false };
+        let options = &Options { encoding: self.encoding.or(options.encoding), ..options.clone() };
         let mut reading = ReadOptions::for_code(self.format(options), options).with_rows(&rows);
         reading.takes_batches = self.runner.batches().is_some();
         reading
@@ -162,8 +174,21 @@ impl RunnerJob {
 
 /// Steps that are the same on one machine and on a cluster.
 impl RunnerJob {
+    /// Bytes of input for each map task, for `all` bytes and this default.
+    fn task_bytes(&self, all: u64, default: u64) -> u64 {
+        // A cluster cuts its input at multiples of a chunk.
+        let even = (all / 32).clamp(1 << 20, 64 << 20).next_power_of_two();
+        self.division.bytes(all, if self.has_even_tasks { even } else { default })
+    }
+
     /// The ranges of input of each map task on one machine.
-    fn splits(&self, sources: &mut Sources, threads: usize, stop: &AtomicBool) -> Result<Vec<Vec<Split>>, Error> {
+    fn splits(
+        &self,
+        sources: &mut Sources,
+        threads: usize,
+        stop: &AtomicBool,
+        kept: Option<&Kept<'_>>,
+    ) -> Result<Vec<Vec<Split>>, Error> {
         let all = sources.known_bytes();
         if self.orders_ties(all) {
             return self.division.divide(sources, ties::MAX_BYTES, stop);
@@ -173,7 +198,8 @@ impl RunnerJob {
             Reduces::None => crate::task::plan::even_share(all),
             _ => self.runner.split_bytes(all, threads.max(1) as u64),
         };
-        let bytes = self.division.bytes(all, share).max(all / u64::from(MAX_PARTS / 2));
+        let bytes = self.task_bytes(all, share);
+        let bytes = kept.map_or(Ok(bytes), |kept| kept.task_bytes(bytes))?.max(all / u64::from(MAX_PARTS / 2));
         self.division.divide(sources, bytes, stop)
     }
 
@@ -246,7 +272,7 @@ impl Job for RunnerJob {
     fn plan(&self, inputs: &[Input], options: &Options, threads: usize) -> Result<Plan, Error> {
         self.check(options)?;
         let mut sources = Sources::new(inputs.to_vec(), self.reading(options))?;
-        let units = self.splits(&mut sources, threads, &AtomicBool::new(false))?.len() as u64;
+        let units = self.splits(&mut sources, threads, &AtomicBool::new(false), None)?.len() as u64;
         let parts =
             if self.reduces == Reduces::None { units as u32 } else { self.parts(options, sources.known_bytes()) };
         Ok(describe(&sources, (units, parts), self.shuffle(), options, threads))
@@ -266,7 +292,8 @@ impl Job for RunnerJob {
         }
         let mut sources = Sources::new(inputs, self.reading(options))?;
         sources.release = sources.mapped_bytes() > options.memory / 4;
-        let splits = self.splits(&mut sources, context.exec.threads(), context.stop)?;
+        let kept = self.checkpoint.as_ref().map(Checkpoint::open).transpose()?;
+        let splits = self.splits(&mut sources, context.exec.threads(), context.stop, kept.as_ref())?;
         let parts = match self.reduces {
             Reduces::None => plan::check_parts_of_maps(splits.len()).map(|()| splits.len() as u32)?,
             _ => self.parts(options, sources.known_bytes()),
@@ -283,8 +310,9 @@ impl Job for RunnerJob {
         let mut output = Output::begin(target, options, &scratch, 0)?;
         output.lazy = self.lazy;
         let mut code = UserCodeRun::begin(self, (which, false), (&scratch, &output), options, context)?;
-        code.orders_ties = self.orders_ties(sources.known_bytes());
+        (code.orders_ties, code.kept) = (self.orders_ties(sources.known_bytes()), kept.as_ref());
         let done = code.run(&Local(&sources, &splits), parts, &output)?;
+        kept.into_iter().for_each(|kept| kept.finish(context.observer));
         output.publish(app, Vec::new(), done, context)
     }
 
@@ -318,7 +346,7 @@ impl Tasks for RunnerJob {
         self.check(options)?;
         let all = objects.iter().map(|object| object.len).sum();
         let parts = if self.reduces == Reduces::None { 0 } else { self.parts(options, all) };
-        let target = if self.orders_ties(all) { ties::MAX_BYTES } else { self.division.bytes(all, target) };
+        let target = if self.orders_ties(all) { ties::MAX_BYTES } else { self.task_bytes(all, target) };
         let plan = plan::plan_splits(objects, (self.format(options), parts), self.division.combines, options, target)?;
         // In a shared task, each file's mapper gets the number of its file as its task number. That is right only if no
         // file is cut into several tasks.

@@ -9,6 +9,7 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, Mutex, PoisonError};
 
 use super::attempt::{Work, until_done};
+use super::checkpoint::{self, KeptTask, Outcome};
 use super::code::{PerPart, RunPart, UserCodeRun, aside, settled, write_to};
 use super::packed::{pack, whole_records};
 use super::slices::{self, Mapping};
@@ -20,6 +21,7 @@ use crate::exec::Inline;
 use crate::format::chunk::{Chunk, Format, InputId};
 use crate::input::load::{Content, Loaded, Loader, Split, Visit};
 use crate::input::source::InputSource;
+use crate::mem::digest::Digester;
 use crate::mem::isa::Isa;
 use crate::options::{MIN_MEMORY, Options};
 use crate::output::PartSummary;
@@ -75,6 +77,12 @@ impl<'m> Mapped<'m> {
         if code.job.runner.batches().is_some() && self.input.is_parquet(self.input.split(n).input) {
             attempt.format = BATCHES;
         }
+        // A dataset is in another folder in each run, so only the end of its path names its task.
+        let name = of.name.rsplitn(if code.job.reads_records { 3 } else { 1 }, '/').take(2).collect::<Vec<_>>();
+        let kept = code.kept_task(&attempt, &format!("{name:?} {start}")).filter(|_| self.input.lasts(n));
+        if let Some(mapping) = kept.as_ref().map_or(Ok(None), |kept| self.reuse(n, kept, input))? {
+            return Ok(mapping);
+        }
         let mut written = code.spool(code.share());
         // Start of the current stretch after `start`, bytes sent before it, and progress reported so far.
         let (at, told) = (Cell::new((0, 0)), Cell::new(0));
@@ -90,8 +98,14 @@ impl<'m> Mapped<'m> {
             let to = (code.context, &code.halt, &progress as &dyn Fn(u64));
             let mut work = Work::begin(&*code.job.runner, attempt, to, &code.job.shape)?;
             let (mut failed, mut base) = (None, ((self.input.split(n).input, start), 0));
-            let (mut bases, mut bad) = (Vec::new(), Vec::new());
+            let (mut bases, mut bad, mut digester) = (Vec::new(), Vec::new(), Digester::default());
             let read = input(&mut bad, &mut |position, bytes| {
+                if work.has_enough() {
+                    return Err(Error::Interrupted);
+                }
+                if kept.is_some() {
+                    digester.update(bytes);
+                }
                 base = (position, work.given());
                 // Without skipping, only a line can be a bad record, and lines are sent as they are.
                 if bases.is_empty() || attempt.skip_bad_records > 0 {
@@ -101,11 +115,12 @@ impl<'m> Mapped<'m> {
                 let given = work.give(bytes, &mut |bytes| Ok(written.write(bytes)?));
                 given.map_err(|error| aside(error, &mut failed))
             });
+            let read = if work.has_enough() { Ok(work.given()) } else { read };
             let files = &mut |name: &str, content: &mut dyn Read| code.add_file(attempt, name, content);
             let done = settled(read, failed).and_then(|read| {
                 let counters = work.finish(&mut |bytes| Ok(written.write(bytes)?), files)?;
                 bad.extend(work.bad_records().into_iter().map(|bad| placed(bad, &bases)));
-                Ok((read, counters, bad))
+                Ok((read, counters, bad, digester.finish()))
             });
             if done.is_err() {
                 let ((input, offset), before) = base;
@@ -129,10 +144,36 @@ impl<'m> Mapped<'m> {
         };
         let again =
             keep.then_some(|to: &mut dyn Write| input(&mut Vec::new(), &mut |_, bytes| write_to(to, bytes)).map(drop));
-        let (read, counters, bad) = until_done(&*code.job.runner, (attempt, most), once, again)?;
+        let (read, counters, bad, digest) = until_done(&*code.job.runner, (attempt, most), once, again)?;
+        if let Some(kept) = kept {
+            let bad = bad.iter().map(|(_, bad)| (bad.at, bad.reason.clone(), bad.record.clone())).collect();
+            kept.save(digest, Outcome { counters: counters.clone(), bad, parts: attempt.reduces }, &written)?;
+        }
         code.count(counters)?;
         code.context.observer.advance(read.saturating_sub(told.get()));
         Ok(Mapping { written, bad, read })
+    }
+
+    /// The mapping that a checkpoint has kept of `input`, unless it is stale.
+    fn reuse(&self, n: u32, kept: &KeptTask<'_>, input: &Give<'_>) -> Result<Option<Mapping>, Error> {
+        let code = self.code;
+        let (mut written, mut digester, mut read) = (code.spool(code.share()), Digester::default(), 0);
+        let outcome = kept.load(&mut written, || {
+            read = input(&mut Vec::new(), &mut |_, bytes| {
+                digester.update(bytes);
+                Ok(())
+            })?;
+            Ok(digester.finish())
+        })?;
+        let Some(Outcome { counters, bad, parts }) = outcome else { return Ok(None) };
+        if parts != code.which.reduces {
+            let before = std::mem::replace(&mut written, code.spool(code.share()));
+            checkpoint::divide_again(&before, (parts, code.which.reduces), &mut written)?;
+        }
+        code.count(counters)?;
+        code.context.observer.advance(read);
+        let bad = bad.into_iter().map(|(at, reason, record)| (self.input.split(n).input, Bad { at, reason, record }));
+        Ok(Some(Mapping { written, bad: bad.collect(), read }))
     }
 
     /// Passes the input of a split to `take` in the form that mappers read, each block with its position in the input.

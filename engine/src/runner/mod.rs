@@ -14,11 +14,12 @@
 //!    a folder for each key.
 //!
 //! All steps share `attempt`: retries, counters that are added once per task, and the error that says what failed and
-//! where. The [`Runner`] takes care of processes, time limits, sandboxes and standard error. `normalise_flags` rewrites
+//! where. A `checkpoint` keeps what attempts have made. The [`Runner`] takes care of processes, time limits, sandboxes and standard error. `normalise_flags` rewrites
 //! Hadoop's flags for the command line.
 
 mod attempt;
 mod by_key;
+mod checkpoint;
 mod code;
 mod division;
 mod job;
@@ -39,6 +40,7 @@ use std::path::{Path, PathBuf};
 pub use attempt::AttemptError;
 #[doc(hidden)]
 pub use attempt::AttemptError as Trouble;
+pub use checkpoint::Checkpoint;
 pub use division::Division;
 pub use job::{Reduces, RunnerJob};
 pub use keys::{Comparator, KeySpec, Partition};
@@ -46,6 +48,7 @@ pub use text::{Between, Fed, Fields, PairFields, Shape, Text, Written};
 
 use crate::app::{Delimiter, Format};
 use crate::error::Error;
+use crate::mem::digest::Digest;
 use crate::report::{Context, Observer};
 use crate::row::Batch;
 pub use crate::stats::{Bad, Counters};
@@ -193,6 +196,13 @@ pub trait Runner: Send + Sync {
         packed::Meaning::default()
     }
 
+    /// A digest of all that shapes the output of an attempt, apart from its input. Without one, no [`Checkpoint`] keeps
+    /// the task. It leaves out the number of parts if the job chooses these by the size of its input.
+    fn fingerprint(&self, attempt: &Attempt<'_>) -> Option<Digest> {
+        let _ = attempt;
+        None
+    }
+
     /// Starts an attempt.
     ///
     /// # Errors
@@ -239,6 +249,11 @@ pub trait Session {
     /// # Errors
     /// Returns the failure if the code has failed.
     fn finish(&mut self, out: &mut Vec<u8>) -> Result<Option<Counters>, Failed>;
+
+    /// Whether a mapper needs no more input.
+    fn has_enough(&self) -> bool {
+        false
+    }
 
     /// The code's counters so far, and the last status that it reported.
     fn so_far(&self) -> Option<(&Counters, Option<&str>)> {

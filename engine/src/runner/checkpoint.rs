@@ -1,0 +1,222 @@
+//! `--checkpoint`: keeps the output of each task of user code, and gives it to a later run in place of that task.
+//!
+//! A task's file has a [`Head`] as a line of JSON, the output, and the digest of both. It is used only if the code has
+//! the same fingerprint and the input the same digest. So nothing is synced: a file that a power cut has torn is noticed
+//! like any other damage. The output is kept before it is sorted, so that it stays valid when more input means more parts.
+
+#![expect(clippy::disallowed_methods, clippy::disallowed_types, reason = "this module reads and writes checkpoints")]
+
+use std::collections::BTreeSet;
+use std::fs::{self, File, TryLockError};
+use std::io::{self, BufRead as _, BufReader, Read as _, Write as _};
+use std::path::PathBuf;
+use std::sync::{Arc, Mutex};
+
+use serde::{Deserialize, Serialize};
+
+use super::{Counters, Stage, packed};
+use crate::error::Error;
+use crate::graph::{Pass, Writes};
+use crate::mem::digest::{Digest, Digester, Digesting};
+use crate::report::Observer;
+use crate::scratch::Spool;
+use crate::sizes::counted;
+use crate::sync::lock;
+
+/// Ending of a task's file, and of one that is being written.
+const TASK: &str = ".task";
+/// The file with the bytes of input for each map task.
+const TASK_BYTES: &str = "task-bytes";
+/// The size of map tasks is kept while that for the present input is within this factor.
+const DRIFT: u64 = 4;
+/// Bytes that are read at a time.
+const BLOCK: usize = 256 << 10;
+
+/// The folder that keeps the tasks of a job, or of one of its passes.
+#[derive(Clone, Debug)]
+pub struct Checkpoint {
+    folder: PathBuf,
+    /// Whether no user code of the job runs later.
+    is_last: bool,
+    tally: Arc<Mutex<Tally>>,
+}
+
+/// What all passes of a job have found.
+#[derive(Debug, Default)]
+struct Tally {
+    /// Numbers of map tasks and of other tasks.
+    all: [u64; 2],
+    reused: [u64; 2],
+    damaged: u64,
+}
+
+impl Checkpoint {
+    /// The checkpoint of a job. The folder is created when the job runs.
+    pub fn new(folder: PathBuf) -> Self {
+        Self { folder, is_last: true, tally: Arc::default() }
+    }
+
+    /// The checkpoint of one of the job's passes.
+    pub fn of_pass(&self, pass: &Pass) -> Self {
+        let Pass { step, round, work, source, writes, .. } = pass;
+        let name = format!("{step}-{round}-{work:?}-{source}-{writes:?}").to_lowercase();
+        Self { folder: self.folder.join(name), is_last: *writes == Writes::Output, tally: self.tally.clone() }
+    }
+
+    /// Creates and locks the folder.
+    pub(super) fn open(&self) -> Result<Kept<'_>, Error> {
+        let opened = fs::create_dir_all(&self.folder).and_then(|()| File::open(&self.folder));
+        let lock = opened.map_err(Error::write("create the checkpoint", &self.folder))?;
+        if matches!(lock.try_lock(), Err(TryLockError::WouldBlock)) {
+            let folder = self.folder.display();
+            return Err(Error::Usage(format!(
+                "another job uses the checkpoint {folder}; wait for it, or name another"
+            )));
+        }
+        Ok(Kept { checkpoint: self, used: Mutex::default(), _lock: lock })
+    }
+}
+
+/// The tasks in a checkpoint, while their job runs.
+pub(super) struct Kept<'k> {
+    checkpoint: &'k Checkpoint,
+    /// The files of this run's tasks.
+    used: Mutex<BTreeSet<PathBuf>>,
+    _lock: File,
+}
+
+impl Kept<'_> {
+    /// The bytes of input for each map task: those of the run before, so that a new file changes no other task.
+    pub(super) fn task_bytes(&self, wanted: u64) -> Result<u64, Error> {
+        let path = self.checkpoint.folder.join(TASK_BYTES);
+        let before = fs::read_to_string(&path).ok().and_then(|text| text.parse::<u64>().ok());
+        match before.filter(|before| (wanted / DRIFT..=wanted.saturating_mul(DRIFT)).contains(before)) {
+            Some(before) => Ok(before),
+            None => fs::write(&path, wanted.to_string()).map(|()| wanted).map_err(Error::write("write", path)),
+        }
+    }
+
+    /// The file of the task with this name, whose code has this fingerprint.
+    pub(super) fn task(&self, stage: Stage, name: &str, code: Digest) -> KeptTask<'_> {
+        let path = self.checkpoint.folder.join(format!("{stage}-{}{TASK}", Digest::of(name.as_bytes())));
+        lock(&self.used).insert(path.clone());
+        let kind = usize::from(stage != Stage::Map);
+        lock(&self.checkpoint.tally).all[kind] += 1;
+        KeptTask { tally: &self.checkpoint.tally, kind, path, code }
+    }
+
+    /// Removes the tasks that the job no longer has. After its last pass, reports what was reused.
+    pub(super) fn finish(self, observer: &dyn Observer) {
+        let (Checkpoint { folder, is_last, tally }, used) = (self.checkpoint, lock(&self.used));
+        for path in fs::read_dir(folder).into_iter().flatten().flatten().map(|entry| entry.path()) {
+            if path.to_string_lossy().ends_with(TASK) && !used.contains(&path) {
+                // The next run tries again.
+                let _ = fs::remove_file(path);
+            }
+        }
+        let Tally { all, reused, damaged } = *lock(tally);
+        if *is_last && damaged > 0 {
+            observer.note(&format!("the checkpoint was damaged; {} ran again", counted(damaged, "task")));
+        }
+        if *is_last && reused != [0; 2] {
+            let [maps, reduces] = [counted(all[0], "map task"), counted(all[1], "reduce task")];
+            observer
+                .note(&format!("reused {} of {maps} and {} of {reduces} from the checkpoint", reused[0], reused[1]));
+        }
+    }
+}
+
+/// What a task has reported beside its output.
+#[derive(Default, Serialize, Deserialize)]
+pub(super) struct Outcome {
+    pub(super) counters: Counters,
+    /// The offset, the reason and the content of each bad record.
+    pub(super) bad: Vec<(usize, String, Vec<u8>)>,
+    /// The number of parts that its pairs are divided among.
+    pub(super) parts: u32,
+}
+
+#[derive(Serialize, Deserialize)]
+struct Head {
+    code: Digest,
+    input: Digest,
+    outcome: Outcome,
+}
+
+/// The file of a task.
+pub(super) struct KeptTask<'t> {
+    tally: &'t Mutex<Tally>,
+    /// Its index in the tally.
+    kind: usize,
+    path: PathBuf,
+    code: Digest,
+}
+
+impl KeptTask<'_> {
+    /// Writes the task's output to `out`, if it is kept and not stale. `input` gives the digest of its input.
+    pub(super) fn load(
+        &self,
+        out: &mut Spool,
+        input: impl FnOnce() -> Result<Digest, Error>,
+    ) -> Result<Option<Outcome>, Error> {
+        let head = match self.read(out) {
+            Ok(head) => Some(head).filter(|head| head.code == self.code),
+            Err(e) => {
+                lock(self.tally).damaged += u64::from(e.kind() != io::ErrorKind::NotFound);
+                None
+            }
+        };
+        let Some(head) = head else { return Ok(None) };
+        let is_fresh = input()? == head.input;
+        lock(self.tally).reused[self.kind] += u64::from(is_fresh);
+        Ok(is_fresh.then_some(head.outcome))
+    }
+
+    fn read(&self, out: &mut Spool) -> io::Result<Head> {
+        let file = File::open(&self.path)?;
+        let (len, mut digest) = (file.metadata()?.len(), Digest([0; 16]));
+        let mut content = BufReader::with_capacity(BLOCK, file).take(len.saturating_sub(digest.0.len() as u64));
+        let (mut digester, mut head) = (Digester::default(), Vec::new());
+        content.read_until(b'\n', &mut head)?;
+        digester.update(&head);
+        while let block @ [_, ..] = content.fill_buf()? {
+            digester.update(block);
+            out.write(block).map_err(io::Error::other)?;
+            let n = block.len();
+            content.consume(n);
+        }
+        content.into_inner().read_exact(&mut digest.0)?;
+        if digest != digester.finish() {
+            return Err(io::ErrorKind::InvalidData.into());
+        }
+        Ok(serde_json::from_slice(&head)?)
+    }
+
+    /// Keeps the task's output. `input` is the digest of its input.
+    pub(super) fn save(&self, input: Digest, outcome: Outcome, output: &Spool) -> Result<(), Error> {
+        let failed = |e| Error::write("write", &self.path)(e);
+        let folder = self.path.parent().unwrap_or(&self.path);
+        let mut file = Digesting::new(tempfile::Builder::new().suffix(TASK).tempfile_in(folder).map_err(failed)?);
+        let head = serde_json::json!(Head { code: self.code, input, outcome });
+        file.write_all(format!("{head}\n").as_bytes()).map_err(failed)?;
+        output.blocks(|block| file.write_all(block).map_err(failed))?;
+        file.inner.write_all(&file.digester.finish().0).map_err(failed)?;
+        file.inner.persist(&self.path).map(drop).map_err(|e| failed(e.error))
+    }
+}
+
+/// Copies packed records, and divides them by their keys' hashes among `after` parts instead of `before`.
+pub(super) fn divide_again(records: &Spool, (before, after): (u32, u32), out: &mut Spool) -> Result<(), Error> {
+    let (mut key, mut made) = (Vec::new(), Vec::new());
+    packed::whole_records(records, |whole| {
+        made.clear();
+        packed::each(whole, |numbered, value| {
+            let own = numbered.get(super::keys::width(before)..).unwrap_or_default();
+            key.clear();
+            packed::number(packed::part_of(own, after), after, &mut key);
+            key.extend_from_slice(own);
+            packed::pack(&key, value, &mut made);
+        });
+        Ok(out.write(&made)?)
+    })
+}
