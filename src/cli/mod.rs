@@ -78,6 +78,12 @@ fn is_hadoop(name: &str) -> bool {
 /// Parses the arguments, the first of which is the program's name, and runs the command.
 fn commanded(program: &str, all: &[Entry], arguments: Vec<OsString>) -> Result<(), Failure> {
     let here = here(all);
+    #[cfg(feature = "scripts")]
+    if let [_, command, folder] = &arguments[..]
+        && command == commands::session::COMMAND
+    {
+        return commands::session::session(program, &here, folder.into());
+    }
     #[cfg(feature = "cluster")]
     let (arguments, pushed) = cluster::of_pushed(&here, cluster::of_context(arguments))?;
     let arguments = normalised(arguments);

@@ -34,10 +34,11 @@ pub(super) fn install(files: &Path) -> Result<Vec<PathBuf>, Error> {
     Ok(std::iter::once(files.join(OURS)).chain(modules).collect())
 }
 
-/// Creates a folder with these files, each a name and a text.
+/// Creates a folder with these files, each a path below it and a text.
 pub(crate) fn write(folder: &Path, files: &[(&str, &str)]) -> Result<(), Error> {
     files.iter().try_for_each(|(name, text)| {
-        let written = fs::create_dir_all(folder).and_then(|()| fs::write(folder.join(name), text));
-        written.map_err(|source| Error::Write { action: "write", path: folder.join(name), source })
+        let path = folder.join(name);
+        let written = fs::create_dir_all(path.parent().unwrap_or(folder)).and_then(|()| fs::write(&path, text));
+        written.map_err(|source| Error::Write { action: "write", path, source })
     })
 }

@@ -82,6 +82,21 @@ pub(super) mod value {
     }
 }
 
+/// What a task has from its job.
+#[derive(Clone, Copy)]
+pub(super) struct Settings<'s> {
+    pub(super) pass: Option<&'s Pass>,
+    /// Whether its input is a dataset.
+    pub(super) reads_pairs: bool,
+    /// Whether the job's output is rows, or the pairs of a dataset.
+    pub(super) rows: bool,
+    pub(super) pairs: bool,
+    /// The plan to load, if the interpreter may have another.
+    pub(super) plan: Option<&'s str>,
+    /// Number of records after which it has enough.
+    pub(super) room: Option<u64>,
+}
+
 /// Packs the input of a task into frames.
 pub(super) struct Feeder {
     kind: Kind,
@@ -108,12 +123,13 @@ enum Kind {
 }
 
 impl Feeder {
-    /// Starts the input of an attempt, with a frame that describes the task. `rows`: the job's output is rows.
-    pub(super) fn new(attempt: &Attempt<'_>, pass: Option<&Pass>, probe: Option<Probe>, rows: bool) -> Self {
+    /// Starts the input of an attempt, with a frame that describes the task.
+    pub(super) fn new(attempt: &Attempt<'_>, settings: &Settings<'_>, probe: Option<Probe>) -> Self {
+        let Settings { pass, reads_pairs, rows, pairs, plan, room } = *settings;
         let datasets = pass.map_or(0, |pass| pass.reads.len());
         let kind = match (attempt.stage, attempt.format) {
             (Stage::Reduce, _) => Kind::Groups(Groups::new(datasets.max(1))),
-            _ if datasets > 0 => Kind::Pairs(records::Reader::default(), 0, probe),
+            _ if reads_pairs => Kind::Pairs(records::Reader::default(), 0, probe),
             (_, Format::Lines) => Kind::Lines,
             (_, Format::Json) => Kind::Json(JsonRows::new(attempt.skip_bad_records)),
             (_, Format::Csv(csv)) => Kind::Csv(CsvRows::new(csv)),
@@ -131,6 +147,7 @@ impl Feeder {
             "parsed": parsed, "rows": rows, "skip": attempt.skip_bad_records,
             "name": name, "parts": attempt.reduces, "map_only": attempt.reduces == 0,
             "stage": attempt.stage.to_string(), "task": attempt.task, "attempt": attempt.id, "pass": pass,
+            "pairs": pairs, "plan": plan, "room": room,
         });
         let mut feeder = Self { kind, batch: Vec::new(), frames: Vec::new(), given: VecDeque::new() };
         frame(b'T', &[task.to_string().as_bytes()], &mut feeder.frames);
@@ -233,8 +250,13 @@ impl Feeder {
             Kind::Lines | Kind::Json(_) | Kind::Records(_) => self.give(0, self.batch.len()),
             Kind::Csv(_) | Kind::Frames => {}
         }
-        frame(b'F', &[], &mut self.frames);
+        self.end();
         Ok(())
+    }
+
+    /// Adds the end, without the rest of the input.
+    pub(super) fn end(&mut self) {
+        frame(b'F', &[], &mut self.frames);
     }
 
     /// Takes the records that could not be parsed.

@@ -55,7 +55,7 @@ pub(crate) struct ScriptFlags {
     pub(crate) archives: Vec<String>,
     /// Environment variable of the code; may be given several times
     #[arg(long, value_name = "NAME=VALUE")]
-    cmdenv: Vec<String>,
+    pub(super) cmdenv: Vec<String>,
 }
 
 impl ScriptFlags {

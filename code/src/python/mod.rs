@@ -1,17 +1,23 @@
-//! `run python`: a Python file with functions `map` and `reduce`, or with `steps`, as a job.
+//! `run python`: a Python file with functions `map` and `reduce`, or with `steps`, as a job. A Dataset of the Python package
+//! is such a job too, with a `plan` for its file.
 //!
-//! Each thread has an interpreter for the whole job (`session`). It runs `harness/`, which calls the functions. Input
-//! and output are exchanged in batches (`feeder`, `groups`), in Python's own format for plain values (`marshal`). Only
-//! keys are decoded: `key` encodes them as bytes that sort in the same order. `steps` sets up the passes of a file with
-//! steps, `pairs` is what lies between them, and `probe` joins them without sorting. `rows` sends rows of CSV and Parquet
-//! to the interpreter, and receives rows for `--output-format`. `json` parses JSON Lines. Both write with `pickle`.
+//! Each thread has an interpreter for the whole job (`file`, `session`). It runs `python/gristmill/_worker`, which calls the
+//! functions. Input and output are exchanged in batches (`feeder`, `groups`), in Python's own format for plain values
+//! (`marshal`). Only keys are decoded: `key` encodes them as bytes that sort in the same order. `steps` sets up the passes
+//! of a file with steps, `pairs` is what lies between them, `probe` joins them without sorting, and `fold` adds up numbers.
+//! `rows` sends rows of CSV and Parquet to the interpreter, and receives rows for `--output-format`. `json` parses JSON
+//! Lines. Both write with `pickle`.
 //!
 //! `installation` puts the file and its interpreter in place: `wheels` finds the packages that the file imports, `pack`
 //! packs a virtual environment for a cluster, and `environment` chooses the interpreter. The sandbox restricts the
-//! interpreters, and `process` runs them.
+//! interpreters, and `process` runs them, unless they are `attached`.
 
+mod attached;
 mod environment;
 mod feeder;
+mod file;
+mod flags;
+mod fold;
 mod groups;
 pub(crate) mod installation;
 mod json;
@@ -20,6 +26,7 @@ mod marshal;
 pub mod pack;
 mod pairs;
 mod pickle;
+mod plan;
 mod probe;
 mod rows;
 mod session;
@@ -27,30 +34,32 @@ mod steps;
 mod wheels;
 
 use std::path::Path;
-use std::sync::{Arc, OnceLock};
-use std::time::Duration;
+use std::sync::Arc;
 
-use gristmill_engine::convert::{Build, RowFlags};
+use gristmill_engine::convert::Build;
 use gristmill_engine::error::Error;
 use gristmill_engine::job::{Context, Job, Observer};
+use gristmill_engine::mem::digest::Digest;
 use gristmill_engine::registry::{Entry, Files};
 use gristmill_engine::row::{Batch, Rows};
 use gristmill_engine::runner::packed::Meaning;
 use gristmill_engine::runner::{
     Attempt, AttemptError, EncodeBatch, Failed, Input, Reduces, Runner, RunnerJob, Session, Shape, Stage,
 };
-use gristmill_engine::steps::flags::{InputFlags, PassFlags};
-use gristmill_engine::steps::{Join, Load, LookupJob, Pass, Steps, Writes};
+use gristmill_engine::steps::{Join, Load, LookupJob, Pass, Steps, Work, Writes};
 
 pub use crate::process::python_path::MODULES;
-use crate::process::{Command, Place, python_path};
-use crate::sandbox::flags::{Policy, SandboxFlags};
-use feeder::Feeder;
+use crate::sandbox::flags::Policy;
 use feeder::value::Values;
-use installation::{Installation, Launcher, Programs, ScriptFlags};
-use pairs::Unmapped;
+use feeder::{Feeder, Settings};
+use file::File;
+pub use file::end_resident;
+use flags::Flags;
+pub use flags::SERIAL;
+use pairs::{Packer, Unmapped};
+use plan::Plan;
 use probe::{Probe, Table};
-use session::{Defined, Interpreter, Notes, Pool, Task};
+use session::{Limit, Limited, Task};
 
 /// The app's name.
 pub const NAME: &str = "python";
@@ -58,67 +67,13 @@ pub const NAME: &str = "python";
 /// Name of the shipped file that holds the packed virtual environment of `--python`.
 pub const PACKED: &str = ".python-environment.tar.zst";
 
-/// The program that interpreters run, and its modules.
-const PROGRAMS: Programs = &[
-    ("harness.py", include_str!("harness/main.py")),
-    python_path::SITE,
-    ("gristmill_errors.py", include_str!("harness/gristmill_errors.py")),
-    ("gristmill_frames.py", include_str!("harness/gristmill_frames.py")),
-    ("gristmill_hidden.py", include_str!("harness/gristmill_hidden.py")),
-    ("gristmill_job.py", include_str!("harness/gristmill_job.py")),
-    ("gristmill_keys.py", include_str!("harness/gristmill_keys.py")),
-    ("gristmill_large_group.py", include_str!("harness/gristmill_large_group.py")),
-    ("gristmill_output.py", include_str!("harness/gristmill_output.py")),
-    ("gristmill_shuffle.py", include_str!("harness/gristmill_shuffle.py")),
-    ("gristmill_steps.py", include_str!("harness/gristmill_steps.py")),
-    ("gristmill_task.py", include_str!("harness/gristmill_task.py")),
-    ("gristmill_types.py", include_str!("harness/gristmill_types.py")),
-    ("gristmill_values.py", include_str!("harness/gristmill_values.py")),
-];
-
-/// Run the functions of a Python file
-///
-/// The file defines map(key, value), which yields pairs, and optionally reduce(key, values), combine(key, values),
-/// partition(key, parts) and setup(). map gets the input's name as key and a line as value. For Parquet files and with
-/// --input-format csv, the value is a row as a dictionary; with json, it is parsed. With --output-format, the last
-/// function may yield dictionaries. See docs/python.md for all details.
-///
-/// A job of several steps defines steps = [step(map=f, reduce=g), ...] instead. To join two inputs, define
-/// inputs = ["a", "b"] and steps = [step(map=f, join=g)], and run it with --input a=INPUT --input b=INPUT. g(key, a, b)
-/// gets each two values with the same key; how="left" also keeps those of a without a match. See docs/steps.md.
-#[derive(clap::Args)]
-struct Flags {
-    #[command(flatten)]
-    script: ScriptFlags,
-    /// Skip the shuffle: the output of map is the result
-    #[arg(long)]
-    map_only: bool,
-    /// Write a folder for each key of the output, with parts that hold its values
-    #[arg(long, conflicts_with = "rows.format")]
-    split_by_key: bool,
-    /// Maximum number of attempts of a task
-    #[arg(long, value_name = "N", default_value_t = 4, value_parser = clap::value_parser!(u32).range(1..=100))]
-    attempts: u32,
-    /// Seconds without progress after which code is killed; 0: no limit
-    #[arg(long, value_name = "SECONDS", default_value_t = 600)]
-    timeout: u64,
-    #[command(flatten)]
-    rows: RowFlags,
-    #[command(flatten)]
-    _inputs: InputFlags,
-    #[command(flatten)]
-    passes: PassFlags,
-    #[command(flatten)]
-    sandbox: SandboxFlags,
-}
-
 /// The app's entry for the registry.
 pub fn entry(policy: Option<Policy>) -> Entry {
     let build = move |mut flags: Flags, files: Files<'_>| {
+        flags.settle(files)?;
         flags.sandbox = flags.sandbox.under(files, policy.as_ref())?;
-        let installation = Installation::new(&flags.script, PROGRAMS, files)?;
-        let (pass, rows, (pool, notes, loaded)) = (flags.passes.pass.take(), flags.rows.clone(), Default::default());
-        let file = Arc::new(File { installation, flags, pool, notes, loaded });
+        let (pass, rows) = (flags.passes.pass.take(), flags.rows.clone());
+        let file = Arc::new(File::new(flags, files)?);
         let build: Build = Arc::new(move |rows, pass| Ok((job(file.clone(), rows, pass), &["key", "value"])));
         rows.job(pass, &build)
     };
@@ -131,79 +86,35 @@ fn job(file: Arc<File>, rows: Rows, pass: Option<Pass>) -> Box<dyn Job> {
     let Some((dataset, pass)) = pass.and_then(|pass| Some((pass.broadcast()?, pass))) else { return unloaded };
     let own = pass.clone();
     let load: Load = Box::new(move |parts, _, _| {
-        Ok(probe::table(parts)
-            .map(|table| job_with(file.clone(), rows.clone(), Some(own.clone()), Some(Arc::new(table)))))
+        let digests = Vec::from_iter(parts.iter().filter(|_| file.checkpoint.is_some()).map(|part| Digest::of(part)));
+        let table = probe::table(parts).map(|table| (Arc::new(table), digests));
+        Ok(table.map(|table| job_with(file.clone(), rows.clone(), Some(own.clone()), Some(table))))
     });
     Box::new(LookupJob::new(&pass, dataset, unloaded, load))
 }
 
-fn job_with(file: Arc<File>, mut rows: Rows, pass: Option<Pass>, table: Option<Arc<Table>>) -> Box<dyn Job> {
-    let reduces = if file.flags.map_only { Reduces::None } else { Reduces::Code };
-    let (splits_by_key, notes) = (file.flags.split_by_key, file.installation.notes.clone());
-    rows.writes &= pass.as_ref().is_none_or(|pass| pass.writes == Writes::Output);
-    let functions = Box::new(Functions { file, rows: rows.clone(), pass: pass.clone(), table });
-    let mut job = RunnerJob::new(functions, Shape::Packed, reduces, None, false);
-    (job.splits_by_key, job.notes) = (splits_by_key, notes);
+/// The small side of a join, and for a checkpoint the digests of its parts.
+type Broadcast = (Arc<Table>, Vec<Digest>);
+
+fn job_with(file: Arc<File>, mut rows: Rows, pass: Option<Pass>, table: Option<Broadcast>) -> Box<dyn Job> {
+    let (flags, writes_output) = (&file.flags, pass.as_ref().is_none_or(|pass| pass.writes == Writes::Output));
+    let reduces = if flags.map_only { Reduces::None } else { Reduces::Code };
+    let (planned, pairs) = (flags.plan.as_ref().zip(pass.as_ref()), flags.pairs && writes_output);
+    rows.writes &= writes_output;
+    let limit = match planned {
+        Some((plan, pass)) => plan.limit(pass),
+        None => flags.limit.filter(|_| pass.as_ref().is_none_or(|pass| pass.reads.is_empty())),
+    };
+    let limit = limit.map(Limit::new);
+    let functions = Functions { file: file.clone(), rows: rows.clone(), pass: pass.clone(), pairs, table, limit };
+    let mut job = RunnerJob::new(Box::new(functions), Shape::Packed, reduces, None, false);
+    (job.splits_by_key, job.notes) = (flags.split_by_key, file.installation.notes.clone());
     pass.iter().for_each(|pass| steps::set_up(&mut job, pass));
-    job.writes_records |= rows.writes;
+    job.writes_records |= rows.writes || pairs;
     job.columns = if job.reads_records { Vec::new() } else { rows.columns };
+    planned.iter().for_each(|(plan, pass)| plan.set_up(&mut job, pass));
+    job.checkpoint = file.checkpoint.as_ref().map(|all| pass.map_or_else(|| all.clone(), |pass| all.of_pass(&pass)));
     Box::new(job)
-}
-
-/// The file of a job with its interpreters, which all passes on this machine share.
-struct File {
-    installation: Installation,
-    flags: Flags,
-    /// Declared before `loaded`, so that interpreters end before their files are removed.
-    pool: Pool,
-    notes: Notes,
-    loaded: OnceLock<Loaded>,
-}
-
-/// A file that an interpreter has loaded.
-struct Loaded {
-    place: Place,
-    launcher: Launcher,
-    defined: Defined,
-}
-
-impl File {
-    /// The command of an interpreter that runs the functions in `folder`.
-    fn command(&self, loaded: &Loaded, folder: &Path) -> Command {
-        let (place, environment) = (&loaded.place, self.installation.environment(folder));
-        let command =
-            loaded.launcher.command(&[], |words| place.command(&self.flags.sandbox, words, environment, folder));
-        Command { patience: (self.flags.timeout > 0).then(|| Duration::from_secs(self.flags.timeout)), ..command }
-    }
-
-    /// Starts an interpreter.
-    fn interpreter(&self, loaded: &Loaded) -> Result<Interpreter, AttemptError> {
-        let folder = loaded.place.files.attempt()?;
-        Interpreter::begin(&self.command(loaded, folder.path()), folder)
-    }
-
-    /// Loads the file once before the first task, so that an error in it is not retried for each task.
-    fn load(&self, folder: &Path, context: &Context<'_>) -> Result<&Loaded, Error> {
-        if let Some(loaded) = self.loaded.get() {
-            return Ok(loaded);
-        }
-        let (place, launcher) = self.installation.prepare(&self.flags.sandbox, folder, context)?;
-        let mut loaded = Loaded { place, launcher, defined: Defined::default() };
-        let first = self.interpreter(&loaded).and_then(|mut interpreter| {
-            loaded.defined = interpreter.loaded(context.observer, context.stop)?;
-            Ok(interpreter)
-        });
-        self.pool.put(first.map_err(|error| installation::unloaded(&self.installation.name, error, context))?);
-        Ok(self.loaded.get_or_init(|| loaded))
-    }
-}
-
-impl EncodeBatch for File {
-    fn encode(&self, batch: &Batch, observer: &dyn Observer, out: &mut Vec<u8>) -> Result<(), String> {
-        let note = rows::of_batch(batch, self.loaded.get().is_some_and(|loaded| loaded.defined.arrow), out)?;
-        note.iter().for_each(|note| self.notes.add(note, observer));
-        Ok(())
-    }
 }
 
 /// The functions of a job or of a pass, as its runner.
@@ -211,21 +122,52 @@ struct Functions {
     file: Arc<File>,
     rows: Rows,
     pass: Option<Pass>,
-    /// The small side of a join.
-    table: Option<Arc<Table>>,
+    /// Whether it writes the job's output as the pairs of a dataset.
+    pairs: bool,
+    table: Option<Broadcast>,
+    limit: Option<Limit>,
+}
+
+impl EncodeBatch for Functions {
+    fn encode(&self, batch: &Batch, observer: &dyn Observer, out: &mut Vec<u8>) -> Result<(), String> {
+        let is_arrow = self.read().map_or(self.file.defined().is_some_and(|file| file.arrow), |read| read.arrow);
+        rows::of_batch(batch, is_arrow, out)?.iter().for_each(|note| self.file.notes.add(note, observer));
+        Ok(())
+    }
 }
 
 impl Functions {
-    fn feeder(&self, attempt: &Attempt<'_>, loaded: &Loaded) -> Feeder {
-        let step =
-            loaded.defined.graph.as_ref().zip(self.pass.as_ref()).and_then(|(graph, pass)| graph.steps.get(pass.step));
+    fn plan(&self) -> Option<(&Plan, &Pass)> {
+        self.file.flags.plan.as_ref().zip(self.pass.as_ref())
+    }
+
+    /// How a Dataset reads the input of this pass.
+    fn read(&self) -> Option<&plan::Read> {
+        self.plan().and_then(|(plan, pass)| plan.read(pass))
+    }
+
+    fn reads_pairs(&self) -> bool {
+        self.pass.as_ref().is_some_and(|pass| !pass.reads.is_empty()) || self.read().is_some_and(|read| read.is_stored)
+    }
+
+    fn samples(&self) -> bool {
+        self.plan().is_some_and(|(plan, _)| plan.samples)
+    }
+
+    /// The number of records that an attempt needs, if not all.
+    fn room(&self, attempt: &Attempt<'_>) -> Option<u64> {
+        self.limit.as_ref().filter(|_| attempt.stage == Stage::Map).map(|limit| limit.room(attempt.task))
+    }
+
+    fn feeder(&self, attempt: &Attempt<'_>, room: Option<u64>) -> Feeder {
+        let (flags, pass) = (&self.file.flags, self.pass.as_ref());
+        let graph = self.file.defined().and_then(|defined| defined.graph.as_ref());
+        let step = graph.zip(pass).and_then(|(graph, pass)| graph.steps.get(pass.step));
         let keeps_unmatched = step.is_some_and(|step| step.join != Some(Join::Inner));
-        Feeder::new(
-            attempt,
-            self.pass.as_ref(),
-            self.table.clone().map(|table| Probe::new(table, keeps_unmatched)),
-            self.rows.writes,
-        )
+        let plan = flags.script.script.to_str().filter(|_| flags.resident);
+        let (reads_pairs, rows, pairs) = (self.reads_pairs(), self.rows.writes, self.pairs);
+        let probe = self.table.as_ref().map(|(table, _)| Probe::new(table.clone(), keeps_unmatched));
+        Feeder::new(attempt, &Settings { pass, reads_pairs, rows, pairs, plan, room }, probe)
     }
 
     /// Whether an attempt needs no interpreter, because it only passes the pairs of a dataset to the shuffle.
@@ -237,7 +179,7 @@ impl Functions {
 impl Runner for Functions {
     fn prepare(&self, folder: &Path, context: &Context<'_>) -> Result<(), Error> {
         let name = &self.file.installation.name;
-        match (&self.file.load(folder, context)?.defined.graph, &self.pass) {
+        match (&self.file.load(folder, context)?.graph, &self.pass) {
             (Some(_), None) => Err(Error::Usage(format!(
                 "{name} has steps that were not found when it was submitted or pushed; write them as steps = \
                  [step(…), …] in that file itself, and use `submit` or `app push`"
@@ -253,11 +195,15 @@ impl Runner for Functions {
     fn steps(&self, folder: &Path, context: &Context<'_>) -> Result<Option<Steps>, Error> {
         let file = self.file.clone();
         // An error shows when the file is shipped.
-        let text = std::fs::read(&file.flags.script.script).unwrap_or_default();
-        if self.pass.is_some() || !steps::may_be_in(&String::from_utf8_lossy(&text)) {
-            return Ok(None);
-        }
-        let Some(graph) = file.load(folder, context)?.defined.graph.clone() else { return Ok(None) };
+        let text =
+            || String::from_utf8_lossy(&std::fs::read(&file.flags.script.script).unwrap_or_default()).into_owned();
+        let graph = match &file.flags.plan {
+            _ if self.pass.is_some() => None,
+            Some(plan) => Some(plan.graph.clone()),
+            None if steps::may_be_in(&text()) => file.load(folder, context)?.graph.clone(),
+            None => None,
+        };
+        let Some(graph) = graph else { return Ok(None) };
         graph.check().map_err(|e| Error::Usage(format!("{}: {e}", file.installation.name)))?;
         if file.flags.map_only {
             return Err(Error::Usage("--map-only does not apply to steps; leave reduce out of a step instead".into()));
@@ -281,41 +227,69 @@ impl Runner for Functions {
     }
 
     fn divides_streams(&self) -> bool {
-        true
+        // The slices of a file have one number.
+        self.limit.is_none() && !self.samples()
     }
 
     fn batches(&self) -> Option<&dyn EncodeBatch> {
-        Some(&*self.file)
+        Some(self)
     }
 
     fn meaning(&self) -> Meaning {
         Meaning { key: key::written, values: |value| Values::read(value).map_or(1, |values| values.n as u64) }
     }
 
+    fn fingerprint(&self, attempt: &Attempt<'_>) -> Option<Digest> {
+        if self.is_unmapped(attempt) || self.limit.is_some() {
+            return None;
+        }
+        let (flags, pass) = (&self.file.flags, self.pass.as_ref());
+        let (step, source, work) = pass.map_or((0, 0, Work::MapReduce), |pass| (pass.step, pass.source, pass.work));
+        let maps = attempt.stage == Stage::Map && work != Work::Probe;
+        let name = if maps { format!("{step}/{source}") } else { format!("{step}/reduce") };
+        let code = (env!("CARGO_PKG_VERSION"), self.file.defined()?.fingerprints.get(&name)?, &flags.script.cmdenv);
+        let has_fixed_parts = flags.plan.is_none() && pass.is_none_or(|pass| pass.writes != Writes::Dataset);
+        let place = (has_fixed_parts.then_some(attempt.reduces), self.samples().then_some(attempt.task));
+        let input = (attempt.format.to_string(), attempt.skip_bad_records, self.table.as_ref().map(|table| &table.1));
+        let output = (self.rows.writes, self.pairs, self.plan().map(|(plan, pass)| plan.descends(pass)));
+        Some(Digest::of(serde_json::json!([code, place, input, output]).to_string().as_bytes()))
+    }
+
     fn begin<'r>(&'r self, attempt: &Attempt<'r>) -> Result<Box<dyn Session + 'r>, AttemptError> {
         let (file, pass) = (&*self.file, self.pass.as_ref());
         let failed = |what: &str| Failed { what: what.into(), words: Vec::new() };
+        let packer = Packer::new(self.plan().is_some_and(|(plan, pass)| plan.descends(pass)));
         if self.is_unmapped(attempt) {
             let side = pass.zip(attempt.split).and_then(|(pass, split)| pass.dataset_of(split.name));
             let side = side.ok_or_else(|| failed("its input is not the result of a step"))?;
-            return Ok(Box::new(Unmapped::new(side, attempt.reduces)));
+            return Ok(Box::new(Unmapped::new(side, attempt.reduces, packer)));
         }
-        let loaded = file.loaded.get().ok_or_else(|| failed("the files of its job are missing"))?;
-        let interpreter = match file.pool.take() {
+        let (pool, room) = (&file.interpreters.pool, self.room(attempt));
+        let loaded = file.interpreters.loaded.get().ok_or_else(|| failed("the files of its job are missing"))?;
+        let interpreter = match pool.take() {
             Some(interpreter) => interpreter,
             None => file.interpreter(loaded)?,
         };
-        Ok(Box::new(Task::new((&file.pool, &file.notes), interpreter, attempt, self.feeder(attempt, loaded))))
+        let limited =
+            self.limit.as_ref().zip(room).map(|(limit, room)| Limited { limit, task: attempt.task, room, left: room });
+        Ok(Box::new(Task::new(
+            (pool, &file.notes),
+            interpreter,
+            attempt,
+            (self.feeder(attempt, room), packer),
+            limited,
+        )))
     }
 
     fn keep(&self, attempt: &Attempt<'_>, input: &mut Input<'_>) -> Option<String> {
-        let loaded = self.file.loaded.get().filter(|_| !self.is_unmapped(attempt))?;
+        let is_seen = self.file.flags.raises || self.file.flags.debug;
+        let loaded = self.file.interpreters.loaded.get().filter(|_| !is_seen && !self.is_unmapped(attempt))?;
         let folder = loaded.place.files.attempt().ok()?;
         let mut command = self.file.command(loaded, folder.path());
         command.environment.push(("GRISTMILL_AGAIN".into(), "1".into()));
         // The input is kept as frames, as an interpreter reads it.
         let mut frames = |to: &mut dyn std::io::Write| {
-            let mut feeder = self.feeder(attempt, loaded);
+            let mut feeder = self.feeder(attempt, self.room(attempt));
             input(&mut Framed { feeder: &mut feeder, to })?;
             let written = feeder.finish().map_err(std::io::Error::other).and_then(|()| to.write_all(&feeder.frames));
             written.map_err(|source| Error::Write { action: "keep", path: "input".into(), source })
@@ -359,11 +333,12 @@ pub fn fuzz(bytes: &[u8]) {
         Some(())
     });
     let _ = pairs::write(bytes, &mut Vec::new());
-    let _ = pairs::Packer::default().pack_list(bytes, 3, &mut Vec::new());
+    let _ = Packer::new(true).pack_list(bytes, 3, &mut Vec::new());
     let _ = probe::table(&[bytes]);
     json::JsonRows::new(u64::MAX).push(bytes, &mut Vec::new());
     let _ = rows::store(bytes, &mut Vec::new());
-    let _ = Unmapped::new(0, 3).exchange(bytes, &mut Vec::new());
+    let _ = Unmapped::new(0, 3, Packer::default()).exchange(bytes, &mut Vec::new());
+    let _ = fold::Fold::default().push(b'+', bytes, &mut |_, _| Some(()));
     let (mut sorts, mut key, mut again) = (Vec::new(), Vec::new(), Vec::new());
     if key::encode(bytes, &mut sorts).is_some() {
         key::decode(&sorts, &mut key).expect("an encoded key can be decoded");

@@ -14,7 +14,7 @@ use super::marshal::{Reader, mark};
 
 /// Calls `f` with each pair of a list in which keys and values alternate, and the length of its key. `None` if it is no
 /// such list.
-fn each(list: &[u8], mut f: impl FnMut(&[u8], usize) -> Option<()>) -> Option<()> {
+pub(super) fn each(list: &[u8], mut f: impl FnMut(&[u8], usize) -> Option<()>) -> Option<()> {
     let mut reader = Reader(list.strip_prefix(&[mark::LIST])?);
     for _ in 0..reader.len()? / 2 {
         let (start, key) = (reader.0, reader.value()?.len());
@@ -41,6 +41,8 @@ pub(super) fn split(record: &[u8]) -> Option<(&[u8], &[u8])> {
 /// Turns keys with their values into the packed records of a mapper.
 #[derive(Default)]
 pub(super) struct Packer {
+    /// Whether keys sort in reverse. They must be tuples, whose encoding has an end mark.
+    descends: bool,
     sorted: Vec<u8>,
     key: Vec<u8>,
     value: Vec<u8>,
@@ -53,6 +55,10 @@ pub(super) const TOO_LARGE: &str =
     "its pairs exceed a limit: 16 KiB for integers in keys, 100 levels of tuples, 1 GiB for a key with its values";
 
 impl Packer {
+    pub(super) fn new(descends: bool) -> Self {
+        Self { descends, ..Self::default() }
+    }
+
     /// Appends a record for one of `parts` parts: `part`, or else the one that the key's hash chooses. `None` if the key
     /// or the record is too large.
     pub(super) fn pack(
@@ -63,7 +69,10 @@ impl Packer {
         out: &mut Vec<u8>,
     ) -> Option<()> {
         [&mut self.sorted, &mut self.key, &mut self.value].into_iter().for_each(Vec::clear);
-        let same = key::encode(key, &mut self.sorted)?;
+        let same = key::encode(key, &mut self.sorted)? && !self.descends;
+        if self.descends {
+            self.sorted.iter_mut().for_each(|byte| *byte = !*byte);
+        }
         packed::number(part.unwrap_or_else(|| packed::part_of(&self.sorted, parts)), parts, &mut self.key);
         self.key.extend_from_slice(&self.sorted);
         Values { key: (!same).then_some(key), ..values }.write(&mut self.value);
@@ -71,7 +80,13 @@ impl Packer {
     }
 
     /// Appends the record of one pair, which comes from this source of a join.
-    fn pack_pair(&mut self, (key, bytes): (&[u8], &[u8]), side: usize, parts: u32, out: &mut Vec<u8>) -> Option<()> {
+    pub(super) fn pack_pair(
+        &mut self,
+        (key, bytes): (&[u8], &[u8]),
+        side: usize,
+        parts: u32,
+        out: &mut Vec<u8>,
+    ) -> Option<()> {
         let values = Values { key: None, side, pickled: bytes.starts_with(&[mark::BYTES]), n: 1, bytes };
         self.pack((None, parts), key, values, out)
     }
@@ -92,8 +107,8 @@ pub(super) struct Unmapped {
 }
 
 impl Unmapped {
-    pub(super) fn new(side: usize, parts: u32) -> Self {
-        Self { side, parts, reader: records::Reader::default(), packer: Packer::default() }
+    pub(super) fn new(side: usize, parts: u32, packer: Packer) -> Self {
+        Self { side, parts, reader: records::Reader::default(), packer }
     }
 }
 
@@ -129,7 +144,7 @@ mod tests {
     fn pairs_reach_the_shuffle_with_their_side() {
         let (mut dataset, mut out, mut got) = (Vec::new(), Vec::new(), Vec::new());
         write(LIST, &mut dataset).unwrap();
-        let mut task = Unmapped::new(3, 1);
+        let mut task = Unmapped::new(3, 1, Packer::default());
         for byte in dataset.chunks(1) {
             assert_eq!(task.exchange(byte, &mut out), Ok(1));
         }
@@ -146,7 +161,7 @@ mod tests {
     fn damaged_pairs_fail_the_task() {
         assert!((0..LIST.len()).all(|n| write(&LIST[..n], &mut Vec::new()).is_none()));
         for dataset in [&b"N\xf5"[..], b"NNN\xf5", b"NN"] {
-            let mut task = Unmapped::new(0, 1);
+            let mut task = Unmapped::new(0, 1, Packer::default());
             let done = task.exchange(dataset, &mut Vec::new()).and_then(|_| task.finish(&mut Vec::new()));
             assert_eq!(done.unwrap_err().what, DAMAGED);
         }

@@ -1,23 +1,25 @@
 //! Runs a task in an interpreter: sends frames of input, and handles the frames that it returns. The other side is
-//! `harness/gristmill_frames.py`, and `feeder` packs the frames of input.
+//! `_worker/frames.py`, and `feeder` packs the frames of input.
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering};
 use std::sync::{LazyLock, Mutex};
 
+use gristmill_engine::format::records;
 use gristmill_engine::job::Observer;
-use gristmill_engine::runner::{Attempt, AttemptError, Bad, Counters, Failed, Session};
+use gristmill_engine::runner::{Attempt, Bad, Counters, Failed, Session};
 use gristmill_engine::stats::counters;
 use gristmill_engine::steps::Graph;
 use gristmill_engine::sync::lock;
 use serde::Deserialize;
 
+use super::attached::Attached;
 use super::feeder::value::Values;
 use super::feeder::{Feeder, first};
+use super::fold::{Emit, Fold};
 use super::marshal::Reader;
 use super::pairs::{self, Packer, TOO_LARGE};
 use super::rows;
-use crate::process::Command;
 use crate::process::folder::Folder;
 use crate::process::session::Process;
 
@@ -28,16 +30,40 @@ const BY_HASH: u32 = u32::MAX;
 
 /// A process with the functions of a job, which runs one task after the other. Dropping it also removes its folder.
 pub(super) struct Interpreter {
-    process: Process,
+    channel: Channel,
     _folder: Folder,
     /// Output that is not a whole frame yet.
     inbox: Vec<u8>,
 }
 
+/// The way to an interpreter.
+pub(super) enum Channel {
+    Supervised(Box<Process>),
+    Attached(Attached),
+}
+
 impl Interpreter {
-    /// Starts an interpreter. It has not loaded the functions yet.
-    pub(super) fn begin(command: &Command, folder: Folder) -> Result<Self, AttemptError> {
-        Ok(Self { process: Process::begin(command)?, _folder: folder, inbox: Vec::new() })
+    /// An interpreter that has not loaded the functions yet.
+    pub(super) fn new(channel: Channel, folder: Folder) -> Self {
+        Self { channel, _folder: folder, inbox: Vec::new() }
+    }
+
+    /// Its process, if this program reads its standard error.
+    fn process(&mut self) -> Option<&mut Process> {
+        if let Channel::Supervised(process) = &mut self.channel { Some(process) } else { None }
+    }
+
+    /// Passes the lines that it has printed to an observer.
+    fn log(&mut self, observer: &dyn Observer, task: &str) {
+        self.process().into_iter().flat_map(Process::take_lines).for_each(|line| observer.log(task, &line));
+    }
+
+    /// A failure that the code has reported, with the lines that it has printed.
+    fn failed(&mut self, what: String, words: Vec<String>) -> Failed {
+        match self.process() {
+            Some(process) => process.failed(what, words),
+            None => Failed { what, words },
+        }
     }
 
     /// Waits for the functions to be loaded, or for `stop`. Returns what the file defines.
@@ -47,7 +73,7 @@ impl Interpreter {
                 return Err(failed("the job was stopped"));
             }
             self.exchange(&[])?;
-            self.process.take_lines().for_each(|line| observer.log("setup", &line));
+            self.log(observer, "setup");
             if let Some(frame) = first(&self.inbox).map_err(failed)? {
                 let defined: Defined = serde_json::from_slice(frame.payload).unwrap_or_default();
                 defined.notes.iter().for_each(|note| observer.note(note));
@@ -56,7 +82,7 @@ impl Interpreter {
                 self.inbox.drain(..len);
                 return told.map_or(Ok(defined), |payload| {
                     let ReportedFailure { what, words, .. } = ReportedFailure::of(&payload);
-                    Err(self.process.failed(what, words))
+                    Err(self.failed(what, words))
                 });
             }
         }
@@ -64,28 +90,36 @@ impl Interpreter {
 
     /// Sends input and reads the output that is available. Returns how many bytes were sent.
     fn exchange(&mut self, input: &[u8]) -> Result<usize, Failed> {
-        let given = self.process.exchange(input, &mut self.inbox);
-        match given.and_then(|given| Ok((given, self.process.has_ended()?))) {
-            Ok((given, false)) => Ok(given),
-            other => {
-                // A frame with the code's error explains more than the exit status, whichever was noticed first.
-                self.process.drain(&mut self.inbox);
-                let mut at = 0;
-                while let Ok(Some(frame)) = first(&self.inbox[at..]) {
-                    if frame.kind == b'X' {
-                        return Ok(other.map_or(0, |(given, _)| given));
-                    }
-                    at += frame.len;
-                }
-                other?;
-                Err(self.process.failed("it ended before the task was complete".into(), Vec::new()))
-            }
+        let Self { channel, inbox, .. } = self;
+        let (given, has_ended) = match channel {
+            Channel::Attached(attached) => (Ok(attached.exchange(input, inbox)), attached.has_ended),
+            Channel::Supervised(process) => match process.exchange(input, inbox) {
+                Ok(given) => process.has_ended().map_or_else(|e| (Err(e), true), |has_ended| (Ok(given), has_ended)),
+                failure => (failure, true),
+            },
+        };
+        if !has_ended {
+            return given;
         }
+        if let Channel::Supervised(process) = channel {
+            process.drain(inbox);
+        }
+        // A frame with the code's error explains more than the exit status, whichever was noticed first.
+        let mut at = 0;
+        while let Ok(Some(frame)) = first(&inbox[at..]) {
+            if frame.kind == b'X' {
+                return Ok(given.unwrap_or(0));
+            }
+            at += frame.len;
+        }
+        given?;
+        Err(self.failed("it ended before the task was complete".into(), Vec::new()))
     }
 }
 
 /// The message that the functions are loaded.
 #[derive(Default, Deserialize)]
+#[serde(default)]
 pub(super) struct Defined {
     /// Likely mistakes in the file.
     notes: Vec<String>,
@@ -93,6 +127,32 @@ pub(super) struct Defined {
     pub(super) graph: Option<Graph>,
     /// Whether it takes batches of Arrow.
     pub(super) arrow: bool,
+    /// For a checkpoint, the digests of its functions: `STEP/SOURCE` for the map of a source, and `STEP/reduce`.
+    pub(super) fingerprints: BTreeMap<String, String>,
+}
+
+impl Defined {
+    pub(super) fn of_plan(graph: Graph, fingerprints: BTreeMap<String, String>) -> Self {
+        Self { graph: Some(graph), fingerprints, ..Self::default() }
+    }
+}
+
+/// Counts the records of a job that needs only its first ones.
+pub(super) struct Limit {
+    most: u64,
+    /// The records of each task so far, by its number.
+    taken: Mutex<BTreeMap<u32, u64>>,
+}
+
+impl Limit {
+    pub(super) fn new(most: u64) -> Self {
+        Self { most, taken: Mutex::default() }
+    }
+
+    /// The most records that are needed of a task.
+    pub(super) fn room(&self, task: u32) -> u64 {
+        lock(&self.taken).range(..task).fold(self.most, |room, (_, taken)| room.saturating_sub(*taken))
+    }
 }
 
 /// The notes that a job's tasks have given on this machine.
@@ -134,7 +194,11 @@ fn failed(what: &str) -> Failed {
 
 /// Interpreters that wait for tasks. Each uses memory, so all jobs of this process together keep at most one per core.
 #[derive(Default)]
-pub(super) struct Pool(Mutex<Vec<Interpreter>>);
+pub(super) struct Pool {
+    waiting: Mutex<Vec<Interpreter>>,
+    /// Whether they wait for later jobs too. They do not count then, or they would leave other jobs none.
+    is_resident: bool,
+}
 
 /// Number of waiting interpreters in all pools.
 static IDLE: AtomicUsize = AtomicUsize::new(0);
@@ -143,22 +207,27 @@ static CORES: LazyLock<usize> =
     LazyLock::new(|| std::thread::available_parallelism().map_or(1, std::num::NonZero::get));
 
 impl Pool {
+    pub(super) fn resident() -> Self {
+        Self { waiting: Mutex::default(), is_resident: true }
+    }
+
     pub(super) fn take(&self) -> Option<Interpreter> {
-        let interpreter = lock(&self.0).pop()?;
-        IDLE.fetch_sub(1, Ordering::Relaxed);
+        let interpreter = lock(&self.waiting).pop()?;
+        IDLE.fetch_sub((!self.is_resident).into(), Ordering::Relaxed);
         Some(interpreter)
     }
 
     pub(super) fn put(&self, interpreter: Interpreter) {
-        if IDLE.fetch_update(Ordering::Relaxed, Ordering::Relaxed, |n| (n < *CORES).then_some(n + 1)).is_ok() {
-            lock(&self.0).push(interpreter);
+        let count = || IDLE.fetch_update(Ordering::Relaxed, Ordering::Relaxed, |n| (n < *CORES).then_some(n + 1));
+        if self.is_resident || count().is_ok() {
+            lock(&self.waiting).push(interpreter);
         }
     }
 }
 
 impl Drop for Pool {
     fn drop(&mut self) {
-        IDLE.fetch_sub(lock(&self.0).len(), Ordering::Relaxed);
+        IDLE.fetch_sub(lock(&self.waiting).len(), Ordering::Relaxed);
     }
 }
 
@@ -185,6 +254,19 @@ pub(super) struct Task<'t> {
     counters: Option<Counters>,
     bad: Vec<Bad>,
     packer: Packer,
+    fold: Fold,
+    /// The kind of frame that the folded pairs stand for.
+    folds_to: u8,
+    limited: Option<Limited<'t>>,
+}
+
+/// A task that needs only its first records.
+pub(super) struct Limited<'l> {
+    pub(super) limit: &'l Limit,
+    pub(super) task: u32,
+    /// Number of records that it needed at its start, and that it still needs.
+    pub(super) room: u64,
+    pub(super) left: u64,
 }
 
 impl<'t> Task<'t> {
@@ -192,9 +274,10 @@ impl<'t> Task<'t> {
         (pool, notes): (&'t Pool, &'t Notes),
         mut interpreter: Interpreter,
         attempt: &Attempt<'t>,
-        feeder: Feeder,
+        (feeder, packer): (Feeder, Packer),
+        limited: Option<Limited<'t>>,
     ) -> Self {
-        interpreter.process.begin_attempt();
+        interpreter.process().into_iter().for_each(Process::begin_attempt);
         Self {
             pool,
             notes: (notes, attempt.observer),
@@ -212,7 +295,10 @@ impl<'t> Task<'t> {
             finished: false,
             counters: None,
             bad: Vec::new(),
-            packer: Packer::default(),
+            packer,
+            fold: Fold::default(),
+            folds_to: b'S',
+            limited,
         }
     }
 
@@ -220,7 +306,7 @@ impl<'t> Task<'t> {
     fn step(&mut self, out: &mut Vec<u8>) -> Result<(), Failed> {
         let Some(interpreter) = &mut self.interpreter else { return Ok(()) };
         let stepped = interpreter.exchange(&self.feeder.frames[self.sent..]);
-        interpreter.process.take_lines().for_each(|line| self.observer.log(&self.name, &line));
+        interpreter.log(self.observer, &self.name);
         if let Ok(given) = stepped {
             self.sent += given;
             // With a slow interpreter some frames always wait. Moving them costs no more than sending the others did.
@@ -254,6 +340,18 @@ impl<'t> Task<'t> {
             b'P' | b'Q' => self.pairs(payload, kind == b'Q', out).ok_or_else(|| failed(TOO_LARGE)),
             b'S' => self.packer.pack_list(payload, self.parts, out).ok_or_else(|| failed(TOO_LARGE)),
             b'W' => pairs::write(payload, out).ok_or_else(|| failed("its pairs are invalid")),
+            b'U' => {
+                let ([operation, kind], list) = payload.split_first_chunk().ok_or_else(|| failed(TOO_LARGE))?;
+                self.folds_to = *kind;
+                self.fold(out, |fold, emit| fold.push(*operation, list, emit))
+            }
+            b'Y' => {
+                if let Some((limited, left)) = self.limited.as_mut().zip(payload.first_chunk()) {
+                    limited.left = u64::from_le_bytes(*left);
+                    lock(&limited.limit.taken).insert(limited.task, limited.room.saturating_sub(limited.left));
+                }
+                Ok(())
+            }
             b'R' => rows::store(payload, out).map_err(failed),
             b'N' => {
                 self.notes.0.add(&String::from_utf8_lossy(payload), self.notes.1);
@@ -274,20 +372,37 @@ impl<'t> Task<'t> {
             b'D' => {
                 let counters = serde_json::from_slice(payload);
                 self.counters = Some(counters.map_err(|e| failed(&format!("its counters are invalid: {e}")))?);
-                Ok(())
+                self.fold(out, Fold::flush)
             }
             b'X' => {
                 let Some(interpreter) = &mut self.interpreter else { return Ok(()) };
                 let ReportedFailure { what, words, done } = ReportedFailure::of(payload);
                 let traceback = if self.logs_traceback { words.clone() } else { Vec::new() };
-                let failed = interpreter.process.failed(what, words);
-                interpreter.process.take_lines().chain(traceback).for_each(|line| self.observer.log(&self.name, &line));
+                let failed = interpreter.failed(what, words);
+                interpreter.log(self.observer, &self.name);
+                traceback.iter().for_each(|line| self.observer.log(&self.name, line));
                 self.done = done;
                 Err(failed)
             }
             // A heartbeat, or the message that the functions are loaded.
             _ => Ok(()),
         }
+    }
+
+    /// Calls `step` with the fold, and with the function that converts its pairs into records.
+    fn fold(
+        &mut self,
+        out: &mut Vec<u8>,
+        step: impl FnOnce(&mut Fold, &mut Emit<'_>) -> Option<()>,
+    ) -> Result<(), Failed> {
+        let mut emit = |pair: &[u8], key| {
+            if self.folds_to == b'S' {
+                return self.packer.pack_pair(pair.split_at(key), 0, self.parts, out);
+            }
+            records::write(pair, out);
+            Some(())
+        };
+        step(&mut self.fold, &mut emit).ok_or_else(|| failed(TOO_LARGE))
     }
 
     /// Converts pairs into records; `None` if they are invalid.
@@ -305,6 +420,9 @@ impl<'t> Task<'t> {
 
 impl Session for Task<'_> {
     fn exchange(&mut self, input: &[u8], out: &mut Vec<u8>) -> Result<usize, Failed> {
+        if self.has_enough() {
+            return Ok(input.len());
+        }
         let room = WAITING.saturating_sub(self.feeder.frames.len() - self.sent);
         let taken = self.feeder.push(&input[..input.len().min(room)]).map_err(failed)?;
         self.taken += taken as u64;
@@ -317,29 +435,44 @@ impl Session for Task<'_> {
 
     fn finish(&mut self, out: &mut Vec<u8>) -> Result<Option<Counters>, Failed> {
         if !self.finished {
-            self.feeder.finish().map_err(failed)?;
+            if self.has_enough() {
+                self.feeder.end()
+            } else {
+                self.feeder.finish().map_err(failed)?
+            }
             self.feeder.note().iter().for_each(|note| self.notes.0.add(note, self.notes.1));
             self.finished = true;
         }
         self.step(out)?;
         let Some(mut counters) = self.counters.take() else { return Ok(None) };
         if let Some(mut interpreter) = self.interpreter.take() {
-            interpreter.process.settle();
-            interpreter.process.take_lines().for_each(|line| self.observer.log(&self.name, &line));
-            for (name, n) in interpreter.process.counters() {
-                counters::add(&mut counters, name, n);
+            if let Some(process) = interpreter.process() {
+                process.settle();
+                process.counters().into_iter().for_each(|(name, n)| counters::add(&mut counters, name, n));
             }
+            interpreter.log(self.observer, &self.name);
             self.pool.put(interpreter);
         }
         Ok(Some(counters))
     }
 
+    fn has_enough(&self) -> bool {
+        self.limited.as_ref().is_some_and(|limited| limited.left == 0)
+    }
+
     fn so_far(&self) -> Option<(&Counters, Option<&str>)> {
-        self.interpreter.as_ref().map(|interpreter| interpreter.process.so_far())
+        if let Channel::Supervised(process) = &self.interpreter.as_ref()?.channel {
+            Some(process.so_far())
+        } else {
+            None
+        }
     }
 
     fn bad_records(&mut self) -> Vec<Bad> {
-        self.bad.append(&mut self.feeder.bad_records());
+        // The feeder is ahead of the interpreter, so its bad records may lie beyond the limit.
+        if !self.has_enough() {
+            self.bad.append(&mut self.feeder.bad_records());
+        }
         self.bad.sort_by_key(|bad| bad.at);
         std::mem::take(&mut self.bad)
     }

@@ -11,3 +11,5 @@ pub(crate) mod man;
 #[cfg(feature = "cluster")]
 pub(crate) mod raft;
 pub(crate) mod run;
+#[cfg(feature = "scripts")]
+pub(crate) mod session;

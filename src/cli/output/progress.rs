@@ -108,6 +108,12 @@ impl ProgressObserver {
         Self { program: talks.then(|| program.into()), ..Self::default() }
     }
 
+    /// Counters of a job whose log lines wait among its notes.
+    #[cfg(feature = "scripts")]
+    pub(crate) fn queued() -> Self {
+        Self { program: Some(String::new()), barred: true.into(), ..Self::default() }
+    }
+
     /// Records the pieces of work of each thread, if a page shows them.
     #[cfg(feature = "ui")]
     pub(crate) fn with_pieces(self, shown: bool) -> Self {
@@ -126,7 +132,7 @@ impl ProgressObserver {
     }
 
     /// What the job does now, as one line.
-    fn line(&self, sized: bool) -> String {
+    pub(crate) fn line(&self, sized: bool) -> String {
         let step = lock(&self.step).clone();
         let line = |now: Now| format!("{step}{} {}{}", name(now.phase), now.text(sized), self.counted());
         self.now().map_or_else(|| self.preparation(), line).trim_end().into()

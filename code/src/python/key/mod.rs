@@ -5,7 +5,7 @@
 //! decoding would return another type, `encode` reports it, and the value carries the original key.
 //!
 //! A number is encoded as its integer part, truncated towards zero (two bytes for sign and length, then its bytes), and
-//! its fraction. `gristmill_keys.py` turns keys of other types into tuples that begin with `...` or `StopIteration`.
+//! its fraction. `_worker/keys.py` turns keys of other types into tuples that begin with `...` or `StopIteration`.
 
 use super::marshal::{Reader, mark};
 
@@ -355,7 +355,8 @@ fn again(bytes: &mut Reader<'_>, out: &mut Vec<u8>, depth: usize) -> Option<()> 
     Some(())
 }
 
-fn number(negative: bool, magnitude: &[u8], out: &mut Vec<u8>) {
+/// Appends an integer in marshal's format.
+pub(super) fn number(negative: bool, magnitude: &[u8], out: &mut Vec<u8>) {
     let small = magnitude.len() <= 4;
     let n = magnitude.iter().fold(0i64, |n, byte| if small { n << 8 | i64::from(*byte) } else { 0 });
     match i32::try_from(if negative { -n } else { n }) {

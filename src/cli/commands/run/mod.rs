@@ -54,6 +54,14 @@ impl UnlistedJob {
         if let Ok(Some(more)) = matches.try_get_many::<OsString>("job.more-input") {
             flags.input.extend(more.flat_map(|list| inputs::divided(list)));
         }
+        #[cfg(feature = "scripts")]
+        if matches.ids().any(|id| {
+            let id = id.as_str();
+            gristmill_code::python::SERIAL.contains(&id)
+                && matches.value_source(id) == Some(clap::parser::ValueSource::CommandLine)
+        }) {
+            flags.threads = Some(1);
+        }
         let request = Request::new(matches, flags.has_inputs()).map_err(Failure::Usage)?;
         flags.check(request.keep.is_some())?;
         let job = entry.job(matches, Files::Here)?;

@@ -139,6 +139,8 @@ fn the_job_outlives_its_command_and_is_listed_once() {
     assert!(cluster.ask(&format!("job retry {pass}")).err.contains(&format!("is a pass of job {job}")));
     let page = http(&cluster.masters[0].address, "GET", &format!("/ui/jobs/{job}"), "", "").1;
     assert_eq!(page.matches("class=\"bytes\"").count(), 5, "{page}");
+    let steps = shown(&mut cluster, &format!("job show {job}"))["steps"].as_array().unwrap().clone();
+    assert!(page.contains(">Time<") && steps.iter().all(|step| step["duration_ms"].as_u64() > Some(0)), "{steps:?}");
 }
 
 #[test]
@@ -175,7 +177,34 @@ fn a_pushed_app_with_steps_runs_through_the_api_and_after_another_job() {
 }
 
 #[test]
-fn failures_name_their_step_and_leave_nothing() {
+fn parameters_reach_a_pushed_app_by_submit_the_api_and_the_form() {
+    let mut cluster = Cluster::with(Folder::new(), 1, 1, PROCESSES);
+    let code = "import gristmill, os\ndef map(_, line): yield gristmill.params['a'], os.environ['B']";
+    cluster.folder.file("shown.py", code);
+    cluster.folder.file("store/in", "x\n");
+    assert_eq!(cluster.ask("app push shown shown.py").code, Some(0));
+    assert_eq!(cluster.ask("submit shown in -o submit --param a=1 --env B=2").code, Some(0));
+    let at = cluster.masters[0].address.clone();
+    let mut app =
+        serde_json::from_str::<Value>(&http(&at, "GET", "/v1/pushed", "", "").1).unwrap()["apps"][0]["app"].take();
+    app["arguments"].as_array_mut().unwrap().extend([json!("--param=a=1"), json!("--env=B=2")]);
+    let request = json!({"key": "api", "spec": {"app": app, "inputs": ["in"], "output": "api"}});
+    http(&at, "POST", "/v1/jobs", JSON, &request.to_string());
+    let headers = format!("Content-Type: application/x-www-form-urlencoded\r\nOrigin: http://{at}\r\n");
+    http(
+        &at,
+        "POST",
+        "/ui/submit",
+        &headers,
+        "key=k&app=shown%401&inputs=in&output=form&flags=--param+a%3D1+--env+B%3D2",
+    );
+    for output in ["submit", "api", "form"] {
+        until(output, || cluster.folder.run(&format!("cat store/{output}")).out == "1\t2\n");
+    }
+}
+
+#[test]
+fn failures_name_their_step() {
     let mut cluster = Cluster::with(Folder::new(), 1, 1, PROCESSES);
     cluster.folder.file("store/in", "a\n");
     cluster.folder.file("store/taken/file", "");
@@ -198,5 +227,35 @@ fn failures_name_their_step_and_leave_nothing() {
         done.code == Some(3) && done.err.contains("gristmill: step bad: ") && done.err.contains("ZeroDivision"),
         "{done:?}"
     );
-    cluster.wait_until_cleared();
+}
+
+#[test]
+fn a_retry_begins_at_the_failed_step_unless_a_finished_one_is_stale() {
+    let mut cluster = Cluster::with(Folder::new(), 1, 1, PROCESSES);
+    let code = "inputs = ['a', 'b', 'c']\ndef one(key, line): yield 0, int(line)\ndef add(_, a, b): return sum(a) + sum(b)\n\
+        steps = [step(inputs='a', map=one), step(inputs=['1', 'b'], map={'b': one}, reduce=add), \
+        step(inputs=['2', 'c'], map={'c': one}, reduce=add)]";
+    save(&cluster.folder, code);
+    ["a", "b", "c"]
+        .iter()
+        .zip(["1", "x", "x"])
+        .for_each(|(name, text)| drop(cluster.folder.file(&format!("store/{name}"), text)));
+    let job = String::from(
+        cluster.ask("submit python job.py --input a=a --input b=b --input c=c -o out --attempts 1 --detach").out.trim(),
+    );
+    // Corrects an input, retries a failed job, and returns the new job with the labels of its passes.
+    let mut retry = |job: &str, (name, text): (&str, &str)| {
+        cluster.ask(&format!("job watch {job}"));
+        cluster.folder.file(&format!("store/{name}"), text);
+        let job = String::from(cluster.ask(&format!("job retry {job}")).out.trim());
+        cluster.ask(&format!("job watch {job}"));
+        let events = cluster.ask(&format!("job events {job}")).out;
+        (job, [1, 2, 3].map(|step| events.contains(&format!("step {step}"))))
+    };
+    let (second, steps) = retry(&job, ("b", "20"));
+    assert_eq!(steps, [false, true, true]);
+    let (third, steps) = retry(&second, ("a", "44"));
+    assert_eq!(steps, [true; 3]);
+    assert_eq!(retry(&third, ("c", "300")).1, [false, false, true]);
+    assert_eq!(cluster.folder.out("cat store/out"), "0\t364\n");
 }

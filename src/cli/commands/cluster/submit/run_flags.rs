@@ -23,7 +23,11 @@ const TAKEN: [(&str, Option<&str>); 5] = [
 ];
 
 /// Ids of the flags that `submit` refuses, each with the reason.
-const REFUSED: [(&str, &str); 6] = [
+const REFUSED: [(&str, &str); 10] = [
+    ("job.checkpoint", "it repeats only the tasks of a lost worker; --keep-steps keeps the results of steps"),
+    ("job.debug", "use `run --debug` over files of this machine"),
+    ("job.limit", "use `run --limit` over files of this machine"),
+    ("job.attach", "only a job on this machine can run in its caller"),
     ("job.threads", "tasks run in the slots of workers; see `worker --slots`"),
     ("job.memory", "each task gets a share of `worker --memory`"),
     ("job.chunk-size", "workers choose it; --map-task-size sets the input of each task"),

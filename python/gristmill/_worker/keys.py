@@ -15,8 +15,9 @@ from datetime import date, datetime, time, timedelta
 from decimal import Decimal
 from typing import Any
 
-from gristmill_types import Unknown, is_missing, is_named, is_uuid, simpler, tagged
-from gristmill_values import PLAIN, Wrong, shown
+from gristmill._worker.classes import dumps
+from gristmill._worker.types import Unknown, is_missing, is_named, is_uuid, simpler, tagged
+from gristmill._worker.values import PLAIN, Wrong, shown
 
 TYPES = "str, bytes, numbers, None, dates, times, Decimals, UUIDs, enums, frozensets, frozen dataclasses or tuples of these"
 # Most digits of a Decimal on either side of its point.
@@ -32,7 +33,7 @@ def sent(key: Any) -> Any:
     if not changed:
         return plain
     try:
-        return StopIteration, plain, pickle.dumps(key, 5)
+        return StopIteration, plain, dumps(key)
     except Exception as error:
         # A named tuple that a function has defined still works as a plain one.
         if all(map(is_named, changed)):

@@ -11,7 +11,8 @@ import itertools
 import pickle
 from typing import Any, Callable, Iterable, Iterator, NamedTuple, Optional, Sequence
 
-from gristmill_values import PLAIN, outputs, unpickled
+from gristmill._worker.classes import dumps
+from gristmill._worker.values import PLAIN, outputs, unpickled
 
 Function = Optional[Callable[..., Any]]
 
@@ -108,6 +109,8 @@ class Functions(NamedTuple):
     partition: Function = None
     shuffle: Function = None
     join: Function = None
+    # Of a Dataset: they take the place of map, and get the results of reduce and join.
+    operators: Sequence[Callable[[Any], Any]] = ()
 
 
 def has_steps(file: dict[str, Any]) -> bool:
@@ -193,9 +196,9 @@ def nested_loops(join: Callable[..., Any], how: str) -> Function:
 
     def calls(key: Any, sides: Sequence[Sequence[Any]]) -> Iterator[tuple[Any, Any, Any]]:
         lefts, rights = sides
-        rights = rights or ([None] if how == "left" else [])
+        rights = rights or ([None] if how in ("left", "full") else [])
         is_shared = len(lefts) > 1
-        for left in lefts or ([None] if how == "right" else []):
+        for left in lefts or ([None] if how in ("right", "full") else []):
             for own, right in zip(copies(left, len(rights)), rights):
                 yield key, own, next(copies(right, 2)) if is_shared else right
 
@@ -205,7 +208,7 @@ def nested_loops(join: Callable[..., Any], how: str) -> Function:
 def copies(value: Any, n: int) -> Iterator[Any]:
     """A value for each of n calls of a function, which may change it. The last one is the value itself."""
     if n > 1 and type(value) not in PLAIN:
-        packed = pickle.dumps(value, 5)
+        packed = dumps(value)
         return itertools.chain(map(pickle.loads, itertools.repeat(packed, n - 1)), (value,))
     return itertools.repeat(value, n)
 

@@ -10,6 +10,7 @@ import sys
 from collections.abc import Collection, Mapping
 from datetime import date, datetime, time, timedelta, timezone
 from decimal import Decimal
+from itertools import chain
 from typing import Any
 
 EPOCH = datetime(1970, 1, 1)
@@ -128,3 +129,12 @@ def as_json(value: Any) -> Any:
     if isinstance(value, Decimal):
         return format(value, "f")
     return str(value) if is_uuid(value) else simpler(value)
+
+
+def as_arrow(rows: list[Any]) -> Any:
+    """A batch of pyarrow with all columns of these rows. Records that are no dictionaries are the column `value`."""
+    import pyarrow
+
+    rows = [row if isinstance(row, dict) else {"value": row} for row in rows]
+    names = dict.fromkeys(chain.from_iterable(rows))
+    return pyarrow.RecordBatch.from_pydict({name: [row.get(name) for row in rows] for name in names})

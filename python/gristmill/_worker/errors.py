@@ -2,18 +2,18 @@
 
 from __future__ import annotations
 
-import os
 import traceback
 from typing import Any
 
 from gristmill_site import denied_folders
-from gristmill_task import Task
-from gristmill_values import Wrong, shown, state
+
+from gristmill._worker.task import Task
+from gristmill._worker.values import Wrong, shown, state
 
 
 def is_ours(path: str) -> bool:
     # Only the name of the folder is compared: Python resolves links in the paths of modules, but not in that of the program.
-    return os.path.basename(os.path.dirname(path)) == os.path.basename(os.path.dirname(__file__))
+    return "/.harness/" in path
 
 
 def without_ours(told: traceback.TracebackException | None) -> None:
@@ -40,8 +40,9 @@ def advice(error: BaseException, task: Task | None) -> str:
     return ""
 
 
-def told(error: BaseException, name: str, task: Task | None) -> dict[str, Any]:
-    """The description of an error in the job's code."""
+def told(error: BaseException, name: str, raises: bool) -> dict[str, Any]:
+    """The description of an error in the job's code. `raises`: a Python program has started the job, and raises it again."""
+    task: Task | None = state.task
     last_frame = traceback.extract_tb(error.__traceback__)[-1]
     if isinstance(error, RuntimeError) and isinstance(error.__cause__, StopIteration) and is_ours(last_frame.filename):
         # Python turns a StopIteration that leaves a generator into a RuntimeError. Show the original.
@@ -62,6 +63,10 @@ def told(error: BaseException, name: str, task: Task | None) -> dict[str, Any]:
     ours = [frame for frame in frames if frame.filename == name]
     if ours:
         what += f" ({name}, line {ours[-1].lineno}, in {ours[-1].name})"
+    if raises and not isinstance(error, Wrong):
+        from gristmill._worker.raised import as_line
+
+        words.insert(0, as_line(error, what, words))
     if task and state.at is not None and getattr(error, "has_record", True):
         what += f", at {shown(state.at)}"
     return {"what": what + advice(error, task), "words": words, "done": task.done() if task else 0}

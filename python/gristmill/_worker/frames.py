@@ -10,7 +10,8 @@ In:  T task (JSON), L lines, R records (each after its length), C rows (the byte
 Out: I functions of the file (JSON), P pairs (the part in 32 bits, then a dict from keys to values), Q the same with pickled
      values, S pairs that are not grouped, W pairs for a later step, O lines of the output, R rows one after the other, N a
      note, B a bad record (its offset in 64 bits, the length of the reason in 32 bits, the reason, the record), A a frame of
-     records was processed, K heartbeat, D a task is complete (JSON), X the job's code failed (JSON).
+     records was processed, K heartbeat, D a task is complete (JSON), X the job's code failed (JSON), U numbers to
+     fold (+, < or >, then S or W and the content of such a frame), Y how many more records a limited task takes (64 bits).
 M, S and W are a list in which keys and values alternate; a value of type bytes is a pickled list of the real value.
 Other structured content has the format of the module marshal, version 2.
 """
@@ -29,7 +30,7 @@ import threading
 import time
 from typing import Any, Callable
 
-from gristmill_keys import restored
+from gristmill._worker.keys import restored
 
 HEAD = struct.Struct("<IB")
 # Target bytes of a frame of pairs.
@@ -63,36 +64,45 @@ def as_json(value: object) -> bytes:
     return json.dumps(value, ensure_ascii=False).encode("utf-8", "gristmill-json")
 
 
-class Streams:
-    """The streams of frames. The job's code gets other standard streams, so that it cannot disturb them."""
+def standard_streams() -> tuple[int, int]:
+    """Takes standard input and output for frames. The job's code gets others, so that it cannot disturb them."""
+    taken = os.dup(0), os.dup(1)
+    nothing = os.open(os.devnull, os.O_RDONLY)
+    os.dup2(nothing, 0)
+    os.close(nothing)
+    # Output that the code prints goes to the log.
+    os.dup2(2, 1)
+    sys.stdout.reconfigure(line_buffering=True)  # type: ignore[union-attr]
+    return taken
 
-    def __init__(self) -> None:
-        self.input = os.fdopen(os.dup(0), "rb", 1 << 20)
-        self.output, self.lock = os.dup(1), threading.Lock()
+
+class Closed(BaseException):
+    """The program sends no more tasks."""
+
+
+class Streams:
+    """The streams of frames, over two descriptors."""
+
+    def __init__(self, input_: int, output: int) -> None:
+        self.input = os.fdopen(input_, "rb", 1 << 20, closefd=False)
+        self.output, self.lock = output, threading.Lock()
         self.unsent = bytearray()
-        nothing = os.open(os.devnull, os.O_RDONLY)
-        os.dup2(nothing, 0)
-        os.close(nothing)
-        # Output that the code prints goes to the log.
-        os.dup2(2, 1)
-        sys.stdout.reconfigure(line_buffering=True)  # type: ignore[union-attr]
 
     def read(self) -> tuple[str, bytes]:
         head = self.input.read(HEAD.size)
         if len(head) < HEAD.size:
-            # The process that sends tasks has ended.
-            os._exit(0)
+            raise Closed
         length, kind = HEAD.unpack(head)
         payload = self.input.read(length)
         if len(payload) < length:
-            os._exit(0)
+            raise Closed
         return chr(kind), payload
 
     def write(self, kind: str, *payload: bytes) -> None:
         with self.lock:
             for part in (HEAD.pack(sum(map(len, payload)), ord(kind)), *payload):
                 self.unsent += part
-            while self.unsent and (kind not in "PQSW" or len(self.unsent) > BUFFERED):
+            while self.unsent and (kind not in "PQSUW" or len(self.unsent) > BUFFERED):
                 del self.unsent[: os.write(self.output, self.unsent)]
 
     def live(self, progress: Callable[[], object]) -> None:

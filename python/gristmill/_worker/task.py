@@ -12,14 +12,15 @@ from operator import itemgetter
 from types import GeneratorType
 from typing import Any, Callable, Iterable, Iterator, Sequence
 
-from gristmill_frames import Streams
-from gristmill_job import Job
-from gristmill_keys import restored
-from gristmill_large_group import LargeGroup
-from gristmill_output import Lines, Pairs, Rows, field
-from gristmill_shuffle import Shuffle
-from gristmill_steps import probes
-from gristmill_values import outputs, pairs_of, records_or_pairs, state, unpacked, unpickled
+from gristmill._worker.classes import dumps
+from gristmill._worker.frames import Streams
+from gristmill._worker.keys import restored
+from gristmill._worker.large_group import LargeGroup
+from gristmill._worker.output import Lines, Pairs, Rows, field
+from gristmill._worker.shuffle import Shuffle
+from gristmill._worker.steps import probes
+from gristmill._worker.types import as_arrow
+from gristmill._worker.values import outputs, pairs_of, records_or_pairs, state, unpacked, unpickled
 
 # Each of these ends a line, as in Hadoop.
 LINE_END = re.compile(rb"\r\n?|\n")
@@ -28,15 +29,17 @@ LINE_END = re.compile(rb"\r\n?|\n")
 class Task:
     """A running task, with output that was not sent yet."""
 
-    def __init__(self, job: Job, streams: Streams, told: dict[str, Any], counts: dict[str, int]) -> None:
-        self.job, self.streams, self.counts = job, streams, counts
-        self.name, self.takes_arrow, self.file = told["name"], job.takes_arrow(), job.name
+    def __init__(self, job: Any, streams: Streams, told: dict[str, Any]) -> None:
+        """`job` is a job's file or a plan."""
+        self.job, self.streams, state.task = job, streams, self
+        self.name, self.number, self.takes_arrow = told["name"], told["task"], job.takes_arrow()
+        self.job_name, self.file = job.name, job.file
         # The key with which records are mapped; the number of sources of a join, or 1; the source that is mapped.
         self.key, self.sides, self.source = self.name, 1, 0
-        self.out: Lines | Rows | Pairs | Shuffle = Rows(streams) if told["rows"] else Lines(streams)
+        self.out: Any = (Rows if told["rows"] else Pairs if told["pairs"] else Lines)(streams)
         pass_ = told["pass"]
         if pass_:
-            self.job, key = job.of_pass(pass_)
+            self.job, key = job.of_pass(pass_, told["stage"])
             self.key, self.sides, self.source = key or self.name, max(len(pass_["reads"]), 1), pass_["source"]
             self.out = Pairs(streams) if pass_["writes"] == "dataset" else self.out
         if told["stage"] == "map" and not told["map_only"]:
@@ -54,6 +57,18 @@ class Task:
         self.skip = told["skip"]
         # Whether an exception of a map function makes a record bad.
         self.catches = self.skip > 0
+        # Number of records that the task still needs, if that is limited: those of its input, or a Dataset's results.
+        self.room: int | None = told["room"]
+        for operator in reversed(self.job.operators):
+            self.out = operator(self.out)
+
+    def taken(self, records: Any) -> Any:
+        """The first records, as many as there is room for. Tells the program, which stops reading when none is left."""
+        if self.room is not None:
+            records = records[: self.room]
+            self.room -= len(records)
+            self.streams.write("Y", struct.pack("<Q", self.room))
+        return records
 
     # Mapping.
 
@@ -74,7 +89,7 @@ class Task:
             import pyarrow
 
             batch = pyarrow.ipc.open_stream(content).read_next_batch()
-            lists: Iterable[Any] = [batch if self.job.map_batch else batch.to_pylist()]
+            lists: Iterable[Any] = [batch if self.job.map_batch or self.job.operators else batch.to_pylist()]
         else:
             lists = (pickle.loads(content[start : start + size]) for start, size in records_of(content))
         self.records, self.data = offsets.cast("I") if n else range(2**32), b""
@@ -91,8 +106,11 @@ class Task:
     def map_pairs(self, data: bytes) -> None:
         items, self.count = marshal.loads(data), 0
         self.records = [0] * len(items)
-        if self.skip >= 0:
-            self.each(zip([all_restored(items[::2])], [unpickled(items[1::2])]))
+        keys, values = all_restored(items[::2]), unpickled(items[1::2])
+        if self.job.operators:
+            self.out.write(zip(keys, values))
+        elif self.skip >= 0:
+            self.each([(keys, values)])
         self.end_frame(len(data))
 
     def probe(self, items: list[Any]) -> None:
@@ -104,8 +122,14 @@ class Task:
     def map_values(self, lists: Iterable[Any], length: int) -> None:
         """Maps the lists of records of a frame, which stands for `length` bytes of input."""
         self.count = 0
+        if self.room is not None and not self.job.operators:
+            lists = [self.taken(joined(lists))]
         if self.skip < 0:
             pass
+        elif self.job.operators:
+            for values in lists:
+                state.left, self.count = iter(values) if type(values) is list else None, self.count + len(values)
+                self.out.write(state.left or values)
         elif self.job.map_batch:
             values = joined(lists)
             # A frame may have only a header, or empty lines.
@@ -122,24 +146,20 @@ class Task:
 
     def end_frame(self, length: int) -> None:
         state.left = state.at = None
-        if isinstance(self.out, Shuffle):
-            self.out.hold(length)
-        elif isinstance(self.out, Pairs):
-            # Serialise the pairs now, before a later call can change their objects.
-            self.out.flush()
+        self.out.hold(length)
 
     def map_batch(self, values: Any, first: int) -> None:
         """Maps records, from number `first` of the frame on. If bad ones may be skipped, halving the batch finds them."""
-        counts = dict(self.counts) if self.catches else {}
+        counts = dict(state.counts) if self.catches else {}
         try:
-            own = pickle.loads(pickle.dumps(values, 5)) if self.catches and type(values) is list else values
+            own = pickle.loads(dumps(values)) if self.catches and type(values) is list else values
             made = self.job.map_batch(self.key, as_arrow(own) if self.takes_arrow and type(own) is list else own)
             made = list(made) if self.catches and hasattr(made, "__next__") else made
         except Exception as error:
             if not self.catches or isinstance(error, MemoryError):
                 raise
-            self.counts.clear()
-            self.counts.update(counts)
+            state.counts.clear()
+            state.counts.update(counts)
             half = len(values) // 2
             if not half:
                 return self.report(first, self.reason(error), (values if type(values) is list else values.to_pylist())[0])
@@ -235,7 +255,7 @@ class Task:
 
     def send_notes(self) -> None:
         for text in [text for text, is_sent in state.notes.items() if not is_sent]:
-            self.streams.write("N", f"{self.file} {text}".encode("utf-8", "replace"))
+            self.streams.write("N", f"{self.job_name} {text}".encode("utf-8", "replace"))
             state.notes[text] = True
 
     def progress(self) -> object:
@@ -255,7 +275,7 @@ class Task:
         """An exception of the job's code, with its line."""
         what = traceback.format_exception_only(type(error), error)[0].strip().splitlines()[0][:500]
         lines = [line for frame, line in traceback.walk_tb(error.__traceback__) if frame.f_code.co_filename == self.file]
-        return f"{what} ({self.file}, line {lines[-1]})" if lines else what
+        return f"{what} ({self.job_name}, line {lines[-1]})" if lines else what
 
     def index(self) -> int:
         """Number of the record that is being mapped, in its frame."""
@@ -285,15 +305,6 @@ def all_restored(keys: list[Any]) -> list[Any]:
 def unreduced(key: Any, values: Any) -> Iterator[tuple[Any, Any]]:
     """The reduce function of a job without one."""
     return zip(repeat(key), values)
-
-
-def as_arrow(rows: list[Any]) -> Any:
-    """A batch of pyarrow with all columns of these rows. Records that are no dictionaries are the column `value`."""
-    import pyarrow
-
-    rows = [row if isinstance(row, dict) else {"value": row} for row in rows]
-    names = dict.fromkeys(chain.from_iterable(rows))
-    return pyarrow.RecordBatch.from_pydict({name: [row.get(name) for row in rows] for name in names})
 
 
 def line_starts(data: bytes) -> list[int]:

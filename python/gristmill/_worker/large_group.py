@@ -8,11 +8,10 @@ import os
 import resource
 from typing import IO, Any, Callable, Iterator, Sequence
 
-from gristmill_frames import WANTED
-from gristmill_values import Wrong, unpacked
+from gristmill._worker.frames import WANTED
+from gristmill._worker.values import Wrong, state, unpacked
 
-# Folder for the values of large groups, and maximum bytes of a file there: 1 GiB, or the process's limit if lower.
-TEMPORARY = os.path.abspath(os.environ.get("TMPDIR", "."))
+# Maximum bytes of a file with values: 1 GiB, or the process's limit if lower.
 MAX_FILE = min(limit for limit in (1 << 30, resource.getrlimit(resource.RLIMIT_FSIZE)[0]) if limit > 0)
 
 
@@ -38,7 +37,7 @@ class LargeGroup(Sequence[Any]):
     def add(self, frame: bytes) -> None:
         if len(frame) > self.room:
             # Without a name, the file is deleted when it is closed, even if this process is killed.
-            path = os.path.join(TEMPORARY, ".gristmill-group")
+            path = os.path.join(state.temporary, ".gristmill-group")
             self.files.append(open(path, "x+b", buffering=0))
             os.unlink(path)
             self.room = MAX_FILE

@@ -11,41 +11,44 @@ import types
 import warnings
 from typing import Any, Callable, Iterator
 
-import gristmill_hidden
-import gristmill_steps
-from gristmill_values import Wrong
+from gristmill._worker import hidden, steps
+from gristmill._worker.values import Wrong
 
 
 class Job:
     """The functions of a file. Older names of functions are accepted too."""
 
-    def __init__(self, path: str) -> None:
+    operators = ()
+
+    def __init__(self, path: str, file: str, stem: str = "") -> None:
+        """`file` is its name in tracebacks, and `stem` that of its module."""
         name = self.name = os.path.basename(path)
-        stem = (name[:-3] if name.endswith(".py") else name).replace(".", "_")
+        self.file = file
+        stem = stem or (name[:-3] if name.endswith(".py") else name).replace(".", "_")
         while stem in sys.modules:
             stem += "_"
-        with open(path, "rb") as file:
-            source = file.read()
-        code = compile(source, name, "exec")
-        module = types.ModuleType(stem)
+        with open(path, "rb") as opened:
+            source = opened.read()
+        code = compile(source, file, "exec")
+        module = self.module = types.ModuleType(stem)
         module.__file__ = path
         # Pickled values refer to classes by the module's name.
         sys.modules[stem] = module
-        vars(module).update(step=gristmill_steps.step, until=gristmill_steps.until)
+        vars(module).update(step=steps.step, until=steps.until)
         exec(code, module.__dict__)
         self.graph, self.notes = None, []
         self.batch_format = module.__dict__.get("batch_format", "list")
         if self.batch_format not in ("list", "pyarrow"):
             raise Wrong(f"batch_format must be 'list' or 'pyarrow', not {self.batch_format!r}")
-        if gristmill_steps.has_steps(module.__dict__):
+        if steps.has_steps(module.__dict__):
             try:
-                self.graph = gristmill_steps.Graph(module.__dict__)
+                self.graph = steps.Graph(module.__dict__)
             except TypeError as error:
                 raise Wrong(error) from None
         else:
             self.find_functions(module, name)
             self.notes = [f"{name} {mistake}" for mistake in reduce_mistakes(source, self.reduce)]
-        gristmill_hidden.reveal(vars(module))
+        hidden.reveal(vars(module))
         setup = self.find(module, "setup")
         if setup:
             setup()
@@ -67,7 +70,11 @@ class Job:
         """Whether map_batch gets batches of pyarrow."""
         return bool(self.batch_format == "pyarrow")
 
-    def of_pass(self, pass_: dict[str, Any]) -> tuple[Any, str | None]:
+    def describe(self) -> dict[str, Any]:
+        """What the program needs to know of the file."""
+        return {"notes": self.notes, "graph": self.graph and self.graph.describe(), "arrow": self.takes_arrow()}
+
+    def of_pass(self, pass_: dict[str, Any], stage: str) -> tuple[Any, str | None]:
         """The functions of a pass, and the key for the records of its input, unless that is the name of their file."""
         assert self.graph, "only jobs with steps have passes"
         functions, key = self.graph.of_pass(pass_)

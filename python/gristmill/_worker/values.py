@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import marshal
+import os
 import pickle
 from collections import Counter
 from collections.abc import Mapping, Set
@@ -10,7 +11,8 @@ from itertools import repeat
 from types import GeneratorType
 from typing import Any, Callable, Iterable, Iterator
 
-from gristmill_types import is_named, is_record, simpler
+from gristmill._worker.classes import dumps
+from gristmill._worker.types import is_named, is_record, simpler
 
 # Types that marshal preserves. It silently turns some other types into bytes.
 PLAIN = {int, str, float, bool, bytes, type(None)}
@@ -32,6 +34,13 @@ class State:
     """What all parts of the running task share."""
 
     def __init__(self) -> None:
+        # The running task, and its counters.
+        self.task: Any = None
+        self.counts: dict[str, int] = {}
+        # Whether the program reads standard error, and not a terminal or a test.
+        self.is_supervised = False
+        # Folder for the values of large groups.
+        self.temporary = os.path.abspath(os.environ.get("TMPDIR", "."))
         # Whether the task's function may give records in place of pairs.
         self.takes_records = False
         # The notes of this interpreter, each with whether it was sent.
@@ -195,7 +204,7 @@ def marshalled(value: Any) -> bytes | None:
 
 def pickled(values: list[Any]) -> bytes:
     try:
-        return pickle.dumps(values, 5)
+        return dumps(values)
     except Exception as error:
         raise Wrong(f"a value cannot be pickled: {error}") from error
 

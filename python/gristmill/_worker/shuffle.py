@@ -9,10 +9,10 @@ from itertools import repeat
 from operator import length_hint
 from typing import Any, Iterable
 
-from gristmill_frames import WANTED, Streams
-from gristmill_keys import sent
-from gristmill_output import Pairs
-from gristmill_values import SCALARS, Wrong, checked, combined_values, marshalled, pickled, shown, state
+from gristmill._worker.frames import WANTED, Streams
+from gristmill._worker.keys import sent
+from gristmill._worker.output import Pairs
+from gristmill._worker.values import SCALARS, Wrong, checked, combined_values, marshalled, pickled, shown, state
 
 HASH = struct.pack("<I", 0xFFFFFFFF)
 # Maximum pairs held before they are sent, and its initial value. With a combine function, which gains from larger groups,

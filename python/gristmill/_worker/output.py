@@ -8,11 +8,11 @@ import re
 from decimal import Decimal
 from typing import Any, Iterable
 
-from gristmill_frames import Streams
-from gristmill_keys import sent
-from gristmill_large_group import LargeGroup
-from gristmill_types import Unknown, as_json, is_record, simpler, tagged
-from gristmill_values import PLAIN, Wrong, checked, marshalled, note, pickled, shown
+from gristmill._worker.frames import Streams
+from gristmill._worker.keys import sent
+from gristmill._worker.large_group import LargeGroup
+from gristmill._worker.types import Unknown, as_json, is_record, simpler, tagged
+from gristmill._worker.values import PLAIN, Wrong, checked, marshalled, note, pickled, shown
 
 # Target bytes of a frame, and maximum keys and values in one, which stay in the processor's cache.
 BYTES, ITEMS = 256 << 10, 4_000
@@ -26,7 +26,12 @@ SHOWN = PLAIN - {bytes, type(None)}
 AS_TABLE = "for output that can be read back, add --output-format jsonl, csv or parquet"
 
 
-class Lines:
+class Output:
+    def hold(self, length: int) -> None:
+        """Ends a frame of `length` bytes of input."""
+
+
+class Lines(Output):
     """Each pair is a line: key, tab, value. If one of them is None, the line has only the other."""
 
     def __init__(self, streams: Streams) -> None:
@@ -111,7 +116,7 @@ def name_of(key: Any) -> str:
     return str(json.loads(text)) if text.startswith('"') else text
 
 
-class Rows:
+class Rows(Output):
     """Each pair is a row. Rows are packed at once, because a function may change a record after it has yielded it."""
 
     def __init__(self, streams: Streams) -> None:
@@ -178,6 +183,8 @@ class Pairs:
 
     def __init__(self, streams: Streams, is_shuffled: bool = False) -> None:
         self.streams, self.is_shuffled = streams, is_shuffled
+        # Whether `write` checks that keys can be hashed.
+        self.are_hashed = is_shuffled
         # The number of keys and values at which they are sent is small until their size is known.
         self.items: list[Any] = []
         self.most, self.n = 16, 0
@@ -192,20 +199,30 @@ class Pairs:
             items.append(key)
             items.append(value)
             if len(items) > most:
-                self.flush()
+                self.send()
                 most = self.most
 
+    def hold(self, length: int) -> None:
+        # Serialise the pairs now, before a later call can change their objects.
+        self.send()
+
     def flush(self) -> None:
+        self.send()
+
+    def send(self) -> None:
         items = self.items
         if not items:
             return
         kinds = set(map(type, items))
         payload = marshal.dumps(items, 2) if kinds <= UNCHANGED else None
-        if not payload and bytes not in kinds and (self.is_shuffled or is_hashable(tuple(items[::2]))):
+        if not payload and bytes not in kinds and (self.are_hashed or is_hashable(tuple(items[::2]))):
             payload = marshalled(items)
         payload = payload or marshal.dumps(converted(items), 2)
         self.most, self.n = min(ITEMS, len(items) * BYTES // len(payload)), self.n + len(items)
         items.clear()
+        self.emit(payload)
+
+    def emit(self, payload: bytes) -> None:
         self.streams.write("S" if self.is_shuffled else "W", payload)
 
 

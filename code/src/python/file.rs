@@ -1,0 +1,136 @@
+//! The file of a job with its interpreters, which all its passes on this machine share.
+
+use std::path::Path;
+use std::sync::{Arc, Mutex, OnceLock};
+use std::time::Duration;
+
+use gristmill_engine::error::Error;
+use gristmill_engine::job::Context;
+use gristmill_engine::registry::Files;
+use gristmill_engine::runner::{AttemptError, Checkpoint};
+use gristmill_engine::sync::lock;
+
+use super::attached::Attached;
+use super::flags::Flags;
+use super::installation::{self, Installation, Launcher, Programs};
+use super::session::{Channel, Defined, Interpreter, Notes, Pool};
+use crate::process::session::Process;
+use crate::process::{Command, Place, python_path};
+
+macro_rules! package {
+    ($($name:literal)*) => {
+        &[
+            ("harness.py", "import sys\n\nfrom gristmill._worker.main import main\n\nmain(sys.argv[1])\n"),
+            python_path::SITE,
+            $((concat!("gristmill/", $name, ".py"), include_str!(concat!("../../../python/gristmill/", $name, ".py")))),*
+        ]
+    };
+}
+
+/// The program that interpreters run, and the Python package.
+const PROGRAMS: Programs = package!(
+    "__init__"
+    "_client/__init__" "_client/attached" "_client/cluster" "_client/dataset" "_client/errors" "_client/graph"
+    "_client/places" "_client/planner" "_client/progress" "_client/session" "_client/shipping" "_client/sources"
+    "_client/stored"
+    "_worker/__init__" "_worker/classes" "_worker/context" "_worker/errors" "_worker/fingerprints" "_worker/frames"
+    "_worker/hidden" "_worker/job" "_worker/keys" "_worker/large_group" "_worker/main" "_worker/modules"
+    "_worker/operators" "_worker/output" "_worker/plan" "_worker/raised" "_worker/serve" "_worker/shuffle" "_worker/steps"
+    "_worker/task" "_worker/types" "_worker/values"
+);
+
+/// The interpreters of `--resident`.
+static RESIDENT: Mutex<Option<Arc<Interpreters>>> = Mutex::new(None);
+
+/// Ends the interpreters that have stayed between the jobs of a Python program, and removes their files.
+pub fn end_resident() {
+    lock(&RESIDENT).take();
+}
+
+pub(super) struct File {
+    pub(super) installation: Installation,
+    pub(super) flags: Flags,
+    pub(super) notes: Notes,
+    pub(super) checkpoint: Option<Checkpoint>,
+    pub(super) interpreters: Arc<Interpreters>,
+    /// What a plan defines. The interpreters of a file tell it themselves.
+    planned: Option<Defined>,
+}
+
+#[derive(Default)]
+pub(super) struct Interpreters {
+    /// Declared before `loaded`, so that interpreters end before their files are removed.
+    pub(super) pool: Pool,
+    pub(super) loaded: OnceLock<Loaded>,
+}
+
+/// A file that an interpreter has loaded.
+pub(super) struct Loaded {
+    pub(super) place: Place,
+    launcher: Launcher,
+    defined: Defined,
+}
+
+impl File {
+    pub(super) fn new(flags: Flags, files: Files<'_>) -> Result<Self, String> {
+        let installation = Installation::new(&flags.script, PROGRAMS, files)?;
+        // The file of a plan has another name in each run.
+        let name = if flags.plan.is_some() { "dataset" } else { &installation.name };
+        let checkpoint = flags.checkpoint.as_ref().map(|folder| Checkpoint::new(folder.join(name)));
+        let resident = || Arc::new(Interpreters { pool: Pool::resident(), loaded: OnceLock::new() });
+        let interpreters =
+            if flags.resident { lock(&RESIDENT).get_or_insert_with(resident).clone() } else { Arc::default() };
+        let planned = flags.plan.clone().map(|plan| Defined::of_plan(plan.graph, plan.fingerprints));
+        Ok(Self { installation, flags, notes: Notes::default(), checkpoint, interpreters, planned })
+    }
+
+    /// What the file defines, once that is known.
+    pub(super) fn defined(&self) -> Option<&Defined> {
+        self.planned.as_ref().or(self.interpreters.loaded.get().map(|loaded| &loaded.defined))
+    }
+
+    /// The command of an interpreter that runs the functions in `folder`.
+    pub(super) fn command(&self, loaded: &Loaded, folder: &Path) -> Command {
+        let (place, mut environment) = (&loaded.place, self.installation.environment(folder));
+        environment.push(("GRISTMILL_PARAMS".into(), self.flags.params().into()));
+        let is_first = self.interpreters.loaded.get().is_none();
+        let switches = [("RAISES", self.flags.raises), ("FINGERPRINTS", is_first && self.checkpoint.is_some())];
+        let set = switches.into_iter().filter(|(_, is_set)| *is_set);
+        environment.extend(set.map(|(name, _)| (format!("GRISTMILL_{name}").into(), "1".into())));
+        let command =
+            loaded.launcher.command(&[], |words| place.command(&self.flags.sandbox, words, environment, folder));
+        Command { patience: (self.flags.timeout > 0).then(|| Duration::from_secs(self.flags.timeout)), ..command }
+    }
+
+    /// Starts an interpreter.
+    pub(super) fn interpreter(&self, loaded: &Loaded) -> Result<Interpreter, AttemptError> {
+        let folder = loaded.place.files.attempt()?;
+        let command = self.command(loaded, folder.path());
+        let attached = match &self.flags.attach {
+            Some(socket) => Attached::connect(socket, folder.path()),
+            None if self.flags.debug => Attached::start(&command),
+            None => return Ok(Interpreter::new(Channel::Supervised(Box::new(Process::begin(&command)?)), folder)),
+        };
+        let unstarted = |source| Error::Write { action: "start", path: command.words[0].clone().into(), source };
+        Ok(Interpreter::new(Channel::Attached(attached.map_err(unstarted)?), folder))
+    }
+
+    /// Loads the file once before the first task, so that an error in it is not retried for each task.
+    pub(super) fn load(&self, folder: &Path, context: &Context<'_>) -> Result<&Defined, Error> {
+        let Interpreters { pool, loaded: once } = &*self.interpreters;
+        let loaded = match once.get() {
+            Some(loaded) => loaded,
+            None => {
+                let (place, launcher) = self.installation.prepare(&self.flags.sandbox, folder, context)?;
+                let mut loaded = Loaded { place, launcher, defined: Defined::default() };
+                let first = self.interpreter(&loaded).and_then(|mut interpreter| {
+                    loaded.defined = interpreter.loaded(context.observer, context.stop)?;
+                    Ok(interpreter)
+                });
+                pool.put(first.map_err(|error| installation::unloaded(&self.installation.name, error, context))?);
+                once.get_or_init(|| loaded)
+            }
+        };
+        Ok(self.planned.as_ref().unwrap_or(&loaded.defined))
+    }
+}

@@ -1,0 +1,176 @@
+//! Folds the numbers of each key within a task: the sums, minima and maxima of Datasets. A reducer then gets few values.
+//!
+//! Sums are exact. What a sum of integers cannot hold, and what a sum of floats rounds away, is passed on as a further
+//! value of its key.
+
+use std::hash::BuildHasher as _;
+use std::ops::Range;
+
+use hashbrown::{DefaultHashBuilder, HashTable};
+
+use super::marshal::{Reader, mark};
+use super::{key, pairs};
+
+/// Bytes of keys and entries at which the table is emptied.
+const MAX_BYTES: usize = 16 << 20;
+
+/// Receives a pair in marshal's format, and the length of its key.
+pub(super) type Emit<'e> = dyn FnMut(&[u8], usize) -> Option<()> + 'e;
+
+#[derive(Clone, Copy, Debug, PartialEq)]
+enum Number {
+    Int(i64),
+    /// The sum of two floats, of which the second is the error of the first.
+    Float(f64, f64),
+}
+
+/// The numbers of each key so far, in the order of the keys' first appearance. Integers and floats have separate entries.
+#[derive(Default)]
+pub(super) struct Fold {
+    keys: Vec<u8>,
+    entries: Vec<(Range<usize>, Number)>,
+    /// The hash and the index of each entry.
+    table: HashTable<(u32, u32)>,
+    hasher: DefaultHashBuilder,
+    pair: Vec<u8>,
+}
+
+impl Fold {
+    /// Adds a list of pairs by the operation `+`, `<` or `>`. `None` if it is invalid, or `emit` fails.
+    pub(super) fn push(&mut self, operation: u8, list: &[u8], emit: &mut Emit<'_>) -> Option<()> {
+        pairs::each(list, |pair, len| {
+            let Some(number) = Number::read(&pair[len..]) else { return emit(pair, len) };
+            match self.add(operation, &pair[..len], number) {
+                Some(rest) => emit_pair(&pair[..len], rest, &mut self.pair, emit),
+                None => Some(()),
+            }
+        })?;
+        if self.keys.len() + size_of_val(&self.entries[..]) > MAX_BYTES { self.flush(emit) } else { Some(()) }
+    }
+
+    /// Returns what the key's entry cannot hold.
+    fn add(&mut self, operation: u8, key: &[u8], number: Number) -> Option<Number> {
+        let Self { keys, entries, table, hasher, .. } = self;
+        let (hash, spread) = (hasher.hash_one(key) as u32, |hash: u32| u64::from(hash) << 32 | u64::from(hash));
+        let is_same = |(other, n): &(u32, u32)| {
+            *other == hash && {
+                let (range, held) = &entries[*n as usize];
+                keys[range.clone()] == *key && std::mem::discriminant(held) == std::mem::discriminant(&number)
+            }
+        };
+        if let Some((_, n)) = table.find(spread(hash), is_same) {
+            return entries[*n as usize].1.fold(operation, number);
+        }
+        table.insert_unique(spread(hash), (hash, entries.len() as u32), |(hash, _)| spread(*hash));
+        entries.push((keys.len()..keys.len() + key.len(), number));
+        keys.extend_from_slice(key);
+        None
+    }
+
+    /// Emits all pairs, and forgets them.
+    pub(super) fn flush(&mut self, emit: &mut Emit<'_>) -> Option<()> {
+        for (range, number) in self.entries.drain(..) {
+            emit_pair(&self.keys[range], number, &mut self.pair, emit)?;
+        }
+        self.keys.clear();
+        self.table.clear();
+        Some(())
+    }
+}
+
+fn emit_pair(key: &[u8], number: Number, pair: &mut Vec<u8>, emit: &mut Emit<'_>) -> Option<()> {
+    pair.clear();
+    pair.extend_from_slice(key);
+    match number {
+        Number::Int(n) => match i32::try_from(n) {
+            Ok(small) => pair.extend([mark::INT].into_iter().chain(small.to_le_bytes())),
+            Err(_) => key::number(n < 0, &n.unsigned_abs().to_be_bytes(), pair),
+        },
+        Number::Float(x, _) => pair.extend([mark::FLOAT].into_iter().chain(x.to_le_bytes())),
+    }
+    emit(pair, key.len())?;
+    match number {
+        Number::Float(_, error) if error != 0.0 => emit_pair(key, Number::Float(error, 0.0), pair, emit),
+        _ => Some(()),
+    }
+}
+
+impl Number {
+    /// `None` for other types, huge integers, infinities and NaN.
+    fn read(value: &[u8]) -> Option<Self> {
+        let mut reader = Reader(value);
+        match reader.byte()? {
+            mark::INT => Some(Self::Int(reader.number()?.into())),
+            mark::LONG => Some(Self::Int(key::long(&mut reader)?.try_into().ok()?)),
+            mark::FLOAT => Some(f64::from_le_bytes(*reader.0.first_chunk()?)).filter(|x| x.is_finite()).map(Self::of),
+            _ => None,
+        }
+    }
+
+    fn of(x: f64) -> Self {
+        Self::Float(x, 0.0)
+    }
+
+    /// Returns what is left of `other`.
+    fn fold(&mut self, operation: u8, other: Self) -> Option<Self> {
+        match (operation, &mut *self, other) {
+            (b'<', Self::Int(held), Self::Int(n)) => *held = n.min(*held),
+            (b'>', Self::Int(held), Self::Int(n)) => *held = n.max(*held),
+            (b'<', Self::Float(held, _), Self::Float(x, _)) => *held = if x < *held { x } else { *held },
+            (b'>', Self::Float(held, _), Self::Float(x, _)) => *held = if x > *held { x } else { *held },
+            (b'+', Self::Int(held), Self::Int(n)) if let Some(sum) = held.checked_add(n) => *held = sum,
+            (b'+', Self::Float(held, error), Self::Float(x, _)) => {
+                let (sum, rounded) = two_sum(*held, x);
+                let (errors, rest) = two_sum(*error, rounded);
+                if !rest.is_finite() {
+                    return Some(other);
+                }
+                (*held, *error) = (sum, errors);
+                return (rest != 0.0).then_some(Self::of(rest));
+            }
+            _ => return Some(other),
+        }
+        None
+    }
+}
+
+/// The rounded sum and its exact error (Knuth's TwoSum). The error is not finite after an overflow.
+fn two_sum(a: f64, b: f64) -> (f64, f64) {
+    let sum = a + b;
+    let of_b = sum - a;
+    (sum, (a - (sum - of_b)) + (b - of_b))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::Number::Int;
+    use super::*;
+
+    /// What is emitted for these numbers of one key.
+    fn folded(operation: u8, numbers: &[Number]) -> Vec<Number> {
+        let (mut list, mut all) = (Vec::new(), Vec::new());
+        super::super::marshal::begin(mark::LIST, 2 * numbers.len(), &mut list);
+        for number in numbers {
+            let mut append = |pair: &[u8], _| {
+                list.extend_from_slice(pair);
+                Some(())
+            };
+            emit_pair(&[mark::NONE], *number, &mut Vec::new(), &mut append).unwrap();
+        }
+        let mut emit = |pair: &[u8], len| Number::read(&pair[len..]).map(|number| all.push(number));
+        let mut fold = Fold::default();
+        fold.push(operation, &list, &mut emit).and_then(|()| fold.flush(&mut emit)).unwrap();
+        all
+    }
+
+    #[test]
+    fn nothing_is_lost_to_overflow_or_rounding() {
+        let of = Number::of;
+        assert_eq!(folded(b'+', &[Int(i64::MAX), Int(1), Int(-3)]), [Int(1), Int(i64::MAX - 3)]);
+        assert_eq!(folded(b'+', &[Int(i64::MIN), of(0.5), of(0.25)]), [Int(i64::MIN), of(0.75)]);
+        assert_eq!(folded(b'+', &[of(1e100), of(1.0), of(1e-100)]), [of(1e-100), of(1e100), of(1.0)]);
+        assert_eq!(folded(b'+', &[of(f64::MAX), of(f64::MAX)]), [of(f64::MAX); 2]);
+        assert_eq!(folded(b'<', &[Int(2), of(1.5), Int(-7), of(2.5)]), [Int(-7), of(1.5)]);
+        assert_eq!(folded(b'>', &[Int(2), of(1.5), Int(-7), of(2.5)]), [Int(2), of(2.5)]);
+    }
+}

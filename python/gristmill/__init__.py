@@ -1,0 +1,36 @@
+"""MapReduce from Python.
+
+A script reads a `Dataset`, as in `read_json("logs/").map(...).sum_by_key().collect()`. A job file defines `map` and
+`reduce`, or `steps`, and is started by `run` or by the command line. `local`, `in_process` and `connect` choose where
+both run.
+"""
+
+from __future__ import annotations
+
+import importlib
+from typing import TYPE_CHECKING
+
+from gristmill._worker.context import counter, input_file, params, status
+from gristmill._worker.steps import step, until
+
+__all__ = ["counter", "input_file", "params", "status", "step", "until"]
+__all__ += ["Dataset", "JobError", "Place", "Result", "connect", "from_list", "in_process", "local"]
+__all__ += ["read_csv", "read_json", "read_parquet", "read_text", "run"]
+
+if TYPE_CHECKING:
+    from gristmill._client.dataset import Dataset, Result
+    from gristmill._client.errors import JobError
+    from gristmill._client.places import Place, connect, in_process, local
+    from gristmill._client.sources import from_list, read_csv, read_json, read_parquet, read_text, run
+else:
+
+    def __getattr__(name):
+        """Imports the client at its first use: it would slow the start of each interpreter of a job."""
+        for module in ("dataset", "errors", "places", "sources") if name in __all__ else ():
+            found = getattr(importlib.import_module(f"gristmill._client.{module}"), name, None)
+            if found:
+                return found
+        raise AttributeError(f"module 'gristmill' has no attribute {name!r}")
+
+    def __dir__():
+        return __all__

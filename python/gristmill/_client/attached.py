@@ -1,0 +1,98 @@
+"""Runs the tasks of a job in this interpreter. The program still reads, sorts and writes, so results are the same."""
+
+from __future__ import annotations
+
+import contextlib
+import itertools
+import os
+import socket
+import sys
+from typing import Any, Callable, Iterator, Mapping
+
+from gristmill._client.errors import JobError, with_record
+from gristmill._worker import context, fingerprints
+from gristmill._worker.frames import Closed, Streams, as_json
+from gristmill._worker.job import Job
+from gristmill._worker.plan import Plan
+from gristmill._worker.raised import record_of
+from gristmill._worker.serve import serve
+from gristmill._worker.values import Wrong, state
+
+Serve = Callable[[socket.socket], None]
+NUMBERS = itertools.count(1)
+
+
+@contextlib.contextmanager
+def attached(connection: socket.socket) -> Iterator[tuple[Streams, str]]:
+    """The streams of a job that has connected, and its folder with the shipped files."""
+    folder = b"".join(iter(lambda: connection.recv(1) or b"\0", b"\0"))
+    state.temporary = os.path.join(os.fsdecode(folder), ".tmp")
+    state.counts.clear()
+    state.notes.clear()
+    try:
+        yield Streams(connection.fileno(), connection.fileno()), os.fsdecode(folder)
+    except (Closed, ConnectionError) as error:
+        # The job has ended. A function may have had a connection of its own, though.
+        if not isinstance(error, Closed) and is_open(connection):
+            raise
+    except Wrong as error:
+        raise JobError(str(error), 3) from error.__cause__
+    except Exception as error:
+        with_record(error, record_of(error))
+        raise
+    finally:
+        state.task = state.at = state.left = None
+
+
+def is_open(connection: socket.socket) -> bool:
+    try:
+        connection.send(b"")
+    except OSError:
+        return False
+    return True
+
+
+def of_plan(plan: Plan) -> Serve:
+    def run(connection: socket.socket) -> None:
+        with attached(connection) as (streams, _):
+            streams.write("I", b"{}")
+            serve(streams, lambda _: plan)
+
+    return run
+
+
+def of_file(path: str, params: Mapping[str, str], variables: Mapping[str, str], has_checkpoint: bool) -> Serve:
+    def run(connection: socket.socket) -> None:
+        with attached(connection) as (streams, folder), surroundings(folder, os.path.dirname(path), params, variables):
+            # The module stays, since the job's output may have its classes.
+            job = Job(path, path, f"_gristmill_job_{next(NUMBERS)}")
+            defined = job.describe()
+            if has_checkpoint:
+                defined["fingerprints"] = fingerprints.of_file(job, os.path.join(folder, job.name))
+            streams.write("I", as_json(defined))
+            serve(streams, lambda _: job)
+
+    return run
+
+
+@contextlib.contextmanager
+def surroundings(folder: str, beside: str, params: Mapping[str, str], variables: Mapping[str, str]) -> Iterator[None]:
+    """Gives a job's file what it has in an interpreter of its own. Modules `beside` it come before their shipped copies."""
+    before: Any = os.getcwd(), sys.path[:], dict(context.params), {name: os.environ.get(name) for name in variables}
+    change(folder, [beside, folder, *sys.path], params, variables)
+    try:
+        yield
+    finally:
+        change(*before)
+
+
+def change(folder: str, path: list[str], params: Mapping[str, str], variables: Mapping[str, str | None]) -> None:
+    os.chdir(folder)
+    sys.path[:] = path
+    context.params.clear()
+    context.params.update(params)
+    for name, value in variables.items():
+        if value is None:
+            os.environ.pop(name, None)
+        else:
+            os.environ[name] = value

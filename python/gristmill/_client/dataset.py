@@ -1,0 +1,287 @@
+"""`Dataset`: its transformations extend a graph, and its actions run that as a job."""
+
+from __future__ import annotations
+
+import functools
+import heapq
+import operator
+import os
+import random
+from dataclasses import dataclass
+from functools import partial
+from itertools import islice
+from typing import Any, Callable, Generic, Iterable, Iterator, Literal, Mapping, Sequence, TypeVar, Union, overload
+
+from gristmill._client import places
+from gristmill._client.graph import UNKEYED, VALUES, Cache, Files, Flow, Operator, Step, each
+from gristmill._client.planner import PAIRED
+from gristmill._worker import operators
+from gristmill._worker.types import as_arrow
+
+T = TypeVar("T", covariant=True)
+K = TypeVar("K")
+U = TypeVar("U")
+V = TypeVar("V")
+W = TypeVar("W")
+Path = Union[str, "os.PathLike[str]"]
+Paths = Union[Path, Sequence[Path]]
+Codec = Literal["gzip", "zstd", "bzip2", "deflate"]
+
+
+def function(given: Any) -> Any:
+    if not callable(given):
+        raise TypeError(f"expected a function, not {given!r}")
+    return given
+
+
+def at_least(least: int, given: int, name: str) -> int:
+    if operator.index(given) < least:
+        raise ValueError(f"{name} must be at least {least}, not {given}")
+    return operator.index(given)
+
+
+class Dataset(Generic[T]):
+    """Records that are computed when an action needs them. `read_text` and its kin, and `from_list`, make one.
+
+    Transformations keep the order of records, except those by key, the joins and `distinct`. Their order is the same in
+    each run over the same input, but no particular one.
+    """
+
+    def __init__(self, flow: Flow) -> None:
+        self._flow = flow
+
+    def __repr__(self) -> str:
+        return f"<Dataset from {getattr(self._flow.node, 'name', 'stored records')}; take(10) computes its first records>"
+
+    def __reduce__(self) -> str:
+        raise TypeError("it is a Dataset; collect it first, or join it")
+
+    def _then(self, *more: Operator) -> Dataset[Any]:
+        return Dataset(self._flow.then(*more))
+
+    # Transformations.
+
+    def map(self, f: Callable[[T], U]) -> Dataset[U]:
+        """The result of `f` for each record."""
+        return self._then(each(operators.mapped, function(f)))
+
+    def filter(self, f: Callable[[T], object]) -> Dataset[T]:
+        """The records for which `f` is true."""
+        return self._then(each(operators.filtered, function(f)))
+
+    def flat_map(self, f: Callable[[T], Iterable[U]]) -> Dataset[U]:
+        """All that `f` returns or yields for each record."""
+        return self._then(each(operators.flattened, function(f)))
+
+    def map_values(self: Dataset[tuple[K, V]], f: Callable[[V], U]) -> Dataset[tuple[K, U]]:
+        """Each pair with the result of `f` for its value."""
+        return self._then(each(operators.mapped_values, function(f)))
+
+    @overload
+    def map_batches(self, f: Callable[[list[T]], Iterable[U]], *, size: int = ..., format: Literal["list"] = ...) -> Dataset[U]: ...
+    @overload
+    def map_batches(self, f: Callable[[Any], Any], *, size: int = ..., format: Literal["pyarrow"]) -> Dataset[Any]: ...
+    def map_batches(self, f: Callable[[Any], Any], *, size: int = 8192, format: str = "list") -> Dataset[Any]:
+        """The records that `f` returns for batches of up to `size` records. It may return a table of pyarrow or pandas."""
+        if format not in ("list", "pyarrow"):
+            raise ValueError(f"format must be 'list' or 'pyarrow', not {format!r}")
+        return self._then(partial(operators.Batches, function(f), at_least(1, size, "size"), format == "pyarrow"))
+
+    def sample(self, fraction: float, seed: int | None = None) -> Dataset[T]:
+        """Each record with this probability. The same seed and input give the same records."""
+        if not 0 <= fraction <= 1:
+            raise ValueError(f"fraction must be from 0 to 1, not {fraction}")
+        return self._then(partial(operators.sampled, fraction, random.SystemRandom().getrandbits(64) if seed is None else seed))
+
+    def _by_key(self, name: str, before: Operator, reduce: Callable[..., Any]) -> Dataset[Any]:
+        return Dataset(Flow(Step(name, (self._flow.then(before),), reduce)))
+
+    def group_by_key(self: Dataset[tuple[K, V]]) -> Dataset[tuple[K, list[V]]]:
+        """Each key with its values in their order. Above 4 MiB they stay on disk, and each loop over them gets new copies."""
+        return self._by_key("group_by_key", PAIRED, operators.group)
+
+    def reduce_by_key(self: Dataset[tuple[K, V]], f: Callable[[V, V], V]) -> Dataset[tuple[K, V]]:
+        """Each key with its values reduced by `f`, which must be associative."""
+        return self._by_key("reduce_by_key", partial(operators.Combine, function(f)), partial(operators.reduce_group, f))
+
+    def sum_by_key(self: Dataset[tuple[K, V]]) -> Dataset[tuple[K, V]]:
+        """Each key with the sum of its values. That of floats is rounded only once, as by `math.fsum`."""
+        return self._by_key("sum_by_key", partial(operators.Fold, "+"), operators.sum_group)
+
+    def min_by_key(self: Dataset[tuple[K, V]]) -> Dataset[tuple[K, V]]:
+        """Each key with the least of its values."""
+        return self._by_key("min_by_key", partial(operators.Fold, "<"), partial(operators.reduce_group, operators.least))
+
+    def max_by_key(self: Dataset[tuple[K, V]]) -> Dataset[tuple[K, V]]:
+        """Each key with the greatest of its values."""
+        return self._by_key("max_by_key", partial(operators.Fold, ">"), partial(operators.reduce_group, operators.greatest))
+
+    def count_by_key(self: Dataset[tuple[K, Any]]) -> Dataset[tuple[K, int]]:
+        """Each key with the number of its pairs."""
+        return self.map_values(operators.one).sum_by_key()
+
+    def count_by_value(self) -> Dataset[tuple[T, int]]:
+        """Each distinct record with its number."""
+        return self._then(each(operators.with_one))._by_key("count_by_value", partial(operators.Fold, "+"), operators.sum_group)
+
+    def distinct(self, key: Callable[[T], Any] | None = None) -> Dataset[T]:
+        """The first of all records that are equal, or have the same `key`."""
+        keyed = self._then(each(operators.keyed, function(key or operators.frozen)))
+        return keyed._by_key("distinct", partial(operators.Combine, operators.first), operators.first_of_group)._then(VALUES)
+
+    def sort_by(self, key: Callable[[T], Any] | None = None, *, reverse: bool = False) -> Dataset[T]:
+        """The records in the order of their keys. Those with equal keys keep their order."""
+        keyed = self._flow.then(each(operators.sort_keyed, function(key or operators.same)))
+        return Dataset(Flow(Step("sort_by", (keyed,), operators.ungroup, descends=bool(reverse)), (VALUES,)))
+
+    def union(self, other: Dataset[U]) -> Dataset[T | U]:
+        """The records of this Dataset, and then those of the other."""
+        parents = (self._flow.then(UNKEYED), dataset(other)._flow.then(UNKEYED))
+        return Dataset(Flow(Step("union", parents, operators.concatenate, descends=False), (VALUES,)))
+
+    @functools.cached_property
+    def _pairs(self) -> Flow:
+        """One flow for all joins, so that it is computed once."""
+        return self._flow.then(PAIRED)
+
+    def _join(self, other: Dataset[Any], how: str) -> Dataset[Any]:
+        return Dataset(Flow(Step("join" if how == "inner" else f"{how}_join", (self._pairs, dataset(other)._pairs), how=how)))
+
+    def join(self: Dataset[tuple[K, V]], other: Dataset[tuple[K, W]]) -> Dataset[tuple[K, tuple[V, W]]]:
+        """Each key with each two values that it has in both Datasets."""
+        return self._join(other, "inner")
+
+    def left_join(self: Dataset[tuple[K, V]], other: Dataset[tuple[K, W]]) -> Dataset[tuple[K, tuple[V, W | None]]]:
+        """Like `join`, and also the values of this Dataset without a match, with None."""
+        return self._join(other, "left")
+
+    def right_join(self: Dataset[tuple[K, V]], other: Dataset[tuple[K, W]]) -> Dataset[tuple[K, tuple[V | None, W]]]:
+        """Like `join`, and also the values of the other Dataset without a match, with None."""
+        return self._join(other, "right")
+
+    def full_join(self: Dataset[tuple[K, V]], other: Dataset[tuple[K, W]]) -> Dataset[tuple[K, tuple[V | None, W | None]]]:
+        """Like `join`, and also the values of both Datasets without a match, with None."""
+        return self._join(other, "full")
+
+    def cache(self) -> Dataset[T]:
+        """The same records. The first action stores them, for as long as a Dataset needs them."""
+        return Dataset(Flow(Cache(self._flow), (VALUES,)))
+
+    # Actions.
+
+    def _results(self, *sink: Operator, take: int | None = None) -> Iterator[Any]:
+        return places.current()._store(self._flow, *sink, take=take).values()
+
+    def __iter__(self) -> Iterator[T]:
+        """The records. They are computed at once, and read from disk one after the other."""
+        return self._results()
+
+    def collect(self) -> list[T]:
+        """All records."""
+        return list(self._results())
+
+    def take(self, n: int) -> list[T]:
+        """The first n records. Input beyond them is not read, unless it is shuffled."""
+        return list(islice(self._results(partial(operators.Head, at_least(0, n, "n")), take=n), n))
+
+    def count(self) -> int:
+        """The number of records."""
+        return sum(self._results(partial(operators.Summary, operators.counted)))
+
+    def reduce(self: Dataset[U], f: Callable[[U, U], U]) -> U:
+        """The records reduced by `f`, which must be associative. Raises ValueError if there are none."""
+        results = list(self._results(partial(operators.Summary, partial(operators.reduced, function(f)))))
+        if not results:
+            raise ValueError("reduce of an empty Dataset")
+        result: U = functools.reduce(f, results)
+        return result
+
+    def top(self, n: int, key: Callable[[T], Any] | None = None) -> list[T]:
+        """The n greatest records, or those with the greatest keys, from the greatest on."""
+        largest = partial(operators.largest, at_least(0, n, "n"), key and function(key))
+        return heapq.nlargest(n, self._results(partial(operators.Summary, largest)), key)
+
+    def to_arrow(self, columns: Sequence[str] | None = None) -> Any:
+        """All records as a table of pyarrow, with the columns of `write_parquet`."""
+        import pyarrow
+
+        rows = [operators.as_row(columns, record) for record in self]
+        return pyarrow.Table.from_batches([as_arrow(rows)]) if rows else pyarrow.table({name: [] for name in columns or ()})
+
+    def to_pandas(self, columns: Sequence[str] | None = None) -> Any:
+        """All records as a data frame of pandas, with the columns of `write_parquet`."""
+        import pandas
+
+        return pandas.DataFrame([operators.as_row(columns, record) for record in self], columns=columns)
+
+    def _write(self, path: Path, format_: str | None, columns: Sequence[str] | None, **flags: object) -> Result:
+        if isinstance(columns, str):
+            raise TypeError(f"columns must be a list of names, not {columns!r}")
+        sink = each(operators.as_rows, columns and list(columns)) if format_ else each(operators.as_lines)
+        output = places.flags(output=listed(path)[0], output_format=format_, **flags)
+        report = places.current()._run_flow(self._flow, (sink,), output, {})
+        return Result(written(path, format_), report["counters"], report["bad_records"])
+
+    def write_text(self, path: Path, *, overwrite: bool = False, compress: Codec | None = None) -> Result:
+        """Writes a line for each record to a new folder: for a pair its key, a tab and its value."""
+        return self._write(path, None, None, overwrite=overwrite, compress=compress)
+
+    def write_json(
+        self, path: Path, columns: Sequence[str] | None = None, *, overwrite: bool = False, compress: Codec | None = None
+    ) -> Result:
+        """Like `write_parquet`, as JSON Lines."""
+        return self._write(path, "jsonl", columns, overwrite=overwrite, compress=compress)
+
+    def write_csv(
+        self, path: Path, columns: Sequence[str] | None = None, *, overwrite: bool = False, compress: Codec | None = None
+    ) -> Result:
+        """Like `write_parquet`, as CSV."""
+        return self._write(path, "csv", columns, overwrite=overwrite, compress=compress)
+
+    def write_parquet(
+        self, path: Path, columns: Sequence[str] | None = None, *, overwrite: bool = False, compress: Codec | None = None
+    ) -> Result:
+        """Writes a row for each record to a new folder.
+
+        `columns` names the items of tuples, or chooses among the fields of dictionaries, dataclasses and named tuples.
+        Without it, a pair has the columns `key` and `value`, and a single value the latter.
+        """
+        return self._write(path, "parquet", columns, overwrite=overwrite, compress=compress)
+
+
+def listed(paths: Paths) -> list[str]:
+    names = [os.fspath(path) for path in ([paths] if isinstance(paths, (str, os.PathLike)) else paths)]
+    if not names:
+        raise ValueError("the list of paths is empty")
+    # To the program, "-" is a standard stream.
+    return ["./-" if name == "-" else name for name in names]
+
+
+def files(kind: str, paths: Paths, format_: str | None, **settings: Any) -> Dataset[Any]:
+    return Dataset(Flow(Files(kind, listed(paths), format_, settings), (partial(operators.checked_format, kind == "parquet"),)))
+
+
+def written(folder: Path, output_format: object) -> Dataset[Any]:
+    """The Dataset that reads an output."""
+    kind, format_ = {"jsonl": ("json", "json"), "csv": ("csv", "csv:,"), "parquet": ("parquet", None)}.get(
+        str(output_format), ("text", "lines")
+    )
+    return files(kind, os.path.join(folder, ""), format_)
+
+
+def dataset(given: Any) -> Dataset[Any]:
+    if not isinstance(given, Dataset):
+        raise TypeError(f"expected a Dataset, not {type(given).__name__}; from_list makes one")
+    return given
+
+
+@dataclass(frozen=True)
+class Result:
+    """What a job has written and counted."""
+
+    output: Dataset[Any]
+    """Reads the job's output."""
+    counters: Mapping[str, int]
+    """The sums of `counter`, by "GROUP:NAME"."""
+    bad_records: int
+    """The number of records that were skipped."""

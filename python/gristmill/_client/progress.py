@@ -1,0 +1,52 @@
+"""Shows how far a job is, in one line of a terminal or of a notebook."""
+
+from __future__ import annotations
+
+import shutil
+import sys
+import time
+from typing import Any
+
+# A job that ends sooner shows nothing, in seconds.
+PATIENCE = 0.5
+
+
+def is_notebook() -> bool:
+    ipython = sys.modules.get("IPython")
+    return hasattr(ipython and ipython.get_ipython(), "kernel")
+
+
+class Progress:
+    def __init__(self, is_wanted: bool) -> None:
+        self.is_shown = is_wanted and (is_notebook() or bool(sys.stderr and sys.stderr.isatty()))
+        self.begun = time.monotonic()
+        # The line that is shown, and its place in a notebook.
+        self.line = ""
+        self.display: Any = None
+
+    def __enter__(self) -> Progress:
+        return self
+
+    def __exit__(self, *_: object) -> None:
+        self.show("")
+
+    def update(self, line: str) -> None:
+        if self.is_shown and time.monotonic() - self.begun > PATIENCE:
+            self.show(line)
+
+    def note(self, text: str) -> None:
+        """Prints a note of the program, or a line that a function has printed."""
+        self.show("")
+        print(f"gristmill: {text}", file=sys.stderr)
+
+    def show(self, line: str) -> None:
+        if line == self.line:
+            return
+        self.line = line
+        if not is_notebook():
+            # A line that wraps could not be erased.
+            print(f"\r\x1b[K{line[: shutil.get_terminal_size().columns - 1]}", end="", file=sys.stderr, flush=True)
+        elif self.display:
+            self.display.update({"text/plain": line}, raw=True)
+        else:
+            self.display = sys.modules["IPython.display"].display({"text/plain": line}, raw=True, display_id=True)

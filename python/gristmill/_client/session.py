@@ -1,0 +1,157 @@
+"""The process of the program that runs this interpreter's jobs. Its other side is `src/cli/commands/session.rs`."""
+
+from __future__ import annotations
+
+import atexit
+import contextlib
+import itertools
+import json
+import os
+import select
+import shutil
+import socket
+import subprocess
+import sysconfig
+import tempfile
+import threading
+import time
+from typing import Any, Callable
+
+from gristmill._client.errors import JobError, failure
+from gristmill._client.progress import Progress
+from gristmill._worker.raised import PREFIX
+
+# One job runs at a time: it uses all cores.
+LOCK = threading.RLock()
+
+
+def program() -> str:
+    """The path of the program: GRISTMILL_PROGRAM, the one from this package's wheel, or the one in PATH."""
+    beside = os.path.join(os.path.dirname(os.path.dirname(os.path.dirname(__file__))), "bin")
+    folders = [sysconfig.get_path("scripts"), beside, sysconfig.get_path("scripts", "posix_user"), os.environ.get("PATH", "")]
+    found = os.environ.get("GRISTMILL_PROGRAM") or shutil.which("gristmill", path=os.pathsep.join(filter(None, folders)))
+    if not found:
+        raise JobError("the program gristmill is missing; install the wheel, or set GRISTMILL_PROGRAM to its path")
+    return found
+
+
+def discard(path: str) -> None:
+    """Removes a file. A session that has ended has removed it already."""
+    with contextlib.suppress(FileNotFoundError):
+        os.unlink(path)
+
+
+class Session:
+    def __init__(self) -> None:
+        # In a session of its own, the process does not get the terminal's Ctrl-C, which cancels only the job.
+        command = [program(), "__session", tempfile.gettempdir()]
+        self.process = subprocess.Popen(command, 0, stdin=subprocess.PIPE, stdout=subprocess.PIPE, start_new_session=True)
+        assert self.process.stdin and self.process.stdout
+        self.requests, self.answers = self.process.stdin, self.process.stdout
+        self.owner, self.unread, self.numbers = os.getpid(), b"", itertools.count(1)
+        # Whether a job may run. Ctrl-C can come between any two statements.
+        self.may_run = False
+        self.folder: str = json.loads(self.receive())["folder"]
+        atexit.register(self.close)
+
+    def is_alive(self) -> bool:
+        """Whether it can run jobs. A forked child of this interpreter starts its own."""
+        return self.owner == os.getpid() and self.process.poll() is None
+
+    def close(self) -> None:
+        atexit.unregister(self.close)
+        if self.owner == os.getpid():
+            # A forked child may hold the pipe open, so closing it is not enough.
+            self.process.terminate()
+            self.requests.close()
+            self.process.wait()
+            self.answers.close()
+
+    def path(self, purpose: str) -> str:
+        """A new path in the session's folder."""
+        return os.path.join(self.folder, f"{purpose}-{next(self.numbers)}")
+
+    def send(self, request: Any) -> None:
+        data = json.dumps(request).encode() + b"\n"
+        try:
+            while data:
+                data = data[os.write(self.requests.fileno(), data) :]
+        except BrokenPipeError:
+            # `receive` reports the end of the process.
+            pass
+
+    def receive(self, listener: socket.socket | None = None) -> bytes:
+        """The next line, or an empty one if the listener has a connection first."""
+        while b"\n" not in self.unread:
+            poll = select.poll()
+            for source in [self.answers.fileno(), *([listener.fileno()] if listener else [])]:
+                poll.register(source, select.POLLIN)
+            if self.answers.fileno() not in dict(poll.poll()):
+                return b""
+            more = self.answers.read(1 << 16)
+            if not more:
+                self.may_run = False
+                raise JobError(f"{program()} has ended with status {self.process.wait()}; it must be of this package's release")
+            self.unread += more
+        line, self.unread = self.unread.split(b"\n", 1)
+        return line
+
+    def run(self, arguments: list[str], progress: Progress, serve: Callable[[socket.socket], None] | None = None) -> dict[str, Any]:
+        """Runs a Python job from the arguments of `run python`, and returns its report. With `serve`, its tasks run here."""
+        if not serve:
+            return self.follow(arguments, progress)
+        # The path of a socket has at most 107 bytes.
+        folder = os.open(self.folder, os.O_RDONLY)
+        name = os.path.basename(self.path("socket"))
+        try:
+            with socket.socket(socket.AF_UNIX) as listener:
+                listener.bind(f"/proc/self/fd/{folder}/{name}")
+                listener.listen()
+                return self.follow([f"--attach=/proc/{os.getpid()}/fd/{folder}/{name}", *arguments], progress, listener, serve)
+        finally:
+            os.close(folder)
+            discard(os.path.join(self.folder, name))
+
+    def follow(self, arguments: list[str], progress: Progress, listener: Any = None, serve: Any = None) -> dict[str, Any]:
+        self.cancel()
+        try:
+            self.may_run = True
+            self.send({"run": [os.getcwd(), ["python", *arguments]]})
+            while self.may_run:
+                line = self.receive(listener)
+                if not line:
+                    with listener.accept()[0] as connection:
+                        serve(connection)
+                    continue
+                message = json.loads(line)
+                self.may_run = "progress" in message
+                for note in [*message["notes"], *message.get("report", {}).get("notes", ())]:
+                    if PREFIX not in note:
+                        progress.note(note)
+                progress.update(message.get("progress", ""))
+        finally:
+            self.cancel()
+        if "error" in message:
+            raise failure(message["error"], message["code"], message["words"])
+        return dict(message["report"])
+
+    def cancel(self) -> None:
+        """Stops the job that runs, and waits for its end."""
+        if self.may_run:
+            number = time.monotonic_ns()
+            self.send({"cancel": number})
+            while not self.receive().endswith(b'{"cancelled":%d}' % number):
+                pass
+            self.may_run = False
+
+
+_shared: Session | None = None
+
+
+def shared() -> Session:
+    """The session that keeps interpreters and stored datasets, as long as this interpreter lives."""
+    global _shared
+    with LOCK:
+        if not (_shared and _shared.is_alive()):
+            _shared = Session()
+        return _shared

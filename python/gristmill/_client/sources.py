@@ -1,0 +1,87 @@
+"""The functions that make a Dataset: of files, of a list, and of the output of a job file."""
+
+from __future__ import annotations
+
+import os
+from typing import Any, Iterable, Mapping, Sequence, TypeVar
+
+from gristmill._client import attached, places, stored
+from gristmill._client.dataset import Dataset, Path, Paths, Result, at_least, files, listed, written
+from gristmill._client.graph import VALUES, Cache, Flow
+from gristmill._client.session import LOCK, shared
+from gristmill._worker.types import simpler
+from gristmill._worker.values import is_table
+
+T = TypeVar("T")
+
+
+def read_text(paths: Paths, *, format: str | None = None, encoding: str | None = None) -> Dataset[str]:
+    """The lines of files, folders or globs, without their ends. Compressed files are recognised.
+
+    `format` chooses other records as `--input-format` does, such as "whole" for one record for each file.
+    """
+    return files("text", paths, format or "lines", encoding=encoding)
+
+
+def read_json(paths: Paths, *, encoding: str | None = None) -> Dataset[Any]:
+    """The values of JSON Lines, or the elements of a file's array."""
+    return files("json", paths, "json", encoding=encoding)
+
+
+def read_csv(
+    paths: Paths, *, separator: str | None = None, options: str | None = None, encoding: str | None = None
+) -> Dataset[dict[str, str]]:
+    """The rows of CSV files as dictionaries of text, with the names of each file's header.
+
+    `options` are those of `--input-format csv`, such as "header=3,quote=none".
+    """
+    own = "csv" if separator is None else "csv:" + separator.replace("\\", "\\\\").replace("\t", "\\t")
+    return files("csv", paths, ",".join(filter(None, (own, options))), encoding=encoding)
+
+
+def read_parquet(paths: Paths, columns: Sequence[str] | None = None) -> Dataset[dict[str, Any]]:
+    """The rows of Parquet files as dictionaries, with all columns or only these."""
+    if isinstance(columns, str):
+        raise TypeError(f"columns must be a list of names, not {columns!r}")
+    return files("parquet", paths, None, columns=list(columns or ()))
+
+
+def from_list(records: Iterable[T], *, parts: int = 8) -> Dataset[T]:
+    """These records as they are now, or the rows of a table. At least `parts` tasks share them."""
+    places.refuse_nesting()
+    records = simpler(records) if is_table(records) else records
+    with LOCK:
+        return Dataset(Flow(Cache(stored.of_values(list(records), at_least(1, parts, "parts"))), (VALUES,)))
+
+
+def run(
+    file: Path,
+    inputs: Paths | Mapping[str, Paths],
+    output: Path | None = None,
+    *,
+    params: Mapping[str, object] | None = None,
+    env: Mapping[str, str] | None = None,
+    **flags: object,
+) -> Result:
+    """Runs a job file over its inputs, which a dictionary gives by their names.
+
+    Without a folder for `output`, the result has the job's pairs as the objects that they are. Further arguments are flags
+    of `gristmill run python`, as in `input_format="csv"` or `map_only=True`.
+    """
+    places.refuse_nesting()
+    place, path = places.current(), os.path.abspath(file)
+    texts, variables = {name: str(value) for name, value in (params or {}).items()}, env or {}
+    named = [f"{name}={one}" for name, paths in inputs.items() for one in listed(paths)] if isinstance(inputs, Mapping) else []
+    unnamed = [] if isinstance(inputs, Mapping) else listed(inputs)
+    pairs = {flag: [f"{name}={value}" for name, value in given.items()] for flag, given in (("param", texts), ("env", variables))}
+    has_checkpoint = bool(place._checkpoint or flags.get("checkpoint"))
+    serve = attached.of_file(path, texts, variables, has_checkpoint) if place._is_attached else None
+    with LOCK, stored.meeting_classes() as met:
+        folder = (place._cluster or shared()).path("result") if output is None else listed(output)[0]
+        own = places.flags(input=named, output=folder, pairs=output is None, **pairs, **flags)
+        report = place._run([*own, "--", path, *unnamed], serve)
+    if output is not None:
+        return Result(written(output, flags.get("output_format")), report["counters"], report["bad_records"])
+    result = stored.Stored(met)
+    result.folders[place._cluster] = folder
+    return Result(Dataset(Flow(Cache(result))), report["counters"], report["bad_records"])

@@ -1,0 +1,59 @@
+"""Runs the tasks that arrive as frames, one after the other."""
+
+from __future__ import annotations
+
+import json
+import marshal
+import sys
+from typing import Any, Callable
+
+from gristmill._worker.frames import Streams, as_json
+from gristmill._worker.task import Task
+from gristmill._worker.values import state
+
+
+def flush() -> None:
+    for stream in (sys.stdout, sys.stderr):
+        try:
+            stream.flush()
+        except (AttributeError, OSError, ValueError):
+            # The job's code has closed it.
+            pass
+
+
+def serve(streams: Streams, job_of: Callable[[dict[str, Any]], Any]) -> None:
+    """`job_of` gives the job file or the plan of a task. Ends with the error of a function, or with `Closed`."""
+    while True:
+        kind, payload = streams.read()
+        if kind == "T":
+            told = json.loads(payload)
+            state.task = Task(job_of(told), streams, told)
+            continue
+        task = state.task
+        assert task, "a task comes before its input"
+        if kind == "L":
+            task.map_lines(payload)
+        elif kind == "R":
+            task.map_records(payload)
+        elif kind in "CZ":
+            task.map_rows(payload, is_arrow=kind == "Z")
+        elif kind == "M":
+            task.map_pairs(payload)
+        elif kind == "J":
+            task.probe(marshal.loads(payload))
+        elif kind == "G":
+            task.reduce_groups(marshal.loads(payload))
+        elif kind == "H":
+            task.reduce_pieces(marshal.loads(payload))
+        elif kind == "B":
+            task.reduce_stream(*marshal.loads(payload))
+        elif kind == "F":
+            task.end()
+            flush()
+            streams.write("D", as_json(state.counts))
+            state.counts.clear()
+            state.task = None
+            continue
+        task.send_notes()
+        if kind in "LRCZ":
+            streams.write("A")

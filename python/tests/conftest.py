@@ -1,0 +1,84 @@
+"""The places that tests run their jobs in. `tests/it/code/package.rs` starts these tests, with GRISTMILL_PROGRAM set."""
+
+from __future__ import annotations
+
+import os
+import re
+import subprocess
+import sys
+import time
+from pathlib import Path
+from typing import Any, Callable, Iterator
+
+import gristmill as gm
+import pytest
+from gristmill._client.places import CLUSTERS
+
+PROGRAM = os.environ["GRISTMILL_PROGRAM"]
+# Longest wait for anything that must happen, in seconds.
+PATIENCE = 120
+
+
+def command(*arguments: str, input: str = "") -> subprocess.CompletedProcess[str]:
+    return subprocess.run([PROGRAM, *arguments], input=input, capture_output=True, text=True)
+
+
+def succeeds(*arguments: str, input: str = "") -> str:
+    done = command(*arguments, input=input)
+    assert done.returncode == 0, done.stderr
+    return done.stdout
+
+
+def script(code: str) -> subprocess.Popen[str]:
+    """Starts a program that has imported the package."""
+    return subprocess.Popen([sys.executable, "-c", f"import gristmill as gm\n{code}"], stdout=subprocess.PIPE, text=True)
+
+
+def wait_until(condition: Callable[[], Any]) -> Any:
+    deadline = time.monotonic() + PATIENCE
+    while not (found := condition()):
+        assert time.monotonic() < deadline
+        time.sleep(0.02)
+    return found
+
+
+@pytest.fixture(autouse=True)
+def folder(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.chdir(tmp_path)
+
+
+@pytest.fixture(scope="session")
+def store(tmp_path_factory: pytest.TempPathFactory) -> Iterator[Path]:
+    """A cluster with logins as the context `test`, at which `ann` is logged in. Gives the folder of its store."""
+    folder = tmp_path_factory.mktemp("cluster")
+    os.environ.update(GRISTMILL_CONFIG=str(folder / "config.json"), GRISTMILL_CREDENTIALS=str(folder / "credentials.json"))
+    (folder / "password").touch(0o600)
+    (folder / "password").write_text("the first password\n")
+    flags = "--listen 127.0.0.1:0 --data node --store files --processes isolated --admin-password-file password"
+    with open(folder / "log", "w") as log, subprocess.Popen([PROGRAM, "serve", *flags.split()], cwd=folder, stderr=log) as server:
+        try:
+            address = wait_until(lambda: re.search(r"127\.0\.0\.1:[1-9]\d*", (folder / "log").read_text()))[0]
+            succeeds("context", "add", "test", address)
+            login = ["login", "--context=test", "--password-stdin"]
+            wait_until(lambda: command(*login, "admin", input="the first password\nthe second password\n").returncode == 0)
+            succeeds("user", "add", "ann", "--role=user", "--context=test", "--password-stdin", input="a password of ann\n")
+            succeeds(*login, "ann", input="a password of ann\nher own password\n")
+            yield folder / "files"
+        finally:
+            for cluster in CLUSTERS.values():
+                cluster.janitor.close()
+            server.terminate()
+
+
+# The workers' own interpreter. The environment of the tests is large, and would be packed for each job.
+CONNECT = f"gm.connect('test', python='python3.{sys.version_info[1]}')"
+
+
+@pytest.fixture(params=["local", "in_process", "cluster"])
+def place(request: pytest.FixtureRequest, monkeypatch: pytest.MonkeyPatch, tmp_path: Path) -> Iterator[str]:
+    """Chooses each place in turn. Gives a folder in which files have the same path for tests and for jobs."""
+    if request.param == "cluster":
+        monkeypatch.chdir(request.getfixturevalue("store"))
+    os.makedirs(f"ann/{tmp_path.name}")
+    with eval(CONNECT) if request.param == "cluster" else getattr(gm, request.param)():
+        yield f"ann/{tmp_path.name}"

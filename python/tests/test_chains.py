@@ -1,0 +1,71 @@
+"""Random chains of operations over random data give what plain lists give."""
+
+from __future__ import annotations
+
+import os
+from collections import Counter
+from operator import itemgetter
+from typing import Any
+
+import gristmill as gm
+import pytest
+from conftest import CONNECT
+from hypothesis import HealthCheck, given, settings
+from hypothesis import strategies as st
+from operations import KEEPS, OPERATIONS, SETS, Pairs
+
+KEYS = st.integers(-3, 6) | st.text("a\0é", max_size=2) | st.none() | st.tuples(st.integers(0, 1), st.binary(max_size=1))
+PAIRS = st.lists(st.tuples(KEYS, st.integers(-(2**64), 2**64) | st.integers(-9, 250)), max_size=25)
+
+
+CHAINS = st.lists(st.tuples(st.sampled_from(sorted(OPERATIONS)), st.integers(0, 9)), max_size=7)
+
+
+def check(inputs: list[Pairs], chain: list[tuple[str, int]]) -> None:
+    """Each operation reads the result before it, and perhaps an earlier one."""
+    results = [(gm.from_list(pairs, parts=3), pairs, True) for pairs in inputs]
+    for name, number in chain:
+        (dataset, plain, is_ordered), other = results[-1], results[number % len(results)]
+        on_dataset, on_list, order = OPERATIONS[name]
+        if "join" not in name or len(plain) * len(other[1]) < 20_000:
+            is_ordered = order == SETS or (order == KEEPS and is_ordered and (name != "union" or other[2]))
+            results.append((on_dataset(dataset, other[0]), on_list(plain, other[1]), is_ordered))
+    dataset, plain, is_ordered = results[-1]
+    got = dataset.collect()
+    assert got == plain if is_ordered else Counter(got) == Counter(plain)
+    dataset = dataset.cache() if len(plain) % 2 else dataset
+    action = len(plain) // 2 % 4
+    if action == 0:
+        assert dataset.count() == len(plain)
+    elif action == 1:
+        assert dataset.take(4) == got[:4]
+    elif action == 2:
+        assert dataset.top(3, key=itemgetter(1)) == sorted(got, key=itemgetter(1), reverse=True)[:3]
+    else:
+        assert dataset.map(lambda pair: [pair]).reduce(lambda a, b: a + b) == got
+
+
+@pytest.mark.parametrize("choose", [gm.local, lambda: gm.in_process(memory="16MiB")], ids=["local", "in_process"])
+@settings(
+    max_examples=100 * int(os.environ.get("GRISTMILL_CASES", 1)), derandomize=True, deadline=None, suppress_health_check=list(HealthCheck)
+)
+@given(st.lists(PAIRS, min_size=2, max_size=2), CHAINS)
+def test_random_chains_equal_lists(choose: Any, inputs: list[Pairs], chain: list[tuple[str, int]]) -> None:
+    with choose():
+        check(inputs, chain)
+
+
+@settings(
+    max_examples=4 * int(os.environ.get("GRISTMILL_CASES", 1)), derandomize=True, deadline=None, suppress_health_check=list(HealthCheck)
+)
+@given(st.lists(st.tuples(st.sampled_from(sorted(OPERATIONS)), st.integers(0, 9)), min_size=3, max_size=3))
+def test_chains_that_spill_equal_lists(chain: list[tuple[str, int]]) -> None:
+    large = [(f"{n * 7919 % 50_021:0300}", n) for n in range(80_000)]
+    with gm.local(memory="16MiB"):
+        check([large[:0], large], [("sort_by", 0), *chain])
+
+
+def test_a_chain_equals_lists_on_a_cluster(store: Any) -> None:
+    inputs = [[(n % 7, n) for n in range(20)], [(n % 5 + 4, -n) for n in range(12)]]
+    with eval(CONNECT):
+        check(inputs, [("join", 0), ("sum_by_key", 0), ("full_join", 1), ("cache", 0), ("union", 0), ("distinct", 0), ("by text", 0)])

@@ -1,0 +1,188 @@
+"""A job with a checkpoint runs only the tasks that are missing or stale."""
+
+from __future__ import annotations
+
+import gzip
+import itertools
+import os
+import random
+import re
+import signal
+import subprocess
+import time
+from pathlib import Path
+
+import pytest
+from conftest import PROGRAM, command, script, succeeds
+
+JOB = """\
+import math
+import gristmill as gm
+FACTOR = int(gm.params.get("factor", 1))
+class Rule:
+    least = 0
+def parse(_, line):
+    gm.counter("lines", "all")
+    yield int(line) % 1000, line
+def count(key, lines):
+    yield key % 10, weight(len(lines))
+def weight(n):
+    return max(n, Rule.least)
+def add(key, counts):
+    yield key % 2, (key, sum(counts) * FACTOR)
+def show(key, sums):
+    return list(sums)
+steps = [step(map=parse, reduce=count), step(reduce=add), step(reduce=show)]
+"""
+RUN = ["run", "python", "job.py", "in"]
+
+
+def write_inputs(names: str, lines: int = 50, width: int = 1) -> None:
+    os.makedirs("in", exist_ok=True)
+    for name in names:
+        Path("in", name).write_text("".join(f"{n * ord(name):0{width}}\n" for n in range(lines)))
+
+
+def reused(*flags: str) -> tuple[int, int]:
+    """Numbers of map and reduce tasks that a run has reused. Its result and its counters are those of a plain run."""
+    kept, plain = command(*RUN, "--checkpoint=kept", *flags), command(*RUN, *flags)
+    assert (kept.returncode, kept.stdout, kept.stderr.splitlines()[-1:]) == (0, plain.stdout, plain.stderr.splitlines()[-1:])
+    found = re.search(r"reused (\d+) of \d+ map tasks? and (\d+) of", kept.stderr)
+    return (int(found[1]), int(found[2])) if found else (0, 0)
+
+
+@pytest.mark.parametrize(
+    "old, new, expected",
+    [
+        ("import math\n", "# A comment moves all lines.\nimport math, os\n", (3, 3)),
+        ("list(sums)", "sorted(sums, reverse=True)", (3, 2)),
+        ('"factor", 1', '"factor", 2', (3, 1)),
+        ("max(n, ", "max(n + 1, ", (3, 0)),
+        ("least = 0", "least = 5", (3, 0)),
+        ("% 1000", "% 999", (0, 0)),
+        ("class Rule", "_ = math.floor(1)\nclass Rule", (0, 0)),
+        ("class Rule", "def prepare(): return 1\nREADY = prepare()\nclass Rule", (0, 0)),
+        ("class Rule", "if __name__ != '__main__': pass\nclass Rule", (0, 0)),
+        ("class Rule", "if __name__ == '__main__': print(1)\nclass Rule", (3, 3)),
+        ("class Rule", "math.tau = 6\nclass Rule", (0, 0)),
+    ],
+)
+def test_changed_code_makes_stale_what_depends_on_it(old: str, new: str, expected: tuple[int, int]) -> None:
+    write_inputs("abc")
+    Path("job.py").write_text(JOB)
+    assert reused() == (0, 0)
+    Path("job.py").write_text(JOB.replace(old, new))
+    assert reused() == expected
+
+
+def test_parameters_variables_and_shipped_files_count() -> None:
+    write_inputs("abc")
+    Path("job.py").write_text(JOB)
+    for text, flag, expected in [("a", "--param=unused=1", (0, 0)), ("a", "--param=factor=3", (3, 1)), ("b", "--param=factor=3", (0, 0))]:
+        Path("data").write_text(text)
+        assert reused("--file=data", flag) == expected
+    assert reused("--file=data", "--param=factor=3", "--env=A=1") == (0, 0)
+
+
+def test_a_module_that_a_function_imports_counts(monkeypatch: pytest.MonkeyPatch) -> None:
+    write_inputs("a")
+    os.mkdir("lib")
+    monkeypatch.setenv("PYTHONPATH", os.pathsep.join([os.path.abspath("lib"), os.environ.get("PYTHONPATH", "lib")]))
+    Path("job.py").write_text("def map(_, line):\n    yield 0, 1\ndef reduce(_, ones):\n    import outer\n    return outer.f()")
+    Path("lib/outer.py").write_text("def f():\n    import inner\n    return inner.N")
+    for number, expected in ((1, (0, 0)), (2, (1, 0)), (2, (1, 1))):
+        Path("lib/inner.py").write_text(f"N = {number}")
+        done = command(*RUN, "--checkpoint=kept")
+        assert done.stdout == f"0\t{number}\n" and ("and 1 of 1 reduce" in done.stderr) == bool(expected[1])
+
+
+def test_variables_of_shipped_modules_count_and_temporary_paths_do_not() -> None:
+    write_inputs("a")
+    Path("rules.py").write_text("import pathlib\nHERE, limits = pathlib.Path(__file__).parent, []\ndef add(n): limits.append(n)")
+    for limit, expected in ((1, (0, 0)), (1, (1, 1)), (2, (0, 0))):
+        Path("job.py").write_text(
+            f"import gristmill, rules\n_ = rules.add({limit})\ndef map(_, line):\n    gristmill.counter(1, 1)\n    yield 0, rules.limits"
+        )
+        assert reused("--file=rules.py") == expected
+
+
+def test_a_new_file_costs_its_own_map_also_if_there_are_more_parts() -> None:
+    Path("job.py").write_text(JOB)
+    write_inputs("bc", 1500, 1000)
+    assert reused() == (0, 0)
+    write_inputs("ad", 1500, 1000)
+    assert reused()[0] == 2
+    before = os.stat("in/b")
+    Path("in/b").write_text(Path("in/b").read_text().replace("98", "89"))
+    os.utime("in/b", ns=(before.st_atime_ns, before.st_mtime_ns))
+    os.unlink("in/c")
+    assert reused()[0] == 2 and len(list(Path("kept").rglob("map-*"))) == 3
+
+
+def test_a_failed_job_keeps_the_finished_slices_of_a_compressed_file() -> None:
+    Path("job.py").write_text(JOB)
+    os.mkdir("in")
+    lines = b"".join(b"%01000d\n" % n for n in range(10_000))
+    Path("in/a.gz").write_bytes(gzip.compress(lines + b"bad\n"))
+    assert command(*RUN, "--checkpoint=kept", "--attempts=1", "--threads=1").returncode == 3
+    Path("in/a.gz").write_bytes(gzip.compress(lines))
+    assert reused() == (2, 0)
+
+
+def test_the_small_side_of_a_join_and_skipped_records_count() -> None:
+    Path("job.py").write_text("inputs = ['a', 'b']\nsteps = [step(map=lambda _, n: [(0, int(n))], join=lambda _, a, b: a + b)]")
+    Path("a").write_text("1\nbad\n2\n")
+    for number in (10, 20):
+        Path("b").write_text(f"{number}\n")
+        succeeds("run", "python", "job.py", "--input=a=a", "--input=b=b", "--checkpoint=kept", "--skip-bad-records=1", "-o", str(number))
+        assert succeeds("cat", str(number)) == f"0\t{number + 1}\n0\t{number + 2}\n"
+    assert Path("10/_bad/records.jsonl").read_text() == Path("20/_bad/records.jsonl").read_text() != ""
+
+
+def test_damage_is_noticed() -> None:
+    write_inputs("abcd")
+    Path("job.py").write_text(JOB)
+    want = succeeds(*RUN, "--checkpoint=kept")
+    for path, damage in zip(Path("kept").rglob("map-*"), [lambda b: b"", lambda b: b[:-1], lambda b: b[:-20] + b"\xff" + b[-19:]]):
+        path.write_bytes(damage(path.read_bytes()))
+    done = command(*RUN, "--checkpoint=kept")
+    assert done.stdout == want and "damaged; 3 tasks ran again" in done.stderr and reused() == (4, 3)
+
+
+def test_a_dataset_goes_on_in_the_next_run_of_its_script(capfd: pytest.CaptureFixture[str], monkeypatch: pytest.MonkeyPatch) -> None:
+    write_inputs("ab")
+    code = "gm.local(checkpoint='kept')\nimport os\nNAME = 'FACTOR'\nclass Sum(int): pass\nodd = {'1', '3'}\n"
+    code += "print(gm.read_text('in').map(lambda n: (n[-1] in odd, Sum(1))).sum_by_key().map_values(lambda n: n * int(os.environ[NAME])).collect())"
+    for factor, note in ((1, ""), (1, "2 of 2 map tasks and 1 of 1"), (2, "2 of 2 map tasks and 0 of 1")):
+        monkeypatch.setenv("FACTOR", str(factor))
+        assert script(code).communicate()[0] == f"[(False, {90 * factor}), (True, {10 * factor})]\n"
+        assert note in capfd.readouterr().err
+
+
+def test_a_job_that_is_killed_again_and_again_repeats_no_finished_task() -> None:
+    """GRISTMILL_LONG=1 kills it 200 times."""
+    write_inputs("abcdefghijklmnopqrst", 300, 1000)
+    slowed = "def slowed(f):\n    def call(key, value):\n        time.sleep(0.0001)\n        return f(key, value)\n    return call\n"
+    Path("job.py").write_text(
+        re.sub(r"(map|reduce)=(\w+)", r"\1=slowed(\2)", JOB.replace("class Rule", f"import time\n{slowed}class Rule"))
+    )
+    begun = time.monotonic()
+    succeeds(*RUN, "-o", "plain")
+    whole, chance, kills, rounds = time.monotonic() - begun, random.Random(1), 0, itertools.count()
+    while kills < (200 if os.environ.get("GRISTMILL_LONG") == "1" else 12):
+        folder, finished = f"round-{next(rounds)}", {}
+        while not os.path.exists(f"{folder}/out"):
+            with subprocess.Popen([PROGRAM, *RUN, f"--checkpoint={folder}", "-o", f"{folder}/out", "-q"]) as job:
+                try:
+                    assert job.wait(chance.uniform(0, whole * 0.7)) == 0
+                except subprocess.TimeoutExpired:
+                    job.send_signal(chance.choice([signal.SIGKILL] * 3 + [signal.SIGINT]))
+                    kills += 1
+            # A task that runs writes its file anew.
+            now = {path: path.stat().st_mtime_ns for path in Path(folder).glob("job.py/*/[mr]*.task")}
+            assert finished.items() <= now.items()
+            finished = now
+        assert [path.read_bytes() for path in sorted(Path(folder, "out").iterdir())] == [
+            path.read_bytes() for path in sorted(Path("plain").iterdir())
+        ]
+        assert len(finished) >= 23

@@ -1,0 +1,153 @@
+//! `__session`: the process that runs the jobs of one Python program, so that interpreters stay between them. Its other side
+//! is `python/gristmill/_client/session.py`.
+//!
+//! Both sides write lines of JSON. A session first names its folder. For each job it writes progress, and then a report or
+//! an error. It ends with its parent, and then runs the commands that clean up on a cluster.
+
+use std::ffi::OsString;
+use std::fs::File;
+use std::io::{self, BufRead as _, BufReader, Write as _};
+use std::path::PathBuf;
+use std::process::{Command, Stdio};
+use std::sync::Mutex;
+use std::sync::atomic::{AtomicBool, Ordering};
+use std::sync::mpsc::{self, RecvTimeoutError, Sender};
+use std::time::Duration;
+
+use gristmill_engine::error::Error;
+use gristmill_engine::registry::Entry;
+use gristmill_engine::scratch::TempFolder;
+use gristmill_engine::sync::lock;
+use serde::Deserialize;
+use serde_json::{Value, json};
+
+use super::run::UnlistedJob;
+use crate::cli::output::Failure;
+use crate::cli::output::progress::ProgressObserver;
+use crate::cli::{app_of, signals, tree};
+
+pub(crate) const COMMAND: &str = "__session";
+/// Interval between reports of progress, and between checks that the parent lives.
+const TICK: Duration = Duration::from_millis(100);
+
+#[derive(Deserialize)]
+#[serde(rename_all = "snake_case")]
+enum Request {
+    /// Runs a job in a folder, from the arguments of `run`.
+    Run(PathBuf, Vec<String>),
+    /// Stops the job that runs, if any. The answer has this number, and follows the job's last message.
+    Cancel(u64),
+    /// Sets the arguments of the commands to run at the end.
+    AtExit(Vec<Vec<String>>),
+}
+
+/// Runs a session with its folder below `parent`.
+pub(crate) fn session(program: &str, apps: &[Entry], parent: PathBuf) -> Result<(), Failure> {
+    let (input, output) = own_streams().map_err(|e| Failure::System("take the standard streams", e))?;
+    signals::listen().map_err(|e| Failure::System("install signal handlers", e))?;
+    TempFolder::remove_abandoned(&parent);
+    let folder = TempFolder::new(&parent, "session");
+    let folder = folder.map_err(|source| Failure::File { action: "create a folder in", path: parent, source })?;
+    let session = Session { output: Mutex::new(output), parent: rustix::process::getppid(), ends: false.into() };
+    session.send(&json!({"folder": folder.path()}));
+    let (sender, requests) = mpsc::channel();
+    std::thread::Builder::new().spawn(move || read(input, &sender)).map_err(|e| Failure::System("start threads", e))?;
+    let mut at_exit = Vec::new();
+    while session.goes_on() {
+        match requests.recv_timeout(TICK) {
+            Ok(Request::Run(folder, arguments)) => session.run(|watch| run(program, apps, folder, &arguments, watch)),
+            Ok(Request::AtExit(commands)) => at_exit = commands,
+            Ok(Request::Cancel(number)) => session.send(&json!({"cancelled": number})),
+            Err(RecvTimeoutError::Timeout) => {}
+            Err(RecvTimeoutError::Disconnected) => break,
+        }
+    }
+    gristmill_code::python::end_resident();
+    drop(folder);
+    for arguments in at_exit {
+        // Nobody is left to tell of a failure.
+        let _ = Command::new("/proc/self/exe").args(arguments).stderr(Stdio::null()).status();
+    }
+    Ok(())
+}
+
+/// Takes standard input and output, so that no job reads or writes them.
+fn own_streams() -> io::Result<(File, File)> {
+    let taken = (rustix::stdio::stdin().try_clone_to_owned()?, rustix::stdio::stdout().try_clone_to_owned()?);
+    let nothing = File::options().read(true).write(true).open("/dev/null")?;
+    rustix::stdio::dup2_stdin(&nothing).and_then(|()| rustix::stdio::dup2_stdout(&nothing))?;
+    Ok((taken.0.into(), taken.1.into()))
+}
+
+/// Passes requests on. It sets the flag of the job itself, since the job occupies the main thread.
+fn read(input: File, requests: &Sender<Request>) {
+    for request in BufReader::new(input).lines().map_while(|line| serde_json::from_str(&line.ok()?).ok()) {
+        if !matches!(request, Request::AtExit(_)) {
+            signals::STOP.store(matches!(request, Request::Cancel(_)), Ordering::SeqCst);
+        }
+        // The main thread may have ended.
+        let _ = requests.send(request);
+    }
+    signals::STOP.store(true, Ordering::SeqCst);
+}
+
+struct Session {
+    output: Mutex<File>,
+    parent: Option<rustix::process::Pid>,
+    /// Set once the parent no longer reads.
+    ends: AtomicBool,
+}
+
+impl Session {
+    fn send(&self, message: &Value) {
+        let is_closed = lock(&self.output).write_all(format!("{message}\n").as_bytes()).is_err();
+        self.ends.fetch_or(is_closed, Ordering::Relaxed);
+    }
+
+    /// A forked child of the parent may keep the pipes open, so the parent itself is watched too.
+    fn goes_on(&self) -> bool {
+        !self.ends.load(Ordering::Relaxed) && signals::received().is_none() && rustix::process::getppid() == self.parent
+    }
+
+    /// Runs a job, and reports on it.
+    fn run(&self, job: impl FnOnce(&ProgressObserver) -> Result<Value, Failure>) {
+        let (watch, (running, ended)) = (&ProgressObserver::queued(), mpsc::channel::<()>());
+        let tell = move || {
+            while ended.recv_timeout(TICK) == Err(RecvTimeoutError::Timeout) {
+                signals::STOP.fetch_or(!self.goes_on(), Ordering::SeqCst);
+                self.send(&json!({"progress": watch.line(true), "notes": watch.take_notes()}));
+            }
+        };
+        let done = std::thread::scope(|scope| {
+            let _running = running;
+            // If the thread cannot start, the job runs without progress.
+            let _ = std::thread::Builder::new().spawn_scoped(scope, tell);
+            job(watch)
+        });
+        let mut message = done.unwrap_or_else(|failure| {
+            let words = if let Failure::Engine(Error::Code(code)) = &failure { &code.words[..] } else { &[] };
+            json!({"error": failure.line(), "code": failure.code(), "words": words})
+        });
+        message["notes"] = watch.take_notes().into();
+        self.send(&message);
+    }
+}
+
+fn run(
+    program: &str,
+    apps: &[Entry],
+    folder: PathBuf,
+    arguments: &[String],
+    watch: &ProgressObserver,
+) -> Result<Value, Failure> {
+    std::env::set_current_dir(&folder).map_err(|source| Failure::File { action: "enter", path: folder, source })?;
+    let words = [program, "run"].into_iter().chain(arguments.iter().map(String::as_str));
+    let words = Vec::from_iter(words.map(OsString::from));
+    let matches = tree::for_arguments(program, apps, apps, &words)?.try_get_matches_from(&words)?;
+    let app = matches.subcommand().and_then(|(_, of)| app_of(apps, of));
+    let (entry, flags) = app.ok_or_else(|| Failure::Usage("a job needs an app".into()))?;
+    let mut job = UnlistedJob::new(entry, flags)?.list()?;
+    let notes = job.notes();
+    let report = job.run(watch)?;
+    Ok(json!({"report": {"counters": report.counters, "bad_records": report.bad_records, "notes": notes}}))
+}
