@@ -40,7 +40,12 @@ duckdb.sql(f"copy (select key, l.rest, r.rest from {left} as l join {right} as r
 """
 HERE = Path(__file__).resolve().parent
 # Cases whose commands must write the same lines.
-COMPARED = ("mrjob", "join-small", *(f"python-{job}" for job in "sum sumcsv sumarrow sessions join wc gzip".split()))
+COMPARED: tuple[str, ...] = (
+    "mrjob",
+    "join-small",
+    *(f"python-{job}" for job in "sum sumcsv sumarrow sessions join wc gzip checkpoint".split()),
+)
+COMPARED += tuple(f"dataset-{job}" for job in "sum sumcsv sessions join wc rank sum-spark kmeans".split())
 
 
 class Run(NamedTuple):
@@ -73,8 +78,8 @@ def cases(gristmill: str, by_hand: str) -> dict[str, dict[str, str]]:
         return {"run": ours(f"run pagerank {file}"), "by hand": f"{by_hand} {file} 20 {OUT}"}
 
     def join(left: str, right: str, flags: str = "") -> dict[str, str]:
-        peer = shlex.join([sys.executable, "-c", DUCKDB_JOIN, left, right])
-        return {"run": ours(f"run join --input left={left} --input right={right} {flags}"), "DuckDB": peer}
+        other = shlex.join([sys.executable, "-c", DUCKDB_JOIN, left, right])
+        return {"run": ours(f"run join --input left={left} --input right={right} {flags}"), "DuckDB": other}
 
     def python_job(job: str, inputs: str, command: str = "run") -> str:
         # Only one job needs packages. With the peers in it, this environment is too large for `submit` to upload.
@@ -84,11 +89,19 @@ def cases(gristmill: str, by_hand: str) -> dict[str, dict[str, str]]:
     def with_limit(job: str, inputs: str) -> dict[str, str]:
         return {"run": python_job(job, inputs), "limit": f"{python} {everyday}/limit.py {job} {OUT}"}
 
-    def with_peer(peer: str, job: str, inputs: str) -> dict[str, str]:
-        return {"run": python_job(job, inputs), peer: f"env SPARK_LOCAL_IP=127.0.0.1 {python} {everyday}/peers.py {peer}_{job} {OUT}"}
+    def with_peer(name: str, job: str, inputs: str) -> dict[str, str]:
+        return {"run": python_job(job, inputs), name: peer(f"{name}_{job}")}
+
+    def dataset(job: str) -> str:
+        return f"env GRISTMILL_PROGRAM={gristmill} {python} {everyday}/datasets.py {job} {OUT}"
+
+    def peer(name: str) -> str:
+        return f"env SPARK_LOCAL_IP=127.0.0.1 {python} {everyday}/peers.py {name} {OUT}"
 
     everyday = shlex.quote(str(HERE / "everyday"))
     events, both = "--input-format json events.jsonl", "--input users=users.csv --input events=events.jsonl"
+    of_jobs = {"sum": events, "sumcsv": "--input-format csv events.csv", "sessions": events, "join": both}
+    of_jobs.update(wc="prose120.txt", rank="links.tsv")
     python, code, scripts = (shlex.quote(str(path)) for path in (sys.executable, HERE / "usercode", HERE.parent / "examples/streaming"))
     pipeline = f"{scripts}/map.py < prose120.txt | LC_ALL=C sort | {scripts}/reduce.py > {OUT}"
     words = shlex.quote(f"{sysconfig.get_path('purelib')}/mrjob/examples/mr_word_freq_count.py")
@@ -121,6 +134,13 @@ def cases(gristmill: str, by_hand: str) -> dict[str, dict[str, str]]:
         "python-sum-spark": with_peer("spark", "sum", events),
         "python-join-spark": with_peer("spark", "join", both),
         "python-rank-spark": with_peer("spark", "rank", "links.tsv"),
+        "python-checkpoint": {"checkpoint": python_job("join", f"{both} --checkpoint {OUT}.0"), "without": python_job("join", both)},
+        "python-growth": {
+            name: python_job("sum", f"--input-format json {name} --memory 512MiB") for name in ("events.jsonl", "events10.jsonl")
+        },
+        **{f"dataset-{job}": {"Dataset": dataset(job), "job file": python_job(job, inputs)} for job, inputs in of_jobs.items()},
+        "dataset-sum-spark": {"Dataset": dataset("sum"), "spark": peer("spark_sum")},
+        "dataset-kmeans": {"Dataset": dataset("kmeans"), "spark": peer("spark_kmeans"), "dask": peer("dask_kmeans")},
         "cluster-python": {"submit": python_job("sum", events, "submit"), "run": python_job("sum", events)},
         "streaming": {
             "run": ours(f"run streaming -mapper {scripts}/map.py -reducer {scripts}/reduce.py -numReduceTasks 2 prose120.txt"),

@@ -8,7 +8,7 @@ import shutil
 
 import duckdb
 
-USERS, EVENTS, PAGES, LINKS = 300_000, 3_000_000, 100_000, 1_000_000
+USERS, EVENTS, PAGES, LINKS, POINTS = 300_000, 3_000_000, 100_000, 1_000_000, 1_000_000
 CITIES = [f"city{n}" for n in range(2000)]
 PATHS = [f"/{area}/{n}" for area in "shop blog help api account".split() for n in range(400)]
 chance = random.Random(7)
@@ -30,6 +30,8 @@ with open("events.jsonl", "w") as lines, open("events.csv", "w") as rows:
         rows.write(",".join(map(str, event.values())) + "\n")
 with open("links.tsv", "w") as links:
     links.writelines(f"{chance.randrange(PAGES)}\t{int(PAGES * chance.random() ** 2)}\n" for _ in range(LINKS))
+with open("points.txt", "w") as points:
+    points.writelines(f"{chance.gauss(n % 4 * 3, 1):.4f} {chance.gauss(n % 8 // 4 * 3, 1):.4f}\n" for n in range(POINTS))
 with open("events.jsonl", "rb") as plain, gzip.open("events.jsonl.gz", "wb", 6) as packed:
     shutil.copyfileobj(plain, packed)
 duckdb.sql("copy (from 'events.jsonl') to 'events.parquet'")

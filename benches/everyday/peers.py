@@ -54,6 +54,23 @@ def spark_rank() -> Any:
     return ranks.collect()
 
 
+def spark_kmeans() -> Any:
+    import kmeans
+
+    points = spark_lines("points.txt")
+    points.context.addPyFile(kmeans.__file__)
+    points = points.mapPartitions(kmeans.parsed).cache()
+    return kmeans.kmeans(lambda centres: points.map(lambda batch: kmeans.totals(batch, centres)).reduce(add))
+
+
+def dask_kmeans() -> Any:
+    import dask.bag
+    from kmeans import kmeans, parsed, totals
+
+    points = dask.bag.read_text("points.txt", blocksize="8MB").map_partitions(parsed).persist()
+    return kmeans(lambda centres: points.map(totals, centres=centres).fold(add).compute())
+
+
 if __name__ == "__main__":
     pairs = sorted(globals()[sys.argv[1]]())
     with open(sys.argv[2], "w") as file:

@@ -1,0 +1,28 @@
+"""The functions of k-means that all tools call. They take batches of points as arrays of NumPy."""
+
+from __future__ import annotations
+
+from typing import Any, Callable, Iterable
+
+import numpy as np
+
+K, ROUNDS = 8, 20
+
+
+def parsed(lines: Iterable[str]) -> list[Any]:
+    return [np.array([line.split() for line in lines], float)]
+
+
+def totals(points: Any, centres: Any) -> Any:
+    """For each centre, the sums of the coordinates of its points, and their number."""
+    nearest = ((centres**2).sum(1) - 2 * points @ centres.T).argmin(1)
+    return np.stack([np.bincount(nearest, weights, K) for weights in (points[:, 0], points[:, 1], None)], 1)
+
+
+def kmeans(summed: Callable[[Any], Any]) -> list[tuple[float, float]]:
+    """`summed` gives the totals of all points for some centres."""
+    centres = np.loadtxt("points.txt", max_rows=K)
+    for _ in range(ROUNDS):
+        sums = summed(centres)
+        centres = sums[:, :2] / sums[:, 2:]
+    return [(x, y) for x, y in centres.round(4).tolist()]
