@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import contextlib
 import os
 import re
 import subprocess
@@ -29,9 +30,14 @@ def succeeds(*arguments: str, input: str = "") -> str:
     return done.stdout
 
 
-def script(code: str) -> subprocess.Popen[str]:
-    """Starts a program that has imported the package."""
-    return subprocess.Popen([sys.executable, "-c", f"import gristmill as gm\n{code}"], stdout=subprocess.PIPE, text=True)
+@contextlib.contextmanager
+def script(code: str) -> Iterator[subprocess.Popen[str]]:
+    """Runs a program that has imported the package. It is killed at the end, so that a failed test does not wait for it."""
+    with subprocess.Popen([sys.executable, "-c", f"import gristmill as gm\n{code}"], stdout=subprocess.PIPE, text=True) as process:
+        try:
+            yield process
+        finally:
+            process.kill()
 
 
 def wait_until(condition: Callable[[], Any]) -> Any:

@@ -65,6 +65,12 @@ def test_chains_that_spill_equal_lists(chain: list[tuple[str, int]]) -> None:
         check([large[:0], large], [("sort_by", 0), *chain])
 
 
+@pytest.mark.parametrize("name", sorted(OPERATIONS))
+def test_each_operation_equals_lists(name: str) -> None:
+    """Both inputs have repeated keys, and keys that the other lacks. Random chains seldom end in such a join."""
+    check([[(n % 7, n) for n in range(20)], [(n % 5 + 4, -n % 6) for n in range(36)]], [(name, 0)])
+
+
 def test_a_chain_equals_lists_on_a_cluster(store: Any) -> None:
     inputs = [[(n % 7, n) for n in range(20)], [(n % 5 + 4, -n) for n in range(12)]]
     with eval(CONNECT):

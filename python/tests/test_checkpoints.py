@@ -155,7 +155,8 @@ def test_a_dataset_goes_on_in_the_next_run_of_its_script(capfd: pytest.CaptureFi
     code += "print(gm.read_text('in').map(lambda n: (n[-1] in odd, Sum(1))).sum_by_key().map_values(lambda n: n * int(os.environ[NAME])).collect())"
     for factor, note in ((1, ""), (1, "2 of 2 map tasks and 1 of 1"), (2, "2 of 2 map tasks and 0 of 1")):
         monkeypatch.setenv("FACTOR", str(factor))
-        assert script(code).communicate()[0] == f"[(False, {90 * factor}), (True, {10 * factor})]\n"
+        with script(code) as caller:
+            assert caller.communicate()[0] == f"[(False, {90 * factor}), (True, {10 * factor})]\n"
         assert note in capfd.readouterr().err
 
 

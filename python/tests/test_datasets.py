@@ -49,6 +49,11 @@ def test_outputs_can_be_read_again() -> None:
         gm.from_list([(1, 2, 3)]).write_csv("three")
 
 
+def test_an_empty_table_has_its_columns(place: str) -> None:
+    gm.from_list([]).write_parquet(f"{place}/out", ["city", "a,b"])
+    assert pq.read_table(f"{place}/out").column_names == ["city", "a,b"]
+
+
 def test_separators_of_csv_can_be_named() -> None:
     for separator in ",;\t|":
         Path("rows").write_text(f"a{separator}b c\n1{separator}2\n")

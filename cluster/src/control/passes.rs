@@ -24,7 +24,7 @@ use super::{commit, spec};
 pub(crate) struct Resumable {
     /// The build that has written the datasets.
     pub(crate) build: String,
-    /// It has the folders of all its datasets.
+    /// The progress before the failed pass, with the folder of each dataset that is still needed.
     pub(crate) progress: Progress,
 }
 
@@ -194,7 +194,8 @@ impl Job {
         })
     }
 
-    /// What a retry can use of a failed job. Skipped records are stored beside the datasets, and would be lost.
+    /// The state from which a retry resumes. `None` unless the job failed with datasets; also if it skipped bad records,
+    /// which the retry's output would lack.
     pub(crate) fn resumable(&self, cluster: u64) -> Option<Resumable> {
         let (steps, passes, mut progress) = self.steps().ok().filter(|_| self.state == super::job::JobState::Failed)?;
         progress.take_obsolete(&steps.graph);

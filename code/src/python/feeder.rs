@@ -82,18 +82,18 @@ pub(super) mod value {
     }
 }
 
-/// What a task has from its job.
+/// The job's settings for a task. Most are sent to the interpreter in the task's first frame.
 #[derive(Clone, Copy)]
 pub(super) struct Settings<'s> {
     pub(super) pass: Option<&'s Pass>,
-    /// Whether its input is a dataset.
+    /// Whether the task reads the pairs of a dataset, and not records of the user's files.
     pub(super) reads_pairs: bool,
     /// Whether the job's output is rows, or the pairs of a dataset.
     pub(super) rows: bool,
     pub(super) pairs: bool,
-    /// The plan to load, if the interpreter may have another.
+    /// Path of the Dataset's plan; set for resident interpreters, which may still hold an earlier plan.
     pub(super) plan: Option<&'s str>,
-    /// Number of records after which it has enough.
+    /// Maximum records that the task needs, with `--limit` or `take`.
     pub(super) room: Option<u64>,
 }
 
@@ -254,7 +254,7 @@ impl Feeder {
         Ok(())
     }
 
-    /// Adds the end, without the rest of the input.
+    /// Appends the frame that ends the task. Buffered input is not sent.
     pub(super) fn end(&mut self) {
         frame(b'F', &[], &mut self.frames);
     }

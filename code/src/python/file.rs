@@ -1,4 +1,4 @@
-//! The file of a job with its interpreters, which all its passes on this machine share.
+//! A job's Python file and its interpreters. All passes of the job on this machine share them.
 
 use std::path::Path;
 use std::sync::{Arc, Mutex, OnceLock};
@@ -53,7 +53,7 @@ pub(super) struct File {
     pub(super) notes: Notes,
     pub(super) checkpoint: Option<Checkpoint>,
     pub(super) interpreters: Arc<Interpreters>,
-    /// What a plan defines. The interpreters of a file tell it themselves.
+    /// A Dataset's steps and fingerprints, from `--plan`. For a job file, the first interpreter reports them.
     planned: Option<Defined>,
 }
 
@@ -74,7 +74,7 @@ pub(super) struct Loaded {
 impl File {
     pub(super) fn new(flags: Flags, files: Files<'_>) -> Result<Self, String> {
         let installation = Installation::new(&flags.script, PROGRAMS, files)?;
-        // The file of a plan has another name in each run.
+        // Plan files are numbered, so a checkpoint under their name would not be found again.
         let name = if flags.plan.is_some() { "dataset" } else { &installation.name };
         let checkpoint = flags.checkpoint.as_ref().map(|folder| Checkpoint::new(folder.join(name)));
         let resident = || Arc::new(Interpreters { pool: Pool::resident(), loaded: OnceLock::new() });
@@ -84,7 +84,7 @@ impl File {
         Ok(Self { installation, flags, notes: Notes::default(), checkpoint, interpreters, planned })
     }
 
-    /// What the file defines, once that is known.
+    /// The job's steps and fingerprints; `None` until an interpreter has loaded the job file.
     pub(super) fn defined(&self) -> Option<&Defined> {
         self.planned.as_ref().or(self.interpreters.loaded.get().map(|loaded| &loaded.defined))
     }

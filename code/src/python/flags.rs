@@ -12,9 +12,9 @@ use super::installation::ScriptFlags;
 use super::plan::Plan;
 use crate::sandbox::flags::{SandboxFlags, SandboxMode};
 
-/// Ids of the flags with which a job has one interpreter, and so one thread.
+/// Ids of the flags that limit a job to one thread, because they need a single interpreter.
 pub const SERIAL: [&str; 3] = ["job.debug", "job.limit", "job.attach"];
-/// Most bytes of all parameters.
+/// Maximum bytes of all parameters as JSON, which must fit into one environment variable.
 const MAX_PARAMS: usize = 60 << 10;
 const HEADING: &str = "Only with run";
 
@@ -29,15 +29,13 @@ const HEADING: &str = "Only with run";
 /// inputs = ["a", "b"] and steps = [step(map=f, join=g)], and run it with --input a=INPUT --input b=INPUT. g(key, a, b)
 /// gets each two values with the same key; how="left" also keeps those of a without a match. See docs/steps.md.
 #[derive(clap::Args)]
+#[command(mut_arg("cmdenv", |arg| arg.visible_alias("env")))]
 pub(super) struct Flags {
     #[command(flatten)]
     pub(super) script: ScriptFlags,
     /// Parameter of the job, which its code finds in gristmill.params; may be given several times
     #[arg(long, value_name = "NAME=VALUE", value_parser = pair)]
     param: Vec<(String, String)>,
-    /// The same as --cmdenv
-    #[arg(long, value_name = "NAME=VALUE", value_parser = pair)]
-    env: Vec<(String, String)>,
     /// Skip the shuffle: the output of map is the result
     #[arg(long)]
     pub(super) map_only: bool,
@@ -91,7 +89,7 @@ fn pair(text: &str) -> Result<(String, String), String> {
 }
 
 impl Flags {
-    /// Checks the flags of a job whose files are there, and sets those that others imply.
+    /// Rejects local-only flags in a cluster's job, and applies the settings that `--debug` and `--attach` imply.
     pub(super) fn settle(&mut self, files: Files<'_>) -> Result<(), String> {
         let is_attached = self.debug || self.attach.is_some();
         let is_local = is_attached || self.resident || self.checkpoint.is_some() || self.limit.is_some();
@@ -102,7 +100,6 @@ impl Flags {
         if is_attached {
             (self.attempts, self.sandbox.sandbox) = (1, SandboxMode::Off);
         }
-        self.script.cmdenv.extend(self.env.iter().map(|(name, value)| format!("{name}={value}")));
         if self.params().len() > MAX_PARAMS {
             return Err(format!("the parameters exceed {} KiB; ship large ones with --file", MAX_PARAMS >> 10));
         }

@@ -1,7 +1,7 @@
 //! Folds the numbers of each key within a task: the sums, minima and maxima of Datasets. A reducer then gets few values.
 //!
-//! Sums are exact. What a sum of integers cannot hold, and what a sum of floats rounds away, is passed on as a further
-//! value of its key.
+//! Sums are exact: an integer that would overflow the sum, and the rounding error of floats, are emitted as extra values
+//! of the key. The reducer adds them.
 
 use std::hash::BuildHasher as _;
 use std::ops::Range;
@@ -20,7 +20,7 @@ pub(super) type Emit<'e> = dyn FnMut(&[u8], usize) -> Option<()> + 'e;
 #[derive(Clone, Copy, Debug, PartialEq)]
 enum Number {
     Int(i64),
-    /// The sum of two floats, of which the second is the error of the first.
+    /// A rounded sum and its rounding error.
     Float(f64, f64),
 }
 
@@ -48,7 +48,7 @@ impl Fold {
         if self.keys.len() + size_of_val(&self.entries[..]) > MAX_BYTES { self.flush(emit) } else { Some(()) }
     }
 
-    /// Returns what the key's entry cannot hold.
+    /// Folds a number into its key's entry. Returns a remainder that must be emitted separately.
     fn add(&mut self, operation: u8, key: &[u8], number: Number) -> Option<Number> {
         let Self { keys, entries, table, hasher, .. } = self;
         let (hash, spread) = (hasher.hash_one(key) as u32, |hash: u32| u64::from(hash) << 32 | u64::from(hash));
@@ -111,7 +111,7 @@ impl Number {
         Self::Float(x, 0.0)
     }
 
-    /// Returns what is left of `other`.
+    /// Folds `other` into this number. Returns `other` after an overflow, or a rounding error that is too small to keep.
     fn fold(&mut self, operation: u8, other: Self) -> Option<Self> {
         match (operation, &mut *self, other) {
             (b'<', Self::Int(held), Self::Int(n)) => *held = n.min(*held),
@@ -146,7 +146,7 @@ mod tests {
     use super::Number::Int;
     use super::*;
 
-    /// What is emitted for these numbers of one key.
+    /// Folds the numbers under one key, and returns the emitted values.
     fn folded(operation: u8, numbers: &[Number]) -> Vec<Number> {
         let (mut list, mut all) = (Vec::new(), Vec::new());
         super::super::marshal::begin(mark::LIST, 2 * numbers.len(), &mut list);

@@ -227,7 +227,7 @@ impl Runner for Functions {
     }
 
     fn divides_streams(&self) -> bool {
-        // The slices of a file have one number.
+        // Limits and samples go by task number, which all slices of a compressed file share.
         self.limit.is_none() && !self.samples()
     }
 

@@ -13,11 +13,11 @@ pub(super) struct Plan {
     pub(super) graph: Graph,
     /// How each of the graph's inputs is read.
     reads: Vec<Read>,
-    /// The steps that sort, by their numbers, each with whether in reverse.
+    /// The numbers of the steps that sort; `true` for descending order.
     sorts: BTreeMap<usize, bool>,
-    /// Number of records that are wanted of the output, if not all.
+    /// The argument of `take`: maps may stop after this many records.
     take: Option<u64>,
-    /// Whether the numbers of tasks seed a sample.
+    /// Whether the Dataset has a `sample`, whose generator is seeded with the task's number.
     pub(super) samples: bool,
     /// See [`Defined::fingerprints`](super::session::Defined::fingerprints).
     pub(super) fingerprints: BTreeMap<String, String>,
@@ -26,9 +26,9 @@ pub(super) struct Plan {
 #[derive(Clone, Debug, Default, Deserialize)]
 #[serde(default)]
 pub(super) struct Read {
-    /// Whether it is a dataset that the package has stored.
+    /// Whether the input is a cache or a list, stored as the pairs of a dataset.
     pub(super) is_stored: bool,
-    /// Whether its function takes batches of Arrow.
+    /// Whether the input's first function takes batches of Arrow.
     pub(super) arrow: bool,
     columns: Vec<String>,
     encoding: Option<String>,
@@ -63,7 +63,7 @@ impl Plan {
         self.take.filter(|_| pass.writes == Writes::Output && !pass.work.shuffles())
     }
 
-    /// Changes the job of a pass.
+    /// Sets the task size, the parts and the input settings of a pass.
     pub(super) fn set_up(&self, job: &mut RunnerJob, pass: &Pass) {
         (job.division, job.has_even_tasks, job.parts_by_size) = (Division::default(), true, true);
         job.parts = self.sorts.contains_key(&pass.step).then_some(1);

@@ -36,7 +36,7 @@ pub(super) struct Interpreter {
     inbox: Vec<u8>,
 }
 
-/// The way to an interpreter.
+/// The connection to an interpreter: pipes through a supervisor, or a socket.
 pub(super) enum Channel {
     Supervised(Box<Process>),
     Attached(Attached),
@@ -48,7 +48,7 @@ impl Interpreter {
         Self { channel, _folder: folder, inbox: Vec::new() }
     }
 
-    /// Its process, if this program reads its standard error.
+    /// The supervised process; `None` for an attached interpreter.
     fn process(&mut self) -> Option<&mut Process> {
         if let Channel::Supervised(process) = &mut self.channel { Some(process) } else { None }
     }
@@ -137,7 +137,7 @@ impl Defined {
     }
 }
 
-/// Counts the records of a job that needs only its first ones.
+/// The record limit of `--limit` or `take`. Counts the records that each task took, so that later tasks can stop early.
 pub(super) struct Limit {
     most: u64,
     /// The records of each task so far, by its number.
@@ -196,7 +196,7 @@ fn failed(what: &str) -> Failed {
 #[derive(Default)]
 pub(super) struct Pool {
     waiting: Mutex<Vec<Interpreter>>,
-    /// Whether they wait for later jobs too. They do not count then, or they would leave other jobs none.
+    /// Whether the interpreters stay between jobs. They are left out of `IDLE`, or other jobs could keep none.
     is_resident: bool,
 }
 
@@ -255,12 +255,12 @@ pub(super) struct Task<'t> {
     bad: Vec<Bad>,
     packer: Packer,
     fold: Fold,
-    /// The kind of frame that the folded pairs stand for.
+    /// Destination of folded pairs: `S` for the shuffle, `W` for a dataset.
     folds_to: u8,
     limited: Option<Limited<'t>>,
 }
 
-/// A task that needs only its first records.
+/// One task's share of a [`Limit`].
 pub(super) struct Limited<'l> {
     pub(super) limit: &'l Limit,
     pub(super) task: u32,

@@ -31,6 +31,9 @@ pub struct RowFlags {
     /// Write the result as a table for other tools, with the same columns in all parts
     #[arg(id = "rows.format", long = "output-format", value_name = "FORMAT", help_heading = "Output")]
     format: Option<OutputFormat>,
+    /// Name of a column that the output has if it has no rows; replaces the app's names
+    #[arg(id = "rows.empty-column", long = "empty-column", hide = true)]
+    empty_columns: Vec<String>,
 }
 
 /// Builds a job with these settings, or one of its own passes. Also returns the names of its columns, if they are fixed.
@@ -62,7 +65,13 @@ impl RowFlags {
             Some(pass) if pass.converts() && pass.writes == Writes::Dataset => {
                 Ok(Box::new(AppJob(columns::Columns { has_types: format == OutputFormat::Parquet })))
             }
-            Some(pass) if pass.converts() => Ok(Box::new(parts::Parts { format, names: build(rows, None)?.1, pass })),
+            Some(pass) if pass.converts() => {
+                let names = match &self.empty_columns[..] {
+                    [] => build(rows, None)?.1.iter().map(ToString::to_string).collect(),
+                    given => given.to_vec(),
+                };
+                Ok(Box::new(parts::Parts { format, names, pass }))
+            }
             Some(pass) => Ok(build(rows, Some(pass).filter(|pass| !pass.is_whole_job()))?.0),
             None => {
                 let inner = build(rows, None)?.0;

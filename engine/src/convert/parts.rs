@@ -33,7 +33,7 @@ const WRITER_BYTES: u64 = 160 << 20;
 pub(super) struct Parts {
     pub(super) format: OutputFormat,
     /// The columns of an output without rows.
-    pub(super) names: &'static [&'static str],
+    pub(super) names: Vec<String>,
     pub(super) pass: Pass,
 }
 

@@ -27,7 +27,7 @@ use crate::sync::lock;
 const TASK: &str = ".task";
 /// The file with the bytes of input for each map task.
 const TASK_BYTES: &str = "task-bytes";
-/// The size of map tasks is kept while that for the present input is within this factor.
+/// The stored task size is reused until the size for the current input differs from it by more than this factor.
 const DRIFT: u64 = 4;
 /// Bytes that are read at a time.
 const BLOCK: usize = 256 << 10;
@@ -36,12 +36,12 @@ const BLOCK: usize = 256 << 10;
 #[derive(Clone, Debug)]
 pub struct Checkpoint {
     folder: PathBuf,
-    /// Whether no user code of the job runs later.
+    /// Whether this is the job's last pass of user code, which reports the tally.
     is_last: bool,
     tally: Arc<Mutex<Tally>>,
 }
 
-/// What all passes of a job have found.
+/// Counts of reused and damaged tasks, over all passes of a job.
 #[derive(Debug, Default)]
 struct Tally {
     /// Numbers of map tasks and of other tasks.
@@ -146,7 +146,7 @@ struct Head {
 /// The file of a task.
 pub(super) struct KeptTask<'t> {
     tally: &'t Mutex<Tally>,
-    /// Its index in the tally.
+    /// Index into the tally's arrays: 0 for a map task, 1 for a reduce task.
     kind: usize,
     path: PathBuf,
     code: Digest,

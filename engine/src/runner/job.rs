@@ -76,7 +76,7 @@ pub struct RunnerJob {
     pub compression: Option<Compression>,
     /// How the input is divided into map tasks.
     pub division: Division,
-    /// Give one machine and a cluster the same map tasks, and a small input several.
+    /// Size map tasks by the input alone, from 1 MiB, so that `run` and `submit` cut it at the same offsets.
     pub has_even_tasks: bool,
     /// Encoding of the input, whatever the options say.
     pub encoding: Option<Encoding>,

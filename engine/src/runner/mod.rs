@@ -14,8 +14,8 @@
 //!    a folder for each key.
 //!
 //! All steps share `attempt`: retries, counters that are added once per task, and the error that says what failed and
-//! where. A `checkpoint` keeps what attempts have made. The [`Runner`] takes care of processes, time limits, sandboxes and standard error. `normalise_flags` rewrites
-//! Hadoop's flags for the command line.
+//! where. `checkpoint` keeps finished tasks for a later run. The [`Runner`] takes care of processes, time limits, sandboxes
+//! and standard error. `normalise_flags` rewrites Hadoop's flags for the command line.
 
 mod attempt;
 mod by_key;

@@ -218,7 +218,7 @@ class Dataset(Generic[T]):
         if isinstance(columns, str):
             raise TypeError(f"columns must be a list of names, not {columns!r}")
         sink = each(operators.as_rows, columns and list(columns)) if format_ else each(operators.as_lines)
-        output = places.flags(output=listed(path)[0], output_format=format_, **flags)
+        output = places.flags(output=listed(path)[0], output_format=format_, empty_column=list(columns or ()), **flags)
         report = places.current()._run_flow(self._flow, (sink,), output, {})
         return Result(written(path, format_), report["counters"], report["bad_records"])
 

@@ -37,7 +37,7 @@ enum Request {
     Run(PathBuf, Vec<String>),
     /// Stops the job that runs, if any. The answer has this number, and follows the job's last message.
     Cancel(u64),
-    /// Sets the arguments of the commands to run at the end.
+    /// Replaces the clean-up commands, such as `job cancel`, that this program runs when the session ends.
     AtExit(Vec<Vec<String>>),
 }
 
@@ -79,7 +79,7 @@ fn own_streams() -> io::Result<(File, File)> {
     Ok((taken.0.into(), taken.1.into()))
 }
 
-/// Passes requests on. It sets the flag of the job itself, since the job occupies the main thread.
+/// Forwards requests to the main thread. Sets the stop flag here, because a running job blocks that thread.
 fn read(input: File, requests: &Sender<Request>) {
     for request in BufReader::new(input).lines().map_while(|line| serde_json::from_str(&line.ok()?).ok()) {
         if !matches!(request, Request::AtExit(_)) {

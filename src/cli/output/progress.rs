@@ -108,7 +108,7 @@ impl ProgressObserver {
         Self { program: talks.then(|| program.into()), ..Self::default() }
     }
 
-    /// Counters of a job whose log lines wait among its notes.
+    /// Counters of a job whose log lines are queued with its notes instead of being printed.
     #[cfg(feature = "scripts")]
     pub(crate) fn queued() -> Self {
         Self { program: Some(String::new()), barred: true.into(), ..Self::default() }

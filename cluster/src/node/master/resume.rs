@@ -2,7 +2,7 @@
 //!
 //! Such a job keeps its scratch folder for a day, with a file that has its progress. The leader starts the first pass of a
 //! retry from that progress, and passes read the old job's datasets where they are. If anything has changed or expired, the
-//! retry begins with the first step. The replicated state knows nothing of this.
+//! retry begins with the first step. No command changes, so this needs no feature level.
 
 use std::collections::BTreeSet;
 use std::sync::Arc;
@@ -22,7 +22,7 @@ use crate::store::{self, Kind, Meta, Name};
 
 /// Time after a job's end within which a retry may use its datasets, in milliseconds.
 const RESUMABLE_MS: u64 = 24 * 60 * 60 * 1000;
-/// They are deleted this much later, so that a retry which has just chosen them is in the state by then.
+/// Extra time before the sweep deletes the datasets, so that a retry which starts at the deadline can commit its first pass.
 const GRACE_MS: u64 = 60 * 60 * 1000;
 
 impl<E: MasterEnv> Operations<E> {

@@ -243,7 +243,7 @@ fn a_retry_begins_at_the_failed_step_unless_a_finished_one_is_stale() {
     let job = String::from(
         cluster.ask("submit python job.py --input a=a --input b=b --input c=c -o out --attempts 1 --detach").out.trim(),
     );
-    // Corrects an input, retries a failed job, and returns the new job with the labels of its passes.
+    // Corrects an input, retries a failed job, and returns the new job and whether it ran each step.
     let mut retry = |job: &str, (name, text): (&str, &str)| {
         cluster.ask(&format!("job watch {job}"));
         cluster.folder.file(&format!("store/{name}"), text);
