@@ -32,7 +32,7 @@ def attached(connection: socket.socket) -> Iterator[tuple[Streams, str]]:
     try:
         yield Streams(connection.fileno(), connection.fileno()), os.fsdecode(folder)
     except (Closed, ConnectionError) as error:
-        # The job has ended. A function may have had a connection of its own, though.
+        # The job has ended, unless the error comes from a connection that a function has opened.
         if not isinstance(error, Closed) and is_open(connection):
             raise
     except Wrong as error:

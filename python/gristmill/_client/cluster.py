@@ -30,7 +30,7 @@ class Cluster:
         self.folder, self.folders = sessions + uuid.uuid4().hex, 0
         # Folders that are no longer needed.
         self.garbage = self.expired(sessions)
-        # Its process cleans up, also if this one is killed.
+        # The session's process removes the folder, also if this interpreter is killed.
         self.janitor = Session()
         self.at_exit()
 
@@ -56,7 +56,7 @@ class Cluster:
         try:
             files = json.loads(self.command("data", "ls", sessions, "-o", "json"))
         except JobError:
-            # There are none.
+            # The folder does not exist yet, so there is nothing to remove.
             return []
         newest: dict[str, int] = collections.defaultdict(int)
         for file in files:
@@ -111,7 +111,7 @@ class Cluster:
         try:
             self.command("job", "cancel", job)
         except JobError:
-            # It has ended, or the cluster is gone.
+            # The job has ended already, or the cluster cannot be reached.
             pass
 
 

@@ -41,7 +41,7 @@ def at_least(least: int, given: int, name: str) -> int:
 
 
 class Dataset(Generic[T]):
-    """Records that are computed when an action needs them. `read_text` and its kin, and `from_list`, make one.
+    """Records that are computed when an action needs them. The `read_` functions and `from_list` make one.
 
     Transformations keep the order of records, except those by key, the joins and `distinct`. Their order is the same in
     each run over the same input, but no particular one.
@@ -105,7 +105,7 @@ class Dataset(Generic[T]):
         return self._by_key("reduce_by_key", partial(operators.Combine, function(f)), partial(operators.reduce_group, f))
 
     def sum_by_key(self: Dataset[tuple[K, V]]) -> Dataset[tuple[K, V]]:
-        """Each key with the sum of its values. That of floats is rounded only once, as by `math.fsum`."""
+        """Each key with the sum of its values. A sum of floats is rounded only once, as by `math.fsum`."""
         return self._by_key("sum_by_key", partial(operators.Fold, "+"), operators.sum_group)
 
     def min_by_key(self: Dataset[tuple[K, V]]) -> Dataset[tuple[K, V]]:
@@ -148,7 +148,7 @@ class Dataset(Generic[T]):
         return Dataset(Flow(Step("join" if how == "inner" else f"{how}_join", (self._pairs, dataset(other)._pairs), how=how)))
 
     def join(self: Dataset[tuple[K, V]], other: Dataset[tuple[K, W]]) -> Dataset[tuple[K, tuple[V, W]]]:
-        """Each key with each two values that it has in both Datasets."""
+        """The inner join: (key, (left, right)) for each value of a key here and each of its values in the other Dataset."""
         return self._join(other, "inner")
 
     def left_join(self: Dataset[tuple[K, V]], other: Dataset[tuple[K, W]]) -> Dataset[tuple[K, tuple[V, W | None]]]:
@@ -197,7 +197,7 @@ class Dataset(Generic[T]):
         return result
 
     def top(self, n: int, key: Callable[[T], Any] | None = None) -> list[T]:
-        """The n greatest records, or those with the greatest keys, from the greatest on."""
+        """The n greatest records, or those with the greatest keys, in descending order."""
         largest = partial(operators.largest, at_least(0, n, "n"), key and function(key))
         return heapq.nlargest(n, self._results(partial(operators.Summary, largest)), key)
 

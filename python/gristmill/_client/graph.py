@@ -10,7 +10,7 @@ from gristmill._client.stored import Stored
 from gristmill._worker import operators
 
 Operator = Callable[[Any], Any]
-# Most operators in a row. Each takes two frames of Python's stack.
+# Maximum number of operators in a row. Each takes two frames of Python's stack.
 MAX_OPERATORS = 100
 
 

@@ -133,7 +133,7 @@ def refuse_nesting() -> None:
             raise RuntimeError("a function of a job cannot start another job; collect that Dataset first, or join it")
 
 
-# The places that were chosen, of which the last counts.
+# The places that were chosen, as a stack. Jobs run at the last one.
 PLACES: list[Place] = []
 CLUSTERS: dict[tuple[str, ...], Cluster] = {}
 

@@ -49,7 +49,7 @@ class Session:
         assert self.process.stdin and self.process.stdout
         self.requests, self.answers = self.process.stdin, self.process.stdout
         self.owner, self.unread, self.numbers = os.getpid(), b"", itertools.count(1)
-        # Whether a job may run. Ctrl-C can come between any two statements.
+        # Whether a job may still be running. Ctrl-C can come between any two statements.
         self.may_run = False
         self.folder: str = json.loads(self.receive())["folder"]
         atexit.register(self.close)

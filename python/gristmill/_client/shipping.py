@@ -17,9 +17,9 @@ import cloudpickle
 from gristmill._worker import classes, plan
 from gristmill._worker.modules import own_modules
 
-# Items of a collection, and bytes of a text or an array, from which it is a file of its own.
+# A collection with this many items, or a text or an array with this many bytes, is pickled to a file of its own.
 LARGE_ITEMS, LARGE_BYTES = 10_000, 256 << 10
-# Most such files of a plan. Further values stay in it.
+# Maximum number of such files for a plan. Further values stay in the plan's file.
 MAX_LARGE = 64
 CACHED = type(functools.lru_cache(len))
 
@@ -109,7 +109,7 @@ def write(path: str, steps: Sequence[plan.Step], needed: dict[str, type], is_loc
 
 
 class Copy:
-    """A dictionary as it is when its turn comes."""
+    """Pickles a dictionary with the content that it has when the pickler reaches it."""
 
     def __init__(self, items: dict[str, type]) -> None:
         self.items = items

@@ -236,7 +236,7 @@ def has_effects(statement: ast.stmt, used: set[str], own: set[str]) -> bool:
 
 
 def module_of(value: Any) -> str | None:
-    """The name of a module, or of that of a function or a class."""
+    """The name of a module, or of the module that defines a function or a class."""
     return value.__name__ if isinstance(value, types.ModuleType) else getattr(value, "__module__", None)
 
 

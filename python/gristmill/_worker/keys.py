@@ -20,7 +20,7 @@ from gristmill._worker.types import Unknown, is_missing, is_named, is_uuid, simp
 from gristmill._worker.values import PLAIN, Wrong, shown
 
 TYPES = "str, bytes, numbers, None, dates, times, Decimals, UUIDs, enums, frozensets, frozen dataclasses or tuples of these"
-# Most digits of a Decimal on either side of its point.
+# Maximum digits of a Decimal on either side of its point.
 MAX_DIGITS = 4000
 
 

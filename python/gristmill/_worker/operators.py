@@ -22,7 +22,7 @@ from gristmill._worker.values import PLAIN, Wrong, is_table, shown, state
 
 Function = Callable[..., Any]
 Records = Iterable[Any]
-# Most keys whose values are combined in memory, before they are passed on.
+# Maximum number of keys whose values are combined in memory, before they are passed on.
 MAX_KEYS = 200_000
 MISSING = object()
 NUMBERS = {int, float}

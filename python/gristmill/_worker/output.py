@@ -16,7 +16,7 @@ from gristmill._worker.values import PLAIN, Wrong, checked, marshalled, note, pi
 
 # Target bytes of a frame, and maximum keys and values in one, which stay in the processor's cache.
 BYTES, ITEMS = 256 << 10, 4_000
-# Types that such a frame has as they are.
+# Types that a frame holds without conversion.
 UNCHANGED = PLAIN - {bytes}
 JSON = json.JSONEncoder(ensure_ascii=False, default=as_json).encode
 # Halves of surrogate pairs. Those in between stand for bytes that were not UTF-8.
