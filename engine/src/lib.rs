@@ -38,6 +38,7 @@ mod report;
 pub mod row;
 pub mod runner;
 pub mod scratch;
+pub mod shrink;
 pub mod sizes;
 mod sort;
 pub mod spill;

@@ -1,0 +1,33 @@
+//! Shrinks an input that shows a mistake, by delta debugging (Zeller and Hildebrandt, IEEE TSE 2002).
+
+/// Removes items as long as the rest `fails`, which is called at most `most_runs` times. Unless these are used up, no single
+/// item of the result can be removed.
+pub fn smallest<T: Clone>(mut items: Vec<T>, most_runs: usize, mut fails: impl FnMut(&[T]) -> bool) -> Vec<T> {
+    let (mut size, mut runs) = (items.len().div_ceil(2), 0);
+    while size > 0 {
+        let (before, mut at) = (items.len(), 0);
+        while at < items.len() && runs < most_runs {
+            runs += 1;
+            let rest = [&items[..at], &items[items.len().min(at + size)..]].concat();
+            if fails(&rest) { items = rest } else { at += size }
+        }
+        size = if size == 1 { usize::from(items.len() < before) } else { size.div_ceil(2) };
+    }
+    items
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn only_the_items_that_matter_are_left() {
+        let (all, mut runs) = (Vec::from_iter(0..1000), 0);
+        assert_eq!(smallest(all.clone(), 200, |items| [3, 500, 999].iter().all(|n| items.contains(n))), [3, 500, 999]);
+        let never = |_: &[i32]| {
+            runs += 1;
+            false
+        };
+        assert_eq!((smallest(all.clone(), 7, never), runs), (all, 7));
+    }
+}
