@@ -2,11 +2,13 @@
 //! WebAssembly components ([`wasm`]) in this process.
 //!
 //! Each kind is a [`Runner`](gristmill_engine::runner::Runner) behind an app that the command line offers like any
-//! other.
+//! other. [`check`] finds mistakes in scripts and Python functions.
 
 // Two modules may use unsafe code: `process::child` and `wasm::pages`.
 #![deny(unsafe_code)]
 
+#[cfg(feature = "scripts")]
+pub mod check;
 #[cfg(feature = "scripts")]
 pub mod process;
 #[cfg(feature = "scripts")]

@@ -105,6 +105,8 @@ fn commanded(program: &str, all: &[Entry], arguments: Vec<OsString>) -> Result<(
         Some(("cat", of)) => cat::cat(of),
         Some(("apps", _)) => apps::apps(&here),
         #[cfg(feature = "scripts")]
+        Some(("check", of)) => run::check::check(program, of),
+        #[cfg(feature = "scripts")]
         Some(("hadoop", of)) => hadoop::hadoop(program, &mut command, &here, of),
         #[cfg(feature = "cluster")]
         Some(("raft", of)) => raft::raft(program, of),

@@ -41,6 +41,8 @@ pub(crate) fn command(program: &str, apps: &[Entry], here: &[Entry]) -> Result<C
         Command::new("apps").about("List the apps that run offers").after_help(format!("Example:\n  {program} apps"));
     let all = root(program, apps).subcommand(run(program, here)?).subcommand(cat::command(program)).subcommand(list);
     #[cfg(feature = "scripts")]
+    let all = all.subcommand(super::commands::run::check::command(program)?);
+    #[cfg(feature = "scripts")]
     let all = all.subcommand(super::commands::hadoop::command(program));
     #[cfg(feature = "cluster")]
     let all =

@@ -14,6 +14,7 @@ use super::attached::Attached;
 use super::flags::Flags;
 use super::installation::{self, Installation, Launcher, Programs};
 use super::session::{Channel, Defined, Interpreter, Notes, Pool};
+use crate::check::{Kind, Trial};
 use crate::process::session::Process;
 use crate::process::{Command, Place, python_path};
 
@@ -33,8 +34,8 @@ const PROGRAMS: Programs = package!(
     "_client/__init__" "_client/attached" "_client/cluster" "_client/dataset" "_client/errors" "_client/graph"
     "_client/places" "_client/planner" "_client/progress" "_client/session" "_client/shipping" "_client/sources"
     "_client/stored"
-    "_worker/__init__" "_worker/classes" "_worker/context" "_worker/errors" "_worker/fingerprints" "_worker/frames"
-    "_worker/hidden" "_worker/job" "_worker/keys" "_worker/large_group" "_worker/main" "_worker/modules"
+    "_worker/__init__" "_worker/check" "_worker/classes" "_worker/context" "_worker/errors" "_worker/fingerprints"
+    "_worker/frames" "_worker/hidden" "_worker/job" "_worker/keys" "_worker/large_group" "_worker/main" "_worker/modules"
     "_worker/operators" "_worker/output" "_worker/plan" "_worker/raised" "_worker/serve" "_worker/shuffle" "_worker/steps"
     "_worker/task" "_worker/types" "_worker/values"
 );
@@ -53,6 +54,8 @@ pub(super) struct File {
     pub(super) notes: Notes,
     pub(super) checkpoint: Option<Checkpoint>,
     pub(super) interpreters: Arc<Interpreters>,
+    /// Set for the job of a check.
+    pub(super) trial: Option<Arc<Trial>>,
     /// A Dataset's steps and fingerprints, from `--plan`. For a job file, the first interpreter reports them.
     planned: Option<Defined>,
 }
@@ -72,7 +75,7 @@ pub(super) struct Loaded {
 }
 
 impl File {
-    pub(super) fn new(flags: Flags, files: Files<'_>) -> Result<Self, String> {
+    pub(super) fn new(flags: Flags, files: Files<'_>, trial: Option<Arc<Trial>>) -> Result<Self, String> {
         let installation = Installation::new(&flags.script, PROGRAMS, files)?;
         // Plan files are numbered, so a checkpoint under their name would not be found again.
         let name = if flags.plan.is_some() { "dataset" } else { &installation.name };
@@ -81,7 +84,7 @@ impl File {
         let interpreters =
             if flags.resident { lock(&RESIDENT).get_or_insert_with(resident).clone() } else { Arc::default() };
         let planned = flags.plan.clone().map(|plan| Defined::of_plan(plan.graph, plan.fingerprints));
-        Ok(Self { installation, flags, notes: Notes::default(), checkpoint, interpreters, planned })
+        Ok(Self { installation, flags, notes: Notes::default(), checkpoint, interpreters, trial, planned })
     }
 
     /// The job's steps and fingerprints; `None` until an interpreter has loaded the job file.
@@ -93,6 +96,9 @@ impl File {
     pub(super) fn command(&self, loaded: &Loaded, folder: &Path) -> Command {
         let (place, mut environment) = (&loaded.place, self.installation.environment(folder));
         environment.push(("GRISTMILL_PARAMS".into(), self.flags.params().into()));
+        if let Some(trial) = &self.trial {
+            environment.push(("GRISTMILL_CHECK".into(), serde_json::json!(trial.variation()).to_string().into()));
+        }
         let is_first = self.interpreters.loaded.get().is_none();
         let switches = [("RAISES", self.flags.raises), ("FINGERPRINTS", is_first && self.checkpoint.is_some())];
         let set = switches.into_iter().filter(|(_, is_set)| *is_set);
@@ -128,6 +134,11 @@ impl File {
                     Ok(interpreter)
                 });
                 pool.put(first.map_err(|error| installation::unloaded(&self.installation.name, error, context))?);
+                if let Some(trial) = &self.trial {
+                    let mut functions = std::mem::take(&mut loaded.defined.functions);
+                    functions.retain(|function| !self.flags.map_only || function.id.kind == Kind::Map);
+                    trial.define(functions);
+                }
                 once.get_or_init(|| loaded)
             }
         };

@@ -48,6 +48,7 @@ use gristmill_engine::runner::{
 };
 use gristmill_engine::steps::{Join, Load, LookupJob, Pass, Steps, Work, Writes};
 
+use crate::check::{self, FunctionId, Kind, Trial};
 pub use crate::process::python_path::MODULES;
 use crate::sandbox::flags::Policy;
 use feeder::value::Values;
@@ -59,6 +60,7 @@ pub use flags::SERIAL;
 use pairs::{Packer, Unmapped};
 use plan::Plan;
 use probe::{Probe, Table};
+pub(crate) use rows::{frame_of_rows, pickle_each_row};
 use session::{Limit, Limited, Task};
 
 /// The app's name.
@@ -69,11 +71,20 @@ pub const PACKED: &str = ".python-environment.tar.zst";
 
 /// The app's entry for the registry.
 pub fn entry(policy: Option<Policy>) -> Entry {
+    entry_with(policy, None)
+}
+
+/// The app's entry, whose job is that of a check if there is a `trial`.
+pub(crate) fn entry_with(policy: Option<Policy>, trial: Option<Arc<Trial>>) -> Entry {
     let build = move |mut flags: Flags, files: Files<'_>| {
+        if trial.is_some() {
+            // A check takes its own sample, and must run every task.
+            (flags.limit, flags.checkpoint) = (None, None);
+        }
         flags.settle(files)?;
         flags.sandbox = flags.sandbox.under(files, policy.as_ref())?;
         let (pass, rows) = (flags.passes.pass.take(), flags.rows.clone());
-        let file = Arc::new(File::new(flags, files)?);
+        let file = Arc::new(File::new(flags, files, trial.clone())?);
         let build: Build = Arc::new(move |rows, pass| Ok((job(file.clone(), rows, pass), &["key", "value"])));
         rows.job(pass, &build)
     };
@@ -113,8 +124,24 @@ fn job_with(file: Arc<File>, mut rows: Rows, pass: Option<Pass>, table: Option<B
     job.writes_records |= rows.writes || pairs;
     job.columns = if job.reads_records { Vec::new() } else { rows.columns };
     planned.iter().for_each(|(plan, pass)| plan.set_up(&mut job, pass));
+    if let Some(trial) = &file.trial {
+        let (mapper, input) = mapper(&file, pass.as_ref());
+        job = check::vary(job, trial, mapper, input);
+    }
     job.checkpoint = file.checkpoint.as_ref().map(|all| pass.map_or_else(|| all.clone(), |pass| all.of_pass(&pass)));
     Box::new(job)
+}
+
+/// The function that the map tasks of a job or a pass call, and the number of the named input that they read, if any.
+fn mapper(file: &File, pass: Option<&Pass>) -> (FunctionId, Option<usize>) {
+    let Some(pass) = pass else { return (FunctionId { kind: Kind::Map, step: 0, source: 0 }, Some(0)) };
+    let (kind, source) = if pass.work == Work::Probe { (Kind::Reduce, 0) } else { (Kind::Map, pass.source) };
+    let graph = file.defined().and_then(|defined| defined.graph.as_ref()).filter(|_| pass.reads.is_empty());
+    let input = graph.and_then(|graph| {
+        let name = &graph.steps.get(pass.step)?.sources.get(pass.source)?.name;
+        graph.inputs.iter().position(|input| input.name == *name)
+    });
+    (FunctionId { kind, step: pass.step, source }, input)
 }
 
 /// The functions of a job or of a pass, as its runner.
@@ -266,6 +293,9 @@ impl Runner for Functions {
         }
         let (pool, room) = (&file.interpreters.pool, self.room(attempt));
         let loaded = file.interpreters.loaded.get().ok_or_else(|| failed("the files of its job are missing"))?;
+        if file.trial.as_ref().is_some_and(|trial| trial.take_restart()) {
+            while pool.take().is_some() {}
+        }
         let interpreter = match pool.take() {
             Some(interpreter) => interpreter,
             None => file.interpreter(loaded)?,

@@ -49,6 +49,23 @@ pub(super) fn of_batch(batch: &Batch, as_arrow: bool, out: &mut Vec<u8>) -> Resu
     })
 }
 
+/// Appends each row of a batch as a list of its own, so that any of them can be put into [`frame_of_rows`].
+pub(crate) fn pickle_each_row(batch: &Batch, out: &mut Vec<u8>) -> Result<(), String> {
+    for row in batch.rows() {
+        let mut list = Pickler::new(out);
+        list.value(&row?).map_err(|e| format!("{e}; leave its column out with --columns"))?;
+        list.finish();
+    }
+    Ok(())
+}
+
+/// The frame with these pickled lists of rows.
+pub(crate) fn frame_of_rows(lists: &[u8]) -> Vec<u8> {
+    let mut out = Vec::new();
+    frame(b'C', None, &[], &mut out, |out| out.extend_from_slice(lists));
+    out
+}
+
 /// Turns the blocks of a CSV input into frames.
 pub(super) struct CsvRows {
     csv: Csv,

@@ -20,6 +20,7 @@ use super::fold::{Emit, Fold};
 use super::marshal::Reader;
 use super::pairs::{self, Packer, TOO_LARGE};
 use super::rows;
+use crate::check::Function;
 use crate::process::folder::Folder;
 use crate::process::session::Process;
 
@@ -129,6 +130,8 @@ pub(super) struct Defined {
     pub(super) arrow: bool,
     /// For a checkpoint, the digests of its functions: `STEP/SOURCE` for the map of a source, and `STEP/reduce`.
     pub(super) fingerprints: BTreeMap<String, String>,
+    /// For a check, its functions.
+    pub(super) functions: Vec<Function>,
 }
 
 impl Defined {

@@ -20,10 +20,13 @@ mod unshipped;
 
 use std::ffi::OsString;
 use std::path::PathBuf;
+use std::sync::Arc;
 
 use gristmill_engine::job::Job;
 use gristmill_engine::registry::{Entry, Files};
+use gristmill_engine::runner::{RunnerJob, Stage};
 
+use crate::check::{self, Function, FunctionId, Kind, Trial};
 use crate::process::folder;
 use crate::sandbox::flags::{Policy, SandboxFlags};
 use scripts::{Code, Kit, Setup};
@@ -117,7 +120,15 @@ struct Flags {
 
 /// The app's entry for the registry.
 pub fn entry(policy: Option<Policy>) -> Entry {
-    let build = move |flags: Flags, files: Files<'_>| job(&flags, files, policy.as_ref());
+    entry_with(policy, None)
+}
+
+/// The app's entry, whose job is that of a check if there is a `trial`.
+pub(crate) fn entry_with(policy: Option<Policy>, trial: Option<Arc<Trial>>) -> Entry {
+    let build = move |flags: Flags, files: Files<'_>| -> Result<Box<dyn Job>, String> {
+        let job = job(&flags, files, policy.as_ref())?;
+        Ok(Box::new(if let Some(trial) = &trial { checked(job, &flags, trial) } else { job }))
+    };
     let named = |flags: &Flags| {
         let shipped = folder::shipped(&flags.file, &flags.files, &flags.archives)?;
         Ok(shipped.iter().map(|file| file.path.to_string_lossy().into_owned()).collect())
@@ -144,7 +155,7 @@ pub fn inline_settings(of: &clap::ArgMatches, arguments: &mut Vec<String>) -> Re
         .map(|name| format!("-conf: settings of Hadoop's own services, such as {name}, are not sent to the cluster")))
 }
 
-fn job(flags: &Flags, files: Files<'_>, policy: Option<&Policy>) -> Result<Box<dyn Job>, String> {
+fn job(flags: &Flags, files: Files<'_>, policy: Option<&Policy>) -> Result<RunnerJob, String> {
     let sandbox = flags.sandbox.clone().under(files, policy)?;
     if let (Some(file), Files::Elsewhere | Files::Copies(_)) = (flags.conf.first(), files) {
         let file = file.display();
@@ -195,7 +206,24 @@ fn job(flags: &Flags, files: Files<'_>, policy: Option<&Policy>) -> Result<Box<d
         return Err("NLineInputFormat gives each mapper lines of one file; leave --combine-files out".into());
     }
     (job.lazy, job.splits_by_key, job.notes) = (flags.lazy, flags.split_by_key, notes);
-    Ok(Box::new(job))
+    Ok(job)
+}
+
+/// Changes a job into that of a check.
+fn checked(job: RunnerJob, flags: &Flags, trial: &Arc<Trial>) -> RunnerJob {
+    let id = |kind| FunctionId { kind, step: 0, source: 0 };
+    let scripts = [
+        (Stage::Map, Kind::Map, "mapper", Some(&flags.mapper)),
+        (Stage::Combine, Kind::Combine, "combiner", flags.combiner.as_ref()),
+        (Stage::Reduce, Kind::Reduce, "reducer", flags.reducer.as_ref()),
+    ];
+    let functions = scripts.into_iter().filter_map(|(stage, kind, role, command)| {
+        let name = format!("{role} `{}`", command.filter(|_| job.runner.has(stage))?);
+        // With NLineInputFormat, the user has chosen the splits.
+        Some(Function { id: id(kind), name, reads_splits: kind == Kind::Map && job.division.lines.is_none() })
+    });
+    trial.define(functions.collect());
+    check::vary(job, trial, id(Kind::Map), Some(0))
 }
 
 #[cfg(test)]

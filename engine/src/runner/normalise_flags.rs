@@ -42,9 +42,9 @@ const OTHERS: [&str; 29] = [
     "verbose",
 ];
 
-/// Rewrites the flags of a whole command line if its command is `run streaming` or `submit streaming`.
+/// Rewrites the flags of a whole command line if its command is `run`, `submit` or `check` with the app `streaming`.
 pub fn command_line(mut arguments: Vec<OsString>) -> Vec<OsString> {
-    let runs = |argument: &OsString| argument == "run" || argument == "submit";
+    let runs = |argument: &OsString| argument == "run" || argument == "submit" || argument == "check";
     let Some(run) = arguments.iter().position(runs) else { return arguments };
     let Some(app) = arguments[run..].iter().position(|argument| argument == STREAMING) else { return arguments };
     let words = arguments.split_off(run + app + 1);

@@ -63,6 +63,7 @@ class Job:
         self.shuffle = self.find(module, "shuffle_function")
         if not (self.map or self.map_batch):
             raise Wrong(f"{name} has no function map(key, value)")
+        self.as_written = {"map": self.map_batch or self.map, "combine": self.combine, "reduce": self.reduce}
         self.map = self.map and with_two(self.map, with_value)
         self.reduce = self.reduce and with_two(self.reduce, lambda reduce, key, values: reduce((key, values)))
 

@@ -2,7 +2,7 @@
 
 Variables: GRISTMILL_PARAMS has the parameters as JSON. GRISTMILL_DEBUG is the descriptor of a socket for the frames, which
 leaves the terminal to the code. GRISTMILL_FINGERPRINTS asks for those of the functions, GRISTMILL_RAISES for pickled
-exceptions, and GRISTMILL_AGAIN for output as text.
+exceptions, and GRISTMILL_AGAIN for output as text. GRISTMILL_CHECK has the variation of a check's run, as JSON.
 """
 
 from __future__ import annotations
@@ -34,6 +34,11 @@ def run(path: str, streams: Streams) -> None:
             from gristmill._worker.fingerprints import of_file
 
             defined["fingerprints"] = of_file(job, path)
+        if os.environ.get("GRISTMILL_CHECK"):
+            from gristmill._worker import check
+
+            defined["functions"] = list(check.functions(job))
+            check.vary(job, json.loads(os.environ["GRISTMILL_CHECK"]))
     # A batch has many small objects without cycles, so collect garbage rarely.
     gc.freeze()
     gc.set_threshold(100_000, 20, 100)

@@ -22,6 +22,7 @@ Exit codes:
   3    the job failed because of its data or its app: a bad record, a damaged input, a panic
   4    permission to read or write a file was denied
   5    the output exists, or cannot be replaced because it is not the output of a job
+  6    check has found a mistake in the job
   130  interrupted (128 + the signal's number: 130 SIGINT, 143 SIGTERM, 129 SIGHUP)";
 
 /// Why a command ended early.

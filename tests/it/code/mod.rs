@@ -3,6 +3,8 @@
 #[cfg(feature = "scripts")]
 mod causes;
 #[cfg(feature = "scripts")]
+mod check;
+#[cfg(feature = "scripts")]
 pub(crate) mod environments;
 #[cfg(feature = "scripts")]
 mod hadoop;

@@ -219,8 +219,9 @@ fn every_command_has_help_with_an_example() {
     let nodes = raft.into_iter().chain(certs).chain(workers).map(String::from).filter(|_| cfg!(feature = "cluster"));
     let k8s = ["k8s", "k8s manifests", "k8s crd", "k8s secrets", "k8s doctor", "master"];
     let k8s = k8s.into_iter().map(String::from).filter(|_| cfg!(feature = "kubernetes"));
-    let hadoop = cfg!(feature = "scripts").then(|| "hadoop".to_string());
-    let commands = commands.chain(nodes).chain(k8s).chain(hadoop);
+    let code = ["hadoop", "check", "check python", "check streaming"];
+    let code = code.into_iter().map(String::from).filter(|_| cfg!(feature = "scripts"));
+    let commands = commands.chain(nodes).chain(k8s).chain(code);
     for command in commands.chain(names.iter().map(|name| format!("run {name}"))) {
         for flag in ["--help", "-h"] {
             let help = f.out(&format!("{command} {flag}"));
@@ -228,7 +229,7 @@ fn every_command_has_help_with_an_example() {
         }
     }
     let help = f.out("--help");
-    for code in ["0  ", "1  ", "2  ", "3  ", "4  ", "5  ", "130"] {
+    for code in ["0  ", "1  ", "2  ", "3  ", "4  ", "5  ", "6  ", "130"] {
         assert!(help.contains(&format!("\n  {code}")), "exit code {code}: {help}");
     }
     assert!(f.out("run grep --help").contains("[OPTIONS] <PATTERN> [INPUT]..."));

@@ -1,6 +1,8 @@
 //! `run`: turns flags into a job, runs it on this machine, and prints its report. Jobs for a cluster go through
 //! `submit` instead.
 
+#[cfg(feature = "scripts")]
+pub(crate) mod check;
 pub(crate) mod destination;
 pub(crate) mod explain;
 pub(crate) mod limits;

@@ -24,7 +24,8 @@ use crate::cli::output::{Failure, stdout, table};
 use completion::Completion;
 
 /// Commands that do not concern a cluster, or that run a node.
-const LEFT_OUT: [&str; 10] = ["admin", "apps", "cat", "completions", "hadoop", "k8s", "master", "raft", "run", "serve"];
+const LEFT_OUT: [&str; 11] =
+    ["admin", "apps", "cat", "check", "completions", "hadoop", "k8s", "master", "raft", "run", "serve"];
 /// Also left out, because it runs a node, unless one of its subcommands follows.
 const WORKER: &str = "worker";
 /// Maximum lines of the history.

@@ -1,0 +1,244 @@
+//! `check`: finds mistakes in a job of Python functions or scripts that make its result depend on how it is run.
+//!
+//! The engine runs the whole job over a `sample` of its input, many times. Each of the `probes` compares two runs that differ
+//! in how one function is called, so a difference names that function. Only final `results` are compared: a mapper may
+//! aggregate, and a step may pass on lists in any order. The sample is then shrunk, and `report` shows the rest.
+//!
+//! The job is built once. Its runner is wrapped by `varied`, which reads the current run from the shared `trial`.
+
+mod probes;
+mod report;
+mod results;
+mod sample;
+mod trial;
+mod varied;
+
+use std::io::{self, Write};
+use std::sync::atomic::{AtomicBool, Ordering};
+use std::sync::{Arc, Mutex};
+use std::time::{Duration, Instant};
+
+use gristmill_engine::error::Error;
+use gristmill_engine::input::{Input, Source};
+use gristmill_engine::job::{Context, Target};
+use gristmill_engine::mem::digest::Digest;
+use gristmill_engine::registry::Entry;
+use gristmill_engine::shrink;
+use gristmill_engine::sync::lock;
+
+use crate::{python, streaming};
+use probes::{AGAIN, PROBES, Probe};
+use sample::{MAX_TASKS, Record, Sample};
+pub(crate) use trial::{Function, FunctionId, Kind, Trial};
+use trial::{Run, Variation};
+pub(crate) use varied::vary;
+
+/// Default number of records of each input in the sample.
+pub const DEFAULT_LIMIT: u64 = 1000;
+/// Maximum number of smaller inputs that are tried. Each takes two runs.
+const MAX_SHRINKS: usize = 200;
+/// Time after which shrinking stops, for jobs that start slowly.
+const MAX_SHRINKING: Duration = Duration::from_secs(120);
+
+/// Something that a job may depend on.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, clap::ValueEnum)]
+pub enum Allowed {
+    /// The order of a key's values
+    Order,
+    /// Each file being one map task
+    Splits,
+}
+
+/// What a check has found.
+pub enum Verdict {
+    /// All runs had the same result.
+    Passed {
+        /// Number of records in the sample.
+        records: u64,
+        /// Number of runs over it.
+        runs: u64,
+        /// Number of lines of the result.
+        lines: u64,
+    },
+    /// The report of the first mistake, in several lines.
+    Mistake(String),
+}
+
+/// Runs the job of a check once, over the files of each of its named inputs. The context has one thread.
+pub type RunJob<'r> = dyn Fn(Vec<Vec<Input>>, Target, &Context<'_>) -> Result<(), Error> + 'r;
+
+/// The check of one job.
+pub struct Check(Arc<Trial>);
+
+impl Check {
+    /// A check that ends early once `stop` is set.
+    pub fn new(stop: &'static AtomicBool) -> Self {
+        let (functions, sample, run, needs_new_interpreter) = Default::default();
+        Self(Arc::new(Trial { stop, functions, sample, run, needs_new_interpreter }))
+    }
+
+    /// The apps that can be checked. One of them must build the job for [`Check::run`].
+    pub fn apps(&self) -> [Entry; 2] {
+        [python::entry_with(None, Some(self.0.clone())), streaming::entry_with(None, Some(self.0.clone()))]
+    }
+
+    /// Checks the job on the first `limit` records of each of its `inputs`.
+    ///
+    /// # Errors
+    /// Fails if the inputs cannot be read or have no records, or if an ordinary run over the sample fails.
+    pub fn run(
+        &self,
+        job: &RunJob<'_>,
+        mut inputs: Vec<Vec<Input>>,
+        (limit, allowed): (u64, &[Allowed]),
+        context: &Context<'_>,
+    ) -> Result<Verdict, Error> {
+        let (trial, count) = (&*self.0, inputs.len());
+        inputs.iter_mut().for_each(|files| files.truncate(MAX_TASKS));
+        *lock(&trial.sample) = Sample::new(usize::try_from(limit).unwrap_or(usize::MAX));
+        job(inputs, Target::Writer(Box::new(io::sink())), context)?;
+        let sample = std::mem::take(&mut *lock(&trial.sample));
+        if sample.records.is_empty() {
+            return Err(Error::Usage("the input has no records to check the job with".into()));
+        }
+        // What the code prints would be repeated in each run.
+        let context = Context { observer: &(), ..*context };
+        Search { trial, job, context, sample: &sample, inputs: count }.verdict(allowed)
+    }
+}
+
+/// How a run has ended.
+struct Outcome {
+    /// The output, or the failure of the code.
+    output: Result<String, Error>,
+    /// See [`Run::outputs`].
+    tasks: Vec<(FunctionId, Digest)>,
+}
+
+impl Outcome {
+    fn differs_from(&self, other: &Self) -> bool {
+        match (&self.output, &other.output) {
+            (Ok(own), Ok(other)) => !results::are_same(own, other),
+            (own, other) => own.is_ok() != other.is_ok(),
+        }
+    }
+}
+
+/// The search for a mistake in a sample.
+struct Search<'s> {
+    trial: &'s Trial,
+    job: &'s RunJob<'s>,
+    context: Context<'s>,
+    sample: &'s Sample,
+    /// Number of the job's named inputs.
+    inputs: usize,
+}
+
+impl Search<'_> {
+    fn verdict(&self, allowed: &[Allowed]) -> Result<Verdict, Error> {
+        let all = Vec::from_iter(&self.sample.records);
+        let lines = self.run(Variation::PLAIN, &all)?.output?.lines().count() as u64;
+        let mut probes = vec![(&AGAIN, None)];
+        for probe in PROBES.iter().filter(|probe| probe.allowed_by().is_none_or(|by| !allowed.contains(&by))) {
+            let applies = |one: &&Function| one.id.kind == probe.kind && (one.reads_splits || !probe.splits());
+            probes.extend(self.functions().iter().filter(applies).map(|function| (probe, Some(function.id))));
+        }
+        let (mut runs, mut reference) = (1, None);
+        for (probe, function) in probes {
+            let [first, second] = variations(probe, function);
+            // Neighbouring probes mostly have the same first run.
+            let kept = reference.take().filter(|(variation, _)| *variation == first).map(|(_, outcome)| outcome);
+            runs += 1 + u64::from(kept.is_none());
+            let two = [kept.map_or_else(|| self.run(first, &all), Ok)?, self.run(second, &all)?];
+            if two[0].differs_from(&two[1]) {
+                return self.report(probe, function, two).map(Verdict::Mistake);
+            }
+            let [outcome, _] = two;
+            reference = Some((first, outcome));
+        }
+        Ok(Verdict::Passed { records: all.len() as u64, runs, lines })
+    }
+
+    fn functions(&self) -> &[Function] {
+        self.trial.functions.get().map_or(&[], Vec::as_slice)
+    }
+
+    /// Shrinks the sample, on which the runs of a probe had `two` different outcomes, and describes the mistake.
+    fn report(
+        &self,
+        mut probe: &Probe,
+        mut function: Option<FunctionId>,
+        mut two: [Outcome; 2],
+    ) -> Result<String, Error> {
+        let (all, mut ways) = (Vec::from_iter(&self.sample.records), variations(probe, function));
+        if function.is_some() {
+            // Code that reads a clock may have passed `AGAIN` within one tick.
+            let again = self.run(ways[0], &all)?;
+            if again.differs_from(&two[0]) {
+                (probe, function, ways[1], two[1]) = (&AGAIN, None, ways[0], again);
+            }
+        }
+        let (begun, mut error) = (Instant::now(), None);
+        let records = shrink::smallest(all, MAX_SHRINKS, |records| {
+            if records.is_empty() || error.is_some() || begun.elapsed() > MAX_SHRINKING {
+                return false;
+            }
+            let new = self.run(ways[0], records).and_then(|first| Ok([first, self.run(ways[1], records)?]));
+            let Ok(new) = new.map_err(|e| error = Some(e)) else { return false };
+            // A run that fails only on the smaller input shows another problem.
+            let is_alike = new.iter().zip(&two).all(|(new, old)| new.output.is_ok() == old.output.is_ok());
+            let fails = is_alike && new[0].differs_from(&new[1]);
+            if fails {
+                two = new;
+            }
+            fails
+        });
+        error.map_or(Ok(()), Err)?;
+        let first_different = || two[0].tasks.iter().zip(&two[1].tasks).find(|(a, b)| a != b).map(|(task, _)| task.0);
+        let function = function.or_else(first_different);
+        let name = self.functions().iter().find(|one| Some(one.id) == function).map_or("the job", |one| &one.name);
+        Ok(report::text(name, probe, self.sample, &records, &two))
+    }
+
+    /// Runs the job over some records, with new processes.
+    fn run(&self, variation: Variation, records: &[&Record]) -> Result<Outcome, Error> {
+        let tasks = self.sample.tasks(records, self.inputs);
+        // The engine starts a map task for each empty input, and `varied` gives it its records.
+        let empty =
+            Input { path: "/dev/null".into(), len: 0, compression: None, source: Source::Memory(Arc::default()) };
+        let inputs = tasks.iter().map(|tasks| vec![empty.clone(); tasks.len().max(1)]).collect();
+        let (run, output) = (Arc::new(Run { variation, tasks, outputs: Mutex::default() }), Collected::default());
+        *lock(&self.trial.run) = Some(run.clone());
+        self.trial.needs_new_interpreter.store(true, Ordering::Relaxed);
+        let output = match (self.job)(inputs, Target::Writer(Box::new(output.clone())), &self.context) {
+            _ if self.trial.stop.load(Ordering::Relaxed) => return Err(Error::Interrupted),
+            Ok(()) => Ok(String::from_utf8_lossy(&lock(&output.0)).into_owned()),
+            Err(Error::Code(mut failed)) => {
+                // It would name the empty input.
+                failed.place.clear();
+                Err(Error::Code(failed))
+            }
+            Err(e) => return Err(e),
+        };
+        Ok(Outcome { output, tasks: std::mem::take(&mut lock(&run.outputs)) })
+    }
+}
+
+/// The two runs of a probe for a function.
+fn variations(probe: &Probe, function: Option<FunctionId>) -> [Variation; 2] {
+    probe.runs.map(|(way, _)| if way == Variation::PLAIN { way } else { Variation { function, ..way } })
+}
+
+/// The output of a run.
+#[derive(Clone, Default)]
+struct Collected(Arc<Mutex<Vec<u8>>>);
+
+impl Write for Collected {
+    fn write(&mut self, bytes: &[u8]) -> io::Result<usize> {
+        lock(&self.0).write(bytes)
+    }
+
+    fn flush(&mut self) -> io::Result<()> {
+        Ok(())
+    }
+}

@@ -1,0 +1,100 @@
+//! The mistakes that a check looks for: for each, two ways to run a function that must give the same result, and the words
+//! of the report.
+
+use super::Allowed;
+use super::trial::{Combining, Kind, Order, Tasks, Variation};
+
+pub(super) struct Probe {
+    /// The kind of function that it varies.
+    pub(super) kind: Kind,
+    /// The two runs, each with the words that follow "result".
+    pub(super) runs: [(Variation, &'static str); 2],
+    /// The words that follow the function's name.
+    pub(super) mistake: &'static str,
+    pub(super) advice: &'static str,
+}
+
+impl Probe {
+    pub(super) fn splits(&self) -> bool {
+        self.runs[1].0.tasks == Tasks::Split
+    }
+
+    /// The value of `--allow` that turns it off.
+    pub(super) fn allowed_by(&self) -> Option<Allowed> {
+        let reorders = self.runs[1].0.order != Order::Input;
+        reorders.then_some(Allowed::Order).or(self.splits().then_some(Allowed::Splits))
+    }
+}
+
+const fn with(combining: Combining, order: Order) -> Variation {
+    Variation { combining, order, ..Variation::PLAIN }
+}
+
+const UNCOMBINED: Variation = with(Combining::Never, Order::Input);
+
+/// Two equal runs. It varies no function: the first one whose output differs is at fault.
+pub(super) const AGAIN: Probe = Probe {
+    kind: Kind::Map,
+    runs: [(UNCOMBINED, "of one run"), (UNCOMBINED, "of another run")],
+    mistake: "gives different results for the same input",
+    advice: "A task may run more than once, so its output must not depend on chance or on the time.",
+};
+
+const fn combining(reference: (Variation, &'static str), combining: Combining, words: &'static str) -> Probe {
+    Probe {
+        kind: Kind::Combine,
+        runs: [reference, (with(combining, reference.0.order), words)],
+        mistake: "changes the result",
+        advice: "Any values of a key may be combined, any number of times. Reducing the output must give the same as \
+                 reducing the values.",
+    }
+}
+
+const fn repeating(kind: Kind) -> Probe {
+    let repeated = Variation { tasks: Tasks::Repeated, ..Variation::PLAIN };
+    Probe {
+        kind,
+        runs: [(Variation::PLAIN, "if each task runs once"), (repeated, "if each task runs a second time")],
+        mistake: "keeps state, or depends on the attempt",
+        advice: "An interpreter runs many tasks, and a task may run again. Results must not depend on globals, or on \
+                 the attempt's number.",
+    }
+}
+
+const fn ordering(order: Order, words: &'static str) -> Probe {
+    Probe {
+        kind: Kind::Reduce,
+        runs: [(UNCOMBINED, "with the values in input order"), (with(Combining::Never, order), words)],
+        mistake: "depends on the order of values",
+        advice: "Sort the values, or break ties. If the job may rely on their order, add --allow order.",
+    }
+}
+
+const SPLITTING: Probe = Probe {
+    kind: Kind::Map,
+    runs: [
+        (Variation::PLAIN, "with one task for each file"),
+        (Variation { tasks: Tasks::Split, ..Variation::PLAIN }, "with a new task at"),
+    ],
+    mistake: "depends on where its input is split",
+    advice: "A large file is split among tasks, at any record. If the job's files are always small, add --allow splits.",
+};
+
+const WITHOUT: (Variation, &str) = (UNCOMBINED, "without combining");
+
+/// In this order, because a function at fault would fail the later probes of other functions too.
+pub(super) const PROBES: [Probe; 9] = [
+    combining(WITHOUT, Combining::Once, "with all values of a key combined"),
+    combining(WITHOUT, Combining::Apart, "with the first value of a key combined apart from the others"),
+    combining(WITHOUT, Combining::Twice, "with the combined values combined again"),
+    repeating(Kind::Map),
+    repeating(Kind::Reduce),
+    SPLITTING,
+    ordering(Order::Reversed, "with the values reversed"),
+    ordering(Order::Rotated, "with the first value last"),
+    combining(
+        (with(Combining::Never, Order::Reversed), "with the values reversed, without combining"),
+        Combining::Once,
+        "with the values reversed and combined",
+    ),
+];

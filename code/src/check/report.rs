@@ -1,0 +1,55 @@
+//! The text that reports a mistake: the function, the smallest input, and both results.
+
+use gristmill_engine::sizes::counted;
+
+use super::Outcome;
+use super::probes::Probe;
+use super::results::only_in;
+use super::sample::{Record, Sample, cuts};
+
+/// Maximum lines of the input and of each result, and maximum characters of a line.
+const MAX_LINES: usize = 10;
+const MAX_WIDTH: usize = 200;
+
+pub(super) fn text(function: &str, probe: &Probe, sample: &Sample, records: &[&Record], two: &[Outcome; 2]) -> String {
+    let mut text = format!("{function} {}\n", probe.mistake);
+    let input = records.iter().map(|record| sample.shown(record));
+    text += &section(&format!("input, {}", counted(records.len() as u64, "record")), input.collect());
+    let outputs = two.each_ref().map(|outcome| outcome.output.as_deref().unwrap_or_default());
+    let is_long = outputs.iter().any(|output| output.lines().count() > MAX_LINES);
+    for (n, (outcome, (_, words))) in two.iter().zip(probe.runs).enumerate() {
+        let mut title = format!("result {words}");
+        if n == 1 && probe.splits() {
+            let places = Vec::from_iter(cuts(records).into_iter().map(|record| sample.place(record)));
+            let places = if places.is_empty() { "each file, in a new process".into() } else { places.join(", ") };
+            title += &format!(" {places}");
+        }
+        let lines = match &outcome.output {
+            Err(error) => vec![format!("(the job fails) {error}")],
+            Ok(output) if is_long => {
+                title += ", lines that differ";
+                only_in(output, outputs[1 - n]).map(Into::into).collect()
+            }
+            Ok(output) => output.lines().map(Into::into).collect(),
+        };
+        text += &section(&title, lines);
+    }
+    text + probe.advice + "\n"
+}
+
+fn section(title: &str, lines: Vec<String>) -> String {
+    let mut shown = Vec::from_iter(lines.iter().take(MAX_LINES).map(|line| printable(line)));
+    match lines.len() {
+        0 => shown.push("(nothing)".into()),
+        n if n > MAX_LINES => shown.push(format!("(and {} more)", n - MAX_LINES)),
+        _ => {}
+    }
+    format!("{}:\n  {}\n", printable(title), shown.join("\n  "))
+}
+
+/// The start of a line, with control characters other than tabs escaped.
+fn printable(line: &str) -> String {
+    let escaped = |c: char| if c.is_control() && c != '\t' { c.escape_default().to_string() } else { c.to_string() };
+    let start: String = line.chars().take(MAX_WIDTH).map(escaped).collect();
+    if line.chars().nth(MAX_WIDTH).is_some() { start + "…" } else { start }
+}

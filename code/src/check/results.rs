@@ -1,0 +1,121 @@
+//! Compares the outputs of two runs. Ignores what a correct job may change: the order of lines, the order of the fields of
+//! JSON objects, and the last digits of floats.
+
+use std::collections::{BTreeMap, VecDeque};
+
+/// Two floats are equal within this share of their size, or of 1 if they are smaller: a sum near zero keeps the rounding
+/// errors of its terms.
+const TOLERANCE: f64 = 1e-9;
+/// A float of at least this many digits may have been rounded either way in its last one.
+const ROUNDED_DIGITS: usize = 3;
+
+/// Whether two outputs have the same lines.
+pub(super) fn are_same(first: &str, second: &str) -> bool {
+    first == second || (first.lines().count() == second.lines().count() && only_in(first, second).next().is_none())
+}
+
+/// The lines of `own` that have no counterpart in `other`.
+pub(super) fn only_in<'o>(own: &'o str, other: &str) -> impl Iterator<Item = &'o str> + use<'o> {
+    let mut counts = BTreeMap::<&str, usize>::new();
+    other.lines().for_each(|line| *counts.entry(line).or_default() += 1);
+    let mut is_matched = |line: &str| counts.get_mut(line).filter(|n| **n > 0).map(|n| *n -= 1).is_some();
+    let mut left: Vec<&str> = own.lines().filter(|line| !is_matched(line)).collect();
+    // Both sides are sorted, so a counterpart is mostly the first candidate.
+    left.sort_unstable();
+    let mut candidates = BTreeMap::<Vec<String>, VecDeque<Vec<Number>>>::new();
+    for line in counts.into_iter().flat_map(|(line, n)| std::iter::repeat_n(line, n)) {
+        let (texts, numbers) = parsed(line);
+        candidates.entry(texts).or_default().push_back(numbers);
+    }
+    left.into_iter().filter(move |line| {
+        let (texts, numbers) = parsed(line);
+        let Some(candidates) = candidates.get_mut(&texts) else { return true };
+        let found = candidates.iter().position(|other| numbers.iter().zip(other).all(|(a, b)| a.is_near(b)));
+        found.and_then(|n| candidates.remove(n)).is_none()
+    })
+}
+
+/// The numbers of a line, and the texts around them.
+fn parsed(line: &str) -> (Vec<String>, Vec<Number>) {
+    let line = line.split('\t').map(with_sorted_fields).collect::<Vec<_>>().join("\t");
+    let (mut texts, mut numbers, mut rest) = (Vec::new(), Vec::new(), &*line);
+    while let Some(digit) = rest.find(|c: char| c.is_ascii_digit()) {
+        let start = digit - usize::from(rest[..digit].ends_with('-'));
+        let run = |from: usize| rest.len() - rest[from..].trim_start_matches(|c| matches!(c, '0'..='9' | '.')).len();
+        let mut end = run(digit);
+        if let [b'e' | b'E', b'+' | b'-', b'0'..=b'9', ..] = rest.as_bytes()[end..] {
+            end = run(end + 2);
+        }
+        texts.push(rest[..start].into());
+        numbers.push(Number::new(&rest[start..end]));
+        rest = &rest[end..];
+    }
+    texts.push(rest.into());
+    (texts, numbers)
+}
+
+fn with_sorted_fields(text: &str) -> String {
+    let Some(Ok(mut value)) = text.contains('{').then(|| text.parse::<serde_json::Value>()) else { return text.into() };
+    value.sort_all_objects();
+    value.to_string()
+}
+
+struct Number {
+    text: String,
+    /// NaN for digits that are no number, such as an IP address.
+    value: f64,
+    /// The worth of a float's last digit; `None` for an integer.
+    unit: Option<f64>,
+    digits: usize,
+}
+
+impl Number {
+    fn new(text: &str) -> Self {
+        let (mantissa, exponent) = text.split_once(['e', 'E']).unwrap_or((text, "0"));
+        let decimals = mantissa.split_once('.').map_or(0, |(_, decimals)| decimals.len());
+        let is_float = decimals > 0 || mantissa != text;
+        let unit = is_float.then(|| 10f64.powf(exponent.parse().unwrap_or(0.0) - decimals as f64));
+        let digits = mantissa.bytes().filter(u8::is_ascii_digit).count();
+        Self { text: text.into(), value: text.parse().unwrap_or(f64::NAN), unit, digits }
+    }
+
+    fn is_near(&self, other: &Self) -> bool {
+        let unit = [self.unit, other.unit].into_iter().flatten().reduce(f64::min);
+        let is_within = |unit: f64| {
+            let rounding = if self.digits.max(other.digits) >= ROUNDED_DIGITS { 1.5 * unit } else { 0.0 };
+            (self.value - other.value).abs() <= rounding.max(TOLERANCE * self.value.abs().max(1.0))
+        };
+        self.text == other.text || unit.is_some_and(is_within)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::are_same;
+
+    #[test]
+    fn only_order_and_rounding_may_differ() {
+        for (first, second, expected) in [
+            ("a\t1\nb\t2\n", "b\t2\na\t1\n", true),
+            ("a\na\nb\n", "a\nb\nb\n", false),
+            ("a\n", "a\na\n", false),
+            ("é\t0.6000000000000001\n", "é\t0.6\n", true),
+            ("a\t-5.551115123125783e-17\n", "a\t0.0\n", true),
+            ("a\t1.23457e+06\n", "a\t1.23456e+06\n", true),
+            ("a\t2.67\n", "a\t2.68\n", true),
+            ("a\t2.99999\n", "a\t3\n", true),
+            ("a\t2.67\n", "a\t2.69\n", false),
+            ("a\t1.5\n", "a\t1.6\n", false),
+            ("a\t1.5\n", "b\t1.5\n", false),
+            ("a\t-1.25\n", "a\t1.25\n", false),
+            ("12345678901234567890\n", "12345678901234567891\n", false),
+            ("10.0.1.12\n", "10.0.1.13\n", false),
+            ("0.3 1\n0.30000000000000004 2\n", "0.3 2\n0.30000000000000004 1\n", true),
+            ("a\t{\"x\": 1, \"y\": 2}\n", "a\t{\"y\": 2, \"x\": 1}\n", true),
+            ("a\t{\"x\": 1, \"y\": 2}\n", "a\t{\"y\": 1, \"x\": 2}\n", false),
+            ("a\t[1, 2]\n", "a\t[2, 1]\n", false),
+        ] {
+            assert_eq!([are_same(first, second), are_same(second, first)], [expected; 2], "{first:?} and {second:?}");
+        }
+    }
+}

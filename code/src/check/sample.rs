@@ -1,0 +1,196 @@
+//! The sample of a check: the first records of each input, in the form in which mappers read them. Any subset of them can
+//! be made into map tasks again.
+
+use std::collections::BTreeMap;
+
+use gristmill_engine::app::{Chunk, Format};
+use gristmill_engine::format::chunk::Table;
+use gristmill_engine::runner::{Attempt, BATCHES};
+
+use super::trial::FunctionId;
+use crate::python;
+
+/// Maximum number of map tasks of an input in the sample. Each takes a process in each run of scripts.
+pub(super) const MAX_TASKS: usize = 20;
+/// Bytes of an input after which the sample takes no further record.
+const MAX_BYTES: usize = 4 << 20;
+
+/// The records that were taken so far.
+#[derive(Default)]
+pub(super) struct Sample {
+    /// Maximum number of records of an input.
+    limit: usize,
+    /// By their numbers among the job's named inputs.
+    inputs: BTreeMap<usize, Taken>,
+    tasks: Vec<Origin>,
+    pub(super) records: Vec<Record>,
+}
+
+/// How much of an input is in the sample.
+struct Taken {
+    /// The first function that read it. Others get the same records.
+    reader: FunctionId,
+    tasks: usize,
+    records: usize,
+    bytes: usize,
+}
+
+/// The map task that some records come from.
+struct Origin {
+    input: usize,
+    name: String,
+    /// Offset of its first byte in the file.
+    start: u64,
+    format: Format,
+    form: Form,
+}
+
+/// The form of a mapper's input. See [`Attempt::format`].
+enum Form {
+    /// Each record ends with a line feed.
+    Lines,
+    /// Each record follows its length.
+    Sized,
+    /// Rows of CSV. Holds the record with their header.
+    Csv(Vec<u8>),
+    /// Rows of Parquet, each pickled and after its length.
+    Parquet,
+}
+
+pub(super) struct Record {
+    /// Index into [`Sample::tasks`].
+    task: usize,
+    /// Its number in its file, from 1.
+    number: usize,
+    /// Records of a task with different values here are in different splits, if the task is split. Splits double in length,
+    /// so that a few give both short and long ones. A subset of the sample keeps them.
+    split: u32,
+    bytes: Vec<u8>,
+}
+
+/// A map task over records of the sample.
+pub(super) struct Task {
+    pub(super) name: String,
+    pub(super) start: u64,
+    pub(super) format: Format,
+    /// The input of the mapper of each split.
+    pub(super) splits: Vec<Vec<u8>>,
+    /// The input of a single mapper.
+    pub(super) whole: Vec<u8>,
+}
+
+impl Sample {
+    pub(super) fn new(limit: usize) -> Self {
+        Self { limit, ..Self::default() }
+    }
+
+    /// Bytes that the sample takes from the next task with which `reader` reads an input.
+    pub(super) fn room(&self, input: usize, reader: FunctionId) -> usize {
+        match self.inputs.get(&input) {
+            None => MAX_BYTES,
+            Some(taken) if taken.reader != reader || taken.tasks >= MAX_TASKS || taken.records >= self.limit => 0,
+            Some(taken) => MAX_BYTES.saturating_sub(taken.bytes),
+        }
+    }
+
+    /// Adds the first records of a map task. `is_text`: `bytes` were meant for a script.
+    pub(super) fn add(&mut self, (input, reader): (usize, FunctionId), of: &Attempt<'_>, is_text: bool, bytes: &[u8]) {
+        let Some(split) = of.split.filter(|_| !bytes.is_empty()) else { return };
+        let (form, records) = records(bytes, of.format, is_text);
+        let is_same_file = |last: &&Record| split.start > 0 && self.tasks[last.task].name == split.name;
+        let before = self.records.last().filter(is_same_file).map_or(0, |last| last.number);
+        let taken = self.inputs.entry(input).or_insert(Taken { reader, tasks: 0, records: 0, bytes: 0 });
+        for (number, record) in (before + 1..).zip(records) {
+            if taken.records >= self.limit || taken.bytes >= MAX_BYTES {
+                break;
+            }
+            (taken.records, taken.bytes) = (taken.records + 1, taken.bytes + record.len());
+            let (task, split) = (self.tasks.len(), taken.records.ilog2());
+            self.records.push(Record { task, number, split, bytes: record.into() });
+        }
+        taken.tasks += 1;
+        self.tasks.push(Origin { input, name: split.name.into(), start: split.start, format: of.format, form });
+    }
+
+    /// The map tasks over some records, for each of the job's `inputs` named inputs.
+    pub(super) fn tasks(&self, records: &[&Record], inputs: usize) -> Vec<Vec<Task>> {
+        let mut all = Vec::from_iter((0..inputs).map(|_| Vec::new()));
+        for records in records.chunk_by(|a, b| a.task == b.task) {
+            let Origin { input, name, start, format, form } = &self.tasks[records[0].task];
+            let splits = records.chunk_by(|a, b| a.split == b.split).map(|split| form.joined(split)).collect();
+            let whole = form.joined(records);
+            all[*input].push(Task { name: name.clone(), start: *start, format: *format, splits, whole });
+        }
+        all
+    }
+
+    /// The file and the number of a record, as in `a.txt:3`.
+    pub(super) fn place(&self, record: &Record) -> String {
+        format!("{}:{}", self.tasks[record.task].name, record.number)
+    }
+
+    /// The place and the content of a record.
+    pub(super) fn shown(&self, record: &Record) -> String {
+        let content = match self.tasks[record.task].form {
+            Form::Lines | Form::Csv(_) => &record.bytes,
+            Form::Sized => &record.bytes[4..],
+            Form::Parquet => return self.place(record),
+        };
+        format!("{}: {}", self.place(record), String::from_utf8_lossy(content).trim_end_matches(['\r', '\n']))
+    }
+}
+
+/// The records at which a split begins within a task.
+pub(super) fn cuts<'r>(records: &[&'r Record]) -> Vec<&'r Record> {
+    records
+        .windows(2)
+        .filter(|two| two[0].task == two[1].task && two[0].split != two[1].split)
+        .map(|two| two[1])
+        .collect()
+}
+
+impl Form {
+    /// The input of a mapper that reads these records.
+    fn joined(&self, records: &[&Record]) -> Vec<u8> {
+        let bytes = Vec::from_iter(records.iter().map(|record| &record.bytes[..])).concat();
+        match self {
+            Self::Lines | Self::Sized => bytes,
+            Self::Csv(header) => [header, &(bytes.len() as u32).to_le_bytes()[..], &bytes].concat(),
+            Self::Parquet => python::frame_of_rows(&bytes),
+        }
+    }
+}
+
+/// Cuts the input of a mapper into its records.
+fn records<'b>(bytes: &'b [u8], format: Format, is_text: bool) -> (Form, Box<dyn Iterator<Item = &'b [u8]> + 'b>) {
+    match format {
+        _ if is_text || matches!(format, Format::Lines | Format::Json) => {
+            // A script reads a line feed after each record, which may have several lines itself.
+            let ends = Chunk::new(bytes, format, 0, "").records().map(|record| {
+                let end = record.as_ptr().addr() - bytes.as_ptr().addr() + record.len();
+                memchr::memchr(b'\n', &bytes[end..]).map_or(bytes.len(), |at| end + at + 1)
+            });
+            (Form::Lines, Box::new(cut_at(bytes, ends)))
+        }
+        Format::Csv(csv) => {
+            let mut blocks = sized(bytes);
+            let header = blocks.next().unwrap_or_default();
+            let table = Table::new(csv, header.get(4..).unwrap_or_default());
+            let rows = move |block: &'b [u8]| cut_at(&block[4..], table.rows(&block[4..]).skip(1).map(|row| row.0));
+            (Form::Csv(header.into()), Box::new(blocks.flat_map(rows)))
+        }
+        _ => (if format == BATCHES { Form::Parquet } else { Form::Sized }, Box::new(sized(bytes))),
+    }
+}
+
+/// The pieces of `bytes` between these offsets, without empty ones.
+fn cut_at(bytes: &[u8], offsets: impl Iterator<Item = usize>) -> impl Iterator<Item = &[u8]> {
+    let mut start = 0;
+    let piece = move |end: usize| bytes.get(std::mem::replace(&mut start, end)..end).filter(|piece| !piece.is_empty());
+    offsets.chain([bytes.len()]).filter_map(piece)
+}
+
+/// Records, each with the four bytes of its length before it.
+fn sized(mut bytes: &[u8]) -> impl Iterator<Item = &[u8]> {
+    std::iter::from_fn(move || bytes.split_off(..4 + u32::from_le_bytes(*bytes.first_chunk()?) as usize))
+}

@@ -1,0 +1,120 @@
+//! The state that a check shares with its job: the job's functions, and how the current run calls them.
+
+use std::sync::atomic::{AtomicBool, Ordering};
+use std::sync::{Arc, Mutex, OnceLock};
+
+use gristmill_engine::mem::digest::Digest;
+use gristmill_engine::sync::lock;
+use serde::{Deserialize, Serialize};
+
+use super::sample::{Sample, Task};
+
+/// The role of a function. A join function counts as `Reduce`.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "lowercase")]
+pub(crate) enum Kind {
+    Map,
+    Combine,
+    Reduce,
+}
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub(crate) struct FunctionId {
+    pub(crate) kind: Kind,
+    /// Number of its step, from 0.
+    pub(crate) step: usize,
+    /// For a map function, the number of the source that it maps; otherwise 0.
+    pub(crate) source: usize,
+}
+
+/// A function or a script of the user.
+#[derive(Clone, Debug, Deserialize)]
+pub(crate) struct Function {
+    pub(crate) id: FunctionId,
+    /// Its name in messages.
+    pub(crate) name: String,
+    /// Whether it maps files that the engine may split at any record.
+    pub(crate) reads_splits: bool,
+}
+
+/// How a run differs from an ordinary one. `_worker/check.py` reads it as JSON.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize)]
+pub(crate) struct Variation {
+    /// The varied function. `combining` and `order` apply to its step, or without one to all steps.
+    pub(super) function: Option<FunctionId>,
+    pub(super) combining: Combining,
+    pub(super) order: Order,
+    pub(super) tasks: Tasks,
+}
+
+/// How the values of a key go through `combine` in a map task.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize)]
+#[serde(rename_all = "lowercase")]
+pub(super) enum Combining {
+    Never,
+    Once,
+    /// The first value in one call, and the others in a second.
+    Apart,
+    /// The output of one call is the input of a second.
+    Twice,
+}
+
+/// The order in which `combine` and `reduce` get the values of a key.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize)]
+#[serde(rename_all = "lowercase")]
+pub(super) enum Order {
+    Input,
+    Reversed,
+    /// The first value comes last.
+    Rotated,
+}
+
+/// How the tasks of the varied function run.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize)]
+pub(super) enum Tasks {
+    Once,
+    /// Each runs twice, in the same interpreter. The second output counts.
+    Repeated,
+    /// Each is cut into splits, which get a new process each.
+    Split,
+}
+
+impl Variation {
+    pub(super) const PLAIN: Self =
+        Self { function: None, combining: Combining::Once, order: Order::Input, tasks: Tasks::Once };
+}
+
+/// One run of the job over records of the sample.
+pub(super) struct Run {
+    pub(super) variation: Variation,
+    /// The map tasks of each named input.
+    pub(super) tasks: Vec<Vec<Task>>,
+    /// A digest of the output of each finished task, in order.
+    pub(super) outputs: Mutex<Vec<(FunctionId, Digest)>>,
+}
+
+/// Shared by a check, the runner of its job, and the Python file.
+pub(crate) struct Trial {
+    pub(super) stop: &'static AtomicBool,
+    pub(super) functions: OnceLock<Vec<Function>>,
+    pub(super) sample: Mutex<Sample>,
+    /// `None` while the job only fills the sample.
+    pub(super) run: Mutex<Option<Arc<Run>>>,
+    pub(super) needs_new_interpreter: AtomicBool,
+}
+
+impl Trial {
+    /// Names the job's functions, in the order of their steps.
+    pub(crate) fn define(&self, functions: Vec<Function>) {
+        self.functions.get_or_init(|| functions);
+    }
+
+    pub(crate) fn variation(&self) -> Variation {
+        lock(&self.run).as_ref().map_or(Variation::PLAIN, |run| run.variation)
+    }
+
+    /// Whether the next task must not run in an interpreter of earlier tasks. Resets the request.
+    pub(crate) fn take_restart(&self) -> bool {
+        self.needs_new_interpreter.swap(false, Ordering::Relaxed)
+    }
+}

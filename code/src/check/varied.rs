@@ -1,0 +1,242 @@
+//! The runner of a checked job, which wraps the job's own. In the first run it fills the sample and starts no code. In later
+//! runs it gives mappers records of the sample in place of their input, and applies the run's variation.
+//!
+//! Python's order of values and calls of `combine` are varied within the interpreter, by `_worker/check.py`.
+
+use std::path::Path;
+use std::sync::Arc;
+use std::sync::atomic::Ordering;
+
+use gristmill_engine::error::Error;
+use gristmill_engine::job::{Context, Observer};
+use gristmill_engine::mem::digest::Digest;
+use gristmill_engine::row::Batch;
+use gristmill_engine::runner::packed::Meaning;
+use gristmill_engine::runner::{
+    Attempt, AttemptError, Counters, EncodeBatch, Failed, Input, Runner, RunnerJob, Session, Shape, SplitOf, Stage,
+    Text,
+};
+use gristmill_engine::stats::counters;
+use gristmill_engine::steps::Steps;
+use gristmill_engine::sync::lock;
+
+use super::sample::Task;
+use super::trial::{Combining, FunctionId, Kind, Order, Run, Tasks, Trial};
+use crate::python;
+
+/// Maximum bytes of a task's output, which is held in memory.
+const MAX_OUTPUT: usize = 256 << 20;
+
+/// Changes a job or a pass into that of a check. `mapper` is the function that its map tasks call, and `input` the number
+/// of the named input that they read, unless they read the result of a step.
+pub(crate) fn vary(mut job: RunnerJob, trial: &Arc<Trial>, mapper: FunctionId, input: Option<usize>) -> RunnerJob {
+    let text = if let Shape::Text(text) = &job.shape { Some(text.clone()) } else { None };
+    job.runner = Box::new(Varied { own: job.runner, trial: trial.clone(), mapper, input, text });
+    // Hadoop's order of values changes with the splits, which would vary two things at once.
+    job.is_stable = true;
+    (job.division.combines, job.splits_by_key, job.compression) = (false, false, None);
+    job
+}
+
+struct Varied {
+    own: Box<dyn Runner>,
+    trial: Arc<Trial>,
+    mapper: FunctionId,
+    input: Option<usize>,
+    /// `None` for Python.
+    text: Option<Arc<Text>>,
+}
+
+impl Runner for Varied {
+    fn prepare(&self, folder: &Path, context: &Context<'_>) -> Result<(), Error> {
+        self.own.prepare(folder, context)
+    }
+
+    fn steps(&self, folder: &Path, context: &Context<'_>) -> Result<Option<Steps>, Error> {
+        self.own.steps(folder, context)
+    }
+
+    fn has(&self, stage: Stage) -> bool {
+        self.own.has(stage) && (stage != Stage::Combine || self.trial.variation().combining != Combining::Never)
+    }
+
+    fn attempts(&self, _: Stage) -> u32 {
+        1
+    }
+
+    fn parses(&self) -> bool {
+        self.own.parses()
+    }
+
+    fn batches(&self) -> Option<&dyn EncodeBatch> {
+        self.own.batches().map(|_| self as _)
+    }
+
+    fn meaning(&self) -> Meaning {
+        self.own.meaning()
+    }
+
+    fn begin<'r>(&'r self, attempt: &Attempt<'r>) -> Result<Box<dyn Session + 'r>, AttemptError> {
+        let (run, input) = (lock(&self.trial.run).clone(), self.input.filter(|_| attempt.stage == Stage::Map));
+        let room = match (&run, input) {
+            (None, Some(input)) => lock(&self.trial.sample).room(input, self.mapper),
+            (Some(_), None) => usize::MAX,
+            _ => 0,
+        };
+        Ok(Box::new(Buffered { runner: self, attempt: *attempt, run, input, room, bytes: Vec::new() }))
+    }
+
+    fn keep(&self, _: &Attempt<'_>, _: &mut Input<'_>) -> Option<String> {
+        None
+    }
+}
+
+impl EncodeBatch for Varied {
+    fn encode(&self, batch: &Batch, _: &dyn Observer, out: &mut Vec<u8>) -> Result<(), String> {
+        python::pickle_each_row(batch, out)
+    }
+}
+
+/// An attempt that collects its input, and runs the code at the end.
+struct Buffered<'b> {
+    runner: &'b Varied,
+    attempt: Attempt<'b>,
+    run: Option<Arc<Run>>,
+    /// The named input that it maps.
+    input: Option<usize>,
+    /// Bytes of input after which it needs no more.
+    room: usize,
+    bytes: Vec<u8>,
+}
+
+impl Session for Buffered<'_> {
+    fn exchange(&mut self, input: &[u8], _: &mut Vec<u8>) -> Result<usize, Failed> {
+        self.bytes.extend_from_slice(input);
+        Ok(input.len())
+    }
+
+    fn has_enough(&self) -> bool {
+        self.bytes.len() >= self.room
+    }
+
+    fn finish(&mut self, out: &mut Vec<u8>) -> Result<Option<Counters>, Failed> {
+        let Self { runner, attempt, bytes, .. } = self;
+        let Some(run) = &self.run else {
+            if let Some(input) = self.input {
+                lock(&runner.trial.sample).add((input, runner.mapper), attempt, runner.text.is_some(), bytes);
+            }
+            return Ok(Some(Counters::new()));
+        };
+        let function = match attempt.stage {
+            Stage::Map => runner.mapper,
+            Stage::Combine => FunctionId { kind: Kind::Combine, source: 0, ..runner.mapper },
+            Stage::Reduce => FunctionId { kind: Kind::Reduce, source: 0, ..runner.mapper },
+        };
+        let tasks = if run.variation.function == Some(function) { run.variation.tasks } else { Tasks::Once };
+        let sampled = self.input.and_then(|input| run.tasks.get(input)?.get(attempt.task as usize));
+        let once = |attempt: &Attempt<'_>| match (sampled, &runner.text) {
+            (Some(task), _) => runner.map(attempt, task, tasks == Tasks::Split),
+            (None, Some(text)) => runner.reduce(attempt, text, run, bytes),
+            (None, None) => runner.call(attempt, bytes),
+        };
+        let mut made = once(attempt)?;
+        if tasks == Tasks::Repeated {
+            made = once(&Attempt { number: 1, id: attempt.id.wrapping_add(1), ..*attempt })?;
+        }
+        lock(&run.outputs).push((function, Digest::of(&made.bytes)));
+        out.append(&mut made.bytes);
+        Ok(Some(made.counters))
+    }
+}
+
+/// The output of code.
+#[derive(Default)]
+struct Made {
+    bytes: Vec<u8>,
+    counters: Counters,
+}
+
+impl Made {
+    fn append(&mut self, mut other: Self) {
+        self.bytes.append(&mut other.bytes);
+        other.counters.into_iter().for_each(|(name, n)| counters::add(&mut self.counters, name, n));
+    }
+}
+
+impl Varied {
+    /// Maps a task of the sample.
+    fn map(&self, attempt: &Attempt<'_>, task: &Task, is_split: bool) -> Result<Made, Failed> {
+        let (mut all, mut start) = (Made::default(), task.start);
+        for bytes in if is_split { &task.splits[..] } else { std::slice::from_ref(&task.whole) } {
+            self.trial.needs_new_interpreter.fetch_or(is_split, Ordering::Relaxed);
+            let split = Some(SplitOf { name: &task.name, start, len: bytes.len() as u64 });
+            let made = self.call(&Attempt { split, format: task.format, ..*attempt }, bytes);
+            all.append(made.map_err(|e| Failed { what: format!("{}, in {}", e.what, task.name), ..e })?);
+            start += bytes.len() as u64;
+        }
+        Ok(all)
+    }
+
+    /// Runs the combiner or the reducer of a job of scripts.
+    fn reduce(&self, attempt: &Attempt<'_>, text: &Text, run: &Run, bytes: &[u8]) -> Result<Made, Failed> {
+        let mut lines = Vec::from_iter(bytes.split_inclusive(|byte| *byte == b'\n'));
+        let mut groups = Vec::from_iter(lines.chunk_by_mut(|a, b| key(a, text) == key(b, text)));
+        match run.variation.order {
+            Order::Input => {}
+            Order::Reversed => groups.iter_mut().for_each(|group| group.reverse()),
+            Order::Rotated => groups.iter_mut().for_each(|group| group.rotate_left(1)),
+        }
+        let call = |skipped: usize, most: usize| {
+            let lines = groups.iter().flat_map(|group| group.iter().skip(skipped).take(most).copied());
+            self.call(attempt, &Vec::from_iter(lines).concat())
+        };
+        match (attempt.stage, run.variation.combining) {
+            (Stage::Combine, Combining::Apart) if groups.iter().any(|group| group.len() > 1) => {
+                let mut all = call(0, 1)?;
+                all.append(call(1, usize::MAX)?);
+                Ok(all)
+            }
+            // With other separators a combiner cannot read its own lines.
+            (Stage::Combine, Combining::Twice) if text.between.0.as_ref() == Some(&text.reduced.separator) => {
+                self.call(attempt, &call(0, usize::MAX)?.bytes)
+            }
+            _ => call(0, usize::MAX),
+        }
+    }
+
+    /// Runs the job's own code over some input.
+    fn call(&self, attempt: &Attempt<'_>, mut input: &[u8]) -> Result<Made, Failed> {
+        let failed = |what: String| Failed { what, words: Vec::new() };
+        let mut session = self.own.begin(attempt).map_err(|e| match e {
+            AttemptError::Code(e) => e,
+            AttemptError::Job(e) => failed(e.to_string()),
+        })?;
+        let mut bytes = Vec::new();
+        let counters = loop {
+            if self.trial.stop.load(Ordering::Relaxed) {
+                return Err(failed("the check was stopped".into()));
+            } else if bytes.len() > MAX_OUTPUT {
+                return Err(failed(format!("it wrote more than {} MiB; use a lower --limit", MAX_OUTPUT >> 20)));
+            } else if !input.is_empty() {
+                input = &input[session.exchange(input, &mut bytes)?..];
+            } else if let Some(counters) = session.finish(&mut bytes)? {
+                break counters;
+            }
+        };
+        if let Some(bad) = session.bad_records().get(attempt.skip_bad_records as usize) {
+            return Err(failed(format!("bad record: {}", bad.reason)));
+        }
+        if self.text.is_some() && bytes.last().is_some_and(|last| *last != b'\n') {
+            bytes.push(b'\n');
+        }
+        Ok(Made { bytes, counters })
+    }
+}
+
+/// The key of a line for a combiner or a reducer.
+fn key<'l>(line: &'l [u8], text: &Text) -> &'l [u8] {
+    let Some(between) = &text.between.0 else { return line };
+    let fields = [&text.mapped, &text.reduced].into_iter().filter(|fields| fields.separator == *between);
+    let inner = fields.map(|fields| fields.keys.saturating_sub(1)).max().unwrap_or(0);
+    &line[..memchr::memmem::find_iter(line, between).nth(inner as usize).unwrap_or(line.len())]
+}
