@@ -23,6 +23,21 @@ pub mod v1 {
 
     include!("generated/gristmill.v1.rs");
 
+    impl JobSpec {
+        /// A job of an app that the workers have, such as `wordcount`. Inputs and output are names in the cluster's store.
+        pub fn new(app: &str, inputs: impl IntoIterator<Item: Into<String>>, output: &str) -> Self {
+            let app = Some(App { name: app.into(), ..App::default() });
+            Self { app, inputs: inputs.into_iter().map(Into::into).collect(), output: output.into(), ..Self::default() }
+        }
+
+        /// Adds arguments of the app, as they follow its name on a command line.
+        #[must_use]
+        pub fn with_arguments(mut self, arguments: impl IntoIterator<Item: Into<String>>) -> Self {
+            self.app.get_or_insert_default().arguments.extend(arguments.into_iter().map(Into::into));
+            self
+        }
+    }
+
     impl JobStatus {
         /// All counters, whatever their sign.
         pub fn all_counters(&self) -> BTreeMap<String, i64> {
