@@ -49,6 +49,8 @@
 #![warn(missing_docs)]
 
 mod cli;
+#[cfg(feature = "cluster")]
+pub mod client;
 
 /// Everything below the command line. [`job`](engine::job) runs jobs without one.
 pub mod engine {

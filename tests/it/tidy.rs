@@ -176,6 +176,16 @@ fn engine_and_cluster_read_no_clock_and_use_rayon_in_one_file() {
     }
 }
 
+#[test]
+fn the_client_neither_prints_nor_uses_the_command_line() {
+    for (path, text) in sources("src/client") {
+        for line in text.lines().filter(|line| !line.trim_start().starts_with("//")) {
+            let banned = ["cli::", "print!", "println!", "stdin", "stdout", "stderr"];
+            assert!(!banned.iter().any(|word| line.contains(word)), "{}: {line}", path.display());
+        }
+    }
+}
+
 /// The same commands must always give the same state.
 #[test]
 fn the_control_plane_is_pure() {

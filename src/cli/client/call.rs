@@ -11,14 +11,11 @@ use tokio::signal::unix::{Signal, SignalKind, signal};
 use tonic::{Response, Status};
 
 use crate::cli::output::{Failure, stdout};
-use gristmill_server::net::grpc_status;
+use crate::client::options::WAIT_SECONDS;
+use crate::client::{self, WITHIN};
 
-/// Deadline of a call.
-pub(crate) const WITHIN: Duration = Duration::from_secs(30);
 /// Environment variable with the seconds to wait for a cluster that is starting.
 const WAIT: &str = "GRISTMILL_WAIT";
-/// Default and maximum of these seconds.
-const WAIT_SECONDS: (u64, u64) = (5, 3600);
 
 /// How long to wait for a cluster that is starting, or electing a leader.
 pub(crate) fn patience() -> Result<Duration, Failure> {
@@ -86,7 +83,12 @@ fn wait(what: Pin<&mut dyn Future<Output = ()>>) -> Result<(), Failure> {
     Ok(())
 }
 
-/// Runs one call on the program's runtime.
+/// Runs a method of the client on the program's runtime.
+pub(crate) fn finish<T>(method: impl Future<Output = Result<T, client::Error>>) -> Result<T, Failure> {
+    block_on(async { Ok(method.await?) })
+}
+
+/// Runs one call of a generated client on the program's runtime.
 pub(crate) fn done<T>(call: impl Future<Output = Result<Response<T>, Status>>) -> Result<T, Failure> {
     block_on(answered(call))
 }
@@ -101,5 +103,5 @@ pub(crate) async fn answered_within<T>(
     within: Duration,
     call: impl Future<Output = Result<Response<T>, Status>>,
 ) -> Result<T, Failure> {
-    grpc_status::within(deadline(within)?, call).await.map_err(|e| Failure::Cluster(e.to_string()))
+    Ok(client::answered_within(deadline(within)?, call).await?)
 }

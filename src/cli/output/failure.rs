@@ -171,6 +171,22 @@ impl Failure {
     }
 }
 
+#[cfg(feature = "cluster")]
+impl From<crate::client::Error> for Failure {
+    fn from(error: crate::client::Error) -> Self {
+        use crate::client::ErrorKind::Settings;
+        use crate::client::error::Cause;
+        let (kind, message) = (error.kind(), error.to_string());
+        match error.cause {
+            Cause::Text(_) if kind == Settings => Self::Usage(message),
+            Cause::Text(_) => Self::Cluster(message),
+            Cause::Call(outcome) => Self::Cluster(outcome.to_string()),
+            Cause::File { action, path, source } => Self::File { action, path, source },
+            Cause::Job(_) => Self::Job { message, next_step: String::new() },
+        }
+    }
+}
+
 /// The message for a request to a cluster. `why` begins with "refused: " if a node answered and refused it.
 #[cfg(feature = "cluster")]
 fn request_error(why: &str) -> String {
@@ -282,7 +298,9 @@ mod tests {
     fn permission_errors_exit_with_4() {
         let denied = || io::Error::from(io::ErrorKind::PermissionDenied);
         let path = PathBuf::from("x");
-        let failures: [Failure; 4] = [
+        let failures: &[Failure] = &[
+            #[cfg(feature = "cluster")]
+            crate::client::Error::file("read", "x", denied()).into(),
             Error::Read { name: "x".into(), offset: 0, source: denied() }.into(),
             Error::Write { action: "write", path: path.clone(), source: denied() }.into(),
             Error::Input(input::Error::Folder { path: path.clone(), source: denied() }).into(),

@@ -3,9 +3,9 @@
 use clap::{Arg, ArgAction, ArgMatches, Args as _, Command, FromArgMatches as _};
 use serde_json::json;
 
-use crate::cli::client::context::Contexts;
-use crate::cli::client::{Secured, Target};
 use crate::cli::output::{Failure, output, stdout, table};
+use crate::client::context::Contexts;
+use crate::client::options::{Secured, Target};
 
 pub(super) fn command(program: &str) -> Command {
     let name = || Arg::new("name").value_name("NAME").required(true);
@@ -76,18 +76,18 @@ pub(super) fn context(of: &ArgMatches) -> Result<(), Failure> {
                 contexts.current = Some(name.clone());
             }
             contexts.contexts.insert(name, target);
-            contexts.store()
+            Ok(contexts.store()?)
         }
         "use" => {
             contexts.get(&name())?;
             contexts.current = Some(name());
-            contexts.store()
+            Ok(contexts.store()?)
         }
         "rm" => {
             contexts.get(&name())?;
             contexts.contexts.remove(&name());
             contexts.current.take_if(|current| *current == name());
-            contexts.store()
+            Ok(contexts.store()?)
         }
         _ => list(&contexts, of),
     }

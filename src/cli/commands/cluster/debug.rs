@@ -14,6 +14,7 @@ use std::sync::{Arc, Mutex, PoisonError};
 
 use clap::{Arg, ArgMatches, Command, value_parser};
 use gristmill_cluster::control::commit::hex;
+use gristmill_cluster::control::limits::FILE_BYTES;
 use gristmill_cluster::node;
 use gristmill_cluster::node::task_size::Division;
 use gristmill_cluster::store::{Name, Pattern};
@@ -31,16 +32,15 @@ use gristmill_engine::task::{
 use gristmill_proto::v1 as api;
 use gristmill_proto::v1::apps_client::AppsClient;
 use gristmill_proto::v1::data_client::DataClient;
-use gristmill_proto::v1::jobs_client::JobsClient;
 use sha2::{Digest as _, Sha256};
 
 use super::data;
-use crate::cli::client::{Client, WITHIN, answered, answered_within, block_on, channel};
+use crate::cli::client::{Client, answered_within, block_on, channel, finish};
 use crate::cli::output::progress::if_slow;
 use crate::cli::output::{Failure, say, stdout};
+use crate::client::Download;
 use gristmill_engine::mem::limit;
 use gristmill_engine::sizes::{self, Size};
-use gristmill_server::net::grpc_status;
 
 /// Timeout for the start of an answer with file content.
 const FETCHED_WITHIN: std::time::Duration = std::time::Duration::from_secs(60);
@@ -115,8 +115,7 @@ pub(super) fn run(program: &str, here: &[Entry], of: &ArgMatches) -> Result<(), 
     let text = |name| of.get_one::<String>(name).cloned().unwrap_or_default();
     let (id, stage, number) = (text("job"), text("stage"), of.get_one::<u32>("number").copied().unwrap_or(0));
     let channel = channel(of)?;
-    let request = grpc_status::request(api::GetJobRequest { job: id.clone() }, WITHIN);
-    let status = block_on(async { answered(JobsClient::new(channel.clone()).get(request)).await })?;
+    let status = finish(channel.status(&id))?;
     let temporary = match of.get_one::<PathBuf>("keep") {
         Some(_) => None,
         None => Some(tempfile::tempdir().map_err(|e| Failure::System("create a temporary folder", e))?),
@@ -270,7 +269,7 @@ impl<'a> LocalRerun<'a> {
             let mut client = DataClient::new(self.channel.clone());
             let mut ended = separator.is_none();
             block_on(async {
-                let mut pieces = answered_within(FETCHED_WITHIN, client.get(request)).await?;
+                let pieces = Download(answered_within(FETCHED_WITHIN, client.get(request)).await?);
                 let written = &mut |piece: &[u8]| {
                     file.write_all_at(piece, at).map_err(file_error("write", path))?;
                     // The last record ends at the first separator at or after the last byte of the range.
@@ -279,7 +278,7 @@ impl<'a> LocalRerun<'a> {
                     at += piece.len() as u64;
                     Ok(())
                 };
-                data::each_piece(&mut pieces, written).await
+                data::each_piece(pieces, written).await
             })?;
             if at != to {
                 return Err(Failure::Cluster(format!("{} became shorter during the download; try again", object.name)));
@@ -437,16 +436,8 @@ fn contents(channel: &Client, listing: &[Object]) -> Result<Vec<(String, Vec<u8>
 /// The first `length` bytes of an object.
 fn first_bytes(channel: &Client, name: &str, length: u64) -> Result<Vec<u8>, Failure> {
     let request = api::GetDataRequest { name: name.into(), offset: 0, length };
-    let (mut client, mut head) = (DataClient::new(channel.clone()), Vec::new());
-    block_on(async {
-        let mut pieces = answered_within(FETCHED_WITHIN, client.get(request)).await?;
-        let keep = &mut |piece: &[u8]| {
-            head.extend_from_slice(piece);
-            Ok(())
-        };
-        data::each_piece(&mut pieces, keep).await
-    })?;
-    Ok(head)
+    let pieces = block_on(answered_within(FETCHED_WITHIN, DataClient::new(channel.clone()).get(request)))?;
+    finish(Download(pieces).bytes(length))
 }
 
 /// The inputs of a job, as a master lists them.
@@ -454,11 +445,10 @@ fn listing(channel: &Client, spec: &api::JobSpec) -> Result<Vec<Object>, Failure
     let mut all = Vec::new();
     for text in &spec.inputs {
         let pattern = |text: &str| Pattern::new(text).map_err(|e| Failure::Cluster(format!("input {text}: {e}")));
-        let mut client = DataClient::new(channel.clone());
         let mut named = pattern(text)?;
         // A glob also selects the objects below the folders that it matches, which its own listing lacks.
         let listed = if named.is_glob() { named.prefix() } else { text };
-        let found = block_on(async { data::list(&mut client, listed).await })?;
+        let found = data::list(channel, listed)?;
         let mut found: Vec<Object> = found.into_iter().map(|f| Object::new(f.name, f.bytes)).collect();
         if !named.is_glob() && !text.ends_with('/') {
             // Either the object of this name, or all objects below the folder.
@@ -488,16 +478,8 @@ fn app_files(channel: &Client, app: &api::App, folder: &Path) -> Result<BTreeMap
         if here.insert(path.clone()) {
             let request = api::GetFileRequest { digest: file.digest.clone() };
             let mut client = AppsClient::new(channel.clone());
-            let bytes = block_on(async {
-                let mut pieces = answered_within(FETCHED_WITHIN, client.get_file(request)).await?;
-                let mut bytes = Vec::new();
-                let taken = &mut |piece: &[u8]| {
-                    bytes.extend_from_slice(piece);
-                    Ok(())
-                };
-                data::each_piece(&mut pieces, taken).await?;
-                Ok(bytes)
-            })?;
+            let pieces = block_on(answered_within(FETCHED_WITHIN, client.get_file(request)))?;
+            let bytes = finish(Download(pieces).bytes(FILE_BYTES))?;
             if Sha256::digest(&bytes)[..] != file.digest[..] {
                 return Err(Failure::Cluster(format!(
                     "{} of the job's app is damaged (wrong SHA-256); try again",

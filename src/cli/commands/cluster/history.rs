@@ -106,8 +106,7 @@ fn events(of: &ArgMatches, channel: Client, id: &str) -> Result<(), Failure> {
 
 fn report(of: &ArgMatches, channel: Client, id: &str) -> Result<(), Failure> {
     let (job, events) = block_on(async {
-        let request = grpc_status::request(api::GetJobRequest { job: id.into() }, WITHIN);
-        let job = answered(JobsClient::new(channel.clone()).get(request)).await?;
+        let job = channel.status(id).await?;
         Ok((job, history(channel, id).await?))
     })?;
     let trace = Trace::of(&events);

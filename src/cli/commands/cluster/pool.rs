@@ -103,7 +103,7 @@ pub(super) fn command(of: &ArgMatches) -> Option<Result<(), Failure>> {
     })
 }
 
-type Client = PoolsClient<crate::cli::client::bearer::Client>;
+type Client = PoolsClient<crate::cli::client::Client>;
 
 fn text(of: &ArgMatches, id: &str) -> String {
     of.get_one::<String>(id).cloned().unwrap_or_default()

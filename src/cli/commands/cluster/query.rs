@@ -6,7 +6,7 @@ use gristmill_proto::v1::cluster_client::ClusterClient;
 use gristmill_proto::v1::jobs_client::JobsClient;
 use serde_json::{Value, json};
 
-use crate::cli::client::{ClusterArgs, WITHIN, answered, block_on, channel};
+use crate::cli::client::{ClusterArgs, WITHIN, answered, block_on, channel, finish};
 use crate::cli::output::{Failure, format, output, stdout, table};
 use gristmill_engine::sizes::{Size, counted};
 use gristmill_server::net::grpc_status;
@@ -168,12 +168,9 @@ pub(super) fn job(program: &str, of: &ArgMatches) -> Result<(), Failure> {
     let Some((what, of)) = of.subcommand() else { return Ok(()) };
     let id = of.get_one::<String>("job").cloned().unwrap_or_default();
     let channel = channel(of)?;
-    let mut client = JobsClient::new(channel.clone());
     match what {
         "show" => {
-            let job = block_on(async {
-                answered(client.get(grpc_status::request(api::GetJobRequest { job: id }, WITHIN))).await
-            })?;
+            let job = finish(channel.status(&id))?;
             stdout::print(match format(of) {
                 "json" => as_json(&job).to_string() + "\n",
                 "name" => job.id + "\n",
@@ -181,19 +178,18 @@ pub(super) fn job(program: &str, of: &ArgMatches) -> Result<(), Failure> {
             })
         }
         "cancel" => {
-            let request = api::CancelJobRequest { job: id, reason: String::new() };
-            let job = block_on(async { answered(client.cancel(grpc_status::request(request, WITHIN))).await })?;
+            let job = finish(channel.cancel(&id))?;
             stdout::print(format!("{} is {}\n", job.id, state(&job)))
         }
         "retry" => {
-            let request = api::RetryJobRequest { job: id, key: super::submit::key() };
-            let done = block_on(async { answered(client.retry(grpc_status::request(request, WITHIN))).await })?;
+            let request = api::RetryJobRequest { job: id, key: crate::client::jobs::key() };
+            let done = block_on(answered(JobsClient::new(channel).retry(grpc_status::request(request, WITHIN))))?;
             stdout::print(done.job + "\n")
         }
-        "result" => super::result::result(client, id, of),
+        "result" => super::result::result(&channel, &id, of),
         _ => match super::history::command(what, of, channel.clone(), &id) {
             Some(done) => done,
-            None => super::submit::watch(program, channel, &id),
+            None => super::submit::watch(program, &channel, &id),
         },
     }
 }

@@ -10,22 +10,20 @@ use gristmill_engine::codec::{Compression, Decoder};
 use gristmill_engine::convert::Printer;
 use gristmill_engine::row::OutputFormat;
 use gristmill_engine::steps::conversion_of;
-use gristmill_proto::v1 as api;
-use gristmill_proto::v1::jobs_client::JobsClient;
 
 use super::data::each_piece;
-use crate::cli::client::{Client, WITHIN, answered, block_on};
+use crate::cli::client::{Client, block_on, finish};
 use crate::cli::output::{Failure, stdout};
-use gristmill_server::net::grpc_status;
+use crate::client::Download;
 
 /// Bytes that are decompressed at a time.
 const BUFFER: usize = 256 << 10;
 /// Pieces that are queued for the decompressor.
 const PIECES: usize = 4;
 
-pub(super) fn result(mut client: JobsClient<Client>, job: String, of: &ArgMatches) -> Result<(), Failure> {
+pub(super) fn result(client: &Client, job: &str, of: &ArgMatches) -> Result<(), Failure> {
     let part = of.get_one::<u32>("part").copied();
-    let status = block_on(answered(client.get(grpc_status::request(api::GetJobRequest { job: job.clone() }, WITHIN))))?;
+    let status = finish(client.status(job))?;
     let is_raw = of.get_flag("raw");
     let format = status.steps.last().and_then(|last| conversion_of(&last.name)).filter(|_| !is_raw);
     let is_packed = !is_raw && format != Some(OutputFormat::Parquet);
@@ -37,27 +35,26 @@ pub(super) fn result(mut client: JobsClient<Client>, job: String, of: &ArgMatche
     };
     let (mut out, name) = (Printer::new(stdout::open()?, format), format!("the result of job {job}"));
     for part in parts {
-        out = print(client.clone(), api::ResultRequest { job: job.clone(), part }, codec, &name, out)?;
+        out = print(finish(client.parts(job, part))?, codec, &name, out)?;
         out.end_part(&name)?;
     }
     Ok(())
 }
 
 fn print<W: Write + Send + 'static>(
-    client: JobsClient<Client>,
-    request: api::ResultRequest,
+    download: Download,
     codec: Option<Compression>,
     name: &str,
     mut out: Printer<W>,
 ) -> Result<Printer<W>, Failure> {
     let Some(codec) = codec else {
-        return block_on(bring(client, request, &mut |piece| Ok(out.push(piece)?))).map(|()| out);
+        return block_on(each_piece(download, &mut |piece| Ok(out.push(piece)?))).map(|()| out);
     };
     let (send, receive) = std::sync::mpsc::sync_channel::<Bytes>(PIECES);
     let name = name.to_string();
     let unpacking = std::thread::spawn(move || unpack(codec, name, Pieces { receive, piece: Bytes::new() }, out));
     // If the decompressor fails, sending to it fails too. Report the decompressor's own error.
-    let brought = block_on(bring(client, request, &mut |piece| {
+    let brought = block_on(each_piece(download, &mut |piece| {
         let taken = send.send(Bytes::copy_from_slice(piece));
         taken.map_err(|_| Failure::Output("the decompressor stopped before the end of the result".into()))
     }));
@@ -67,16 +64,6 @@ fn print<W: Write + Send + 'static>(
         (Err(Failure::Output(_)), unpacked) => unpacked,
         (brought, unpacked) => brought.and(unpacked),
     }
-}
-
-async fn bring(
-    mut client: JobsClient<Client>,
-    request: api::ResultRequest,
-    each: &mut dyn FnMut(&[u8]) -> Result<(), Failure>,
-) -> Result<(), Failure> {
-    let asked = client.result(request).await;
-    let mut pieces = asked.map_err(|status| Failure::Cluster(grpc_status::outcome(&status).to_string()))?.into_inner();
-    each_piece(&mut pieces, each).await
 }
 
 fn unpack<W: Write>(

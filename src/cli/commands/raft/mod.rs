@@ -9,7 +9,7 @@ use std::time::Duration;
 
 use clap::{Arg, ArgAction, ArgMatches, Args as _, Command, FromArgMatches as _, value_parser};
 
-use crate::cli::client::{ClusterArgs, report_wait};
+use crate::cli::client::{ClusterArgs, finish, report_wait};
 use crate::cli::output::Failure;
 use gristmill_server::api::admin::Client;
 use gristmill_server::client::Finder;
@@ -59,7 +59,8 @@ where
     finder.named.iter().try_for_each(|at| wire.check(at)).map_err(gristmill_server::api::admin::Error::from)?;
     // These commands also serve to repair a cluster that has no leader.
     let finder = Finder { wants_leader: false, ..finder };
-    let bearer = ClusterArgs::from_arg_matches(of)?.bearer()?.value();
+    let (_, anonymous) = ClusterArgs::from_arg_matches(of)?.open()?;
+    let bearer = finish(anonymous.with_saved_login(&address))?.bearer.value();
     let within = Duration::from_secs(of.get_one("timeout").copied().unwrap_or(30));
     let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build();
     let runtime = runtime.map_err(|e| Failure::System("start network threads", e))?;

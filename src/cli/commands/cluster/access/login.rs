@@ -9,20 +9,17 @@ use gristmill_proto::v1 as api;
 use gristmill_proto::v1::access_client::AccessClient;
 use serde_json::json;
 use tonic::Code;
-use tonic::transport::Channel;
 
 use super::terminal::{self, Passwords, Secret};
 use super::users::{quota_json, quota_text};
 use super::{access, done, named, password_stdin, request, show, text, yes};
-use crate::cli::client::credentials::{Entry, Store};
-use crate::cli::client::{Client, ClusterArgs, WITHIN, bearer, block_on, deadline, masters};
+use crate::cli::client::{Client, ClusterArgs, WITHIN, block_on, deadline, finish};
 use crate::cli::output::{Failure, output, say};
+use crate::client::credentials::{Entry, Store};
+use crate::client::{bearer, masters};
 use gristmill_engine::sizes::counted;
 use gristmill_server::dates::{date, now_ms};
 use gristmill_server::net::grpc_status;
-
-/// Longest label of a session, in bytes.
-const LABEL: usize = 128;
 
 pub(super) fn commands(program: &str) -> [Command; 5] {
     let login = Command::new("login")
@@ -64,26 +61,12 @@ pub(super) fn commands(program: &str) -> [Command; 5] {
     [login, logout, whoami, passwd, register]
 }
 
-/// The session's label in lists: the local user and the host that logged in.
-fn label() -> String {
-    let user = ["USER", "LOGNAME"].into_iter().find_map(|name| std::env::var(name).ok());
-    let user = user.unwrap_or_else(|| rustix::process::getuid().as_raw().to_string());
-    let host = rustix::system::uname().nodename().to_string_lossy().into_owned();
-    cut(format!("{user}@{host}"))
-}
-
-fn cut(mut label: String) -> String {
-    label.retain(|c| !c.is_control());
-    label.truncate(label.floor_char_boundary(LABEL));
-    label
-}
-
 pub(super) fn login(program: &str, of: &ArgMatches) -> Result<(), Failure> {
     let (address, channel) = ClusterArgs::from_arg_matches(of)?.open()?;
     let (store, passwords) = (Store::new()?, Passwords::of(of));
     if !passwords.is_stdin() && std::io::stdin().is_terminal() {
         // Report a wrong address before anybody types a password.
-        done(AccessClient::new(bearer::retrying(channel.clone())?).jwks(request(api::JwksRequest {})))?;
+        done(AccessClient::new(channel.clone()).jwks(request(api::JwksRequest {})))?;
     }
     let user = match of.get_one::<String>("user") {
         Some(user) => user.clone(),
@@ -93,34 +76,28 @@ pub(super) fn login(program: &str, of: &ArgMatches) -> Result<(), Failure> {
         None => terminal::word("user: ", "pass the user name and the password: login USER --password-stdin")?,
     };
     let password = passwords.read_existing(&format!("password of {user} at {address}: "))?;
-    let login = api::LoginRequest { user, password: password.to_string(), label: label() };
-    let answer = done(AccessClient::new(bearer::retrying(channel.clone())?).login(request(login)))?;
+    let answer = finish(channel.begin_session(&user, &password))?;
     let must_change = answer.must_change;
     let entry = Entry::of(answer);
-    block_on(store.keep(&address, Some(entry.clone())))?;
+    finish(store.keep(&address, Some(entry.clone())))?;
     let (user, until) = (&entry.user, date(entry.session_expires_ms));
     say(&format!("{program}: logged in to {address} as {user} until {until} UTC"));
-    masters::learn(&address, bearer::with(channel.clone(), &entry.access_token)?)?;
+    let channel = channel.with_token(&entry.access_token)?;
+    finish(masters::learn(&address, &channel))?;
     if bearer::from_environment()?.is_some() {
         say(&format!(
             "{program}: the token from the environment takes precedence over this login; unset it to act as {user}"
         ));
     }
     match must_change {
-        true => change_first(program, &passwords, channel, &entry, &password),
+        true => change_first(program, &passwords, &channel, &password),
         false => Ok(()),
     }
 }
 
 /// Asks for a new password if the cluster requires a change before any other request. Without a new password, the
 /// session is kept, and the user is told to run `passwd`.
-fn change_first(
-    program: &str,
-    passwords: &Passwords,
-    channel: Channel,
-    entry: &Entry,
-    old: &Secret,
-) -> Result<(), Failure> {
+fn change_first(program: &str, passwords: &Passwords, channel: &Client, old: &Secret) -> Result<(), Failure> {
     let first = format!("{program}: change your password before you continue");
     let new = match passwords.is_stdin() {
         true => terminal::line()?.filter(|line| !line.is_empty()),
@@ -130,7 +107,7 @@ fn change_first(
         }
     };
     match new {
-        Some(new) => change(program, bearer::with(channel, &entry.access_token)?, old, &new),
+        Some(new) => change(program, channel, old, &new),
         None => {
             say(&format!("{first}: {program} passwd"));
             Ok(())
@@ -138,9 +115,8 @@ fn change_first(
     }
 }
 
-fn change(program: &str, channel: Client, old: &Secret, new: &Secret) -> Result<(), Failure> {
-    let change = api::ChangePasswordRequest { old_password: old.to_string(), new_password: new.to_string() };
-    done(AccessClient::new(channel).change_password(request(change)))?;
+fn change(program: &str, channel: &Client, old: &Secret, new: &Secret) -> Result<(), Failure> {
+    finish(channel.change_password(old, new))?;
     say(&format!("{program}: changed the password, and ended your other sessions and tokens"));
     Ok(())
 }
@@ -150,7 +126,7 @@ pub(super) fn passwd(program: &str, of: &ArgMatches) -> Result<(), Failure> {
     let passwords = Passwords::of(of);
     let old = passwords.read_existing("old password: ")?;
     let new = passwords.new_one("new password: ")?;
-    change(program, channel, &old, &new)
+    change(program, &channel, &old, &new)
 }
 
 pub(super) fn register(program: &str, of: &ArgMatches) -> Result<(), Failure> {
@@ -192,14 +168,15 @@ pub(super) fn logout(program: &str, of: &ArgMatches) -> Result<(), Failure> {
     let given = bearer::from_environment()?;
     // A token from an environment variable is not in the store, so it cannot be removed there.
     let store = if given.is_some() { None } else { Store::new().ok() };
-    let stored =
-        store.as_ref().map_or(Ok(address.clone()), |store| masters::login_address(store, &address, &channel))?;
+    let stored = store
+        .as_ref()
+        .map_or(Ok(address.clone()), |store| finish(masters::login_address(store, &address, &channel)))?;
     let kept = store.as_ref().map(|store| store.get(&stored)).transpose()?.flatten();
     if given.is_none() && kept.is_none() {
         say(&format!("{program}: not logged in to {address}"));
         return Ok(());
     }
-    let ended = end(bearer::client(&stored, channel)?, of.get_flag("all"))?;
+    let ended = end(finish(channel.with_saved_login(&stored))?, of.get_flag("all"))?;
     let until = kept.as_ref().map_or(0, |entry| entry.session_expires_ms);
     let holds = match until {
         0 => "the session is still valid".to_string(),
@@ -216,7 +193,7 @@ pub(super) fn logout(program: &str, of: &ArgMatches) -> Result<(), Failure> {
         }
     };
     if let Some(store) = store {
-        block_on(store.keep(&stored, None))?;
+        finish(store.keep(&stored, None))?;
     }
     say(&format!("{program}: {told}"));
     Ok(())
@@ -244,17 +221,4 @@ pub(super) fn whoami(of: &ArgMatches) -> Result<(), Failure> {
         ("quota", quota_text(me.quota.as_ref())),
     ];
     show(of, &me.user, rows, &json)
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    #[test]
-    fn session_labels_are_truncated_without_control_characters() {
-        assert_eq!(cut("ann@host\n\x1b".into()), "ann@host");
-        assert_eq!(cut("é".repeat(100)).len(), 128);
-        assert_eq!(cut(format!("x{}", "é".repeat(100))).len(), 127);
-        assert!(label().contains('@'));
-    }
 }

@@ -16,11 +16,10 @@ use clap::{Arg, ArgAction, ArgMatches, Args as _, Command};
 use gristmill_proto::v1::access_client::AccessClient;
 use gristmill_proto::v1::users_client::UsersClient;
 use serde_json::Value;
-use tonic::Request;
 
-use crate::cli::client::{Client, ClusterArgs, WITHIN, channel, done};
+use crate::cli::client::{Client, ClusterArgs, channel, done};
 use crate::cli::output::{Failure, format, stdout, table};
-use gristmill_server::net::grpc_status;
+use crate::client::request;
 
 /// Adds the access commands to `all`.
 pub(super) fn commands(program: &str, all: Command) -> Command {
@@ -78,11 +77,6 @@ fn access(of: &ArgMatches) -> Result<AccessClient<Client>, Failure> {
 
 fn users(of: &ArgMatches) -> Result<UsersClient<Client>, Failure> {
     Ok(UsersClient::new(channel(of)?))
-}
-
-/// Wraps a message in a request with the usual deadline.
-fn request<T>(message: T) -> Request<T> {
-    grpc_status::request(message, WITHIN)
 }
 
 /// The column names of a listing, and how many of them the narrow table shows.

@@ -8,14 +8,13 @@ use std::time::Duration;
 
 use clap::{Arg, ArgMatches, Command, ValueHint, value_parser};
 use gristmill_cluster::store::Name;
-use gristmill_proto::v1::data_client::DataClient;
 use indicatif::ProgressBar;
 use reqwest::header::{CONTENT_LENGTH, CONTENT_RANGE, ETAG, HeaderMap, IF_RANGE, LAST_MODIFIED, RANGE};
 use reqwest::{Client, Response, StatusCode, Url};
 use sha2::{Digest as _, Sha256};
 
 use super::{transfer, values};
-use crate::cli::client::{bearer, block_on};
+use crate::cli::client::{block_on, finish};
 use crate::cli::output::{Failure, say, stdout};
 use gristmill_engine::sizes::{Size, counted};
 
@@ -96,7 +95,7 @@ fn client() -> Result<Client, Failure> {
     client.map_err(|e| Failure::System("set up an HTTP client", io::Error::other(e)))
 }
 
-pub(super) fn fetch(program: &str, mut store: DataClient<bearer::Client>, of: &ArgMatches) -> Result<(), Failure> {
+pub(super) fn fetch(program: &str, store: &crate::client::Client, of: &ArgMatches) -> Result<(), Failure> {
     let (given, dest) = (values(of, "source"), of.get_one::<String>("dest").cloned().unwrap_or_default());
     let sha256 = of.get_one::<String>("sha256");
     if sha256.is_some() && given.len() > 1 {
@@ -130,7 +129,7 @@ pub(super) fn fetch(program: &str, mut store: DataClient<bearer::Client>, of: &A
         let length = file.metadata().map_err(on_disk)?.len();
         let bar = transfer::bar(Some(length));
         let overwrite = of.get_flag("overwrite");
-        block_on(transfer::store(&mut store, Box::new(file), Path::new(url.as_str()), name.clone(), overwrite, &bar))?;
+        finish(store.upload(&name, overwrite, Box::new(bar.wrap_read(file)), Path::new(url.as_str())))?;
         bar.finish_and_clear();
         stdout::print(name + "\n")?;
         (files, bytes) = (files + 1, bytes + length);

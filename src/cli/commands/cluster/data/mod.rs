@@ -12,14 +12,12 @@ use gristmill_proto::v1 as api;
 use gristmill_proto::v1::data_client::DataClient;
 use serde_json::{Value, json};
 
-use crate::cli::client::{Client, answered_within, block_on, channel};
+use crate::cli::client::{Client, answered_within, block_on, channel, finish};
 use crate::cli::output::{Failure, format, output, say, stdout, table};
 use gristmill_engine::sizes::{Size, counted};
 use gristmill_server::dates::date;
 use gristmill_server::net::grpc_status;
 
-/// Deadline for one page of a listing.
-const LISTED_WITHIN: std::time::Duration = std::time::Duration::from_secs(60);
 /// Deadline for a removal.
 const REMOVED_WITHIN: std::time::Duration = std::time::Duration::from_secs(3600);
 
@@ -81,7 +79,7 @@ pub(super) fn command(program: &str) -> Command {
 
 pub(super) fn run(program: &str, of: &ArgMatches) -> Result<(), Failure> {
     let Some((what, of)) = of.subcommand() else { return Ok(()) };
-    let client = DataClient::new(channel(of)?);
+    let client = &channel(of)?;
     match what {
         "ls" => ls(client, of),
         "put" => transfer::put(program, client, of),
@@ -97,35 +95,18 @@ fn values(of: &ArgMatches, name: &str) -> Vec<String> {
     of.get_many::<String>(name).into_iter().flatten().cloned().collect()
 }
 
-/// A page of the files that match a pattern, and the token of the next page.
-async fn page(
-    client: &mut DataClient<Client>,
-    pattern: &str,
-    page_token: String,
-) -> Result<(Vec<api::FileInfo>, Option<String>), Failure> {
-    let request = api::ListDataRequest { pattern: pattern.into(), page_size: 1000, page_token };
-    let request = grpc_status::request(request, LISTED_WITHIN);
-    let page = answered_within(LISTED_WITHIN, client.list(request)).await?;
-    for key in &page.left_out {
+/// All files that match a pattern.
+pub(super) fn list(client: &Client, pattern: &str) -> Result<Vec<api::FileInfo>, Failure> {
+    let found = finish(client.list(pattern))?;
+    for key in &found.left_out {
         say(&format!("skipped '{}': this key in the bucket is not a valid file name", key.escape_debug()));
     }
-    Ok((page.files, Some(page.next_page_token).filter(|token| !token.is_empty())))
+    Ok(found.files)
 }
 
-/// All files that match a pattern.
-pub(super) async fn list(client: &mut DataClient<Client>, pattern: &str) -> Result<Vec<api::FileInfo>, Failure> {
-    let (mut all, mut next) = (Vec::new(), Some(String::new()));
-    while let Some(token) = next {
-        let (files, then) = page(client, pattern, token).await?;
-        all.extend(files);
-        next = then;
-    }
-    Ok(all)
-}
-
-fn ls(mut client: DataClient<Client>, of: &ArgMatches) -> Result<(), Failure> {
+fn ls(client: &Client, of: &ArgMatches) -> Result<(), Failure> {
     let pattern = of.get_one::<String>("pattern").cloned().unwrap_or_default();
-    let files = block_on(async { list(&mut client, &pattern).await })?;
+    let files = list(client, &pattern)?;
     if files.is_empty() && !pattern.is_empty() {
         return Err(none(&pattern));
     }
@@ -154,8 +135,8 @@ fn none(pattern: &str) -> Failure {
     Failure::Cluster(format!("no file in the store matches {pattern}"))
 }
 
-fn rm(program: &str, mut client: DataClient<Client>, of: &ArgMatches) -> Result<(), Failure> {
-    let mut files = 0;
+fn rm(program: &str, client: &Client, of: &ArgMatches) -> Result<(), Failure> {
+    let (mut client, mut files) = (DataClient::new(client.clone()), 0);
     for name in values(of, "source") {
         let request = api::RemoveDataRequest { name, recursive: of.get_flag("recursive") };
         let request = grpc_status::request(request, REMOVED_WITHIN);

@@ -9,18 +9,13 @@ use clap::ArgMatches;
 use gristmill_cluster::store::Name;
 use gristmill_engine::error::Error;
 use gristmill_proto::v1 as api;
-use gristmill_proto::v1::data_client::DataClient;
-use gristmill_proto::v1::put_request::Part;
 use indicatif::{ProgressBar, ProgressStyle};
-use tokio::sync::mpsc;
-use tokio_stream::wrappers::ReceiverStream;
-use tonic::Status;
 
 use super::{list, none, values};
-use crate::cli::client::{Client, block_on};
+use crate::cli::client::{Client, block_on, finish};
 use crate::cli::output::{Failure, say, stdout};
+use crate::client::Download;
 use gristmill_engine::sizes::{Size, counted};
-use gristmill_server::api::data::PIECE;
 
 /// A progress bar for transferred bytes, shown only on a terminal. Without a total it has no estimate of the time left.
 pub(super) fn bar(total: Option<u64>) -> ProgressBar {
@@ -117,7 +112,7 @@ fn to_store(given: &[String], dest: &str) -> Result<Vec<Source>, Failure> {
     Ok(found)
 }
 
-pub(super) fn put(program: &str, mut client: DataClient<Client>, of: &ArgMatches) -> Result<(), Failure> {
+pub(super) fn put(program: &str, client: &Client, of: &ArgMatches) -> Result<(), Failure> {
     let dest = of.get_one::<String>("dest").cloned().unwrap_or_default();
     let sources = to_store(&values(of, "source"), &dest)?;
     let known = sources.iter().all(|source| source.path.is_some());
@@ -129,63 +124,12 @@ pub(super) fn put(program: &str, mut client: DataClient<Client>, of: &ArgMatches
             Some(path) => Box::new(File::open(path).map_err(file_error("read", path))?),
         };
         let shown = source.path.unwrap_or_else(|| "standard input".into());
-        let stored = block_on(store(&mut client, reader, &shown, source.name, of.get_flag("overwrite"), &bar))?;
+        let reader = Box::new(bar.wrap_read(reader));
+        let stored = finish(client.upload(&source.name, of.get_flag("overwrite"), reader, &shown))?;
         (files, bytes) = (files + 1, bytes + stored.bytes);
     }
     bar.finish_and_clear();
     say(&format!("{program}: stored {}, {}", counted(files, "file"), Size(bytes)));
-    Ok(())
-}
-
-/// Uploads the bytes of `reader` as one file. Error messages name it `shown`.
-pub(super) async fn store(
-    client: &mut DataClient<Client>,
-    reader: Box<dyn Read + Send>,
-    shown: &Path,
-    name: String,
-    overwrite: bool,
-    bar: &ProgressBar,
-) -> Result<api::FileInfo, Failure> {
-    let (send, messages) = mpsc::channel(4);
-    let (begin, bar) = (api::PutBegin { name, overwrite }, bar.clone());
-    // Reading may block forever. It has its own thread, which ends with the process.
-    let reading = std::thread::spawn(move || read(reader, begin, &send, &bar));
-    let stored = client.put(ReceiverStream::new(messages)).await;
-    if let Err(status) = &stored
-        && !reading.is_finished()
-    {
-        return Err(transfer_failure(status));
-    }
-    let read = reading.join().unwrap_or_else(|_| Err(io::Error::other("the reader panicked")));
-    read.map_err(file_error("read", shown))?;
-    stored.map(tonic::Response::into_inner).map_err(|status| transfer_failure(&status))
-}
-
-fn transfer_failure(status: &Status) -> Failure {
-    Failure::Cluster(gristmill_server::net::grpc_status::outcome(status).to_string())
-}
-
-/// Sends a file in pieces. Ends early, without an error, when the receiver is gone.
-fn read(
-    mut reader: impl Read,
-    begin: api::PutBegin,
-    send: &mpsc::Sender<api::PutRequest>,
-    bar: &ProgressBar,
-) -> io::Result<()> {
-    let tell = |part| send.blocking_send(api::PutRequest { part: Some(part) }).is_ok();
-    let (mut end, mut more) = (api::PutEnd::default(), tell(Part::Begin(begin)));
-    while more {
-        let mut piece = Vec::with_capacity(PIECE);
-        let got = reader.by_ref().take(PIECE as u64).read_to_end(&mut piece)?;
-        if got == 0 {
-            tell(Part::End(end));
-            break;
-        }
-        end.bytes += got as u64;
-        end.crc32c = crc32c::crc32c_append(end.crc32c, &piece);
-        more = tell(Part::Content(piece.into()));
-        bar.inc(got as u64);
-    }
     Ok(())
 }
 
@@ -223,11 +167,11 @@ fn to_here(
     Ok(all)
 }
 
-pub(super) fn get(program: &str, mut client: DataClient<Client>, of: &ArgMatches) -> Result<(), Failure> {
+pub(super) fn get(program: &str, client: &Client, of: &ArgMatches) -> Result<(), Failure> {
     let (patterns, dest) = (values(of, "source"), of.get_one::<String>("dest").cloned().unwrap_or_default());
     let mut wanted = Vec::new();
     for pattern in &patterns {
-        let found = block_on(list(&mut client, pattern))?;
+        let found = list(client, pattern)?;
         if found.is_empty() {
             return Err(none(pattern));
         }
@@ -237,7 +181,7 @@ pub(super) fn get(program: &str, mut client: DataClient<Client>, of: &ArgMatches
     if dest == "-" {
         let mut out = stdout::open()?;
         for (file, _) in &wanted {
-            block_on(bring(&mut client, file, &bar, &mut |piece| {
+            block_on(bring(client, file, &bar, &mut |piece| {
                 out.write_all(piece).map_err(|e| Error::Stdout(e).into())
             }))?;
         }
@@ -246,7 +190,7 @@ pub(super) fn get(program: &str, mut client: DataClient<Client>, of: &ArgMatches
     }
     let (files, bytes) = (wanted.len() as u64, wanted.iter().map(|(file, _)| file.bytes).sum());
     for (file, to) in &wanted {
-        bring_to(&mut client, file, to, of.get_flag("overwrite"), &bar)?;
+        bring_to(client, file, to, of.get_flag("overwrite"), &bar)?;
     }
     bar.finish_and_clear();
     say(&format!("{program}: downloaded {}, {}", counted(files, "file"), Size(bytes)));
@@ -255,7 +199,7 @@ pub(super) fn get(program: &str, mut client: DataClient<Client>, of: &ArgMatches
 
 /// Downloads one file, completely or not at all.
 fn bring_to(
-    client: &mut DataClient<Client>,
+    client: &Client,
     file: &api::FileInfo,
     to: &Path,
     overwrite: bool,
@@ -280,15 +224,13 @@ fn bring_to(
 
 /// Downloads a file, and passes its bytes to `each`.
 async fn bring(
-    client: &mut DataClient<Client>,
+    client: &Client,
     file: &api::FileInfo,
     bar: &ProgressBar,
     each: &mut dyn FnMut(&[u8]) -> Result<(), Failure>,
 ) -> Result<(), Failure> {
-    let request = api::GetDataRequest { name: file.name.clone(), ..Default::default() };
-    let mut pieces = client.get(request).await.map_err(|status| transfer_failure(&status))?.into_inner();
     let mut got = 0;
-    each_piece(&mut pieces, &mut |piece| {
+    each_piece(client.get(&file.name).await?, &mut |piece| {
         got += piece.len() as u64;
         bar.inc(piece.len() as u64);
         each(piece)
@@ -300,16 +242,13 @@ async fn bring(
     }
 }
 
-/// Passes the pieces of a stream to `each`, after checking their checksums.
+/// Passes the pieces of a download to `each`.
 pub(in crate::cli::commands::cluster) async fn each_piece(
-    pieces: &mut tonic::Streaming<api::Chunk>,
+    mut download: Download,
     each: &mut dyn FnMut(&[u8]) -> Result<(), Failure>,
 ) -> Result<(), Failure> {
-    while let Some(piece) = pieces.message().await.map_err(|status| transfer_failure(&status))? {
-        if piece.crc32c.is_some_and(|crc32c| crc32c != crc32c::crc32c(&piece.content)) {
-            return Err(Failure::Cluster("the received data is damaged (wrong checksum); try again".into()));
-        }
-        each(&piece.content)?;
+    while let Some(piece) = download.next().await? {
+        each(&piece)?;
     }
     Ok(())
 }

@@ -18,9 +18,9 @@ use rustyline::history::DefaultHistory;
 
 use super::access::terminal;
 use super::pool;
-use crate::cli::client::credentials::Store;
 use crate::cli::client::{ClusterArgs, stay};
 use crate::cli::output::{Failure, stdout, table};
+use crate::client::credentials::Store;
 use completion::Completion;
 
 /// Commands that do not concern a cluster, or that run a node.

@@ -5,37 +5,27 @@ use std::io::{self, IsTerminal as _};
 use gristmill_engine::output::commit::BAD_RECORDS;
 use gristmill_engine::sizes::counted;
 use gristmill_proto::v1 as api;
-use gristmill_proto::v1::jobs_client::JobsClient;
-use gristmill_raft::net::Error;
-use gristmill_server::net::grpc_status;
 use gristmill_server::trace::report::{app, state, step_result};
 use serde_json::json;
 use tokio::signal::unix::Signal;
 
 use super::{Reporting, notes};
-use crate::cli::client::{Client, WITHIN, block_on, deadline, interrupts};
+use crate::cli::client::{Client, block_on, interrupts};
 use crate::cli::flags::ShowProgress;
 use crate::cli::output::bars::Bars;
 use crate::cli::output::report::counters_line;
 use crate::cli::output::{Failure, say, stdout};
-
-/// Attempts in a row to reconnect while a job is followed.
-const RECONNECTS: u32 = 60;
-
-/// Errors that a retry cannot fix.
-const FATAL: [tonic::Code; 3] = [tonic::Code::NotFound, tonic::Code::PermissionDenied, tonic::Code::Unauthenticated];
+use crate::client::ErrorKind;
 
 /// Follows a job to its end, and fails if the job fails. Prints every update.
-pub(crate) fn watch(program: &str, channel: Client, job: &str) -> Result<(), Failure> {
+pub(crate) fn watch(program: &str, channel: &Client, job: &str) -> Result<(), Failure> {
     // Reports a missing cluster at once, and turns a short id into the whole one. `follow` retries after other errors.
-    let mut client = JobsClient::new(channel.clone());
-    let asked = client.get(grpc_status::request(api::GetJobRequest { job: job.into() }, WITHIN));
-    let job = match block_on(async { Ok(grpc_status::within(deadline(WITHIN)?, asked).await) })? {
-        Err(e @ Error::NotSent(_)) => return Err(Failure::Cluster(e.to_string())),
+    let job = match block_on(async { Ok(channel.status(job).await) })? {
+        Err(e) if e.kind() == ErrorKind::Unreachable => return Err(e.into()),
         found => found.map_or_else(|_| job.into(), |status| status.id),
     };
     let mut reporting = Reporting::WATCH;
-    follow(program, &channel, &job, &mut reporting, &mut interrupts()?)
+    follow(program, channel, &job, &mut reporting, &mut interrupts()?)
 }
 
 /// Like [`watch`], for a cluster that has answered before. Also follows the jobs after it in a sequence.
@@ -97,44 +87,17 @@ fn completed(
 ) -> Result<api::JobStatus, Failure> {
     let bars = (io::stderr().is_terminal() && reporting.progress != ShowProgress::Never).then(Bars::new);
     let ended = async {
-        let mut client = JobsClient::new(channel.clone());
-        let (mut last, mut lost) = (None, 0);
-        loop {
-            let request = api::WatchJobRequest { job: job.to_string() };
-            let mut failed = match client.watch(request).await {
-                Ok(answers) => {
-                    let mut answers = answers.into_inner();
-                    loop {
-                        match answers.message().await {
-                            Ok(Some(now)) => {
-                                lost = 0;
-                                match &bars {
-                                    Some(bars) => bars.show(&state(&now), &now),
-                                    None => show(program, &now, last.as_ref(), reporting),
-                                }
-                                if now.state() >= api::JobState::Completed {
-                                    return Ok(now);
-                                }
-                                last = Some(now);
-                            }
-                            Ok(None) => break None,
-                            Err(status) => break Some(status),
-                        }
-                    }
-                }
-                Err(status) => Some(status),
-            };
-            lost += 1;
-            let fatal = failed.as_ref().is_some_and(|status| FATAL.contains(&status.code()));
-            if fatal || lost > RECONNECTS {
-                let why =
-                    failed.take().map_or_else(|| "the connection was closed".to_string(), |s| s.message().to_string());
-                return Err(Failure::Cluster(why));
+        let (mut watch, mut last) = (channel.watch(job), None);
+        while let Some(now) = watch.next().await? {
+            match &bars {
+                Some(bars) => bars.show(&state(&now), &now),
+                None => show(program, &now, last.as_ref(), reporting),
             }
-            tokio::time::sleep(std::time::Duration::from_millis(500)).await;
+            last = Some(now);
         }
+        Ok(watch.wait().await?)
     };
-    let ended = block_on(async {
+    block_on(async {
         tokio::select! {
             ended = ended => ended,
             _ = interrupts.recv() => Err(Failure::Detached(format!(
@@ -142,25 +105,7 @@ fn completed(
                  `{program} job cancel {job}`"
             ))),
         }
-    })?;
-    drop(bars);
-    match (ended.state(), ended.error.clone()) {
-        (api::JobState::Completed, _) => Ok(ended),
-        (_, Some(error)) => {
-            let has_code = ended.spec.and_then(|spec| spec.app).is_some_and(|app| !app.files.is_empty());
-            // The masters' advice is part of the replicated state, so it cannot be changed there.
-            let next_step = match has_code {
-                true => error.next_step.replacen("retry the job", "submit it again (a retry runs the old code)", 1),
-                false => error.next_step,
-            };
-            Err(Failure::Job { message: error.message, next_step })
-        }
-        (state, None) => {
-            let state = state.as_str_name().trim_start_matches("JOB_STATE_").to_lowercase();
-            let message = format!("the job ended in state '{state}'");
-            Err(Failure::Job { message, next_step: String::new() })
-        }
-    }
+    })
 }
 
 /// Prints a line about a change of the job, if it is wanted.

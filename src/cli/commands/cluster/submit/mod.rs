@@ -20,31 +20,22 @@ use gristmill_engine::job::MAX_PARTS;
 use gristmill_engine::registry::{Entry, Files};
 use gristmill_engine::steps::flags::Request;
 use gristmill_proto::v1 as api;
-use gristmill_proto::v1::jobs_client::JobsClient;
-use gristmill_raft::net::Error;
+use gristmill_raft::net::Error as Outcome;
 use tokio::signal::unix::Signal;
 
-use crate::cli::client::{Client, ClusterArgs, WITHIN, block_on, deadline, interrupts, patience};
+use crate::cli::client::{Client, ClusterArgs, block_on, interrupts};
 use crate::cli::flags::Codec;
 use crate::cli::output::{Failure, stdout};
 use crate::cli::tree;
+use crate::client::ErrorKind;
+use crate::client::error::Cause;
+use crate::client::jobs::key;
 pub(super) use follow::watch;
 use gristmill_engine::sizes::Size;
-use gristmill_server::net::grpc_status;
 use run_flags::Reporting;
-
-/// Text of the error for an app that no worker offers.
-const NOBODY: &str = "no worker offers";
-/// Shortest timeout for the retries after this error. A worker that offers the app may be starting.
-const UNOFFERED: std::time::Duration = std::time::Duration::from_secs(5);
 
 /// Clap id of the option that adds inputs, which only some apps have.
 const MORE_INPUT: &str = "job.more-input";
-
-/// A random key that identifies a submission.
-pub(super) fn key() -> String {
-    format!("{:032x}", rand::random::<u128>())
-}
 
 // No documentation comment: clap would take it for the help of every app. Ids begin with `job.`, so that an app is free to
 // name its fields as it likes.
@@ -218,7 +209,7 @@ pub(super) fn submit(program: &str, apps: &[Entry], pushed: Option<Pushed>, of: 
     let mut spec = spec((entry, of), &flags, pushed, &mut reporting)?;
     spec.then = then::follow(program, apps, &flags.then, &flags.at, &mut reporting)?.map(Box::new);
     let key = flags.submission_key.unwrap_or_else(key);
-    submit_spec(program, flags.at, api::SubmitRequest { key, spec: Some(spec) }, flags.detach, reporting)
+    submit_spec(program, flags.at, (&key, spec), flags.detach, reporting)
 }
 
 /// The spec of the submitted job, without the follow-up jobs. Uploads the files of the job's app.
@@ -322,27 +313,17 @@ fn follower(
     spec((entry, of), &flags, None, reporting)
 }
 
-fn refused(request: &api::SubmitRequest, why: &str) -> Failure {
-    let app = request.spec.as_ref().and_then(|spec| spec.app.as_ref());
-    let runs = app.is_some_and(|app| ["streaming", "python", "mrjob"].contains(&app.name.as_str()));
-    let hint = match runs && why.contains(NOBODY) {
-        true => "; workers run streaming and python apps only if started with --processes",
-        false => "",
-    };
-    Failure::Cluster(format!("refused: {why}{hint}"))
-}
-
 /// Submits a job, and follows it to its end unless `detach` is set.
 fn submit_spec(
     program: &str,
     at: ClusterArgs,
-    request: api::SubmitRequest,
+    request: (&str, api::JobSpec),
     detach: bool,
     mut reporting: Reporting,
 ) -> Result<(), Failure> {
     let channel = at.channel()?;
     let mut interrupts = interrupts()?;
-    let done = submitted(program, &channel, &request, &mut interrupts)?;
+    let done = submitted(program, &channel, request, &mut interrupts)?;
     if detach {
         let line = if reporting.json { serde_json::json!({"job": done.job}).to_string() } else { done.job };
         return stdout::print(line + "\n");
@@ -355,7 +336,7 @@ fn submit_spec(
 fn submitted(
     program: &str,
     channel: &Client,
-    request: &api::SubmitRequest,
+    request: (&str, api::JobSpec),
     interrupts: &mut Signal,
 ) -> Result<api::SubmitResponse, Failure> {
     block_on(async {
@@ -366,41 +347,30 @@ fn submitted(
     })
 }
 
-/// Sends a submission. Retries while a leader is elected: the key makes sure that the job is submitted only once.
-async fn send(program: &str, channel: &Client, request: &api::SubmitRequest) -> Result<api::SubmitResponse, Failure> {
-    let mut client = JobsClient::new(channel.clone());
-    let (within, unoffered_within) = (deadline(WITHIN)?, patience()?.max(UNOFFERED));
-    let mut first_answer = None;
-    loop {
-        let mut taken = false;
-        let asked = async {
-            let answered = client.submit(grpc_status::request(request.clone(), WITHIN)).await;
-            answered.inspect_err(|status| taken = grpc_status::output_exists(status))
-        };
-        let begun = tokio::time::Instant::now();
-        let answered = grpc_status::within(within, asked).await;
-        let is_first = first_answer.is_none();
-        let (first_begun, first_ended) = *first_answer.get_or_insert((begun, tokio::time::Instant::now()));
-        match answered {
-            Ok(done) => return Ok(done),
-            Err(Error::Refused(why)) if taken => return Err(Failure::Taken(why)),
-            Err(Error::Refused(why)) => {
-                let inputs = request.spec.as_ref().map_or(&[][..], |spec| &spec.inputs);
-                let local = local::explain(program, channel.clone(), inputs, &why).await;
-                return Err(refused(request, &local.unwrap_or(why)));
-            }
-            // The connection has waited for the cluster already.
-            Err(e @ Error::NotSent(_)) if is_first => return Err(Failure::Cluster(e.to_string())),
-            // A worker that offers the app may be starting: retry for a few seconds.
-            Err(Error::Unknown(why)) if why.contains(NOBODY) && first_ended.elapsed() >= unoffered_within => {
-                return Err(refused(request, &why));
-            }
-            Err(e) if first_begun.elapsed() >= within => {
-                let again =
-                    format!("{e}; to retry without running the job twice, add --submission-key {}", request.key);
-                return Err(Failure::Cluster(again));
-            }
-            Err(_) => tokio::time::sleep(std::time::Duration::from_millis(200)).await,
+/// Sends a submission under its key. Errors get advice that names flags and commands.
+async fn send(
+    program: &str,
+    channel: &Client,
+    (key, spec): (&str, api::JobSpec),
+) -> Result<api::SubmitResponse, Failure> {
+    let error = match channel.submit_with_key(key, spec.clone()).await {
+        Ok(done) => return Ok(done),
+        Err(error) => error,
+    };
+    let runs_code = spec.app.is_some_and(|app| ["streaming", "python", "mrjob"].contains(&app.name.as_str()));
+    Err(match (error.kind(), &error.cause) {
+        (ErrorKind::OutputExists, _) => Failure::Taken(error.to_string()),
+        (ErrorKind::NoWorker, _) if runs_code => Failure::Cluster(format!(
+            "refused: {error}; workers run streaming and python apps only if started with --processes"
+        )),
+        (ErrorKind::NoWorker, _) => Failure::Cluster(format!("refused: {error}")),
+        (_, Cause::Call(Outcome::Refused(why))) => {
+            let local = local::explain(program, channel.clone(), &spec.inputs, why).await;
+            Failure::Cluster(format!("refused: {}", local.as_ref().unwrap_or(why)))
         }
-    }
+        (kind, Cause::Call(outcome)) if kind != ErrorKind::Unreachable => {
+            Failure::Cluster(format!("{outcome}; to retry without running the job twice, add --submission-key {key}"))
+        }
+        _ => error.into(),
+    })
 }

@@ -17,8 +17,7 @@ use rustix::io::Errno;
 use serde::{Deserialize, Serialize};
 use zeroize::{Zeroize as _, Zeroizing};
 
-use super::context;
-use crate::cli::output::Failure;
+use super::{Error, context};
 
 /// Environment variable with the path of the file.
 const VARIABLE: &str = "GRISTMILL_CREDENTIALS";
@@ -82,8 +81,8 @@ struct SavedCredentials {
 ///
 /// # Errors
 /// Fails if the file cannot be read, or if users other than its owner have access to it.
-pub(crate) fn read_secret(path: &Path) -> Result<Option<Zeroizing<String>>, Failure> {
-    let failed = |source| Failure::File { action: "read", path: path.into(), source };
+pub(crate) fn read_secret(path: &Path) -> Result<Option<Zeroizing<String>>, Error> {
+    let failed = |source| Error::file("read", path, source);
     let mut file = match File::open(path) {
         Err(e) if e.kind() == io::ErrorKind::NotFound => return Ok(None),
         opened => opened.map_err(failed)?,
@@ -115,11 +114,11 @@ impl Store {
     ///
     /// # Errors
     /// Fails if there is no home directory.
-    pub(crate) fn new() -> Result<Self, Failure> {
+    pub(crate) fn new() -> Result<Self, Error> {
         if let Some(path) = std::env::var_os(VARIABLE).filter(|path| !path.is_empty()) {
             return Ok(Self { path: path.into() });
         }
-        let none = |_| Failure::Usage(format!("cannot locate the credentials file; set HOME or {VARIABLE}"));
+        let none = |_| Error::settings(format!("cannot locate the credentials file; set HOME or {VARIABLE}"));
         Ok(Self { path: context::path().map_err(none)?.with_file_name("credentials.json") })
     }
 
@@ -129,23 +128,23 @@ impl Store {
     }
 
     /// Creates the folder if it does not exist. Only its owner has access.
-    pub(crate) fn make_folder(&self) -> Result<&Path, Failure> {
+    pub(crate) fn make_folder(&self) -> Result<&Path, Error> {
         let folder = self.path.parent().filter(|folder| *folder != Path::new("")).unwrap_or(Path::new("."));
         let made = DirBuilder::new().recursive(true).mode(0o700).create(folder);
-        made.map_err(|source| Failure::File { action: "create", path: folder.into(), source })?;
+        made.map_err(|source| Error::file("create", folder, source))?;
         Ok(folder)
     }
 
-    fn load(&self) -> Result<SavedCredentials, Failure> {
+    fn load(&self) -> Result<SavedCredentials, Error> {
         let Some(text) = read_secret(&self.path)? else { return Ok(SavedCredentials::default()) };
         // Report only the place of the error: serde's message may quote a token.
         let at = |e: serde_json::Error| format!("line {}, column {}", e.line(), e.column());
         let path = self.path.display();
-        let wrong = |e| Failure::Usage(format!("{path} is invalid at {}; remove it and log in again", at(e)));
+        let wrong = |e| Error::settings(format!("{path} is invalid at {}; remove it and log in again", at(e)));
         serde_json::from_str(&text).map_err(wrong)
     }
 
-    fn write(&self, kept: &SavedCredentials) -> Result<(), Failure> {
+    fn write(&self, kept: &SavedCredentials) -> Result<(), Error> {
         let folder = self.make_folder()?;
         let write = || {
             let text = Zeroizing::new(serde_json::to_string_pretty(kept)?);
@@ -157,16 +156,16 @@ impl Store {
             file.persist(&self.path)?;
             Ok(())
         };
-        write().map_err(|source| Failure::File { action: "write", path: self.path.clone(), source })
+        write().map_err(|source| Error::file("write", &self.path, source))
     }
 
     /// The stored session with a cluster.
-    pub(crate) fn get(&self, address: &str) -> Result<Option<Entry>, Failure> {
+    pub(crate) fn get(&self, address: &str) -> Result<Option<Entry>, Error> {
         Ok(self.load()?.clusters.remove(address))
     }
 
     /// Stores the session with a cluster, or removes it.
-    pub(crate) fn put(&self, _held: &Lock, address: &str, entry: Option<Entry>) -> Result<(), Failure> {
+    pub(crate) fn put(&self, _held: &Lock, address: &str, entry: Option<Entry>) -> Result<(), Error> {
         let mut kept = self.load()?;
         match entry {
             Some(entry) => kept.clusters.insert(address.into(), entry),
@@ -176,18 +175,18 @@ impl Store {
     }
 
     /// Takes the lock, and stores or removes a session.
-    pub(crate) async fn keep(&self, address: &str, entry: Option<Entry>) -> Result<(), Failure> {
+    pub(crate) async fn keep(&self, address: &str, entry: Option<Entry>) -> Result<(), Error> {
         let held = self.lock().await?;
         self.put(&held, address, entry)
     }
 
     /// Waits for the lock without blocking the thread: another task of this process may hold it.
-    pub(crate) async fn lock(&self) -> Result<Lock, Failure> {
+    pub(crate) async fn lock(&self) -> Result<Lock, Error> {
         self.make_folder()?;
         let mut path = self.path.clone().into_os_string();
         path.push(".lock");
         let path = PathBuf::from(path);
-        let failed = |source| Failure::File { action: "lock", path: path.clone(), source };
+        let failed = |source| Error::file("lock", &path, source);
         let opened = OpenOptions::new().create(true).write(true).truncate(false).mode(0o600).open(&path);
         let file = opened.map_err(failed)?;
         let begun = Instant::now();
@@ -243,8 +242,9 @@ mod tests {
         for mode in [0o640, 0o604, 0o620] {
             fs::set_permissions(&store.path, fs::Permissions::from_mode(mode)).unwrap();
             let failure = store.get("a:1").err().unwrap();
-            assert!(failure.line().contains("chmod 600"), "{}", failure.line());
-            assert_eq!(failure.code(), 4);
+            let cause = std::error::Error::source(&failure).and_then(|e| e.downcast_ref::<io::Error>()).unwrap();
+            assert!(cause.to_string().contains("chmod 600"), "{cause}");
+            assert_eq!(cause.kind(), io::ErrorKind::PermissionDenied);
         }
     }
 
@@ -254,8 +254,8 @@ mod tests {
         let store = at(&folder);
         store.keep("a:1", None).await.unwrap();
         fs::write(&store.path, r#"{"clusters": "eyJ"}"#).unwrap();
-        let failure = store.get("a:1").err().unwrap();
-        assert!(failure.line().contains("remove it") && !failure.line().contains("eyJ"), "{}", failure.line());
+        let line = store.get("a:1").err().unwrap().to_string();
+        assert!(line.contains("remove it") && !line.contains("eyJ"), "{line}");
     }
 
     #[tokio::test]

@@ -11,8 +11,8 @@ use std::{env, fs, io};
 
 use serde::{Deserialize, Serialize};
 
-use super::connect::Target;
-use crate::cli::output::Failure;
+use super::Error;
+use super::options::Target;
 
 /// Environment variable with the path of the file.
 const VARIABLE: &str = "GRISTMILL_CONFIG";
@@ -29,32 +29,32 @@ pub(crate) struct Contexts {
 }
 
 /// Path of the file.
-pub(crate) fn path() -> Result<PathBuf, Failure> {
+pub(crate) fn path() -> Result<PathBuf, Error> {
     let set = |name| env::var_os(name).filter(|value| !value.is_empty()).map(PathBuf::from);
     let home = || set("HOME").map(|home| home.join(".config"));
     let folder = || set("XDG_CONFIG_HOME").or_else(home).map(|folder| folder.join("gristmill/config.json"));
-    let none = || Failure::Usage(format!("cannot locate the contexts file; set HOME or {VARIABLE}"));
+    let none = || Error::settings(format!("cannot locate the contexts file; set HOME or {VARIABLE}"));
     set(VARIABLE).or_else(folder).ok_or_else(none)
 }
 
 impl Contexts {
     /// Reads the file; no contexts if it does not exist.
-    pub(crate) fn load() -> Result<Self, Failure> {
+    pub(crate) fn load() -> Result<Self, Error> {
         let path = path()?;
         let text = match fs::read(&path) {
             Ok(text) => text,
             Err(e) if e.kind() == io::ErrorKind::NotFound => return Ok(Self { path, ..Self::default() }),
-            Err(source) => return Err(Failure::File { action: "read", path, source }),
+            Err(source) => return Err(Error::file("read", path, source)),
         };
         let wrong = |e| {
-            Failure::Usage(format!("cannot read the contexts in {}: {e}; correct or remove the file", path.display()))
+            Error::settings(format!("cannot read the contexts in {}: {e}; correct or remove the file", path.display()))
         };
         let read: Self = serde_json::from_slice(&text).map_err(wrong)?;
         Ok(Self { path, ..read })
     }
 
     /// Replaces the file atomically. Only its owner can read it.
-    pub(crate) fn store(&self) -> Result<(), Failure> {
+    pub(crate) fn store(&self) -> Result<(), Error> {
         let write = || {
             let folder = self.path.parent().filter(|folder| *folder != Path::new("")).unwrap_or(Path::new("."));
             fs::create_dir_all(folder)?;
@@ -66,10 +66,10 @@ impl Contexts {
             file.persist(&self.path)?;
             Ok(())
         };
-        write().map_err(|source| Failure::File { action: "write", path: self.path.clone(), source })
+        write().map_err(|source| Error::file("write", &self.path, source))
     }
 
-    pub(crate) fn get(&self, name: &str) -> Result<Target, Failure> {
+    pub(crate) fn get(&self, name: &str) -> Result<Target, Error> {
         self.contexts.get(name).cloned().ok_or_else(|| {
             let known: Vec<&str> = self.contexts.keys().map(String::as_str).collect();
             let known = if known.is_empty() {
@@ -77,12 +77,12 @@ impl Contexts {
             } else {
                 format!("use one of: {}", known.join(", "))
             };
-            Failure::Usage(format!("context '{name}' does not exist; {known}"))
+            Error::settings(format!("context '{name}' does not exist; {known}"))
         })
     }
 
     /// The context for commands that name no cluster.
-    pub(crate) fn current(&self) -> Result<Option<Target>, Failure> {
+    pub(crate) fn current(&self) -> Result<Option<Target>, Error> {
         self.current.as_deref().map(|name| self.get(name)).transpose()
     }
 }

@@ -1,4 +1,5 @@
-//! Repeats calls that meet an election or a master that restarts, where that is safe.
+//! Sends the calls of a client with its token. Repeats those that meet an election or a master that restarts, where that
+//! is safe.
 //!
 //! A call that only reads is repeated after any temporary failure. Other calls are repeated only if they are known not to
 //! have been carried out. Uploads are not repeated, because their bodies are not kept.
@@ -16,8 +17,9 @@ use tokio::time::{Instant, sleep};
 use tonic::body::Body;
 use tonic::codegen::Service;
 use tonic::codegen::http::{Request, Response};
-use tonic::transport::Channel;
 use tonic::{Code, Status};
+
+use super::Client;
 
 /// Pause between two attempts.
 const PAUSE: Duration = Duration::from_millis(100);
@@ -29,22 +31,15 @@ const READS: [&str; 19] = [
 /// Names of the calls that are sent once: uploads, and submissions, which `submit` repeats under their key.
 const ONCE: [&str; 3] = ["Put", "PutFile", "Submit"];
 
-/// A connection that repeats calls.
-#[derive(Clone)]
-pub(crate) struct Retrying {
-    pub(super) channel: Channel,
-    /// No attempt begins later than this after the first failure.
-    pub(super) within: Duration,
-}
-
 /// Whether to repeat a call of this name that failed with this status.
 fn is_repeated(call: &str, status: &Status) -> bool {
     let is_temporary = matches!(status.code(), Code::Unavailable | Code::Unknown | Code::Cancelled | Code::Internal);
     grpc_status::is_postponed(status) || (is_temporary && READS.contains(&call))
 }
 
-impl Retrying {
-    async fn once(&mut self, request: Request<Body>) -> Result<Response<Body>, Status> {
+impl Client {
+    async fn once(&mut self, mut request: Request<Body>) -> Result<Response<Body>, Status> {
+        self.bearer.sign(request.headers_mut());
         let failed = |e: tonic::transport::Error| Status::from_error(e.into());
         poll_fn(|context| self.channel.poll_ready(context)).await.map_err(failed)?;
         self.channel.call(request).await.map_err(failed)
@@ -70,7 +65,7 @@ impl Retrying {
                     Status::from_header_map(answer.headers()).is_some_and(|status| is_repeated(&call, &status))
                 }
             };
-            if !repeats || first_failure.get_or_insert_with(Instant::now).elapsed() >= self.within {
+            if !repeats || first_failure.get_or_insert_with(Instant::now).elapsed() >= self.wait {
                 return answer;
             }
             sleep(PAUSE).await;
@@ -78,7 +73,7 @@ impl Retrying {
     }
 }
 
-impl Service<Request<Body>> for Retrying {
+impl Service<Request<Body>> for Client {
     type Response = Response<Body>;
     type Error = Status;
     type Future = Pin<Box<dyn Future<Output = Result<Response<Body>, Status>> + Send>>;

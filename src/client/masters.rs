@@ -7,18 +7,12 @@
 use std::collections::BTreeMap;
 use std::io;
 
-use gristmill_proto::v1 as api;
-use gristmill_proto::v1::access_client::AccessClient;
-use gristmill_raft::net::Error;
 use gristmill_server::client::{self, Members};
-use gristmill_server::net::grpc_status;
 use tonic::Response;
-use tonic::transport::Channel;
 
-use super::bearer::Client;
-use super::call::{WITHIN, block_on, deadline, done};
+use super::api::access_client::AccessClient;
 use super::credentials::Store;
-use crate::cli::output::Failure;
+use super::{Client, Error, ErrorKind, api, request};
 
 /// Name of the file.
 const FILE: &str = "masters.json";
@@ -29,23 +23,22 @@ fn load(store: &Store) -> BTreeMap<String, Members> {
 }
 
 /// The masters that the cluster at an address has listed.
-pub(crate) fn known(address: &str) -> Members {
+pub(super) fn known(address: &str) -> Members {
     Store::new().ok().and_then(|store| load(&store).remove(address)).unwrap_or_default()
 }
 
 /// Asks the cluster for its masters, and stores them.
 ///
 /// # Errors
-/// Fails only if no master answers. The command's own call reports other errors.
-pub(crate) fn learn(address: &str, client: Client) -> Result<(), Failure> {
-    let (mut client, within) = (AccessClient::new(client), deadline(WITHIN)?);
+/// Fails only if no master answers. The next call reports other errors.
+pub(crate) async fn learn(address: &str, client: &Client) -> Result<(), Error> {
     let asked = async {
-        let answer = client.who_am_i(grpc_status::request(api::WhoAmIRequest {}, WITHIN)).await;
+        let answer = AccessClient::new(client.clone()).who_am_i(request(api::WhoAmIRequest {})).await;
         answer.map(|answer| Response::new(Members::of(answer.metadata())))
     };
-    match (block_on(async { Ok(grpc_status::within(within, asked).await) })?, Store::new()) {
+    match (client.answered(asked).await, Store::new()) {
         (Ok(Some(members)), Ok(store)) => drop(keep(&store, address, members)),
-        (Err(e @ Error::NotSent(_)), _) => return Err(Failure::Cluster(e.to_string())),
+        (Err(e), _) if e.kind() == ErrorKind::Unreachable => return Err(e),
         _ => {}
     }
     Ok(())
@@ -64,7 +57,7 @@ fn keep(store: &Store, address: &str, members: Members) -> io::Result<()> {
 }
 
 /// The address under which the login for a cluster is stored: its own, or that of another master of the same cluster.
-pub(crate) fn login_address(store: &Store, address: &str, channel: &Channel) -> Result<String, Failure> {
+pub(crate) async fn login_address(store: &Store, address: &str, client: &Client) -> Result<String, Error> {
     if store.get(address)?.is_some() {
         return Ok(address.into());
     }
@@ -72,7 +65,8 @@ pub(crate) fn login_address(store: &Store, address: &str, channel: &Channel) -> 
         let is_listed = address.split(',').all(|one| members.addresses.iter().any(|master| master == one));
         if is_listed && store.get(&other)?.is_some() {
             // Another cluster may have the address now.
-            if done(async { client::belongs_to(channel.clone(), &members.cluster).await.map(Response::new) })? {
+            let asked = async { client::belongs_to(client.channel.clone(), &members.cluster).await.map(Response::new) };
+            if client.answered(asked).await? {
                 return Ok(other);
             }
         }

@@ -1,0 +1,221 @@
+//! The access token that a client sends with every call, and its renewal while the client exists.
+//!
+//! A saved login is the token in GRISTMILL_TOKEN, or in the file that GRISTMILL_TOKEN_FILE names, which is read again
+//! every 30 s. Otherwise it is the session that the command `login` stored for the cluster. Calls may also be sent without
+//! a token: if the cluster requires one, its error says how to get it.
+
+use std::path::{Path, PathBuf};
+use std::sync::{Arc, Mutex, PoisonError, Weak};
+use std::time::{Duration, Instant};
+
+use tonic::codegen::http::HeaderMap;
+use tonic::metadata::{AsciiMetadataValue, MetadataMap};
+use tonic::transport::Channel;
+use tonic::{Code, Status};
+use zeroize::Zeroizing;
+
+use super::api::access_client::AccessClient;
+use super::credentials::{Entry, Store, read_secret};
+use super::{Client, Error, WITHIN, api, masters, request};
+
+/// Environment variable with the token itself.
+const VARIABLE: &str = "GRISTMILL_TOKEN";
+/// Environment variable with the path of a file that contains the token.
+const FILE: &str = "GRISTMILL_TOKEN_FILE";
+/// A token that expires sooner than this is renewed when the client connects.
+const MIN_VALIDITY: Duration = Duration::from_secs(60);
+/// Later, a token is renewed this long before it expires.
+const EARLY: Duration = Duration::from_secs(5 * 60);
+/// Interval between checks whether the token must be renewed. Shorter than `MIN_VALIDITY`, so that no token expires
+/// between two checks.
+const LOOK: Duration = Duration::from_secs(30);
+/// Timeout for the retries of a refresh while no master leads.
+const PATIENCE: Duration = Duration::from_secs(3);
+/// Pause between these attempts.
+const AGAIN: Duration = Duration::from_millis(200);
+
+/// The `authorization` header of calls. Clones share the token.
+#[derive(Debug, Clone, Default)]
+pub(crate) struct Bearer(Arc<SharedToken>);
+
+type SharedToken = Mutex<Option<AsciiMetadataValue>>;
+
+impl Bearer {
+    /// The header's value; `None` without a token.
+    pub(crate) fn value(&self) -> Option<AsciiMetadataValue> {
+        self.0.lock().unwrap_or_else(PoisonError::into_inner).clone()
+    }
+
+    pub(super) fn show(&self, token: &str) -> Result<(), Error> {
+        let none = |_| Error::settings("the token contains invalid characters; copy it again, or run login");
+        let text = Zeroizing::new(format!("Bearer {token}"));
+        let mut value = AsciiMetadataValue::try_from(text.as_str()).map_err(none)?;
+        value.set_sensitive(true);
+        *self.0.lock().unwrap_or_else(PoisonError::into_inner) = Some(value);
+        Ok(())
+    }
+
+    /// Adds the token to the headers of a call.
+    pub(super) fn sign(&self, headers: &mut HeaderMap) {
+        let Some(value) = self.value() else { return };
+        let mut metadata = MetadataMap::from_headers(std::mem::take(headers));
+        metadata.insert("authorization", value);
+        *headers = metadata.into_headers();
+    }
+}
+
+/// The token from the environment variables.
+pub(crate) fn from_environment() -> Result<Option<Zeroizing<String>>, Error> {
+    let variable = |name| std::env::var_os(name).filter(|value| !value.is_empty());
+    match (variable(VARIABLE), variable(FILE)) {
+        (Some(token), _) => {
+            let none = |_| Error::settings(format!("{VARIABLE} is not a token: it is not valid UTF-8"));
+            Ok(Some(first_line(&Zeroizing::new(token.into_string().map_err(none)?))))
+        }
+        (None, Some(path)) => in_file(Path::new(&path)).map(Some),
+        (None, None) => Ok(None),
+    }
+}
+
+/// The file that GRISTMILL_TOKEN_FILE names, if the token comes from there.
+fn given_file() -> Option<PathBuf> {
+    let variable = |name| std::env::var_os(name).filter(|value| !value.is_empty());
+    variable(FILE).filter(|_| variable(VARIABLE).is_none()).map(PathBuf::from)
+}
+
+/// Reads a token from a file.
+fn in_file(path: &Path) -> Result<Zeroizing<String>, Error> {
+    let none = || Error::settings(format!("{FILE} names {}, which does not exist", path.display()));
+    Ok(first_line(&read_secret(path)?.ok_or_else(none)?))
+}
+
+fn first_line(text: &str) -> Zeroizing<String> {
+    Zeroizing::new(text.lines().next().unwrap_or_default().trim().to_string())
+}
+
+impl Client {
+    /// Returns a client that sends the token from the environment, or that of the session which is stored under `address`,
+    /// if there is one.
+    pub(crate) async fn with_saved_login(self, address: &str) -> Result<Self, Error> {
+        let (token, source) = if let Some(token) = from_environment()? {
+            (Some(token), given_file().map(Source::File))
+        } else if let Ok(store) = Store::new() {
+            let address = masters::login_address(&store, address, &self).await?;
+            let mut source = Source::Saved { store, address };
+            (source.token(&self.refresher(), MIN_VALIDITY).await?, Some(source))
+        } else {
+            // Without a home directory there are no stored credentials.
+            (None, None)
+        };
+        let Some(token) = token else { return Ok(self) };
+        let client = self.with_token(&token)?;
+        source.into_iter().for_each(|source| client.keep_renewing(source));
+        Ok(client)
+    }
+
+    /// Renews the token in the background, until the client and its clones are dropped.
+    pub(super) fn keep_renewing(&self, source: Source) {
+        tokio::spawn(source.keep(self.refresher(), Arc::downgrade(&self.bearer.0)));
+    }
+
+    fn refresher(&self) -> Refresher {
+        Refresher { channel: self.channel.clone(), within: WITHIN + self.wait }
+    }
+}
+
+/// Where the next access token comes from.
+pub(super) enum Source {
+    /// A file with a token. Kubernetes replaces a token that is projected into a pod before it expires.
+    File(PathBuf),
+    /// A session in the credentials file, which other processes share.
+    Saved { store: Store, address: String },
+    /// A session that only this client has.
+    Memory(Entry),
+}
+
+impl Source {
+    /// The current token, refreshed if it expires within `least`; `None` once the session has ended.
+    async fn token(&mut self, refresher: &Refresher, least: Duration) -> Result<Option<Zeroizing<String>>, Error> {
+        let entry = match self {
+            Self::File(path) => return in_file(path).map(Some),
+            Self::Saved { store, address } => match store.get(address)? {
+                Some(entry) if !entry.holds(least) => {
+                    let held = store.lock().await?;
+                    // Another process may have refreshed the session before this one got the lock.
+                    let Some(entry) = store.get(address)? else { return Ok(None) };
+                    let renewed = refresher.renewed(&entry, least).await;
+                    if renewed.as_ref().is_none_or(|renewed| renewed.refresh_token != entry.refresh_token) {
+                        store.put(&held, address, renewed.clone())?;
+                    }
+                    renewed
+                }
+                kept => kept,
+            },
+            Self::Memory(entry) => refresher.renewed(entry, least).await.inspect(|renewed| entry.clone_from(renewed)),
+        };
+        Ok(entry.map(|entry| Zeroizing::new(entry.access_token.clone())))
+    }
+
+    async fn keep(mut self, refresher: Refresher, shown: Weak<SharedToken>) {
+        loop {
+            tokio::time::sleep(LOOK).await;
+            let Some(bearer) = shown.upgrade().map(Bearer) else { return };
+            match self.token(&refresher, EARLY).await {
+                Ok(Some(token)) => drop(bearer.show(&token)),
+                // The session has ended, or its user was removed.
+                Ok(None) => return,
+                // The last token may still be valid, and the file may be readable at the next check.
+                Err(_) => {}
+            }
+        }
+    }
+}
+
+/// Exchanges refresh tokens for new tokens.
+struct Refresher {
+    channel: Channel,
+    /// Time limit of one attempt.
+    within: Duration,
+}
+
+impl Refresher {
+    /// The session, refreshed if its token expires within `least`; `None` once it has ended. Retries are safe after a
+    /// lost answer: for a short time the cluster accepts the same refresh token again.
+    async fn renewed(&self, entry: &Entry, least: Duration) -> Option<Entry> {
+        let begun = Instant::now();
+        while !entry.holds(least) {
+            let refresh = api::RefreshRequest { refresh_token: entry.refresh_token.clone() };
+            let mut client = AccessClient::new(self.channel.clone());
+            match tokio::time::timeout(self.within, client.refresh(request(refresh))).await {
+                Ok(Ok(answer)) => return Some(Entry::of(answer.into_inner())),
+                Ok(Err(status)) if status.code() == Code::Unauthenticated => return None,
+                Ok(Err(status)) if passes(&status) && begun.elapsed() < PATIENCE => tokio::time::sleep(AGAIN).await,
+                // The client's own call will fail for the same reason and report it.
+                _ => break,
+            }
+        }
+        Some(entry.clone())
+    }
+}
+
+/// Whether a retry a moment later may succeed.
+fn passes(status: &Status) -> bool {
+    matches!(status.code(), Code::Unavailable | Code::Aborted | Code::Unknown)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn calls_send_the_token_and_debug_output_hides_it() {
+        let (bearer, mut headers) = (Bearer::default(), HeaderMap::new());
+        bearer.sign(&mut headers);
+        assert!(headers.is_empty());
+        bearer.clone().show("abc").unwrap();
+        bearer.sign(&mut headers);
+        assert_eq!(headers["authorization"], "Bearer abc");
+        assert!(!format!("{bearer:?} {headers:?}").contains("abc"), "{bearer:?} {headers:?}");
+        assert!(bearer.show("a\nb").is_err());
+    }
+}

@@ -1,0 +1,164 @@
+//! Submits, watches and cancels jobs. Submissions and watches survive the loss of a master.
+
+use std::time::Duration;
+
+use gristmill_raft::net::Error as Outcome;
+use tokio::time::{Instant, sleep};
+use tonic::{Code, Status, Streaming};
+
+use super::api::jobs_client::JobsClient;
+use super::api::{JobSpec, JobState, JobStatus};
+use super::error::Cause;
+use super::{Client, Error, ErrorKind, WITHIN, api, request};
+
+/// Text of the error for an app that no worker offers.
+const NOBODY: &str = "no worker offers";
+/// Shortest timeout for the retries after this error. A worker that offers the app may be starting.
+const UNOFFERED: Duration = Duration::from_secs(5);
+/// Pause between two attempts to submit.
+const SUBMIT_PAUSE: Duration = Duration::from_millis(200);
+/// Attempts in a row to reconnect while a job is watched.
+const RECONNECTS: u32 = 60;
+/// Pause between these attempts.
+const RECONNECT_PAUSE: Duration = Duration::from_millis(500);
+/// Errors of a watch that a retry cannot fix.
+const FATAL: [Code; 3] = [Code::NotFound, Code::PermissionDenied, Code::Unauthenticated];
+
+/// A random key that identifies a submission.
+pub(crate) fn key() -> String {
+    format!("{:032x}", rand::random::<u128>())
+}
+
+impl Client {
+    /// Submits a job under a random key, and returns its id. See [`Client::submit_with_key`].
+    pub async fn submit(&self, spec: JobSpec) -> Result<String, Error> {
+        Ok(self.submit_with_key(&key(), spec).await?.job)
+    }
+
+    /// Submits a job, unless this user has submitted it under the same key in the last 24 hours. A key has 1 to 128
+    /// bytes.
+    ///
+    /// Temporary failures are retried for 30 seconds plus [`Options::wait`](super::Options::wait). After an error of the
+    /// kind [`Unknown`](ErrorKind::Unknown) the job may exist: call again with the same key and spec.
+    pub async fn submit_with_key(&self, key: &str, spec: JobSpec) -> Result<api::SubmitResponse, Error> {
+        let submission = api::SubmitRequest { key: key.into(), spec: Some(spec) };
+        let (mut jobs, begun) = (JobsClient::new(self.clone()), Instant::now());
+        let (mut first_failure, mut may_exist) = (None, false);
+        loop {
+            let mut error = match self.answered(jobs.submit(request(submission.clone()))).await {
+                Ok(done) => return Ok(done),
+                Err(error) => error,
+            };
+            let is_first = first_failure.is_none();
+            let failing_for = first_failure.get_or_insert_with(Instant::now).elapsed();
+            may_exist |= error.kind == ErrorKind::Unknown;
+            match &error.cause {
+                Cause::Call(Outcome::Refused(_)) => return Err(error),
+                // The connection has waited for the cluster already.
+                Cause::Call(Outcome::NotSent(_)) if is_first => return Err(error),
+                Cause::Call(Outcome::Unknown(why))
+                    if why.contains(NOBODY) && failing_for >= self.wait.max(UNOFFERED) =>
+                {
+                    return Err(Error::new(ErrorKind::NoWorker, why));
+                }
+                _ if begun.elapsed() >= WITHIN + self.wait => {
+                    // The kind must hold for all attempts, not only for the last.
+                    if may_exist {
+                        error.kind = ErrorKind::Unknown;
+                    } else if error.kind == ErrorKind::Unreachable {
+                        error.kind = ErrorKind::Unavailable;
+                    }
+                    return Err(error);
+                }
+                _ => {}
+            }
+            sleep(SUBMIT_PAUSE).await;
+        }
+    }
+
+    /// The status of a job. Here and in the other calls, the number after the dash of an id is enough.
+    pub async fn status(&self, job: &str) -> Result<JobStatus, Error> {
+        self.answered(JobsClient::new(self.clone()).get(request(api::GetJobRequest { job: job.into() }))).await
+    }
+
+    /// Follows the progress of a job. Dropping the watch does not cancel the job.
+    pub fn watch(&self, job: &str) -> Watch {
+        Watch { jobs: JobsClient::new(self.clone()), job: job.into(), updates: None, failures: 0, ended: None }
+    }
+
+    /// Waits for the end of a job, as [`Watch::wait`] does.
+    pub async fn wait(&self, job: &str) -> Result<JobStatus, Error> {
+        self.watch(job).wait().await
+    }
+
+    /// Cancels a job, and returns its status. Fails with [`State`](ErrorKind::State) if the job has completed or failed,
+    /// or if its output is already decided.
+    pub async fn cancel(&self, job: &str) -> Result<JobStatus, Error> {
+        let cancel = api::CancelJobRequest { job: job.into(), reason: String::new() };
+        self.answered(JobsClient::new(self.clone()).cancel(request(cancel))).await
+    }
+}
+
+/// The statuses of a job, up to its end. If its master fails, the watch reconnects, up to 60 times in a row.
+#[derive(Debug)]
+pub struct Watch {
+    jobs: JobsClient<Client>,
+    job: String,
+    updates: Option<Streaming<JobStatus>>,
+    /// Failures since the last status.
+    failures: u32,
+    ended: Option<JobStatus>,
+}
+
+impl Watch {
+    /// Returns the current status first, then one after each change, and `None` after the final status. Changes in quick
+    /// succession arrive as one, and a status may be repeated after a reconnection.
+    ///
+    /// A job that fails is not an error here: see [`Watch::wait`].
+    pub async fn next(&mut self) -> Result<Option<JobStatus>, Error> {
+        while self.ended.is_none() {
+            let failure = match self.receive().await {
+                Ok(now) => {
+                    self.failures = 0;
+                    self.ended = (now.state() >= JobState::Completed).then(|| now.clone());
+                    return Ok(Some(now));
+                }
+                Err(failure) => failure,
+            };
+            (self.updates, self.failures) = (None, self.failures + 1);
+            if FATAL.contains(&failure.code()) || self.failures > RECONNECTS {
+                let text = failure.message().to_string();
+                return Err(Error::new(Error::from(failure).kind, text));
+            }
+            sleep(RECONNECT_PAUSE).await;
+        }
+        Ok(None)
+    }
+
+    async fn receive(&mut self) -> Result<JobStatus, Status> {
+        let updates = match &mut self.updates {
+            Some(updates) => updates,
+            none => none.insert(self.jobs.watch(api::WatchJobRequest { job: self.job.clone() }).await?.into_inner()),
+        };
+        updates.message().await?.ok_or_else(|| Status::unavailable("the connection was closed"))
+    }
+
+    /// Waits for the end of the job, and returns its status if it has completed. Otherwise fails with
+    /// [`JobFailed`](ErrorKind::JobFailed) or [`JobCancelled`](ErrorKind::JobCancelled).
+    ///
+    /// It does not wait for the next job of a sequence, whose id is in the field `next` of the status.
+    pub async fn wait(mut self) -> Result<JobStatus, Error> {
+        let ended = loop {
+            match self.ended.take() {
+                Some(ended) => break ended,
+                None => drop(self.next().await?),
+            }
+        };
+        let kind = match ended.state() {
+            JobState::Completed => return Ok(ended),
+            JobState::Cancelled => ErrorKind::JobCancelled,
+            _ => ErrorKind::JobFailed,
+        };
+        Err(Error { kind, cause: Cause::Job(Box::new(ended)) })
+    }
+}

@@ -1,0 +1,106 @@
+//! An async client of a cluster: it logs in, transfers files, and submits, watches and cancels jobs over gRPC. The
+//! command line uses the same client.
+//!
+//! ```no_run
+//! use gristmill::client::api::JobSpec;
+//! use gristmill::client::{Error, Options};
+//!
+//! async fn count_words(password: &str) -> Result<Vec<u8>, Error> {
+//!     let options = Options::at("m1:7070,m2:7070,m3:7070").tls_ca("ca.pem");
+//!     let client = options.connect().await?.login("ann", password).await?;
+//!     client.put("ann/in.txt", &b"the cat and the dog\n"[..]).await?;
+//!
+//!     let job = client.submit(JobSpec::new("wordcount", ["ann/in.txt"], "ann/words")).await?;
+//!     let mut watch = client.watch(&job);
+//!     while let Some(status) = watch.next().await? {
+//!         println!("{:?}", status.state());
+//!     }
+//!     watch.wait().await?;
+//!     client.result(&job).await?.bytes(1 << 20).await
+//! }
+//! ```
+//!
+//! The client needs a runtime of Tokio with timers and I/O, and works only as long as the runtime that connected it. It
+//! neither prints nor prompts. Decide by [`Error::kind`]; messages are for people, and name the flags and commands of
+//! `gristmill`.
+//!
+//! # When a master fails
+//!
+//! The client fails over to another of its masters, and waits for an election as long as [`Options::wait`] allows.
+//!
+//! | call | is repeated |
+//! |---|---|
+//! | [`status`](Client::status), [`list`](Client::list), the start of a download | after any temporary failure |
+//! | [`submit`](Client::submit) | under its key, so that the job is created once |
+//! | [`watch`](Client::watch), [`wait`](Client::wait) | from the job's current status |
+//! | [`cancel`](Client::cancel) and other changes | only if a master has answered that it changed nothing |
+//! | [`put`](Client::put), a download that has begun | never |
+//!
+//! # Other calls
+//!
+//! A [`Client`] is also a channel for the generated clients in [`api`], with the same token and retries:
+//!
+//! ```no_run
+//! use gristmill::client::api::{WorkersRequest, cluster_client::ClusterClient};
+//!
+//! # async fn workers(client: gristmill::client::Client) -> Result<(), gristmill::client::Error> {
+//! let workers = ClusterClient::new(client.clone()).workers(WorkersRequest {}).await?.into_inner().workers;
+//! # Ok(())
+//! # }
+//! ```
+
+mod access;
+pub(crate) mod bearer;
+pub(crate) mod context;
+pub(crate) mod credentials;
+mod data;
+pub(crate) mod error;
+pub(crate) mod jobs;
+pub(crate) mod masters;
+pub(crate) mod options;
+mod retry;
+
+use std::time::Duration;
+
+use gristmill_server::net::grpc_status;
+use tonic::transport::Channel;
+use tonic::{Request, Response, Status};
+
+pub use data::Download;
+pub use error::{Error, ErrorKind};
+#[doc(no_inline)]
+pub use gristmill_proto::v1 as api;
+pub use jobs::Watch;
+pub use options::Options;
+
+/// Deadline of a call.
+pub(crate) const WITHIN: Duration = Duration::from_secs(30);
+
+/// A connection to a cluster, from [`Options::connect`]. Clones are cheap, and share the connection and the login.
+#[derive(Debug, Clone)]
+pub struct Client {
+    channel: Channel,
+    pub(crate) bearer: bearer::Bearer,
+    /// How long to wait for a cluster that is starting, or electing a leader.
+    wait: Duration,
+}
+
+impl Client {
+    /// Waits for the answer of a call with the usual deadline.
+    async fn answered<T>(&self, call: impl Future<Output = Result<Response<T>, Status>>) -> Result<T, Error> {
+        answered_within(WITHIN + self.wait, call).await
+    }
+}
+
+/// Wraps a message in a request with the usual deadline.
+pub(crate) fn request<T>(message: T) -> Request<T> {
+    grpc_status::request(message, WITHIN)
+}
+
+/// Waits at most `limit` for an answer, including the time to connect, which a request's deadline does not cover.
+pub(crate) async fn answered_within<T>(
+    limit: Duration,
+    call: impl Future<Output = Result<Response<T>, Status>>,
+) -> Result<T, Error> {
+    Ok(tokio::time::timeout(limit, call).await.map_err(|_| Error::late(limit))??.into_inner())
+}
