@@ -9,6 +9,8 @@ mod boot;
 #[cfg(all(feature = "scripts", feature = "ui"))]
 mod browser;
 #[cfg(feature = "cluster")]
+mod client;
+#[cfg(feature = "cluster")]
 mod cluster;
 mod code;
 #[cfg(feature = "cluster")]

@@ -304,7 +304,7 @@ pub(crate) fn gzip(bytes: &[u8]) -> Vec<u8> {
 }
 
 /// Says that a test is skipped because it lacks a tool. Under CI, which installs all tools, it fails instead.
-#[cfg(any(feature = "objects", feature = "scripts", feature = "wasm"))]
+#[cfg(any(feature = "cluster", feature = "scripts", feature = "wasm"))]
 pub(crate) fn skip_without(tool: &str) {
     assert!(std::env::var_os("CI").is_none(), "{tool} is missing; .ci/run must install it");
     eprintln!("skipped: {tool} is missing");

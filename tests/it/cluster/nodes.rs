@@ -201,7 +201,7 @@ pub(crate) fn is_transient(error: &str) -> bool {
 }
 
 /// Runs a command, and repeats it after a transient error.
-pub(super) fn answered(mut run: impl FnMut() -> Ended) -> Ended {
+pub(crate) fn answered(mut run: impl FnMut() -> Ended) -> Ended {
     let begun = Instant::now();
     loop {
         let ended = run();
