@@ -329,7 +329,8 @@ impl<E: MasterEnv> Inner<E> {
             // produced.
             let (changes, state) = self.log.read_stale(|replica| (self.changes.take(), replica.state.clone()));
             let changes = changes.unwrap_or_else(|| all_changes(leading.master.state(), &state));
-            if changes.is_empty() {
+            // Jobs may wait for a higher level, which no `Change` reports.
+            if changes.is_empty() && state.level() == leading.master.state().level() {
                 return;
             }
             let notes = notes::between(leading.master.state(), &state, &changes);
