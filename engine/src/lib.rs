@@ -28,6 +28,8 @@ pub mod fuzz;
 mod graph;
 pub mod input;
 pub mod job;
+#[doc(hidden)]
+pub mod knob;
 pub mod mem;
 mod options;
 pub mod output;

@@ -5,6 +5,7 @@ use std::path::PathBuf;
 use crate::codec::Compression;
 use crate::codec::charset::Encoding;
 use crate::format::Format;
+use crate::knob;
 use crate::mem::isa::Isa;
 pub use crate::mem::limit::MIN_MEMORY;
 
@@ -12,6 +13,9 @@ pub use crate::mem::limit::MIN_MEMORY;
 pub const MAX_PARTS: u32 = 10_000;
 /// Maximum number of attempts at a task.
 pub const MAX_ATTEMPTS: u32 = 16;
+
+/// Default size of a chunk in bytes.
+const CHUNK: usize = 1 << 20;
 
 /// How to run a job. `reducers`, `format`, `encoding` and `compress` shape the output; the other options only affect
 /// the run.
@@ -58,7 +62,7 @@ impl Default for Options {
             memory: 1 << 30,
             page_cache: 0,
             write_behind: false,
-            chunk: 1 << 20,
+            chunk: knob!(CHUNK, input / 32),
             skip_bad_records: 0,
             sync: false,
             scratch: std::env::temp_dir(),

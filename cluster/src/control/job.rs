@@ -3,6 +3,7 @@
 
 use std::sync::Arc;
 
+use gristmill_engine::knob;
 use gristmill_proto::internal::v1 as wire;
 use gristmill_proto::v1::{HeavyKey, JobError, JobSpec, JobStatus, Phase, TaskCounts};
 use imbl::Vector;
@@ -230,7 +231,7 @@ impl Job {
     pub(super) fn add_incident(&mut self, mut incident: wire::Incident) {
         incident.detail = super::task::cut(incident.detail, limits::INCIDENT_BYTES);
         self.incidents.push_back(Arc::new(incident));
-        if self.incidents.len() > limits::INCIDENTS {
+        if self.incidents.len() > knob!(limits::INCIDENTS, 1, 4) {
             self.incidents.pop_front();
             self.incidents_left_out += 1;
         }

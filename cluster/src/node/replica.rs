@@ -4,6 +4,7 @@
 use std::io;
 use std::sync::{Arc, Mutex, PoisonError};
 
+use gristmill_engine::knob;
 use gristmill_raft::StateMachine;
 use gristmill_raft::runtime::AsyncRuntime;
 use prost::Message as _;
@@ -45,7 +46,7 @@ impl<Rt: AsyncRuntime> ChangeQueue<Rt> {
 
     fn add(&self, changes: Vec<Change>) {
         let mut pending = self.changes.lock().unwrap_or_else(PoisonError::into_inner);
-        if pending.changes.len() + changes.len() > MAX_CHANGES {
+        if pending.changes.len() + changes.len() > knob!(MAX_CHANGES, 1, 8) {
             *pending = PendingChanges { changes: Vec::new(), all: true };
         } else {
             pending.changes.extend(changes);

@@ -4,6 +4,7 @@
 //!
 //! The larger plan follows from the inputs and its number of tasks, so that `debug-task` can compute it again.
 
+use gristmill_engine::knob;
 use gristmill_proto::v1::{JobSpec, Phase};
 
 use crate::control::state::State;
@@ -32,7 +33,7 @@ pub(crate) fn slots(spec: &JobSpec, state: &State) -> Option<u64> {
 impl Division<'_> {
     /// A plan with fewer tasks than `plan` that gives each slot the same number of tasks, or else `plan`.
     pub(crate) fn for_slots(&self, plan: TaskPlan, slots: u64) -> Result<TaskPlan, Error> {
-        let wanted = plan.bytes.div_ceil(MAX_TASK_BYTES).next_multiple_of(slots);
+        let wanted = plan.bytes.div_ceil(knob!(MAX_TASK_BYTES, input / 2)).next_multiple_of(slots);
         // Tasks end at the ends of chunks and of compressed files, so there may be fewer. An eighth of the slots may
         // stay idle.
         match self.larger(&plan, wanted)?.map(|larger| larger.tasks.len() as u64) {

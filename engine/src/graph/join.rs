@@ -3,6 +3,7 @@
 
 use serde::{Deserialize, Serialize};
 
+use crate::knob;
 use crate::sizes::Size;
 
 /// Most bytes of memory for a source that is broadcast. The choice shapes the order of the result, so this must not depend
@@ -25,7 +26,7 @@ impl Join {
     /// The source to broadcast, by the bytes that each would take in memory. `None` if both must be sorted.
     pub fn broadcast(self, bytes: [u64; 2]) -> Option<usize> {
         let side = self.only_broadcast().unwrap_or(usize::from(bytes[1] <= bytes[0]));
-        (bytes[side] <= MAX_BROADCAST).then_some(side)
+        (bytes[side] <= knob!(MAX_BROADCAST, 0, 4096)).then_some(side)
     }
 
     /// The only source that an outer join may broadcast. A task sees only some keys of the other source, so it cannot tell

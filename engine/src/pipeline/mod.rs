@@ -29,6 +29,7 @@ use crate::app::{App, Shuffle};
 use crate::combine::slots::{Fold, Group};
 use crate::error::Error;
 use crate::input::source::InputSource;
+use crate::knob;
 use crate::options::{MAX_PARTS, MIN_MEMORY, Options};
 use crate::output::PartSummary;
 use crate::report::{Context, Phase, Report};
@@ -90,7 +91,8 @@ pub(crate) fn parts<A: App>(app: &A, options: &Options, bytes: u64) -> u32 {
     if app.top().is_some() {
         return 1;
     }
-    options.reducers.unwrap_or(bytes.div_ceil(PART_BYTES).clamp(1, MAX_CHOSEN_PARTS) as u32)
+    let chosen = bytes.div_ceil(knob!(PART_BYTES, input / 4)).clamp(1, knob!(MAX_CHOSEN_PARTS, 2, 4));
+    options.reducers.unwrap_or(chosen as u32)
 }
 
 /// Whether memory-mapped input is released after use, and whether it stays mapped.

@@ -15,6 +15,7 @@ use crate::format::chunk::Chunk;
 use crate::input::load::{Content, Loaded, Loader};
 use crate::input::source::InputSource;
 use crate::input::spans::Spans;
+use crate::knob;
 use crate::options::Options;
 use crate::output::commit::{part_name, totals};
 use crate::output::part::Spare;
@@ -81,7 +82,7 @@ impl<'r> Shared<'r> {
 
     /// Bytes that each thread may hold during the map phase.
     pub(super) fn share(&self) -> usize {
-        let all = (self.options.memory * 6 / 10).min(MAX_IN_MEMORY);
+        let all = (self.options.memory * 6 / 10).min(knob!(MAX_IN_MEMORY, 16 << 10, 512 << 10));
         (all / self.context.exec.threads() as u64) as usize
     }
 

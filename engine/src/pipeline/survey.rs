@@ -12,6 +12,7 @@ use crate::error::Error;
 use crate::input::load::{Content, Loaded};
 use crate::input::sample::Records;
 use crate::input::source::InputSource;
+use crate::knob;
 use crate::mem::isa::Isa;
 use crate::sort::buffer::{Shapes, SortBuffer};
 use crate::sort::ranges::Ranges;
@@ -49,14 +50,15 @@ impl<A: App> Pipeline<'_, A> {
         let known = self.shared.source.known_bytes();
         // A sort buffer is spilled before it exceeds its share of memory, so the ranges are sized for that share.
         let held = known.min(self.shared.share() as u64);
+        let by_bytes = held / knob!(RANGE_BYTES, input / 16);
         let records = match self.shared.splitters {
             None if self.shared.parts > 1 => split_sample(self.shared.parts),
-            _ => SPLIT_SAMPLE.min((held / RANGE_BYTES * RANGE_SAMPLE) as usize),
+            _ => SPLIT_SAMPLE.min((by_bytes * RANGE_SAMPLE) as usize),
         };
         let sample = Sample::take(self.app, self.shared.source, self.shared.options.isa, records)?;
         let keys = &sample.keys;
         let entries = |bytes| (keys.len() as u128 * u128::from(bytes) / u128::from(sample.bytes.max(1))) as u64;
-        let (n, most) = (entries(known), (held / RANGE_BYTES).max(entries(held) / RANGE_ENTRIES).min(MAX_RANGES));
+        let (n, most) = (entries(known), by_bytes.max(entries(held) / RANGE_ENTRIES).min(MAX_RANGES));
         let ranges = if most < 2 { Ranges::one() } else { Ranges::fit(keys, n as usize, (n / most) as usize) };
         let splitters = match self.shared.splitters {
             Some(given) => given.to_vec(),

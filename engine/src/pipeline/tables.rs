@@ -12,6 +12,7 @@ use crate::combine::gather::{Gather, reduce_group, scatter_tables};
 use crate::error::Error;
 use crate::input::load::Loader;
 use crate::input::spans::Claim;
+use crate::knob;
 use crate::reduce::{CombineOnly, Reducer};
 use crate::report::Phase;
 use crate::spill::reduce::TableSpill;
@@ -56,7 +57,8 @@ impl<A: App> Pipeline<'_, A> {
         self.shared.context.observer.phase(Phase::Shuffle, 1);
         let scatter = scatter_tables(exec, &mappers, self.shared.parts as usize);
         let slots: Vec<&M> = mappers.iter().map(|m| &m.slots).collect();
-        let mut pieces = scatter.groups(PIECE_KEYS);
+        let piece_keys = knob!(PIECE_KEYS, 4, 256);
+        let mut pieces = scatter.groups(piece_keys);
         let total = pieces.iter().sum();
         if outputs.store.closes_late() {
             pieces.fill(usize::MAX);
@@ -64,11 +66,11 @@ impl<A: App> Pipeline<'_, A> {
         self.shared.begin_reduce(outputs, &pieces, total)?;
         let best = Best::default();
         // Each batch has a part for every thread, so that threads write to different files.
-        let batches = scatter.batches(exec.threads(), BATCH_KEYS);
+        let batches = scatter.batches(exec.threads(), knob!(BATCH_KEYS, 1, 256));
         let mut room = scatter.room(&batches);
         for parts in batches {
             let mut scattered = scatter.place(exec, parts, room);
-            let groups = scattered.groups(PIECE_KEYS);
+            let groups = scattered.groups(piece_keys);
             self.shared.reduce_pieces(groups, outputs, &best, &|group, out| match self.combines_only {
                 false => reduce_group(self.app, Reducer(self.app), group, &slots, out),
                 true => reduce_group(self.app, CombineOnly(self.app), group, &slots, out),

@@ -12,6 +12,7 @@ use super::radix::Prefixed;
 use super::ranges::Ranges;
 use super::scatter::{Scan, Scatter, Scattered};
 use crate::exec::Exec;
+use crate::knob;
 
 /// A range with more entries than this is divided into several tasks.
 const HEAVY: usize = 1 << 17;
@@ -54,7 +55,7 @@ impl<'l> Division<'l> {
         }
         let divide = |blocks: Vec<&'l [Entry]>| {
             let n: usize = blocks.iter().map(|b| b.len()).sum();
-            let divided = (n > HEAVY).then(|| Divided::new(exec, &blocks, n));
+            let divided = (n > knob!(HEAVY, 256, 4096)).then(|| Divided::new(exec, &blocks, n));
             (blocks, divided)
         };
         Self { ranges: ranges.into_iter().map(divide).collect() }
@@ -73,7 +74,7 @@ impl<'l> Division<'l> {
                 None => tasks.push(Task { blocks: blocks.clone(), skip, parts: before..=before + within.len() }),
                 Some(Divided { scattered, fitted }) => {
                     let up_to = |bucket| before + within.partition_point(|p| fitted.of(p.0) < bucket);
-                    let slices = scattered.slices(SLICE);
+                    let slices = scattered.slices(knob!(SLICE, 64, 1024));
                     tasks.extend(slices.into_iter().map(|(buckets, entries)| Task {
                         blocks: vec![entries],
                         skip,

@@ -11,6 +11,7 @@ use std::sync::{Arc, Mutex};
 use super::merge::Merge;
 use super::segment;
 use crate::error::Error;
+use crate::knob;
 use crate::scratch::ReadAt;
 use crate::scratch::{self, Scratch, Temporary};
 use crate::sync::lock;
@@ -89,7 +90,7 @@ impl Runs {
 
     /// Merges neighbouring runs until a merge of the rest takes at most `memory` bytes. Fails if the job is stopped.
     pub(crate) fn reduce_to_fan_in(&self, memory: usize, stopped: &dyn Fn() -> bool) -> Result<(), Error> {
-        let fan_in = (memory / OPEN_RUN).clamp(MIN_FAN_IN, FAN_IN);
+        let fan_in = (memory / OPEN_RUN).max(MIN_FAN_IN).min(knob!(FAN_IN, 2, 4));
         loop {
             let mut runs = std::mem::take(&mut *lock(&self.all));
             runs.sort_by_key(|r| r.order);

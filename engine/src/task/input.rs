@@ -16,6 +16,7 @@ use crate::input::load::{Access, Loader, Visit};
 use crate::input::parquet::{Opened, read_mapping};
 use crate::input::sample::{ReadSome, Records, Sampled, Sequential, Stretch, sample};
 use crate::input::source::InputSource;
+use crate::knob;
 use crate::pipeline::MappingPolicy;
 use crate::scratch::Mapping;
 use crate::sync::lock;
@@ -180,7 +181,7 @@ fn lay_out(listing: &[Object], ranges: &[Range], reading: &ReadOptions) -> Vec<U
         }
         if let Some(Unit::Few(first, end)) = units.last_mut()
             && bytes + len <= chunk
-            && *end - *first < UNIT_RANGES
+            && *end - *first < knob!(UNIT_RANGES, 1, 3)
         {
             (*end, bytes) = (n + 1, bytes + len);
             continue;

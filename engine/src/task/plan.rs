@@ -9,6 +9,7 @@ use crate::error::Error;
 use crate::format::records;
 use crate::input::decode::ReadOptions;
 use crate::input::load::{Split, splits_of_contents};
+use crate::knob;
 use crate::options::{MAX_PARTS, Options};
 use crate::pipeline;
 
@@ -20,6 +21,10 @@ pub const MAX_TASKS: u64 = 20_000;
 pub const MAX_RANGES: usize = 4096;
 /// Minimum number of map tasks that are left when small files share tasks, so that slow code still runs on many slots.
 const MIN_SHARED_TASKS: usize = 256;
+
+fn max_tasks() -> u64 {
+    knob!(MAX_TASKS, 4, 12)
+}
 
 /// An input of a job: its name in the store and in results, and its length when it was listed.
 #[derive(Clone, Debug, PartialEq, Eq, serde::Serialize, serde::Deserialize)]
@@ -96,7 +101,7 @@ impl TaskPlan {
         if !std::mem::take(&mut self.shareable) {
             return;
         }
-        let most = (self.tasks.len() / MIN_SHARED_TASKS).min(MAX_RANGES);
+        let most = (self.tasks.len() / knob!(MIN_SHARED_TASKS, 1, 3)).min(MAX_RANGES);
         // Bytes that still fit into the last task.
         let mut room = 0;
         for range in std::mem::take(&mut self.tasks).into_iter().flatten() {
@@ -184,7 +189,7 @@ pub(crate) fn plan_splits(
     let bytes = objects.iter().fold(0, |sum: u64, o| sum.saturating_add(o.len));
     // A job that only maps writes a part for each task, so the limit of parts bounds the tasks.
     let target = if parts == 0 { target.max(bytes / u64::from(MAX_PARTS / 2)) } else { target };
-    let target = target.max(bytes.div_ceil(MAX_TASKS));
+    let target = target.max(bytes.div_ceil(max_tasks()));
     let chunk = options.chunk as u64;
     let together = if combines { divide(objects, format, chunk, target) } else { Vec::new() };
     // `together` has no ranges for empty inputs, so it is empty if all inputs are.
@@ -213,7 +218,7 @@ fn divide_each(objects: &[Object], format: Format, chunk: u64, target: u64) -> V
 pub fn divide(objects: &[Object], format: Format, chunk: u64, target: u64) -> Vec<Vec<Range>> {
     let chunk = chunk.max(1);
     let total = objects.iter().fold(0, |sum: u64, o| sum.saturating_add(o.len));
-    let target = target.max(total.div_ceil(MAX_TASKS)).max(1);
+    let target = target.max(total.div_ceil(max_tasks())).max(1);
     let mut tasks: Vec<Vec<Range>> = Vec::new();
     // Bytes that still fit into the last task.
     let mut room = 0;
@@ -227,7 +232,7 @@ pub fn divide(objects: &[Object], format: Format, chunk: u64, target: u64) -> Ve
         }
         let mut start = 0u64;
         loop {
-            if room == 0 || tasks.last().is_none_or(|task| task.len() >= MAX_RANGES) {
+            if room == 0 || tasks.last().is_none_or(|task| task.len() >= knob!(MAX_RANGES, 1, 4)) {
                 tasks.push(Vec::new());
                 room = target;
             }

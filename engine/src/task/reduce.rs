@@ -13,6 +13,7 @@ use crate::codec::{Compression, Encoder};
 use crate::error::Error;
 use crate::input::load::{Loader, Visit};
 use crate::input::source::InputSource;
+use crate::knob;
 use crate::mem::digest::{Digest, Digester, Digesting};
 use crate::options::Options;
 use crate::output::PartSummary;
@@ -160,7 +161,7 @@ pub(crate) fn merge<A: App>(
 ) -> Result<Report, Error> {
     let nothing = Names { names: task.inputs, format: options.format.unwrap_or(app.format()) };
     let run = Pipeline::new(app, options, context, &nothing, 1, scratch.clone()).with_rows(rows);
-    let mut room = options.memory / IN_MEMORY;
+    let mut room = knob!(options.memory / IN_MEMORY, 0, 4096);
     let (part, input_bytes) = (task.part, task.segments.iter().map(Segment::len).sum());
     for (number, segment) in task.segments.into_iter().enumerate() {
         if let Some((bytes, len, name)) = fetched(segment, &mut room, &**scratch)? {

@@ -5,6 +5,7 @@
 
 use std::sync::Arc;
 
+use gristmill_engine::knob;
 use gristmill_proto::internal::v1 as wire;
 use gristmill_proto::internal::v1::refused::Code;
 use gristmill_proto::internal::v1::reply::Outcome;
@@ -128,7 +129,7 @@ impl Jobs {
     /// Adds the row of an archived job, and drops the oldest rows beyond the limit.
     pub(super) fn keep_row(&mut self, row: wire::ArchiveRecord) {
         self.archive.insert(row.id, Arc::new(row));
-        while self.archive.len() > limits::ARCHIVE {
+        while self.archive.len() > knob!(limits::ARCHIVE, 1, 4) {
             let Some(oldest) = self.archive.get_min().map(|(id, _)| *id) else { break };
             self.archive.remove(&oldest);
         }

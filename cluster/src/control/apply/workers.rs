@@ -4,6 +4,7 @@
 use std::collections::BTreeSet;
 use std::sync::Arc;
 
+use gristmill_engine::knob;
 use gristmill_proto::internal::v1 as wire;
 use gristmill_proto::internal::v1::refused::Code;
 use gristmill_proto::internal::v1::reply::Outcome;
@@ -89,7 +90,7 @@ impl Workers {
         }
         let uid = self.end(cx, jobs, incarnation, "").unwrap_or_default();
         self.drained.insert(incarnation, uid);
-        while self.drained.len() > limits::DRAINED {
+        while self.drained.len() > knob!(limits::DRAINED, 1, 2) {
             let Some(oldest) = self.drained.get_min().map(|(incarnation, _)| *incarnation) else { break };
             self.drained.remove(&oldest);
         }

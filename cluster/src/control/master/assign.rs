@@ -5,6 +5,7 @@ use std::time::Duration;
 use super::Master;
 use super::scheduler::{Rules, RunningAttempt};
 use crate::control::ids::{AttemptId, Stage, TaskId};
+use gristmill_engine::knob;
 
 /// Maximum assignments in one answer. Each has a spec of at most 64 KiB, so the answer stays below the message limit of
 /// 4 MiB.
@@ -35,7 +36,7 @@ impl Master {
     fn assign_one(&mut self, id: u64) -> bool {
         let now = self.now.mono;
         let Some(worker) = self.fleet.get(id).filter(|worker| worker.takes_tasks(now)) else { return false };
-        if worker.answer.assignments.len() >= MAX_ASSIGNMENTS {
+        if worker.answer.assignments.len() >= knob!(MAX_ASSIGNMENTS, 1, 2) {
             return false;
         }
         // With a single worker, a failed task must be retried on the same worker.

@@ -6,6 +6,7 @@
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::time::Duration;
 
+use gristmill_engine::knob;
 use gristmill_proto::internal::v1 as wire;
 
 use crate::control::commit::MAX_OWN_PARTS;
@@ -244,11 +245,13 @@ impl Fleet {
         self.update(id, now, |worker| {
             worker.free = worker.free.saturating_sub(1);
             match reads {
-                Some(part) if worker.own_parts.contains(&part) => remember(&mut worker.own_parts, part, MAX_OWN_PARTS),
-                Some(object) => remember(&mut worker.cached_objects, object, MAX_CACHED_OBJECTS),
+                Some(part) if worker.own_parts.contains(&part) => {
+                    remember(&mut worker.own_parts, part, knob!(MAX_OWN_PARTS, 1, 4))
+                }
+                Some(object) => remember(&mut worker.cached_objects, object, knob!(MAX_CACHED_OBJECTS, 1, 2)),
                 None => {}
             }
-            writes.into_iter().for_each(|part| remember(&mut worker.own_parts, part, MAX_OWN_PARTS));
+            writes.into_iter().for_each(|part| remember(&mut worker.own_parts, part, knob!(MAX_OWN_PARTS, 1, 4)));
             worker.answer.assignments.push(assignment);
         });
         self.answer_now(id);

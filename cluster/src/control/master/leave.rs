@@ -5,6 +5,7 @@
 
 use std::collections::BTreeSet;
 
+use gristmill_engine::knob;
 use gristmill_proto::internal::v1 as wire;
 use gristmill_proto::internal::v1::command::Action;
 use gristmill_proto::v1::{JobError, job_error::Reason};
@@ -99,7 +100,7 @@ impl Master {
         }
         // Repeat all uploads in every answer, because an answer may be lost. But answer at once only if there are new
         // uploads.
-        let uploads: BTreeSet<(u64, u32)> = needed.into_iter().take(MAX_UPLOADS).collect();
+        let uploads: BTreeSet<(u64, u32)> = needed.into_iter().take(knob!(MAX_UPLOADS, 1, 2)).collect();
         let task = |(job, partition): &(u64, u32)| {
             let job = self.state.job(*job)?;
             let attempt = job.task(Stage::Map, *partition)?.result.as_ref()?.attempt;

@@ -6,6 +6,7 @@ use std::time::Duration;
 
 use crate::control::ids::AttemptId;
 use crate::control::task::Place;
+use gristmill_engine::knob;
 
 /// Maximum number of maps for which reports of missing segments are kept.
 const MAX_MISSING: usize = 10_000;
@@ -37,7 +38,7 @@ impl MissingSegments {
         now: Duration,
         lease: Duration,
     ) -> bool {
-        let is_full = self.0.len() >= MAX_MISSING && !self.0.contains_key(&map);
+        let is_full = self.0.len() >= knob!(MAX_MISSING, 1, 2) && !self.0.contains_key(&map);
         if place == Place::Lost || is_full {
             return false;
         }

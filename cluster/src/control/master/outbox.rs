@@ -6,6 +6,7 @@
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::time::Duration;
 
+use gristmill_engine::knob;
 use gristmill_proto::internal::v1 as wire;
 use gristmill_proto::internal::v1::command::Action;
 use gristmill_proto::internal::v1::task_change::What;
@@ -103,7 +104,7 @@ impl Outbox {
         let (mut batch, mut bytes) = (Vec::new(), 0);
         while let Some(change) = self.changes.front() {
             bytes += change.encoded_len() + 8;
-            if !batch.is_empty() && (bytes > BATCH_BYTES || batch.len() == CHANGES) {
+            if !batch.is_empty() && (bytes > knob!(BATCH_BYTES, 1, 512) || batch.len() == CHANGES) {
                 break;
             }
             batch.extend(self.changes.pop_front());

@@ -3,6 +3,7 @@
 
 use std::collections::BTreeSet;
 
+use gristmill_engine::knob;
 use gristmill_proto::internal::v1 as wire;
 use gristmill_proto::internal::v1::failure::Cause;
 use gristmill_proto::internal::v1::task_change::What;
@@ -228,7 +229,7 @@ impl Master {
             if self.fleet.get(id).is_none_or(|worker| worker.waiting_since.is_none()) {
                 continue;
             }
-            let segments = self.new_segments(id, MAX_PLACES).collect();
+            let segments = self.new_segments(id, knob!(MAX_PLACES, 1, 4)).collect();
             if let Some(answer) = self.fleet.take_answer(id, self.now.mono) {
                 self.answer(id, wire::PollAnswer { segments, ..answer });
             }

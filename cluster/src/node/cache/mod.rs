@@ -11,6 +11,7 @@ use std::collections::BTreeMap;
 use std::ops::Range;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 
+use gristmill_engine::knob;
 use gristmill_proto::internal::v1 as wire;
 use gristmill_raft::runtime::AsyncRuntime;
 
@@ -82,7 +83,7 @@ impl Entries {
     /// Removes unused objects until there is room for one of `bytes` below `limit`, and returns their files.
     fn make_room(&mut self, bytes: u64, limit: u64) -> Vec<String> {
         let mut files = Vec::new();
-        while self.bytes().saturating_add(bytes) > limit || self.entries.len() >= MAX_OBJECTS {
+        while self.bytes().saturating_add(bytes) > limit || self.entries.len() >= knob!(MAX_OBJECTS, 1, 8) {
             let Some(entry) = self.remove_oldest(|_| true) else { break };
             files.extend(entry.file);
         }
@@ -146,7 +147,7 @@ impl<Rt: AsyncRuntime> Cache<Rt> {
         let files = {
             let mut kept = self.lock();
             let is_own = |entry: &Entry| entry.file.is_none();
-            if kept.entries.values().filter(|entry| is_own(entry)).count() >= MAX_OWN_PARTS {
+            if kept.entries.values().filter(|entry| is_own(entry)).count() >= knob!(MAX_OWN_PARTS, 1, 4) {
                 kept.remove_oldest(is_own);
             }
             let files = kept.make_room(len as u64, self.limit);
@@ -263,7 +264,7 @@ async fn write<E: Env>(env: &E, name: &Name, len: u64, file: &str) -> Result<Arc
     let on_scratch = |e: scratch::Error| Error::new(Kind::Scratch, e.to_string());
     let mut spool = Spool::create(env, file.to_string()).await.map_err(on_scratch)?;
     while spool.len() < len {
-        let bytes = env.store().get(name, spool.len()..len.min(spool.len() + store::READ)).await?;
+        let bytes = env.store().get(name, spool.len()..len.min(spool.len() + knob!(store::READ, input / 16))).await?;
         if bytes.is_empty() {
             return Err(objects::changed(name));
         }

@@ -9,6 +9,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::Bytes;
+use gristmill_engine::knob;
 use gristmill_proto::internal::v1 as wire;
 use gristmill_proto::internal::v1::command::Action;
 use gristmill_proto::internal::v1::reply::Outcome;
@@ -224,7 +225,7 @@ impl<E: MasterEnv> MasterNode<E> {
         let mut bytes = 0;
         let has_room = |(_, status): &&(u64, api::JobStatus)| {
             bytes += prost::Message::encoded_len(status);
-            bytes <= MAX_PAGE_BYTES
+            bytes <= knob!(MAX_PAGE_BYTES, 1, 2048)
         };
         let size = found.iter().take(size).take_while(has_room).count().max(1);
         let more = found.len() > size;

@@ -6,6 +6,7 @@ use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
 use bytes::Bytes;
+use gristmill_engine::knob;
 use gristmill_proto::internal::v1 as wire;
 use gristmill_proto::internal::v1::command::Action;
 use gristmill_proto::v1 as api;
@@ -58,7 +59,7 @@ impl Events {
 
     /// Takes as many events as fit into one command.
     fn take(&mut self, now_ms: u64) -> Vec<api::AuditEvent> {
-        let some = self.waiting.len().min(MAX_BATCH);
+        let some = self.waiting.len().min(knob!(MAX_BATCH, 1, 4));
         let mut all: Vec<_> = self.waiting.drain(..some).collect();
         let times = std::mem::take(&mut self.left_out);
         if times > 0 {
@@ -136,7 +137,7 @@ impl<E: MasterEnv> MasterNode<E> {
                 file.map_err(|e| unreadable(store::Error::new(Kind::Corrupt, format!("cannot decode {name}: {e}"))))?;
             return Ok(file.events.into_iter().filter(|event| event.id >= from).collect());
         }
-        Ok(state.access().events_from(from).take(AUDIT_FILE).map(|event| (**event).clone()).collect())
+        Ok(state.access().events_from(from).take(knob!(AUDIT_FILE, 4, 16)).map(|event| (**event).clone()).collect())
     }
 }
 
@@ -177,10 +178,11 @@ impl<E: MasterEnv> Inner<E> {
     /// Moves the oldest events from the state to the store once the state has too many.
     pub(super) async fn archive_audit(self: &Arc<Self>) {
         let state = self.state();
-        if state.access().events() < AUDIT / 2 {
+        if state.access().events() < knob!(AUDIT / 2, 8, 32) {
             return;
         }
-        let events: Vec<_> = state.access().events_from(0).take(AUDIT_FILE).map(|event| (**event).clone()).collect();
+        let events: Vec<_> =
+            state.access().events_from(0).take(knob!(AUDIT_FILE, 4, 16)).map(|event| (**event).clone()).collect();
         let Some(upto) = events.last().map(|event| event.id) else { return };
         let name = format!("{}{upto:020}", commit::audit(state.cluster()));
         let file = Arc::new(wire::AuditFile { events }.encode_to_vec());

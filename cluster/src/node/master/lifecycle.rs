@@ -6,6 +6,7 @@ use std::collections::BTreeSet;
 use std::sync::Arc;
 
 use futures_util::stream::{self, StreamExt as _, TryStreamExt as _};
+use gristmill_engine::knob;
 use gristmill_proto::internal::v1 as wire;
 use gristmill_proto::v1::{JobError, Phase, job_error::Reason};
 use gristmill_raft::runtime::AsyncRuntime as _;
@@ -127,7 +128,7 @@ impl<E: MasterEnv> Operations<E> {
             )));
         }
         let options = spec::options(&job.spec, PLANNING_MEMORY).map_err(arguments)?;
-        let target = if job.spec.map_task_bytes == 0 { TASK_BYTES } else { job.spec.map_task_bytes };
+        let target = if job.spec.map_task_bytes == 0 { knob!(TASK_BYTES, input / 16) } else { job.spec.map_task_bytes };
         let (mut listing, env) = (spec::listing(file), self.env.clone());
         self.detect_contents(&mut listing, &options, target).await;
         let (planning, slots) = (options.clone(), task_size::slots(&job.spec, &self.state()));

@@ -8,6 +8,7 @@ use std::sync::atomic::{AtomicU32, AtomicU64, Ordering::Relaxed};
 use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
+use gristmill_engine::knob;
 use gristmill_proto::internal::v1 as wire;
 use gristmill_proto::internal::v1::assignment::Kind;
 use gristmill_proto::internal::v1::failure::Cause;
@@ -314,7 +315,7 @@ impl<E: Env> Inner<E> {
         let (name, number, maps) = (assignment.job_name.clone(), task.partition, assignment.maps);
         let id = number_of(task);
         // Such jobs have few, large tasks (`task_size`), so no other task may be left for an idle slot.
-        let borrows = job.folds_to_few_keys() && bytes > TASK_BYTES;
+        let borrows = job.folds_to_few_keys() && bytes > knob!(TASK_BYTES, input / 16);
         let work = move |exec: &dyn Exec| {
             let which = TaskInfo { job: &name, number, attempt: id, maps, reduces: parts, keep: false };
             let task =
@@ -428,7 +429,7 @@ impl<E: Env> Inner<E> {
         });
         let (made, extras) = self.reporting_fetched(made).await.ok_or_else(panicked)?.map_err(of_engine)?;
         self.log_spilled(controls, made.spilled_runs);
-        if OVERLAPPED_PARTS.contains(&made.bytes) {
+        if (knob!(OVERLAPPED_PARTS.start, 0, 64)..OVERLAPPED_PARTS.end).contains(&made.bytes) {
             controls.only_waits.store(true, Relaxed);
             self.has_report.raise();
         }

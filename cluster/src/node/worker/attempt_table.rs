@@ -8,6 +8,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::atomic::{AtomicBool, AtomicU32, Ordering::Relaxed};
 use std::sync::{Arc, Mutex, PoisonError};
 
+use gristmill_engine::knob;
 use gristmill_proto::internal::v1 as proto;
 use prost::Message as _;
 
@@ -137,7 +138,7 @@ impl AttemptTable {
         });
         let (mut running, mut reports, mut bytes) = (Vec::from_iter(running), Vec::new(), 0);
         for report in self.reports.values() {
-            if reports.len() < MAX_REPORTS && bytes < REPORTS_BYTES {
+            if reports.len() < knob!(MAX_REPORTS, 1, 2) && bytes < REPORTS_BYTES {
                 bytes += report.encoded_len();
                 reports.push(report.clone());
             } else if !matches!(report.end, Some(proto::task_report::End::Moved(_))) {

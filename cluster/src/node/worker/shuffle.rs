@@ -13,6 +13,7 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use futures_util::{StreamExt as _, stream};
+use gristmill_engine::knob;
 use gristmill_proto::internal::v1 as wire;
 use gristmill_raft::net::BoxStream;
 use gristmill_raft::runtime::AsyncRuntime;
@@ -198,7 +199,7 @@ impl<E: Env> Inner<E> {
         let mut have: BTreeMap<u32, Fetched> = BTreeMap::new();
         let mut tries: BTreeMap<(String, u64), u32> = BTreeMap::new();
         let lanes = Lanes::new(&paths::attempt(task));
-        let mut room = MAX_IN_PLACE / self.options.slots.max(1) as usize;
+        let mut room = knob!(MAX_IN_PLACE, 0, 4) / self.options.slots.max(1) as usize;
         loop {
             if controls.stop.load(Relaxed) {
                 return Err(GatherError::Stopped);
@@ -215,7 +216,11 @@ impl<E: Env> Inner<E> {
             let batches = wanted.into_iter().flat_map(|((address, worker), places)| {
                 let batch = |places: &[wire::SegmentPlace]| (address.clone(), worker, places.to_vec());
                 places
-                    .chunks(if address.is_empty() { MAX_STORED_SEGMENTS } else { MAX_SEGMENTS })
+                    .chunks(if address.is_empty() {
+                        knob!(MAX_STORED_SEGMENTS, 1, 2)
+                    } else {
+                        knob!(MAX_SEGMENTS, 1, 3)
+                    })
                     .map(batch)
                     .collect::<Vec<_>>()
             });
@@ -226,7 +231,7 @@ impl<E: Env> Inner<E> {
                     (address, worker, places, result)
                 })
                 .collect();
-            let mut running = stream::iter(fetches).buffer_unordered(MAX_REQUESTS);
+            let mut running = stream::iter(fetches).buffer_unordered(knob!(MAX_REQUESTS, 1, 2));
             let mut pause = false;
             while let Some((address, worker, places, result)) = running.next().await {
                 let FetchResult { fetched, missing, trouble } = result?;

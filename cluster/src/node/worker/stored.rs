@@ -3,6 +3,7 @@
 
 use std::sync::atomic::Ordering::Relaxed;
 
+use gristmill_engine::knob;
 use gristmill_proto::internal::v1 as wire;
 use gristmill_proto::internal::v1::failure::Cause;
 
@@ -66,7 +67,7 @@ impl<E: Env> Inner<E> {
         let mut digester = Digester::default();
         let (mut from, end) = (slot.offset, slot.offset.saturating_add(slot.length));
         while from < end {
-            let range = from..end.min(from + READ);
+            let range = from..end.min(from + knob!(READ, input / 16));
             let bytes = objects::patiently::<E::Rt, _, _>(|| self.env.store().get(name, range.clone())).await;
             let bytes = bytes.map_err(of_store)?;
             if bytes.is_empty() {

@@ -8,6 +8,7 @@
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
+use gristmill_engine::knob;
 use gristmill_proto::internal::v1 as wire;
 use gristmill_proto::v1::LogLine;
 use gristmill_raft::runtime::AsyncRuntime;
@@ -50,7 +51,7 @@ impl TaskLog {
         for line in text.lines() {
             let line = &line[..line.floor_char_boundary(LINE_BYTES)];
             let kind = usize::from(line.starts_with(NOTE));
-            if buffer.bytes[kind] + line.len() > LOG_BYTES {
+            if buffer.bytes[kind] + line.len() > knob!(LOG_BYTES, 16, 256) {
                 buffer.left_out += 1;
                 continue;
             }

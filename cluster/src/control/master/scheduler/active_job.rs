@@ -6,6 +6,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::Bytes;
+use gristmill_engine::knob;
 use gristmill_proto::internal::v1 as wire;
 use gristmill_proto::internal::v1::assignment::Kind;
 use gristmill_proto::v1::Phase;
@@ -328,7 +329,7 @@ impl ActiveJob {
         }
         if self.record.maps_missing() == 0 || (rules.early_reducers && self.may_start_reducers()) {
             let may_run = |part: &u32| !self.avoids(Stage::Reduce, *part, worker, rules);
-            if let Some(part) = self.reduces_wait.iter().copied().take(MAX_SEARCHED).find(may_run) {
+            if let Some(part) = self.reduces_wait.iter().copied().take(knob!(MAX_SEARCHED, 1, 2)).find(may_run) {
                 return Some(task(Stage::Reduce, part));
             }
         }

@@ -5,6 +5,8 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
+use gristmill_engine::knob;
+
 /// Maximum number of objects, and of tasks of each object, that are searched for a task that may run on a worker.
 const MAX_SEARCHED: usize = 16;
 
@@ -87,9 +89,11 @@ impl MapQueue {
     /// Takes a task for which `may_run` returns true, preferably one that reads an object in `cached`.
     pub(super) fn take(&mut self, cached: impl Iterator<Item = u64>, may_run: impl Fn(u32) -> bool) -> Option<u32> {
         let object = |number: &u32| self.objects.get(*number as usize);
-        let first = |object: &Object| object.waiting.iter().take(MAX_SEARCHED).copied().find(|map| may_run(*map));
+        let first =
+            |object: &Object| object.waiting.iter().take(knob!(MAX_SEARCHED, 1, 2)).copied().find(|map| may_run(*map));
         let mut cached = cached.filter_map(|tag| self.by_tag.get(&tag)).filter_map(object).filter_map(first);
-        let least_assigned = || self.order.iter().take(MAX_SEARCHED).filter_map(|(_, n)| object(n)).find_map(first);
+        let least_assigned =
+            || self.order.iter().take(knob!(MAX_SEARCHED, 1, 2)).filter_map(|(_, n)| object(n)).find_map(first);
         let map = cached.next().or_else(least_assigned)?;
         self.remove(map);
         let (number, object) = self.object(map)?;

@@ -13,6 +13,7 @@ use crate::auth::random_token;
 use crate::auth::token::{self, Claims, Refusal, Verified};
 use crate::control::rights::Principal;
 use crate::control::state::State;
+use gristmill_engine::knob;
 
 /// Maximum number of verified tokens in each of two generations.
 const MAX_TOKENS: usize = 20_000;
@@ -44,7 +45,7 @@ impl VerifiedTokens {
     }
 
     fn put(&mut self, digest: [u8; 32], verified: Verified) {
-        if self.new.len() >= MAX_TOKENS {
+        if self.new.len() >= knob!(MAX_TOKENS, 1, 4) {
             self.old = std::mem::take(&mut self.new);
         }
         self.new.insert(digest, verified);
