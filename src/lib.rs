@@ -72,8 +72,10 @@ pub use clap;
 pub use gristmill_engine::app::{
     App, ByteSet, Bytes, Chunk, Emit, Fixed, Format, InputId, Output, Shuffle, Value, Values,
 };
+pub use gristmill_engine::dataset::{Dataset, read_csv, read_json, read_parquet, read_text};
+pub use gristmill_engine::error::Error;
 pub use gristmill_engine::registry::Entry;
-pub use gristmill_engine::{apps, chain};
+pub use gristmill_engine::{apps, chain, dataset};
 #[cfg(feature = "cluster")]
 #[doc(hidden)]
 pub use gristmill_server as cluster;

@@ -9,6 +9,7 @@ use std::ops::Range;
 
 use crate::app::{Bytes, Chunk, Format, Value};
 use crate::chain::{Table, slices};
+use crate::dataset::binary;
 use crate::exec::Inline;
 use crate::format::json::Relined;
 use crate::mem::isa::Isa;
@@ -44,6 +45,13 @@ pub fn dataset(bytes: &[u8]) -> Option<Vec<(Pair, Vec<Numbered>)>> {
     let (lookup, owned) = (table.typed::<(u8, Bytes)>(), |(n, bytes): (u8, &[u8])| (n, bytes.to_vec()));
     let found = |(key, value): (&[u8], _)| ((key.to_vec(), owned(value)), lookup.all(key).map(owned).collect());
     Some(lookup.iter().map(found).collect())
+}
+
+/// Decodes the bytes as a typed record with every kind of value, and encodes it again; `None` if they are no such record.
+pub fn record(bytes: &[u8]) -> Option<Vec<u8>> {
+    type Record = Vec<Result<(String, Option<char>, bool, i16), (f32, std::ffi::CString, Vec<u128>)>>;
+    let (record, mut again): (Record, _) = (binary::decode(bytes).ok()?, Vec::new());
+    binary::encode(&record, &mut again).ok().map(|()| again)
 }
 
 /// JSON of any layout as JSON Lines; `None` if its strings or brackets do not end.

@@ -19,6 +19,7 @@ pub mod codec;
 mod combine;
 mod compat;
 pub mod convert;
+pub mod dataset;
 pub mod error;
 pub mod exec;
 pub mod format;

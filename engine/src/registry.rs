@@ -12,6 +12,7 @@ use clap::{Arg, ArgMatches, Args, Command, FromArgMatches as _, value_parser};
 use crate::app::App;
 use crate::chain::{Chain, ChainFlags};
 use crate::convert::{self, RowFlags};
+use crate::dataset::{Dataset, DatasetFlags, Item};
 use crate::graph::Pass;
 use crate::job::{AppJob, Job};
 
@@ -59,8 +60,17 @@ impl Entry {
         Self::with(name, move |flags: ChainFlags<F>| {
             let mut chain = Chain::default();
             build(flags.own, &mut chain);
-            chain.into_job(flags.passes.pass)
+            Arc::new(chain).into_job(flags.passes.pass)
         })
+    }
+
+    /// An app whose result is the [`Dataset`] that `build` returns. `F` has its flags and its help, as for [`Entry::new`], or
+    /// is `()`. What the dataset reads are names of inputs, whose files users give with `--input NAME=INPUT`.
+    pub fn dataset<F: Args + 'static, T: Item + ?Sized>(
+        name: &'static str,
+        build: impl Fn(F) -> Dataset<T> + Send + Sync + 'static,
+    ) -> Self {
+        Self::with(name, move |flags: DatasetFlags<F>| build(flags.own).job(flags.format, flags.pass))
     }
 
     /// An app whose flags name its code, which is shipped with the job. `named` lists all files that tasks need.
@@ -149,6 +159,13 @@ impl Entry {
     /// Whether the app's code is shipped with the job.
     pub fn brings_code(&self) -> bool {
         self.named.is_some()
+    }
+}
+
+/// The app `dataset`, without flags.
+impl<T: Item + ?Sized> From<Dataset<T>> for Entry {
+    fn from(dataset: Dataset<T>) -> Self {
+        Self::dataset("dataset", move |()| dataset.clone())
     }
 }
 

@@ -60,7 +60,7 @@ fn no_folder_has_more_than_20_sources() {
 
 /// The modules of the engine. Each may use only those before it.
 const LAYERS: &str = "sync sizes shrink knob exec mem value scratch error codec format row stats output app reduce graph options report \
-    input sort combine spill pipeline task job steps convert runner chain registry apps bench fuzz compat lib";
+    input sort combine spill pipeline task job steps convert runner chain dataset registry apps bench fuzz compat lib";
 
 #[test]
 fn imports_of_the_engine_point_one_way() {

@@ -8,7 +8,6 @@
 
 mod probes;
 mod report;
-mod results;
 mod sample;
 mod trial;
 mod varied;
@@ -118,7 +117,7 @@ struct Outcome {
 impl Outcome {
     fn differs_from(&self, other: &Self) -> bool {
         match (&self.output, &other.output) {
-            (Ok(own), Ok(other)) => !results::are_same(own, other),
+            (Ok(own), Ok(other)) => !gristmill_engine::job::results::are_same(own, other),
             (own, other) => own.is_ok() != other.is_ok(),
         }
     }

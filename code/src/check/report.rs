@@ -4,8 +4,8 @@ use gristmill_engine::sizes::counted;
 
 use super::Outcome;
 use super::probes::Probe;
-use super::results::only_in;
 use super::sample::{Record, Sample, cuts};
+use gristmill_engine::job::results::only_in;
 
 /// Maximum lines of the input and of each result, and maximum characters of a line.
 const MAX_LINES: usize = 10;

@@ -8,7 +8,7 @@ use crate::app::Format;
 use crate::error::Error;
 use crate::input::Input;
 use crate::job::map_only::MapJob;
-use crate::job::{Context, Job, Options, Plan, Report, Target};
+use crate::job::{Context, Job, Mistake, Options, Plan, Report, Target};
 use crate::steps::flags::{InputFlags, PassFlags};
 use crate::steps::local::LocalJob;
 use crate::steps::{Graph, Pass, Steps};
@@ -26,8 +26,8 @@ pub(crate) struct ChainFlags<F: clap::Args> {
 
 impl Chain {
     /// The job of all steps, or of one pass.
-    pub(crate) fn into_job(self, pass: Option<Pass>) -> Result<Box<dyn Job>, String> {
-        let (graph, chain) = (self.graph()?, Arc::new(self));
+    pub(crate) fn into_job(self: Arc<Self>, pass: Option<Pass>) -> Result<Box<dyn Job>, String> {
+        let (graph, chain) = (self.graph()?, self);
         match pass {
             Some(pass) => chain.job(&pass),
             None => Ok(Box::new(ChainJob { chain, graph })),
@@ -66,6 +66,10 @@ impl Job for ChainJob {
 
     fn steps(&self, _: &Options, _: &Context<'_>) -> Result<Option<Steps>, Error> {
         Ok(Some(self.all_steps()))
+    }
+
+    fn audit(&self, inputs: &[Vec<Input>], options: &Options, context: &Context<'_>) -> Result<Vec<Mistake>, Error> {
+        self.chain.audit(inputs, options, context)
     }
 
     fn graph(&self) -> Option<Graph> {

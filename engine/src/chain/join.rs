@@ -59,7 +59,7 @@ impl Chain {
 }
 
 /// The matches, or one `None` if there are none.
-fn or_none<T>(mut matches: impl Iterator<Item = T>) -> impl Iterator<Item = Option<T>> {
+pub(crate) fn or_none<T>(mut matches: impl Iterator<Item = T>) -> impl Iterator<Item = Option<T>> {
     std::iter::once(matches.next()).chain(matches.map(Some))
 }
 

@@ -24,11 +24,12 @@
 //! - `dataset`: the file format of a step's result.
 //! - `apps`: the apps that run the functions on encoded values. `short_bytes` is the value type of one of them.
 //! - `passes`: picks the app and the functions for each pass of [`steps`].
-//! - `job`: the [`Job`] of a whole chain.
+//! - `job`: the [`Job`] of a whole chain. `audit` finds mistakes in its functions.
 
 #![warn(missing_docs)]
 
 mod apps;
+mod audit;
 mod dataset;
 mod group;
 mod job;
@@ -44,7 +45,9 @@ use std::sync::Arc;
 
 pub use group::{Group, GroupIter};
 pub(crate) use job::ChainFlags;
+pub(crate) use join::or_none;
 pub use lookup::Lookup;
+pub(crate) use pairs::WriteRecord;
 pub use pairs::{Pairs, Show};
 pub use rounds::Rounds;
 pub use source::{Dataset, Input, Source};
@@ -67,6 +70,8 @@ pub struct Chain {
     steps: Vec<Code>,
     /// The first mistake that was made while building.
     mistake: Option<String>,
+    /// A chain with the same result and a step for each function, which audits prefer.
+    pub(crate) unfused: Option<Arc<Chain>>,
 }
 
 /// A step and its functions.
@@ -80,6 +85,8 @@ struct Code {
     probes: Vec<Map>,
     result: Type,
     repeat: Option<rounds::Repeat>,
+    /// What messages call its functions, if the user has not named the step.
+    author: Option<String>,
 }
 
 /// What a step does with the pairs of its sources.
@@ -180,9 +187,19 @@ impl Chain {
     }
 
     fn add<V: Show>(&mut self, name: &str, sources: Vec<Untyped>, reducer: Reducer) -> Dataset<V> {
-        let result = Type::of::<V>();
-        self.steps.push(Code { name: name.into(), sources, reducer, probes: Vec::new(), result, repeat: None });
+        let (result, probes) = (Type::of::<V>(), Vec::new());
+        self.steps.push(Code { name: name.into(), sources, reducer, probes, result, repeat: None, author: None });
         Dataset::new(self.steps.len() - 1)
+    }
+
+    /// Sets how a step writes its pairs where they go to no dataset.
+    pub(crate) fn write_as<V>(&mut self, step: Dataset<V>, write: WriteRecord) {
+        self.steps[step.step].result.write = write;
+    }
+
+    /// Sets what messages call the functions of a step.
+    pub(crate) fn attribute<V>(&mut self, step: Dataset<V>, author: String) {
+        self.steps[step.step].author = Some(author);
     }
 
     /// The checked graph of the steps.

@@ -29,6 +29,14 @@ impl<V: Value> Pairs<'_, V> {
         );
     }
 
+    /// Emits the key and the encoded value that `write` appends to an empty buffer. It returns the length of the key.
+    #[inline(always)]
+    pub(crate) fn emit_written<E>(&mut self, write: impl FnOnce(&mut Vec<u8>) -> Result<usize, E>) -> Result<(), E> {
+        let Out { to, buffer } = &mut self.out;
+        buffer.clear();
+        write(buffer).map(|len| to.emit(&buffer[..len], &buffer[len..]))
+    }
+
     /// Adds to a counter of the job.
     pub fn count(&mut self, counter: &'static str, n: u64) {
         self.out.to.sink.count(counter, n);
@@ -158,18 +166,25 @@ pub(super) fn is_valid<V: Value>(bytes: &[u8]) -> bool {
     V::decode(bytes).is_some()
 }
 
+/// Appends a key and its encoded value to a part, as a whole record.
+pub(crate) type WriteRecord = fn(&[u8], &[u8], &mut Vec<u8>);
+
 /// The type of the values in a step's result.
 #[derive(Clone, Copy)]
 pub(super) struct Type {
     pub(super) is_valid: IsValid,
-    show: fn(&[u8], &mut Vec<u8>),
+    pub(super) write: WriteRecord,
 }
 
 impl Type {
     pub(super) fn of<V: Show>() -> Self {
         Self {
             is_valid: is_valid::<V>,
-            show: |bytes, line| V::decode(bytes).into_iter().for_each(|v| V::show(v, line)),
+            write: |key, value, line| {
+                line.extend_from_slice(key);
+                V::decode(value).into_iter().for_each(|value| V::show(value, line));
+                line.push(b'\n');
+            },
         }
     }
 }
@@ -223,11 +238,7 @@ struct Written<'w, 'o> {
 impl Sink for Written<'_, '_> {
     fn emit(&mut self, key: &[u8], value: &[u8]) {
         if let Writer::Text(of) = self.writer {
-            self.output.whole_record(|part| {
-                part.extend_from_slice(key);
-                (of.show)(value, part);
-                part.push(b'\n');
-            });
+            self.output.whole_record(|part| (of.write)(key, value, part));
         }
     }
 

@@ -80,6 +80,11 @@ impl<V: Value> Source<V> {
     fn new(origin: Origin, map: Option<Map>, lookup: Option<usize>) -> Self {
         Self { untyped: Untyped { origin, map, lookup, is_valid: pairs::is_valid::<V> }, values: PhantomData }
     }
+
+    /// The same pairs, whose values are encodings of `W`.
+    pub(crate) fn retyped<W: Value>(self) -> Source<W> {
+        Source::new(self.untyped.origin, self.untyped.map, self.untyped.lookup)
+    }
 }
 
 /// The pairs of a dataset as they are.

@@ -41,6 +41,11 @@ pub type Build =
     Arc<dyn Fn(Rows, Option<Pass>) -> Result<(Box<dyn Job>, &'static [&'static str]), String> + Send + Sync>;
 
 impl RowFlags {
+    /// The flags of a job that has only an output format, if any.
+    pub(crate) fn writing(format: Option<OutputFormat>) -> Self {
+        Self { columns: Vec::new(), format, empty_columns: Vec::new() }
+    }
+
     /// Whether the job has an output format.
     pub fn converts(&self) -> bool {
         self.format.is_some()

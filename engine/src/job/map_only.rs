@@ -3,6 +3,7 @@
 
 use std::sync::Arc;
 
+use super::audit::Sample;
 use super::local;
 use super::tasks::Tasks;
 use crate::app::Format;
@@ -10,7 +11,7 @@ use crate::error::Error;
 use crate::input::Input;
 use crate::input::decode::ReadOptions;
 use crate::input::load::{Access, Sources};
-use crate::job::{Context, Job, Options, Plan, Report, Target};
+use crate::job::{Context, Job, Mistake, Options, Plan, Report, Target};
 use crate::output::side_files::OnScratch;
 use crate::pipeline::{MapChunk, MappingPolicy, Shared};
 use crate::scratch::{Folder, Scratch};
@@ -54,7 +55,7 @@ impl MapJob {
 
 /// Bytes of a chunk, so that even a small input keeps all threads busy.
 pub(crate) fn even_chunk(input_bytes: u64) -> usize {
-    (input_bytes / SMALL_CHUNKS).clamp(MIN_CHUNK, Options::default().chunk as u64) as usize
+    (input_bytes / SMALL_CHUNKS).max(MIN_CHUNK).min(Options::default().chunk as u64) as usize
 }
 
 /// Whether several threads may work on one part. A chunk's output then waits for the chunks before it, so the input must
@@ -87,6 +88,12 @@ impl Job for MapJob {
             shares_parts(&sources),
         )?;
         output.publish(app, Vec::new(), done, context)
+    }
+
+    fn audit(&self, inputs: &[Vec<Input>], options: &Options, context: &Context<'_>) -> Result<Vec<Mistake>, Error> {
+        Sample { inputs: &inputs.concat(), format: self.format(options), options, context }
+            .audit_map(&self.map)
+            .map(Vec::from_iter)
     }
 
     fn writes_only_parts(&self) -> bool {

@@ -1,10 +1,14 @@
 //! Jobs as callers run them: the trait [`Job`], which hides the type of the app. [`tasks`] is what a cluster
 //! needs of a job. `local` runs an app on this machine, and `map_only` is the job of native code without a shuffle.
+//! `audit` finds mistakes in the functions of an app, and `results` compares two outputs.
 
+mod audit;
 mod compat;
 pub(crate) mod local;
 pub(crate) mod map_only;
 pub(crate) mod memory_dataset;
+#[doc(hidden)]
+pub mod results;
 pub mod tasks;
 
 use std::io::Write;
@@ -21,6 +25,7 @@ pub use crate::report::*;
 use crate::row::{NO_ROWS, OutputFormat, Rows};
 use crate::scratch::Scratch;
 use crate::task::{self, MapOutput, MapTask, Object, Objects, PartOutput, ReduceTask, TaskPlan};
+pub use audit::Mistake;
 #[doc(hidden)]
 pub use compat::SoFar;
 use memory_dataset::MemoryDataset;
@@ -74,6 +79,15 @@ pub trait Job: Send + Sync {
         target: Target,
         context: &Context<'_>,
     ) -> Result<Report, Error>;
+
+    /// Looks for functions in Rust that break the rules of [`App`], so that the job has two results. Ends at the first
+    /// certain mistake. `inputs` has the files of each input of the job. All pairs are held in memory, and mapped several times.
+    ///
+    /// # Errors
+    /// Fails if an input cannot be read, or a step fails.
+    fn audit(&self, _inputs: &[Vec<Input>], _: &Options, _: &Context<'_>) -> Result<Vec<Mistake>, Error> {
+        Ok(Vec::new())
+    }
 
     /// How the job runs on a cluster. `None` for a job with steps, whose passes have the tasks.
     fn tasks(&self) -> Option<&dyn Tasks> {
@@ -198,6 +212,13 @@ impl<J: OfApp> Job for J {
         context: &Context<'_>,
     ) -> Result<Report, Error> {
         local::run(self.parts(), app, inputs, options, target, context)
+    }
+
+    fn audit(&self, inputs: &[Vec<Input>], options: &Options, context: &Context<'_>) -> Result<Vec<Mistake>, Error> {
+        let format = options.format.unwrap_or(self.app().format());
+        let found = audit::Sample { inputs: &inputs.concat(), format, options, context }.audit(self.app())?;
+        let named = |function| format!("{function} of {}", std::any::type_name::<J::App>());
+        Ok(Vec::from_iter(found.map(|found| Mistake { function: named(found.function), ..found })))
     }
 
     fn writes_only_parts(&self) -> bool {

@@ -11,7 +11,7 @@ use crate::exec::Exec;
 use crate::format::records::DAMAGED;
 use crate::input::Input;
 use crate::job::tasks::Tasks;
-use crate::job::{Context, Job, Options, Plan, Report, Target};
+use crate::job::{Context, Job, Mistake, Options, Plan, Report, Target};
 use crate::scratch::{Mapping, Scratch};
 use crate::task::{MapOutput, MapTask, Object, Objects, PartOutput, Range, ReduceTask, TaskPlan};
 
@@ -54,6 +54,18 @@ impl LookupJob {
             .ok_or_else(|| Error::Open { name: "the pairs to look up".into(), source: io::Error::other(DAMAGED) })
     }
 
+    /// The job with its table, and the inputs that it maps.
+    fn for_inputs(
+        &self,
+        inputs: Vec<Input>,
+        options: &Options,
+        context: &Context<'_>,
+    ) -> Result<(Box<dyn Job>, Vec<Input>), Error> {
+        let (parts, inputs): (Vec<_>, Vec<_>) = inputs.into_iter().partition(|input| self.is_looked_up(&input.name()));
+        let parts = parts.iter().map(|part| (part.name().to_string(), part.map()));
+        Ok((self.load(parts, options, context)?, inputs))
+    }
+
     /// The job with its table, and the ranges that a task maps.
     fn for_task(
         &self,
@@ -89,9 +101,13 @@ impl Job for LookupJob {
         target: Target,
         context: &Context<'_>,
     ) -> Result<Report, Error> {
-        let (parts, inputs): (Vec<_>, Vec<_>) = inputs.into_iter().partition(|input| self.is_looked_up(&input.name()));
-        let parts = parts.iter().map(|part| (part.name().to_string(), part.map()));
-        self.load(parts, options, context)?.run(app, inputs, options, target, context)
+        let (job, inputs) = self.for_inputs(inputs, options, context)?;
+        job.run(app, inputs, options, target, context)
+    }
+
+    fn audit(&self, inputs: &[Vec<Input>], options: &Options, context: &Context<'_>) -> Result<Vec<Mistake>, Error> {
+        let (job, inputs) = self.for_inputs(inputs.concat(), options, context)?;
+        job.audit(&[inputs], options, context)
     }
 
     fn writes_only_parts(&self) -> bool {

@@ -4,7 +4,7 @@
 //! `world` creates inputs and runs jobs, `naive` is the oracle, `apps` are the test apps. Tests are in `jobs` (random
 //! inputs and configurations), `spills`, `hostile` (keys that collide), `parts` (apps that partition keys themselves),
 //! `failures`, `builtin` (the built-in apps), `contents` (compressed and encoded inputs), `turns` (threads that
-//! share a compressed file), `many_keys`, `tasks` (jobs divided into tasks), `code` (user code), `chains` (steps in Rust) and `heavy` (reported keys
+//! share a compressed file), `many_keys`, `tasks` (jobs divided into tasks), `code` (user code), `chains` (steps in Rust), `datasets` (typed jobs) and `heavy` (reported keys
 //! with the most values). `GRISTMILL_CASES` multiplies the number of random cases.
 
 #![expect(clippy::disallowed_methods, clippy::disallowed_types, reason = "tests make files")]
@@ -35,6 +35,7 @@ mod builtin;
 mod chains;
 mod code;
 mod contents;
+mod datasets;
 mod failures;
 mod heavy;
 mod hostile;

@@ -10,12 +10,12 @@ const TOLERANCE: f64 = 1e-9;
 const ROUNDED_DIGITS: usize = 3;
 
 /// Whether two outputs have the same lines.
-pub(super) fn are_same(first: &str, second: &str) -> bool {
+pub fn are_same(first: &str, second: &str) -> bool {
     first == second || (first.lines().count() == second.lines().count() && only_in(first, second).next().is_none())
 }
 
 /// The lines of `own` that have no counterpart in `other`.
-pub(super) fn only_in<'o>(own: &'o str, other: &str) -> impl Iterator<Item = &'o str> + use<'o> {
+pub fn only_in<'o>(own: &'o str, other: &str) -> impl Iterator<Item = &'o str> + use<'o> {
     let mut counts = BTreeMap::<&str, usize>::new();
     other.lines().for_each(|line| *counts.entry(line).or_default() += 1);
     let mut is_matched = |line: &str| counts.get_mut(line).filter(|n| **n > 0).map(|n| *n -= 1).is_some();

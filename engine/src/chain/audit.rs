@@ -1,0 +1,83 @@
+//! Audits the functions of a chain: runs its passes, and [audits](Job::audit) each over its own input first.
+
+use std::sync::{Arc, Mutex};
+
+use super::Chain;
+use crate::error::Error;
+use crate::input::Input;
+use crate::job::{Context, Job, Mistake, Options, Plan, Report, Target};
+use crate::steps::local::LocalJob;
+use crate::steps::{Pass, Steps, Writes};
+use crate::sync::lock;
+
+impl Chain {
+    /// See [`Job::audit`].
+    pub(super) fn audit(
+        self: &Arc<Self>,
+        inputs: &[Vec<Input>],
+        options: &Options,
+        context: &Context<'_>,
+    ) -> Result<Vec<Mistake>, Error> {
+        // That fails if the chain has too many steps, or records that cannot be stored.
+        if let Some(Ok(found)) = self.unfused.as_ref().map(|unfused| unfused.audit(inputs, options, context)) {
+            return Ok(found);
+        }
+        let (graph, found) = (self.graph().map_err(Error::Usage)?, Arc::<Mutex<Vec<Mistake>>>::default());
+        let (chain, shared) = (self.clone(), found.clone());
+        let job = move |pass: &Pass| -> Result<Box<dyn Job>, String> {
+            Ok(Box::new(Audited {
+                job: chain.job(pass)?,
+                chain: chain.clone(),
+                pass: pass.clone(),
+                found: shared.clone(),
+            }))
+        };
+        let steps = &Steps { graph, job: Box::new(job), flags: Vec::new() };
+        let job = LocalJob { app: "audit", steps, inputs: inputs.to_vec(), options, keep: None };
+        let done = job.run(Target::Writer(Box::new(std::io::sink())), context);
+        let found = std::mem::take(&mut *lock(&found));
+        if found.last().is_some_and(|last| last.is_certain) { Ok(found) } else { done.map(|_| found) }
+    }
+}
+
+/// The job of a pass, which is audited before it runs.
+struct Audited {
+    job: Box<dyn Job>,
+    chain: Arc<Chain>,
+    pass: Pass,
+    found: Arc<Mutex<Vec<Mistake>>>,
+}
+
+impl Job for Audited {
+    fn plan(&self, inputs: &[Input], options: &Options, threads: usize) -> Result<Plan, Error> {
+        self.job.plan(inputs, options, threads)
+    }
+
+    fn run(
+        &self,
+        app: &str,
+        inputs: Vec<Input>,
+        options: &Options,
+        target: Target,
+        context: &Context<'_>,
+    ) -> Result<Report, Error> {
+        let as_text = self.chain.job(&Pass { writes: Writes::Kept, ..self.pass.clone() }).map_err(Error::Usage)?;
+        for mut mistake in as_text.audit(std::slice::from_ref(&inputs), options, context)? {
+            let code = &self.chain.steps[self.pass.step];
+            let role = mistake.function.split(' ').next().unwrap_or_default();
+            mistake.function = code.author.clone().unwrap_or_else(|| format!("{role} of step {}", code.name));
+            let (mut found, is_certain) = (lock(&self.found), mistake.is_certain);
+            // The rounds of a step have the same functions.
+            found.retain(|other| other.function != mistake.function);
+            found.push(mistake);
+            if is_certain {
+                return Err(Error::Interrupted);
+            }
+        }
+        self.job.run(app, inputs, options, target, context)
+    }
+
+    fn writes_only_parts(&self) -> bool {
+        self.job.writes_only_parts()
+    }
+}

@@ -1,0 +1,172 @@
+//! Writes the encoding of [`super`].
+
+use std::io::Write;
+
+use serde::ser::{self, Serialize};
+
+use super::{END, ESCAPED, Error, MISMATCH, NEEDS_NAMES};
+
+pub(super) struct Encoder<W> {
+    pub(super) out: W,
+    /// Whether the next value is the whole record.
+    pub(super) is_whole: bool,
+}
+
+type Done = Result<(), Error>;
+
+impl<W: Write> Encoder<W> {
+    /// Only a slice can be full, whose size was measured from the type.
+    #[inline(always)]
+    fn put(&mut self, bytes: &[u8]) -> Done {
+        self.out.write_all(bytes).map_err(|_| MISMATCH)
+    }
+
+    /// Writes the start of a value that has others inside.
+    #[inline(always)]
+    fn open(&mut self, bytes: &[u8]) -> Result<&mut Self, Error> {
+        self.is_whole = false;
+        self.put(bytes).map(|()| self)
+    }
+
+    #[inline(always)]
+    fn variant(&mut self, number: u32) -> Result<&mut Self, Error> {
+        let number = u16::try_from(number).map_err(|_| Error("an enum has more than 65,536 variants".into()))?;
+        self.open(&number.to_be_bytes())
+    }
+}
+
+macro_rules! integers {
+    ($($method:ident: $type:ty),*) => {$(
+        #[inline(always)]
+        fn $method(self, value: $type) -> Done {
+            self.put(&(value ^ <$type>::MIN).to_be_bytes())
+        }
+    )*};
+}
+
+macro_rules! floats {
+    ($($method:ident: $type:ty),*) => {$(
+        #[inline(always)]
+        fn $method(self, value: $type) -> Done {
+            let (bits, sign) = (value.to_bits(), (-0.0 as $type).to_bits());
+            self.put(&(if bits & sign == 0 { bits ^ sign } else { !bits }).to_be_bytes())
+        }
+    )*};
+}
+
+impl<W: Write> ser::Serializer for &mut Encoder<W> {
+    type Ok = ();
+    type Error = Error;
+    type SerializeSeq = Self;
+    type SerializeTuple = Self;
+    type SerializeTupleStruct = Self;
+    type SerializeTupleVariant = Self;
+    type SerializeMap = Self;
+    type SerializeStruct = Self;
+    type SerializeStructVariant = Self;
+
+    integers!(serialize_u8: u8, serialize_u16: u16, serialize_u32: u32, serialize_u64: u64, serialize_u128: u128);
+    integers!(serialize_i8: i8, serialize_i16: i16, serialize_i32: i32, serialize_i64: i64, serialize_i128: i128);
+    floats!(serialize_f32: f32, serialize_f64: f64);
+
+    fn is_human_readable(&self) -> bool {
+        false
+    }
+    fn serialize_bool(self, value: bool) -> Done {
+        self.serialize_u8(value.into())
+    }
+    fn serialize_char(self, value: char) -> Done {
+        self.serialize_u32(value.into())
+    }
+    fn serialize_str(self, text: &str) -> Done {
+        self.serialize_bytes(text.as_bytes())
+    }
+    fn serialize_bytes(self, mut bytes: &[u8]) -> Done {
+        if self.is_whole {
+            return self.put(bytes);
+        }
+        while let Some(at) = memchr::memchr(0, bytes) {
+            self.put(&bytes[..=at])?;
+            self.put(&[ESCAPED])?;
+            bytes = &bytes[at + 1..];
+        }
+        self.put(bytes)?;
+        self.put(&[0, END])
+    }
+    fn serialize_none(self) -> Done {
+        self.put(&[0])
+    }
+    fn serialize_some<T: Serialize + ?Sized>(self, value: &T) -> Done {
+        value.serialize(self.open(&[1])?)
+    }
+    fn serialize_unit(self) -> Done {
+        Ok(())
+    }
+    fn serialize_unit_struct(self, _: &str) -> Done {
+        Ok(())
+    }
+    fn serialize_unit_variant(self, _: &str, number: u32, _: &str) -> Done {
+        self.variant(number).map(drop)
+    }
+    fn serialize_newtype_struct<T: Serialize + ?Sized>(self, _: &str, value: &T) -> Done {
+        value.serialize(self)
+    }
+    fn serialize_newtype_variant<T: Serialize + ?Sized>(self, _: &str, number: u32, _: &str, value: &T) -> Done {
+        value.serialize(self.variant(number)?)
+    }
+    fn serialize_seq(self, _: Option<usize>) -> Result<Self, Error> {
+        self.open(&[])
+    }
+    fn serialize_map(self, _: Option<usize>) -> Result<Self, Error> {
+        self.open(&[])
+    }
+    fn serialize_tuple(self, _: usize) -> Result<Self, Error> {
+        self.open(&[])
+    }
+    fn serialize_tuple_struct(self, _: &str, _: usize) -> Result<Self, Error> {
+        self.open(&[])
+    }
+    fn serialize_struct(self, _: &str, _: usize) -> Result<Self, Error> {
+        self.open(&[])
+    }
+    fn serialize_tuple_variant(self, _: &str, number: u32, _: &str, _: usize) -> Result<Self, Error> {
+        self.variant(number)
+    }
+    fn serialize_struct_variant(self, _: &str, number: u32, _: &str, _: usize) -> Result<Self, Error> {
+        self.variant(number)
+    }
+}
+
+/// Implements a trait of serde for the parts of a value. Each of its methods writes `$before` and a part.
+macro_rules! parts {
+    ($trait:ident, $($method:ident($($name:ty)?) $before:expr),*; $end:expr $(; $skip:ident)?) => {
+        impl<W: Write> ser::$trait for &mut Encoder<W> {
+            type Ok = ();
+            type Error = Error;
+
+            $(
+                #[inline(always)]
+                fn $method<T: Serialize + ?Sized>(&mut self, $(_: $name,)? part: &T) -> Done {
+                    part.serialize(self.open($before)?)
+                }
+            )*
+            $(
+                fn $skip(&mut self, _: &'static str) -> Done {
+                    Err(NEEDS_NAMES)
+                }
+            )?
+            #[inline(always)]
+            fn end(self) -> Done {
+                self.put($end)
+            }
+        }
+    };
+}
+
+parts!(SerializeSeq, serialize_element() &[1]; &[0]);
+parts!(SerializeMap, serialize_key() &[1], serialize_value() &[]; &[0]);
+parts!(SerializeTuple, serialize_element() &[]; &[]);
+parts!(SerializeTupleStruct, serialize_field() &[]; &[]);
+parts!(SerializeTupleVariant, serialize_field() &[]; &[]);
+parts!(SerializeStruct, serialize_field(&'static str) &[]; &[]; skip_field);
+parts!(SerializeStructVariant, serialize_field(&'static str) &[]; &[]; skip_field);

@@ -1,0 +1,312 @@
+//! The operations of datasets that shuffle: aggregates by key, sorts and joins.
+//!
+//! Values of a fixed size without floats are folded in the tables of the mappers. All others are grouped, and then reduced
+//! in input order, so that a sum of floats has the same digits in each run.
+
+use std::borrow::Borrow;
+use std::ops::Add;
+use std::sync::Arc;
+
+use super::binary::{self, MAX_FIXED, decode};
+use super::plan::{Next, Operation, Out, Stage, Step, as_pairs, next};
+use super::{Dataset, Item, Record};
+use crate::app::{Bytes, Fixed};
+use crate::chain::{Chain, Group, Pairs, Source, or_none};
+use crate::error::Error;
+
+impl<K: Record + Ord, V: Record> Dataset<(K, V)> {
+    /// Each key with all its values, in input order. The values of one key must fit in memory.
+    #[track_caller]
+    pub fn group_by_key(&self) -> Dataset<(K, Vec<V>)> {
+        self.grouped(Operation::here("group_by_key"), |values| {
+            let mut all = Vec::with_capacity(values.len());
+            values.iter().try_for_each(|value| decode(value).map(|value| all.push(value))).map(|()| Some(all))
+        })
+    }
+
+    /// Each key with its values combined into one. `f` must be associative and commutative.
+    #[track_caller]
+    pub fn reduce_by_key(&self, f: impl Fn(V, V) -> V + Send + Sync + 'static) -> Self {
+        self.reduced(Operation::here("reduce_by_key"), f)
+    }
+
+    /// Each key with the sum of its values.
+    #[track_caller]
+    pub fn sum_by_key(&self) -> Self
+    where
+        V: Add<Output = V>,
+    {
+        self.reduced(Operation::here("sum_by_key"), V::add)
+    }
+
+    /// Each key with the least of its values.
+    #[track_caller]
+    pub fn min_by_key(&self) -> Self
+    where
+        V: PartialOrd,
+    {
+        self.reduced(Operation::here("min_by_key"), |a, b| if b < a { b } else { a })
+    }
+
+    /// Each key with the greatest of its values.
+    #[track_caller]
+    pub fn max_by_key(&self) -> Self
+    where
+        V: PartialOrd,
+    {
+        self.reduced(Operation::here("max_by_key"), |a, b| if b > a { b } else { a })
+    }
+
+    /// Each key with the number of its values.
+    #[track_caller]
+    pub fn count_by_key(&self) -> Dataset<(K, u64)> {
+        self.counted(Operation::here("count_by_key"), next::<(K, V)>(|(key, _), out| out.put(&key, &ONE)))
+    }
+
+    /// Each two values of the datasets that have the same key.
+    ///
+    /// If a dataset takes at most 64 MiB, the smaller one is held in memory and the result has the order of the other.
+    /// Otherwise both are sorted.
+    #[track_caller]
+    pub fn join<W: Record>(&self, other: &Dataset<(K, W)>) -> Dataset<(K, (V, W))> {
+        self.joined(Operation::here("join"), other, |chain, name, [left, right], next: Next<(K, (V, W))>| {
+            chain.inner_join(name, left, right, move |key, left, right, pairs| {
+                emit::<K, _>(key, || Ok((decode(left)?, decode(right)?)), pairs, &next);
+            })
+        })
+    }
+
+    /// Like [`Dataset::join`], and also each value of this dataset that has no match. Only `other` can be held in memory.
+    #[track_caller]
+    pub fn left_join<W: Record>(&self, other: &Dataset<(K, W)>) -> Dataset<(K, (V, Option<W>))> {
+        self.joined(
+            Operation::here("left_join"),
+            other,
+            |chain, name, [left, right], next: Next<(K, (V, Option<W>))>| {
+                chain.left_join(name, left, right, move |key, left, right: Option<&[u8]>, pairs| {
+                    emit::<K, _>(key, || Ok((decode(left)?, right.map(decode).transpose()?)), pairs, &next);
+                })
+            },
+        )
+    }
+
+    /// Like [`Dataset::join`], and also each value of `other` that has no match.
+    #[track_caller]
+    pub fn right_join<W: Record>(&self, other: &Dataset<(K, W)>) -> Dataset<(K, (Option<V>, W))> {
+        let swapped = other.left_join(self).map_values(|(right, left)| (left, right));
+        Dataset { settings: self.settings.clone(), ..swapped }
+    }
+
+    /// Like [`Dataset::join`], and also each value of either dataset that has no match. Both are sorted.
+    #[track_caller]
+    #[expect(clippy::type_complexity, reason = "an alias would hide the records from readers")]
+    pub fn full_join<W: Record>(&self, other: &Dataset<(K, W)>) -> Dataset<(K, (Option<V>, Option<W>))> {
+        let operation = Operation::here("full_join");
+        self.joined(operation, other, |chain, name, [left, right], next: Next<(K, (Option<V>, Option<W>))>| {
+            chain.join::<Bytes, Bytes, _>(name, left, right, move |key, lefts, rights, pairs| {
+                for left in or_none(lefts.iter()) {
+                    for right in or_none(rights.iter()) {
+                        let values = || Ok((left.map(decode).transpose()?, right.map(decode).transpose()?));
+                        emit::<K, _>(key, values, pairs, &next);
+                    }
+                }
+            })
+        })
+    }
+
+    fn joined<W: Record, U: Record>(
+        &self,
+        operation: Operation,
+        other: &Dataset<(K, W)>,
+        add: impl Fn(&mut Chain, &str, [Step; 2], Next<U>) -> Step + Send + Sync + 'static,
+    ) -> Dataset<U> {
+        let (left, right) = (self.clone(), other.clone());
+        self.then(operation, Some(&other.node), move |planner, next| {
+            let sides = [planner.keyed(&left), planner.keyed(&right)];
+            Stage::Step(planner.add(operation, |chain, name| add(chain, name, sides, next)))
+        })
+    }
+
+    /// Each key with what `reduce` makes of its encoded values.
+    fn grouped<U: Record>(
+        &self,
+        operation: Operation,
+        reduce: impl Fn(Group<'_, Bytes>) -> Result<Option<U>, binary::Error> + Send + Sync + 'static,
+    ) -> Dataset<(K, U)> {
+        let (pairs, reduce) = (self.clone(), Arc::new(reduce));
+        self.then(operation, None, move |planner, next: Next<(K, U)>| {
+            let (source, reduce) = (planner.feed(&pairs, as_pairs()), reduce.clone());
+            Stage::Step(planner.add(operation, |chain, name| {
+                chain.reduce::<Bytes, _>(name, source, move |key, values, pairs| {
+                    reduce(values).transpose().into_iter().for_each(|value| emit::<K, U>(key, || value, pairs, &next));
+                })
+            }))
+        })
+    }
+
+    fn reduced(&self, operation: Operation, f: impl Fn(V, V) -> V + Send + Sync + 'static) -> Self {
+        let Some(size) = binary::fixed_size::<V>() else {
+            return self.grouped(operation, move |values| {
+                let mut values = values.iter().map(decode::<V>);
+                values.next().map(|first| values.try_fold(first?, |total, value| Ok(f(total, value?)))).transpose()
+            });
+        };
+        let combine: Combine = Arc::new(move |total, value| {
+            let values = decode(&total[..size]).and_then(|total| Ok((total, decode(&value[..size])?)));
+            let combined = values.and_then(|(a, b)| binary::encode(&f(a, b), &mut total[..size]));
+            combined.unwrap_or_else(|e| panic!("{e} ({operation})"));
+        });
+        let pairs = self.clone();
+        self.then(operation, None, move |planner, after: Next<(K, V)>| {
+            let padded = next::<(K, V)>(move |(key, value), out| {
+                let mut slot = [0; MAX_FIXED];
+                let encoded = binary::encode(&value, &mut slot[..size]);
+                out.decoded(encoded, |(), out| out.put(&key, &slot[..if size <= SMALL { SMALL } else { MAX_FIXED }]));
+            });
+            let source = planner.feed(&pairs, padded).into();
+            let finish: Finish =
+                Box::new(move |key, total, pairs| emit::<K, V>(key, || decode(&total[..size]), pairs, &after));
+            Stage::Step(planner.add(operation, |chain, name| fold(chain, name, source, size, combine.clone(), finish)))
+        })
+    }
+}
+
+impl<T: Item + ?Sized> Dataset<T> {
+    /// Each distinct record with the number of its occurrences.
+    #[track_caller]
+    pub fn count_by_value(&self) -> Dataset<(T::Owned, u64)>
+    where
+        T: Ord,
+    {
+        self.counted(Operation::here("count_by_value"), next::<T>(|record, out| out.put::<T>(record.borrow(), &ONE)))
+    }
+
+    /// Each distinct record once.
+    #[track_caller]
+    pub fn distinct(&self) -> Dataset<T::Owned>
+    where
+        T: Ord,
+    {
+        self.count_by_value().map(|(record, _)| record)
+    }
+
+    /// The records in ascending order of their keys, and in input order if these are equal. Floats are ordered as by
+    /// [`f64::total_cmp`].
+    #[track_caller]
+    pub fn sort_by<K: Record + PartialOrd>(&self, key: impl Fn(&T) -> K + Send + Sync + 'static) -> Self {
+        self.sorted(Operation::here("sort_by"), key, 0)
+    }
+
+    /// Like [`Dataset::sort_by`], in descending order.
+    #[track_caller]
+    pub fn sort_by_descending<K: Record + PartialOrd>(&self, key: impl Fn(&T) -> K + Send + Sync + 'static) -> Self {
+        self.sorted(Operation::here("sort_by_descending"), key, u8::MAX)
+    }
+
+    /// The records of both datasets. They are sorted, as by [`Dataset::sort_by`] with the whole record as the key.
+    #[track_caller]
+    pub fn union(&self, other: &Self) -> Self {
+        let (operation, sides) = (Operation::here("union"), [self.clone(), other.clone()]);
+        self.then(operation, Some(&other.node), move |planner, after: Next<T>| {
+            let as_keys = next::<T>(|record, out| out.put::<T>(record.borrow(), &[]));
+            let [left, right] = sides.each_ref().map(|side| planner.emitted(side, as_keys.clone()));
+            Stage::Step(planner.add(operation, |chain, name| {
+                chain.join::<Bytes, Bytes, _>(name, left, right, move |key, lefts, rights, pairs| {
+                    for _ in 0..lefts.len() + rights.len() {
+                        Out::new(pairs, key).decoded(T::decode(key), |record, out| after(record, out));
+                    }
+                })
+            }))
+        })
+    }
+
+    /// Sorts by encoded keys, each byte of which is XORed with `flip`.
+    fn sorted<K: Record>(&self, operation: Operation, key: impl Fn(&T) -> K + Send + Sync + 'static, flip: u8) -> Self {
+        let records = self.clone();
+        let keyed = next::<T>(move |record, out| {
+            out.write(|buffer| {
+                // In a tuple even a string is terminated, so that flipping its bytes reverses the order of prefixes too.
+                let len = binary::encode(&(key(record.borrow()),), &mut *buffer).map(|()| buffer.len())?;
+                buffer.iter_mut().for_each(|byte| *byte ^= flip);
+                binary::encode::<T>(record.borrow(), buffer).map(|()| len)
+            });
+        });
+        self.then(operation, None, move |planner, after: Next<T>| {
+            // serde serializes `Reverse<K>` exactly as `K`.
+            if std::any::type_name::<K>().contains("core::cmp::Reverse<") {
+                let e = format!("{operation} cannot sort by Reverse; use sort_by_descending, or negate the number");
+                planner.failed.get_or_insert(Error::Usage(e));
+            }
+            // Only a step that reduces another's result, without a map, sorts all its parts as a whole.
+            let stage = planner.feed(&records, keyed.clone());
+            let step = planner.step(operation, stage);
+            Stage::Step(planner.add(operation, |chain, name| {
+                chain.reduce::<Bytes, _>(name, step, move |key, values, pairs| {
+                    let mut out = Out::new(pairs, key);
+                    values.iter().for_each(|value| out.decoded(T::decode(value), |record, out| after(record, out)));
+                })
+            }))
+        })
+    }
+
+    /// Counts the keys that `ones` emits with [`ONE`].
+    fn counted<K: Record>(&self, operation: Operation, ones: Next<T>) -> Dataset<(K, u64)> {
+        let records = self.clone();
+        self.then(operation, None, move |planner, next: Next<(K, u64)>| {
+            let source = planner.feed(&records, ones.clone()).into();
+            let finish: Finish<u64> = Box::new(move |key, n, pairs| emit::<K, u64>(key, || Ok(*n), pairs, &next));
+            Stage::Step(planner.add(operation, |chain, name| count(chain, name, source, finish)))
+        })
+    }
+}
+
+/// Passes a key and its value from a reducer to the next function.
+#[inline(always)]
+fn emit<K: Record, V: Record>(
+    key: &[u8],
+    value: impl FnOnce() -> Result<V, binary::Error>,
+    pairs: &mut Pairs<'_, Bytes>,
+    next: &Next<(K, V)>,
+) {
+    Out::new(pairs, key).decoded(decode(key).and_then(|key| Ok((key, value()?))), |pair, out| next(pair, out));
+}
+
+/// A count of one, as [`Fixed`] encodes it.
+const ONE: [u8; 8] = 1_u64.to_le_bytes();
+/// Bytes of the smaller of the two slots.
+const SMALL: usize = 8;
+
+/// Merges the second encoded value into the first.
+type Combine = Arc<dyn Fn(&mut [u8], &[u8]) + Send + Sync>;
+/// Takes a key and its folded value.
+type Finish<V = [u8]> = Box<dyn Fn(&[u8], &V, &mut Pairs<'_, Bytes>) + Send + Sync>;
+
+/// An encoded value, padded with zeros.
+#[derive(Clone, Copy)]
+struct Slot<const N: usize>([u8; N]);
+
+impl<const N: usize> Fixed for Slot<N> {
+    const SIZE: usize = N;
+
+    fn write(self, out: &mut [u8]) {
+        out.copy_from_slice(&self.0);
+    }
+
+    fn read(bytes: &[u8]) -> Self {
+        Self(std::array::from_fn(|n| bytes[n]))
+    }
+}
+
+// These two are not generic, so that their pipelines are compiled once, and not in each build of a user's program.
+
+fn count(chain: &mut Chain, name: &str, ones: Source<Bytes>, finish: Finish<u64>) -> Step {
+    chain.fold(name, ones.retyped::<u64>(), |sum, n| *sum += n, move |key, n, pairs| finish(key, &n, pairs))
+}
+
+fn fold(chain: &mut Chain, name: &str, slots: Source<Bytes>, size: usize, combine: Combine, finish: Finish) -> Step {
+    fn of<const N: usize>(chain: &mut Chain, name: &str, slots: Source<Bytes>, f: Combine, finish: Finish) -> Step {
+        let combine = move |total: &mut Slot<N>, value: Slot<N>| f(&mut total.0, &value.0);
+        chain.fold(name, slots.retyped(), combine, move |key, total, pairs| finish(key, &total.0, pairs))
+    }
+    (if size <= SMALL { of::<SMALL> } else { of::<MAX_FIXED> })(chain, name, slots, combine, finish)
+}

@@ -1,0 +1,244 @@
+//! Jobs over records of Rust types. A [`Dataset`] is lazy: its methods add operations, and an action such as
+//! [`collect`](Dataset::collect) or [`write`](Dataset::write) runs them on all cores.
+//!
+//! ```
+//! use gristmill_engine::dataset::read_text;
+//!
+//! # std::env::set_current_dir(concat!(env!("CARGO_MANIFEST_DIR"), "/.."))?;
+//! let counts = read_text("examples/books").split(char::is_whitespace).count_by_value();
+//! assert_eq!(counts.top(1, |(_, n)| *n)?, [("the".to_string(), 45)]);
+//! # Ok::<(), Box<dyn std::error::Error>>(())
+//! ```
+//!
+//! There is no second engine: `plan` turns the operations into a [`Chain`](crate::chain::Chain), with neighbouring
+//! functions fused. This file has the operations on single records, `read` the inputs, `by_key` the shuffles, and `run`
+//! the actions. `binary` encodes records between steps, and `rows` in outputs.
+
+#![warn(missing_docs)]
+
+pub(crate) mod binary;
+mod by_key;
+mod plan;
+mod read;
+mod rows;
+mod run;
+
+use std::borrow::Borrow;
+use std::marker::PhantomData;
+use std::path::Path;
+use std::sync::Arc;
+
+use serde::Serialize;
+use serde::de::DeserializeOwned;
+
+pub use read::{read_csv, read_json, read_parquet, read_rows, read_text};
+pub(crate) use run::DatasetFlags;
+pub use run::Settings;
+
+use crate::app::Bytes;
+use crate::chain::Lookup;
+use plan::{Lower, Node, Operation, Out, Planner, Stage, next};
+
+/// A type of records, keys or values: numbers, `String`, tuples, collections, and structs and enums that derive serde's
+/// traits.
+///
+/// Keys are equal, and sorted, by their fields in the order of declaration, as with derived `Eq` and `Ord`. Between steps
+/// records are stored without the names of fields. So a type must deserialize what it serializes, and a job fails if it
+/// must store one that needs the names, such as `serde_json::Value` or a struct with `#[serde(flatten)]`.
+pub trait Record: Serialize + DeserializeOwned + 'static {}
+
+impl<T: Serialize + DeserializeOwned + 'static> Record for T {}
+
+/// The records of a [`Dataset`]: a [`Record`], which functions get by value, or `str`, which they borrow from the input.
+pub trait Item: Serialize + 'static {
+    /// The form in which functions get a record.
+    type Arg<'a>: Borrow<Self>;
+    /// The form in which actions return a record, and in which it becomes a key.
+    type Owned: Record;
+
+    #[doc(hidden)]
+    fn decode(bytes: &[u8]) -> Result<Self::Arg<'_>, binary::Error>;
+
+    /// The encoded record, if that needs no copy.
+    #[doc(hidden)]
+    #[inline(always)]
+    fn encoded(&self) -> Option<&[u8]> {
+        None
+    }
+}
+
+impl<T: Record> Item for T {
+    type Arg<'a> = T;
+    type Owned = T;
+
+    #[inline(always)]
+    fn decode(bytes: &[u8]) -> Result<T, binary::Error> {
+        binary::decode(bytes)
+    }
+}
+
+impl Item for str {
+    type Arg<'a> = &'a str;
+    type Owned = String;
+
+    #[inline(always)]
+    fn decode(bytes: &[u8]) -> Result<&str, binary::Error> {
+        binary::decode(bytes)
+    }
+
+    #[inline(always)]
+    fn encoded(&self) -> Option<&[u8]> {
+        Some(self.as_bytes())
+    }
+}
+
+/// Records of type `T`, as the operations that produce them. Clones share these.
+///
+/// Functions run on several threads at once, and on a cluster maybe more than once for a record. Their results must depend
+/// only on their arguments. A dataset that several operations of a job read is computed once.
+#[must_use = "a dataset does nothing without an action, such as collect or write"]
+pub struct Dataset<T: Item + ?Sized> {
+    node: Arc<Node>,
+    lower: Lower<T>,
+    settings: Option<Arc<Settings>>,
+    /// The input, if the records are its lines.
+    lines_of: Option<Arc<Path>>,
+}
+
+impl<T: Item + ?Sized> Clone for Dataset<T> {
+    fn clone(&self) -> Self {
+        let Self { node, lower, settings, lines_of } = self;
+        Self { node: node.clone(), lower: lower.clone(), settings: settings.clone(), lines_of: lines_of.clone() }
+    }
+}
+
+/// Why a function of [`Dataset::try_map`] rejects a record.
+pub type Rejection = Box<dyn std::error::Error>;
+
+impl<T: Item + ?Sized> Dataset<T> {
+    /// The result of `f` for each record.
+    #[track_caller]
+    pub fn map<U: Record>(&self, f: impl Fn(T::Arg<'_>) -> U + Send + Sync + 'static) -> Dataset<U> {
+        self.fused::<U>(Operation::here("map"), move |record, out, next| next(f(record), out))
+    }
+
+    /// Like [`Dataset::map`], and an error makes the record a bad one. The job then fails, with the record's file and
+    /// offset if no shuffle lies between, unless [`Options::skip_bad_records`](crate::job::Options) lets it go on.
+    #[track_caller]
+    pub fn try_map<U: Record>(
+        &self,
+        f: impl Fn(T::Arg<'_>) -> Result<U, Rejection> + Send + Sync + 'static,
+    ) -> Dataset<U> {
+        let operation = Operation::here("try_map");
+        self.fused::<U>(operation, move |record, out, next| match f(record) {
+            Ok(result) => next(result, out),
+            Err(e) => out.fail(format_args!("{e} ({operation})")),
+        })
+    }
+
+    /// The records for which `f` is true.
+    #[track_caller]
+    pub fn filter(&self, f: impl Fn(&T) -> bool + Send + Sync + 'static) -> Self {
+        self.fused::<T>(Operation::here("filter"), move |record, out, next| {
+            if f(record.borrow()) {
+                next(record, out);
+            }
+        })
+    }
+
+    /// All items of the result of `f` for each record. They cannot borrow from a `str`: collect them, or use
+    /// [`Dataset::split`].
+    #[track_caller]
+    pub fn flat_map<I: IntoIterator<Item: Record>>(
+        &self,
+        f: impl Fn(T::Arg<'_>) -> I + Send + Sync + 'static,
+    ) -> Dataset<I::Item> {
+        self.fused::<I::Item>(Operation::here("flat_map"), move |record, out, next| {
+            f(record).into_iter().for_each(|item| next(item, out));
+        })
+    }
+
+    /// Like [`Dataset::map`], and `f` can look up keys in `table`. This joins two datasets without a shuffle.
+    ///
+    /// Each machine holds all of `table` in memory. The job may fail if that takes more than a quarter of its memory, and
+    /// beyond 4 GiB it does.
+    #[track_caller]
+    pub fn map_with<K: Record + Ord, V: Record, U: Record>(
+        &self,
+        table: &Dataset<(K, V)>,
+        f: impl Fn(T::Arg<'_>, &Table<'_, K, V>) -> U + Send + Sync + 'static,
+    ) -> Dataset<U> {
+        let (records, pairs, f) = (self.clone(), table.clone(), Arc::new(f));
+        self.then(Operation::here("map_with"), Some(&table.node), move |planner, next: plan::Next<U>| {
+            let (records, pairs, f) = (planner.stored(&records), planner.keyed(&pairs), f.clone());
+            Stage::Source(records.map_with(pairs, move |_, value, lookup, pairs| {
+                let table = Table { lookup, types: PhantomData };
+                Out::new(pairs, value).decoded(T::decode(value), |record, out| next(f(record, &table), out));
+            }))
+        })
+    }
+
+    /// An operation that needs no step of its own: `f` passes what it makes of a record to the next one.
+    fn fused<U: Item + ?Sized>(
+        &self,
+        operation: Operation,
+        f: impl Fn(T::Arg<'_>, &mut Out<'_, '_>, &plan::Next<U>) + Send + Sync + 'static,
+    ) -> Dataset<U> {
+        let (records, f) = (self.clone(), Arc::new(f));
+        self.then(operation, None, move |planner, after| {
+            let f = f.clone();
+            planner.feed(&records, next::<T>(move |record, out| f(record, out, &after)))
+        })
+    }
+
+    /// The result of an operation that reads this dataset, and maybe another.
+    fn then<U: Item + ?Sized>(
+        &self,
+        operation: Operation,
+        other: Option<&Arc<Node>>,
+        lower: impl Fn(&mut Planner, plan::Next<U>) -> Stage + Send + Sync + 'static,
+    ) -> Dataset<U> {
+        let node = Node { operation, sources: std::iter::once(&self.node).chain(other).cloned().collect() };
+        Dataset { node: Arc::new(node), lower: Arc::new(lower), settings: self.settings.clone(), lines_of: None }
+    }
+}
+
+impl<K: Record, V: Record> Dataset<(K, V)> {
+    /// The same keys, each with the result of `f` for its value.
+    #[track_caller]
+    pub fn map_values<U: Record>(&self, f: impl Fn(V) -> U + Send + Sync + 'static) -> Dataset<(K, U)> {
+        self.fused::<(K, U)>(Operation::here("map_values"), move |(key, value), out, next| next((key, f(value)), out))
+    }
+}
+
+/// The pairs of a dataset in memory, for [`Dataset::map_with`]. Lookups are quickest if the keys are distinct integers with
+/// few gaps, and all values have the same size.
+pub struct Table<'t, K, V> {
+    lookup: Lookup<'t, Bytes>,
+    types: PhantomData<fn(K) -> V>,
+}
+
+impl<K: Record, V: Record> Table<'_, K, V> {
+    /// The first value of a key.
+    ///
+    /// # Panics
+    /// If the key or the value is no valid [`Record`], which fails the job.
+    #[inline(always)]
+    pub fn get<Q: Item + ?Sized>(&self, key: &Q) -> Option<V>
+    where
+        K: Borrow<Q>,
+    {
+        let found = binary::with_encoded(key, |key| self.lookup.get(key));
+        found.and_then(|value| value.map(binary::decode).transpose()).unwrap_or_else(|e| panic!("{e}"))
+    }
+
+    /// Number of pairs.
+    pub fn len(&self) -> usize {
+        self.lookup.len()
+    }
+
+    /// Whether there are no pairs.
+    pub fn is_empty(&self) -> bool {
+        self.lookup.is_empty()
+    }
+}

@@ -1,0 +1,257 @@
+//! Turns the operations of a dataset into the steps of a [`Chain`].
+//!
+//! Planning runs from the result back to the inputs. Each operation gets the function that takes its records ([`Next`]),
+//! puts its own before it, and passes that on. So functions are fused into the map of the input, or the reduce of the
+//! shuffle, that precedes them. Only the last one encodes.
+
+use std::borrow::Borrow;
+use std::collections::BTreeMap;
+use std::fmt::{self, Display};
+use std::ops::Deref;
+use std::panic::Location;
+use std::path::{Path, PathBuf};
+use std::sync::Arc;
+
+use serde::Serialize;
+
+use super::{Dataset, Item, Record, binary, rows};
+use crate::app::{Bytes, Format};
+use crate::chain::{self, Chain, Pairs, Source, WriteRecord};
+use crate::error::Error;
+
+/// A method of a dataset, and where the user called it.
+#[derive(Clone, Copy)]
+pub(super) struct Operation {
+    name: &'static str,
+    place: &'static Location<'static>,
+}
+
+impl Operation {
+    #[track_caller]
+    pub(super) fn here(name: &'static str) -> Self {
+        Self { name, place: Location::caller() }
+    }
+}
+
+impl Display for Operation {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        write!(f, "{} at {}", self.name, self.place)
+    }
+}
+
+/// A dataset without its type. Its address identifies it.
+pub(super) struct Node {
+    pub(super) operation: Operation,
+    pub(super) sources: Vec<Arc<Node>>,
+}
+
+/// Takes a record, and emits the pairs that the rest of the step makes of it.
+pub(super) struct Next<T: Item + ?Sized>(Arc<Take<T>>);
+type Take<T> = dyn Fn(<T as Item>::Arg<'_>, &mut Out<'_, '_>) + Send + Sync;
+/// Adds the steps that pass the records of a dataset to a function.
+pub(super) type Lower<T> = Arc<dyn Fn(&mut Planner, Next<T>) -> Stage + Send + Sync>;
+/// The result of a step.
+pub(super) type Step = chain::Dataset<Bytes>;
+
+pub(super) fn next<T: Item + ?Sized>(f: impl Fn(T::Arg<'_>, &mut Out<'_, '_>) + Send + Sync + 'static) -> Next<T> {
+    Next(Arc::new(f))
+}
+
+impl<T: Item + ?Sized> Clone for Next<T> {
+    fn clone(&self) -> Self {
+        Self(self.0.clone())
+    }
+}
+
+impl<T: Item + ?Sized> Deref for Next<T> {
+    type Target = Take<T>;
+
+    #[inline(always)]
+    fn deref(&self) -> &Take<T> {
+        &*self.0
+    }
+}
+
+/// The pairs that a [`Next`] emits.
+pub(super) enum Stage {
+    /// Those of a map function, which can still become part of the step that reads them.
+    Source(Source<Bytes>),
+    Step(Step),
+}
+
+impl From<Stage> for Source<Bytes> {
+    fn from(stage: Stage) -> Self {
+        match stage {
+            Stage::Source(source) => source,
+            Stage::Step(step) => step.into(),
+        }
+    }
+}
+
+/// Where the functions of a step emit pairs.
+pub(super) struct Out<'o, 'p> {
+    pairs: &'o mut Pairs<'p, Bytes>,
+    /// The bytes that an error is about: the record of the input, or the key of a reducer.
+    pub(super) record: &'o [u8],
+}
+
+impl<'o, 'p> Out<'o, 'p> {
+    #[inline(always)]
+    pub(super) fn new(pairs: &'o mut Pairs<'p, Bytes>, record: &'o [u8]) -> Self {
+        Self { pairs, record }
+    }
+
+    #[cold]
+    pub(super) fn fail(&mut self, reason: impl Display) {
+        self.pairs.bad_record(self.record, reason);
+    }
+
+    /// Calls `f` with a result, or fails the record.
+    #[inline(always)]
+    pub(super) fn decoded<T>(&mut self, result: Result<T, impl Display>, f: impl FnOnce(T, &mut Self)) {
+        match result {
+            Ok(value) => f(value, self),
+            Err(e) => self.fail(e),
+        }
+    }
+
+    /// Emits the pair that `write` appends to a buffer. It returns the length of the key.
+    #[inline(always)]
+    pub(super) fn write(&mut self, write: impl FnOnce(&mut Vec<u8>) -> Result<usize, binary::Error>) {
+        if let Err(e) = self.pairs.emit_written(write) {
+            self.fail(e);
+        }
+    }
+
+    /// Emits an encoded value under a key.
+    #[inline(always)]
+    pub(super) fn put<K: Item + ?Sized>(&mut self, key: &K, value: &[u8]) {
+        if let Err(e) = binary::with_encoded(key, |key| self.pairs.emit(key, value)) {
+            self.fail(e);
+        }
+    }
+
+    #[inline(always)]
+    pub(super) fn pair(&mut self, key: &(impl Serialize + ?Sized), value: &(impl Serialize + ?Sized)) {
+        self.write(|buffer| {
+            let len = binary::encode(key, &mut *buffer).map(|()| buffer.len())?;
+            binary::encode(value, buffer).map(|()| len)
+        });
+    }
+}
+
+/// Emits each record as a value without a key.
+pub(super) fn as_values<T: Item + ?Sized>() -> Next<T> {
+    next::<T>(|record, out| out.pair(&(), Borrow::<T>::borrow(&record)))
+}
+
+pub(super) fn as_pairs<K: Record, V: Record>() -> Next<(K, V)> {
+    next::<(K, V)>(|(key, value), out| out.pair(&key, &value))
+}
+
+/// How a plan will be used.
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub(super) enum Mode {
+    /// By an action of this process: inputs are paths.
+    Local,
+    /// By an app: inputs are names, whose files its user chooses.
+    App,
+    /// As [`Mode::App`], with a step for each operation, so that an audit can name the one that is wrong.
+    Unfused,
+}
+
+/// The steps of a dataset while they are added.
+pub(super) struct Planner {
+    pub(super) chain: Chain,
+    pub(super) mode: Mode,
+    /// The path and the format of each input of the chain.
+    pub(super) inputs: Vec<(PathBuf, Format, chain::Input)>,
+    /// The first error.
+    pub(super) failed: Option<Error>,
+    /// Number of operations that read each node.
+    readers: BTreeMap<*const Node, usize>,
+    /// The steps that hold the records of nodes, as [`as_values`] emits them.
+    stored: BTreeMap<*const Node, Step>,
+    steps: usize,
+}
+
+impl Planner {
+    /// Plans a job whose last step passes the records to `last`, and writes the pairs that it emits by `write`.
+    pub(super) fn of<T: Item + ?Sized>(result: &Dataset<T>, mode: Mode, (last, write): (Next<T>, WriteRecord)) -> Self {
+        let (chain, inputs, failed, mut readers, stored, steps): (_, _, _, BTreeMap<_, usize>, _, _) =
+            Default::default();
+        let mut unseen = vec![&result.node];
+        while let Some(node) = unseen.pop() {
+            if *readers.entry(Arc::as_ptr(node)).and_modify(|n| *n += 1).or_insert(1) == 1 {
+                unseen.extend(&node.sources);
+            }
+        }
+        let mut planner = Self { chain, mode, inputs, failed, readers, stored, steps };
+        let stage = (result.lower)(&mut planner, last);
+        let step = planner.step(result.node.operation, stage);
+        planner.chain.write_as(step, write);
+        planner
+    }
+
+    /// Adds the steps that pass the records of a dataset to `next`.
+    pub(super) fn feed<T: Item + ?Sized>(&mut self, records: &Dataset<T>, next: Next<T>) -> Stage {
+        if self.mode != Mode::Unfused && self.readers.get(&Arc::as_ptr(&records.node)) == Some(&1) {
+            return (records.lower)(self, next);
+        }
+        Stage::Source(self.stored(records).map(move |_, value, pairs| {
+            Out::new(pairs, value).decoded(T::decode(value), |record, out| next(record, out));
+        }))
+    }
+
+    /// The step that holds the records of a dataset as its values.
+    pub(super) fn stored<T: Item + ?Sized>(&mut self, records: &Dataset<T>) -> Step {
+        if let Some(step) = self.stored.get(&Arc::as_ptr(&records.node)) {
+            return *step;
+        }
+        let stage = (records.lower)(self, as_values::<T>());
+        let step = self.step(records.node.operation, stage);
+        self.chain.write_as(step, rows::shown::<T>);
+        self.stored.insert(Arc::as_ptr(&records.node), step);
+        step
+    }
+
+    /// A new step that holds the pairs of a dataset under their keys.
+    pub(super) fn keyed<K: Record, V: Record>(&mut self, pairs: &Dataset<(K, V)>) -> Step {
+        self.emitted(pairs, as_pairs())
+    }
+
+    /// A new step that holds what `next` emits for the records of a dataset.
+    pub(super) fn emitted<T: Item + ?Sized>(&mut self, records: &Dataset<T>, next: Next<T>) -> Step {
+        let stage = self.feed(records, next);
+        self.step(records.node.operation, stage)
+    }
+
+    pub(super) fn step(&mut self, operation: Operation, stage: Stage) -> Step {
+        match stage {
+            Stage::Source(source) => self.add(operation, |chain, name| chain.map(name, source)),
+            Stage::Step(step) => step,
+        }
+    }
+
+    /// Lets `add` add a step with the given name.
+    pub(super) fn add(&mut self, operation: Operation, add: impl FnOnce(&mut Chain, &str) -> Step) -> Step {
+        self.steps += 1;
+        let step = add(&mut self.chain, &format!("{}-{}", operation.name, self.steps));
+        self.chain.attribute(step, operation.to_string());
+        step
+    }
+
+    /// The input with this path or name.
+    pub(super) fn input(&mut self, path: &Path, format: Format) -> chain::Input {
+        if let Some((.., input)) = self.inputs.iter().find(|known| known.0 == path && known.1 == format) {
+            return *input;
+        }
+        let name = match self.mode {
+            Mode::Local => format!("input-{}", self.inputs.len() + 1),
+            Mode::App | Mode::Unfused => path.to_string_lossy().into(),
+        };
+        let input = self.chain.input_as(&name, format);
+        self.inputs.push((path.into(), format, input));
+        input
+    }
+}

@@ -1,0 +1,149 @@
+//! Datasets of files: lines, the pieces of lines, and rows as structs.
+
+use std::path::Path;
+use std::sync::Arc;
+
+use super::plan::{Next, Node, Operation, Out, Planner, Stage};
+use super::{Dataset, Item, Record};
+use crate::app::{ByteSet, Chunk, Csv, Format};
+use crate::row::text::NOT_UTF8;
+
+/// The lines of a file, a folder or a glob, without their ends. Compressed files are unpacked. A line that is not UTF-8 is a
+/// bad record.
+///
+/// In an [app](crate::registry::Entry::dataset), `path` is the name of an input, whose files the user chooses.
+#[track_caller]
+pub fn read_text(path: impl AsRef<Path>) -> Dataset<str> {
+    let lines = input::<str>(Operation::here("read_text"), path.as_ref(), Format::Lines, |chunk, out, next| {
+        each_line(chunk, out, |line, out| next(line, out));
+    });
+    Dataset { lines_of: Some(path.as_ref().into()), ..lines }
+}
+
+/// The values of JSON Lines, or the items of one array, in the files of [`read_text`].
+#[track_caller]
+pub fn read_json<T: Record>(path: impl AsRef<Path>) -> Dataset<T> {
+    read_rows(path, Format::Json)
+}
+
+/// The rows of CSV below their header, in the files of [`read_text`]. The fields of a struct get the columns with their
+/// names, and a tuple gets the first columns. An empty cell is `None` for an `Option`.
+#[track_caller]
+pub fn read_csv<T: Record>(path: impl AsRef<Path>) -> Dataset<T> {
+    read_rows(path, Format::Csv(Csv::default()))
+}
+
+/// The rows of Parquet files. A struct gets them as it would get them from JSON: dates, decimals and bytes are strings, and
+/// NaN is `None`.
+#[track_caller]
+pub fn read_parquet<T: Record>(path: impl AsRef<Path>) -> Dataset<T> {
+    read_rows(path, Format::Json)
+}
+
+/// Like [`read_csv`] for a dialect such as `"csv:;,header=none".parse()?`. Records of other formats must be JSON.
+#[track_caller]
+pub fn read_rows<T: Record>(path: impl AsRef<Path>, format: Format) -> Dataset<T> {
+    input::<T>(Operation::here("read_rows"), path.as_ref(), format, |chunk, out, next| match chunk.format() {
+        Format::Csv(csv) => csv_rows::<T>(csv, chunk, out, next),
+        _ => {
+            for record in chunk.records().filter(|record| !record.trim_ascii().is_empty()) {
+                out.record = record;
+                out.decoded(serde_json::from_slice(record), |row, out| next(row, out));
+            }
+        }
+    })
+}
+
+/// The records that `parse` finds in the chunks of an input.
+pub(super) fn input<T: Item + ?Sized>(
+    operation: Operation,
+    path: &Path,
+    format: Format,
+    parse: impl for<'c> Fn(&Chunk<'c>, &mut Out<'c, '_>, &Next<T>) + Send + Sync + 'static,
+) -> Dataset<T> {
+    let (path, parse) = (path.to_owned(), Arc::new(parse));
+    let lower = move |planner: &mut Planner, next: Next<T>| {
+        let (input, parse) = (planner.input(&path, format), parse.clone());
+        Stage::Source(input.map(move |chunk, pairs| parse(chunk, &mut Out::new(pairs, chunk.bytes()), &next)))
+    };
+    let node = Arc::new(Node { operation, sources: Vec::new() });
+    Dataset { node, lower: Arc::new(lower), settings: None, lines_of: None }
+}
+
+fn csv_rows<'c, T: Record>(csv: Csv, chunk: &Chunk<'c>, out: &mut Out<'c, '_>, next: &Next<T>) {
+    chunk.check_header(csv);
+    let (names, mut cells) = (csv.names(chunk.header()).map(csv::ByteRecord::from), csv::ByteRecord::new());
+    for row in chunk.records().filter(|row| chunk.follows_header(row) && !csv.is_blank(row)) {
+        out.record = row;
+        cells.clear();
+        cells.extend(csv.cells(row));
+        out.decoded(csv_row(&cells, names.as_ref()), |row, out| next(row, out));
+    }
+}
+
+fn csv_row<T: Record>(cells: &csv::ByteRecord, names: Option<&csv::ByteRecord>) -> Result<T, String> {
+    // A separator without quotes around it moves all later cells to the wrong columns.
+    if let Some(names) = names.filter(|names| cells.iter().skip(names.len()).any(|cell| !cell.is_empty())) {
+        return Err(format!("it has {} cells, but the header has {}", cells.len(), names.len()));
+    }
+    cells.deserialize(names).map_err(|e| {
+        let csv::ErrorKind::Deserialize { err, .. } = e.kind() else { return e.to_string() };
+        match err.field().zip(names).and_then(|(field, names)| names.get(field as usize)) {
+            Some(name) => format!("column {}: {}", String::from_utf8_lossy(name), err.kind()),
+            None => err.to_string(),
+        }
+    })
+}
+
+#[inline(always)]
+fn each_line<'c>(chunk: &Chunk<'c>, out: &mut Out<'c, '_>, f: impl Fn(&str, &mut Out<'c, '_>)) {
+    // One check of the whole chunk is several times as fast as one for each line.
+    let text = str::from_utf8(chunk.bytes()).unwrap_or_default();
+    for line in chunk.records() {
+        out.record = line;
+        let start = line.as_ptr().addr() - chunk.bytes().as_ptr().addr();
+        match text.get(start..start + line.len()).or_else(|| str::from_utf8(line).ok()) {
+            Some(line) => f(line, out),
+            None => out.fail(format_args!("it has {NOT_UTF8}")),
+        }
+    }
+}
+
+impl Dataset<str> {
+    /// The pieces between the characters for which `is_separator` is true, without the empty ones. Nothing is copied.
+    #[track_caller]
+    pub fn split(&self, is_separator: impl Fn(char) -> bool + Send + Sync + 'static) -> Self {
+        let operation = Operation::here("split");
+        // The ASCII characters of pieces, and all bytes of other characters.
+        let set = ByteSet::new(|byte| !byte.is_ascii() || !is_separator(byte.into()));
+        let split = move |text: &str, out: &mut Out<'_, '_>, next: &Next<str>| {
+            text.split(&is_separator).filter(|piece| !piece.is_empty()).for_each(|piece| next(piece, out));
+        };
+        let Some(path) = &self.lines_of else { return self.fused::<str>(operation, split) };
+        let pieces = input::<str>(operation, path, Format::Lines, move |chunk, out, next| {
+            let Ok(text) = str::from_utf8(chunk.bytes()) else {
+                return each_line(chunk, out, |line, out| split(line, out, next));
+            };
+            // Vector instructions find the pieces of a whole chunk. Those that are not ASCII are split again.
+            let mut ascii_end = 0;
+            chunk.tokens(&set, |token| {
+                let start = token.as_ptr().addr() - text.as_ptr().addr();
+                let end = start + token.len();
+                if end > ascii_end {
+                    ascii_end = start + ascii_prefix(&chunk.bytes()[start..]);
+                }
+                out.record = token;
+                if end <= ascii_end { next(&text[start..end], out) } else { split(&text[start..end], out, next) }
+            });
+        });
+        Self { settings: self.settings.clone(), ..pieces }
+    }
+}
+
+/// Number of bytes before the first that is not ASCII.
+#[cold]
+fn ascii_prefix(bytes: &[u8]) -> usize {
+    const BLOCK: usize = 64;
+    let whole = bytes.as_chunks::<BLOCK>().0.iter().take_while(|block| block.is_ascii()).count() * BLOCK;
+    whole + bytes[whole..].iter().take_while(|byte| byte.is_ascii()).count()
+}

@@ -1,0 +1,236 @@
+//! The records of a dataset in its output: as typed rows, or as lines with tabs between their fields. Enums take the form
+//! that they have in JSON.
+
+use std::borrow::Borrow;
+
+use serde::ser::{self, Serialize};
+
+use super::Item;
+use super::binary::Error;
+use crate::row::{Text, Value};
+
+/// Appends a record as a line.
+#[inline]
+pub(super) fn line<T: Serialize + ?Sized>(record: &T, out: &mut Vec<u8>) -> Result<(), Error> {
+    let start = out.len();
+    record.serialize(Cells(Some(out)))?;
+    // The last field ends the line.
+    out.truncate(start.max(out.len().saturating_sub(1)));
+    out.push(b'\n');
+    Ok(())
+}
+
+/// Appends an encoded record as a line, for messages.
+pub(super) fn shown<T: Item + ?Sized>(_: &[u8], record: &[u8], out: &mut Vec<u8>) {
+    if let Err(e) = T::decode(record).and_then(|record| line::<T>(record.borrow(), out)) {
+        out.extend_from_slice(format!("{e}\n").as_bytes());
+    }
+}
+
+/// Appends a record as an encoded row.
+pub(super) fn row<T: Serialize + ?Sized>(record: &T, out: &mut Vec<u8>) -> Result<(), Error> {
+    match record.serialize(Cells(None))? {
+        row @ Value::Struct(_) => row.encode(out),
+        _ => return Err(Error("the columns of a table need names; map the records to a struct".into())),
+    }
+    Ok(())
+}
+
+/// Turns a value into a cell. With a line, it appends the value's fields to that instead, each with a tab after it.
+struct Cells<'l>(Option<&'l mut Vec<u8>>);
+
+type Cell = Result<Value<'static>, Error>;
+
+impl<'l> Cells<'l> {
+    #[inline(always)]
+    fn put(self, value: Value<'static>) -> Cell {
+        let Some(line) = self.0 else { return Ok(value) };
+        value.plain(line).map_err(|e| Error(e.into()))?;
+        line.push(b'\t');
+        Ok(Value::Null)
+    }
+
+    #[inline(always)]
+    fn open(self, kind: Kind, variant: Option<&'static str>) -> Result<Parts<'l>, Error> {
+        Ok(Parts { outer: self, kind, variant, names: Vec::new(), values: Vec::new() })
+    }
+}
+
+macro_rules! scalars {
+    ($variant:ident: $($method:ident $type:ty),*) => {$(
+        #[inline]
+        fn $method(self, value: $type) -> Cell {
+            self.put(Value::$variant(value.into()))
+        }
+    )*};
+}
+
+impl<'l> ser::Serializer for Cells<'l> {
+    type Ok = Value<'static>;
+    type Error = Error;
+    type SerializeSeq = Parts<'l>;
+    type SerializeTuple = Parts<'l>;
+    type SerializeTupleStruct = Parts<'l>;
+    type SerializeTupleVariant = Parts<'l>;
+    type SerializeMap = Parts<'l>;
+    type SerializeStruct = Parts<'l>;
+    type SerializeStructVariant = Parts<'l>;
+
+    scalars!(Int: serialize_u8 u8, serialize_u16 u16, serialize_u32 u32, serialize_u64 u64);
+    scalars!(Int: serialize_i8 i8, serialize_i16 i16, serialize_i32 i32, serialize_i64 i64, serialize_i128 i128);
+    scalars!(Float: serialize_f64 f64);
+    scalars!(Bool: serialize_bool bool);
+
+    fn serialize_u128(self, value: u128) -> Cell {
+        self.put(i128::try_from(value).map_or_else(|_| Value::Decimal(value.to_string().into()), Value::Int))
+    }
+    fn serialize_f32(self, value: f32) -> Cell {
+        // By its shortest digits: a cast would turn 0.1 into 0.10000000149011612.
+        self.serialize_f64(value.to_string().parse().unwrap_or(value.into()))
+    }
+    fn serialize_char(self, value: char) -> Cell {
+        self.serialize_str(value.encode_utf8(&mut [0; 4]))
+    }
+    #[inline]
+    fn serialize_str(self, text: &str) -> Cell {
+        let Some(line) = self.0 else { return Ok(Value::Text(text.as_bytes().to_vec().into())) };
+        line.extend_from_slice(text.as_bytes());
+        line.push(b'\t');
+        Ok(Value::Null)
+    }
+    fn serialize_bytes(self, bytes: &[u8]) -> Cell {
+        self.put(Value::Bytes(bytes.to_vec().into()))
+    }
+    fn serialize_none(self) -> Cell {
+        self.put(Value::Null)
+    }
+    fn serialize_some<T: Serialize + ?Sized>(self, value: &T) -> Cell {
+        // One field, as for `None`, even if the value has several.
+        self.put(value.serialize(Cells(None))?)
+    }
+    fn serialize_unit(self) -> Cell {
+        Ok(Value::Null)
+    }
+    fn serialize_unit_struct(self, _: &str) -> Cell {
+        Ok(Value::Null)
+    }
+    fn serialize_unit_variant(self, _: &str, _: u32, variant: &str) -> Cell {
+        self.serialize_str(variant)
+    }
+    fn serialize_newtype_struct<T: Serialize + ?Sized>(self, _: &str, value: &T) -> Cell {
+        value.serialize(self)
+    }
+    fn serialize_newtype_variant<T: Serialize + ?Sized>(self, _: &str, _: u32, name: &'static str, value: &T) -> Cell {
+        self.put(tagged(name, value.serialize(Cells(None))?))
+    }
+    fn serialize_seq(self, _: Option<usize>) -> Result<Parts<'l>, Error> {
+        self.open(Kind::List, None)
+    }
+    fn serialize_map(self, _: Option<usize>) -> Result<Parts<'l>, Error> {
+        self.open(Kind::Map, None)
+    }
+    #[inline]
+    fn serialize_tuple(self, _: usize) -> Result<Parts<'l>, Error> {
+        self.open(Kind::Tuple, None)
+    }
+    fn serialize_tuple_struct(self, _: &str, _: usize) -> Result<Parts<'l>, Error> {
+        self.open(Kind::Tuple, None)
+    }
+    fn serialize_struct(self, _: &str, _: usize) -> Result<Parts<'l>, Error> {
+        self.open(Kind::Struct, None)
+    }
+    fn serialize_tuple_variant(self, _: &str, _: u32, name: &'static str, _: usize) -> Result<Parts<'l>, Error> {
+        self.open(Kind::Tuple, Some(name))
+    }
+    fn serialize_struct_variant(self, _: &str, _: u32, name: &'static str, _: usize) -> Result<Parts<'l>, Error> {
+        self.open(Kind::Struct, Some(name))
+    }
+}
+
+fn tagged(variant: &'static str, value: Value<'static>) -> Value<'static> {
+    Value::Struct(vec![(variant.as_bytes().into(), value)])
+}
+
+#[derive(Clone, Copy)]
+enum Kind {
+    List,
+    Map,
+    Tuple,
+    Struct,
+}
+
+/// A value that has others inside.
+struct Parts<'l> {
+    outer: Cells<'l>,
+    kind: Kind,
+    variant: Option<&'static str>,
+    names: Vec<Text<'static>>,
+    values: Vec<Value<'static>>,
+}
+
+impl Parts<'_> {
+    /// Whether each part is a field of a line.
+    #[inline(always)]
+    fn is_flat(&self) -> bool {
+        self.outer.0.is_some() && self.variant.is_none() && matches!(self.kind, Kind::Tuple | Kind::Struct)
+    }
+
+    #[inline(always)]
+    fn push<T: Serialize + ?Sized>(&mut self, name: Option<&'static str>, part: &T) -> Result<(), Error> {
+        if self.is_flat() {
+            return part.serialize(Cells(self.outer.0.as_deref_mut())).map(drop);
+        }
+        self.names.extend(name.map(|name| name.as_bytes().into()));
+        part.serialize(Cells(None)).map(|value| self.values.push(value))
+    }
+
+    #[inline(always)]
+    fn close(self) -> Cell {
+        let value = match self.kind {
+            _ if self.is_flat() => return Ok(Value::Null),
+            Kind::List => Value::List(self.values),
+            Kind::Tuple => Value::Tuple(self.values),
+            Kind::Map | Kind::Struct => Value::Struct(self.names.into_iter().zip(self.values).collect()),
+        };
+        self.outer.put(if let Some(variant) = self.variant { tagged(variant, value) } else { value })
+    }
+}
+
+macro_rules! parts {
+    ($trait:ident, $method:ident($($name:ident)?) $($more:tt)*) => {
+        impl ser::$trait for Parts<'_> {
+            type Ok = Value<'static>;
+            type Error = Error;
+
+            #[inline(always)]
+            fn $method<T: Serialize + ?Sized>(&mut self, $($name: &'static str,)? part: &T) -> Result<(), Error> {
+                self.push(None$(.or(Some($name)))?, part)
+            }
+            #[inline(always)]
+            fn end(self) -> Cell {
+                self.close()
+            }
+            $($more)*
+        }
+    };
+}
+
+parts!(SerializeSeq, serialize_element());
+parts!(SerializeTuple, serialize_element());
+parts!(SerializeTupleStruct, serialize_field());
+parts!(SerializeTupleVariant, serialize_field());
+parts!(SerializeStructVariant, serialize_field(name));
+parts!(SerializeStruct, serialize_field(name)
+    /// An omitted field keeps its place in a line.
+    fn skip_field(&mut self, name: &'static str) -> Result<(), Error> {
+        self.push(Some(name), &None::<()>)
+    }
+);
+parts!(SerializeMap, serialize_value()
+    fn serialize_key<T: Serialize + ?Sized>(&mut self, key: &T) -> Result<(), Error> {
+        let mut name = Vec::new();
+        key.serialize(Cells(None))?.plain(&mut name).map_err(|e| Error(e.into()))?;
+        self.names.push(name.into());
+        Ok(())
+    }
+);

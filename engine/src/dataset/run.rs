@@ -1,0 +1,267 @@
+//! Runs datasets: by their actions in this process, or as apps of a command line, a cluster or the simulator.
+
+use std::borrow::Borrow;
+use std::io::{self, Write};
+use std::path::Path;
+use std::sync::atomic::AtomicBool;
+use std::sync::{Arc, Mutex};
+
+use super::plan::{Mode, Next, Operation, Planner, as_values, next};
+use super::{Dataset, Item, Record, binary, read, rows};
+use crate::chain::{Chain, WriteRecord};
+use crate::convert::{Build, RowFlags};
+use crate::error::Error;
+use crate::exec::Threads;
+use crate::format::records::{self, DAMAGED};
+use crate::graph::Pass;
+use crate::input;
+use crate::job::{Context, Job, Observer, Options, Report, Target};
+use crate::mem::limit;
+use crate::row::OutputFormat;
+use crate::scratch::TempFolder;
+use crate::steps::flags::InputFlags;
+use crate::steps::local::LocalJob;
+use crate::sync::lock;
+
+/// How the actions of a dataset run: see [`Dataset::with`].
+#[derive(Clone)]
+pub struct Settings {
+    /// The options of its jobs. By default they may use half of the machine's memory.
+    pub options: Options,
+    /// Number of threads; by default one for each CPU.
+    pub threads: usize,
+    /// Whether a write replaces an earlier output.
+    pub overwrite: bool,
+    /// Gets the progress of its jobs, and their notes about inputs that may be misread.
+    pub observer: Arc<dyn Observer + Send>,
+}
+
+impl Default for Settings {
+    fn default() -> Self {
+        let memory = limit::half();
+        let options = Options { memory, page_cache: limit::whole().saturating_sub(memory), ..Options::default() };
+        let threads = std::thread::available_parallelism().map_or(1, usize::from);
+        Self { options, threads, overwrite: false, observer: Arc::new(()) }
+    }
+}
+
+/// What the output of a job has for each record.
+#[derive(Clone, Copy)]
+enum Output {
+    /// Its encoding, as one of [`records`].
+    Encoded,
+    Line,
+    Row(OutputFormat),
+}
+
+impl Output {
+    /// The function that emits each record as a value, and the one that appends such a value to a part.
+    fn writers<T: Item + ?Sized>(self) -> (Next<T>, WriteRecord) {
+        let as_record: WriteRecord = |_, value, part| records::write(value, part);
+        match self {
+            Self::Encoded => (as_values::<T>(), as_record),
+            Self::Line => (
+                next::<T>(|record, out| out.write(|line| rows::line::<T>(record.borrow(), line).map(|()| 0))),
+                |_, line, part| part.extend_from_slice(line),
+            ),
+            Self::Row(_) => {
+                (next::<T>(|record, out| out.write(|row| rows::row::<T>(record.borrow(), row).map(|()| 0))), as_record)
+            }
+        }
+    }
+
+    /// The job of a chain that writes this output, or of one of its passes.
+    fn job(self, chain: Chain, pass: Option<Pass>) -> Result<Box<dyn Job>, String> {
+        let chain = Arc::new(chain);
+        let build: Build = Arc::new(move |_, pass| Ok((chain.clone().into_job(pass)?, &[])));
+        RowFlags::writing(if let Self::Row(format) = self { Some(format) } else { None }).job(pass, &build)
+    }
+}
+
+impl<T: Item + ?Sized> Dataset<T> {
+    /// The same records, with these settings for its actions and those of the datasets that are made from it.
+    pub fn with(&self, settings: Settings) -> Self {
+        Self { settings: Some(Arc::new(settings)), ..self.clone() }
+    }
+
+    /// The same records. The first action that needs them stores them in a temporary folder, and later ones read them
+    /// there. The folder is removed with the last dataset that uses it.
+    #[track_caller]
+    pub fn cache(&self) -> Self {
+        let (operation, records, kept) = (Operation::here("cache"), self.clone(), Mutex::new(None));
+        self.then(operation, None, move |planner, next| {
+            let mut kept = lock(&kept);
+            if kept.is_none() && planner.mode == Mode::Local && planner.failed.is_none() {
+                match records.store(operation) {
+                    Ok(stored) => *kept = Some(stored),
+                    Err(e) => planner.failed = Some(e),
+                }
+            }
+            match kept.as_ref().filter(|_| planner.mode == Mode::Local) {
+                Some((_, stored)) => (stored.lower)(planner, next),
+                None => planner.feed(&records, next),
+            }
+        })
+    }
+
+    /// Writes the records to a temporary folder. Returns it, and the dataset that reads it.
+    fn store(&self, operation: Operation) -> Result<(TempFolder, Self), Error> {
+        let mut settings = self.settings();
+        (settings.options.compress, settings.options.sync) = (None, false);
+        let scratch = &settings.options.scratch;
+        let folder = TempFolder::new(scratch, "cache").map_err(Error::write("create a folder in", scratch))?;
+        let path = folder.path().join(CACHE);
+        self.run(Output::Encoded, &settings, Target::Folder { path: path.clone(), overwrite: false })?;
+        let stored = read::input::<T>(operation, &path, records::FORMAT, |chunk, out, next| {
+            let decoded = |record: &[u8]| {
+                out.decoded(T::decode(record), |record, out| next(record, out));
+                Some(())
+            };
+            records::read(chunk.bytes(), decoded).unwrap_or_else(|| out.fail(DAMAGED));
+        });
+        Ok((folder, stored))
+    }
+
+    /// All records. Those of an aggregate by key are in the order of their keys.
+    ///
+    /// # Errors
+    /// This and all other actions return the first error of their job.
+    pub fn collect(&self) -> Result<Vec<T::Owned>, Error> {
+        self.take(usize::MAX)
+    }
+
+    /// The first `n` records of [`Dataset::collect`].
+    pub fn take(&self, n: usize) -> Result<Vec<T::Owned>, Error> {
+        let (mut settings, bytes) = (self.settings(), Arc::<Mutex<Vec<u8>>>::default());
+        // With several parts, only each part would be in the order of keys.
+        (settings.options.reducers, settings.options.compress) = (Some(1), None);
+        let writer = Taken { bytes: bytes.clone(), missing: n as u64 };
+        if let Err(e) = self.run(Output::Encoded, &settings, Target::Writer(Box::new(writer)))
+            && !e.is_closed_pipe()
+        {
+            return Err(e);
+        }
+        let mut all = Vec::new();
+        records::read(&lock(&bytes), |record| (all.len() < n).then(|| all.push(binary::decode(record))));
+        all.into_iter().collect::<Result<_, _>>().map_err(|e| Error::Usage(e.to_string()))
+    }
+
+    /// The `n` records with the greatest keys, the greatest first.
+    #[track_caller]
+    pub fn top<K: Record + PartialOrd>(
+        &self,
+        n: usize,
+        key: impl Fn(&T) -> K + Send + Sync + 'static,
+    ) -> Result<Vec<T::Owned>, Error> {
+        self.sort_by_descending(key).take(n)
+    }
+
+    /// Number of records.
+    #[track_caller]
+    pub fn count(&self) -> Result<u64, Error> {
+        Ok(self.map(|_| ()).count_by_value().collect()?.pop().map_or(0, |((), n)| n))
+    }
+
+    /// Writes a folder of parts with a line for each record. Tabs separate the fields of tuples and structs, `None` is an
+    /// empty field, and collections are JSON. Strings are written as they are, even tabs and line ends.
+    ///
+    /// The folder appears complete or not at all.
+    pub fn write(&self, folder: impl AsRef<Path>) -> Result<Report, Error> {
+        self.write_as(Output::Line, folder.as_ref())
+    }
+
+    /// Like [`Dataset::write`], as JSON Lines. The records must be structs or maps.
+    pub fn write_json(&self, folder: impl AsRef<Path>) -> Result<Report, Error> {
+        self.write_as(Output::Row(OutputFormat::Jsonl), folder.as_ref())
+    }
+
+    /// Like [`Dataset::write_json`], as CSV with a header.
+    pub fn write_csv(&self, folder: impl AsRef<Path>) -> Result<Report, Error> {
+        self.write_as(Output::Row(OutputFormat::Csv), folder.as_ref())
+    }
+
+    /// Like [`Dataset::write_json`], as Parquet. Needs the feature `parquet`.
+    pub fn write_parquet(&self, folder: impl AsRef<Path>) -> Result<Report, Error> {
+        self.write_as(Output::Row(OutputFormat::Parquet), folder.as_ref())
+    }
+
+    fn write_as(&self, output: Output, folder: &Path) -> Result<Report, Error> {
+        let settings = self.settings();
+        self.run(output, &settings, Target::Folder { path: folder.into(), overwrite: settings.overwrite })
+    }
+
+    fn settings(&self) -> Settings {
+        self.settings.as_deref().cloned().unwrap_or_default()
+    }
+
+    fn run(&self, output: Output, settings: &Settings, target: Target) -> Result<Report, Error> {
+        run(Planner::of(self, Mode::Local, output.writers::<T>()), output, settings, target)
+    }
+
+    /// The job of an app whose result is this dataset.
+    pub(crate) fn job(&self, format: Option<OutputFormat>, pass: Option<Pass>) -> Result<Box<dyn Job>, String> {
+        let output = format.map_or(Output::Line, Output::Row);
+        let plan = |mode| Planner::of(self, mode, output.writers::<T>());
+        let Planner { mut chain, failed, .. } = plan(Mode::App);
+        failed.map_or(Ok(()), |e| Err(e.to_string()))?;
+        chain.unfused = pass.is_none().then(|| Arc::new(plan(Mode::Unfused).chain));
+        output.job(chain, pass)
+    }
+}
+
+impl<T: Record> Dataset<T> {
+    /// All records combined into one, as by [`Dataset::reduce_by_key`]. `None` if there are none.
+    #[track_caller]
+    pub fn reduce(&self, f: impl Fn(T, T) -> T + Send + Sync + 'static) -> Result<Option<T>, Error> {
+        Ok(self.map(|record| ((), record)).reduce_by_key(f).collect()?.pop().map(|((), total)| total))
+    }
+}
+
+/// Name of the output in the temporary folder of a cached dataset.
+const CACHE: &str = "records";
+
+fn run(planner: Planner, output: Output, settings: &Settings, target: Target) -> Result<Report, Error> {
+    planner.failed.map_or(Ok(()), Err)?;
+    let inputs = planner.inputs.iter().map(|(path, ..)| input::list(&[path.into()])).collect::<Result<_, _>>()?;
+    let job = output.job(planner.chain, None).map_err(Error::Usage)?;
+    let exec = Threads::new(settings.threads).map_err(|e| Error::Usage(format!("cannot start threads: {e}")))?;
+    let context = &Context { exec: &exec, observer: &*settings.observer, stop: &AtomicBool::new(false) };
+    let steps = &job.steps(&settings.options, context)?.expect("the job of a whole chain has steps");
+    LocalJob { app: "dataset", steps, inputs, options: &settings.options, keep: None }.run(target, context)
+}
+
+/// Collects records, and ends the job as a closed pipe does once none are missing.
+struct Taken {
+    bytes: Arc<Mutex<Vec<u8>>>,
+    missing: u64,
+}
+
+impl Write for Taken {
+    fn write(&mut self, bytes: &[u8]) -> io::Result<usize> {
+        if self.missing == 0 {
+            return Err(io::ErrorKind::BrokenPipe.into());
+        }
+        lock(&self.bytes).extend_from_slice(bytes);
+        self.missing = self.missing.saturating_sub(records::count(bytes));
+        Ok(bytes.len())
+    }
+
+    fn flush(&mut self) -> io::Result<()> {
+        Ok(())
+    }
+}
+
+// No documentation comment: clap would take it for the help of the app.
+#[derive(clap::Args)]
+pub(crate) struct DatasetFlags<F: clap::Args> {
+    #[command(flatten)]
+    pub(crate) own: F,
+    #[command(flatten)]
+    _inputs: InputFlags,
+    /// Write the result, whose records must be structs, as a table for other tools
+    #[arg(id = "rows.format", long = "output-format", value_name = "FORMAT", help_heading = "Output")]
+    pub(crate) format: Option<OutputFormat>,
+    /// Run only this pass
+    #[arg(long, hide = true)]
+    pub(crate) pass: Option<Pass>,
+}

@@ -1,0 +1,184 @@
+//! Finds functions of an app that break the rules of [`App`]. The app runs as plain code in memory, several times, with
+//! one thing changed each time that the engine may change too. The first change of the result names the function.
+
+use std::collections::BTreeMap;
+use std::fmt::Display;
+
+use super::results::are_same;
+use crate::app::{App, Chunk, Emit, Format, Output, Shuffle, Value, Values};
+use crate::error::Error;
+use crate::input::Input;
+use crate::input::decode::ReadOptions;
+use crate::input::load::{Loader, Sources};
+use crate::options::Options;
+use crate::pipeline::MapChunk;
+use crate::report::Context;
+use crate::scratch::Memory;
+
+/// Sizes of chunks in bytes: whole files, single records, and a few records.
+const WHOLE: usize = 1 << 30;
+const CUTS: [usize; 2] = [1, 100];
+
+const HAS_STATE: &str = "returns another result when it is called again: it keeps state, or is random";
+const SEES_ORDER: &str = "depends on the order of its values, which earlier shuffles and joins may change";
+const SEES_CHUNKS: &str = "depends on where a chunk ends";
+
+/// A function whose job has two results for one input.
+#[derive(Clone, Debug, PartialEq, Eq)]
+#[non_exhaustive]
+pub struct Mistake {
+    /// The function, such as `combine of Hashtags`.
+    pub function: String,
+    /// What is wrong with it, such as `is not associative`.
+    pub what: &'static str,
+    /// The two results of the function's step, as text.
+    pub results: [String; 2],
+    /// False if the job may still have one result: a later step may add up what a map has added for its own chunk, and the
+    /// order of values may be that of the input.
+    pub is_certain: bool,
+}
+
+/// The mistake of `function`, if the results differ.
+fn differs(function: &str, what: &'static str, results: [&[u8]; 2]) -> Option<Mistake> {
+    let results = results.map(|result| String::from_utf8_lossy(result).into_owned());
+    (!are_same(&results[0], &results[1])).then(|| Mistake {
+        function: function.into(),
+        what,
+        results,
+        is_certain: true,
+    })
+}
+
+/// The inputs of an audit.
+pub(super) struct Sample<'s> {
+    pub(super) inputs: &'s [Input],
+    pub(super) format: Format,
+    pub(super) options: &'s Options,
+    pub(super) context: &'s Context<'s>,
+}
+
+impl Sample<'_> {
+    /// Calls `map` with each chunk of this size. Returns the names of the inputs.
+    fn chunks(&self, chunk: usize, map: &mut dyn FnMut(&Chunk<'_>)) -> Result<Vec<String>, Error> {
+        let options = Options { chunk, ..self.options.clone() };
+        let sources = Sources::new(self.inputs.to_vec(), ReadOptions::new(self.format, &options))?;
+        let mut loader = Loader::default();
+        for unit in 0..sources.units() {
+            sources.load(unit, &mut loader, self.context.stop, &mut |loaded| {
+                map(&loaded.chunk);
+                Ok(())
+            })?;
+        }
+        Ok(sources.names)
+    }
+
+    /// Audits a job that only maps.
+    pub(super) fn audit_map(&self, map: &MapChunk) -> Result<Option<Mistake>, Error> {
+        let result = |chunk| {
+            let scratch = Memory::default();
+            let mut out = Output::new(&[], self.format.separator(), None, &scratch);
+            self.chunks(chunk, &mut |chunk| map(chunk, &mut out))?;
+            Ok(out.buf)
+        };
+        Ok(of_map(&result(WHOLE)?, &result)?.map(|found| Mistake { is_certain: found.what != SEES_CHUNKS, ..found }))
+    }
+
+    pub(super) fn audit<A: App>(&self, app: &A) -> Result<Option<Mistake>, Error> {
+        let mapped = |chunk| {
+            let mut groups = Groups::new();
+            self.chunks(chunk, &mut |chunk| app.map(chunk, &mut groups)).map(|names| (groups, names))
+        };
+        let (groups, names) = mapped(WHOLE)?;
+        let reduce = |groups: &Groups| {
+            let scratch = Memory::default();
+            let mut out = Output::new(&names, self.format.separator(), None, &scratch);
+            groups.iter().for_each(|(key, values)| app.reduce(key, &mut Listed(values.iter()), &mut out));
+            out.buf
+        };
+        let combine = |groups: &Groups, order| -> Groups {
+            groups.iter().map(|(key, values)| (key.clone(), combined(app, values, order))).collect()
+        };
+        let once = combine(&groups, Order::Forwards);
+        let usual = reduce(&once);
+        let varied = |function, what, groups: &Groups| differs(function, what, [&usual, &reduce(groups)]);
+        let by = |order, what| varied("combine", what, &combine(&groups, order));
+        let folds = A::SHUFFLE == Shuffle::Fold;
+        let found = varied("reduce", HAS_STATE, &once)
+            .or_else(|| by(Order::Forwards, HAS_STATE))
+            .or_else(|| by(Order::LaterFirst, "is not associative: its result depends on which values meet first"))
+            .or_else(|| folds.then(|| by(Order::Backwards, "is not commutative: it depends on the order of values"))?)
+            .or_else(|| varied("reduce", "depends on which of its values were combined before", &groups));
+        let reversed = || {
+            let groups = once.iter().map(|(key, values)| (key.clone(), values.iter().rev().cloned().collect()));
+            varied("reduce", SEES_ORDER, &groups.collect()).map(|found| Mistake { is_certain: false, ..found })
+        };
+        match found {
+            None => {
+                Ok(of_map(&usual, &|chunk| Ok(reduce(&combine(&mapped(chunk)?.0, Order::Forwards))))?.or_else(reversed))
+            }
+            found => Ok(found),
+        }
+    }
+}
+
+/// Maps again, and with other chunks. `result` is that of the job with chunks of a size.
+fn of_map(usual: &[u8], result: &dyn Fn(usize) -> Result<Vec<u8>, Error>) -> Result<Option<Mistake>, Error> {
+    let trials = [(WHOLE, HAS_STATE)].into_iter().chain(CUTS.map(|chunk| (chunk, SEES_CHUNKS)));
+    let mut found = trials.map(|(chunk, what)| Ok(differs("map", what, [usual, &result(chunk)?])));
+    found.find_map(Result::transpose).transpose()
+}
+
+/// The encoded values of each key, in input order.
+type Groups = BTreeMap<Vec<u8>, Vec<Vec<u8>>>;
+
+impl<V: Value> Emit<V> for Groups {
+    fn emit(&mut self, key: &[u8], value: V::Ref<'_>) {
+        V::with_encoded(value, &mut Vec::new(), |value| self.entry(key.into()).or_default().push(value.into()));
+    }
+    fn count(&mut self, _: &'static str, _: u64) {}
+    fn bad_record(&mut self, _: &[u8], _: impl Display) {}
+}
+
+struct Listed<'l>(std::slice::Iter<'l, Vec<u8>>);
+
+impl<V: Value> Values<V> for Listed<'_> {
+    fn next(&mut self) -> Option<V::Ref<'_>> {
+        V::decode(self.0.next()?)
+    }
+}
+
+/// How the values a, b and c are combined.
+#[derive(Clone, Copy, PartialEq, Eq)]
+enum Order {
+    /// (a + b) + c
+    Forwards,
+    /// a + (b + c)
+    LaterFirst,
+    /// (c + b) + a
+    Backwards,
+}
+
+/// What is left of the values of a key when each is combined with its neighbour.
+fn combined<A: App>(app: &A, values: &[Vec<u8>], order: Order) -> Vec<Vec<u8>> {
+    let stored: Option<Vec<_>> = values.iter().map(|value| A::Value::decode_stored(value)).collect();
+    let Some(mut stored) = stored.filter(|_| A::SHUFFLE != Shuffle::Sort && !A::Value::REFERS) else {
+        return values.to_vec();
+    };
+    if order != Order::Forwards {
+        stored.reverse();
+    }
+    stored.dedup_by(|next, total| {
+        let (mut merged, other) = if order == Order::LaterFirst { (*next, *total) } else { (*total, *next) };
+        app.combine(&mut merged, other).then(|| *total = merged).is_some()
+    });
+    if order != Order::Forwards {
+        stored.reverse();
+    }
+    let encode = |stored| {
+        let mut bytes = Vec::new();
+        // SAFETY: values of this type refer to no other memory.
+        A::Value::encode(unsafe { A::Value::load(stored) }, &mut bytes);
+        bytes
+    };
+    stored.iter().map(encode).collect()
+}
