@@ -4,6 +4,7 @@
 use std::sync::Arc;
 use std::time::Duration;
 
+use gristmill_engine::sync::lock;
 use gristmill_raft::model::Faults;
 use openraft_rt::AsyncRuntime as _;
 
@@ -27,7 +28,7 @@ fn ms(time: u32) -> Duration {
     Duration::from_millis(u64::from(time))
 }
 
-/// Injects the plan's faults, each at its time. Returns when the plan's time is over; some faults may still last.
+/// Injects the plan's faults, each at its time. Returns when the last one has begun.
 pub(crate) async fn inflict(cluster: &Arc<Cluster>, plan: &Plan) {
     let begun = crate::runtime::now();
     for timed in &plan.faults {
@@ -37,13 +38,13 @@ pub(crate) async fn inflict(cluster: &Arc<Cluster>, plan: &Plan) {
         // Faults may overlap.
         drop(spawn_on(OUTSIDE, async move { one(&cluster, fault).await }));
     }
-    SimRuntime::sleep((begun + ms(plan.time)).saturating_sub(crate::runtime::now())).await;
 }
 
 /// Ends all faults and starts all machines that are down.
 pub(crate) fn heal(cluster: &Arc<Cluster>) {
     record("all faults end");
     cluster.points.disarm();
+    lock(&cluster.in_step).clear();
     cluster.network.set_weather(Weather::default());
     cluster.store.set_weather(StoreWeather::default());
     let nodes: Vec<NodeId> = cluster.machines.iter().map(|machine| machine.node).chain([OUTSIDE]).collect();
@@ -55,7 +56,20 @@ pub(crate) fn heal(cluster: &Arc<Cluster>) {
         }
         set_drift(machine.node, 0);
         resume(machine.node);
+        cluster.upgrade(machine.node);
         cluster.start(machine.node);
+    }
+}
+
+/// Injects the faults that wait for a step.
+pub(crate) fn begin_step(cluster: &Arc<Cluster>, step: usize) {
+    for (_, after, fault) in lock(&cluster.in_step).extract_if(.., |waiting| waiting.0 == step) {
+        let cluster = cluster.clone();
+        drop(spawn_on(OUTSIDE, async move {
+            SimRuntime::sleep(ms(after)).await;
+            record(format!("step {step} began {after} ms ago"));
+            one(&cluster, fault).await;
+        }));
     }
 }
 
@@ -184,6 +198,8 @@ async fn one(cluster: &Arc<Cluster>, fault: Fault) {
                 SimRuntime::sleep(SOON).await;
             }
         }
+        Fault::Upgrade { who } => cluster.find(who).into_iter().for_each(|node| cluster.upgrade(node)),
+        Fault::InStep { step, after, fault } => lock(&cluster.in_step).push((step, after, *fault)),
         Fault::Transfer => {
             let Some(leader) = cluster.leader() else { return };
             record(format!("{} is asked to transfer its leadership", name(cluster, leader)));

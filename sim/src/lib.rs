@@ -1,22 +1,26 @@
 //! Simulates a whole cluster in one process and one thread. The real masters, workers, replicated log, control plane
 //! and data plane run over a simulated network, disks and clocks with injected faults.
 //!
+//! [`Test`] runs a job of your own there, and finds mistakes in its functions.
+//!
 //! A run is defined by a seed and a [`plan::Plan`]: the same two give the same [`run::Outcome`], including the trace
 //! hash, on any machine. The runtime (`runtime`) has virtual time and picks among ready tasks. `net`, `store` and
 //! raft's disk model replace gRPC, buckets and sled. `cluster` plays the machines and the operator, `faults` injects
-//! faults, `workload` plays the users, and `invariants` checks the results from outside.
+//! faults, `workload` plays the users with the jobs of `apps`, and `invariants` checks the results from outside.
 //!
 //! `paper` runs the scheduler alone on modelled machines, to predict how long jobs take on clusters of any size.
 //!
 //! The simulator implements no behaviour of masters or workers and reads none of their internal state. It does not
 //! cover gRPC, sled and the kernel; the process tests of the workspace do.
 
+mod apps;
+mod assignments;
 mod attempts;
 pub mod case;
 mod cluster;
-mod count_without;
 mod faults;
 mod invariants;
+mod knobs;
 pub mod marks;
 pub mod net;
 mod observation;
@@ -24,14 +28,14 @@ pub mod paper;
 pub mod plan;
 mod points;
 mod random;
-mod reference;
 pub mod run;
-mod run_ids;
 pub mod runtime;
 pub mod store;
+mod test;
 mod trace;
-mod word_chain;
 mod workload;
 pub mod world;
 
 pub use invariants::Violation;
+pub use plan::{Fault, Target};
+pub use test::{Expected, Failure, Files, Test};

@@ -142,7 +142,7 @@ struct Campaign {
     /// Give each run three masters, eight workers and 20 simulated seconds
     #[arg(long)]
     large: bool,
-    /// Skip the seeds that have no job with steps: three of four
+    /// Skip the seeds that have no job with steps: two of three
     #[arg(long)]
     steps: bool,
     /// Concurrent runs
@@ -316,7 +316,7 @@ fn explain(file: &Path) -> Result<ExitCode, String> {
         if plan.copies { "copying" } else { "renaming" }
     );
     for event in &outcome.events {
-        println!("{:10.4} {:>3} {}", event.at.as_secs_f64(), event.at_node, event.what);
+        println!("{event}");
     }
     println!("{}", summary(case.seed, &outcome));
     Ok(end(&outcome))

@@ -12,7 +12,7 @@ use serde::{Deserialize, Serialize};
 pub(crate) use crate::runtime::sometimes;
 
 /// All marks except the engine's fault points, which are their own marks.
-const MARKS: [&str; 50] = [
+const MARKS: &[&str] = &[
     "the leader changes",
     "leadership is transferred",
     "a worker is fenced",
@@ -63,6 +63,24 @@ const MARKS: [&str; 50] = [
     "a removed user is added again",
     "all signing keys are revoked",
     "a master cannot check a token",
+    "a task spills",
+    "a cached input is evicted",
+    "a cached input has changed",
+    "an input changes under a task",
+    "a middle pass fails",
+    "a retry begins at the failed step",
+    "a task leaves side files",
+    "a job keeps its steps",
+    "small files share a task",
+    "a job gets larger tasks",
+    "a slot takes its next task early",
+    "a step is nondeterministic",
+    "a step repeats until it converges",
+    "masters of two feature levels meet",
+    "the feature level rises",
+    "a job begins again on another build",
+    "a pod starts",
+    "a backup is restored",
 ];
 
 /// Number of runs of a campaign that reached each mark.
@@ -91,7 +109,7 @@ impl Reached {
 
 /// All marks, including the engine's fault points.
 fn all() -> impl Iterator<Item = &'static str> {
-    MARKS.into_iter().chain(Point::ALL.into_iter().map(Point::name))
+    MARKS.iter().copied().chain(Point::ALL.into_iter().map(Point::name))
 }
 
 #[cfg(test)]
@@ -111,7 +129,7 @@ mod tests {
     /// A misspelled mark would never be reached.
     #[test]
     fn marks_in_the_code_match_the_list() {
-        let sources = ["src", "src/cluster", "src/invariants", "src/workload"].map(|folder| {
+        let sources = ["src", "src/apps", "src/cluster", "src/invariants", "src/workload"].map(|folder| {
             let folder = std::path::Path::new(env!("CARGO_MANIFEST_DIR")).join(folder);
             let entries = std::fs::read_dir(folder).unwrap().map(|entry| entry.unwrap().path());
             let files =
@@ -121,6 +139,6 @@ mod tests {
         let text = sources.concat();
         let set = text.split("sometimes(\"").skip(1).filter_map(|rest| rest.split_once('"').map(|(mark, _)| mark));
         let set: std::collections::BTreeSet<&str> = set.collect();
-        assert_eq!(set, MARKS.into_iter().collect());
+        assert_eq!(set, MARKS.iter().copied().collect());
     }
 }

@@ -67,6 +67,8 @@ struct Lines {
     offers: BTreeMap<NodeId, Offer>,
     /// Node at each address.
     places: BTreeMap<String, NodeId>,
+    /// Highest feature level of each master.
+    levels: BTreeMap<NodeId, u32>,
     /// Called for each event that invariants observe.
     observer: Option<Observer>,
 }
@@ -94,8 +96,8 @@ struct Fate {
 
 impl Network {
     pub(crate) fn new(seed: u64, weather: Weather) -> Self {
-        let (fates, cut, offers, places, observer) = Default::default();
-        Self(Arc::new(Mutex::new(Lines { seed, weather, fates, cut, offers, places, observer })))
+        let (fates, cut, offers, places, levels, observer) = Default::default();
+        Self(Arc::new(Mutex::new(Lines { seed, weather, fates, cut, offers, places, levels, observer })))
     }
 
     fn lines(&self) -> MutexGuard<'_, Lines> {
@@ -117,6 +119,10 @@ impl Network {
     /// Assigns an address to a node.
     pub(crate) fn place(&self, address: &str, node: NodeId) {
         self.lines().places.insert(address.to_string(), node);
+    }
+
+    pub(crate) fn set_level(&self, master: NodeId, level: u32) {
+        self.lines().levels.insert(master, level);
     }
 
     /// Makes a node's process reachable.
@@ -353,7 +359,13 @@ async fn serve(network: Network, offer: Offer, method: Method, request: Bytes) -
             network.observe(|| Observation::Answer(incarnation, answer.clone()));
             Ok(answer.encode_to_vec().into())
         }
-        Method::Level => Ok(wire::LevelAnswer { level: LEVEL }.encode_to_vec().into()),
+        Method::Level => {
+            let level = network.lines().levels[&here()];
+            if level < LEVEL {
+                sometimes("masters of two feature levels meet");
+            }
+            Ok(wire::LevelAnswer { level }.encode_to_vec().into())
+        }
         Method::ReadIndex => {
             let index = master.read_index().await?;
             Ok(wire::ReadIndexAnswer { index }.encode_to_vec().into())

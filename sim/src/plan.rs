@@ -4,6 +4,7 @@
 //! Swarm testing (Groce et al., ISSTA 2012): a swarm plan has a random subset of the kinds of faults, because some
 //! faults hide bugs that others would reveal.
 
+use gristmill_cluster::control::limits::LEVEL;
 use proptest::prelude::*;
 use proptest::strategy::ValueTree;
 use proptest::test_runner::{Config, RngAlgorithm, TestRng, TestRunner};
@@ -11,7 +12,8 @@ use serde::{Deserialize, Serialize};
 
 use crate::net::Weather;
 use crate::points::{
-    ARCHIVING, COPYING, ENTRIES_TAKEN, NUMBERING, PIECE_SENT, SEGMENTS_DAMAGED, SEGMENTS_GONE, SUBMITTING, VOTE_GRANTED,
+    ARCHIVING, COPYING, ENTRIES_TAKEN, NUMBERING, PIECE_SENT, POD_CREATED, SEGMENTS_DAMAGED, SEGMENTS_GONE, SUBMITTING,
+    VOTE_GRANTED,
 };
 use crate::random::{Stream, stream};
 use crate::store::StoreWeather;
@@ -150,6 +152,24 @@ pub enum Fault {
         #[serde(default)]
         outage: u32,
     },
+    /// A node of a plan with a [`Plan::level`] restarts with the new release: the highest feature level, and another build
+    /// of the apps.
+    Upgrade { who: Target },
+    /// Another fault, which begins with a step of a job.
+    InStep {
+        /// Number of the step, from 1. A job without steps has one.
+        step: usize,
+        /// Time from the next assignment of one of its tasks to the fault.
+        after: u32,
+        fault: Box<Fault>,
+    },
+}
+
+impl Fault {
+    /// A machine loses power, and is down for longer than the lease of a worker.
+    pub fn kill(who: Target) -> Self {
+        Self::Kill { who, death: Death::Power, down: 3_000 }
+    }
 }
 
 /// A fault and its start time.
@@ -193,6 +213,21 @@ pub struct Plan {
     /// Whether the first job of the first user has steps.
     #[serde(default)]
     pub steps: bool,
+    /// Whether bounds and thresholds are small. The seed chooses which, and their values.
+    #[serde(default)]
+    pub knobs: bool,
+    /// The feature level of an earlier release with which all nodes begin. They are upgraded when faults end, at the latest.
+    #[serde(default)]
+    pub level: Option<u32>,
+    /// Whether workers are the pods of a pool, which the leader scales.
+    #[serde(default)]
+    pub pool: bool,
+    /// Whether somebody changes inputs while jobs run.
+    #[serde(default)]
+    pub writer: bool,
+    /// Whether somebody makes the calls that users do not, such as those for logs, backups and pools.
+    #[serde(default)]
+    pub auditor: bool,
     /// Length of the period in which faults start, in milliseconds.
     pub time: u32,
     pub faults: Vec<Timed>,
@@ -214,7 +249,7 @@ pub(crate) const DRIFT: i32 = 100_000;
 const BURSTS: u32 = 2_500;
 
 /// Number of kinds of faults in [`fault`].
-const KINDS: usize = 26;
+const KINDS: usize = 28;
 
 fn target() -> impl Strategy<Value = Target> {
     prop_oneof![3 => (0..3_u8).prop_map(Target::M), 4 => (0..8_u8).prop_map(Target::W), 2 => Just(Target::Leader)]
@@ -307,6 +342,14 @@ fn fault(kind: usize) -> BoxedStrategy<Fault> {
         // A leader dies after it has published a job's output and before it has deleted the job's temporary objects.
         23 => points(&[Point::Published, Point::HistoryStored, Point::Cleared].map(Point::name), 2),
         24 => points(&[ARCHIVING], 3),
+        25 => points(&[POD_CREATED], 3),
+        26 => (1..5_usize, 0..200_u32, target(), death(), time())
+            .prop_map(|(step, after, who, death, down)| Fault::InStep {
+                step,
+                after,
+                fault: Box::new(Fault::Kill { who, death, down }),
+            })
+            .boxed(),
         _ => (0..3_u8, time()).prop_map(|(master, time)| Fault::SnapshotCut { master, time }).boxed(),
     }
 }
@@ -339,11 +382,36 @@ fn plans_of(kinds: u32, time: u32) -> impl Strategy<Value = Plan> {
     let piece = prop_oneof![1 => Just(large()), 1 => 200..1_000_u32];
     let cluster = (masters, 1..8_u8, 1..3_u8, speed, piece, age, any::<bool>());
     let work = (1..4_u8, 1..4_u8, 0..3_u8, any::<bool>());
-    let steps = prop::bool::weighted(0.25);
-    (cluster, work, faults, steps).prop_map(move |(cluster, (users, jobs, quota, rivals), mut faults, steps)| {
+    let features = [0.33, 0.7, 0.15, 0.5, 0.33].map(prop::bool::weighted);
+    let upgrades = prop::collection::vec((0..time, target()), 0..12);
+    let release = prop::option::weighted(0.2, (prop_oneof![1 => Just(1), 4 => 2..LEVEL], upgrades));
+    (cluster, work, faults, features, release).prop_map(move |(cluster, work, mut faults, features, release)| {
         let (masters, workers, slots, speed, piece, age, copies) = cluster;
+        let ((users, jobs, quota, rivals), [steps, knobs, pool, writer, auditor]) = (work, features);
+        let (level, upgrades) = release.unzip();
+        faults.extend(upgrades.into_iter().flatten().map(|(at, who)| Timed { at, fault: Fault::Upgrade { who } }));
         faults.sort_by_key(|timed| timed.at);
-        Plan { masters, workers, slots, speed, piece, age, copies, users, jobs, quota, rivals, steps, time, faults }
+        Plan {
+            masters,
+            workers,
+            slots,
+            speed,
+            piece,
+            age,
+            copies,
+            users,
+            jobs,
+            quota,
+            rivals,
+            steps,
+            knobs,
+            level,
+            pool,
+            writer,
+            auditor,
+            time,
+            faults,
+        }
     })
 }
 

@@ -23,6 +23,8 @@ pub(crate) const PIECE_SENT: &str = "piece-sent";
 pub(crate) const COPYING: &str = "copying";
 /// A master stores the history of an ended job: the store takes a second longer.
 pub(crate) const ARCHIVING: &str = "archiving";
+/// The leader creates a pod: Kubernetes refuses it.
+pub(crate) const POD_CREATED: &str = "pod-created";
 
 /// Points whose fault is pending, each with the number of nodes that pass it unharmed before.
 #[derive(Clone, Default)]

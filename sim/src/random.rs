@@ -21,6 +21,12 @@ pub(crate) enum Stream {
     Plan,
     /// Actions of the administrator.
     Administrator,
+    /// Small values of bounds, by knob.
+    Knobs,
+    /// Changes of the inputs.
+    Writer,
+    /// Actions of the auditor.
+    Auditor,
 }
 
 /// Creates the stream of a purpose and a number. The generator is portable (O'Neill, "PCG", 2014): a saved plan gives

@@ -9,12 +9,13 @@ use openraft_rt::AsyncRuntime as _;
 use serde::{Deserialize, Serialize};
 
 use crate::cluster::Cluster;
-use crate::faults;
 use crate::invariants::{self, BOUND, FinishedRun, Violation, Watches};
 use crate::observation::Observation;
 use crate::plan::Plan;
 use crate::runtime::{NodeId, OUTSIDE, SimRuntime, Simulation, here, now, record, spawn_on};
-use crate::workload::Users;
+use crate::test::Test;
+use crate::workload::{Users, Workload};
+use crate::{apps, faults, knobs};
 use gristmill_engine::sync::lock;
 
 /// Interval between checks of all masters.
@@ -52,13 +53,31 @@ pub struct Event {
     pub what: String,
 }
 
+impl std::fmt::Display for Event {
+    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
+        write!(f, "{:10.4} {:>3} {}", self.at.as_secs_f64(), self.at_node, self.what)
+    }
+}
+
 /// Runs a plan. The seed determines everything that the plan leaves open.
 pub fn run(seed: u64, plan: &Plan) -> Outcome {
+    run_workload(seed, plan, &apps::workload(seed, plan))
+}
+
+pub(crate) fn run_workload(seed: u64, plan: &Plan, workload: &Workload) -> Outcome {
+    let bytes = workload.tests().map(Test::bytes).max().unwrap_or(0);
+    let (mut outcome, small) = knobs::with(plan.knobs.then_some(seed), bytes, || simulate(seed, plan, workload));
+    let what = format!("small bounds: {}", small.join(", "));
+    outcome.events.splice(..0, plan.knobs.then(|| Event { at: Duration::ZERO, at_node: String::new(), what }));
+    outcome
+}
+
+fn simulate(seed: u64, plan: &Plan, workload: &Workload) -> Outcome {
     let simulation = Simulation::new(seed);
     let watches: Arc<Mutex<Watches>> = Arc::default();
     let store = Arc::new(Mutex::new(None));
     let (watching, stored) = (watches.clone(), store.clone());
-    let cluster = Cluster::new(seed, plan, move |change, happened| {
+    let cluster = Cluster::new(seed, plan, workload, move |change, happened| {
         if let Some(store) = &*lock(&stored) {
             lock(&watching).changed(change, happened, store);
         }
@@ -75,8 +94,8 @@ pub fn run(seed: u64, plan: &Plan) -> Outcome {
         }
     });
     *lock(&store) = Some(cluster.store.memory().clone());
-    let users = Users::new(cluster.clone(), seed, plan);
-    simulation.block_on(story(&cluster, &users, plan, &watches));
+    let users = Users::new(cluster.clone(), seed, plan, workload);
+    simulation.block_on(story(&cluster, &users, (plan, workload), &watches));
     let ended = simulation.ended();
     let run = FinishedRun { users: &users, cluster: &cluster };
     let mut violations = lock(&watches).end(&run);
@@ -100,8 +119,13 @@ pub fn run(seed: u64, plan: &Plan) -> Outcome {
 }
 
 /// Runs until every job has ended and is cleaned up, or until its time after healing is used up.
-async fn story(cluster: &Arc<Cluster>, users: &Users, plan: &Plan, watches: &Arc<Mutex<Watches>>) {
-    users.put_inputs().await;
+async fn story(
+    cluster: &Arc<Cluster>,
+    users: &Users,
+    (plan, workload): (&Plan, &Workload),
+    watches: &Arc<Mutex<Watches>>,
+) {
+    users.inputs.put(cluster.store.memory()).await;
     cluster.begin().await;
     let (looking, watched) = (cluster.clone(), watches.clone());
     drop(spawn_on(OUTSIDE, async move {
@@ -110,19 +134,22 @@ async fn story(cluster: &Arc<Cluster>, users: &Users, plan: &Plan, watches: &Arc
             lock(&watched).inspect(&looking);
         }
     }));
-    users.begin(plan.users, plan.jobs, plan.time);
+    users.begin(plan);
+    let end = now() + Duration::from_millis(plan.time.into());
     faults::inflict(cluster, plan).await;
+    while now() < end && !(workload.is_calm && users.ledger().busy == 0) {
+        SimRuntime::sleep(CHECK_INTERVAL.min(end - now())).await;
+    }
     faults::heal(cluster);
     lock(watches).healed();
     let healed = now();
     let rests = || users.ledger().busy == 0 && invariants::is_clean(&FinishedRun { users, cluster });
-    // A job with steps adds about ten jobs to the users' nine at most, so the run gets twice the time.
-    let bound = if plan.steps { 2 * BOUND } else { BOUND };
-    while now() < healed + bound {
+    // Each new job or pass gets the whole time.
+    while now() < healed.max(lock(watches).assignments.newest) + BOUND {
         // Look twice: a late put can arrive while the list is fetched, and the next sweep deletes its object.
         if rests() && users.list().await && rests() {
             record("all jobs have ended and are cleaned up");
-            return;
+            return users.restore().await;
         }
         SimRuntime::sleep(CHECK_INTERVAL).await;
     }

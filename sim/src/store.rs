@@ -12,7 +12,8 @@ use std::ops::Range;
 use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
-use gristmill_cluster::store::{Error, Kind, Memory, Meta, Name, Page, Publish, Store, Version};
+use gristmill_cluster::store::{Error, Kind, Memory, Meta, Name, PAGE, Page, Publish, Store, Version};
+use gristmill_engine::knob;
 use gristmill_engine::scratch::Mapping;
 use gristmill_engine::sync::lock;
 use openraft_rt::AsyncRuntime as _;
@@ -102,7 +103,7 @@ impl SharedStore {
         changed: impl Fn(&Change, bool) + Send + Sync + 'static,
     ) -> Self {
         Self {
-            memory: Memory::new(publish),
+            memory: Memory::new(publish).paged(knob!(PAGE, 2, 16)),
             publish,
             weather: Arc::new(Mutex::new(weather)),
             fate: Arc::new(Mutex::new(stream(0, Stream::Store, 0))),

@@ -11,6 +11,7 @@ use gristmill_cluster::node::env::{Apps, Env, Note};
 use gristmill_cluster::node::master::MasterEnv;
 use gristmill_cluster::node::point::Point;
 use gristmill_engine::exec::Exec;
+use gristmill_engine::knob;
 use gristmill_engine::scratch::Scratch;
 use gristmill_raft::model::{ModelFiles, ModelKv};
 use openraft_rt::AsyncRuntime as _;
@@ -19,7 +20,7 @@ use rand::Rng as _;
 use crate::marks::sometimes;
 use crate::net::Network;
 use crate::points::Points;
-use crate::runtime::{NodeId, SimRuntime, here, kill, now, record};
+use crate::runtime::{NodeId, SimRuntime, here, kill, now, panic_message, record};
 use crate::store::SharedStore;
 
 /// Wall-clock time at which each simulation starts, in milliseconds since 1970.
@@ -35,6 +36,11 @@ const TIMES: u64 = 12;
 /// Duration of a blocking disk operation.
 const DISK: Duration = Duration::from_micros(100);
 
+/// The true time in milliseconds since 1970.
+pub(crate) fn true_ms() -> u64 {
+    BEGINNING_MS + u64::try_from(now().as_millis()).unwrap_or(u64::MAX)
+}
+
 /// The environment of one process. Clones share it.
 #[derive(Clone)]
 pub struct World(pub(crate) Arc<Inner>);
@@ -45,6 +51,8 @@ pub(crate) struct Inner {
     pub(crate) store: SharedStore,
     pub(crate) scratch: Arc<dyn Scratch>,
     pub(crate) apps: Arc<Apps>,
+    /// Highest feature level of its release.
+    pub(crate) level: u32,
     /// Processing speed, in KiB per second.
     pub(crate) speed: u32,
     /// Bytes per message when a reducer fetches a segment.
@@ -74,7 +82,7 @@ impl Inner {
     fn takes(&self, bytes: u64) -> Duration {
         let (number, usual) = (
             SimRuntime::thread_rng().next_u64(),
-            bytes.max(MIN_CHARGED_BYTES) * 1_000_000 / 1024 / u64::from(self.speed),
+            bytes.max(knob!(MIN_CHARGED_BYTES, 8 << 10, 24 << 10)) * 1_000_000 / 1024 / u64::from(self.speed),
         );
         let times = if number.is_multiple_of(SLOW) { TIMES } else { 1 };
         Duration::from_micros(usual + usual * times * (number >> 8 & 0x3ff) / 0x400)
@@ -89,7 +97,9 @@ impl Inner {
         let done = SimRuntime::spawn(async move {
             SimRuntime::sleep(takes).await;
             // Apps may panic. The caller reports the panic, which is not a defect of the node.
-            catch_unwind(AssertUnwindSafe(work)).ok()
+            catch_unwind(AssertUnwindSafe(work))
+                .inspect_err(|panic| record(format!("panics: {}", panic_message(&**panic))))
+                .ok()
         });
         async move { done.await.ok().flatten() }
     }
@@ -132,8 +142,7 @@ impl Env for World {
     }
 
     fn wall_ms(&self) -> u64 {
-        let true_ms = BEGINNING_MS + u64::try_from(now().as_millis()).unwrap_or(u64::MAX);
-        true_ms.saturating_add_signed(self.0.wall_offset_ms.load(Relaxed))
+        true_ms().saturating_add_signed(self.0.wall_offset_ms.load(Relaxed))
     }
 
     fn note(&self, note: Note) {
@@ -158,6 +167,10 @@ impl Env for World {
             Note::Trouble { what } => record(format!("warning: {what}")),
             _ => {}
         }
+    }
+
+    fn level(&self) -> u32 {
+        self.0.level
     }
 
     fn piece(&self) -> usize {

@@ -1,13 +1,16 @@
 //! A simulated machine: its clock, its disk and their faults.
 
+use std::collections::BTreeSet;
 use std::sync::atomic::{AtomicBool, AtomicI64, AtomicU64, Ordering::Relaxed};
 use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
 use gristmill_cluster::node::worker::Worker;
 use gristmill_engine::scratch::{self, Scratch as _};
+use gristmill_engine::sync::lock;
 use gristmill_raft::model::{Disk, Faults};
 
+use crate::marks::sometimes;
 use crate::runtime::{NodeId, SimRuntime};
 use crate::world::World;
 
@@ -20,6 +23,8 @@ pub(crate) struct Machine {
     wall_ahead_ms: AtomicI64,
     /// Whether the operator restarts its process.
     pub(super) is_wanted: AtomicBool,
+    /// Whether its next process is of the earlier release.
+    pub(super) is_old: AtomicBool,
     /// Whether its folder is being replaced.
     pub(super) is_replaced: AtomicBool,
     /// Incarnation of the running worker if its scratch has lost nothing, else 0.
@@ -40,6 +45,8 @@ pub(super) enum Kind {
     Worker {
         scratch: scratch::Memory,
         is_full: Arc<AtomicBool>,
+        /// The files of its input cache that were fetched completely.
+        cached: Arc<Mutex<BTreeSet<String>>>,
         handle: Mutex<Option<Worker<World>>>,
     },
 }
@@ -53,18 +60,33 @@ impl Machine {
     }
 
     pub(super) fn worker(n: u32) -> Self {
-        let is_full = Arc::new(AtomicBool::new(false));
-        let full = is_full.clone();
-        let scratch = scratch::Memory::failing(move |op, _| {
+        let (is_full, cached): (Arc<AtomicBool>, Arc<Mutex<BTreeSet<String>>>) = Default::default();
+        let (full, mapped) = (is_full.clone(), cached.clone());
+        let scratch = scratch::Memory::failing(move |op, name| {
+            match op {
+                scratch::Op::Map if name.starts_with("inputs/") => _ = lock(&mapped).insert(name.to_string()),
+                scratch::Op::Remove if lock(&mapped).remove(name) => sometimes("a cached input is evicted"),
+                _ => {}
+            }
             let writes = matches!(op, scratch::Op::Create | scratch::Op::Write(_));
             (writes && full.load(Relaxed)).then(|| std::io::ErrorKind::StorageFull.into())
         });
-        Self::new(101 + n, format!("w{}", n + 1), Kind::Worker { scratch, is_full, handle: Mutex::default() })
+        Self::new(101 + n, format!("w{}", n + 1), Kind::Worker { scratch, is_full, cached, handle: Mutex::default() })
     }
 
     fn new(node: u32, address: String, kind: Kind) -> Self {
-        let (wall_offset_ms, wall_ahead_ms, is_wanted, is_replaced, intact) = Default::default();
-        Self { node: NodeId(node), address, wall_offset_ms, wall_ahead_ms, is_wanted, is_replaced, intact, kind }
+        let (wall_offset_ms, wall_ahead_ms, is_wanted, is_old, is_replaced, intact) = Default::default();
+        Self {
+            node: NodeId(node),
+            address,
+            wall_offset_ms,
+            wall_ahead_ms,
+            is_wanted,
+            is_old,
+            is_replaced,
+            intact,
+            kind,
+        }
     }
 
     /// Moves the wall clock.
@@ -114,6 +136,11 @@ impl Machine {
     /// Whether this incarnation runs here and its scratch has lost nothing.
     pub(crate) fn is_intact(&self, incarnation: u64) -> bool {
         incarnation != 0 && self.intact.load(Relaxed) == incarnation
+    }
+
+    /// Whether this file on a worker's scratch is a whole object of its input cache.
+    pub(crate) fn has_cached(&self, file: &str) -> bool {
+        matches!(&self.kind, Kind::Worker { cached, .. } if lock(cached).contains(file))
     }
 
     /// A worker's scratch.

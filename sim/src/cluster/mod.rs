@@ -4,24 +4,24 @@
 //! restarts processes that ended, and if a master rejects its folder, it replaces the folder and the raft member.
 
 mod machine;
+mod pods;
+mod points;
 
 use std::collections::BTreeMap;
 use std::sync::atomic::{AtomicU32, Ordering::Relaxed};
 use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
-use futures_util::future::join_all;
 use gristmill_cluster::auth::password::Cost;
+use gristmill_cluster::control::limits::LEVEL;
 use gristmill_cluster::control::master::Config;
-use gristmill_cluster::control::rights::Principal;
 use gristmill_cluster::node::env::Apps;
 use gristmill_cluster::node::master::{Accounts, MasterNode, Options};
 use gristmill_cluster::node::worker::{self, Worker};
 use gristmill_cluster::store::Publish;
 use gristmill_engine::sync::lock;
-use gristmill_engine::{apps, scratch};
+use gristmill_engine::{knob, scratch};
 use gristmill_proto::internal::v1 as wire;
-use gristmill_proto::v1 as api;
 use gristmill_raft::model::Disk;
 use gristmill_raft::net::Peer;
 use gristmill_raft::node::Disks;
@@ -30,17 +30,17 @@ use openraft_rt::AsyncRuntime as _;
 use crate::marks::sometimes;
 use crate::net::{Network, Offer, Weather};
 use crate::observation::Observation;
-use crate::plan::{Death, Plan, Target};
-use crate::points::{
-    ENTRIES_TAKEN, NUMBERING, PIECE_SENT, Points, SEGMENTS_DAMAGED, SEGMENTS_GONE, SUBMITTING, VOTE_GRANTED,
-};
+use crate::plan::{Death, Fault, Plan, Target};
+use crate::points::Points;
 use crate::runtime::{NodeId, OUTSIDE, SimRuntime, in_node, is_alive, kill, now, record, revive, spawn_on};
 use crate::store::{Change, SharedStore, StoreWeather};
+use crate::workload::Workload;
 use crate::world::{Inner, World};
-use crate::{count_without, run_ids};
 use machine::Kind;
+use pods::Kubernetes;
 
 pub(crate) use machine::{Machine, calm};
+pub(crate) use pods::POOL;
 
 pub(crate) const CLUSTER: u64 = 0x6715_7311;
 /// Initial password of the first user.
@@ -51,20 +51,18 @@ const FORGOT: &str = "with it again: move the folder away";
 const CALL_TIMEOUT: Duration = Duration::from_secs(2);
 /// Interval at which the operator checks processes and members.
 const POLL_INTERVAL: Duration = Duration::from_millis(50);
-/// How long a leader is partitioned while it accepts a job: long enough for a new election, short enough that the
-/// client still waits.
-const CUT_OFF: Duration = Duration::from_millis(1_500);
-/// Maximum number of empty log entries written to give a job a chosen number, which is the index of its log entry.
-const MAX_EMPTY_ENTRIES: u64 = 1_000;
-/// Number of empty entries written concurrently.
-const MAX_CONCURRENT: u64 = 50;
 /// Delay before the operator restarts a process that ended by itself.
 const RESTART: Duration = Duration::from_millis(300);
+
+/// Percentage of the slots for reducers while maps run: enough for one in small clusters.
+const EARLY_PERCENT: u64 = 60;
+/// Bytes of a worker's input cache.
+const INPUT_CACHE: u64 = 1 << 20;
 
 /// All machines of a simulated cluster, their network and their store.
 pub(crate) struct Cluster {
     seed: u64,
-    slots: u32,
+    pub(crate) slots: u32,
     speed: u32,
     age: u16,
     piece: usize,
@@ -72,7 +70,14 @@ pub(crate) struct Cluster {
     pub(crate) store: SharedStore,
     pub(crate) points: Points,
     pub(crate) machines: Vec<Machine>,
-    apps: Arc<Apps>,
+    /// The apps of the earlier release, and those of the new one.
+    apps: [Arc<Apps>; 2],
+    /// The feature level of the earlier release.
+    pub(crate) old_level: u32,
+    /// Starts the workers, if they are pods.
+    kubernetes: Option<Arc<Kubernetes>>,
+    /// Faults that wait for a step, each with the step's number and its delay in milliseconds.
+    pub(crate) in_step: Mutex<Vec<(usize, u32, Fault)>>,
     /// Masters that may have lost data, with the number of disk faults in progress. No other master may lose data at
     /// the same time.
     forgetful: Mutex<BTreeMap<NodeId, u32>>,
@@ -83,10 +88,23 @@ pub(crate) struct Cluster {
 
 fn leader_config() -> Config {
     let ms = Duration::from_millis;
-    // Leases take only seconds, so that some expire within a short run. Reducers start early enough to overlap maps in
-    // small clusters.
+    // Leases take only seconds, so that some expire within a short run.
     let (lease, poll_wait, tick, retry, sweep) = (ms(2_000), ms(600), ms(100), ms(200), ms(10_000));
-    Config { lease, poll_wait, tick, retry, sweep, early_percent: 60, ..Config::default() }
+    let (pool_pause, level_interval) = (ms(100), ms(500));
+    let (slow_start_percent, early_percent) =
+        (knob!(Config::default().slow_start_percent, 0, 100), knob!(EARLY_PERCENT, 0, 100));
+    Config {
+        lease,
+        poll_wait,
+        tick,
+        retry,
+        sweep,
+        slow_start_percent,
+        early_percent,
+        pool_pause,
+        level_interval,
+        ..Config::default()
+    }
 }
 
 /// Uses cheap password hashes to save CPU time. The simulator does not test resistance to guessing.
@@ -113,13 +131,20 @@ fn log_options() -> gristmill_raft::Options {
 impl Cluster {
     /// Creates machines without processes. `changed` is called for each attempted change of the store, with whether it
     /// happened.
-    pub(crate) fn new(seed: u64, plan: &Plan, changed: impl Fn(&Change, bool) + Send + Sync + 'static) -> Arc<Self> {
+    pub(crate) fn new(
+        seed: u64,
+        plan: &Plan,
+        workload: &Workload,
+        changed: impl Fn(&Change, bool) + Send + Sync + 'static,
+    ) -> Arc<Self> {
         let network = Network::new(seed, Weather::default());
         let publish = if plan.copies { Publish::Copy } else { Publish::Rename };
         let masters = (0..u32::from(plan.masters)).map(|n| Machine::master(seed, n));
         let machines: Vec<Machine> = masters.chain((0..u32::from(plan.workers.max(1))).map(Machine::worker)).collect();
         machines.iter().for_each(|machine| network.place(&machine.address, machine.node));
+        machines.iter().for_each(|machine| machine.is_old.store(plan.level.is_some(), Relaxed));
         let points = Points::default();
+        let kubernetes = plan.pool.then(|| Arc::new(Kubernetes::new(plan, points.clone())));
         Arc::new(Self {
             seed,
             slots: u32::from(plan.slots.max(1)),
@@ -130,10 +155,11 @@ impl Cluster {
             store: SharedStore::new(publish, StoreWeather::default(), points.clone(), changed),
             points,
             machines,
-            apps: Arc::new(Apps::new(
-                apps::all().into_iter().chain([run_ids::entry(), count_without::entry(), crate::word_chain::entry()]),
-                "simulated",
-            )),
+            apps: ["old", "new"]
+                .map(|build| Arc::new(Apps::new(workload.tests().map(|test| test.entry.clone()), build))),
+            old_level: plan.level.unwrap_or(LEVEL),
+            kubernetes,
+            in_step: Mutex::default(),
             forgetful: Mutex::default(),
             surprises: Mutex::default(),
             restarts: AtomicU32::new(0),
@@ -175,7 +201,8 @@ impl Cluster {
         }
     }
 
-    fn world(&self, machine: &Machine) -> World {
+    pub(crate) fn world(&self, machine: &Machine) -> World {
+        let is_old = machine.is_old.load(Relaxed);
         let scratch: Arc<dyn scratch::Scratch> = match &machine.kind {
             Kind::Worker { scratch, .. } => Arc::new(scratch.clone()),
             Kind::Master { .. } => Arc::new(scratch::Memory::default()),
@@ -185,7 +212,8 @@ impl Cluster {
             network: self.network.clone(),
             store: self.store.seen_by(self.seed, machine.node),
             scratch,
-            apps: self.apps.clone(),
+            apps: self.apps[usize::from(!is_old)].clone(),
+            level: if is_old { self.old_level } else { LEVEL },
             speed: self.speed,
             piece: self.piece,
             points: self.points.clone(),
@@ -194,11 +222,34 @@ impl Cluster {
         }))
     }
 
-    /// Starts the machine's process, unless it is running already.
+    /// Kubernetes, if it starts the processes of this machine.
+    fn kubernetes_of(&self, node: NodeId) -> Option<&Arc<Kubernetes>> {
+        self.kubernetes.as_ref().filter(|_| self.disk(node).is_none())
+    }
+
+    /// Starts the machine's process, unless it is running already or needs a new pod.
     pub(crate) fn start(self: &Arc<Self>, node: NodeId) {
-        if is_alive(node) {
+        if !is_alive(node) && self.kubernetes_of(node).is_none() {
+            self.boot(node);
+        }
+    }
+
+    /// Restarts a machine of the earlier release with the new one. The pods of a pool get it together.
+    pub(crate) fn upgrade(self: &Arc<Self>, node: NodeId) {
+        if !self.machine(node).is_old.swap(false, Relaxed) {
             return;
         }
+        record(format!("{} is upgraded", self.machine(node).address));
+        if let Some(kubernetes) = self.kubernetes_of(node) {
+            self.workers().for_each(|worker| worker.is_old.store(false, Relaxed));
+            kubernetes.change_pool();
+        } else if is_alive(node) {
+            self.end(node, Death::Process);
+            self.start(node);
+        }
+    }
+
+    fn boot(self: &Arc<Self>, node: NodeId) {
         let machine = self.machine(node);
         machine.is_wanted.store(true, Relaxed);
         revive(node);
@@ -226,9 +277,9 @@ impl Cluster {
             slots: self.slots,
             masters: self.masters().map(|master| master.address.clone()).collect(),
             task_memory: 16 << 20,
-            uid: String::new(),
+            uid: self.kubernetes.as_ref().map(|kubernetes| kubernetes.uid_on(machine.node)).unwrap_or_default(),
             capabilities: Vec::new(),
-            input_cache: 1 << 20,
+            input_cache: knob!(INPUT_CACHE, input / 32),
             folder: u64::from(machine.node.0),
             master_timeout: worker::MASTER_TIMEOUT,
         }
@@ -237,7 +288,9 @@ impl Cluster {
     async fn run_master(&self, machine: &Machine, world: World) {
         let Kind::Master { disk, member, refused, .. } = &machine.kind else { return };
         let (kv, files) = disk.boot();
-        let options = Options { log: log_options(), leader: leader_config(), accounts: accounts(), pods: None };
+        let pods = self.kubernetes.clone().map(|kubernetes| kubernetes as _);
+        let options = Options { log: log_options(), leader: leader_config(), accounts: accounts(), pods };
+        let level = world.0.level;
         let network = self.network.clone();
         match MasterNode::start(world, options, Disks { kv, files }, |_| network).await {
             Ok(master) => {
@@ -245,6 +298,7 @@ impl Cluster {
                 self.network.observe(|| Observation::Start(id, master.log().holds()));
                 *lock(member) = Some(id);
                 self.network.offer(machine.node, Offer::Master(master.clone()));
+                self.network.set_level(machine.node, level);
                 let why = master.run().await;
                 record(format!("has exited: {why}"));
             }
@@ -279,112 +333,6 @@ impl Cluster {
         kill(node);
     }
 
-    /// Called when a master has answered a vote or an append request. The plan may cut its power here.
-    pub(crate) fn has_promised(self: &Arc<Self>, node: NodeId, is_vote: bool) {
-        if !self.points.reached(if is_vote { VOTE_GRANTED } else { ENTRIES_TAKEN }) {
-            return;
-        }
-        match is_vote {
-            true => sometimes("a master that voted loses power"),
-            false => sometimes("a master that accepted entries loses power"),
-        }
-        let cluster = self.clone();
-        drop(spawn_on(OUTSIDE, async move {
-            record(format!("{} loses power right after an answer", cluster.machine(node).address));
-            cluster.end(node, Death::Power);
-        }));
-    }
-
-    /// Called when a reducer requests segments from a worker. The plan may delete or damage them here.
-    pub(crate) fn is_asked_for_segments(&self, worker: NodeId) {
-        if self.points.reached(SEGMENTS_GONE) {
-            self.lose_segments(worker, None);
-        }
-        if self.points.reached(SEGMENTS_DAMAGED) {
-            self.lose_segments(worker, Some(now().as_micros() as u64));
-        }
-    }
-
-    /// Deletes the output of finished maps on a worker, or flips a bit in each file. Returns whether there was any.
-    pub(crate) fn lose_segments(&self, worker: NodeId, damages: Option<u64>) -> bool {
-        let machine = self.machine(worker);
-        let is_lost = machine.lose_segments(damages);
-        if is_lost {
-            sometimes("a worker loses map output");
-            let how = if damages.is_some() { "damaged" } else { "deleted" };
-            record(format!("the map output on {} is {how}", machine.address));
-        }
-        is_lost
-    }
-
-    /// Called when a worker has sent a piece of a segment. The plan may kill its process here.
-    pub(crate) fn has_sent_piece(self: &Arc<Self>, worker: NodeId) {
-        if !self.points.reached(PIECE_SENT) {
-            return;
-        }
-        sometimes("a worker dies while it sends a segment");
-        let cluster = self.clone();
-        drop(spawn_on(OUTSIDE, async move {
-            record(format!("{} dies while it sends a segment", cluster.machine(worker).address));
-            cluster.end(worker, Death::Process);
-        }));
-    }
-
-    /// Called when a user submits a job. The plan may partition the leader from the other masters once `after` has
-    /// passed.
-    pub(crate) fn submitting(self: &Arc<Self>, after: Duration) {
-        if !self.points.reached(SUBMITTING) {
-            return;
-        }
-        let cluster = self.clone();
-        drop(spawn_on(OUTSIDE, async move {
-            SimRuntime::sleep(after).await;
-            let Some(leader) = cluster.leader() else { return };
-            sometimes("a leader is cut off while it accepts a job");
-            record(format!("{} is cut off from the other masters", cluster.machine(leader).address));
-            let cut = |is_cut| {
-                for other in cluster.masters().filter(|other| other.node != leader) {
-                    cluster.network.cut(leader, other.node, is_cut);
-                    cluster.network.cut(other.node, leader, is_cut);
-                }
-            };
-            cut(true);
-            SimRuntime::sleep(CUT_OFF).await;
-            cut(false);
-        }));
-    }
-
-    /// Called before each submission. The plan may ask for a job number that starts with that of a running job, such as
-    /// 213 and 21, to find code that matches jobs by prefix. This then fills the log until the next index is that number.
-    pub(crate) async fn numbering(&self) {
-        if !self.points.reached(NUMBERING) {
-            return;
-        }
-        let Some(leader) = self.leader() else { return };
-        let listed = self.network.ask(leader, CALL_TIMEOUT, |master| async move {
-            let open =
-                api::ListJobsRequest { states: (1..api::JobState::Completed as i32).collect(), ..Default::default() };
-            master.jobs(&Principal::system(), &open).await
-        });
-        let Some(Ok(listed)) = listed.await else { return };
-        let last = || self.handle(leader)?.log().metrics().last;
-        let number = |job: api::JobStatus| job.id.rsplit_once('-')?.1.parse::<u64>().ok();
-        let wanted = listed.jobs.into_iter().filter_map(number).map(|number| number * 10);
-        let Some(wanted) =
-            wanted.filter(|from| last().is_some_and(|last| (last..last + MAX_EMPTY_ENTRIES).contains(from))).min()
-        else {
-            return;
-        };
-        sometimes("a job's number starts with that of another job");
-        for _ in 0..MAX_EMPTY_ENTRIES {
-            let Some(missing) = last().and_then(|last| wanted.checked_sub(last + 1)).filter(|missing| *missing > 0)
-            else {
-                break;
-            };
-            join_all((0..missing.min(MAX_CONCURRENT)).map(|_| self.write_nothing())).await;
-        }
-    }
-
     /// Like [`Cluster::end`], but the operator does not restart the process before [`Cluster::start`].
     pub(crate) fn stop(&self, node: NodeId, death: Death) {
         self.machine(node).is_wanted.store(false, Relaxed);
@@ -397,7 +345,8 @@ impl Cluster {
     pub(crate) async fn operate(self: Arc<Self>) {
         loop {
             SimRuntime::sleep(POLL_INTERVAL).await;
-            for machine in &self.machines {
+            self.kubernetes.iter().for_each(|kubernetes| kubernetes.run_pods(&self));
+            for machine in self.machines.iter().filter(|machine| self.kubernetes_of(machine.node).is_none()) {
                 if is_alive(machine.node) || !machine.is_wanted.load(Relaxed) {
                     continue;
                 }
@@ -435,6 +384,8 @@ impl Cluster {
             self.forgetting(node);
         }
         disk.wipe();
+        // The feature level may rise while it is no member.
+        machine.is_old.store(false, Relaxed);
         // The error was about the old folder.
         lock(refused).take();
         record(format!("{} gets an empty folder", machine.address));

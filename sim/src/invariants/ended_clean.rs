@@ -13,7 +13,7 @@ pub(super) fn check(run: &FinishedRun<'_>) -> Vec<Violation> {
 }
 
 /// Files and objects of ended jobs that should have been deleted, in the store and on the workers' scratch. Outputs,
-/// histories, logs, the workers' input caches, and what a failed job keeps for a retry may stay.
+/// histories, logs, backups, apps, the workers' caches, and what a failed job keeps for a retry may stay.
 pub(super) fn left(run: &FinishedRun<'_>) -> Vec<String> {
     let root = format!("{}/", gristmill_cluster::control::commit::ROOT);
     let names = Vec::from_iter(objects(run.store(), &root).into_keys());
@@ -23,19 +23,16 @@ pub(super) fn left(run: &FinishedRun<'_>) -> Vec<String> {
     let scratch = run.cluster.workers().filter_map(|machine| Some((machine, machine.scratch()?)));
     let files = scratch.flat_map(|(machine, scratch)| {
         let files = scratch.list("").unwrap_or_default().into_iter().map(|(name, _)| name);
-        files.filter(|name| is_scratch(name)).map(move |name| format!("{name} on {}", machine.address))
+        files
+            .filter(|name| !name.starts_with("apps/") && !machine.has_cached(name))
+            .map(move |name| format!("{name} on {}", machine.address))
     });
     stored.chain(files).collect()
 }
 
 /// Whether an object below the cluster's root is useless once its job has ended.
 fn is_temporary(name: &str) -> bool {
-    !name.split('/').any(|part| part == "history" || part == "logs")
-}
-
-/// Whether a file of a worker is useless once its job has ended.
-fn is_scratch(name: &str) -> bool {
-    !name.starts_with("inputs/")
+    !name.split('/').any(|part| ["history", "logs", "audit", "backups", "restored", "apps"].contains(&part))
 }
 
 #[cfg(test)]
@@ -45,10 +42,9 @@ mod tests {
     use super::*;
 
     #[test]
-    fn histories_and_cached_inputs_are_not_temporaries() {
+    fn histories_are_not_temporaries() {
         let attempt = AttemptId { term: 1, counter: 2 };
         assert!(is_temporary(&commit::segments(1, 7, 0, attempt)));
         assert!(!is_temporary(&commit::history(1, 7)));
-        assert!(is_scratch("jobs/7/map-0") && !is_scratch("inputs/1"));
     }
 }

@@ -3,10 +3,11 @@
 
 use std::collections::BTreeMap;
 
+use gristmill_engine::job::results::only_in;
 use gristmill_proto::v1::JobState;
 
-use super::{FinishedRun, Manifest, SUCCESS, Violation, objects, violation};
-use crate::reference::App;
+use super::{FinishedRun, Manifest, SUCCESS, Violation, is_one_of, objects, violation};
+use crate::test::{Expected, Order};
 
 /// Object that lists the records a job skipped.
 const BAD_RECORDS: &str = "_bad/records.jsonl";
@@ -47,58 +48,73 @@ pub(super) fn check(run: &FinishedRun<'_>) -> Vec<Violation> {
             }
             continue;
         }
-        if let Some(stray) = stray(&job.submission.output, &output, &manifest) {
-            found.push(violation(2, format!("{stray} exists, but {SUCCESS} does not list it")));
-        }
-        let bytes = |name: &String| output.get(&format!("{}/{name}", job.submission.output));
-        let parts: Vec<Option<&Vec<u8>>> = manifest.parts.iter().map(|part| bytes(&part.name)).collect();
-        if !job.submission.is_predictable() {
-            continue;
-        }
-        let bad = output.get(&format!("{}/{BAD_RECORDS}", job.submission.output)).map_or(0, |bytes| lines_in(bytes));
-        let expected = run.users.expected(&job.submission);
-        if bad != expected.bad_records {
-            let what = format!("job {id} ({}): {bad} bad records instead of {}", job.submission, expected.bad_records);
-            found.push(violation(2, what));
-        }
-        if let Err(why) = compare(&job.submission.app, &expected.lines, &parts) {
+        let is_right = |expected: &Expected| {
+            holds(&job.submission.output, &output, &manifest, expected)?;
+            job.submission.keep.as_ref().map_or(Ok(()), |folder| has_steps(run, folder, expected))
+        };
+        if let Err(why) = is_one_of(&run.users.inputs.expected(&job.submission), is_right) {
             found.push(violation(2, format!("job {id} ({}): {why}", job.submission)));
         }
     }
     found
 }
 
-/// Finds an object that readers would mistake for a part. Readers skip names that start with '_'.
-fn stray<'o>(folder: &str, output: &'o BTreeMap<String, Vec<u8>>, manifest: &Manifest) -> Option<&'o String> {
-    output.keys().find(|name| {
-        let name = name.strip_prefix(folder).and_then(|name| name.strip_prefix('/')).unwrap_or(name);
-        !name.starts_with('_') && manifest.parts.iter().all(|part| part.name != name)
+/// Checks the objects of an output folder.
+fn holds(
+    folder: &str,
+    output: &BTreeMap<String, Vec<u8>>,
+    manifest: &Manifest,
+    expected: &Expected,
+) -> Result<(), String> {
+    let mut output: BTreeMap<&str, _> = output.iter().map(|(name, bytes)| (&name[folder.len() + 1..], bytes)).collect();
+    let parts = Vec::from_iter(manifest.parts.iter().map(|part| output.remove(&*part.name)));
+    if let Some((name, _)) = expected.side_files.iter().find(|(name, bytes)| output.remove(&***name) != Some(bytes)) {
+        return Err(format!("side file {name} is missing or wrong"));
+    }
+    // Readers skip names that start with '_', and would mistake all others for parts.
+    if let Some(stray) = output.keys().find(|name| !name.starts_with('_')) {
+        return Err(format!("{stray} exists, but {SUCCESS} does not list it"));
+    }
+    let Some(lines) = &expected.lines else { return Ok(()) };
+    match output.get(BAD_RECORDS).map_or(0, |bytes| bytes.iter().filter(|byte| **byte == b'\n').count() as u64) {
+        bad if bad == expected.bad_records => compare(expected.order, lines, &parts),
+        bad => Err(format!("{bad} bad records instead of {}", expected.bad_records)),
+    }
+}
+
+/// Checks the kept results of steps.
+fn has_steps(run: &FinishedRun<'_>, folder: &str, expected: &Expected) -> Result<(), String> {
+    expected.steps.iter().try_for_each(|(step, lines)| {
+        let parts = objects(run.store(), &format!("{folder}/{step}/part-"));
+        compare(Order::None, lines, &Vec::from_iter(parts.values().map(Some)))
+            .map_err(|why| format!("kept {step}: {why}"))
     })
 }
 
-fn lines_in(bytes: &[u8]) -> usize {
-    bytes.iter().filter(|byte| **byte == b'\n').count()
-}
-
-fn compare(app: &App, want: &[String], parts: &[Option<&Vec<u8>>]) -> Result<(), String> {
-    let mut lines = Vec::new();
+fn compare(order: Order, want: &[String], parts: &[Option<&Vec<u8>>]) -> Result<(), String> {
+    let text = |(n, part): (usize, &Option<&Vec<u8>>)| {
+        part.map(|bytes| String::from_utf8_lossy(bytes).into_owned()).ok_or_else(|| format!("part {n} is missing"))
+    };
+    let (parts, mut lines) = (parts.iter().enumerate().map(text).collect::<Result<Vec<_>, _>>()?, Vec::new());
     for (n, part) in parts.iter().enumerate() {
-        let bytes = part.ok_or_else(|| format!("part {n} is missing"))?;
-        let text = std::str::from_utf8(bytes).map_err(|e| format!("part {n}: {e}"))?;
         let from = lines.len();
-        lines.extend(text.lines());
-        if !matches!(app, App::Grep(_)) && !lines[from..].is_sorted() {
+        lines.extend(part.split_terminator('\n'));
+        if order != Order::None && !lines[from..].is_sorted() {
             return Err(format!("part {n} is not sorted"));
         }
     }
-    if app.is_ordered() && !lines.is_sorted() {
+    if order == Order::Whole && !lines.is_sorted() {
         return Err("the parts are not sorted as a whole".into());
     }
-    lines.sort_unstable();
     if lines.len() != want.len() {
         return Err(format!("{} lines instead of {}", lines.len(), want.len()));
     }
-    match lines.iter().zip(want).find(|(line, want)| **line != want.as_str()) {
+    lines.sort_unstable();
+    if lines == want {
+        return Ok(());
+    }
+    let (lines, want) = (lines.join("\n") + "\n", want.join("\n") + "\n");
+    match only_in(&lines, &want).zip(only_in(&want, &lines)).next() {
         Some((line, want)) => Err(format!("line '{line}' instead of '{want}'")),
         None => Ok(()),
     }
@@ -112,18 +128,17 @@ mod tests {
     #[test]
     fn parts_hold_the_lines_of_the_reference_in_order() {
         let want: Vec<String> = ["a\t1", "b\t2", "c\t1"].map(String::from).into();
-        let compared = |app: App, parts: &[&str]| {
+        let compared = |order, parts: &[&str]| {
             let parts: Vec<Vec<u8>> = parts.iter().map(|part| part.as_bytes().to_vec()).collect();
-            compare(&app, &want, &parts.iter().map(Some).collect::<Vec<_>>())
+            compare(order, &want, &parts.iter().map(Some).collect::<Vec<_>>())
         };
-        let word_count = || App::WordCount;
-        assert_eq!(compared(word_count(), &["b\t2\n", "a\t1\nc\t1\n"]), Ok(()));
-        assert!(compared(word_count(), &["b\t2\n", "c\t1\na\t1\n"]).unwrap_err().contains("part 1 is not sorted"));
-        assert!(compared(App::Sort, &["b\t2\n", "a\t1\nc\t1\n"]).unwrap_err().contains("parts are not sorted"));
-        assert!(compared(word_count(), &["b\t2\n", "a\t1\n"]).unwrap_err().contains("2 lines instead of 3"));
-        assert!(compared(word_count(), &["b\t2\n", "a\t1\na\t1\n"]).unwrap_err().contains("'a\t1' instead of"));
-        assert!(compared(word_count(), &["b\t3\n", "a\t1\nc\t1\n"]).unwrap_err().contains("'b\t3' instead of"));
-        assert!(compare(&word_count(), &want, &[None]).unwrap_err().contains("part 0 is missing"));
+        assert_eq!(compared(Order::EachPart, &["b\t2\n", "a\t1\nc\t1\n"]), Ok(()));
+        assert!(compared(Order::EachPart, &["b\t2\n", "c\t1\na\t1\n"]).unwrap_err().contains("part 1 is not sorted"));
+        assert!(compared(Order::Whole, &["b\t2\n", "a\t1\nc\t1\n"]).unwrap_err().contains("parts are not sorted"));
+        assert!(compared(Order::EachPart, &["b\t2\n", "a\t1\n"]).unwrap_err().contains("2 lines instead of 3"));
+        assert!(compared(Order::EachPart, &["b\t2\n", "a\t1\na\t1\n"]).unwrap_err().contains("'a\t1' instead of"));
+        assert!(compared(Order::EachPart, &["b\t3\n", "a\t1\nc\t1\n"]).unwrap_err().contains("'b\t3' instead of"));
+        assert!(compare(Order::None, &want, &[None]).unwrap_err().contains("part 0 is missing"));
     }
 
     #[test]
@@ -131,9 +146,8 @@ mod tests {
         let part = ManifestPart { name: "part-00000".into(), bytes: 3 };
         let manifest = Manifest { job: "j".into(), parts: vec![part] };
         let output = |names: &[&str]| names.iter().map(|name| (format!("out/a/{name}"), Vec::new())).collect();
-        let mine: BTreeMap<_, _> = output(&["part-00000", SUCCESS, BAD_RECORDS]);
-        assert_eq!(stray("out/a", &mine, &manifest), None);
-        let more: BTreeMap<_, _> = output(&["part-00000", "part-00001", SUCCESS]);
-        assert_eq!(stray("out/a", &more, &manifest).map(String::as_str), Some("out/a/part-00001"));
+        let check = |names| holds("out/a", &output(names), &manifest, &Expected::default());
+        assert_eq!(check(&["part-00000", SUCCESS, BAD_RECORDS]), Ok(()));
+        assert!(check(&["part-00000", "part-00001", SUCCESS]).unwrap_err().starts_with("part-00001 exists"));
     }
 }

@@ -42,7 +42,7 @@ impl Watch {
         let (Change::Deleted(name) | Change::Renamed { to: name, .. }) = change else { return None };
         let job = commit::job_of(CLUSTER, &format!("{name}/"))?;
         // Datasets go once no pass reads them. A pass that lacks one fails its job, or gives a wrong output.
-        if name.as_str().starts_with(&commit::datasets(CLUSTER, job, 0)) {
+        if name.as_str().starts_with(commit::datasets(CLUSTER, job, 0).trim_end_matches('0')) {
             return None;
         }
         let what = || format!("an object of job {job} was deleted before the job's history was stored: {change:?}");

@@ -31,11 +31,13 @@ use serde::{Deserialize, Serialize};
 
 pub(crate) use no_phantoms::number_of_history;
 
+use crate::assignments::Assignments;
 use crate::attempts::Attempts;
 use crate::cluster::Cluster;
 use crate::observation::Observation;
 use crate::runtime::{Ended, now};
 use crate::store::Change;
+use crate::test::Expected;
 use crate::workload::Users;
 
 /// A broken invariant.
@@ -70,12 +72,14 @@ pub(crate) struct Watches {
     cheap_drain: cheap_drain::Watch,
     kept: kept::Watch,
     attempts: Attempts,
+    pub(crate) assignments: Assignments,
     found: Vec<Violation>,
 }
 
 impl Watches {
     /// Checks a message between two nodes.
-    pub(crate) fn observe(&mut self, observation: &Observation, cluster: &Cluster) {
+    pub(crate) fn observe(&mut self, observation: &Observation, cluster: &Arc<Cluster>) {
+        self.assignments.observe(observation, cluster);
         let found = self.attempts.observe(observation);
         let found = found
             .into_iter()
@@ -143,6 +147,11 @@ pub(crate) fn is_clean(run: &FinishedRun<'_>) -> bool {
 
 pub(crate) fn violation(invariant: u8, what: impl Into<String>) -> Violation {
     Violation { invariant, what: what.into() }
+}
+
+/// Succeeds if `check` does for one of the results that are right for a job.
+fn is_one_of(all: &[Arc<Expected>], check: impl Fn(&Expected) -> Result<(), String>) -> Result<(), String> {
+    all.iter().map(|expected| check(expected)).reduce(|first, other| other.or(first)).unwrap_or(Ok(()))
 }
 
 /// The job number at the end of an id.

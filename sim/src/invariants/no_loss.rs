@@ -1,13 +1,20 @@
 //! Invariant 1: An acknowledged job is never lost, and every job ends after the last fault heals. It completes unless
 //! it was cancelled or cannot complete, for example because its input is missing.
 
-use gristmill_proto::v1::JobState;
+use std::sync::Arc;
+
+use gristmill_proto::v1::{JobState, JobStatus};
 
 use super::{FinishedRun, Violation, number_of, violation};
+use crate::test::Expected;
 use crate::workload::{AcceptedJob, Ledger};
 
 /// Error text of a job whose output name was taken.
 const UNPUBLISHED: &str = "the output cannot be published";
+/// Error text of a job whose input was replaced.
+const CHANGED: &str = "has changed since the job was planned";
+/// Error text of a job that needs a higher feature level.
+pub(super) const NEEDS_UPGRADE: &str = "once all masters are upgraded";
 
 pub(super) fn check(run: &FinishedRun<'_>) -> Vec<Violation> {
     let keys_last = run.users.keys_last();
@@ -17,16 +24,31 @@ pub(super) fn check(run: &FinishedRun<'_>) -> Vec<Violation> {
         found.push(violation(1, format!("{} users still wait for their jobs at the end of the run", ledger.busy)));
     }
     for (id, job) in &ledger.jobs {
-        let is_hopeless = run.users.is_hopeless(&job.submission);
+        let (submission, expected) = (&job.submission, run.users.inputs.expected(&job.submission));
+        let must_fail = |expected: &Arc<Expected>| submission.lacks_input() || expected.bad_records > submission.skip;
+        let is_hopeless = expected.iter().all(must_fail);
         let may_be_taken = !keys_last || is_taken(&ledger, id, job);
-        let excused = is_hopeless || (job.error.contains(UNPUBLISHED) && may_be_taken);
+        let excuses = [
+            may_be_taken.then_some(UNPUBLISHED),
+            run.users.inputs.have_changed(submission).then_some(CHANGED),
+            ledger.is_old.then_some(NEEDS_UPGRADE),
+            expected[0].excuse,
+        ];
+        let excused = expected.iter().any(must_fail) || excuses.iter().flatten().any(|text| job.error.contains(text));
         match job.state {
             JobState::Completed => {}
             // The key had expired, so a repeated submission created this job. The user waits only for the first one.
             JobState::Unspecified if !keys_last => {}
             JobState::Cancelled if job.cancel_asked => {}
             JobState::Failed if excused => {}
-            state => found.push(violation(1, format!("job {id} is {state:?} at the end of the run: {}", job.error))),
+            JobState::Failed => found.push(violation(1, format!("job {id} has failed: {}", job.error))),
+            state => {
+                let JobStatus { maps, reduces, notices, .. } = &*job.status;
+                found.push(violation(
+                    1,
+                    format!("job {id} is {state:?} at the end of the run: {maps:?}, {reduces:?}, {notices:?}"),
+                ));
+            }
         }
         if is_hopeless && job.state == JobState::Completed {
             found.push(violation(

@@ -6,8 +6,7 @@ use std::collections::BTreeMap;
 use gristmill_proto::v1::JobState;
 
 use super::{FinishedRun, Manifest, SUCCESS, Violation, objects, violation};
-use crate::reference::App;
-use crate::run_ids::KEYS;
+use crate::apps::run_ids::{KEYS, NAME};
 use crate::workload::Phases;
 
 pub(super) fn check(run: &FinishedRun<'_>) -> Vec<Violation> {
@@ -16,7 +15,7 @@ pub(super) fn check(run: &FinishedRun<'_>) -> Vec<Violation> {
     let done = ledger.jobs.iter().filter(|(_, job)| job.state == JobState::Completed);
     let run_ids = done
         .map(|(id, job)| (id, &job.submission))
-        .filter(|(_, submission)| submission.app == App::RunIds && submission.phases != Phases::Map);
+        .filter(|(_, submission)| submission.test.entry.name() == NAME && submission.phases != Phases::Map);
     for (id, job) in run_ids {
         let output = objects(run.store(), &format!("{}/", job.output));
         let success = output.get(&format!("{}/{SUCCESS}", job.output));
@@ -24,12 +23,8 @@ pub(super) fn check(run: &FinishedRun<'_>) -> Vec<Violation> {
         let Some(manifest) = manifest.filter(|manifest| manifest.job == *id) else { continue };
         let parts = manifest.parts.iter().filter_map(|part| output.get(&format!("{}/{}", job.output, part.name)));
         let text: String = parts.map(|bytes| String::from_utf8_lossy(bytes).into_owned()).collect();
-        let wanted: Vec<String> = job
-            .texts(&run.users.inputs)
-            .into_iter()
-            .filter(|(_, text)| !text.is_empty())
-            .map(|(name, _)| name)
-            .collect();
+        let wanted: Vec<String> =
+            job.test.files().into_iter().filter(|(_, text)| !text.is_empty()).map(|(name, _)| name).collect();
         if let Err(why) = agree(&text, &wanted) {
             found.push(violation(6, format!("job {id}: {why}")));
         }

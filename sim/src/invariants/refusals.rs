@@ -29,6 +29,7 @@ fn has_reason(refusal: &Refusal, ledger: &Ledger) -> bool {
         // A repeated submission must return the existing job.
         _ if refusal.is_taken => false,
         Code::NotFound => refusal.submission.lacks_input(),
+        Code::Invalid => ledger.is_old && refusal.why.contains(super::no_loss::NEEDS_UPGRADE),
         // An attempt whose outcome is unknown may hold the name or use up the quota.
         Code::Limit | Code::Conflict | Code::Output if ledger.unsure > 0 => true,
         Code::Limit => {
@@ -63,14 +64,14 @@ fn beyond_quota(ledger: &Ledger) -> Option<Violation> {
 #[cfg(test)]
 pub(super) mod tests {
     use super::*;
-    use crate::random::{Stream, stream};
+    use crate::test::Test;
     use crate::workload::{StatusRead, Submission};
 
     pub(in crate::invariants) const S: fn(u64) -> Duration = Duration::from_secs;
 
     /// One user's jobs, each as (second submitted, second seen ended, final state).
     pub(in crate::invariants) fn ledger(quota: usize, jobs: &[(u64, u64, JobState)]) -> (Ledger, Submission) {
-        let submission = Submission::of(&mut stream(0, Stream::Workload, 0), "ann", 0);
+        let submission = Submission::new(&Test::new(gristmill_engine::apps::all().remove(0)).into(), "out/ann".into());
         let mut ledger = Ledger::default();
         ledger.quota = quota;
         for (n, (since, end, state)) in jobs.iter().enumerate() {

@@ -275,7 +275,7 @@ pub(super) async fn caught<T>(mut future: BoxFuture<'static, T>, result: oneshot
     let _ = result.send(done);
 }
 
-fn panic_message(panic: &(dyn Any + Send)) -> String {
+pub(crate) fn panic_message(panic: &(dyn Any + Send)) -> String {
     let text = panic.downcast_ref::<&str>().map(ToString::to_string);
     text.or_else(|| panic.downcast_ref::<String>().cloned()).unwrap_or_else(|| "a panic without a message".into())
 }

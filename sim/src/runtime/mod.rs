@@ -25,7 +25,7 @@ use rand::SeedableRng as _;
 use rand::rngs::SmallRng;
 
 pub use executor::{Ended, Simulation, here, in_node, now, record};
-pub(crate) use executor::{boots, is_alive, kill, mix, pause, resume, revive, set_drift, sometimes};
+pub(crate) use executor::{boots, is_alive, kill, mix, panic_message, pause, resume, revive, set_drift, sometimes};
 pub use sleep::{Elapsed, Sleep, Timeout};
 
 /// A simulated node. 0 is the world outside the cluster.

@@ -9,7 +9,7 @@ use gristmill_proto::v1 as api;
 use openraft_rt::AsyncRuntime as _;
 
 use super::access::Revoked;
-use super::session::{Failed, MasterCall};
+use super::session::{Failed, MasterCall, ask};
 use super::{User, Users, password_of, user_name};
 use crate::cluster::FIRST_PASSWORD;
 use crate::marks::sometimes;
@@ -18,7 +18,7 @@ use crate::runtime::{SimRuntime, now, record};
 use crate::world::World;
 
 /// The first user, which masters create in a new cluster.
-const NAME: &str = "admin";
+pub(super) const NAME: &str = "admin";
 /// Time after which the first user usually exists.
 const FIRST: Duration = Duration::from_millis(700);
 /// Name of the role that all users have.
@@ -53,6 +53,9 @@ pub(super) async fn work(users: Users, count: u8, until: Duration) {
     let mut administrator = Administrator { me, names: (0..count).map(user_name).collect(), lingers: false };
     administrator.set_up().await;
     users.ledger().is_open = true;
+    if users.workload.is_calm {
+        return;
+    }
     loop {
         administrator.me.pause(MAX_PAUSE_MS).await;
         if std::mem::take(&mut administrator.lingers) {
@@ -85,11 +88,7 @@ impl Administrator {
         while self.me.pass().await.must_change {
             let (old_password, new_password) = (FIRST_PASSWORD.into(), new.clone());
             let request = api::ChangePasswordRequest { old_password, new_password };
-            let changed = self.me.ask(move |master: MasterNode<World>, who: Principal| {
-                let request = request.clone();
-                async move { master.change_password(&who, request).await }
-            });
-            match changed.await {
+            match ask!(self.me, [request], |master, who| master.change_password(&who, request).await) {
                 Ok(_) => self.me.password.clone_from(&new),
                 Err(_) => self.me.pause(TROUBLE).await,
             }
@@ -200,11 +199,9 @@ impl Administrator {
     /// Ends a user's newest session.
     async fn end_session(&mut self, name: &str) -> bool {
         let user = name.to_string();
-        let listed = self.me.ask(move |master: MasterNode<World>, who: Principal| {
-            let user = user.clone();
-            async move { master.sessions(&who, &user).await }
-        });
-        let newest = listed.await.ok().and_then(|mut listed| listed.sessions.pop());
+        let newest = ask!(self.me, [user], |master, who| master.sessions(&who, &user).await)
+            .ok()
+            .and_then(|mut listed| listed.sessions.pop());
         let Some(id) = newest.map(|session| session.id) else { return true };
         let Ok(number) = u64::from_str_radix(&id, 16) else { return true };
         let begun = now();
@@ -231,10 +228,7 @@ impl Administrator {
 
     /// Adds a new signing key. It does not matter if this fails, because there may be too many keys.
     async fn rotate_keys(&mut self) -> bool {
-        let rotated = self
-            .me
-            .ask(|master: MasterNode<World>, who: Principal| async move { master.rotate_keys(&who, false).await });
-        if rotated.await.is_ok() {
+        if ask!(self.me, [], |master, who| master.rotate_keys(&who, false).await).is_ok() {
             record("a new key signs tokens");
         }
         true

@@ -2,10 +2,12 @@
 //! job or asks a master that does not lead. All answers are recorded in the [`Ledger`].
 //!
 //! Users behave like the command line: a submission has a key and is repeated until its outcome is known. `session` has
-//! their logins. `administrator` revokes and restores their access meanwhile.
+//! their logins. `administrator` revokes and restores their access meanwhile, and `auditor` makes all other calls.
 
 mod access;
 mod administrator;
+mod auditor;
+mod inputs;
 mod refusal;
 mod session;
 mod submission;
@@ -16,25 +18,24 @@ use std::time::Duration;
 
 use gristmill_cluster::control::rights::Principal;
 use gristmill_cluster::node::master::{Code, MasterNode};
-use gristmill_cluster::store::{Name, Store as _};
 use gristmill_proto::v1 as api;
 use gristmill_proto::v1::JobState;
 use openraft_rt::AsyncRuntime as _;
 use rand_pcg::Pcg64Mcg;
 
+use crate::apps::count_without;
 use crate::cluster::Cluster;
-use crate::count_without;
 use crate::marks::sometimes;
 use crate::plan::Plan;
 use crate::random::{Stream, below, stream};
-use crate::reference::App;
 use crate::runtime::{NodeId, OUTSIDE, SimRuntime, now, record, spawn_on};
 use crate::world::World;
-use session::{Failed, MasterCall, Pass};
+use inputs::Inputs;
+use session::{Failed, MasterCall, Pass, ask};
 
 pub(crate) use access::{AcceptedAccess, Credential, Revocation, Revoked};
 pub(crate) use refusal::Refusal;
-pub(crate) use submission::{Expected, Phases, Submission};
+pub(crate) use submission::{Phases, Submission, Workload};
 
 /// Interval between checks whether the users exist yet.
 const POLL_INTERVAL: Duration = Duration::from_millis(50);
@@ -55,15 +56,15 @@ pub(crate) struct AcceptedJob {
     pub(crate) state: JobState,
     /// Why it failed.
     pub(crate) error: String,
-    /// Its full status, if it has completed.
-    pub(crate) completed: Option<Box<api::JobStatus>>,
+    /// The last answer about it.
+    pub(crate) status: Box<api::JobStatus>,
 }
 
 impl AcceptedJob {
     /// A job that was just accepted.
     pub(crate) fn new(user: &str, submission: Submission) -> Self {
-        let (cancel_asked, state, error, completed) = Default::default();
-        Self { user: user.into(), submission, since: now(), cancel_asked, state, error, completed }
+        let (cancel_asked, state, error, status) = Default::default();
+        Self { user: user.into(), submission, since: now(), cancel_asked, state, error, status }
     }
 }
 
@@ -91,6 +92,8 @@ pub(crate) struct Ledger {
     pub(crate) refusals: Vec<Refusal>,
     /// Concurrent jobs per user; 0: unlimited.
     pub(crate) quota: usize,
+    /// Whether the cluster began with an earlier release.
+    pub(crate) is_old: bool,
     /// The masters' job list at the end of the run.
     pub(crate) listed: BTreeMap<String, JobState>,
     /// Broken invariants noticed while recording: number and description.
@@ -111,104 +114,55 @@ pub(crate) struct Users {
     cluster: Arc<Cluster>,
     seed: u64,
     rivals: bool,
-    steps: bool,
-    pub(crate) inputs: Arc<BTreeMap<String, String>>,
-    /// Cached results, because several invariants need the same ones.
-    expected: Arc<Mutex<BTreeMap<submission::ExpectedKey, Arc<Expected>>>>,
+    workload: Arc<Workload>,
+    pub(crate) inputs: Arc<Inputs>,
     ledger: Arc<Mutex<Ledger>>,
 }
 
-const WORDS: [&str; 24] = [
-    "the", "mill", "grinds", "corn", "and", "rye", "for", "bread", "at", "dawn", "while", "water", "turns", "a",
-    "wheel", "of", "oak", "stones", "sing", "flour", "falls", "miller", "sleeps", "not",
-];
-
-/// Input files: one large enough for several map tasks, one dominated by a single word, one small, one tiny and one
-/// empty.
-fn texts(seed: u64) -> BTreeMap<String, String> {
-    let mut random = stream(seed, Stream::Workload, 0);
-    let mut text = |bytes: usize, kinds: u64, own: u64| {
-        let mut text = String::with_capacity(bytes + 64);
-        while text.len() < bytes {
-            for _ in 0..1 + below(&mut random, 8) {
-                // The product of two random numbers makes some words much more frequent than others.
-                let kind = below(&mut random, kinds) * below(&mut random, kinds) / kinds;
-                match kind {
-                    kind if kind < own => text.push_str(WORDS[kind as usize % WORDS.len()]),
-                    kind => text.push_str(&format!("w{kind}")),
-                }
-                text.push(' ');
-            }
-            text.push('\n');
-        }
-        text
-    };
-    BTreeMap::from([
-        ("in/large".to_string(), text(150 << 10, 400, 24)),
-        ("in/skewed".to_string(), text(70 << 10, 2, 2)),
-        ("in/small".to_string(), text(1 << 10, 40, 24)),
-        ("in/tiny".to_string(), "the end\n".to_string()),
-        ("in/void".to_string(), String::new()),
-    ])
-}
-
 impl Users {
-    pub(crate) fn new(cluster: Arc<Cluster>, seed: u64, plan: &Plan) -> Self {
-        let ledger = Ledger { quota: plan.quota.into(), ..Ledger::default() };
-        Self {
-            cluster,
-            seed,
-            rivals: plan.rivals,
-            steps: plan.steps,
-            inputs: Arc::new(texts(seed)),
-            expected: Arc::default(),
-            ledger: Arc::new(Mutex::new(ledger)),
-        }
-    }
-
-    /// The correct result of a job.
-    pub(crate) fn expected(&self, submission: &Submission) -> Arc<Expected> {
-        let mut cache = self.expected.lock().unwrap_or_else(PoisonError::into_inner);
-        cache.entry(submission.expected_key()).or_insert_with(|| Arc::new(submission.expected(&self.inputs))).clone()
-    }
-
-    /// Whether a job can only fail.
-    pub(crate) fn is_hopeless(&self, submission: &Submission) -> bool {
-        submission.lacks_input() || self.expected(submission).bad_records as u64 > submission.skip
+    pub(crate) fn new(cluster: Arc<Cluster>, seed: u64, plan: &Plan, workload: &Workload) -> Self {
+        let ledger = Ledger { quota: plan.quota.into(), is_old: plan.level.is_some(), ..Ledger::default() };
+        let (inputs, workload) = (Arc::new(Inputs::new(workload)), Arc::new(workload.clone()));
+        Self { cluster, seed, rivals: plan.rivals, workload, inputs, ledger: Arc::new(Mutex::new(ledger)) }
     }
 
     pub(crate) fn ledger(&self) -> MutexGuard<'_, Ledger> {
         self.ledger.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
-    /// Puts the inputs into the store.
-    pub(crate) async fn put_inputs(&self) {
-        for (name, text) in &*self.inputs {
-            let name = Name::new(name).expect("names of inputs are valid");
-            self.cluster
-                .store
-                .memory()
-                .put(&name, Arc::new(text.clone().into_bytes()))
-                .await
-                .expect("the store is empty and has no faults");
+    /// Waits until the cluster has its users.
+    async fn opened(&self) {
+        while !self.ledger().is_open {
+            SimRuntime::sleep(POLL_INTERVAL).await;
         }
     }
 
-    /// Starts `users` users that submit `jobs` jobs each, at random times within `time_ms`.
-    pub(crate) fn begin(&self, users: u8, jobs: u8, time_ms: u32) {
+    /// Starts the users of a plan, who submit their jobs at random times within its time, and the other people.
+    pub(crate) fn begin(&self, plan: &Plan) {
+        let &Plan { users, jobs, time, .. } = plan;
         self.ledger().busy = usize::from(users);
-        let until = now() + Duration::from_millis(time_ms.into());
+        let (all, until) = (self.clone(), now() + Duration::from_millis(time.into()));
         drop(spawn_on(OUTSIDE, administrator::work(self.clone(), users, until)));
+        if plan.auditor {
+            drop(spawn_on(OUTSIDE, auditor::work(self.clone(), until)));
+        }
+        if plan.writer {
+            drop(spawn_on(
+                OUTSIDE,
+                async move { all.inputs.change(all.cluster.store.memory(), all.seed, until).await },
+            ));
+        }
         for user in 0..users {
             let users = self.clone();
             drop(spawn_on(OUTSIDE, async move {
                 let random = stream(users.seed, Stream::Workload, 1 + u64::from(user));
                 let mut user = User::new(&users, user_name(user), random);
-                while !users.ledger().is_open {
-                    SimRuntime::sleep(POLL_INTERVAL).await;
-                }
+                users.opened().await;
                 for n in 0..jobs {
-                    user.pause(u64::from(2 * time_ms) / (u64::from(jobs) + 1)).await;
+                    if !users.workload.is_calm {
+                        user.pause(u64::from(2 * time) / (u64::from(jobs) + 1)).await;
+                        user.pause(1500).await;
+                    }
                     user.job(n).await;
                 }
                 users.ledger().busy -= 1;
@@ -336,11 +290,7 @@ impl User {
     async fn read_status(&mut self, job: &str) -> Option<(JobState, String)> {
         let asked = now();
         let id = job.to_string();
-        let answer = self.ask(move |master: MasterNode<World>, who: Principal| {
-            let id = id.clone();
-            async move { master.job(&who, &id).await }
-        });
-        let status = match answer.await {
+        let status = match ask!(self, [id], |master, who| master.job(&who, &id).await) {
             Ok(status) => Some(status),
             Err(Failed::Never(Code::NotFound, _)) => None,
             Err(_) => return None,
@@ -365,11 +315,16 @@ impl User {
             if error.contains(count_without::REASON) {
                 sometimes("a job has too many bad records");
             }
+            if let (JobState::Failed, [first, .., middle, _]) = (state, &status.steps[..])
+                && first.done
+                && !middle.done
+            {
+                sometimes("a middle pass fails");
+            }
             if known.state != state && state >= JobState::Completed {
                 record(format!("job {job} is {state:?} {error}"));
             }
-            (known.state, known.error) = (state, error);
-            known.completed = (state == JobState::Completed).then(|| Box::new(status));
+            (known.state, known.error, known.status) = (state, error, Box::new(status));
         }
         Some((state, next))
     }
@@ -389,11 +344,9 @@ impl User {
                     known.cancel_asked = true;
                 }
                 let (id, asked) = (job.to_string(), now());
-                let answer = self.ask(move |master: MasterNode<World>, who: Principal| {
-                    let id = id.clone();
-                    async move { master.cancel(&who, &id, "no longer needed".into()).await }
-                });
-                if let Ok(status) = answer.await {
+                if let Ok(status) =
+                    ask!(self, [id], |master, who| master.cancel(&who, &id, "no longer needed".into()).await)
+                {
                     self.record_status(job, asked, Some(status));
                 }
             }
@@ -403,14 +356,11 @@ impl User {
 
     /// Submits a job and waits for it and its follow-up jobs. Sometimes retries it if it does not complete.
     async fn job(&mut self, n: u8) {
-        self.pause(1500).await;
         if self.pass.is_some() && self.roll(3) == 0 {
             self.log_out().await;
         }
-        let mut submission = Submission::of(&mut self.random, &self.name, n);
-        if self.users.steps && n == 0 && self.name == user_name(0) {
-            submission = submission.with_steps(&mut self.random);
-        }
+        let is_first = n == 0 && self.name == user_name(0);
+        let submission = self.users.workload.draw(&mut self.random, &format!("{}-{n}", self.name), is_first);
         let key = format!("key{n}");
         let submit = {
             let request = api::SubmitRequest { key: key.clone(), spec: Some(submission.spec()) };
@@ -420,13 +370,17 @@ impl User {
             }
         };
         let Some(job) = self.submit(&key, &submission, submit.clone()).await else { return };
+        if self.users.workload.is_calm {
+            self.follow(job, submission).await;
+            return;
+        }
         if self.roll(4) == 0 {
             // Submit it again, as if the answer had been lost.
             self.submit(&key, &submission, submit.clone()).await;
         }
         let beside = self.beside(n, &submission).await;
         let (first, asked) = (job.clone(), submission.clone());
-        let (state, job, submission) = self.follow(job, submission).await;
+        let (state, job, mut submission) = self.follow(job, submission).await;
         if self.roll(4) == 0 {
             // Repeat the submission after the job was archived.
             self.pause(2_000).await;
@@ -439,8 +393,12 @@ impl User {
         if let Some((job, submission)) = beside {
             self.follow(job, submission).await;
         }
-        if state == JobState::Completed || self.roll(2) == 0 {
+        if state == JobState::Completed || (self.roll(2) == 0 && !submission.has_steps) {
             return;
+        }
+        // The retry of a follow-up job reads what the job before has written.
+        if submission.before.is_none() && submission.phases != Phases::Reduce {
+            submission.asked = now();
         }
         let key = format!("again{n}");
         let retry = {
@@ -462,7 +420,7 @@ impl User {
         if !is_rival && (self.users.ledger().quota == 0 || self.roll(2) == 0) {
             return None;
         }
-        let mut submission = Submission::of(&mut self.random, &format!("{}-beside", self.name), n);
+        let mut submission = self.users.workload.draw(&mut self.random, &format!("{}-beside-{n}", self.name), false);
         if is_rival {
             submission = submission.replacing(first);
         }
@@ -480,15 +438,16 @@ impl User {
     async fn follow(&mut self, mut job: String, mut submission: Submission) -> (JobState, String, Submission) {
         loop {
             // The passes of a job with steps take about ten times as long.
-            let polls = if submission.app == App::WordChain { 60 } else { 6 };
-            let cancels_after = (self.roll(5) == 0).then(|| self.roll(polls));
+            let polls = if submission.has_steps { 60 } else { 6 };
+            let cancels_after = (self.roll(5) == 0 && !self.users.workload.is_calm).then(|| self.roll(polls));
             let (state, next) = self.await_end(&job, cancels_after).await;
             match state {
                 JobState::Completed if submission.phases == Phases::Reduce => {
                     sometimes("a job reduces another job's segments")
                 }
-                JobState::Completed if submission.app == App::WordChain => sometimes("a job with steps completes"),
-                JobState::Cancelled if submission.app == App::WordChain => sometimes("a job with steps is cancelled"),
+                JobState::Completed if submission.keep.is_some() => sometimes("a job keeps its steps"),
+                JobState::Completed if submission.has_steps => sometimes("a job with steps completes"),
+                JobState::Cancelled if submission.has_steps => sometimes("a job with steps is cancelled"),
                 JobState::Completed if submission.skip > 0 => sometimes("bad records are skipped"),
                 JobState::Cancelled => sometimes("a job is cancelled"),
                 JobState::Failed => sometimes("a job fails"),

@@ -13,8 +13,6 @@ use crate::world::World;
 
 /// Timeout for the job list.
 const PATIENCE: Duration = Duration::from_secs(2);
-/// Page size of the job list, larger than the number of jobs in any run.
-const ALL: u32 = 1_000;
 
 /// A submission that a master rejected because of its content, a conflict or a limit.
 #[derive(Debug, Clone)]
@@ -59,12 +57,19 @@ impl Users {
     pub(crate) async fn list(&self) -> bool {
         let (Some(leader), asked) = (self.cluster.leader(), now()) else { return false };
         let listed = self.cluster.network.ask(leader, PATIENCE, |master: MasterNode<World>| async move {
-            let all = api::ListJobsRequest { page_size: ALL, ..Default::default() };
-            master.jobs(&Principal::system(), &all).await
+            let (mut request, mut jobs) = (api::ListJobsRequest::default(), Vec::new());
+            loop {
+                let page = master.jobs(&Principal::system(), &request).await.ok()?;
+                jobs.extend(page.jobs);
+                if page.next_page_token.is_empty() {
+                    return Some(jobs);
+                }
+                request.page_token = page.next_page_token;
+            }
         });
-        let Some(Ok(listed)) = listed.await else { return false };
+        let Some(Some(listed)) = listed.await else { return false };
         let (mut ledger, answered) = (self.ledger(), now());
-        ledger.listed = listed.jobs.into_iter().map(|job| (job.id.clone(), job.state())).collect();
+        ledger.listed = listed.into_iter().map(|job| (job.id.clone(), job.state())).collect();
         let accepted = ledger.listed.iter().filter(|(job, _)| ledger.jobs.contains_key(*job));
         let read =
             |(job, state): (&String, &JobState)| StatusRead { job: job.clone(), asked, answered, state: Some(*state) };

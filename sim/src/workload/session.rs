@@ -73,6 +73,23 @@ where
     type Answer = F;
 }
 
+/// Calls [`User::ask`] with an asynchronous expression, which gets copies of the listed variables.
+macro_rules! ask {
+    ($user:expr, [$($held:ident),*], |$master:ident, $who:pat_param| $answer:expr) => {{
+        $(let $held = $held.clone();)*
+        let call = move |$master: gristmill_cluster::node::master::MasterNode<$crate::world::World>,
+                         who: gristmill_cluster::control::rights::Principal| {
+            $(let $held = $held.clone();)*
+            futures_util::FutureExt::boxed(async move {
+                let $who = who;
+                $answer
+            })
+        };
+        $user.ask(call).await
+    }};
+}
+pub(super) use ask;
+
 impl Users {
     fn record_access(&self, user: &str, credential: Credential, shown: &Pass, asked: Duration) {
         let (user, session, since) = (user.to_string(), shown.session, shown.since);

@@ -1,17 +1,90 @@
-//! Jobs that users submit: several apps over large, tiny, skewed, empty and missing inputs, alone or with a follow-up
-//! job.
+//! The jobs that the users of a run choose from, and the ways in which they submit them.
 
-use std::collections::BTreeMap;
 use std::fmt;
+use std::sync::Arc;
+use std::time::Duration;
 
+use gristmill_cluster::control::commit;
 use gristmill_proto::v1 as api;
 use rand_pcg::Pcg64Mcg;
+use sha2::{Digest as _, Sha256};
 
 use crate::random::below;
-use crate::reference::{App, COUNTED};
+use crate::runtime::now;
+use crate::test::Test;
 
-/// Bytes of input per map task.
+/// Bytes of input per map task, if a job sets them.
 const MAP_TASK: u64 = 64 << 10;
+/// The file of each app that brings its code.
+pub(super) const CODE: &[u8] = b"cat\n";
+
+/// The name of [`CODE`] in the store.
+pub(super) fn code_name() -> String {
+    commit::app_file(&Sha256::digest(CODE))
+}
+
+/// The jobs of a run.
+#[derive(Clone)]
+pub(crate) struct Workload {
+    tests: Vec<Arc<Test>>,
+    /// The first job of the first user, if it has steps.
+    with_steps: Option<Arc<Test>>,
+    /// Jobs for the output of another.
+    followers: Vec<Arc<Test>>,
+    /// Whether users only submit their job and wait for it, and nobody takes their rights.
+    pub(crate) is_calm: bool,
+}
+
+impl Workload {
+    pub(crate) fn of_test(test: Test) -> Self {
+        Self { is_calm: true, ..Self::varied(vec![test], None, Vec::new()) }
+    }
+
+    pub(crate) fn varied(tests: Vec<Test>, with_steps: Option<Test>, followers: Vec<Test>) -> Self {
+        let [tests, followers] = [tests, followers].map(|tests| tests.into_iter().map(Arc::new).collect());
+        Self { tests, with_steps: with_steps.map(Arc::new), followers, is_calm: false }
+    }
+
+    pub(crate) fn tests(&self) -> impl Iterator<Item = &Test> {
+        self.tests.iter().chain(&self.with_steps).chain(&self.followers).map(|test| &**test)
+    }
+
+    /// A job of a user, with an output of this name unless it competes for another.
+    pub(crate) fn draw(&self, random: &mut Pcg64Mcg, name: &str, is_first: bool) -> Submission {
+        let mut roll = |n: usize| below(random, n as u64) as usize;
+        let test = self.with_steps.as_ref().filter(|_| is_first).unwrap_or(&self.tests[roll(self.tests.len())]);
+        let own = Submission::new(test, format!("out/{name}"));
+        if self.is_calm {
+            return own;
+        }
+        let keep = (own.has_steps && roll(3) == 0).then(|| format!("kept/{name}"));
+        let submission = Submission {
+            output: if roll(4) == 0 { "out/shared".into() } else { own.output.clone() },
+            // A retry writes the kept steps again.
+            overwrite: roll(3) == 0 || keep.is_some(),
+            keep,
+            skip: if roll(4) == 0 { 0 } else { 100_000 },
+            reducers: roll(4) as u32,
+            task_bytes: if roll(3) == 0 { MAP_TASK } else { 0 },
+            priority: roll(3) as i32,
+            ..own.clone()
+        };
+        // A follow-up job reads this output, so no other job may replace it.
+        let output =
+            if submission.output == own.output { format!("{}-then", own.output) } else { submission.output.clone() };
+        let (phases, then) = match roll(6) {
+            0 if !own.has_steps && !test.entry.brings_code() => {
+                (Phases::Map, Submission { phases: Phases::Reduce, output, ..submission.clone() })
+            }
+            1 if test.entry.name() != crate::apps::run_ids::NAME && !test.entry.brings_code() => {
+                let (before, test) = (Some(test.clone()), self.followers[roll(self.followers.len())].clone());
+                (Phases::Both, Submission { test, before, output, has_steps: false, keep: None, ..submission.clone() })
+            }
+            _ => return submission,
+        };
+        Submission { phases, output: own.output, then: Some(Box::new(then)), ..submission }
+    }
+}
 
 /// The phases that a job runs.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -23,104 +96,55 @@ pub(crate) enum Phases {
     Reduce,
 }
 
-/// The correct result of a job.
-pub(crate) struct Expected {
-    /// All output lines, sorted by their bytes.
-    pub(crate) lines: Vec<String>,
-    /// Number of bad records that the job must skip.
-    pub(crate) bad_records: usize,
-}
-
-/// Cache key for [`Submission::expected`]: app, app of the previous job, inputs, and whether the job only reduces.
-pub(crate) type ExpectedKey = (App, Option<App>, Vec<String>, bool);
-
 /// A job that a user submits.
 #[derive(Debug, Clone)]
 pub(crate) struct Submission {
-    pub(crate) app: App,
+    pub(crate) test: Arc<Test>,
+    pub(crate) has_steps: bool,
     pub(crate) phases: Phases,
-    /// App of the previous job, if this job reads that job's output; `None` if it reads the inputs.
-    before: Option<App>,
-    /// Inputs of this job, or of the previous one.
-    inputs: Vec<String>,
+    /// The previous job, if this job reads that job's output; `None` if it reads the inputs.
+    pub(super) before: Option<Arc<Test>>,
+    /// When it was first sent. The job must read inputs that are at least this new.
+    pub(super) asked: Duration,
     pub(crate) output: String,
+    /// The folder for the results of its steps.
+    pub(crate) keep: Option<String>,
     /// Whether it may replace an existing output.
     pub(crate) overwrite: bool,
     /// Number of bad records that it may skip.
     pub(crate) skip: u64,
     reducers: u32,
+    task_bytes: u64,
     priority: i32,
     /// Its follow-up job.
     pub(crate) then: Option<Box<Self>>,
 }
 
 impl Submission {
-    pub(crate) fn of(random: &mut Pcg64Mcg, user: &str, n: u8) -> Self {
-        let mut roll = |n: u64| below(random, n);
-        let app = match roll(10) {
-            0 => App::Grep(["mill", "w1", "xyzzy"][roll(3) as usize].into()),
-            1 => App::Sort,
-            2 => App::Distinct,
-            3 => App::Index,
-            4..=6 => App::RunIds,
-            7 => App::CountWithout(["mill", "w1", "xyzzy"][roll(3) as usize].into()),
-            _ => App::WordCount,
-        };
-        let inputs: Vec<String> = match roll(6) {
-            0 => vec!["in/tiny".into()],
-            1 => vec!["in/void".into()],
-            2 => vec!["in/small".into(), "in/skewed".into()],
-            3 if roll(3) == 0 => vec!["in/absent".into()],
-            _ => vec!["in/".into()],
-        };
-        // Some jobs compete for the same output name.
-        let output = match roll(4) {
-            0 => "out/shared".to_string(),
-            _ => format!("out/{user}-{n}"),
-        };
-        let skip = if roll(4) == 0 { 0 } else { 100_000 };
-        let submission = Self {
-            app,
-            phases: Phases::Both,
-            before: None,
-            inputs,
+    pub(crate) fn new(test: &Arc<Test>, output: String) -> Self {
+        let (before, keep, overwrite, reducers, task_bytes, priority, then) = Default::default();
+        let (has_steps, skip) = (matches!(test.steps(), Ok(Some(_))), test.skip_bad_records);
+        let (test, phases, asked) = (test.clone(), Phases::Both, now());
+        Self {
+            test,
+            has_steps,
+            phases,
+            before,
+            asked,
             output,
-            overwrite: roll(3) == 0,
+            keep,
+            overwrite,
             skip,
-            reducers: roll(4) as u32,
-            priority: roll(3) as i32,
-            then: None,
-        };
-        // A follow-up job reads this output, so no other job may replace it.
-        let read = format!("out/{user}-{n}");
-        let output = if submission.output == read { format!("{read}-then") } else { submission.output.clone() };
-        match roll(6) {
-            0 => {
-                let reduce = Self { phases: Phases::Reduce, output, ..submission.clone() };
-                Self { phases: Phases::Map, output: read, then: Some(Box::new(reduce)), ..submission }
-            }
-            1 if submission.app != App::RunIds => {
-                let app = [App::Sort, App::WordCount, App::Distinct, App::Grep("w1".into())][roll(4) as usize].clone();
-                let then = Self { app, before: Some(submission.app.clone()), output, ..submission.clone() };
-                Self { output: read, then: Some(Box::new(then)), ..submission }
-            }
-            _ => submission,
+            reducers,
+            task_bytes,
+            priority,
+            then,
         }
     }
 
-    /// A job of [`App::WordChain`] with the same outputs. It keeps a follow-up job that reads its lines.
-    pub(super) fn with_steps(self, random: &mut Pcg64Mcg) -> Self {
-        let linked = ["in/small", "in/small", "in/skewed", "in/void"][below(random, 4) as usize];
-        let inputs = vec![COUNTED.to_string(), linked.into()];
-        let then = self.then.filter(|then| then.before.is_some());
-        let then = then.map(|then| Box::new(Self { before: Some(App::WordChain), inputs: inputs.clone(), ..*then }));
-        Self { app: App::WordChain, phases: Phases::Both, inputs, skip: 0, then, ..self }
-    }
-
-    /// Whether the reference knows the lines of its output. Invariant 6 checks [`App::RunIds`]; segments are checked
-    /// through the jobs that read them.
-    pub(crate) fn is_predictable(&self) -> bool {
-        self.app != App::RunIds && self.phases != Phases::Map
+    /// The job of its sequence that reads the inputs.
+    pub(crate) fn first(&self) -> &Test {
+        self.before.as_ref().unwrap_or(&self.test)
     }
 
     /// The same job without a follow-up, replacing the output of `other`.
@@ -136,21 +160,31 @@ impl Submission {
 
     /// The request that submits it.
     pub(crate) fn spec(&self) -> api::JobSpec {
-        let (name, arguments) = self.app.command();
-        let input_names = if self.app == App::WordChain { vec!["counted".into(), "linked".into()] } else { Vec::new() };
+        let Test { entry, arguments, inputs, .. } = &*self.test;
+        let code = || api::AppFile {
+            path: "code".into(),
+            digest: Sha256::digest(CODE).to_vec().into(),
+            bytes: CODE.len() as u64,
+        };
+        let files = entry.brings_code().then(code).into_iter().collect();
         let phase = match self.phases {
             Phases::Both => api::Phase::Unspecified,
             Phases::Map => api::Phase::Map,
             Phases::Reduce => api::Phase::Reduce,
         };
-        let follows = self.before.is_some() || self.phases == Phases::Reduce;
         api::JobSpec {
-            app: Some(api::App { name: name.into(), arguments, ..Default::default() }),
-            inputs: if follows { Vec::new() } else { self.inputs.clone() },
-            input_names,
+            app: Some(api::App {
+                name: entry.name().into(),
+                arguments: arguments.clone(),
+                files,
+                ..Default::default()
+            }),
+            inputs: self.test.folders().filter(|_| self.phases != Phases::Reduce).collect(),
+            input_names: inputs.keys().filter(|_| self.has_steps).cloned().collect(),
             output: self.output.clone(),
+            keep_steps: self.keep.clone().unwrap_or_default(),
             reducers: self.reducers,
-            map_task_bytes: MAP_TASK,
+            map_task_bytes: self.task_bytes,
             overwrite: self.overwrite,
             priority: self.priority,
             skip_bad_records: self.skip,
@@ -160,52 +194,21 @@ impl Submission {
         }
     }
 
-    /// The texts, out of all inputs, that this job or the previous one reads.
-    pub(crate) fn texts(&self, all: &BTreeMap<String, String>) -> BTreeMap<String, String> {
-        let named = |name: &str| {
-            self.inputs.iter().any(|input| name == input || (input.ends_with('/') && name.starts_with(input)))
-        };
-        all.iter().filter(|(name, _)| named(name)).map(|(name, text)| (name.clone(), text.clone())).collect()
-    }
-
-    /// Input of this job, if the first job of the sequence reads `texts`.
-    fn read(&self, texts: BTreeMap<String, String>) -> BTreeMap<String, String> {
-        match &self.before {
-            Some(before) => {
-                let lines = before.lines(&texts).into_iter().map(|line| line + "\n");
-                BTreeMap::from([(String::new(), lines.collect())])
-            }
-            None => texts,
-        }
-    }
-
-    /// Computes its correct result with plain code.
-    pub(crate) fn expected(&self, all: &BTreeMap<String, String>) -> Expected {
-        let read = self.read(self.texts(all));
-        // Segments do not say which records their maps skipped.
-        let bad_records = if self.phases == Phases::Reduce { 0 } else { self.app.bad_records(&read) };
-        Expected { lines: self.app.lines(&read), bad_records }
-    }
-
-    pub(crate) fn expected_key(&self) -> ExpectedKey {
-        (self.app.clone(), self.before.clone(), self.inputs.clone(), self.phases == Phases::Reduce)
-    }
-
     /// Whether an input does not exist.
     pub(crate) fn lacks_input(&self) -> bool {
-        self.inputs.iter().any(|input| input == "in/absent")
+        self.first().inputs.values().any(Vec::is_empty)
     }
 }
 
 impl fmt::Display for Submission {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        write!(f, "{:?}", self.app)?;
+        write!(f, "{:?}", self.test)?;
         match (&self.before, self.phases) {
             (Some(before), _) => write!(f, " over the output of {before:?}")?,
             (None, Phases::Both) => {}
             (None, phases) => write!(f, " ({phases:?} phase only)")?,
         }
-        write!(f, ", inputs {:?}, output {}", self.inputs, self.output)?;
-        self.then.as_ref().map_or(Ok(()), |then| write!(f, ", then {:?}", then.app))
+        write!(f, ", output {}", self.output)?;
+        self.then.as_ref().map_or(Ok(()), |then| write!(f, ", then {:?}", then.test))
     }
 }

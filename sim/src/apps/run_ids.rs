@@ -7,6 +7,9 @@ use openraft_rt::AsyncRuntime as _;
 use rand::Rng as _;
 
 use crate::runtime::SimRuntime;
+use crate::test::{Expected, Test};
+
+pub(crate) const NAME: &str = "run-ids";
 
 /// Keys per chunk, enough to reach every partition.
 pub(crate) const KEYS: u32 = 16;
@@ -37,6 +40,6 @@ impl App for RunIds {
     }
 }
 
-pub(crate) fn entry() -> Entry {
-    Entry::new::<RunIds>("run-ids")
+pub(super) fn test() -> Test {
+    Test::new(Entry::new::<RunIds>(NAME)).reference(|_| Expected::default())
 }

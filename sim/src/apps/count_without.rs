@@ -3,11 +3,14 @@
 use gristmill_engine::app::{App, Chunk, Emit, Output, Shuffle, Values};
 use gristmill_engine::registry::Entry;
 
+use super::{counted, lines};
+use crate::test::{Expected, Test};
+
 /// Reason that the app gives for bad records.
 pub(crate) const REASON: &str = "the record contains the word";
 
 /// Name of the counter of accepted records.
-pub(crate) const ACCEPTED: &str = "accepted";
+const ACCEPTED: &str = "accepted";
 
 /// Count the lines that do not contain a word
 #[derive(Clone, clap::Args)]
@@ -43,6 +46,10 @@ impl App for CountWithout {
     }
 }
 
-pub(crate) fn entry() -> Entry {
-    Entry::new::<CountWithout>("count-without")
+pub(super) fn test(word: &'static str) -> Test {
+    Test::new(Entry::new::<CountWithout>("count-without")).args([word]).reference(move |files| {
+        let (bad, good): (Vec<_>, Vec<_>) = lines(files).partition(|line| line.contains(word));
+        let counters = [(ACCEPTED, good.len() as i64)].into();
+        Expected { bad_records: bad.len() as u64, counters, ..counted(good.into_iter()) }
+    })
 }

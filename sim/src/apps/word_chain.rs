@@ -1,12 +1,20 @@
 //! Test app whose steps need every kind of pass: fold, map only, lookup, broadcast and sorted join, comparison of rounds,
-//! and text output. `reference` computes the same result with plain code.
+//! and text output.
+
+use std::collections::{BTreeMap, BTreeSet};
 
 use gristmill_engine::app::{Bytes, Chunk};
 use gristmill_engine::chain::{Chain, Pairs, Rounds};
 use gristmill_engine::registry::Entry;
 
+use super::reference::in_order;
+use super::{lines, words};
+use crate::test::{Expected, Files, Test};
+
 /// Rounds in which words pass their scores on.
-pub(crate) const ROUNDS: u64 = 2;
+const ROUNDS: u64 = 2;
+/// The input whose words are counted.
+pub(super) const COUNTED: &str = "counted";
 
 /// Score the words of one text by those before them in another
 #[derive(clap::Args)]
@@ -21,7 +29,7 @@ fn neighbours(chunk: &Chunk<'_>, out: &mut Pairs<'_, Bytes>) {
 }
 
 fn build(_: Flags, chain: &mut Chain) {
-    let (counted, linked) = (chain.input("counted"), chain.input("linked"));
+    let (counted, linked) = (chain.input(COUNTED), chain.input("linked"));
     let add = |sum: &mut u64, n| *sum += n;
     let keep = |word: &[u8], sum, out: &mut Pairs<'_, u64>| out.emit(word, sum);
     let words = counted.map(|chunk, out: &mut Pairs<'_, u64>| chunk.words(|word| out.emit(word, 1)));
@@ -48,6 +56,23 @@ fn build(_: Flags, chain: &mut Chain) {
     });
 }
 
-pub(crate) fn entry() -> Entry {
-    Entry::chain("word-chain", build)
+fn reference(files: &Files) -> Expected {
+    let (counted, linked): (Files, Files) = files.clone().into_iter().partition(|(name, _)| name.contains(COUNTED));
+    let links: Vec<(&str, &str)> = lines(&linked).flat_map(|line| words(line).zip(words(line).skip(1))).collect();
+    let mut scores = BTreeMap::<&str, u64>::new();
+    lines(&counted).flat_map(words).for_each(|word| *scores.entry(word).or_default() += 1);
+    let passing = Vec::from_iter(links.iter().filter(|(word, _)| scores.get(word).is_some_and(|n| n % 4 != 0)));
+    for _ in 0..ROUNDS {
+        let before = std::mem::take(&mut scores);
+        passing.iter().for_each(|(word, next)| *scores.entry(next).or_default() += before.get(word).unwrap_or(&1));
+    }
+    let mut marks = BTreeMap::<&str, u64>::new();
+    links.iter().for_each(|(word, next)| *marks.entry(word).or_insert(next.len() as u64) += 1);
+    let all: BTreeSet<&&str> = scores.keys().chain(marks.keys()).collect();
+    let marked = |word: &str| scores.get(word).unwrap_or(&0) / 16 * 16 + marks.get(word).unwrap_or(&0) % 16;
+    in_order(all.into_iter().map(|word| format!("{word}\t{}", marked(word))))
+}
+
+pub(super) fn test() -> Test {
+    Test::new(Entry::chain("word-chain", build)).reference(reference)
 }

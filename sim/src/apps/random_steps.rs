@@ -1,0 +1,234 @@
+//! Test app with a random graph of steps. Each result has one number for each word. Some steps fail, reject records, or are
+//! nondeterministic in a way that later steps undo, unless they read two different runs of it.
+
+use std::collections::BTreeMap;
+use std::sync::atomic::{AtomicU64, Ordering::Relaxed};
+use std::sync::{Arc, LazyLock};
+
+use gristmill_engine::chain::{self, Chain, Input, Pairs, Rounds, Source};
+use gristmill_engine::registry::Entry;
+use openraft_rt::AsyncRuntime as _;
+use rand::Rng as _;
+use rand_pcg::Pcg64Mcg;
+
+use super::{CHANGING, lines, words};
+use crate::marks::sometimes;
+use crate::random::below;
+use crate::runtime::SimRuntime;
+use crate::test::{Expected, Files, Test};
+
+/// The message of a step that fails.
+const OUTAGE: &str = "a service is down";
+/// Most rounds of a step.
+const ROUNDS: u64 = 4;
+/// The counter that ends rounds. It sorts after the others.
+const SHRUNK: &str = "shrunk";
+/// More counters than a cluster keeps below feature level 4.
+static COUNTERS: LazyLock<Vec<String>> = LazyLock::new(|| (0..130).map(|n| format!("counter-{n}")).collect());
+
+type Dataset = chain::Dataset<u64>;
+type Out<'o> = Pairs<'o, u64>;
+type Numbers = BTreeMap<String, u64>;
+
+/// What a step does with the result of the one before. A `usize` is the number of another step that it reads.
+#[derive(Clone, Debug)]
+enum Step {
+    /// Adds up the words that begin alike.
+    Merge,
+    InnerJoin(usize),
+    LeftJoin(usize),
+    LookUp(usize),
+    /// Adds the counts of the job's input again, by a sorted join.
+    Reread,
+    /// Divides large numbers until a counter stays zero.
+    UntilZero,
+    /// The same, until a round changes nothing.
+    UntilStable,
+    /// Adds a random number and keeps it under another key, with or without a shuffle. Two more steps read the result, and subtract it.
+    Salt {
+        shuffles: bool,
+    },
+    /// Copies, but fails so many times first.
+    Fail(Arc<AtomicU64>),
+    /// Rejects some pairs as bad records.
+    Reject,
+}
+
+impl Step {
+    /// A step after this many others.
+    fn draw(random: &mut Pcg64Mcg, before: usize) -> Self {
+        let (other, variant) = (below(random, before.max(2) as u64 - 1) as usize, below(random, 8));
+        match below(random, 13) {
+            0 if before > 1 => Self::InnerJoin(other),
+            1 if before > 1 => Self::LeftJoin(other),
+            2 if before > 1 => Self::LookUp(other),
+            0..=2 => Self::Merge,
+            3 | 4 => Self::Reread,
+            5 => Self::UntilZero,
+            6 => Self::UntilStable,
+            7..=9 => Self::Salt { shuffles: variant < 3 },
+            10 | 11 => Self::Fail(Arc::new((3 + variant).into())),
+            _ => Self::Reject,
+        }
+    }
+
+    fn add(&self, chain: &mut Chain, name: &str, input: Input, results: &[Dataset]) -> Dataset {
+        let last = results[results.len() - 1];
+        match self.clone() {
+            Self::Merge => sum(chain, name, last.map(|word, n, out: &mut Out<'_>| out.emit(beginning(word), n))),
+            Self::InnerJoin(other) => chain.inner_join(name, last, results[other], |word, a, b, out: &mut Out<'_>| {
+                out.emit(word, joined(a, Some(b)));
+            }),
+            Self::LeftJoin(other) => chain
+                .left_join(name, last, results[other], |word, a, b, out: &mut Out<'_>| out.emit(word, joined(a, b))),
+            Self::LookUp(other) => chain.map(
+                name,
+                last.map_with(results[other], |word, n, other, out: &mut Out<'_>| {
+                    out.emit(word, joined(n, other.get(word)))
+                }),
+            ),
+            Self::Reread => chain.join(name, last, ones(input), |word, before, ones, out: &mut Out<'_>| {
+                out.emit(word, before.iter().chain(ones.iter()).sum());
+            }),
+            Self::UntilZero => shrink(chain, name, last, Rounds::until_zero(SHRUNK, ROUNDS), &COUNTERS),
+            Self::UntilStable => shrink(chain, name, last, Rounds::until(|a: u64, b: u64| a == b, ROUNDS), &[]),
+            Self::Salt { shuffles } => salt(chain, name, last, shuffles),
+            Self::Fail(failures) => chain.map(
+                name,
+                last.map(move |word, n, out: &mut Out<'_>| {
+                    match failures.fetch_update(Relaxed, Relaxed, |n| n.checked_sub(1)) {
+                        // Unlike `panic!`, this prints nothing.
+                        Ok(_) => std::panic::resume_unwind(Box::new(OUTAGE)),
+                        Err(_) => out.emit(word, n),
+                    }
+                }),
+            ),
+            Self::Reject => chain.map(
+                name,
+                last.map(
+                    |word, n, out: &mut Out<'_>| {
+                        if is_bad(n) { out.bad_record(word, "unlucky") } else { out.emit(word, n) }
+                    },
+                ),
+            ),
+        }
+    }
+
+    /// The right result. The first of `results` has the counts of the input.
+    fn reference(&self, results: &[Numbers]) -> Numbers {
+        let pairs = results[results.len() - 1].clone().into_iter();
+        match *self {
+            Self::Merge => {
+                added(pairs.map(|(word, n)| (String::from_utf8_lossy(beginning(word.as_bytes())).into(), n)))
+            }
+            Self::Reread => added(pairs.chain(results[0].clone())),
+            Self::InnerJoin(other) => {
+                pairs.filter_map(|(word, n)| results[other].get(&word).map(|m| (word, joined(n, Some(*m))))).collect()
+            }
+            Self::LeftJoin(other) | Self::LookUp(other) => {
+                pairs.map(|(word, n)| (word.clone(), joined(n, results[other].get(&word).copied()))).collect()
+            }
+            Self::UntilZero | Self::UntilStable => {
+                pairs.map(|(word, n)| (word, (0..ROUNDS).fold(n, |n, _| shrunk(n)))).collect()
+            }
+            Self::Salt { .. } | Self::Fail(_) => pairs.collect(),
+            Self::Reject => pairs.filter(|(_, n)| !is_bad(*n)).collect(),
+        }
+    }
+}
+
+fn beginning(word: &[u8]) -> &[u8] {
+    &word[..word.len().min(3)]
+}
+
+fn joined(a: u64, b: Option<u64>) -> u64 {
+    3 * a + b.unwrap_or(1)
+}
+
+fn shrunk(n: u64) -> u64 {
+    if n < 16 { n } else { n / 4 }
+}
+
+fn is_bad(n: u64) -> bool {
+    n % 13 == 5
+}
+
+fn added(pairs: impl Iterator<Item = (String, u64)>) -> Numbers {
+    let mut sums = Numbers::new();
+    pairs.for_each(|(word, n)| *sums.entry(word).or_default() += n);
+    sums
+}
+
+fn ones(input: Input) -> Source<u64> {
+    input.map(|chunk, out: &mut Out<'_>| chunk.words(|word| out.emit(word, 1)))
+}
+
+fn sum(chain: &mut Chain, name: &str, source: Source<u64>) -> Dataset {
+    chain.fold(name, source, |sum, n| *sum += n, |word, sum, out: &mut Out<'_>| out.emit(word, sum))
+}
+
+fn shrink(chain: &mut Chain, name: &str, start: Dataset, rounds: Rounds<u64>, counters: &'static [String]) -> Dataset {
+    let round = move |word: &[u8], n, out: &mut Out<'_>| {
+        sometimes("a step repeats until it converges");
+        if shrunk(n) != n {
+            counters.iter().map(String::as_str).chain([SHRUNK]).for_each(|counter| out.count(counter, 1));
+        }
+        out.emit(word, shrunk(n));
+    };
+    chain.repeat(start, rounds, |chain, before| chain.map(name, before.map(round)))
+}
+
+fn salt(chain: &mut Chain, name: &str, numbers: Dataset, shuffles: bool) -> Dataset {
+    let salted = numbers.map(|word, n, out: &mut Out<'_>| {
+        sometimes("a step is nondeterministic");
+        let salt = u64::from(SimRuntime::thread_rng().next_u32());
+        out.emit(&[b"+", word].concat(), n + salt);
+        out.emit(&[b"-", word].concat(), salt);
+    });
+    let salted =
+        if shuffles { sum(chain, &format!("{name}-salt"), salted) } else { chain.map(&format!("{name}-salt"), salted) };
+    let [plus, minus] = [b"+", b"-"].map(|sign| {
+        salted
+            .map(move |key, n, out: &mut Out<'_>| key.strip_prefix(sign).into_iter().for_each(|word| out.emit(word, n)))
+    });
+    let plus = chain.map(&format!("{name}-plus"), plus);
+    chain.join(name, plus, minus, |word, plus, minus, out: &mut Out<'_>| {
+        out.emit(word, plus.iter().sum::<u64>().wrapping_sub(minus.iter().sum()) % (1 << 32));
+    })
+}
+
+fn name_of(step: usize) -> String {
+    format!("step-{step}")
+}
+
+fn reference(steps: &[Step], files: &Files) -> Expected {
+    let (mut results, mut bad_records) = (vec![added(lines(files).flat_map(words).map(|word| (word.into(), 1)))], 0);
+    for step in steps {
+        results.push(step.reference(&results));
+        if let (Step::Reject, [.., before, after]) = (step, &results[..]) {
+            bad_records += (before.len() - after.len()) as u64;
+        }
+    }
+    let as_lines = |numbers: &Numbers| Expected::from_iter(numbers.iter().map(|(word, n)| format!("{word}\t{n}")));
+    let kept = results[..steps.len()].iter().enumerate().filter_map(|(n, of)| Some((name_of(n), as_lines(of).lines?)));
+    let excuse = steps.iter().any(|step| matches!(step, Step::Fail(_))).then_some(OUTAGE);
+    Expected { bad_records, excuse, steps: kept.collect(), ..as_lines(&results[steps.len()]) }
+}
+
+pub(super) fn test(random: &mut Pcg64Mcg) -> Test {
+    let steps: Arc<[Step]> = (1..3 + below(random, 3) as usize).map(|before| Step::draw(random, before)).collect();
+    let (built, described) = (steps.clone(), format!("{steps:?}"));
+    let build = move |_: Flags, chain: &mut Chain| {
+        let input = chain.input(CHANGING);
+        let mut results = vec![sum(chain, &name_of(0), ones(input))];
+        built.iter().for_each(|step| results.push(step.add(chain, &name_of(results.len()), input, &results)));
+    };
+    Test::new(Entry::chain("random-steps", build)).args([described]).reference(move |files| reference(&steps, files))
+}
+
+/// Count words, and change the counts in several steps
+#[derive(clap::Args)]
+struct Flags {
+    /// The steps, for those who read the events of a run
+    _description: String,
+}

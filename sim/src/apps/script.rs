@@ -1,0 +1,86 @@
+//! Test app that runs as scripts do, but without a process. It brings a file, and its mapper copies the input, logs, counts,
+//! and leaves a side file for each input.
+
+use std::path::Path;
+
+use gristmill_engine::error::Error;
+use gristmill_engine::job::{Context, Job};
+use gristmill_engine::registry::Entry;
+use gristmill_engine::runner::{
+    Attempt, AttemptError, Counters, Failed, Input, Reduces, Runner, RunnerJob, Session, Shape, Stage, TakeFile, Text,
+};
+
+use super::lines;
+use crate::marks::sometimes;
+use crate::test::{Expected, Test};
+
+pub(crate) const NAME: &str = "script";
+/// A counter of minus one for each line.
+const BALANCE: &str = "balance";
+
+struct Script;
+
+impl Runner for Script {
+    fn prepare(&self, _: &Path, _: &Context<'_>) -> Result<(), Error> {
+        Ok(())
+    }
+
+    fn has(&self, stage: Stage) -> bool {
+        stage == Stage::Map
+    }
+
+    fn attempts(&self, _: Stage) -> u32 {
+        1
+    }
+
+    fn begin<'r>(&'r self, attempt: &Attempt<'r>) -> Result<Box<dyn Session + 'r>, AttemptError> {
+        attempt.observer.log(&attempt.to_string(), "the mapper begins");
+        let input = attempt.split.filter(|split| split.start == 0).map(|split| split.name);
+        Ok(Box::new(Mapper { input, counters: Counters::new() }))
+    }
+
+    fn keep(&self, _: &Attempt<'_>, _: &mut Input<'_>) -> Option<String> {
+        None
+    }
+}
+
+struct Mapper<'m> {
+    /// The name of the input, if the mapper reads its beginning.
+    input: Option<&'m str>,
+    counters: Counters,
+}
+
+impl Session for Mapper<'_> {
+    fn exchange(&mut self, input: &[u8], out: &mut Vec<u8>) -> Result<usize, Failed> {
+        *self.counters.entry(BALANCE.into()).or_default() -= input.iter().filter(|byte| **byte == b'\n').count() as i64;
+        out.extend_from_slice(input);
+        Ok(input.len())
+    }
+
+    fn finish(&mut self, _: &mut Vec<u8>) -> Result<Option<Counters>, Failed> {
+        Ok(Some(self.counters.clone()))
+    }
+
+    fn so_far(&self) -> Option<(&Counters, Option<&str>)> {
+        Some((&self.counters, Some("copies")))
+    }
+
+    fn files(&mut self, take: &mut TakeFile<'_>) -> Result<(), Error> {
+        sometimes("a task leaves side files");
+        self.input.map_or(Ok(()), |input| take(&side_file(input), &mut input.as_bytes()))
+    }
+}
+
+fn side_file(input: &str) -> String {
+    format!("side/{}", input.replace('/', "-"))
+}
+
+pub(super) fn test() -> Test {
+    let job = || RunnerJob::new(Box::new(Script), Shape::Text(Text::default().into()), Reduces::Identity, None, false);
+    let entry = Entry::with_code(NAME, move |(), _| Ok(Box::new(job()) as Box<dyn Job>), |()| Ok(Vec::new()));
+    Test::new(entry).reference(|files| Expected {
+        counters: [(BALANCE, -(lines(files).count() as i64))].into(),
+        side_files: files.keys().map(|name| (side_file(name), name.clone().into_bytes())).collect(),
+        ..lines(files).map(|line| format!("{line}\t")).collect()
+    })
+}

@@ -1,0 +1,107 @@
+//! Follows the work that the leader assigns: notes the marks that only messages and plans show, and starts the faults that
+//! wait for a step.
+
+use std::collections::BTreeMap;
+use std::sync::Arc;
+use std::time::Duration;
+
+use futures_util::FutureExt as _;
+use gristmill_cluster::control::commit;
+use gristmill_cluster::store::{Name, Store as _};
+use gristmill_engine::job::Options;
+use gristmill_engine::steps::Pass;
+use gristmill_engine::task::Object;
+use gristmill_engine::task::plan::{TASK_BYTES, divide};
+use gristmill_engine::{app::Format, knob};
+use gristmill_proto::internal::v1::{self as wire, Stage, failure::Cause, task_report::End};
+use gristmill_proto::v1::JobSpec;
+use prost::Message as _;
+
+use crate::apps::script;
+use crate::cluster::{CLUSTER, Cluster};
+use crate::faults;
+use crate::marks::sometimes;
+use crate::observation::Observation;
+use crate::runtime::now;
+
+#[derive(Default)]
+pub(crate) struct Assignments {
+    /// When the newest job or pass got its first task.
+    pub(crate) newest: Duration,
+    /// The build of each job and pass.
+    builds: BTreeMap<u64, String>,
+    /// The version of each input that a worker has mapped, by its incarnation and the input's name.
+    versions: BTreeMap<(u64, String), String>,
+}
+
+impl Assignments {
+    pub(crate) fn observe(&mut self, observation: &Observation, cluster: &Arc<Cluster>) {
+        match observation {
+            Observation::Poll(poll) => polled(poll, cluster),
+            Observation::Answer(worker, answer) => {
+                answer.assignments.iter().for_each(|one| _ = self.assigned(*worker, one, cluster))
+            }
+            _ => {}
+        }
+    }
+
+    fn assigned(&mut self, worker: u64, assignment: &wire::Assignment, cluster: &Arc<Cluster>) -> Option<()> {
+        let (task, spec) = (assignment.task?, JobSpec::decode(assignment.spec.clone()).ok()?);
+        let app = spec.app.as_ref()?;
+        let pass = app.arguments.first().and_then(|flag| flag.strip_prefix("--pass=")?.parse::<Pass>().ok());
+        faults::begin_step(cluster, 1 + pass.map_or(0, |pass| pass.step));
+        if !self.builds.contains_key(&task.job) {
+            self.newest = now();
+        }
+        for job in [task.job, assignment.parent].into_iter().filter(|job| *job != 0) {
+            if self.builds.insert(job, app.build.clone()).is_some_and(|before| before != app.build) {
+                sometimes("a job begins again on another build");
+            }
+        }
+        if assignment.level > cluster.old_level {
+            sometimes("the feature level rises");
+        }
+        if spec.inputs.iter().any(|input| commit::job_of(CLUSTER, input).is_some_and(|of| of != assignment.parent)) {
+            sometimes("a retry begins at the failed step");
+        }
+        let plan = Name::new(commit::plan(CLUSTER, task.job, &assignment.plan[..].try_into().ok()?)).ok()?;
+        let plan =
+            wire::PlanFile::decode(&cluster.store.memory().get(&plan, 0..u64::MAX).now_or_never()?.ok()?[..]).ok()?;
+        let ranges = &plan.maps.get(task.partition as usize).filter(|_| task.stage() == Stage::Map)?.ranges;
+        for object in ranges.iter().filter_map(|range| plan.objects.get(range.object as usize)) {
+            let before = self.versions.insert((worker, object.name.clone()), object.version.clone());
+            if before.is_some_and(|before| before != object.version) {
+                sometimes("a cached input has changed");
+            }
+        }
+        if app.name == script::NAME && ranges.len() > 1 {
+            sometimes("small files share a task");
+        }
+        if app.name == "wordcount" && spec.map_task_bytes == 0 && plan.maps.len() < usual_tasks(&plan) {
+            sometimes("a job gets larger tasks");
+        }
+        Some(())
+    }
+}
+
+/// Number of tasks that the inputs of a plan have by default.
+fn usual_tasks(plan: &wire::PlanFile) -> usize {
+    let objects = Vec::from_iter(plan.objects.iter().map(|object| Object::new(object.name.as_str(), object.size)));
+    divide(&objects, Format::Lines, Options::default().chunk as u64, knob!(TASK_BYTES, input / 16)).len()
+}
+
+fn polled(poll: &wire::Poll, cluster: &Cluster) {
+    let running = poll.running.iter().filter(|running| running.progress_ppm < 1_000_000).count();
+    if running as u32 + poll.free_slots > cluster.slots {
+        sometimes("a slot takes its next task early");
+    }
+    for report in &poll.reports {
+        match &report.end {
+            Some(End::Done(done)) if done.spilled_bytes > 0 => sometimes("a task spills"),
+            Some(End::Failure(failure)) if failure.cause() == Cause::InputChanged => {
+                sometimes("an input changes under a task")
+            }
+            _ => {}
+        }
+    }
+}

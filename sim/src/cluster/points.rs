@@ -1,0 +1,131 @@
+//! The faults of the simulator's own [points](crate::points) that hit machines.
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use futures_util::future::join_all;
+use gristmill_cluster::control::rights::Principal;
+use gristmill_proto::v1 as api;
+use openraft_rt::AsyncRuntime as _;
+
+use super::{CALL_TIMEOUT, Cluster};
+use crate::marks::sometimes;
+use crate::plan::Death;
+use crate::points::{ENTRIES_TAKEN, NUMBERING, PIECE_SENT, SEGMENTS_DAMAGED, SEGMENTS_GONE, SUBMITTING, VOTE_GRANTED};
+use crate::runtime::{NodeId, OUTSIDE, SimRuntime, now, record, spawn_on};
+
+/// How long a leader is partitioned while it accepts a job: long enough for a new election, short enough that the
+/// client still waits.
+const CUT_OFF: Duration = Duration::from_millis(1_500);
+/// Maximum number of empty log entries written to give a job a chosen number, which is the index of its log entry.
+const MAX_EMPTY_ENTRIES: u64 = 1_000;
+/// Number of empty entries written concurrently.
+const MAX_CONCURRENT: u64 = 50;
+
+impl Cluster {
+    /// Called when a master has answered a vote or an append request. The plan may cut its power here.
+    pub(crate) fn has_promised(self: &Arc<Self>, node: NodeId, is_vote: bool) {
+        if !self.points.reached(if is_vote { VOTE_GRANTED } else { ENTRIES_TAKEN }) {
+            return;
+        }
+        match is_vote {
+            true => sometimes("a master that voted loses power"),
+            false => sometimes("a master that accepted entries loses power"),
+        }
+        let cluster = self.clone();
+        drop(spawn_on(OUTSIDE, async move {
+            record(format!("{} loses power right after an answer", cluster.machine(node).address));
+            cluster.end(node, Death::Power);
+        }));
+    }
+
+    /// Called when a reducer requests segments from a worker. The plan may delete or damage them here.
+    pub(crate) fn is_asked_for_segments(&self, worker: NodeId) {
+        if self.points.reached(SEGMENTS_GONE) {
+            self.lose_segments(worker, None);
+        }
+        if self.points.reached(SEGMENTS_DAMAGED) {
+            self.lose_segments(worker, Some(now().as_micros() as u64));
+        }
+    }
+
+    /// Deletes the output of finished maps on a worker, or flips a bit in each file. Returns whether there was any.
+    pub(crate) fn lose_segments(&self, worker: NodeId, damages: Option<u64>) -> bool {
+        let machine = self.machine(worker);
+        let is_lost = machine.lose_segments(damages);
+        if is_lost {
+            sometimes("a worker loses map output");
+            let how = if damages.is_some() { "damaged" } else { "deleted" };
+            record(format!("the map output on {} is {how}", machine.address));
+        }
+        is_lost
+    }
+
+    /// Called when a worker has sent a piece of a segment. The plan may kill its process here.
+    pub(crate) fn has_sent_piece(self: &Arc<Self>, worker: NodeId) {
+        if !self.points.reached(PIECE_SENT) {
+            return;
+        }
+        sometimes("a worker dies while it sends a segment");
+        let cluster = self.clone();
+        drop(spawn_on(OUTSIDE, async move {
+            record(format!("{} dies while it sends a segment", cluster.machine(worker).address));
+            cluster.end(worker, Death::Process);
+        }));
+    }
+
+    /// Called when a user submits a job. The plan may partition the leader from the other masters once `after` has
+    /// passed.
+    pub(crate) fn submitting(self: &Arc<Self>, after: Duration) {
+        if !self.points.reached(SUBMITTING) {
+            return;
+        }
+        let cluster = self.clone();
+        drop(spawn_on(OUTSIDE, async move {
+            SimRuntime::sleep(after).await;
+            let Some(leader) = cluster.leader() else { return };
+            sometimes("a leader is cut off while it accepts a job");
+            record(format!("{} is cut off from the other masters", cluster.machine(leader).address));
+            let cut = |is_cut| {
+                for other in cluster.masters().filter(|other| other.node != leader) {
+                    cluster.network.cut(leader, other.node, is_cut);
+                    cluster.network.cut(other.node, leader, is_cut);
+                }
+            };
+            cut(true);
+            SimRuntime::sleep(CUT_OFF).await;
+            cut(false);
+        }));
+    }
+
+    /// Called before each submission. The plan may ask for a job number that starts with that of a running job, such as
+    /// 213 and 21, to find code that matches jobs by prefix. This then fills the log until the next index is that number.
+    pub(crate) async fn numbering(&self) {
+        if !self.points.reached(NUMBERING) {
+            return;
+        }
+        let Some(leader) = self.leader() else { return };
+        let listed = self.network.ask(leader, CALL_TIMEOUT, |master| async move {
+            let open =
+                api::ListJobsRequest { states: (1..api::JobState::Completed as i32).collect(), ..Default::default() };
+            master.jobs(&Principal::system(), &open).await
+        });
+        let Some(Ok(listed)) = listed.await else { return };
+        let last = || self.handle(leader)?.log().metrics().last;
+        let number = |job: api::JobStatus| job.id.rsplit_once('-')?.1.parse::<u64>().ok();
+        let wanted = listed.jobs.into_iter().filter_map(number).map(|number| number * 10);
+        let Some(wanted) =
+            wanted.filter(|from| last().is_some_and(|last| (last..last + MAX_EMPTY_ENTRIES).contains(from))).min()
+        else {
+            return;
+        };
+        sometimes("a job's number starts with that of another job");
+        for _ in 0..MAX_EMPTY_ENTRIES {
+            let Some(missing) = last().and_then(|last| wanted.checked_sub(last + 1)).filter(|missing| *missing > 0)
+            else {
+                break;
+            };
+            join_all((0..missing.min(MAX_CONCURRENT)).map(|_| self.write_nothing())).await;
+        }
+    }
+}

@@ -1,0 +1,37 @@
+//! Draws the small values of [knobs](gristmill_engine::knob), each from a random stream of its own.
+
+use std::cell::RefCell;
+use std::collections::BTreeMap;
+use std::rc::Rc;
+
+use gristmill_engine::knob::{self, Knob, Small};
+
+use crate::random::{Stream, below, stream};
+
+/// Knobs that are small whenever any is. They keep small tasks few and short.
+const ALWAYS: [&str; 3] = ["MAX_TASKS", "MAX_CHOSEN_PARTS", "MIN_CHARGED_BYTES"];
+
+/// Runs `work` with the knobs of a seed for inputs of this many bytes, or with the usual ones. Also returns the small
+/// values that it has read.
+pub(crate) fn with<R>(seed: Option<u64>, input: u64, work: impl FnOnce() -> R) -> (R, Vec<String>) {
+    let read = Rc::<RefCell<BTreeMap<Knob, Option<u64>>>>::default();
+    let draw = seed.map(|seed| -> knob::Draw {
+        let read = read.clone();
+        Rc::new(move |knob| *read.borrow_mut().entry(knob).or_insert_with(|| draw(seed, input, knob)))
+    });
+    let done = knob::with(draw, work);
+    (done, read.take().into_iter().filter_map(|(knob, value)| Some(format!("{} = {}", knob.name, value?))).collect())
+}
+
+fn draw(seed: u64, input: u64, Knob { name, small }: Knob) -> Option<u64> {
+    let number = name.bytes().fold(0_u64, |number, byte| number.wrapping_mul(257).wrapping_add(byte.into()));
+    let mut random = stream(seed, Stream::Knobs, number);
+    let mut roll = |n| below(&mut random, n);
+    // Sizes are small more often than other knobs, which matter only if there are many chunks, tasks and parts.
+    match small {
+        Small::InputBy(most) => (roll(4) > 0).then(|| (input / (1 + roll(most))).max(1)),
+        Small::Between(least, most) => {
+            (ALWAYS.contains(&name) || roll(2) == 0).then(|| least + (roll(most - least + 1) >> (2 * roll(2))))
+        }
+    }
+}

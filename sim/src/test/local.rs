@@ -1,0 +1,200 @@
+//! Runs the job of a test on one machine, and looks for a second result: by the engine's [audit](Job::audit) of each
+//! function, and by whole runs with small chunks, parts and memory.
+
+use std::collections::BTreeMap;
+use std::fmt::Write as _;
+use std::io::{self, Write};
+use std::panic::{AssertUnwindSafe, catch_unwind};
+use std::sync::atomic::AtomicBool;
+use std::sync::{Arc, Mutex};
+
+use gristmill_cluster::node::env::Apps;
+use gristmill_engine::error::Error;
+use gristmill_engine::input::{Input, Source};
+use gristmill_engine::job::results::{are_same, only_in};
+use gristmill_engine::job::{Context, Job, Mistake, Options, Target};
+use gristmill_engine::registry;
+use gristmill_engine::shrink::smallest;
+use gristmill_engine::steps::Graph;
+use gristmill_engine::steps::local::LocalJob;
+use gristmill_engine::sync::lock;
+
+use super::{Expected, SHRINKING_RUNS, Test, file_name};
+use crate::knobs;
+use crate::world::Inline;
+
+/// Number of whole runs with small knobs.
+const VARIED_RUNS: u64 = 8;
+/// Most lines of an input or a result in a message.
+const SHOWN_LINES: usize = 12;
+
+/// Two results of one input.
+struct Finding {
+    /// The function that is wrong, or those that may be.
+    suspects: Vec<Mistake>,
+    results: [String; 2],
+}
+
+impl Test {
+    /// The job's steps, if it has some.
+    pub(crate) fn steps(&self) -> Result<Option<Graph>, String> {
+        self.job().map(|job| job.graph())
+    }
+
+    fn job(&self) -> Result<Box<dyn Job>, String> {
+        let job = Apps::new([self.entry.clone()], "").job(self.entry.name(), &self.arguments, registry::Files::Here)?;
+        match job.output_format() {
+            Some(_) => Err("a test compares lines; leave --output-format out".into()),
+            None => Ok(job),
+        }
+    }
+
+    /// The job's only result, or a message about two.
+    pub(super) fn check_locally(&self) -> Result<Expected, String> {
+        if self.inputs.is_empty() {
+            return Err("the test has no input; add one with .input(NAME, CONTENT)".into());
+        }
+        if let Some(finding) = self.find()? {
+            return Err(self.explain(finding));
+        }
+        let names = Vec::from_iter(self.files().into_keys());
+        let side_files = self.job()?.tasks().into_iter().flat_map(|tasks| tasks.extra_files(&names)).collect();
+        let own = Expected { side_files, ..self.run(None)? };
+        let Some(reference) = &self.reference else { return Ok(own) };
+        let expected = Expected { lines: reference(&self.files()).lines, ..own.clone() };
+        let results = [&own, &expected].map(text_of);
+        match are_same(&results[0], &results[1]) {
+            true => Ok(expected),
+            false => Err(format!(
+                "the job disagrees with its reference{}",
+                differences(["the job", "the reference"], &results)
+            )),
+        }
+    }
+
+    fn find(&self) -> Result<Option<Finding>, String> {
+        // The audit comes first, because a function that keeps state may differ only in its first call. If it fails, so does
+        // the run, with a better message.
+        let audit = || self.with_job(|job, inputs, options, context| job.audit(&inputs, options, context));
+        let mut suspects = catch_unwind(AssertUnwindSafe(audit)).ok().and_then(Result::ok).unwrap_or_default();
+        if let Some(certain) = suspects.pop_if(|last| last.is_certain) {
+            return Ok(Some(Finding { results: certain.results.clone(), suspects: vec![certain] }));
+        }
+        let usual = text_of(&self.run(None)?);
+        let mut others = (0..VARIED_RUNS).map(|seed| self.run(Some(seed)).map_or_else(|e| e, |other| text_of(&other)));
+        let other = others.find(|other| !are_same(&usual, other));
+        Ok(other.map(|other| Finding { suspects, results: [usual, other] }))
+    }
+
+    /// Runs the job with the knobs of a seed, or with the usual ones.
+    fn run(&self, knobs: Option<u64>) -> Result<Expected, String> {
+        let output = Collected::default();
+        let run = |job: &dyn Job, inputs: Vec<Vec<Input>>, options: &Options, context: &Context<'_>| {
+            let (app, target) = (self.entry.name(), Target::Writer(Box::new(output.clone())));
+            match &job.steps(options, context)? {
+                Some(steps) => LocalJob { app, steps, inputs, options, keep: None }.run(target, context),
+                None => job.run(app, inputs.concat(), options, target, context),
+            }
+        };
+        let bad_records = knobs::with(knobs, self.bytes(), || self.with_job(run)).0?.bad_records;
+        let text = String::from_utf8_lossy(&lock(&output.0)).into_owned();
+        if !text.is_empty() && !text.ends_with('\n') {
+            return Err("a test compares lines, but the job's output does not end with a line feed".into());
+        }
+        Ok(Expected { bad_records, ..text.split_terminator('\n').collect() })
+    }
+
+    /// Calls `work` with a new job and the files of each of its inputs.
+    fn with_job<R>(
+        &self,
+        work: impl FnOnce(&dyn Job, Vec<Vec<Input>>, &Options, &Context<'_>) -> Result<R, Error>,
+    ) -> Result<R, String> {
+        let in_memory = |folder: &str, (n, content): (usize, &Arc<Vec<u8>>)| {
+            let (path, len) = (file_name(folder, n).into(), content.len() as u64);
+            Input { path, len, compression: None, source: Source::Memory(content.clone()) }
+        };
+        let named = self.inputs.iter().zip(self.folders()).map(|((name, files), folder)| {
+            (name.clone(), files.iter().enumerate().map(|file| in_memory(&folder, file)).collect())
+        });
+        let (job, named) = (self.job()?, BTreeMap::from_iter(named));
+        let inputs = match job.graph() {
+            Some(graph) => graph.assign(named, Vec::new())?,
+            None => named.into_values().collect(),
+        };
+        let options = Options { skip_bad_records: self.skip_bad_records, ..Options::default() };
+        let context = Context { exec: &Inline, observer: &(), stop: &AtomicBool::new(false) };
+        work(&*job, inputs, &options, &context).map_err(|e| format!("the job fails on one machine: {e}"))
+    }
+
+    /// The message about a finding, with as few lines of input as still show it.
+    fn explain(&self, mut finding: Finding) -> String {
+        let files = Vec::from_iter(self.inputs.values().flatten());
+        let lines = files.iter().enumerate().flat_map(|(n, file)| match str::from_utf8(file) {
+            Ok(text) => text.split_inclusive('\n').map(|line| (n, line.as_bytes())).collect(),
+            Err(_) => vec![(n, &file[..])],
+        });
+        let with = |lines: &[(usize, &[u8])]| {
+            let mut test = self.clone();
+            for (n, file) in test.inputs.values_mut().flatten().enumerate() {
+                *file = Arc::new(lines.iter().filter(|line| line.0 == n).flat_map(|line| line.1).copied().collect());
+            }
+            test
+        };
+        let certain = |finding: &Finding| finding.suspects.first().filter(|first| first.is_certain).map(describe);
+        let wanted = certain(&finding);
+        let needed = smallest(lines.collect(), SHRINKING_RUNS, |lines| {
+            let found = with(lines).find().ok().flatten().filter(|found| certain(found) == wanted);
+            found.map(|found| finding = found).is_some()
+        });
+        let mut text = match &finding.suspects[..] {
+            [] => "the result of the job depends on how its input is divided".into(),
+            [only] => describe(only),
+            several => several.iter().fold("the job has two results, because one of these".to_string(), |text, one| {
+                format!("{text}\n  {}", describe(one))
+            }),
+        };
+        for (name, content) in with(&needed).files().iter().filter(|(_, content)| !content.is_empty()) {
+            text += &quoted(&format!("with this as {name}"), String::from_utf8_lossy(content).lines());
+        }
+        text + &differences(["one result", "another"], &finding.results)
+    }
+}
+
+fn describe(Mistake { function, what, .. }: &Mistake) -> String {
+    format!("{function} {what}")
+}
+
+fn text_of(expected: &Expected) -> String {
+    expected.lines.iter().flatten().flat_map(|line| [line, "\n"]).collect()
+}
+
+/// The lines that only one of two results has.
+fn differences([one, other]: [&str; 2], [first, second]: &[String; 2]) -> String {
+    quoted(&format!("only {one} has"), only_in(first, second))
+        + &quoted(&format!("only {other} has"), only_in(second, first))
+}
+
+fn quoted<'l>(title: &str, mut lines: impl Iterator<Item = &'l str>) -> String {
+    let mut text = format!("\n{title}:");
+    match lines.by_ref().take(SHOWN_LINES).map(|line| _ = write!(text, "\n    {line}")).count() {
+        0 => text + " nothing",
+        _ => match lines.count() {
+            0 => text,
+            more => format!("{text}\n    and {more} more"),
+        },
+    }
+}
+
+/// The bytes of an output.
+#[derive(Clone, Default)]
+struct Collected(Arc<Mutex<Vec<u8>>>);
+
+impl Write for Collected {
+    fn write(&mut self, bytes: &[u8]) -> io::Result<usize> {
+        lock(&self.0).write(bytes)
+    }
+
+    fn flush(&mut self) -> io::Result<()> {
+        Ok(())
+    }
+}

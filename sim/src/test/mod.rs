@@ -1,0 +1,248 @@
+//! A job under test. [`Test::check`] looks for mistakes in its functions on one machine (`local`), and then runs it on
+//! simulated clusters with faults. The simulator's own workload is a list of such tests (`apps`).
+
+mod local;
+
+use std::collections::BTreeMap;
+use std::fmt::{self, Write as _};
+use std::ops::Range;
+use std::sync::atomic::{AtomicBool, Ordering::Relaxed};
+use std::sync::{Arc, Mutex};
+
+use gristmill_engine::registry::Entry;
+use gristmill_engine::shrink::smallest;
+use gristmill_engine::sync::lock;
+
+use crate::plan::{Fault, Plan, Timed, tree};
+use crate::run::{Outcome, run_workload};
+use crate::workload::Workload;
+
+/// Seeds of a test that names none.
+const SEEDS: Range<u64> = 0..50;
+/// Most runs that shrink a failure.
+const SHRINKING_RUNS: usize = 200;
+/// Time after which faults no longer begin, in milliseconds. A run ends earlier if its job does.
+const TIME_MS: u32 = 300_000;
+/// Longest time from the beginning of a step to a random fault, in milliseconds.
+const FAULT_DELAY_MS: u32 = 400;
+
+/// The contents of input files by their names, which are `in/INPUT/NUMBER`.
+pub type Files = BTreeMap<String, Arc<Vec<u8>>>;
+
+/// A job, its inputs, and the faults that it must survive.
+///
+/// ```
+/// use gristmill_engine::dataset::read_text;
+/// use gristmill_sim::{Fault, Target, Test};
+///
+/// let counts = read_text("text").split(char::is_whitespace).count_by_value();
+/// let test = Test::new(counts).input("text", "to be or\nnot to be\n").seeds(0..3);
+/// assert_eq!(test.check(), ["be\t2", "not\t1", "or\t1", "to\t2"]);
+/// test.in_step(1, Fault::kill(Target::Leader)).check();
+/// ```
+#[derive(Clone)]
+#[must_use = "a test does nothing without check"]
+pub struct Test {
+    pub(crate) entry: Entry,
+    pub(crate) arguments: Vec<String>,
+    /// The files of each input.
+    pub(crate) inputs: BTreeMap<String, Vec<Arc<Vec<u8>>>>,
+    pub(crate) skip_bad_records: u64,
+    pub(crate) reference: Option<Arc<Reference>>,
+    seeds: Range<u64>,
+    script: Vec<(usize, Fault)>,
+}
+
+type Reference = dyn Fn(&Files) -> Expected + Send + Sync;
+
+/// The right result of a job. Collect one from the lines of the output, in any order.
+#[derive(Clone, Debug, Default)]
+pub struct Expected {
+    /// Sorted by their bytes; `None` if they are random.
+    pub(crate) lines: Option<Vec<String>>,
+    pub(crate) order: Order,
+    pub(crate) bad_records: u64,
+    /// Some of the counters of its maps.
+    pub(crate) counters: BTreeMap<&'static str, i64>,
+    /// The sorted lines of some of its steps, by their names.
+    pub(crate) steps: BTreeMap<String, Vec<String>>,
+    /// The files that its tasks leave in the output.
+    pub(crate) side_files: BTreeMap<String, Vec<u8>>,
+    /// Part of an error with which the job may fail.
+    pub(crate) excuse: Option<&'static str>,
+}
+
+/// Which lines of an output are sorted.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub(crate) enum Order {
+    #[default]
+    None,
+    EachPart,
+    Whole,
+}
+
+impl<S: Into<String>> FromIterator<S> for Expected {
+    fn from_iter<I: IntoIterator<Item = S>>(lines: I) -> Self {
+        let mut lines = Vec::from_iter(lines.into_iter().map(Into::into));
+        lines.sort_unstable();
+        Self { lines: Some(lines), ..Self::default() }
+    }
+}
+
+/// Why a test has failed, in several lines.
+#[derive(Clone, PartialEq, Eq, thiserror::Error)]
+#[error("{0}")]
+pub struct Failure(String);
+
+impl fmt::Debug for Failure {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.write_str(&self.0)
+    }
+}
+
+impl Test {
+    /// Tests a [`Dataset`](gristmill_engine::dataset::Dataset), or the [`Entry`] of any app whose output is lines.
+    pub fn new(job: impl Into<Entry>) -> Self {
+        let (arguments, inputs, skip_bad_records, reference, script) = Default::default();
+        Self { entry: job.into(), arguments, inputs, skip_bad_records, reference, seeds: SEEDS, script }
+    }
+
+    /// Adds flags of the app.
+    pub fn args<S: Into<String>>(mut self, arguments: impl IntoIterator<Item = S>) -> Self {
+        self.arguments.extend(arguments.into_iter().map(Into::into));
+        self
+    }
+
+    /// Adds a file to an input. A job with steps reads it by this name; for other jobs any word will do.
+    pub fn input(mut self, name: &str, content: impl AsRef<[u8]>) -> Self {
+        self.inputs.entry(name.into()).or_default().push(Arc::new(content.as_ref().into()));
+        self
+    }
+
+    /// Lets the job skip this many bad records.
+    pub fn skip_bad_records(self, most: u64) -> Self {
+        Self { skip_bad_records: most, ..self }
+    }
+
+    /// Compares the outputs with the result of other code, instead of with the job's own run on one machine.
+    pub fn reference(self, expected: impl Fn(&Files) -> Expected + Send + Sync + 'static) -> Self {
+        Self { reference: Some(Arc::new(expected)), ..self }
+    }
+
+    /// Runs one cluster for each of these seeds; by default 0 to 49. A seed determines the size of the cluster, the bounds
+    /// of the engine, the faults, and all timing.
+    pub fn seeds(self, seeds: Range<u64>) -> Self {
+        Self { seeds, ..self }
+    }
+
+    /// Injects a fault when the first task of a step is assigned. Steps count from 1, and a job without steps has one.
+    /// Such a test has three masters, and no random faults.
+    pub fn in_step(mut self, step: usize, fault: Fault) -> Self {
+        self.script.push((step, fault));
+        self
+    }
+
+    /// Runs the test on all cores. Returns the lines of the output, sorted by their bytes.
+    ///
+    /// Outputs are equal if they have the same lines in any order. Floats may differ in their last digit, or by a billionth.
+    ///
+    /// # Panics
+    /// With the [`Failure`] of [`Test::try_check`].
+    #[track_caller]
+    pub fn check(&self) -> Vec<String> {
+        match self.try_check() {
+            Ok(lines) => lines,
+            Err(failure) => panic!("{failure}"),
+        }
+    }
+
+    /// Like [`Test::check`].
+    ///
+    /// # Errors
+    /// Names a wrong function, with the smallest input that shows it. Or names the first seed that fails, with the fewest
+    /// of its faults.
+    pub fn try_check(&self) -> Result<Vec<String>, Failure> {
+        let steps = self.steps().map_err(Failure)?.map_or(1, |graph| graph.steps.len());
+        if let Some((step, _)) = self.script.iter().find(|(step, _)| !(1..=steps).contains(step)) {
+            return Err(Failure(format!("a fault waits for step {step}, but the job's steps are 1 to {steps}")));
+        }
+        let expected = self.check_locally().map_err(Failure)?;
+        let lines = expected.lines.clone().unwrap_or_default();
+        let workload = &Workload::of_test(self.clone().reference(move |_| expected.clone()));
+        let run = |seed, plan: &Plan| run_workload(seed, plan, workload);
+        let Some(seed) = self.first_seed(|seed| !run(seed, &self.plan(seed, steps)).violations.is_empty()) else {
+            return Ok(lines);
+        };
+        let plan = self.plan(seed, steps);
+        let with = |faults: &[Timed]| run(seed, &Plan { faults: faults.into(), ..plan.clone() });
+        let needed = smallest(plan.faults.clone(), SHRINKING_RUNS, |faults| !with(faults).violations.is_empty());
+        Err(Failure(story(seed, (needed.len(), plan.faults.len()), &with(&needed))))
+    }
+
+    /// The lowest seed that `fails`.
+    fn first_seed(&self, fails: impl Fn(u64) -> bool + Sync) -> Option<u64> {
+        let (seeds, has_failed) = (Mutex::new(self.seeds.clone()), AtomicBool::new(false));
+        let next = || lock(&seeds).next().filter(|_| !has_failed.load(Relaxed));
+        let search = || std::iter::from_fn(next).find(|seed| fails(*seed)).inspect(|_| has_failed.store(true, Relaxed));
+        std::thread::scope(|scope| {
+            let threads = std::thread::available_parallelism().map_or(1, usize::from);
+            let threads = Vec::from_iter((0..threads).map(|_| scope.spawn(search)));
+            threads
+                .into_iter()
+                .filter_map(|thread| thread.join().unwrap_or_else(|e| std::panic::resume_unwind(e)))
+                .min()
+        })
+    }
+
+    /// The cluster and the faults of a seed's plan, with one user who submits the job. Faults begin with its steps.
+    fn plan(&self, seed: u64, steps: usize) -> Plan {
+        let drawn = tree(seed, true, false).current();
+        let timed = |step, after, fault| Timed { at: 0, fault: Fault::InStep { step, after, fault: Box::new(fault) } };
+        let random = |Timed { at, fault }| timed(1 + at as usize % steps, at / 7 % FAULT_DELAY_MS, fault);
+        let (masters, faults) = match self.script.is_empty() {
+            true => (drawn.masters, drawn.faults.iter().cloned().map(random).collect()),
+            false => (3, self.script.iter().cloned().map(|(step, fault)| timed(step, 0, fault)).collect()),
+        };
+        let (age, quota, rivals, steps, level, writer, auditor) = Default::default();
+        let (users, jobs, time, knobs) = (1, 1, TIME_MS, true);
+        Plan { masters, faults, users, jobs, time, knobs, age, quota, rivals, steps, level, writer, auditor, ..drawn }
+    }
+
+    /// The folders of its inputs in the store.
+    pub(crate) fn folders(&self) -> impl Iterator<Item = String> {
+        self.inputs.keys().map(|input| format!("in/{input}/"))
+    }
+
+    pub(crate) fn files(&self) -> Files {
+        let files = self.folders().zip(self.inputs.values()).flat_map(|(folder, files)| {
+            files.iter().enumerate().map(move |(n, content)| (file_name(&folder, n), content.clone()))
+        });
+        files.collect()
+    }
+
+    /// Bytes of all its inputs.
+    pub(crate) fn bytes(&self) -> u64 {
+        self.inputs.values().flatten().map(|content| content.len() as u64).sum()
+    }
+}
+
+/// The name of an input's file. Names sort as their numbers do.
+pub(crate) fn file_name(folder: &str, number: usize) -> String {
+    format!("{folder}{number:05}")
+}
+
+impl fmt::Debug for Test {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.write_str(self.entry.name())?;
+        self.arguments.iter().cloned().chain(self.folders()).try_for_each(|word| write!(f, " {word}"))
+    }
+}
+
+/// What happened in a run that has failed, with so many of its faults.
+fn story(seed: u64, (needed, all): (usize, usize), outcome: &Outcome) -> String {
+    let mut text = format!("the job fails on the cluster of seed {seed}; repeat it with .seeds({seed}..{})", seed + 1);
+    outcome.violations.iter().for_each(|violation| _ = write!(text, "\n  {}", violation.what));
+    _ = write!(text, "\nwhat happens with the {needed} of its {all} faults that are needed:");
+    outcome.events.iter().for_each(|event| _ = write!(text, "\n{event}"));
+    text
+}

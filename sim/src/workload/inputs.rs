@@ -1,0 +1,126 @@
+//! The input files of a run, the writer who changes some of them under running jobs, and the results that are right for them.
+
+use std::collections::BTreeMap;
+use std::sync::{Arc, Mutex};
+use std::time::Duration;
+
+use gristmill_cluster::store::{Memory, Name, Store as _};
+use gristmill_engine::sync::lock;
+use openraft_rt::AsyncRuntime as _;
+
+use super::submission::{CODE, code_name};
+use super::{Phases, Submission, Workload};
+use crate::apps::{CHANGING, text};
+use crate::random::{Stream, below, stream};
+use crate::runtime::{SimRuntime, now, record};
+use crate::test::{Expected, Files, Test, file_name};
+
+/// Longest pause of the writer, in milliseconds.
+const MAX_PAUSE_MS: u64 = 5_000;
+
+/// The files since a change.
+struct Version {
+    since: Duration,
+    files: Files,
+    /// Whether the change has replaced a file, which fails the jobs that read it.
+    has_replaced: bool,
+}
+
+/// The addresses of a job's test and of the one before it, and the number of a version.
+type Key = (usize, usize, usize);
+
+/// All versions of the inputs.
+pub(crate) struct Inputs {
+    versions: Mutex<Vec<Version>>,
+    /// Cached results, because several invariants need the same ones.
+    expected: Mutex<BTreeMap<Key, Arc<Expected>>>,
+}
+
+impl Inputs {
+    pub(super) fn new(workload: &Workload) -> Self {
+        let files = workload.tests().flat_map(Test::files).collect();
+        let first = Version { since: Duration::ZERO, files, has_replaced: false };
+        Self { versions: vec![first].into(), expected: Mutex::default() }
+    }
+
+    /// Puts the first version into an empty store.
+    pub(crate) async fn put(&self, store: &Memory) {
+        let files = lock(&self.versions)[0].files.clone();
+        for (name, content) in files.into_iter().chain([(code_name(), Arc::new(CODE.into()))]) {
+            write(store, &name, content).await;
+        }
+    }
+
+    /// Adds or replaces a file of [`CHANGING`] now and then, until the time `until`. A new content has the old length.
+    pub(super) async fn change(&self, store: &Memory, seed: u64, until: Duration) {
+        let (random, folder) = (&mut stream(seed, Stream::Writer, 0), format!("in/{CHANGING}/"));
+        while now() < until {
+            SimRuntime::sleep(Duration::from_millis(below(random, MAX_PAUSE_MS))).await;
+            let mut files = lock(&self.versions).last().map(|version| version.files.clone()).unwrap_or_default();
+            let count = files.keys().filter(|name| name.starts_with(&folder)).count();
+            let has_replaced = count > 0 && below(random, 3) == 0;
+            let name = file_name(&folder, if has_replaced { below(random, count as u64) as usize } else { count });
+            let content = Arc::new(text(random, files.get(&name).map_or(500, |old| old.len()), 200).into_bytes());
+            record(format!("{name} is {}", if has_replaced { "replaced" } else { "added" }));
+            write(store, &name, content.clone()).await;
+            files.insert(name, content);
+            lock(&self.versions).push(Version { since: now(), files, has_replaced });
+        }
+    }
+
+    /// The numbers of the versions that a job may have read.
+    fn versions_of(&self, submission: &Submission) -> std::ops::Range<usize> {
+        let versions = lock(&self.versions);
+        match submission.first().inputs.contains_key(CHANGING) {
+            true => versions.iter().rposition(|version| version.since < submission.asked).unwrap_or(0)..versions.len(),
+            false => 0..1,
+        }
+    }
+
+    /// Whether a file of a job has been replaced since its submission.
+    pub(crate) fn have_changed(&self, submission: &Submission) -> bool {
+        self.versions_of(submission).skip(1).any(|version| lock(&self.versions)[version].has_replaced)
+    }
+
+    /// The right result of a job for each version that it may have read.
+    pub(crate) fn expected(&self, submission: &Submission) -> Vec<Arc<Expected>> {
+        let address = |test: &Test| std::ptr::from_ref(test).addr();
+        let of_version = |version| {
+            let mut cache = lock(&self.expected);
+            let key = (address(&submission.test), address(submission.first()), version);
+            let whole =
+                cache.entry(key).or_insert_with(|| Arc::new(compute(submission, &lock(&self.versions)[version].files)));
+            match submission.phases {
+                Phases::Both => whole.clone(),
+                // Segments are checked through the jobs that read them. They do not say what their maps have counted.
+                Phases::Map => Arc::new(Expected { lines: None, ..Expected::clone(whole) }),
+                Phases::Reduce => {
+                    Arc::new(Expected { bad_records: 0, counters: BTreeMap::new(), ..Expected::clone(whole) })
+                }
+            }
+        };
+        self.versions_of(submission).map(of_version).collect()
+    }
+}
+
+fn compute(submission: &Submission, all: &Files) -> Expected {
+    let result =
+        |test: &Test, files: &Files| test.reference.as_ref().map(|reference| reference(files)).unwrap_or_default();
+    let mut files = all.clone();
+    files.retain(|name, _| submission.first().folders().any(|folder| name.starts_with(&folder)));
+    if let Some(before) = &submission.before {
+        let lines = result(before, &files).lines.into_iter().flatten().map(|line| line + "\n");
+        files = [(String::new(), Arc::new(lines.collect::<String>().into_bytes()))].into();
+    }
+    result(&submission.test, &files)
+}
+
+/// Writes an object at once, without faults.
+async fn write(store: &Memory, name: &str, content: Arc<Vec<u8>>) {
+    let name = Name::new(name).unwrap_or_else(|e| panic!("an input needs another name: {e}"));
+    let written = match store.head(&name).await {
+        Ok(old) => store.replace(&name, &old.version, content).await,
+        Err(_) => store.put(&name, content).await,
+    };
+    written.unwrap_or_else(|e| panic!("an input needs another name: {e}"));
+}
