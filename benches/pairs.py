@@ -43,6 +43,7 @@ HERE = Path(__file__).resolve().parent
 COMPARED: tuple[str, ...] = (
     "mrjob",
     "join-small",
+    "typed-wordcount",
     *(f"python-{job}" for job in "sum sumcsv sumarrow sessions join wc gzip checkpoint".split()),
 )
 COMPARED += tuple(f"dataset-{job}" for job in "sum sumcsv sessions join wc rank sum-spark kmeans".split())
@@ -76,6 +77,12 @@ def cases(gristmill: str, by_hand: str) -> dict[str, dict[str, str]]:
 
     def pagerank(file: str) -> dict[str, str]:
         return {"run": ours(f"run pagerank {file}"), "by hand": f"{by_hand} {file} 20 {OUT}"}
+
+    def beside(program: str) -> str:
+        return shlex.quote(str(Path("".join(shlex.split(gristmill))).parent / program))
+
+    def typed_pagerank(file: str) -> dict[str, str]:
+        return {"Dataset": f"{beside('datasets')} pagerank {file} {OUT}", "chain": f"{beside('chains')} run pagerank {file} -o {OUT}"}
 
     def join(left: str, right: str, flags: str = "") -> dict[str, str]:
         other = shlex.join([sys.executable, "-c", DUCKDB_JOIN, left, right])
@@ -167,6 +174,10 @@ def cases(gristmill: str, by_hand: str) -> dict[str, dict[str, str]]:
         "pagerank-includes-spark": {"run": ours("run pagerank includes.txt"), "Spark": spark("pagerank.scala", "includes.txt")},
         "pagerank-made": pagerank("edges.txt"),
         "pagerank-made-spark": {**pagerank("edges.txt"), "Spark": spark("pagerank.scala", "edges.txt")},
+        # For the programs of examples/datasets and examples/chains, beside this one.
+        "typed-wordcount": {"Dataset": f"{beside('datasets')} words code.txt {OUT}", "App": ours("run wordcount code.txt")},
+        "typed-pagerank-includes": typed_pagerank("includes.txt"),
+        "typed-pagerank-made": typed_pagerank("edges.txt"),
         "weights": {"run": ours("run weights --inputs-from files.lst"), "Spark": spark("weights.scala", "files.lst")},
         "join": join("users.tsv", "orders.tsv"),
         "join-small": join("few-users.tsv", "orders.tsv"),

@@ -1,8 +1,17 @@
 //! MapReduce without other services to run: the command line over the engine, for the built-in apps and for yours.
 //!
-//! To write a program with your own app, implement [`App`] and call [`main`]. The program has every command of
-//! `gristmill` (`run`, `cat`, `apps`, `completions`) and gets the same engine; the app's fields are its flags, and its
-//! documentation comment is its help.
+//! A [`Dataset`] is a job over records of Rust types, which any program can run:
+//!
+//! ```no_run
+//! let counts = gristmill::read_text("books/").split(|c| !c.is_alphanumeric()).count_by_value();
+//! println!("{:?}", counts.top(3, |(_, n)| *n)?);
+//! counts.write("words")?;
+//! # Ok::<(), gristmill::Error>(())
+//! ```
+//!
+//! [`main`] gives a program every command of `gristmill` (`run`, `cat`, `apps`, `completions`) for its own apps. An app is a
+//! dataset ([`Entry::dataset`]), a [`chain`], or for the last percent of speed an [`App`], whose fields are its flags and
+//! whose documentation comment is its help:
 //!
 //! ```no_run
 //! use gristmill::clap; // the derive of clap::Args looks for this name
@@ -35,13 +44,13 @@
 //! }
 //!
 //! fn main() -> std::process::ExitCode {
-//!     gristmill::main([Entry::new::<LineLengths>("line-lengths")])
+//!     let lines = Entry::dataset("lines", |()| gristmill::read_text("text").count_by_value());
+//!     gristmill::main([Entry::new::<LineLengths>("line-lengths"), lines])
 //! }
 //! ```
 //!
-//! `examples/wordfreq` is such a crate, with its test. For jobs of several steps, see [`chain`]. To add your apps to the
-//! built-in ones, write
-//! `gristmill::main(gristmill::apps::all().into_iter().chain([…]))`. To run jobs without a command line, use
+//! `examples/wordfreq` is such a crate, with its test. To add your apps to the built-in ones, write
+//! `gristmill::main(gristmill::apps::all().into_iter().chain([…]))`. To run an app without a command line, use
 //! [`engine::job`].
 
 // Only `cli::output::closed_stdout` may use unsafe code.

@@ -86,6 +86,13 @@ pub trait App: Send + Sync + 'static {
         false
     }
 
+    /// False if [`App::partition`] only repeats the choice of the stable hash. Tables order a part's keys by that hash, so
+    /// they would crowd into a fraction of the part's range.
+    #[doc(hidden)]
+    fn has_own_parts(&self) -> bool {
+        Self::PARTITIONS
+    }
+
     /// The part that a key belongs to, below `parts`; higher numbers are treated as the last part. It must depend on
     /// the arguments only. Called only if [`App::PARTITIONS`] is set, and never for [`Shuffle::Sort`].
     fn partition(&self, key: &[u8], parts: u32) -> u32 {
@@ -138,6 +145,13 @@ pub trait Emit<V: Value> {
     #[inline(always)]
     fn emit_words(&mut self, chunk: &Chunk<'_>, value: V::Ref<'_>) {
         chunk.words(|word| self.emit(word, value));
+    }
+
+    /// Like [`Emit::emit_words`], for [`Chunk::tokens`].
+    #[doc(hidden)]
+    #[inline(always)]
+    fn emit_tokens(&mut self, chunk: &Chunk<'_>, set: &ByteSet, value: V::Ref<'_>) {
+        chunk.tokens(set, |token| self.emit(token, value));
     }
 
     /// Adds to a counter of the job, which is reported at its end.

@@ -10,7 +10,7 @@ use super::group::{self, Group};
 use super::lookup::Table;
 use super::pairs::{IsValid, Out, Sink, To, Writer};
 use super::short_bytes::ShortBytes;
-use crate::app::{App, Bytes, Chunk, Emit, Fixed, Format, Output, Shuffle, Value, Values};
+use crate::app::{App, ByteSet, Bytes, Chunk, Emit, Fixed, Format, Output, Shuffle, Value, Values};
 use crate::format::records::{self, DAMAGED};
 use crate::mem::hash::{Seed, partition_of, seeded_hash};
 use crate::steps::{Pass, Writes};
@@ -86,6 +86,11 @@ impl<V: Value, E: Emit<V>> Sink for Shuffled<'_, E, V> {
             self.0.emit(key, value);
         }
     }
+    fn emit_tokens(&mut self, chunk: &Chunk<'_>, set: &ByteSet, value: &[u8]) {
+        if let Some(value) = V::decode(value) {
+            self.0.emit_tokens(chunk, set, value);
+        }
+    }
     fn count(&mut self, counter: &'static str, n: u64) {
         self.0.count(counter, n);
     }
@@ -134,6 +139,10 @@ impl App for Grouping {
 
     fn map<E: Emit<ShortBytes>>(&self, chunk: &Chunk<'_>, emit: &mut E) {
         self.0.mapper.shuffle(chunk, emit);
+    }
+
+    fn has_own_parts(&self) -> bool {
+        self.0.mapper.seed != Seed::STABLE
     }
 
     #[inline(always)]
@@ -193,6 +202,10 @@ impl<V: Fixed, C: Fn(&mut V, V) + Send + Sync + 'static> App for Folding<V, C> {
     fn combine(&self, total: &mut V, value: V) -> bool {
         (self.combine)(total, value);
         true
+    }
+
+    fn has_own_parts(&self) -> bool {
+        self.mapper.seed != Seed::STABLE
     }
 
     #[inline(always)]

@@ -5,7 +5,7 @@ use std::io::Write as _;
 use std::marker::PhantomData;
 
 use super::dataset;
-use crate::app::{Bytes, Chunk, Emit, Fixed, Output, Value};
+use crate::app::{ByteSet, Bytes, Chunk, Emit, Fixed, Output, Value};
 use crate::error::{CodeFailed, Error, excerpt};
 use crate::format::records::DAMAGED;
 use crate::output::is_full;
@@ -35,6 +35,14 @@ impl<V: Value> Pairs<'_, V> {
         let Out { to, buffer } = &mut self.out;
         buffer.clear();
         write(buffer).map(|len| to.emit(&buffer[..len], &buffer[len..]))
+    }
+
+    /// Emits one encoded value under each of [`Chunk::tokens`].
+    pub(crate) fn emit_under_tokens(&mut self, chunk: &Chunk<'_>, set: &ByteSet, value: &[u8]) {
+        match self.out.to.dataset {
+            Some(_) => chunk.tokens(set, |token| self.out.to.emit(token, value)),
+            None => self.out.to.sink.emit_tokens(chunk, set, value),
+        }
     }
 
     /// Adds to a counter of the job.
@@ -103,6 +111,9 @@ impl To<'_> {
 /// Receives pairs with encoded values. See [`Emit`].
 pub(super) trait Sink {
     fn emit(&mut self, key: &[u8], value: &[u8]);
+    fn emit_tokens(&mut self, chunk: &Chunk<'_>, set: &ByteSet, value: &[u8]) {
+        chunk.tokens(set, |token| self.emit(token, value));
+    }
     fn count(&mut self, counter: &'static str, n: u64);
     fn bad_record(&mut self, record: &[u8], reason: &dyn Display);
     /// Writes the buffered pairs of a dataset to its part, and empties the buffer.

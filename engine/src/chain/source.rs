@@ -4,9 +4,11 @@ use std::marker::PhantomData;
 use std::sync::Arc;
 
 use super::apps::Map;
+use super::dataset;
 use super::lookup::Lookup;
 use super::pairs::{self, IsValid, Pairs};
-use crate::app::{Chunk, Value};
+use crate::app::{Bytes, Chunk, Value};
+use crate::format::records::DAMAGED;
 
 /// An input of the job: files, which a function maps to pairs.
 #[derive(Clone, Copy, Debug)]
@@ -57,6 +59,37 @@ impl<V: Value> Dataset<V> {
         map: impl Fn(&[u8], V::Ref<'_>, Lookup<'_, L>, &mut Pairs<'_, W>) + Send + Sync + 'static,
     ) -> Source<W> {
         Source::new(Origin::Step(self.step), Some(looking_up::<V, L, W>(map)), Some(other.step))
+    }
+}
+
+impl Dataset<Bytes> {
+    /// Like [`Dataset::map_with`], and `map` gets several values at a time, without their keys.
+    pub(crate) fn map_batches_with(
+        self,
+        other: Self,
+        map: impl Fn(&[&[u8]], Lookup<'_, Bytes>, &mut Pairs<'_, Bytes>) + Send + Sync + 'static,
+    ) -> Source<Bytes> {
+        /// Values of a batch. All that is made of them should stay in the first cache.
+        const BATCH: usize = 64;
+        let map: Map = Arc::new(move |chunk, table, out| {
+            let (mut out, mut bytes, mut ends) = (out.typed(), Vec::new(), vec![0]);
+            let mut flush = |bytes: &mut Vec<u8>, ends: &mut Vec<usize>| {
+                map(&Vec::from_iter(ends.windows(2).map(|ends| &bytes[ends[0]..ends[1]])), table.typed(), &mut out);
+                bytes.clear();
+                ends.truncate(1);
+            };
+            let read = dataset::read(chunk.bytes(), |pair| {
+                bytes.extend_from_slice(pair.value());
+                ends.push(bytes.len());
+                if ends.len() > BATCH {
+                    flush(&mut bytes, &mut ends);
+                }
+                Some(())
+            });
+            flush(&mut bytes, &mut ends);
+            read.unwrap_or_else(|| out.bad_record(chunk.bytes(), DAMAGED));
+        });
+        Source::new(Origin::Step(self.step), Some(map), Some(other.step))
     }
 }
 

@@ -8,7 +8,7 @@ use std::ops::Add;
 use std::sync::Arc;
 
 use super::binary::{self, MAX_FIXED, decode};
-use super::plan::{Next, Operation, Out, Stage, Step, as_pairs, next};
+use super::plan::{Next, Operation, Out, Stage, Step, as_keys, as_pairs, next};
 use super::{Dataset, Item, Record};
 use crate::app::{Bytes, Fixed};
 use crate::chain::{Chain, Group, Pairs, Source, or_none};
@@ -178,7 +178,7 @@ impl<T: Item + ?Sized> Dataset<T> {
     where
         T: Ord,
     {
-        self.counted(Operation::here("count_by_value"), next::<T>(|record, out| out.put::<T>(record.borrow(), &ONE)))
+        self.counted(Operation::here("count_by_value"), as_keys(&ONE))
     }
 
     /// Each distinct record once.
@@ -208,8 +208,7 @@ impl<T: Item + ?Sized> Dataset<T> {
     pub fn union(&self, other: &Self) -> Self {
         let (operation, sides) = (Operation::here("union"), [self.clone(), other.clone()]);
         self.then(operation, Some(&other.node), move |planner, after: Next<T>| {
-            let as_keys = next::<T>(|record, out| out.put::<T>(record.borrow(), &[]));
-            let [left, right] = sides.each_ref().map(|side| planner.emitted(side, as_keys.clone()));
+            let [left, right] = sides.each_ref().map(|side| planner.emitted(side, as_keys(&[])));
             Stage::Step(planner.add(operation, |chain, name| {
                 chain.join::<Bytes, Bytes, _>(name, left, right, move |key, lefts, rights, pairs| {
                     for _ in 0..lefts.len() + rights.len() {

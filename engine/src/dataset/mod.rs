@@ -171,9 +171,17 @@ impl<T: Item + ?Sized> Dataset<T> {
         let (records, pairs, f) = (self.clone(), table.clone(), Arc::new(f));
         self.then(Operation::here("map_with"), Some(&table.node), move |planner, next: plan::Next<U>| {
             let (records, pairs, f) = (planner.stored(&records), planner.keyed(&pairs), f.clone());
-            Stage::Source(records.map_with(pairs, move |_, value, lookup, pairs| {
-                let table = Table { lookup, types: PhantomData };
-                Out::new(pairs, value).decoded(T::decode(value), |record, out| next(f(record, &table), out));
+            Stage::Source(records.map_batches_with(pairs, move |values, lookup, pairs| {
+                let (table, mut out) = (Table { lookup, types: PhantomData }, Out::new(pairs, &[]));
+                // With nothing between the calls of `f`, the cache misses of their lookups overlap.
+                let mut records = Vec::with_capacity(values.len());
+                values.iter().for_each(|value| out.decoded(T::decode(value), |record, _| records.push(record)));
+                for (result, value) in
+                    Vec::from_iter(records.into_iter().map(|record| f(record, &table))).into_iter().zip(values)
+                {
+                    out.record = value;
+                    next(result, &mut out);
+                }
             }))
         })
     }
@@ -218,6 +226,14 @@ pub struct Table<'t, K, V> {
     types: PhantomData<fn(K) -> V>,
 }
 
+#[inline(always)]
+fn valid<T>(coded: Result<T, binary::Error>) -> T {
+    coded.unwrap_or_else(
+        #[cold]
+        |e| panic!("{e}"),
+    )
+}
+
 impl<K: Record, V: Record> Table<'_, K, V> {
     /// The first value of a key.
     ///
@@ -228,8 +244,13 @@ impl<K: Record, V: Record> Table<'_, K, V> {
     where
         K: Borrow<Q>,
     {
-        let found = binary::with_encoded(key, |key| self.lookup.get(key));
-        found.and_then(|value| value.map(binary::decode).transpose()).unwrap_or_else(|e| panic!("{e}"))
+        // All of it is inlined, so that the cache misses of several lookups overlap.
+        let found = binary::with_encoded(
+            key,
+            #[inline(always)]
+            |key| self.lookup.get(key),
+        );
+        Some(valid(binary::decode(valid(found)?)))
     }
 
     /// Number of pairs.

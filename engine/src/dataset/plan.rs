@@ -46,7 +46,12 @@ pub(super) struct Node {
 }
 
 /// Takes a record, and emits the pairs that the rest of the step makes of it.
-pub(super) struct Next<T: Item + ?Sized>(Arc<Take<T>>);
+pub(super) struct Next<T: Item + ?Sized> {
+    take: Arc<Take<T>>,
+    /// The value, if it only emits each record as a key. A caller may then emit many at once.
+    pub(super) under_keys: Option<&'static [u8]>,
+}
+
 type Take<T> = dyn Fn(<T as Item>::Arg<'_>, &mut Out<'_, '_>) + Send + Sync;
 /// Adds the steps that pass the records of a dataset to a function.
 pub(super) type Lower<T> = Arc<dyn Fn(&mut Planner, Next<T>) -> Stage + Send + Sync>;
@@ -54,12 +59,12 @@ pub(super) type Lower<T> = Arc<dyn Fn(&mut Planner, Next<T>) -> Stage + Send + S
 pub(super) type Step = chain::Dataset<Bytes>;
 
 pub(super) fn next<T: Item + ?Sized>(f: impl Fn(T::Arg<'_>, &mut Out<'_, '_>) + Send + Sync + 'static) -> Next<T> {
-    Next(Arc::new(f))
+    Next { take: Arc::new(f), under_keys: None }
 }
 
 impl<T: Item + ?Sized> Clone for Next<T> {
     fn clone(&self) -> Self {
-        Self(self.0.clone())
+        Self { take: self.take.clone(), ..*self }
     }
 }
 
@@ -68,7 +73,7 @@ impl<T: Item + ?Sized> Deref for Next<T> {
 
     #[inline(always)]
     fn deref(&self) -> &Take<T> {
-        &*self.0
+        &*self.take
     }
 }
 
@@ -90,7 +95,7 @@ impl From<Stage> for Source<Bytes> {
 
 /// Where the functions of a step emit pairs.
 pub(super) struct Out<'o, 'p> {
-    pairs: &'o mut Pairs<'p, Bytes>,
+    pub(super) pairs: &'o mut Pairs<'p, Bytes>,
     /// The bytes that an error is about: the record of the input, or the key of a reducer.
     pub(super) record: &'o [u8],
 }
@@ -126,7 +131,11 @@ impl<'o, 'p> Out<'o, 'p> {
     /// Emits an encoded value under a key.
     #[inline(always)]
     pub(super) fn put<K: Item + ?Sized>(&mut self, key: &K, value: &[u8]) {
-        if let Err(e) = binary::with_encoded(key, |key| self.pairs.emit(key, value)) {
+        if let Err(e) = binary::with_encoded(
+            key,
+            #[inline(always)]
+            |key| self.pairs.emit(key, value),
+        ) {
             self.fail(e);
         }
     }
@@ -143,6 +152,11 @@ impl<'o, 'p> Out<'o, 'p> {
 /// Emits each record as a value without a key.
 pub(super) fn as_values<T: Item + ?Sized>() -> Next<T> {
     next::<T>(|record, out| out.pair(&(), Borrow::<T>::borrow(&record)))
+}
+
+/// Emits each record as the key of this value.
+pub(super) fn as_keys<T: Item + ?Sized>(value: &'static [u8]) -> Next<T> {
+    Next { under_keys: Some(value), ..next::<T>(move |record, out| out.put::<T>(record.borrow(), value)) }
 }
 
 pub(super) fn as_pairs<K: Record, V: Record>() -> Next<(K, V)> {

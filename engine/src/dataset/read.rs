@@ -3,6 +3,8 @@
 use std::path::Path;
 use std::sync::Arc;
 
+use simdutf8::basic::from_utf8;
+
 use super::plan::{Next, Node, Operation, Out, Planner, Stage};
 use super::{Dataset, Item, Record};
 use crate::app::{ByteSet, Chunk, Csv, Format};
@@ -98,7 +100,7 @@ fn csv_row<T: Record>(cells: &csv::ByteRecord, names: Option<&csv::ByteRecord>) 
 #[inline(always)]
 fn each_line<'c>(chunk: &Chunk<'c>, out: &mut Out<'c, '_>, f: impl Fn(&str, &mut Out<'c, '_>)) {
     // One check of the whole chunk is several times as fast as one for each line.
-    let text = str::from_utf8(chunk.bytes()).unwrap_or_default();
+    let text = from_utf8(chunk.bytes()).unwrap_or_default();
     for line in chunk.records() {
         out.record = line;
         let start = line.as_ptr().addr() - chunk.bytes().as_ptr().addr();
@@ -114,36 +116,42 @@ impl Dataset<str> {
     #[track_caller]
     pub fn split(&self, is_separator: impl Fn(char) -> bool + Send + Sync + 'static) -> Self {
         let operation = Operation::here("split");
-        // The ASCII characters of pieces, and all bytes of other characters.
-        let set = ByteSet::new(|byte| !byte.is_ascii() || !is_separator(byte.into()));
+        let set = ByteSet::new(|byte| byte.is_ascii() && !is_separator(byte.into()));
         let split = move |text: &str, out: &mut Out<'_, '_>, next: &Next<str>| {
             text.split(&is_separator).filter(|piece| !piece.is_empty()).for_each(|piece| next(piece, out));
         };
         let Some(path) = &self.lines_of else { return self.fused::<str>(operation, split) };
         let pieces = input::<str>(operation, path, Format::Lines, move |chunk, out, next| {
-            let Ok(text) = str::from_utf8(chunk.bytes()) else {
-                return each_line(chunk, out, |line, out| split(line, out, next));
-            };
-            // Vector instructions find the pieces of a whole chunk. Those that are not ASCII are split again.
-            let mut ascii_end = 0;
-            chunk.tokens(&set, |token| {
-                let start = token.as_ptr().addr() - text.as_ptr().addr();
-                let end = start + token.len();
-                if end > ascii_end {
-                    ascii_end = start + ascii_prefix(&chunk.bytes()[start..]);
+            let mut rest = chunk.bytes();
+            while !rest.is_empty() {
+                let (ascii, line);
+                (ascii, line, rest) = ascii_lines(rest);
+                // Vector instructions find the pieces of many lines at once.
+                match next.under_keys {
+                    Some(value) => out.pairs.emit_under_tokens(&chunk.part(ascii), &set, value),
+                    None => {
+                        let text = from_utf8(ascii).unwrap_or_default();
+                        chunk.part(ascii).tokens(&set, |token| {
+                            out.record = token;
+                            next(&text[token.as_ptr().addr() - ascii.as_ptr().addr()..][..token.len()], out);
+                        });
+                    }
                 }
-                out.record = token;
-                if end <= ascii_end { next(&text[start..end], out) } else { split(&text[start..end], out, next) }
-            });
+                each_line(&chunk.part(line), out, |line, out| split(line, out, next));
+            }
         });
         Self { settings: self.settings.clone(), ..pieces }
     }
 }
 
-/// Number of bytes before the first that is not ASCII.
-#[cold]
-fn ascii_prefix(bytes: &[u8]) -> usize {
+/// The first lines, as far as they are ASCII, the line after them, and the rest.
+fn ascii_lines(lines: &[u8]) -> (&[u8], &[u8], &[u8]) {
     const BLOCK: usize = 64;
-    let whole = bytes.as_chunks::<BLOCK>().0.iter().take_while(|block| block.is_ascii()).count() * BLOCK;
-    whole + bytes[whole..].iter().take_while(|byte| byte.is_ascii()).count()
+    let whole = lines.as_chunks::<BLOCK>().0.iter().take_while(|block| block.is_ascii()).count() * BLOCK;
+    let Some(at) = lines[whole..].iter().position(|byte| !byte.is_ascii()).map(|at| whole + at) else {
+        return (lines, &[], &[]);
+    };
+    let start = memchr::memrchr(b'\n', &lines[..at]).map_or(0, |end| end + 1);
+    let end = memchr::memchr(b'\n', &lines[at..]).map_or(lines.len(), |end| at + end + 1);
+    (&lines[..start], &lines[start..end], &lines[end..])
 }

@@ -153,53 +153,52 @@ impl<'c> Chunk<'c> {
     /// Calls `f` with each maximal run of ASCII letters and digits within a record.
     #[inline(always)]
     pub fn words(&self, f: impl FnMut(&'c [u8])) {
-        self.runs(Class::Words, self.separates_words(), f);
-    }
-
-    /// Passes on the first words, many at a time. Returns the bytes that are left for [`Chunk::words_of_each_record`].
-    #[inline(always)]
-    pub(crate) fn word_batches(&self, f: impl FnMut(words::Batch<'c, '_>)) -> &'c [u8] {
-        if self.separates_words() { words::batches(self.isa, Class::Words, self.bytes, f) } else { self.bytes }
-    }
-
-    pub(crate) fn words_of_each_record(&self, left: &'c [u8], f: &mut dyn FnMut(&'c [u8])) {
-        if !left.is_empty() {
-            self.runs_of_each_record(left, Class::Words, f);
-        }
-    }
-
-    /// Whether no word can cross from one record into the next.
-    #[inline(always)]
-    fn separates_words(&self) -> bool {
-        !matches!(self.format, Format::Fixed(_) | Format::Delimited(_) | Format::Marked(_))
+        self.runs(Class::Words, f);
     }
 
     /// Calls `f` with each maximal run of bytes of `set` within a record.
     #[inline(always)]
     pub fn tokens(&self, set: &ByteSet, f: impl FnMut(&'c [u8])) {
-        let separated = match self.format {
-            Format::Whole => true,
-            Format::Lines | Format::Json | Format::Csv(_) => !set.contains(b'\n') && !set.contains(b'\r'),
-            Format::Nul => !set.contains(0),
-            Format::Fixed(_) | Format::Delimited(_) | Format::Marked(_) => false,
-        };
-        self.runs(Class::Set(set), separated, f);
+        self.runs(Class::Set(set), f);
     }
 
-    /// If `separated`, no run can cross from one record into the next, and the whole chunk is searched at once.
+    /// Whether no run can cross from one record into the next, so that the whole chunk can be searched at once.
     #[inline(always)]
-    fn runs(&self, class: Class<'_>, separated: bool, mut f: impl FnMut(&'c [u8])) {
-        let left = if separated { words::runs(self.isa, class, self.bytes, &mut f) } else { self.bytes };
+    fn separates(&self, class: Class<'_>) -> bool {
+        match (self.format, class) {
+            (Format::Fixed(_) | Format::Delimited(_) | Format::Marked(_), _) => false,
+            (Format::Whole, _) | (_, Class::Words) => true,
+            (Format::Nul, Class::Set(set)) => !set.contains(0),
+            (Format::Lines | Format::Json | Format::Csv(_), Class::Set(set)) => {
+                !set.contains(b'\n') && !set.contains(b'\r')
+            }
+        }
+    }
+
+    #[inline(always)]
+    pub(crate) fn runs(&self, class: Class<'_>, mut f: impl FnMut(&'c [u8])) {
+        let left = if self.separates(class) { words::runs(self.isa, class, self.bytes, &mut f) } else { self.bytes };
         if !left.is_empty() {
             self.runs_of_each_record(left, class, &mut f);
         }
     }
 
+    /// Passes on the first runs, many at a time. Returns the bytes that are left for [`Chunk::runs_of_each_record`].
+    #[inline(always)]
+    pub(crate) fn run_batches(&self, class: Class<'_>, f: impl FnMut(words::Batch<'c, '_>)) -> &'c [u8] {
+        if self.separates(class) { words::batches(self.isa, class, self.bytes, f) } else { self.bytes }
+    }
+
+    /// The chunk of some of its records, for their bytes only: it has the position of the whole chunk.
+    pub(crate) fn part(&self, bytes: &'c [u8]) -> Self {
+        Self { bytes, ..*self }
+    }
+
     /// Searches record by record. Rare, and therefore not compiled into the loop over whole chunks.
     #[cold]
     #[inline(never)]
-    fn runs_of_each_record(&self, left: &'c [u8], class: Class<'_>, f: &mut dyn FnMut(&'c [u8])) {
-        Self { bytes: left, ..*self }.records().for_each(|record| words::runs_bytewise(class, record, f));
+    pub(crate) fn runs_of_each_record(&self, left: &'c [u8], class: Class<'_>, f: &mut dyn FnMut(&'c [u8])) {
+        self.part(left).records().for_each(|record| words::runs_bytewise(class, record, f));
     }
 
     /// The records, without their separators.

@@ -115,10 +115,12 @@ proptest! {
     }
 
     #[test]
-    fn split_finds_the_pieces_of_the_standard_library(text in "[aé \u{2003}\n]{0,300}") {
+    fn split_finds_the_pieces_of_the_standard_library(text in "([ab \n]{0,90}[é\u{2003}]?){0,6}") {
         let folder = tempfile::tempdir().unwrap();
-        let pieces = read_text(file(folder.path(), "in", &text)).split(char::is_whitespace).collect().unwrap();
-        prop_assert_eq!(pieces, Vec::from_iter(text.split_whitespace()));
+        let (pieces, mut counts) = (read_text(file(folder.path(), "in", &text)).split(char::is_whitespace), BTreeMap::new());
+        prop_assert_eq!(pieces.collect().unwrap(), Vec::from_iter(text.split_whitespace()));
+        text.split_whitespace().for_each(|piece| *counts.entry(piece.to_string()).or_default() += 1);
+        prop_assert_eq!(pieces.count_by_value().collect().unwrap(), Vec::from_iter(counts));
     }
 }
 
@@ -182,6 +184,16 @@ fn errors_name_their_cause() {
     let mut settings = Settings::default();
     settings.options.skip_bad_records = 1;
     assert_eq!(numbers.with(settings).collect().unwrap(), [1]);
+}
+
+#[test]
+fn the_keys_of_an_output_with_several_parts_spread_over_the_table() {
+    let (folder, mut settings) = (tempfile::tempdir().unwrap(), Settings::default());
+    settings.options.reducers = Some(10);
+    let lines = read_text(file(folder.path(), "in", (0..100_000).map(|n| format!("{n}\n")).collect::<String>()));
+    let report = lines.with(settings).count_by_value().write(folder.path().join("out")).unwrap();
+    // Crowded keys are taken for an attack, after which a table is spilled.
+    assert_eq!((report.output_records, report.spilled_runs), (100_000, 0));
 }
 
 #[test]

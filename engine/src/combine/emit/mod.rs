@@ -16,6 +16,7 @@ use super::table::{Entry, Key, LONG, Slots, Table, first_word};
 use crate::app::{App, Emit, Shuffle, Stored};
 use crate::error::Error;
 use crate::format::chunk::Chunk;
+use crate::format::words::{ByteSet, Class};
 use crate::mem::arena::Arena;
 use crate::mem::hash::{INLINE, Placing, Seed, hash_long, hash_short, pack};
 use crate::mem::isa::Isa;
@@ -56,6 +57,7 @@ pub(crate) struct Mapper<'j, A: App, M: Slots<Value = Stored<A>>> {
     app: &'j A,
     isa: Isa,
     parts: u32,
+    has_own_parts: bool,
     placing: Placing,
     pub(crate) table: Table<M::Slot>,
     pub(crate) drained: Drained<M::Slot>,
@@ -98,6 +100,7 @@ impl<'j, A: App, M: Slots<Value = Stored<A>>> Mapper<'j, A, M> {
             app,
             isa,
             parts,
+            has_own_parts: app.has_own_parts() && parts > 1,
             placing: Placing::new(if A::PARTITIONS { parts } else { 1 }),
             table: Table::new(),
             drained: Drained::new(),
@@ -265,7 +268,7 @@ impl<A: App, M: Slots<Value = Stored<A>>, const ISA: u8> Emitter<'_, '_, '_, A, 
     /// range of the key's part. In a table with a secret seed, parts are not ranges.
     #[inline(always)]
     fn placed(&self, key: &[u8], hash: u64) -> u64 {
-        if const { A::PARTITIONS } && self.seed == Seed::STABLE {
+        if const { A::PARTITIONS } && self.mapper.has_own_parts && self.seed == Seed::STABLE {
             return self.mapper.placing.within(self.mapper.app.partition(key, self.mapper.parts), hash);
         }
         hash
@@ -478,14 +481,12 @@ impl<A: App, M: Slots<Value = Stored<A>>, const ISA: u8> Emit<A::Value> for Emit
 
     #[inline(always)]
     fn emit_words(&mut self, chunk: &Chunk<'_>, value: <A::Value as Value>::Ref<'_>) {
-        if const { A::PARTITIONS || A::Value::REFERS } {
-            return chunk.words(|word| self.emit(word, value));
-        }
-        let left = chunk.word_batches(
-            #[inline(always)]
-            |batch| self.emit_batch(batch, value),
-        );
-        chunk.words_of_each_record(left, &mut |word| self.emit(word, value));
+        self.emit_runs(chunk, Class::Words, value);
+    }
+
+    #[inline(always)]
+    fn emit_tokens(&mut self, chunk: &Chunk<'_>, set: &ByteSet, value: <A::Value as Value>::Ref<'_>) {
+        self.emit_runs(chunk, Class::Set(set), value);
     }
 
     fn count(&mut self, counter: &'static str, n: u64) {

@@ -5,14 +5,31 @@ use super::load::load_within;
 use super::{BATCH, Emitter, Pending};
 use crate::app::{App, Emit, Stored};
 use crate::combine::table::{Key, Slots};
-use crate::format::words::Batch;
+use crate::format::chunk::Chunk;
+use crate::format::words::{Batch, Class};
 use crate::mem::hash::{INLINE, hash_short};
 use crate::value::Value;
 
 impl<A: App, M: Slots<Value = Stored<A>>, const ISA: u8> Emitter<'_, '_, '_, A, M, ISA> {
+    /// Emits each run of bytes of a class with the same value.
+    #[inline(always)]
+    pub(super) fn emit_runs(&mut self, chunk: &Chunk<'_>, class: Class<'_>, value: <A::Value as Value>::Ref<'_>) {
+        if A::Value::REFERS || (A::PARTITIONS && self.mapper.has_own_parts) {
+            return chunk.runs(class, |run| self.emit(run, value));
+        }
+        let left = chunk.run_batches(
+            class,
+            #[inline(always)]
+            |batch| self.emit_batch(batch, value),
+        );
+        if !left.is_empty() {
+            chunk.runs_of_each_record(left, class, &mut |run| self.emit(run, value));
+        }
+    }
+
     /// Only for apps that leave partitions to the hash, and whose values refer to nothing.
     #[inline(always)]
-    pub(super) fn emit_batch(&mut self, mut batch: Batch<'_, '_>, value: <A::Value as Value>::Ref<'_>) {
+    fn emit_batch(&mut self, mut batch: Batch<'_, '_>, value: <A::Value as Value>::Ref<'_>) {
         let stored = A::Value::store(value, self.stable, &mut self.mapper.values);
         let mut loadable = batch.with_room(INLINE);
         while batch.len() > 0 {

@@ -75,7 +75,8 @@ pub(super) fn with_encoded<T: Item + ?Sized, R>(value: &T, f: impl FnOnce(&[u8])
         return Ok(f(&short[..len]));
     }
     let mut long = Vec::with_capacity(4 * SHORT);
-    encode(value, &mut long).map(|()| f(&long))
+    encode(value, &mut long)?;
+    Ok(f(&long))
 }
 
 /// Reads a value from exactly the bytes that [`encode`] wrote.
