@@ -29,7 +29,7 @@ fn draw(seed: u64, input: u64, Knob { name, small }: Knob) -> Option<u64> {
     let mut roll = |n| below(&mut random, n);
     // Sizes are small more often than other knobs, which matter only if there are many chunks, tasks and parts.
     match small {
-        Small::InputBy(most) => (roll(4) > 0).then(|| (input / (1 + roll(most))).max(1)),
+        Small::InputBy(most) => (roll(8) > 0).then(|| (input / (1 + roll(most))).max(1)),
         Small::Between(least, most) => {
             (ALWAYS.contains(&name) || roll(2) == 0).then(|| least + (roll(most - least + 1) >> (2 * roll(2))))
         }

@@ -23,7 +23,7 @@ pub const MAX_RANGES: usize = 4096;
 const MIN_SHARED_TASKS: usize = 256;
 
 fn max_tasks() -> u64 {
-    knob!(MAX_TASKS, 4, 12)
+    knob!(MAX_TASKS, 6, 12)
 }
 
 /// An input of a job: its name in the store and in results, and its length when it was listed.

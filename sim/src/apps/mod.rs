@@ -74,6 +74,7 @@ pub(crate) fn workload(seed: u64, plan: &Plan) -> Workload {
             _ => reference::word_count(),
         };
         match below(random, 10) {
+            4 if test.entry.brings_code() => reading(test.args(["--lines", "150"]), CHANGING, changing),
             0 => reading(test, "tiny", &[&tiny]),
             1 => reading(test, "void", &[&void]),
             2 => reading(test, "two", &[&skewed, &small]),

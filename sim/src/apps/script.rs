@@ -75,9 +75,22 @@ fn side_file(input: &str) -> String {
     format!("side/{}", input.replace('/', "-"))
 }
 
+/// Copy lines
+#[derive(clap::Args)]
+struct Flags {
+    /// Lines of each map task
+    #[arg(long)]
+    lines: Option<u64>,
+}
+
+fn job(flags: Flags) -> Box<dyn Job> {
+    let mut job = RunnerJob::new(Box::new(Script), Shape::Text(Text::default().into()), Reduces::Identity, None, false);
+    job.division.lines = flags.lines;
+    Box::new(job)
+}
+
 pub(super) fn test() -> Test {
-    let job = || RunnerJob::new(Box::new(Script), Shape::Text(Text::default().into()), Reduces::Identity, None, false);
-    let entry = Entry::with_code(NAME, move |(), _| Ok(Box::new(job()) as Box<dyn Job>), |()| Ok(Vec::new()));
+    let entry = Entry::with_code(NAME, |flags, _| Ok(job(flags)), |_| Ok(Vec::new()));
     Test::new(entry).reference(|files| Expected {
         counters: [(BALANCE, -(lines(files).count() as i64))].into(),
         side_files: files.keys().map(|name| (side_file(name), name.clone().into_bytes())).collect(),

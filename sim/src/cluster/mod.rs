@@ -37,7 +37,7 @@ use crate::store::{Change, SharedStore, StoreWeather};
 use crate::workload::Workload;
 use crate::world::{Inner, World};
 use machine::Kind;
-use pods::Kubernetes;
+use pods::{Kubernetes, SPARE_MACHINES};
 
 pub(crate) use machine::{Machine, calm};
 pub(crate) use pods::POOL;
@@ -107,9 +107,9 @@ fn leader_config() -> Config {
     }
 }
 
-/// Uses cheap password hashes to save CPU time. The simulator does not test resistance to guessing.
-fn accounts() -> Accounts {
-    let cost = Cost { memory_kib: 8, passes: 1 };
+/// Uses cheap password hashes to save CPU time. Their cost rises with the release, so that logins hash passwords again.
+fn accounts(level: u32) -> Accounts {
+    let cost = Cost { memory_kib: 4 + 4 * level, passes: 1 };
     Accounts { cost, first: true, password: Some(FIRST_PASSWORD.to_string().into()), reset: None }
 }
 
@@ -140,7 +140,8 @@ impl Cluster {
         let network = Network::new(seed, Weather::default());
         let publish = if plan.copies { Publish::Copy } else { Publish::Rename };
         let masters = (0..u32::from(plan.masters)).map(|n| Machine::master(seed, n));
-        let machines: Vec<Machine> = masters.chain((0..u32::from(plan.workers.max(1))).map(Machine::worker)).collect();
+        let workers = u32::from(plan.workers.max(1)) + if plan.pool { SPARE_MACHINES } else { 0 };
+        let machines: Vec<Machine> = masters.chain((0..workers).map(Machine::worker)).collect();
         machines.iter().for_each(|machine| network.place(&machine.address, machine.node));
         machines.iter().for_each(|machine| machine.is_old.store(plan.level.is_some(), Relaxed));
         let points = Points::default();
@@ -234,7 +235,7 @@ impl Cluster {
         }
     }
 
-    /// Restarts a machine of the earlier release with the new one. The pods of a pool get it together.
+    /// Stops a process of the earlier release, so that the operator starts the new one. The pods of a pool get it together.
     pub(crate) fn upgrade(self: &Arc<Self>, node: NodeId) {
         if !self.machine(node).is_old.swap(false, Relaxed) {
             return;
@@ -243,9 +244,12 @@ impl Cluster {
         if let Some(kubernetes) = self.kubernetes_of(node) {
             self.workers().for_each(|worker| worker.is_old.store(false, Relaxed));
             kubernetes.change_pool();
+        } else if let Some(master) = self.handle(node) {
+            drop(spawn_on(node, async move { master.stop().await }));
+        } else if let Some(worker) = self.worker(node).filter(|_| is_alive(node)) {
+            in_node(node, || worker.stop());
         } else if is_alive(node) {
             self.end(node, Death::Process);
-            self.start(node);
         }
     }
 
@@ -288,9 +292,8 @@ impl Cluster {
     async fn run_master(&self, machine: &Machine, world: World) {
         let Kind::Master { disk, member, refused, .. } = &machine.kind else { return };
         let (kv, files) = disk.boot();
-        let pods = self.kubernetes.clone().map(|kubernetes| kubernetes as _);
-        let options = Options { log: log_options(), leader: leader_config(), accounts: accounts(), pods };
-        let level = world.0.level;
+        let (pods, level) = (self.kubernetes.clone().map(|kubernetes| kubernetes as _), world.0.level);
+        let options = Options { log: log_options(), leader: leader_config(), accounts: accounts(level), pods };
         let network = self.network.clone();
         match MasterNode::start(world, options, Disks { kv, files }, |_| network).await {
             Ok(master) => {

@@ -6,6 +6,7 @@ use std::time::Duration;
 
 use futures_util::FutureExt as _;
 use futures_util::future::BoxFuture;
+use gristmill_cluster::control::pools::decide::OUT_OF_MEMORY;
 use gristmill_cluster::node::pods::{Event, Phase, Pod, Pods, Pool, Reason, Refusal, Seat};
 use gristmill_engine::sync::lock;
 use openraft_rt::AsyncRuntime as _;
@@ -19,6 +20,9 @@ use crate::world::true_ms;
 
 /// Name of the pool.
 pub(crate) const POOL: &str = "pool";
+/// Machines beyond the pool's maximum: for the worker that the auditor adds, and for the successor of an outdated pod. Without
+/// room for that, an upgrade waits.
+pub(super) const SPARE_MACHINES: u32 = 2;
 /// Duration of a call, and the interval at which the leader hears of changes.
 const LATENCY: Duration = Duration::from_millis(100);
 
@@ -61,7 +65,8 @@ impl Kubernetes {
             match (*on, pod.phase) {
                 (Some(node), _) if !is_alive(node) => {
                     cluster.machine(node).wipe_scratch();
-                    (*on, pod.phase, pod.reason) = (None, Phase::Ended, Some(reason("Error")));
+                    let word = if pod.created_ms.is_multiple_of(2) { OUT_OF_MEMORY } else { "Error" };
+                    (*on, pod.phase, pod.reason) = (None, Phase::Ended, Some(reason(word)));
                 }
                 (Some(node), _) if pod.leaving => {
                     cluster.worker(node).iter().for_each(|worker| in_node(node, || worker.drain()))

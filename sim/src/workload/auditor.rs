@@ -145,6 +145,7 @@ impl Auditor {
         })?;
         let is_listed = listed.0.iter().any(|user| user.name == name && user.role == name) && listed.1.registration;
         self.expect(is_listed, &format!("{name} is not listed"), &listed)?;
+        self.use_account(&name).await?;
         let (in_use, roles) = ask!(self.me, [name], |master, who| {
             let in_use = master.remove_role(&who, name.clone()).await;
             master.remove_user(&who, name.clone()).await?;
@@ -153,6 +154,30 @@ impl Auditor {
         })?;
         self.expect(in_use.is_err(), "a role was removed while a user had it", &name)?;
         self.expect(roles.iter().all(|role| role.name != name), "a removed role is listed", &roles)
+    }
+
+    /// Binds a user to a service account, and disables it.
+    async fn use_account(&mut self, name: &str) -> Checked {
+        let (name, account) = (name.to_string(), format!("guests/{name}"));
+        let (guest, afterwards) = ask!(self.me, [name, account], |master, who| {
+            let service_account = Some(account.clone());
+            master
+                .change_user(&who, api::ChangeUserRequest { name: name.clone(), service_account, ..Default::default() })
+                .await?;
+            let guest = master.authenticate_account_anew(&account).await?;
+            master.is_still_here(&who).await?;
+            master
+                .change_user(&who, api::ChangeUserRequest { name, disabled: Some(true), ..Default::default() })
+                .await?;
+            let is_accepted =
+                master.authenticate_account_anew(&account).await.is_ok() || master.is_still_here(&guest).await.is_ok();
+            Ok((guest.name, is_accepted))
+        })?;
+        self.expect(
+            *guest == name && !afterwards,
+            "a service account has the wrong user, or outlives it",
+            (guest, afterwards),
+        )
     }
 
     async fn use_token(&mut self) -> Checked {
@@ -206,7 +231,10 @@ impl Auditor {
         };
         let set = api::SetPoolRequest { name: POOL.into(), reset: true, ..Default::default() };
         let pool = ask!(self.me, [worker, set], |master, who| match choice {
-            0 => master.add_workers(&who, &api::AddWorkersRequest { pool: set.name, count: 1 }).await,
+            0 => {
+                let pool = master.set_pool(&who, set).await?.name;
+                master.add_workers(&who, &api::AddWorkersRequest { pool, count: 1 }).await
+            }
             1 => master.remove_worker(&who, &worker).await,
             2 => master.set_pool(&who, api::SetPoolRequest { max: Some(1), idle_ms: Some(100), ..set }).await,
             _ => master.set_pool(&who, set).await,

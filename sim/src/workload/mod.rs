@@ -375,7 +375,14 @@ impl User {
             return;
         }
         if self.roll(4) == 0 {
-            // Submit it again, as if the answer had been lost.
+            // Look for it and submit it again, as if the answer had been lost.
+            let found = ask!(self, [key], |master, who| master.job_of_key(&who, &key).await);
+            if let Some(other) = found.ok().filter(|found| found.as_ref() != Some(&job) && self.users.keys_last()) {
+                self.users
+                    .ledger()
+                    .contradictions
+                    .push((11, format!("submission {key} is job {job}, but also {other:?}")));
+            }
             self.submit(&key, &submission, submit.clone()).await;
         }
         let beside = self.beside(n, &submission).await;

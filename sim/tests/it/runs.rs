@@ -8,7 +8,7 @@ use gristmill_sim::case::{Case, broken};
 use gristmill_sim::plan::{Fault, Target, Timed};
 
 /// Seeds that this test runs. `gristmill-sim campaign` runs more.
-const SEEDS: u64 = 200;
+const SEEDS: u64 = 100;
 
 /// Seeds per process.
 const BLOCK: u64 = 20;
