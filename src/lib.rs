@@ -44,8 +44,7 @@
 //! }
 //!
 //! fn main() -> std::process::ExitCode {
-//!     let lines = Entry::dataset("lines", |()| gristmill::read_text("text").count_by_value());
-//!     gristmill::main([Entry::new::<LineLengths>("line-lengths"), lines])
+//!     gristmill::main([Entry::new::<LineLengths>("line-lengths")])
 //! }
 //! ```
 //!

@@ -9,11 +9,11 @@ use openraft_rt::AsyncRuntime as _;
 use serde::{Deserialize, Serialize};
 
 use crate::cluster::Cluster;
+use crate::harness::Test;
 use crate::invariants::{self, BOUND, FinishedRun, Violation, Watches};
 use crate::observation::Observation;
 use crate::plan::Plan;
 use crate::runtime::{NodeId, OUTSIDE, SimRuntime, Simulation, here, now, record, spawn_on};
-use crate::test::Test;
 use crate::workload::{Users, Workload};
 use crate::{apps, faults, knobs};
 use gristmill_engine::sync::lock;

@@ -32,7 +32,8 @@ pub struct Settings {
     pub threads: usize,
     /// Whether a write replaces an earlier output.
     pub overwrite: bool,
-    /// Gets the progress of its jobs, and their notes about inputs that may be misread.
+    /// Gets the progress of its jobs, and their notes about inputs that may be misread. By default notes go to standard
+    /// error.
     pub observer: Arc<dyn Observer + Send>,
 }
 
@@ -41,7 +42,16 @@ impl Default for Settings {
         let memory = limit::half();
         let options = Options { memory, page_cache: limit::whole().saturating_sub(memory), ..Options::default() };
         let threads = std::thread::available_parallelism().map_or(1, usize::from);
-        Self { options, threads, overwrite: false, observer: Arc::new(()) }
+        Self { options, threads, overwrite: false, observer: Arc::new(PrintNotes) }
+    }
+}
+
+struct PrintNotes;
+
+impl Observer for PrintNotes {
+    fn note(&self, message: &str) {
+        // A closed standard error must not fail the job.
+        let _ = writeln!(io::stderr(), "gristmill: note: {message}");
     }
 }
 

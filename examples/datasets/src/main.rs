@@ -1,15 +1,22 @@
-//! A program that runs jobs without Gristmill's command line.
+//! A program that runs jobs by itself, and passes other arguments to Gristmill's command line.
+//!
+//! ```text
+//! $ datasets words books/ counts
+//! $ datasets pagerank links.txt ranks
+//! $ datasets run cities --input users=users.csv --input orders=orders.jsonl --output-format csv -o cities
+//! ```
+
+use std::process::ExitCode;
 
 use datasets::{cities, pagerank, word_count};
+use gristmill::Entry;
 
-fn main() -> Result<(), Box<dyn std::error::Error>> {
+fn main() -> ExitCode {
     let arguments: Vec<String> = std::env::args().skip(1).collect();
-    let report = match Vec::from_iter(arguments.iter().map(String::as_str))[..] {
+    let written = match Vec::from_iter(arguments.iter().map(String::as_str))[..] {
         ["words", text, output] => word_count(text).write(output),
         ["pagerank", links, output] => pagerank(links, 20).write(output),
-        ["cities", users, orders, output] => cities(users, orders).write_csv(output),
-        _ => return Err("write: words TEXT OUTPUT, pagerank LINKS OUTPUT, or cities USERS ORDERS OUTPUT".into()),
+        _ => return gristmill::main([Entry::dataset("cities", |()| cities("users", "orders"))]),
     };
-    println!("wrote {} records", report.map_err(|e| e.to_string())?.output_records);
-    Ok(())
+    written.inspect_err(|e| eprintln!("datasets: {e}")).map_or(ExitCode::FAILURE, |_| ExitCode::SUCCESS)
 }

@@ -45,14 +45,26 @@ proptest! {
     }
 }
 
-#[test]
-fn the_program_writes_a_table() {
+/// Runs the program over these files. Returns its messages, and the first part of its output `out`.
+fn program(arguments: &str, files: &[(&str, &str)], part: &str) -> (String, String) {
     let folder = tempfile::tempdir().unwrap();
-    fs::write(folder.path().join("users.csv"), USERS).unwrap();
-    fs::write(folder.path().join("orders.jsonl"), ORDERS).unwrap();
-    let mut program = Command::new(env!("CARGO_BIN_EXE_datasets"));
-    let done = program.args(["cities", "users.csv", "orders.jsonl", "out"]).current_dir(&folder).output().unwrap();
-    assert_eq!(String::from_utf8_lossy(&done.stdout), "wrote 2 records\n", "{done:?}");
-    let table = fs::read_to_string(folder.path().join("out/part-00000.csv")).unwrap();
+    files.iter().for_each(|(name, text)| fs::write(folder.path().join(name), text).unwrap());
+    let done =
+        Command::new(env!("CARGO_BIN_EXE_datasets")).args(arguments.split(' ')).current_dir(&folder).output().unwrap();
+    assert!(done.status.success(), "{done:?}");
+    (String::from_utf8_lossy(&done.stderr).into(), fs::read_to_string(folder.path().join("out").join(part)).unwrap())
+}
+
+#[test]
+fn a_dataset_is_an_app_of_the_command_line() {
+    let arguments = "run cities --input users=u.csv --input orders=o.jsonl --output-format csv -o out";
+    let (_, table) = program(arguments, &[("u.csv", USERS), ("o.jsonl", ORDERS)], "part-00000.csv");
     assert_eq!(Vec::from_iter(table.lines()), ["name,cents", "Lima,100", "Oslo,255"]);
+}
+
+#[test]
+fn a_misread_input_gets_a_note() {
+    let (messages, counts) = program("words in out", &[("in", "a b\ra\r")], "part-00000");
+    assert!(messages.starts_with("gristmill: note: in"), "{messages}");
+    assert_eq!(counts, "a\t2\nb\t1\n");
 }

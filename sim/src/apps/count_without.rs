@@ -4,7 +4,7 @@ use gristmill_engine::app::{App, Chunk, Emit, Output, Shuffle, Values};
 use gristmill_engine::registry::Entry;
 
 use super::{counted, lines};
-use crate::test::{Expected, Test};
+use crate::harness::{Expected, Test};
 
 /// Reason that the app gives for bad records.
 pub(crate) const REASON: &str = "the record contains the word";

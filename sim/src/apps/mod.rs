@@ -12,9 +12,9 @@ use std::sync::Arc;
 
 use rand_pcg::Pcg64Mcg;
 
+use crate::harness::{Expected, Files, Test};
 use crate::plan::Plan;
 use crate::random::{Stream, below, stream};
-use crate::test::{Expected, Files, Test};
 use crate::workload::Workload;
 
 /// The input that changes while jobs run.

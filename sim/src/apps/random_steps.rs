@@ -12,10 +12,10 @@ use rand::Rng as _;
 use rand_pcg::Pcg64Mcg;
 
 use super::{CHANGING, lines, words};
+use crate::harness::{Expected, Files, Test};
 use crate::marks::sometimes;
 use crate::random::below;
 use crate::runtime::SimRuntime;
-use crate::test::{Expected, Files, Test};
 
 /// The message of a step that fails.
 const OUTAGE: &str = "a service is down";

@@ -5,7 +5,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use gristmill_engine::apps;
 
 use super::{counted, lines, words};
-use crate::test::{Expected, Order, Test};
+use crate::harness::{Expected, Order, Test};
 
 fn built_in(name: &str) -> Test {
     Test::new(apps::all().into_iter().find(|app| app.name() == name).expect("the app is built in"))

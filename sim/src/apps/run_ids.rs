@@ -6,8 +6,8 @@ use gristmill_engine::registry::Entry;
 use openraft_rt::AsyncRuntime as _;
 use rand::Rng as _;
 
+use crate::harness::{Expected, Test};
 use crate::runtime::SimRuntime;
-use crate::test::{Expected, Test};
 
 pub(crate) const NAME: &str = "run-ids";
 

@@ -11,8 +11,8 @@ use gristmill_engine::runner::{
 };
 
 use super::lines;
+use crate::harness::{Expected, Test};
 use crate::marks::sometimes;
-use crate::test::{Expected, Test};
 
 pub(crate) const NAME: &str = "script";
 /// A counter of minus one for each line.

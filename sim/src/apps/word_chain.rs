@@ -9,7 +9,7 @@ use gristmill_engine::registry::Entry;
 
 use super::reference::in_order;
 use super::{lines, words};
-use crate::test::{Expected, Files, Test};
+use crate::harness::{Expected, Files, Test};
 
 /// Rounds in which words pass their scores on.
 const ROUNDS: u64 = 2;

@@ -7,7 +7,7 @@ use gristmill_engine::job::results::only_in;
 use gristmill_proto::v1::JobState;
 
 use super::{FinishedRun, Manifest, SUCCESS, Violation, is_one_of, objects, violation};
-use crate::test::{Expected, Order};
+use crate::harness::{Expected, Order};
 
 /// Object that lists the records a job skipped.
 const BAD_RECORDS: &str = "_bad/records.jsonl";

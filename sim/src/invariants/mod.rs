@@ -34,10 +34,10 @@ pub(crate) use no_phantoms::number_of_history;
 use crate::assignments::Assignments;
 use crate::attempts::Attempts;
 use crate::cluster::Cluster;
+use crate::harness::Expected;
 use crate::observation::Observation;
 use crate::runtime::{Ended, now};
 use crate::store::Change;
-use crate::test::Expected;
 use crate::workload::Users;
 
 /// A broken invariant.

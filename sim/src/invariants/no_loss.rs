@@ -6,7 +6,7 @@ use std::sync::Arc;
 use gristmill_proto::v1::{JobState, JobStatus};
 
 use super::{FinishedRun, Violation, number_of, violation};
-use crate::test::Expected;
+use crate::harness::Expected;
 use crate::workload::{AcceptedJob, Ledger};
 
 /// Error text of a job whose output name was taken.

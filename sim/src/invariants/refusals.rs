@@ -64,7 +64,7 @@ fn beyond_quota(ledger: &Ledger) -> Option<Violation> {
 #[cfg(test)]
 pub(super) mod tests {
     use super::*;
-    use crate::test::Test;
+    use crate::harness::Test;
     use crate::workload::{StatusRead, Submission};
 
     pub(in crate::invariants) const S: fn(u64) -> Duration = Duration::from_secs;

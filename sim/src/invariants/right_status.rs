@@ -4,7 +4,7 @@
 use gristmill_proto::v1::{JobState, JobStatus, TaskCounts};
 
 use super::{FinishedRun, Violation, is_one_of, violation};
-use crate::test::Expected;
+use crate::harness::Expected;
 
 pub(super) fn check(run: &FinishedRun<'_>) -> Vec<Violation> {
     let ledger = run.users.ledger();

@@ -11,9 +11,9 @@ use openraft_rt::AsyncRuntime as _;
 use super::submission::{CODE, code_name};
 use super::{Phases, Submission, Workload};
 use crate::apps::{CHANGING, text};
+use crate::harness::{Expected, Files, Test, file_name};
 use crate::random::{Stream, below, stream};
 use crate::runtime::{SimRuntime, now, record};
-use crate::test::{Expected, Files, Test, file_name};
 
 /// Longest pause of the writer, in milliseconds.
 const MAX_PAUSE_MS: u64 = 5_000;

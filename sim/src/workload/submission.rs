@@ -9,9 +9,9 @@ use gristmill_proto::v1 as api;
 use rand_pcg::Pcg64Mcg;
 use sha2::{Digest as _, Sha256};
 
+use crate::harness::Test;
 use crate::random::below;
 use crate::runtime::now;
-use crate::test::Test;
 
 /// Bytes of input per map task, if a job sets them.
 const MAP_TASK: u64 = 64 << 10;
