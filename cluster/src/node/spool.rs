@@ -17,11 +17,23 @@ pub(crate) struct Spool {
     len: u64,
 }
 
+/// Removes a new file whose creator no longer waits for it. The creator's own cleanup may have run before the file existed.
+struct Unclaimed(Arc<dyn scratch::Scratch>, Option<String>);
+
+impl Drop for Unclaimed {
+    fn drop(&mut self) {
+        // A file that cannot be removed now is deleted at the node's next start.
+        self.1.iter().for_each(|file| drop(self.0.remove(file)));
+    }
+}
+
 impl Spool {
     pub(crate) async fn create<E: Env>(env: &E, name: String) -> Result<Self, scratch::Error> {
         let (scratch, file) = (env.scratch().clone(), name.clone());
-        let created = env.blocking(move || scratch.create(&file)).await;
-        let writer = created.unwrap_or_else(|| Err(lost("create", env, &name)))?;
+        let created =
+            env.blocking(move || scratch.create(&file).map(|writer| (writer, Unclaimed(scratch, Some(file))))).await;
+        let (writer, mut unclaimed) = created.unwrap_or_else(|| Err(lost("create", env, &name)))?;
+        unclaimed.1 = None;
         Ok(Self { name, writer: Some(writer), len: 0 })
     }
 

@@ -45,8 +45,8 @@ pub(crate) use pods::POOL;
 pub(crate) const CLUSTER: u64 = 0x6715_7311;
 /// Initial password of the first user.
 pub(crate) const FIRST_PASSWORD: &str = "the first password";
-/// Part of the error message of a master whose folder lacks data that it had acknowledged.
-const FORGOT: &str = "with it again: move the folder away";
+/// Parts of the error messages of a master whose folder lacks data that it had acknowledged, or its id.
+const FORGOT: [&str; 2] = ["with it again: move the folder away", "'identity' is damaged"];
 /// Timeout of an operator's request to a master.
 const CALL_TIMEOUT: Duration = Duration::from_secs(2);
 /// Interval at which the operator checks processes and members.
@@ -310,7 +310,7 @@ impl Cluster {
                 let e = causes.fold(e.to_string(), |text, cause| format!("{text}: {cause}"));
                 record(format!("cannot start: {e}"));
                 // Other errors may be temporary: the operator restarts the process.
-                if e.contains(FORGOT) {
+                if FORGOT.iter().any(|part| e.contains(part)) {
                     sometimes("a master rejects its folder");
                     *lock(refused) = Some(e.clone());
                     if !lock(&self.forgetful).contains_key(&machine.node) {
