@@ -147,7 +147,7 @@ pub trait Emit<V: Value> {
         chunk.words(|word| self.emit(word, value));
     }
 
-    /// Like [`Emit::emit_words`], for [`Chunk::tokens`].
+    /// Emits each of [`Chunk::tokens`] with the same value. Quicker than a call of [`Emit::emit`] for each.
     #[doc(hidden)]
     #[inline(always)]
     fn emit_tokens(&mut self, chunk: &Chunk<'_>, set: &ByteSet, value: V::Ref<'_>) {

@@ -1,5 +1,5 @@
-//! The mistakes that a check looks for: for each, two ways to run a function that must give the same result, and the words
-//! of the report.
+//! The mistakes that `gristmill check` looks for. Each has two ways to run a function, which must give the same result, and
+//! the message for when they do not.
 
 use super::Allowed;
 use super::trial::{Combining, Kind, Order, Tasks, Variation};

@@ -45,7 +45,7 @@ struct Origin {
     form: Form,
 }
 
-/// The form of a mapper's input. See [`Attempt::format`].
+/// How records are separated in the bytes that a mapper reads. See [`Attempt::format`].
 enum Form {
     /// Each record ends with a line feed.
     Lines,

@@ -207,7 +207,7 @@ impl Planner {
         planner
     }
 
-    /// Adds the steps that pass the records of a dataset to `next`.
+    /// Adds the steps that compute `records` and call `next` with each. A dataset with several readers is stored first.
     pub(super) fn feed<T: Item + ?Sized>(&mut self, records: &Dataset<T>, next: Next<T>) -> Stage {
         if self.mode != Mode::Unfused && self.readers.get(&Arc::as_ptr(&records.node)) == Some(&1) {
             return (records.lower)(self, next);

@@ -27,7 +27,7 @@ const SEES_CHUNKS: &str = "depends on where a chunk ends";
 #[derive(Clone, Debug, PartialEq, Eq)]
 #[non_exhaustive]
 pub struct Mistake {
-    /// The function, such as `combine of Hashtags`.
+    /// Name of the wrong function, such as `combine of Hashtags`.
     pub function: String,
     /// What is wrong with it, such as `is not associative`.
     pub what: &'static str,

@@ -168,7 +168,7 @@ fn text_of(expected: &Expected) -> String {
     expected.lines.iter().flatten().flat_map(|line| [line, "\n"]).collect()
 }
 
-/// The lines that only one of two results has.
+/// Quotes the lines of each result that the other result lacks.
 fn differences([one, other]: [&str; 2], [first, second]: &[String; 2]) -> String {
     quoted(&format!("only {one} has"), only_in(first, second))
         + &quoted(&format!("only {other} has"), only_in(second, first))

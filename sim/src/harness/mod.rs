@@ -226,7 +226,7 @@ impl Test {
     }
 }
 
-/// The name of an input's file. Names sort as their numbers do.
+/// The name of a file in an input's folder. Its number is padded with zeros, so that listings have the files in order.
 pub(crate) fn file_name(folder: &str, number: usize) -> String {
     format!("{folder}{number:05}")
 }

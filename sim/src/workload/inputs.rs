@@ -115,7 +115,7 @@ fn compute(submission: &Submission, all: &Files) -> Expected {
     result(&submission.test, &files)
 }
 
-/// Writes an object at once, without faults.
+/// Creates or replaces an object, without the simulated latency and errors of the store.
 async fn write(store: &Memory, name: &str, content: Arc<Vec<u8>>) {
     let name = Name::new(name).unwrap_or_else(|e| panic!("an input needs another name: {e}"));
     let written = match store.head(&name).await {

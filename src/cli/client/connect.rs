@@ -110,7 +110,7 @@ pub(crate) fn report_wait(line: &str) {
     }
 }
 
-/// A client of the cluster that a command's flags name.
+/// Creates the client for the cluster that a command's flags select.
 pub(crate) fn channel(of: &ArgMatches) -> Result<Client, Failure> {
     ClusterArgs::from_arg_matches(of)?.channel()
 }

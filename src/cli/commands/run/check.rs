@@ -21,7 +21,7 @@ use crate::cli::{app_of, signals, tree};
 const MISTAKE: u8 = 6;
 const LIMIT: &str = "job.limit";
 const ALLOW: &str = "job.allow";
-/// Flags of `run` that the help leaves out. They are accepted, except for those that ask for a report.
+/// Flags of `run` that `check --help` hides. `check` accepts them, except for those that ask for a report.
 const HIDDEN: &str = "output overwrite compress sync threads chunk-size keep-steps checkpoint split-by-key attempts debug explain json ui";
 
 const ABOUT: &str = "Find mistakes that make a job's result depend on how it is run";
