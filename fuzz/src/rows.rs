@@ -30,19 +30,24 @@ pub fn run(data: &[u8]) {
         }
     };
     let whole: Records<'_> = fuzz::chunk(text, format, Isa::best()).records().collect();
-    assert_eq!(cut(format, text, size), whole, "{format}, chunks of {size}");
+    let chunked = cut(format, text, size);
+    assert!(chunked == whole || (kind % 5 > 1 && may_be_spaced(text)), "{format}, chunks of {size}: {chunked:?}");
     assert_eq!(streamed(format, text, size), whole, "{format}, read by {size}");
     assert!(want.is_none_or(|want| want == whole), "{format}: {whole:?}");
     in_other_dialects(kind, text, size);
     as_json(text);
 }
 
+/// Whether a quote follows a space. Chunks then take from the header whether it opens a cell, which a bare chunk cannot.
+fn may_be_spaced(text: &[u8]) -> bool {
+    text.windows(2).any(|pair| pair[0] == b' ' && b"\"'".contains(&pair[1]))
+}
+
 fn in_other_dialects(kind: u8, text: &[u8], size: usize) {
     let options = [",quote=none", ",quote=single", ",escape=backslash", ",header=none"][usize::from(kind) / 5 % 4];
     let csv: Csv = format!(":,{options}").parse().expect("it is a dialect");
     let format = Format::Csv(csv);
-    // Chunks take spaces before quotes from the header, which a bare chunk lacks.
-    if !text.windows(2).any(|pair| pair[0] == b' ' && b"\"'".contains(&pair[1])) {
+    if !may_be_spaced(text) {
         let whole: Records<'_> = fuzz::chunk(text, format, Isa::best()).records().collect();
         assert_eq!(cut(format, text, size), whole, "{format}, chunks of {size}");
     }
