@@ -9,6 +9,9 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::fmt;
 use std::sync::Arc;
 
+use futures_util::future::join_all;
+use gristmill_engine::knob;
+
 use crate::store::{self, Error, Kind, Meta, Name, PUBLISHING, Publish, Store, Version, content, list_all};
 use gristmill_engine::mem::digest::{Digest, Digester};
 use gristmill_engine::output::commit::{Manifest, SUCCESS};
@@ -23,6 +26,8 @@ const HOME: &str = ".gristmill";
 pub(crate) const ENDED: &str = ".ended";
 /// Maximum size of an object that replaces another, in bytes. No store copies conditionally, so it goes through memory.
 const MAX_REPLACING: u64 = 256 << 20;
+/// Maximum concurrent calls to the store. A copy of up to 8 MiB within S3 goes through memory.
+const MAX_CALLS: usize = 16;
 
 /// The result of a job's commit. It selects the parts of the output from the objects that reduce attempts have written
 /// under unique names ([`attempt_key`]).
@@ -260,9 +265,10 @@ pub async fn publish_stepwise<S: Store>(
     {
         return Err(obstacle.error(&decision.output));
     }
-    for operation in operations(decision, store.publish(), call, &replaced)? {
-        before(&operation);
-        if let Err(e) = run(store, &operation).await {
+    let operations = operations(decision, store.publish(), call, &replaced)?;
+    for batch in batches(&operations) {
+        batch.iter().for_each(&before);
+        if let Err(e) = run_all(store, batch).await {
             // Another caller may have published the output first.
             let settled = matches!(e.kind, Kind::NotFound | Kind::AlreadyExists | Kind::Changed);
             if settled && is_published(store, decision).await? {
@@ -369,12 +375,30 @@ async fn finish<S: Store>(store: &S, decision: &Decision) -> Result<(), Error> {
     }
     let note = home(&decision.cluster, &decision.job)?.join("replaced")?;
     let Some(replaced) = noted(store, &note).await? else { return Ok(()) };
-    for operation in copy_operations(decision, &replaced)? {
-        if let Operation::Delete(..) = operation {
-            run(store, &operation).await?;
-        }
+    let mut deletions = copy_operations(decision, &replaced)?;
+    deletions.retain(|operation| matches!(operation, Operation::Delete(..)));
+    for batch in batches(&deletions) {
+        run_all(store, batch).await?;
     }
     Ok(())
+}
+
+/// Divides operations into batches whose operations may run in any order: they are of one kind, and none writes
+/// `_SUCCESS` or `_PUBLISHING`, which must keep their places.
+fn batches(operations: &[Operation]) -> impl Iterator<Item = &[Operation]> {
+    let is_mark = |name: &Name| [SUCCESS, PUBLISHING].contains(&name.as_str().rsplit('/').next().unwrap_or_default());
+    let commute = move |a: &Operation, b: &Operation| match (a, b) {
+        (Operation::Put(a, _), Operation::Put(b, _))
+        | (Operation::Copy(_, a), Operation::Copy(_, b))
+        | (Operation::Delete(a, _), Operation::Delete(b, _)) => !is_mark(a) && !is_mark(b),
+        _ => false,
+    };
+    operations.chunk_by(commute).flat_map(|all| all.chunks(knob!(MAX_CALLS, 1, 2)))
+}
+
+/// Runs operations at the same time. None is abandoned because another fails.
+async fn run_all<S: Store>(store: &S, batch: &[Operation]) -> Result<(), Error> {
+    join_all(batch.iter().map(|operation| run(store, operation))).await.into_iter().collect()
 }
 
 async fn run<S: Store>(store: &S, operation: &Operation) -> Result<(), Error> {
@@ -457,8 +481,11 @@ pub async fn clear<S: Store>(store: &S, cluster: &str, job: &str) -> Result<(), 
 }
 
 async fn delete_below<S: Store>(store: &S, folder: &Name) -> Result<(), Error> {
-    for (name, _) in list_all(store, &folder.below()).await? {
-        store.delete(&name, None).await?;
+    for batch in list_all(store, &folder.below()).await?.chunks(knob!(MAX_CALLS, 1, 2)) {
+        join_all(batch.iter().map(|(name, _)| store.delete(name, None)))
+            .await
+            .into_iter()
+            .collect::<Result<(), _>>()?;
     }
     Ok(())
 }

@@ -430,3 +430,19 @@ fn a_replacing_part_stays_in_its_folder_and_keeps_its_extension() {
     assert_eq!(renamed("a.com/part-00000", "j"), "a.com/part-00000-j");
     assert_eq!(renamed("a.com/part-00000.gz", "j"), "a.com/part-00000-j.gz");
 }
+
+#[test]
+fn parts_are_copied_at_the_same_time_and_marks_alone() {
+    let decision = decided(&Memory::new(Publish::Copy), "job", false);
+    let operations = operations(&decision, Publish::Copy, "call", &Vec::new()).unwrap();
+    let copied = |operation: &Operation| match operation {
+        Operation::Copy(_, to) => Some(to.as_str()[OUT.len() + 1..].to_string()),
+        _ => None,
+    };
+    let mut batches = Vec::from_iter(batches(&operations).map(|batch| Vec::from_iter(batch.iter().filter_map(copied))));
+    batches.retain(|batch| !batch.is_empty());
+    assert!(
+        matches!(&batches[..], [a, b, c] if a == &[PUBLISHING] && b.len() > PARTS as usize && c == &[SUCCESS]),
+        "{batches:?}"
+    );
+}

@@ -26,7 +26,7 @@ use super::{Location, Shared};
 /// Stands for the cluster's id in the names of temporary objects, because there is no cluster.
 const CLUSTER: &str = "run";
 /// Maximum number of parts that are uploaded at the same time.
-const ABREAST: usize = 4;
+const ABREAST: usize = 16;
 /// Files other than parts are mapped from this size in bytes on. Smaller ones are read: mappings are limited in number.
 const MAPPED: u64 = 1 << 20;
 
