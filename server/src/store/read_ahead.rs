@@ -1,10 +1,10 @@
 //! Read-ahead for jobs without a cluster: downloads the next parts of the inputs while the job's threads work.
 //!
 //! Objects are divided into blocks. A read waits for its block and requests the following ones, also in the next
-//! objects. At the memory limit, blocks that a reader has passed are evicted first, then the least recently used. An
-//! evicted block is downloaded again if it is needed.
+//! objects, up to the first that another thread has read. At the memory limit, blocks of which all was read are evicted
+//! first, then the least recently used. An evicted block is downloaded again if it is needed.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::io;
 use std::ops::Range;
 use std::sync::atomic::{AtomicBool, Ordering};
@@ -20,6 +20,8 @@ use tokio::runtime::Handle;
 const BLOCK: u64 = 4 << 20;
 /// A smaller block counts as this many bytes towards the memory limit, which bounds the number of blocks.
 const SMALLEST: u64 = 64 << 10;
+/// A block is divided into 64 slices of this many bytes, to track what was read.
+const SLICE: u64 = BLOCK / 64;
 /// Maximum number of blocks that one read requests, including its own.
 const ABREAST: usize = 32;
 /// Maximum blocks in memory for each reader: the current one, the previous one, and six that are read ahead.
@@ -74,6 +76,8 @@ pub(super) struct ReadAhead<D> {
 #[derive(Default)]
 struct Blocks {
     all: BTreeMap<Key, Block>,
+    /// The blocks of which all was read.
+    finished: BTreeSet<Key>,
     /// Sum of the blocks' weights.
     weight: u64,
     /// Number of reads so far: the time for [`Block::used`].
@@ -82,8 +86,10 @@ struct Blocks {
 
 struct Block {
     weight: u64,
-    /// Value of [`Blocks::clock`] at the last read that requested the block; 0 once a reader has passed it.
+    /// Value of [`Blocks::clock`] at the last read that requested the block.
     used: u64,
+    /// A bit for each slice whose middle was not read yet.
+    unread: u64,
     /// Number of readers that wait for the block.
     waits: usize,
     /// `None` during the download.
@@ -91,15 +97,27 @@ struct Block {
 }
 
 impl Blocks {
-    /// Evicts idle blocks last used before `now`, oldest first, until `weight` more fits. Returns whether it does.
+    /// Evicts idle blocks last used before `now` until `weight` more fits: finished ones, then the oldest. Returns whether
+    /// it fits.
     fn make_room(&mut self, weight: u64, limit: u64, now: u64) -> bool {
         while self.weight + weight > limit {
             let is_idle = |block: &Block| block.content.is_some() && block.waits == 0 && block.used < now;
             let idle = self.all.iter().filter(|(_, block)| is_idle(block));
-            let Some(oldest) = idle.min_by_key(|(_, block)| block.used).map(|(key, _)| *key) else { return false };
-            self.remove(oldest);
+            let first = idle.min_by_key(|(_, block)| (block.unread != 0, block.used));
+            let Some(first) = first.map(|(key, _)| *key) else { return false };
+            self.remove(first);
         }
         true
+    }
+
+    /// Records that a range of a block was read.
+    fn mark(&mut self, key: Key, range: Range<u64>, len: u64) {
+        let Some(block) = self.all.get_mut(&key) else { return };
+        let middles = (0..len.div_ceil(SLICE)).map(|n| (n, (n * SLICE + len.min((n + 1) * SLICE)) / 2));
+        block.unread &= middles.filter(|(_, middle)| !range.contains(middle)).map(|(n, _)| 1 << n).sum::<u64>();
+        if block.unread == 0 {
+            self.finished.insert(key);
+        }
     }
 
     fn remove(&mut self, key: Key) {
@@ -134,18 +152,27 @@ impl<D: Download> ReadAhead<D> {
         if buf.is_empty() || self.objects.length(object).is_none_or(|len| offset >= len) {
             return Ok(0);
         }
-        let block = self.block((object, offset / BLOCK))?;
-        let rest = &block[(offset % BLOCK) as usize..];
+        let (key, at) = ((object, offset / BLOCK), offset % BLOCK);
+        let end = BLOCK.min(at + buf.len() as u64);
+        let is_gone = |blocks: &Blocks| blocks.finished.contains(&key) && !blocks.all.contains_key(&key);
+        // The last chunk of a thread overlaps the first of another by a few bytes, which are not worth a block.
+        if (end <= SLICE / 2 || at >= BLOCK - SLICE / 2) && is_gone(&lock(&self.blocks)) {
+            return self.download_at(object, &mut buf[..(end - at) as usize], offset);
+        }
+        let block = self.block(key)?;
+        let rest = &block[at as usize..];
         let n = buf.len().min(rest.len());
         buf[..n].copy_from_slice(&rest[..n]);
+        lock(&self.blocks).mark(key, at..at + n as u64, block.len() as u64);
         Ok(n)
     }
 
     /// Like [`ReadAhead::read_at`], but downloads only these bytes, unless all objects fit into memory.
     pub(super) fn peek_at(self: &Arc<Self>, object: usize, buf: &mut [u8], offset: u64) -> io::Result<usize> {
-        if self.small {
-            return self.read_at(object, buf, offset);
-        }
+        if self.small { self.read_at(object, buf, offset) } else { self.download_at(object, buf, offset) }
+    }
+
+    fn download_at(&self, object: usize, buf: &mut [u8], offset: u64) -> io::Result<usize> {
         let end = self.objects.length(object).unwrap_or(0).min(offset + buf.len() as u64);
         if offset >= end {
             return Ok(0);
@@ -171,13 +198,15 @@ impl<D: Download> ReadAhead<D> {
     fn request(self: &Arc<Self>, blocks: &mut Blocks, wanted: Key) {
         blocks.clock += 1;
         let (now, limit) = (blocks.clock, self.readers.limit());
-        if let Some(passed) = self.before(wanted).and_then(|key| blocks.all.get_mut(&key)) {
-            passed.used = 0;
+        // A reader that needs a finished block again has begun a second pass.
+        let is_again = !blocks.all.contains_key(&wanted) && blocks.finished.contains(&wanted);
+        if is_again {
+            blocks.finished.split_off(&wanted);
         }
         let mut ahead = (limit / self.readers.threads as u64).saturating_sub(BLOCK);
         for (n, (key, range)) in self.following(wanted).take(ABREAST).enumerate() {
             let weight = (range.end - range.start).max(SMALLEST);
-            if n > 0 && ahead < weight {
+            if n > 0 && (ahead < weight || blocks.finished.contains(&key)) {
                 return;
             }
             ahead = ahead.saturating_sub(weight);
@@ -190,18 +219,11 @@ impl<D: Download> ReadAhead<D> {
                 return;
             }
             blocks.weight += weight;
-            blocks.all.insert(key, Block { weight, used: now, waits: usize::from(n == 0), content: None });
+            blocks
+                .all
+                .insert(key, Block { weight, used: now, unread: u64::MAX, waits: usize::from(n == 0), content: None });
             self.runtime.spawn(self.clone().fetch(key, range));
         }
-    }
-
-    /// The block before this one, which may be the last of the previous object.
-    fn before(&self, (object, number): Key) -> Option<Key> {
-        if number > 0 {
-            return Some((object, number - 1));
-        }
-        let object = object.checked_sub(1)?;
-        Some((object, self.objects.length(object)?.saturating_sub(1) / BLOCK))
     }
 
     /// A block and all that follow it, also in later objects, with their byte ranges.
@@ -353,6 +375,16 @@ mod tests {
             (0..2).for_each(|object| check(&all, object, from..from + (1 << 20)));
         }
         assert_eq!(all.objects.bytes.load(Ordering::SeqCst) as u64, 4 * BLOCK);
+    }
+
+    #[test]
+    fn a_reader_does_not_download_what_another_has_read() {
+        let runtime = runtime();
+        let all = ReadAhead::new(Lengths::of(&[60 * BLOCK]), readers(2, 1 << 30), runtime.handle().clone());
+        check(&all, 0, 20 * BLOCK..60 * BLOCK);
+        check(&all, 0, 0..20 * BLOCK);
+        assert_eq!(all.read_at(0, &mut [0; 100], 20 * BLOCK).unwrap(), 100);
+        assert_eq!(all.objects.bytes.load(Ordering::SeqCst) as u64, 60 * BLOCK + 100);
     }
 
     #[test]
