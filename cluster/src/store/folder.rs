@@ -1,7 +1,7 @@
 //! A store in a folder that all nodes share: on a local disk, or on a volume that each node mounts.
 //!
 //! An object is a file. It is written under a hidden name, then hard-linked to its final name, which fails if the
-//! final name exists. Writers lock their hidden files; [`Folder::clean`] removes hidden files without a lock. The file
+//! final name exists. A file on a worker's scratch is linked as it is, if that is the same file system. Writers lock their hidden files; [`Folder::clean`] removes hidden files without a lock. The file
 //! system must support hard links, exclusive renames and locks, as local file systems and NFS 4 do.
 //!
 //! Symbolic links below the folder are not objects: they are neither listed nor followed ([`beneath`]).
@@ -12,7 +12,7 @@ use std::fs::{self, File};
 use std::io::{self, ErrorKind, Write};
 use std::ops::Range;
 use std::os::fd::{AsFd, BorrowedFd, OwnedFd};
-use std::os::unix::fs::{FileExt, MetadataExt};
+use std::os::unix::fs::{FileExt, MetadataExt, PermissionsExt};
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
@@ -101,6 +101,22 @@ impl Folder {
         Err(io::Error::other("another process keeps removing the store's temporary files"))
     }
 
+    /// Makes a complete file of `len` bytes the object `name`, without copying it. Fails if the file is on another file
+    /// system, or would not get the group that new objects get.
+    fn adopt(&self, path: &Path, len: usize, name: &Name) -> io::Result<()> {
+        let (file, root) = (File::open(path)?, fs::metadata(&self.root)?);
+        let own = file.metadata()?;
+        let inherits_group = root.mode() & Mode::SGID.bits() != 0;
+        if own.dev() != root.dev() || own.len() != len as u64 || (inherits_group && own.gid() != root.gid()) {
+            return Err(ErrorKind::CrossesDevices.into());
+        }
+        file.set_permissions(fs::Permissions::from_mode(own.mode() & readable().mode()))?;
+        if self.sync {
+            file.sync_all()?;
+        }
+        self.link((CWD, path), name)
+    }
+
     /// Links a file to `name`. Retries if other nodes remove the parent folder, because they remove empty folders.
     fn link(&self, (folder, from): (BorrowedFd<'_>, &Path), name: &Name) -> io::Result<()> {
         let (root, last) = (self.root()?, beneath::split(name.as_str()).1);
@@ -153,7 +169,7 @@ const OPEN_FOLDER: OFlags = OFlags::RDONLY.union(OFlags::DIRECTORY).union(OFlags
 const OPEN_ENTRY: OFlags = OFlags::RDONLY.union(OFlags::NOFOLLOW).union(OFlags::NONBLOCK).union(OFlags::CLOEXEC);
 
 fn readable() -> fs::Permissions {
-    std::os::unix::fs::PermissionsExt::from_mode(0o644)
+    fs::Permissions::from_mode(0o644)
 }
 
 /// Makes changes to the entries of a folder survive a loss of power.
@@ -236,6 +252,11 @@ impl Store for Folder {
             Ok(_) => return Err(failed("put", name, ErrorKind::AlreadyExists.into())),
             Err(e) if beneath::is_link(&e) => return Err(failed("put", name, e)),
             Err(_) => {}
+        }
+        match bytes.file().map(|file| self.adopt(file, bytes.bytes().len(), name)) {
+            Some(Ok(())) => return Ok(()),
+            Some(Err(e)) if e.kind() == ErrorKind::AlreadyExists => return Err(failed("put", name, e)),
+            _ => {}
         }
         let hidden = self.hidden(bytes.bytes()).map_err(|e| failed("put", name, e))?;
         self.link((CWD, hidden.path()), name).map_err(|e| failed("put", name, e))
@@ -383,6 +404,23 @@ mod tests {
         fs::write(&dead, "y").unwrap();
         store.clean().unwrap();
         assert!(living.path().exists() && !dead.exists());
+    }
+
+    #[test]
+    fn a_file_on_scratch_is_linked_and_any_other_is_copied() {
+        use gristmill_engine::scratch::{self, Scratch as _, map_file};
+
+        use super::super::conformance::now;
+        let dir = tempfile::tempdir().unwrap();
+        let (store, scratch) = (Folder::new(dir.path(), true), scratch::Folder::new(dir.path()));
+        scratch.create("part").unwrap().write_all(b"x").unwrap();
+        for (name, bytes, links) in
+            [("a", map_file(&scratch.place("part")).unwrap(), 1), ("b", scratch.map("part").unwrap(), 2)]
+        {
+            now(store.put(&Name::new(name).unwrap(), bytes)).unwrap();
+            let object = dir.path().join(name);
+            assert_eq!((fs::read(&object).unwrap(), fs::metadata(object).unwrap().nlink()), (b"x".to_vec(), links));
+        }
     }
 
     /// Links in the folder must not give access to files outside of it through the store.

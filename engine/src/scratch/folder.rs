@@ -65,7 +65,12 @@ impl Folder {
 
 impl Scratch for Folder {
     fn create(&self, name: &str) -> Result<Box<dyn Write + Send>, Error> {
-        self.open("create", name, File::options().write(true).create(true).truncate(true))
+        let create = || self.open("create", name, File::options().write(true).create_new(true));
+        // An old file is not truncated, because it may be mapped, or linked into a store.
+        create().or_else(|e| match e.source.kind() {
+            io::ErrorKind::AlreadyExists => self.remove(name).and_then(|()| create()),
+            _ => Err(e),
+        })
     }
 
     fn append(&self, name: &str) -> Result<Box<dyn Write + Send>, Error> {
@@ -79,12 +84,12 @@ impl Scratch for Folder {
 
     fn mapped(&self, write: &mut Fill<'_>) -> Result<Arc<dyn Mapping>, Error> {
         let mut file = tempfile::tempfile_in(&self.dir).map_err(Error::at("create a file in", &self.dir))?;
-        write(&mut file).and_then(|()| map_open(file, None)).map_err(Error::at("write to", &self.dir))
+        write(&mut file).and_then(|()| map_open(file, None, false)).map_err(Error::at("write to", &self.dir))
     }
 
     fn map(&self, name: &str) -> Result<Arc<dyn Mapping>, Error> {
         let path = self.dir.join(name);
-        check_name(name).and_then(|()| map_file(&path)).map_err(Error::at("map", &path))
+        check_name(name).and_then(|()| map_open(File::open(&path)?, Some(&path), true)).map_err(Error::at("map", &path))
     }
 
     fn remove(&self, name: &str) -> Result<(), Error> {
@@ -118,6 +123,10 @@ impl Scratch for Folder {
         meta.map(|meta| meta.len()).map_err(Error::at("look up", path))
     }
 
+    fn free(&self) -> Option<u64> {
+        rustix::fs::statvfs(&self.dir).ok().map(|disk| disk.f_bavail.saturating_mul(disk.f_frsize))
+    }
+
     fn place(&self, name: &str) -> PathBuf {
         if name.is_empty() { self.dir.clone() } else { self.dir.join(name) }
     }
@@ -147,6 +156,8 @@ struct Mapped {
     /// The file's path, device and inode, if it has a name. It is not kept open: a task may map more files than a process
     /// may open.
     named: Option<(PathBuf, (u64, u64))>,
+    /// Whether the file is on scratch, where no mapped file is written again.
+    is_final: bool,
 }
 
 /// Removes a folder with its content, if it exists. User code may have left folders without permissions in it; these
@@ -181,10 +192,18 @@ fn open_up(path: &Path) {
 /// # Errors
 /// Fails if the file cannot be opened or mapped.
 pub fn map_file(path: &Path) -> io::Result<Arc<dyn Mapping>> {
-    map_open(File::open(path)?, Some(path))
+    map_open(File::open(path)?, Some(path), false)
 }
 
-fn map_open(file: File, path: Option<&Path>) -> io::Result<Arc<dyn Mapping>> {
+/// Reads bytes of a file from `offset` on, and returns their number. For a few bytes it is quicker than [`map_file`].
+///
+/// # Errors
+/// Fails if the file cannot be opened or read.
+pub fn read_file(path: &Path, buf: &mut [u8], offset: u64) -> io::Result<usize> {
+    File::open(path)?.read_at(buf, offset)
+}
+
+fn map_open(file: File, path: Option<&Path>, is_final: bool) -> io::Result<Arc<dyn Mapping>> {
     let meta = file.metadata()?;
     let len = usize::try_from(meta.len()).map_err(|_| io::ErrorKind::FileTooLarge)?;
     if len == 0 {
@@ -194,7 +213,7 @@ fn map_open(file: File, path: Option<&Path>) -> io::Result<Arc<dyn Mapping>> {
     // assumption about their values, and a file that shrinks is caught by the guard.
     let map = unsafe { memmap2::MmapOptions::new().len(len).map(&file) }?;
     let named = path.map(|path| (path.into(), (meta.dev(), meta.ino())));
-    Ok(Arc::new(Mapped { guard: Guard::new(map.as_ptr(), map.len()), map, named }))
+    Ok(Arc::new(Mapped { guard: Guard::new(map.as_ptr(), map.len()), map, named, is_final }))
 }
 
 impl Mapping for Mapped {
@@ -208,6 +227,10 @@ impl Mapping for Mapped {
             fs::metadata(path).is_ok_and(|now| (now.dev(), now.ino()) == *id && now.len() < self.map.len() as u64)
         };
         !self.guard.was_hit() && !self.named.as_ref().is_some_and(has_shrunk)
+    }
+
+    fn file(&self) -> Option<&Path> {
+        self.named.as_ref().filter(|_| self.is_final).map(|(path, _)| &**path)
     }
 
     fn release(&self, range: Range<usize>) {
@@ -244,6 +267,17 @@ mod tests {
         let mappings: Vec<_> = (0..2_000).map(|_| map_file(&path).unwrap()).collect();
         File::options().write(true).open(&path).unwrap().write_all(b"new").unwrap();
         assert!(mappings.iter().all(|mapping| mapping.bytes() == b"new"));
+    }
+
+    #[test]
+    fn a_file_that_may_be_linked_never_changes() {
+        let dir = tempfile::tempdir().unwrap();
+        let scratch = Folder::new(dir.path());
+        scratch.create("a").unwrap().write_all(b"old").unwrap();
+        fs::hard_link(scratch.map("a").unwrap().file().unwrap(), dir.path().join("link")).unwrap();
+        scratch.create("a").unwrap().write_all(b"new").unwrap();
+        assert_eq!(fs::read(dir.path().join("link")).unwrap(), b"old");
+        assert_eq!(map_file(&dir.path().join("a")).unwrap().file(), None);
     }
 
     #[test]

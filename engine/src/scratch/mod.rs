@@ -14,10 +14,10 @@ mod temp_folder;
 
 use std::io::{self, Write};
 use std::ops::Range;
-use std::path::PathBuf;
+use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
-pub use folder::{Folder, map_file, remove_folder};
+pub use folder::{Folder, map_file, read_file, remove_folder};
 pub use memory::{Memory, Op};
 pub use read_at::ReadAt;
 pub(crate) use spool::Spool;
@@ -36,6 +36,11 @@ pub trait Mapping: Send + Sync {
     /// Gives memory back to the system. Later reads of these bytes load them again.
     fn release(&self, range: Range<usize>) {
         let _ = range;
+    }
+
+    /// The file, if these are all of its bytes and nobody will change it. A store may link it instead of copying it.
+    fn file(&self) -> Option<&Path> {
+        None
     }
 }
 
@@ -59,6 +64,12 @@ impl Slice {
         let end = start.checked_add(usize::try_from(len).ok()?)?;
         (end <= mapping.bytes().len()).then_some(Self { mapping, range: start..end })
     }
+
+    /// Like [`Slice::new`], within this slice.
+    pub fn part(&self, offset: u64, len: u64) -> Option<Self> {
+        let is_within = offset.checked_add(len)? <= self.range.len() as u64;
+        is_within.then(|| Self::new(self.mapping.clone(), self.range.start as u64 + offset, len))?
+    }
 }
 
 impl Mapping for Slice {
@@ -67,6 +78,16 @@ impl Mapping for Slice {
     }
     fn is_intact(&self) -> bool {
         self.mapping.is_intact()
+    }
+    fn release(&self, range: Range<usize>) {
+        self.mapping.release(self.range.start + range.start..self.range.end.min(self.range.start + range.end));
+    }
+}
+
+/// For data with checksums, such as segments. It saves the system call of [`Mapping::is_intact`].
+impl ReadAt for Slice {
+    fn read_exact_at(&self, buf: &mut [u8], offset: u64) -> io::Result<()> {
+        self.bytes().read_exact_at(buf, offset)
     }
 }
 
@@ -138,6 +159,11 @@ pub trait Scratch: Send + Sync {
     /// # Errors
     /// Fails if the file is missing or the disk reports an error.
     fn size(&self, name: &str) -> Result<u64, Error>;
+
+    /// Bytes that can still be written, if that is known.
+    fn free(&self) -> Option<u64> {
+        None
+    }
 
     /// Path of a file, for messages. For the empty name, the path of all scratch.
     fn place(&self, name: &str) -> PathBuf;
