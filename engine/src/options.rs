@@ -46,6 +46,8 @@ pub struct Options {
     pub skip_bad_records: u64,
     /// Make the output durable before it is published.
     pub sync: bool,
+    /// Compress the segments of a map task. That pays only if they cross a network. All tasks of a job must agree on it.
+    pub compress_segments: bool,
     /// Folder for spilled runs.
     pub scratch: PathBuf,
     /// Instruction set to map with.
@@ -65,6 +67,7 @@ impl Default for Options {
             chunk: knob!(CHUNK, input / 32),
             skip_bad_records: 0,
             sync: false,
+            compress_segments: true,
             scratch: std::env::temp_dir(),
             isa: Isa::best(),
         }

@@ -1,4 +1,4 @@
-//! The index of a map task's segment file: the position of each part's segment.
+//! The index of a map task's segments in the store: the position of each part's segment.
 //!
 //! The index contains a digest of itself. Without it, a slot lost to damage would go unnoticed: every later part would
 //! get its neighbour's segment, with a valid digest.

@@ -38,12 +38,7 @@ pub(crate) fn map(of: u64, map: u32, attempt: Option<wire::Attempt>) -> String {
     self::attempt(&wire::Task { job: of, stage, epoch: 0, partition: map, attempt })
 }
 
-/// File with the segments of a map attempt.
+/// File with the segments of a map attempt, and their index.
 pub(crate) fn segments(attempt: &str) -> String {
     format!("{attempt}segments")
-}
-
-/// File with the position of each segment, as a `SegmentIndex`.
-pub(crate) fn index(attempt: &str) -> String {
-    format!("{attempt}index")
 }

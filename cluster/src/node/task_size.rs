@@ -14,6 +14,8 @@ use gristmill_engine::task::{Object, TaskPlan};
 
 /// Maximum bytes of input that a larger task aims at. Bounds the work that a failed or slow attempt wastes.
 const MAX_TASK_BYTES: u64 = 1 << 30;
+/// The same for inputs in a bucket. A worker must hold a task's input before it maps it.
+const MAX_FETCHED_BYTES: u64 = 256 << 20;
 
 /// A job and its inputs, which can be divided again.
 pub struct Division<'d> {
@@ -32,8 +34,9 @@ pub(crate) fn slots(spec: &JobSpec, state: &State) -> Option<u64> {
 
 impl Division<'_> {
     /// A plan with fewer tasks than `plan` that gives each slot the same number of tasks, or else `plan`.
-    pub(crate) fn for_slots(&self, plan: TaskPlan, slots: u64) -> Result<TaskPlan, Error> {
-        let wanted = plan.bytes.div_ceil(knob!(MAX_TASK_BYTES, input / 2)).next_multiple_of(slots);
+    pub(crate) fn for_slots(&self, plan: TaskPlan, slots: u64, is_fetched: bool) -> Result<TaskPlan, Error> {
+        let most = if is_fetched { knob!(MAX_FETCHED_BYTES, input / 2) } else { knob!(MAX_TASK_BYTES, input / 2) };
+        let wanted = plan.bytes.div_ceil(most).next_multiple_of(slots);
         // Tasks end at the ends of chunks and of compressed files, so there may be fewer. An eighth of the slots may
         // stay idle.
         match self.larger(&plan, wanted)?.map(|larger| larger.tasks.len() as u64) {
@@ -80,7 +83,7 @@ mod tests {
             let objects: Vec<Object> = inputs.iter().map(|(name, len)| Object::new(*name, *len)).collect();
             let division = Division { job: &job, objects: &objects, options: &options };
             let plain = job.divide(&objects, &options, TASK_BYTES).unwrap();
-            let plan = division.for_slots(plain.clone(), slots).unwrap();
+            let plan = division.for_slots(plain.clone(), slots, false).unwrap();
             assert_eq!(plan.tasks.len() as u64, tasks, "{inputs:?}");
             assert_eq!(division.with_tasks(plain, tasks).unwrap(), plan, "{inputs:?}");
         }

@@ -78,6 +78,23 @@ pub trait Store: Send + Sync + 'static {
     /// Reads a range of an object, up to its end if the range is longer.
     fn get(&self, name: &Name, range: Range<u64>) -> impl Future<Output = Result<Vec<u8>, Error>> + Send;
 
+    /// Reads a range that lies within this version of an object. Fails with [`Kind::Changed`] if it has another version.
+    fn get_version(
+        &self,
+        name: &Name,
+        version: &Version,
+        range: Range<u64>,
+    ) -> impl Future<Output = Result<Vec<u8>, Error>> + Send {
+        async move {
+            let bytes = self.get(name, range.clone()).await?;
+            // If the version is still the same, all bytes are of that version.
+            match self.head(name).await?.version == *version && bytes.len() as u64 == range.end - range.start {
+                true => Ok(bytes),
+                false => Err(Error::new(Kind::Changed, format!("{name} has changed since it was listed"))),
+            }
+        }
+    }
+
     /// Creates an object, whole or not at all. Fails with [`Kind::AlreadyExists`] if the name is taken.
     fn put(&self, name: &Name, bytes: Arc<dyn Mapping>) -> impl Future<Output = Result<(), Error>> + Send;
 

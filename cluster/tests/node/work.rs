@@ -1,4 +1,4 @@
-//! Workers: draining, apps that panic, inputs that change, the number of open files, and the events of reducers in the
+//! Workers: draining, apps that panic, inputs that change, requests for segments, and the events of reducers in the
 //! history.
 
 use std::collections::BTreeSet;
@@ -88,21 +88,22 @@ fn job_fails_if_an_input_changes_while_it_is_mapped() {
     });
 }
 
-/// Each file is memory-mapped at the end, and a process can protect only a limited number of mappings.
 #[test]
-fn segments_of_many_maps_are_fetched_into_few_files() {
+fn a_reducer_asks_another_worker_once_and_keeps_small_segments_in_memory() {
     run(async {
         let cluster = Cluster::of(1).await;
         files(&cluster, 20).await;
-        // With four slots a reducer reads at most 16 segments in place, even if its worker has all.
-        let (_one, _two) = (cluster.work("w1", 4), cluster.work("w2", 4));
+        // With so few slots, no reducer starts before all maps are done.
+        let (_one, _two) = (cluster.work("w1", 1), cluster.work("w2", 1));
         let job = cluster.submit("gated", &["--gate", "3"], "out").await;
         assert_eq!(cluster.ended(&job).await.state(), JobState::Completed);
         let output = cluster.output("out").await;
         assert!(output.len() == LINES && output.iter().all(|line| line.ends_with("\t20")), "{output:?}");
+        let events = cluster.masters[0].events(&ann(), &job, 0).await.unwrap();
+        let reducers = events.iter().filter(|event| event.task.starts_with("reduce") && event.kind() == Kind::Given);
+        assert!(cluster.fetches().len() <= reducers.count(), "{:?}", cluster.fetches());
         let created = cluster.created.lock().unwrap_or_else(PoisonError::into_inner);
-        let fetched: Vec<&str> = created.iter().filter_map(|name| Some(name.rsplit_once("fetched-")?.1)).collect();
-        assert!(!fetched.is_empty() && fetched.iter().all(|n| n.parse::<u32>().unwrap() < 4), "{fetched:?}");
+        assert!(!created.iter().any(|name| name.contains("fetched-")), "{created:?}");
     });
 }
 
@@ -132,13 +133,8 @@ fn history_shows_what_reducers_read_and_how_long_they_waited() {
             "the history must include running attempts"
         );
         assert_eq!(of_reduces(events(assigned[1].time_ms + 1).await, Kind::Given), []);
-        // Both reducers have started once each has fetched the finished maps into its own files.
-        until(async || {
-            let created = cluster.created.lock().unwrap_or_else(PoisonError::into_inner);
-            let attempts = created.iter().filter_map(|name| Some(name.rsplit_once("fetched-")?.0));
-            attempts.collect::<BTreeSet<_>>().len() >= 2
-        })
-        .await;
+        // Both reducers have started once each has asked for the finished maps.
+        until(async || BTreeSet::from_iter(cluster.fetches().iter().map(|request| request.part)).len() >= 2).await;
         Rt::sleep(Duration::from_millis(300)).await;
         gate.holds_maps.store(false, SeqCst);
         let ended = cluster.ended(&job).await;

@@ -61,6 +61,7 @@ struct Lines {
     masters: BTreeMap<String, MasterNode<World>>,
     workers: BTreeMap<String, Worker<World>>,
     cut: BTreeSet<(String, String)>,
+    fetches: Vec<wire::FetchRequest>,
 }
 
 /// The connections between workers and masters, as one node sees them.
@@ -119,6 +120,7 @@ impl Net for Wires {
     }
 
     fn fetch(&self, to: &str, _: Method, request: Bytes, _: Duration) -> BoxStream<'static, Result<Bytes, CallError>> {
+        self.lock().fetches.push(wire::FetchRequest::decode(request.clone()).unwrap());
         let worker = self.check(to).map(|()| self.lock().workers.get(to).cloned());
         match worker {
             Ok(Some(worker)) => worker.fetch(request),
@@ -328,6 +330,11 @@ impl Cluster {
         self.wires.lock().masters.insert(name, node.clone());
         self.masters.push(node.clone());
         drop(Rt::spawn(async move { node.run().await }));
+    }
+
+    /// The requests for segments so far.
+    pub fn fetches(&self) -> Vec<wire::FetchRequest> {
+        self.wires.lock().fetches.clone()
     }
 
     /// Starts a worker that knows all masters.

@@ -154,6 +154,11 @@ impl Format {
     /// Like `cut`. `first` is the first record that begins at `start` or later, if it is known: the end of the previous
     /// range, even if that was empty. Only formats that [look back](Self::looks_back) use it.
     pub(crate) fn cut_from(self, first: Option<usize>, input: &[u8], start: usize, end: usize) -> Range<usize> {
+        self.of(input).cut_known(first, input, start, end)
+    }
+
+    /// Like `cut_from`, for the format [of](Self::of) the input. `input` need not include the header of a CSV file.
+    pub(crate) fn cut_known(self, first: Option<usize>, input: &[u8], start: usize, end: usize) -> Range<usize> {
         let end = end.min(input.len());
         match self {
             Self::Whole => {
@@ -170,7 +175,7 @@ impl Format {
             Self::Lines | Self::Json => cut_at(b'\n', input, start, end),
             Self::Nul => cut_at(0, input, start, end),
             Self::Delimited(delimiter) => delimiter.cut(input, start, end),
-            Self::Csv(csv) => csv.header(input).csv.cut(input, start, end, first),
+            Self::Csv(csv) => csv.cut(input, start, end, first),
             Self::Marked(marks) => marks.cut(input, start, end, first),
         }
     }
@@ -210,7 +215,8 @@ impl Format {
     /// Length of the first record with its separator, or 0 if the separator is not in `bytes`. Only for samples.
     pub(crate) fn first(self, bytes: &[u8]) -> usize {
         match self {
-            Self::Whole | Self::Fixed(_) => bytes.len(),
+            Self::Whole => bytes.len(),
+            Self::Fixed(n) => bytes.len().min(n),
             Self::Lines | Self::Json => memchr::memchr(b'\n', bytes).map_or(0, |at| at + 1),
             Self::Nul => memchr::memchr(0, bytes).map_or(0, |at| at + 1),
             Self::Delimited(end) => {

@@ -36,6 +36,24 @@ impl Window<'_> {
         is_whole.then_some(records)
     }
 
+    /// Offset of the first record that begins at `at` or later, or the length of the input if there is none. `None` if
+    /// the window is too small to find it. The format must be that [of](Format::of) the input, and not a fixed size.
+    pub(crate) fn record_from(&self, format: Format, at: u64) -> Option<u64> {
+        let (bytes, start) = (self.bytes, (at - self.from) as usize);
+        let is_clear = self.from == 0
+            || match format {
+                Format::Delimited(delimiter) => delimiter.is_clear(bytes, start),
+                Format::Csv(csv) => csv.is_clear(bytes, start),
+                Format::Marked(marks) => marks.is_clear(bytes, start),
+                _ => start > 0,
+            };
+        let records = is_clear.then(|| format.cut_known(None, bytes, start, bytes.len()))?;
+        match records.is_empty() {
+            true => (self.from + bytes.len() as u64 == self.len).then_some(self.len),
+            false => Some(self.from + records.start as u64),
+        }
+    }
+
     fn cut_fixed(&self, size: u64, range: Range<u64>) -> Option<Range<usize>> {
         let border = |at: u64| (at.div_ceil(size) * size).min(self.len);
         let (start, end) = (border(range.start), border(range.end));
@@ -85,6 +103,26 @@ mod tests {
             prop_assert!(cut(0, bytes.len()).is_some_and(is_right));
             let found = cut(start.saturating_sub(before), bytes.len().min(end + after));
             prop_assert!(found.is_none_or(is_right));
+        }
+
+        #[test]
+        fn a_window_finds_the_next_record_of_the_whole_input(
+            pieces in prop::collection::vec(
+                prop::sample::select(&["x", "\n", "\r", "\0", "\"", ",", "\",\"", "<p>", "</p>", "<p/>", "<p ", ">"][..]), 1..80,
+            ),
+            (at, before, after) in (0usize..300, 0usize..100, 0usize..100),
+            format in prop::sample::select(&["lines", "nul", "delimiter:xx", "csv:,", "xml:p"][..]),
+        ) {
+            let (bytes, format) = (pieces.concat().into_bytes(), format.parse::<Format>().unwrap());
+            let at = at % bytes.len();
+            let find = |from: usize, to: usize| {
+                Window { bytes: &bytes[from..to], from: from as u64, len: bytes.len() as u64 }.record_from(format, at as u64)
+            };
+            let records = format.cut_known(None, &bytes, at, bytes.len());
+            let want = if records.is_empty() { bytes.len() } else { records.start } as u64;
+            prop_assert_eq!(find(0, bytes.len()), Some(want));
+            let found = find(at.saturating_sub(before), bytes.len().min(at + after));
+            prop_assert!(found.is_none_or(|found| found == want), "{:?}, not {}", found, want);
         }
 
         #[test]

@@ -132,6 +132,11 @@ impl Marks {
         }
     }
 
+    /// Whether the records from `start` on can be found in `text` although bytes before it are missing.
+    pub(crate) fn is_clear(&self, text: &[u8], start: usize) -> bool {
+        start > 0 && self.last_before(text, start).is_some()
+    }
+
     /// The first record that begins at `at` or later. Returns the length of the text if there is none.
     fn record_from(&self, text: &[u8], at: usize) -> usize {
         if at == 0 {

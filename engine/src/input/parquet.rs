@@ -8,7 +8,7 @@ use std::sync::Arc;
 
 use super::decode::{Named, ReadOptions, is_damage};
 use super::load::{Content, Loaded, Visit};
-use super::sample::Records;
+use super::sample::{Extent, Records};
 use crate::codec::{PARQUET, detect};
 use crate::error::Error;
 use crate::format::Format;
@@ -117,11 +117,11 @@ impl ReadOptions {
     }
 
     /// The first rows of some row groups that begin in a range, as lines.
-    pub(crate) fn sample_parquet(&self, input: u32, file: &Opened, range: Range<u64>, bytes: usize) -> Vec<Records> {
+    pub(crate) fn sample_parquet(&self, input: u32, file: &Opened, range: Range<u64>, of: Extent) -> Vec<Records> {
         let Ok(file) = file else { return Vec::new() };
         let groups = file.groups(range);
-        let groups = groups.iter().step_by(groups.len().div_ceil(SAMPLED_GROUPS).max(1));
-        let share = bytes / groups.len().max(1);
+        let groups = groups.iter().step_by(groups.len().div_ceil(SAMPLED_GROUPS.min(of.places)).max(1));
+        let share = of.bytes.saturating_mul(of.places) / groups.len().max(1);
         // The map reports a row group that cannot be read.
         let first_rows = |group: &Group| {
             let mut bytes = Vec::new();

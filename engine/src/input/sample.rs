@@ -1,7 +1,7 @@
 //! Samples records from all inputs. The parts and key ranges of a sorting job are fitted to the sample.
 //!
 //! The sample depends only on the lengths and bytes of the inputs, so that the parts are the same on every machine and
-//! in every run.
+//! in every run. It reads several records at each of few places, because a bucket answers each place with a delay.
 
 use std::collections::BTreeMap;
 use std::io::{self, Read};
@@ -20,8 +20,21 @@ use crate::sync::lock;
 /// Bytes at the start of a stream that are sampled in place of the whole stream. If they do not represent the rest, the
 /// parts have unequal sizes.
 pub(crate) const STREAM_HEAD: u64 = 256 << 10;
-/// Maximum number of records that one thread samples in a row.
-const ROW: u64 = 64;
+/// Bytes of a stream that are read at a time.
+pub(crate) const STREAM_READ: usize = 64 << 10;
+/// Maximum number of places of a local input that are read after opening it once.
+const ROW: usize = 64;
+
+/// The extent of a sample.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) struct Extent {
+    /// Number of places, which are spread evenly over all inputs.
+    pub(crate) places: usize,
+    /// Bytes that are read at each place. Records that do not fit are skipped.
+    pub(crate) bytes: usize,
+    /// Maximum number of records of each place.
+    pub(crate) records: usize,
+}
 
 /// A range of an input to sample.
 #[derive(Clone, Copy, Debug)]
@@ -70,6 +83,8 @@ pub(crate) trait Sampled: Sync {
     fn abreast(&self) -> usize {
         1
     }
+    /// Whether an input is read over a network.
+    fn is_remote(&self, input: u32) -> bool;
     fn name(&self, input: u32) -> &str;
     fn read_error(&self, input: u32, offset: u64, e: io::Error) -> Error;
     fn open(&self, input: u32) -> Result<ReadSome<'_>, Error>;
@@ -78,84 +93,94 @@ pub(crate) trait Sampled: Sync {
     fn stream(&self, input: u32) -> Result<Option<Box<dyn Read + '_>>, Error>;
 }
 
-/// Samples about `n` records, spread evenly over the stretches. Reads `size` bytes for each record and skips records
-/// that do not fit. For a stream, returns the whole records of its first bytes.
+/// Samples records from places all over the stretches. For a stream with such a place, returns the whole records of its
+/// first bytes.
 pub(crate) fn sample(
     stretches: &[Stretch],
     reading: &ReadOptions,
-    (n, size): (usize, usize),
+    extent: Extent,
     inputs: &dyn Sampled,
 ) -> Result<Vec<Records>, Error> {
-    let total = stretches.iter().map(|s| s.end - s.start).sum::<u64>().max(1);
-    let mut rows = Vec::new();
+    let total = stretches.iter().map(|s| s.end - s.start).sum::<u64>();
+    let places = total.min(extent.places as u64);
+    // Computed in 128 bits, since the product may overflow 64.
+    let mut offsets = (0..places).map(|k| (u128::from(k) * u128::from(total) / u128::from(places)) as u64).peekable();
+    let (mut before, mut sampled) = (0, Vec::new());
     for stretch in stretches {
-        let len = stretch.end - stretch.start;
-        // Computed in 128 bits, since the product may overflow 64.
-        let share = (n as u128 * u128::from(len)).div_ceil(u128::from(total)).min(u128::from(len)) as u64;
-        let share = if stretch.stream { 1 } else { share };
-        let row = |from| Row { stretch: *stretch, share, numbers: from..share.min(from + ROW) };
-        rows.extend((0..share).step_by(ROW as usize).map(row));
+        let after = before + (stretch.end - stretch.start);
+        let own = std::iter::from_fn(|| offsets.next_if(|at| *at < after)).map(|at| stretch.start + (at - before));
+        let own = Vec::from_iter(own);
+        sampled.extend((!own.is_empty()).then_some((*stretch, own)));
+        before = after;
     }
-    each(rows.len(), inputs.abreast(), &|i| rows[i].take(reading, size, inputs))
-}
-
-/// Some of the records to sample from a stretch.
-struct Row {
-    stretch: Stretch,
-    /// Number of records to sample from the whole stretch.
-    share: u64,
-    numbers: Range<u64>,
-}
-
-impl Row {
-    fn take(&self, reading: &ReadOptions, size: usize, inputs: &dyn Sampled) -> Result<Vec<Records>, Error> {
-        let Stretch { input, start, end, stream } = self.stretch;
-        let first = || match first_records(input, reading.format, inputs) {
-            // The map skips the file.
-            Err(Error::Read { source, .. }) if reading.skips && is_damage(&source) => Ok(Vec::new()),
-            records => Ok(records?.into_iter().collect()),
+    let access = each(sampled.len(), inputs.abreast(), &|i| access(sampled[i].0, reading, inputs))?;
+    let mut rows = Vec::new();
+    for ((stretch, places), access) in sampled.iter().zip(access) {
+        let most = match access {
+            Access::Ranges if inputs.is_remote(stretch.input) => 1,
+            Access::Ranges => ROW,
+            Access::Stream | Access::Parquet => usize::MAX,
         };
-        if stream {
-            return first();
-        }
-        let read = inputs.open(input)?;
-        let head = read_at(&read, 0, HEAD).map_err(|e| inputs.read_error(input, 0, e))?;
-        match reading.access(inputs.name(input), &head)? {
-            Access::Ranges => {}
-            _ if self.numbers.start > 0 => return Ok(Vec::new()),
-            Access::Stream => return first(),
+        rows.extend(places.chunks(most).map(|places| Row { stretch: *stretch, access, places }));
+    }
+    let gap = total / places.max(1);
+    let found = each(rows.len(), inputs.abreast(), &|i| rows[i].take(reading, extent, gap, inputs))?;
+    Ok(found.into_iter().flatten().collect())
+}
+
+fn access(
+    Stretch { input, stream, .. }: Stretch,
+    reading: &ReadOptions,
+    inputs: &dyn Sampled,
+) -> Result<Access, Error> {
+    if stream {
+        return Ok(Access::Stream);
+    }
+    let head = read_at(&inputs.open(input)?, 0, HEAD).map_err(|e| inputs.read_error(input, 0, e))?;
+    reading.access(inputs.name(input), &head)
+}
+
+/// Some of the places of a stretch.
+struct Row<'r> {
+    stretch: Stretch,
+    access: Access,
+    places: &'r [u64],
+}
+
+impl Row<'_> {
+    /// `gap` is the distance between places.
+    fn take(&self, reading: &ReadOptions, of: Extent, gap: u64, inputs: &dyn Sampled) -> Result<Vec<Records>, Error> {
+        let Stretch { input, start, end, .. } = self.stretch;
+        match self.access {
+            Access::Stream => match first_records(input, reading.format, inputs) {
+                // The map skips the file.
+                Err(Error::Read { source, .. }) if reading.skips && is_damage(&source) => Ok(Vec::new()),
+                records => Ok(records?.into_iter().collect()),
+            },
             Access::Parquet => {
-                let bytes = size.saturating_mul(self.share as usize);
-                return Ok(reading.sample_parquet(input, &inputs.parquet(input)?, start..end, bytes));
+                let extent = Extent { places: self.places.len(), ..of };
+                Ok(reading.sample_parquet(input, &inputs.parquet(input)?, start..end, extent))
+            }
+            Access::Ranges => {
+                let (read, mut all) = (inputs.open(input)?, Vec::new());
+                for at in self.places.iter().copied() {
+                    let found = sample_at(reading.format, &read, at..at + gap, of);
+                    let found = found.map_err(|e| inputs.read_error(input, at, e))?;
+                    all.extend(found.map(|(offset, bytes)| Records { input, offset, bytes }));
+                }
+                Ok(all)
             }
         }
-        let mut all = Vec::new();
-        for k in self.numbers.clone() {
-            let at = start + k * ((end - start) / self.share);
-            let found = sample_at(reading.format, &read, at, size).map_err(|e| inputs.read_error(input, at, e))?;
-            all.extend(found.map(|(offset, bytes)| Records { input, offset, bytes }));
-        }
-        Ok(all)
     }
 }
 
 /// Calls `take(0)` to `take(n - 1)` on up to `threads` threads. Returns all results in this order, or the first error.
-fn each(
-    n: usize,
-    threads: usize,
-    take: &(dyn Fn(usize) -> Result<Vec<Records>, Error> + Sync),
-) -> Result<Vec<Records>, Error> {
+/// It makes all calls even after an error, so that a worker learns at once of all bytes that it must fetch.
+fn each<T: Send>(n: usize, threads: usize, take: &(dyn Fn(usize) -> Result<T, Error> + Sync)) -> Result<Vec<T>, Error> {
     let (next, taken) = (AtomicUsize::new(0), Mutex::new(BTreeMap::new()));
     let work = || {
-        loop {
-            let i = next.fetch_add(1, Ordering::Relaxed);
-            if i >= n {
-                return;
-            }
+        for i in std::iter::repeat_with(|| next.fetch_add(1, Ordering::Relaxed)).take_while(|i| *i < n) {
             let found = take(i);
-            if found.is_err() {
-                next.store(n, Ordering::Relaxed);
-            }
             lock(&taken).insert(i, found);
         }
     };
@@ -166,11 +191,7 @@ fn each(
         }
         work();
     });
-    let mut all = Vec::new();
-    for found in std::mem::take(&mut *lock(&taken)).into_values() {
-        all.extend(found?);
-    }
-    Ok(all)
+    std::mem::take(&mut *lock(&taken)).into_values().collect()
 }
 
 /// The whole records in the first bytes of a stream; `None` for a pipe.
@@ -183,17 +204,28 @@ fn first_records(input: u32, format: Format, inputs: &dyn Sampled) -> Result<Opt
     Ok(Some(Records { input, offset: 0, bytes: format.unmarked(&head).to_vec() }))
 }
 
-/// The first record at or after an offset, with its own offset. `None` if it does not fit into `size` bytes.
-fn sample_at(format: Format, read: &ReadSome<'_>, at: u64, size: usize) -> io::Result<Option<(u64, Vec<u8>)>> {
+/// The first record from the start of `place` on and the next ones that begin in `place`, with their offset. `None` if
+/// the first does not fit into the extent.
+fn sample_at(format: Format, read: &ReadSome<'_>, place: Range<u64>, of: Extent) -> io::Result<Option<(u64, Vec<u8>)>> {
     let (at, size) = match format {
-        Format::Fixed(n) => (at / n as u64 * n as u64, n),
-        _ => (at.saturating_sub(1), size),
+        Format::Fixed(n) => (place.start / n as u64 * n as u64, n * (of.bytes / n).clamp(1, of.records)),
+        _ => (place.start.saturating_sub(1), of.bytes),
     };
     let bytes = read_at(read, at, size)?;
-    let first = if at == 0 { format.unmarked(&bytes) } else { &bytes[format.cut(&bytes, 1, bytes.len()).start..] };
-    let whole = format.first(first);
-    let offset = at + (bytes.len() - first.len()) as u64;
-    Ok((whole > 0).then(|| (offset, first[..whole].to_vec())))
+    let first = match format {
+        Format::Fixed(_) => &bytes[..],
+        _ if at == 0 => format.unmarked(&bytes),
+        _ => &bytes[format.cut(&bytes, 1, bytes.len()).start..],
+    };
+    let (offset, mut len) = (at + (bytes.len() - first.len()) as u64, 0);
+    for _ in 0..of.records {
+        let record = format.first(&first[len..]);
+        len += record;
+        if record == 0 || offset + len as u64 >= place.end {
+            break;
+        }
+    }
+    Ok((len > 0).then(|| (offset, first[..len].to_vec())))
 }
 
 /// Up to `size` bytes from an offset on; fewer only at the end.

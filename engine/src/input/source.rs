@@ -4,7 +4,7 @@
 use std::sync::atomic::AtomicBool;
 
 use super::load::{Loader, Sources, Visit};
-use super::sample::Records;
+use super::sample::{Extent, Records, Sampled as _};
 use crate::error::Error;
 use crate::format::chunk::{Format, InputId};
 use crate::stats::Bad;
@@ -32,9 +32,13 @@ pub(crate) trait InputSource: Sync {
     }
 
     /// Samples whole records; see [`super::sample`]. Only for sorting jobs.
-    fn sample(&self, n: usize, size: usize) -> Result<Vec<Records>, Error> {
-        let _ = (n, size);
+    fn sample(&self, _: Extent) -> Result<Vec<Records>, Error> {
         Ok(Vec::new())
+    }
+
+    /// Whether each place of a sample takes a request over a network.
+    fn samples_remotely(&self) -> bool {
+        false
     }
 
     /// Releases the pages of inputs that stay mapped. The kernel reads them again on the next access.
@@ -78,8 +82,11 @@ impl InputSource for Sources {
     fn shared_units(&self) -> Vec<u64> {
         self.shared_units()
     }
-    fn sample(&self, n: usize, size: usize) -> Result<Vec<Records>, Error> {
-        self.sample(n, size)
+    fn sample(&self, extent: Extent) -> Result<Vec<Records>, Error> {
+        self.sample(extent)
+    }
+    fn samples_remotely(&self) -> bool {
+        self.abreast() > 1
     }
     fn notes(&self) -> Vec<String> {
         self.reading.notes(&self.names)

@@ -120,7 +120,8 @@ impl Tasks for MapJob {
     ) -> Result<PartOutput, Error> {
         let (reading, held) =
             (ReadOptions::new(self.format(options), options), MappingPolicy { release: true, pin: false });
-        let input = TaskInput::new((objects, task.inputs), task.ranges, reading, held)?;
+        let mut input = TaskInput::new((objects, task.inputs), task.ranges, reading, held)?;
+        input.find_excerpts()?;
         let (made, side_files) = OnScratch::during(scratch, task.file, |files| {
             task::write_part((task.which.number, task.file), scratch, options, |store| {
                 let shared = Shared::new(options, context, &input, 1, None, scratch.clone()).of_task();

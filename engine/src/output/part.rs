@@ -29,6 +29,11 @@ pub(crate) trait Sink: Write + Send {
     /// Called once, after the last write. `given` summarises the bytes written to this sink. Returns the summary of the
     /// stored part, which differs if user code transformed them.
     fn close(self: Box<Self>, given: PartSummary) -> io::Result<PartSummary>;
+
+    /// Whether `given` must have the checksum of the bytes.
+    fn needs_checksum(&self) -> bool {
+        true
+    }
 }
 
 impl Sink for File {
@@ -160,7 +165,9 @@ impl<'p> Part<'p> {
     ) -> io::Result<MutexGuard<'s, State<'p>>> {
         let at = state.written.bytes;
         state.written.bytes += bytes.len() as u64;
-        state.written.crc32c = crc32c::crc32c_append(state.written.crc32c, bytes);
+        if state.sink.as_ref().is_none_or(|sink| sink.needs_checksum()) {
+            state.written.crc32c = crc32c::crc32c_append(state.written.crc32c, bytes);
+        }
         let Some(file) = &self.file else {
             state.sink.as_mut().map_or(Ok(()), |sink| sink.write_all(bytes))?;
             return Ok(state);

@@ -7,7 +7,8 @@ use crate::sync::lock;
 
 /// The pieces of all parts. A piece is the output of one group; groups are numbered consecutively across all parts.
 pub(crate) struct Pieces {
-    parts: Mutex<Vec<Left>>,
+    /// The parts, and the number of the first that may have groups left.
+    parts: Mutex<(Vec<Left>, usize)>,
 }
 
 struct Left {
@@ -24,21 +25,24 @@ impl Pieces {
             *at += n;
             Some(Left { next: *at - n, end: *at, threads: 0 })
         });
-        Self { parts: Mutex::new(parts.collect()) }
+        Self { parts: Mutex::new((parts.collect(), 0)) }
     }
 
     /// The next part and group for a thread. `own` is the part that the thread worked on before. The thread stays there
     /// while groups are left, then moves to the part with the fewest threads.
     pub(crate) fn claim(&self, own: Option<usize>) -> Option<(usize, usize)> {
-        let mut parts = lock(&self.parts);
+        let (parts, first) = &mut *lock(&self.parts);
         let part = match own {
             Some(part) if parts[part].next < parts[part].end => part,
             _ => {
                 if let Some(part) = own {
                     parts[part].threads -= 1;
                 }
-                let open = (0..parts.len()).filter(|p| parts[*p].next < parts[*p].end);
-                let part = open.min_by_key(|p| (parts[*p].threads, *p))?;
+                let open = (*first..parts.len()).filter(|p| parts[*p].next < parts[*p].end);
+                *first = open.clone().next()?;
+                // Looking for an idle part first spares a job with thousands of parts a search of all.
+                let idle = open.clone().find(|p| parts[*p].threads == 0);
+                let part = idle.or_else(|| open.min_by_key(|p| (parts[*p].threads, *p)))?;
                 parts[part].threads += 1;
                 part
             }

@@ -50,8 +50,12 @@ const PART_BYTES: u64 = 128 << 20;
 /// Bytes above which data is spilled even if memory is left: grouping in memory numbers items in 32 bits, and the
 /// smallest item takes 16 bytes.
 const MAX_IN_MEMORY: u64 = 60 << 30;
-/// Upper limit for the number of parts that the engine chooses itself.
-const MAX_CHOSEN_PARTS: u64 = 256;
+/// Number of parts from which they grow, up to [`LARGE_PART_BYTES`], before there are more.
+const MANY_PARTS: u64 = 256;
+const LARGE_PART_BYTES: u64 = 256 << 20;
+/// Upper limit for the number of parts that the engine chooses itself. A local job keeps all open, and some systems allow
+/// a process only 4,096 files.
+const MAX_CHOSEN_PARTS: u64 = 3_800;
 
 /// One run of an app over its input. Holds everything that depends on the app's type.
 pub(crate) struct Pipeline<'r, A> {
@@ -91,8 +95,13 @@ pub(crate) fn parts<A: App>(app: &A, options: &Options, bytes: u64) -> u32 {
     if app.top().is_some() {
         return 1;
     }
-    let chosen = bytes.div_ceil(knob!(PART_BYTES, input / 4)).clamp(1, knob!(MAX_CHOSEN_PARTS, 2, 4));
-    options.reducers.unwrap_or(chosen as u32)
+    options.reducers.unwrap_or_else(|| parts_by_size(bytes, knob!(PART_BYTES, input / 4)))
+}
+
+/// Number of parts for an input of this size, if each should have about `each` bytes of it.
+pub(crate) fn parts_by_size(bytes: u64, each: u64) -> u32 {
+    let parts = bytes.div_ceil(each).min(knob!(MANY_PARTS, 2, 4)).max(bytes.div_ceil(LARGE_PART_BYTES));
+    parts.clamp(1, MAX_CHOSEN_PARTS) as u32
 }
 
 /// Whether memory-mapped input is released after use, and whether it stays mapped.
@@ -175,5 +184,16 @@ impl<'r, A: App> Pipeline<'r, A> {
         })?;
         self.shared.context.observer.phase(Phase::Commit, 1);
         self.shared.finished(parts)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn the_number_of_parts_follows_the_size_of_the_input() {
+        let gigabytes = [0, 1, 30, 60, 100, 1000, 100_000];
+        assert_eq!(gigabytes.map(|n| parts_by_size(n * 1_000_000_000, PART_BYTES)), [1, 8, 224, 256, 373, 3726, 3800]);
     }
 }

@@ -77,7 +77,7 @@ impl<A: App> Pipeline<'_, A> {
             for part in task.parts.clone() {
                 // SAFETY: as above.
                 let ours = |e: &Entry| splitters.get(part).is_none_or(|s| unsafe { known.key(e) } < s.as_slice());
-                let n = if part == *task.parts.end() { rest.len() } else { rest.partition_point(ours) };
+                let n = if part == *task.parts.end() { rest.len() } else { near_partition_point(rest, ours) };
                 let (now, later) = rest.split_at(n);
                 // Pieces of earlier tasks can precede this task's piece only in its first part.
                 let piece = if part == *task.parts.start() { *first } else { 0 };
@@ -94,7 +94,7 @@ impl<A: App> Pipeline<'_, A> {
         self.shared.write_best(best, outputs)
     }
 
-    fn spill_log(&self, log: &SortBuffer, survey: &Survey, known: &ShapeTable, order: Order) -> Result<(), Error> {
+    fn spill_log(&self, log: &SortBuffer, survey: &Survey<'_>, known: &ShapeTable, order: Order) -> Result<(), Error> {
         spill_log(log, &survey.ranges, known, &survey.splitters, &self.shared.runs, order)
     }
 
@@ -103,7 +103,7 @@ impl<A: App> Pipeline<'_, A> {
         &self,
         thread: usize,
         shapes: &Shapes,
-        survey: &Survey,
+        survey: &Survey<'_>,
         done: &Mutex<Vec<(u64, SortBuffer)>>,
     ) -> Result<(), Error> {
         let mut loader = Loader::default();
@@ -148,6 +148,16 @@ impl<A: App> Pipeline<'_, A> {
         lock(done).extend(current);
         Ok(())
     }
+}
+
+/// Like `partition_point`, for a point near the start. Each key that a search reads misses the cache, but those near the
+/// start are written next anyway.
+fn near_partition_point(entries: &[Entry], is_before: impl Fn(&Entry) -> bool) -> usize {
+    let mut end = 16;
+    while entries.get(end).is_some_and(&is_before) {
+        end *= 2;
+    }
+    entries[..end.min(entries.len())].partition_point(is_before)
 }
 
 #[inline(never)]

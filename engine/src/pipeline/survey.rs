@@ -2,6 +2,7 @@
 //!
 //! The parts must depend on the input alone. Ranges only affect speed, and how much a thread holds before it spills.
 
+use std::borrow::Cow;
 use std::panic::{AssertUnwindSafe, catch_unwind};
 
 use super::Pipeline;
@@ -10,7 +11,7 @@ use super::sorting::map_log;
 use crate::app::{App, Chunk};
 use crate::error::Error;
 use crate::input::load::{Content, Loaded};
-use crate::input::sample::Records;
+use crate::input::sample::{Extent, Records};
 use crate::input::source::InputSource;
 use crate::knob;
 use crate::mem::isa::Isa;
@@ -26,9 +27,16 @@ const RANGE_BYTES: u64 = 2 << 20;
 const RANGE_ENTRIES: u64 = 20_000;
 /// Maximum number of ranges. A sort buffer writes to all of them at once, and each takes at least 4 KiB.
 const MAX_RANGES: u64 = 4096;
-/// Number of records to sample for dividing a job into parts.
-const SPLIT_SAMPLE: usize = 4096;
-/// Number of records to sample for each [`RANGE_BYTES`], if there are no parts to divide.
+/// Number of records to sample: at least for dividing a job into parts, at most for its ranges.
+const SAMPLED_RECORDS: usize = 4096;
+/// Number of places to sample for each part, and in all at least.
+const PART_PLACES: usize = 8;
+const MIN_PLACES: usize = 128;
+/// Number of records to sample at each of these places, at least.
+const PLACE_RECORDS: usize = 16;
+/// If a sample has fewer keys for each part, because records are long or few are emitted, it is taken again at more places.
+const MIN_PART_KEYS: usize = 32;
+/// Number of records to sample for each [`RANGE_BYTES`].
 const RANGE_SAMPLE: u64 = 16;
 
 /// Initial size, in bytes, of the pieces of input that are searched for records to sample.
@@ -39,31 +47,37 @@ const MAX_PIECE: usize = 16 << 20;
 const LARGER_PIECES: usize = 64 << 20;
 
 /// The division of a job's keys into parts and ranges.
-pub(super) struct Survey {
+pub(super) struct Survey<'s> {
     pub(super) ranges: Ranges,
     /// The first key of each part except the first.
-    pub(super) splitters: Vec<Vec<u8>>,
+    pub(super) splitters: Cow<'s, [Vec<u8>]>,
 }
 
 impl<A: App> Pipeline<'_, A> {
-    pub(super) fn survey(&self) -> Result<Survey, Error> {
+    pub(super) fn survey(&self) -> Result<Survey<'_>, Error> {
         let known = self.shared.source.known_bytes();
         // A sort buffer is spilled before it exceeds its share of memory, so the ranges are sized for that share.
         let held = known.min(self.shared.share() as u64);
         let by_bytes = held / knob!(RANGE_BYTES, input / 16);
-        let records = match self.shared.splitters {
-            None if self.shared.parts > 1 => split_sample(self.shared.parts),
-            _ => SPLIT_SAMPLE.min((by_bytes * RANGE_SAMPLE) as usize),
+        let (source, isa, parts) = (self.shared.source, self.shared.options.isa, self.shared.parts);
+        let divides = self.shared.splitters.is_none() && parts > 1;
+        let of_parts = (divides || (source.samples_remotely() && by_bytes > 0))
+            .then(|| Sample::for_parts(self.app, source, isa, parts))
+            .transpose()?;
+        let splitters = match self.shared.splitters {
+            Some(given) => given.into(),
+            None => of_parts.as_ref().map_or(Vec::new(), |sample| sample.splitters(parts)).into(),
         };
-        let sample = Sample::take(self.app, self.shared.source, self.shared.options.isa, records)?;
+        // Single records from many places fit the ranges better, and a local file gives them quickly.
+        let places = SAMPLED_RECORDS.min((by_bytes * RANGE_SAMPLE) as usize);
+        let sample = match of_parts.filter(|_| source.samples_remotely() || places <= MIN_PLACES) {
+            Some(sample) => sample,
+            None => Sample::take(self.app, source, isa, Extent { places, bytes: PIECE, records: 1 })?,
+        };
         let keys = &sample.keys;
         let entries = |bytes| (keys.len() as u128 * u128::from(bytes) / u128::from(sample.bytes.max(1))) as u64;
         let (n, most) = (entries(known), by_bytes.max(entries(held) / RANGE_ENTRIES).min(MAX_RANGES));
         let ranges = if most < 2 { Ranges::one() } else { Ranges::fit(keys, n as usize, (n / most) as usize) };
-        let splitters = match self.shared.splitters {
-            Some(given) => given.to_vec(),
-            None => sample.splitters(self.shared.parts),
-        };
         Ok(Survey { ranges, splitters })
     }
 }
@@ -73,11 +87,7 @@ pub(crate) fn splitters<A: App>(app: &A, feed: &dyn InputSource, isa: Isa, parts
     if parts < 2 {
         return Ok(Vec::new());
     }
-    Ok(Sample::take(app, feed, isa, split_sample(parts))?.splitters(parts))
-}
-
-fn split_sample(parts: u32) -> usize {
-    SPLIT_SAMPLE.max(16 * parts as usize)
+    Ok(Sample::for_parts(app, feed, isa, parts)?.splitters(parts))
 }
 
 #[derive(Default)]
@@ -89,31 +99,34 @@ struct Sample {
 }
 
 impl Sample {
-    /// Samples the keys of records from all over the input.
-    fn take<A: App>(app: &A, feed: &dyn InputSource, isa: Isa, records: usize) -> Result<Self, Error> {
-        let mut sample = Self::default();
-        let mut size = PIECE;
-        while records > 0 && sample.keys.is_empty() && size <= MAX_PIECE {
-            let pieces = if size == PIECE { records } else { records.min(LARGER_PIECES / size) };
-            sample = Self::of_pieces(app, feed, isa, pieces, size)?;
-            size *= 64;
+    /// The sample that divides the keys into this many parts.
+    fn for_parts<A: App>(app: &A, feed: &dyn InputSource, isa: Isa, parts: u32) -> Result<Self, Error> {
+        let places = MIN_PLACES.max(PART_PLACES * parts as usize);
+        let extent = Extent { places, bytes: PIECE, records: PLACE_RECORDS.max(SAMPLED_RECORDS / places) };
+        let sample = Self::of_pieces(app, feed, isa, extent)?;
+        match sample.keys.len() < MIN_PART_KEYS * parts as usize {
+            true => Self::take(app, feed, isa, Extent { places: SAMPLED_RECORDS.max(2 * places), ..extent }),
+            false => Ok(sample),
         }
-        sample.keys.sort_unstable();
+    }
+
+    /// Like [`Sample::of_pieces`], but enlarges the pieces while they give no keys.
+    fn take<A: App>(app: &A, feed: &dyn InputSource, isa: Isa, mut extent: Extent) -> Result<Self, Error> {
+        let mut sample = Self::default();
+        while extent.places > 0 && sample.keys.is_empty() && extent.bytes <= MAX_PIECE {
+            sample = Self::of_pieces(app, feed, isa, extent)?;
+            extent.bytes *= 64;
+            extent.places = extent.places.min(LARGER_PIECES / extent.bytes);
+        }
         Ok(sample)
     }
 
-    /// Samples the keys of records in pieces of `size` bytes.
-    fn of_pieces<A: App>(
-        app: &A,
-        feed: &dyn InputSource,
-        isa: Isa,
-        records: usize,
-        size: usize,
-    ) -> Result<Self, Error> {
+    /// Samples the keys of records from all over the input.
+    fn of_pieces<A: App>(app: &A, feed: &dyn InputSource, isa: Isa, extent: Extent) -> Result<Self, Error> {
         let ranges = Ranges::one();
         let (mut log, mut tally, shapes) = (SortBuffer::new(&ranges), Tally::default(), Shapes::default());
         let mut sampled = 0;
-        for Records { input, offset, bytes } in feed.sample(records, size)? {
+        for Records { input, offset, bytes } in feed.sample(extent)? {
             let name = &feed.names()[input as usize];
             // Never pass offset 0: apps may treat the first record of an input differently, for example as a header.
             let chunk = Chunk::new_with(&bytes, feed.format(), input, name, isa).at(offset.max(1));
@@ -129,7 +142,8 @@ impl Sample {
         }
         let known = shapes.known();
         // SAFETY: no sample was stable, so the sort buffer holds copies of all keys.
-        let keys = log.entries().map(|e| unsafe { known.key(e) }.to_vec()).collect();
+        let mut keys = Vec::from_iter(log.entries().map(|e| unsafe { known.key(e) }.to_vec()));
+        keys.sort_unstable();
         Ok(Self { keys, bytes: sampled })
     }
 
@@ -185,8 +199,8 @@ mod tests {
         fn load(&self, _: u64, _: &mut Loader, _: &AtomicBool, _: &mut Visit<'_>) -> Result<u64, Error> {
             Ok(0)
         }
-        fn sample(&self, n: usize, size: usize) -> Result<Vec<Records>, Error> {
-            lock(&self.asked).push((n, size));
+        fn sample(&self, extent: Extent) -> Result<Vec<Records>, Error> {
+            lock(&self.asked).push((extent.places, extent.bytes));
             Ok(Vec::new())
         }
         fn release_pinned(&self) {}
@@ -199,9 +213,9 @@ mod tests {
         let feed = Endless::default();
         splitters(&Nothing, &feed, Isa::best(), 2).unwrap();
         let asked = lock(&feed.asked);
-        assert_eq!(asked[0], (SPLIT_SAMPLE, PIECE));
+        assert_eq!(asked[0], (MIN_PLACES, PIECE));
         assert!(
-            asked.len() == 3 && asked[1..].iter().all(|(n, size)| *n > 0 && n * size <= LARGER_PIECES),
+            asked.len() == 4 && asked[1..].iter().all(|(n, size)| *n > 0 && n * size <= LARGER_PIECES),
             "{asked:?}"
         );
     }

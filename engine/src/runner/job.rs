@@ -24,7 +24,7 @@ use crate::job::tasks::Tasks;
 use crate::job::{Job, Target};
 use crate::options::{MAX_ATTEMPTS, MAX_PARTS, MIN_MEMORY, Options};
 use crate::output::side_files::{OnScratch, SideFile};
-use crate::pipeline::{MappingPolicy, check_skipping};
+use crate::pipeline::{MappingPolicy, check_skipping, parts_by_size};
 use crate::report::{Context, Plan, Report};
 use crate::row::Rows;
 use crate::scratch::{Folder, Scratch};
@@ -33,9 +33,6 @@ use crate::sync::lock;
 use crate::task::{
     self, MapOutput, MapTask, Object, Objects, PartOutput, ReduceTask, TaskInfo, TaskInput, TaskPlan, plan,
 };
-
-/// Maximum number of parts that are chosen by the size of the input.
-const MAX_PARTS_BY_SIZE: u64 = 256;
 
 /// The steps between the mappers and the job's output.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -125,7 +122,7 @@ impl RunnerJob {
 
     /// Number of parts for `bytes` bytes of input.
     fn parts(&self, options: &Options, bytes: u64) -> u32 {
-        let by_size = || bytes.div_ceil(crate::task::plan::even_share(bytes)).clamp(1, MAX_PARTS_BY_SIZE) as u32;
+        let by_size = || parts_by_size(bytes, plan::even_share(bytes));
         self.parts.or(options.reducers).unwrap_or_else(|| if self.parts_by_size { by_size() } else { 1 })
     }
 
@@ -218,6 +215,7 @@ impl RunnerJob {
         let held = MappingPolicy { release: true, pin: false };
         let mut input = TaskInput::new((objects, task.inputs), task.ranges, self.reading(options), held)?;
         input.exact = self.division.lines.is_some();
+        input.find_excerpts()?;
         let (mut which, mut splits, mut context) = (task.which, vec![task.ranges], Context { ..*context });
         if self.shares_tasks(which, task.inputs.len()) {
             // The code sees the numbers that it would have with a task for each file.
@@ -366,7 +364,7 @@ impl Tasks for RunnerJob {
         context: &Context<'_>,
     ) -> Result<MapOutput, Error> {
         let (made, side_files) = self.over(task, objects, scratch, options, context, |code, input| {
-            task::write_segments(task, true, scratch, |store| code.run(input, task.parts, store))
+            task::write_segments(task, options.compress_segments, scratch, |store| code.run(input, task.parts, store))
         })?;
         Ok(MapOutput { side_files, ..made })
     }

@@ -3,6 +3,7 @@
 //! [`segment`] is the format. `runs` keeps a job's segments in scratch space, [`merge`] reads many as one, and `reduce`
 //! spills tables and buffers, and reduces the merge.
 
+pub(crate) mod batch;
 pub mod merge;
 pub(crate) mod reduce;
 pub(crate) mod runs;

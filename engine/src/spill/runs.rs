@@ -17,7 +17,7 @@ use crate::scratch::{self, Scratch, Temporary};
 use crate::sync::lock;
 
 /// Maximum number of runs that one merge reads. More runs take several passes.
-const FAN_IN: usize = 128;
+const FAN_IN: usize = 1024;
 /// A merge reads this many runs however little memory it has.
 const MIN_FAN_IN: usize = 8;
 /// Bytes that a merge holds for each run: two blocks.

@@ -1,20 +1,21 @@
-//! The input of one map task: ranges of mapped objects, divided into numbered units. Compressed objects are
-//! decompressed on the thread that maps their records. As in a local job, the first bytes show whether an object is
+//! The input of one map task: ranges of mapped objects or their `excerpt`s, divided into numbered units. Compressed objects
+//! are decompressed on the thread that maps their records. As in a local job, the first bytes show whether an object is
 //! compressed.
 
 use std::collections::HashMap;
-use std::io::{self, Read};
+use std::io::{self, BufReader, Read};
 use std::sync::atomic::AtomicBool;
 use std::sync::{Arc, Mutex, Weak};
 
 use super::Objects;
+use super::excerpt::{Excerpt, Remote};
 use super::plan::{Object, Range};
 use crate::error::Error;
 use crate::format::chunk::Format;
 use crate::input::decode::{Named, ReadOptions};
 use crate::input::load::{Access, Loader, Visit};
 use crate::input::parquet::{Opened, read_mapping};
-use crate::input::sample::{ReadSome, Records, Sampled, Sequential, Stretch, sample};
+use crate::input::sample::{Extent, ReadSome, Records, STREAM_READ, Sampled, Sequential, Stretch, sample};
 use crate::input::source::InputSource;
 use crate::knob;
 use crate::pipeline::MappingPolicy;
@@ -36,9 +37,19 @@ pub(crate) struct TaskInput<'t> {
     /// Whether each range consists of whole records, so that it is one chunk as it is.
     pub(crate) exact: bool,
     units: Vec<Unit>,
+    /// The ranges of objects that are not on this machine as a whole.
+    partial: Vec<(Range, Partial)>,
     mapped: Mutex<HashMap<u32, Weak<dyn Mapping>>>,
     /// Mappings that references into the input keep alive until the task ends.
     pinned: Mutex<Vec<Arc<dyn Mapping>>>,
+}
+
+/// What a task has of a range of an object.
+enum Partial {
+    Records(Excerpt),
+    Parquet,
+    /// The object is a stream, which the task with its start reads.
+    Nothing,
 }
 
 /// A unit of work: several consecutive whole ranges, or one chunk of a range.
@@ -65,8 +76,51 @@ impl<'t> TaskInput<'t> {
         }
         let names = listing.iter().map(|o| o.name.clone()).collect();
         let units = lay_out(listing, ranges, &reading);
-        let (mapped, pinned) = Default::default();
-        Ok(Self { objects, listing, names, ranges, reading, held, exact: false, units, mapped, pinned })
+        let (partial, mapped, pinned) = Default::default();
+        Ok(Self { objects, listing, names, ranges, reading, held, exact: false, units, partial, mapped, pinned })
+    }
+
+    /// Asks for all bytes that the task will read of objects that are not on this machine. Call it before loading.
+    pub(crate) fn find_excerpts(&mut self) -> Result<(), Error> {
+        let find = |range: &Range| Some((*range, self.partial_of(*range, &self.remote(range.object)?)));
+        // All are asked for before any fails.
+        for (range, found) in Vec::from_iter(self.ranges.iter().filter_map(find)) {
+            self.partial.extend(found?.map(|partial| (range, partial)));
+        }
+        Ok(())
+    }
+
+    fn remote(&self, object: u32) -> Option<Remote> {
+        Some(Remote { ranges: self.objects.ranges(object)?, len: self.listing.get(object as usize)?.len })
+    }
+
+    /// `None` if the task needs the whole object.
+    fn partial_of(&self, Range { object, start, end }: Range, remote: &Remote) -> Result<Option<Partial>, Error> {
+        let failed = |e| self.read_error(object, start, e);
+        let head = remote.head().map_err(failed)?;
+        let (format, access) = (self.reading.format, self.reading.access(&self.names[object as usize], head.bytes())?);
+        Ok(Some(match access {
+            Access::Parquet => {
+                self.parquet(object)?
+                    .iter()
+                    .try_for_each(|file| remote.row_groups(file, start..end))
+                    .map_err(failed)?;
+                Partial::Parquet
+            }
+            Access::Ranges if format != Format::Whole => {
+                Partial::Records(remote.excerpt(format, start..end, self.exact).map_err(failed)?)
+            }
+            _ if start > 0 => Partial::Nothing,
+            _ => return self.objects.map(object).map(|_| None).map_err(failed),
+        }))
+    }
+
+    /// The records that the task has of these objects.
+    fn excerpts(&self) -> impl Iterator<Item = (u32, &Excerpt)> {
+        self.partial.iter().filter_map(|(range, partial)| match partial {
+            Partial::Records(excerpt) => Some((range.object, excerpt)),
+            Partial::Parquet | Partial::Nothing => None,
+        })
     }
 
     /// The names of all inputs of the job, in order.
@@ -124,16 +178,28 @@ impl<'t> TaskInput<'t> {
 
     /// Whether an object is a Parquet file. If it cannot be read, loading it reports that.
     pub(crate) fn is_parquet(&self, object: u32) -> bool {
-        self.map(object, &mut Loader::default()).is_ok_and(|(_, access)| access == Access::Parquet)
+        match self.remote(object) {
+            Some(remote) => remote.head().is_ok_and(|head| self.reading.is_parquet(self.named(object).1, head.bytes())),
+            None => self.map(object, &mut Loader::default()).is_ok_and(|(_, access)| access == Access::Parquet),
+        }
     }
 
     /// Passes the records of one of the task's ranges to `visit`, in order. Returns the bytes of input read.
     pub(crate) fn load_range(&self, range: Range, loader: &mut Loader, visit: &mut Visit<'_>) -> Result<u64, Error> {
         let Range { object, start, end } = range;
+        let load_parquet = |loader: &mut Loader, visit: &mut Visit<'_>| {
+            let file = loader.parquet(object, || self.parquet(object))?;
+            self.reading.load_parquet(self.named(object), file, start..end, visit)
+        };
+        match self.partial.iter().find(|(of, _)| of.object == object && of.start <= start && end <= of.end) {
+            Some((_, Partial::Records(excerpt))) => return self.load_excerpt(range, excerpt, loader, visit),
+            Some((_, Partial::Parquet)) => return load_parquet(loader, visit),
+            Some((_, Partial::Nothing)) => return Ok(0),
+            None => {}
+        }
         let (mapping, access) = self.map(object, loader)?;
         if access == Access::Parquet {
-            let file = loader.parquet(object, || self.parquet(object))?;
-            return self.reading.load_parquet(self.named(object), file, start..end, visit);
+            return load_parquet(loader, visit);
         }
         let all = self.bytes(object, &*mapping);
         if access == Access::Stream {
@@ -143,27 +209,75 @@ impl<'t> TaskInput<'t> {
             self.check(object, &*mapping)?;
             return Ok(read);
         }
+        let whole = Text { mapping: &*mapping, bytes: all, offset: 0, start: all, format: self.reading.format.of(all) };
+        self.load_text(range, whole, loader, visit, &|| self.check(object, &*mapping))
+    }
+
+    fn load_excerpt(
+        &self,
+        range: Range,
+        of: &Excerpt,
+        loader: &mut Loader,
+        visit: &mut Visit<'_>,
+    ) -> Result<u64, Error> {
+        let (mapping, bytes) = (&of.bytes, of.bytes.bytes());
+        let start = match of.format {
+            _ if bytes.len() as u64 == self.listing[range.object as usize].len => bytes,
+            Format::Csv(_) => of.start.bytes(),
+            _ => &[],
+        };
+        let shrank =
+            || self.read_error(range.object, range.start, io::Error::other("its copy shrank while it was read"));
+        let text = Text { mapping, bytes, offset: of.offset, start, format: of.format };
+        self.load_text(range, text, loader, visit, &|| if mapping.is_intact() { Ok(()) } else { Err(shrank()) })
+    }
+
+    /// Passes the records that begin in a range to `visit`, chunk by chunk. `check` fails if the bytes were wrong.
+    fn load_text(
+        &self,
+        Range { object, start, end }: Range,
+        text: Text<'_>,
+        loader: &mut Loader,
+        visit: &mut Visit<'_>,
+        check: &dyn Fn() -> Result<(), Error>,
+    ) -> Result<u64, Error> {
         let chunk = if self.exact { usize::MAX } else { self.reading.chunk };
+        let within = |at: u64| text.bytes.len().min(at.saturating_sub(text.offset) as usize);
         for at in (start..end).step_by(chunk) {
-            let end = end.min(at.saturating_add(chunk as u64));
+            let next = end.min(at.saturating_add(chunk as u64));
+            let (from, to) = (within(at), within(next));
+            let known = loader.last.filter(|(of, ended, _)| (*of, *ended) == (object, at as usize));
             let cut = match self.exact {
-                true => at as usize..end as usize,
-                false => self.reading.cut(object, all, (at as usize, end as usize), &mut loader.last),
+                true => from..to,
+                false => text.format.cut_known(known.map(|(.., first)| within(first as u64)), text.bytes, from, to),
             };
+            loader.last = Some((object, next as usize, text.offset as usize + cut.end));
             if !cut.is_empty() {
-                let bytes = &all[cut.clone()];
+                let bytes = &text.bytes[cut.clone()];
                 let stable = if self.held.pin { Stable::of(bytes) } else { Stable::NONE };
-                let chunk = (bytes, cut.start as u64, stable);
-                let result = self.reading.give(self.named(object), chunk, all, visit);
-                self.check(object, &*mapping)?;
+                let chunk = (bytes, text.offset + cut.start as u64, stable);
+                let result = self.reading.give(self.named(object), chunk, text.start, visit);
+                check()?;
                 result?;
             }
             if self.held.release && !self.held.pin {
-                mapping.release(at as usize..end as usize);
+                text.mapping.release(from..to);
             }
         }
         Ok(end - start)
     }
+}
+
+/// Whole records of an object.
+struct Text<'t> {
+    mapping: &'t dyn Mapping,
+    bytes: &'t [u8],
+    /// Offset of `bytes` in the object.
+    offset: u64,
+    /// The start of the object, for [`ReadOptions::give`].
+    start: &'t [u8],
+    /// The format [of](Format::of) the object.
+    format: Format,
 }
 
 fn lay_out(listing: &[Object], ranges: &[Range], reading: &ReadOptions) -> Vec<Unit> {
@@ -219,15 +333,16 @@ impl InputSource for TaskInput<'_> {
         }
     }
 
-    fn sample(&self, n: usize, size: usize) -> Result<Vec<Records>, Error> {
+    fn sample(&self, extent: Extent) -> Result<Vec<Records>, Error> {
         let stretch = |r: &Range| Stretch {
             input: r.object,
             start: r.start,
             end: r.end,
             stream: ReadOptions::is_packed_by_name(&self.names[r.object as usize]),
         };
-        let stretches: Vec<Stretch> = self.ranges.iter().map(stretch).collect();
-        sample(&stretches, &self.reading, (n, size), self)
+        let is_read = |r: &&Range| !self.partial.iter().any(|(of, has)| of == *r && matches!(has, Partial::Nothing));
+        let stretches: Vec<Stretch> = self.ranges.iter().filter(is_read).map(stretch).collect();
+        sample(&stretches, &self.reading, extent, self)
     }
 
     fn notes(&self) -> Vec<String> {
@@ -238,10 +353,15 @@ impl InputSource for TaskInput<'_> {
         for mapping in lock(&self.pinned).iter() {
             mapping.release(0..mapping.bytes().len());
         }
+        self.excerpts().for_each(|(_, of)| of.bytes.release(0..of.bytes.bytes().len()));
     }
 }
 
 impl Sampled for TaskInput<'_> {
+    fn is_remote(&self, input: u32) -> bool {
+        self.objects.ranges(input).is_some()
+    }
+
     fn name(&self, input: u32) -> &str {
         &self.names[input as usize]
     }
@@ -251,20 +371,34 @@ impl Sampled for TaskInput<'_> {
     }
 
     fn open(&self, input: u32) -> Result<ReadSome<'_>, Error> {
-        let len = self.listing[input as usize].len;
+        let (len, remote) = (self.listing[input as usize].len, self.remote(input));
+        let excerpt = self.excerpts().find(|(object, _)| *object == input).map(|(_, excerpt)| excerpt);
         Ok(Box::new(move |buf, at| {
             let most = usize::try_from(len.saturating_sub(at)).unwrap_or(usize::MAX).min(buf.len());
-            if most == 0 { Ok(0) } else { self.objects.read_at(input, &mut buf[..most], at) }
+            let buf = &mut buf[..most];
+            match (excerpt, &remote) {
+                _ if most == 0 => Ok(0),
+                // A map task asks for no more bytes. To its sample, the object ends where its excerpts do.
+                (Some(of), _) => match at.checked_sub(of.offset) {
+                    Some(within) => of.bytes.bytes().get(within as usize..).unwrap_or_default().read(buf),
+                    None => of.start.bytes().get(at as usize..).unwrap_or_default().read(buf),
+                },
+                (None, Some(remote)) => remote.reader()(buf, at).map(|()| most),
+                (None, None) => self.objects.read_at(input, buf, at),
+            }
         }))
     }
 
     fn parquet(&self, input: u32) -> Result<Opened, Error> {
-        let (mapping, _) = self.map(input, &mut Loader::default())?;
-        self.reading.open_parquet(input, &self.names, read_mapping(mapping), self.listing[input as usize].len)
+        let read = match self.remote(input) {
+            Some(remote) => remote.reader(),
+            None => read_mapping(self.map(input, &mut Loader::default())?.0),
+        };
+        self.reading.open_parquet(input, &self.names, read, self.listing[input as usize].len)
     }
 
     fn stream(&self, input: u32) -> Result<Option<Box<dyn Read + '_>>, Error> {
-        let packed = Sequential::new(Sampled::open(self, input)?);
+        let packed = BufReader::with_capacity(STREAM_READ, Sequential::new(Sampled::open(self, input)?));
         Ok(Some(self.reading.open(self.named(input), Box::new(packed))?))
     }
 }

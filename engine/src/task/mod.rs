@@ -9,6 +9,7 @@
 //! `control` assigns tasks to workers, and `node` moves segments between them. Nothing here reads a clock, and all
 //! threads come from [`Exec`](crate::exec::Exec).
 
+mod excerpt;
 mod input;
 mod map;
 pub mod plan;
@@ -20,6 +21,7 @@ use std::collections::BTreeMap;
 use std::io;
 use std::sync::Arc;
 
+pub use excerpt::Ranges;
 pub use map::{BadRecords, MapOutput, MapTask};
 pub use plan::{Object, Range, TaskPlan};
 pub use reduce::{PartOutput, ReduceTask, Segment, SegmentBytes};
@@ -70,6 +72,12 @@ pub trait Objects: Sync {
     /// # Errors
     /// Fails if the object cannot be fetched or opened.
     fn map(&self, number: u32) -> io::Result<Arc<dyn Mapping>>;
+
+    /// The object, unless all of it is on this machine. A task then reads only the ranges that it needs.
+    fn ranges(&self, number: u32) -> Option<Arc<dyn Ranges>> {
+        let _ = number;
+        None
+    }
 
     /// Reads bytes of an object from `offset` on; 0 at its end. For samples, which do not need the whole object.
     ///

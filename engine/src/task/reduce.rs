@@ -5,6 +5,7 @@ use std::collections::BTreeMap;
 use std::io::{self, Read, Write};
 use std::path::PathBuf;
 use std::sync::Arc;
+use std::sync::atomic::Ordering::Relaxed;
 
 use super::segment_file::File;
 use super::{TaskInfo, removing_on_failure};
@@ -25,11 +26,12 @@ use crate::pipeline::{Finished, Pipeline, Store, check};
 use crate::report::{Context, Report};
 use crate::row::Rows;
 use crate::scratch::{self, Mapping, Scratch, Slice};
+use crate::spill::batch::Batcher;
 use crate::spill::runs::Bytes;
 use crate::spill::segment::FOOTER_LEN;
 use crate::stats::heavy::HeavyKey;
 
-/// Streamed segments may take 1/4 of the memory together. Further segments go to scratch.
+/// Streamed segments and batches of small ones may take 1/4 of the memory together. Further ones go to scratch.
 const IN_MEMORY: u64 = 4;
 /// Size of the copy buffer in bytes.
 const COPY: usize = 256 << 10;
@@ -161,13 +163,19 @@ pub(crate) fn merge<A: App>(
 ) -> Result<Report, Error> {
     let nothing = Names { names: task.inputs, format: options.format.unwrap_or(app.format()) };
     let run = Pipeline::new(app, options, context, &nothing, 1, scratch.clone()).with_rows(rows);
-    let mut room = knob!(options.memory / IN_MEMORY, 0, 4096);
     let (part, input_bytes) = (task.part, task.segments.iter().map(Segment::len).sum());
-    for (number, segment) in task.segments.into_iter().enumerate() {
-        if let Some((bytes, len, name)) = fetched(segment, &mut room, &**scratch)? {
-            run.shared.runs.add((number as u64, 0), bytes, (0, len), name.into());
+    let room = knob!(options.memory / IN_MEMORY, 0, 4096);
+    let mut runs = Batcher::new(&run.shared.runs, (task.segments.len(), input_bytes), room);
+    for segment in task.segments {
+        if context.stop.load(Relaxed) {
+            return Err(Error::Interrupted);
+        }
+        if let Some((bytes, len, name)) = fetched(segment, &mut runs.room, &**scratch)? {
+            runs.add(bytes, len, name.into())?;
         }
     }
+    runs.flush()?;
+    drop(runs);
     let mut report = run.run(store)?.report;
     report.heaviest.iter_mut().for_each(|heavy| heavy.part = part);
     Ok(Report { input_bytes, ..report })
@@ -179,8 +187,7 @@ fn fetched(segment: Segment, room: &mut u64, scratch: &dyn Scratch) -> Result<Op
     let (bytes, len): (Bytes, u64) = match bytes {
         SegmentBytes::Mapped(slice) => {
             let len = slice.bytes().len() as u64;
-            let mapping: Arc<dyn Mapping> = Arc::new(slice);
-            (Arc::new(mapping), len)
+            (Arc::new(slice), len)
         }
         SegmentBytes::Stream(mut reader, len) => {
             let failed =

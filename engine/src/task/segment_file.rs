@@ -1,6 +1,6 @@
 //! The output file of a map task: a segment for each part, in the order of parts.
 
-use std::io::{self, Write};
+use std::io::{self, BufWriter, Write};
 use std::sync::{Arc, Mutex};
 
 use crate::error::Error;
@@ -27,12 +27,15 @@ pub struct SegmentEntry {
     pub digest: Digest,
 }
 
+/// Size of the write buffer in bytes. Without it, each segment takes three system calls.
+const WRITTEN: usize = 256 << 10;
+
 /// A scratch file whose digest is computed while it is written.
 pub(super) type File = Digesting<Box<dyn Write + Send>>;
 
 /// The file while it is written.
 pub(super) struct SegmentFile {
-    file: Arc<InOrder<File>>,
+    file: Arc<InOrder<BufWriter<File>>>,
     /// Name for errors.
     name: String,
     compresses: bool,
@@ -41,14 +44,15 @@ pub(super) struct SegmentFile {
 
 impl SegmentFile {
     pub(super) fn create(scratch: &Arc<dyn Scratch>, name: &str, parts: u32, compresses: bool) -> Result<Self, Error> {
-        let file = InOrder::new(Digesting::new(scratch.create(name)?), scratch.clone(), WAITING);
+        let file = BufWriter::with_capacity(WRITTEN, Digesting::new(scratch.create(name)?));
+        let file = InOrder::new(file, scratch.clone(), WAITING);
         let entries = Mutex::new(vec![None; parts as usize]);
         Ok(Self { file, name: scratch.place(name).display().to_string(), compresses, entries })
     }
 
     /// All segments, and the digest of the whole file.
     pub(super) fn finish(&self) -> Result<(Vec<SegmentEntry>, Digest), Error> {
-        let digest = self.file.finish(|file| file.digester.finish());
+        let digest = self.file.finish(|file| file.get_ref().digester.finish());
         let digest = digest.map_err(scratch::Error::at("write", &self.name))?;
         let mut offset = 0;
         let place = |entry: &Option<SegmentEntry>| {
@@ -78,15 +82,15 @@ struct Pairs<'f> {
     file: &'f SegmentFile,
     part: usize,
     /// Created with the first pair, as there may be 10,000 parts.
-    segment: Option<Segment>,
+    segment: Option<Box<Segment>>,
 }
 
-type Segment = segment::Writer<Digesting<Turn<File>>>;
+type Segment = segment::Writer<Digesting<Turn<BufWriter<File>>>>;
 
 impl Pairs<'_> {
     fn segment(&mut self) -> &mut Segment {
         let start = if self.file.compresses { segment::Writer::new } else { segment::Writer::plain };
-        self.segment.get_or_insert_with(|| start(Digesting::new(self.file.file.part(self.part))))
+        self.segment.get_or_insert_with(|| Box::new(start(Digesting::new(self.file.file.part(self.part)))))
     }
 }
 
@@ -108,6 +112,10 @@ impl Sink for Pairs<'_> {
         let (digest, len) = (file.digester.finish(), summary.bytes);
         lock(&self.file.entries)[self.part] = Some(SegmentEntry { offset: 0, len, records: summary.records, digest });
         Box::new(file.inner).close(given)
+    }
+
+    fn needs_checksum(&self) -> bool {
+        false
     }
 }
 

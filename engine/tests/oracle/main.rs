@@ -43,6 +43,7 @@ mod jobs;
 mod many_keys;
 mod naive;
 mod parts;
+mod remote;
 mod spills;
 mod tasks;
 mod turns;

@@ -23,6 +23,7 @@ use gristmill_engine::task::{
 
 use crate::apps::{Inputs, Keys, Listing, LongTails, Places, SortedPlaces, Sum};
 use crate::failures::{Failing, Grouping, lines_with};
+use crate::remote::Remote;
 use crate::world::{Outcome, Run, Shape, World, pool};
 
 /// Inputs in memory.
@@ -57,7 +58,10 @@ impl<'w> Tasks<'w> {
         let stored = Stored(inputs.iter().map(|i| Arc::new(std::fs::read(&i.path).unwrap())).collect());
         let options = options(world, shape, run);
         let plan = job.divide(&listing, &options, target)?;
-        let splitters = if plan.survey { job.survey(&listing, plan.parts, &stored, &options)? } else { Vec::new() };
+        let remote = Remote::new(&stored.0);
+        let objects: &dyn Objects = if run.threads > 1 { &remote } else { &stored };
+        let survey = || job.survey(&listing, plan.parts, objects, &options);
+        let splitters = if plan.survey { remote.settle(survey)? } else { Vec::new() };
         assert_eq!(plan.survey, !splitters.is_empty());
         Ok(Self { world, job, listing, stored, scratch: Memory::default(), plan, splitters, shape })
     }
@@ -81,9 +85,12 @@ impl<'w> Tasks<'w> {
         }
     }
 
+    /// Runs a map task. Two of three get only the bytes that they ask for.
     fn map(&self, number: usize, file: &str, run: Run) -> Result<MapOutput, Error> {
+        let remote = Remote::new(&self.stored.0);
+        let objects: &dyn Objects = if number.is_multiple_of(3) { &self.stored } else { &remote };
         self.with(run, &AtomicBool::new(false), |options, context| {
-            self.job.map_task(self.map_task(number, file), &self.stored, &self.scratch(), options, context)
+            remote.settle(|| self.job.map_task(self.map_task(number, file), objects, &self.scratch(), options, context))
         })
     }
 

@@ -889,7 +889,7 @@ pub struct Poll {
     /// Segments that reducers here could not fetch, or that are lost or damaged on this worker. At most 1,024.
     #[prost(message, repeated, tag = "6")]
     pub missing: ::prost::alloc::vec::Vec<Missing>,
-    /// How much of the list of segments the worker has, for each job with reducers here.
+    /// How much of the list of segments the worker has, for each job that has had reducers here.
     #[prost(message, repeated, tag = "7")]
     pub known: ::prost::alloc::vec::Vec<SegmentsKnown>,
     /// Jobs with files on the worker's disk. The answer names those that have ended. At most 10,000.
@@ -1280,6 +1280,9 @@ pub struct PlanFile {
     /// job that mapped.
     #[prost(message, repeated, tag = "5")]
     pub segments: ::prost::alloc::vec::Vec<StoredSegments>,
+    /// Segments are not compressed, because the cluster had one worker when the job was planned.
+    #[prost(bool, tag = "6")]
+    pub plain_segments: bool,
 }
 /// Segments of one map, in an object of the store.
 #[derive(Clone, PartialEq, ::prost::Message)]
@@ -1338,7 +1341,7 @@ pub struct Boundaries {
     #[prost(bytes = "bytes", repeated, tag = "1")]
     pub keys: ::prost::alloc::vec::Vec<::prost::bytes::Bytes>,
 }
-/// Index of the segment file of a map: the position of each part's segment.
+/// Index of a map's segments in the store: the position of each part's segment.
 #[derive(Clone, PartialEq, ::prost::Message)]
 pub struct SegmentIndex {
     #[prost(message, repeated, tag = "1")]
@@ -2375,7 +2378,7 @@ pub struct FetchRequest {
     pub job: u64,
     #[prost(uint32, tag = "2")]
     pub part: u32,
-    /// At most 256.
+    /// At most 32,768.
     #[prost(message, repeated, tag = "3")]
     pub maps: ::prost::alloc::vec::Vec<FinishedMap>,
     /// Cluster of the worker that is asked. A worker that has taken over the address rejects the request.
@@ -2392,29 +2395,19 @@ pub struct FinishedMap {
     #[prost(message, optional, tag = "2")]
     pub attempt: ::core::option::Option<Attempt>,
 }
-/// A piece of a segment. Segments are sent one after the other, in the order of the request.
+/// The next bytes of the requested segments, which are sent one after the other, in the order of the request. All workers
+/// of a job have one build, so this message may change with any release.
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct SegmentPiece {
-    /// Position of the map in the request.
-    #[prost(uint32, tag = "1")]
-    pub position: u32,
     /// At most 1 MiB.
     #[prost(bytes = "bytes", tag = "2")]
     pub content: ::prost::bytes::Bytes,
-    /// Set in the last piece of a segment.
-    #[prost(message, optional, tag = "3")]
-    pub end: ::core::option::Option<SegmentEnd>,
-    /// The worker does not have the segment, or it is damaged. No other piece of it follows.
-    #[prost(bool, tag = "4")]
-    pub missing: bool,
-}
-#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
-pub struct SegmentEnd {
-    #[prost(uint64, tag = "1")]
-    pub length: u64,
-    /// Digest of the whole segment, computed by the map that wrote it. 16 bytes.
-    #[prost(bytes = "bytes", tag = "2")]
-    pub digest: ::prost::bytes::Bytes,
+    /// Length of each segment that begins in this piece. 0: the worker does not have it.
+    #[prost(uint64, repeated, tag = "5")]
+    pub lengths: ::prost::alloc::vec::Vec<u64>,
+    /// Their digests, computed by the maps that wrote them. 16 bytes for each length.
+    #[prost(bytes = "bytes", tag = "6")]
+    pub digests: ::prost::bytes::Bytes,
 }
 #[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct LevelRequest {}

@@ -2666,8 +2666,8 @@ pub struct JobSpec {
     /// bytes.
     #[prost(string, tag = "3")]
     pub output: ::prost::alloc::string::String,
-    /// Number of parts of the output, at most 10,000. 0: one for each 128 MiB of input, at most 256; a single one for apps
-    /// that bring their code.
+    /// Number of parts of the output, at most 10,000. 0: one for each 128 to 256 MiB of input, at most 3,800; a single one
+    /// for apps that bring their code.
     #[prost(uint32, tag = "4")]
     pub reducers: u32,
     /// Bytes of input for each map task, 64 KiB to 16 GiB. 0: 64 MiB, or more if the job would have over 20,000 map tasks.

@@ -31,6 +31,9 @@ const CONNECTION_WINDOW_BYTES: u32 = 4 << 20;
 /// Flow-control window of one call or stream.
 const STREAM_WINDOW_BYTES: u32 = 1 << 20;
 
+/// Largest frame of an answer. With HTTP/2's default of 16 KiB, each megabyte of segments would take 64 writes.
+const FRAME_BYTES: u32 = 256 << 10;
+
 /// Settings for opening connections.
 #[derive(Debug, Clone)]
 pub struct Connector {
@@ -84,6 +87,7 @@ impl Connector {
         Ok(endpoint
             .initial_connection_window_size(CONNECTION_WINDOW_BYTES)
             .initial_stream_window_size(STREAM_WINDOW_BYTES)
+            .max_frame_size(FRAME_BYTES)
             .http2_keep_alive_interval(self.ping_every)
             .keep_alive_timeout(self.ping_within)
             .keep_alive_while_idle(true))

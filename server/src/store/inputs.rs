@@ -147,7 +147,7 @@ impl Object {
     }
 
     async fn read(&self, range: Range<u64>) -> Result<Bytes, Error> {
-        self.store.get_listed(&self.name, &self.meta, range).await
+        self.store.get_listed(&self.name, &self.meta.version, range).await
     }
 }
 

@@ -210,6 +210,17 @@ impl Store for Backend {
         }
     }
 
+    async fn get_version(&self, name: &Name, version: &Version, range: Range<u64>) -> Result<Vec<u8>, Error> {
+        match self {
+            Self::Folder(folder) => {
+                let (name, version) = (name.clone(), version.clone());
+                aside(folder, |folder| async move { folder.get_version(&name, &version, range).await }).await
+            }
+            #[cfg(feature = "objects")]
+            Self::Objects(objects) => objects.get_version(name, version, range).await,
+        }
+    }
+
     async fn put(&self, name: &Name, bytes: Arc<dyn Mapping>) -> Result<(), Error> {
         match self {
             Self::Folder(folder) => {

@@ -245,18 +245,16 @@ impl Objects {
     ///
     /// # Errors
     /// [`Kind::Changed`] if the object was overwritten after it was listed.
-    pub(super) async fn get_listed(&self, name: &Name, listed: &Meta, range: Range<u64>) -> Result<Bytes, Error> {
+    pub(super) async fn get_listed(&self, name: &Name, listed: &Version, range: Range<u64>) -> Result<Bytes, Error> {
         if range.is_empty() {
             return Ok(Bytes::new());
         }
         match self.read(name, range.clone()).await {
-            Ok((meta, bytes)) if version(&meta) == listed.version && bytes.len() as u64 == range.end - range.start => {
+            Ok((meta, bytes)) if version(&meta) == *listed && bytes.len() as u64 == range.end - range.start => {
                 return Ok(bytes);
             }
             // Stores also reject a range beyond the end of an object, so check whether the object has changed.
-            Err(e)
-                if e.kind != Kind::Denied || self.head(name).await.is_ok_and(|now| now.version == listed.version) =>
-            {
+            Err(e) if e.kind != Kind::Denied || self.head(name).await.is_ok_and(|now| now.version == *listed) => {
                 return Err(e);
             }
             _ => {}
@@ -299,6 +297,10 @@ impl Store for Objects {
             }
             Err(e) => Err(e),
         }
+    }
+
+    async fn get_version(&self, name: &Name, version: &Version, range: Range<u64>) -> Result<Vec<u8>, Error> {
+        self.get_listed(name, version, range).await.map(Into::into)
     }
 
     async fn put(&self, name: &Name, bytes: Arc<dyn Mapping>) -> Result<(), Error> {

@@ -59,6 +59,10 @@ impl Store for Shared {
         self.observed("get", self.backend.get(name, range)).await
     }
 
+    async fn get_version(&self, name: &Name, version: &Version, range: Range<u64>) -> Result<Vec<u8>, Error> {
+        self.observed("get", self.backend.get_version(name, version, range)).await
+    }
+
     async fn put(&self, name: &Name, bytes: Arc<dyn Mapping>) -> Result<(), Error> {
         self.observed("put", self.backend.put(name, bytes)).await
     }

@@ -118,13 +118,12 @@ impl Machine {
     pub(crate) fn lose_segments(&self, rots: Option<u64>) -> bool {
         let Kind::Worker { scratch, .. } = &self.kind else { return false };
         let files = scratch.list("jobs/").unwrap_or_default().into_iter().map(|(name, _)| name);
-        // The index is written last, so only finished maps have one.
-        let finished: Vec<String> = files.filter_map(|name| Some(name.strip_suffix("index")?.to_string())).collect();
+        let finished: Vec<String> = files.filter(|name| name.ends_with("/segments")).collect();
         if finished.is_empty() {
             return false;
         }
         self.intact.store(0, Relaxed);
-        for name in finished.iter().flat_map(|of| ["segments", "index"].map(|file| format!("{of}{file}"))) {
+        for name in finished {
             match rots {
                 Some(bit) => scratch.rot(&name, bit),
                 None => drop(scratch.remove(&name)),

@@ -86,7 +86,7 @@ impl Watch {
         let (wire::Attempt { term, counter }, at) = (attempt, cluster.workers().find(|w| w.is_intact(incarnation)));
         let (is_there, place) = match at {
             Some(worker) => {
-                let file = format!("jobs/{job}/map-{map}.{term}-{counter}/index");
+                let file = format!("jobs/{job}/map-{map}.{term}-{counter}/segments");
                 (worker.scratch()?.size(&file).is_ok(), worker.address.as_str())
             }
             None if incarnation == 0 => {

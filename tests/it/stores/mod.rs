@@ -7,6 +7,7 @@ mod credentials;
 mod emulators;
 mod google;
 mod proxy;
+mod ranges;
 mod run;
 mod trouble;
 

@@ -1,40 +1,46 @@
-//! Cache of store objects on a worker's scratch disk. Each object is fetched once for all attempts that read it.
+//! Cache of store objects, and of ranges of them, on a worker's scratch disk. Each is fetched once for all attempts that
+//! read it.
 //!
-//! An object is identified by name, version and length, so a cached object is never out of date. Attempts wait for an
-//! object that is already being fetched. If space is needed, unused objects are removed, least recently used first.
-//! Objects in use stay, even beyond the limit.
+//! An entry is identified by name, version and range, so it is never out of date. Attempts wait for an entry that is
+//! already being fetched. If space is needed, unused entries are removed, least recently used first. Entries in use stay,
+//! even beyond the limit.
 //!
 //! The parts of datasets that this worker writes are kept too, so that the next step need not fetch them. Another attempt
 //! may have won, so such a part is used only if it has the checksum that the dataset's manifest lists.
 
 use std::collections::BTreeMap;
 use std::ops::Range;
+use std::sync::atomic::{AtomicU64, Ordering::Relaxed};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 
+use futures_util::TryStreamExt as _;
 use gristmill_engine::knob;
 use gristmill_proto::internal::v1 as wire;
 use gristmill_raft::runtime::AsyncRuntime;
 
 use super::env::Env;
-use super::objects::{self, patiently};
+use super::objects;
 use super::paths;
 use super::signal::Signal;
 use super::spool::Spool;
 use crate::control::commit::MAX_OWN_PARTS;
-use crate::store::{self, Error, Kind, Name, Store as _};
+use crate::store::{Error, Kind};
 use gristmill_engine::output::commit::{Manifest, SUCCESS};
 use gristmill_engine::scratch::{self, Mapping, Scratch};
 
 /// Maximum cached objects. Each is a mapping, of which Linux allows a process 65,530.
 const MAX_OBJECTS: usize = 10_000;
 
-/// Name, version and length of an object. A part that this worker wrote has no version until its checksum is verified.
-type Key = (String, Option<String>, u64);
+/// Name and version of an object, and start and end of a range. A part that this worker wrote has no version until its
+/// checksum is verified.
+type Key = (String, Option<String>, (u64, u64));
 
 /// The cached objects of one worker.
 pub(crate) struct Cache<Rt: AsyncRuntime> {
-    /// Maximum size of all cached objects, in bytes. Objects in use may exceed it.
+    /// Maximum size of all entries, in bytes. Entries in use may exceed it.
     limit: u64,
+    /// The latest result of [`Cache::disk_share`]. It limits the entries too.
+    disk_share: AtomicU64,
     kept: Mutex<Entries>,
     /// Raised when a fetch has succeeded or failed.
     settled: Signal<Rt>,
@@ -77,7 +83,7 @@ impl Entries {
     }
 
     fn bytes(&self) -> u64 {
-        self.entries.keys().map(|(_, _, len)| len).sum()
+        self.entries.keys().map(|(_, _, (start, end))| end - start).sum()
     }
 
     /// Removes unused objects until there is room for one of `bytes` below `limit`, and returns their files.
@@ -124,7 +130,7 @@ impl<Rt: AsyncRuntime> Drop for Fetching<'_, Rt> {
 impl<Rt: AsyncRuntime> Cache<Rt> {
     /// An empty cache of at most `limit` bytes.
     pub(crate) fn new(limit: u64) -> Self {
-        Self { limit, kept: Mutex::default(), settled: Signal::default() }
+        Self { limit, disk_share: u64::MAX.into(), kept: Mutex::default(), settled: Signal::default() }
     }
 
     fn lock(&self) -> MutexGuard<'_, Entries> {
@@ -152,7 +158,7 @@ impl<Rt: AsyncRuntime> Cache<Rt> {
             }
             let files = kept.make_room(len as u64, self.limit);
             let entry = Entry { file: None, used: kept.tick(), mapping: Some(Arc::new(Counted(part))) };
-            kept.entries.insert((name, None, len as u64), entry);
+            kept.entries.insert((name, None, (0, len as u64)), entry);
             files
         };
         if !files.is_empty() {
@@ -177,7 +183,36 @@ impl<Rt: AsyncRuntime> Cache<Rt> {
         }
     }
 
-    /// Content of a planned object. Fetches the object if it is not cached.
+    /// Bytes of the disk that inputs should take at most: half of what they have and what is free. The rest is for the
+    /// output of tasks.
+    pub(crate) async fn disk_share<E: Env<Rt = Rt>>(&self, env: &E) -> u64 {
+        let scratch = env.scratch().clone();
+        let free = env.blocking(move || scratch.free()).await.flatten();
+        let share = free.map_or(u64::MAX, |free| free.saturating_add(self.lock().bytes()) / 2);
+        self.disk_share.store(share, Relaxed);
+        share
+    }
+
+    /// Whether all of an object is cached or being fetched, perhaps as a part that is not verified yet.
+    pub(crate) fn has_whole(&self, object: &wire::PlannedObject) -> bool {
+        let has = |version| self.lock().entries.contains_key(&(object.name.clone(), version, (0, object.size)));
+        has(None) || has(Some(object.version.clone()))
+    }
+
+    /// Removes all entries that no attempt uses. Returns whether there were any.
+    pub(crate) async fn remove_unused<E: Env<Rt = Rt>>(&self, env: &E) -> bool {
+        let (files, has_freed) = {
+            let mut kept = self.lock();
+            let before = kept.entries.len();
+            (kept.make_room(u64::MAX, self.limit), kept.entries.len() < before)
+        };
+        if has_freed {
+            remove(env, files).await;
+        }
+        has_freed
+    }
+
+    /// A range of a planned object. Fetches it if it is not cached.
     ///
     /// # Errors
     /// [`Kind::Changed`] if the object has changed since the job was planned, [`Kind::Scratch`] if the disk fails, and
@@ -185,10 +220,10 @@ impl<Rt: AsyncRuntime> Cache<Rt> {
     pub(crate) async fn get<E: Env<Rt = Rt>>(
         &self,
         env: &E,
-        name: &Name,
         object: &wire::PlannedObject,
+        Range { start, end }: Range<u64>,
     ) -> Result<Arc<dyn Mapping>, Error> {
-        let key = (object.name.clone(), Some(object.version.clone()), object.size);
+        let key = (object.name.clone(), Some(object.version.clone()), (start, end));
         self.check_own_part(env, &key).await;
         let mut settled = self.settled.listen();
         let (fetching, room) = loop {
@@ -202,7 +237,7 @@ impl<Rt: AsyncRuntime> Cache<Rt> {
                     }
                     Some(_) => {}
                     None => {
-                        let room = kept.make_room(object.size, self.limit);
+                        let room = kept.make_room(end - start, self.limit.min(self.disk_share.load(Relaxed)));
                         let file = format!("{}{now}", paths::INPUTS);
                         let entry = Entry { file: Some(file.clone()), used: now, mapping: None };
                         kept.entries.insert(key.clone(), entry);
@@ -213,34 +248,22 @@ impl<Rt: AsyncRuntime> Cache<Rt> {
             settled.wait().await;
         };
         remove(env, room).await;
-        let mut fetched = self.fetch(env, name, object, &fetching).await;
-        if matches!(&fetched, Err(e) if e.kind == Kind::Scratch) {
-            // The disk may be full of unused objects.
-            let (room, has_freed) = {
-                let mut kept = self.lock();
-                let before = kept.entries.len();
-                (kept.make_room(u64::MAX, self.limit), kept.entries.len() < before)
-            };
-            if has_freed {
-                remove(env, room).await;
-                fetched = self.fetch(env, name, object, &fetching).await;
+        match self.fetch(env, object, &fetching).await {
+            // The disk may be full of unused entries.
+            Err(e) if e.kind == Kind::Scratch && self.remove_unused(env).await => {
+                self.fetch(env, object, &fetching).await
             }
+            fetched => fetched,
         }
-        fetched
     }
 
     async fn fetch<E: Env<Rt = Rt>>(
         &self,
         env: &E,
-        name: &Name,
         object: &wire::PlannedObject,
         fetching: &Fetching<'_, Rt>,
     ) -> Result<Arc<dyn Mapping>, Error> {
-        objects::unchanged(env, name, object).await?;
-        let mapping = patiently::<Rt, _, _>(|| write(env, name, object.size, &fetching.file)).await?;
-        let mapping = Arc::new(Counted(mapping));
-        // If the version is still the same, all bytes are of that version.
-        objects::unchanged(env, name, object).await?;
+        let mapping = Arc::new(Counted(write(env, object, fetching.key.2, &fetching.file).await?));
         let mut kept = self.lock();
         // If the cache was cleared meanwhile, the entry is gone: this attempt keeps its mapping, and the caller of
         // `clear` deletes the file.
@@ -260,14 +283,16 @@ async fn published_checksum<E: Env>(env: &E, name: &str) -> Option<u32> {
     Some(part.summary.crc32c)
 }
 
-async fn write<E: Env>(env: &E, name: &Name, len: u64, file: &str) -> Result<Arc<dyn Mapping>, Error> {
+async fn write<E: Env>(
+    env: &E,
+    object: &wire::PlannedObject,
+    (start, end): (u64, u64),
+    file: &str,
+) -> Result<Arc<dyn Mapping>, Error> {
     let on_scratch = |e: scratch::Error| Error::new(Kind::Scratch, e.to_string());
     let mut spool = Spool::create(env, file.to_string()).await.map_err(on_scratch)?;
-    while spool.len() < len {
-        let bytes = env.store().get(name, spool.len()..len.min(spool.len() + knob!(store::READ, input / 16))).await?;
-        if bytes.is_empty() {
-            return Err(objects::changed(name));
-        }
+    let mut reads = objects::planned_range(env, object, start..end);
+    while let Some(bytes) = reads.try_next().await? {
         spool.write(env, bytes.into()).await.map_err(on_scratch)?;
     }
     spool.map(env).await.map_err(on_scratch)

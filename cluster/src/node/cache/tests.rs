@@ -11,7 +11,7 @@ use gristmill_raft::tokio::TokioRuntime;
 use super::super::env::{Apps, Note};
 use super::super::rpc::{CallError, Method, Net};
 use super::*;
-use crate::store::{Memory, Meta, Page, Publish, Store, Version};
+use crate::store::{Memory, Meta, Name, Page, Publish, Store, Version};
 use gristmill_engine::exec::Exec;
 use gristmill_engine::output::PartSummary;
 use gristmill_engine::output::commit::PartEntry;
@@ -124,7 +124,7 @@ async fn world(disk: Disk, names: &[&str]) -> (World, Vec<wire::PlannedObject>) 
 
 impl World {
     async fn get(&self, cache: &Cache<TokioRuntime>, object: &wire::PlannedObject) -> Result<Arc<dyn Mapping>, Error> {
-        cache.get(self, &Name::new(object.name.as_str())?, object).await
+        cache.get(self, object, 0..object.size).await
     }
     fn reads(&self) -> usize {
         self.0.0.1.load(Relaxed)
@@ -150,6 +150,18 @@ fn concurrent_readers_fetch_an_object_once() {
             assert_eq!(mapping.unwrap().bytes(), b"aaaa");
         }
         assert_eq!(world.reads(), 1);
+    });
+}
+
+#[test]
+fn a_range_is_fetched_without_the_rest_of_its_object() {
+    run(async {
+        let ((world, planned), cache) = (world(Disk::default(), &["abcdef"]).await, Cache::new(100));
+        for _ in 0..2 {
+            assert_eq!(cache.get(&world, &planned[0], 2..4).await.unwrap().bytes(), b"cd");
+        }
+        assert!(!cache.has_whole(&planned[0]));
+        assert_eq!((world.reads(), cache.lock().bytes()), (1, 2));
     });
 }
 

@@ -113,6 +113,9 @@ impl<E: MasterEnv> Operations<E> {
         let task = |ranges: &Vec<Range>| wire::PlannedTask { ranges: ranges.iter().map(range).collect() };
         file.maps = divided.tasks.iter().map(task).collect();
         (file.reduces, file.survey) = (divided.parts, divided.survey);
+        let state = self.state();
+        file.plain_segments =
+            job.phase() != Phase::Map && state.pools().next().is_none() && state.workers().count() == 1;
         Ok(file)
     }
 
@@ -132,12 +135,13 @@ impl<E: MasterEnv> Operations<E> {
         let (mut listing, env) = (spec::listing(file), self.env.clone());
         self.detect_contents(&mut listing, &options, target).await;
         let (planning, slots) = (options.clone(), task_size::slots(&job.spec, &self.state()));
+        let is_fetched = Name::new(commit::ROOT).is_ok_and(|any| env.store().local_path(&any).is_none());
         let divided = self.env.offload(0, move |_| {
             let runs = env.apps().job(&app.name, &app.arguments, Files::Elsewhere).map_err(arguments)?;
             let mut divided = runs.divide(&listing, &planning, target).map_err(indivisible)?;
             if let Some(slots) = slots {
                 let division = Division { job: &*runs, objects: &listing, options: &planning };
-                divided = division.for_slots(divided, slots).map_err(indivisible)?;
+                divided = division.for_slots(divided, slots, is_fetched).map_err(indivisible)?;
             }
             if env.apps().is_build(&app.build) {
                 divided.share_tasks(target);

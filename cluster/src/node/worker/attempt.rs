@@ -17,18 +17,17 @@ use gristmill_raft::runtime::{AsyncRuntime, Instant as _, Select2};
 use prost::Message as _;
 
 use super::attempt_table::Controls;
-use super::shuffle::GatherError;
-use super::{Inner, paths};
+use super::inputs::Inputs;
+use super::{Inner, paths, shuffle};
 use crate::control::limits::{COUNTERS, ERROR_BYTES, FETCHED_PPM};
 use crate::control::{commit, counters};
 use crate::node::env::Env;
-use crate::node::objects::{self, Inputs};
 use crate::node::point::Point;
-use crate::node::{NOTE, clock, index, side_files, spec, spool};
+use crate::node::{NOTE, clock, objects, side_files, spec, spool};
 use crate::store::{self, Name, Store as _};
 use gristmill_engine::error::Error;
 use gristmill_engine::exec::Exec;
-use gristmill_engine::job::{Context, Job, LiveCounters, Observer, Options, Phase};
+use gristmill_engine::job::{Context, Job, LiveCounters, MIN_MEMORY, Observer, Options, Phase};
 use gristmill_engine::output::commit::BAD_RECORDS;
 use gristmill_engine::output::side_files::SideFile;
 use gristmill_engine::sizes::counted;
@@ -42,16 +41,21 @@ use gristmill_engine::{codec, scratch};
 /// How long a reducer runs before it reports that it has fetched all segments. A quicker one reports only its end,
 /// which saves a poll and a log entry.
 const FETCHED_DELAY: Duration = Duration::from_millis(25);
-/// Sizes of parts, in bytes, that are stored while their slot runs the next task. A smaller one is not worth another
-/// poll, and a larger one takes processor time and memory.
-const OVERLAPPED_PARTS: std::ops::Range<u64> = 256 << 10..16 << 20;
+/// Parts of at least this many bytes are stored while their slot runs the next task. A smaller one is not worth another
+/// poll.
+const OVERLAPPED_PART: u64 = 256 << 10;
 
 /// The plan of a job, which all its attempts on this worker share.
 pub(super) struct Plan {
     file: wire::PlanFile,
     /// The names and lengths of the plan's inputs, converted once for all attempts.
     listing: Vec<Object>,
+    names: Vec<String>,
+    /// The digest of the survey's result, and the first keys of the parts.
+    boundaries: Mutex<Option<([u8; 16], Boundaries)>>,
 }
+
+type Boundaries = Arc<Vec<Vec<u8>>>;
 
 pub(super) fn failure(cause: Cause, message: impl ToString) -> wire::Failure {
     let mut message = message.to_string();
@@ -193,13 +197,14 @@ impl<E: Env> Inner<E> {
         let job =
             self.unless_stopped(controls, self.apps.get(task.job, app, || self.attempts().has_job(task.job))).await??;
         let options = spec::options(&spec, self.options.task_memory).map_err(|e| failure(Cause::App, e))?;
-        let options = Options { scratch: self.env.scratch().place(paths::CODE), ..options };
         let plan = self.unless_stopped(controls, self.plan(assignment, task)).await??;
+        let (scratch, compress_segments) = (self.env.scratch().place(paths::CODE), !plan.file.plain_segments);
+        let options = Options { scratch, compress_segments, ..options };
         let done = match kind {
             Kind::Survey(_) => self.unless_stopped(controls, self.survey(assignment, task, job, options, plan)).await?,
             Kind::Map(map) => self.map(assignment, (task, map), (job, options), plan, controls).await,
             Kind::Reduce(reduce) => {
-                self.reduce(assignment, (task, reduce), (job, options), &plan.file, controls, begun).await
+                self.reduce(assignment, (task, reduce), (job, options), plan, controls, begun).await
             }
         }?;
         // A leader of an earlier release would cut the counters.
@@ -244,12 +249,18 @@ impl<E: Env> Inner<E> {
             }
             _ => of_store(e),
         })?;
-        let plan = Arc::new(Plan { listing: spec::listing(&file), file });
+        let names = file.objects.iter().map(|object| object.name.clone()).collect();
+        let plan = Arc::new(Plan { listing: spec::listing(&file), names, boundaries: Mutex::default(), file });
         // Do not cache the plan if the job was dropped meanwhile, because nothing would remove it.
         if self.attempts().has_job(task.job) {
             self.plans().insert((task.job, digest), plan.clone());
         }
         Ok(plan)
+    }
+
+    /// Fetches the bytes that the engine has asked for. Returns whether there were any, so that it must run again.
+    async fn fetch_inputs(&self, inputs: &Inputs) -> Result<bool, wire::Failure> {
+        inputs.fetch(&self.env, &self.inputs, &self.options).await.map_err(of_store)
     }
 
     async fn survey(
@@ -260,10 +271,17 @@ impl<E: Env> Inner<E> {
         options: Options,
         plan: Arc<Plan>,
     ) -> Result<wire::Done, wire::Failure> {
-        let all = 0..plan.listing.len() as u32;
-        let inputs = Inputs::get(&self.env, &self.inputs, &plan.file, all).await.map_err(of_store)?;
-        let parts = assignment.reduces;
-        let keys = self.env.offload(0, move |_| job.survey(&plan.listing, parts, &inputs, &options)).await;
+        let inputs = Inputs::new(&self.env, &plan.file, 0..plan.listing.len() as u32).map_err(of_store)?;
+        inputs.check_files(&self.env).await.map_err(of_store)?;
+        let (parts, own) = (assignment.reduces, inputs.clone());
+        let survey = Arc::new(move || job.survey(&plan.listing, parts, &own, &options));
+        let keys = loop {
+            let survey = survey.clone();
+            let keys = self.env.offload(0, move |_| survey()).await;
+            if !self.fetch_inputs(&inputs).await? {
+                break keys;
+            }
+        };
         let keys = keys.ok_or_else(panicked)?.map_err(of_engine)?;
         let keys = keys.into_iter().map(Into::into).collect();
         let bytes = wire::Boundaries { keys }.encode_to_vec();
@@ -280,13 +298,18 @@ impl<E: Env> Inner<E> {
         assignment: &wire::Assignment,
         task: &wire::Task,
         survey: Option<&wire::SurveyResult>,
-    ) -> Result<Vec<Vec<u8>>, wire::Failure> {
-        let Some(survey) = survey else { return Ok(Vec::new()) };
+        plan: &Plan,
+    ) -> Result<Boundaries, wire::Failure> {
+        let Some(survey) = survey else { return Ok(Arc::default()) };
         let digest = <[u8; 16]>::try_from(&survey.digest[..]);
         let digest = digest.map_err(|_| failure(Cause::Worker, "the master sent a survey result without a digest"))?;
+        if let Some((_, known)) = lock(&plan.boundaries).as_ref().filter(|(of, _)| *of == digest) {
+            return Ok(known.clone());
+        }
         let name = commit::survey(assignment.cluster, task.job, survey.attempt.unwrap_or_default().into());
         let found: wire::Boundaries = objects::message(&self.env, &name, &digest).await.map_err(of_store)?;
-        Ok(found.keys.into_iter().map(Into::into).collect())
+        let keys = Arc::new(found.keys.into_iter().map(Into::into).collect());
+        Ok(lock(&plan.boundaries).insert((digest, keys)).1.clone())
     }
 
     async fn map(
@@ -297,17 +320,17 @@ impl<E: Env> Inner<E> {
         plan: Arc<Plan>,
         controls: &Controls,
     ) -> Result<wire::Done, wire::Failure> {
-        let splitters = self.boundaries(assignment, task, map.survey.as_ref()).await?;
+        let splitters = self.boundaries(assignment, task, map.survey.as_ref(), &plan).await?;
         let attempt = paths::attempt(task);
         let planned =
             plan.file.maps.get(task.partition as usize).map(|task| task.ranges.as_slice()).unwrap_or_default();
         let range =
             |r: &wire::PlannedRange| Range { object: r.object, start: r.start, end: r.start.saturating_add(r.length) };
         let ranges: Vec<Range> = planned.iter().map(range).collect();
-        let numbers: Vec<u32> = ranges.iter().map(|range| range.object).collect();
-        let fetched = self.unless_stopped(controls, Inputs::get(&self.env, &self.inputs, &plan.file, numbers)).await?;
-        let inputs = fetched.map_err(of_store)?;
-        let planned = inputs.planned();
+        let inputs = Inputs::new(&self.env, &plan.file, ranges.iter().map(|range| range.object)).map_err(of_store)?;
+        inputs.check_files(&self.env).await.map_err(of_store)?;
+        inputs.want_whole::<E>(&self.inputs, &ranges);
+        self.unless_stopped(controls, self.fetch_inputs(&inputs)).await??;
         let bytes: u64 = ranges.iter().map(|r| r.end.saturating_sub(r.start)).sum();
         let (parts, file) = (assignment.reduces, paths::segments(&attempt));
         let (scratch, stop) = (self.env.scratch().clone(), controls.stop.clone());
@@ -316,34 +339,40 @@ impl<E: Env> Inner<E> {
         let id = number_of(task);
         // Such jobs have few, large tasks (`task_size`), so no other task may be left for an idle slot.
         let borrows = job.folds_to_few_keys() && bytes > knob!(TASK_BYTES, input / 16);
-        let work = move |exec: &dyn Exec| {
+        let own = inputs.clone();
+        let work = Arc::new(move |exec: &dyn Exec| {
             let which = TaskInfo { job: &name, number, attempt: id, maps, reduces: parts, keep: false };
             let task =
                 MapTask { which, inputs: &plan.listing, ranges: &ranges, parts, splitters: &splitters, file: &file };
             let context = Context { exec, observer: &meter, stop: &stop };
+            let memory = options.memory.saturating_sub(own.memory()).max(options.memory.min(MIN_MEMORY));
+            let options = Options { memory, ..options.clone() };
             match parts {
-                0 => job.part_task(task, &inputs, &scratch, &options, &context).map(MapResult::Part),
-                _ => job.map_task(task, &inputs, &scratch, &options, &context).map(MapResult::Segments),
+                0 => job.part_task(task, &own, &scratch, &options, &context).map(MapResult::Part),
+                _ => job.map_task(task, &own, &scratch, &options, &context).and_then(|made| {
+                    shuffle::append_index(&*scratch, &file, &made.segments)?;
+                    Ok(MapResult::Segments(made))
+                }),
             }
-        };
-        let made = match borrows {
-            true => self.env.offload_borrowing(bytes, work).await,
-            false => self.env.offload(bytes, work).await,
+        });
+        let made = loop {
+            let (work, bytes) = (work.clone(), bytes.min(inputs.bytes()));
+            let made = match borrows {
+                true => self.env.offload_borrowing(bytes, move |exec| work(exec)).await,
+                false => self.env.offload(bytes, move |exec| work(exec)).await,
+            };
+            if !self.unless_stopped(controls, self.fetch_inputs(&inputs)).await?? {
+                break made;
+            }
         };
         let made = match made.ok_or_else(panicked)?.map_err(of_engine)? {
             MapResult::Segments(made) => made,
             MapResult::Part(made) => {
-                objects::all_unchanged(&self.env, &planned).await.map_err(of_store)?;
+                inputs.check_all(&self.env).await.map_err(of_store)?;
                 return self.put_part(assignment, task, paths::segments(&attempt), made).await;
             }
         };
         self.log_spilled(controls, made.spilled_runs);
-        let slot = |s: &gristmill_engine::task::SegmentEntry| wire::SegmentSlot {
-            offset: s.offset,
-            length: s.len,
-            records: s.records,
-            digest: s.digest.0.to_vec().into(),
-        };
         let bad_records = made.bad.as_ref().map_or(0, |bad| bad.records);
         if let Some(bad) = &made.bad {
             let found = counted(bad_records, "bad record");
@@ -352,10 +381,7 @@ impl<E: Env> Inner<E> {
             self.put_bad_records(assignment.cluster, task, bad.file.clone()).await?;
         }
         self.put_side_files(assignment.cluster, task, &made.side_files).await?;
-        let slots = made.segments.iter().map(slot).collect();
-        let index = index::encode(&wire::SegmentIndex { slots, bad_records, ..Default::default() });
-        objects::all_unchanged(&self.env, &planned).await.map_err(of_store)?;
-        spool::write(&self.env, paths::index(&attempt), index).await.map_err(of_scratch)?;
+        inputs.check_all(&self.env).await.map_err(of_store)?;
         self.env.reached(Point::Mapped);
         if map.store_segments {
             let stored = self.store_segments(assignment.cluster, task).await;
@@ -396,24 +422,19 @@ impl<E: Env> Inner<E> {
         assignment: &wire::Assignment,
         (task, reduce): (&wire::Task, &wire::ReduceTask),
         (job, options): (Arc<dyn Job>, Options),
-        plan: &wire::PlanFile,
+        plan: Arc<Plan>,
         controls: &Controls,
         begun: Moment<E>,
     ) -> Result<wire::Done, wire::Failure> {
         let segments = if reduce.from_manifest {
-            self.unless_stopped(controls, self.gather_stored(task, plan, controls)).await??
+            self.unless_stopped(controls, self.gather_stored(task, &plan.file, controls)).await??
         } else {
-            let gathered = self.unless_stopped(controls, self.gather(assignment, controls)).await?;
-            gathered.map_err(|error| match error {
-                GatherError::Stopped => failure(Cause::Returned, "the attempt was stopped"),
-                GatherError::Disk(e) => failure(Cause::Worker, e),
-            })?
+            self.unless_stopped(controls, self.gather((assignment, task), controls)).await??
         };
         let fetched_after_ms = u64::try_from(begun.elapsed().as_millis()).unwrap_or(u64::MAX);
         self.env.reached(Point::Fetched);
         let attempt = paths::attempt(task);
         let file = format!("{attempt}part");
-        let names: Vec<String> = plan.objects.iter().map(|object| object.name.clone()).collect();
         let part = task.partition;
         let (scratch, stop, made_file) = (self.env.scratch().clone(), controls.stop.clone(), file.clone());
         let meter = Meter::new(&self.env, controls, (FETCHED_PPM, 950_000));
@@ -421,15 +442,15 @@ impl<E: Env> Inner<E> {
         let (job_name, maps, reduces) = (assignment.job_name.clone(), assignment.maps, assignment.reduces);
         let id = number_of(task);
         let made = self.env.offload(bytes, move |exec| {
-            let extras = if part == 0 { job.extra_files(&names) } else { Vec::new() };
+            let extras = if part == 0 { job.extra_files(&plan.names) } else { Vec::new() };
             let which = TaskInfo { job: &job_name, number: part, attempt: id, maps, reduces, keep: false };
-            let task = ReduceTask { which, inputs: &names, part, segments, file: &made_file };
+            let task = ReduceTask { which, inputs: &plan.names, part, segments, file: &made_file };
             let context = Context { exec, observer: &meter, stop: &stop };
             job.reduce_task(task, &scratch, &options, &context).map(|made| (made, extras))
         });
         let (made, extras) = self.reporting_fetched(made).await.ok_or_else(panicked)?.map_err(of_engine)?;
         self.log_spilled(controls, made.spilled_runs);
-        if (knob!(OVERLAPPED_PARTS.start, 0, 64)..OVERLAPPED_PARTS.end).contains(&made.bytes) {
+        if made.bytes >= knob!(OVERLAPPED_PART, 0, 64) {
             controls.only_waits.store(true, Relaxed);
             self.has_report.raise();
         }

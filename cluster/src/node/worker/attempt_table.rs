@@ -54,13 +54,31 @@ struct Attempt {
     controls: Controls,
 }
 
-/// Locations of a job's segments that the leader has sent so far.
-#[derive(Debug, Clone, Default)]
-pub(crate) struct Segments {
-    pub(crate) epoch: u32,
+/// A worker that has segments, or the store.
+#[derive(Debug, PartialEq, Eq)]
+pub(crate) struct Source {
+    pub(crate) address: String,
+    pub(crate) incarnation: u64,
+}
+
+impl Source {
+    pub(crate) fn is_store(&self) -> bool {
+        self.address.is_empty()
+    }
+}
+
+/// Locations of a job's segments that the leader has sent so far. They are kept until the job ends, so that the leader
+/// sends each once to a worker, not once for each of its reducers.
+#[derive(Debug, Default)]
+struct Segments {
+    epoch: u32,
     list: u64,
     position: u32,
-    pub(crate) places: BTreeMap<u32, proto::SegmentPlace>,
+    /// For each map, its attempt and the index of its source.
+    places: BTreeMap<u32, (Option<proto::Attempt>, usize)>,
+    sources: Vec<Arc<Source>>,
+    /// The index of each source, by its incarnation.
+    source_of: BTreeMap<u64, usize>,
 }
 
 /// Work that a poll answer requires of the worker.
@@ -147,8 +165,10 @@ impl AttemptTable {
                 running.push(proto::Running { task, given_ms, progress_ppm: 1_000_000, ..Default::default() });
             }
         }
-        let reducing: BTreeSet<u64> = self.jobs_reducing();
-        let known = self.segments.iter().filter(|(job, _)| reducing.contains(job));
+        // The leader reads only the first lists, and needs those of running attempts.
+        let (needed, others): (Vec<_>, Vec<_>) =
+            self.segments.iter().partition(|(job, _)| self.running.values().any(|attempt| attempt.task.job == **job));
+        let known = needed.into_iter().chain(others);
         proto::Poll {
             incarnation: self.incarnation,
             sequence: self.sequence,
@@ -170,11 +190,6 @@ impl AttemptTable {
             scratch_jobs: self.scratch_jobs.iter().copied().collect(),
             draining: self.draining,
         }
-    }
-
-    fn jobs_reducing(&self) -> BTreeSet<u64> {
-        let reduces = |a: &&Attempt| a.task.stage() == proto::Stage::Reduce;
-        self.running.values().filter(reduces).map(|a| a.task.job).collect()
     }
 
     /// Applies the answer to the newest poll. Older answers are ignored, unless they fence the worker.
@@ -234,8 +249,7 @@ impl AttemptTable {
             self.running.insert(id_of(task), Attempt { task: *task, given_ms, controls: controls.clone() });
             orders.begin.push((assignment, controls));
         }
-        let reducing = self.jobs_reducing();
-        self.segments.retain(|job, _| reducing.contains(job));
+        self.segments.retain(|job, _| self.scratch_jobs.contains(job));
         orders
     }
 
@@ -245,7 +259,13 @@ impl AttemptTable {
             *known = Segments { epoch: update.epoch, list: update.list, ..Segments::default() };
         }
         known.position = update.position;
-        known.places.extend(update.places.into_iter().map(|place| (place.map, place)));
+        for proto::SegmentPlace { map, attempt, address, incarnation, .. } in update.places {
+            let source = *known.source_of.entry(incarnation).or_insert_with(|| {
+                known.sources.push(Arc::new(Source { address, incarnation }));
+                known.sources.len() - 1
+            });
+            known.places.insert(map, (attempt, source));
+        }
     }
 
     /// Records the end of an attempt. If the attempt was stopped, only success is reported.
@@ -266,20 +286,25 @@ impl AttemptTable {
     }
 
     /// Records that the segments of a map could not be fetched.
-    pub(crate) fn missed(&mut self, job: u64, epoch: u32, place: &proto::SegmentPlace) {
-        let missing = proto::Missing { job, epoch, map: place.map, attempt: place.attempt };
-        self.missing.insert((job, epoch, place.map), (missing, false));
+    pub(crate) fn missed(&mut self, job: u64, epoch: u32, proto::FinishedMap { map, attempt }: proto::FinishedMap) {
+        self.missing.insert((job, epoch, map), (proto::Missing { job, epoch, map, attempt }, false));
     }
 
-    /// Whether fetching from this location of a segment has failed.
-    pub(crate) fn is_missing(&self, job: u64, epoch: u32, place: &proto::SegmentPlace) -> bool {
-        let reported = self.missing.get(&(job, epoch, place.map));
-        reported.is_some_and(|(missing, _)| missing.attempt == place.attempt)
-    }
-
-    /// Locations of a job's segments.
-    pub(crate) fn segments(&self, job: u64) -> Option<&Segments> {
-        self.segments.get(&job)
+    /// The segments that a reducer `lacks` and can fetch, by their sources. Those that were just missed are left out.
+    pub(crate) fn wanted(
+        &self,
+        proto::Task { job, epoch, .. }: &proto::Task,
+        lacks: impl Fn(u32) -> bool,
+    ) -> Vec<(Arc<Source>, Vec<proto::FinishedMap>)> {
+        let Some(known) = self.segments.get(job).filter(|known| known.epoch == *epoch) else { return Vec::new() };
+        let mut wanted = vec![Vec::new(); known.sources.len()];
+        for (&map, &(attempt, source)) in known.places.iter().filter(|(map, _)| lacks(**map)) {
+            if self.missing.get(&(*job, *epoch, map)).is_none_or(|(missing, _)| missing.attempt != attempt) {
+                wanted[source].push(proto::FinishedMap { map, attempt });
+            }
+        }
+        let sources = known.sources.iter().zip(wanted).filter(|(_, maps)| !maps.is_empty());
+        sources.map(|(source, maps)| (source.clone(), maps)).collect()
     }
 
     /// Whether this worker may have files of a job.
@@ -426,14 +451,27 @@ mod tests {
     #[test]
     fn missing_segments_are_reported_until_a_poll_is_answered() {
         let (mut table, task) = begun(proto::Stage::Reduce);
-        let place = proto::SegmentPlace { map: 2, attempt: task.attempt, ..Default::default() };
-        table.missed(7, 0, &place);
-        assert!(table.is_missing(7, 0, &place));
+        let places = vec![proto::SegmentPlace { map: 2, attempt: task.attempt, ..Default::default() }];
+        table.learn(proto::SegmentUpdate { job: 7, places, ..Default::default() });
+        table.missed(7, 0, proto::FinishedMap { map: 2, attempt: task.attempt });
+        assert!(table.wanted(&task, |_| true).is_empty());
         assert_eq!(table.poll().missing.len(), 1);
         // The answer to the first poll was lost, so the next poll reports it again.
         assert_eq!(table.poll().missing.len(), 1);
         poll_and_apply(&mut table, proto::PollAnswer::default());
-        assert!(table.poll().missing.is_empty() && !table.is_missing(7, 0, &place));
+        assert!(table.poll().missing.is_empty() && table.wanted(&task, |_| true).len() == 1);
+    }
+
+    #[test]
+    fn the_list_of_segments_stays_between_reducers_until_the_job_ends() {
+        let (mut table, task) = begun(proto::Stage::Reduce);
+        let segments = vec![proto::SegmentUpdate { job: 7, position: 9, ..Default::default() }];
+        poll_and_apply(&mut table, proto::PollAnswer { segments, ..Default::default() });
+        table.ended(end(task, End::Done(proto::Done::default())));
+        poll_and_apply(&mut table, proto::PollAnswer::default());
+        assert_eq!(table.poll().known[0].position, 9);
+        poll_and_apply(&mut table, proto::PollAnswer { drop_jobs: vec![7], ..Default::default() });
+        assert!(table.poll().known.is_empty());
     }
 
     #[test]
@@ -446,7 +484,7 @@ mod tests {
         for (list, map, known) in [(1, 0, vec![0]), (1, 1, vec![0, 1]), (2, 4, vec![4])] {
             let segments = vec![update(list, map)];
             assert_eq!(poll_and_apply(&mut table, proto::PollAnswer { segments, ..Default::default() }).segments, [7]);
-            let maps: Vec<u32> = table.segments(7).unwrap().places.keys().copied().collect();
+            let maps: Vec<u32> = table.segments[&7].places.keys().copied().collect();
             assert_eq!(maps, known);
             assert_eq!((table.poll().known[0].list, table.poll().known[0].position), (list, map + 1));
         }

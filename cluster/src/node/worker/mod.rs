@@ -3,13 +3,13 @@
 //!
 //! `attempt_table` has the worker's view of its attempts and does no I/O. `attempt` runs one attempt at a task.
 //! `shuffle` fetches segments of finished maps, and serves the segments of this worker. `apps` creates the apps of
-//! jobs and fetches their files.
+//! jobs and fetches their files, and `inputs` fetches what maps read.
 
 mod apps;
 mod attempt;
 pub(crate) mod attempt_table;
+mod inputs;
 mod shuffle;
-mod stored;
 mod tasklog;
 
 use std::collections::BTreeMap;
@@ -26,7 +26,7 @@ use prost::Message as _;
 
 use self::apps::AppCache;
 use self::attempt_table::{AttemptTable, Orders};
-use self::shuffle::NotStored;
+use self::shuffle::{MapFiles, NotStored};
 use super::cache::Cache;
 use super::clock;
 use super::env::{AttemptEnd, Env, Note};
@@ -107,6 +107,7 @@ struct Inner<E: Env> {
     apps: AppCache<E>,
     /// Fetched objects of the store.
     inputs: Cache<E::Rt>,
+    map_files: Arc<MapFiles>,
 }
 
 /// Plans that were read, by job and digest.
@@ -127,6 +128,7 @@ impl<E: Env> Worker<E> {
         let (apps, inputs) = (AppCache::new(env.clone()), Cache::new(options.input_cache));
         Self {
             inner: Arc::new(Inner {
+                map_files: Arc::new(MapFiles::new(env.scratch().clone())),
                 env,
                 options,
                 masters,
@@ -213,7 +215,7 @@ impl<E: Env> Worker<E> {
     /// Answers [`Method::Fetch`] with segments of this worker.
     pub fn fetch(&self, request: Bytes) -> gristmill_raft::net::BoxStream<'static, Result<Bytes, CallError>> {
         let registration = (self.inner.cluster.load(Relaxed), self.inner.attempts().incarnation());
-        shuffle::serve(self.inner.env.clone(), registration, request)
+        shuffle::serve(self.inner.env.clone(), self.inner.map_files.clone(), registration, request)
     }
 }
 
@@ -231,10 +233,16 @@ impl<E: Env> Inner<E> {
         async {
             self.inputs.clear();
             spool::discard(&self.env, paths::JOBS.to_string()).await;
+            self.forget_map_files(|_, _| true).await;
             spool::discard(&self.env, paths::INPUTS.to_string()).await;
             self.apps.delete_files().await;
         }
         .boxed()
+    }
+
+    async fn forget_map_files(&self, selects: impl Fn(u64, attempt_table::Id) -> bool + Send + 'static) {
+        let files = self.map_files.clone();
+        self.env.blocking(move || files.forget(selects)).await;
     }
 
     async fn register(&self) -> Option<u64> {
@@ -324,7 +332,7 @@ impl<E: Env> Inner<E> {
         }
         let mut useless: Vec<String> = orders.discard.iter().map(paths::attempt).collect();
         self.apps.forget(|job| orders.drop_jobs.contains(&job));
-        for job in orders.drop_jobs {
+        for job in orders.drop_jobs.iter().copied() {
             useless.push(paths::job(job));
             self.plans().retain(|(of, _), _| *of != job);
         }
@@ -335,6 +343,10 @@ impl<E: Env> Inner<E> {
                 for prefix in useless {
                     spool::discard(&worker.env, prefix).await;
                 }
+                let discarded = Vec::from_iter(orders.discard.iter().map(attempt_table::id_of));
+                worker
+                    .forget_map_files(move |job, id| orders.drop_jobs.contains(&job) || discarded.contains(&id))
+                    .await;
             }));
         }
         if !orders.segments.is_empty() {
@@ -392,6 +404,10 @@ impl<E: Env> Inner<E> {
         if let Some(task) = task.filter(|_| !mine || matches!(end, proto::task_report::End::Failure(_))) {
             spool::discard(&self.env, paths::attempt(&task)).await;
         }
+        if matches!(&end, proto::task_report::End::Failure(f) if f.cause() == proto::failure::Cause::Worker) {
+            // The cache may have filled the disk.
+            self.inputs.remove_unused(&self.env).await;
+        }
         let mut attempts = self.attempts();
         if attempts.incarnation() == incarnation {
             attempts.ended(proto::TaskReport { task, end: Some(end), given_ms });
@@ -411,8 +427,11 @@ impl<E: Env> Inner<E> {
                 self.env.note(Note::Trouble { what: why.to_string() });
                 let mut attempts = self.attempts();
                 if matches!(why, NotStored::Lost { .. }) {
-                    let (map, attempt) = (task.partition, task.attempt);
-                    attempts.missed(task.job, task.epoch, &proto::SegmentPlace { map, attempt, ..Default::default() });
+                    attempts.missed(
+                        task.job,
+                        task.epoch,
+                        proto::FinishedMap { map: task.partition, attempt: task.attempt },
+                    );
                 }
                 attempts.upload_failed(&task);
             }

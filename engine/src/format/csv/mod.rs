@@ -20,7 +20,7 @@ pub use dialect::Csv;
 pub(crate) use header::Header;
 
 /// Longest cell with quotes, in bytes. Bounds how much text before a chunk is scanned to find its first row.
-const LONGEST_CELL: usize = 16 << 20;
+pub(crate) const LONGEST_CELL: usize = 16 << 20;
 /// Bytes before a chunk that are scanned first. Each further scan covers four times as many.
 const NEAR: usize = 64 << 10;
 /// Detected separators. If several give a header equally many cells, the last one wins: names may contain commas.
@@ -98,22 +98,28 @@ impl Csv {
         text[..at].iter().rposition(|byte| !escapes(byte)).map_or(0, |last| last + 1)
     }
 
-    /// The quote that is open at `at`, found from as little of the text before it as possible.
-    fn open_at(self, text: &[u8], at: usize) -> Option<usize> {
+    /// The quote that is open at `at`, found from as little of the text before it as possible. Also returns whether the
+    /// answer would be the same with more text before `text`.
+    fn open_at(self, text: &[u8], at: usize) -> (Option<usize>, bool) {
         let mut size = NEAR;
         loop {
             let from = self.between_escapes(text, at.saturating_sub(size));
             let outside = self.follow(text, from..at, None);
             if from == 0 {
-                return outside.unwrap_or_default();
+                return (outside.unwrap_or_default(), false);
             }
             match (outside, self.follow(text, from..at, Some(from))) {
-                (Ok(open), Err(_)) | (Err(_), Ok(open)) => return open,
-                (Ok(open), Ok(same)) if open.is_some() == same.is_some() => return open,
-                (Err(_), Err(_)) => return None,
+                (Ok(open), Err(_)) | (Err(_), Ok(open)) => return (open, true),
+                (Ok(open), Ok(same)) if open.is_some() == same.is_some() => return (open, true),
+                (Err(_), Err(_)) => return (None, true),
                 _ => size = size.saturating_mul(4),
             }
         }
+    }
+
+    /// Whether the rows from `start` on can be found in `text` although bytes before it are missing.
+    pub(crate) fn is_clear(self, text: &[u8], start: usize) -> bool {
+        start > 0 && self.open_at(text, self.between_escapes(text, start - 1)).1
     }
 
     /// The end of the row that contains `at`, with its line end. `None` if the row does not end.
@@ -138,7 +144,7 @@ impl Csv {
         let (from, open) = match row {
             Some(row) if row >= before => (row, None),
             Some(row) => (before, self.follow(text, row..before, None).unwrap_or_else(Some)),
-            None => (before, self.open_at(text, before)),
+            None => (before, self.open_at(text, before).0),
         };
         self.end(text, from, open).unwrap_or(text.len())
     }

@@ -22,7 +22,7 @@ use std::sync::{Arc, Mutex, Weak};
 
 use super::decode::{LastCut, Named, ReadOptions};
 use super::parquet::{Opened, read_mapping};
-use super::sample::{ReadSome, Records, STREAM_HEAD, Sampled, Sequential, Stretch, sample};
+use super::sample::{Extent, ReadSome, Records, STREAM_READ, Sampled, Sequential, Stretch, sample};
 use super::{Input, Source};
 use crate::error::Error;
 use crate::format::chunk::{Chunk, Format};
@@ -131,8 +131,8 @@ impl ReadOptions {
 pub(crate) struct Loader {
     buffer: Vec<u8>,
     current: Option<(u32, Arc<Mapped>)>,
-    /// The current input if it is a store object: its number, its mapping, and how it is read. `current` is for local
-    /// files.
+    /// The current input if it is a whole store object: its number, its mapping, and how it is read. `current` is for
+    /// local files.
     pub(crate) object: Option<(u32, Arc<dyn Mapping>, Access)>,
     /// The Parquet file that was read last, with its number.
     parquet: Option<(u32, Opened)>,
@@ -478,7 +478,7 @@ impl Sources {
     }
 
     /// See [`sample`].
-    pub(crate) fn sample(&self, n: usize, size: usize) -> Result<Vec<Records>, Error> {
+    pub(crate) fn sample(&self, extent: Extent) -> Result<Vec<Records>, Error> {
         let stretch = |(i, input): (usize, &Input)| Stretch {
             input: i as u32,
             start: 0,
@@ -488,7 +488,7 @@ impl Sources {
             stream: !input.source.lasts() || ReadOptions::is_packed_by_name(&self.names[i]),
         };
         let stretches: Vec<Stretch> = self.inputs.iter().enumerate().map(stretch).collect();
-        sample(&stretches, &self.reading, (n, size), self)
+        sample(&stretches, &self.reading, extent, self)
     }
 
     fn open_error(&self, i: u32, source: std::io::Error) -> Error {
@@ -514,8 +514,11 @@ impl Sampled for Sources {
     }
 
     fn abreast(&self) -> usize {
-        let is_remote = |input: &Input| matches!(input.source, Source::Remote(_));
-        if self.inputs.iter().any(is_remote) { SAMPLED_ABREAST } else { 1 }
+        if (0..self.inputs.len() as u32).any(|i| self.is_remote(i)) { SAMPLED_ABREAST } else { 1 }
+    }
+
+    fn is_remote(&self, i: u32) -> bool {
+        matches!(self.inputs[i as usize].source, Source::Remote(_))
     }
 
     fn open(&self, i: u32) -> Result<ReadSome<'_>, Error> {
@@ -531,7 +534,7 @@ impl Sampled for Sources {
         match self.inputs[i as usize].source {
             Source::File | Source::Memory(_) => Ok(Some(self.open_file(i)?)),
             Source::Remote(_) => {
-                let head = BufReader::with_capacity(STREAM_HEAD as usize, Sequential::new(Sampled::open(self, i)?));
+                let head = BufReader::with_capacity(STREAM_READ, Sequential::new(Sampled::open(self, i)?));
                 Ok(Some(self.reading.open(self.named(i), Box::new(head))?))
             }
             // A pipe cannot be read twice.

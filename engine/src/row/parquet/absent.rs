@@ -49,6 +49,10 @@ impl Reader {
         match self.0 {}
     }
 
+    pub(crate) fn chunks(&self, _: &Group) -> Vec<Range<u64>> {
+        match self.0 {}
+    }
+
     pub(crate) fn batches(&self, _: &Group) -> std::iter::Empty<io::Result<Batch>> {
         match self.0 {}
     }

@@ -101,11 +101,19 @@ impl Reader {
         self.groups.iter().filter(|group| group.rows > 0 && range.contains(&group.offset)).copied().collect()
     }
 
+    fn selected(&self, group: &Group) -> Vec<&ColumnChunkMetaData> {
+        let chunks = self.metadata.metadata().row_group(group.number).columns().iter().enumerate();
+        chunks.filter(|(n, _)| self.mask.leaf_included(*n)).map(|(_, chunk)| chunk).collect()
+    }
+
+    /// The bytes of each selected column of a group.
+    pub(crate) fn chunks(&self, group: &Group) -> Vec<Range<u64>> {
+        self.selected(group).into_iter().map(range_of).collect()
+    }
+
     /// The rows of a group. The batches depend only on the file and the selected columns.
     pub(crate) fn batches(&self, group: &Group) -> impl Iterator<Item = io::Result<Batch>> {
-        let chunks = self.metadata.metadata().row_group(group.number).columns().iter().enumerate();
-        let chunks = Vec::from_iter(chunks.filter(|(n, _)| self.mask.leaf_included(*n)).map(|(_, chunk)| chunk));
-        let file = Windows::new(self.read.clone(), self.len, chunks.iter().map(|chunk| range_of(chunk)).collect());
+        let (chunks, file) = (self.selected(group), Windows::new(self.read.clone(), self.len, self.chunks(group)));
         let builder = ParquetRecordBatchReaderBuilder::new_with_metadata(file.clone(), self.metadata.clone());
         let builder = builder.with_row_groups(vec![group.number]).with_projection(self.mask.clone());
         let builder = builder.with_batch_size(batch_rows(&chunks, group.rows));

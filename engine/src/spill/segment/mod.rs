@@ -21,7 +21,7 @@
 //!   start of a block. The coding is that of LevelDB's table format, without restart points
 //!   inside a block. Varints are LEB128 of at most 32 bits.
 //! * Compression is the LZ4 block format, kept only where it saves at least 1/16 of a block (1/2 in a segment that stays
-//!   on one machine).
+//!   on one machine). Blocks below 4 KiB are not compressed.
 //! * `crc` of a block is the CRC32C (RFC 3720) of the header fields before it and the stored bytes,
 //!   continued from the `crc` of the block before, 0 for the first. A missing, repeated or moved
 //!   block is therefore detected as soon as it is read, not only at the end. `blocks_crc` is the

@@ -80,6 +80,12 @@ impl<R: ReadAt> Reader<R> {
         })
     }
 
+    /// Like [`Reader::open`] for all of `src`, with the buffers of this reader.
+    pub(crate) fn reopen(mut self, src: R, len: u64, name: Arc<str>) -> Result<Self, Error> {
+        self.key.clear();
+        Ok(Self { stored: self.stored, raw: self.raw, key: self.key, ..Self::open(src, 0, len, name)? })
+    }
+
     /// The segment's totals according to its footer. They are verified once [`next`](Self::next) has returned `false`.
     pub fn summary(&self) -> Summary {
         self.footer.summary()

@@ -12,8 +12,8 @@ use super::{
 
 /// Writes one segment to `W`, from its current position on.
 ///
-/// Each block takes one or two large writes, so `W` needs no buffer of its own. The writer holds one raw and one
-/// compressed block (about 64 KiB each unless a record is larger) and one key.
+/// Each block takes two writes. The writer holds one raw and one compressed block (about 64 KiB each unless a record is
+/// larger) and one key.
 #[derive(Debug)]
 pub struct Writer<W: Write> {
     sink: W,
@@ -21,9 +21,10 @@ pub struct Writer<W: Write> {
     raw: Vec<u8>,
     /// Number of records in `raw`.
     records: u32,
-    /// A block as it is written: header, then compressed bytes.
+    /// The compressed block.
     packed: Vec<u8>,
-    table: Table,
+    /// Created for the first block that is worth compressing.
+    table: Option<Table>,
     effort: Effort,
     /// Number of blocks to store uncompressed before compression is tried again.
     pass_over: u32,
@@ -36,15 +37,16 @@ pub struct Writer<W: Write> {
 enum Effort {
     /// A sixteenth, for segments that cross a network.
     Always,
-    /// A half, for segments that stay on this machine, whose disk is about as fast as LZ4. After a block that shrinks
-    /// less, the next ones are stored without trying.
+    /// A half, for segments that stay on this machine, whose disk is about as fast as LZ4.
     Local,
     /// No block is compressed.
     Never,
 }
 
-/// Number of blocks that a local segment stores uncompressed after a block that compressed poorly.
+/// Number of blocks that are stored uncompressed, without trying, after a block that compressed poorly.
 const PASS_OVER: u32 = 15;
+/// Smaller blocks are not compressed, in bytes: LZ4 finds few matches in them, and clears a table of 8 KiB for each.
+const MIN_COMPRESSED: usize = 4 << 10;
 
 impl<W: Write> Writer<W> {
     /// Starts a segment; nothing is written before the first block is full.
@@ -68,7 +70,7 @@ impl<W: Write> Writer<W> {
             raw: Vec::new(),
             records: 0,
             packed: Vec::new(),
-            table: Table::default(),
+            table: None,
             effort,
             pass_over: 0,
             last_key: Vec::new(),
@@ -101,6 +103,7 @@ impl<W: Write> Writer<W> {
     /// because it may read beyond the end of a key. After an error the writer is unusable.
     pub(crate) fn push_framed(&mut self, mut bytes: &[u8]) -> io::Result<()> {
         let torn = || io::Error::other("a key-value pair is incomplete; report this as a bug");
+        self.raw.reserve(bytes.len().min(BLOCK_TARGET - self.raw.len().min(BLOCK_TARGET)));
         let last_key = std::mem::take(&mut self.last_key);
         // The key before, with the bytes after it, and its length.
         let (mut before, mut before_len) = (&last_key[..], last_key.len());
@@ -152,25 +155,26 @@ impl<W: Write> Writer<W> {
         record <= BLOCK_TARGET.saturating_sub(self.raw.len())
     }
 
-    /// Compresses the open block into `packed`, after space for a header. Returns the compressed length, or `None` if
-    /// the block is better stored as it is.
+    /// Compresses the open block into `packed`. Returns the compressed length, or `None` if the block is better stored as
+    /// it is.
     fn compress(&mut self) -> io::Result<Option<usize>> {
         let raw_len = self.raw.len();
-        fit(&mut self.packed, HEADER_LEN + get_maximum_output_size(raw_len))?;
+        let saved = match self.effort {
+            _ if raw_len < MIN_COMPRESSED => return Ok(None),
+            Effort::Always => raw_len.div_ceil(16),
+            Effort::Local => raw_len.div_ceil(2),
+            Effort::Never => return Ok(None),
+        };
         if self.pass_over > 0 {
             self.pass_over -= 1;
             return Ok(None);
         }
-        let (saved, pass_over) = match self.effort {
-            Effort::Always => (raw_len.div_ceil(16), 0),
-            Effort::Local => (raw_len.div_ceil(2), PASS_OVER),
-            Effort::Never => return Ok(None),
-        };
-        let packed_len = self.table.compress(&self.raw, &mut self.packed[HEADER_LEN..])?;
+        fit(&mut self.packed, get_maximum_output_size(raw_len))?;
+        let packed_len = self.table.get_or_insert_default().compress(&self.raw, &mut self.packed)?;
         if packed_len + saved <= raw_len {
             return Ok(Some(packed_len));
         }
-        self.pass_over = pass_over;
+        self.pass_over = PASS_OVER;
         Ok(None)
     }
 
@@ -185,23 +189,20 @@ impl<W: Write> Writer<W> {
         let stored_len = packed_len.unwrap_or(raw_len);
         let header = Header { raw_len, stored_len, compressed, records: self.records };
 
-        let (head, body) = self.packed.split_at_mut(HEADER_LEN);
-        let stored = if compressed { &body[..stored_len] } else { &self.raw[..] };
+        let stored = if compressed { &self.packed[..stored_len] } else { &self.raw[..] };
+        let mut head = [0; HEADER_LEN];
         head[..FIELDS_LEN].copy_from_slice(&header.encode());
         let crc = block_crc(self.totals.blocks_crc, &head[..FIELDS_LEN], stored);
         head[FIELDS_LEN..].copy_from_slice(&crc.to_le_bytes());
-
-        if compressed {
-            self.sink.write_all(&self.packed[..HEADER_LEN + stored_len])?;
-        } else {
-            self.sink.write_all(head)?;
-            self.sink.write_all(stored)?;
-        }
+        self.sink.write_all(&head)?;
+        self.sink.write_all(stored)?;
         self.totals.add_block(stored_len, crc);
         self.records = 0;
         trim(&mut self.raw);
         trim(&mut self.last_key);
         self.raw.clear();
+        self.packed.truncate(get_maximum_output_size(BLOCK_TARGET));
+        trim(&mut self.packed);
         Ok(())
     }
 }

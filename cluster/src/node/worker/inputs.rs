@@ -1,0 +1,231 @@
+//! The inputs of an attempt. Files of a store on this machine are read in place. Of objects in a bucket, the worker fetches
+//! only the bytes that the attempt reads.
+//!
+//! The engine cannot wait for the store, and only it knows which bytes it needs. So it runs with the bytes that are there.
+//! If it asks for others, its result is dropped, they are fetched, and it runs again. It asks before it maps a record.
+//!
+//! Records go through the cache on disk. If the disk is too small for those of all slots, they may take half of the task's
+//! memory instead.
+
+use std::collections::BTreeMap;
+use std::io::{self, Read as _};
+use std::ops::Range;
+use std::path::PathBuf;
+use std::sync::atomic::{AtomicU64, Ordering::Relaxed};
+use std::sync::{Arc, Mutex};
+
+use futures_util::stream::{self, StreamExt as _, TryStreamExt as _};
+use gristmill_engine::knob;
+use gristmill_engine::scratch::{Mapping, Slice, map_file, read_file};
+use gristmill_engine::sync::lock;
+use gristmill_engine::task::{self, Objects, Ranges};
+use gristmill_proto::internal::v1 as wire;
+
+use super::Options;
+use crate::node::cache::Cache;
+use crate::node::env::Env;
+use crate::node::objects;
+use crate::store::{Error, Name, Store as _};
+
+/// Maximum ranges that are fetched, or inputs that are checked, at the same time.
+const MAX_FETCHES: usize = 32;
+/// Bytes that only tell where records are stay in memory up to this many. Further ones go through the cache.
+const MAX_PEEKED: u64 = 48 << 20;
+
+/// The inputs of one attempt. Clones share the fetched bytes.
+#[derive(Clone)]
+pub(super) struct Inputs(Arc<BTreeMap<u32, Place>>);
+
+enum Place {
+    File(PathBuf, wire::PlannedObject),
+    Remote(Arc<Remote>),
+}
+
+/// An object in a bucket.
+struct Remote {
+    object: wire::PlannedObject,
+    /// The fetched ranges by their starts. None contains another.
+    fetched: Mutex<BTreeMap<u64, Arc<dyn Mapping>>>,
+    /// Start and end of the ranges that the engine has missed, and whether they belong into the cache.
+    wanted: Mutex<BTreeMap<(u64, u64), bool>>,
+    /// Bytes that were fetched into memory.
+    memory: AtomicU64,
+}
+
+impl Remote {
+    fn new(object: wire::PlannedObject) -> Self {
+        let (fetched, wanted, memory) = Default::default();
+        Self { object, fetched, wanted, memory }
+    }
+
+    fn find(&self, range: &Range<u64>) -> Option<Slice> {
+        if range.is_empty() {
+            return Slice::new(Arc::new(Vec::new()), 0, 0);
+        }
+        let fetched = lock(&self.fetched);
+        let (start, bytes) = fetched.range(..=range.start).next_back()?;
+        Slice::new(bytes.clone(), range.start - start, range.end - range.start)
+    }
+
+    fn get(&self, range: Range<u64>, is_cached: bool) -> io::Result<Slice> {
+        if range.end > self.object.size {
+            return Err(io::ErrorKind::UnexpectedEof.into());
+        }
+        self.find(&range).ok_or_else(|| {
+            *lock(&self.wanted).entry((range.start, range.end)).or_default() |= is_cached;
+            io::Error::other("these bytes were not fetched yet")
+        })
+    }
+
+    /// Fetches a range through the cache, or without one into memory.
+    async fn fetch<E: Env>(&self, env: &E, cache: Option<&Cache<E::Rt>>, range: Range<u64>) -> Result<(), Error> {
+        let bytes = match cache {
+            Some(cache) => cache.get(env, &self.object, range.clone()).await?,
+            None => {
+                self.memory.fetch_add(range.end - range.start, Relaxed);
+                Arc::new(objects::planned_range(env, &self.object, range.clone()).try_concat().await?)
+            }
+        };
+        if self.find(&range).is_none() {
+            let mut fetched = lock(&self.fetched);
+            let is_within = |start: &u64, other: &mut Arc<dyn Mapping>| start + other.bytes().len() as u64 <= range.end;
+            fetched.extract_if(range.clone(), is_within).for_each(drop);
+            fetched.insert(range.start, bytes);
+        }
+        Ok(())
+    }
+}
+
+impl Drop for Remote {
+    /// The cache keeps its ranges mapped. Their pages would count as the worker's memory.
+    fn drop(&mut self) {
+        lock(&self.fetched).values().for_each(|bytes| bytes.release(0..bytes.bytes().len()));
+    }
+}
+
+impl Ranges for Remote {
+    fn peek(&self, range: Range<u64>) -> io::Result<Slice> {
+        self.get(range, false)
+    }
+
+    fn map(&self, range: Range<u64>) -> io::Result<Slice> {
+        self.get(range, true)
+    }
+}
+
+impl Inputs {
+    /// The planned objects with these numbers. Nothing is fetched yet.
+    pub(super) fn new<E: Env>(
+        env: &E,
+        plan: &wire::PlanFile,
+        numbers: impl Iterator<Item = u32>,
+    ) -> Result<Self, Error> {
+        let mut places = BTreeMap::new();
+        for (number, object) in numbers.filter_map(|number| Some((number, plan.objects.get(number as usize)?.clone())))
+        {
+            let place = match env.store().local_path(&Name::new(object.name.as_str())?) {
+                Some(path) => Place::File(path, object),
+                None => Place::Remote(Arc::new(Remote::new(object))),
+            };
+            places.insert(number, place);
+        }
+        Ok(Self(Arc::new(places)))
+    }
+
+    fn remotes(&self) -> impl Iterator<Item = &Arc<Remote>> {
+        self.0.values().filter_map(|place| if let Place::Remote(remote) = place { Some(remote) } else { None })
+    }
+
+    /// Asks for the objects that a map task is known to need whole, and for those that the cache has whole. The empty range
+    /// stands for a part of a table to look up.
+    pub(super) fn want_whole<E: Env>(&self, cache: &Cache<E::Rt>, ranges: &[task::Range]) {
+        for range in ranges {
+            if let Some(Place::Remote(remote)) = self.0.get(&range.object)
+                && (range.end == 0 || range.end - range.start == remote.object.size || cache.has_whole(&remote.object))
+            {
+                drop(Ranges::map(&**remote, 0..remote.object.size));
+            }
+        }
+    }
+
+    /// Bytes that can be read without a fetch.
+    pub(super) fn bytes(&self) -> u64 {
+        let size = |place: &Place| match place {
+            Place::File(_, object) => object.size,
+            Place::Remote(remote) => lock(&remote.fetched).values().map(|bytes| bytes.bytes().len() as u64).sum(),
+        };
+        self.0.values().map(size).sum()
+    }
+
+    /// Bytes of fetched ranges that are in memory.
+    pub(super) fn memory(&self) -> u64 {
+        self.remotes().map(|remote| remote.memory.load(Relaxed)).sum()
+    }
+
+    /// Fetches the ranges that were asked for. Returns whether there were any.
+    pub(super) async fn fetch<E: Env>(&self, env: &E, cache: &Cache<E::Rt>, worker: &Options) -> Result<bool, Error> {
+        let take = |remote: &'_ Arc<Remote>| Vec::from_iter(std::mem::take(&mut *lock(&remote.wanted)));
+        let wanted =
+            Vec::from_iter(self.remotes().flat_map(|remote| take(remote).into_iter().map(move |of| (remote, of))));
+        if wanted.is_empty() {
+            return Ok(false);
+        }
+        let bytes: u64 = wanted.iter().map(|(_, ((start, end), _))| end - start).sum();
+        let is_disk_short = bytes.saturating_mul(worker.slots.into()) > cache.disk_share(env).await;
+        let most = if is_disk_short { u64::MAX } else { knob!(MAX_PEEKED, 0, 4096) };
+        let mut room = most.min(worker.task_memory / 2).saturating_sub(self.memory());
+        let fetches = wanted.into_iter().map(|(remote, ((start, end), is_cached))| {
+            let left = room.checked_sub(end - start).filter(|_| is_disk_short || !is_cached);
+            room = left.unwrap_or(room);
+            remote.fetch(env, left.is_none().then_some(cache), start..end)
+        });
+        let fetches = stream::iter(Vec::from_iter(fetches)).buffer_unordered(knob!(MAX_FETCHES, 1, 2));
+        fetches.try_collect::<()>().await.map(|()| true)
+    }
+
+    /// Fails if a file has changed since the job was planned. Fetched bytes are always of the planned version.
+    pub(super) async fn check_files<E: Env>(&self, env: &E) -> Result<(), Error> {
+        let files =
+            self.0.values().filter_map(|place| if let Place::File(_, object) = place { Some(object) } else { None });
+        unchanged(env, files.collect()).await
+    }
+
+    /// Fails if any input has changed. Call it after reading, because a concurrent write may have mixed two versions of a
+    /// file.
+    pub(super) async fn check_all<E: Env>(&self, env: &E) -> Result<(), Error> {
+        let all = self.0.values().map(|place| match place {
+            Place::File(_, object) => object,
+            Place::Remote(remote) => &remote.object,
+        });
+        unchanged(env, all.collect()).await
+    }
+}
+
+async fn unchanged<E: Env>(env: &E, all: Vec<&wire::PlannedObject>) -> Result<(), Error> {
+    let checks = Vec::from_iter(all.into_iter().map(|object| objects::unchanged(env, object)));
+    stream::iter(checks).buffer_unordered(knob!(MAX_FETCHES, 1, 2)).try_collect().await
+}
+
+impl Objects for Inputs {
+    fn map(&self, number: u32) -> io::Result<Arc<dyn Mapping>> {
+        match self.0.get(&number) {
+            Some(Place::File(path, _)) => map_file(path),
+            Some(Place::Remote(remote)) => Ok(Arc::new(Ranges::map(&**remote, 0..remote.object.size)?)),
+            None => Err(io::ErrorKind::NotFound.into()),
+        }
+    }
+
+    fn read_at(&self, number: u32, buf: &mut [u8], offset: u64) -> io::Result<usize> {
+        match self.0.get(&number) {
+            Some(Place::File(path, _)) => read_file(path, buf, offset),
+            _ => self.map(number)?.bytes().get(offset as usize..).unwrap_or_default().read(buf),
+        }
+    }
+
+    fn ranges(&self, number: u32) -> Option<Arc<dyn Ranges>> {
+        match self.0.get(&number)? {
+            Place::Remote(remote) if remote.find(&(0..remote.object.size)).is_none() => Some(remote.clone()),
+            _ => None,
+        }
+    }
+}

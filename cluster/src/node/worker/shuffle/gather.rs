@@ -1,0 +1,346 @@
+//! A reducer gathers its segments. It follows the leader's list of finished maps, asks each worker for all that it has,
+//! several workers at a time, and checks each segment against the digest that its map computed.
+//!
+//! A segment that is damaged or cannot be fetched is reported as missing. The leader then sends another location, or has
+//! the map run again. Segments on the reducer's own worker are read in place.
+
+use std::collections::{BTreeMap, VecDeque};
+use std::sync::Arc;
+use std::sync::atomic::Ordering::Relaxed;
+use std::time::Duration;
+
+use futures_util::{StreamExt as _, stream};
+use gristmill_engine::knob;
+use gristmill_engine::mem::digest::{Digest, Digester};
+use gristmill_engine::scratch::{self, Mapping as _, Slice};
+use gristmill_engine::task::{Segment, SegmentBytes};
+use gristmill_proto::internal::v1 as wire;
+use gristmill_proto::internal::v1::failure::Cause;
+use gristmill_raft::runtime::AsyncRuntime;
+use prost::Message as _;
+
+use super::lanes::{Lane, Lanes};
+use super::serve::MAX_SEGMENTS;
+use crate::control::limits::FETCHED_PPM;
+use crate::node::env::{Env, Note};
+use crate::node::paths;
+use crate::node::rpc::{CallError, Method, Net as _};
+use crate::node::worker::Inner;
+use crate::node::worker::attempt::{failure, of_scratch};
+use crate::node::worker::attempt_table::{Controls, Source};
+
+/// Maximum segments fetched from the store in one batch. Each takes three calls.
+const MAX_STORED_SEGMENTS: usize = 16;
+/// Maximum concurrent requests of a reducer, to workers and to the store.
+const MAX_REQUESTS: usize = 4;
+/// Fetched segments may take 1/8 of a task's memory.
+const IN_MEMORY: u64 = 8;
+/// Maximum time without data from a worker before the fetch fails.
+const STALL_TIMEOUT: Duration = Duration::from_secs(10);
+/// Failed requests to a worker after which its segments are reported as missing.
+const MAX_FAILURES: u32 = 3;
+/// Interval at which a reducer checks for more segments if no signal wakes it.
+const CHECK_INTERVAL: Duration = Duration::from_millis(500);
+
+/// The location of a segment that matches its digest.
+pub(super) enum Kept {
+    Copied {
+        lane: usize,
+        offset: u64,
+        len: u64,
+    },
+    /// In the file of its map.
+    InPlace(Slice),
+}
+
+impl Kept {
+    /// The bytes of a lane from `offset` on.
+    pub(super) fn since(lane: &Lane, offset: u64) -> Self {
+        Self::Copied { lane: lane.number, offset, len: lane.len() - offset }
+    }
+}
+
+/// Result of one fetch.
+#[derive(Default)]
+pub(super) struct Fetched {
+    /// The first of the requested segments. `None`: missing or damaged.
+    pub(super) segments: Vec<Option<Kept>>,
+    /// Why the others were not fetched.
+    pub(super) trouble: Option<String>,
+}
+
+impl<E: Env> Inner<E> {
+    pub(super) fn lanes(&self, task: &wire::Task) -> Lanes {
+        Lanes::new(&paths::attempt(task), knob!(self.options.task_memory / IN_MEMORY, 0, 4096))
+    }
+
+    /// Fetches all segments of a part, in the order of the maps. Waits for maps that have not finished.
+    pub(in crate::node::worker) async fn gather(
+        &self,
+        (assignment, task): (&wire::Assignment, &wire::Task),
+        controls: &Controls,
+    ) -> Result<Vec<Segment>, wire::Failure> {
+        let mut has_segments = self.has_segments.listen();
+        let mut have = Vec::from_iter((0..assignment.maps).map(|_| None::<(Kept, Arc<Source>)>));
+        let (lanes, mut left, mut tries) = (self.lanes(task), have.len(), BTreeMap::new());
+        while left > 0 {
+            let wanted = self.attempts().wanted(task, |map| have.get(map as usize).is_some_and(Option::is_none));
+            if wanted.is_empty() {
+                E::Rt::select2(has_segments.wait(), E::Rt::sleep(CHECK_INTERVAL)).await;
+                continue;
+            }
+            let lanes = &lanes;
+            let fetches =
+                Vec::from_iter(requests(wanted, task.partition).into_iter().map(|(source, maps)| async move {
+                    let fetched = self.fetch((assignment.cluster, task), &source, &maps, lanes).await;
+                    (source, maps, fetched)
+                }));
+            let (mut running, mut pause) = (stream::iter(fetches).buffer_unordered(knob!(MAX_REQUESTS, 1, 2)), false);
+            while let Some((source, maps, fetched)) = running.next().await {
+                let Fetched { segments, trouble } = fetched.map_err(of_scratch)?;
+                let mut missing = Vec::new();
+                let unanswered = &maps[segments.len()..];
+                for (map, segment) in maps.iter().zip(segments) {
+                    left -= usize::from(segment.is_some());
+                    missing.extend(segment.is_none().then_some(*map));
+                    have[map.map as usize] = segment.map(|kept| (kept, source.clone()));
+                }
+                pause |= trouble.is_some() || !missing.is_empty();
+                if let Some(what) = trouble {
+                    controls.log.append(self.env.wall_ms(), &what);
+                    self.env.note(Note::Trouble { what });
+                    let tries: &mut u32 = tries.entry(source.incarnation).or_default();
+                    *tries += 1;
+                    missing.extend(if tries.is_multiple_of(MAX_FAILURES) { unanswered } else { &[] });
+                }
+                self.missed(task, &missing);
+            }
+            let done = (have.len() - left) as u64 * u64::from(FETCHED_PPM) / have.len() as u64;
+            controls.progress.fetch_max((done as u32).max(1), Relaxed);
+            if pause {
+                E::Rt::sleep(CHECK_INTERVAL).await;
+            }
+        }
+        controls.fetched.store(true, Relaxed);
+        let named = have.into_iter().flatten().enumerate().map(|(map, (kept, source))| {
+            let from = if source.is_store() { "the store" } else { &source.address };
+            (format!("segment {} of map {map} from {from}", task.partition), kept)
+        });
+        self.segments(lanes, named).await
+    }
+
+    /// Makes fetched segments readable.
+    pub(super) async fn segments(
+        &self,
+        lanes: Lanes,
+        named: impl Iterator<Item = (String, Kept)>,
+    ) -> Result<Vec<Segment>, wire::Failure> {
+        let lanes = lanes.map(&self.env).await.map_err(of_scratch)?;
+        let segment = |(name, kept): (String, Kept)| {
+            let bytes = match kept {
+                Kept::Copied { lane, offset, len } => {
+                    lanes.get(&lane).and_then(|all| Slice::new(all.clone(), offset, len))
+                }
+                Kept::InPlace(bytes) => Some(bytes),
+            };
+            let lost = || failure(Cause::Worker, format!("{name} was fetched, but is missing on this worker's disk"));
+            Ok(Segment { bytes: SegmentBytes::Mapped(bytes.ok_or_else(lost)?), name, digest: None })
+        };
+        named.map(segment).collect()
+    }
+
+    fn missed(&self, task: &wire::Task, maps: &[wire::FinishedMap]) {
+        if !maps.is_empty() {
+            let mut attempts = self.attempts();
+            maps.iter().for_each(|map| attempts.missed(task.job, task.epoch, *map));
+            drop(attempts);
+            self.has_report.raise();
+        }
+    }
+
+    async fn fetch(
+        &self,
+        (cluster, task): (u64, &wire::Task),
+        source: &Source,
+        maps: &[wire::FinishedMap],
+        lanes: &Lanes,
+    ) -> Result<Fetched, scratch::Error> {
+        if source.incarnation == self.attempts().incarnation() && !source.is_store() {
+            return Ok(self.in_place(task, maps.to_vec()).await);
+        }
+        let mut lane = lanes.take();
+        let fetched = match source.is_store() {
+            true => self.fetch_stored((cluster, task), maps, (lanes, &mut lane)).await,
+            false => self.fetch_from((cluster, task), source, maps, (lanes, &mut lane)).await,
+        };
+        lanes.put(lane);
+        fetched
+    }
+
+    async fn in_place(&self, task: &wire::Task, maps: Vec<wire::FinishedMap>) -> Fetched {
+        let (files, job, part) = (self.map_files.clone(), task.job, task.partition);
+        let checked = move |map| {
+            let (bytes, digest) = files.segment(job, map, part)?;
+            (Digest::of(bytes.bytes()) == digest).then_some(Kept::InPlace(bytes))
+        };
+        match self.env.blocking(move || maps.into_iter().map(checked).collect()).await {
+            Some(segments) => Fetched { segments, trouble: None },
+            None => Fetched { segments: Vec::new(), trouble: Some("reading a segment panicked".into()) },
+        }
+    }
+
+    async fn fetch_from(
+        &self,
+        (cluster, task): (u64, &wire::Task),
+        Source { address, incarnation }: &Source,
+        maps: &[wire::FinishedMap],
+        (lanes, lane): (&Lanes, &mut Lane),
+    ) -> Result<Fetched, scratch::Error> {
+        let (job, part, incarnation) = (task.job, task.partition, *incarnation);
+        let request = wire::FetchRequest { job, part, maps: maps.to_vec(), cluster, incarnation }.encode_to_vec();
+        let mut answers = self.env.net().fetch(address, Method::Fetch, request.into(), STALL_TIMEOUT);
+        let mut receiver = Receiver::new(lane.number, lane.len(), maps.len());
+        let failed = loop {
+            let decode = |bytes| wire::SegmentPiece::decode(bytes).map_err(|e| CallError::Unknown(e.to_string()));
+            match answers.next().await.map(|answer| answer.and_then(decode)) {
+                Some(Ok(piece)) if receiver.take(&piece).is_some() => {
+                    lanes.write(&self.env, lane, piece.content).await?
+                }
+                Some(Ok(_)) => break Some("the answer does not fit the request".into()),
+                Some(Err(e)) => break Some(e.to_string()),
+                None => break (receiver.segments.len() < maps.len()).then(|| "the answer is incomplete".into()),
+            }
+        };
+        let trouble = failed.map(|why: String| format!("fetching segments from {address} failed: {why}"));
+        Ok(Fetched { segments: receiver.segments, trouble })
+    }
+}
+
+/// Divides the wanted segments into requests. The reducer of each part begins with another worker.
+fn requests(
+    mut wanted: Vec<(Arc<Source>, Vec<wire::FinishedMap>)>,
+    part: u32,
+) -> Vec<(Arc<Source>, Vec<wire::FinishedMap>)> {
+    let first = part as usize % wanted.len().max(1);
+    wanted.rotate_left(first);
+    let mut requests = Vec::new();
+    for (source, maps) in wanted {
+        let most = if source.is_store() { knob!(MAX_STORED_SEGMENTS, 1, 2) } else { knob!(MAX_SEGMENTS, 1, 3) };
+        requests.extend(maps.chunks(most).map(|maps| (source.clone(), maps.to_vec())));
+    }
+    requests
+}
+
+/// Finds the segments in the pieces of an answer, and checks them.
+struct Receiver {
+    lane: usize,
+    /// Offset in the lane of the segment that is not complete yet.
+    offset: u64,
+    requested: usize,
+    /// The complete segments. `None`: missing or damaged.
+    segments: Vec<Option<Kept>>,
+    /// Length and digest of the segments that were announced and are not complete.
+    announced: VecDeque<(u64, Digest)>,
+    /// The start of the first of them, if earlier pieces had it.
+    begun: Option<Digester>,
+}
+
+impl Receiver {
+    fn new(lane: usize, offset: u64, requested: usize) -> Self {
+        let (announced, begun) = Default::default();
+        Self { lane, offset, requested, segments: Vec::with_capacity(requested), announced, begun }
+    }
+
+    /// Takes the next piece, whose content the caller appends to the lane. `None` if it does not fit the request.
+    fn take(&mut self, piece: &wire::SegmentPiece) -> Option<()> {
+        let (digests, []) = piece.digests.as_chunks() else { return None };
+        self.announced.extend(piece.lengths.iter().copied().zip(digests.iter().copied().map(Digest)));
+        let mut rest = &piece.content[..];
+        let had = self.begun.as_ref().map_or(0, Digester::bytes);
+        let expected = self.announced.iter().try_fold(0, |sum: u64, (len, _)| sum.checked_add(*len))? - had;
+        let is_requested = self.segments.len() + self.announced.len() <= self.requested;
+        if digests.len() != piece.lengths.len() || rest.len() as u64 > expected || !is_requested {
+            return None;
+        }
+        while let Some((len, digest)) = self.announced.front().copied() {
+            let left = len - self.begun.as_ref().map_or(0, Digester::bytes);
+            let Some((end, after)) = rest.split_at_checked(usize::try_from(left).unwrap_or(usize::MAX)) else {
+                self.begun.get_or_insert_default().update(rest);
+                break;
+            };
+            let found = self.begun.take().map_or_else(
+                || Digest::of(end),
+                |mut begun| {
+                    begun.update(end);
+                    begun.finish()
+                },
+            );
+            let kept = Kept::Copied { lane: self.lane, offset: self.offset, len };
+            self.segments.push((len > 0 && found == digest).then_some(kept));
+            self.announced.pop_front();
+            (self.offset, rest) = (self.offset + len, after);
+        }
+        Some(())
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use gristmill_engine::scratch::Memory;
+    use proptest::prelude::*;
+
+    use super::super::MapFiles;
+    use super::super::map_files::tests::{finished, write};
+    use super::super::serve::Pieces;
+    use super::*;
+
+    /// The pieces of part 0 of this many maps.
+    fn pieces(scratch: Memory, maps: usize, size: usize) -> Vec<wire::SegmentPiece> {
+        let request =
+            wire::FetchRequest { job: 7, maps: (0..maps as u32).map(finished).collect(), ..Default::default() };
+        let mut pieces = Pieces::new(Arc::new(MapFiles::new(Arc::new(scratch))), request);
+        std::iter::from_fn(|| (!pieces.is_over()).then(|| pieces.next(size))).collect()
+    }
+
+    /// The segments that a receiver accepts.
+    fn received(pieces: &[wire::SegmentPiece], maps: usize) -> Vec<Option<Vec<u8>>> {
+        let (mut receiver, mut lane) = (Receiver::new(0, 3, maps), vec![0; 3]);
+        pieces.iter().take_while(|piece| receiver.take(piece).is_some()).for_each(|piece| lane.extend(&piece.content));
+        let bytes = |kept| match kept {
+            Kept::Copied { offset, len, .. } => lane[offset as usize..][..len as usize].to_vec(),
+            Kept::InPlace(_) => unreachable!(),
+        };
+        receiver.segments.into_iter().map(|kept| kept.map(bytes)).collect()
+    }
+
+    #[test]
+    fn thousands_of_small_segments_take_one_request_and_one_piece() {
+        let scratch = Memory::default();
+        (0..5000).for_each(|map| drop(write(&scratch, map, &[10])));
+        let source = Arc::new(Source { address: "w".into(), incarnation: 1 });
+        assert_eq!(requests(vec![(source, (0..5000).map(finished).collect())], 0).len(), 1);
+        assert_eq!(pieces(scratch, 5000, 1 << 20).len(), 1);
+    }
+
+    proptest! {
+        #[test]
+        fn a_reducer_accepts_exactly_the_segments_that_arrive_whole(
+            values in prop::collection::vec(prop::option::of(0usize..300), 1..8), size in 1usize..600,
+            (number, byte) in any::<(prop::sample::Index, prop::sample::Index)>(),
+        ) {
+            let scratch = Memory::default();
+            let segment = |(map, len): (u32, &Option<usize>)| len.map(|len| write(&scratch, map, &[len]).remove(0));
+            let want = Vec::from_iter((0..).zip(&values).map(segment));
+            let mut pieces = pieces(scratch, values.len(), size);
+            prop_assert!(pieces.iter().all(|piece| piece.content.len() <= size));
+            prop_assert_eq!(&received(&pieces, values.len()), &want);
+            let number = number.index(pieces.len());
+            let mut bytes = pieces[number].encode_to_vec();
+            *byte.get_mut(&mut bytes) ^= 1;
+            pieces[number] = wire::SegmentPiece::decode(&bytes[..]).unwrap_or_default();
+            for (got, want) in received(&pieces, values.len()).iter().zip(&want) {
+                prop_assert!(got.is_none() || got == want || pieces[number].lengths.is_empty());
+            }
+        }
+    }
+}

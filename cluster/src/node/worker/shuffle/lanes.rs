@@ -1,0 +1,84 @@
+//! Where a reducer keeps the segments that it has fetched: in memory while there is room, else on scratch.
+//!
+//! There is one lane for each concurrent fetch, not for each segment or request, to limit how many files are mapped at
+//! the end.
+
+use std::collections::BTreeMap;
+use std::sync::atomic::{AtomicU64, AtomicUsize, Ordering::Relaxed};
+use std::sync::{Arc, Mutex, PoisonError};
+
+use bytes::Bytes;
+use gristmill_engine::scratch::{self, Mapping};
+use gristmill_engine::sync::lock;
+
+use crate::node::env::Env;
+use crate::node::spool::Spool;
+
+/// The lanes of one attempt.
+pub(super) struct Lanes {
+    prefix: String,
+    /// Bytes of memory that are left for all lanes.
+    room: AtomicU64,
+    free: Mutex<Vec<Lane>>,
+    made: AtomicUsize,
+}
+
+/// Segments, one after the other.
+pub(super) struct Lane {
+    pub(super) number: usize,
+    /// All bytes, until there is a file.
+    memory: Vec<u8>,
+    file: Option<Spool>,
+}
+
+impl Lane {
+    pub(super) fn len(&self) -> u64 {
+        self.file.as_ref().map_or(self.memory.len() as u64, Spool::len)
+    }
+}
+
+impl Lanes {
+    /// Lanes whose files are among those of an attempt, and that may take `room` bytes of memory.
+    pub(super) fn new(attempt: &str, room: u64) -> Self {
+        let (free, made) = Default::default();
+        Self { prefix: format!("{attempt}fetched-"), room: room.into(), free, made }
+    }
+
+    /// Takes a lane that no other fetch writes to.
+    pub(super) fn take(&self) -> Lane {
+        let new = || Lane { number: self.made.fetch_add(1, Relaxed), memory: Vec::new(), file: None };
+        lock(&self.free).pop().unwrap_or_else(new)
+    }
+
+    pub(super) fn put(&self, lane: Lane) {
+        lock(&self.free).push(lane);
+    }
+
+    /// Appends bytes to a lane.
+    pub(super) async fn write<E: Env>(&self, env: &E, lane: &mut Lane, bytes: Bytes) -> Result<(), scratch::Error> {
+        if let Some(file) = &mut lane.file {
+            return file.write(env, bytes).await;
+        }
+        if self.room.fetch_update(Relaxed, Relaxed, |room| room.checked_sub(bytes.len() as u64)).is_ok() {
+            lane.memory.extend_from_slice(&bytes);
+            return Ok(());
+        }
+        let file = lane.file.insert(Spool::create(env, format!("{}{}", self.prefix, lane.number)).await?);
+        file.write(env, std::mem::take(&mut lane.memory).into()).await?;
+        self.room.fetch_add(file.len(), Relaxed);
+        file.write(env, bytes).await
+    }
+
+    /// The bytes of all lanes, by their numbers.
+    pub(super) async fn map<E: Env>(self, env: &E) -> Result<BTreeMap<usize, Arc<dyn Mapping>>, scratch::Error> {
+        let mut mapped = BTreeMap::new();
+        for Lane { number, memory, file } in self.free.into_inner().unwrap_or_else(PoisonError::into_inner) {
+            let bytes = match file {
+                Some(file) => file.map(env).await?,
+                None => Arc::new(memory),
+            };
+            mapped.insert(number, bytes);
+        }
+        Ok(mapped)
+    }
+}

@@ -1,0 +1,187 @@
+//! Joins the small segments of a reduce task into few runs.
+//!
+//! A job with thousands of map tasks gives each reducer thousands of segments of a few records. A merge would hold a
+//! reader for each, and take several passes over the disk. So one reader decodes neighbouring segments into a batch,
+//! which is sorted at once, stably, and becomes one run.
+
+use std::sync::Arc;
+
+use super::runs::{Bytes, Runs};
+use super::segment::{Reader, Writer};
+use crate::error::Error;
+use crate::knob;
+use crate::mem::prefetch::{TOUCHED, touch_starts};
+use crate::scratch;
+use crate::sort::radix::{Prefixed, Sorter, prefix_of};
+
+/// Segments up to this length, in bytes, are small: a merge would hold all of such a segment in memory.
+const SMALL: u64 = 64 << 10;
+/// Up to this many segments are merged as they are.
+const FEW: usize = 16;
+/// Bytes of a batch that is sorted within the processor's cache. Batches are larger, up to [`MAX_BYTES`], if there would
+/// be more than [`RUNS`].
+const CACHED_BYTES: u64 = 768 << 10;
+const MAX_BYTES: u64 = 16 << 20;
+const RUNS: u64 = 32;
+/// Bytes that a pair takes besides its key and value: its entry, and the sorter's two copies.
+const PAIR_BYTES: usize = 3 * size_of::<Entry>();
+
+/// A pair of a batch. Its value follows its key.
+#[derive(Clone, Copy)]
+struct Entry {
+    prefix: u64,
+    key: u32,
+    value: u32,
+    end: u32,
+}
+
+impl Prefixed for Entry {
+    fn prefix(&self) -> u64 {
+        self.prefix
+    }
+    fn set_prefix(&mut self, prefix: u64) {
+        self.prefix = prefix;
+    }
+}
+
+/// Adds the segments of a part to its runs, in the order of their map tasks.
+pub(crate) struct Batcher<'r> {
+    runs: &'r Runs,
+    /// Number of runs so far.
+    added: u64,
+    /// Segments up to this length are batched.
+    small: u64,
+    /// Bytes from which a batch is full.
+    full: usize,
+    /// Bytes of memory that are left for runs. Further runs go to scratch.
+    pub(crate) room: u64,
+    bytes: Vec<u8>,
+    entries: Vec<Entry>,
+    sorter: Sorter<Entry>,
+    reader: Option<Reader<Bytes>>,
+}
+
+impl<'r> Batcher<'r> {
+    /// For this many segments and bytes. Runs may take `room` bytes of memory, and a batch a quarter of that.
+    pub(crate) fn new(runs: &'r Runs, (segments, bytes): (usize, u64), room: u64) -> Self {
+        let small = if segments > knob!(FEW, 0, 2) { knob!(SMALL, input / 64) } else { 0 };
+        let full = (bytes / RUNS).clamp(CACHED_BYTES, MAX_BYTES).min(room / 4).max(4 << 10) as usize;
+        let (bytes, entries, sorter, reader) = Default::default();
+        Self { runs, added: 0, small, full, room, bytes, entries, sorter, reader }
+    }
+
+    /// Adds the next segment, which has `len` bytes.
+    pub(crate) fn add(&mut self, segment: Bytes, len: u64, name: Arc<str>) -> Result<(), Error> {
+        if len > self.small {
+            self.flush()?;
+            self.runs.add((self.added, 0), segment, (0, len), name);
+            self.added += 1;
+            return Ok(());
+        }
+        let mut reader = match self.reader.take() {
+            Some(reader) => reader.reopen(segment, len, name)?,
+            None => Reader::open(segment, 0, len, name)?,
+        };
+        while reader.next()? {
+            self.push(reader.key(), reader.value());
+            if self.bytes.len() + self.entries.len() * PAIR_BYTES >= self.full {
+                self.flush()?;
+            }
+        }
+        self.reader = Some(reader);
+        Ok(())
+    }
+
+    #[inline]
+    fn push(&mut self, key: &[u8], value: &[u8]) {
+        // Offsets fit 32 bits: a batch ends with the first pair beyond `MAX_BYTES`, and a pair has at most 1 GiB.
+        let at = self.bytes.len();
+        let [start, middle, end] = [at, at + key.len(), at + key.len() + value.len()].map(|offset| offset as u32);
+        self.entries.push(Entry { prefix: prefix_of(key), key: start, value: middle, end });
+        self.bytes.extend_from_slice(key);
+        self.bytes.extend_from_slice(value);
+    }
+
+    /// Turns the batch into a run. Call it after the last segment.
+    pub(crate) fn flush(&mut self) -> Result<(), Error> {
+        if self.entries.is_empty() {
+            return Ok(());
+        }
+        let (order, bytes) = ((self.added, 0), &self.bytes);
+        let key = |entry: &Entry| &bytes[entry.key as usize..entry.value as usize];
+        let sorted = self.sorter.sort(&[&self.entries], &|entry: &Entry| -> *const [u8] { key(entry) }, 0);
+        let touched = |some: &&[Entry]| touch_starts(some.iter().map(|of| &bytes[of.key as usize..of.end as usize]));
+        let entries = sorted.chunks(TOUCHED).inspect(touched).flatten();
+        let mut pairs = entries.map(|entry| (key(entry), &bytes[entry.value as usize..entry.end as usize]));
+        let size = bytes.len() + 4 * self.entries.len();
+        if size as u64 <= self.room {
+            let mut run = Writer::plain(Vec::with_capacity(size));
+            let written = pairs.try_for_each(|(key, value)| run.push(key, value)).and_then(|()| run.finish());
+            let (run, summary) = written.map_err(scratch::Error::at("write a run in", "memory"))?;
+            self.room = self.room.saturating_sub(summary.bytes);
+            self.runs.add(order, Arc::new(run), (0, summary.bytes), "a run in memory".into());
+        } else {
+            let mut run = self.runs.create(order)?;
+            pairs.try_for_each(|(key, value)| run.push(0, key, value))?;
+            run.finish()?;
+        }
+        self.added += 1;
+        self.bytes.clear();
+        self.entries.clear();
+        Ok(())
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use proptest::prelude::*;
+
+    use super::*;
+
+    type Pair = (Vec<u8>, Vec<u8>);
+
+    /// The merged pairs of these segments, the number of runs, and how many of them went to scratch.
+    fn merged(segments: &[Vec<Pair>], room: u64) -> (Vec<Pair>, u64, u64) {
+        let runs = Runs::new(Arc::new(scratch::Memory::default()), 1);
+        let mut batcher = Batcher::new(&runs, (segments.len(), 0), room);
+        for pairs in segments {
+            let mut writer = Writer::plain(Vec::new());
+            pairs.iter().for_each(|(key, value)| writer.push(key, value).unwrap());
+            let (bytes, summary) = writer.finish().unwrap();
+            batcher.add(Arc::new(bytes), summary.bytes, "segment".into()).unwrap();
+        }
+        batcher.flush().unwrap();
+        runs.reduce_to_fan_in(usize::MAX, &|| false).unwrap();
+        let (mut merge, mut all) = (runs.merge(0).unwrap(), Vec::new());
+        while merge.advance().unwrap() {
+            all.push((merge.key().to_vec(), merge.value().to_vec()));
+        }
+        (all, batcher.added, runs.spilled().0)
+    }
+
+    #[test]
+    fn thousands_of_small_segments_become_one_run_in_memory() {
+        let segments = Vec::from_iter((0..5000u32).map(|n| vec![(vec![n as u8], n.to_be_bytes().to_vec())]));
+        let (pairs, runs, spilled) = merged(&segments, 64 << 20);
+        assert_eq!((pairs.len(), runs, spilled), (5000, 1, 0));
+    }
+
+    proptest! {
+        #[test]
+        fn batches_keep_the_order_of_a_stable_sort(
+            keys in prop::collection::vec(prop::collection::vec("(a{9})?[ab\0]{0,3}", 0..40), 0..60),
+            large in 0usize..60, room in prop_oneof![Just(0), Just(20_000), Just(u64::MAX)],
+        ) {
+            let segment = |(n, mut keys): (usize, Vec<String>)| {
+                keys.sort();
+                let padding = if n == large { SMALL as usize } else { 0 };
+                let value = |i: usize| [vec![n as u8, i as u8], vec![0; padding]].concat();
+                Vec::from_iter(keys.into_iter().enumerate().map(|(i, key)| (key.into_bytes(), value(i))))
+            };
+            let segments = Vec::from_iter(keys.into_iter().enumerate().map(segment));
+            let mut want = segments.concat();
+            want.sort_by(|a, b| a.0.cmp(&b.0));
+            prop_assert!(merged(&segments, room).0 == want);
+        }
+    }
+}

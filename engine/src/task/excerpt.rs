@@ -1,0 +1,151 @@
+//! The bytes that a map task needs of an object that is not on its machine: the first bytes, which tell how the object is
+//! read, and the records or row groups that begin in the task's range.
+//!
+//! The engine does not wait for a network. A read of bytes that are not there fails, the worker fetches them, and begins
+//! the task again. So all bytes are asked for here, before the task maps a record.
+
+use std::io;
+use std::ops::Range;
+use std::sync::Arc;
+
+use crate::codec::HEAD;
+use crate::format::Format;
+use crate::format::csv::LONGEST_CELL;
+use crate::format::window::Window;
+use crate::knob;
+use crate::row::ReadAt;
+use crate::row::parquet::Reader;
+use crate::scratch::{Mapping as _, Slice};
+
+/// Bytes on each side of a border in which its record is searched first. Each further search covers 16 times as many.
+const MARGIN: u64 = 4 << 10;
+/// Like [`MARGIN`], for CSV: a little more than is scanned first, and than is scanned in a file without quotes.
+const CSV_MARGINS: [u64; 2] = [68 << 10, LONGEST_CELL as u64 + MARGIN];
+/// Column chunks of Parquet that are at most this many bytes apart are fetched as one range.
+const MAX_GAP: u64 = 16 << 10;
+
+/// An object of which only ranges are on this machine.
+///
+/// Both methods fail for bytes that were not fetched. The caller of the task then fetches them, and runs it again.
+pub trait Ranges: Send + Sync {
+    /// Bytes that tell where records are.
+    ///
+    /// # Errors
+    /// Fails if they were not fetched.
+    fn peek(&self, range: Range<u64>) -> io::Result<Slice>;
+
+    /// Records, which other tasks may need too.
+    ///
+    /// # Errors
+    /// Fails if they were not fetched.
+    fn map(&self, range: Range<u64>) -> io::Result<Slice>;
+}
+
+/// The records that begin in a range of an object.
+pub(super) struct Excerpt {
+    pub(super) bytes: Slice,
+    /// Offset of `bytes` in the object.
+    pub(super) offset: u64,
+    /// The first bytes of the object; for CSV with its header.
+    pub(super) start: Slice,
+    /// The format [of](Format::of) the object.
+    pub(super) format: Format,
+}
+
+/// An object of `len` bytes.
+pub(super) struct Remote {
+    pub(super) ranges: Arc<dyn Ranges>,
+    pub(super) len: u64,
+}
+
+impl Remote {
+    pub(super) fn head(&self) -> io::Result<Slice> {
+        self.ranges.peek(0..self.len.min(HEAD as u64))
+    }
+
+    /// The records that begin in a range. If it is `exact`, it consists of whole records.
+    pub(super) fn excerpt(&self, format: Format, range: Range<u64>, exact: bool) -> io::Result<Excerpt> {
+        let start = self.start(format)?;
+        let format = format.of(start.bytes());
+        let records = if exact { range } else { self.records(format, range)? };
+        Ok(Excerpt { offset: records.start, bytes: self.ranges.map(records)?, start, format })
+    }
+
+    /// As many of the first bytes as tell the format.
+    fn start(&self, format: Format) -> io::Result<Slice> {
+        let (mut start, mut len) = (self.head()?, CSV_MARGINS[0]);
+        while !format.is_known(start.bytes()) && (start.bytes().len() as u64) < self.len {
+            (start, len) = (self.ranges.peek(0..self.len.min(len))?, len.saturating_mul(16));
+        }
+        Ok(start)
+    }
+
+    fn records(&self, format: Format, Range { start, end }: Range<u64>) -> io::Result<Range<u64>> {
+        if !matches!(format, Format::Csv(_)) {
+            // Both are asked for before either fails.
+            let (start, end) = (self.record_from(format, start), self.record_from(format, end));
+            return Ok(start?..end?);
+        }
+        // Rows are followed from the first one on, which spares a second look back.
+        let (start, mut margin) = (self.record_from(format, start)?, CSV_MARGINS[0]);
+        if start >= end {
+            return Ok(start..start);
+        }
+        loop {
+            let bytes = self.ranges.map(start..self.len.min(end.saturating_add(margin)))?;
+            let rows = Window { bytes: bytes.bytes(), from: 0, len: self.len - start };
+            if let Some(len) = rows.record_from(format, end - start) {
+                return Ok(start..start + len);
+            }
+            margin = margin.saturating_mul(16);
+        }
+    }
+
+    /// Offset of the first record that begins at `at` or later, or the length of the object.
+    fn record_from(&self, format: Format, at: u64) -> io::Result<u64> {
+        let first: &[u64] = match format {
+            _ if at == 0 || at >= self.len => return Ok(at.min(self.len)),
+            Format::Fixed(size) => return Ok(at.next_multiple_of(size as u64).min(self.len)),
+            Format::Csv(_) => &CSV_MARGINS,
+            _ => &[knob!(MARGIN, 1, 16)],
+        };
+        let (mut before, mut after, mut rest) = (first[0], first[0], first[1..].iter());
+        loop {
+            let from = at.saturating_sub(before);
+            let bytes = self.ranges.peek(from..self.len.min(at.saturating_add(after)))?;
+            if let Some(found) = (Window { bytes: bytes.bytes(), from, len: self.len }).record_from(format, at) {
+                return Ok(found);
+            }
+            (before, after) = match rest.next() {
+                Some(far) => (*far, after),
+                None => (before.max(after.saturating_mul(16)), after.saturating_mul(16)),
+            };
+        }
+    }
+
+    /// Asks for the selected columns of the row groups that begin in a range.
+    pub(super) fn row_groups(&self, file: &Reader, range: Range<u64>) -> io::Result<()> {
+        let mut chunks = Vec::from_iter(file.groups(range).iter().flat_map(|group| file.chunks(group)));
+        chunks.sort_by_key(|chunk| chunk.start);
+        chunks.dedup_by(|next, kept| {
+            let is_near = next.start <= kept.end.saturating_add(MAX_GAP);
+            kept.end = if is_near { kept.end.max(next.end) } else { kept.end };
+            is_near
+        });
+        let within =
+            chunks.into_iter().map(|chunk| chunk.start.min(self.len)..chunk.end.max(chunk.start).min(self.len));
+        // All are asked for before any fails.
+        Vec::from_iter(within.map(|chunk| self.ranges.map(chunk).map(drop))).into_iter().collect()
+    }
+
+    /// Reads exact ranges.
+    pub(super) fn reader(&self) -> ReadAt {
+        let ranges = self.ranges.clone();
+        Arc::new(move |out, at| {
+            let bytes = ranges.peek(at..at + out.len() as u64)?;
+            out.copy_from_slice(bytes.bytes());
+            bytes.release(0..out.len());
+            if bytes.is_intact() { Ok(()) } else { Err(io::Error::other("its copy shrank while it was read")) }
+        })
+    }
+}
