@@ -50,6 +50,7 @@ const MARKS: &[&str] = &[
     "the store copies in the background",
     "a background copy fails",
     "a worker loses map output",
+    "a worker stalls with a finished task",
     "a job's history is stored late",
     "a worker dies while it sends a segment",
     "a master dies while the store copies an object",

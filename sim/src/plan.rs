@@ -12,8 +12,8 @@ use serde::{Deserialize, Serialize};
 
 use crate::net::Weather;
 use crate::points::{
-    ARCHIVING, COPYING, ENTRIES_TAKEN, NUMBERING, PIECE_SENT, POD_CREATED, SEGMENTS_DAMAGED, SEGMENTS_GONE, SUBMITTING,
-    VOTE_GRANTED,
+    ARCHIVING, COPYING, ENTRIES_TAKEN, FINISHED, NUMBERING, PIECE_SENT, POD_CREATED, SEGMENTS_DAMAGED, SEGMENTS_GONE,
+    SUBMITTING, VOTE_GRANTED,
 };
 use crate::random::{Stream, stream};
 use crate::store::StoreWeather;
@@ -249,7 +249,7 @@ pub(crate) const DRIFT: i32 = 100_000;
 const BURSTS: u32 = 2_500;
 
 /// Number of kinds of faults in [`fault`].
-const KINDS: usize = 28;
+const KINDS: usize = 29;
 
 fn target() -> impl Strategy<Value = Target> {
     prop_oneof![3 => (0..3_u8).prop_map(Target::M), 4 => (0..8_u8).prop_map(Target::W), 2 => Just(Target::Leader)]
@@ -350,6 +350,7 @@ fn fault(kind: usize) -> BoxedStrategy<Fault> {
                 fault: Box::new(Fault::Kill { who, death, down }),
             })
             .boxed(),
+        27 => points(&[FINISHED], 12),
         _ => (0..3_u8, time()).prop_map(|(master, time)| Fault::SnapshotCut { master, time }).boxed(),
     }
 }

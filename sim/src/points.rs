@@ -18,6 +18,8 @@ pub(crate) const SEGMENTS_GONE: &str = "segments-gone";
 pub(crate) const SEGMENTS_DAMAGED: &str = "segments-damaged";
 /// A worker has sent a piece of a segment: its process dies.
 pub(crate) const PIECE_SENT: &str = "piece-sent";
+/// A worker has finished a task, and stalls before it reports that: until a backup attempt is done, or its lease is over.
+pub(crate) const FINISHED: &str = "finished";
 /// A master copies an output part to its published name: the store continues the copy for a second, but the master
 /// dies.
 pub(crate) const COPYING: &str = "copying";

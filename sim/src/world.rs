@@ -19,12 +19,14 @@ use rand::Rng as _;
 
 use crate::marks::sometimes;
 use crate::net::Network;
-use crate::points::Points;
-use crate::runtime::{NodeId, SimRuntime, here, kill, now, panic_message, record};
+use crate::points::{FINISHED, Points};
+use crate::runtime::{NodeId, OUTSIDE, SimRuntime, here, kill, now, panic_message, pause, record, resume, spawn_on};
 use crate::store::SharedStore;
 
 /// Wall-clock time at which each simulation starts, in milliseconds since 1970.
 const BEGINNING_MS: u64 = 1_700_000_000_000;
+/// How long a worker stalls at the point `finished`: less than its lease, or a little more.
+const STALLS: [Duration; 2] = [Duration::from_millis(1_300), Duration::from_millis(2_150)];
 /// Fixed time that each piece of work takes, in addition to the time for its bytes.
 const WORK: Duration = Duration::from_micros(200);
 /// Minimum number of bytes for which a piece of work is charged.
@@ -185,6 +187,15 @@ impl Env for World {
             // The next process clears the scratch before it registers with the leader.
             self.0.intact.store(0, Relaxed);
             kill(self.0.node);
+        } else if matches!(point, Point::Mapped | Point::Uploaded) && self.0.points.reached(FINISHED) {
+            let (node, time) = (self.0.node, STALLS[SimRuntime::thread_rng().next_u32() as usize % STALLS.len()]);
+            sometimes("a worker stalls with a finished task");
+            record(format!("stalls for {time:?} with a finished task"));
+            pause(node);
+            drop(spawn_on(OUTSIDE, async move {
+                SimRuntime::sleep(time).await;
+                resume(node);
+            }));
         }
     }
 }
