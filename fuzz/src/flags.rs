@@ -99,6 +99,9 @@ fn class(error: Error) -> String {
         Error::BadRecord { offset, reason, excerpt, .. } => format!("{offset}: {reason}: {excerpt}"),
         Error::Ragged { .. } => "ragged".into(),
         Error::Usage(message) => message,
+        // The text begins like a file of another format.
+        Error::Foreign { format, .. } => format.into(),
+        Error::Read { source, .. } if source.kind() == std::io::ErrorKind::InvalidData => "damaged".into(),
         other => panic!("{other}"),
     }
 }
