@@ -3,6 +3,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
+use bytes::Bytes;
 use gristmill_cluster::control::commit;
 use gristmill_cluster::control::ids;
 use gristmill_cluster::store::{Memory, Name, Store as _};
@@ -25,6 +26,8 @@ pub(super) struct Watch {
     missed: BTreeSet<AttemptId>,
     /// Maps whose segments were not in the store when their worker was allowed to exit.
     lost: BTreeMap<(u64, u32), AttemptId>,
+    /// The spec of each job in its last assignment. It changes when the job begins again on another build.
+    specs: BTreeMap<u64, Bytes>,
 }
 
 impl Watch {
@@ -49,10 +52,19 @@ impl Watch {
                     sometimes("a worker has drained");
                     self.record_lost(*incarnation, store);
                 }
+                answer.assignments.iter().for_each(|assignment| self.forget_earlier_build(assignment));
                 let tasks = answer.assignments.iter().filter_map(|assignment| assignment.task);
                 tasks.filter(|task| task.stage() == Stage::Map).find_map(|task| self.runs_again(&task))
             }
             _ => None,
+        }
+    }
+
+    /// A job that begins again runs all maps again, wherever their segments are.
+    fn forget_earlier_build(&mut self, assignment: &wire::Assignment) {
+        let job = assignment.task.map_or(0, |task| task.job);
+        if self.specs.insert(job, assignment.spec.clone()).is_some_and(|before| before != assignment.spec) {
+            self.counted.retain(|(of, _), _| *of != job);
         }
     }
 
