@@ -1,7 +1,7 @@
 //! Answers `gristmill-sim plan`: how long a job takes on a given cluster, how much data it moves, and what the loss of
 //! a worker costs.
 
-use super::model::{Kill, Machines, RunResult, Work, run};
+use super::model::{Kill, Machines, RunResult, TASK_SECONDS, Work, run};
 
 /// Largest number of simulated maps. Larger jobs are simulated with fewer but larger maps.
 const MAX_MAPS: f64 = 20_000.0;
@@ -183,7 +183,7 @@ fn model(job: &PlannedJob) -> Result<(Machines, Work, Vec<String>), String> {
         copies: 1,
         start: 0.1,
         ramp: 0.0,
-        task: 0.05,
+        task: TASK_SECONDS,
         spread: 0.05,
         bad: 0.0,
         badness: 1.0,

@@ -15,7 +15,7 @@ use std::path::Path;
 use std::time::Instant;
 
 pub use estimate::{PlannedJob, estimate, size};
-pub use model::{Kill, Machines, Rates, RunResult, Work, run};
+pub use model::{Kill, Machines, Rates, RunResult, TASK_SECONDS, Work, run};
 
 /// Megabytes of input: 10^10 records of 100 bytes.
 const INPUT: f64 = 1e6;
@@ -42,7 +42,7 @@ pub const MACHINES: Machines = Machines {
     copies: 2,
     start: 69.0,
     ramp: 60.0,
-    task: 1.0,
+    task: TASK_SECONDS,
     spread: 0.1,
     bad: 0.005,
     badness: 5.5,
@@ -128,7 +128,7 @@ type Open = (&'static str, fn(&mut Machines) -> &mut f64, [f64; 2]);
 /// Parameters that the paper leaves open and that a sweep varies.
 const OPEN: [Open; 13] = [
     ("start", |m| &mut m.start, [0.8, 1.2]),
-    ("task", |m| &mut m.task, [0.5, 2.0]),
+    ("task", |m| &mut m.task, [0.0, 10.0]),
     ("core", |m| &mut m.core, [0.67, 1.33]),
     ("map", |m| &mut m.map, [0.9, 1.1]),
     ("disk", |m| &mut m.disk, [0.9, 1.1]),
@@ -169,6 +169,7 @@ pub fn reproduce(request: &Request<'_>) -> Result<(), String> {
         "| run | published, s | ours, s | | maps done, s | fetched, s | peaks: read, shuffled, written, GB/s | second attempts | CPU, s |"
     );
     println!("|---|---|---|---|---|---|---|---|---|");
+    let mut overhead = 0.0;
     for experiment in Experiment::ALL {
         let begun = Instant::now();
         let result = experiment.run(&request.machines, request.killed_at, request.seed);
@@ -191,11 +192,22 @@ pub fn reproduce(request: &Request<'_>) -> Result<(), String> {
         if let Some(out) = request.out {
             figures::draw(out, experiment, &result)?;
         }
+        if experiment == Experiment::Sort {
+            overhead = overhead_share(&request.machines, &experiment.work(), result.total);
+        }
     }
+    println!("\nTasks, segments and requests take {:.2} % of the time of all slots in the sort.", overhead * 100.0);
     if request.sweep {
         sweep(request);
     }
     Ok(())
+}
+
+/// The share of the time of all slots that goes into overhead, in a run of this many seconds.
+fn overhead_share(machines: &Machines, work: &Work, seconds: f64) -> f64 {
+    let (of_map, of_reduce) = work.overhead(machines);
+    let all = f64::from(work.maps) * of_map + f64::from(work.reduces) * of_reduce;
+    all / (seconds * f64::from(machines.count * machines.slots))
 }
 
 /// Prints the range of each run's total time while one parameter varies.

@@ -61,7 +61,7 @@ pub struct Machines {
     pub start: f64,
     /// Seconds from the first worker to the last.
     pub ramp: f64,
-    /// Startup time of a task, in seconds.
+    /// Fixed cost of a task, in seconds. The costs of a segment and of a request scale with it: see [`Work::overhead`].
     pub task: f64,
     /// Standard deviation of the logarithm of the machines' speed.
     pub spread: f64,
@@ -86,6 +86,21 @@ pub struct Work {
     pub written: f64,
     /// Whether slow tasks get second attempts.
     pub backups: bool,
+}
+
+/// Processor seconds that do not depend on bytes, as `PAPER.md` derives them from benchmarks: for a task, and for a
+/// segment on both of its workers. Those for a reducer's request to a worker are assumed.
+pub const TASK_SECONDS: f64 = 0.005;
+const SEGMENT_SECONDS: f64 = 0.000_025;
+const REQUEST_SECONDS: f64 = 0.001;
+
+impl Work {
+    /// Seconds that a map task and a reduce task take besides the time for their bytes.
+    pub fn overhead(&self, machines: &Machines) -> (f64, f64) {
+        let fetches =
+            f64::from(self.maps) * SEGMENT_SECONDS + f64::from(self.maps.min(machines.count)) * REQUEST_SECONDS;
+        (machines.task, machines.task * (1.0 + fetches / TASK_SECONDS))
+    }
 }
 
 /// Worker processes that are killed. Their replacements start without any map output.
@@ -361,7 +376,8 @@ impl<'m> Model<'m> {
         for assignment in answer.assignments {
             let Some((task, attempt)) = assignment.task.and_then(|task| Some((task, task.attempt?))) else { continue };
             let blocked = f64::from(machine.dead);
-            let phase = Phase::Begins(self.machines.task);
+            let (of_map, of_reduce) = self.work.overhead(self.machines);
+            let phase = Phase::Begins(if task.stage() == Stage::Map { of_map } else { of_reduce });
             let task = Task { task, given_ms: assignment.given_ms, phase, done: 0.0, blocked };
             machine.tasks.insert((attempt.term, attempt.counter), task);
             begun.push(attempt);

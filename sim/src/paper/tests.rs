@@ -46,6 +46,15 @@ fn jobs_take_longer_without_backup_tasks() {
 }
 
 #[test]
+fn overhead_grows_with_segments_and_delays_a_job() {
+    let (machines, work) = few(90);
+    let of_reduce = |maps| Work { maps, ..work }.overhead(&machines).1;
+    assert!(machines.task < of_reduce(300) && of_reduce(300) < of_reduce(3000));
+    let total = |task| run(&Machines { task, bad: 0.0, ..machines }, &work, None, 7).total;
+    assert!(total(5.0) > total(0.0) + 10.0);
+}
+
+#[test]
 fn figures_show_the_curve_and_the_published_time() {
     let (machines, work) = few(90);
     let result = run(&machines, &work, None, 7);
