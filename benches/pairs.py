@@ -11,18 +11,17 @@ import os
 import shlex
 import shutil
 import signal
-import socket
 import statistics
 import subprocess
 import sys
 import sysconfig
 import time
-from collections.abc import Iterator
-from contextlib import contextmanager, nullcontext
+from contextlib import AbstractContextManager
 from pathlib import Path
-from tempfile import TemporaryDirectory
 from threading import Timer
 from typing import NamedTuple
+
+from clusters import Servers, bucket, fleet, one_node
 
 OUT = "out"
 SORT = "run sort --key 1-10 --input-format fixed:100"
@@ -47,6 +46,8 @@ COMPARED: tuple[str, ...] = (
     *(f"python-{job}" for job in "sum sumcsv sumarrow sessions join wc gzip checkpoint".split()),
 )
 COMPARED += tuple(f"dataset-{job}" for job in "sum sumcsv sessions join wc rank sum-spark kmeans".split())
+# Cases whose commands must write the same parts.
+SAME_PARTS = ("cluster-sort", "cluster-distinct", "fleet")
 
 
 class Run(NamedTuple):
@@ -54,6 +55,10 @@ class Run(NamedTuple):
     processor_seconds: float
     peak_mib: float
     was_stopped: bool
+    leader_processor_seconds: float
+    leader_peak_mib: float
+    requests: int
+    fetched_mb: float
 
 
 def duckdb(query: str, file: str) -> str:
@@ -105,6 +110,11 @@ def cases(gristmill: str, by_hand: str) -> dict[str, dict[str, str]]:
     def peer(name: str) -> str:
         return f"env SPARK_LOCAL_IP=127.0.0.1 {python} {everyday}/peers.py {name} {OUT}"
 
+    def submitted(job: str) -> dict[str, str]:
+        return {"submit": ours(job.replace("run", "submit", 1)), "run --sync": ours(f"{job} --sync")}
+
+    submit_sort = SORT.replace("run", "submit", 1)
+    to_bucket = f"-o s3://bench/{OUT}"
     everyday = shlex.quote(str(HERE / "everyday"))
     events, both = "--input-format json events.jsonl", "--input users=users.csv --input events=events.jsonl"
     of_jobs = {"sum": events, "sumcsv": "--input-format csv events.csv", "sessions": events, "join": both}
@@ -155,6 +165,23 @@ def cases(gristmill: str, by_hand: str) -> dict[str, dict[str, str]]:
         },
         "wasm": {"run wasm": ours("run wasm wordcount.wasm prose.txt"), "built in": ours("run wordcount prose.txt")},
         "cluster": {"submit": ours("submit wordcount code.txt"), "run": ours("run wordcount code.txt")},
+        "cluster-sort": submitted(f"{SORT} sort.dat"),
+        "cluster-distinct": submitted("run distinct code.txt"),
+        "cluster-segments": {
+            "954 maps, 500 reducers": ours(f"{submit_sort} sort.dat --map-task-size 1MiB --reducers 500"),
+            "default": ours(f"{submit_sort} sort.dat"),
+        },
+        "fleet": {
+            "submit": ours(f"{submit_sort} sort5.dat --map-task-size 1MiB --reducers 1000"),
+            "run --sync": ours(f"{SORT} sort5.dat --reducers 1000 --sync"),
+        },
+        "bucket-sort": {
+            "run": f"{gristmill} {SORT} s3://bench/sort.dat {to_bucket}",
+            "rclone": shlex.join(["sh", "-c", f"rclone copyto :s3:bench/sort.dat {OUT} && rclone copyto {OUT} :s3:bench/{OUT}/all"]),
+        },
+        "bucket-lines": {"run": ours("run sort s3://bench/prose120.txt --reducers 4")},
+        "bucket-publish": {"run": f"{gristmill} run wordcount joined10000 --reducers 100 {to_bucket}"},
+        "bucket-workers": {job: ours(f"submit {job} prose120.txt --map-task-size 8MiB --reducers 4") for job in ("wordcount", "sort")},
         "cluster-empty": {"submit": ours("submit wordcount empty")},
         "cluster-small": {"submit": ours(f"submit {AWK} small10000/")},
         "mrjob": {
@@ -209,10 +236,14 @@ def warm(words: list[str]) -> None:
     subprocess.run(["xargs", "-0r", "cat"], input="\0".join(files).encode(), stdout=subprocess.DEVNULL, check=True)
 
 
-def run(command: str, most_seconds: float = math.inf) -> Run:
+def run(command: str, servers: Servers, most_seconds: float = math.inf) -> Run:
+    """Runs a command. Its processor time includes that of the nodes, if it submits a job."""
     words = shlex.split(command)
+    if (servers.folder / "minio").exists():
+        subprocess.run(["rclone", "-q", "delete", f":s3:bench/{OUT}"], check=True)
     remove_outputs()
     warm(words)
+    before, servers.requests, servers.fetched = servers.processor_seconds(), 0, 0
     # With this variable, peers in Python would make a system call for each line.
     environment = {name: value for name, value in os.environ.items() if name != "PYTHONUNBUFFERED"}
     with open("log", "wb") as log:
@@ -233,7 +264,10 @@ def run(command: str, most_seconds: float = math.inf) -> Run:
             stop.cancel()
     if status != 0 and seconds < most_seconds:
         sys.exit(f"{command} failed: {Path('log').read_text()}")
-    return Run(seconds, usage.ru_utime + usage.ru_stime, usage.ru_maxrss / 1024, status != 0)
+    nodes = [now - then for now, then in zip(servers.processor_seconds(), before) if "submit" in words]
+    leader, leader_peak = (nodes[0], servers.peak_mib()) if nodes else (0, 0)
+    processor = usage.ru_utime + usage.ru_stime + sum(nodes)
+    return Run(seconds, processor, usage.ru_maxrss / 1024, status != 0, leader, leader_peak, servers.requests, servers.fetched / 1e6)
 
 
 def output_digest() -> str:
@@ -242,38 +276,40 @@ def output_digest() -> str:
     return hashlib.sha256(b"\n".join(sorted(line for file in files for line in file.read_bytes().splitlines()))).hexdigest()
 
 
-@contextmanager
-def cluster(gristmill: str) -> Iterator[None]:
-    """A master and a worker on loopback, whose store is the current folder."""
-    with socket.create_server(("127.0.0.1", 0)) as free:
-        address = os.environ["GRISTMILL_MASTER"] = f"127.0.0.1:{free.getsockname()[1]}"
-    serve = [gristmill, "serve", "--no-login", "--processes", "isolated", "--store", ".", "--listen", address]
-    with TemporaryDirectory() as data, subprocess.Popen([*serve, "--data", data], stderr=subprocess.DEVNULL) as node:
-        try:
-            run(f"{gristmill} submit wordcount empty -o {OUT}")
-            yield
-        finally:
-            node.terminate()
+def parts_digest() -> str:
+    return subprocess.run(["cksum", *sorted(map(str, Path(OUT).glob("part-*")))], capture_output=True, text=True, check=True).stdout
 
 
-def measure(case: str, commands: dict[str, str], rounds: int, warm_up: int, stop_at: float) -> None:
+def servers_of(case: str, gristmill: str) -> AbstractContextManager[Servers]:
+    if case.startswith("bucket"):
+        return bucket(gristmill, ["sort.dat" if "sort" in case else "prose120.txt"], 3 if case == "bucket-workers" else 0)
+    if case.startswith("cluster"):
+        return one_node(gristmill)
+    return fleet(gristmill) if case == "fleet" else Servers()
+
+
+def measure(case: str, commands: dict[str, str], servers: Servers, rounds: int, warm_up: int, stop_at: float) -> None:
     runs: dict[str, list[Run]] = {name: [] for name in commands}
     first, digests = next(iter(runs.values())), set()
     for command in [*commands.values()] * warm_up:
-        run(command)
+        run(command, servers)
     for number in range(rounds):
         # Every other round is reversed, because a run leaves the machine's memory in a state that affects the next.
         for name, command in list(commands.items())[:: -1 if number % 2 else 1]:
-            runs[name].append(run(command, stop_at * first[-1].seconds if first else math.inf))
+            runs[name].append(run(command, servers, stop_at * first[-1].seconds if first else math.inf))
             print(f"{case}, {name}: {runs[name][-1]}", file=sys.stderr)
             if case in COMPARED:
                 digests.add(output_digest())
+            elif case in SAME_PARTS:
+                digests.add(parts_digest())
     for name, own in runs.items():
-        seconds, processor, peak, _ = map(statistics.median, zip(*own))
+        seconds, processor, peak, _, leader, leader_peak, requests, fetched = map(statistics.median, zip(*own))
+        notes = [f"first node: {leader:.2f} processor seconds, {leader_peak:.0f} MiB"] if leader else []
+        notes += [f"{requests:.0f} requests, {fetched:.1f} MB fetched"] if requests else []
         ratios = [a.seconds / b.seconds for a, b in zip(own, first)]
         ratio = f"{statistics.median(ratios):.2f} ({min(ratios):.2f} to {max(ratios):.2f})"
         stopped = ", stopped" if any(one.was_stopped for one in own) else ""
-        print(f"| {case} | {name}{stopped} | {seconds:.3f} | {processor:.2f} | {peak:.0f} | {ratio} |", flush=True)
+        print(f"| {case} | {name}{stopped} | {seconds:.3f} | {processor:.2f} | {peak:.0f} | {ratio} | {'; '.join(notes)} |", flush=True)
     remove_outputs()
     if len(digests) > 1:
         sys.exit(f"the outputs of {case} differ")
@@ -291,11 +327,11 @@ def main() -> None:
     arguments = parser.parse_args()
     os.chdir(arguments.folder)
     make_small_inputs()
-    print("| case | command | seconds | processor seconds | peak, MiB | speed of the first command relative to this one |")
+    print("| case | command | seconds | processor seconds | peak, MiB | speed of the first command relative to this one | notes |")
     for case in arguments.case:
         commands = cases(shlex.quote(arguments.gristmill), shlex.quote(arguments.by_hand))[case]
-        with cluster(arguments.gristmill) if case.startswith("cluster") else nullcontext():
-            measure(case, commands, arguments.rounds, arguments.warm_up, arguments.stop_at)
+        with servers_of(case, arguments.gristmill) as servers:
+            measure(case, commands, servers, arguments.rounds, arguments.warm_up, arguments.stop_at)
 
 
 if __name__ == "__main__":

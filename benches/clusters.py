@@ -1,0 +1,182 @@
+"""The servers that cases of pairs.py run against: one node, twenty workers, or a bucket behind a delay."""
+
+from __future__ import annotations
+
+import ctypes
+import fcntl
+import os
+import socket
+import subprocess
+import time
+from collections.abc import Iterator
+from contextlib import ExitStack, contextmanager, suppress
+from pathlib import Path
+from tempfile import TemporaryDirectory
+from threading import Event, Thread
+
+CLONE_NEWNET = 0x4000_0000
+LATENCY_SECONDS = 0.03
+MINIO, PROXY = ("127.0.0.1", 9000), ("127.0.0.1", 9001)
+# Without credentials, a client would ask the cloud's metadata address.
+BUCKET = {
+    "AWS_ENDPOINT_URL": f"http://{PROXY[0]}:{PROXY[1]}",
+    "AWS_ALLOW_HTTP": "true",
+    "AWS_ACCESS_KEY_ID": "bench",
+    "AWS_SECRET_ACCESS_KEY": "bench-secret",
+    "MINIO_ROOT_USER": "bench",
+    "MINIO_ROOT_PASSWORD": "bench-secret",
+    "MINIO_UPDATE": "off",
+    "RCLONE_S3_PROVIDER": "Minio",
+    "RCLONE_S3_ENV_AUTH": "true",
+    "RCLONE_S3_ENDPOINT": f"http://{PROXY[0]}:{PROXY[1]}",
+}
+
+
+class Servers(ExitStack):
+    """Processes that end with this context. Their data is in a temporary folder in the current one."""
+
+    def __init__(self) -> None:
+        super().__init__()
+        self.folder = Path(self.enter_context(TemporaryDirectory(prefix=".servers-", dir="."))).resolve()
+        self.nodes: list[subprocess.Popen[bytes]] = []
+        # Requests to the bucket, and bytes of its answers.
+        self.requests, self.fetched = 0, 0
+
+    def start(self, command: list[str]) -> subprocess.Popen[bytes]:
+        with open(self.folder / "log", "ab") as log:
+            process = self.enter_context(subprocess.Popen(command, stdin=subprocess.DEVNULL, stdout=log, stderr=log))
+        self.callback(process.kill)
+        return process
+
+    def node(self, command: list[str], *flags: str) -> subprocess.Popen[bytes]:
+        self.nodes.append(self.start([*command, "--data", str(self.folder / str(len(self.nodes))), *flags]))
+        return self.nodes[-1]
+
+    def await_workers(self, gristmill: str, workers: int) -> None:
+        for _ in range(600):
+            if (self.folder / "log").read_text().count("registered as worker") >= workers:
+                return
+            time.sleep(0.1)
+        raise TimeoutError(f"{gristmill} does not start: {(self.folder / 'log').read_text()}")
+
+    def processor_seconds(self) -> list[float]:
+        """Of each node, once they have deleted the files of the last job."""
+        for _ in range(600):
+            if not any(self.folder.glob("*/scratch/jobs/*")):
+                break
+            time.sleep(0.1)
+        fields = (Path(f"/proc/{node.pid}/stat").read_text().rpartition(")")[2].split() for node in self.nodes)
+        return [(int(of[11]) + int(of[12])) / os.sysconf("SC_CLK_TCK") for of in fields]
+
+    def peak_mib(self) -> float:
+        """Of the first node, which leads."""
+        return int(Path(f"/proc/{self.nodes[0].pid}/status").read_text().partition("VmHWM:")[2].split()[0]) / 1024
+
+
+def ip(*commands: str) -> None:
+    for command in commands:
+        subprocess.run(["ip", *command.split()], check=True)
+
+
+def leave_the_network() -> None:
+    """Moves this process into a network namespace without a route out. Needs root."""
+    if ctypes.CDLL(None, use_errno=True).unshare(CLONE_NEWNET) != 0:
+        raise OSError(ctypes.get_errno(), "cannot create a network namespace")
+    ip("link set lo up")
+
+
+@contextmanager
+def one_node(gristmill: str) -> Iterator[Servers]:
+    """A master and a worker on loopback, whose store is the current folder."""
+    with socket.create_server(("127.0.0.1", 0)) as free:
+        address = os.environ["GRISTMILL_MASTER"] = f"127.0.0.1:{free.getsockname()[1]}"
+    with Servers() as servers:
+        servers.node([gristmill, "serve"], "--no-login", "--processes", "isolated", "--store", ".", "--listen", address)
+        servers.await_workers(gristmill, 1)
+        yield servers
+
+
+@contextmanager
+def fleet(gristmill: str, workers: int = 20) -> Iterator[Servers]:
+    """A master, and workers of one slot in network namespaces of their own. Their store is the current folder."""
+    leave_the_network()
+    ip("link add name hub type bridge", "address add 10.0.0.1/24 dev hub", "link set hub up")
+    with Servers() as servers:
+        secret = servers.folder / "secret"
+        secret.touch(0o600)
+        secret.write_text(os.urandom(32).hex())
+        os.environ.update(GRISTMILL_MASTER="127.0.0.1:7070", GRISTMILL_CREDENTIALS=str(servers.folder / "credentials"))
+        shared = ["--store", ".", "--insecure", "--node-secret", str(secret)]
+        flags = ["--listen", "0.0.0.0:7070", "--advertise", "10.0.0.1:7070", "--admin-password-file", str(secret)]
+        servers.node([gristmill, "master"], *shared, *flags)
+        for n in range(2, workers + 2):
+            link = f"ip link add name eth0 type veth peer name port{n} netns {os.getpid()}"
+            script = f'{link} && ip address add 10.0.0.{n}/24 dev eth0 && ip link set eth0 up && exec "$@"'
+            flags = ["--masters", "10.0.0.1:7070", "--listen", f"10.0.0.{n}:7071", "--slots", "1", "--memory", "512MiB"]
+            servers.node(["unshare", "--net", "sh", "-c", script, "sh", gristmill, "worker"], *shared, *flags)
+            while f"port{n}" not in dict(socket.if_nameindex()).values():
+                time.sleep(0.01)
+            ip(f"link set port{n} master hub up")
+        servers.await_workers(gristmill, workers)
+        # The first password must be changed.
+        passwords = f"{secret.read_text()}\n{os.urandom(16).hex()}\n"
+        subprocess.run([gristmill, "login", "admin", "--password-stdin"], input=passwords.encode(), check=True)
+        yield servers
+
+
+def relay(source: socket.socket, target: socket.socket, answered: Event, servers: Servers, is_request: bool) -> None:
+    """Passes bytes on without copying them. The first of each request are delayed."""
+    out, into = os.pipe()
+    size = fcntl.fcntl(into, fcntl.F_SETPIPE_SZ, 1 << 20)
+    with suppress(OSError):
+        while left := os.splice(source.fileno(), into, size):
+            if not is_request:
+                servers.fetched += left
+                answered.set()
+            elif answered.is_set():
+                servers.requests += 1
+                answered.clear()
+                time.sleep(LATENCY_SECONDS)
+            while left:
+                left -= os.splice(out, target.fileno(), left)
+    with suppress(OSError):
+        target.shutdown(socket.SHUT_RDWR)
+    os.close(out)
+    os.close(into)
+
+
+def proxy(listener: socket.socket, servers: Servers) -> None:
+    with suppress(OSError):
+        while True:
+            client, server, answered = listener.accept()[0], socket.create_connection(MINIO), Event()
+            answered.set()
+            for source, target in ((client, server), (server, client)):
+                source.setsockopt(socket.IPPROTO_TCP, socket.TCP_NODELAY, True)
+                Thread(target=relay, args=(source, target, answered, servers, source is client), daemon=True).start()
+
+
+@contextmanager
+def bucket(gristmill: str, inputs: list[str], workers: int) -> Iterator[Servers]:
+    """MinIO with these files in the bucket `bench`, behind a proxy that delays each request, and a cluster over it."""
+    leave_the_network()
+    os.environ.update(BUCKET, GRISTMILL_MASTER="127.0.0.1:7070")
+    with Servers() as servers:
+        (servers.folder / "minio/bench").mkdir(parents=True)
+        servers.start(["minio", "server", "--address", f"{MINIO[0]}:{MINIO[1]}", str(servers.folder / "minio")])
+        while subprocess.run(
+            ["rclone", "-q", "lsd", ":s3:", f"--s3-endpoint=http://{MINIO[0]}:{MINIO[1]}"], capture_output=True
+        ).returncode:
+            time.sleep(0.1)
+        Thread(target=proxy, args=(servers.enter_context(socket.create_server(PROXY, backlog=1024)), servers), daemon=True).start()
+        for name in inputs:
+            subprocess.run(["rclone", "-q", "copy", name, ":s3:bench"], check=True)
+        if workers:
+            shared = ["--store", "s3://bench", "--node-secret", str(servers.folder / "secret")]
+            (servers.folder / "secret").touch(0o600)
+            (servers.folder / "secret").write_text(os.urandom(32).hex())
+            servers.node([gristmill, "master"], "--no-login", *shared)
+            for _ in range(workers):
+                # Without a cache, each round fetches its input again.
+                servers.node([gristmill, "worker"], "--masters", "127.0.0.1:7070", "--slots", "1", "--input-cache", "1", *shared)
+            servers.await_workers(gristmill, workers)
+        yield servers
