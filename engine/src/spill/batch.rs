@@ -7,27 +7,24 @@
 use std::sync::Arc;
 
 use super::runs::{Bytes, Runs};
-use super::segment::{Reader, Writer};
+use super::segment;
 use crate::error::Error;
 use crate::knob;
 use crate::mem::prefetch::{TOUCHED, touch_starts};
-use crate::scratch;
+use crate::mem::prefixed;
 use crate::sort::radix::{Prefixed, Sorter, prefix_of};
 
 /// Segments up to this length, in bytes, are small: a merge would hold all of such a segment in memory.
 const SMALL: u64 = 64 << 10;
 /// Up to this many segments are merged as they are.
 const FEW: usize = 16;
-/// Bytes of a batch that is sorted within the processor's cache. Batches are larger, up to [`MAX_BYTES`], if there would
-/// be more than [`RUNS`].
-const CACHED_BYTES: u64 = 768 << 10;
-const MAX_BYTES: u64 = 16 << 20;
-const RUNS: u64 = 32;
+/// Maximum size of a batch, in bytes.
+const MAX_BYTES: u64 = 8 << 20;
 /// Bytes that a pair takes besides its key and value: its entry, and the sorter's two copies.
 const PAIR_BYTES: usize = 3 * size_of::<Entry>();
 
 /// A pair of a batch. Its value follows its key.
-#[derive(Clone, Copy)]
+#[derive(Clone, Copy, Default)]
 struct Entry {
     prefix: u64,
     key: u32,
@@ -44,6 +41,72 @@ impl Prefixed for Entry {
     }
 }
 
+/// Pairs in memory. Their entries are sorted once the batch is a run.
+#[derive(Default)]
+pub(crate) struct Batch {
+    bytes: Vec<u8>,
+    entries: Vec<Entry>,
+}
+
+impl Batch {
+    #[inline]
+    fn push(&mut self, key: &[u8], value: &[u8]) {
+        // Offsets fit 32 bits: a batch ends with the first pair beyond `MAX_BYTES`, and a pair has at most 1 GiB.
+        let at = self.bytes.len();
+        let [start, middle, end] = [at, at + key.len(), at + key.len() + value.len()].map(|offset| offset as u32);
+        self.entries.push(Entry { prefix: prefix_of(key), key: start, value: middle, end });
+        prefixed::append(key, &mut self.bytes);
+        self.bytes.extend_from_slice(value);
+    }
+
+    fn sort(&mut self, sorter: &mut Sorter<Entry>) {
+        let key = |entry: &Entry| -> *const [u8] { &self.bytes[entry.key as usize..entry.value as usize] };
+        let sorted = sorter.sort(&[&self.entries], &key, 0);
+        self.entries.copy_from_slice(sorted);
+    }
+}
+
+/// Reads a sorted batch.
+pub(crate) struct Reader {
+    batch: Arc<Batch>,
+    /// Number of entries that were read, and the last of them.
+    read: usize,
+    current: Entry,
+}
+
+impl Reader {
+    pub(super) fn new(batch: Arc<Batch>) -> Self {
+        Self { batch, read: 0, current: Entry::default() }
+    }
+
+    /// Moves to the next pair. Returns `false` at the end.
+    #[inline]
+    pub(super) fn advance(&mut self) -> bool {
+        let Some(entry) = self.batch.entries.get(self.read) else { return false };
+        if self.read.is_multiple_of(TOUCHED) {
+            self.touch();
+        }
+        (self.current, self.read) = (*entry, self.read + 1);
+        true
+    }
+
+    #[inline(never)]
+    fn touch(&self) {
+        let next = self.batch.entries[self.read..].iter().take(TOUCHED);
+        touch_starts(next.map(|entry| &self.batch.bytes[entry.key as usize..entry.end as usize]));
+    }
+
+    #[inline]
+    pub(super) fn key(&self) -> &[u8] {
+        &self.batch.bytes[self.current.key as usize..self.current.value as usize]
+    }
+
+    #[inline]
+    pub(super) fn value(&self) -> &[u8] {
+        &self.batch.bytes[self.current.value as usize..self.current.end as usize]
+    }
+}
+
 /// Adds the segments of a part to its runs, in the order of their map tasks.
 pub(crate) struct Batcher<'r> {
     runs: &'r Runs,
@@ -55,19 +118,18 @@ pub(crate) struct Batcher<'r> {
     full: usize,
     /// Bytes of memory that are left for runs. Further runs go to scratch.
     pub(crate) room: u64,
-    bytes: Vec<u8>,
-    entries: Vec<Entry>,
+    batch: Batch,
     sorter: Sorter<Entry>,
-    reader: Option<Reader<Bytes>>,
+    reader: Option<segment::Reader<Bytes>>,
 }
 
 impl<'r> Batcher<'r> {
-    /// For this many segments and bytes. Runs may take `room` bytes of memory, and a batch a quarter of that.
-    pub(crate) fn new(runs: &'r Runs, (segments, bytes): (usize, u64), room: u64) -> Self {
+    /// For this many segments. Runs may take `room` bytes of memory, and a batch a quarter of that.
+    pub(crate) fn new(runs: &'r Runs, segments: usize, room: u64) -> Self {
         let small = if segments > knob!(FEW, 0, 2) { knob!(SMALL, input / 64) } else { 0 };
-        let full = (bytes / RUNS).clamp(CACHED_BYTES, MAX_BYTES).min(room / 4).max(4 << 10) as usize;
-        let (bytes, entries, sorter, reader) = Default::default();
-        Self { runs, added: 0, small, full, room, bytes, entries, sorter, reader }
+        let full = MAX_BYTES.min(room / 4).max(4 << 10) as usize;
+        let (batch, sorter, reader) = Default::default();
+        Self { runs, added: 0, small, full, room, batch, sorter, reader }
     }
 
     /// Adds the next segment, which has `len` bytes.
@@ -80,11 +142,14 @@ impl<'r> Batcher<'r> {
         }
         let mut reader = match self.reader.take() {
             Some(reader) => reader.reopen(segment, len, name)?,
-            None => Reader::open(segment, 0, len, name)?,
+            None => segment::Reader::open(segment, 0, len, name)?,
         };
+        if self.batch.bytes.is_empty() {
+            self.batch.bytes.reserve(self.full);
+        }
         while reader.next()? {
-            self.push(reader.key(), reader.value());
-            if self.bytes.len() + self.entries.len() * PAIR_BYTES >= self.full {
+            self.batch.push(reader.key(), reader.value());
+            if self.batch.bytes.len() + self.batch.entries.len() * PAIR_BYTES >= self.full {
                 self.flush()?;
             }
         }
@@ -92,43 +157,26 @@ impl<'r> Batcher<'r> {
         Ok(())
     }
 
-    #[inline]
-    fn push(&mut self, key: &[u8], value: &[u8]) {
-        // Offsets fit 32 bits: a batch ends with the first pair beyond `MAX_BYTES`, and a pair has at most 1 GiB.
-        let at = self.bytes.len();
-        let [start, middle, end] = [at, at + key.len(), at + key.len() + value.len()].map(|offset| offset as u32);
-        self.entries.push(Entry { prefix: prefix_of(key), key: start, value: middle, end });
-        self.bytes.extend_from_slice(key);
-        self.bytes.extend_from_slice(value);
-    }
-
     /// Turns the batch into a run. Call it after the last segment.
     pub(crate) fn flush(&mut self) -> Result<(), Error> {
-        if self.entries.is_empty() {
+        if self.batch.entries.is_empty() {
             return Ok(());
         }
-        let (order, bytes) = ((self.added, 0), &self.bytes);
-        let key = |entry: &Entry| &bytes[entry.key as usize..entry.value as usize];
-        let sorted = self.sorter.sort(&[&self.entries], &|entry: &Entry| -> *const [u8] { key(entry) }, 0);
-        let touched = |some: &&[Entry]| touch_starts(some.iter().map(|of| &bytes[of.key as usize..of.end as usize]));
-        let entries = sorted.chunks(TOUCHED).inspect(touched).flatten();
-        let mut pairs = entries.map(|entry| (key(entry), &bytes[entry.value as usize..entry.end as usize]));
-        let size = bytes.len() + 4 * self.entries.len();
-        if size as u64 <= self.room {
-            let mut run = Writer::plain(Vec::with_capacity(size));
-            let written = pairs.try_for_each(|(key, value)| run.push(key, value)).and_then(|()| run.finish());
-            let (run, summary) = written.map_err(scratch::Error::at("write a run in", "memory"))?;
-            self.room = self.room.saturating_sub(summary.bytes);
-            self.runs.add(order, Arc::new(run), (0, summary.bytes), "a run in memory".into());
-        } else {
-            let mut run = self.runs.create(order)?;
-            pairs.try_for_each(|(key, value)| run.push(0, key, value))?;
-            run.finish()?;
-        }
+        let (order, mut batch) = ((self.added, 0), std::mem::take(&mut self.batch));
         self.added += 1;
-        self.bytes.clear();
-        self.entries.clear();
-        Ok(())
+        batch.sort(&mut self.sorter);
+        if let Some(left) = self.room.checked_sub((batch.bytes.len() + size_of_val(&*batch.entries)) as u64) {
+            self.room = left;
+            batch.bytes.shrink_to_fit();
+            batch.entries.shrink_to_fit();
+            self.runs.add_batch(order, batch);
+            return Ok(());
+        }
+        let (mut pairs, mut run) = (Reader::new(Arc::new(batch)), self.runs.create(order)?);
+        while pairs.advance() {
+            run.push(0, pairs.key(), pairs.value())?;
+        }
+        run.finish()
     }
 }
 
@@ -136,14 +184,16 @@ impl<'r> Batcher<'r> {
 mod tests {
     use proptest::prelude::*;
 
+    use super::segment::Writer;
     use super::*;
+    use crate::scratch;
 
     type Pair = (Vec<u8>, Vec<u8>);
 
     /// The merged pairs of these segments, the number of runs, and how many of them went to scratch.
     fn merged(segments: &[Vec<Pair>], room: u64) -> (Vec<Pair>, u64, u64) {
         let runs = Runs::new(Arc::new(scratch::Memory::default()), 1);
-        let mut batcher = Batcher::new(&runs, (segments.len(), 0), room);
+        let mut batcher = Batcher::new(&runs, segments.len(), room);
         for pairs in segments {
             let mut writer = Writer::plain(Vec::new());
             pairs.iter().for_each(|(key, value)| writer.push(key, value).unwrap());

@@ -8,7 +8,8 @@ use std::io::BufWriter;
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::sync::{Arc, Mutex};
 
-use super::merge::Merge;
+use super::batch::{self, Batch};
+use super::merge::{Cursor, Merge};
 use super::segment;
 use crate::error::Error;
 use crate::knob;
@@ -33,10 +34,48 @@ pub(crate) type Bytes = Arc<dyn ReadAt + Send + Sync>;
 
 struct Run {
     order: Order,
-    file: Bytes,
-    name: Arc<str>,
-    /// Offset and length of each partition's segment.
-    segments: Vec<(u64, u64)>,
+    pairs: Pairs,
+}
+
+enum Pairs {
+    /// A file, its name, and the offset and length of each partition's segment.
+    Segments(Bytes, Arc<str>, Vec<(u64, u64)>),
+    Batch(Arc<Batch>),
+}
+
+/// Reads one partition of a run.
+#[expect(clippy::large_enum_variant, reason = "most runs are segments")]
+pub(crate) enum RunReader {
+    Segment(segment::Reader<Bytes>),
+    Batch(batch::Reader),
+}
+
+impl Cursor for RunReader {
+    type Error = segment::Error;
+
+    #[inline(always)]
+    fn advance(&mut self) -> Result<bool, Self::Error> {
+        match self {
+            Self::Segment(reader) => reader.next(),
+            Self::Batch(reader) => Ok(reader.advance()),
+        }
+    }
+
+    #[inline(always)]
+    fn key(&self) -> &[u8] {
+        match self {
+            Self::Segment(reader) => reader.key(),
+            Self::Batch(reader) => reader.key(),
+        }
+    }
+
+    #[inline(always)]
+    fn value(&self) -> &[u8] {
+        match self {
+            Self::Segment(reader) => reader.value(),
+            Self::Batch(reader) => reader.value(),
+        }
+    }
 }
 
 /// The runs of a job.
@@ -60,7 +99,7 @@ pub(crate) struct RunWriter<'r> {
     segments: Vec<(u64, u64)>,
 }
 
-pub(crate) type Merged = Merge<segment::Reader<Bytes>>;
+pub(crate) type Merged = Merge<RunReader>;
 
 impl Runs {
     pub(crate) fn new(scratch: Arc<dyn Scratch>, partitions: u32) -> Self {
@@ -85,7 +124,12 @@ impl Runs {
 
     /// Adds a segment of `len` bytes as a run. For jobs with a single partition.
     pub(crate) fn add(&self, order: Order, file: Bytes, (at, len): (u64, u64), name: Arc<str>) {
-        lock(&self.all).push(Run { order, file, name, segments: vec![(at, len)] });
+        lock(&self.all).push(Run { order, pairs: Pairs::Segments(file, name, vec![(at, len)]) });
+    }
+
+    /// Like [`Runs::add`], for a batch that stays in memory.
+    pub(super) fn add_batch(&self, order: Order, batch: Batch) {
+        lock(&self.all).push(Run { order, pairs: Pairs::Batch(Arc::new(batch)) });
     }
 
     /// Merges neighbouring runs until a merge of the rest takes at most `memory` bytes. Fails if the job is stopped.
@@ -135,9 +179,12 @@ impl Runs {
     }
 
     fn merge_of(&self, runs: &[Run], partition: u32) -> Result<Merged, Error> {
-        let open = |run: &Run| {
-            let (at, len) = run.segments[partition as usize];
-            segment::Reader::open(run.file.clone(), at, len, run.name.clone())
+        let open = |run: &Run| match &run.pairs {
+            Pairs::Segments(file, name, segments) => {
+                let (at, len) = segments[partition as usize];
+                segment::Reader::open(file.clone(), at, len, name.clone()).map(RunReader::Segment)
+            }
+            Pairs::Batch(batch) => Ok(RunReader::Batch(batch::Reader::new(batch.clone()))),
         };
         let readers = runs.iter().map(open).collect::<Result<Vec<_>, _>>()?;
         Ok(Merge::new(readers)?)
@@ -182,7 +229,7 @@ impl RunWriter<'_> {
         let file = file.into_inner().map_err(|e| self.runs.failed()(e.into_error()))?;
         self.runs.written.fetch_add(self.at, Ordering::Relaxed);
         self.runs.count.fetch_add(1, Ordering::Relaxed);
-        let run = Run { order: self.order, file: Arc::new(file), name: self.name, segments: self.segments };
+        let run = Run { order: self.order, pairs: Pairs::Segments(Arc::new(file), self.name, self.segments) };
         lock(&self.runs.all).push(run);
         Ok(())
     }

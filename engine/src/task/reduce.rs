@@ -165,7 +165,7 @@ pub(crate) fn merge<A: App>(
     let run = Pipeline::new(app, options, context, &nothing, 1, scratch.clone()).with_rows(rows);
     let (part, input_bytes) = (task.part, task.segments.iter().map(Segment::len).sum());
     let room = knob!(options.memory / IN_MEMORY, 0, 4096);
-    let mut runs = Batcher::new(&run.shared.runs, (task.segments.len(), input_bytes), room);
+    let mut runs = Batcher::new(&run.shared.runs, task.segments.len(), room);
     for segment in task.segments {
         if context.stop.load(Relaxed) {
             return Err(Error::Interrupted);
