@@ -30,6 +30,11 @@ impl Threads {
             .map(Self)
             .map_err(std::io::Error::other)
     }
+
+    /// Runs `work` on a thread of the pool. Slices that it runs there then need no change of threads.
+    pub fn install<T: Send>(&self, work: impl FnOnce() -> T + Send) -> T {
+        self.0.install(work)
+    }
 }
 
 impl Exec for Threads {

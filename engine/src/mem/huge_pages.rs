@@ -4,7 +4,7 @@
 //! factor of 1.3 to 1.6. Memory is mapped straight from the system, so that a large table costs nothing until it is
 //! touched and is freed at once when dropped.
 
-use std::alloc::{Layout, alloc_zeroed, dealloc, handle_alloc_error};
+use std::alloc::{Layout, alloc, alloc_zeroed, dealloc, handle_alloc_error};
 use std::marker::PhantomData;
 use std::mem::MaybeUninit;
 use std::ops::{Deref, DerefMut};
@@ -34,8 +34,8 @@ enum Ground {
     Allocated(*mut u8, Layout),
 }
 
-/// `len` values of `T`, all bytes zero at first. Values are `MaybeUninit`, because only the caller knows whether zero
-/// bytes are a valid `T`.
+/// `len` values of `T`. They are `MaybeUninit` even if cleared, because only the caller knows whether zero bytes are a valid
+/// `T`.
 pub(crate) struct Pages<T> {
     start: *mut T,
     len: usize,
@@ -49,20 +49,11 @@ unsafe impl<T: Send> Send for Pages<T> {}
 unsafe impl<T: Sync> Sync for Pages<T> {}
 
 impl<T> Pages<T> {
-    /// Allocates `len` values. Aborts the process if memory is exhausted, as any failed allocation does.
+    /// Allocates `len` values of zero bytes. Aborts the process if memory is exhausted, as any failed allocation does.
     pub(crate) fn zeroed(len: usize) -> Self {
-        const { assert!(align_of::<T>() <= LINE, "huge pages are aligned, small ones to a cache line") };
-        // Aligned by hand: glibc 2.36 does not reuse freed blocks for requests with such an alignment, so the heap would grow
-        // with each spill.
-        let layout = Layout::from_size_align(len * size_of::<T>() + LINE, 1).unwrap_or(Layout::new::<[u8; LINE]>());
+        let layout = Self::layout(len);
         if layout.size() < HUGE + LINE || cfg!(miri) {
-            // SAFETY: the size is not zero.
-            let block = unsafe { alloc_zeroed(layout) };
-            if block.is_null() {
-                handle_alloc_error(layout);
-            }
-            let start = block.wrapping_add(block.addr().wrapping_neg() % LINE);
-            return Self { start: start.cast(), len, ground: Ground::Allocated(block, layout), owns: PhantomData };
+            return Self::from_heap(len, alloc_zeroed);
         }
         // One page more than needed, so that the start can be moved to a boundary of huge pages.
         let Ok(mut map) = memmap2::MmapOptions::new().len(layout.size() - LINE + HUGE).map_anon() else {
@@ -75,6 +66,29 @@ impl<T> Pages<T> {
         // SAFETY: the mapping is longer than `skip`, which is less than one huge page.
         let start = unsafe { map.as_mut_ptr().add(skip) };
         Self { start: start.cast(), len, ground: Ground::Mapped(map), owns: PhantomData }
+    }
+
+    /// Allocates `len` values from the heap, and does not clear them. For memory that may be used only briefly and in part.
+    pub(crate) fn uncleared(len: usize) -> Self {
+        Self::from_heap(len, alloc)
+    }
+
+    fn from_heap(len: usize, allocate: unsafe fn(Layout) -> *mut u8) -> Self {
+        let layout = Self::layout(len);
+        // SAFETY: the size is not zero.
+        let block = unsafe { allocate(layout) };
+        if block.is_null() {
+            handle_alloc_error(layout);
+        }
+        let start = block.wrapping_add(block.addr().wrapping_neg() % LINE);
+        Self { start: start.cast(), len, ground: Ground::Allocated(block, layout), owns: PhantomData }
+    }
+
+    fn layout(len: usize) -> Layout {
+        const { assert!(align_of::<T>() <= LINE, "huge pages are aligned, small ones to a cache line") };
+        // Aligned by hand: glibc 2.36 does not reuse freed blocks for requests with such an alignment, so the heap would grow
+        // with each spill.
+        Layout::from_size_align(len * size_of::<T>() + LINE, 1).unwrap_or(Layout::new::<[u8; LINE]>())
     }
 
     /// Writes to every page, for users that read all pages before they write. Otherwise the kernel would first map a
@@ -129,7 +143,7 @@ impl<T> DerefMut for Pages<T> {
 impl<T> Drop for Pages<T> {
     fn drop(&mut self) {
         if let Ground::Allocated(start, layout) = self.ground {
-            // SAFETY: allocated by `zeroed` with this very layout.
+            // SAFETY: allocated by `from_heap` with this very layout.
             unsafe { dealloc(start, layout) }
         }
     }

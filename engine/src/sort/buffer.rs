@@ -25,6 +25,9 @@ use crate::value::{Stable, Value};
 const BLOCK: u32 = 1 << 8;
 /// Entries in a page, which is cut into blocks: one huge page.
 const PAGE: u32 = 1 << 17;
+/// A buffer with up to this many ranges has a small input. Its first page comes from the heap, as a fresh huge page
+/// would take longer than the sort.
+const FEW_RANGES: usize = 8;
 /// Shift between the fill positions of consecutive blocks, in entries: one cache line. Ranges fill at about the same
 /// speed; without the shift, all would write to the same few cache sets.
 const TURN: u32 = 4;
@@ -242,11 +245,11 @@ impl SortBuffer {
     /// Adds entries to their ranges. Each range is written in another page, so the writes get a tight loop (`prefetch`).
     #[inline(never)]
     fn add(&mut self, batch: &[(Entry, usize)]) {
-        let mut places = [std::ptr::null_mut(); TOUCHED];
+        let (mut places, is_small) = ([std::ptr::null_mut(); TOUCHED], self.next.len() <= FEW_RANGES);
         for (place, (_, range)) in places.iter_mut().zip(batch) {
             let next = &mut self.next[*range];
             if next.is_multiple_of(BLOCK) {
-                *next = Self::block(&mut self.pages, &mut self.owners, *range);
+                *next = Self::block(&mut self.pages, &mut self.owners, *range, is_small);
             }
             *place = self.pages[(*next / PAGE) as usize].as_ptr().wrapping_add(turned(*next));
             *next += 1;
@@ -260,11 +263,12 @@ impl SortBuffer {
     /// Adds a block for a range and returns the number of its first entry.
     #[cold]
     #[inline(never)]
-    fn block(pages: &mut Vec<Pages<Entry>>, owners: &mut Vec<u32>, range: usize) -> u32 {
+    fn block(pages: &mut Vec<Pages<Entry>>, owners: &mut Vec<u32>, range: usize, is_small: bool) -> u32 {
         // A job spills before a sort buffer has 2^32 entries: see `MAX_IN_MEMORY`.
         let first = owners.len() as u32 * BLOCK;
         if first.is_multiple_of(PAGE) {
-            pages.push(Pages::zeroed(PAGE as usize));
+            let allocate = if is_small && first == 0 { Pages::uncleared } else { Pages::zeroed };
+            pages.push(allocate(PAGE as usize));
         }
         owners.push(range as u32);
         first

@@ -59,6 +59,7 @@ impl World {
         (slots, threads): (usize, usize),
         notes: impl Fn(Note) + Send + Sync + 'static,
     ) -> Self {
+        keep_freed_memory();
         let (pools, cores, notes) = (Mutex::default(), Cores::new(slots), Box::new(notes));
         Self(Arc::new(Inner {
             net: Grpcs { channels, store: store.clone() },
@@ -71,6 +72,14 @@ impl World {
             notes,
         }))
     }
+}
+
+/// Lets a task reuse the buffers of the one before. Fresh pages would take a fifth of a short task's time.
+///
+/// Once glibc has freed a mapped block, it takes smaller ones from the heap, and trims the heap only beyond twice that size
+/// (mallopt(3), `M_MMAP_THRESHOLD`).
+fn keep_freed_memory() {
+    drop(std::hint::black_box(Vec::<u8>::with_capacity(8 << 20)));
 }
 
 impl Inner {
@@ -109,7 +118,7 @@ impl Env for World {
         let inner = self.0.clone();
         let done = tokio::task::spawn_blocking(move || {
             let pool = inner.pool().ok()?;
-            let done = inner.cores.occupy(|| work(&pool));
+            let done = inner.cores.occupy(|| pool.install(|| work(&pool)));
             inner.pools.lock().unwrap_or_else(PoisonError::into_inner).push(pool);
             Some(done)
         });
