@@ -74,7 +74,7 @@ fn lone_worker_with_a_full_disk_is_retried_with_growing_delays() {
 
 #[test]
 fn batches_in_quick_succession_are_delayed() {
-    let (mut world, _) = started(1, 1, "maps=40 parts=1");
+    let (mut world, _) = started(1, 1, "maps=30 parts=1");
     let batch = |world: &mut World| {
         world.finish(0, 0);
         world.step(0);
@@ -93,4 +93,19 @@ fn batches_in_quick_succession_are_delayed() {
     );
     world.now += Duration::from_secs(1);
     assert_eq!(batch(&mut world), Duration::ZERO, "the first batch after a quiet second has no pause");
+}
+
+#[test]
+fn batches_are_rare_while_a_job_has_a_backlog() {
+    let (mut world, _) = started(1, 1, "maps=40 parts=1");
+    let batch = |_| {
+        world.now += Duration::from_secs(1);
+        world.finish(0, 0);
+        world.step(0);
+        let pause = world.pause;
+        settle(&mut world);
+        world.step(0);
+        pause.as_millis()
+    };
+    assert_eq!(Vec::from_iter((0..10).map(batch)), [100, 100, 100, 100, 100, 100, 0, 0, 0, 0]);
 }

@@ -282,7 +282,7 @@ impl Master {
     /// Assigns tasks and sends what the last input led to.
     fn finish(&mut self) -> Vec<Effect> {
         self.assign_tasks();
-        self.outbox.propose_changes(self.now);
+        self.outbox.propose_changes(self.now, || self.scheduler.has_backlog(self.fleet.slots(), self.now.mono));
         self.send_answers();
         self.outbox.take_effects()
     }

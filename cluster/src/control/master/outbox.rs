@@ -24,6 +24,8 @@ const BATCH_BYTES: usize = 512 << 10;
 const BATCH_INTERVAL: Duration = Duration::from_millis(20);
 /// Maximum batches that may follow each other without a pause: enough for a few small jobs.
 const BURST: u32 = 10;
+/// Minimum interval between batches while workers have so many tasks left that no job waits for the log.
+const BACKLOG_INTERVAL: Duration = Duration::from_millis(100);
 
 /// Effects, proposals in flight, and task changes that wait to be proposed.
 #[derive(Debug, Default)]
@@ -90,8 +92,9 @@ impl Outbox {
     }
 
     /// Proposes the collected task changes, unless a batch is in flight.
-    pub(super) fn propose_changes(&mut self, now: Now) {
+    pub(super) fn propose_changes(&mut self, now: Now, has_backlog: impl FnOnce() -> bool) {
         let Some((changes, pause)) = self.next_batch(now.mono) else { return };
+        let pause = if has_backlog() { pause.max(BACKLOG_INTERVAL) } else { pause };
         let action = Action::TaskChanges(wire::TaskChanges { changes: changes.clone() });
         self.propose_and_pause(now, Proposal::TaskChanges(changes), action, pause);
     }

@@ -16,6 +16,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use std::time::Duration;
 
+use gristmill_engine::knob;
 use gristmill_proto::internal::v1 as wire;
 use gristmill_proto::internal::v1::task_change::What;
 
@@ -31,6 +32,9 @@ pub use active_job::Plan;
 pub(super) use active_job::{ActiveJob, Rules};
 pub use backups::Backups;
 pub(super) use running_attempt::RunningAttempt;
+
+/// Number of waiting tasks for each slot from which a job has a backlog.
+const BACKLOG: u64 = 32;
 
 /// All jobs that are mapping, shuffling or reducing.
 #[derive(Debug, Default)]
@@ -141,6 +145,11 @@ impl Scheduler {
     /// Whether any job has tasks that can run.
     pub(super) fn has_tasks(&self) -> bool {
         !self.shares.is_empty()
+    }
+
+    /// Whether a job has enough waiting tasks to keep this many slots busy for a while.
+    pub(super) fn has_backlog(&self, slots: u64, now: Duration) -> bool {
+        self.jobs.values().any(|job| job.waiting_tasks(now, &mut 0) > knob!(BACKLOG, 0, 1) * slots)
     }
 
     /// Number of running reducers that started before all maps of their job were done.
