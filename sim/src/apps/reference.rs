@@ -51,7 +51,9 @@ mod tests {
 
     #[test]
     fn the_built_in_apps_have_no_mistake_and_equal_their_references() {
-        let check = |test: Test| test.input("a", "the cat\nand the dog\n").input("b", "the cat\n").seeds(0..1).check();
+        // Only locally: a unit test that starts a cluster makes the compiler optimise all of it a second time.
+        let reading = |test: Test| test.input("a", "the cat\nand the dog\n").input("b", "the cat\n");
+        let check = |test: Test| reading(test).check_locally().unwrap().lines.unwrap();
         assert_eq!(check(word_count()), ["and\t1", "cat\t2", "dog\t1", "the\t3"]);
         assert_eq!(check(grep("cat")), ["the cat", "the cat"]);
         assert_eq!(check(sort()), ["and the dog", "the cat", "the cat"]);

@@ -50,7 +50,7 @@ impl Test {
     }
 
     /// The job's only result, or a message about two.
-    pub(super) fn check_locally(&self) -> Result<Expected, String> {
+    pub(crate) fn check_locally(&self) -> Result<Expected, String> {
         if self.inputs.is_empty() {
             return Err("the test has no input; add one with .input(NAME, CONTENT)".into());
         }
