@@ -6,7 +6,7 @@ use std::sync::atomic::Ordering::SeqCst;
 use std::sync::{Arc, PoisonError};
 use std::time::Duration;
 
-use gristmill_cluster::store::{Name, Store as _};
+use gristmill_cluster::store::{self, Name, Store as _};
 use gristmill_proto::internal::v1 as wire;
 use gristmill_proto::v1::{JobEvent, JobState, ListJobsRequest, job_error::Reason, job_event::Kind};
 use gristmill_raft::runtime::AsyncRuntime as _;
@@ -37,7 +37,18 @@ fn maps_of_a_drained_worker_do_not_run_again() {
         one.drain();
         gate.holds_reducers.store(false, SeqCst);
         until(async || cluster.masters[0].workers().await.unwrap().workers.is_empty()).await;
+        let before = gate.reducers.load(SeqCst);
+        gate.holds_reducers.store(true, SeqCst);
         let _two = cluster.work("w2", 1);
+        until(async || gate.reducers.load(SeqCst) > before).await;
+        // The worker has read the indexes for its first reducer, and must not read them again.
+        let stored = store::list_all(&cluster.store, "").await.unwrap();
+        let indexes = Vec::from_iter(stored.iter().filter(|(name, _)| name.as_str().ends_with(".index")));
+        assert!(indexes.len() >= 12, "each map has an index");
+        for (name, _) in indexes {
+            cluster.store.delete(name, None).await.unwrap();
+        }
+        gate.holds_reducers.store(false, SeqCst);
         let ended = cluster.ended(&job).await;
         assert_eq!(ended.state(), JobState::Completed, "{:?}", ended.error);
         assert_eq!(cluster.output("out").await.len(), LINES);

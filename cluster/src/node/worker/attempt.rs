@@ -53,6 +53,7 @@ pub(super) struct Plan {
     names: Vec<String>,
     /// The digest of the survey's result, and the first keys of the parts.
     boundaries: Mutex<Option<([u8; 16], Boundaries)>>,
+    indexes: shuffle::Indexes,
 }
 
 type Boundaries = Arc<Vec<Vec<u8>>>;
@@ -250,7 +251,8 @@ impl<E: Env> Inner<E> {
             _ => of_store(e),
         })?;
         let names = file.objects.iter().map(|object| object.name.clone()).collect();
-        let plan = Arc::new(Plan { listing: spec::listing(&file), names, boundaries: Mutex::default(), file });
+        let (boundaries, indexes) = Default::default();
+        let plan = Arc::new(Plan { listing: spec::listing(&file), names, boundaries, indexes, file });
         // Do not cache the plan if the job was dropped meanwhile, because nothing would remove it.
         if self.attempts().has_job(task.job) {
             self.plans().insert((task.job, digest), plan.clone());
@@ -429,7 +431,7 @@ impl<E: Env> Inner<E> {
         let segments = if reduce.from_manifest {
             self.unless_stopped(controls, self.gather_stored(task, &plan.file, controls)).await??
         } else {
-            self.unless_stopped(controls, self.gather((assignment, task), controls)).await??
+            self.unless_stopped(controls, self.gather((assignment, task), &plan.indexes, controls)).await??
         };
         let fetched_after_ms = u64::try_from(begun.elapsed().as_millis()).unwrap_or(u64::MAX);
         self.env.reached(Point::Fetched);

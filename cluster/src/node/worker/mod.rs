@@ -26,6 +26,9 @@ use prost::Message as _;
 
 use self::apps::AppCache;
 use self::attempt_table::{AttemptTable, Orders};
+#[cfg(feature = "fuzz")]
+#[doc(hidden)]
+pub use self::shuffle::fuzz::run as fuzz_shuffle;
 use self::shuffle::{MapFiles, NotStored};
 use super::cache::Cache;
 use super::clock;
@@ -43,8 +46,8 @@ const REGISTER_WITHIN: Duration = Duration::from_secs(10);
 const FIRST_WAIT: Duration = Duration::from_secs(1);
 /// Added to a poll's timeout for network latency.
 const NETWORK_DELAY: Duration = Duration::from_secs(5);
-/// Minimum age of a poll that is abandoned for a report. A younger poll is likely to be answered at once, and the tasks
-/// in an abandoned answer must be assigned again.
+/// Minimum age at which a poll for tasks is abandoned for a report. A younger poll is likely to be answered at once, and
+/// the tasks in an abandoned answer must be assigned again.
 const MIN_POLL_AGE: Duration = Duration::from_millis(2);
 /// Shortest and longest pause after a failed poll.
 const PAUSE: (Duration, Duration) = (Duration::from_millis(20), Duration::from_secs(2));
@@ -283,10 +286,13 @@ impl<E: Env> Inner<E> {
             if self.stopped.load(Relaxed) {
                 return End::Stopped;
             }
-            let poll = Bytes::from(self.attempts().poll().encode_to_vec());
+            let poll = self.attempts().poll();
+            let (wants_tasks, poll) = (poll.free_slots > 0, Bytes::from(poll.encode_to_vec()));
             let call = self.masters.call::<E::Rt, _>(self.env.net(), Method::Poll, poll, wait + NETWORK_DELAY);
             let outdated = async {
-                E::Rt::sleep(MIN_POLL_AGE).await;
+                if wants_tasks {
+                    E::Rt::sleep(MIN_POLL_AGE).await;
+                }
                 has_report.wait().await;
             };
             // An outdated poll is abandoned. The next poll reports all running attempts again.

@@ -4,14 +4,14 @@
 //! A segment that is damaged or cannot be fetched is reported as missing. The leader then sends another location, or has
 //! the map run again. Segments on the reducer's own worker are read in place.
 
-use std::collections::{BTreeMap, VecDeque};
+use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::sync::atomic::Ordering::Relaxed;
 use std::time::Duration;
 
 use futures_util::{StreamExt as _, stream};
 use gristmill_engine::knob;
-use gristmill_engine::mem::digest::{Digest, Digester};
+use gristmill_engine::mem::digest::Digest;
 use gristmill_engine::scratch::{self, Mapping as _, Slice};
 use gristmill_engine::task::{Segment, SegmentBytes};
 use gristmill_proto::internal::v1 as wire;
@@ -20,7 +20,9 @@ use gristmill_raft::runtime::AsyncRuntime;
 use prost::Message as _;
 
 use super::lanes::{Lane, Lanes};
+use super::receiver::Receiver;
 use super::serve::MAX_SEGMENTS;
+use super::stored::Indexes;
 use crate::control::limits::FETCHED_PPM;
 use crate::node::env::{Env, Note};
 use crate::node::paths;
@@ -29,8 +31,8 @@ use crate::node::worker::Inner;
 use crate::node::worker::attempt::{failure, of_scratch};
 use crate::node::worker::attempt_table::{Controls, Source};
 
-/// Maximum segments fetched from the store in one batch. Each takes three calls.
-const MAX_STORED_SEGMENTS: usize = 16;
+/// Maximum segments fetched from the store in one request.
+const MAX_STORED_SEGMENTS: usize = 64;
 /// Maximum concurrent requests of a reducer, to workers and to the store.
 const MAX_REQUESTS: usize = 4;
 /// Fetched segments may take 1/8 of a task's memory.
@@ -78,6 +80,7 @@ impl<E: Env> Inner<E> {
     pub(in crate::node::worker) async fn gather(
         &self,
         (assignment, task): (&wire::Assignment, &wire::Task),
+        indexes: &Indexes,
         controls: &Controls,
     ) -> Result<Vec<Segment>, wire::Failure> {
         let mut has_segments = self.has_segments.listen();
@@ -92,7 +95,7 @@ impl<E: Env> Inner<E> {
             let lanes = &lanes;
             let fetches =
                 Vec::from_iter(requests(wanted, task.partition).into_iter().map(|(source, maps)| async move {
-                    let fetched = self.fetch((assignment.cluster, task), &source, &maps, lanes).await;
+                    let fetched = self.fetch((assignment.cluster, task, indexes), &source, &maps, lanes).await;
                     (source, maps, fetched)
                 }));
             let (mut running, mut pause) = (stream::iter(fetches).buffer_unordered(knob!(MAX_REQUESTS, 1, 2)), false);
@@ -160,7 +163,7 @@ impl<E: Env> Inner<E> {
 
     async fn fetch(
         &self,
-        (cluster, task): (u64, &wire::Task),
+        (cluster, task, indexes): (u64, &wire::Task, &Indexes),
         source: &Source,
         maps: &[wire::FinishedMap],
         lanes: &Lanes,
@@ -170,7 +173,7 @@ impl<E: Env> Inner<E> {
         }
         let mut lane = lanes.take();
         let fetched = match source.is_store() {
-            true => self.fetch_stored((cluster, task), maps, (lanes, &mut lane)).await,
+            true => self.fetch_stored((cluster, task, indexes), maps, (lanes, &mut lane)).await,
             false => self.fetch_from((cluster, task), source, maps, (lanes, &mut lane)).await,
         };
         lanes.put(lane);
@@ -217,7 +220,7 @@ impl<E: Env> Inner<E> {
 }
 
 /// Divides the wanted segments into requests. The reducer of each part begins with another worker.
-fn requests(
+pub(super) fn requests(
     mut wanted: Vec<(Arc<Source>, Vec<wire::FinishedMap>)>,
     part: u32,
 ) -> Vec<(Arc<Source>, Vec<wire::FinishedMap>)> {
@@ -229,118 +232,4 @@ fn requests(
         requests.extend(maps.chunks(most).map(|maps| (source.clone(), maps.to_vec())));
     }
     requests
-}
-
-/// Finds the segments in the pieces of an answer, and checks them.
-struct Receiver {
-    lane: usize,
-    /// Offset in the lane of the segment that is not complete yet.
-    offset: u64,
-    requested: usize,
-    /// The complete segments. `None`: missing or damaged.
-    segments: Vec<Option<Kept>>,
-    /// Length and digest of the segments that were announced and are not complete.
-    announced: VecDeque<(u64, Digest)>,
-    /// The start of the first of them, if earlier pieces had it.
-    begun: Option<Digester>,
-}
-
-impl Receiver {
-    fn new(lane: usize, offset: u64, requested: usize) -> Self {
-        let (announced, begun) = Default::default();
-        Self { lane, offset, requested, segments: Vec::with_capacity(requested), announced, begun }
-    }
-
-    /// Takes the next piece, whose content the caller appends to the lane. `None` if it does not fit the request.
-    fn take(&mut self, piece: &wire::SegmentPiece) -> Option<()> {
-        let (digests, []) = piece.digests.as_chunks() else { return None };
-        self.announced.extend(piece.lengths.iter().copied().zip(digests.iter().copied().map(Digest)));
-        let mut rest = &piece.content[..];
-        let had = self.begun.as_ref().map_or(0, Digester::bytes);
-        let expected = self.announced.iter().try_fold(0, |sum: u64, (len, _)| sum.checked_add(*len))? - had;
-        let is_requested = self.segments.len() + self.announced.len() <= self.requested;
-        if digests.len() != piece.lengths.len() || rest.len() as u64 > expected || !is_requested {
-            return None;
-        }
-        while let Some((len, digest)) = self.announced.front().copied() {
-            let left = len - self.begun.as_ref().map_or(0, Digester::bytes);
-            let Some((end, after)) = rest.split_at_checked(usize::try_from(left).unwrap_or(usize::MAX)) else {
-                self.begun.get_or_insert_default().update(rest);
-                break;
-            };
-            let found = self.begun.take().map_or_else(
-                || Digest::of(end),
-                |mut begun| {
-                    begun.update(end);
-                    begun.finish()
-                },
-            );
-            let kept = Kept::Copied { lane: self.lane, offset: self.offset, len };
-            self.segments.push((len > 0 && found == digest).then_some(kept));
-            self.announced.pop_front();
-            (self.offset, rest) = (self.offset + len, after);
-        }
-        Some(())
-    }
-}
-
-#[cfg(test)]
-mod tests {
-    use gristmill_engine::scratch::Memory;
-    use proptest::prelude::*;
-
-    use super::super::MapFiles;
-    use super::super::map_files::tests::{finished, write};
-    use super::super::serve::Pieces;
-    use super::*;
-
-    /// The pieces of part 0 of this many maps.
-    fn pieces(scratch: Memory, maps: usize, size: usize) -> Vec<wire::SegmentPiece> {
-        let request =
-            wire::FetchRequest { job: 7, maps: (0..maps as u32).map(finished).collect(), ..Default::default() };
-        let mut pieces = Pieces::new(Arc::new(MapFiles::new(Arc::new(scratch))), request);
-        std::iter::from_fn(|| (!pieces.is_over()).then(|| pieces.next(size))).collect()
-    }
-
-    /// The segments that a receiver accepts.
-    fn received(pieces: &[wire::SegmentPiece], maps: usize) -> Vec<Option<Vec<u8>>> {
-        let (mut receiver, mut lane) = (Receiver::new(0, 3, maps), vec![0; 3]);
-        pieces.iter().take_while(|piece| receiver.take(piece).is_some()).for_each(|piece| lane.extend(&piece.content));
-        let bytes = |kept| match kept {
-            Kept::Copied { offset, len, .. } => lane[offset as usize..][..len as usize].to_vec(),
-            Kept::InPlace(_) => unreachable!(),
-        };
-        receiver.segments.into_iter().map(|kept| kept.map(bytes)).collect()
-    }
-
-    #[test]
-    fn thousands_of_small_segments_take_one_request_and_one_piece() {
-        let scratch = Memory::default();
-        (0..5000).for_each(|map| drop(write(&scratch, map, &[10])));
-        let source = Arc::new(Source { address: "w".into(), incarnation: 1 });
-        assert_eq!(requests(vec![(source, (0..5000).map(finished).collect())], 0).len(), 1);
-        assert_eq!(pieces(scratch, 5000, 1 << 20).len(), 1);
-    }
-
-    proptest! {
-        #[test]
-        fn a_reducer_accepts_exactly_the_segments_that_arrive_whole(
-            values in prop::collection::vec(prop::option::of(0usize..300), 1..8), size in 1usize..600,
-            (number, byte) in any::<(prop::sample::Index, prop::sample::Index)>(),
-        ) {
-            let scratch = Memory::default();
-            let segment = |(map, len): (u32, &Option<usize>)| len.map(|len| write(&scratch, map, &[len]).remove(0));
-            let want = Vec::from_iter((0..).zip(&values).map(segment));
-            let mut pieces = pieces(scratch, values.len(), size);
-            prop_assert!(pieces.iter().all(|piece| piece.content.len() <= size));
-            prop_assert_eq!(&received(&pieces, values.len()), &want);
-            let number = number.index(pieces.len());
-            let mut bytes = pieces[number].encode_to_vec();
-            *byte.get_mut(&mut bytes) ^= 1;
-            pieces[number] = wire::SegmentPiece::decode(&bytes[..]).unwrap_or_default();
-            for (got, want) in received(&pieces, values.len()).iter().zip(&want) {
-                prop_assert!(got.is_none() || got == want || pieces[number].lengths.is_empty());
-            }
-        }
-    }
 }

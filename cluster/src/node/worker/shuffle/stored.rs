@@ -1,12 +1,17 @@
 //! Segments in the store: those that a draining worker or a `--phase map` job uploads, and those that reducers read from
-//! there. The segments of a map are one object, and their index is another.
+//! there. The segments of a map are one object, and their index is another. A worker reads each index once, and each
+//! segment with a call of its own.
 
-use std::sync::Arc;
+use std::collections::BTreeMap;
+use std::ops::Range;
 use std::sync::atomic::Ordering::Relaxed;
+use std::sync::{Arc, Mutex};
 
+use futures_util::{Stream, StreamExt as _, stream};
 use gristmill_engine::knob;
-use gristmill_engine::mem::digest::Digester;
+use gristmill_engine::mem::digest::{Digest, Digester};
 use gristmill_engine::scratch;
+use gristmill_engine::sync::lock;
 use gristmill_engine::task::Segment;
 use gristmill_proto::internal::v1 as wire;
 use gristmill_proto::internal::v1::failure::Cause;
@@ -21,6 +26,55 @@ use crate::node::worker::attempt::{failure, of_scratch, of_store};
 use crate::node::worker::attempt_table::Controls;
 use crate::node::{index, objects};
 use crate::store::{self, Name, READ, Store as _};
+
+/// Maximum segments of one request that are read at the same time.
+const MAX_READS: usize = 16;
+/// Bytes of a segment that are read together with others.
+const FIRST_READ: u64 = READ / MAX_READS as u64;
+/// Maximum slots that a worker keeps of one job, at 32 bytes each. Further indexes are read by each reducer.
+const MAX_SLOTS: usize = 1 << 20;
+
+/// The place of a segment in its object.
+#[derive(Clone, Copy)]
+struct Slot {
+    offset: u64,
+    end: u64,
+    digest: Digest,
+}
+
+impl Slot {
+    fn of(slot: &wire::SegmentSlot) -> Self {
+        let digest = Digest(slot.digest[..].try_into().unwrap_or_default());
+        Self { offset: slot.offset, end: slot.offset.saturating_add(slot.length), digest }
+    }
+}
+
+/// The indexes of a job's maps in the store, by the name of their segments. All reducers on a worker share them.
+#[derive(Default)]
+pub(in crate::node::worker) struct Indexes(Mutex<BTreeMap<String, Vec<Slot>>>);
+
+impl Indexes {
+    async fn slot<E: Env>(&self, env: &E, name: &str, part: u32) -> Result<Slot, NotRead> {
+        let of_part = |slots: &Vec<Slot>| slots.get(part as usize).copied();
+        if let Some(slot) = lock(&self.0).get(name).and_then(of_part) {
+            return Ok(slot);
+        }
+        let index = objects::whole(env, &format!("{name}.index")).await.map_err(NotRead::Store)?;
+        let slots = Vec::from_iter(index::decode(&index).unwrap_or_default().slots.iter().map(Slot::of));
+        let (slot, mut all) = (of_part(&slots).ok_or(NotRead::Damaged)?, lock(&self.0));
+        if all.len() * slots.len() < knob!(MAX_SLOTS, 0, 8) {
+            all.insert(name.into(), slots);
+        }
+        Ok(slot)
+    }
+}
+
+/// A segment whose first bytes were read.
+struct Begun {
+    name: Name,
+    slot: Slot,
+    first: Vec<u8>,
+}
 
 /// Why the segments of a finished map were not uploaded.
 #[derive(Debug, thiserror::Error)]
@@ -60,20 +114,17 @@ impl<E: Env> Inner<E> {
     /// Fetches segments of the reducer's own job.
     pub(super) async fn fetch_stored(
         &self,
-        (cluster, task): (u64, &wire::Task),
+        (cluster, task, indexes): (u64, &wire::Task, &Indexes),
         maps: &[wire::FinishedMap],
         (lanes, lane): (&Lanes, &mut Lane),
     ) -> Result<Fetched, scratch::Error> {
-        let mut fetched = Fetched::default();
-        for map in maps {
+        let begin = async |map: wire::FinishedMap| {
             let name = commit::segments(cluster, task.job, map.map, map.attempt.unwrap_or_default().into());
-            let read = async {
-                let index = objects::whole(&self.env, &format!("{name}.index")).await.map_err(NotRead::Store)?;
-                let slots = index::decode(&index).unwrap_or_default().slots;
-                self.read_stored(&name, slots.get(task.partition as usize).ok_or(NotRead::Damaged)?, (lanes, lane))
-                    .await
-            };
-            match read.await {
+            self.begin_stored(&name, indexes.slot(&self.env, &name, task.partition).await?).await
+        };
+        let (mut begun, mut fetched) = (at_once(maps.iter().copied().map(begin)), Fetched::default());
+        while let Some(begun) = begun.next().await {
+            match self.finish_stored(begun, (lanes, lane)).await {
                 Err(NotRead::Disk(e)) => return Err(e),
                 Err(NotRead::Store(e)) if e.kind != store::Kind::NotFound => {
                     fetched.trouble = Some(format!("fetching segments from the store failed: {e}"));
@@ -92,23 +143,27 @@ impl<E: Env> Inner<E> {
         plan: &wire::PlanFile,
         controls: &Controls,
     ) -> Result<Vec<Segment>, wire::Failure> {
+        let slot = |(map, stored): (usize, &wire::StoredSegments)| {
+            let slot = stored.slots.get(task.partition as usize).map(|slot| (stored.name.clone(), Slot::of(slot)));
+            slot.ok_or_else(|| failure(Cause::Worker, format!("the plan lacks a segment of map {map}")))
+        };
+        let slots: Vec<(String, Slot)> = plan.segments.iter().enumerate().map(slot).collect::<Result<_, _>>()?;
         let (lanes, mut named) = (self.lanes(task), Vec::new());
         let mut lane = lanes.take();
-        for (map, wire::StoredSegments { name: object, slots }) in plan.segments.iter().enumerate() {
-            let slot = slots.get(task.partition as usize);
-            let slot = slot.ok_or_else(|| failure(Cause::Worker, format!("the plan lacks a segment of map {map}")))?;
+        let mut begun = at_once(slots.iter().map(|(object, slot)| self.begin_stored(object, *slot)));
+        while let Some(begun) = begun.next().await {
+            let (map, (object, slot)) = (named.len(), &slots[named.len()]);
             let name = format!("segment {} of map {map} in {object} at byte {}", task.partition, slot.offset);
             // A retry would read the same bytes.
             let changed = |what| failure(Cause::InputChanged, format!("{what}; run the `--phase map` job again"));
-            let end = slot.offset.saturating_add(slot.length);
-            let kept = self.read_stored(object, slot, (&lanes, &mut lane)).await.map_err(|why| match why {
-                NotRead::Short(at) => changed(format!("{object} ends at byte {at} instead of {end}")),
+            let kept = self.finish_stored(begun, (&lanes, &mut lane)).await.map_err(|why| match why {
+                NotRead::Short(at) => changed(format!("{object} ends at byte {at} instead of {}", slot.end)),
                 NotRead::Damaged => changed(format!("{name} is damaged")),
                 NotRead::Store(e) => of_store(e),
                 NotRead::Disk(e) => of_scratch(e),
             })?;
             named.push((name, kept));
-            let done = (map as u64 + 1) * u64::from(FETCHED_PPM) / plan.segments.len() as u64;
+            let done = (map as u64 + 1) * u64::from(FETCHED_PPM) / slots.len() as u64;
             controls.progress.fetch_max(done as u32, Relaxed);
         }
         lanes.put(lane);
@@ -116,27 +171,41 @@ impl<E: Env> Inner<E> {
         self.segments(lanes, named.into_iter()).await
     }
 
+    /// Reads the first bytes of a segment. [`MAX_READS`] of them take as much memory as one large read.
+    async fn begin_stored(&self, name: &str, slot: Slot) -> Result<Begun, NotRead> {
+        let name = Name::new(name).map_err(NotRead::Store)?;
+        let first = self.read_stored(&name, slot.offset..slot.end, knob!(FIRST_READ, 16, 256)).await?;
+        Ok(Begun { name, slot, first })
+    }
+
     /// Appends a segment to a lane, and checks it against its digest.
-    async fn read_stored(
+    async fn finish_stored(
         &self,
-        name: &str,
-        slot: &wire::SegmentSlot,
+        begun: Result<Begun, NotRead>,
         (lanes, lane): (&Lanes, &mut Lane),
     ) -> Result<Kept, NotRead> {
-        let (name, begun) = (&Name::new(name).map_err(NotRead::Store)?, lane.len());
-        let mut digester = Digester::default();
-        let (mut from, end) = (slot.offset, slot.offset.saturating_add(slot.length));
-        while from < end {
-            let range = from..end.min(from + knob!(READ, input / 16));
-            let bytes = objects::patiently::<E::Rt, _, _>(|| self.env.store().get(name, range.clone())).await;
-            let bytes = bytes.map_err(NotRead::Store)?;
-            if bytes.is_empty() {
-                return Err(NotRead::Short(from));
-            }
-            from += bytes.len() as u64;
+        let Begun { name, slot, first: mut bytes } = begun?;
+        let (offset, mut digester) = (lane.len(), Digester::default());
+        loop {
             digester.update(&bytes);
             lanes.write(&self.env, lane, bytes.into()).await.map_err(NotRead::Disk)?;
+            let rest = slot.offset + digester.bytes()..slot.end;
+            if rest.is_empty() {
+                return (slot.digest == digester.finish()).then(|| Kept::since(lane, offset)).ok_or(NotRead::Damaged);
+            }
+            bytes = self.read_stored(&name, rest, knob!(READ, input / 16)).await?;
         }
-        (slot.digest == digester.finish().0[..]).then(|| Kept::since(lane, begun)).ok_or(NotRead::Damaged)
     }
+
+    /// Reads at least one and at most `most` bytes from the start of a range.
+    async fn read_stored(&self, name: &Name, Range { start, end }: Range<u64>, most: u64) -> Result<Vec<u8>, NotRead> {
+        let end = end.min(start.saturating_add(most));
+        let bytes = objects::patiently::<E::Rt, _, _>(|| self.env.store().get(name, start..end)).await;
+        Some(bytes.map_err(NotRead::Store)?).filter(|bytes| !bytes.is_empty()).ok_or(NotRead::Short(start))
+    }
+}
+
+/// Runs several reads at a time, and returns their results in order.
+fn at_once<F: Future>(reads: impl Iterator<Item = F>) -> impl Stream<Item = F::Output> + Unpin {
+    stream::iter(Vec::from_iter(reads)).buffered(knob!(MAX_READS, 1, 2))
 }

@@ -1,0 +1,79 @@
+//! The fuzz target of the shuffle: files of maps, answers of workers, and indexes in the store.
+
+use std::io::Write as _;
+use std::sync::Arc;
+
+use gristmill_engine::mem::digest::Digest;
+use gristmill_engine::scratch::{Mapping as _, Memory, Scratch as _};
+use gristmill_engine::task::SegmentEntry;
+use gristmill_proto::internal::v1 as wire;
+use prost::Message as _;
+
+use super::gather::Kept;
+use super::receiver::Receiver;
+use super::serve::Pieces;
+use super::{MapFiles, append_index};
+use crate::node::{index, paths};
+
+/// Input: the size of pieces, the offset of a byte to damage, then bytes that stand for each of these formats.
+///
+/// # Panics
+/// If a decoder panics, or accepts a segment that differs from the one that was written.
+pub fn run(data: &[u8]) {
+    let [size, at, bytes @ ..] = data else { return };
+    let size = usize::from(*size) + 1;
+    drop(index::decode(bytes));
+    let mut rest = bytes;
+    received(std::iter::from_fn(|| wire::SegmentPiece::decode_length_delimited(&mut rest).ok()));
+    served(bytes, 0, size);
+    let (mut file, segments) = map_file(bytes);
+    for (part, want) in (0..).zip(&segments) {
+        assert_eq!(served(&file, part, size).as_ref(), Some(want));
+    }
+    if let Some(at) = file.len().checked_sub(usize::from(*at) + 1) {
+        file[at] ^= 1 << (size % 8);
+        for (part, want) in (0..).zip(&segments) {
+            assert!(served(&file, part, size).is_none_or(|got| got == *want));
+        }
+    }
+}
+
+/// The file of a map whose segments are the first lines of `text`, and these segments.
+fn map_file(text: &[u8]) -> (Vec<u8>, Vec<Vec<u8>>) {
+    let segments = Vec::from_iter(text.split_inclusive(|byte| *byte == b'\n').take(4).map(<[u8]>::to_vec));
+    let (mut entries, mut offset) = (Vec::new(), 0);
+    for segment in &segments {
+        entries.push(SegmentEntry { offset, len: segment.len() as u64, records: 0, digest: Digest::of(segment) });
+        offset += segment.len() as u64;
+    }
+    let (scratch, name) = scratch_with(&segments.concat());
+    append_index(&scratch, &name, &entries).expect("memory does not fail");
+    (scratch.map(&name).expect("the file exists").bytes().to_vec(), segments)
+}
+
+/// A disk with this file of a map, and its name.
+fn scratch_with(file: &[u8]) -> (Memory, String) {
+    let (scratch, name) = (Memory::default(), paths::segments(&paths::map(0, 0, None)));
+    scratch.create(&name).expect("memory does not fail").write_all(file).expect("memory does not fail");
+    (scratch, name)
+}
+
+/// The segment that a reducer gets from a worker with this file.
+fn served(file: &[u8], part: u32, size: usize) -> Option<Vec<u8>> {
+    let (files, map) = (Arc::new(MapFiles::new(Arc::new(scratch_with(file).0))), wire::FinishedMap::default());
+    assert!(files.intact(0, map).is_none_or(|(segments, _)| file.starts_with(segments.bytes())));
+    let mut pieces = Pieces::new(files, wire::FetchRequest { part, maps: vec![map], ..Default::default() });
+    received(std::iter::from_fn(|| (!pieces.is_over()).then(|| pieces.next(size)))).into_iter().next()?
+}
+
+/// The segments that a reducer accepts of an answer to its request for eight.
+fn received(pieces: impl Iterator<Item = wire::SegmentPiece>) -> Vec<Option<Vec<u8>>> {
+    let (mut receiver, mut lane) = (Receiver::new(0, 0, 8), Vec::new());
+    pieces.take_while(|piece| receiver.take(piece).is_some()).for_each(|piece| lane.extend(piece.content));
+    assert!(receiver.segments.len() <= 8);
+    let bytes = |kept| match kept {
+        Kept::Copied { offset, len, .. } => lane[offset as usize..][..len as usize].to_vec(),
+        Kept::InPlace(bytes) => bytes.bytes().to_vec(),
+    };
+    receiver.segments.into_iter().map(|kept| kept.map(bytes)).collect()
+}
