@@ -22,7 +22,7 @@ pub mod segments;
 pub type Run = fn(&[u8]);
 
 /// All targets by name.
-pub const TARGETS: [(&str, Run); 9] = [
+pub const TARGETS: [(&str, Run); 10] = [
     ("chunks", chunks::run),
     ("datasets", datasets::run),
     ("decompress", decompress::run),
@@ -31,5 +31,6 @@ pub const TARGETS: [(&str, Run); 9] = [
     ("python", gristmill_code::fuzz::python),
     ("rows", rows::run),
     ("segments", segments::run),
+    ("shuffle", gristmill_cluster::node::worker::fuzz_shuffle),
     ("wasm", gristmill_code::fuzz::wasm),
 ];

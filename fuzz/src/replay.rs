@@ -53,6 +53,11 @@ fn segments() {
 }
 
 #[test]
+fn shuffle() {
+    replay("shuffle");
+}
+
+#[test]
 fn python() {
     replay("python");
 }
