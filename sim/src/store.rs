@@ -50,6 +50,8 @@ impl Default for StoreWeather {
     }
 }
 
+/// One in this many calls renews the credentials.
+const RENEWAL: u32 = 32;
 /// Poll interval for asynchronous copies.
 const POLL_INTERVAL: Duration = Duration::from_millis(50);
 
@@ -65,6 +67,8 @@ pub struct SharedStore {
     publish: Publish,
     weather: Arc<Mutex<StoreWeather>>,
     fate: Arc<Mutex<Pcg64Mcg>>,
+    /// Held by a call that renews the process's credentials. All other calls wait for it, as with a bucket.
+    credentials: Arc<futures_util::lock::Mutex<()>>,
     /// Asynchronous copies by target: `None` while the copy runs, then the version of the empty target if the copy
     /// failed.
     copies: Arc<Mutex<BTreeMap<Name, Option<Version>>>>,
@@ -107,6 +111,7 @@ impl SharedStore {
             publish,
             weather: Arc::new(Mutex::new(weather)),
             fate: Arc::new(Mutex::new(stream(0, Stream::Store, 0))),
+            credentials: Arc::default(),
             copies: Arc::default(),
             points,
             changed: Arc::new(changed),
@@ -116,7 +121,8 @@ impl SharedStore {
     /// The store for the current process of a node, with a random stream of its own.
     pub(crate) fn seen_by(&self, seed: u64, node: NodeId) -> Self {
         let number = u64::from(node.0) << 32 | boots(node);
-        Self { fate: Arc::new(Mutex::new(stream(seed, Stream::Store, number))), ..self.clone() }
+        let fate = Arc::new(Mutex::new(stream(seed, Stream::Store, number)));
+        Self { fate, credentials: Arc::default(), ..self.clone() }
     }
 
     /// The objects, without simulated latency and errors.
@@ -142,7 +148,9 @@ impl SharedStore {
             let fails = below(&mut fate, 1000) as u32;
             (there, back, fails, below(&mut fate, u64::from(weather.late_ms) * 1000 + 1))
         };
+        let renewal = Some(self.credentials.lock().await).filter(|_| fails.is_multiple_of(RENEWAL));
         SimRuntime::sleep(Duration::from_micros(there)).await;
+        drop(renewal);
         let lost = || Error::new(Kind::Retryable, "the store did not answer");
         let (failed, unanswered) = (weather.failed, weather.failed + weather.unanswered);
         if fails < failed {

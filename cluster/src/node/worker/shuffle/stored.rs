@@ -7,6 +7,7 @@ use std::ops::Range;
 use std::sync::atomic::Ordering::Relaxed;
 use std::sync::{Arc, Mutex};
 
+use futures_util::future::join_all;
 use futures_util::{Stream, StreamExt as _, stream};
 use gristmill_engine::knob;
 use gristmill_engine::mem::digest::{Digest, Digester};
@@ -205,7 +206,11 @@ impl<E: Env> Inner<E> {
     }
 }
 
-/// Runs several reads at a time, and returns their results in order.
+/// Runs reads in groups, and returns their results in order.
+///
+/// No read is under way while the caller handles a result. It would not be polled then, and might hold the lock on the
+/// store's credentials that the caller's next read waits for.
 fn at_once<F: Future>(reads: impl Iterator<Item = F>) -> impl Stream<Item = F::Output> + Unpin {
-    stream::iter(Vec::from_iter(reads)).buffered(knob!(MAX_READS, 1, 2))
+    let groups = stream::iter(Vec::from_iter(reads)).chunks(knob!(MAX_READS, 1, 2));
+    Box::pin(groups.then(join_all).flat_map(stream::iter))
 }
