@@ -214,3 +214,27 @@ fn at_once<F: Future>(reads: impl Iterator<Item = F>) -> impl Stream<Item = F::O
     let groups = stream::iter(Vec::from_iter(reads)).chunks(knob!(MAX_READS, 1, 2));
     Box::pin(groups.then(join_all).flat_map(stream::iter))
 }
+
+#[cfg(test)]
+mod tests {
+    use std::cell::Cell;
+    use std::time::Duration;
+
+    use gristmill_raft::runtime::AsyncRuntime as _;
+    use gristmill_raft::tokio::TokioRuntime;
+
+    use super::*;
+
+    #[test]
+    fn no_read_is_under_way_while_a_result_is_handled() {
+        let under_way = &Cell::new(0);
+        let read = async |number| {
+            under_way.set(under_way.get() + 1);
+            TokioRuntime::sleep(Duration::from_millis(number)).await;
+            under_way.set(under_way.get() - 1);
+            number
+        };
+        let seen = at_once((0..40).map(read)).map(|number| (number, under_way.get())).collect::<Vec<_>>();
+        assert_eq!(TokioRuntime::new(1).block_on(seen), Vec::from_iter((0..40).map(|number| (number, 0))));
+    }
+}
