@@ -50,7 +50,7 @@ impl Default for StoreWeather {
     }
 }
 
-/// One in this many calls renews the credentials.
+/// On average, one store call in this many renews the credentials.
 const RENEWAL: u32 = 32;
 /// Poll interval for asynchronous copies.
 const POLL_INTERVAL: Duration = Duration::from_millis(50);

@@ -1,8 +1,8 @@
-//! Zeroed memory in huge pages, for tables, sort buffers and arenas.
+//! Memory in huge pages, for tables, sort buffers and arenas.
 //!
 //! Random probes into gigabytes miss the TLB with 4 KiB pages: huge pages make the word count of 1.2 GB faster by a
 //! factor of 1.3 to 1.6. Memory is mapped straight from the system, so that a large table costs nothing until it is
-//! touched and is freed at once when dropped.
+//! touched and is freed at once when dropped. Small or short-lived blocks come from the heap instead.
 
 use std::alloc::{Layout, alloc, alloc_zeroed, dealloc, handle_alloc_error};
 use std::marker::PhantomData;
@@ -143,7 +143,7 @@ impl<T> DerefMut for Pages<T> {
 impl<T> Drop for Pages<T> {
     fn drop(&mut self) {
         if let Ground::Allocated(start, layout) = self.ground {
-            // SAFETY: allocated by `from_heap` with this very layout.
+            // SAFETY: allocated by `from_heap` with the same layout.
             unsafe { dealloc(start, layout) }
         }
     }

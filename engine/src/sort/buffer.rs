@@ -25,8 +25,8 @@ use crate::value::{Stable, Value};
 const BLOCK: u32 = 1 << 8;
 /// Entries in a page, which is cut into blocks: one huge page.
 const PAGE: u32 = 1 << 17;
-/// A buffer with up to this many ranges has a small input. Its first page comes from the heap, as a fresh huge page
-/// would take longer than the sort.
+/// With up to this many key ranges the input is small, and the first page comes from the heap. Clearing a fresh huge
+/// page would take longer than the sort.
 const FEW_RANGES: usize = 8;
 /// Shift between the fill positions of consecutive blocks, in entries: one cache line. Ranges fill at about the same
 /// speed; without the shift, all would write to the same few cache sets.

@@ -2,7 +2,7 @@
 //!
 //! A run is one unnamed file with a segment for each partition; the system deletes it when the process ends, even by a
 //! crash. Runs record where their data was in the input, so that a merge returns the values of a key in input order.
-//! Segments that a reduce task fetched from map tasks are added as runs too.
+//! Segments that a reduce task fetched from map tasks are added as runs too, and so are its sorted batches in memory.
 
 use std::io::BufWriter;
 use std::sync::atomic::{AtomicU64, Ordering};

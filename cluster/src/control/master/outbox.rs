@@ -1,7 +1,7 @@
 //! What the leader sends: effects for its node to carry out, among them proposals to the replicated log.
 //!
-//! Task changes are collected while a batch is in flight, and for longer if batches follow each other closely. So a
-//! busy cluster writes few log entries, and a quiet cluster has no extra delay.
+//! Task changes are collected while a batch is in flight, and for longer if batches follow each other closely or a
+//! job has a backlog. So a busy cluster writes few log entries, and a quiet cluster has no extra delay.
 
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::time::Duration;
@@ -24,7 +24,7 @@ const BATCH_BYTES: usize = 512 << 10;
 const BATCH_INTERVAL: Duration = Duration::from_millis(20);
 /// Maximum batches that may follow each other without a pause: enough for a few small jobs.
 const BURST: u32 = 10;
-/// Minimum interval between batches while workers have so many tasks left that no job waits for the log.
+/// Minimum interval between batches while any job has a backlog of tasks. Other jobs' changes then wait this long too.
 const BACKLOG_INTERVAL: Duration = Duration::from_millis(100);
 
 /// Effects, proposals in flight, and task changes that wait to be proposed.

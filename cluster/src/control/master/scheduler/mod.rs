@@ -33,7 +33,7 @@ pub(super) use active_job::{ActiveJob, Rules};
 pub use backups::Backups;
 pub(super) use running_attempt::RunningAttempt;
 
-/// Number of waiting tasks for each slot from which a job has a backlog.
+/// A job has a backlog if it has more than this many waiting tasks per slot.
 const BACKLOG: u64 = 32;
 
 /// All jobs that are mapping, shuffling or reducing.

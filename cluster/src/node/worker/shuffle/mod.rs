@@ -6,7 +6,7 @@
 //! A job has a segment for each pair of a map and a part, often millions. So no segment costs a request, a system call or
 //! a change of threads: these are paid for each pair of a worker and a part, and for each megabyte. Riffle (EuroSys 2018)
 //! and Magnet (VLDB 2020) merge map outputs to the same end. That would write all data again, and a merged file would tie
-//! the recovery of one map to that of others.
+//! the recovery of one map to that of others. Only segments in the store cost a call each.
 
 #[cfg(feature = "fuzz")]
 pub(super) mod fuzz;

@@ -17,7 +17,7 @@ pub(super) struct Receiver {
     pub(super) segments: Vec<Option<Kept>>,
     /// Length and digest of the segments that were announced and are not complete.
     announced: VecDeque<(u64, Digest)>,
-    /// The start of the first of them, if earlier pieces had it.
+    /// The running digest of the first announced segment, if it began in an earlier piece.
     begun: Option<Digester>,
 }
 
@@ -75,7 +75,7 @@ mod tests {
     use super::*;
     use crate::node::worker::attempt_table::Source;
 
-    /// The pieces of part 0 of this many maps.
+    /// A worker's answer to a request for part 0 of the first `maps` maps.
     fn pieces(scratch: Memory, maps: usize, size: usize) -> Vec<wire::SegmentPiece> {
         let request =
             wire::FetchRequest { job: 7, maps: (0..maps as u32).map(finished).collect(), ..Default::default() };

@@ -30,9 +30,9 @@ use crate::store::{self, Name, READ, Store as _};
 
 /// Maximum segments of one request that are read at the same time.
 const MAX_READS: usize = 16;
-/// Bytes of a segment that are read together with others.
+/// Maximum size of a segment's first read, in bytes. Only first reads run concurrently.
 const FIRST_READ: u64 = READ / MAX_READS as u64;
-/// Maximum slots that a worker keeps of one job, at 32 bytes each. Further indexes are read by each reducer.
+/// Maximum index entries that a worker caches per job, at 32 bytes each. Beyond that, each reducer reads the index itself.
 const MAX_SLOTS: usize = 1 << 20;
 
 /// The place of a segment in its object.
@@ -208,8 +208,8 @@ impl<E: Env> Inner<E> {
 
 /// Runs reads in groups, and returns their results in order.
 ///
-/// No read is under way while the caller handles a result. It would not be polled then, and might hold the lock on the
-/// store's credentials that the caller's next read waits for.
+/// A group finishes before its results are returned. With `buffered`, a pending read would not be polled while the caller
+/// handles a result. If that read held the lock on the store's credentials, the caller's next read would deadlock.
 fn at_once<F: Future>(reads: impl Iterator<Item = F>) -> impl Stream<Item = F::Output> + Unpin {
     let groups = stream::iter(Vec::from_iter(reads)).chunks(knob!(MAX_READS, 1, 2));
     Box::pin(groups.then(join_all).flat_map(stream::iter))
