@@ -16,7 +16,7 @@ use std::borrow::Cow;
 use std::io;
 use std::sync::Arc;
 
-use jiff::civil;
+use jiff_core::civil::UnixEpochDay;
 
 pub use parquet::Batch;
 
@@ -83,8 +83,8 @@ impl<'v> Value<'v> {
 /// # Errors
 /// Fails outside of the years 1 to 9999, which are those of Python and of most readers of ISO 8601.
 pub fn calendar(nanos: i128) -> Result<[i32; 7], String> {
-    let days = i64::try_from(nanos.div_euclid(DAY)).ok().and_then(|days| jiff::Span::new().try_days(days).ok());
-    let date = days.and_then(|days| civil::date(1970, 1, 1).checked_add(days).ok()).filter(|date| date.year() > 0);
+    let day = i32::try_from(nanos.div_euclid(DAY)).ok().and_then(|days| UnixEpochDay::new(days).ok());
+    let date = day.map(UnixEpochDay::to_date).filter(|date| date.year() > 0);
     let date = date.ok_or("a date lies outside of the years 1 to 9999")?;
     let (second, nano) = ((nanos.rem_euclid(DAY) / SECOND) as i32, nanos.rem_euclid(SECOND) as i32);
     Ok([date.year().into(), date.month().into(), date.day().into(), second / 3600, second / 60 % 60, second % 60, nano])
