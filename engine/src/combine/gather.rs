@@ -6,7 +6,6 @@
 //!
 //! Tables are not merged into one hash table: sorting is as fast, and serves folded and grouped values alike.
 
-use super::emit::Mapper;
 use super::key_sort::{Item, Sort, first_bytes};
 use super::overflow::Drained;
 use super::slots::{Fold, Group, List};
@@ -25,15 +24,34 @@ const EACH: usize = 8;
 /// Number of sampled keys that the buckets are fitted to.
 const SAMPLE: usize = 1 << 14;
 
+/// What the reducer needs of a slot `S`, once its key has left the table.
+pub(crate) trait Kept<S>: Copy + Send + Sync {
+    fn keep(slot: &S, table: usize) -> Self;
+    /// Number of the slot's table, if the order of tables matters; otherwise 0.
+    fn table(&self) -> usize;
+    fn slot(&self) -> &S;
+}
+
+/// An accumulator is kept as it is.
+impl<S: Copy + Send + Sync> Kept<S> for S {
+    #[inline(always)]
+    fn keep(slot: &S, _: usize) -> S {
+        *slot
+    }
+    #[inline(always)]
+    fn table(&self) -> usize {
+        0
+    }
+    #[inline(always)]
+    fn slot(&self) -> &S {
+        self
+    }
+}
+
 /// Passes the values in the slots of a table to the reducer. Each kind of table has an implementation.
 pub(crate) trait Gather<A: App>: Slots<Value = Stored<A>, Slot: Send + Sync> + Sync {
-    type Kept: Copy + Send + Sync;
+    type Kept: Kept<Self::Slot>;
 
-    fn keep(slot: &Self::Slot, table: usize) -> Self::Kept;
-    /// Number of the slot's table, if the order of tables matters; otherwise 0.
-    fn table(kept: &Self::Kept) -> usize;
-    /// The slot that was kept.
-    fn slot(kept: &Self::Kept) -> &Self::Slot;
     /// Reduces a key with its values from all tables.
     fn reduce(
         app: &A,
@@ -48,18 +66,6 @@ pub(crate) trait Gather<A: App>: Slots<Value = Stored<A>, Slot: Send + Sync> + S
 impl<A: App> Gather<A> for Fold<'_, A> {
     type Kept = Stored<A>;
 
-    #[inline(always)]
-    fn keep(slot: &Stored<A>, _: usize) -> Stored<A> {
-        *slot
-    }
-    #[inline(always)]
-    fn table(_: &Stored<A>) -> usize {
-        0
-    }
-    #[inline(always)]
-    fn slot(kept: &Stored<A>) -> &Stored<A> {
-        kept
-    }
     #[inline(always)]
     fn reduce(
         app: &A,
@@ -85,21 +91,24 @@ pub(crate) struct KeptList<V> {
     table: u32,
 }
 
+impl<V: Copy + Send + Sync> Kept<List<V>> for KeptList<V> {
+    #[inline(always)]
+    fn keep(slot: &List<V>, table: usize) -> Self {
+        Self { list: *slot, table: table as u32 }
+    }
+    #[inline(always)]
+    fn table(&self) -> usize {
+        self.table as usize
+    }
+    #[inline(always)]
+    fn slot(&self) -> &List<V> {
+        &self.list
+    }
+}
+
 impl<A: App> Gather<A> for Group<'_, A> {
     type Kept = KeptList<Stored<A>>;
 
-    #[inline(always)]
-    fn keep(slot: &List<Stored<A>>, table: usize) -> Self::Kept {
-        KeptList { list: *slot, table: table as u32 }
-    }
-    #[inline(always)]
-    fn table(kept: &Self::Kept) -> usize {
-        kept.table as usize
-    }
-    #[inline(always)]
-    fn slot(kept: &Self::Kept) -> &List<Stored<A>> {
-        &kept.list
-    }
     #[inline(always)]
     fn reduce(
         _: &A,
@@ -143,57 +152,52 @@ impl<A: App, I: Iterator<Item = Stored<A>>> Values<A::Value> for StoredValues<A,
     }
 }
 
+/// The keys of one span: its table, and the keys that were drained from it.
+pub(crate) type Keys<'t, S> = (&'t Table<S>, &'t Drained<S>);
+
 /// One partition of one table.
-pub(crate) struct PartOf<'t, A: App, M: Gather<A>> {
-    table: &'t Table<M::Slot>,
-    drained: &'t Drained<M::Slot>,
+pub(crate) struct PartOf<'t, S, K> {
+    keys: Keys<'t, S>,
     number: usize,
     part: usize,
     parts: usize,
-    app: std::marker::PhantomData<fn(A)>,
+    kept: std::marker::PhantomData<K>,
 }
 
-impl<A: App, M: Gather<A>> Scan for PartOf<'_, A, M> {
-    type Item = Item<M::Kept>;
+impl<S: Copy + Send + Sync, K: Kept<S>> Scan for PartOf<'_, S, K> {
+    type Item = Item<K>;
 
     fn part(&self) -> usize {
         self.part
     }
 
     fn scan(&self, mut visit: impl FnMut(Self::Item)) {
-        let mut keep = |item: &Item<M::Slot>| visit(item.with(M::keep(&item.kept, self.number)));
-        self.drained.of_part(self.part).for_each(|items| items.iter().for_each(&mut keep));
-        self.table.each_in(hash_range(self.part, self.parts), |entry| keep(&Item::of(entry)));
+        let (table, drained) = self.keys;
+        let mut keep = |item: &Item<S>| visit(item.with(K::keep(&item.kept, self.number)));
+        drained.of_part(self.part).for_each(|items| items.iter().for_each(&mut keep));
+        table.each_in(hash_range(self.part, self.parts), |entry| keep(&Item::of(entry)));
     }
 }
 
 /// Prepares to scatter the entries of all tables by part and by the first bytes of their keys.
-#[expect(clippy::type_complexity, reason = "the type of a closure cannot be named")]
-pub(crate) fn scatter_tables<'t, A: App, M: Gather<A> + Send>(
+pub(crate) fn scatter_tables<'t, S: Copy + Send + Sync, K: Kept<S>>(
     exec: &dyn Exec,
-    mappers: &'t [Mapper<'_, A, M>],
+    tables: &[Keys<'t, S>],
     parts: usize,
-) -> Scatter<PartOf<'t, A, M>, impl Fn(&Item<M::Kept>) -> usize + Sync> {
-    let used: usize = mappers.iter().map(Mapper::keys).sum();
+) -> Scatter<PartOf<'t, S, K>, impl Fn(&Item<K>) -> usize + Sync> {
+    let used: usize = tables.iter().map(|(table, drained)| table.used + drained.len()).sum();
     let step = (used / SAMPLE).max(1);
-    let sampled = mappers.iter().flat_map(|m| m.table.sample(step));
+    let sampled = tables.iter().flat_map(|(table, _)| table.sample(step));
     let mut sample: Vec<u64> = sampled.map(|e| first_bytes(&e.key)).collect();
-    sample.extend(mappers.iter().flat_map(|m| m.drained.sample(step)).map(Item::first_bytes));
+    sample.extend(tables.iter().flat_map(|(_, drained)| drained.sample(step)).map(Item::first_bytes));
     let fitted = Buckets::fit(&sample, used / parts, EACH);
-    let scans: Vec<PartOf<'_, A, M>> = (0..parts)
-        .flat_map(|part| {
-            mappers.iter().enumerate().map(move |(number, m)| PartOf {
-                table: &m.table,
-                drained: &m.drained,
-                number,
-                part,
-                parts,
-                app: std::marker::PhantomData,
-            })
-        })
-        .collect();
+    let of_part = |part| {
+        let kept = std::marker::PhantomData;
+        tables.iter().enumerate().map(move |(number, &keys)| PartOf { keys, number, part, parts, kept })
+    };
     let buckets = fitted.count();
-    Scatter::new(exec, scans, parts, buckets, move |item: &Item<M::Kept>| fitted.of(item.first_bytes()))
+    let scans = (0..parts).flat_map(of_part).collect();
+    Scatter::new(exec, scans, parts, buckets, move |item: &Item<K>| fitted.of(item.first_bytes()))
 }
 
 /// Sorts the buckets of a group and reduces its keys.
@@ -204,9 +208,9 @@ pub(crate) fn reduce_group<A: App, M: Gather<A>>(
     slots: &[&M],
     out: &mut Output<'_>,
 ) {
-    let mut inline = [0; INLINE];
+    let (mut inline, table) = ([0; INLINE], <M::Kept as Kept<M::Slot>>::table);
     let mut visit = |window: &[Item<M::Kept>]| {
-        window.iter().for_each(|item| slots[M::table(&item.kept)].touch(M::slot(&item.kept)));
+        window.iter().for_each(|item| slots[table(&item.kept)].touch(item.kept.slot()));
         // SAFETY: tables are alive with their arenas and input.
         for same in window.chunk_by(|a, b| unsafe { a.same(b) }) {
             // SAFETY: as above.
@@ -214,5 +218,5 @@ pub(crate) fn reduce_group<A: App, M: Gather<A>>(
         }
     };
     // SAFETY: as above.
-    unsafe { Sort { place: &M::table, visit: &mut visit }.buckets(group.items, &group.ends) }
+    unsafe { Sort { place: &table, visit: &mut visit }.buckets(group.items, &group.ends) }
 }

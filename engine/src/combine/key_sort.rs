@@ -11,6 +11,7 @@ use super::table::{Entry, Key, LONG};
 use crate::mem::arena::KeyPtr;
 use crate::mem::hash::INLINE;
 use crate::mem::prefetch::{LINE, TOUCHED, prefetch, touch_bytes};
+use crate::sort::compact;
 
 /// Rounds of 16 bytes before plain comparison takes over. Bounds the recursion for long common prefixes.
 const ROUNDS: usize = 6;
@@ -271,7 +272,7 @@ impl<K: Copy> Sort<'_, K> {
     /// As above.
     unsafe fn by_words(&self, items: &mut [Item<K>], round: usize) {
         if items.len() <= FEW {
-            if !insert(items) {
+            if !insert(items, Item::number) {
                 return;
             }
         } else {
@@ -301,7 +302,7 @@ impl<K: Copy> Sort<'_, K> {
         unsafe {
             if round > ROUNDS {
                 let place = |item: &Item<K>| (self.place)(&item.kept);
-                longer.sort_unstable_by(|a, b| {
+                compact::sort_by(longer, |a, b| {
                     a.long()[done..].cmp(&b.long()[done..]).then_with(|| place(a).cmp(&place(b)))
                 });
             } else {
@@ -321,7 +322,12 @@ impl<K: Copy> Sort<'_, K> {
                 ended += 1;
             }
         }
-        ties[..ended].sort_unstable_by_key(|item| (item.len(), (self.place)(&item.kept)));
+        let order = |item: &Item<K>| (item.len(), (self.place)(&item.kept));
+        if ended <= FEW {
+            insert(&mut ties[..ended], order);
+        } else {
+            compact::sort_by(&mut ties[..ended], |a, b| order(a).cmp(&order(b)));
+        }
         ties.split_at_mut(ended)
     }
 }
@@ -332,18 +338,18 @@ fn tied<K: Copy>(items: &[Item<K>]) -> usize {
     items.iter().position(|item| item.words != items[0].words).unwrap_or(items.len())
 }
 
-/// Sorts a few items by their 16-byte key prefixes. Returns whether any two have the same prefix.
+/// Sorts a few items by insertion. Returns whether any two have the same place in the order.
 #[inline]
-fn insert<K: Copy>(items: &mut [Item<K>]) -> bool {
+fn insert<K: Copy, O: Ord>(items: &mut [Item<K>], order: impl Fn(&Item<K>) -> O) -> bool {
     let mut ties = false;
     for i in 1..items.len() {
         let item = items[i];
-        let number = item.number();
+        let own = order(&item);
         let mut at = i;
         while at > 0 {
-            let before = items[at - 1].number();
-            if before <= number {
-                ties |= before == number;
+            let before = order(&items[at - 1]);
+            if before <= own {
+                ties |= before == own;
                 break;
             }
             items[at] = items[at - 1];
@@ -410,6 +416,13 @@ mod tests {
     fn keys_that_are_prefixes_of_each_other_are_sorted_by_length() {
         let keys: Vec<Vec<u8>> = (0..300).rev().flat_map(|n| [vec![b'a'; n], vec![b'a'; n], vec![0; n]]).collect();
         check(&keys);
+    }
+
+    #[test]
+    fn a_key_of_many_tables_keeps_their_order() {
+        for len in [3, 40, 200] {
+            check(&vec![vec![b'k'; len]; 5 * FEW]);
+        }
     }
 
     #[test]

@@ -217,7 +217,8 @@ impl std::str::FromStr for Graph {
     type Err = String;
 
     fn from_str(text: &str) -> Result<Self, String> {
-        let graph: Self = serde_json::from_str(text).map_err(|e| format!("the steps are described wrongly: {e}"))?;
+        let graph: Self =
+            serde_json::from_slice(text.as_bytes()).map_err(|e| format!("the steps are described wrongly: {e}"))?;
         graph.check().map(|()| graph)
     }
 }

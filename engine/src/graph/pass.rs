@@ -90,7 +90,7 @@ impl std::str::FromStr for Pass {
     type Err = String;
 
     fn from_str(text: &str) -> Result<Self, String> {
-        let pass: Self = serde_json::from_str(text).map_err(|e| e.to_string())?;
+        let pass: Self = serde_json::from_slice(text.as_bytes()).map_err(|e| e.to_string())?;
         if pass.reads.len() > MAX_SOURCES {
             return Err(format!("a pass reads at most {MAX_SOURCES} datasets"));
         }

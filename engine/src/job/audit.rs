@@ -83,7 +83,7 @@ impl Sample<'_> {
         Ok(of_map(&result(WHOLE)?, &result)?.map(|found| Mistake { is_certain: found.what != SEES_CHUNKS, ..found }))
     }
 
-    pub(super) fn audit<A: App>(&self, app: &A) -> Result<Option<Mistake>, Error> {
+    fn audit(&self, app: &dyn Audited) -> Result<Option<Mistake>, Error> {
         let mapped = |chunk| {
             let mut groups = Groups::new();
             self.chunks(chunk, &mut |chunk| app.map(chunk, &mut groups)).map(|names| (groups, names))
@@ -92,25 +92,23 @@ impl Sample<'_> {
         let reduce = |groups: &Groups| {
             let scratch = Memory::default();
             let mut out = Output::new(&names, self.format.separator(), None, &scratch);
-            groups.iter().for_each(|(key, values)| app.reduce(key, &mut Listed(values.iter()), &mut out));
+            groups.iter().for_each(|(key, values)| app.reduce(key, values, &mut out));
             out.buf
         };
-        let combine = |groups: &Groups, order| -> Groups {
-            groups.iter().map(|(key, values)| (key.clone(), combined(app, values, order))).collect()
-        };
+        let combine = |groups: &Groups, order| each_key(groups, &|values| app.combined(values, order));
         let once = combine(&groups, Order::Forwards);
         let usual = reduce(&once);
         let varied = |function, what, groups: &Groups| differs(function, what, [&usual, &reduce(groups)]);
         let by = |order, what| varied("combine", what, &combine(&groups, order));
-        let folds = A::SHUFFLE == Shuffle::Fold;
+        let folds = app.folds();
         let found = varied("reduce", HAS_STATE, &once)
             .or_else(|| by(Order::Forwards, HAS_STATE))
             .or_else(|| by(Order::LaterFirst, "is not associative: its result depends on which values meet first"))
             .or_else(|| folds.then(|| by(Order::Backwards, "is not commutative: it depends on the order of values"))?)
             .or_else(|| varied("reduce", "depends on which of its values were combined before", &groups));
         let reversed = || {
-            let groups = once.iter().map(|(key, values)| (key.clone(), values.iter().rev().cloned().collect()));
-            varied("reduce", SEES_ORDER, &groups.collect()).map(|found| Mistake { is_certain: false, ..found })
+            let groups = each_key(&once, &|values| values.iter().rev().cloned().collect());
+            varied("reduce", SEES_ORDER, &groups).map(|found| Mistake { is_certain: false, ..found })
         };
         match found {
             None => {
@@ -121,6 +119,18 @@ impl Sample<'_> {
     }
 }
 
+/// Audits an app. `format` is the app's own, and `name` that of its type.
+pub(super) fn of_app(
+    (app, format, name): (&dyn Audited, Format, &str),
+    inputs: &[Vec<Input>],
+    options: &Options,
+    context: &Context<'_>,
+) -> Result<Vec<Mistake>, Error> {
+    let found =
+        Sample { inputs: &inputs.concat(), format: options.format.unwrap_or(format), options, context }.audit(app)?;
+    Ok(Vec::from_iter(found.map(|found| Mistake { function: format!("{} of {name}", found.function), ..found })))
+}
+
 /// Maps again, and with other chunks. `result` is that of the job with chunks of a size.
 fn of_map(usual: &[u8], result: &dyn Fn(usize) -> Result<Vec<u8>, Error>) -> Result<Option<Mistake>, Error> {
     let trials = [(WHOLE, HAS_STATE)].into_iter().chain(CUTS.map(|chunk| (chunk, SEES_CHUNKS)));
@@ -129,11 +139,53 @@ fn of_map(usual: &[u8], result: &dyn Fn(usize) -> Result<Vec<u8>, Error>) -> Res
 }
 
 /// The encoded values of each key, in input order.
-type Groups = BTreeMap<Vec<u8>, Vec<Vec<u8>>>;
+type Groups = BTreeMap<Vec<u8>, Encoded>;
+type Encoded = Vec<Vec<u8>>;
+
+/// The same keys with changed values.
+fn each_key(groups: &Groups, change: &dyn Fn(&Encoded) -> Encoded) -> Groups {
+    let mut changed = groups.clone();
+    changed.values_mut().for_each(|values| *values = change(values));
+    changed
+}
+
+/// The functions of an app over encoded values, so that the audit is compiled only once.
+pub(super) trait Audited {
+    fn folds(&self) -> bool;
+    fn map(&self, chunk: &Chunk<'_>, groups: &mut Groups);
+    /// What is left of the values of a key when each is combined with its neighbour.
+    fn combined(&self, values: &[Vec<u8>], order: Order) -> Encoded;
+    fn reduce(&self, key: &[u8], values: &[Vec<u8>], out: &mut Output<'_>);
+}
+
+impl<A: App> Audited for A {
+    fn folds(&self) -> bool {
+        A::SHUFFLE == Shuffle::Fold
+    }
+    fn map(&self, chunk: &Chunk<'_>, groups: &mut Groups) {
+        App::map(self, chunk, groups);
+    }
+    fn combined(&self, values: &[Vec<u8>], order: Order) -> Encoded {
+        if const { matches!(A::SHUFFLE, Shuffle::Sort) || A::Value::REFERS } {
+            values.to_vec()
+        } else {
+            combined(self, values, order)
+        }
+    }
+    fn reduce(&self, key: &[u8], values: &[Vec<u8>], out: &mut Output<'_>) {
+        App::reduce(self, key, &mut Listed(values.iter()), out);
+    }
+}
+
+/// Not inlined: a map has many calls of `emit`.
+#[inline(never)]
+fn add(groups: &mut Groups, key: &[u8], value: &[u8]) {
+    groups.entry(key.into()).or_default().push(value.into());
+}
 
 impl<V: Value> Emit<V> for Groups {
     fn emit(&mut self, key: &[u8], value: V::Ref<'_>) {
-        V::with_encoded(value, &mut Vec::new(), |value| self.entry(key.into()).or_default().push(value.into()));
+        V::with_encoded(value, &mut Vec::new(), |value| add(self, key, value));
     }
     fn count(&mut self, _: &'static str, _: u64) {}
     fn bad_record(&mut self, _: &[u8], _: impl Display) {}
@@ -149,7 +201,7 @@ impl<V: Value> Values<V> for Listed<'_> {
 
 /// How the values a, b and c are combined.
 #[derive(Clone, Copy, PartialEq, Eq)]
-enum Order {
+pub(super) enum Order {
     /// (a + b) + c
     Forwards,
     /// a + (b + c)
@@ -158,12 +210,10 @@ enum Order {
     Backwards,
 }
 
-/// What is left of the values of a key when each is combined with its neighbour.
-fn combined<A: App>(app: &A, values: &[Vec<u8>], order: Order) -> Vec<Vec<u8>> {
+/// [`Audited::combined`], for values that refer to no other memory.
+fn combined<A: App>(app: &A, values: &[Vec<u8>], order: Order) -> Encoded {
     let stored: Option<Vec<_>> = values.iter().map(|value| A::Value::decode_stored(value)).collect();
-    let Some(mut stored) = stored.filter(|_| A::SHUFFLE != Shuffle::Sort && !A::Value::REFERS) else {
-        return values.to_vec();
-    };
+    let Some(mut stored) = stored else { return values.to_vec() };
     if order != Order::Forwards {
         stored.reverse();
     }

@@ -7,7 +7,7 @@ use std::sync::{Arc, Mutex};
 
 use super::Target;
 use super::memory_dataset::MemoryDataset;
-use crate::app::{App, Shuffle};
+use crate::app::Shuffle;
 use crate::codec::Encoder;
 use crate::error::Error;
 use crate::input::Input;
@@ -19,18 +19,19 @@ use crate::output::in_order::InOrder;
 use crate::output::part::Part;
 use crate::output::side_files::{self, Content, MAX_FILES, SideFiles};
 use crate::output::write_behind::WriteBehind;
-use crate::pipeline::{Finished, MappingPolicy, Pipeline, Store, check, parts};
+use crate::pipeline::{AnyApp, Finished, MappingPolicy, Pipeline, Store, check, parts};
 use crate::report::{Context, Plan, Report};
 use crate::row::Rows;
 use crate::scratch::{Folder, Scratch};
+use crate::sort::compact;
 use crate::sync::lock;
 
-pub(crate) fn plan<A: App>(app: &A, inputs: &[Input], options: &Options, threads: usize) -> Result<Plan, Error> {
+pub(crate) fn plan(app: &dyn AnyApp, inputs: &[Input], options: &Options, threads: usize) -> Result<Plan, Error> {
     check(app, options)?;
     let format = options.format.unwrap_or(app.format());
     let sources = Sources::new(inputs.to_vec(), ReadOptions::new(format, options))?;
     let parts = parts(app, options, sources.known_bytes());
-    Ok(describe(&sources, (sources.units(), parts), A::SHUFFLE, options, threads))
+    Ok(describe(&sources, (sources.units(), parts), app.shuffle(), options, threads))
 }
 
 /// The plan of a job over these sources, with this many units of work and parts.
@@ -62,7 +63,7 @@ pub(crate) fn describe(
 
 /// Rejects apps with extra files if the output is a stream: it can only hold the parts, and dropping files silently
 /// would lose data.
-fn refuse_extra_files<A: App>(app: &A, inputs: &[String]) -> Result<(), Error> {
+fn refuse_extra_files(app: &dyn AnyApp, inputs: &[String]) -> Result<(), Error> {
     match app.extra_files(inputs).first() {
         None => Ok(()),
         Some((name, _)) => {
@@ -71,8 +72,8 @@ fn refuse_extra_files<A: App>(app: &A, inputs: &[String]) -> Result<(), Error> {
     }
 }
 
-pub(crate) fn run<A: App>(
-    (app, rows): (&A, &Rows),
+pub(crate) fn run(
+    (app, rows): (&dyn AnyApp, &Rows),
     name: &str,
     inputs: Vec<Input>,
     options: &Options,
@@ -82,9 +83,9 @@ pub(crate) fn run<A: App>(
     check(app, options)?;
     let format = options.format.unwrap_or(app.format());
     let mut sources = Sources::new(inputs, ReadOptions::new(format, options).with_rows(rows))?;
-    let held = MappingPolicy::new::<A>(sources.mapped_bytes(), options);
+    let held = MappingPolicy::new(app, sources.mapped_bytes(), options);
     (sources.release, sources.pin) = (held.release, held.pin);
-    if A::SHUFFLE == Shuffle::Fold && context.exec.threads() > 1 {
+    if app.shuffle() == Shuffle::Fold && context.exec.threads() > 1 {
         sources.share_streams();
     }
     let parts = parts(app, options, sources.known_bytes());
@@ -173,7 +174,7 @@ impl<'o> Output<'o> {
         empty.iter().try_for_each(|part| pending.remove(&part.name))?;
         if !keyed.is_empty() {
             parts = keyed;
-            parts.sort_by(|a, b| a.name.cmp(&b.name));
+            compact::sort_by(&mut parts, |a, b| a.name.cmp(&b.name));
             report.parts = parts.iter().map(|part| part.summary).collect();
             report.output_records = report.parts.iter().map(|part| part.records).sum();
             report.output_bytes = report.parts.iter().map(|part| part.bytes).sum();

@@ -21,6 +21,7 @@ use crate::error::Error;
 use crate::graph::{Graph, Pass};
 use crate::input::Input;
 pub use crate::options::*;
+use crate::pipeline;
 pub use crate::report::*;
 use crate::row::{NO_ROWS, OutputFormat, Rows};
 use crate::scratch::Scratch;
@@ -165,20 +166,22 @@ struct RowsJob<A>(A, Rows);
 trait OfApp: Send + Sync + 'static {
     type App: App;
 
-    fn parts(&self) -> (&Self::App, &Rows);
+    fn app(&self) -> &Self::App;
+
+    fn rows(&self) -> &Rows;
 
     fn into_app(self) -> Self::App;
-
-    fn app(&self) -> &Self::App {
-        self.parts().0
-    }
 }
 
 impl<A: App> OfApp for AppJob<A> {
     type App = A;
 
-    fn parts(&self) -> (&A, &Rows) {
-        (&self.0, &NO_ROWS)
+    fn app(&self) -> &A {
+        &self.0
+    }
+
+    fn rows(&self) -> &Rows {
+        &NO_ROWS
     }
 
     fn into_app(self) -> A {
@@ -189,8 +192,12 @@ impl<A: App> OfApp for AppJob<A> {
 impl<A: App> OfApp for RowsJob<A> {
     type App = A;
 
-    fn parts(&self) -> (&A, &Rows) {
-        (&self.0, &self.1)
+    fn app(&self) -> &A {
+        &self.0
+    }
+
+    fn rows(&self) -> &Rows {
+        &self.1
     }
 
     fn into_app(self) -> A {
@@ -211,14 +218,11 @@ impl<J: OfApp> Job for J {
         target: Target,
         context: &Context<'_>,
     ) -> Result<Report, Error> {
-        local::run(self.parts(), app, inputs, options, target, context)
+        local::run((self.app(), self.rows()), app, inputs, options, target, context)
     }
 
     fn audit(&self, inputs: &[Vec<Input>], options: &Options, context: &Context<'_>) -> Result<Vec<Mistake>, Error> {
-        let format = options.format.unwrap_or(self.app().format());
-        let found = audit::Sample { inputs: &inputs.concat(), format, options, context }.audit(self.app())?;
-        let named = |function| format!("{function} of {}", std::any::type_name::<J::App>());
-        Ok(Vec::from_iter(found.map(|found| Mistake { function: named(found.function), ..found })))
+        audit::of_app((self.app(), self.app().format(), std::any::type_name::<J::App>()), inputs, options, context)
     }
 
     fn writes_only_parts(&self) -> bool {
@@ -241,7 +245,7 @@ impl<J: OfApp> Job for J {
 
 impl<J: OfApp> Tasks for J {
     fn folds_to_few_keys(&self) -> bool {
-        J::App::SHUFFLE == Shuffle::Fold && self.app().has_few_keys()
+        pipeline::AnyApp::folds_to_few_keys(self.app())
     }
 
     fn divide(&self, objects: &[Object], options: &Options, target: u64) -> Result<TaskPlan, Error> {
@@ -255,7 +259,7 @@ impl<J: OfApp> Tasks for J {
         objects: &dyn Objects,
         options: &Options,
     ) -> Result<Vec<Vec<u8>>, Error> {
-        task::survey(self.parts(), inputs, parts, objects, options)
+        task::survey((self.app(), self.rows()), inputs, parts, objects, options)
     }
 
     fn map_task(
@@ -266,7 +270,7 @@ impl<J: OfApp> Tasks for J {
         options: &Options,
         context: &Context<'_>,
     ) -> Result<MapOutput, Error> {
-        task::map(self.parts(), task, objects, scratch, options, context)
+        task::map((self.app(), self.rows()), task, objects, scratch, options, context)
     }
 
     fn reduce_task(
@@ -276,7 +280,7 @@ impl<J: OfApp> Tasks for J {
         options: &Options,
         context: &Context<'_>,
     ) -> Result<PartOutput, Error> {
-        task::reduce(self.parts(), task, scratch, options, context)
+        task::reduce((self.app(), self.rows()), task, scratch, options, context)
     }
 
     fn extra_files(&self, inputs: &[String]) -> Vec<(String, Vec<u8>)> {

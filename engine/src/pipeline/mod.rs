@@ -12,8 +12,9 @@
 //!
 //! Each thread maps spans of the input into its own table or sort buffer, and spills it when memory is short. If
 //! nothing was spilled, keys are grouped in memory; else the remaining tables are spilled too and all runs are merged.
-//! `map_only` is the driver for native code without a shuffle.
+//! `map_only` is the driver for native code without a shuffle. `any_app` hides the type of the app from all this.
 
+mod any_app;
 mod bad;
 mod map_only;
 mod outputs;
@@ -25,8 +26,7 @@ mod tables;
 
 use std::sync::Arc;
 
-use crate::app::{App, Shuffle};
-use crate::combine::slots::{Fold, Group};
+use crate::app::Shuffle;
 use crate::error::Error;
 use crate::input::source::InputSource;
 use crate::knob;
@@ -36,7 +36,7 @@ use crate::report::{Context, Phase, Report};
 use crate::row::Rows;
 use crate::scratch::Scratch;
 use crate::stats::MAX_BAD;
-use crate::value::Value;
+pub(crate) use any_app::AnyApp;
 pub(crate) use bad::error_of as bad_record_error;
 pub(crate) use map_only::MapChunk;
 use outputs::Outputs;
@@ -57,9 +57,9 @@ const LARGE_PART_BYTES: u64 = 256 << 20;
 /// a process only 4,096 files.
 const MAX_CHOSEN_PARTS: u64 = 3_800;
 
-/// One run of an app over its input. Holds everything that depends on the app's type.
-pub(crate) struct Pipeline<'r, A> {
-    app: &'r A,
+/// One run of an app over its input.
+pub(crate) struct Pipeline<'r> {
+    app: &'r dyn AnyApp,
     /// Combine values but do not reduce them: a cluster's reduce tasks do that.
     combines_only: bool,
     pub(crate) shared: Shared<'r>,
@@ -72,7 +72,7 @@ pub(crate) struct Finished {
     pub(crate) bad: Vec<u8>,
 }
 
-pub(crate) fn check<A: App>(app: &A, options: &Options) -> Result<(), Error> {
+pub(crate) fn check(app: &dyn AnyApp, options: &Options) -> Result<(), Error> {
     let fail = |m: String| Err(Error::Usage(m));
     match options.reducers {
         Some(2..) if app.top().is_some() => {
@@ -91,7 +91,7 @@ pub(crate) fn check_skipping(Options { skip_bad_records: n, .. }: &Options) -> R
     }
 }
 
-pub(crate) fn parts<A: App>(app: &A, options: &Options, bytes: u64) -> u32 {
+pub(crate) fn parts(app: &dyn AnyApp, options: &Options, bytes: u64) -> u32 {
     if app.top().is_some() {
         return 1;
     }
@@ -113,16 +113,16 @@ pub(crate) struct MappingPolicy {
 }
 
 impl MappingPolicy {
-    pub(crate) fn new<A: App>(mapped: u64, options: &Options) -> Self {
+    pub(crate) fn new(app: &dyn AnyApp, mapped: u64, options: &Options) -> Self {
         // Release pages only if the input exceeds a quarter of the memory limit.
         let release = mapped > options.memory / 4;
-        Self { release, pin: A::SHUFFLE == Shuffle::Sort || (A::Value::REFERS && mapped <= options.memory / 3) }
+        Self { release, pin: app.shuffle() == Shuffle::Sort || (app.values_refer() && mapped <= options.memory / 3) }
     }
 }
 
-impl<'r, A: App> Pipeline<'r, A> {
+impl<'r> Pipeline<'r> {
     pub(crate) fn new(
-        app: &'r A,
+        app: &'r dyn AnyApp,
         options: &'r Options,
         context: &'r Context<'r>,
         source: &'r dyn InputSource,
@@ -156,15 +156,7 @@ impl<'r, A: App> Pipeline<'r, A> {
     pub(crate) fn run(&self, store: &dyn Store) -> Result<Finished, Error> {
         let outputs = &Outputs::open(store, self.shared.parts)?;
         self.shared.context.observer.phase(Phase::Map, self.shared.source.known_bytes());
-        // Constants, not a match, so that only the chosen shuffle is compiled for this app.
-        if const { matches!(A::SHUFFLE, Shuffle::Fold) } {
-            self.with_tables(&|| Fold(self.app), outputs)?;
-        } else if const { matches!(A::SHUFFLE, Shuffle::Group) } {
-            let budget = self.shared.share() * 3 / 4;
-            self.with_tables(&|| Group::new(self.app, budget), outputs)?;
-        } else {
-            self.with_logs(outputs)?;
-        }
+        self.app.run(self, outputs)?;
         self.shared.source.check_pinned()?;
         let parts = self.shared.complete(self.shared.parts as usize, "reduce", &|part| outputs.finish(part))?;
         self.shared.context.observer.phase(Phase::Commit, 1);

@@ -29,7 +29,7 @@ pub(crate) trait Store: Sync {
 }
 
 /// The open parts of a run.
-pub(super) struct Outputs<'o> {
+pub(crate) struct Outputs<'o> {
     pub(super) store: &'o dyn Store,
     parts: Vec<Part<'o>>,
 }

@@ -1,5 +1,4 @@
-//! The reduce phase: turns groups of keys in memory into pieces of parts, or merged runs into whole parts. Most of it
-//! is independent of the app's type, so that it is compiled only once.
+//! The reduce phase: turns groups of keys in memory into pieces of parts, or merged runs into whole parts.
 
 use std::collections::BTreeMap;
 use std::sync::{Mutex, PoisonError};
@@ -7,34 +6,31 @@ use std::sync::{Mutex, PoisonError};
 use super::Pipeline;
 use super::outputs::Outputs;
 use super::shared::Shared;
-use crate::app::App;
 use crate::error::Error;
 use crate::exec::{Exec, Inline};
 use crate::output::commit::part_name;
 use crate::output::pieces::Pieces;
 use crate::output::{Output, Ranked, Top};
-use crate::reduce::{CombineOnly, Reducer};
 use crate::report::Phase;
 use crate::sort::scatter::Group;
-use crate::spill::reduce::reduce_merge;
 use crate::spill::runs::Merged;
 use crate::sync::lock;
 
 /// The best records of each piece, for apps that keep only the best.
 pub(super) type Best = Mutex<BTreeMap<(usize, usize), Vec<Ranked>>>;
 
-impl<A: App> Pipeline<'_, A> {
+impl Pipeline<'_> {
     /// Reduces the spilled runs, with one thread per part.
     pub(super) fn reduce_runs(&self, outputs: &Outputs<'_>) -> Result<(), Error> {
-        self.shared.reduce_runs(outputs, &|merged, out, check| match self.combines_only {
-            false => reduce_merge(Reducer(self.app), merged, out, check),
-            true => reduce_merge(CombineOnly(self.app), merged, out, check),
-        })
+        self.shared
+            .reduce_runs(outputs, &|merged, out, check| self.app.reduce_merge(self.combines_only, merged, out, check))
     }
 }
 
 /// Called between keys; fails if the part should be given up.
-type Check<'f> = dyn FnMut() -> Result<(), Error> + 'f;
+pub(super) type Check<'f> = dyn FnMut() -> Result<(), Error> + 'f;
+/// Reduces the keys of a group into a piece of a part.
+pub(super) type ReduceGroup<'f, T> = dyn Fn(&mut Group<'_, T>, &mut Output<'_>) + Sync + 'f;
 /// Reduces all keys of a part.
 type ReducePart<'f> = dyn Fn(Merged, &mut Output<'_>, &mut Check<'_>) -> Result<(), Error> + Sync + 'f;
 
@@ -45,7 +41,7 @@ impl Shared<'_> {
         groups: Vec<Group<'g, T>>,
         outputs: &Outputs<'_>,
         best: &Best,
-        reduce: &(dyn Fn(&mut Group<'_, T>, &mut Output<'_>) + Sync),
+        reduce: &ReduceGroup<'_, T>,
     ) -> Result<(), Error> {
         let mut pieces = vec![0; self.parts as usize];
         let number = |group: Group<'g, T>| {

@@ -4,37 +4,37 @@
 use std::sync::Mutex;
 
 use super::Pipeline;
+use super::any_app::SortingApp;
 use super::outputs::Outputs;
 use super::survey::Survey;
-use crate::app::App;
 use crate::error::Error;
-use crate::input::load::{Loaded, Loader};
-use crate::reduce::{CombineOnly, Reducer};
+use crate::input::load::Loader;
 use crate::report::Phase;
-use crate::sort::buffer::{Entry, ShapeTable, Shapes, SortBuffer, SortBufferEmitter};
+use crate::sort::buffer::{Entry, ShapeTable, Shapes, SortBuffer};
+use crate::sort::compact;
 use crate::sort::copy_fixed::copy_entries;
 use crate::sort::radix::Sorter;
-use crate::sort::ranges::Ranges;
 use crate::sort::work::{Division, Task};
-use crate::spill::reduce::{reduce_entries, spill_log};
+use crate::spill::reduce::spill_log;
 use crate::spill::runs::Order;
 use crate::stats::Tally;
 use crate::sync::lock;
 
-impl<A: App> Pipeline<'_, A> {
+impl Pipeline<'_> {
     /// Maps all input into sort buffers, sorts and reduces them, in memory if they fit.
-    pub(super) fn with_logs(&self, outputs: &Outputs<'_>) -> Result<(), Error> {
-        let survey = self.survey()?;
+    pub(super) fn with_logs(&self, app: &dyn SortingApp, outputs: &Outputs<'_>) -> Result<(), Error> {
+        let survey = self.survey(app)?;
         let shapes = Shapes::default();
         let done: Mutex<Vec<(u64, SortBuffer)>> = Mutex::default();
         let exec = self.shared.context.exec;
         exec.run(exec.threads(), &|thread| {
-            self.shared
-                .guarded("map", &|| "between chunks".into(), &mut || self.map_logs(thread, &shapes, &survey, &done));
+            self.shared.guarded("map", &|| "between chunks".into(), &mut || {
+                self.map_logs(app, thread, &shapes, &survey, &done)
+            });
         });
         self.shared.outcome()?;
         let mut logs = std::mem::take(&mut *lock(&done));
-        logs.sort_by_key(|(start, _)| *start);
+        compact::sort_by(&mut logs, |a, b| a.0.cmp(&b.0));
         let known = shapes.known();
         if !self.shared.runs.is_empty() {
             self.shared.each((exec, logs.len()), "map", &|_| "spilling".into(), &|i| {
@@ -46,12 +46,13 @@ impl<A: App> Pipeline<'_, A> {
         }
         self.shared.context.observer.phase(Phase::Shuffle, 1);
         let division = Division::new(exec, logs.iter().map(|(_, log)| log));
-        self.reduce_tasks(division.tasks(&survey.ranges, &survey.splitters), &survey.splitters, &known, outputs)
+        self.reduce_tasks(app, division.tasks(&survey.ranges, &survey.splitters), &survey.splitters, &known, outputs)
     }
 
     /// Sorts and reduces tasks on all threads, each into a piece of every part that its keys may belong to.
     fn reduce_tasks<'t>(
         &self,
+        app: &dyn SortingApp,
         tasks: Vec<Task<'t>>,
         splitters: &[Vec<u8>],
         known: &ShapeTable,
@@ -69,7 +70,7 @@ impl<A: App> Pipeline<'_, A> {
         let tasks: Vec<(usize, Task<'t>)> = tasks.into_iter().map(number).collect();
         self.shared.begin_reduce(outputs, &pieces, tasks.len())?;
         let (best, is_identity) =
-            (Mutex::default(), self.app.is_identity() && self.shared.top.is_none() && self.shared.columns.is_none());
+            (Mutex::default(), app.is_identity() && self.shared.top.is_none() && self.shared.columns.is_none());
         self.shared.each_task(&counts, outputs, &|i, sorter: &mut Sorter<Entry>| {
             let (first, task) = &tasks[i];
             // SAFETY: sort buffers and input are alive.
@@ -81,11 +82,11 @@ impl<A: App> Pipeline<'_, A> {
                 let (now, later) = rest.split_at(n);
                 // Pieces of earlier tasks can precede this task's piece only in its first part.
                 let piece = if part == *task.parts.start() { *first } else { 0 };
-                self.shared.piece((part, piece), outputs, &best, &mut |out| match self.combines_only {
+                self.shared.piece((part, piece), outputs, &best, &mut |out| {
                     // SAFETY: as above.
-                    false if is_identity && unsafe { copy_entries(now, known, out) } => {}
-                    false => reduce_entries(Reducer(self.app), now, known, out),
-                    true => reduce_entries(CombineOnly(self.app), now, known, out),
+                    if self.combines_only || !is_identity || !unsafe { copy_entries(now, known, out) } {
+                        app.reduce_entries(self.combines_only, now, known, out);
+                    }
                 })?;
                 rest = later;
             }
@@ -101,6 +102,7 @@ impl<A: App> Pipeline<'_, A> {
     /// The work of one thread: maps spans of units into sort buffers.
     fn map_logs(
         &self,
+        app: &dyn SortingApp,
         thread: usize,
         shapes: &Shapes,
         survey: &Survey<'_>,
@@ -127,7 +129,7 @@ impl<A: App> Pipeline<'_, A> {
             });
             self.shared.map_unit(claim.unit, &mut loader, &mut |loaded| {
                 let mut tally = Tally::default();
-                map_log(self.app, log, &mut tally, &survey.ranges, shapes, loaded);
+                app.map_log(log, &mut tally, &survey.ranges, shapes, loaded);
                 referred += if is_cached { 0 } else { loaded.chunk.bytes().len() };
                 let budget = self.shared.share().saturating_sub(held).max(self.shared.share() / 4);
                 // Counted twice, because sorting a heavy range copies its entries.
@@ -158,16 +160,4 @@ fn near_partition_point(entries: &[Entry], is_before: impl Fn(&Entry) -> bool) -
         end *= 2;
     }
     entries[..end.min(entries.len())].partition_point(is_before)
-}
-
-#[inline(never)]
-pub(super) fn map_log<A: App>(
-    app: &A,
-    log: &mut SortBuffer,
-    tally: &mut Tally,
-    ranges: &Ranges,
-    shapes: &Shapes,
-    loaded: &Loaded<'_>,
-) {
-    app.map(&loaded.chunk, &mut SortBufferEmitter::new(log, tally, ranges, shapes, &loaded.chunk, loaded.stable));
 }

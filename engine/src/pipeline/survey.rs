@@ -6,9 +6,9 @@ use std::borrow::Cow;
 use std::panic::{AssertUnwindSafe, catch_unwind};
 
 use super::Pipeline;
+use super::any_app::SortingApp;
 use super::shared::panic_message;
-use super::sorting::map_log;
-use crate::app::{App, Chunk};
+use crate::app::Chunk;
 use crate::error::Error;
 use crate::input::load::{Content, Loaded};
 use crate::input::sample::{Extent, Records};
@@ -53,8 +53,8 @@ pub(super) struct Survey<'s> {
     pub(super) splitters: Cow<'s, [Vec<u8>]>,
 }
 
-impl<A: App> Pipeline<'_, A> {
-    pub(super) fn survey(&self) -> Result<Survey<'_>, Error> {
+impl Pipeline<'_> {
+    pub(super) fn survey(&self, app: &dyn SortingApp) -> Result<Survey<'_>, Error> {
         let known = self.shared.source.known_bytes();
         // A sort buffer is spilled before it exceeds its share of memory, so the ranges are sized for that share.
         let held = known.min(self.shared.share() as u64);
@@ -62,7 +62,7 @@ impl<A: App> Pipeline<'_, A> {
         let (source, isa, parts) = (self.shared.source, self.shared.options.isa, self.shared.parts);
         let divides = self.shared.splitters.is_none() && parts > 1;
         let of_parts = (divides || (source.samples_remotely() && by_bytes > 0))
-            .then(|| Sample::for_parts(self.app, source, isa, parts))
+            .then(|| Sample::for_parts(app, source, isa, parts))
             .transpose()?;
         let splitters = match self.shared.splitters {
             Some(given) => given.into(),
@@ -72,7 +72,7 @@ impl<A: App> Pipeline<'_, A> {
         let places = SAMPLED_RECORDS.min((by_bytes * RANGE_SAMPLE) as usize);
         let sample = match of_parts.filter(|_| source.samples_remotely() || places <= MIN_PLACES) {
             Some(sample) => sample,
-            None => Sample::take(self.app, source, isa, Extent { places, bytes: PIECE, records: 1 })?,
+            None => Sample::take(app, source, isa, Extent { places, bytes: PIECE, records: 1 })?,
         };
         let keys = &sample.keys;
         let entries = |bytes| (keys.len() as u128 * u128::from(bytes) / u128::from(sample.bytes.max(1))) as u64;
@@ -83,7 +83,12 @@ impl<A: App> Pipeline<'_, A> {
 }
 
 /// Splitters for a job over all input of `feed`: the first key of each part except the first.
-pub(crate) fn splitters<A: App>(app: &A, feed: &dyn InputSource, isa: Isa, parts: u32) -> Result<Vec<Vec<u8>>, Error> {
+pub(crate) fn splitters(
+    app: &dyn SortingApp,
+    feed: &dyn InputSource,
+    isa: Isa,
+    parts: u32,
+) -> Result<Vec<Vec<u8>>, Error> {
     if parts < 2 {
         return Ok(Vec::new());
     }
@@ -100,7 +105,7 @@ struct Sample {
 
 impl Sample {
     /// The sample that divides the keys into this many parts.
-    fn for_parts<A: App>(app: &A, feed: &dyn InputSource, isa: Isa, parts: u32) -> Result<Self, Error> {
+    fn for_parts(app: &dyn SortingApp, feed: &dyn InputSource, isa: Isa, parts: u32) -> Result<Self, Error> {
         let places = MIN_PLACES.max(PART_PLACES * parts as usize);
         let extent = Extent { places, bytes: PIECE, records: PLACE_RECORDS.max(SAMPLED_RECORDS / places) };
         let sample = Self::of_pieces(app, feed, isa, extent)?;
@@ -111,7 +116,7 @@ impl Sample {
     }
 
     /// Like [`Sample::of_pieces`], but enlarges the pieces while they give no keys.
-    fn take<A: App>(app: &A, feed: &dyn InputSource, isa: Isa, mut extent: Extent) -> Result<Self, Error> {
+    fn take(app: &dyn SortingApp, feed: &dyn InputSource, isa: Isa, mut extent: Extent) -> Result<Self, Error> {
         let mut sample = Self::default();
         while extent.places > 0 && sample.keys.is_empty() && extent.bytes <= MAX_PIECE {
             sample = Self::of_pieces(app, feed, isa, extent)?;
@@ -122,7 +127,7 @@ impl Sample {
     }
 
     /// Samples the keys of records from all over the input.
-    fn of_pieces<A: App>(app: &A, feed: &dyn InputSource, isa: Isa, extent: Extent) -> Result<Self, Error> {
+    fn of_pieces(app: &dyn SortingApp, feed: &dyn InputSource, isa: Isa, extent: Extent) -> Result<Self, Error> {
         let ranges = Ranges::one();
         let (mut log, mut tally, shapes) = (SortBuffer::new(&ranges), Tally::default(), Shapes::default());
         let mut sampled = 0;
@@ -132,7 +137,7 @@ impl Sample {
             let chunk = Chunk::new_with(&bytes, feed.format(), input, name, isa).at(offset.max(1));
             let loaded = Loaded { chunk, stable: Stable::NONE, content: Content::Records };
             let mapped = catch_unwind(AssertUnwindSafe(|| {
-                map_log(app, &mut log, &mut tally, &ranges, &shapes, &loaded);
+                app.map_log(&mut log, &mut tally, &ranges, &shapes, &loaded);
             }));
             mapped.map_err(|panic| {
                 let place = format!("a sample of {name}");
@@ -160,7 +165,7 @@ mod tests {
     use std::sync::atomic::AtomicBool;
 
     use super::*;
-    use crate::app::{Emit, Format, Output, Shuffle, Values};
+    use crate::app::{App, Emit, Format, Output, Shuffle, Values};
     use crate::input::load::{Loader, Visit};
     use crate::sync::lock;
 

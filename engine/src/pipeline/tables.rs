@@ -5,16 +5,18 @@ use std::sync::Mutex;
 
 use super::Pipeline;
 use super::outputs::Outputs;
-use super::reduce::Best;
+use super::reduce::{Best, ReduceGroup};
 use crate::app::{App, Shuffle};
 use crate::combine::emit::Mapper;
-use crate::combine::gather::{Gather, reduce_group, scatter_tables};
+use crate::combine::gather::{Gather, Kept, Keys, reduce_group, scatter_tables};
+use crate::combine::key_sort::Item;
 use crate::error::Error;
 use crate::input::load::Loader;
 use crate::input::spans::Claim;
 use crate::knob;
 use crate::reduce::{CombineOnly, Reducer};
 use crate::report::Phase;
+use crate::sort::compact;
 use crate::spill::reduce::TableSpill;
 use crate::sync::lock;
 
@@ -23,10 +25,11 @@ const PIECE_KEYS: usize = 1 << 14;
 /// Minimum number of keys that are gathered at a time.
 const BATCH_KEYS: usize = 1 << 20;
 
-impl<A: App> Pipeline<'_, A> {
+impl Pipeline<'_> {
     /// Maps all input into tables and reduces them, in memory if they fit.
-    pub(super) fn with_tables<'j, M>(
+    pub(super) fn with_tables<'j, A: App, M>(
         &'j self,
+        app: &'j A,
         slots: &(dyn Fn() -> M + Sync),
         outputs: &Outputs<'_>,
     ) -> Result<(), Error>
@@ -36,27 +39,42 @@ impl<A: App> Pipeline<'_, A> {
         let done: Mutex<Vec<(u64, Mapper<'j, A, M>)>> = Mutex::default();
         let exec = self.shared.context.exec;
         exec.run(exec.threads(), &|thread| {
-            self.shared.guarded("map", &|| "between chunks".into(), &mut || self.map_tables(thread, slots, &done));
+            self.shared.guarded("map", &|| "between chunks".into(), &mut || self.map_tables(app, thread, slots, &done));
         });
         self.shared.outcome()?;
-        let mappers = in_input_order(std::mem::take(&mut *lock(&done)));
-        let held: usize = mappers.iter().map(Mapper::bytes).sum();
+        let mut mappers = std::mem::take(&mut *lock(&done));
+        compact::sort_by(&mut mappers, |a, b| a.0.cmp(&b.0));
+        let held: usize = mappers.iter().map(|(_, m)| m.bytes()).sum();
         let external = !self.shared.runs.is_empty()
-            || mappers.iter().any(|m| m.table.is_reseeded())
+            || mappers.iter().any(|(_, m)| m.table.is_reseeded())
             || held as u64 > self.shared.options.memory * 8 / 10;
         if external {
-            let waiting: Vec<Mutex<Option<Mapper<'j, A, M>>>> =
-                mappers.into_iter().map(|m| Mutex::new(Some(m))).collect();
-            self.shared.each((exec, waiting.len()), "map", &|_| "spilling".into(), &|i| {
-                let Some(mut mapper) = lock(&waiting[i]).take() else { return Ok(()) };
+            let (n, waiting) = (mappers.len(), Mutex::new(mappers.into_iter()));
+            self.shared.each((exec, n), "map", &|_| "spilling".into(), &|_| {
+                let Some((_, mut mapper)) = lock(&waiting).next() else { return Ok(()) };
                 mapper.spill();
                 mapper.error.map_or(Ok(()), Err)
             })?;
             return self.reduce_runs(outputs);
         }
+        let (tables, slots): (Vec<_>, Vec<&M>) =
+            mappers.iter().map(|(_, m)| ((&m.table, &m.drained), &m.slots)).unzip();
+        self.reduce_tables(&tables, outputs, &|group, out| match self.combines_only {
+            false => reduce_group(app, Reducer(app), group, &slots, out),
+            true => reduce_group(app, CombineOnly(app), group, &slots, out),
+        })
+    }
+
+    /// Gathers the keys of tables in memory, and reduces them in groups.
+    fn reduce_tables<S: Copy + Send + Sync, K: Kept<S>>(
+        &self,
+        tables: &[Keys<'_, S>],
+        outputs: &Outputs<'_>,
+        reduce: &ReduceGroup<'_, Item<K>>,
+    ) -> Result<(), Error> {
+        let exec = self.shared.context.exec;
         self.shared.context.observer.phase(Phase::Shuffle, 1);
-        let scatter = scatter_tables(exec, &mappers, self.shared.parts as usize);
-        let slots: Vec<&M> = mappers.iter().map(|m| &m.slots).collect();
+        let scatter = scatter_tables(exec, tables, self.shared.parts as usize);
         let piece_keys = knob!(PIECE_KEYS, 4, 256);
         let mut pieces = scatter.groups(piece_keys);
         let total = pieces.iter().sum();
@@ -71,18 +89,16 @@ impl<A: App> Pipeline<'_, A> {
         for parts in batches {
             let mut scattered = scatter.place(exec, parts, room);
             let groups = scattered.groups(piece_keys);
-            self.shared.reduce_pieces(groups, outputs, &best, &|group, out| match self.combines_only {
-                false => reduce_group(self.app, Reducer(self.app), group, &slots, out),
-                true => reduce_group(self.app, CombineOnly(self.app), group, &slots, out),
-            })?;
+            self.shared.reduce_pieces(groups, outputs, &best, reduce)?;
             room = scattered.into_room();
         }
         self.shared.write_best(best, outputs)
     }
 
     /// The work of one thread: maps spans of units into tables.
-    fn map_tables<'j, M: Gather<A> + Send + 'j>(
+    fn map_tables<'j, A: App, M: Gather<A> + Send + 'j>(
         &'j self,
+        app: &'j A,
         thread: usize,
         slots: &dyn Fn() -> M,
         done: &Mutex<Vec<(u64, Mapper<'j, A, M>)>>,
@@ -110,22 +126,12 @@ impl<A: App> Pipeline<'_, A> {
                 lock(done).push((start, mapper));
             }
             let (_, mapper) = current.get_or_insert_with(|| {
-                let spill = TableSpill::<A> {
-                    runs: &self.shared.runs,
-                    parts: self.shared.parts,
-                    order: (claim.unit, 0),
-                    app: self.app,
-                };
+                let spill =
+                    TableSpill::<A> { runs: &self.shared.runs, parts: self.shared.parts, order: (claim.unit, 0), app };
                 let budget = self.shared.share().saturating_sub(held).max(self.shared.share() / 4);
                 (
                     claim.unit,
-                    Mapper::new(
-                        self.app,
-                        slots(),
-                        (self.shared.options.isa, self.shared.parts),
-                        budget,
-                        Box::new(spill),
-                    ),
+                    Mapper::new(app, slots(), (self.shared.options.isa, self.shared.parts), budget, Box::new(spill)),
                 )
             });
             mapper.done = self.shared.spans.done();
@@ -142,13 +148,4 @@ impl<A: App> Pipeline<'_, A> {
         lock(done).extend(current);
         Ok(())
     }
-}
-
-/// The results of spans, in the order of their first units. Sorting numbers instead of results compiles one sort
-/// for all types.
-fn in_input_order<T>(spans: Vec<(u64, T)>) -> Vec<T> {
-    let mut order: Vec<(u64, usize)> = spans.iter().enumerate().map(|(at, (start, _))| (*start, at)).collect();
-    order.sort_unstable();
-    let mut spans: Vec<Option<T>> = spans.into_iter().map(|(_, of)| Some(of)).collect();
-    order.into_iter().filter_map(|(_, at)| spans[at].take()).collect()
 }

@@ -2,10 +2,11 @@
 //!
 //! Maps append references to their records to a `buffer`, already divided into key `ranges`. `work` divides the buffers
 //! among threads, each of which runs the `radix` sort. `copy_fixed` writes records that the reducer would not change.
-//! `scatter` and `buckets` also serve the tables of `combine`.
+//! `scatter` and `buckets` also serve the tables of `combine`. `compact` is a sort for all that need not be quick.
 
 pub(crate) mod buckets;
 pub(crate) mod buffer;
+pub(crate) mod compact;
 pub(crate) mod copy_fixed;
 pub(crate) mod key_encoding;
 pub(crate) mod radix;

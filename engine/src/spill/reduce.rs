@@ -118,7 +118,7 @@ pub(crate) fn spill_log(
 }
 
 /// The values of one key, read from a merge.
-struct MergedValues<'m, A: App> {
+pub(crate) struct MergedValues<'m> {
     merge: &'m mut Merged,
     key: &'m [u8],
     /// Whether the merge's current value has not been returned yet.
@@ -129,11 +129,11 @@ struct MergedValues<'m, A: App> {
     /// next key.
     ended: Option<bool>,
     failed: &'m mut Option<Error>,
-    app: std::marker::PhantomData<fn(A)>,
 }
 
-impl<A: App> MergedValues<'_, A> {
+impl MergedValues<'_> {
     /// Moves to the next value of the key. Returns false after the last value.
+    #[inline]
     fn step(&mut self) -> bool {
         if std::mem::take(&mut self.pending) {
             self.count += 1;
@@ -160,12 +160,12 @@ impl<A: App> MergedValues<'_, A> {
     }
 }
 
-impl<A: App> Values<A::Value> for MergedValues<'_, A> {
-    fn next(&mut self) -> Option<<A::Value as Value>::Ref<'_>> {
+impl<V: Value> Values<V> for MergedValues<'_> {
+    fn next(&mut self) -> Option<V::Ref<'_>> {
         if !self.step() {
             return None;
         }
-        let value = A::Value::decode(self.merge.value());
+        let value = V::decode(self.merge.value());
         if value.is_none() {
             *self.failed = Some(Error::Usage("a sorted run contains a value that the app's type cannot decode".into()));
         }
@@ -173,9 +173,12 @@ impl<A: App> Values<A::Value> for MergedValues<'_, A> {
     }
 }
 
+/// Reduces one key of a merge.
+type ReduceKey<'f> = dyn Fn(&[u8], &mut MergedValues<'_>, &mut Output<'_>) + 'f;
+
 /// Reduces all keys of a merge. Calls `check` now and then, and ends with its error.
-pub(crate) fn reduce_merge<A: App>(
-    reduce: impl Reduce<A>,
+pub(crate) fn reduce_merge(
+    reduce: &ReduceKey<'_>,
     mut merge: Merged,
     out: &mut Output<'_>,
     check: &mut dyn FnMut() -> Result<(), Error>,
@@ -186,16 +189,9 @@ pub(crate) fn reduce_merge<A: App>(
         key.clear();
         key.extend_from_slice(merge.key());
         let mut failed = None;
-        let mut values = MergedValues::<A> {
-            merge: &mut merge,
-            key: &key,
-            pending: true,
-            count: 0,
-            ended: None,
-            failed: &mut failed,
-            app: std::marker::PhantomData,
-        };
-        reduce.reduce(&key, &mut values, out);
+        let mut values =
+            MergedValues { merge: &mut merge, key: &key, pending: true, count: 0, ended: None, failed: &mut failed };
+        reduce(&key, &mut values, out);
         // Skip the values that the app did not read.
         while values.step() {}
         more = values.ended.unwrap_or(false);

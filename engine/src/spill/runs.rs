@@ -15,6 +15,7 @@ use crate::error::Error;
 use crate::knob;
 use crate::scratch::ReadAt;
 use crate::scratch::{self, Scratch, Temporary};
+use crate::sort::compact;
 use crate::sync::lock;
 
 /// Maximum number of runs that one merge reads. More runs take several passes.
@@ -137,7 +138,7 @@ impl Runs {
         let fan_in = (memory / OPEN_RUN).max(MIN_FAN_IN).min(knob!(FAN_IN, 2, 4));
         loop {
             let mut runs = std::mem::take(&mut *lock(&self.all));
-            runs.sort_by_key(|r| r.order);
+            compact::sort_by(&mut runs, |a, b| a.order.cmp(&b.order));
             let mut excess = runs.len().saturating_sub(fan_in);
             if excess == 0 {
                 *lock(&self.all) = runs;

@@ -16,6 +16,7 @@ use crate::options::{MIN_MEMORY, Options};
 use crate::output::commit::{self, Pending};
 use crate::report::{Context, Report};
 use crate::scratch::{TempFolder, remove_folder};
+use crate::sort::compact;
 use crate::stats::counters;
 use crate::sync::lock;
 use crate::task::plan::even_share;
@@ -185,7 +186,7 @@ impl Passes<'_> {
                 self.held.get(name).cloned().map_or_else(|| input::list(&[self.folder.join(name).into()]), Ok)?,
             );
         }
-        parts.sort_by(|a, b| a.path.as_os_str().cmp(b.path.as_os_str()));
+        compact::sort_by(&mut parts, |a, b| a.path.as_os_str().cmp(b.path.as_os_str()));
         Ok(parts)
     }
 

@@ -9,13 +9,13 @@ use super::input::TaskInput;
 use super::plan::{Object, Range};
 use super::segment_file::{SegmentEntry, SegmentFile};
 use super::{Objects, TaskInfo, removing_on_failure};
-use crate::app::{App, Shuffle};
+use crate::app::Shuffle;
 use crate::error::Error;
 use crate::input::decode::ReadOptions;
 use crate::mem::digest::{Digest, Digester};
 use crate::options::{MAX_PARTS, Options};
 use crate::output::side_files::SideFile;
-use crate::pipeline::{Finished, MappingPolicy, Pipeline, Store, check};
+use crate::pipeline::{AnyApp, Finished, MappingPolicy, Pipeline, Store, check};
 use crate::report::Context;
 use crate::row::Rows;
 use crate::scratch::{self, Scratch};
@@ -79,8 +79,8 @@ pub struct MapOutput {
     pub side_files: Vec<SideFile>,
 }
 
-pub(crate) fn map<A: App>(
-    (app, rows): (&A, &Rows),
+pub(crate) fn map(
+    (app, rows): (&dyn AnyApp, &Rows),
     task: MapTask<'_>,
     objects: &dyn Objects,
     scratch: &Arc<dyn Scratch>,
@@ -89,13 +89,13 @@ pub(crate) fn map<A: App>(
 ) -> Result<MapOutput, Error> {
     check_task(app, task, options)?;
     let format = options.format.unwrap_or(app.format());
-    let held = MappingPolicy::new::<A>(task.ranges.iter().map(|r| r.end - r.start).sum(), options);
+    let held = MappingPolicy::new(app, task.ranges.iter().map(|r| r.end - r.start).sum(), options);
     let mut input =
         TaskInput::new((objects, task.inputs), task.ranges, ReadOptions::new(format, options).with_rows(rows), held)?;
     input.find_excerpts()?;
     let run = Pipeline::new(app, options, context, &input, task.parts, scratch.clone()).of_map_task(task.splitters);
     // The segments of an app with few keys are small beside its input, so that LZ4 would cost more than it saves.
-    let compresses = options.compress_segments && !(A::SHUFFLE == Shuffle::Fold && app.has_few_keys());
+    let compresses = options.compress_segments && !app.folds_to_few_keys();
     write_segments(task, compresses, scratch, |store| run.run(store))
 }
 
@@ -131,13 +131,13 @@ pub(crate) fn write_segments(
     })
 }
 
-fn check_task<A: App>(app: &A, task: MapTask<'_>, options: &Options) -> Result<(), Error> {
+fn check_task(app: &dyn AnyApp, task: MapTask<'_>, options: &Options) -> Result<(), Error> {
     check(app, options)?;
     let MapTask { parts, splitters, .. } = task;
     if parts == 0 || parts > MAX_PARTS || (app.top().is_some() && parts > 1) {
         return Err(Error::Usage(format!("the job has {parts} parts; this app allows 1 to {MAX_PARTS}")));
     }
-    if A::SHUFFLE == Shuffle::Sort && (splitters.len() + 1 != parts as usize || !splitters.is_sorted()) {
+    if app.shuffle() == Shuffle::Sort && (splitters.len() + 1 != parts as usize || !splitters.is_sorted()) {
         let n = splitters.len();
         return Err(Error::Usage(format!("the {n} boundary keys are unsorted or do not match {parts} parts")));
     }

@@ -3,7 +3,7 @@
 
 use std::path::Path;
 
-use crate::app::{App, Format, Shuffle};
+use crate::app::{Format, Shuffle};
 use crate::codec::Compression;
 use crate::error::Error;
 use crate::format::records;
@@ -11,7 +11,7 @@ use crate::input::decode::ReadOptions;
 use crate::input::load::{Split, splits_of_contents};
 use crate::knob;
 use crate::options::{MAX_PARTS, Options};
-use crate::pipeline;
+use crate::pipeline::{self, AnyApp};
 
 /// Default bytes of input per map task.
 pub const TASK_BYTES: u64 = 64 << 20;
@@ -145,14 +145,14 @@ pub(crate) fn check_parts_of_maps(tasks: usize) -> Result<(), Error> {
 }
 
 /// Plans a job over these objects, which must be sorted by the bytes of their names.
-pub(crate) fn plan<A: App>(app: &A, objects: &[Object], options: &Options, target: u64) -> Result<TaskPlan, Error> {
+pub(crate) fn plan(app: &dyn AnyApp, objects: &[Object], options: &Options, target: u64) -> Result<TaskPlan, Error> {
     pipeline::check(app, options)?;
     let format = options.format.unwrap_or(app.format());
     check(objects, format)?;
     let bytes = objects.iter().fold(0, |sum: u64, o| sum.saturating_add(o.len));
     let parts = pipeline::parts(app, options, bytes);
     let tasks = divide(objects, format, options.chunk as u64, target);
-    Ok(TaskPlan { format, parts, tasks, bytes, survey: A::SHUFFLE == Shuffle::Sort && parts > 1, shareable: false })
+    Ok(TaskPlan { format, parts, tasks, bytes, survey: app.shuffle() == Shuffle::Sort && parts > 1, shareable: false })
 }
 
 fn check(objects: &[Object], format: Format) -> Result<(), Error> {

@@ -9,7 +9,7 @@ use std::sync::atomic::Ordering::Relaxed;
 
 use super::segment_file::File;
 use super::{TaskInfo, removing_on_failure};
-use crate::app::{App, Format};
+use crate::app::Format;
 use crate::codec::{Compression, Encoder};
 use crate::error::Error;
 use crate::input::load::{Loader, Visit};
@@ -22,7 +22,7 @@ use crate::output::commit::{BAD_RECORDS, part_name};
 use crate::output::in_order::{InOrder, WAITING};
 use crate::output::part::Part;
 use crate::output::side_files::{SideFile, SideFiles};
-use crate::pipeline::{Finished, Pipeline, Store, check};
+use crate::pipeline::{AnyApp, Finished, Pipeline, Store, check};
 use crate::report::{Context, Report};
 use crate::row::Rows;
 use crate::scratch::{self, Mapping, Scratch, Slice};
@@ -104,8 +104,8 @@ pub struct PartOutput {
     pub side_files: Vec<SideFile>,
 }
 
-pub(crate) fn reduce<A: App>(
-    (app, rows): (&A, &Rows),
+pub(crate) fn reduce(
+    (app, rows): (&dyn AnyApp, &Rows),
     task: ReduceTask<'_>,
     scratch: &Arc<dyn Scratch>,
     options: &Options,
@@ -153,8 +153,8 @@ pub(crate) fn keep_bad_records(Finished { report, bad }: Finished, files: &dyn S
 }
 
 /// Merges all segments by key, and reduces them into `store`.
-pub(crate) fn merge<A: App>(
-    (app, rows): (&A, &Rows),
+pub(crate) fn merge(
+    (app, rows): (&dyn AnyApp, &Rows),
     task: ReduceTask<'_>,
     scratch: &Arc<dyn Scratch>,
     options: &Options,

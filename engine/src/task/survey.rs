@@ -5,29 +5,26 @@
 use super::Objects;
 use super::input::TaskInput;
 use super::plan::{Object, Range};
-use crate::app::{App, Shuffle};
 use crate::error::Error;
 use crate::input::decode::ReadOptions;
 use crate::options::Options;
-use crate::pipeline::{MappingPolicy, check, splitters};
+use crate::pipeline::{AnyApp, MappingPolicy, check, splitters};
 use crate::row::Rows;
 
 /// The first key of each part except the first; empty if the job divides keys by a hash.
-pub(crate) fn survey<A: App>(
-    (app, rows): (&A, &Rows),
+pub(crate) fn survey(
+    (app, rows): (&dyn AnyApp, &Rows),
     inputs: &[Object],
     parts: u32,
     objects: &dyn Objects,
     options: &Options,
 ) -> Result<Vec<Vec<u8>>, Error> {
     check(app, options)?;
-    if A::SHUFFLE != Shuffle::Sort {
-        return Ok(Vec::new());
-    }
+    let Some(sorting) = app.sorting() else { return Ok(Vec::new()) };
     let whole = |(n, object): (usize, &Object)| Range { object: n as u32, start: 0, end: object.len };
     let ranges: Vec<Range> = inputs.iter().enumerate().map(whole).collect();
     let format = options.format.unwrap_or(app.format());
     let held = MappingPolicy { release: false, pin: false };
     let input = TaskInput::new((objects, inputs), &ranges, ReadOptions::new(format, options).with_rows(rows), held)?;
-    splitters(app, &input, options.isa, parts)
+    splitters(sorting, &input, options.isa, parts)
 }

@@ -220,7 +220,7 @@ fn run<A: App, M: Slots<Value = Stored<A>>, const ISA: u8>(
 ) {
     let app = mapper.app;
     let bytes = chunk.bytes();
-    let mut emitter = Emitter::<A, M, ISA> {
+    let mut emitter = Emitter::<A, M, ISA>(Batches {
         waiting: 0,
         seed: mapper.table.seed,
         loads_from: bytes.as_ptr() as usize,
@@ -228,14 +228,17 @@ fn run<A: App, M: Slots<Value = Stored<A>>, const ISA: u8>(
         chunk,
         stable,
         mapper,
-    };
+    });
     app.map(chunk, &mut emitter);
     emitter.flush();
-    emitter.flush_long();
+    emitter.0.flush_long();
 }
 
 /// The `impl Emit` that is passed to `App::map`.
-struct Emitter<'m, 'j, 'c, A: App, M: Slots<Value = Stored<A>>, const ISA: u8> {
+struct Emitter<'m, 'j, 'c, A: App, M: Slots<Value = Stored<A>>, const ISA: u8>(Batches<'m, 'j, 'c, A, M>);
+
+/// The waiting pairs of an emitter. Methods that are not inlined into a map are compiled once for all instruction sets.
+struct Batches<'m, 'j, 'c, A: App, M: Slots<Value = Stored<A>>> {
     waiting: usize,
     /// The seed that the waiting pairs were hashed with.
     seed: Seed,
@@ -257,13 +260,28 @@ impl<A: App, M: Slots<Value = Stored<A>>, const ISA: u8> Emitter<'_, '_, '_, A, 
             // SAFETY: this emitter runs inside a function that enables the CPU features.
             return unsafe { load::load_masked(key) };
         }
-        if (key.as_ptr() as usize).wrapping_sub(self.loads_from) < self.loads {
+        if (key.as_ptr() as usize).wrapping_sub(self.0.loads_from) < self.0.loads {
             // SAFETY: all sixteen bytes are within the chunk.
             return unsafe { load::load_within(key) };
         }
         pack(key)
     }
 
+    #[inline(always)]
+    fn flush(&mut self) {
+        match ISA {
+            #[cfg(target_arch = "x86_64")]
+            // SAFETY: this emitter runs inside a function that enables the CPU features.
+            AVX512 => unsafe { flush_avx512(&mut self.0) },
+            #[cfg(target_arch = "x86_64")]
+            // SAFETY: as above.
+            AVX2 => unsafe { flush_avx2(&mut self.0) },
+            _ => flush_plain(&mut self.0),
+        }
+    }
+}
+
+impl<A: App, M: Slots<Value = Stored<A>>> Batches<'_, '_, '_, A, M> {
     /// The hash that decides where a key is stored. If the app partitions keys itself, the hash is mapped into the
     /// range of the key's part. In a table with a secret seed, parts are not ranges.
     #[inline(always)]
@@ -272,19 +290,6 @@ impl<A: App, M: Slots<Value = Stored<A>>, const ISA: u8> Emitter<'_, '_, '_, A, 
             return self.mapper.placing.within(self.mapper.app.partition(key, self.mapper.parts), hash);
         }
         hash
-    }
-
-    #[inline(always)]
-    fn flush(&mut self) {
-        match ISA {
-            #[cfg(target_arch = "x86_64")]
-            // SAFETY: this emitter runs inside a function that enables the CPU features.
-            AVX512 => unsafe { flush_avx512(self) },
-            #[cfg(target_arch = "x86_64")]
-            // SAFETY: as above.
-            AVX2 => unsafe { flush_avx2(self) },
-            _ => flush_plain(self),
-        }
     }
 
     /// Probes all waiting pairs with inline keys.
@@ -375,7 +380,7 @@ impl<A: App, M: Slots<Value = Stored<A>>, const ISA: u8> Emitter<'_, '_, '_, A, 
     #[cold]
     #[inline(never)]
     fn settle(&mut self) {
-        if self.waiting > 0 { self.flush() } else { self.flush_long() }
+        if self.waiting > 0 { flush_plain(self) } else { self.flush_long() }
     }
 
     /// Emits a pair whose key has more than 16 bytes.
@@ -445,35 +450,35 @@ impl<A: App, M: Slots<Value = Stored<A>>, const ISA: u8> Emitter<'_, '_, '_, A, 
 #[cfg(target_arch = "x86_64")]
 #[inline(never)]
 #[target_feature(enable = "avx512f,avx512bw,avx512vl,avx512vbmi,avx512vbmi2,avx2,bmi1,bmi2,lzcnt,popcnt")]
-fn flush_avx512<A: App, M: Slots<Value = Stored<A>>, const ISA: u8>(emitter: &mut Emitter<'_, '_, '_, A, M, ISA>) {
-    emitter.probe()
+fn flush_avx512<A: App, M: Slots<Value = Stored<A>>>(batches: &mut Batches<'_, '_, '_, A, M>) {
+    batches.probe()
 }
 
 #[cfg(target_arch = "x86_64")]
 #[inline(never)]
 #[target_feature(enable = "avx2,bmi1,bmi2,lzcnt,popcnt")]
-fn flush_avx2<A: App, M: Slots<Value = Stored<A>>, const ISA: u8>(emitter: &mut Emitter<'_, '_, '_, A, M, ISA>) {
-    emitter.probe()
+fn flush_avx2<A: App, M: Slots<Value = Stored<A>>>(batches: &mut Batches<'_, '_, '_, A, M>) {
+    batches.probe()
 }
 
 #[inline(never)]
-fn flush_plain<A: App, M: Slots<Value = Stored<A>>, const ISA: u8>(emitter: &mut Emitter<'_, '_, '_, A, M, ISA>) {
-    emitter.probe()
+fn flush_plain<A: App, M: Slots<Value = Stored<A>>>(batches: &mut Batches<'_, '_, '_, A, M>) {
+    batches.probe()
 }
 
 impl<A: App, M: Slots<Value = Stored<A>>, const ISA: u8> Emit<A::Value> for Emitter<'_, '_, '_, A, M, ISA> {
     #[inline(always)]
     fn emit(&mut self, key: &[u8], value: <A::Value as Value>::Ref<'_>) {
         if key.len() > INLINE {
-            return self.emit_long(key, value);
+            return self.0.emit_long(key, value);
         }
-        let value = A::Value::store(value, self.stable, &mut self.mapper.values);
+        let value = A::Value::store(value, self.0.stable, &mut self.0.mapper.values);
         let words = self.load(key);
-        let key = Key::short(words, key.len(), self.placed(key, hash_short(words, self.seed)));
-        let n = self.waiting;
-        self.waiting = n + 1;
+        let key = Key::short(words, key.len(), self.0.placed(key, hash_short(words, self.0.seed)));
+        let n = self.0.waiting;
+        self.0.waiting = n + 1;
         // SAFETY: a flush sets `waiting` to zero as soon as it reaches the batch's size.
-        unsafe { self.mapper.waiting.short.get_unchecked_mut(n).write(Pending { key, value }) };
+        unsafe { self.0.mapper.waiting.short.get_unchecked_mut(n).write(Pending { key, value }) };
         if n + 1 == BATCH {
             self.flush();
         }
@@ -490,11 +495,11 @@ impl<A: App, M: Slots<Value = Stored<A>>, const ISA: u8> Emit<A::Value> for Emit
     }
 
     fn count(&mut self, counter: &'static str, n: u64) {
-        self.mapper.tally.count(counter, n);
+        self.0.mapper.tally.count(counter, n);
     }
 
     fn bad_record(&mut self, record: &[u8], reason: impl Display) {
-        self.mapper.tally.bad(self.chunk, record, reason);
+        self.0.mapper.tally.bad(self.0.chunk, record, reason);
     }
 }
 

@@ -14,7 +14,7 @@ impl<A: App, M: Slots<Value = Stored<A>>, const ISA: u8> Emitter<'_, '_, '_, A, 
     /// Emits each run of bytes of a class with the same value.
     #[inline(always)]
     pub(super) fn emit_runs(&mut self, chunk: &Chunk<'_>, class: Class<'_>, value: <A::Value as Value>::Ref<'_>) {
-        if A::Value::REFERS || (A::PARTITIONS && self.mapper.has_own_parts) {
+        if A::Value::REFERS || (A::PARTITIONS && self.0.mapper.has_own_parts) {
             return chunk.runs(class, |run| self.emit(run, value));
         }
         let left = chunk.run_batches(
@@ -30,10 +30,10 @@ impl<A: App, M: Slots<Value = Stored<A>>, const ISA: u8> Emitter<'_, '_, '_, A, 
     /// Only for apps that leave partitions to the hash, and whose values refer to nothing.
     #[inline(always)]
     fn emit_batch(&mut self, mut batch: Batch<'_, '_>, value: <A::Value as Value>::Ref<'_>) {
-        let stored = A::Value::store(value, self.stable, &mut self.mapper.values);
+        let stored = A::Value::store(value, self.0.stable, &mut self.0.mapper.values);
         let mut loadable = batch.with_room(INLINE);
         while batch.len() > 0 {
-            let (seed, room) = (self.seed, &mut self.mapper.waiting.short[self.waiting..]);
+            let (seed, room) = (self.0.seed, &mut self.0.mapper.waiting.short[self.0.waiting..]);
             let (most, mut n) = (room.len().min(loadable), 0);
             for (pending, word) in room[..most].iter_mut().zip(batch.iter()) {
                 if word.len() > INLINE {
@@ -44,8 +44,8 @@ impl<A: App, M: Slots<Value = Stored<A>>, const ISA: u8> Emitter<'_, '_, '_, A, 
                 pending.write(Pending { key: Key::short(words, word.len(), hash_short(words, seed)), value: stored });
                 n += 1;
             }
-            self.waiting += n;
-            if self.waiting == BATCH {
+            self.0.waiting += n;
+            if self.0.waiting == BATCH {
                 self.flush();
             } else if let Some(word) = batch.skip(n).iter().next() {
                 // It is long, or near the end of the chunk.

@@ -1,0 +1,40 @@
+//! A stable sort for places where speed does not matter. The standard library compiles its sorts anew for each type and
+//! closure, about 10 KB of code each. This one sorts positions, so all callers share one copy.
+
+use std::cmp::Ordering;
+
+/// Like `slice::sort_by`.
+pub(crate) fn sort_by<T>(items: &mut [T], compare: impl Fn(&T, &T) -> Ordering) {
+    let mut sources = sorted_positions(items.len(), &|a, b| compare(&items[a], &items[b]));
+    // Follows each cycle of the permutation. A position that has its item becomes its own source.
+    for first in 0..items.len() {
+        let mut at = first;
+        while sources[at] != first {
+            items.swap(at, sources[at]);
+            at = std::mem::replace(&mut sources[at], at);
+        }
+        sources[at] = at;
+    }
+}
+
+#[inline(never)]
+fn sorted_positions(len: usize, compare: &dyn Fn(usize, usize) -> Ordering) -> Vec<usize> {
+    let mut positions = Vec::from_iter(0..len);
+    positions.sort_by(|a, b| compare(*a, *b));
+    positions
+}
+
+#[cfg(test)]
+mod tests {
+    use proptest::prelude::*;
+
+    proptest! {
+        #[test]
+        fn matches_the_standard_sort(mut items in prop::collection::vec((0u8..20, any::<u32>()), 0..200)) {
+            let mut want = items.clone();
+            want.sort_by_key(|item| item.0);
+            super::sort_by(&mut items, |a, b| a.0.cmp(&b.0));
+            prop_assert_eq!(items, want);
+        }
+    }
+}
