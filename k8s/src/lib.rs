@@ -10,6 +10,7 @@ pub mod client;
 pub mod crd;
 pub mod doctor;
 pub mod events;
+mod json;
 pub mod manifests;
 pub mod operator;
 pub mod pod;

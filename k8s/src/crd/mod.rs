@@ -15,6 +15,8 @@ use kube::core::ObjectMeta;
 use serde::ser::SerializeStruct as _;
 use serde::{Deserialize, Serialize, Serializer};
 
+use crate::json::Parsed;
+
 /// The CustomResourceDefinition in YAML, for `kubectl apply`.
 pub const YAML: &str = include_str!("../../deploy/crd.yaml");
 
@@ -27,7 +29,7 @@ const KIND: &str = "MapReduceJob";
 /// # Panics
 /// Never: a test parses the same text.
 pub fn crd() -> CustomResourceDefinition {
-    serde_saphyr::from_str(YAML).expect("deploy/crd.yaml is a valid definition")
+    serde_saphyr::from_str::<Parsed<_>>(YAML).expect("deploy/crd.yaml is a valid definition").0
 }
 
 /// A job as a Kubernetes object.

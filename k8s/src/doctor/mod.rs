@@ -29,6 +29,7 @@ use tokio::time::timeout;
 
 use crate::client::describe;
 use crate::crd::{self, MapReduceJob};
+use crate::json::Parsed;
 
 mod judge;
 mod rights;
@@ -198,18 +199,19 @@ impl Reader<'_> {
     }
 
     async fn one<K: Namespaced>(&self, name: &str) -> Lookup<K> {
-        ask(self.api::<K>().get(name)).await
+        ask(self.api::<Parsed<K>>().get(name)).await.map(|one| one.0)
     }
 
     async fn some<K: Namespaced>(&self, which: &ListParams) -> Lookup<Vec<K>> {
-        ask(self.api::<K>().list(&which.clone().limit(MAX_OBJECTS))).await.map(|list| list.items)
+        let list = ask(self.api::<Parsed<K>>().list(&which.clone().limit(MAX_OBJECTS))).await;
+        list.map(|list| list.into_iter().map(|one| one.0).collect())
     }
 
     async fn one_of_all<K>(&self, name: &str) -> Lookup<K>
     where
         K: kube::Resource<DynamicType = ()> + Clone + DeserializeOwned + std::fmt::Debug,
     {
-        ask(Api::<K>::all(self.client.clone()).get(name)).await
+        ask(Api::<Parsed<K>>::all(self.client.clone()).get(name)).await.map(|one| one.0)
     }
 
     /// Compares the API server's clock with the local one.

@@ -29,6 +29,7 @@ use self::folder::Folder;
 use self::owner::Owner;
 use self::watch::PodCache;
 use crate::events::EventPublisher;
+use crate::json::Parsed;
 use crate::pod;
 use crate::reason::reason;
 
@@ -184,7 +185,7 @@ impl Launcher {
         match ask(&self.shared.client, self.shared.pods().create(&params, body), WITHIN).await {
             Ok(made) => {
                 // A response that cannot be parsed does not matter: the watch reports the pod too.
-                serde_json::from_slice(&made).iter().for_each(|made| self.is_there(made));
+                serde_json::from_slice(&made).iter().for_each(|Parsed(made)| self.is_there(made));
                 Ok(())
             }
             Err(failure) if failure.is_already_exists() => self.is_ours(&object, cluster, seat).await,
@@ -212,7 +213,7 @@ impl Launcher {
         };
         let unreadable =
             |e: serde_json::Error| Refusal::Later(reason("Unreachable", &format!("pod {name}: {e}")), None);
-        let there: Object = serde_json::from_slice(&there).map_err(unreadable)?;
+        let Parsed::<Object>(there) = serde_json::from_slice(&there).map_err(unreadable)?;
         if pod::cluster(&there) == Some(cluster) && pod::seat(&there).as_ref() == Some(seat) {
             self.is_there(&there);
             return Ok(());

@@ -18,6 +18,7 @@ use tokio::sync::Mutex;
 use tokio::time::Instant;
 
 use super::call::{WITHIN, ask};
+use crate::json::Parsed;
 use crate::reason::reason;
 
 /// Cache lifetime of the owner's UID.
@@ -102,7 +103,7 @@ impl Owner {
             Err(failure) if failure.is_not_found() => return Ok(None),
             Err(failure) => return Err(failure.into()),
         };
-        let pod: Pod = serde_json::from_slice(&body).map_err(unreadable)?;
+        let Parsed::<Pod>(pod) = serde_json::from_slice(&body).map_err(unreadable)?;
         let mut owners = pod.metadata.owner_references.into_iter().flatten();
         let controller = owners
             .find(|owner| owner.kind == self.kind && owner.api_version == self.version && owner.name == self.name);

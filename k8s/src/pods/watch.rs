@@ -18,6 +18,7 @@ use kube::runtime::watcher::{self, DefaultBackoff, Event, watcher};
 use tokio::time::{Instant, timeout_at};
 
 use crate::client::{describe, with_causes};
+use crate::json::Parsed;
 use crate::pod::{engine_view, selector};
 use crate::reason::reason;
 
@@ -91,7 +92,7 @@ impl PodCache {
 }
 
 /// Watches for as long as the future is polled. Calls `changed` whenever the known state may have changed.
-pub(super) async fn watch(api: Api<Object>, cluster: u64, cache: &PodCache, changed: impl Fn()) {
+pub(super) async fn watch(api: Api<Parsed<Object>>, cluster: u64, cache: &PodCache, changed: impl Fn()) {
     let mut pauses = DefaultBackoff::default();
     loop {
         let config = watcher::Config::default().labels(&selector(cluster)).timeout(WATCH_SECONDS);
@@ -105,7 +106,7 @@ pub(super) async fn watch(api: Api<Object>, cluster: u64, cache: &PodCache, chan
 
 /// Follows one watch until the next list is due or an error occurs.
 async fn follow(
-    events: impl Stream<Item = watcher::Result<Event<Object>>>,
+    events: impl Stream<Item = watcher::Result<Event<Parsed<Object>>>>,
     cache: &PodCache,
     changed: &impl Fn(),
 ) -> Result<(), String> {
@@ -130,7 +131,7 @@ async fn follow(
         last = Instant::now();
         match event {
             Event::Init => (listing, listed) = (BTreeMap::new(), false),
-            Event::InitApply(object) => {
+            Event::InitApply(Parsed(object)) => {
                 // One pod above the limit is enough for the error `TooManyPods`.
                 if listing.len() <= PODS {
                     listing.extend(engine_view(&object).map(|pod| (pod.name.clone(), pod)));
@@ -141,7 +142,7 @@ async fn follow(
                 *cache.state() = State { pods: std::mem::take(&mut listing), complete: true, ..State::default() };
                 changed();
             }
-            Event::Apply(object) => {
+            Event::Apply(Parsed(object)) => {
                 let mut state = cache.state();
                 if state.pods.len() <= PODS {
                     state.pods.extend(engine_view(&object).map(|pod| (pod.name.clone(), pod)));
@@ -149,7 +150,7 @@ async fn follow(
                 drop(state);
                 changed();
             }
-            Event::Delete(object) => {
+            Event::Delete(Parsed(object)) => {
                 let mut state = cache.state();
                 state.pods.remove(&object.metadata.name.unwrap_or_default());
                 state.gone.extend(object.metadata.uid);
@@ -177,7 +178,7 @@ mod tests {
 
     use super::*;
 
-    fn object(name: &str, uid: &str) -> Object {
+    fn object(name: &str, uid: &str) -> Parsed<Object> {
         serde_json::from_value(json!({"metadata": {"name": name, "uid": uid}})).expect("the JSON is a valid pod")
     }
 
@@ -245,11 +246,11 @@ mod tests {
         let cache = PodCache::default();
         let events = [Event::Init, Event::InitApply(object("a", "1")), Event::InitDone].map(Ok);
         let _ = follow(stream::iter(events), &cache, &|| ()).await;
-        cache.add_created(&object("b", "2"));
-        cache.add_created(&object("a", "0"));
+        cache.add_created(&object("b", "2").0);
+        cache.add_created(&object("a", "0").0);
         assert_eq!(uids(&cache), ["1", "2"], "`add_created` must not replace the newer pod of the watch");
         let _ = follow(stream::iter([Ok(Event::Delete(object("b", "2")))]), &cache, &|| ()).await;
-        cache.add_created(&object("b", "2"));
+        cache.add_created(&object("b", "2").0);
         assert_eq!(uids(&cache), ["1"], "`add_created` must not restore a deleted pod");
     }
 

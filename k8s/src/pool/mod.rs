@@ -25,8 +25,8 @@ use serde::Deserialize;
 use serde_json::Value;
 
 use crate::client::line;
-use crate::pod;
 use crate::reason::cut;
+use crate::{json, pod};
 
 /// Maximum number of bytes in a file.
 const FILE: usize = 1 << 20;
@@ -102,8 +102,7 @@ pub fn parse(name: &str, text: &str) -> Result<File, String> {
     let mut options = serde_saphyr::Options::default();
     options.with_snippet = false;
     let written: Written = serde_saphyr::from_str_with_options(text, options).map_err(|e| unreadable(text, &e))?;
-    let template: PodTemplateSpec = serde_path_to_error::deserialize(&written.template)
-        .map_err(|e| line(&format!("template.{}: {}", e.path(), e.inner())))?;
+    let template: PodTemplateSpec = json::parse(&written.template).map_err(|e| line(&format!("template.{e}")))?;
     let kept = serde_json::to_value(&template).map_err(|e| e.to_string())?;
     if let Some(path) = unknown(&written.template, &kept) {
         return Err(format!("template{path}: unknown field"));

@@ -1,0 +1,65 @@
+//! Turns JSON into the large types of Kubernetes, always by way of a [`Value`].
+//!
+//! serde compiles a type's parser anew for each kind of input, and that of a pod covers about 150 structs. With one kind of
+//! input it is compiled once.
+
+use std::borrow::Cow;
+
+use kube::Resource;
+use kube::api::ObjectMeta;
+use serde::de::{DeserializeOwned, Error as _};
+use serde::{Deserialize, Deserializer};
+use serde_json::Value;
+
+/// # Errors
+/// The path of the invalid field, and the reason.
+pub(crate) fn parse<K: DeserializeOwned>(json: &Value) -> Result<K, String> {
+    serde_path_to_error::deserialize(json).map_err(|e| format!("{}: {}", e.path(), e.inner()))
+}
+
+/// An object that is deserialized with [`parse`], for `serde_json` and for kube's `Api`.
+#[derive(Clone, Debug)]
+pub(crate) struct Parsed<K>(pub(crate) K);
+
+impl<'de, K: DeserializeOwned> Deserialize<'de> for Parsed<K> {
+    fn deserialize<D: Deserializer<'de>>(from: D) -> Result<Self, D::Error> {
+        parse(&Value::deserialize(from)?).map(Self).map_err(D::Error::custom)
+    }
+}
+
+impl<K: Resource> Resource for Parsed<K> {
+    type DynamicType = K::DynamicType;
+    type Scope = K::Scope;
+
+    fn kind(of: &K::DynamicType) -> Cow<'_, str> {
+        K::kind(of)
+    }
+    fn group(of: &K::DynamicType) -> Cow<'_, str> {
+        K::group(of)
+    }
+    fn version(of: &K::DynamicType) -> Cow<'_, str> {
+        K::version(of)
+    }
+    fn plural(of: &K::DynamicType) -> Cow<'_, str> {
+        K::plural(of)
+    }
+    fn meta(&self) -> &ObjectMeta {
+        self.0.meta()
+    }
+    fn meta_mut(&mut self) -> &mut ObjectMeta {
+        self.0.meta_mut()
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use k8s_openapi::api::core::v1::Pod;
+
+    use super::*;
+
+    #[test]
+    fn an_error_names_the_field() {
+        let wrong = serde_json::from_str::<Parsed<Pod>>(r#"{"spec": {"containers": [{"name": 1}]}}"#).unwrap_err();
+        assert!(wrong.to_string().starts_with("spec.containers[0].name: invalid type"), "{wrong}");
+    }
+}
