@@ -22,6 +22,7 @@ struct Sample {
 
 const FORMAT_1: Sample = Sample { version: 1, made_ms: 1_797_721_000_000, address: "127.0.0.1:20101" };
 const FORMAT_2: Sample = Sample { version: 2, made_ms: 1_798_332_790_000, address: "127.0.0.1:20102" };
+const FORMAT_3: Sample = Sample { version: 3, made_ms: 1_798_547_947_000, address: "127.0.0.1:20103" };
 /// The password of `admin` in all samples.
 const PASSWORD: &str = "compat-admin-password-2";
 
@@ -121,25 +122,64 @@ fn a_node_of_format_1_starts_and_runs_jobs() {
     assert_eq!(folder.read("store/out/whole/part-00000"), folder.read("store/out/words/part-00000"));
 }
 
+/// Starts the sample's node, and checks that it still has its token, password, jobs and reports. Returns its `--at`.
+#[cfg(feature = "scripts")]
+fn started(sample: &Sample, folder: &Folder) -> (Node, String) {
+    let node = Node::start_at(folder, sample.address, "", "serve", "node", &flags(sample));
+    let at = format!("--at {}", sample.address);
+    token_is_accepted(folder, &at);
+    assert_eq!(login(folder, "admin", PASSWORD, &at).code, Some(0));
+    let then: Value = serde_json::from_str(&folder.read("jobs.json")).unwrap();
+    let now = json(folder, &format!("jobs {at}"));
+    assert!(includes(&now, &then), "after the upgrade:\n{now:#}\nbefore it:\n{then:#}");
+    for job in then.as_array().unwrap() {
+        assert_eq!(json(folder, &format!("job report {} {at}", job["id"].as_str().unwrap()))["state"], job["state"]);
+    }
+    (node, at)
+}
+
 #[cfg(feature = "scripts")]
 #[test]
 fn a_node_of_format_2_starts_and_runs_jobs_with_steps() {
     let folder = unpacked(&FORMAT_2);
-    let _node = Node::start_at(&folder, FORMAT_2.address, "", "serve", "node", &flags(&FORMAT_2));
-    let at = format!("--at {}", FORMAT_2.address);
-    token_is_accepted(&folder, &at);
-    assert_eq!(login(&folder, "admin", PASSWORD, &at).code, Some(0));
-    let then: Value = serde_json::from_str(&folder.read("jobs.json")).unwrap();
-    let now = json(&folder, &format!("jobs {at}"));
-    assert!(includes(&now, &then), "after the upgrade:\n{now:#}\nbefore it:\n{then:#}");
-    for job in then.as_array().unwrap() {
-        assert_eq!(json(&folder, &format!("job report {} {at}", job["id"].as_str().unwrap()))["state"], "completed");
-    }
+    let (_node, at) = started(&FORMAT_2, &folder);
     let inputs = "--input users=shop/users.csv --input orders=shop/orders.jsonl";
     out(&folder, &format!("submit cities@1 {inputs} -o out/again {at}"));
     for output in ["cities", "again"] {
         assert_eq!(folder.out(&format!("cat store/out/{output}")), "Lima\t2\nOslo\t13\n");
     }
+}
+
+#[cfg(all(feature = "parquet", feature = "scripts"))]
+#[test]
+fn a_node_of_format_3_starts_and_retries_a_failed_job() {
+    let folder = unpacked(&FORMAT_3);
+    let (_node, at) = started(&FORMAT_3, &folder);
+
+    // The first step of this job is kept in the store. Its second step fails on purpose, at the first key.
+    let failed = "a54af4cdcabf30b5-26";
+    assert!(out(&folder, &format!("job logs {failed} {at}")).contains("on purpose"));
+    let retry = out(&folder, &format!("job retry {failed} {at}"));
+    folder.run(&format!("job watch {} {at}", retry.trim()));
+    let error = json(&folder, &format!("job show {} {at}", retry.trim()))["error"]["message"].to_string();
+    assert!(error.contains("step 2") && error.contains("at '2026-03-01,1.10'"), "{error}");
+
+    let flags = "--input-format csv --output-format parquet --param times=2";
+    out(&folder, &format!("submit python totals.py shop/sales.csv {flags} -o out/again {at}"));
+    for output in ["totals", "again"] {
+        let rows = folder.out(&format!("cat store/out/{output}"));
+        assert_eq!(rows, "{\"day\":\"2026-03-01\",\"total\":\"6.70\"}\n{\"day\":\"2026-03-02\",\"total\":\"8.40\"}\n");
+    }
+}
+
+/// A later release may find the checkpoint stale, but must not fail at it or misread it.
+#[cfg(feature = "scripts")]
+#[test]
+fn a_checkpoint_of_format_3_gives_the_same_output() {
+    let folder = unpacked(&FORMAT_3);
+    let flags = "--input-format csv --output-format jsonl --checkpoint kept";
+    folder.out(&format!("run python totals.py store/shop/sales.csv {flags} -o again"));
+    assert_eq!(folder.read("again/part-00000.jsonl"), folder.read("local-totals/part-00000.jsonl"));
 }
 
 #[test]
@@ -152,11 +192,14 @@ fn outputs_are_readable() {
         assert_eq!(folder.out(&format!("cat {output}")), parts);
     }
     assert_eq!(folder.out("cat store/out/between/joined").lines().count(), 4);
+    let folder = unpacked(&FORMAT_3);
+    assert_eq!(folder.out("cat local-totals"), folder.read("local-totals/part-00000.jsonl"));
+    assert_eq!(folder.out("cat store/out/words"), folder.read("store/out/words/part-00000.csv"));
 }
 
 #[test]
 fn backups_are_restored() {
-    for (sample, others) in [(FORMAT_1, &[("ann", "compat-ann-password-1")][..]), (FORMAT_2, &[])] {
+    for (sample, others) in [(FORMAT_1, &[("ann", "compat-ann-password-1")][..]), (FORMAT_2, &[]), (FORMAT_3, &[])] {
         let folder = unpacked(&sample);
         let node = Node::start(&folder, "serve", "restored", &format!("{} --restore", flags(&sample)));
         let at = format!("--at {}", node.address);
