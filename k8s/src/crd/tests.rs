@@ -1,27 +1,12 @@
-//! The definition matches the Rust types, and its validation rules reject bad specs with helpful messages.
+//! The definition matches the Rust types and the masters' bounds. `tests/api_server/definition.rs` tests its validation
+//! rules on a real API server.
 
 use std::collections::BTreeSet;
 
 use jiff::Timestamp;
-use kube_cel::{Validator, compile_schema};
 use serde_json::{Value, json};
 
 use super::*;
-
-fn good() -> Value {
-    json!({"app": {"name": "wordcount"}, "inputs": ["in/"], "output": "out/words"})
-}
-
-fn object(changes: &Value) -> MapReduceJob {
-    let mut spec = good();
-    for (field, value) in changes.as_object().unwrap() {
-        match value {
-            Value::Null => drop(spec.as_object_mut().unwrap().remove(field)),
-            value => spec[field] = value.clone(),
-        }
-    }
-    MapReduceJob::new("job", serde_json::from_value(spec).unwrap())
-}
 
 /// The schema by which the API server validates objects.
 fn schema() -> Value {
@@ -111,10 +96,11 @@ fn the_definition_has_the_fields_of_the_types() {
 
 #[test]
 fn objects_have_their_api_version_and_kind() {
-    let object = serde_json::to_value(object(&json!({}))).unwrap();
+    let spec = json!({"app": {"name": "wordcount"}, "inputs": ["in/"], "output": "out/words"});
+    let object = MapReduceJob::new("job", serde_json::from_value(spec.clone()).unwrap());
     assert_eq!(
-        object,
-        json!({"apiVersion": "gristmill.dev/v1alpha1", "kind": "MapReduceJob", "metadata": {"name": "job"}, "spec": good()})
+        serde_json::to_value(object).unwrap(),
+        json!({"apiVersion": "gristmill.dev/v1alpha1", "kind": "MapReduceJob", "metadata": {"name": "job"}, "spec": spec})
     );
     assert_eq!(crd().metadata.name.unwrap(), format!("{}.{}", MapReduceJob::plural(&()), MapReduceJob::group(&())));
 }
@@ -131,8 +117,6 @@ fn no_field_is_nullable_or_defaulted() {
     assert_eq!(spec["required"], json!(["app", "inputs", "output"]));
     let conditions = &schema["properties"]["status"]["properties"]["conditions"];
     assert_eq!(conditions["x-kubernetes-list-map-keys"], json!(["type"]));
-    let compiled = compile_schema(&schema);
-    assert!(!compiled.has_errors(), "{:?}", compiled.compilation_errors());
 }
 
 #[test]
@@ -155,92 +139,4 @@ fn bounds_match_those_of_the_masters() {
     assert_eq!(field("compress")["enum"], json!(["gzip", "zstd"]));
     assert_eq!(field("phase")["enum"], json!(["map", "reduce"]));
     assert_eq!(field("app")["properties"]["arguments"]["maxItems"], 256);
-}
-
-/// Applies the definition's rules to an object, or to its change from an older version.
-fn validate(object: &MapReduceJob, old: Option<&MapReduceJob>) -> Result<(), String> {
-    let old = old.map(|old| serde_json::to_value(old).unwrap());
-    let result = Validator::new().validate(&schema(), &serde_json::to_value(object).unwrap(), old.as_ref());
-    result.map_err(|errors| errors.to_string())
-}
-
-#[test]
-fn invalid_specs_are_rejected_with_helpful_messages() {
-    // Changes to a valid spec, and a part of the expected error. Empty: the spec stays valid.
-    let table: [(Value, &str); 24] = [
-        (json!({}), ""),
-        (json!({"output": "out/words/"}), ""),
-        (json!({"output": "/out"}), "without a leading '/'"),
-        (json!({"output": "out/../etc"}), "'..'"),
-        (json!({"output": ".."}), "'..'"),
-        (json!({"output": "./out"}), "'.'"),
-        (json!({"output": "out//words"}), "may be empty"),
-        (json!({"output": "out/..words"}), ""),
-        (json!({"output": "a.b/c..d"}), ""),
-        (json!({"output": "in/words"}), "lies in one of the inputs"),
-        (json!({"output": "in"}), "lies in one of the inputs"),
-        (json!({"output": "in/"}), "lies in one of the inputs"),
-        (json!({"output": "inside"}), ""),
-        (json!({"output": "out", "inputs": ["a", "out"]}), "lies in one of the inputs"),
-        (json!({"output": "a/b", "inputs": ["a/*.txt"]}), ""),
-        (json!({"app": {"name": "grep", "pushed": "mine@3"}}), "set either app.name"),
-        (json!({"app": {"arguments": ["x"]}}), "set either app.name"),
-        (json!({"app": {"pushed": "mine@3", "arguments": ["--key"]}}), ""),
-        (json!({"phase": "reduce", "inputs": ["a", "b"]}), "exactly one input"),
-        (json!({"phase": "reduce", "inputs": ["a/"]}), ""),
-        (json!({"phase": "map", "inputs": ["a", "b"]}), ""),
-        (json!({"labels": {"": "x"}}), "1 to 63"),
-        (json!({"labels": {"k".repeat(64): "x"}}), "1 to 63"),
-        (json!({"labels": {"team": "search"}, "priority": -5, "compress": "zstd"}), ""),
-    ];
-    for (changes, wanted) in table {
-        let result = validate(&object(&changes), None);
-        match (result, wanted) {
-            (Ok(()), "") => {}
-            (Err(result), wanted) if !wanted.is_empty() => assert!(result.contains(wanted), "{changes}: {result}"),
-            (result, _) => panic!("{changes}: {result:?} instead of {wanted:?}"),
-        }
-    }
-}
-
-#[test]
-fn only_three_fields_can_change() {
-    let schema = schema();
-    let table = [
-        (json!({}), json!({"suspend": true}), true),
-        (json!({"suspend": true}), json!({}), true),
-        (json!({}), json!({"activeDeadlineSeconds": 5, "ttlSecondsAfterFinished": 0}), true),
-        (json!({"ttlSecondsAfterFinished": 9}), json!({}), true),
-        (json!({}), json!({"output": "out/others"}), false),
-        (json!({}), json!({"inputs": ["in/", "more/"]}), false),
-        (json!({}), json!({"app": {"name": "grep"}}), false),
-        (json!({}), json!({"reducers": 3}), false),
-        (json!({"reducers": 3}), json!({}), false),
-        (json!({"reducers": 3}), json!({"reducers": 4}), false),
-        (json!({}), json!({"mapTaskBytes": 65536}), false),
-        (json!({}), json!({"format": "nul"}), false),
-        (json!({}), json!({"encoding": "latin-1"}), false),
-        (json!({}), json!({"compress": "gzip"}), false),
-        (json!({"compress": "gzip"}), json!({"compress": "zstd"}), false),
-        (json!({}), json!({"phase": "map"}), false),
-        (json!({}), json!({"skipBadRecords": 1}), false),
-        (json!({}), json!({"overwrite": true}), false),
-        (json!({}), json!({"priority": 1}), false),
-        (json!({}), json!({"maxAttempts": 1}), false),
-        (json!({}), json!({"requires": ["python"]}), false),
-        (json!({}), json!({"labels": {"a": "b"}}), false),
-        (json!({}), json!({"noBackups": true}), false),
-        (json!({}), json!({"inputNames": ["text"]}), false),
-    ];
-    for (before, after, allowed) in &table {
-        let result = validate(&object(after), Some(&object(before)));
-        assert_eq!(result.is_ok(), *allowed, "{before} -> {after}: {result:?}");
-        if let Err(result) = result {
-            assert!(result.contains("apply a different job under another name"), "{result}");
-        }
-    }
-    for field in schema["properties"]["spec"]["properties"].as_object().unwrap().keys() {
-        let is_tried = |(before, after, _): &(Value, Value, bool)| before.get(field).or(after.get(field)).is_some();
-        assert!(table.iter().any(is_tried), "{field}: add a case to the table that says whether it may change");
-    }
 }

@@ -80,10 +80,12 @@ pub(crate) async fn invalid_specs_are_rejected_with_helpful_messages(world: &Wor
     let cases = [
         (json!({"output": "/out"}), "without a leading '/'"),
         (json!({"output": "out/../etc"}), "'..'"),
+        (json!({"output": ".."}), "'..'"),
         (json!({"output": "./out"}), "'.'"),
         (json!({"output": "out//words"}), "may be empty"),
         (json!({"output": "in/words"}), "the output lies in one of the inputs"),
         (json!({"output": "in"}), "the output lies in one of the inputs"),
+        (json!({"output": "in/"}), "the output lies in one of the inputs"),
         (json!({"output": "out", "inputs": ["a", "out"]}), "the output lies in one of the inputs"),
         (json!({"app": {"name": "grep", "pushed": "mine@3"}}), "set either app.name"),
         (json!({"app": {"arguments": ["x"]}}), "set either app.name"),
@@ -131,6 +133,7 @@ pub(crate) async fn valid_specs_are_stored_unchanged(world: &World) {
         json!({}),
         json!({"output": "out/words/"}),
         json!({"output": "out/..words"}),
+        json!({"output": "a.b/c..d"}),
         json!({"output": "inside"}),
         json!({"output": "a/b", "inputs": ["a/*.txt"]}),
         json!({"app": {"pushed": "mine@3", "arguments": ["--key"]}}),
@@ -157,6 +160,8 @@ pub(crate) async fn only_three_fields_can_change(world: &World) {
     world.define().await;
     let before = json!({"reducers": 3, "compress": "gzip"});
     create(world, "words", &with(&before), "").await.expect("the object is valid");
+    create(world, "plain", &good(), "").await.expect("the object is valid");
+    let additions = [json!({"reducers": 3}), json!({"compress": "gzip"})];
     let refuses = [
         json!({"output": "out/others"}),
         json!({"inputs": ["in/", "more/"]}),
@@ -167,6 +172,7 @@ pub(crate) async fn only_three_fields_can_change(world: &World) {
         json!({"compress": null}),
         json!({"mapTaskBytes": 65_536}),
         json!({"format": "nul"}),
+        json!({"encoding": "latin-1"}),
         json!({"phase": "map"}),
         json!({"skipBadRecords": 1}),
         json!({"overwrite": true}),
@@ -178,8 +184,9 @@ pub(crate) async fn only_three_fields_can_change(world: &World) {
         json!({"inputNames": ["text"]}),
         json!({"suspend": true, "reducers": 4}),
     ];
-    for change in refuses {
-        let status = refused(patch(world, "words", json!({"spec": change})).await);
+    let additions = additions.iter().map(|change| ("plain", change));
+    for (name, change) in additions.chain(refuses.iter().map(|change| ("words", change))) {
+        let status = refused(patch(world, name, json!({"spec": change})).await);
         assert_eq!((status.code, status.reason.as_str()), (422, "Invalid"), "{change}: {status:?}");
         assert!(status.message.contains("apply a different job under another name"), "{change}: {}", status.message);
     }
@@ -190,10 +197,16 @@ pub(crate) async fn only_three_fields_can_change(world: &World) {
         json!({"activeDeadlineSeconds": 6}),
         json!({"ttlSecondsAfterFinished": null}),
     ];
-    for (at, change) in takes.into_iter().enumerate() {
+    for (at, change) in takes.iter().enumerate() {
         let changed = patch(world, "words", json!({"spec": change})).await.unwrap_or_else(|e| panic!("{change}: {e}"));
         let generation = 2 + i64::try_from(at).expect("the number is small");
         assert_eq!(changed.metadata.generation, Some(generation), "{change}");
+    }
+    let definition = serde_json::to_value(crd::crd()).expect("the object can be serialized");
+    let spec = &definition["spec"]["versions"][0]["schema"]["openAPIV3Schema"]["properties"]["spec"];
+    for field in spec["properties"].as_object().expect("the spec has fields").keys() {
+        let is_tried = refuses.iter().chain(&takes).any(|change| change.get(field).is_some());
+        assert!(is_tried, "{field}: add a case that says whether it may change");
     }
 }
 
