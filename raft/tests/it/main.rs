@@ -1,9 +1,9 @@
 //! Tests of the replicated log through its public interface, in one binary so that openraft is compiled for it only
 //! once.
 //!
-//! `cluster` and `simulated` test nodes in one process, `disk` tests the implementations of the disk interface, and
-//! `bounded`, `corruption`, `crash` and `refusals` test real folders. The other
-//! modules are shared helpers.
+//! `cluster`, `simulated` and `snapshot` test nodes in one process, `disk` tests the implementations of the disk
+//! interface, and `bounded`, `corruption`, `crash` and `refusals` test real folders. The other modules are shared
+//! helpers.
 
 mod bounded;
 mod cluster;
@@ -17,4 +17,5 @@ mod real;
 mod refusals;
 mod rounds;
 mod simulated;
+mod snapshot;
 mod support;

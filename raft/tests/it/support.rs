@@ -5,7 +5,7 @@ use std::io;
 use std::time::Duration;
 
 use gristmill_raft::model::{Disk, Faults, ModelFiles, ModelKv};
-use gristmill_raft::net::{Peer, Switchboard};
+use gristmill_raft::net::{Peer, Service, Switchboard};
 use gristmill_raft::node::{Beginning, Disks, Metrics, Options, begin};
 use gristmill_raft::runtime::AsyncRuntime as _;
 use gristmill_raft::{Env, Error, Node, StateMachine};
@@ -151,6 +151,11 @@ impl Cluster {
         let node = self.start_as(at, &options(CLUSTER)).await.unwrap();
         self.net.connect(node.identity().node, node.clone());
         self.nodes.insert(at, node);
+    }
+
+    /// Sends the messages for a node to `service` instead.
+    pub(crate) fn intercept(&self, at: usize, service: impl Service) {
+        self.net.connect(self.node(at).identity().node, service);
     }
 
     /// Cuts the power of a node's machine.
