@@ -94,7 +94,7 @@ steps = [step(inputs=['left', 'right', 'empty'], map=split, reduce=join)]";
 
 /// A join of lines such as `1 a`. A number after that pads the value to this many MiB. Keys are of two types that compare
 /// equal, and values are pickled.
-pub(crate) fn join(how: &str) -> String {
+fn join(how: &str) -> String {
     format!(
         "inputs = ['left', 'right']
 def split(side, line):

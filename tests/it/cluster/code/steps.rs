@@ -7,7 +7,7 @@ use serde_json::{Value, json};
 
 use crate::cluster::api::{JSON, http};
 use crate::cluster::nodes::{Cluster, parts, run_local};
-use crate::code::steps::{RANK, as_lines, join, links};
+use crate::code::steps::{RANK, as_lines, links};
 use crate::process::Process;
 use crate::program::{Folder, ended, until};
 
@@ -67,20 +67,6 @@ fn joins_and_rounds_give_the_bytes_of_a_local_run() {
         let kept = |folder: &str| parts(&cluster.folder.path().join(folder).join(step));
         assert!(kept("store/kept") == kept("kept"), "{step}");
     }
-}
-
-#[test]
-fn a_broadcast_join_gives_the_bytes_of_a_local_run() {
-    let mut cluster = Cluster::with(Folder::new(), 1, 2, PROCESSES);
-    save(&cluster.folder, &join("left"));
-    // The left side has several tasks, which share the table of the right one.
-    cluster.folder.file("store/l", String::from_iter((0..12).map(|n| format!("{} a 1\n", n * 5 % 7))));
-    cluster.folder.file("store/r", "1 x\n3 y\n1 z\n");
-    let inputs = "--input left=l --input right=r";
-    let job = cluster.submit(&format!("python job.py {inputs} -o out"));
-    cluster.complete(&job);
-    assert_eq!(shown(&mut cluster, &format!("job show {job}"))["pass"]["label"], "step both, with right in memory");
-    is_as_local(&mut cluster, inputs);
 }
 
 #[test]

@@ -214,10 +214,12 @@ fn compare(letters: &str) -> BTreeMap<String, Value> {
             assert_eq!(done.code, Some(0), "{job}: {submitted:?} {done:?}");
             let [want, got] = [local, stored].map(|name| content(&both.folder.path().join("store").join(name), same));
             let status = both.json(&format!("job show {} -o json", submitted.out));
+            let has_broadcast = status["pass"]["label"].as_str().is_some_and(|label| label.ends_with(" in memory"));
             let equal = [
                 ("files", want.0 == got.0),
                 ("manifests", want.1 == got.1),
                 ("figures", figures(&report) == figures(&status)),
+                ("broadcasts", report["steps"][0]["broadcast"].is_null() != has_broadcast),
             ];
             differences.extend(equal.iter().filter(|(_, equal)| !equal).map(|(what, _)| format!("{what} of {job}")));
             assert_ne!(report["output_records"], 0, "{job}");
