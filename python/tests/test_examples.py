@@ -76,7 +76,8 @@ def test_the_package_of_the_project_runs_everywhere(place: str, monkeypatch: pyt
 def test_a_notebook_shows_progress_and_tracebacks() -> None:
     Path("in").write_text("x,y\n0,0\n2,2\n")
     cells = [
-        f"import sys; sys.argv = ['', 'in', '1']\n{(EXAMPLES / 'kmeans.py').read_text()}".replace("from __future__ import annotations", ""),
+        "import sys; sys.argv = ['', 'in', '1']",
+        (EXAMPLES / "kmeans.py").read_text(),
         "import time\ngm.from_list([2]).map(time.sleep).count()",
         "def inverse(n):\n    return 1 / n\ngm.from_list([0]).map(inverse).count()",
     ]
@@ -85,9 +86,9 @@ def test_a_notebook_shows_progress_and_tracebacks() -> None:
     process = client.process_message
     client.process_message = lambda message, *rest: (shown.append(str(message["content"].get("data"))), process(message, *rest))[1]
     client.execute(env={**os.environ, "IPYTHONDIR": os.getcwd()})
-    assert notebook.cells[0].outputs[-1].text == "[(1.0, 1.0)]\n"
+    assert notebook.cells[1].outputs[-1].text == "[(1.0, 1.0)]\n"
     assert any("step 1-map" in text for text in shown)
-    error = notebook.cells[2].outputs[-1]
+    error = notebook.cells[3].outputs[-1]
     assert error.ename == "ZeroDivisionError" and "return 1 / n" in "".join(error.traceback)
 
 
@@ -101,4 +102,6 @@ gm.read_text("in").sum_by_key()
     files = [*(EXAMPLES / name for name in ("kmeans.py", "longest.py", "near_duplicates.py", "sessions.py", "project/shop")), "chain.py"]
     lines = subprocess.run([sys.executable, "-m", "mypy", "--strict", *files], capture_output=True, text=True).stdout.splitlines()
     assert len(lines) == 3 and "chain.py:5: error: Invalid self argument" in lines[1], lines
-    assert '"list[tuple[str, list[float | None]]]"' in lines[0].replace("builtins.", "")
+    revealed = lines[0].replace("builtins.", "").split('"')[1]
+    # The second is how mypy writes it for Python 3.8.
+    assert revealed in ("list[tuple[str, list[float | None]]]", "list[Tuple[str, list[Union[float, None]]]]")

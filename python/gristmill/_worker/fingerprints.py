@@ -183,7 +183,8 @@ class Fingerprint:
             spec = None
         if not spec:
             return self.text("unknown", self.whole if top in sys.modules else b"")
-        for path in list(spec.submodule_search_locations or [spec.origin or ""]):
+        # In Python 3.8, `builtins` and `sys` have no origin.
+        for path in list(spec.submodule_search_locations or [spec.origin or "built-in"]):
             if not is_own(path + os.sep):
                 self.add(os.path.exists(path) and os.stat(spec.origin or path).st_mtime_ns)
                 continue
