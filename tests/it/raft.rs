@@ -176,7 +176,7 @@ fn unreachable_remote_and_invalid_addresses_have_their_own_errors() {
     let f = Folder::new();
     let cases = [
         ("raft members --at 127.0.0.1:1", 1, "127.0.0.1:1"),
-        ("raft members --at 10.0.0.1:7070", 1, "--insecure"),
+        ("raft members --at 0.0.0.0:1", 1, "--insecure"),
         ("raft members --at nonsense", 1, "HOST:PORT"),
         ("raft remove xyz --at 127.0.0.1:1", 2, "16 hexadecimal digits"),
         ("raft remove 1 --at 127.0.0.1:1 --context prod", 2, "cannot be used with"),
