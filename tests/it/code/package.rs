@@ -1,27 +1,48 @@
-//! The Python package. Its tests are in `python/tests`, and run with the pytest in the folder that `GRISTMILL_EMULATORS`
-//! names. Without that variable they are skipped.
+//! The Python package. Its tests are in `python/tests`, and run in three environments of the folder that
+//! `GRISTMILL_EMULATORS` names: with the machine's Python, and with the oldest and the newest that the package supports.
+//! Without them they are skipped.
 
 use std::path::{Path, PathBuf};
 
 use crate::program::{Folder, ended, program, skip_without};
 
-fn pytest(file: &str) {
-    let Some(tools) = std::env::var_os("GRISTMILL_EMULATORS").map(PathBuf::from) else {
-        return skip_without("pytest and cloudpickle (in GRISTMILL_EMULATORS)");
+fn pytest(environment: &str, file: &str) {
+    let bin = std::env::var_os("GRISTMILL_EMULATORS").map(|tools| PathBuf::from(tools).join(environment).join("bin"));
+    let Some(bin) = bin.filter(|bin| bin.is_dir()) else {
+        return skip_without(&format!("the environment `{environment}` with pytest (in GRISTMILL_EMULATORS)"));
     };
     let (folder, package) = (Folder::new(), Path::new(env!("CARGO_MANIFEST_DIR")).join("python"));
-    let mut pytest = folder.command(tools.join("tables/bin/python"));
+    let mut pytest = folder.command(bin.join("python"));
     pytest.args(["-m", "pytest", "-q", "--tb=short", "-p", "no:cacheprovider", "--basetemp=tmp"]);
     pytest.arg(package.join("tests").join(file)).env("GRISTMILL_PROGRAM", program());
+    if environment != "tables" {
+        // Job files and the workers of clusters find their interpreter in PATH.
+        let usual = std::env::var_os("PATH").unwrap_or_default();
+        pytest.env("PATH", std::env::join_paths([bin].into_iter().chain(std::env::split_paths(&usual))).unwrap());
+    }
     let done = ended(pytest.env("PYTHONPATH", package).env("PYTHONDONTWRITEBYTECODE", "1").output().unwrap());
     assert_eq!(done.code, Some(0), "{}{}", done.out, done.err);
 }
 
 macro_rules! files {
     ($($name:ident)*) => {$(
-        #[test]
-        fn $name() {
-            pytest(concat!("test_", stringify!($name), ".py"));
+        mod $name {
+            const FILE: &str = concat!("test_", stringify!($name), ".py");
+
+            #[test]
+            fn usual_python() {
+                super::pytest("tables", FILE);
+            }
+
+            #[test]
+            fn python_3_8() {
+                super::pytest("python3.8", FILE);
+            }
+
+            #[test]
+            fn python_3_14() {
+                super::pytest("python3.14", FILE);
+            }
         }
     )*};
 }

@@ -1,8 +1,11 @@
 //! `run wasm`: the functions of WebAssembly apps, their limits, and messages about invalid apps.
 //!
-//! The apps are modules in text form, which need no clang. The example in C is compiled where clang is installed.
+//! The apps are modules in text form, which need no clang. The examples in C and Rust are compiled.
 
-use crate::program::{COUNTS, Ended, Folder, TEXT, ended, program};
+use std::path::{Path, PathBuf};
+use std::process::Command;
+
+use crate::program::{COUNTS, Ended, Folder, TEXT, ended, program, skip_without};
 
 /// A module with an allocator that never frees memory, and the functions that a test adds.
 fn module(functions: &str) -> Vec<u8> {
@@ -259,7 +262,7 @@ fn damaged_modules_do_not_crash_the_program() {
 #[test]
 fn the_example_in_c_counts_words() {
     let f = folder(TEXT);
-    let source = std::path::Path::new(env!("CARGO_MANIFEST_DIR")).join("examples/wasm/wordcount.c");
+    let source = Path::new(env!("CARGO_MANIFEST_DIR")).join("examples/wasm/wordcount.c");
     let made = f
         .command("clang")
         .args([
@@ -275,7 +278,7 @@ fn the_example_in_c_counts_words() {
         ])
         .arg(source)
         .output();
-    let Ok(made) = made else { return crate::program::skip_without("clang") };
+    let Ok(made) = made else { return skip_without("clang") };
     assert!(made.status.success(), "{}", String::from_utf8_lossy(&made.stderr));
     let app = std::fs::read(f.path().join("app.wasm")).unwrap();
     assert_eq!(f.wasm(&app, &[]).out, COUNTS);
@@ -308,28 +311,33 @@ fn the_example_in_c_counts_words() {
 
 #[test]
 fn the_interface_in_the_docs_is_current() {
-    let root = std::path::Path::new(env!("CARGO_MANIFEST_DIR"));
+    let root = Path::new(env!("CARGO_MANIFEST_DIR"));
     let page = std::fs::read_to_string(root.join("docs/wasm.md")).unwrap();
     assert!(page.contains(&std::fs::read_to_string(root.join("code/src/wasm/app.wit")).unwrap()));
 }
 
-/// Skipped where Rust's target for WebAssembly is not installed.
+/// A command of the Rust in `GRISTMILL_EMULATORS`, which CI installs if rustup cannot add the target, or else of the usual one.
+fn rust(tool: &str) -> Command {
+    let own = std::env::var_os("GRISTMILL_EMULATORS").map(|tools| PathBuf::from(tools).join("rust/bin"));
+    let usual = std::env::var_os("PATH").unwrap_or_default();
+    let path = std::env::join_paths(own.into_iter().chain(std::env::split_paths(&usual))).unwrap();
+    let mut command = Command::new(tool);
+    command.env("PATH", path).current_dir(env!("CARGO_MANIFEST_DIR"));
+    command
+}
+
 #[test]
 fn the_example_in_rust_counts_words() {
-    let root = env!("CARGO_MANIFEST_DIR");
-    let mut library = std::process::Command::new("rustc");
-    library.args(["--print", "target-libdir", "--target", "wasm32-unknown-unknown"]).current_dir(root);
-    let library = library.output().map(|found| String::from_utf8_lossy(&found.stdout).trim().to_string());
-    if !library.is_ok_and(|library| std::path::Path::new(&library).is_dir()) {
-        return eprintln!("skipped: Rust's target wasm32-unknown-unknown is missing");
+    let library = rust("rustc").args(["--print", "target-libdir", "--target", "wasm32-unknown-unknown"]).output();
+    if !library.is_ok_and(|library| Path::new(String::from_utf8_lossy(&library.stdout).trim()).is_dir()) {
+        return skip_without("Rust's target wasm32-unknown-unknown");
     }
     let f = folder(TEXT);
     let target = f.path().join("target");
-    let made = std::process::Command::new(std::env::var_os("CARGO").unwrap_or("cargo".into()))
+    let made = rust("cargo")
         .args(["build", "--release", "--locked", "--offline", "-p", "gristmill-guest", "--example", "wordcount"])
         .args(["--target", "wasm32-unknown-unknown", "--target-dir"])
         .arg(&target)
-        .current_dir(root)
         .output()
         .unwrap();
     assert!(made.status.success(), "{}", String::from_utf8_lossy(&made.stderr));
