@@ -24,9 +24,11 @@ ENV HOME=/tmp
 WORKDIR /tmp
 ENTRYPOINT ["/usr/bin/gristmill"]
 
-FROM system AS python
+FROM system AS system-python
 RUN apt-get update -qq && DEBIAN_FRONTEND=noninteractive apt-get install -y -qq --no-install-recommends python3 && \
     apt-get clean && rm -rf /var/lib/apt/lists/*
+
+FROM system-python AS python
 COPY --from=program --chmod=0755 gristmill /usr/bin/gristmill
 # A number and not a name, so that kubelet can verify that it is not root.
 USER 65532:65532
