@@ -235,12 +235,15 @@ pub(crate) fn until(what: &str, happened: impl FnMut() -> bool) {
     until_every(Duration::from_millis(2), what, happened);
 }
 
-/// Like [`until`], with this pause between two checks.
+/// Like [`until`], with at least this pause between two checks. A check that starts a program is followed by a pause of
+/// twice its length, so that a waiting test does not keep a core busy.
 pub(crate) fn until_every(pause: Duration, what: &str, mut happened: impl FnMut() -> bool) {
     let begun = Instant::now();
+    let mut checked = begun;
     while !happened() {
         assert!(begun.elapsed() < PATIENCE, "timed out waiting for {what}");
-        std::thread::sleep(pause);
+        std::thread::sleep((2 * checked.elapsed()).min(Duration::from_millis(200)).max(pause));
+        checked = Instant::now();
     }
 }
 

@@ -150,5 +150,5 @@ pub(super) fn relay(to: SocketAddr, sent: impl Fn(&[u8]) + Send + Sync + 'static
 
 /// Like [`crate::program::until`], with longer pauses, because most checks run commands.
 pub(super) fn until(what: &str, happened: impl FnMut() -> bool) {
-    until_every(Duration::from_millis(300), what, happened);
+    until_every(Duration::from_millis(700), what, happened);
 }
