@@ -20,6 +20,10 @@ PROGRAM = os.environ["GRISTMILL_PROGRAM"]
 PATIENCE = 120
 
 
+def pytest_configure(config: pytest.Config) -> None:
+    config.addinivalue_line("markers", "one_version: a slow test of the engine's behaviour, which runs with only one version of Python")
+
+
 def command(*arguments: str, input: str = "") -> subprocess.CompletedProcess[str]:
     return subprocess.run([PROGRAM, *arguments], input=input, capture_output=True, text=True)
 

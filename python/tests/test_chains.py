@@ -55,6 +55,7 @@ def test_random_chains_equal_lists(choose: Any, inputs: list[Pairs], chain: list
         check(inputs, chain)
 
 
+@pytest.mark.one_version
 @settings(
     max_examples=4 * int(os.environ.get("GRISTMILL_CASES", 1)), derandomize=True, deadline=None, suppress_health_check=list(HealthCheck)
 )

@@ -160,6 +160,7 @@ def test_a_dataset_goes_on_in_the_next_run_of_its_script(capfd: pytest.CaptureFi
         assert note in capfd.readouterr().err
 
 
+@pytest.mark.one_version
 def test_a_job_that_is_killed_again_and_again_repeats_no_finished_task() -> None:
     """GRISTMILL_LONG=1 kills it 200 times."""
     write_inputs("abcdefghijklmnopqrst", 300, 1000)

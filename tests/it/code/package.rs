@@ -16,6 +16,7 @@ fn pytest(environment: &str, file: &str) {
     pytest.args(["-m", "pytest", "-q", "--tb=short", "-p", "no:cacheprovider", "--basetemp=tmp"]);
     pytest.arg(package.join("tests").join(file)).env("GRISTMILL_PROGRAM", program());
     if environment != "tables" {
+        pytest.args(["-m", "not one_version"]);
         // Job files and the workers of clusters find their interpreter in PATH.
         let usual = std::env::var_os("PATH").unwrap_or_default();
         pytest.env("PATH", std::env::join_paths([bin].into_iter().chain(std::env::split_paths(&usual))).unwrap());
