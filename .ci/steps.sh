@@ -1,0 +1,32 @@
+# Shared by the scripts of this folder: the environment of CI, and `step`, which measures a command.
+set -euo pipefail
+cd "$(dirname "${BASH_SOURCE[0]}")/.."
+target=$(realpath -m "${CARGO_TARGET_DIR:-target}")
+logs=$target/ci
+mkdir -p "$logs"
+
+# CI=1 makes a missing tool an error. Debug info would only slow these builds. Two test threads per core, because many tests wait for
+# other processes.
+export CI=1 CARGO_TERM_COLOR=never CARGO_INCREMENTAL=0 CARGO_PROFILE_DEV_DEBUG=0 RUST_TEST_THREADS=$(($(nproc) * 2))
+export GRISTMILL_EMULATORS=$target/emulators GRISTMILL_K8S_TOOLS=$target/k8s-tools GRISTMILL_CHAOS_SECONDS=60
+PATH=$target/promtool/usr/bin:$PATH
+# Put the real python3 before a shim such as pyenv's, which starts several shells at each call.
+if command -v python3 >/dev/null; then PATH=$(dirname "$(python3 -c 'import sys; print(sys.executable)')"):$PATH; fi
+
+# step NAME COMMAND...: runs the command, prints its wall and processor time in seconds, and adds them to the table of the run.
+step() {
+  local name=$1 begun=$((EPOCHSECONDS - ${CI_BEGUN:-EPOCHSECONDS})) times=$logs/times.$BASHPID code wall user system
+  shift
+  printf '\n== %s\n' "$name"
+  # A subshell counts only its own children. `set -e` would be ignored in a function on the left of `||`.
+  set +e
+  (TIMEFORMAT='%0R %0U %0S'; { time (set -e; "$@" 2>&3 3>&-); } 3>&2 2>"$times")
+  code=$?
+  set -e
+  read -r wall user system < <(tail -n 1 "$times")
+  rm "$times"
+  [ "$code" = 0 ] || name="$name: FAILED"
+  printf '%6d %6d %9d  %s\n' "$begun" "$wall" $((user + system)) "$name" >>"$logs/table"
+  printf '== %s: %d s, %d s of processor time\n' "$name" "$wall" $((user + system))
+  return "$code"
+}
