@@ -20,7 +20,7 @@ step() {
   printf '\n== %s\n' "$name"
   # A subshell counts only its own children. `set -e` would be ignored in a function on the left of `||`.
   set +e
-  (TIMEFORMAT='%0R %0U %0S'; { time (set -e; "$@" 2>&3 3>&-); } 3>&2 2>"$times")
+  (TIMEFORMAT='%0R %0U %0S'; { time { (set -e; "$@") 2>&3 3>&-; }; } 3>&2 2>"$times")
   code=$?
   set -e
   read -r wall user system < <(tail -n 1 "$times")
