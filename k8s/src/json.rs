@@ -11,8 +11,10 @@ use serde::de::{DeserializeOwned, Error as _};
 use serde::{Deserialize, Deserializer};
 use serde_json::Value;
 
+/// Converts JSON to a type of Kubernetes.
+///
 /// # Errors
-/// The path of the invalid field, and the reason.
+/// Fails if a field does not fit the type. The message names its path, such as `spec.containers[0].name`.
 pub(crate) fn parse<K: DeserializeOwned>(json: &Value) -> Result<K, String> {
     serde_path_to_error::deserialize(json).map_err(|e| format!("{}: {}", e.path(), e.inner()))
 }

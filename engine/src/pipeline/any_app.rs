@@ -1,5 +1,5 @@
 //! An app whose type is hidden. Only the loops over records and keys are compiled for each app; the code that plans a job
-//! and drives these loops is compiled once. A call through these traits covers at least a chunk or a piece of a part.
+//! and drives these loops is compiled once. These traits are never called for a single record, so their calls cost little.
 
 use super::Pipeline;
 use super::outputs::Outputs;
@@ -23,7 +23,7 @@ pub(crate) trait AnyApp: Sync {
     fn top(&self) -> Option<usize>;
     fn columns(&self) -> &'static [&'static str];
     fn extra_files(&self, inputs: &[String]) -> Vec<(String, Vec<u8>)>;
-    /// Whether it folds, and [has few keys](App::has_few_keys).
+    /// Whether the shuffle is [`Shuffle::Fold`] and [`App::has_few_keys`] is true.
     fn folds_to_few_keys(&self) -> bool;
     /// Whether its values may refer to the input.
     fn values_refer(&self) -> bool;
