@@ -1,7 +1,7 @@
 //! The API for other programs: JSON over HTTP, health checks, reflection and TLS. Also contexts, the names for
 //! clusters.
 
-use std::io::{Read as _, Write as _};
+use std::io::{self, Read as _, Write as _};
 use std::net::TcpStream;
 use std::time::{Duration, Instant};
 
@@ -19,7 +19,7 @@ use crate::program::{Folder, until};
 pub(crate) fn http(at: &str, verb: &str, path: &str, headers: &str, body: &str) -> (u16, String) {
     let begun = Instant::now();
     loop {
-        let (code, answer) = http_once(at, verb, path, headers, body);
+        let (code, answer) = http_once(at, verb, path, headers, body).unwrap();
         if !matches!(code, 409 | 500 | 503) || !is_transient(&answer) || begun.elapsed() > PATIENCE {
             return (code, answer);
         }
@@ -27,15 +27,17 @@ pub(crate) fn http(at: &str, verb: &str, path: &str, headers: &str, body: &str) 
     }
 }
 
-fn http_once(at: &str, verb: &str, path: &str, headers: &str, body: &str) -> (u16, String) {
-    let mut stream = TcpStream::connect(at).unwrap();
+/// Like [`http`], for a server that may not listen yet. Nothing is repeated.
+pub(crate) fn http_once(at: &str, verb: &str, path: &str, headers: &str, body: &str) -> io::Result<(u16, String)> {
+    let mut stream = TcpStream::connect(at)?;
     let length = body.len();
     // HTTP/1.0, so that the body is not sent in chunks.
-    write!(stream, "{verb} {path} HTTP/1.0\r\nHost: {at}\r\nContent-Length: {length}\r\n{headers}\r\n{body}").unwrap();
+    write!(stream, "{verb} {path} HTTP/1.0\r\nHost: {at}\r\nContent-Length: {length}\r\n{headers}\r\n{body}")?;
     let mut answer = String::new();
-    stream.read_to_string(&mut answer).unwrap();
-    let (head, body) = answer.split_once("\r\n\r\n").unwrap_or_else(|| panic!("not an HTTP response: {answer:?}"));
-    (head.split(' ').nth(1).unwrap().parse().unwrap(), body.to_string())
+    stream.read_to_string(&mut answer)?;
+    let not_http = || io::Error::other(format!("not an HTTP response: {answer:?}"));
+    let (head, body) = answer.split_once("\r\n\r\n").ok_or_else(not_http)?;
+    Ok((head.split(' ').nth(1).unwrap().parse().unwrap(), body.to_string()))
 }
 
 /// Waits until a token that was revoked at `since` is refused. A request that is sent more than a second later must be

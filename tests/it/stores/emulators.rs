@@ -8,11 +8,12 @@ use std::net::{IpAddr, Ipv4Addr, SocketAddr, TcpListener, TcpStream, UdpSocket};
 use std::path::{Path, PathBuf};
 use std::process::{Child, Command, Stdio};
 use std::sync::OnceLock;
+use std::sync::atomic::{AtomicU32, Ordering};
 
 use gristmill::engine::scratch::TempFolder;
 
 use super::google;
-use crate::cluster::api::http;
+use crate::cluster::api::http_once;
 use crate::program::{skip_without, until};
 
 /// Environment variable with the path of the folder.
@@ -41,10 +42,11 @@ urllib.request.urlopen(urllib.request.Request(url, method="PUT", headers=headers
 const UNTIL_GONE: &str = r#""$@" </dev/null & read -r _; kill -9 $!"#;
 
 /// A free port. An emulator takes seconds to start, and the port must stay free meanwhile: the system assigns none of
-/// these ports, and nodes of tests use those from 10,000 on.
+/// these ports, nodes of tests use those from 10,000 on, and each call continues where the last one stopped.
 fn free_port() -> u16 {
-    let first = (std::process::id() % 1000) as u16;
-    let mut ports = (0..1000).map(|n| 9_000 + (first + n) % 1000);
+    static TRIED: AtomicU32 = AtomicU32::new(0);
+    let next = |_| 9_000 + ((std::process::id() + TRIED.fetch_add(1, Ordering::Relaxed)) % 1000) as u16;
+    let mut ports = (0..1000).map(next);
     ports.find(|port| TcpListener::bind(("127.0.0.1", *port)).is_ok()).expect("a port from 9000 to 9999 is free")
 }
 
@@ -126,9 +128,8 @@ impl Emulator {
     pub(crate) fn restart(&mut self) {
         let ((program, data), at) = (self.minio.as_ref().unwrap(), self.address.to_string());
         self.shell = Some(spawn(program, &format!("server --address {at} {}", data.path().display())));
-        until("MinIO", || {
-            TcpStream::connect(&at).is_ok() && http(&at, "GET", "/minio/health/cluster", "", "").0 == 200
-        });
+        // MinIO opens its port once as a check, and closes it again. So one connection does not promise the next.
+        until("MinIO", || matches!(http_once(&at, "GET", "/minio/health/cluster", "", ""), Ok((200, _))));
     }
 
     fn azurite(programs: &Path) -> Self {
