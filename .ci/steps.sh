@@ -8,6 +8,8 @@ mkdir -p "$logs"
 # CI=1 makes a missing tool an error. Debug info would only slow these builds. Two test threads per core, because many tests wait for
 # other processes.
 export CI=1 CARGO_TERM_COLOR=never CARGO_INCREMENTAL=0 CARGO_PROFILE_DEV_DEBUG=0 RUST_TEST_THREADS=$(($(nproc) * 2))
+# A crate in one unit needs no link-time optimisation among its units. Other crates keep the remaining cores busy.
+export CARGO_PROFILE_DEV_CODEGEN_UNITS=1
 export GRISTMILL_EMULATORS=$target/emulators GRISTMILL_K8S_TOOLS=$target/k8s-tools GRISTMILL_CHAOS_SECONDS=60
 PATH=$target/promtool/usr/bin:$PATH
 # Put the real python3 before a shim such as pyenv's, which starts several shells at each call.
