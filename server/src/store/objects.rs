@@ -253,14 +253,16 @@ impl Objects {
             Ok((meta, bytes)) if version(&meta) == *listed && bytes.len() as u64 == range.end - range.start => {
                 return Ok(bytes);
             }
-            // Stores also reject a range beyond the end of an object, so check whether the object has changed.
-            Err(e) if e.kind != Kind::Denied || self.head(name).await.is_ok_and(|now| now.version == *listed) => {
-                return Err(e);
-            }
+            // Stores also reject a range beyond the end of an object. If they reject the lookup too, nothing is known.
+            Err(e) if e.kind != Kind::Denied || !self.has_changed(name, listed).await => return Err(e),
             _ => {}
         }
         let text = format!("{name} has changed since it was listed; stop writing to it, then run the job again");
         Err(Error::new(Kind::Changed, text))
+    }
+
+    async fn has_changed(&self, name: &Name, listed: &Version) -> bool {
+        self.head(name).await.map_or_else(|e| e.kind == Kind::NotFound, |now| now.version != *listed)
     }
 
     /// Copies a small object within S3 by reading and writing it.

@@ -5,6 +5,7 @@ use std::sync::Arc;
 use gristmill::engine::store::{Store, list_all};
 
 use super::emulators::Emulator;
+use super::proxy::{self, Fault};
 use super::{limits, name, open};
 use crate::program::{COUNTS, Ended, Folder, TEXT, ended, gzip};
 
@@ -108,4 +109,18 @@ async fn outputs_in_buckets_are_complete_and_replaced_only_on_request() {
         ends(&format!("run wordcount {nowhere}"), 1, "there is no such bucket");
         ends(&format!("cat {nowhere}/out"), 1, "there is no such bucket");
     }
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_refusal_in_the_middle_of_a_job_is_not_taken_for_a_changed_object() {
+    let Some(emulator) = Emulator::s3() else { return };
+    let store = open(emulator, "refusal", emulator.address, limits());
+    store.put(&name("in"), Arc::new(TEXT.as_bytes().to_vec())).await.unwrap();
+    // Only the first request succeeds, which lists the object.
+    let (through, _) = proxy::start(emulator.address, |request, earlier| {
+        (request.method != "HEAD" || earlier > 0).then_some(Fault::Says(400, "ExpiredToken"))
+    });
+    let (folder, args) = (Folder::new(), format!("run wordcount {}/in", emulator.url("refusal")));
+    let done = ended(folder.gristmill(&args).envs(emulator.variables(through)).output().unwrap());
+    assert!(done.err.contains("the credentials have expired"), "{done:?}");
 }
