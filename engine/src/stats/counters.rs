@@ -59,12 +59,19 @@ fn bytes_in_json(byte: u8) -> usize {
 
 /// Counters in two's complement, as the results of tasks have them.
 pub fn to_bits(counters: Counters) -> BTreeMap<String, u64> {
-    counters.into_iter().map(|(name, n)| (name, n.cast_unsigned())).collect()
+    cast(counters, i64::cast_unsigned)
 }
 
 /// The inverse of [`to_bits`].
 pub fn from_bits(counters: BTreeMap<String, u64>) -> Counters {
-    counters.into_iter().map(|(name, n)| (name, n.cast_signed())).collect()
+    cast(counters, u64::cast_signed)
+}
+
+/// Unlike `collect`, this compiles no sort.
+fn cast<A, B>(counters: BTreeMap<String, A>, cast: fn(A) -> B) -> BTreeMap<String, B> {
+    let mut all = BTreeMap::new();
+    all.extend(counters.into_iter().map(|(name, n)| (name, cast(n))));
+    all
 }
 
 #[cfg(test)]

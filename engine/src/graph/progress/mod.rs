@@ -247,7 +247,8 @@ impl Progress {
             Data::Dataset(name) => Some(name),
             Data::Input(_) => None,
         });
-        let needed = BTreeSet::from_iter(of_round.chain(results));
+        let mut needed = BTreeSet::new();
+        needed.extend(of_round.chain(results));
         self.sizes.retain(|name, _| needed.contains(name));
         self.inherited.retain(|name, _| needed.contains(name));
         self.stored.extract_if(.., |name| !needed.contains(name)).collect()
