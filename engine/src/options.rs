@@ -1,6 +1,7 @@
 //! The options of a job, and their limits. [`crate::job`] runs jobs.
 
 use std::path::PathBuf;
+use std::sync::Arc;
 
 use crate::codec::Compression;
 use crate::codec::charset::Encoding;
@@ -17,8 +18,8 @@ pub const MAX_ATTEMPTS: u32 = 16;
 /// Default size of a chunk in bytes.
 const CHUNK: usize = 1 << 20;
 
-/// How to run a job. `reducers`, `format`, `encoding` and `compress` shape the output; the other options only affect
-/// the run.
+/// How to run a job. `reducers`, `format`, `encoding`, `named` and `compress` shape the output; the other options
+/// only affect the run.
 #[derive(Clone, Debug)]
 pub struct Options {
     /// Number of parts, 1 to [`MAX_PARTS`]; chosen from the size of the input when `None`.
@@ -27,6 +28,9 @@ pub struct Options {
     pub format: Option<Format>,
     /// Encoding of text without a byte order mark; UTF-8 when `None`.
     pub encoding: Option<Encoding>,
+    /// The files, folders and globs by which the user has named the inputs. Folders above them add no columns to Parquet
+    /// files.
+    pub named: Arc<[String]>,
     /// Codec of the parts: gzip, zstd, bzip2 or zlib.
     pub compress: Option<Compression>,
     /// Bytes of memory that the engine may hold. This excludes the output of one chunk between two checks, one record
@@ -60,6 +64,7 @@ impl Default for Options {
             reducers: None,
             format: None,
             encoding: None,
+            named: Arc::default(),
             compress: None,
             memory: 1 << 30,
             page_cache: 0,

@@ -70,6 +70,7 @@ fn specs(flags: &JobFlags) -> Result<Vec<OsString>, Failure> {
 fn list_specs(specs: &[OsString], flags: &JobFlags) -> Result<Listing, Failure> {
     let specs = specs.iter().map(|spec| here(spec)).collect::<Result<Vec<_>, _>>()?;
     let listing = listing(&specs, flags)?;
+    input::refuse_tables(&specs, &listing.inputs)?;
     if let Some(output) = flags.folder().filter(|_| flags.overwrite) {
         refuse_own_output(&specs, &listing.inputs, output)?;
     }

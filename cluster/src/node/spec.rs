@@ -24,8 +24,8 @@ pub fn options(spec: &JobSpec, memory: u64) -> Result<Options, String> {
     };
     let compress = compression(spec.compress());
     let reducers = (spec.reducers > 0).then_some(spec.reducers);
-    let skip_bad_records = spec.skip_bad_records;
-    Ok(Options { reducers, format, encoding, compress, memory, skip_bad_records, ..Options::default() })
+    let (skip_bad_records, named) = (spec.skip_bad_records, spec.inputs[..].into());
+    Ok(Options { reducers, format, encoding, named, compress, memory, skip_bad_records, ..Options::default() })
 }
 
 /// Compression of the output's parts.

@@ -6,6 +6,7 @@
 use std::collections::BTreeSet;
 
 use futures_util::{StreamExt as _, stream};
+use gristmill_engine::input::{table_of_log, table_refusal};
 use gristmill_engine::output::commit::{Manifest, SUCCESS};
 
 use super::{Error, Kind, Meta, Name, Page, Pattern, Publish, Store, content, list_whole};
@@ -20,7 +21,7 @@ const ABREAST: usize = 32;
 ///
 /// # Errors
 /// [`Kind::Denied`] if the pattern is invalid, if a folder contains a key that is not a valid name, or if it is an
-/// incomplete output. Also fails if the store fails.
+/// incomplete output or a table with a log, such as one of Delta Lake. Also fails if the store fails.
 pub async fn list_inputs<S: Store>(store: &S, pattern: &str) -> Result<Vec<(Name, Meta)>, Error> {
     if let Ok(name) = Name::new(pattern)
         && let Some(meta) = literally(pattern, store.head(&name).await)?
@@ -39,11 +40,23 @@ pub async fn list_inputs<S: Store>(store: &S, pattern: &str) -> Result<Vec<(Name
     }
     let (mut inputs, others): (Vec<_>, Vec<_>) =
         listed.objects.into_iter().partition(|(name, _)| named.names_input(name));
+    refuse_tables(&inputs, &others)?;
     if store.publish() == Publish::Copy {
         let strays = strays(store, &named, &inputs, &others).await?;
         inputs.retain(|(name, _)| !strays.contains(name));
     }
     Ok(inputs)
+}
+
+/// Refuses Parquet files that lie in a table whose log is among the listed objects.
+fn refuse_tables(inputs: &[(Name, Meta)], others: &[(Name, Meta)]) -> Result<(), Error> {
+    let tables = BTreeSet::from_iter(inputs.iter().chain(others).filter_map(|(name, _)| table_of_log(name.as_str())));
+    let data = || inputs.iter().map(|(name, _)| name.as_str()).filter(|name| name.ends_with(".parquet"));
+    let is_in = |name: &str, folder: &str| name.starts_with(folder) && table_of_log(name).is_none();
+    match tables.into_iter().find(|(folder, _)| data().any(|name| is_in(name, folder))) {
+        Some((folder, format)) => Err(Error::new(Kind::Denied, table_refusal(folder, format))),
+        None => Ok(()),
+    }
 }
 
 /// Interprets the result of looking up `pattern` as a literal name: `None` if no object or folder has that name. For a glob,

@@ -19,6 +19,8 @@ pub(super) const LZW_MAGIC: &[u8] = &[0x1f, 0x9d];
 const SKIPPABLE_MAGIC_TAIL: &[u8] = &[0x2a, 0x4d, 0x18];
 /// Length of a skippable frame's header in bytes: magic number and content length.
 const SKIPPABLE_HEADER_LEN: usize = 8;
+/// Length of the header of a block of bgzip, in bytes.
+const BGZF_HEADER_LEN: usize = 18;
 
 /// Reads the decompressed content of all frames of a compressed file, one after another.
 ///
@@ -41,6 +43,10 @@ pub struct Decoder<'s> {
     kind: Compression,
     name: Arc<str>,
     state: State,
+    /// Whether the last frame was a block of bgzip with content.
+    awaits_end_mark: bool,
+    /// Is called if such a block ends the file.
+    unmarked_end: Box<dyn Fn() + Send + 's>,
 }
 
 enum State {
@@ -70,17 +76,21 @@ impl<'s> Decoder<'s> {
     ///
     /// Only if the codec cannot be set up; `inner` is not read yet.
     pub fn new(kind: Compression, inner: Box<dyn Read + Send + 's>, name: Arc<str>) -> io::Result<Self> {
-        Ok(Self { codec: codec(kind, Compressed::new(inner), None)?, kind, name, state: State::Fresh })
+        let (codec, unmarked_end) = (codec(kind, Compressed::new(inner), None)?, Box::new(|| ()));
+        Ok(Self { codec, kind, name, state: State::Fresh, awaits_end_mark: false, unmarked_end })
     }
 
-    /// A decoder that also accepts the long windows of zstd, as far as they fit into `windows`.
+    /// A decoder that also accepts the long windows of zstd, as far as they fit into `windows`. It calls `unmarked_end` for a
+    /// file of bgzip without its end mark. That is no error, because early versions of bgzip wrote none.
     pub(crate) fn within(
         kind: Compression,
         inner: Box<dyn Read + Send + 's>,
         name: Arc<str>,
         windows: Windows,
+        unmarked_end: Box<dyn Fn() + Send + 's>,
     ) -> io::Result<Self> {
-        Ok(Self { codec: codec(kind, Compressed::new(inner), Some(windows))?, kind, name, state: State::Fresh })
+        let codec = codec(kind, Compressed::new(inner), Some(windows))?;
+        Ok(Self { codec, kind, name, state: State::Fresh, awaits_end_mark: false, unmarked_end })
     }
 
     /// Compressed bytes consumed so far, for progress.
@@ -111,6 +121,10 @@ impl<'s> Decoder<'s> {
         let next = head.map(|head| recognise(self.kind, head));
         match next.map_err(|error| self.codec_error(&error))? {
             Next::Frame => {
+                if self.kind == Compression::Gzip {
+                    let is_content = self.codec.compressed().peek(BGZF_HEADER_LEN).map(is_bgzip_content);
+                    self.awaits_end_mark = is_content.map_err(|error| self.codec_error(&error))?;
+                }
                 let opened = self.codec.open_frame();
                 opened.map_err(|error| self.codec_error(&error))?;
                 self.state = State::Within;
@@ -123,7 +137,12 @@ impl<'s> Decoder<'s> {
             Next::End if fresh && !matches!(self.kind, Compression::Snappy | Compression::Lz4Blocks) => {
                 return Err(self.truncated());
             }
-            Next::End => self.state = State::Ended,
+            Next::End => {
+                if self.awaits_end_mark {
+                    (self.unmarked_end)();
+                }
+                self.state = State::Ended;
+            }
             Next::Padding if !fresh => {
                 self.skip_padding()?;
                 self.state = State::Ended;
@@ -269,6 +288,12 @@ fn recognise(kind: Compression, head: &[u8]) -> Next {
         _ if kind == Compression::Lz4 && head == LZ4_LEGACY_MAGIC => Next::Legacy,
         _ => Next::Foreign,
     }
+}
+
+/// Whether a gzip member is a block of bgzip, other than the empty one of 28 bytes that ends a file (SAM specification,
+/// section 4.1). Its extra field `BC` has its size minus 1.
+fn is_bgzip_content(head: &[u8]) -> bool {
+    matches!(*head, [_, _, _, 4, .., 6, 0, b'B', b'C', 2, 0, low, high] if u16::from_le_bytes([low, high]) > 27)
 }
 
 /// Whether one byte string is a prefix of the other.

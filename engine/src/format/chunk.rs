@@ -103,6 +103,13 @@ impl<'c> Chunk<'c> {
         }
     }
 
+    /// Warns if inputs differ in their separators. For apps that write rows as they have read them.
+    pub(crate) fn check_separator(&self, csv: Csv) {
+        if let Some((warnings, separator)) = self.warnings.zip(csv.separator()).filter(|_| self.begins_input) {
+            warnings.add_separator(self.input, separator);
+        }
+    }
+
     /// Sets where warnings about the input are collected.
     pub(crate) fn reporting_to(self, warnings: &'c InputWarnings) -> Self {
         Self { warnings: Some(warnings), ..self }
@@ -116,6 +123,11 @@ impl<'c> Chunk<'c> {
     /// Records a warning about the input, for a note at the job's end.
     pub(crate) fn raise(&self, warning: InputWarning) {
         self.warnings.into_iter().for_each(|warnings| warnings.raise(warning, self.input));
+    }
+
+    /// Like [`Chunk::raise`] for a warning with a detail.
+    pub(crate) fn raise_at(&self, warning: InputWarning, detail: &[u8]) {
+        self.warnings.into_iter().for_each(|warnings| warnings.raise_at(warning, self.input, detail));
     }
 
     /// Offset of the first byte in the (decompressed) input.

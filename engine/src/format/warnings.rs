@@ -28,11 +28,15 @@ pub(crate) enum InputWarning {
     ParquetAsJson,
     NotParquet,
     Media,
+    OtherSeparator,
+    RepeatedColumn,
+    MissingColumn,
+    UnendedBgzip,
 }
 
 /// The text after the input's name in the note of each warning, in the order of [`InputWarning`]. `{}` stands for the
 /// warning's detail.
-const NOTES: [&str; 17] = [
+const NOTES: [&str; 21] = [
     "is not UTF-8 and was read as it is; if all inputs have another encoding, name it with --encoding",
     "has NUL bytes at a line end and was read as it is; if it is UTF-16, add --encoding utf-16le or utf-16be",
     "ends its lines with CR alone and was read as one line; convert it with tr '\\r' '\\n'",
@@ -53,6 +57,11 @@ const NOTES: [&str; 17] = [
     "is a Parquet file, whose rows were read as lines of JSON; for the text of one column, add --columns NAME",
     "is no Parquet file, so --columns has no effect on it",
     "is {}, whose bytes were read as text; leave it out, or use --input-format whole",
+    "has another separator in its header than the first input, and its rows were written with it; for one separator, \
+     add --output-format csv",
+    "has several columns named '{}', and a row keeps only one of them; rename the others",
+    "has no column '{}'; unless an alias names one, that field has its default value in each row",
+    "may be truncated: it lacks the end mark that bgzip writes; check that its writer has finished",
 ];
 
 /// The warnings of a job or task.
@@ -62,8 +71,28 @@ pub(crate) struct InputWarnings {
     first: [AtomicU32; NOTES.len()],
     /// The details of warnings, by their numbers and inputs.
     details: Mutex<BTreeMap<(usize, u32), String>>,
-    /// The two first distinct headers, each with the first input that has it.
-    headers: Mutex<BTreeMap<Vec<u8>, u32>>,
+    headers: Variants,
+    separators: Variants,
+}
+
+/// The two first distinct variants of something that inputs should agree on, each with the first input that has it.
+#[derive(Debug, Default)]
+struct Variants(Mutex<BTreeMap<Vec<u8>, u32>>);
+
+impl Variants {
+    fn add(&self, input: u32, variant: Vec<u8>) {
+        let mut all = lock(&self.0);
+        all.entry(variant).and_modify(|first| *first = input.min(*first)).or_insert(input);
+        if let Some(last) = all.values().max().copied().filter(|_| all.len() > 2) {
+            all.retain(|_, first| *first != last);
+        }
+    }
+
+    fn second(&self) -> Option<(Vec<u8>, u32)> {
+        let all = lock(&self.0);
+        let last = all.iter().max_by_key(|(_, input)| **input).filter(|_| all.len() > 1);
+        last.map(|(variant, input)| (variant.clone(), *input))
+    }
 }
 
 impl Default for InputWarnings {
@@ -71,7 +100,8 @@ impl Default for InputWarnings {
         Self {
             first: std::array::from_fn(|_| AtomicU32::new(u32::MAX)),
             details: Mutex::default(),
-            headers: Mutex::default(),
+            headers: Variants::default(),
+            separators: Variants::default(),
         }
     }
 }
@@ -95,18 +125,20 @@ impl InputWarnings {
 
     /// Records the names in the header of an input, so that the first input with other names gets a note.
     pub(crate) fn add_header(&self, input: u32, names: Vec<u8>) {
-        let mut headers = lock(&self.headers);
-        headers.entry(names).and_modify(|first| *first = input.min(*first)).or_insert(input);
-        if let Some(last) = headers.values().max().copied().filter(|_| headers.len() > 2) {
-            headers.retain(|_, first| *first != last);
-        }
+        self.headers.add(input, names);
+    }
+
+    /// Like [`InputWarnings::add_header`] for the separator, if rows are written as they were read.
+    pub(crate) fn add_separator(&self, input: u32, separator: u8) {
+        self.separators.add(input, vec![separator]);
     }
 
     /// The notes for the user. `names` are the names of all inputs.
     pub(crate) fn notes(&self, names: &[String]) -> Vec<String> {
-        let headers = lock(&self.headers);
-        if let Some((header, input)) = headers.iter().max_by_key(|(_, input)| **input).filter(|_| headers.len() > 1) {
-            self.raise_at(InputWarning::OtherHeader, *input, header);
+        for (warning, all) in
+            [(InputWarning::OtherHeader, &self.headers), (InputWarning::OtherSeparator, &self.separators)]
+        {
+            all.second().into_iter().for_each(|(variant, input)| self.raise_at(warning, input, &variant));
         }
         let details = lock(&self.details);
         let note = |(warning, text): (usize, &str)| {

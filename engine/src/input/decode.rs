@@ -52,11 +52,13 @@ pub(crate) struct ReadOptions {
     pub(super) rows: Rows,
     /// Whether the rows of Parquet files are passed on as batches, not as lines.
     pub(crate) takes_batches: bool,
+    /// [`Options::named`]; `None` if folders add no columns to Parquet files.
+    pub(crate) named: Option<Arc<[String]>>,
     /// Whether a damaged file is a bad record, not an error.
     pub(crate) skips: bool,
     /// The memory for the windows of codecs.
     windows: Windows,
-    warnings: Arc<InputWarnings>,
+    pub(super) warnings: Arc<InputWarnings>,
     /// The part of [`CHECKED_FIRST`] that is left.
     unchecked: Arc<AtomicUsize>,
     /// Number of the first input with bytes that its encoding does not define, or `NONE`.
@@ -81,6 +83,7 @@ impl ReadOptions {
             is_for_code: false,
             rows: Rows::default(),
             takes_batches: false,
+            named: Some(options.named.clone()),
             skips: options.skip_bad_records > 0,
             windows: Windows::new(options.memory / 2),
             warnings: Arc::default(),
@@ -159,7 +162,11 @@ impl ReadOptions {
             let (packed, windows) = (whole(head, raw), self.windows.clone());
             raw = match packing {
                 Packing::Xz => Box::new(xz::Decoder::new(packed, windows).map_err(failed)?),
-                Packing::Codec(kind) => Box::new(Decoder::within(kind, packed, name.into(), windows).map_err(failed)?),
+                Packing::Codec(kind) => {
+                    let warnings = self.warnings.clone();
+                    let unmarked_end = Box::new(move || warnings.raise(InputWarning::UnendedBgzip, input));
+                    Box::new(Decoder::within(kind, packed, name.into(), windows, unmarked_end).map_err(failed)?)
+                }
             };
             head = first_bytes(&mut raw).map_err(failed)?;
             self.check_unpacked(packing, name, &head)?;

@@ -8,20 +8,19 @@ use std::sync::Arc;
 
 use super::decode::{Named, ReadOptions, is_damage};
 use super::load::{Content, Loaded, Visit};
+use super::partitions;
 use super::sample::{Extent, Records};
 use crate::codec::{PARQUET, detect};
 use crate::error::Error;
 use crate::format::Format;
 use crate::format::warnings::InputWarning;
 use crate::row::parquet::Reader;
-use crate::row::{Batch, Group, ReadAt, Value};
+use crate::row::{Batch, Group, ReadAt};
 use crate::scratch::Mapping;
 use crate::value::Stable;
 
 /// Maximum number of row groups of a file whose first rows are sampled.
 const SAMPLED_GROUPS: usize = 16;
-/// The value of a folder that holds the rows without one, as Hive and Spark name it.
-const NO_VALUE: &str = "__HIVE_DEFAULT_PARTITION__";
 
 /// A Parquet input whose footer was read, or the reason why it is damaged.
 pub(crate) type Opened = Result<Reader, io::Error>;
@@ -48,7 +47,11 @@ impl ReadOptions {
         let name = &names[input as usize];
         match Reader::open(read, len) {
             Ok(mut file) => {
-                let selected = file.select(&self.rows.columns, folder_columns(name, names));
+                if let Some(column) = file.repeated(&self.rows.columns) {
+                    self.warnings.raise_at(InputWarning::RepeatedColumn, input, column.as_bytes());
+                }
+                let folders = self.named.as_ref().map(|named| partitions::columns(name, names, named));
+                let selected = file.select(&self.rows.columns, folders.unwrap_or_default());
                 selected.map(|()| Ok(file)).map_err(|e| Error::Usage(format!("{name} {e}")))
             }
             Err(e) if self.skips && is_damage(&e) => Ok(Err(e)),
@@ -135,33 +138,4 @@ impl ReadOptions {
 
 fn unreadable(name: &str, group: &Group, source: io::Error) -> Error {
     Error::Read { name: name.into(), offset: group.offset, source }
-}
-
-/// The folders of a path that are named `column=value`.
-fn folders(name: &str) -> impl Iterator<Item = (&str, &str)> {
-    name.rsplit('/').skip(1).filter_map(|folder| folder.split_once('=')).filter(|(column, _)| !column.is_empty())
-}
-
-/// The columns that the folders of an input give, from the outermost on: name, value, and whether it has numbers. As in
-/// pyarrow, a column has numbers if its value is an integer for all inputs.
-fn folder_columns(name: &str, names: &[String]) -> Vec<(String, Value<'static>, bool)> {
-    let number = |value: &str| value.parse::<i64>().ok();
-    let column = |(column, value): (&str, &str)| {
-        let mut values = names.iter().flat_map(|name| folders(name)).filter(|(own, _)| *own == column);
-        let is_number = values.all(|(_, value)| value == NO_VALUE || number(value).is_some());
-        let value = match number(value) {
-            _ if value == NO_VALUE => Value::Null,
-            Some(n) if is_number => Value::Int(n.into()),
-            _ => Value::Text(unescaped(value).into_bytes().into()),
-        };
-        (unescaped(column), value, is_number)
-    };
-    let mut columns = Vec::from_iter(folders(name).map(column));
-    columns.reverse();
-    columns
-}
-
-/// Decodes `%XX`, with which writers escape the names of folders.
-fn unescaped(text: &str) -> String {
-    percent_encoding::percent_decode_str(text).decode_utf8().map_or_else(|_| text.into(), Into::into)
 }

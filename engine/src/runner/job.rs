@@ -144,6 +144,7 @@ impl RunnerJob {
         let options = &Options { encoding: self.encoding.or(options.encoding), ..options.clone() };
         let mut reading = ReadOptions::for_code(self.format(options), options).with_rows(&rows);
         reading.takes_batches = self.runner.batches().is_some();
+        reading.named.take_if(|_| !self.runner.reads_partitions());
         reading
     }
 

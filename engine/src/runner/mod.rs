@@ -179,6 +179,11 @@ pub trait Runner: Send + Sync {
         false
     }
 
+    /// Whether folders such as `year=2026` add columns to the Parquet files below them.
+    fn reads_partitions(&self) -> bool {
+        true
+    }
+
     /// Whether several mappers of packed records may share a compressed file on one machine. Each attempt then gets a
     /// slice of the task's records.
     fn divides_streams(&self) -> bool {

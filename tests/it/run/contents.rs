@@ -70,3 +70,17 @@ fn scripts_read_records_of_several_lines() {
         "{done:?}"
     );
 }
+
+#[test]
+fn a_file_of_bgzip_without_its_end_mark_gets_a_note() {
+    let block = |text: &[u8]| {
+        let packed = &gzip(text)[10..];
+        let size = (packed.len() as u16 + 17).to_le_bytes();
+        [&b"\x1f\x8b\x08\x04\0\0\0\0\0\xff\x06\0BC\x02\0"[..], &size, packed].concat()
+    };
+    let f = Folder::new();
+    f.file("cut.gz", block(b"rye\n"));
+    f.file("whole.gz", [block(b"rye\n"), block(b"")].concat());
+    assert!(f.run("run wordcount cut.gz").err.contains("cut.gz may be truncated"));
+    assert!(!f.run("run wordcount whole.gz").err.contains("truncated"));
+}

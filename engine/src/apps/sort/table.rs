@@ -23,6 +23,9 @@ impl SortBy {
         if self.header {
             chunk.check_header(columns);
         }
+        if self.header && !chunk.is_for_rows {
+            chunk.check_separator(columns);
+        }
         let names = (self.header && chunk.is_for_rows).then(|| columns.names(chunk.header()).unwrap_or_default());
         let mut encoded = Vec::new();
         for row in chunk.records() {

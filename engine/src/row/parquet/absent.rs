@@ -41,6 +41,10 @@ impl Reader {
         Err(io::Error::new(io::ErrorKind::Unsupported, ABSENT))
     }
 
+    pub(crate) fn repeated(&self, _: &[String]) -> Option<&str> {
+        match self.0 {}
+    }
+
     pub(crate) fn select(&mut self, _: &[String], _: Vec<(String, Value<'static>, bool)>) -> Result<(), String> {
         match self.0 {}
     }

@@ -61,6 +61,13 @@ impl Reader {
         Ok(Self { read, len, metadata, groups, mask: ProjectionMask::all(), columns })
     }
 
+    /// A name that several columns have, among these names or among all.
+    pub(crate) fn repeated(&self, names: &[String]) -> Option<&str> {
+        let (all, mut seen) = (self.metadata.schema().fields().iter(), std::collections::BTreeSet::new());
+        let mut selected = all.map(|field| field.name()).filter(|name| names.is_empty() || names.contains(name));
+        selected.find(|name| !seen.insert(*name)).map(String::as_str)
+    }
+
     /// Selects the columns with these names, or all. `folders` are the columns from the file's path; a stored column of
     /// the same name takes precedence.
     pub(crate) fn select(

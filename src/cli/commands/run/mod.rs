@@ -111,6 +111,8 @@ impl UnlistedJob {
             ));
         }
         let (mut options, threads) = (flags.options(), flags.threads(&listing.inputs));
+        let unnamed = flags.input.iter().map(|spec| spec.to_string_lossy().into_owned());
+        options.named = unnamed.chain(request.inputs.values().flatten().cloned()).collect();
         options.compress = options.compress.or(job.compression());
         // By default Linux begins to write dirty pages at a tenth of the memory, so such an output goes to disk anyway.
         let bytes: u64 = listing.inputs.iter().map(|input| input.len).sum();

@@ -1,0 +1,103 @@
+//! Partitions as Hive names them: a folder `column=value` adds a column to the Parquet files below it.
+
+use crate::row::Value;
+
+/// The value of a folder that holds the rows without one, as Hive and Spark name it.
+const NO_VALUE: &str = "__HIVE_DEFAULT_PARTITION__";
+/// Columns whose numbers are padded with zeros so that they sort. In all others, such zeros belong to a code.
+const PADDED: [&str; 9] = ["month", "mm", "week", "day", "dd", "hour", "hh", "hr", "minute"];
+
+/// The columns that the folders of an input give, from the outermost on: name, value, and whether it has numbers. As in
+/// pyarrow, a column has numbers if its value is an integer for all inputs. `named` is how the user named the inputs.
+pub(super) fn columns(name: &str, names: &[String], named: &[String]) -> Vec<(String, Value<'static>, bool)> {
+    let column = |(column, value): (&str, &str)| {
+        let mut values = names.iter().flat_map(|name| folders(name)).filter(|(own, _)| *own == column);
+        let is_number = values.all(|(_, value)| value == NO_VALUE || number(column, value).is_some());
+        let value = match number(column, value) {
+            _ if value == NO_VALUE => Value::Null,
+            Some(n) if is_number => Value::Int(n.into()),
+            _ => Value::Text(unescaped(value).into_bytes().into()),
+        };
+        (unescaped(column), value, is_number)
+    };
+    let below = if folders(name).next().is_some() { below_table(name, named) } else { "" };
+    let mut columns = Vec::from_iter(folders(below).map(column));
+    columns.reverse();
+    columns
+}
+
+/// The folders of a path that are named `column=value`, from the innermost on.
+fn folders(name: &str) -> impl Iterator<Item = (&str, &str)> {
+    name.rsplit('/').skip(1).filter_map(partition)
+}
+
+fn partition(folder: &str) -> Option<(&str, &str)> {
+    folder.split_once('=').filter(|(column, _)| !column.is_empty())
+}
+
+/// The path of an input below its table: that is the last folder which the user has named, and which is no partition.
+fn below_table<'n>(name: &'n str, named: &[String]) -> &'n str {
+    let covered = |spec: &String| {
+        let before_wildcard = spec.find(['*', '?', '[', '{']).map(|at| spec[..at].rfind('/').unwrap_or(0));
+        let literal = [Some(spec.trim_end_matches('/')), before_wildcard.map(|end| &spec[..end])];
+        let is_above =
+            |literal: &&str| name.strip_prefix(literal).is_some_and(|rest| rest.is_empty() || rest.starts_with('/'));
+        literal.into_iter().flatten().find(is_above).map(str::len)
+    };
+    let end = named.iter().filter_map(covered).max().unwrap_or(0).min(name.rfind('/').unwrap_or(0));
+    let partitions = name[..end].rsplit('/').take_while(|folder| partition(folder).is_some());
+    &name[end.saturating_sub(partitions.map(|folder| folder.len() + 1).sum())..]
+}
+
+/// The number that a value stands for, unless it would be written in another way, as 01234 would.
+fn number(column: &str, value: &str) -> Option<i64> {
+    let is_padded = || {
+        let last_word = column.rsplit('_').next().unwrap_or(column);
+        PADDED.iter().any(|word| word.eq_ignore_ascii_case(last_word))
+    };
+    let is_code = matches!(value.as_bytes(), [b'+', ..] | [b'0', _, ..] | [b'-', b'0', ..]);
+    value.parse().ok().filter(|_| !is_code || is_padded())
+}
+
+/// Decodes `%XX`, with which writers escape the names of folders.
+fn unescaped(text: &str) -> String {
+    percent_encoding::percent_decode_str(text).decode_utf8().map_or_else(|_| text.into(), Into::into)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn shown(name: &str, other: &str, named: &str) -> String {
+        let column = |(column, value, is_number): (String, Value<'_>, bool)| {
+            let mut text = Vec::new();
+            value.plain(&mut text).unwrap();
+            let quote = if is_number { "" } else { "'" };
+            format!("{column}={quote}{}{quote}", String::from_utf8(text).unwrap())
+        };
+        let columns = columns(name, &[name.into(), other.into()], &[named.into()]);
+        Vec::from_iter(columns.into_iter().map(column)).join(" ")
+    }
+
+    #[test]
+    fn codes_keep_their_zeros_and_months_are_numbers() {
+        assert_eq!(shown("t/zip=1234/f", "t/zip=01234/f", "t"), "zip='1234'");
+        assert_eq!(shown("t/phone=+49/n=0/f", "", "t"), "phone='+49' n=0");
+        assert_eq!(shown("t/year=2026/Month=01/event_day=07/f", "", "t"), "year=2026 Month=1 event_day=7");
+    }
+
+    #[test]
+    fn folders_above_the_table_add_no_columns() {
+        for (named, expected) in [
+            ("run=1/t", "a=2 b=3"),
+            ("run=1/t/a=2/", "a=2 b=3"),
+            ("run=1/t/*/*/*/f*", "a=2 b=3"),
+            ("run=1/t/a=2/more", "b=3"),
+            ("run=1/t/a=2/more/b=3/f", "b=3"),
+            ("run=1", "run=1 a=2 b=3"),
+            ("run=*/t", "run=1 a=2 b=3"),
+        ] {
+            assert_eq!(shown("run=1/t/a=2/more/b=3/f", "", named), expected, "{named}");
+        }
+    }
+}

@@ -1,0 +1,58 @@
+//! Tables whose log says which of their files count: Delta Lake, Iceberg and Hudi. Their folders also hold files with
+//! deleted and replaced rows, so reading all of them would give a wrong result.
+
+use std::collections::BTreeSet;
+use std::ffi::OsStr;
+use std::path::Path;
+
+use super::{Input, Source};
+use crate::error::Error;
+
+/// If this file or folder belongs to the log of a table: the table's folder with its last slash, and its format.
+pub fn table_of_log(name: &str) -> Option<(&str, &'static str)> {
+    let before = |log: &str| {
+        let is_whole = |at: &usize| {
+            (*at == 0 || name[..*at].ends_with('/')) && matches!(name.as_bytes().get(at + log.len()), None | Some(b'/'))
+        };
+        name.match_indices(log).map(|(at, _)| at).find(is_whole).map(|at| &name[..at])
+    };
+    let is_iceberg = name.ends_with(".metadata.json") || name.ends_with(".metadata.json.gz");
+    [("_delta_log", "Delta Lake"), (".hoodie", "Hudi"), ("metadata", "Iceberg")]
+        .into_iter()
+        .filter(|(log, _)| *log != "metadata" || is_iceberg)
+        .find_map(|(log, format)| Some((before(log)?, format)))
+}
+
+/// The message that refuses a table.
+pub fn table_refusal(folder: &str, format: &str) -> String {
+    format!(
+        "{} is a table of {format}, whose files may hold deleted and outdated rows; let a library for {format} list the \
+         current files, and name each of them as an input",
+        if folder.is_empty() { "." } else { folder.trim_end_matches('/') }
+    )
+}
+
+/// Refuses Parquet files of this machine that lie in such a table, unless `specs` name them one by one.
+///
+/// # Errors
+/// [`Error::Usage`] names the first table.
+pub fn refuse_tables(specs: &[impl AsRef<OsStr>], inputs: &[Input]) -> Result<(), Error> {
+    let is_data = |input: &&Input| input.source == Source::File && input.path.extension() == Some("parquet".as_ref());
+    let (named, mut seen) = (BTreeSet::from_iter(specs.iter().map(AsRef::as_ref)), BTreeSet::new());
+    for input in inputs.iter().filter(is_data).filter(|input| !named.contains(input.path.as_os_str())) {
+        for folder in input.path.ancestors().skip(1).take_while(|folder| seen.insert(*folder)) {
+            if let Some(format) = format_of(folder) {
+                return Err(Error::Usage(table_refusal(&folder.to_string_lossy(), format)));
+            }
+        }
+    }
+    Ok(())
+}
+
+#[expect(clippy::disallowed_methods, reason = "this is a part of listing the inputs")]
+fn format_of(folder: &Path) -> Option<&'static str> {
+    let logs = ["_delta_log", ".hoodie"].into_iter().filter(|log| folder.join(log).is_dir()).map(String::from);
+    let metadata = std::fs::read_dir(folder.join("metadata")).into_iter().flatten().flatten();
+    let mut names = logs.chain(metadata.map(|entry| format!("metadata/{}", entry.file_name().to_string_lossy())));
+    names.find_map(|name| table_of_log(&name).map(|(_, format)| format))
+}
