@@ -75,6 +75,16 @@ pub trait Observer: Sync {
     fn log(&self, task: &str, line: &str) {
         let _ = (task, line);
     }
+    /// User code has issued a warning. `data` describes it for the program that started the job, and `text` for people.
+    fn warning(&self, text: &str, data: &str) {
+        let _ = data;
+        self.note(text);
+    }
+    /// The user code of a task has failed with an exception, after `earlier` other attempts on this machine. `data`
+    /// describes the exception for the program that started the job.
+    fn exception(&self, task: &str, earlier: u32, data: &str) {
+        let _ = (task, earlier, data);
+    }
     /// Counters of a running task's user code so far, and its last status. The final counters are in the report.
     fn so_far(&self, task: &str, counters: &BTreeMap<String, i64>, status: Option<&str>) {
         let _ = (task, counters, status);

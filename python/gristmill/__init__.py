@@ -12,14 +12,25 @@ from typing import TYPE_CHECKING
 
 from gristmill._worker.context import counter, input_file, params, status
 from gristmill._worker.steps import step, until
+from gristmill._worker.warned import GristmillWarning
 
-__all__ = ["counter", "input_file", "params", "status", "step", "until"]
+__all__ = ["GristmillWarning", "counter", "input_file", "params", "status", "step", "until"]
 __all__ += ["Dataset", "JobError", "Place", "Result", "connect", "from_list", "in_process", "local"]
 __all__ += ["read_csv", "read_json", "read_parquet", "read_text", "run"]
+__all__ += ["AccessError", "ClusterError", "DataError", "InputNotFoundError", "OutputExistsError", "TaskError", "UsageError"]
 
 if TYPE_CHECKING:
     from gristmill._client.dataset import Dataset, Result
-    from gristmill._client.errors import JobError
+    from gristmill._client.errors import (
+        AccessError,
+        ClusterError,
+        DataError,
+        InputNotFoundError,
+        JobError,
+        OutputExistsError,
+        TaskError,
+        UsageError,
+    )
     from gristmill._client.places import Place, connect, in_process, local
     from gristmill._client.sources import from_list, read_csv, read_json, read_parquet, read_text, run
 else:

@@ -81,7 +81,14 @@ def store(tmp_path_factory: pytest.TempPathFactory) -> Iterator[Path]:
 
 
 # The workers' own interpreter. The environment of the tests is large, and would be packed for each job.
-CONNECT = f"gm.connect('test', python='python3.{sys.version_info[1]}')"
+PYTHON = f"python3.{sys.version_info[1]}"
+CONNECT = f"gm.connect('test', python='{PYTHON}')"
+
+
+def choose(name: str, request: pytest.FixtureRequest, **arguments: Any) -> gm.Place:
+    if name == "cluster":
+        request.getfixturevalue("store")
+    return gm.connect("test", python=PYTHON, **arguments) if name == "cluster" else getattr(gm, name)(**arguments)
 
 
 @pytest.fixture(params=["local", "in_process", "cluster"])
@@ -90,5 +97,5 @@ def place(request: pytest.FixtureRequest, monkeypatch: pytest.MonkeyPatch, tmp_p
     if request.param == "cluster":
         monkeypatch.chdir(request.getfixturevalue("store"))
     os.makedirs(f"ann/{tmp_path.name}")
-    with eval(CONNECT) if request.param == "cluster" else getattr(gm, request.param)():
+    with choose(request.param, request):
         yield f"ann/{tmp_path.name}"

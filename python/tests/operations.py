@@ -1,12 +1,49 @@
-"""The operations of test_chains.py. Workers import this module, so it needs no package."""
+"""The table of all operations, each beside plain Python. Workers import this module, so it needs no package.
+
+A transformation takes pairs and gives pairs, so that test_chains.py can chain them. Each new operation needs a row here.
+"""
 
 from __future__ import annotations
 
+import dataclasses
+import enum
+import math
+import operator
+import zlib
 from collections import Counter
-from operator import itemgetter
-from typing import Any, Callable
+from typing import Any, Callable, NamedTuple
 
 Pairs = list
+
+
+def shown(value: Any) -> str:
+    """A text that differs if values or their types do."""
+    if isinstance(value, (set, frozenset)):
+        return f"{type(value).__name__}({sorted(map(shown, value))})"
+    if isinstance(value, (list, tuple, dict)):
+        return f"{type(value).__name__}({', '.join(map(shown, value.items() if isinstance(value, dict) else value))})"
+    if dataclasses.is_dataclass(value):
+        return type(value).__name__ + shown(vars(value))
+    return repr(value)
+
+
+def weight(value: Any) -> int:
+    return value if type(value) is int else zlib.crc32(shown(value).encode())
+
+
+def weight_of(pair: tuple) -> int:
+    return weight(pair[1])
+
+
+def rank(key: Any) -> Any:
+    """The order of keys as docs/python.md has it."""
+    if isinstance(key, tuple):
+        return 4, [rank(item) for item in key]
+    if isinstance(key, frozenset):
+        return 5, sorted(map(rank, key))
+    if isinstance(key, enum.Enum) and not isinstance(key, (int, str)):
+        return 5, list(type(key)).index(key)
+    return (0,) if key is None else (2 if isinstance(key, bytes) else 3 if isinstance(key, str) else 1, key)
 
 
 def grouped(pairs: Pairs, f: Callable[[list], Any]) -> Pairs:
@@ -17,56 +54,80 @@ def grouped(pairs: Pairs, f: Callable[[list], Any]) -> Pairs:
 
 
 def joined(left: Pairs, right: Pairs, keeps_left: bool, keeps_right: bool) -> Pairs:
-    both = [(key, (a, b)) for key, a in left for other, b in right if key == other]
-    lefts = [(key, (a, None)) for key, a in left if keeps_left and key not in dict(right)]
-    rights = [(key, (None, b)) for key, b in right if keeps_right and key not in dict(left)]
-    return [(key, mixed(values)) for key, values in both + lefts + rights]
-
-
-def mixed(values: tuple) -> int:
-    return sum(factor * (77 if value is None else value) for factor, value in zip((3, 5), values))
+    lefts, rights = dict(left), dict(grouped(right, list))
+    both = [(key, (a, b)) for key, a in left for b in rights.get(key, [None] * keeps_left)]
+    return both + [(key, (None, b)) for key, b in right if keeps_right and key not in lefts]
 
 
 def swapped(pair: tuple) -> tuple:
-    return pair[1] % 4, len(repr(pair[0]))
+    return weight_of(pair) % 4, pair
 
 
 def twice(pair: tuple) -> list:
-    return [pair, (pair[1] % 3, 1)][: pair[1] % 3]
+    return [pair, (pair[0], 1)][: weight_of(pair) % 3]
 
 
-# For each operation: on a Dataset and another, on their lists, and what it does to the order.
+def alone(value: Any) -> list:
+    return [value]
+
+
+def tenths(value: Any) -> float:
+    return weight(value) % 1000 / 10
+
+
+def by_key(f: Callable[[list], Any], value: Callable[[Any], Any]) -> Callable[[Pairs, Pairs], Pairs]:
+    return lambda x, _: grouped(x, lambda values: f(list(map(value, values))))
+
+
+# What a transformation does to the order of records.
 KEEPS, LOSES, SETS = "keeps", "loses", "sets"
-OPERATIONS: dict[str, tuple[Any, Any, str]] = {
-    "map": (lambda d, _: d.map(swapped), lambda x, _: [swapped(p) for p in x], KEEPS),
-    "filter": (lambda d, _: d.filter(lambda p: p[1] % 3), lambda x, _: [p for p in x if p[1] % 3], KEEPS),
-    "flat_map": (lambda d, _: d.flat_map(twice), lambda x, _: [q for p in x for q in twice(p)], KEEPS),
-    "map_values": (lambda d, _: d.map_values(abs), lambda x, _: [(k, abs(v)) for k, v in x], KEEPS),
-    "map_batches": (lambda d, _: d.map_batches(lambda b: map(swapped, b), size=3), lambda x, _: [swapped(p) for p in x], KEEPS),
-    "cache": (lambda d, _: d.cache(), lambda x, _: x, KEEPS),
-    "sample": (lambda d, _: d.sample(1), lambda x, _: x, KEEPS),
-    "union": (lambda d, e: d.union(e), lambda x, y: x + y, KEEPS),
-    "sort_by": (lambda d, _: d.sort_by(itemgetter(1)), lambda x, _: sorted(x, key=itemgetter(1)), KEEPS),
-    "reverse": (lambda d, _: d.sort_by(lambda p: p[1] % 5, reverse=True), lambda x, _: sorted(x, key=lambda p: -(p[1] % 5)), KEEPS),
-    "by text": (lambda d, _: d.sort_by(repr, reverse=True), lambda x, _: sorted(x, key=repr, reverse=True), SETS),
-    "distinct": (lambda d, _: d.distinct(), lambda x, _: list(set(x)), LOSES),
-    "group_by_key": (
-        lambda d, _: d.group_by_key().map_values(lambda v: sum(v) + len(v)),
-        lambda x, _: grouped(x, lambda v: sum(v) + len(v)),
-        LOSES,
+
+
+class Operation(NamedTuple):
+    # Both get their input and a second one.
+    on_dataset: Callable[[Any, Any], Any]
+    on_list: Callable[[Pairs, Pairs], Any]
+    order: str = KEEPS
+    # Whether the records of its result depend on the order of its input.
+    needs_order: bool = False
+
+
+TRANSFORMATIONS = {
+    "map": Operation(lambda d, _: d.map(swapped), lambda x, _: [swapped(p) for p in x]),
+    "filter": Operation(lambda d, _: d.filter(lambda p: weight_of(p) % 3), lambda x, _: [p for p in x if weight_of(p) % 3]),
+    "flat_map": Operation(lambda d, _: d.flat_map(twice), lambda x, _: [q for p in x for q in twice(p)]),
+    "map_values": Operation(lambda d, _: d.map_values(alone), lambda x, _: [(k, [v]) for k, v in x]),
+    "map_batches": Operation(lambda d, _: d.map_batches(lambda b: map(swapped, b), size=7), lambda x, _: [swapped(p) for p in x]),
+    "cache": Operation(lambda d, _: d.cache(), lambda x, _: x),
+    "sample": Operation(lambda d, _: d.sample(1), lambda x, _: x),
+    "union": Operation(lambda d, e: d.union(e), operator.add),
+    "used twice": Operation(lambda d, _: d.map_values(alone).union(d), lambda x, _: [(k, [v]) for k, v in x] + x),
+    "sort_by": Operation(lambda d, _: d.sort_by(operator.itemgetter(0)), lambda x, _: sorted(x, key=lambda p: rank(p[0]))),
+    "reverse": Operation(
+        lambda d, _: d.sort_by(operator.itemgetter(0), reverse=True), lambda x, _: sorted(x, key=lambda p: rank(p[0]), reverse=True)
     ),
-    "reduce_by_key": (lambda d, _: d.reduce_by_key(lambda a, b: a + b), lambda x, _: grouped(x, sum), LOSES),
-    "sum_by_key": (lambda d, _: d.sum_by_key(), lambda x, _: grouped(x, sum), LOSES),
-    "min_by_key": (lambda d, _: d.min_by_key(), lambda x, _: grouped(x, min), LOSES),
-    "max_by_key": (lambda d, _: d.max_by_key(), lambda x, _: grouped(x, max), LOSES),
-    "count_by_key": (lambda d, _: d.count_by_key(), lambda x, _: grouped(x, len), LOSES),
-    "count_by_value": (
-        lambda d, _: d.count_by_value().map(lambda p: (p[0][0], p[1])),
-        lambda x, _: [(p[0], n) for p, n in Counter(x).items()],
-        LOSES,
+    "by text": Operation(lambda d, _: d.sort_by(shown), lambda x, _: sorted(x, key=shown), SETS),
+    "distinct": Operation(lambda d, _: d.distinct(), lambda x, _: list({shown(p): p for p in x}.values()), LOSES),
+    "distinct keys": Operation(lambda d, _: d.distinct(operator.itemgetter(0)), lambda x, _: grouped(x, lambda v: v[0]), LOSES, True),
+    "group_by_key": Operation(lambda d, _: d.group_by_key().map_values(list), lambda x, _: grouped(x, list), LOSES, True),
+    "reduce_by_key": Operation(lambda d, _: d.map_values(alone).reduce_by_key(operator.iadd), lambda x, _: grouped(x, list), LOSES, True),
+    "sum_by_key": Operation(lambda d, _: d.map_values(tenths).sum_by_key(), by_key(math.fsum, tenths), LOSES),
+    "sum of integers": Operation(lambda d, _: d.map_values(weight).sum_by_key(), by_key(sum, weight), LOSES),
+    "min_by_key": Operation(lambda d, _: d.map_values(weight).min_by_key(), by_key(min, weight), LOSES),
+    "max_by_key": Operation(lambda d, _: d.map_values(shown).max_by_key(), by_key(max, shown), LOSES),
+    "count_by_key": Operation(lambda d, _: d.count_by_key(), lambda x, _: grouped(x, len), LOSES),
+    "count_by_value": Operation(
+        lambda d, _: d.map(operator.itemgetter(0)).count_by_value(), lambda x, _: list(Counter(k for k, _ in x).items()), LOSES
     ),
-    "join": (lambda d, e: d.join(e).map_values(mixed), lambda x, y: joined(x, y, False, False), LOSES),
-    "left_join": (lambda d, e: d.left_join(e).map_values(mixed), lambda x, y: joined(x, y, True, False), LOSES),
-    "right_join": (lambda d, e: d.right_join(e).map_values(mixed), lambda x, y: joined(x, y, False, True), LOSES),
-    "full_join": (lambda d, e: d.full_join(e).map_values(mixed), lambda x, y: joined(x, y, True, True), LOSES),
+    "join": Operation(lambda d, e: d.join(e), lambda x, y: joined(x, y, False, False), LOSES),
+    "left_join": Operation(lambda d, e: d.left_join(e), lambda x, y: joined(x, y, True, False), LOSES),
+    "right_join": Operation(lambda d, e: d.right_join(e), lambda x, y: joined(x, y, False, True), LOSES),
+    "full_join": Operation(lambda d, e: d.full_join(e), lambda x, y: joined(x, y, True, True), LOSES),
+}
+# Each transformation ends in `collect`. These are the other actions, and they give lists too.
+ACTIONS = {
+    "take": Operation(lambda d, _: d.take(50), lambda x, _: x[:50]),
+    "count": Operation(lambda d, _: [d.count()], lambda x, _: [len(x)]),
+    "reduce": Operation(lambda d, _: d.map(alone).reduce(operator.iadd), lambda x, _: x),
+    "top": Operation(lambda d, _: d.top(5, lambda p: weight_of(p) % 9), lambda x, _: sorted(x, key=lambda p: -(weight_of(p) % 9))[:5]),
 }

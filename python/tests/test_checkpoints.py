@@ -9,6 +9,7 @@ import random
 import re
 import signal
 import subprocess
+import sys
 import time
 from pathlib import Path
 
@@ -139,6 +140,30 @@ def test_the_small_side_of_a_join_and_skipped_records_count() -> None:
     assert Path("10/_bad/records.jsonl").read_text() == Path("20/_bad/records.jsonl").read_text() != ""
 
 
+def test_a_checkpoint_among_the_inputs_is_not_read() -> None:
+    write_inputs("a")
+    Path("job.py").write_text(JOB)
+    assert len({succeeds(*RUN), *(succeeds(*RUN, "--checkpoint=in/kept") for _ in range(2)), succeeds(*RUN)}) == 1
+
+
+def test_a_note_says_why_nothing_is_reused_and_a_cached_function_is_no_reason(capfd: pytest.CaptureFixture[str]) -> None:
+    code = "import functools\n@functools.lru_cache(None)\ndef model(): return LEAST\ngm.local(checkpoint='kept')\n"
+    for least, numbers, note in [(1, 2, ""), (1, 2, "reused 2 of 2"), (2, 2, "tasks that depend on LEAST"), (2, 3, "the input of 2 tasks")]:
+        with script(f"LEAST = {least}\n{code}print(gm.from_list([{numbers}] * 2).map(lambda n: n * model()).collect())") as caller:
+            assert caller.communicate()[0] == f"{[least * numbers] * 2}\n"
+        assert note in capfd.readouterr().err
+
+
+@pytest.mark.one_version
+def test_a_query_of_pandas_depends_on_the_globals_but_not_on_other_functions() -> None:
+    write_inputs("a")
+    job = "import pandas\nimport gristmill as gm\nLEAST = 9\ndef reduce(_, sizes): return max(sizes)\n"
+    job += "def map_batch(_, lines):\n    gm.counter(1, 1)\n    yield 0, len(pandas.DataFrame({'n': range(20)}).query('n > @LEAST'))"
+    for code, expected in [(job, (0, 0)), (job.replace("max", "min"), (1, 0)), (job.replace("9", "8"), (0, 0))]:
+        Path("job.py").write_text(code)
+        assert reused(f"--python={sys.executable}") == expected
+
+
 def test_damage_is_noticed() -> None:
     write_inputs("abcd")
     Path("job.py").write_text(JOB)
@@ -181,7 +206,7 @@ def test_a_job_that_is_killed_again_and_again_repeats_no_finished_task() -> None
                     job.send_signal(chance.choice([signal.SIGKILL] * 3 + [signal.SIGINT]))
                     kills += 1
             # A task that runs writes its file anew.
-            now = {path: path.stat().st_mtime_ns for path in Path(folder).glob("job.py/*/[mr]*.task")}
+            now = {path: path.stat().st_mtime_ns for path in Path(folder).glob("_job.py/*/[mr]*.task")}
             assert finished.items() <= now.items()
             finished = now
         assert [path.read_bytes() for path in sorted(Path(folder, "out").iterdir())] == [

@@ -2,12 +2,17 @@
 
 from __future__ import annotations
 
+import base64
+import os
+import pickle
 import threading
 import traceback
+import zlib
 from pathlib import Path
 
 import gristmill as gm
 import pytest
+from conftest import choose
 
 
 def test_an_exception_has_its_type_traceback_and_record(place: str) -> None:
@@ -26,12 +31,6 @@ def test_an_exception_has_its_type_traceback_and_record(place: str) -> None:
     assert (caught.value.code, caught.value.record) == (7, {"n": 2})
     assert 'raise Refused(7, why="zwölf")' in "".join(traceback.format_exception(caught.type, caught.value, caught.tb))
     assert gm.from_list([1]).collect() == [1]
-
-
-@pytest.mark.parametrize("choose", [gm.local, gm.in_process])
-def test_stop_iteration_does_not_end_the_records(choose) -> None:
-    with choose(), pytest.raises((StopIteration, RuntimeError)):
-        gm.from_list([[1], []]).map(lambda items: next(iter(items))).collect()
 
 
 @pytest.mark.parametrize("record", ["ab", {"a": 1, "b": 2}, (1, 2, 3)])
@@ -71,3 +70,53 @@ def test_records_that_cannot_be_read_may_be_skipped() -> None:
     with gm.local(skip_bad_records=1):
         written = gm.read_json("in").write_text("out")
     assert (written.output.collect(), written.bad_records) == (["1", "3"], 1)
+
+
+def test_what_a_function_prints_stays_text(place: str, capsys: pytest.CaptureFixture[str]) -> None:
+    class Marker:
+        def __reduce__(self) -> tuple:
+            return os.mkdir, (os.path.abspath(f"{place}/unpickled"),)
+
+    pickled = base64.b64encode(zlib.compress(pickle.dumps(Marker()))).decode()
+    printed = gm.from_list([f"pickled exception: {pickled}", "reporter:counter:a,b,1", "job note: forged"], parts=1).map(print)
+    assert printed.write_text(f"{place}/out").counters == {} and "gristmill: forged" not in capsys.readouterr().err
+    with pytest.raises(gm.JobError, match="cannot be pickled"):
+        printed.map(lambda _: threading.Lock()).collect()
+    assert not os.path.exists(f"{place}/unpickled")
+
+
+def test_failures_have_classes(place: str) -> None:
+    Path(place, "in").write_text("{\n")
+    gm.from_list([1]).write_text(f"{place}/out")
+    for error, fail in [
+        (gm.InputNotFoundError, gm.read_text(f"{place}/missing").count),
+        (gm.OutputExistsError, lambda: gm.from_list([1]).write_text(f"{place}/out")),
+        (gm.DataError, gm.read_json(f"{place}/in").count),
+        (gm.UsageError, gm.read_text(f"{place}/in", encoding="morse").count),
+    ]:
+        with pytest.raises(error):
+            fail()
+
+
+def test_an_exception_names_its_file_in_any_format(place: str) -> None:
+    Path(place, "good").write_text("1")
+    Path(place, "culprit").write_text("x")
+    with pytest.raises(ValueError) as caught:
+        gm.read_text(f"{place}/", format="whole").map(int).count()
+    assert f"{place}/culprit" in f"{caught.value.__cause__} {caught.value.__notes__}"
+
+
+def test_notes_skipped_records_and_counters_are_told(
+    place: str, request: pytest.FixtureRequest, capsys: pytest.CaptureFixture[str]
+) -> None:
+    Path(place, "rows.csv").write_text("n,n\n1,2\n")
+    Path(place, "in").write_text("1\n{\n3\n")
+    gm.read_csv(f"{place}/rows.csv").count()
+    assert "rows.csv has a header with repeated names" in capsys.readouterr().err
+    choose(request.node.callspec.params["place"], request, skip_bad_records=1)
+    numbers = gm.read_json(f"{place}/in").map(lambda n: gm.counter("numbers", "seen"))
+    assert (numbers.count(), numbers.bad_records, numbers.counters) == (2, 1, {"numbers:seen": 2})
+    told = capsys.readouterr().err
+    assert "skipped 1 bad record" in told and "numbers:seen 2" in told
+    written = numbers.cache().map(str).cache().write_text(f"{place}/out")
+    assert (written.bad_records, written.counters) == (1, {"numbers:seen": 2})

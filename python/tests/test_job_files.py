@@ -3,12 +3,13 @@
 from __future__ import annotations
 
 import os
+import subprocess
 import sys
 from pathlib import Path
 
 import gristmill as gm
 import pytest
-from conftest import command, succeeds
+from conftest import command, script, succeeds
 
 JOB = """\
 import os
@@ -80,3 +81,33 @@ def test_a_cluster_refuses_flags_of_one_machine(flag: str, store: Path) -> None:
     Path("job.py").write_text("def map(_, line): pass")
     assert "does not apply to a cluster" in command("submit", "python", "job.py", "ann/in", "-o", "ann/out", "--context=test", flag).stderr
     assert "only with run" in command("app", "push", "pushed", "job.py", "--context=test", "--", "python", "job.py", flag).stderr
+
+
+def run(code: str, *flags: str) -> subprocess.CompletedProcess[str]:
+    Path("job.py").write_text(code)
+    Path("in").write_text("a\n")
+    return command("run", "python", "job.py", "in", f"--python={sys.executable}", "--attempts=1", *flags)
+
+
+def test_annotations_mean_what_they_mean_to_python() -> None:
+    assert run("class Row:\n    n: int\ndef map(_, line): yield line, Row.__annotations__['n'] is int").stdout == "a\tTrue\n"
+    # Python rejects this before 3.14. It has run with earlier releases.
+    done = run("def map(_, line) -> Unknown: yield line, 1", "--checkpoint=kept")
+    assert done.stdout == "a\t1\n" and ("__future__" in done.stderr) == (sys.version_info < (3, 14))
+
+
+@pytest.mark.skipif(sys.version_info < (3, 14), reason="annotations are lazy from Python 3.14 on")
+def test_a_function_of_a_script_may_have_lazy_annotations() -> None:
+    with script("def f(n: Unknown): return n\nprint(gm.from_list([1]).map(f).collect())") as caller:
+        assert caller.stdout.read() == "[1]\n"
+
+
+@pytest.mark.parametrize("method, flags", [(None, []), ("spawn", ["--sandbox=off"])])
+def test_a_function_may_have_a_pool(method: str | None, flags: list[str]) -> None:
+    code = f"import multiprocessing\ndef map(_, line):\n    with multiprocessing.get_context({method!r}).Pool(1) as pool:\n"
+    assert run(code + "        yield line, pool.apply_async(abs, (-1,)).get(60)", *flags).stdout == "a\t1\n"
+
+
+def test_an_enum_that_is_a_number_is_written_as_that_number() -> None:
+    code = "import enum\nclass Level(int, enum.Enum):\n    LOW = 1\ndef map(_, line): yield Level.LOW, 1\n"
+    assert run(code + "def reduce(level, _): return level.name").stdout == "1\tLOW\n"

@@ -2,10 +2,13 @@
 
 from __future__ import annotations
 
+import asyncio
 import importlib
 import json
 import os
+import shutil
 import signal
+import threading
 import time
 from pathlib import Path
 
@@ -94,3 +97,77 @@ def test_a_killed_caller_leaves_nothing_on_a_cluster(store: Path) -> None:
         assert list(folder.rglob("part-*")) and not abandoned.exists()
         caller.kill()
     wait_until(lambda: "cancelled" in states() and not list(folder.rglob("part-*")))
+
+
+def test_no_file_that_others_can_open_and_no_store_has_the_environment(store: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+    def holders(folder: Path, mode: int) -> list[Path]:
+        paths = [path for path in folder.iterdir() if path.stat().st_mode & mode]
+        files = [path for path in paths if path.is_file() and b"only-a-sample" in path.read_bytes()]
+        return files + [found for path in paths if path.is_dir() for found in holders(path, mode)]
+
+    os.mkdir("tmp")
+    monkeypatch.setenv("TMPDIR", os.path.abspath("tmp"))
+    monkeypatch.setenv("SAMPLE_TOKEN", "only-a-sample")
+    count = "gm.from_list([1]).map(lambda _: environ.get('HOME')).count()"
+    with script(f"import time\nfrom os import environ\n{count}\n{CONNECT}\nprint({count}, flush=True)\ntime.sleep(600)") as caller:
+        assert caller.stdout.readline() == "1\n"
+        assert holders(Path("tmp"), 0o005) == holders(store, 0o777) == []
+
+
+def test_a_mishap_spoils_no_later_action() -> None:
+    cached, pid = gm.from_list([1, 2]), gm.from_list([0]).map(lambda _: os.getpid())
+    with pytest.raises(gm.UsageError, match="not UTF-8"):
+        gm.read_text(os.fsdecode(b"caf\xe9")).count()
+    os.mkdir(b"caf\xe9")
+    os.chdir(b"caf\xe9")
+    with gm.local(threads=1):
+        [idle] = pid.collect()
+        os.kill(idle, signal.SIGKILL)
+        wait_until(lambda: not os.path.exists(f"/proc/{idle}"))
+        assert cached.collect() == [1, 2]
+        [one] = pid.collect()
+    # The limit of an interpreter's memory depends on the threads.
+    with gm.local(threads=2):
+        assert pid.collect() != [one]
+    shutil.rmtree(gm._client.session.shared().folder)
+    assert gm.from_list([3]).collect() == [3]
+
+
+def test_a_cache_that_has_lost_a_part_is_refused(place: str, store: Path) -> None:
+    cached = gm.from_list(range(8), parts=4).map(str).cache()
+    assert cached.count() == 8
+    for cluster, folder in cached._flow.source.folders.items():
+        os.unlink(os.path.join(store if cluster else "", folder, "part-00000"))
+    with pytest.raises(gm.InputNotFoundError, match="are gone"):
+        cached.count()
+
+
+def test_a_child_runs_jobs_although_it_was_forked_during_one() -> None:
+    slow = "gm.from_list([1]).map(lambda _: open('pid', 'w').write('1') and time.sleep(2)).count"
+    fork = "child = multiprocessing.get_context('fork').Process(target=gm.from_list([1]).count)"
+    wait = "while not os.path.exists('pid'): time.sleep(0.01)\nchild.start()\nchild.join(100)\nprint(child.exitcode)\nchild.kill()"
+    with script(f"import multiprocessing, os, threading, time\n{fork}\nthreading.Thread(target={slow}).start()\n{wait}") as caller:
+        assert caller.stdout.readline() == "0\n"
+
+
+def test_with_chooses_a_place_for_its_own_thread_or_task() -> None:
+    def is_here() -> bool:
+        return gm.from_list([0]).map(lambda _: os.getpid()).collect() == [os.getpid()]
+
+    async def within() -> bool:
+        with gm.in_process():
+            await asyncio.sleep(0)
+            return is_here()
+
+    async def beside() -> bool:
+        return is_here()
+
+    async def both() -> list[bool]:
+        return list(await asyncio.gather(within(), beside()))
+
+    found: list[bool] = []
+    with gm.in_process():
+        thread = threading.Thread(target=lambda: found.append(is_here()))
+        thread.start()
+        thread.join()
+    assert found == [False] and asyncio.run(both()) == [True, False]

@@ -207,14 +207,19 @@ pub(crate) struct Files {
 
 impl Files {
     /// Copies the shipped files into a new folder below `parent`, and makes them executable there.
-    pub(crate) fn new(parent: &Path, shipped: &[Shipped], room: &mut Room<'_>) -> Result<Self, Error> {
+    pub(crate) fn new(
+        parent: &Path,
+        shipped: &[Shipped],
+        room: &mut Room<'_>,
+        is_sandboxed: bool,
+    ) -> Result<Self, Error> {
         let failed = |source| Error::Write { action: "create a folder in", path: parent.into(), source };
         // The scratch folder of a worker may not exist yet.
         fs::create_dir_all(parent).map_err(failed)?;
         let folder = TempFolder::new(parent, "files").map_err(failed)?;
-        if rustix::process::geteuid().is_root() {
-            // If this program is root, user code runs as another user. That user may traverse this folder, but not list
-            // it.
+        if is_sandboxed && rustix::process::geteuid().is_root() {
+            // If this program is root, sandboxed code runs as another user. That user may traverse this folder, but not
+            // list it.
             let passes = fs::set_permissions(folder.path(), fs::Permissions::from_mode(0o711));
             passes.map_err(failed)?;
         }

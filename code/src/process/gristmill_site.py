@@ -2,7 +2,8 @@
 
 - A crash prints the stack of Python calls.
 - A missing module prints the folders of `sys.path` that cannot be read. Python skips them in silence.
-- `multiprocessing` gets its locks without /dev/shm, which all processes of the machine share.
+- `multiprocessing` gets its locks without /dev/shm, which all processes of the machine share. It forks by default, as it did
+  before Python 3.14: other processes cannot share these locks.
 """
 
 from __future__ import annotations
@@ -15,13 +16,13 @@ TYPE_CHECKING = False
 if TYPE_CHECKING:
     from typing import Any
 
-# The module that creates all locks of `multiprocessing`.
-LOCKS = "multiprocessing.synchronize"
+# The modules of `multiprocessing` that create all locks, and that choose how processes start.
+LOCKS, CONTEXT = "multiprocessing.synchronize", "multiprocessing.context"
 
 
 def install() -> None:
     faulthandler.enable(2, all_threads=False)
-    sys.meta_path.insert(0, LocksFinder())
+    sys.meta_path.insert(0, MultiprocessingFinder())
     usual = sys.excepthook
 
     def excepthook(kind: type[BaseException], error: BaseException, traceback: Any) -> None:
@@ -45,14 +46,14 @@ def denied_folders(error: BaseException) -> list[str]:
     return lines
 
 
-class LocksFinder:
-    """Replaces the semaphores of `LOCKS` when it is imported, if named ones are denied.
+class MultiprocessingFinder:
+    """Adapts `LOCKS` and `CONTEXT` when they are imported. Semaphores are replaced only if named ones are denied.
 
     `_multiprocessing` itself stays as it is: joblib tries it, and works without processes if it fails.
     """
 
     def find_spec(self, name: str, path: Any, target: Any = None) -> Any:
-        if name != LOCKS:
+        if name not in (LOCKS, CONTEXT):
             return None
         from importlib.machinery import PathFinder
 
@@ -62,10 +63,14 @@ class LocksFinder:
 
             def exec_module(module: Any) -> None:
                 execute(module)
-                replace_semaphores(module)
+                (replace_semaphores if name == LOCKS else prefer_fork)(module)
 
             spec.loader.exec_module = exec_module
         return spec
+
+
+def prefer_fork(module: Any) -> None:
+    module._default_context._default_context = module._concrete_contexts["fork"]
 
 
 def replace_semaphores(module: Any) -> None:

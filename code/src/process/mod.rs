@@ -36,7 +36,7 @@ use std::time::Duration;
 use gristmill_engine::error::Error;
 use gristmill_engine::job::Context;
 
-use crate::sandbox::flags::SandboxFlags;
+use crate::sandbox::flags::{SandboxFlags, SandboxMode};
 use crate::sandbox::{Limits, Sandbox};
 use archive::Room;
 use folder::{Files, Shipped};
@@ -58,8 +58,8 @@ pub(crate) struct Command {
     pub(crate) shipped: PathBuf,
     /// Resource limits of the process.
     pub(crate) limits: Limits,
-    /// Prefix of lines on standard error that report a counter or a status.
-    pub(crate) prefix: String,
+    /// Prefix of lines on standard error that report a counter or a status; `None` if no line does.
+    pub(crate) prefix: Option<String>,
     /// Longest time without input, output or messages before the process is killed; `None` for no limit.
     pub(crate) patience: Option<Duration>,
     /// Whether an exit code other than zero is a failure.
@@ -97,7 +97,7 @@ impl Place {
         }
         let limits = sandbox.limits(context.exec.threads());
         let mut room = Room::new(limits.scratch, context.stop);
-        let files = Files::new(parent, shipped, &mut room)?;
+        let files = Files::new(parent, shipped, &mut room, sandbox.sandbox != SandboxMode::Off)?;
         let python_path = python_path::install(&files.shipped())?;
         Ok((Self { files, limits, python_path }, room))
     }
@@ -118,7 +118,7 @@ impl Place {
             words,
             environment: self.completed(environment),
             folder: folder.into(),
-            prefix: "reporter:".into(),
+            prefix: Some("reporter:".into()),
             patience: None,
             codes_count: true,
             forks: false,

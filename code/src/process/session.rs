@@ -72,7 +72,7 @@ impl Process {
             output: None,
             error: None,
             unread: 0,
-            stderr: StderrLog::new(&command.prefix),
+            stderr: StderrLog::new(command.prefix.clone()),
             shown: Vec::new(),
             active: Instant::now(),
             left: None,
@@ -90,7 +90,7 @@ impl Process {
     /// Fails if the pipes cannot be created, or the supervisor is gone.
     pub(crate) fn restart(&mut self, change: impl FnOnce(&mut Command)) -> io::Result<()> {
         change(&mut self.command);
-        self.stderr = StderrLog::new(&self.command.prefix);
+        self.stderr = StderrLog::new(self.command.prefix.clone());
         self.start()
     }
 
@@ -368,6 +368,11 @@ impl Process {
     /// Counters that the code reported on standard error since the attempt began.
     pub(crate) fn counters(&mut self) -> Counters {
         std::mem::take(&mut self.stderr.counters)
+    }
+
+    /// Sets the status, which the code has reported in another way than on standard error.
+    pub(crate) fn set_status(&mut self, status: &str) {
+        self.stderr.status = Some(status.into());
     }
 
     /// A failure that the code itself reported. `words` are added to its last lines.

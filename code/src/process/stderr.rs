@@ -15,7 +15,7 @@ const SHOWN: u64 = 1000;
 
 /// Standard error of an attempt so far: counters, status and the last lines.
 pub(crate) struct StderrLog {
-    prefix: String,
+    prefix: Option<String>,
     /// The last line so far, if its end has not arrived yet.
     line: Vec<u8>,
     pub(crate) counters: Counters,
@@ -26,20 +26,13 @@ pub(crate) struct StderrLog {
 }
 
 impl StderrLog {
-    pub(crate) fn new(prefix: &str) -> Self {
-        Self {
-            prefix: prefix.into(),
-            line: Vec::new(),
-            counters: Counters::new(),
-            status: None,
-            words: VecDeque::new(),
-            shown: 0,
-        }
+    pub(crate) fn new(prefix: Option<String>) -> Self {
+        Self { prefix, line: Vec::new(), counters: Counters::new(), status: None, words: VecDeque::new(), shown: 0 }
     }
 
     /// Forgets everything, for another attempt.
     pub(crate) fn forget(&mut self) {
-        *self = Self::new(&std::mem::take(&mut self.prefix));
+        *self = Self::new(self.prefix.take());
     }
 
     /// Parses bytes of standard error. Calls `show` with each line that is to be shown.
@@ -63,20 +56,20 @@ impl StderrLog {
             return;
         }
         let line = String::from_utf8_lossy(&std::mem::take(&mut self.line)).into_owned();
-        match line.strip_prefix(&self.prefix) {
-            Some(told) if self.parse_report(told) => {}
+        match self.prefix.as_ref().and_then(|prefix| line.strip_prefix(prefix)) {
+            Some(told) if self.parse_report(told, line.len() >= LONGEST) => {}
             _ => self.word(line, show),
         }
     }
 
     /// Parses a counter or a status; `false` if the line is neither.
-    fn parse_report(&mut self, told: &str) -> bool {
+    fn parse_report(&mut self, told: &str, is_cut: bool) -> bool {
         if let Some(status) = told.strip_prefix("status:") {
             self.status = Some(status.to_string());
             return true;
         }
         let Some(counter) = told.strip_prefix("counter:") else { return false };
-        if self.prefix.len() + told.len() >= LONGEST {
+        if is_cut {
             // The line was cut, and the amount with it. So long a name fails the job.
             counters::add(&mut self.counters, counter.into(), 0);
             return true;
@@ -107,7 +100,7 @@ mod tests {
     use super::*;
 
     fn parse_all(pieces: &[&[u8]]) -> (StderrLog, Vec<String>) {
-        let (mut said, mut shown) = (StderrLog::new("reporter:"), Vec::new());
+        let (mut said, mut shown) = (StderrLog::new(Some("reporter:".into())), Vec::new());
         pieces.iter().for_each(|piece| said.parse(piece, &mut |line| shown.push(line.to_string())));
         said.end(&mut |line| shown.push(line.to_string()));
         (said, shown)

@@ -147,7 +147,7 @@ impl Feeder {
             "parsed": parsed, "rows": rows, "skip": attempt.skip_bad_records,
             "name": name, "parts": attempt.reduces, "map_only": attempt.reduces == 0,
             "stage": attempt.stage.to_string(), "task": attempt.task, "attempt": attempt.id, "pass": pass,
-            "pairs": pairs, "plan": plan, "room": room,
+            "pairs": pairs, "plan": plan, "room": room, "reads_file": attempt.stage == Stage::Map && !reads_pairs,
         });
         let mut feeder = Self { kind, batch: Vec::new(), frames: Vec::new(), given: VecDeque::new() };
         frame(b'T', &[task.to_string().as_bytes()], &mut feeder.frames);

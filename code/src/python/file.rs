@@ -18,10 +18,14 @@ use crate::check::{Kind, Trial};
 use crate::process::session::Process;
 use crate::process::{Command, Place, python_path};
 
+/// Processes that `multiprocessing` spawns import this file again, under another name.
+const HARNESS: &str =
+    "import sys\nfrom gristmill._worker.main import main\nif __name__ == '__main__': main(sys.argv[1])\n";
+
 macro_rules! package {
     ($($name:literal)*) => {
         &[
-            ("harness.py", "import sys\n\nfrom gristmill._worker.main import main\n\nmain(sys.argv[1])\n"),
+            ("harness.py", HARNESS),
             python_path::SITE,
             $((concat!("gristmill/", $name, ".py"), include_str!(concat!("../../../python/gristmill/", $name, ".py")))),*
         ]
@@ -31,13 +35,15 @@ macro_rules! package {
 /// The program that interpreters run, and the Python package.
 const PROGRAMS: Programs = package!(
     "__init__"
-    "_client/__init__" "_client/attached" "_client/cluster" "_client/dataset" "_client/errors" "_client/graph"
-    "_client/places" "_client/planner" "_client/progress" "_client/session" "_client/shipping" "_client/sources"
-    "_client/stored"
-    "_worker/__init__" "_worker/check" "_worker/classes" "_worker/context" "_worker/errors" "_worker/fingerprints"
-    "_worker/frames" "_worker/hidden" "_worker/job" "_worker/keys" "_worker/large_group" "_worker/main" "_worker/modules"
-    "_worker/operators" "_worker/output" "_worker/plan" "_worker/raised" "_worker/serve" "_worker/shuffle" "_worker/steps"
-    "_worker/task" "_worker/types" "_worker/values"
+    "_client/__init__" "_client/actions" "_client/attached" "_client/captures" "_client/cluster" "_client/dataset"
+    "_client/errors" "_client/graph" "_client/paths" "_client/places" "_client/planner" "_client/progress"
+    "_client/session" "_client/shipping" "_client/sources" "_client/stored"
+    "_worker/__init__" "_worker/check" "_worker/classes" "_worker/context" "_worker/errors" "_worker/file_fingerprints"
+    "_worker/fingerprints" "_worker/frames" "_worker/generators" "_worker/hidden" "_worker/job" "_worker/keys"
+    "_worker/large_group" "_worker/main" "_worker/modules" "_worker/operators" "_worker/ordering" "_worker/output"
+    "_worker/plan" "_worker/raised" "_worker/serve" "_worker/settings" "_worker/shuffle" "_worker/sources"
+    "_worker/steps" "_worker/tables" "_worker/task" "_worker/types" "_worker/values" "_worker/variables"
+    "_worker/warned"
 );
 
 /// The interpreters of `--resident`.
@@ -79,11 +85,13 @@ impl File {
         let installation = Installation::new(&flags.script, PROGRAMS, files)?;
         // Plan files are numbered, so a checkpoint under their name would not be found again.
         let name = if flags.plan.is_some() { "dataset" } else { &installation.name };
-        let checkpoint = flags.checkpoint.as_ref().map(|folder| Checkpoint::new(folder.join(name)));
+        // Jobs skip a folder whose name begins with '_' and has no '=', so a checkpoint may lie among their inputs.
+        let hidden = format!("_{}", name.replace('=', "-"));
+        let checkpoint = flags.checkpoint.as_ref().map(|folder| Checkpoint::new(folder.join(hidden)));
         let resident = || Arc::new(Interpreters { pool: Pool::resident(), loaded: OnceLock::new() });
         let interpreters =
             if flags.resident { lock(&RESIDENT).get_or_insert_with(resident).clone() } else { Arc::default() };
-        let planned = flags.plan.clone().map(|plan| Defined::of_plan(plan.graph, plan.fingerprints));
+        let planned = flags.plan.clone().map(Defined::of_plan);
         Ok(Self { installation, flags, notes: Notes::default(), checkpoint, interpreters, trial, planned })
     }
 
@@ -105,7 +113,9 @@ impl File {
         environment.extend(set.map(|(name, _)| (format!("GRISTMILL_{name}").into(), "1".into())));
         let command =
             loaded.launcher.command(&[], |words| place.command(&self.flags.sandbox, words, environment, folder));
-        Command { patience: (self.flags.timeout > 0).then(|| Duration::from_secs(self.flags.timeout)), ..command }
+        let patience = (self.flags.timeout > 0).then(|| Duration::from_secs(self.flags.timeout));
+        // A job file may report counters as scripts do. What a Dataset's function prints is only text.
+        Command { patience, prefix: command.prefix.filter(|_| self.flags.plan.is_none()), ..command }
     }
 
     /// Starts an interpreter.

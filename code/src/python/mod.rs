@@ -206,7 +206,9 @@ impl Functions {
 impl Runner for Functions {
     fn prepare(&self, folder: &Path, context: &Context<'_>) -> Result<(), Error> {
         let name = &self.file.installation.name;
-        match (&self.file.load(folder, context)?.graph, &self.pass) {
+        let defined = self.file.load(folder, context)?;
+        self.file.checkpoint.iter().for_each(|checkpoint| checkpoint.compare(&defined.dependencies, context.observer));
+        match (&defined.graph, &self.pass) {
             (Some(_), None) => Err(Error::Usage(format!(
                 "{name} has steps that were not found when it was submitted or pushed; write them as steps = \
                  [step(…), …] in that file itself, and use `submit` or `app push`"
@@ -251,6 +253,10 @@ impl Runner for Functions {
 
     fn parses(&self) -> bool {
         true
+    }
+
+    fn reads_partitions(&self) -> bool {
+        !self.read().is_some_and(|read| read.is_output)
     }
 
     fn divides_streams(&self) -> bool {

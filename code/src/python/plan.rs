@@ -17,10 +17,11 @@ pub(super) struct Plan {
     sorts: BTreeMap<usize, bool>,
     /// The argument of `take`: maps may stop after this many records.
     take: Option<u64>,
-    /// Whether the Dataset has a `sample`, whose generator is seeded with the task's number.
+    /// Whether the Dataset has generators of random numbers that are seeded with the task's number, as that of `sample` is.
     pub(super) samples: bool,
     /// See [`Defined::fingerprints`](super::session::Defined::fingerprints).
     pub(super) fingerprints: BTreeMap<String, String>,
+    pub(super) dependencies: BTreeMap<String, String>,
 }
 
 #[derive(Clone, Debug, Default, Deserialize)]
@@ -30,6 +31,8 @@ pub(super) struct Read {
     pub(super) is_stored: bool,
     /// Whether the input's first function takes batches of Arrow.
     pub(super) arrow: bool,
+    /// Whether the input is the output of a job, whose folders add no columns.
+    pub(super) is_output: bool,
     columns: Vec<String>,
     encoding: Option<String>,
 }

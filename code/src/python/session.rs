@@ -19,6 +19,7 @@ use super::feeder::{Feeder, first};
 use super::fold::{Emit, Fold};
 use super::marshal::Reader;
 use super::pairs::{self, Packer, TOO_LARGE};
+use super::plan::Plan;
 use super::rows;
 use crate::check::Function;
 use crate::process::folder::Folder;
@@ -52,6 +53,11 @@ impl Interpreter {
     /// The supervised process; `None` for an attached interpreter.
     fn process(&mut self) -> Option<&mut Process> {
         if let Channel::Supervised(process) = &mut self.channel { Some(process) } else { None }
+    }
+
+    /// Whether it has ended, as an idle interpreter does if the system kills it for its memory.
+    fn has_ended(&mut self) -> bool {
+        self.process().is_some_and(|process| process.has_ended() != Ok(false))
     }
 
     /// Passes the lines that it has printed to an observer.
@@ -130,13 +136,15 @@ pub(super) struct Defined {
     pub(super) arrow: bool,
     /// For a checkpoint, the digests of its functions: `STEP/SOURCE` for the map of a source, and `STEP/reduce`.
     pub(super) fingerprints: BTreeMap<String, String>,
+    /// For a checkpoint, a digest of each thing that the functions depend on, by its name for the user.
+    pub(super) dependencies: BTreeMap<String, String>,
     /// For a check, its functions.
     pub(super) functions: Vec<Function>,
 }
 
 impl Defined {
-    pub(super) fn of_plan(graph: Graph, fingerprints: BTreeMap<String, String>) -> Self {
-        Self { graph: Some(graph), fingerprints, ..Self::default() }
+    pub(super) fn of_plan(Plan { graph, fingerprints, dependencies, .. }: Plan) -> Self {
+        Self { graph: Some(graph), fingerprints, dependencies, ..Self::default() }
     }
 }
 
@@ -169,24 +177,34 @@ impl Notes {
             observer.note(note);
         }
     }
+
+    /// Like [`Notes::add`] for a warning: a line of text, and after it the data.
+    fn add_warning(&self, warning: &str, observer: &dyn Observer) {
+        if let Some((text, data)) = warning.split_once('\n')
+            && lock(&self.0).insert(warning.into())
+        {
+            observer.warning(text, data);
+        }
+    }
 }
 
 /// A failure that the code reported.
-#[derive(Deserialize)]
+#[derive(Default, Deserialize)]
 struct ReportedFailure {
     what: String,
     /// The lines of the traceback.
     words: Vec<String>,
     /// Bytes of input that were processed before.
     done: u64,
+    /// The exception for the Python program that has started the job.
+    exception: Option<String>,
 }
 
 impl ReportedFailure {
     fn of(payload: &[u8]) -> Self {
         serde_json::from_slice(payload).unwrap_or_else(|e| Self {
             what: format!("it failed, and its error message is invalid: {e}"),
-            words: Vec::new(),
-            done: 0,
+            ..Self::default()
         })
     }
 }
@@ -215,9 +233,13 @@ impl Pool {
     }
 
     pub(super) fn take(&self) -> Option<Interpreter> {
-        let interpreter = lock(&self.waiting).pop()?;
-        IDLE.fetch_sub((!self.is_resident).into(), Ordering::Relaxed);
-        Some(interpreter)
+        loop {
+            let mut interpreter = lock(&self.waiting).pop()?;
+            IDLE.fetch_sub((!self.is_resident).into(), Ordering::Relaxed);
+            if !self.is_resident || !interpreter.has_ended() {
+                return Some(interpreter);
+            }
+        }
     }
 
     pub(super) fn put(&self, interpreter: Interpreter) {
@@ -230,7 +252,7 @@ impl Pool {
 
 impl Drop for Pool {
     fn drop(&mut self) {
-        IDLE.fetch_sub(lock(&self.waiting).len(), Ordering::Relaxed);
+        IDLE.fetch_sub(if self.is_resident { 0 } else { lock(&self.waiting).len() }, Ordering::Relaxed);
     }
 }
 
@@ -245,6 +267,8 @@ pub(super) struct Task<'t> {
     /// Number of bytes of the feeder's frames that were sent.
     sent: usize,
     name: String,
+    /// Number of earlier attempts on this machine.
+    earlier: u32,
     observer: &'t dyn Observer,
     /// Whether a traceback is logged too: the error of a cluster's task keeps only its last line.
     logs_traceback: bool,
@@ -288,6 +312,7 @@ impl<'t> Task<'t> {
             feeder,
             sent: 0,
             name: attempt.to_string(),
+            earlier: attempt.number,
             // Log only the first attempt's messages: later attempts mostly repeat them, and the error holds those of the
             // last attempt.
             observer: if attempt.number == 0 { attempt.observer } else { &() },
@@ -360,6 +385,15 @@ impl<'t> Task<'t> {
                 self.notes.0.add(&String::from_utf8_lossy(payload), self.notes.1);
                 Ok(())
             }
+            b'G' => {
+                self.notes.0.add_warning(&String::from_utf8_lossy(payload), self.notes.1);
+                Ok(())
+            }
+            b'T' => {
+                let process = self.interpreter.as_mut().and_then(Interpreter::process);
+                process.into_iter().for_each(|process| process.set_status(&String::from_utf8_lossy(payload)));
+                Ok(())
+            }
             b'O' => {
                 out.extend_from_slice(payload);
                 Ok(())
@@ -379,7 +413,8 @@ impl<'t> Task<'t> {
             }
             b'X' => {
                 let Some(interpreter) = &mut self.interpreter else { return Ok(()) };
-                let ReportedFailure { what, words, done } = ReportedFailure::of(payload);
+                let ReportedFailure { what, words, done, exception } = ReportedFailure::of(payload);
+                exception.iter().for_each(|data| self.notes.1.exception(&self.name, self.earlier, data));
                 let traceback = if self.logs_traceback { words.clone() } else { Vec::new() };
                 let failed = interpreter.failed(what, words);
                 interpreter.log(self.observer, &self.name);

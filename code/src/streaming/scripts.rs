@@ -190,7 +190,7 @@ impl Scripts {
     }
 
     fn apply_settings(&self, to: &mut Command) {
-        (to.prefix, to.patience, to.codes_count) = (self.prefix.clone(), self.patience, self.codes_count);
+        (to.prefix, to.patience, to.codes_count) = (Some(self.prefix.clone()), self.patience, self.codes_count);
     }
 
     /// The file of this machine that is the whole input of an attempt, which may then open it too.

@@ -9,6 +9,8 @@ use std::path::PathBuf;
 
 use crate::scratch;
 
+const SKIP: &str = "Options::skip_bad_records allows skipping it";
+
 /// Why a job did not produce its output.
 #[derive(Debug, thiserror::Error)]
 #[non_exhaustive]
@@ -66,10 +68,7 @@ pub enum Error {
         size: usize,
     },
     /// A record that the app cannot map.
-    #[error(
-        "bad record in {name} at byte {offset}: {reason}; it begins with '{excerpt}' (--skip-bad-records N skips up \
-         to N)"
-    )]
+    #[error("bad record in {name} at byte {offset}: {reason}; it begins with '{excerpt}' ({SKIP})")]
     BadRecord {
         /// The input's name.
         name: String,
@@ -112,11 +111,11 @@ pub enum Error {
         example: String,
     },
     /// The output exists, and the job may not overwrite it.
-    #[error("output {} exists; choose another name or pass --overwrite", .0.display())]
+    #[error("output {} exists; choose another name or set `overwrite`", .0.display())]
     OutputExists(PathBuf),
     /// The output path holds something other than the output of a job, so it is not replaced.
     #[error(
-        "{} is not the output of a job (it has no _SUCCESS), so --overwrite leaves it alone; remove it yourself",
+        "{} is not the output of a job (it has no _SUCCESS), so `overwrite` leaves it alone; remove it yourself",
         .0.display()
     )]
     NotAnOutput(PathBuf),
@@ -148,6 +147,18 @@ pub enum Error {
 }
 
 impl Error {
+    /// The message, with flags in place of the library's settings.
+    pub fn for_command_line(&self) -> String {
+        let (setting, flag) = match self {
+            Self::BadRecord { .. } => (SKIP, "--skip-bad-records N skips up to N"),
+            Self::OutputExists(_) => ("set `overwrite`", "pass --overwrite"),
+            Self::NotAnOutput(_) => ("`overwrite`", "--overwrite"),
+            _ => return self.to_string(),
+        };
+        let text = self.to_string();
+        text.rsplit_once(setting).map_or_else(|| text.clone(), |(before, after)| format!("{before}{flag}{after}"))
+    }
+
     /// The same error in a job that cannot skip bad records, without the advice to do so.
     pub fn without_skipping(self) -> Self {
         let Self::BadRecord { name, offset, reason, excerpt } = self else { return self };

@@ -6,7 +6,7 @@
 
 #![expect(clippy::disallowed_methods, clippy::disallowed_types, reason = "this module reads and writes checkpoints")]
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 use std::fs::{self, File, TryLockError};
 use std::io::{self, BufRead as _, BufReader, Read as _, Write as _};
 use std::path::PathBuf;
@@ -27,6 +27,10 @@ use crate::sync::lock;
 const TASK: &str = ".task";
 /// The file with the bytes of input for each map task.
 const TASK_BYTES: &str = "task-bytes";
+/// The file with the argument of [`Checkpoint::compare`].
+const DEPENDENCIES: &str = "dependencies.json";
+/// Most dependencies that a note names.
+const NAMED: usize = 5;
 /// The stored task size is reused until the size for the current input differs from it by more than this factor.
 const DRIFT: u64 = 4;
 /// Bytes that are read at a time.
@@ -48,6 +52,10 @@ struct Tally {
     all: [u64; 2],
     reused: [u64; 2],
     damaged: u64,
+    /// Numbers of kept tasks that were of no use: because of their code, and because of their input.
+    other_code: u64,
+    other_input: u64,
+    is_compared: bool,
 }
 
 impl Checkpoint {
@@ -61,6 +69,30 @@ impl Checkpoint {
         let Pass { step, round, work, source, writes, .. } = pass;
         let name = format!("{step}-{round}-{work:?}-{source}-{writes:?}").to_lowercase();
         Self { folder: self.folder.join(name), is_last: *writes == Writes::Output, tally: self.tally.clone() }
+    }
+
+    /// Tells the user which dependencies of the job's code have changed since the last run. `now` has a digest for the
+    /// name of each. This only explains: the fingerprints of tasks decide. Later calls do nothing.
+    pub fn compare(&self, now: &BTreeMap<String, String>, observer: &dyn Observer) {
+        if std::mem::replace(&mut lock(&self.tally).is_compared, true) {
+            return;
+        }
+        let path = self.folder.join(DEPENDENCIES);
+        let before = fs::read(&path).ok().and_then(|json| serde_json::from_slice(&json).ok());
+        // If the folder cannot be written, opening it says so.
+        let _ = fs::create_dir_all(&self.folder).and_then(|()| fs::write(&path, serde_json::json!(now).to_string()));
+        let Some::<BTreeMap<String, String>>(before) = before else { return };
+        let names = before.keys().chain(now.keys()).filter(|name| before.get(*name) != now.get(*name));
+        // Dependencies that come and go mostly follow from an edit of those that stay.
+        let (changed, others): (BTreeSet<_>, _) =
+            names.map(String::as_str).partition(|name| before.contains_key(*name) && now.contains_key(*name));
+        let changed = Vec::from_iter(if changed.is_empty() { others } else { changed });
+        if !changed.is_empty() {
+            let (named, more) = changed.split_at(changed.len().min(NAMED));
+            let more = if more.is_empty() { String::new() } else { format!(" and {} more", more.len()) };
+            let named = named.join(", ");
+            observer.note(&format!("the checkpoint is out of date for tasks that depend on {named}{more}"));
+        }
     }
 
     /// Creates and locks the folder.
@@ -112,11 +144,17 @@ impl Kept<'_> {
             if path.to_string_lossy().ends_with(TASK) && !used.contains(&path) {
                 // The next run tries again.
                 let _ = fs::remove_file(path);
+                lock(tally).other_input += 1;
             }
         }
-        let Tally { all, reused, damaged } = *lock(tally);
+        let Tally { all, reused, damaged, other_code, other_input, .. } = *lock(tally);
         if *is_last && damaged > 0 {
             observer.note(&format!("the checkpoint was damaged; {} ran again", counted(damaged, "task")));
+        }
+        if *is_last && other_code + other_input > reused[0] + reused[1] {
+            let causes = [(other_code, "code or flags"), (other_input, "input")].into_iter().filter(|(n, _)| *n > 0);
+            let causes = Vec::from_iter(causes.map(|(n, what)| format!("the {what} of {}", counted(n, "task"))));
+            observer.note(&format!("{} had changed since the checkpoint was written", causes.join(" and ")));
         }
         if *is_last && reused != [0; 2] {
             let [maps, reduces] = [counted(all[0], "map task"), counted(all[1], "reduce task")];
@@ -160,7 +198,10 @@ impl KeptTask<'_> {
         input: impl FnOnce() -> Result<Digest, Error>,
     ) -> Result<Option<Outcome>, Error> {
         let head = match self.read(out) {
-            Ok(head) => Some(head).filter(|head| head.code == self.code),
+            Ok(head) => {
+                lock(self.tally).other_code += u64::from(head.code != self.code);
+                Some(head).filter(|head| head.code == self.code)
+            }
             Err(e) => {
                 lock(self.tally).damaged += u64::from(e.kind() != io::ErrorKind::NotFound);
                 None
@@ -168,7 +209,8 @@ impl KeptTask<'_> {
         };
         let Some(head) = head else { return Ok(None) };
         let is_fresh = input()? == head.input;
-        lock(self.tally).reused[self.kind] += u64::from(is_fresh);
+        let mut tally = lock(self.tally);
+        *(if is_fresh { &mut tally.reused[self.kind] } else { &mut tally.other_input }) += 1;
         Ok(is_fresh.then_some(head.outcome))
     }
 

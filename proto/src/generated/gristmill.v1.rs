@@ -3240,6 +3240,61 @@ pub struct LogLine {
     /// At most 16 KiB. Longer lines are cut.
     #[prost(string, tag = "5")]
     pub line: ::prost::alloc::string::String,
+    /// Who wrote the line. Code cannot change this by what it prints.
+    #[prost(enumeration = "log_line::Kind", tag = "6")]
+    pub kind: i32,
+    /// A warning or an exception of Python code, for the program that started the job. At most 256 KiB. Mostly empty.
+    #[prost(string, tag = "7")]
+    pub data: ::prost::alloc::string::String,
+}
+/// Nested message and enum types in `LogLine`.
+pub mod log_line {
+    #[derive(
+        Clone,
+        Copy,
+        Debug,
+        PartialEq,
+        Eq,
+        Hash,
+        PartialOrd,
+        Ord,
+        ::prost::Enumeration
+    )]
+    #[repr(i32)]
+    pub enum Kind {
+        /// A message of the worker, or any line from a release before this field.
+        Unspecified = 0,
+        /// The job's code has printed it.
+        Printed = 1,
+        /// A note for the job's user. It begins with "job note: ".
+        Note = 2,
+        /// The last line of a failed attempt.
+        Failure = 3,
+    }
+    impl Kind {
+        /// String value of the enum field names used in the ProtoBuf definition.
+        ///
+        /// The values are not transformed in any way and thus are considered stable
+        /// (if the ProtoBuf definition does not change) and safe for programmatic use.
+        pub fn as_str_name(&self) -> &'static str {
+            match self {
+                Self::Unspecified => "KIND_UNSPECIFIED",
+                Self::Printed => "KIND_PRINTED",
+                Self::Note => "KIND_NOTE",
+                Self::Failure => "KIND_FAILURE",
+            }
+        }
+        /// Creates an enum from field names used in the ProtoBuf definition.
+        pub fn from_str_name(value: &str) -> ::core::option::Option<Self> {
+            match value {
+                "KIND_UNSPECIFIED" => Some(Self::Unspecified),
+                "KIND_PRINTED" => Some(Self::Printed),
+                "KIND_NOTE" => Some(Self::Note),
+                "KIND_FAILURE" => Some(Self::Failure),
+                _ => None,
+            }
+        }
+    }
 }
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct HistoryRequest {

@@ -9,14 +9,13 @@ import socket
 import sys
 from typing import Any, Callable, Iterator, Mapping
 
-from gristmill._client.errors import JobError, with_record
-from gristmill._worker import context, fingerprints
+from gristmill._client.errors import Calling, TaskError
+from gristmill._worker import context, file_fingerprints, generators
 from gristmill._worker.frames import Closed, Streams, as_json
 from gristmill._worker.job import Job
 from gristmill._worker.plan import Plan
-from gristmill._worker.raised import record_of
 from gristmill._worker.serve import serve
-from gristmill._worker.values import Wrong, state
+from gristmill._worker.values import Unstorable, Wrong, state
 
 Serve = Callable[[socket.socket], None]
 NUMBERS = itertools.count(1)
@@ -30,16 +29,16 @@ def attached(connection: socket.socket) -> Iterator[tuple[Streams, str]]:
     state.counts.clear()
     state.notes.clear()
     try:
-        yield Streams(connection.fileno(), connection.fileno()), os.fsdecode(folder)
+        with Calling():
+            yield Streams(connection.fileno(), connection.fileno()), os.fsdecode(folder)
     except (Closed, ConnectionError) as error:
         # The job has ended, unless the error comes from a connection that a function has opened.
         if not isinstance(error, Closed) and is_open(connection):
             raise
     except Wrong as error:
-        raise JobError(str(error), 3) from error.__cause__
-    except Exception as error:
-        with_record(error, record_of(error))
-        raise
+        failed = TaskError(str(error), 3)
+        failed._is_unstorable = isinstance(error, Unstorable)
+        raise failed from error.__cause__
     finally:
         state.task = state.at = state.left = None
 
@@ -54,7 +53,8 @@ def is_open(connection: socket.socket) -> bool:
 
 def of_plan(plan: Plan) -> Serve:
     def run(connection: socket.socket) -> None:
-        with attached(connection) as (streams, _):
+        # Tasks seed the generators of this interpreter.
+        with attached(connection) as (streams, _), generators.restored(plan.seeds):
             streams.write("I", b"{}")
             serve(streams, lambda _: plan)
 
@@ -68,7 +68,7 @@ def of_file(path: str, params: Mapping[str, str], variables: Mapping[str, str], 
             job = Job(path, path, f"_gristmill_job_{next(NUMBERS)}")
             defined = job.describe()
             if has_checkpoint:
-                defined["fingerprints"] = fingerprints.of_file(job, os.path.join(folder, job.name))
+                defined.update(file_fingerprints.of_file(job, os.path.join(folder, job.name)))
             streams.write("I", as_json(defined))
             serve(streams, lambda _: job)
 

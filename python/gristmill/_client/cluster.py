@@ -13,35 +13,51 @@ from typing import Any, Mapping
 from gristmill._client.errors import JobError, failure
 from gristmill._client.progress import Progress
 from gristmill._client.session import Session, program
+from gristmill._worker import warned
 
 # The folder below the user's prefix that has a folder for each program with stored datasets.
 SESSIONS = "gristmill-sessions/"
 # Such a folder is removed by a later program once it has had no new file for this many seconds.
 EXPIRY = 7 * 24 * 3600
-# Lines of a job's log that are searched for its exception.
-LOG_LINES = 10_000
+# Most notes of a job that are printed. Each task may name another input.
+MAX_NOTES = 10
+# As `NOTE` in cluster/src/node/mod.rs.
+NOTE = "job note: "
 
 
 class Cluster:
     def __init__(self, flags: tuple[str, ...]) -> None:
         """`flags` name the cluster."""
         self.flags = flags
-        sessions = json.loads(self.command("whoami", "-o", "json"))["prefix"] + SESSIONS
-        self.folder, self.folders = sessions + uuid.uuid4().hex, 0
+        self.sessions = json.loads(self.command("whoami", "-o", "json"))["prefix"] + SESSIONS
+        self.begin()
+        self.garbage += self.expired(self.sessions)
+
+    def begin(self) -> None:
+        self.folder, self.folders = self.sessions + uuid.uuid4().hex, 0
         # Folders that are no longer needed.
-        self.garbage = self.expired(sessions)
+        self.garbage: list[str] = []
         # The session's process removes the folder, also if this interpreter is killed.
         self.janitor = Session()
         self.at_exit()
 
+    def revive(self) -> None:
+        """Begins another folder in a forked child, or if the janitor was killed."""
+        if self.janitor.owner != os.getpid() or self.janitor.process.poll() is not None:
+            self.begin()
+
     def command(self, *arguments: str, variables: Mapping[str, str] | None = None) -> str:
         """Runs a command of the program, and returns what it prints."""
         words = [program(), *self.aimed(*arguments)]
-        done = subprocess.run(
-            words, stdin=subprocess.DEVNULL, capture_output=True, errors="replace", env={**os.environ, **(variables or {})}
-        )
+        environment = {**os.environ, **(variables or {}), "GRISTMILL_JSON_ERRORS": "1"}
+        done = subprocess.run(words, stdin=subprocess.DEVNULL, capture_output=True, errors="replace", env=environment)
         if done.returncode:
-            raise failure(last_message(done.stderr), done.returncode)
+            last = done.stderr.rstrip().rpartition("\n")[2]
+            raise (
+                failure(json.loads(last))
+                if last.startswith("{")
+                else JobError(f"{program()} has ended with status {done.returncode}: {last}")
+            )
         return done.stdout
 
     def aimed(self, *arguments: str) -> list[str]:
@@ -66,6 +82,7 @@ class Cluster:
 
     def path(self, purpose: str) -> str:
         """A new folder in the store. Removes those that are no longer needed."""
+        self.revive()
         garbage, self.garbage = self.garbage, []
         try:
             if garbage:
@@ -82,20 +99,27 @@ class Cluster:
         self.command("data", "put", "--", *parts, folder + "/")
         return folder
 
+    def sizes(self, folder: str) -> dict[str, int]:
+        """The size of each file in a folder, by its name."""
+        return {
+            file["name"][len(folder) + 1 :]: file["bytes"] for file in json.loads(self.command("data", "ls", folder + "/", "-o", "json"))
+        }
+
     def get(self, folder: str, local: str) -> str:
         self.command("data", "get", "--", folder + "/", local)
         return local
 
     def run(self, arguments: list[str], progress: Progress, variables: Mapping[str, str]) -> dict[str, Any]:
         """Runs a job from the arguments of `submit python`, and returns its report."""
-        job = json.loads(self.command("submit", "python", "--detach", "--json", *arguments, variables=variables))["job"]
+        self.revive()
+        submitted = json.loads(self.command("submit", "python", "--detach", "--json", *arguments, variables=variables))
+        job = submitted["job"]
         self.at_exit(job)
         words = [program(), *self.aimed("job", "watch", job)]
-        line = ""
         with subprocess.Popen(words, stdin=subprocess.DEVNULL, stderr=subprocess.PIPE, errors="replace", start_new_session=True) as watch:
             try:
                 for line in watch.stderr or ():
-                    progress.update(last_message(line))
+                    progress.update(line.rstrip().partition(": ")[2])
             except BaseException:
                 watch.kill()
                 self.cancel(job)
@@ -103,9 +127,42 @@ class Cluster:
         self.at_exit()
         if watch.returncode:
             self.cancel(job)
-            log = self.command("job", "logs", job, "-o", "json").split("\n")[-LOG_LINES:-1] if watch.returncode == 3 else []
-            raise failure(last_message(line), watch.returncode, (json.loads(entry)["line"] for entry in log))
-        return dict(json.loads(self.command("job", "show", job, "-o", "json")))
+        report: dict[str, Any] = json.loads(self.command("job", "show", job, "-o", "json"))
+        notes, last = self.read_logs(job)
+        for note in [*submitted["notes"], *notes, *filter(None, (step["note"] for step in report["steps"]))]:
+            progress.note(note)
+        if report["state"] == "completed":
+            return report
+        error = report["error"] or {"reason": "cancelled", "message": "it could not be followed", "next_step": ""}
+        message = "; ".join(filter(None, (f"job {job} has not completed: {error['message']}", error["next_step"])))
+        exception = last.get("data") if error["reason"] == "task_failed" else None
+        raise failure(
+            {"error": message, "code": watch.returncode, "kind": error["reason"], "exception": exception, "where": last.get("line")}
+        )
+
+    def read_logs(self, job: str) -> tuple[list[str], dict[str, Any]]:
+        """Issues the warnings of an ended job. Returns its notes, and the last failure of the task that has failed most often."""
+        notes: dict[str, None] = {}
+        warnings: dict[str, None] = {}
+        failures: collections.Counter[str] = collections.Counter()
+        most = 0
+        last: dict[str, Any] = {}
+        words = [program(), *self.aimed("job", "logs", job, "-o", "json")]
+        # Logs may have gigabytes.
+        with subprocess.Popen(words, stdin=subprocess.DEVNULL, stdout=subprocess.PIPE) as logs:
+            for entry in map(json.loads, logs.stdout or ()):
+                if entry["kind"] == "failure":
+                    failures[entry["task"]] += 1
+                    if failures[entry["task"]] > most:
+                        most, last = failures[entry["task"]], entry
+                elif entry["kind"] == "note" and entry["data"]:
+                    warnings[entry["data"]] = None
+                elif entry["kind"] == "note" and len(notes) <= MAX_NOTES:
+                    notes[entry["line"][len(NOTE) :]] = None
+        for warning in warnings:
+            warned.issue(warning)
+        more = [f"the job's logs have more notes; see gristmill job logs {job}"] if len(notes) > MAX_NOTES else []
+        return [*list(notes)[:MAX_NOTES], *more], last
 
     def cancel(self, job: str) -> None:
         try:
@@ -113,8 +170,3 @@ class Cluster:
         except JobError:
             # The job has ended already, or the cluster cannot be reached.
             pass
-
-
-def last_message(text: str) -> str:
-    """The last line that the program has printed, without its name."""
-    return text.rstrip().rpartition("\n")[2].partition(": ")[2]

@@ -3,35 +3,35 @@
 from __future__ import annotations
 
 import functools
-import heapq
 import operator
 import os
 import random
 from dataclasses import dataclass
 from functools import partial
 from itertools import islice
-from typing import Any, Callable, Generic, Iterable, Iterator, Literal, Mapping, Sequence, TypeVar, Union, overload
+from typing import Any, Callable, Generic, Iterable, Iterator, Literal, Mapping, Sequence, TypeVar, overload
 
 from gristmill._client import places
-from gristmill._client.graph import UNKEYED, VALUES, Cache, Files, Flow, Operator, Step, each
-from gristmill._client.planner import PAIRED
-from gristmill._worker import operators
-from gristmill._worker.types import as_arrow
+from gristmill._client.actions import Action
+from gristmill._client.captures import Given
+from gristmill._client.errors import Calling
+from gristmill._client.graph import PAIRED, UNKEYED, VALUES, Files, Flow, Operator, Step, each
+from gristmill._client.paths import Path, Paths, listed, located
+from gristmill._client.stored import Stored
+from gristmill._worker import operators, ordering, tables
 
 T = TypeVar("T", covariant=True)
 K = TypeVar("K")
 U = TypeVar("U")
 V = TypeVar("V")
 W = TypeVar("W")
-Path = Union[str, "os.PathLike[str]"]
-Paths = Union[Path, Sequence[Path]]
 Codec = Literal["gzip", "zstd", "bzip2", "deflate"]
 
 
-def function(given: Any) -> Any:
-    if not callable(given):
-        raise TypeError(f"expected a function, not {given!r}")
-    return given
+def column_names(given: Sequence[str] | None) -> list[str]:
+    if isinstance(given, str):
+        raise TypeError(f"columns must be a list of names, not {given!r}")
+    return tables.distinct_names(() if given is None else given)
 
 
 def at_least(least: int, given: int, name: str) -> int:
@@ -49,43 +49,50 @@ class Dataset(Generic[T]):
 
     def __init__(self, flow: Flow) -> None:
         self._flow = flow
+        self.counters: Mapping[str, int] = {}
+        """The sums of `counter` in the last action, by "GROUP:NAME". Those of the caches that it has read are included."""
+        self.bad_records = 0
+        """The number of records that were skipped in the last action, or in the caches that it has read."""
 
     def __repr__(self) -> str:
-        return f"<Dataset from {getattr(self._flow.node, 'name', 'stored records')}; take(10) computes its first records>"
+        source: object = self._flow
+        while isinstance(source, Flow):
+            source = source.source
+        return f"<Dataset from {getattr(source, 'name', 'stored records')}; take(10) computes its first records>"
 
     def __reduce__(self) -> str:
         raise TypeError("it is a Dataset; collect it first, or join it")
 
-    def _then(self, *more: Operator) -> Dataset[Any]:
-        return Dataset(self._flow.then(*more))
+    def _then(self, operator_: Operator, given: Given | None = None) -> Dataset[Any]:
+        return Dataset(Flow(self._flow, (operator_,), given))
 
     # Transformations.
 
     def map(self, f: Callable[[T], U]) -> Dataset[U]:
         """The result of `f` for each record."""
-        return self._then(each(operators.mapped, function(f)))
+        return self._then(each(operators.mapped, f), Given(f, "map"))
 
     def filter(self, f: Callable[[T], object]) -> Dataset[T]:
         """The records for which `f` is true."""
-        return self._then(each(operators.filtered, function(f)))
+        return self._then(each(operators.filtered, f), Given(f, "filter"))
 
     def flat_map(self, f: Callable[[T], Iterable[U]]) -> Dataset[U]:
         """All that `f` returns or yields for each record."""
-        return self._then(each(operators.flattened, function(f)))
+        return self._then(each(operators.flattened, f), Given(f, "flat_map"))
 
     def map_values(self: Dataset[tuple[K, V]], f: Callable[[V], U]) -> Dataset[tuple[K, U]]:
         """Each pair with the result of `f` for its value."""
-        return self._then(each(operators.mapped_values, function(f)))
+        return self._then(each(operators.mapped_values, f), Given(f, "map_values"))
 
     @overload
     def map_batches(self, f: Callable[[list[T]], Iterable[U]], *, size: int = ..., format: Literal["list"] = ...) -> Dataset[U]: ...
     @overload
     def map_batches(self, f: Callable[[Any], Any], *, size: int = ..., format: Literal["pyarrow"]) -> Dataset[Any]: ...
     def map_batches(self, f: Callable[[Any], Any], *, size: int = 8192, format: str = "list") -> Dataset[Any]:
-        """The records that `f` returns for batches of up to `size` records. It may return a table of pyarrow or pandas."""
+        """The records that `f` returns for batches of up to `size` records. It may return a table, such as one of pyarrow or pandas."""
         if format not in ("list", "pyarrow"):
             raise ValueError(f"format must be 'list' or 'pyarrow', not {format!r}")
-        return self._then(partial(operators.Batches, function(f), at_least(1, size, "size"), format == "pyarrow"))
+        return self._then(partial(operators.Batches, f, at_least(1, size, "size"), format == "pyarrow"), Given(f, "map_batches"))
 
     def sample(self, fraction: float, seed: int | None = None) -> Dataset[T]:
         """Each record with this probability. The same seed and input give the same records."""
@@ -93,8 +100,8 @@ class Dataset(Generic[T]):
             raise ValueError(f"fraction must be from 0 to 1, not {fraction}")
         return self._then(partial(operators.sampled, fraction, random.SystemRandom().getrandbits(64) if seed is None else seed))
 
-    def _by_key(self, name: str, before: Operator, reduce: Callable[..., Any]) -> Dataset[Any]:
-        return Dataset(Flow(Step(name, (self._flow.then(before),), reduce)))
+    def _by_key(self, name: str, before: Operator, reduce: Callable[..., Any], given: Given | None = None) -> Dataset[Any]:
+        return Dataset(Flow(Step(name, (Flow(self._flow, (before,), given),), reduce)))
 
     def group_by_key(self: Dataset[tuple[K, V]]) -> Dataset[tuple[K, list[V]]]:
         """Each key with its values in their order. Above 4 MiB they stay on disk, and each loop over them gets new copies."""
@@ -102,7 +109,7 @@ class Dataset(Generic[T]):
 
     def reduce_by_key(self: Dataset[tuple[K, V]], f: Callable[[V, V], V]) -> Dataset[tuple[K, V]]:
         """Each key with its values reduced by `f`, which must be associative."""
-        return self._by_key("reduce_by_key", partial(operators.Combine, function(f)), partial(operators.reduce_group, f))
+        return self._by_key("reduce_by_key", partial(operators.Combine, f), partial(operators.reduce_group, f), Given(f, "reduce_by_key"))
 
     def sum_by_key(self: Dataset[tuple[K, V]]) -> Dataset[tuple[K, V]]:
         """Each key with the sum of its values. A sum of floats is rounded only once, as by `math.fsum`."""
@@ -110,15 +117,15 @@ class Dataset(Generic[T]):
 
     def min_by_key(self: Dataset[tuple[K, V]]) -> Dataset[tuple[K, V]]:
         """Each key with the least of its values."""
-        return self._by_key("min_by_key", partial(operators.Fold, "<"), partial(operators.reduce_group, operators.least))
+        return self._by_key("min_by_key", partial(operators.Fold, "<"), partial(operators.reduce_group, ordering.least))
 
     def max_by_key(self: Dataset[tuple[K, V]]) -> Dataset[tuple[K, V]]:
         """Each key with the greatest of its values."""
-        return self._by_key("max_by_key", partial(operators.Fold, ">"), partial(operators.reduce_group, operators.greatest))
+        return self._by_key("max_by_key", partial(operators.Fold, ">"), partial(operators.reduce_group, ordering.greatest))
 
     def count_by_key(self: Dataset[tuple[K, Any]]) -> Dataset[tuple[K, int]]:
         """Each key with the number of its pairs."""
-        return self.map_values(operators.one).sum_by_key()
+        return self._then(each(operators.mapped_values, operators.one)).sum_by_key()
 
     def count_by_value(self) -> Dataset[tuple[T, int]]:
         """Each distinct record with its number."""
@@ -126,23 +133,23 @@ class Dataset(Generic[T]):
 
     def distinct(self, key: Callable[[T], Any] | None = None) -> Dataset[T]:
         """The first of all records that are equal, or have the same `key`."""
-        keyed = self._then(each(operators.keyed, function(key or operators.frozen)))
+        keyed = self._then(each(operators.keyed, key or operators.frozen), optional(key, "distinct"))
         return keyed._by_key("distinct", partial(operators.Combine, operators.first), operators.first_of_group)._then(VALUES)
 
     def sort_by(self, key: Callable[[T], Any] | None = None, *, reverse: bool = False) -> Dataset[T]:
         """The records in the order of their keys. Those with equal keys keep their order."""
-        keyed = self._flow.then(each(operators.sort_keyed, function(key or operators.same)))
+        keyed = Flow(self._flow, (each(operators.sort_keyed, key or operators.same),), optional(key, "sort_by"))
         return Dataset(Flow(Step("sort_by", (keyed,), operators.ungroup, descends=bool(reverse)), (VALUES,)))
 
     def union(self, other: Dataset[U]) -> Dataset[T | U]:
         """The records of this Dataset, and then those of the other."""
-        parents = (self._flow.then(UNKEYED), dataset(other)._flow.then(UNKEYED))
+        parents = (Flow(self._flow, (UNKEYED,)), Flow(dataset(other)._flow, (UNKEYED,)))
         return Dataset(Flow(Step("union", parents, operators.concatenate, descends=False), (VALUES,)))
 
     @functools.cached_property
     def _pairs(self) -> Flow:
         """One flow for all joins, so that it is computed once."""
-        return self._flow.then(PAIRED)
+        return Flow(self._flow, (PAIRED,))
 
     def _join(self, other: Dataset[Any], how: str) -> Dataset[Any]:
         return Dataset(Flow(Step("join" if how == "inner" else f"{how}_join", (self._pairs, dataset(other)._pairs), how=how)))
@@ -164,13 +171,19 @@ class Dataset(Generic[T]):
         return self._join(other, "full")
 
     def cache(self) -> Dataset[T]:
-        """The same records. The first action stores them, for as long as a Dataset needs them."""
-        return Dataset(Flow(Cache(self._flow), (VALUES,)))
+        """Marks this Dataset, and returns it. The first action that needs its records stores them, and later ones read them."""
+        self._flow.is_cached = not isinstance(self._flow.source, Stored)
+        return self
 
     # Actions.
 
-    def _results(self, *sink: Operator, take: int | None = None) -> Iterator[Any]:
-        return places.current()._store(self._flow, *sink, take=take).values()
+    def _run(self, action: Action, *sink: Operator, output: list[str] | None = None, take: int | None = None) -> Stored:
+        stored = action.run(self._flow, sink, output, take)
+        self.counters, self.bad_records = action.counters(), action.bad_records()
+        return stored
+
+    def _results(self, *sink: Operator, given: Given | None = None, take: int | None = None) -> Iterator[Any]:
+        return self._run(Action(given), *sink, take=take).values()
 
     def __iter__(self) -> Iterator[T]:
         """The records. They are computed at once, and read from disk one after the other."""
@@ -190,37 +203,42 @@ class Dataset(Generic[T]):
 
     def reduce(self: Dataset[U], f: Callable[[U, U], U]) -> U:
         """The records reduced by `f`, which must be associative. Raises ValueError if there are none."""
-        results = list(self._results(partial(operators.Summary, partial(operators.reduced, function(f)))))
+        results = list(self._results(partial(operators.Summary, partial(operators.reduced, f)), given=Given(f, "reduce")))
         if not results:
             raise ValueError("reduce of an empty Dataset")
-        result: U = functools.reduce(f, results)
+        with Calling():
+            result: U = functools.reduce(f, results)
         return result
 
     def top(self, n: int, key: Callable[[T], Any] | None = None) -> list[T]:
-        """The n greatest records, or those with the greatest keys, in descending order."""
-        largest = partial(operators.largest, at_least(0, n, "n"), key and function(key))
-        return heapq.nlargest(n, self._results(partial(operators.Summary, largest)), key)
+        """The n greatest records, or those with the greatest keys, in descending order. NaN is the greatest number."""
+        largest = partial(ordering.largest, at_least(0, n, "n"), key)
+        pairs = list(
+            self._results(partial(operators.Summary, largest), each(operators.mapped, operator.itemgetter(1)), given=optional(key, "top"))
+        )
+        with Calling():
+            return [record for _, record in largest([], pairs)]
+
+    def _rows(self, columns: Sequence[str]) -> list[dict[str, Any]]:
+        return [operators.as_row(columns, record) for record in self]
 
     def to_arrow(self, columns: Sequence[str] | None = None) -> Any:
         """All records as a table of pyarrow, with the columns of `write_parquet`."""
         import pyarrow
 
-        rows = [operators.as_row(columns, record) for record in self]
-        return pyarrow.Table.from_batches([as_arrow(rows)]) if rows else pyarrow.table({name: [] for name in columns or ()})
+        rows = self._rows(names := column_names(columns))
+        return pyarrow.Table.from_batches([tables.as_arrow(rows)]) if rows else pyarrow.table({name: [] for name in names})
 
     def to_pandas(self, columns: Sequence[str] | None = None) -> Any:
-        """All records as a data frame of pandas, with the columns of `write_parquet`."""
-        import pandas
-
-        return pandas.DataFrame([operators.as_row(columns, record) for record in self], columns=columns)
+        """All records as a data frame of pandas, with the columns of `write_parquet`. Integers beside None stay integers."""
+        return tables.as_frame(self._rows(names := column_names(columns)), names or None)
 
     def _write(self, path: Path, format_: str | None, columns: Sequence[str] | None, **flags: object) -> Result:
-        if isinstance(columns, str):
-            raise TypeError(f"columns must be a list of names, not {columns!r}")
-        sink = each(operators.as_rows, columns and list(columns)) if format_ else each(operators.as_lines)
-        output = places.flags(output=listed(path)[0], output_format=format_, empty_column=list(columns or ()), **flags)
-        report = places.current()._run_flow(self._flow, (sink,), output, {})
-        return Result(written(path, format_), report["counters"], report["bad_records"])
+        names, action, folder = column_names(columns), Action(), listed(path)[0]
+        sink = each(operators.as_rows, names) if format_ else each(operators.as_lines)
+        own = folder if action.place._cluster else located(folder)
+        self._run(action, sink, output=places.flags(output=own, output_format=format_, empty_column=names, **flags))
+        return Result(written(folder, format_), self.counters, self.bad_records)
 
     def write_text(self, path: Path, *, overwrite: bool = False, compress: Codec | None = None) -> Result:
         """Writes a line for each record to a new folder: for a pair its key, a tab and its value."""
@@ -249,16 +267,14 @@ class Dataset(Generic[T]):
         return self._write(path, "parquet", columns, overwrite=overwrite, compress=compress)
 
 
-def listed(paths: Paths) -> list[str]:
-    names = [os.fspath(path) for path in ([paths] if isinstance(paths, (str, os.PathLike)) else paths)]
-    if not names:
-        raise ValueError("the list of paths is empty")
-    # To the program, "-" is a standard stream.
-    return ["./-" if name == "-" else name for name in names]
+def optional(function: Any, method: str) -> Given | None:
+    return None if function is None else Given(function, method)
 
 
 def files(kind: str, paths: Paths, format_: str | None, **settings: Any) -> Dataset[Any]:
-    return Dataset(Flow(Files(kind, listed(paths), format_, settings), (partial(operators.checked_format, kind == "parquet"),)))
+    return Dataset(
+        Flow(Files(kind, listed(paths), os.getcwd(), format_, settings), (partial(operators.checked_format, kind == "parquet"),))
+    )
 
 
 def written(folder: Path, output_format: object) -> Dataset[Any]:
@@ -266,7 +282,7 @@ def written(folder: Path, output_format: object) -> Dataset[Any]:
     kind, format_ = {"jsonl": ("json", "json"), "csv": ("csv", "csv:,"), "parquet": ("parquet", None)}.get(
         str(output_format), ("text", "lines")
     )
-    return files(kind, os.path.join(folder, ""), format_)
+    return files(kind, os.path.join(os.fsdecode(folder), ""), format_, is_output=True)
 
 
 def dataset(given: Any) -> Dataset[Any]:

@@ -2,25 +2,68 @@
 
 from __future__ import annotations
 
+import json
 import linecache
 import re
-from typing import Any, Iterable
+from typing import Any, Mapping
 
 from gristmill._worker import raised
-from gristmill._worker.values import shown
+from gristmill._worker.values import shown, state
 
 # Flags that messages of the program name, and that are arguments here.
 FLAGS = re.compile(r"--(overwrite|skip-bad-records|memory|temp-dir|encoding|columns)\b( [A-Z]+\b)?")
 FRAME = re.compile(r'^  File "(.*)", line (\d+), in .*$(?!\n    )', re.MULTILINE)
+# Exceptions that end a loop or a program in silence. An action never raises them for its functions.
+SILENT = (StopIteration, StopAsyncIteration, GeneratorExit, SystemExit)
 
 
 class JobError(Exception):
-    """A job has failed, and not by an exception of its functions."""
+    """A job has failed, and not by an ordinary exception of its functions."""
 
     def __init__(self, message: str, code: int = 1) -> None:
         super().__init__(message)
         self.code = code
         """The exit code that the command line has for this failure."""
+        # Whether it has failed because its records were stored between two functions.
+        self._is_unstorable = False
+
+
+class UsageError(JobError):
+    """The job has invalid arguments, or exceeds a limit."""
+
+
+class InputNotFoundError(JobError, FileNotFoundError):
+    """An input does not exist, or the files of a cache are gone."""
+
+
+class DataError(JobError):
+    """An input is damaged or has a bad record, or a row does not fit its output."""
+
+
+class TaskError(JobError, RuntimeError):
+    """A function has crashed its interpreter, exceeded its memory, given an invalid value, or tried to end the program."""
+
+
+class AccessError(JobError, PermissionError):
+    """A file may not be read or written."""
+
+
+class OutputExistsError(JobError, FileExistsError):
+    """The output exists."""
+
+
+class ClusterError(JobError):
+    """The cluster cannot be reached, or has refused or cancelled the job."""
+
+
+# The kinds of `Failure::as_json` in src/cli/output/failure.rs, and then the reasons of a cluster's `JobError`.
+KINDS: dict[str, type[JobError]] = {
+    **dict(usage=UsageError, no_input=InputNotFoundError, data=DataError, task=TaskError, denied=AccessError),
+    **dict(output_exists=OutputExistsError, cluster=ClusterError),
+    **dict(
+        task_failed=TaskError, bad_record=DataError, input=DataError, arguments=UsageError, no_worker=ClusterError, cancelled=ClusterError
+    ),
+}
 
 
 class TaskTraceback(Exception):
@@ -39,14 +82,36 @@ def with_source(frame: re.Match[str]) -> str:
     return f"{frame[0]}\n    {linecache.getline(frame[1], int(frame[2])).strip()}".rstrip()
 
 
-def failure(message: str, code: int, log: Iterable[str] = ()) -> BaseException:
-    """The exception for a job that has failed with this message. `log` has the last lines of its tasks."""
-    for summary, traceback, error, record in filter(None, map(raised.of_line, reversed(list(log)))):
-        # An earlier attempt may have failed for another reason. Messages escape control characters.
-        if re.split(r"[^ -~]", summary[:200])[0] in message:
-            error = with_record(error or JobError(message, code), record)
-            place = re.search(r" in (\S+ near byte \d+)", message)
-            where = f"\nin {place[1]}" if place else ""
-            error.__cause__ = TaskTraceback(f"\n{FRAME.sub(with_source, traceback)}{where}")
-            return error
-    return JobError(FLAGS.sub(lambda flag: flag[1].replace("-", "_") + ("=True" if flag[1] == "overwrite" else "=..."), message), code)
+def failure(told: Mapping[str, Any]) -> BaseException:
+    """The exception for a failure that the program has reported: its message, code and kind, and the exception of a function."""
+    message, exception = told["error"], json.loads(told.get("exception") or "{}")
+    own = KINDS.get(told["kind"], JobError)(FLAGS.sub(as_argument, message), told["code"])
+    own._is_unstorable = exception.get("is_unstorable", False)
+    if "traceback" not in exception:
+        return own
+    error = raised.unpacked(exception["error"])
+    error = error if isinstance(error, Exception) and not isinstance(error, SILENT) else own
+    error.__cause__ = TaskTraceback(f"\n{FRAME.sub(with_source, exception['traceback'])}\n\n{told.get('where', message)}")
+    return with_record(error, raised.unpacked(exception["record"]))
+
+
+def as_argument(flag: re.Match[str]) -> str:
+    return flag[1].replace("-", "_") + ("=True" if flag[1] == "overwrite" else "=...")
+
+
+class Calling:
+    """Surrounds calls of the user's functions in this interpreter, so that they fail as they would in another."""
+
+    def __enter__(self) -> None:
+        pass
+
+    def __exit__(self, _: object, error: BaseException | None, __: object) -> None:
+        # Python turns a StopIteration that leaves a generator into a RuntimeError.
+        if type(error) is RuntimeError and isinstance(error.__cause__, StopIteration):
+            error = error.__cause__
+        if isinstance(error, SILENT):
+            raise with_record(TaskError(f"a function has raised {error!r}", 3), raised.record_of(error)) from error
+        if isinstance(error, Exception):
+            with_record(error, raised.record_of(error))
+            if state.task and state.task.reads_file:
+                vars(error).setdefault("__notes__", []).append(f"in {state.task.name}")

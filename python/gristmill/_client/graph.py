@@ -1,17 +1,16 @@
-"""What a Dataset consists of: nodes that read or shuffle, and the operators between them. Both compare by identity."""
+"""What a Dataset consists of: flows of records from files, from shuffles and from other flows. All compare by identity."""
 
 from __future__ import annotations
 
 from dataclasses import dataclass, field
 from functools import partial
-from typing import Any, Callable
+from typing import Any, Callable, Iterator
 
+from gristmill._client.captures import Given
 from gristmill._client.stored import Stored
 from gristmill._worker import operators
 
 Operator = Callable[[Any], Any]
-# Maximum number of operators in a row. Each takes two frames of Python's stack.
-MAX_OPERATORS = 100
 
 
 def each(generator: Callable[..., Any], argument: Any = None) -> Operator:
@@ -19,28 +18,23 @@ def each(generator: Callable[..., Any], argument: Any = None) -> Operator:
 
 
 # A step or a stored dataset has pairs. Other records are the values of the key None.
-UNKEYED, VALUES = each(operators.unkeyed), each(operators.values_of)
+UNKEYED, VALUES, PAIRED = each(operators.unkeyed), each(operators.values_of), each(operators.paired)
 
 
 @dataclass(eq=False)
 class Files:
     name: str
     paths: list[str]
+    # The current folder at the time when the paths were given.
+    folder: str
     format: str | None
     # As `Read` in code/src/python/plan.rs has them.
     settings: dict[str, Any] = field(default_factory=dict)
 
 
 @dataclass(eq=False)
-class Cache:
-    """Stored pairs, or the flow that will give them."""
-
-    content: Stored | Flow
-
-
-@dataclass(eq=False)
 class Step:
-    """Shuffles the pairs of its parents, unless it has neither `reduce` nor `how`."""
+    """Shuffles the pairs of its parents."""
 
     name: str
     parents: tuple[Flow, ...]
@@ -51,14 +45,62 @@ class Step:
     descends: bool | None = None
 
 
-@dataclass(eq=False)
+@dataclass(eq=False, repr=False)
 class Flow:
-    """The records of a node after some operators."""
+    """The records of a source after some operators."""
 
-    node: Files | Cache | Step
+    source: Files | Stored | Step | Flow
     operators: tuple[Operator, ...] = ()
+    # The user's function that the operators call.
+    given: Given | None = None
+    # Whether the next action that needs the records stores them.
+    is_cached: bool = False
 
-    def then(self, *more: Operator) -> Flow:
-        if len(self.operators) < MAX_OPERATORS:
-            return Flow(self.node, (*self.operators, *more))
-        return Flow(Step("map", (Flow(self.node, (*self.operators, UNKEYED)),)), (VALUES, *more))
+    def parents(self) -> tuple[Flow, ...]:
+        return (self.source,) if isinstance(self.source, Flow) else getattr(self.source, "parents", ())
+
+    def replace_by(self, stored: Stored) -> None:
+        """Its parents are freed with their files, unless the user still has them."""
+        self.source, self.operators, self.given, self.is_cached = stored, (VALUES,), None, False
+
+
+def flows_of(last: Flow) -> Iterator[Flow]:
+    """Each flow that `last` needs, once and after those that it needs itself. A loop may have made thousands."""
+    seen: set[Flow] = set()
+    stack = [(last, False)]
+    while stack:
+        flow, is_ready = stack.pop()
+        if is_ready:
+            yield flow
+        elif flow not in seen:
+            seen.add(flow)
+            stack += [(flow, True), *((parent, False) for parent in reversed(flow.parents()))]
+
+
+def uses(chain: tuple[Operator, ...], function: Any) -> bool:
+    return any(getattr(operator, "func", None) is function for operator in chain)
+
+
+def sampled_from(flows: list[Flow]) -> set[Flow]:
+    """The flows that a sample reads without a shuffle between. Storing one would change the sample, which goes by tasks."""
+    found: set[Flow] = set()
+    for flow in reversed(flows):
+        if isinstance(flow.source, Flow) and not flow.source.is_cached and (flow in found or uses(flow.operators, operators.sampled)):
+            found.add(flow.source)
+    return found
+
+
+def jobs_before(last: Flow, shares: bool) -> list[Flow]:
+    """The flows that must be stored before `last` runs: the cached ones, and with `shares` those that several jobs need."""
+    flows = list(flows_of(last))
+    sampled, jobs = sampled_from(flows), []
+    readers: dict[Flow, set[Flow | None]] = {last: {None}}
+    for flow in reversed(flows):
+        own = readers.pop(flow)
+        is_computed = flow.given or isinstance(flow.source, Step)
+        if flow.is_cached or (shares and len(own) > 1 and is_computed and flow not in sampled):
+            jobs.append(flow)
+            own = {flow}
+        for parent in flow.parents():
+            readers.setdefault(parent, set()).update(own)
+    return jobs[::-1]

@@ -2,23 +2,19 @@
 
 from __future__ import annotations
 
+import contextvars
 import itertools
 import os
-import shutil
 import sys
 from typing import Any, Mapping, Sequence
 
 from gristmill._client import attached
 from gristmill._client.cluster import Cluster
-from gristmill._client.graph import UNKEYED, Cache, Files, Flow, Operator
-from gristmill._client.planner import Planner, flows_of
+from gristmill._client.paths import Path, check_text, located
 from gristmill._client.progress import Progress
-from gristmill._client.session import LOCK, Session, discard, shared
-from gristmill._client.stored import Stored, meeting_classes
-from gristmill._worker.plan import Plan
+from gristmill._client.session import LOCK, Session, shared
+from gristmill._client.stored import Report
 from gristmill._worker.values import state
-
-Report = Mapping[str, Any]
 
 
 def flags(**values: object) -> list[str]:
@@ -29,92 +25,45 @@ def flags(**values: object) -> list[str]:
 
 
 class Place:
-    """Where jobs run from its creation on. As a context manager, it restores the place before it at its end."""
+    """Where jobs run from its creation on. In a `with` statement, it holds only for that block, thread and task."""
 
     def __init__(
         self, cluster: Cluster | None, flags_: list[str], progress: bool, is_attached: bool = False, checkpoint: Any = None
     ) -> None:
         self._cluster, self._flags, self._shows_progress, self._is_attached = cluster, flags_, progress, is_attached
-        self._checkpoint = checkpoint and os.path.abspath(checkpoint)
-        self._actions = itertools.count(1)
+        self._checkpoint = checkpoint and absolute(checkpoint)
+        self._actions, self._was_entered = itertools.count(1), False
 
     def __enter__(self) -> Place:
+        # Its creation has chosen it, and could not know of the `with`.
+        if not self._was_entered and self in PLACES:
+            PLACES.remove(self)
+        within = WITHIN.get()
+        WITHIN.set((*(within if self._was_entered else (place for place in within if place is not self)), self))
+        self._was_entered = True
         return self
 
     def __exit__(self, *_: object) -> None:
-        del PLACES[PLACES.index(self) if self in PLACES else len(PLACES) :]
+        within = WITHIN.get()
+        WITHIN.set(within[: max((n for n, place in enumerate(within) if place is self), default=len(within))])
 
-    def _store(self, flow: Flow, *sink: Operator, take: int | None = None) -> Stored:
-        """Runs a flow, and stores its records as the values of pairs."""
-        refuse_nesting()
-        stored = Stored({})
-        with LOCK:
-            folder = (self._cluster or shared()).path("result")
-            self._run_flow(flow, (*sink, UNKEYED), ["--pairs", f"--output={folder}"], stored.classes, take)
-        stored.folders[self._cluster] = folder
-        return stored
-
-    def _fill_caches(self, last: Flow) -> None:
-        """Stores the caches that a flow reads. There is no recursion, since a loop may have made thousands of them."""
-        stack: list[Any] = [Cache(last)]
-        while stack:
-            content = stack[-1].content
-            nodes = [flow.node for flow in flows_of(content)] if isinstance(content, Flow) else []
-            missing = [node for node in nodes if isinstance(node, Cache) and isinstance(node.content, Flow)]
-            if missing:
-                stack.append(missing[0])
-                continue
-            cache = stack.pop()
-            if stack:
-                # Its parents are freed with their files, unless the user still has them.
-                cache.content = self._store(content)
-
-    def _run_flow(
-        self, flow: Flow, sink: tuple[Operator, ...], output: list[str], needed: dict[str, type], take: int | None = None
+    def _run(
+        self,
+        arguments: Sequence[str],
+        serve: attached.Serve | None = None,
+        variables: Mapping[str, str] | None = None,
+        state: object = None,
     ) -> Report:
-        """Runs a flow into an output. Adds the classes that its records may have to `needed`."""
-        refuse_nesting()
-        with LOCK, meeting_classes() as met:
-            self._fill_caches(flow)
-            planner, session = Planner(flow, sink), shared()
-            arguments = [planner.flag(take, self._checkpoint and os.urandom(16)), *output]
-            for name, source in planner.inputs.items():
-                paths = source.paths if isinstance(source, Files) else [source.on(self._cluster) + "/"]
-                arguments += [f"--input={name}={path}" for path in paths]
-                met.update(getattr(source, "classes", {}))
-            path = session.path("job") + ".plan"
-            try:
-                return self._run_plan(path, Plan(planner.steps), met, arguments)
-            finally:
-                needed.update(met)
-                discard(path)
-
-    def _run_plan(self, path: str, plan: Plan, needed: dict[str, type], arguments: list[str]) -> Report:
-        if self._is_attached:
-            open(path, "wb").close()
-            return self._run([*arguments, path], attached.of_plan(plan))
-        # An interpreter of a job may import this module, and lacks cloudpickle.
-        from gristmill._client import shipping
-
-        large = shipping.write(path, plan.steps, needed, is_local=not self._cluster)
-        if not self._cluster:
-            # The caller has run the same code without a sandbox already.
-            return self._run([*flags(sandbox="off", attempts=1, timeout=0, resident=True), *arguments, path])
-        modules = shared().path("modules")
-        shipping.link_modules(modules)
-        try:
-            return self._run([*flags(file=large), *arguments, path], variables={"PYTHONPATH": modules})
-        finally:
-            shutil.rmtree(modules)
-
-    def _run(self, arguments: Sequence[str], serve: attached.Serve | None = None, variables: Mapping[str, str] | None = None) -> Report:
-        """Runs a job from the arguments of `run python` or `submit python`."""
+        """Runs a job from the arguments of `run python` or `submit python`. Resident interpreters stay while `state` does."""
         checkpoint = self._checkpoint and os.path.join(self._checkpoint, str(next(self._actions)))
         arguments = [*self._flags, *flags(raises=True, checkpoint=checkpoint), *arguments]
+        check_text(arguments)
         with LOCK, Progress(self._shows_progress and not serve) as progress:
             if self._cluster:
                 return self._cluster.run(arguments, progress, variables or {})
             if not any("://" in argument for argument in arguments):
+                if state:
+                    shared().prepare((state, self._flags))
                 return shared().run(arguments, progress, serve)
             # The credentials of buckets are variables, which may have changed since the shared session began.
             session = Session()
@@ -133,31 +82,42 @@ def refuse_nesting() -> None:
             raise RuntimeError("a function of a job cannot start another job; collect that Dataset first, or join it")
 
 
-# The places that were chosen, as a stack. Jobs run at the last one.
+# The places that were chosen for the whole program, and within the `with` statements of this thread or task. The last one counts.
 PLACES: list[Place] = []
+WITHIN: contextvars.ContextVar[tuple[Place, ...]] = contextvars.ContextVar("places", default=())
 CLUSTERS: dict[tuple[str, ...], Cluster] = {}
 
 
 def current() -> Place:
-    return PLACES[-1] if PLACES else Place(None, flags(python=sys.executable), True, os.environ.get("GRISTMILL_IN_PROCESS") == "1")
+    places = WITHIN.get() or PLACES[-1:]
+    return places[-1] if places else Place(None, flags(python=sys.executable), True, os.environ.get("GRISTMILL_IN_PROCESS") == "1")
 
 
 def chosen(place: Place) -> Place:
-    PLACES.append(place)
+    if WITHIN.get():
+        WITHIN.set((*WITHIN.get(), place))
+    else:
+        PLACES.append(place)
     return place
+
+
+def absolute(path: Path) -> str:
+    return os.path.abspath(located(os.fsdecode(path)))
 
 
 def local(
     *,
     threads: int | None = None,
     memory: int | str | None = None,
-    temp_dir: str | os.PathLike[str] | None = None,
-    checkpoint: str | os.PathLike[str] | None = None,
+    temp_dir: Path | None = None,
+    checkpoint: Path | None = None,
     skip_bad_records: int | None = None,
     progress: bool = True,
 ) -> Place:
     """Run jobs on this machine, which is the default. The arguments are the flags of `gristmill run`."""
-    own = flags(python=sys.executable, threads=threads, memory=memory, temp_dir=temp_dir, skip_bad_records=skip_bad_records)
+    own = flags(
+        python=sys.executable, threads=threads, memory=memory, temp_dir=temp_dir and absolute(temp_dir), skip_bad_records=skip_bad_records
+    )
     return chosen(Place(None, own, progress, os.environ.get("GRISTMILL_IN_PROCESS") == "1", checkpoint))
 
 
@@ -182,7 +142,7 @@ def connect(
     """
     address = tuple(flags(context=context, at=at))
     with LOCK:
-        if address not in CLUSTERS or not CLUSTERS[address].janitor.is_alive():
+        if address not in CLUSTERS:
             CLUSTERS[address] = Cluster(address)
     python = python or (sys.executable if sys.prefix != sys.base_prefix else "python{}.{}".format(*sys.version_info))
     own = flags(python=python, priority=priority, require=list(require), skip_bad_records=skip_bad_records)

@@ -11,6 +11,7 @@ import select
 import shutil
 import socket
 import subprocess
+import sys
 import sysconfig
 import tempfile
 import threading
@@ -19,10 +20,33 @@ from typing import Any, Callable
 
 from gristmill._client.errors import JobError, failure
 from gristmill._client.progress import Progress
-from gristmill._worker.raised import PREFIX
+from gristmill._worker import warned
+from gristmill._worker.modules import own_modules
+from gristmill._worker.values import state
+
+
+class Lock:
+    """A reentrant lock that a forked child can take, although the thread that held it exists only in its parent."""
+
+    def __init__(self) -> None:
+        self.lock = threading.RLock()
+        os.register_at_fork(after_in_child=self.after_fork)
+
+    def after_fork(self) -> None:
+        if self.lock.acquire(blocking=False):
+            self.lock.release()
+        else:
+            self.lock, state.task = threading.RLock(), None
+
+    def __enter__(self) -> None:
+        self.lock.acquire()
+
+    def __exit__(self, *_: object) -> None:
+        self.lock.release()
+
 
 # One job runs at a time: it uses all cores.
-LOCK = threading.RLock()
+LOCK = Lock()
 
 
 def program() -> str:
@@ -51,12 +75,16 @@ class Session:
         self.owner, self.unread, self.numbers = os.getpid(), b"", itertools.count(1)
         # Whether a job may still be running. Ctrl-C can come between any two statements.
         self.may_run = False
+        # The argument of the last `prepare`, the number of modules then, and the user's modules with their specs.
+        self.prepared: object = None
+        self.imported = 0
+        self.specs: dict[str, object] = {}
         self.folder: str = json.loads(self.receive())["folder"]
         atexit.register(self.close)
 
     def is_alive(self) -> bool:
         """Whether it can run jobs. A forked child of this interpreter starts its own."""
-        return self.owner == os.getpid() and self.process.poll() is None
+        return self.owner == os.getpid() and self.process.poll() is None and os.path.isdir(self.folder)
 
     def close(self) -> None:
         atexit.unregister(self.close)
@@ -70,6 +98,15 @@ class Session:
     def path(self, purpose: str) -> str:
         """A new path in the session's folder."""
         return os.path.join(self.folder, f"{purpose}-{next(self.numbers)}")
+
+    def prepare(self, given: object) -> None:
+        """Ends the interpreters if they were started for another `given` state, or a module of the user was reloaded since."""
+        is_reloaded = any(getattr(sys.modules.get(name), "__spec__", None) is not spec for name, spec in self.specs.items())
+        if is_reloaded or given != self.prepared:
+            self.send("restart")
+        if is_reloaded or len(sys.modules) != self.imported:
+            self.imported, self.specs = len(sys.modules), {name: sys.modules[name].__spec__ for name, _ in own_modules()}
+        self.prepared = given
 
     def send(self, request: Any) -> None:
         data = json.dumps(request).encode() + b"\n"
@@ -116,7 +153,7 @@ class Session:
         self.cancel()
         try:
             self.may_run = True
-            self.send({"run": [os.getcwd(), ["python", *arguments]]})
+            self.send({"run": [{"Unix": list(os.getcwdb())}, ["python", *arguments]]})
             while self.may_run:
                 line = self.receive(listener)
                 if not line:
@@ -126,13 +163,14 @@ class Session:
                 message = json.loads(line)
                 self.may_run = "progress" in message
                 for note in [*message["notes"], *message.get("report", {}).get("notes", ())]:
-                    if PREFIX not in note:
-                        progress.note(note)
+                    progress.note(note)
+                for warning in message["warnings"]:
+                    warned.issue(warning)
                 progress.update(message.get("progress", ""))
         finally:
             self.cancel()
         if "error" in message:
-            raise failure(message["error"], message["code"], message["words"])
+            raise failure(message)
         return dict(message["report"])
 
     def cancel(self) -> None:

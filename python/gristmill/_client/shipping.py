@@ -4,23 +4,27 @@ from __future__ import annotations
 
 import functools
 import hashlib
+import importlib
 import io
 import marshal
 import os
 import pickle
 import sys
 import types
-from typing import IO, Any, Sequence
+from typing import IO, Any
 
 import cloudpickle
 
-from gristmill._worker import classes, plan
+from gristmill._client.captures import is_by_name
+from gristmill._worker import classes, generators, plan
 from gristmill._worker.modules import own_modules
 
 # A collection with this many items, or a text or an array with this many bytes, is pickled to a file of its own.
 LARGE_ITEMS, LARGE_BYTES = 10_000, 256 << 10
 # Maximum number of such files for a plan. Further values stay in the plan's file.
 MAX_LARGE = 64
+# Most generators of random numbers that interpreters watch.
+MAX_GENERATORS = 16
 CACHED = type(functools.lru_cache(len))
 
 
@@ -28,6 +32,11 @@ class Pickler(cloudpickle.Pickler):  # type: ignore[misc, unused-ignore]
     def reducer_override(self, value: Any) -> Any:
         if isinstance(value, type):
             classes.token_of(value)
+        if value is os.environ:
+            # A copy would bring all secrets to the store of a cluster.
+            return getattr, (os, "environ")
+        if name := generators.name_of(value):
+            return generators.shared, (name,)
         if isinstance(value, types.CodeType):
             # cloudpickle's own `_code_reduce` drops the name of the file, which tracebacks need.
             return marshal.loads, (marshal.dumps(value),)
@@ -35,7 +44,29 @@ class Pickler(cloudpickle.Pickler):  # type: ignore[misc, unused-ignore]
             # It would be pickled by its name, which no other interpreter has. It may call itself, so it must exist first.
             settings = value.cache_parameters() if hasattr(value, "cache_parameters") else {"maxsize": value.cache_info().maxsize}
             return plan.empty_cache, (settings,), value.__wrapped__, None, None, plan.fill_cache
+        if sys.version_info >= (3, 14) and isinstance(value, types.FunctionType) and value.__annotate__:
+            return super().reducer_override(value if is_by_name(value) else with_annotations(value))
         return super().reducer_override(value)
+
+
+def with_annotations(function: Any) -> Any:
+    """From Python 3.14 on, annotations are evaluated when cloudpickle asks for them. If that fails, they become text."""
+    try:
+        function.__annotations__  # noqa: B018
+    except Exception:
+        annotationlib = importlib.import_module("annotationlib")
+        function.__annotations__ = annotationlib.get_annotations(function, format=annotationlib.Format.STRING)
+    return function
+
+
+def pickled(value: Any) -> bytes:
+    """Empty if the value cannot be pickled."""
+    file = io.BytesIO()
+    try:
+        Pickler(file).dump(value)
+    except Exception:
+        return b""
+    return file.getvalue()
 
 
 class HasIdentity(Exception):
@@ -58,6 +89,13 @@ class PlanPickler(Pickler):
         self.folder = folder
         # Each large value with the name of its file, by its identity. One without a name stays in the plan.
         self.large: dict[int, tuple[str, object]] = {}
+        # The generators of random numbers that are copied.
+        self.generators: dict[int, Any] = {}
+
+    def reducer_override(self, value: Any) -> Any:
+        if len(self.generators) < MAX_GENERATORS and generators.is_generator(value) and not generators.name_of(value):
+            self.generators[id(value)] = value
+        return super().reducer_override(value)
 
     def persistent_id(self, value: Any) -> str | None:
         if id(value) not in self.large:
@@ -88,16 +126,16 @@ def is_large(value: Any) -> bool:
     return type(value).__module__ == "numpy" and getattr(value, "nbytes", 0) >= LARGE_BYTES
 
 
-def write(path: str, steps: Sequence[plan.Step], needed: dict[str, type], is_local: bool) -> list[str]:
+def write(path: str, caller: plan.Caller, own: plan.Plan, needed: dict[str, type]) -> list[str]:
     """Writes a plan, and adds its classes to `needed`. Returns the paths of its large values, and removes others."""
     folder = os.path.dirname(path)
-    caller = (os.getcwd(), [os.path.abspath(entry) for entry in sys.path], dict(os.environ)) if is_local else None
     with open(path, "wb") as file:
-        pickle.dump((plan.versions(), caller), file)
+        pickle.dump((plan.versions(), None), file)
+        pickle.dump(caller, file)
         pickler = PlanPickler(file, folder)
         try:
-            # `needed` has grown by the time that it is pickled.
-            pickler.dump((steps, Copy(needed)))
+            # Both dictionaries have grown by the time that they are pickled.
+            pickler.dump((own, Copy(needed), Copy(pickler.generators)))
         except (TypeError, pickle.PicklingError) as error:
             advice = "create it within the function, or in a module that the function imports"
             raise TypeError(f"a function refers to a value that cannot be sent to other interpreters: {error}; {advice}") from error
@@ -111,7 +149,7 @@ def write(path: str, steps: Sequence[plan.Step], needed: dict[str, type], is_loc
 class Copy:
     """Pickles a dictionary with the content that it has when the pickler reaches it."""
 
-    def __init__(self, items: dict[str, type]) -> None:
+    def __init__(self, items: dict[Any, Any]) -> None:
         self.items = items
 
     def __reduce__(self) -> tuple[Any, ...]:

@@ -2,15 +2,14 @@
 
 from __future__ import annotations
 
-import os
 from typing import Any, Iterable, Mapping, Sequence, TypeVar
 
 from gristmill._client import attached, places, stored
-from gristmill._client.dataset import Dataset, Path, Paths, Result, at_least, files, listed, written
-from gristmill._client.graph import VALUES, Cache, Flow
+from gristmill._client.dataset import Dataset, Result, at_least, column_names, files, written
+from gristmill._client.graph import VALUES, Flow
+from gristmill._client.paths import Path, Paths, listed, located
 from gristmill._client.session import LOCK, shared
-from gristmill._worker.types import simpler
-from gristmill._worker.values import is_table
+from gristmill._worker.tables import records_of
 
 T = TypeVar("T")
 
@@ -41,17 +40,15 @@ def read_csv(
 
 def read_parquet(paths: Paths, columns: Sequence[str] | None = None) -> Dataset[dict[str, Any]]:
     """The rows of Parquet files as dictionaries, with all columns or only these."""
-    if isinstance(columns, str):
-        raise TypeError(f"columns must be a list of names, not {columns!r}")
-    return files("parquet", paths, None, columns=list(columns or ()))
+    return files("parquet", paths, None, columns=column_names(columns))
 
 
 def from_list(records: Iterable[T], *, parts: int = 8) -> Dataset[T]:
     """These records as they are now, or the rows of a table. At least `parts` tasks share them."""
     places.refuse_nesting()
-    records = simpler(records) if is_table(records) else records
+    values = list(records_of(records))
     with LOCK:
-        return Dataset(Flow(Cache(stored.of_values(list(records), at_least(1, parts, "parts"))), (VALUES,)))
+        return Dataset(Flow(stored.of_values(values, at_least(1, parts, "parts")), (VALUES,)))
 
 
 def run(
@@ -69,19 +66,23 @@ def run(
     of `gristmill run python`, as in `input_format="csv"` or `map_only=True`.
     """
     places.refuse_nesting()
-    place, path = places.current(), os.path.abspath(file)
+    place, path = places.current(), places.absolute(file)
+
+    def own_paths(paths: Paths) -> list[str]:
+        return [one if place._cluster else located(one) for one in listed(paths)]
+
     texts, variables = {name: str(value) for name, value in (params or {}).items()}, env or {}
-    named = [f"{name}={one}" for name, paths in inputs.items() for one in listed(paths)] if isinstance(inputs, Mapping) else []
-    unnamed = [] if isinstance(inputs, Mapping) else listed(inputs)
+    named = [f"{name}={one}" for name, paths in inputs.items() for one in own_paths(paths)] if isinstance(inputs, Mapping) else []
+    unnamed = [] if isinstance(inputs, Mapping) else own_paths(inputs)
     pairs = {flag: [f"{name}={value}" for name, value in given.items()] for flag, given in (("param", texts), ("env", variables))}
     has_checkpoint = bool(place._checkpoint or flags.get("checkpoint"))
     serve = attached.of_file(path, texts, variables, has_checkpoint) if place._is_attached else None
     with LOCK, stored.meeting_classes() as met:
-        folder = (place._cluster or shared()).path("result") if output is None else listed(output)[0]
+        folder = (place._cluster or shared()).path("result") if output is None else own_paths(output)[0]
         own = places.flags(input=named, output=folder, pairs=output is None, **pairs, **flags)
         report = place._run([*own, "--", path, *unnamed], serve)
     if output is not None:
         return Result(written(output, flags.get("output_format")), report["counters"], report["bad_records"])
     result = stored.Stored(met)
-    result.folders[place._cluster] = folder
-    return Result(Dataset(Flow(Cache(result))), report["counters"], report["bad_records"])
+    result.add(place._cluster, folder)
+    return Result(Dataset(Flow(result)), report["counters"], report["bad_records"])

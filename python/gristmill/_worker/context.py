@@ -2,13 +2,18 @@
 
 from __future__ import annotations
 
+import os
 import sys
+import threading
 from typing import Dict
 
-from gristmill._worker.values import state
+from gristmill._worker.values import Unstorable, state
 
 # Highest value of a counter: it has 64 bits.
 MAX_COUNT = 2**63 - 1
+# Most characters of a status.
+MAX_STATUS = 4000
+COUNTING = threading.RLock()
 
 
 class Params(Dict[str, str]):
@@ -23,18 +28,24 @@ params: dict[str, str] = Params()
 def counter(group: object, name: object, amount: int = 1) -> None:
     """Add to a counter. The sum counts only if the task succeeds."""
     name = f"{group}:{name}".encode("utf-8", "backslashreplace").decode()
-    state.counts[name] = max(-MAX_COUNT, min(MAX_COUNT, state.counts.get(name, 0) + int(amount)))
+    with COUNTING:
+        state.counts[name] = max(-MAX_COUNT, min(MAX_COUNT, state.counts.get(name, 0) + int(amount)))
 
 
 def status(text: object) -> None:
     """Report the progress of the task, as text."""
-    if state.is_supervised:
-        sys.stderr.write("reporter:status:" + str(text).replace("\n", " ") + "\n")
-        sys.stderr.flush()
+    line = " ".join(str(text).splitlines())[:MAX_STATUS]
+    # The frames of a forked child would mix with those of its parent.
+    if state.task and state.task.streams.owner == os.getpid():
+        state.task.streams.write("T", line.encode("utf-8", "backslashreplace"))
+    elif state.is_supervised:
+        print(f"reporter:status:{line}", file=sys.stderr, flush=True)
 
 
 def input_file() -> str:
     """The name of the file whose records are being mapped."""
     if not state.task:
         raise RuntimeError("input_file works only in a function that a job has called")
+    if state.task.job.operators and not state.task.reads_file:
+        raise Unstorable("input_file works only before a shuffle or a cache; there, write .map(lambda record: (input_file(), record))")
     return str(state.task.name)

@@ -63,10 +63,11 @@ def told(error: BaseException, name: str, raises: bool) -> dict[str, Any]:
     ours = [frame for frame in frames if frame.filename == name]
     if ours:
         what += f" ({name}, line {ours[-1].lineno}, in {ours[-1].name})"
-    if raises and not isinstance(error, Wrong):
-        from gristmill._worker.raised import as_line
+    exception = None
+    if raises:
+        from gristmill._worker.raised import described
 
-        words.insert(0, as_line(error, what, words))
+        exception = described(error, words)
     if task and state.at is not None and getattr(error, "has_record", True):
         what += f", at {shown(state.at)}"
-    return {"what": what + advice(error, task), "words": words, "done": task.done() if task else 0}
+    return {"what": what + advice(error, task), "words": words, "done": task.done() if task else 0, "exception": exception}

@@ -1,45 +1,64 @@
 """Digests of a job's functions, by which a checkpoint tells whether a kept task is stale.
 
-A function's digest covers its code without line numbers, and all that it refers to: values, other functions, classes,
-and the files of the user's modules. What cannot be examined makes it depend on the whole file.
+A walk follows a function's code, without line numbers, to all that it refers to. The burden of proof is on the walk:
+
+- Code of a library outside of `TRANSPARENT` makes it *opaque*. The function then also depends on the environment, on all
+  installed packages, on all source files that it could import, and on the data and classes of the job's main module.
+- A name of `REFLECTION`, or an object that cannot be examined, makes it depend on the functions of that module too.
 """
 
 from __future__ import annotations
 
-import ast
 import copyreg
 import dis
+import enum
+import functools
 import hashlib
 import importlib.util
 import os
 import sys
 import types
-from typing import Any, Iterable, Iterator
+from itertools import islice
+from typing import Any, Callable, Iterator, Mapping, NamedTuple, Sequence
 
+from gristmill._worker import generators, settings, sources
 from gristmill._worker.context import params
-from gristmill._worker.modules import is_own, own_modules
-from gristmill._worker.values import state
+from gristmill._worker.modules import is_installed, is_own
 
-# Names by which code can reach globals without naming them.
-REFLECTION = {
-    "__dict__",
-    "__doc__",
-    "__globals__",
-    "__import__",
-    "__subclasses__",
-    "eval",
-    "exec",
-    "globals",
-    "import_module",
-    "modules",
-    "vars",
-}
-READERS = {"environ", "getenv"}
+# Modules whose functions depend only on their arguments, on `settings`, and on what no checkpoint notices: the time and files.
+TRANSPARENT = set(
+    """abc array base64 binascii bisect builtins bz2 calendar cmath codecs collections contextlib copy copyreg csv dataclasses
+    datetime decimal difflib enum fractions functools future__ gristmill gzip hashlib heapq hmac html io ipaddress itertools json
+    lzma math numbers operator random re reprlib statistics string struct textwrap thread time types typing
+    unicodedata urllib.parse uuid warnings zlib""".split()
+)
+# Names by which code can reach globals or modules without naming them.
+REFLECTION = set(
+    """__builtins__ __dict__ __doc__ __globals__ __import__ __main__ __subclasses__ _getframe currentframe eval exec f_globals
+    get_type_hints getmembers globals import_module modules vars""".split()
+)
 # Attributes of classes that do not shape their behaviour.
 IGNORED = {"__dict__", "__doc__", "__firstlineno__", "__weakref__", "__slotnames__", "_abc_impl"}
 DESCRIPTORS = (types.MemberDescriptorType, types.GetSetDescriptorType, types.WrapperDescriptorType, types.MethodDescriptorType)
-# The names of the job's temporary folders, which are in paths such as `__file__`, and differ in each run.
-temporary_names: list[str] = []
+# The flag of classes that were made at run time.
+HEAP_TYPE = 1 << 9
+SCALARS = (float, bool, complex, type(None), type(...))
+# Most strings of a walk whose words are searched for the names of globals and folders.
+MAX_STRINGS = 100_000
+
+
+class Main(NamedTuple):
+    """The job's file, or the script of a Dataset."""
+
+    path: str | None
+    # The globals that the job's functions can reach; None for those that any of them names.
+    namespace: dict[str, Any] | None
+    # The folder of the shipped files.
+    shipped: str | None = None
+    # The names of the job's temporary folders, which are in paths such as `__file__`, and differ in each run.
+    temporary: Sequence[str] = ()
+    # The bytes that stand for an object without `__reduce__`.
+    pickled: Callable[[Any], bytes] = lambda _: b""
 
 
 def all_code(code: types.CodeType) -> Iterator[types.CodeType]:
@@ -49,33 +68,120 @@ def all_code(code: types.CodeType) -> Iterator[types.CodeType]:
             yield from all_code(constant)
 
 
-def imports(code: types.CodeType) -> Iterator[str]:
-    return (op.argval for inner in all_code(code) for op in dis.get_instructions(inner) if op.opname == "IMPORT_NAME" and op.argval)
+@functools.lru_cache(maxsize=4096)
+def operands(code: types.CodeType, *operations: str) -> list[str]:
+    """The names that these operations have in a function, and in the functions within it."""
+    return sorted({op.argval for inner in all_code(code) for op in dis.get_instructions(inner) if op.opname in operations})
 
 
-def is_imported(name: Any) -> bool:
-    return name != "__main__" and getattr(sys.modules.get(name), "__spec__", None) is not None
+def cells_of(function: types.FunctionType) -> Iterator[tuple[str, Any]]:
+    """The name and the cell of each variable of a closure that has a value."""
+    for name, cell in zip(function.__code__.co_freevars, function.__closure__ or ()):
+        try:
+            cell.cell_contents  # noqa: B018
+        except ValueError:
+            continue
+        yield name, cell
 
 
-def files_below(path: str) -> list[str]:
-    walk = os.walk(path, followlinks=True) if os.path.isdir(path) else [("", [], [path])]
-    return sorted(os.path.join(folder, name) for folder, _, names in walk for name in names if not name.endswith(".pyc"))
+def is_imported(namespace: Mapping[str, Any]) -> bool:
+    return namespace.get("__name__") != "__main__" and namespace.get("__spec__") is not None
 
 
-class Fingerprint:
-    def __init__(self, whole: bytes) -> None:
-        """`whole` stands for what cannot be examined."""
-        self.hash, self.whole = hashlib.blake2b(digest_size=16), whole
-        # The number of each object so far, by its identity. The object is kept, so that no other gets its identity.
-        self.seen: dict[int, tuple[int, object]] = {}
+def is_function(value: Any) -> bool:
+    """Also true for a module, which only gives access to others."""
+    return isinstance(getattr(value, "__wrapped__", value), (types.FunctionType, types.ModuleType))
+
+
+class Walk:
+    """Finds the dependencies of values. Each is a part: a name for the user, and a digest."""
+
+    def __init__(self, main: Main) -> None:
+        self.main = main
+        self.parts: dict[str, str] = {}
+        self.waiting: dict[str, Any] = {}
+        # The globals of the main module that were reached.
+        self.globals: dict[str, Any] = {}
+        # All names in the code so far, its strings, and the top-level names of the modules that it has reached.
+        self.names: set[str] = set()
+        self.strings: set[str] = set()
         self.modules: set[str] = set()
-        # The texts so far that name a variable of the environment, or a way to read one.
-        self.variables: set[str] = set()
+        # The top-level names of those modules that are the user's.
+        self.own: set[str] = set()
+        self.is_opaque = self.reflects = False
+        # Whether it has met code that a later step may call: a record may be an instance of a class, or hold a function.
+        self.has_definitions = False
+        self.hash = hashlib.blake2b(digest_size=16)
+        # The number of each object by its identity: within the current part, and within all. Objects are kept, so that no
+        # others get their identities.
+        self.seen: dict[int, int] = {}
+        self.objects: dict[int, tuple[int, object]] = {}
+        # These numbers in the order of the walk, which show whether two variables are one object.
+        self.order: list[int] | None = []
 
-    def result(self) -> str:
-        if self.variables & READERS:
-            self.add(tuple(map(os.environ.get, sorted(self.variables))))
-        return self.hash.hexdigest()
+    def depend(self, name: str, value: Any) -> None:
+        if name not in self.parts:
+            self.waiting[name] = value
+
+    def run(self) -> None:
+        """Examines all parts that wait, and those that they lead to."""
+        while self.waiting:
+            for name in sorted(self.waiting):
+                self.hash, self.seen, self.parts[name] = hashlib.blake2b(digest_size=16), {}, ""
+                try:
+                    self.add(self.waiting.pop(name))
+                except RecursionError:
+                    self.text("unknown", os.urandom(16))
+                self.parts[name] = self.hash.hexdigest()
+            self.add_attributes()
+
+    def add_attributes(self) -> None:
+        """Adds the variables of the user's modules that the code may read."""
+        reads_any = self.reflects or not self.names.isdisjoint(("getattr", "attrgetter"))
+        for name, module in list(sys.modules.items()):
+            if name.partition(".")[0] in self.own and module is not None:
+                for attribute in [one for one in vars(module) if one in self.names or reads_any]:
+                    self.add_global(vars(module), attribute)
+
+    def add_global(self, namespace: dict[str, Any], name: str) -> None:
+        value = namespace[name]
+        if name.startswith("__") and name.endswith("__") and not isinstance(value, (str, types.FunctionType)):
+            return
+        self.has_definitions |= callable(value) and not is_installed(getattr(value, "__module__", None))
+        if is_imported(namespace):
+            name = f"{namespace['__name__']}.{name}"
+        else:
+            # Functions that `exec` has made have globals of their own.
+            while self.globals.setdefault(name, value) is not value:
+                name += "'"
+        self.depend(name, value)
+
+    def widen(self, namespace: Mapping[str, Any], installed: Callable[[], str]) -> None:
+        """If the walk is opaque, adds all that the values might depend on."""
+        size = -1
+        while (self.is_opaque or self.reflects) and size < len(self.parts):
+            size, words = len(self.parts), set(sources.WORD.findall(" ".join(self.strings)))
+            self.reflects |= len(self.strings) >= MAX_STRINGS
+            for name, value in namespace.items():
+                if not name.startswith("__") and (self.reflects or name in words or not (is_function(value) or name == "steps")):
+                    self.add_global({name: value}, name)
+            if self.reflects and self.main.path:
+                self.depend(f"the file {os.path.basename(self.main.path)}", sources.source_of(self.main.path).digest)
+            for name, value in sources.variables(words).items():
+                self.depend(f"the variable {name}", value)
+            self.depend("the parameters", dict(params))
+            self.depend("the installed packages", installed())
+            files = list(islice(sources.importable(words), sources.MAX_FILES + 1))
+            if len(files) > sources.MAX_FILES:
+                self.depend(f"more than {sources.MAX_FILES} source files, which are not examined", os.urandom(16))
+                files = []
+            for name, path in files:
+                if not (self.main.path and os.path.realpath(path) == os.path.realpath(self.main.path)):
+                    self.depend(f"the file {name}", sources.source_of(path).digest)
+                    # A module that is imported by its name may have read a file.
+                    if self.reflects and (top := name.partition(os.sep)[0].rpartition(".py")[0] or name.partition(os.sep)[0]) in words:
+                        self.add_module(top)
+            self.run()
 
     def text(self, kind: str, data: bytes = b"") -> None:
         self.hash.update(f"{kind} {len(data)} ".encode())
@@ -87,23 +193,36 @@ class Fingerprint:
             if kind is bytes:
                 self.text("bytes", value)
             elif kind is str:
-                if value in READERS or (value.isidentifier() and value in os.environ):
-                    self.variables.add(value)
-                for name in temporary_names:
+                if len(self.strings) < MAX_STRINGS:
+                    self.strings.add(value[:10_000])
+                for name in self.main.temporary:
                     value = value.replace(name, "")
                 self.text("str", value.encode("utf-8", "surrogatepass"))
-            elif kind in (int, float, bool, complex, type(None), type(...)):
+            elif kind is int or kind in SCALARS:
                 self.text(hex(value) if kind is int else repr(value))
             elif kind is tuple:
                 self.text(f"tuple {len(value)}")
                 self.add(*value)
-            elif kind in (set, frozenset):
-                self.add(kind.__name__, tuple(sorted(digest(self.whole, item) for item in value)))
+            elif kind is set or kind is frozenset:
+                self.text(kind.__name__, b"".join(sorted(map(self.apart, value))))
             elif id(value) in self.seen:
-                self.text(f"object {self.seen[id(value)][0]}")
+                self.text(f"object {self.seen[id(value)]}")
             else:
-                self.seen[id(value)] = len(self.seen), value
+                self.seen[id(value)] = len(self.seen)
+                if self.order is not None:
+                    self.order.append(self.objects.setdefault(id(value), (len(self.objects), value))[0])
                 self.add_object(value)
+
+    def apart(self, item: Any) -> bytes:
+        """The digest of an item of a set, which does not depend on the items before it."""
+        before = self.hash, self.seen, self.order
+        self.hash, self.order = hashlib.blake2b(digest_size=16), None
+        self.seen = self.seen if type(item) in (str, bytes, int) else dict(self.seen)
+        try:
+            self.add(item)
+            return self.hash.digest()
+        finally:
+            self.hash, self.seen, self.order = before
 
     def add_object(self, value: Any) -> None:
         if type(value) is list:
@@ -113,163 +232,166 @@ class Fingerprint:
         elif isinstance(value, types.FunctionType):
             self.add_function(value)
         elif isinstance(value, types.CodeType):
-            names = value.co_names, value.co_varnames, value.co_freevars, value.co_cellvars
-            counts = value.co_argcount, value.co_posonlyargcount, value.co_kwonlyargcount, value.co_flags
-            self.add(value.co_code, value.co_consts, names, counts, getattr(value, "co_exceptiontable", b""))
+            self.add_code(value)
         elif isinstance(value, types.ModuleType):
+            self.add(value.__name__)
             self.add_module(value.__name__)
-        elif isinstance(value, type) and is_imported(value.__module__) and "<locals>" not in value.__qualname__:
-            self.add(value.__qualname__)
-            self.add_module(value.__module__)
         elif isinstance(value, type):
-            self.add(
-                value.__qualname__, type(value), value.__bases__, tuple(item for item in vars(value).items() if item[0] not in IGNORED)
-            )
-        elif isinstance(value, (staticmethod, classmethod)):
-            self.add(type(value), value.__func__)
+            self.add_class(value)
+        elif isinstance(value, (types.MethodType, staticmethod, classmethod)):
+            self.add(type(value).__name__, value.__func__, getattr(value, "__self__", None))
         elif isinstance(value, property):
-            self.add(value.fget, value.fset)
+            self.add(value.fget, value.fset, value.fdel)
+        elif isinstance(value, functools.cached_property):
+            self.add(value.func)
         elif isinstance(value, DESCRIPTORS):
             self.add(value.__qualname__)
+        elif value is os.environ or generators.name_of(value):
+            # The job has its own.
+            self.add(type(value))
         else:
             self.add_instance(value)
+
+    def add_code(self, code: types.CodeType) -> None:
+        names = code.co_names, code.co_varnames, code.co_freevars, code.co_cellvars
+        self.text(repr((names, code.co_argcount, code.co_posonlyargcount, code.co_kwonlyargcount, code.co_flags)))
+        if "__firstlineno__" not in code.co_names:
+            return self.add(code.co_code, code.co_consts, getattr(code, "co_exceptiontable", b""))
+        # From Python 3.13 on, the body of a class stores the number of its line.
+        ops = [op for op in dis.get_instructions(code) if op.opname != "EXTENDED_ARG"]
+        self.add(*((op.opname, op.argval) for op, next_ in zip(ops, ops[1:] + ops[-1:]) if next_.argval != "__firstlineno__"))
+
+    def add_class(self, cls: type) -> None:
+        self.add(cls.__qualname__, str(cls.__module__))
+        is_listed = not cls.__flags__ & HEAP_TYPE or getattr(sys.modules.get(cls.__module__), cls.__name__, None) is cls
+        if is_listed and is_installed(cls.__module__):
+            return self.add_module(cls.__module__)
+        self.has_definitions = True
+        attributes = [item for item in vars(cls).items() if item[0] not in IGNORED]
+        if is_imported(getattr(sys.modules.get(cls.__module__), "__dict__", {})):
+            self.add_module(cls.__module__)
+            # What libraries derive from the class's source may hold addresses.
+            attributes = [(name, value) for name, value in attributes if not name.startswith("__") or is_function(value)]
+        self.add(type(cls), cls.__bases__, tuple(attributes))
 
     def add_instance(self, value: Any) -> None:
         try:
             reduce = copyreg.dispatch_table.get(type(value))
             parts: Any = reduce(value) if reduce else value.__reduce_ex__(4)
         except Exception:
-            return self.text("unknown", self.whole)
+            self.reflects = True
+            return self.add(type(value).__qualname__, self.main.pickled(value))
         if isinstance(parts, str):
             # A global of some module, such as a function with a cache.
             self.add(parts, type(value), getattr(value, "__wrapped__", None))
-            return self.add_module(getattr(value, "__module__", None) or "builtins")
-        self.add(*parts[:3], *(tuple(items or ()) for items in parts[3:5]))
+            if is_installed(module := getattr(value, "__module__", None)):
+                self.add_module(module or "builtins")
+        else:
+            self.add(*parts[:3], *(tuple(items or ()) for items in parts[3:5]))
+        if isinstance(value, enum.Enum) or not is_installed(type(value).__module__):
+            # A pickle need not have all attributes.
+            self.add(type(value), getattr(value, "__dict__", None))
 
     def add_function(self, function: types.FunctionType) -> None:
-        cells = []
-        for cell in function.__closure__ or ():
-            try:
-                cells.append(cell.cell_contents)
-            except ValueError:
-                cells.append(None)
-        self.add(function.__name__, function.__annotations__)
-        self.add(function.__code__, tuple(cells), function.__defaults__, function.__kwdefaults__, vars(function))
-        module = function.__globals__.get("__name__", "")
-        if is_imported(module):
-            return self.add_module(module)
-        self.add_globals(function.__code__, function.__globals__)
-
-    def add_globals(self, code: types.CodeType, namespace: dict[str, Any]) -> None:
-        names = sorted({name for inner in all_code(code) for name in inner.co_names})
-        self.add(*((name, namespace[name]) for name in names if name in namespace and name not in REFLECTION))
-        if REFLECTION.intersection(names):
-            self.text("unknown", self.whole)
-        if "params" in names:
-            self.add(dict(params))
-        for name in imports(code):
+        namespace, code = function.__globals__, function.__code__
+        # From Python 3.14 on, a function computes the annotations, and may fail.
+        annotations = getattr(function, "__annotate__", None) if sys.version_info >= (3, 14) else function.__annotations__
+        cells = tuple(cell.cell_contents for name, cell in cells_of(function) if name != "__classdict__")
+        self.add(function.__name__, code, cells, function.__defaults__, function.__kwdefaults__, vars(function))
+        if is_imported(namespace):
+            self.add_module(namespace["__name__"])
+            if is_installed(namespace["__name__"]):
+                return
+        else:
+            self.add(annotations)
+        names = {name for inner in all_code(code) for name in inner.co_names}
+        self.add_names(names)
+        self.reflects |= not REFLECTION.isdisjoint(names)
+        for name in sorted(names.intersection(namespace)):
+            self.add_global(namespace, name)
+        for name in filter(None, operands(code, "IMPORT_NAME")):
             self.add_module(name)
 
+    def add_names(self, names: set[str] | frozenset[str]) -> None:
+        self.names |= names
+        if "argv" in names:
+            self.depend("the arguments of the program", sys.argv[1:])
+        if "params" in names:
+            self.depend("the parameters", dict(params))
+
     def add_module(self, name: str) -> None:
-        """An installed package counts by the time of its installation, and one of the user by its files and its imports."""
-        self.add(name)
+        """A module of the user counts with all files of its package, and with all that these import."""
         top = name.partition(".")[0]
-        if top in self.modules or top == "gristmill":
+        if top in self.modules or (
+            (name in TRANSPARENT or top.lstrip("_") in TRANSPARENT) and (top not in sys.modules or is_installed(top))
+        ):
             return
         self.modules.add(top)
         try:
             spec = None if top == "__main__" else importlib.util.find_spec(top)
         except (ImportError, ValueError):
             spec = None
-        if not spec:
-            return self.text("unknown", self.whole if top in sys.modules else b"")
-        # In Python 3.8, `builtins` and `sys` have no origin.
-        for path in list(spec.submodule_search_locations or [spec.origin or "built-in"]):
-            if not is_own(path + os.sep):
-                self.add(os.path.exists(path) and os.stat(spec.origin or path).st_mtime_ns)
-                continue
-            self.add(dict(params))
-            for file in files_below(path):
-                if file.endswith((".py", ".so")):
-                    self.add_source(file)
+        paths = list(spec.submodule_search_locations or [spec.origin or "built-in"]) if spec else ["missing"]
+        # A library, a module in an archive, or one that is missing and might be installed later.
+        self.is_opaque |= not all(is_own(path + os.sep) and os.path.exists(path) for path in paths)
+        self.reflects |= not spec and top in sys.modules
+        for path in [path for path in paths if is_own(path + os.sep)]:
+            self.own.add(top)
+            for file in [file for file in sources.files_below(path) if file.endswith((".py", ".pyc", ".so"))]:
+                self.add_source(os.path.relpath(file, os.path.dirname(path)), file, is_loaded=top in sys.modules)
 
-    def add_source(self, path: str) -> None:
-        with open(path, "rb") as file:
-            source = file.read()
-        try:
-            code = compile(source, path, "exec")
-        except (SyntaxError, ValueError):
-            return self.add(source)
-        self.add(code)
-        for name in imports(code):
-            self.add_module(name)
-
-
-def digest(whole: bytes, *values: Any) -> str:
-    """The digest of values. `whole` stands for what cannot be examined."""
-    fingerprint = Fingerprint(whole)
-    try:
-        fingerprint.add(sys.version, *values)
-    except RecursionError:
-        fingerprint.text("unknown", whole)
-    return fingerprint.result()
+    def add_source(self, name: str, path: str, is_loaded: bool) -> None:
+        source = sources.source_of(path)
+        self.depend(f"the file {name}", source.digest)
+        self.is_opaque |= not path.endswith(".py") or not REFLECTION.isdisjoint(source.names)
+        self.strings |= source.words
+        self.add_names(source.names & {"argv", "params"} if is_loaded else source.names)
+        if not is_loaded:
+            self.has_definitions = True
+            self.reflects |= not REFLECTION.isdisjoint(source.names)
+            # Its variables cannot be examined, so the files count that it may read them from.
+            for text in sorted(source.paths):
+                for file in filter(os.path.isfile, (text, os.path.join(os.path.dirname(path), text))):
+                    self.depend(f"the file {text}", sources.source_of(file).digest)
+        for imported in sorted(source.imports):
+            self.add_module(imported)
 
 
-def names_in(trees: Iterable[ast.AST]) -> set[str]:
-    return {node.id for tree in trees for node in ast.walk(tree) if isinstance(node, ast.Name)}
+class Function(NamedTuple):
+    """What a kind of task runs."""
+
+    # Its name for the user.
+    name: str
+    code: Any
+    # The functions whose records it gets. They come earlier in the job.
+    sources: Sequence[str] = ()
+    # Whether its records may be of classes that the job does not name.
+    is_opaque: bool = False
 
 
-def has_effects(statement: ast.stmt, used: set[str], own: set[str]) -> bool:
-    """Whether a statement of a file may do more than define names, as `random.seed(1)` does.
-
-    `used` has the names that the file reads, and `own` those of the user's functions, classes and modules.
-    """
-    if isinstance(statement, (ast.Assign, ast.AnnAssign)):
-        targets = statement.targets if isinstance(statement, ast.Assign) else [statement.target]
-        if any(isinstance(node, (ast.Attribute, ast.Subscript)) for target in targets for node in ast.walk(target)):
-            return True
-        called = names_in(node.func for node in ast.walk(statement) if isinstance(node, ast.Call))
-        return bool(called) and "steps" not in names_in(targets) and bool(called & own or not names_in(targets) & used)
-    if isinstance(statement, ast.If):
-        return bool(statement.orelse) or ast.dump(statement.test) != ast.dump(ast.parse("__name__ == '__main__'", mode="eval").body)
-    is_text = isinstance(statement, ast.Expr) and isinstance(statement.value, ast.Constant)
-    return not is_text and not isinstance(statement, (ast.FunctionDef, ast.ClassDef, ast.Import, ast.ImportFrom))
-
-
-def module_of(value: Any) -> str | None:
-    """The name of a module, or of the module that defines a function or a class."""
-    return value.__name__ if isinstance(value, types.ModuleType) else getattr(value, "__module__", None)
-
-
-def of_file(job: Any, path: str) -> dict[str, str]:
-    """The digests of a job file's functions: "STEP/SOURCE" for the map of a source, and "STEP/reduce"."""
-    with open(path, "rb") as opened:
-        source = opened.read()
-    temporary_names[:] = os.path.basename(os.path.dirname(os.path.dirname(path))), os.path.basename(os.getcwd())
-    whole, namespace = digest(b"", source, dict(params)).encode(), vars(job.module)
-    effects = ast.parse(source)
-    used = {node.id for node in ast.walk(effects) if isinstance(node, ast.Name) and isinstance(node.ctx, ast.Load)}
-    modules = {job.module.__name__, *dict(own_modules())}
-    own = {name for name, value in namespace.items() if module_of(value) in modules}
-    effects.body = [statement for statement in effects.body if has_effects(statement, used, own)]
-    common = Fingerprint(whole)
-    common.add(digest(whole, types.FunctionType(compile(effects, path, "exec"), namespace), namespace.get("setup"), job.batch_format))
-    # The file may have changed the variables of the user's modules.
-    for name, _ in sorted(own_modules()) if state.is_supervised else ():
-        variables = vars(sys.modules[name]).items()
-        common.add(digest(whole, [item for item in variables if not item[0].startswith("__") and not callable(item[1])]))
-    for file in files_below(os.path.dirname(path)):
-        if file != path and os.path.isfile(file):
-            common.add(os.path.relpath(file, os.path.dirname(path)))
-            with open(file, "rb") as opened:
-                while block := opened.read(1 << 20):
-                    common.add(block)
-    functions: dict[str, Any] = {}
-    if not job.graph:
-        functions = {"0/0": (job.map, job.map_batch, job.combine, job.partition, job.shuffle, bool(job.reduce)), "0/reduce": job.reduce}
-    for n, step in enumerate(job.graph.steps if job.graph else ()):
-        functions[f"{n}/reduce"] = step.reduce, step.join, step.how, step.repeat and step.repeat.condition
-        for number, name in enumerate(step.inputs):
-            map_ = step.map.get(name) if isinstance(step.map, dict) else step.map
-            functions[f"{n}/{number}"] = map_, step.map_batch, step.combine, bool(step.reduce), name, job.graph.is_named
-    return {name: digest(whole, common.hash.digest(), called) for name, called in functions.items()}
+def of_functions(functions: Mapping[str, Function], common: Mapping[str, Any], main: Main) -> dict[str, dict[str, str]]:
+    """The fields `fingerprints` and `dependencies` of `Defined` in session.rs. All functions depend on the `common` values."""
+    zone = [os.environ.get(name) for name in ("TZ", "LANG", "LC_ALL", "LC_CTYPE")]
+    common = {"the version of Python": sys.version, "the time zone and language": zone, **settings.changed(), **common}
+    walks = {key: Walk(main) for key in (*functions, "")}
+    for key, walk in walks.items():
+        walk.is_opaque = bool(key) and functions[key].is_opaque
+        for name, value in ({functions[key].name: functions[key].code} if key else common).items():
+            walk.depend(name, value)
+        walk.run()
+    named = {name: value for walk in walks.values() for name, value in walk.globals.items()}
+    installed = functools.lru_cache(maxsize=1)(lambda: sources.installed(main.shipped))
+    digests: dict[str, str] = {}
+    # For each function, the digests of the code that its records may bring to later ones.
+    brought: dict[str, set[str]] = {}
+    for key, walk in walks.items():
+        walk.widen(named if main.namespace is None else main.namespace, installed)
+        earlier = set().union(*(brought[source] for source in functions[key].sources)) if key else set()
+        digests[key] = sources.digest(ascii((sorted(walk.parts.items()), walk.order, sorted(earlier))).encode())
+        brought[key] = {digests[key]} if walk.has_definitions or walk.is_opaque or walk.reflects else earlier
+    # These are stored, and some are digests of secrets. So they are too short to tell much.
+    dependencies = {name: digest[:4] for walk in walks.values() for name, digest in walk.parts.items()}
+    return {
+        "fingerprints": {key: sources.digest((digests[""] + digests[key]).encode()) for key in functions},
+        "dependencies": {name.encode("utf-8", "backslashreplace").decode(): digest for name, digest in dependencies.items()},
+    }

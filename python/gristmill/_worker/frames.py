@@ -11,7 +11,8 @@ Out: I functions of the file (JSON), P pairs (the part in 32 bits, then a dict f
      values, S pairs that are not grouped, W pairs for a later step, O lines of the output, R rows one after the other, N a
      note, B a bad record (its offset in 64 bits, the length of the reason in 32 bits, the reason, the record), A a frame of
      records was processed, K heartbeat, D a task is complete (JSON), X the job's code failed (JSON), U numbers to
-     fold (+, < or >, then S or W and the content of such a frame), Y how many more records a limited task takes (64 bits).
+     fold (+, < or >, then S or W and the content of such a frame), Y how many more records a limited task takes (64 bits),
+     T a status, G a warning (a line of text, then JSON).
 M, S and W are a list in which keys and values alternate; a value of type bytes is a pickled list of the real value.
 Other structured content has the format of the module marshal, version 2.
 """
@@ -30,6 +31,7 @@ import threading
 import time
 from typing import Any, Callable
 
+from gristmill._worker import warned
 from gristmill._worker.keys import restored
 
 HEAD = struct.Struct("<IB")
@@ -86,7 +88,7 @@ class Streams:
     def __init__(self, input_: int, output: int) -> None:
         self.input = os.fdopen(input_, "rb", 1 << 20, closefd=False)
         self.output, self.lock = output, threading.Lock()
-        self.unsent = bytearray()
+        self.unsent, self.owner = bytearray(), os.getpid()
 
     def read(self) -> tuple[str, bytes]:
         head = self.input.read(HEAD.size)
@@ -104,6 +106,10 @@ class Streams:
                 self.unsent += part
             while self.unsent and (kind not in "PQSUW" or len(self.unsent) > BUFFERED):
                 del self.unsent[: os.write(self.output, self.unsent)]
+
+    def write_warnings(self) -> None:
+        while warned.unsent:
+            self.write("G", warned.unsent.pop(0))
 
     def live(self, progress: Callable[[], object]) -> None:
         """Sends a heartbeat whenever the task has made progress."""

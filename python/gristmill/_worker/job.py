@@ -1,12 +1,13 @@
 """Loads a job's file, and finds its functions."""
 
 from __future__ import annotations
+import __future__
 
 import ast
 import builtins
-import inspect
 import os
 import sys
+import traceback
 import types
 import warnings
 from typing import Any, Callable, Iterator
@@ -18,7 +19,7 @@ from gristmill._worker.values import Wrong
 class Job:
     """The functions of a file. Older names of functions are accepted too."""
 
-    operators = ()
+    operators, descends = (), None
 
     def __init__(self, path: str, file: str, stem: str = "") -> None:
         """`file` is its name in tracebacks, and `stem` that of its module."""
@@ -29,14 +30,15 @@ class Job:
             stem += "_"
         with open(path, "rb") as opened:
             source = opened.read()
-        code = compile(source, file, "exec")
-        module = self.module = types.ModuleType(stem)
-        module.__file__ = path
-        # Pickled values refer to classes by the module's name.
-        sys.modules[stem] = module
-        vars(module).update(step=steps.step, until=steps.until)
-        exec(code, module.__dict__)
         self.graph, self.notes = None, []
+        try:
+            module = self.module = executed(source, path, file, stem)
+        except (AttributeError, NameError, TypeError) as error:
+            if not is_of_annotation(error, source, file):
+                raise
+            # Earlier releases have loaded all files in this way.
+            module = self.module = executed(source, path, file, stem, __future__.annotations.compiler_flag)
+            self.notes.append(f"{name} has an annotation that Python rejects ({error}); add `from __future__ import annotations`")
         self.batch_format = module.__dict__.get("batch_format", "list")
         if self.batch_format not in ("list", "pyarrow"):
             raise Wrong(f"batch_format must be 'list' or 'pyarrow', not {self.batch_format!r}")
@@ -47,7 +49,7 @@ class Job:
                 raise Wrong(error) from None
         else:
             self.find_functions(module, name)
-            self.notes = [f"{name} {mistake}" for mistake in reduce_mistakes(source, self.reduce)]
+            self.notes += [f"{name} {mistake}" for mistake in reduce_mistakes(source, self.reduce)]
         hidden.reveal(vars(module))
         setup = self.find(module, "setup")
         if setup:
@@ -94,6 +96,22 @@ class Job:
 BUILTINS = {one for one in vars(builtins).values() if isinstance(one, type)}
 
 
+def executed(source: bytes, path: str, file: str, stem: str, flags: int = 0) -> types.ModuleType:
+    code = compile(source, file, "exec", flags, dont_inherit=True)
+    # Pickled values refer to classes by the module's name.
+    module = sys.modules[stem] = types.ModuleType(stem)
+    vars(module).update(__file__=path, step=steps.step, until=steps.until)
+    exec(code, vars(module))
+    return module
+
+
+def is_of_annotation(error: Exception, source: bytes, file: str) -> bool:
+    """Whether an error comes from a line of the file that has an annotation."""
+    lines = [line for frame, line in traceback.walk_tb(error.__traceback__) if frame.f_code.co_filename == file]
+    annotations = (getattr(node, name, None) for node in ast.walk(ast.parse(source)) for name in ("annotation", "returns"))
+    return any(node.lineno <= line <= node.end_lineno for node in annotations if node for line in lines[-1:])
+
+
 def reduce_mistakes(source: bytes, reduce: object) -> Iterator[str]:
     """Mistakes about reduce that change the output of a job without an error."""
     with warnings.catch_warnings():
@@ -116,7 +134,7 @@ def gives_value(node: ast.AST) -> bool:
 def with_two(function: Callable[..., Any], other: Callable[[Any, Any, Any], Any]) -> Callable[..., Any]:
     """The function with two arguments. If it takes only one, as in older files, `other` calls it."""
     try:
-        parameters = inspect.signature(function).parameters.values()
+        parameters = steps.signature_of(function).parameters.values()
     except (TypeError, ValueError):
         return function
     positional = [p for p in parameters if p.kind in (p.POSITIONAL_ONLY, p.POSITIONAL_OR_KEYWORD)]

@@ -8,18 +8,22 @@ from __future__ import annotations
 
 import dataclasses
 import enum
+import functools
 import math
 import pickle
 import struct
+import types
 from datetime import date, datetime, time, timedelta
 from decimal import Decimal
-from typing import Any
+from typing import Any, Iterable
 
 from gristmill._worker.classes import dumps
+from gristmill._worker.modules import is_installed
 from gristmill._worker.types import Unknown, is_missing, is_named, is_uuid, simpler, tagged
-from gristmill._worker.values import PLAIN, Wrong, shown
+from gristmill._worker.values import PLAIN, Wrong, shown, state
 
 TYPES = "str, bytes, numbers, None, dates, times, Decimals, UUIDs, enums, frozensets, frozen dataclasses or tuples of these"
+BASES = (tuple, str, bytes, int, float, frozenset, enum.Enum, date, time, timedelta, Decimal)
 # Maximum digits of a Decimal on either side of its point.
 MAX_DIGITS = 4000
 
@@ -35,8 +39,8 @@ def sent(key: Any) -> Any:
     try:
         return StopIteration, plain, dumps(key)
     except Exception as error:
-        # A named tuple that a function has defined still works as a plain one.
-        if all(map(is_named, changed)):
+        # A subclass that a function has defined still works as its base.
+        if all(isinstance(one, (tuple, str, bytes, int, float)) for one in changed):
             return plain
         raise Wrong(f"a key cannot be pickled: {error}") from error
 
@@ -49,12 +53,16 @@ def sortable(key: Any, changed: list[object]) -> Any:
     """A plain key with the order and the equality of this one. Adds the values whose types are lost to `changed`."""
     if type(key) in PLAIN:
         return key
+    cls: Any = type(key)
+    if cls is not tuple and (isinstance(key, BASES) or hasattr(cls, "__dataclass_fields__")):
+        refuse_own_equality(cls)
     if isinstance(key, tuple):
-        changed += [key] if is_named(key) else []
+        changed += [key] if cls is not tuple and (is_named(key) or keeps_class(cls)) else []
         return tuple(sortable(item, changed) for item in key)
-    if isinstance(key, str):
-        return str.__str__(key)
-    if isinstance(key, (bytes, float)):
+    if isinstance(key, (str, bytes, int, float)):
+        changed += [key] if keeps_class(cls) else []
+        if isinstance(key, (str, int)):
+            return str.__str__(key) if isinstance(key, str) else int.__index__(key)
         return bytes(key) if isinstance(key, bytes) else float(key)
     if is_missing(key):
         return None
@@ -66,6 +74,56 @@ def sortable(key: Any, changed: list[object]) -> Any:
     return of_decimal(key) if isinstance(key, Decimal) else (..., *typed(key, changed))
 
 
+@functools.lru_cache(maxsize=1024)
+def keeps_class(cls: Any) -> bool:
+    """Whether a subclass of a plain type comes back as it was. The strings of some parsers would bring their documents."""
+    return issubclass(cls, enum.Enum) or not is_installed(cls.__module__)
+
+
+@functools.lru_cache(maxsize=1024)
+def has_own(cls: Any, method: str) -> bool:
+    """Whether somebody has written a comparison for a class, which may then disagree with that of its fields."""
+    function = getattr(cls, method)
+    if not isinstance(function, types.FunctionType) or function.__module__ in ("uuid", "datetime", "decimal"):
+        return False
+    # As `dataclasses` generates it.
+    return not (function.__code__.co_filename == "<string>" and {"__class__", "NotImplemented"} <= set(function.__code__.co_names))
+
+
+def refuse_own_equality(cls: type) -> None:
+    if has_own(cls, "__eq__") and not (state.task and state.task.sorts):
+        raise Wrong(
+            f"the class {cls.__qualname__} has its own __eq__, but keys are compared by their fields; use what that method "
+            "compares as the key, as in distinct(key=lambda name: name.lower())"
+        )
+
+
+def with_own_order(key: Any) -> type | None:
+    """The first class within a key that has its own `__lt__`."""
+    cls: type = type(key)
+    if has_own(cls, "__lt__"):
+        return cls
+    parts = key if isinstance(key, tuple) else compared_fields(key) if dataclasses.is_dataclass(key) else ()
+    return next(filter(None, map(with_own_order, parts)), None)
+
+
+def check_order(last: Any, keys: Iterable[Any], descends: bool) -> Any:
+    """Refuses a sort whose keys, as they were sent, are out of order by their own `__lt__`. Returns the last such key."""
+    for key in [restored(key) for key in keys if key[0] is StopIteration]:
+        if cls := with_own_order(key):
+            if last is not None and not (key < last if descends else last < key):
+                raise Wrong(
+                    f"the class {cls.__qualname__} has its own __lt__, which orders {shown(last[0])} and {shown(key[0])} in "
+                    "another way than their fields do; give sort_by a function that returns what that method compares"
+                )
+            last = key
+    return last
+
+
+def compared_fields(record: Any) -> list[Any]:
+    return [getattr(record, field.name) for field in dataclasses.fields(record) if field.compare]
+
+
 def typed(key: Any, changed: list[object]) -> tuple[Any, ...]:
     """The name of a key's type, and what orders the keys of that type."""
     if isinstance(key, enum.Enum):
@@ -74,8 +132,7 @@ def typed(key: Any, changed: list[object]) -> tuple[Any, ...]:
     if isinstance(key, frozenset):
         return "frozenset", tuple(sorted((sortable(item, changed) for item in key), key=rank))
     if hasattr(type(key), "__dataclass_fields__"):
-        fields = (getattr(key, field.name) for field in dataclasses.fields(key) if field.compare)
-        return type(key).__qualname__, tuple(sortable(value, changed) for value in fields)
+        return type(key).__qualname__, tuple(sortable(value, changed) for value in compared_fields(key))
     if isinstance(key, date) and not isinstance(key, datetime):
         return "date", key.isoformat()
     try:
@@ -92,7 +149,7 @@ def rank(plain: Any) -> tuple[Any, ...]:
     if isinstance(plain, tuple):
         return 4, [rank(item) for item in plain]
     if isinstance(plain, (int, float)):
-        return 1, plain
+        return (1, plain) if plain == plain else (1.5,)
     return (2, plain) if isinstance(plain, bytes) else (3, plain) if isinstance(plain, str) else (0, repr(plain))
 
 

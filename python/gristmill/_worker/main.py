@@ -1,8 +1,8 @@
 """The program of an interpreter that a job has started. Its argument is the job's file, or the plan of a Dataset.
 
 Variables: GRISTMILL_PARAMS has the parameters as JSON. GRISTMILL_DEBUG is the descriptor of a socket for the frames, which
-leaves the terminal to the code. GRISTMILL_FINGERPRINTS asks for those of the functions, GRISTMILL_RAISES for pickled
-exceptions, and GRISTMILL_AGAIN for output as text. GRISTMILL_CHECK has the variation of a check's run, as JSON.
+leaves the terminal to the code. GRISTMILL_FINGERPRINTS asks for those of the functions, GRISTMILL_RAISES for exceptions and
+warnings as data, and GRISTMILL_AGAIN for output as text. GRISTMILL_CHECK has the variation of a check's run, as JSON.
 """
 
 from __future__ import annotations
@@ -13,6 +13,7 @@ import os
 import sys
 from typing import Any
 
+from gristmill._worker import warned
 from gristmill._worker.context import params
 from gristmill._worker.errors import told
 from gristmill._worker.frames import Again, Closed, Streams, as_json, standard_streams
@@ -31,9 +32,9 @@ def run(path: str, streams: Streams) -> None:
         job = Job(path, os.path.basename(path))
         job_of, defined = lambda _: job, job.describe()
         if os.environ.get("GRISTMILL_FINGERPRINTS"):
-            from gristmill._worker.fingerprints import of_file
+            from gristmill._worker.file_fingerprints import of_file
 
-            defined["fingerprints"] = of_file(job, path)
+            defined.update(of_file(job, path))
         if os.environ.get("GRISTMILL_CHECK"):
             from gristmill._worker import check
 
@@ -44,6 +45,8 @@ def run(path: str, streams: Streams) -> None:
     gc.set_threshold(100_000, 20, 100)
     streams.live(lambda: state.task and state.task.progress())
     streams.write("I", as_json(defined))
+    if os.environ.get("GRISTMILL_RAISES"):
+        warned.forward()
     serve(streams, job_of)
 
 
@@ -87,5 +90,6 @@ def main(path: str) -> None:
             os._exit(code if isinstance(code, int) else 0 if code is None else 1)
         if socket:
             debug(error)
+        streams.write_warnings()
         streams.write("X", as_json(told(error, os.path.basename(path), raises)))
         os._exit(1)

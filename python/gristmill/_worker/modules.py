@@ -13,8 +13,16 @@ OURS = os.path.dirname(os.path.dirname(__file__)) + os.sep
 
 @functools.lru_cache(maxsize=None)
 def is_own(path: str) -> bool:
-    is_installed = path.startswith((STANDARD, OURS)) or any(f"/{name}/" in path for name in ("site-packages", "dist-packages", ".harness"))
-    return not is_installed and os.path.isabs(path)
+    is_foreign = path.startswith((STANDARD, OURS)) or any(f"/{name}/" in path for name in ("site-packages", "dist-packages", ".harness"))
+    return not is_foreign and os.path.isabs(path)
+
+
+def is_installed(name: str | None) -> bool:
+    """Whether a loaded module belongs to Python or to an installed package."""
+    module = None if name in ("__main__", "__mp_main__") else sys.modules.get(name or "builtins")
+    names = object.__getattribute__(module, "__dict__") if isinstance(module, type(sys)) else {}
+    path = names.get("__file__") or next(iter(names.get("__path__", ())), None)
+    return bool(names) and not is_own(path) if path else bool(names.get("__spec__"))
 
 
 def own_modules() -> Iterator[tuple[str, str]]:

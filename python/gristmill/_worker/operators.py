@@ -6,19 +6,23 @@ The last writes pairs to an output of the task. A variable `record` here has the
 from __future__ import annotations
 
 import functools
-import heapq
 import math
 import operator
 import random
 from fractions import Fraction
 from itertools import chain, islice
+from types import CoroutineType
 from typing import Any, Callable, Iterable, Iterator, Sequence
 
+from gristmill._worker.keys import compared_fields, refuse_own_equality
+from gristmill._worker.ordering import greatest, least
 from gristmill._worker.output import Pairs, is_hashable
 from gristmill._worker.shuffle import Shuffle
 from gristmill._worker.steps import copies
-from gristmill._worker.types import as_arrow, is_record, simpler
-from gristmill._worker.values import PLAIN, Wrong, is_table, shown, state
+from gristmill._worker.tables import as_arrow, is_table, records_of
+from gristmill._worker.types import is_record, simpler
+from gristmill._worker.values import PLAIN, Wrong, shown, state
+from gristmill._worker.warned import warn
 
 Function = Callable[..., Any]
 Records = Iterable[Any]
@@ -26,6 +30,7 @@ Records = Iterable[Any]
 MAX_KEYS = 200_000
 MISSING = object()
 NUMBERS = {int, float}
+AWAIT = "an async function would never run; call it from a plain one, as in lambda record: asyncio.run(f(record))"
 
 
 class Operator:
@@ -65,7 +70,10 @@ def mapped(function: Function, records: Records) -> Iterator[Any]:
 
 def filtered(function: Function, records: Records) -> Iterator[Any]:
     for record in records:
-        if function(record):
+        if is_kept := function(record):
+            if type(is_kept) is CoroutineType:
+                is_kept.close()
+                raise TypeError(AWAIT)
             yield record
 
 
@@ -80,6 +88,7 @@ def keyed(function: Function, records: Records) -> Iterator[Any]:
 
 
 def sort_keyed(function: Function, records: Records) -> Iterator[Any]:
+    state.task.sorts = True
     for record in records:
         key = function(record)
         # The encoding of a tuple has an end mark, so its complement sorts in reverse.
@@ -147,14 +156,19 @@ def as_row(columns: Sequence[str] | None, record: Any) -> Any:
 
 def frozen(record: Any) -> Any:
     """A key that is equal for equal records, also if these have dictionaries, lists or sets."""
+    if type(record) in PLAIN:
+        return record
+    is_taken_apart = isinstance(record, (dict, list, tuple, set)) or hasattr(type(record), "__dataclass_fields__")
+    if is_taken_apart and type(record).__module__ not in ("builtins", "collections"):
+        refuse_own_equality(type(record))
     if isinstance(record, dict):
         return b"\0dict", frozenset((name, frozen(value)) for name, value in record.items())
     if isinstance(record, (list, tuple)):
         items = tuple(map(frozen, record))
         return (b"\0list", items) if isinstance(record, list) else items
-    if hasattr(type(record), "__dataclass_fields__") and type(record).__hash__ is None:
-        return b"\0" + type(record).__qualname__.encode(), frozen(tuple(simpler(record).values()))
-    return frozenset(record) if isinstance(record, set) else record
+    if hasattr(type(record), "__dataclass_fields__"):
+        return b"\0" + type(record).__qualname__.encode(), tuple(map(frozen, compared_fields(record)))
+    return frozenset(record) if isinstance(record, set) else bytes(record) if isinstance(record, bytearray) else record
 
 
 def checked_format(is_parquet: bool, out: Any) -> Any:
@@ -198,7 +212,7 @@ class Batches(Operator):
         made = self.function(record)
         if isinstance(made, (dict, str, bytes)):
             raise TypeError(f"the function of map_batches must return a list of records or a table, not {shown(made)}")
-        self.out.write(simpler(made) if is_table(made) else made)
+        self.out.write(records_of(made))
         # The function may use the same objects for its next batch.
         self.out.hold(0)
 
@@ -253,13 +267,21 @@ def as_number(value: Any) -> Any:
     return int(value) if type(value) is bool else value
 
 
-def least(a: Any, b: Any) -> Any:
-    """Unlike with min, a NaN wins wherever it stands."""
-    return b if b < a or b != b else a
+def check_summand(value: Any) -> None:
+    """`+` joins sequences, which Python's `sum` refuses to add."""
+    if isinstance(value, tuple) and len(value) > 1 and all(isinstance(item, (int, float)) for item in value):
+        advice = "to add their items, write reduce_by_key(lambda a, b: tuple(x + y for x, y in zip(a, b)))"
+        raise TypeError(f"sum_by_key would join tuples such as {shown(value)}; {advice}")
+    if isinstance(value, (str, bytes)) and is_number(value):
+        raise TypeError(f"sum_by_key would join text such as {shown(value)}; convert it first, as in map_values(float)")
 
 
-def greatest(a: Any, b: Any) -> Any:
-    return b if b > a or b != b else a
+def is_number(text: str | bytes) -> bool:
+    try:
+        float(text)
+    except ValueError:
+        return False
+    return True
 
 
 class Fold(Pairs):
@@ -284,7 +306,13 @@ class Fold(Pairs):
         if not set(map(type, items[1::2])) <= NUMBERS:
             pairs = list(zip(items[::2], map(as_number, items[1::2]) if self.adds else items[1::2]))
             items[:] = chain.from_iterable(pair for pair in pairs if type(pair[1]) in NUMBERS)
-            self.others.write(pair for pair in pairs if type(pair[1]) not in NUMBERS)
+            others = [pair for pair in pairs if type(pair[1]) not in NUMBERS]
+            joined = [value for _, value in others if isinstance(value, (str, bytes, tuple, list))] if self.adds else []
+            for value in joined:
+                check_summand(value)
+            for kind in set(map(type, joined)):
+                warn(f"sum_by_key joins values of type {kind.__name__}; if you mean that, write reduce_by_key(operator.add)")
+            self.others.write(others)
         super().send()
 
     def emit(self, payload: bytes) -> None:
@@ -322,11 +350,6 @@ def reduced(function: Function, before: list[Any], records: Records) -> list[Any
     for record in records:
         value = own(record) if value is MISSING else function(value, record)
     return [] if value is MISSING else [value]
-
-
-def largest(n: int, key: Function | None, before: list[Any], records: Records) -> list[Any]:
-    pairs = keyed(key or same, chain(before, records))
-    return [pair[1] for pair in heapq.nlargest(n, pairs, key=operator.itemgetter(0))]
 
 
 class Head(Operator):

@@ -47,11 +47,11 @@ class Lines(Output):
             if type(key) in SHOWN and type(value) in SHOWN:
                 line, self.whole = f"{key}\t{value}\n", self.whole + 1
             elif value is None:
-                line = ("" if key is None else field(key)) + "\n"
+                line = ("" if key is None else key_field(key)) + "\n"
             elif key is None:
                 line, self.keyless = field(value) + "\n", self.keyless + 1
             else:
-                line, self.whole = f"{field(key)}\t{field(value)}\n", self.whole + 1
+                line, self.whole = f"{key_field(key)}\t{field(value)}\n", self.whole + 1
             self.lines.append(line)
             self.bytes += len(line)
             self.n += 1
@@ -68,6 +68,11 @@ class Lines(Output):
             note(f"has the key None beside others, and its lines have only a value; give it a name, or {AS_TABLE}")
         self.streams.write("O", text.encode("utf-8", "gristmill"))
         self.lines, self.bytes = [], 0
+
+
+def key_field(key: Any) -> str:
+    """An enum that is a number is written as that number, which is the same key."""
+    return field(simpler(key) if isinstance(key, (int, float)) and type(key) not in PLAIN and not hasattr(key, "dtype") else key)
 
 
 def field(value: Any) -> str:

@@ -1,6 +1,7 @@
 """The steps of a Dataset, which take the place of a job's file.
 
-The file of a plan has two pickles: its `versions` with the state of a caller on this machine, and the steps with their classes.
+The file of a plan has three pickles: its `versions` in a pair, as all releases read them, its `Caller`, and the plan with its
+classes and generators.
 Large values that the functions have captured are files beside it, named by their digests.
 """
 
@@ -12,15 +13,15 @@ import os
 import pickle
 import sys
 import time
-from typing import IO, Any, Callable, NamedTuple, Sequence
+from typing import IO, Any, Callable, Mapping, NamedTuple, Sequence
 
-from gristmill._worker import classes
+from gristmill._worker import classes, generators, settings, variables, warned
 from gristmill._worker.modules import own_modules
 from gristmill._worker.steps import Functions, nested_loops
-from gristmill._worker.values import Wrong
+from gristmill._worker.values import Wrong, state
 
 # Changes with the operators, and with the layout of the file.
-VERSION = 1
+VERSION = 2
 # Variables that keep the value which the program has given them.
 OWN_VARIABLES = ("OMP_NUM_THREADS", "PYTHONHASHSEED")
 
@@ -35,6 +36,21 @@ class Step(NamedTuple):
     how: str | None
     # The operators for the results of reduce or the join.
     then: Operators
+    # For a sort, whether it is in reverse.
+    descends: bool | None
+
+
+class Caller(NamedTuple):
+    """What the functions of a plan should find as it is in the program that has started the job."""
+
+    # Its current folder, `sys.path` and environment. They are never sent to a cluster.
+    process: tuple[str, list[str], dict[str, str]] | None
+    arguments: list[str]
+    settings: dict[str, Any]
+    filters: list[tuple[Any, ...]]
+    recursion_limit: int
+    # The checksums of the variables that the functions read in the user's modules.
+    variables: dict[tuple[str, str], int]
 
 
 def matched(key: Any, left: Any, right: Any) -> tuple[Any, Any]:
@@ -43,6 +59,8 @@ def matched(key: Any, left: Any, right: Any) -> tuple[Any, Any]:
 
 class Plan(NamedTuple):
     steps: Sequence[Step]
+    # A seed for each module whose random numbers must be the same in each run.
+    seeds: Mapping[str, int]
     name: str = "the job"
     file: str = ""
 
@@ -51,11 +69,13 @@ class Plan(NamedTuple):
 
     def of_pass(self, pass_: dict[str, Any], stage: str) -> tuple[Functions, None]:
         step = self.steps[pass_["step"]]
+        generators.seed(self.seeds, f"{pass_['step']} {pass_['source']} {stage} {state.task.number}")
         if pass_["work"] == "probe":
             return Functions(join=matched, operators=step.then), None
         if stage == "map":
             return Functions(operators=step.maps[pass_["source"]]), None
-        return Functions(reduce=nested_loops(matched, step.how) if step.how else step.reduce, operators=step.then), None
+        reduce = nested_loops(matched, step.how) if step.how else step.reduce
+        return Functions(reduce=reduce, operators=step.then, descends=step.descends), None
 
 
 def versions() -> str:
@@ -63,9 +83,9 @@ def versions() -> str:
     return f"Python {sys.version_info[0]}.{sys.version_info[1]} and plans of version {VERSION}"
 
 
-def empty_cache(settings: dict[str, Any]) -> Any:
+def empty_cache(parameters: dict[str, Any]) -> Any:
     """An `lru_cache` of the function that `fill_cache` gives it."""
-    cache: Any = functools.lru_cache(**settings)(lambda *arguments, **named: cache.__wrapped__(*arguments, **named))
+    cache: Any = functools.lru_cache(**parameters)(lambda *arguments, **named: cache.__wrapped__(*arguments, **named))
     return cache
 
 
@@ -90,31 +110,38 @@ class Unpickler(pickle.Unpickler):
 @functools.lru_cache(maxsize=1)
 def load(path: str) -> Plan:
     with open(path, "rb") as file:
-        wanted, caller = pickle.load(file)
+        wanted, _ = pickle.load(file)
         if wanted != versions():
             raise Wrong(f"the job needs {wanted}, but this worker has {versions()}")
-        if caller:
-            imitate(*caller)
-        steps, brought = Unpickler(file, os.path.dirname(path)).load()
+        caller = pickle.load(file)
+        if caller.process:
+            imitate(*caller.process)
+        sys.argv[:] = caller.arguments
+        settings.apply(caller.settings)
+        sys.setrecursionlimit(max(caller.recursion_limit, 1000))
+        plan, brought, copies = Unpickler(file, os.path.dirname(path)).load()
     classes.register(brought)
-    return Plan(steps)
+    warned.use_filters(caller.filters)
+    generators.watch([*copies.values(), *variables.compare(caller.variables)])
+    return Plan._make(plan)
 
 
 # No module of the user was imported before this time.
 imported_from = time.time()
 
 
-def imitate(folder: str, path: list[str], variables: dict[str, str]) -> None:
+def imitate(folder: str, path: list[str], environment: dict[str, str]) -> None:
     """Takes the current folder, `sys.path` and the variables of a caller on this machine, and forgets edited modules."""
     global imported_from
     os.chdir(folder)
-    variables.update((name, os.environ[name]) for name in OWN_VARIABLES if name in os.environ)
-    for name in os.environ.keys() - variables.keys():
+    environment.update((name, os.environ[name]) for name in OWN_VARIABLES if name in os.environ)
+    for name in os.environ.keys() - environment.keys():
         del os.environ[name]
-    os.environ.update(variables.items() - os.environ.items())
+    os.environ.update(environment.items() - os.environ.items())
+    time.tzset()
     own = dict(own_modules())
-    # The clock of files lags by some milliseconds.
-    if sys.path != path or not all(os.path.exists(file) and os.path.getmtime(file) < imported_from - 0.02 for file in own.values()):
+    # The clock of files lags by some milliseconds. Unlike the time of modification, this one also changes if a file is moved.
+    if sys.path != path or not all(os.path.exists(file) and os.path.getctime(file) < imported_from - 0.02 for file in own.values()):
         for name in own:
             del sys.modules[name]
         sys.path[:], imported_from = path, time.time()

@@ -9,6 +9,7 @@ from __future__ import annotations
 import inspect
 import itertools
 import pickle
+import sys
 from typing import Any, Callable, Iterable, Iterator, NamedTuple, Optional, Sequence
 
 from gristmill._worker.classes import dumps
@@ -86,10 +87,19 @@ def names(given: Any) -> list[str]:
     return listed
 
 
+def signature_of(function: Callable[..., Any]) -> inspect.Signature:
+    """From Python 3.14 on, annotations are evaluated when they are asked for, and may have names that do not exist."""
+    if sys.version_info >= (3, 14):
+        import annotationlib
+
+        return inspect.signature(function, annotation_format=annotationlib.Format.STRING)
+    return inspect.signature(function)
+
+
 def takes(function: Callable[..., Any], count: int) -> bool:
     """Whether a function can be called with this many arguments, as far as that is known."""
     try:
-        signature = inspect.signature(function)
+        signature = signature_of(function)
     except (TypeError, ValueError):
         return True
     try:
@@ -111,6 +121,8 @@ class Functions(NamedTuple):
     join: Function = None
     # Of a Dataset: they take the place of map, and get the results of reduce and join.
     operators: Sequence[Callable[[Any], Any]] = ()
+    # For the reducer of a Dataset's sort, whether it is in reverse.
+    descends: bool | None = None
 
 
 def has_steps(file: dict[str, Any]) -> bool:

@@ -12,14 +12,15 @@ from operator import itemgetter
 from types import GeneratorType
 from typing import Any, Callable, Iterable, Iterator, Sequence
 
+from gristmill._worker import generators
 from gristmill._worker.classes import dumps
 from gristmill._worker.frames import Streams
-from gristmill._worker.keys import restored
+from gristmill._worker.keys import check_order, restored
 from gristmill._worker.large_group import LargeGroup
 from gristmill._worker.output import Lines, Pairs, Rows, field
 from gristmill._worker.shuffle import Shuffle
 from gristmill._worker.steps import probes
-from gristmill._worker.types import as_arrow
+from gristmill._worker.tables import as_arrow
 from gristmill._worker.values import outputs, pairs_of, records_or_pairs, state, unpacked, unpickled
 
 # Each of these ends a line, as in Hadoop.
@@ -38,6 +39,8 @@ class Task:
         self.key, self.sides, self.source = self.name, 1, 0
         self.out: Any = (Rows if told["rows"] else Pairs if told["pairs"] else Lines)(streams)
         pass_ = told["pass"]
+        # Whether it maps records of the user's files, whether it gives the keys of a sort, and the last of these so far.
+        self.reads_file, self.sorts, self.last_key = told["reads_file"], False, None
         if pass_:
             self.job, key = job.of_pass(pass_, told["stage"])
             self.key, self.sides, self.source = key or self.name, max(len(pass_["reads"]), 1), pass_["source"]
@@ -244,6 +247,8 @@ class Task:
 
     def reduce_groups(self, groups: list[Any]) -> None:
         if tuple in map(type, map(itemgetter(0), groups)):
+            if self.job.descends is not None:
+                self.last_key = check_order(self.last_key, [key for key, _ in groups], self.job.descends)
             groups = [(restored(key), values) for key, values in groups]
         self.out.write(outputs(self.job.reduce or unreduced, groups))
         self.end_frame(0)
@@ -251,9 +256,11 @@ class Task:
     def end(self) -> None:
         """Sends all that is held."""
         self.out.flush()
+        generators.check()
         self.send_notes()
 
     def send_notes(self) -> None:
+        self.streams.write_warnings()
         for text in [text for text, is_sent in state.notes.items() if not is_sent]:
             self.streams.write("N", f"{self.job_name} {text}".encode("utf-8", "replace"))
             state.notes[text] = True

@@ -10,7 +10,6 @@ import sys
 from collections.abc import Collection, Mapping
 from datetime import date, datetime, time, timedelta, timezone
 from decimal import Decimal
-from itertools import chain
 from typing import Any
 
 EPOCH = datetime(1970, 1, 1)
@@ -52,7 +51,7 @@ def simpler(value: Any) -> Any:
     if isinstance(value, Mapping):
         return dict(value)
     if hasattr(value, "iloc"):
-        return value.to_dict("records") if hasattr(value, "columns") else value.to_dict()
+        return value.to_dict("records") if hasattr(type(value), "columns") else value.to_dict()
     if getattr(getattr(value, "dtype", None), "kind", "") in ("M", "m"):
         return numpy_times(value)
     for method in ("to_pylist", "as_py", "tolist"):
@@ -129,12 +128,3 @@ def as_json(value: Any) -> Any:
     if isinstance(value, Decimal):
         return format(value, "f")
     return str(value) if is_uuid(value) else simpler(value)
-
-
-def as_arrow(rows: list[Any]) -> Any:
-    """A batch of pyarrow with all columns of these rows. Records that are no dictionaries are the column `value`."""
-    import pyarrow
-
-    rows = [row if isinstance(row, dict) else {"value": row} for row in rows]
-    names = dict.fromkeys(chain.from_iterable(rows))
-    return pyarrow.RecordBatch.from_pydict({name: [row.get(name) for row in rows] for name in names})

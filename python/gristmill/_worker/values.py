@@ -12,7 +12,8 @@ from types import GeneratorType
 from typing import Any, Callable, Iterable, Iterator
 
 from gristmill._worker.classes import dumps
-from gristmill._worker.types import is_named, is_record, simpler
+from gristmill._worker.tables import is_table, rows_of
+from gristmill._worker.types import is_named, is_record
 
 # Types that marshal preserves. It silently turns some other types into bytes.
 PLAIN = {int, str, float, bool, bytes, type(None)}
@@ -28,6 +29,10 @@ class Wrong(Exception):
 
     # Whether the value comes from the current record, and not from any of a batch.
     has_record = True
+
+
+class Unstorable(Wrong):
+    """The job would not have failed if its records had gone from one function to the next without being stored."""
 
 
 class State:
@@ -97,14 +102,9 @@ def records_or_pairs(made: Any, what: str) -> Iterator[Any]:
         elif type(one) is not tuple and is_record(one):
             yield None, one
         elif type(one) is not tuple and is_table(one):
-            yield from zip(repeat(None), simpler(one))
+            yield from zip(repeat(None), rows_of(one))
         else:
             yield one
-
-
-def is_table(made: object) -> bool:
-    """Whether a value is a batch or a table of pyarrow, or a data frame of pandas."""
-    return hasattr(made, "columns") and (hasattr(made, "to_pylist") or hasattr(made, "iloc"))
 
 
 def is_pair(made: object) -> bool:
@@ -198,7 +198,8 @@ def marshalled(value: Any) -> bytes | None:
         Probe(4).dump(value)
         Probe(3).dump(value)
         return marshal.dumps(value, 2)
-    except (ValueError, RecursionError, pickle.PicklingError):
+    except (ValueError, RecursionError, KeyError, pickle.PicklingError):
+        # The KeyError is CPython's own: in fast mode, `save_frozenset` counts a level of nesting that it never leaves.
         return None
 
 
@@ -206,7 +207,7 @@ def pickled(values: list[Any]) -> bytes:
     try:
         return dumps(values)
     except Exception as error:
-        raise Wrong(f"a value cannot be pickled: {error}") from error
+        raise Unstorable(f"a value cannot be pickled: {error}") from error
 
 
 def shown(value: object, most: int = 200) -> str:

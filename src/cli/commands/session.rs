@@ -34,7 +34,9 @@ const TICK: Duration = Duration::from_millis(100);
 #[serde(rename_all = "snake_case")]
 enum Request {
     /// Runs a job in a folder, from the arguments of `run`.
-    Run(PathBuf, Vec<String>),
+    Run(OsString, Vec<String>),
+    /// Ends the interpreters, so that the next job starts new ones.
+    Restart,
     /// Stops the job that runs, if any. The answer has this number, and follows the job's last message.
     Cancel(u64),
     /// Replaces the clean-up commands, such as `job cancel`, that this program runs when the session ends.
@@ -55,7 +57,10 @@ pub(crate) fn session(program: &str, apps: &[Entry], parent: PathBuf) -> Result<
     let mut at_exit = Vec::new();
     while session.goes_on() {
         match requests.recv_timeout(TICK) {
-            Ok(Request::Run(folder, arguments)) => session.run(|watch| run(program, apps, folder, &arguments, watch)),
+            Ok(Request::Run(folder, arguments)) => {
+                session.run(|watch| run(program, apps, folder.into(), &arguments, watch))
+            }
+            Ok(Request::Restart) => gristmill_code::python::end_resident(),
             Ok(Request::AtExit(commands)) => at_exit = commands,
             Ok(Request::Cancel(number)) => session.send(&json!({"cancelled": number})),
             Err(RecvTimeoutError::Timeout) => {}
@@ -82,7 +87,7 @@ fn own_streams() -> io::Result<(File, File)> {
 /// Forwards requests to the main thread. Sets the stop flag here, because a running job blocks that thread.
 fn read(input: File, requests: &Sender<Request>) {
     for request in BufReader::new(input).lines().map_while(|line| serde_json::from_str(&line.ok()?).ok()) {
-        if !matches!(request, Request::AtExit(_)) {
+        if matches!(request, Request::Run(..) | Request::Cancel(_)) {
             signals::STOP.store(matches!(request, Request::Cancel(_)), Ordering::SeqCst);
         }
         // The main thread may have ended.
@@ -115,7 +120,7 @@ impl Session {
         let tell = move || {
             while ended.recv_timeout(TICK) == Err(RecvTimeoutError::Timeout) {
                 signals::STOP.fetch_or(!self.goes_on(), Ordering::SeqCst);
-                self.send(&json!({"progress": watch.line(true), "notes": watch.take_notes()}));
+                self.tell(json!({"progress": watch.line(true)}), watch);
             }
         };
         let done = std::thread::scope(|scope| {
@@ -124,13 +129,28 @@ impl Session {
             let _ = std::thread::Builder::new().spawn_scoped(scope, tell);
             job(watch)
         });
-        let mut message = done.unwrap_or_else(|failure| {
-            let words = if let Failure::Engine(Error::Code(code)) = &failure { &code.words[..] } else { &[] };
-            json!({"error": failure.line(), "code": failure.code(), "words": words})
-        });
+        self.tell(done.unwrap_or_else(|failure| failed(&failure, watch)), watch);
+    }
+
+    /// Sends a message with the job's new notes and warnings.
+    fn tell(&self, mut message: Value, watch: &ProgressObserver) {
         message["notes"] = watch.take_notes().into();
+        message["warnings"] = std::mem::take(&mut *lock(&watch.warnings)).into();
         self.send(&message);
     }
+}
+
+/// The message about a failure, with the exception of the attempt that has failed the job, if it had one.
+fn failed(failure: &Failure, watch: &ProgressObserver) -> Value {
+    let mut message = failure.as_json();
+    if let Failure::Engine(Error::Code(code)) = failure {
+        // The name of a step may precede that of the task.
+        let is_last = |task: &str, earlier: u32| code.task.ends_with(task) && earlier + 1 == code.attempts;
+        let exceptions = lock(&watch.exceptions);
+        let found = exceptions.iter().find(|(task, (earlier, _))| is_last(task, *earlier));
+        message["exception"] = found.map(|(_, (_, data))| data.as_str()).into();
+    }
+    message
 }
 
 fn run(

@@ -25,6 +25,9 @@ Exit codes:
   6    check has found a mistake in the job
   130  interrupted (128 + the signal's number: 130 SIGINT, 143 SIGTERM, 129 SIGHUP)";
 
+/// If this variable is set, the last line of standard error has the failure as JSON. The Python package sets it.
+const AS_JSON: &str = "GRISTMILL_JSON_ERRORS";
+
 /// Why a command ended early.
 #[derive(Debug, thiserror::Error)]
 pub(crate) enum Failure {
@@ -59,10 +62,10 @@ pub(crate) enum Failure {
     #[cfg(feature = "cluster")]
     #[error("{}", request_error(.0))]
     Cluster(String),
-    /// A cluster refused a job because its output exists.
+    /// A cluster refused a job.
     #[cfg(feature = "cluster")]
-    #[error("the request was refused: {0}")]
-    Taken(String),
+    #[error("the request was refused: {1}")]
+    Refused(crate::client::ErrorKind, String),
     /// Kubernetes was not found, or refused a request.
     #[cfg(feature = "kubernetes")]
     #[error("{0}")]
@@ -94,6 +97,7 @@ impl Failure {
     /// Prints the error, and returns the exit code.
     pub(crate) fn print(&self, program: &str) -> ExitCode {
         match self {
+            _ if std::env::var_os(AS_JSON).is_some() => say(&self.as_json().to_string()),
             Self::Arguments(e) if is_page(e) => {
                 if let Err(failure) = page(e) {
                     return failure.print(program);
@@ -129,7 +133,9 @@ impl Failure {
             #[cfg(feature = "kubernetes")]
             Self::Kubernetes(_) => 1,
             #[cfg(feature = "cluster")]
-            Self::Taken(_) => 5,
+            Self::Refused(crate::client::ErrorKind::OutputExists, _) => 5,
+            #[cfg(feature = "cluster")]
+            Self::Refused(..) => 1,
             #[cfg(feature = "cluster")]
             Self::Detached(_) => 130,
             #[cfg(feature = "cluster")]
@@ -137,6 +143,30 @@ impl Failure {
             #[cfg(any(feature = "cluster", feature = "scripts"))]
             Self::Reported(code) => *code,
         }
+    }
+
+    /// The failure for the Python package, which has a class for each kind in `_client/errors.py`.
+    pub(crate) fn as_json(&self) -> serde_json::Value {
+        use input::Error::{EmptyFolder, Missing, NoMatch, NoObjects};
+        let kind = match (self, self.code()) {
+            (
+                Self::Engine(Error::Input(Missing { .. } | NoMatch { .. } | EmptyFolder { .. } | NoObjects { .. })),
+                _,
+            ) => "no_input",
+            (Self::Engine(Error::Code(_)), _) => "task",
+            #[cfg(feature = "cluster")]
+            (Self::Refused(crate::client::ErrorKind::NotFound, _), _) => "no_input",
+            #[cfg(feature = "cluster")]
+            (Self::Refused(crate::client::ErrorKind::Denied, _), _) => "denied",
+            #[cfg(feature = "cluster")]
+            (Self::Refused(..) | Self::Cluster(_), 1) => "cluster",
+            (_, 2) => "usage",
+            (_, 3) => "data",
+            (_, 4) => "denied",
+            (_, 5) => "output_exists",
+            _ => "",
+        };
+        serde_json::json!({"error": self.line(), "code": self.code(), "kind": kind})
     }
 
     fn is_denied(&self) -> bool {
@@ -160,7 +190,7 @@ impl Failure {
             }
             _ => {}
         }
-        let mut text = self.to_string();
+        let mut text = if let Self::Engine(e) = self { e.for_command_line() } else { self.to_string() };
         for cause in self.causes() {
             let cause = cause.to_string();
             if !text.contains(&cause) {

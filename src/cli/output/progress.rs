@@ -35,6 +35,10 @@ pub(crate) struct ProgressObserver {
     done: AtomicU64,
     begun: Mutex<Vec<(Phase, Instant)>>,
     notes: Mutex<Vec<String>>,
+    /// The data of warnings that are not passed on yet.
+    pub(crate) warnings: Mutex<Vec<String>>,
+    /// The data of each failed task's last exception, with the number of its earlier attempts.
+    pub(crate) exceptions: Mutex<BTreeMap<String, (u32, String)>>,
     /// Counters and statuses that user code reports while it runs.
     so_far: Mutex<LiveCounters>,
     /// The last status before the first phase, such as "compiling app.wasm".
@@ -82,6 +86,14 @@ impl Observer for ProgressObserver {
         if lock(&self.step).is_empty() || !notes.iter().any(|note| note == message) {
             notes.push(message.into());
         }
+    }
+
+    fn warning(&self, _: &str, data: &str) {
+        lock(&self.warnings).push(data.into());
+    }
+
+    fn exception(&self, task: &str, earlier: u32, data: &str) {
+        lock(&self.exceptions).insert(task.into(), (earlier, data.into()));
     }
 
     fn so_far(&self, task: &str, counters: &BTreeMap<String, i64>, status: Option<&str>) {

@@ -48,4 +48,4 @@ macro_rules! files {
     )*};
 }
 
-files!(chains checkpoints datasets errors examples job_files sessions);
+files!(chains checkpoints datasets edits errors examples job_files meaning sessions table tables);

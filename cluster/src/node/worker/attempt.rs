@@ -12,12 +12,14 @@ use gristmill_engine::knob;
 use gristmill_proto::internal::v1 as wire;
 use gristmill_proto::internal::v1::assignment::Kind;
 use gristmill_proto::internal::v1::failure::Cause;
+use gristmill_proto::v1::log_line::Kind as LineKind;
 use gristmill_proto::v1::{self as api, JobSpec};
 use gristmill_raft::runtime::{AsyncRuntime, Instant as _, Select2};
 use prost::Message as _;
 
 use super::attempt_table::Controls;
 use super::inputs::Inputs;
+use super::tasklog::TaskLog;
 use super::{Inner, paths, shuffle};
 use crate::control::limits::{COUNTERS, ERROR_BYTES, FETCHED_PPM};
 use crate::control::{commit, counters};
@@ -86,7 +88,7 @@ fn of_engine(e: Error) -> wire::Failure {
     let cause = match &e {
         Error::BadRecord { name, offset, .. } => {
             let (input, offset) = (name.clone(), *offset);
-            return wire::Failure { input, offset, ..failure(Cause::Record, &e) };
+            return wire::Failure { input, offset, ..failure(Cause::Record, e.for_command_line()) };
         }
         Error::Interrupted => Cause::Returned,
         Error::Scratch(_) | Error::Write { .. } | Error::Segment(_) | Error::Open { .. } => Cause::Worker,
@@ -120,7 +122,8 @@ type Moment<E> = <<E as Env>::Rt as AsyncRuntime>::Instant;
 
 /// Converts the engine's progress into parts per million of the whole task.
 struct Meter {
-    log: Box<dyn Fn(&str) + Send + Sync>,
+    log: TaskLog,
+    wall_ms: Box<dyn Fn() -> u64 + Send + Sync>,
     progress: Arc<AtomicU32>,
     counters: Arc<Mutex<Vec<wire::Counter>>>,
     so_far: Mutex<LiveCounters>,
@@ -134,9 +137,9 @@ impl Meter {
     fn new<E: Env>(env: &E, controls: &Controls, share: (u32, u32)) -> Self {
         let (total, done, so_far) = Default::default();
         let (env, log) = (env.clone(), controls.log.clone());
-        let log = Box::new(move |line: &str| log.append(env.wall_ms(), line));
+        let wall_ms = Box::new(move || env.wall_ms());
         let (progress, counters) = (controls.progress.clone(), controls.counters.clone());
-        Self { log, progress, counters, so_far, share, total, done }
+        Self { log, wall_ms, progress, counters, so_far, share, total, done }
     }
 }
 
@@ -157,11 +160,19 @@ impl Observer for Meter {
     }
 
     fn note(&self, message: &str) {
-        (self.log)(&format!("{NOTE}{message}"));
+        self.warning(message, "");
+    }
+
+    fn warning(&self, text: &str, data: &str) {
+        self.log.append_as(LineKind::Note, (self.wall_ms)(), &format!("{NOTE}{text}"), data);
+    }
+
+    fn exception(&self, _: &str, _: u32, data: &str) {
+        self.log.set_exception(data);
     }
 
     fn log(&self, _: &str, line: &str) {
-        (self.log)(line);
+        self.log.append_as(LineKind::Printed, (self.wall_ms)(), line, "");
     }
 
     fn so_far(&self, task: &str, counted: &BTreeMap<String, i64>, status: Option<&str>) {
@@ -173,7 +184,7 @@ impl Observer for Meter {
         let shown = on_wire(to_bits(so_far.counters())).filter(counters::suits_every_level).take(COUNTERS);
         *lock(&self.counters) = shown.collect();
         if let Some((_, status)) = so_far.status.as_ref().filter(|_| so_far.status != before) {
-            (self.log)(&format!("status: {status}"));
+            self.log("", &format!("status: {status}"));
         }
     }
 }

@@ -11,12 +11,13 @@ use std::time::Duration;
 use gristmill_engine::knob;
 use gristmill_proto::internal::v1 as wire;
 use gristmill_proto::v1::LogLine;
+use gristmill_proto::v1::log_line::Kind;
 use gristmill_raft::runtime::AsyncRuntime;
 use prost::Message as _;
 
 use crate::control::{commit, history};
 use crate::node::env::{Env, Note};
-use crate::node::{NOTE, objects};
+use crate::node::objects;
 
 /// Maximum length of a line, in bytes. Longer lines are truncated.
 const LINE_BYTES: usize = 16 << 10;
@@ -31,8 +32,10 @@ pub(crate) struct TaskLog(Arc<Mutex<LogBuffer>>);
 
 #[derive(Debug, Default)]
 struct LogBuffer {
-    /// Lines that have not been stored yet, with their times.
-    lines: Vec<(u64, String)>,
+    /// Lines that have not been stored yet. They lack the names of task, attempt and worker.
+    lines: Vec<LogLine>,
+    /// The data of the final error.
+    exception: String,
     /// Bytes of all lines so far: of the other lines, and of the notes.
     bytes: [usize; 2],
     left_out: u64,
@@ -45,19 +48,29 @@ impl TaskLog {
         self.0.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
-    /// Adds a text line by line.
+    /// Adds a message of the worker.
     pub(crate) fn append(&self, time_ms: u64, text: &str) {
-        let mut buffer = self.buffer();
+        self.append_as(Kind::Unspecified, time_ms, text, "");
+    }
+
+    /// Adds a text line by line. Its first line gets the `data`.
+    pub(crate) fn append_as(&self, kind: Kind, time_ms: u64, text: &str, mut data: &str) {
+        let (mut buffer, room) = (self.buffer(), usize::from(kind == Kind::Note));
         for line in text.lines() {
-            let line = &line[..line.floor_char_boundary(LINE_BYTES)];
-            let kind = usize::from(line.starts_with(NOTE));
-            if buffer.bytes[kind] + line.len() > knob!(LOG_BYTES, 16, 256) {
+            let line = entry(kind, time_ms, line, std::mem::take(&mut data).into());
+            let bytes = line.line.len() + line.data.len();
+            if buffer.bytes[room] + bytes > knob!(LOG_BYTES, 16, 256) {
                 buffer.left_out += 1;
                 continue;
             }
-            buffer.bytes[kind] += line.len();
-            buffer.lines.push((time_ms, line.into()));
+            buffer.bytes[room] += bytes;
+            buffer.lines.push(line);
         }
+    }
+
+    /// Sets the data of the final error, unless it is larger than a whole log.
+    pub(crate) fn set_exception(&self, data: &str) {
+        self.buffer().exception = if data.len() <= LOG_BYTES { data.into() } else { String::new() };
     }
 
     /// Ends the log with the final error, if there is one. The final error is kept even if the log is full.
@@ -65,16 +78,15 @@ impl TaskLog {
         let mut buffer = self.buffer();
         if buffer.left_out > 0 {
             let left_out = format!("{} more lines were left out, because the log is full", buffer.left_out);
-            buffer.lines.push((time_ms, left_out));
+            buffer.lines.push(entry(Kind::Unspecified, time_ms, &left_out, String::new()));
         }
-        let error =
-            error.and_then(|error| error.lines().next()).map(|line| &line[..line.floor_char_boundary(LINE_BYTES)]);
-        buffer.lines.extend(error.map(|line| (time_ms, line.to_string())));
+        let (line, data) = (error.and_then(|error| error.lines().next()), std::mem::take(&mut buffer.exception));
+        buffer.lines.extend(line.map(|line| entry(Kind::Failure, time_ms, line, data)));
         buffer.ended = true;
     }
 
     /// Takes the new lines, with the number of their piece.
-    fn take(&self) -> Option<(u32, Vec<(u64, String)>)> {
+    fn take(&self) -> Option<(u32, Vec<LogLine>)> {
         let mut buffer = self.buffer();
         if buffer.lines.is_empty() {
             return None;
@@ -88,10 +100,7 @@ impl TaskLog {
         let Some((piece, lines)) = self.take() else { return };
         let attempt = task.attempt.unwrap_or_default().into();
         let (name, attempt_name) = (history::task_name(task.stage(), task.partition), history::attempt_name(attempt));
-        let line = |(time_ms, line): (u64, String)| {
-            let (task, attempt, worker) = (name.clone(), attempt_name.clone(), worker.to_string());
-            LogLine { time_ms, task, attempt, worker, line }
-        };
+        let line = |line| LogLine { task: name.clone(), attempt: attempt_name.clone(), worker: worker.into(), ..line };
         let file = wire::LogFile { lines: lines.into_iter().map(line).collect() };
         let object = commit::log(cluster, task.job, &name, attempt, piece);
         if let Err(e) = objects::put(env, &object, Arc::new(file.encode_to_vec())).await {
@@ -111,12 +120,17 @@ impl TaskLog {
     }
 }
 
+fn entry(kind: Kind, time_ms: u64, line: &str, data: String) -> LogLine {
+    let line = line[..line.floor_char_boundary(LINE_BYTES)].into();
+    LogLine { time_ms, line, kind: kind.into(), data, ..Default::default() }
+}
+
 #[cfg(test)]
 mod tests {
     use super::*;
 
     fn lines(log: &TaskLog) -> Vec<String> {
-        log.take().into_iter().flat_map(|(_, lines)| lines).map(|(_, line)| line).collect()
+        log.take().into_iter().flat_map(|(_, lines)| lines).map(|logged| logged.line).collect()
     }
 
     #[test]
@@ -124,10 +138,12 @@ mod tests {
         let log = TaskLog::default();
         assert!(log.take().is_none(), "the log is empty");
         log.append(1, "one\ntwo");
-        assert_eq!(log.take(), Some((1, vec![(1, "one".into()), (1, "two".into())])));
+        let plain = |time_ms, line| entry(Kind::Unspecified, time_ms, line, String::new());
+        assert_eq!(log.take(), Some((1, vec![plain(1, "one"), plain(1, "two")])));
         log.append(2, "three");
+        log.set_exception("{}");
         log.end(3, Some("last\nof two lines"));
-        assert_eq!(log.take(), Some((2, vec![(2, "three".into()), (3, "last".into())])));
+        assert_eq!(log.take(), Some((2, vec![plain(2, "three"), entry(Kind::Failure, 3, "last", "{}".into())])));
         assert!(log.take().is_none());
     }
 
@@ -135,7 +151,7 @@ mod tests {
     fn a_full_log_has_room_for_notes() {
         let log = TaskLog::default();
         (0..LOG_BYTES).for_each(|_| log.append(1, "x"));
-        log.append(2, &format!("{NOTE}in is not UTF-8"));
+        log.append_as(Kind::Note, 2, "in is not UTF-8", "");
         assert!(lines(&log).last().unwrap().ends_with("UTF-8"));
     }
 

@@ -133,12 +133,15 @@ fn logs(of: &ArgMatches, channel: Client, id: &str) -> Result<(), Failure> {
         let mut answers = answered(client.logs(request)).await?;
         let failed = |status: tonic::Status| Failure::Cluster(status.message().into());
         while let Some(said) = answers.message().await.map_err(failed)? {
-            let api::LogLine { time_ms, task, attempt, worker, line } = said;
+            let kind = said.kind().as_str_name().trim_start_matches("KIND_").to_lowercase();
+            let api::LogLine { time_ms, task, attempt, worker, line, data, .. } = said;
             stdout::print(match json {
                 true => {
-                    json!({"time_ms": time_ms, "task": task, "attempt": attempt, "worker": worker, "line": line})
-                        .to_string()
-                        + "\n"
+                    let object = json!({
+                        "time_ms": time_ms, "task": task, "attempt": attempt, "worker": worker, "line": line,
+                        "kind": kind, "data": data,
+                    });
+                    format!("{object}\n")
                 }
                 false => format!("{task} [{attempt} on {worker}] {line}\n"),
             })?;

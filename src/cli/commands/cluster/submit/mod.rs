@@ -325,7 +325,11 @@ fn submit_spec(
     let mut interrupts = interrupts()?;
     let done = submitted(program, &channel, request, &mut interrupts)?;
     if detach {
-        let line = if reporting.json { serde_json::json!({"job": done.job}).to_string() } else { done.job };
+        let line = if reporting.json {
+            serde_json::json!({"job": done.job, "notes": reporting.notes}).to_string()
+        } else {
+            done.job
+        };
         return stdout::print(line + "\n");
     }
     reporting.tell(&format!("job {} {}", done.job, if done.existed { "was already submitted" } else { "submitted" }));
@@ -359,14 +363,14 @@ async fn send(
     };
     let runs_code = spec.app.is_some_and(|app| ["streaming", "python", "mrjob"].contains(&app.name.as_str()));
     Err(match (error.kind(), &error.cause) {
-        (ErrorKind::OutputExists, _) => Failure::Taken(error.to_string()),
+        (ErrorKind::OutputExists, _) => Failure::Refused(ErrorKind::OutputExists, error.to_string()),
         (ErrorKind::NoWorker, _) if runs_code => Failure::Cluster(format!(
             "refused: {error}; workers run streaming and python apps only if started with --processes"
         )),
         (ErrorKind::NoWorker, _) => Failure::Cluster(format!("refused: {error}")),
-        (_, Cause::Call(Outcome::Refused(why))) => {
+        (kind, Cause::Call(Outcome::Refused(why))) => {
             let local = local::explain(program, channel.clone(), &spec.inputs, why).await;
-            Failure::Cluster(format!("refused: {}", local.as_ref().unwrap_or(why)))
+            Failure::Refused(kind, local.unwrap_or_else(|| why.clone()))
         }
         (kind, Cause::Call(outcome)) if kind != ErrorKind::Unreachable => {
             Failure::Cluster(format!("{outcome}; to retry without running the job twice, add --submission-key {key}"))

@@ -23,7 +23,9 @@ pub(super) fn read(program: &str, channel: Client, job: &str) -> Result<Vec<Stri
         let request = api::LogsRequest { job: job.into(), ..Default::default() };
         let mut lines = JobsClient::new(channel).logs(request).await.ok()?.into_inner();
         while let Some(logged) = lines.message().await.ok()? {
-            notes.extend(logged.line.strip_prefix(NOTE).map(String::from));
+            // Workers of earlier releases give no kind.
+            let note = logged.line.strip_prefix(NOTE).filter(|_| logged.kind() != api::log_line::Kind::Printed);
+            notes.extend(note.map(String::from));
             if notes.len() > PRINTED {
                 return None;
             }

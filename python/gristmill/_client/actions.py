@@ -1,0 +1,149 @@
+"""Runs the jobs of one action: those that fill the caches which it reads, and then its own."""
+
+from __future__ import annotations
+
+import os
+import shutil
+import sys
+from collections import Counter
+from dataclasses import dataclass, field
+from typing import Any
+
+from gristmill._client import attached
+from gristmill._client.captures import Given, References
+from gristmill._client.errors import JobError
+from gristmill._client.graph import UNKEYED, Files, Flow, Operator, jobs_before
+from gristmill._client.paths import located
+from gristmill._client.places import Place, current, flags, refuse_nesting
+from gristmill._client.planner import Planner
+from gristmill._client.session import LOCK, discard, shared
+from gristmill._client.stored import Report, Stored, meeting_classes
+from gristmill._worker import fingerprints, plan, settings, warned
+
+
+@dataclass
+class Action:
+    # The function that the action itself was given.
+    given: Given | None = None
+    place: Place = field(default_factory=current)
+    # The reports of all jobs behind the last result that have counted or skipped something, by their identities.
+    reports: dict[int, Report] = field(default_factory=dict)
+    # Whether a flow that several others read is stored, and whether one was.
+    shares: bool = True
+    has_shared: bool = False
+
+    def counters(self) -> dict[str, int]:
+        sums: Counter[str] = Counter()
+        for report in self.reports.values():
+            sums.update(report["counters"])
+        return dict(sorted(sums.items()))
+
+    def bad_records(self) -> int:
+        return sum(report["bad_records"] for report in self.reports.values())
+
+    def run(self, last: Flow, sink: tuple[Operator, ...], output: list[str] | None = None, take: int | None = None) -> Stored:
+        """Passes the records of a flow through `sink`: to the flags of an `output`, or else into the result."""
+        refuse_nesting()
+        with LOCK:
+            try:
+                return self.run_all(last, sink, output, take)
+            except JobError as error:
+                if not (error._is_unstorable and self.has_shared):
+                    raise
+            self.shares = False
+            return self.run_all(last, sink, output, take)
+
+    def run_all(self, last: Flow, sink: tuple[Operator, ...], output: list[str] | None, take: int | None) -> Stored:
+        # The flows that are stored only for this action, each with what it was before.
+        borrowed: list[tuple[Flow, dict[str, Any]]] = []
+        waiting = jobs_before(last, self.shares)[::-1]
+        try:
+            while waiting:
+                flow = waiting.pop()
+                if not flow.is_cached:
+                    self.has_shared = True
+                    borrowed.append((flow, dict(vars(flow))))
+                flow.replace_by(self.run_job(flow, (), None, None))
+            return self.run_job(last, sink, output, take)
+        finally:
+            for flow, before in borrowed:
+                vars(flow).update(before)
+
+    def run_job(self, flow: Flow, sink: tuple[Operator, ...], output: list[str] | None, take: int | None) -> Stored:
+        cluster = self.place._cluster
+        planner = Planner(flow, sink if output else (*sink, UNKEYED), self.shares)
+        self.has_shared |= planner.has_shared
+        folder = None if output else (cluster or shared()).path("result")
+        arguments, self.reports = output or ["--pairs", f"--output={folder}"], {}
+        with meeting_classes() as met:
+            for name, source in planner.inputs.items():
+                if isinstance(source, Files):
+                    paths = source.paths if cluster else [located(path, source.folder) for path in source.paths]
+                else:
+                    paths = [source.on(cluster) + "/"]
+                    met.update(source.classes)
+                    self.reports.update(source.reports)
+                arguments = [*arguments, *(f"--input={name}={path}" for path in paths)]
+            report = self.run_plan(planner, take, met, arguments)
+        for given in planner.repeated:
+            why = "a sample reads its records" if self.shares else "its records cannot be stored"
+            advice = (
+                "call cache() on that Dataset" if self.shares else "let it return values that can be pickled, and call input_file in it"
+            )
+            warned.warn(f"{given.name} runs twice for each record, because its Dataset is used twice and {why}; to run it once, {advice}")
+        if report["counters"] or report["bad_records"]:
+            self.reports[id(report)] = report
+        stored = Stored(met, self.reports)
+        if folder:
+            stored.add(cluster, folder)
+            tell(report)
+        return stored
+
+    def run_plan(self, planner: Planner, take: int | None, needed: dict[str, type], arguments: list[str]) -> Report:
+        # An interpreter of a job may import this module, and lacks cloudpickle.
+        from gristmill._client import shipping
+
+        place, path = self.place, shared().path("job") + ".plan"
+        for given in planner.functions:
+            given.check()
+        references = References(given.function for given in [*planner.functions, *filter(None, [self.given])])
+        own, kept = plan.Plan(planner.steps, references.seeds()), {}
+        if place._checkpoint:
+            script = vars(sys.modules["__main__"])
+            main = fingerprints.Main(script.get("__file__"), script if place._is_attached else None, pickled=shipping.pickled)
+            common = {"the release": plan.VERSION, **{f"the seed of {name}": seed for name, seed in own.seeds.items()}}
+            kept = fingerprints.of_functions(dict(planner.tasks()), common, main)
+        arguments = [planner.flag(take, bool(own.seeds), kept), *arguments, path]
+        try:
+            if place._is_attached:
+                open(path, "wb").close()
+                return place._run(arguments, attached.of_plan(own))
+            process = None if place._cluster else (os.getcwd(), list(map(os.path.abspath, sys.path)), dict(os.environ))
+            # They may hold secrets, so a cluster gets them only if it needs them.
+            argv = sys.argv if process or "argv" in references.names else [""]
+            caller = plan.Caller(process, argv, settings.changed(), warned.filters(), sys.getrecursionlimit(), references.checksums())
+            large = shipping.write(path, caller, own, needed)
+            if not place._cluster:
+                # The caller has run the same code without a sandbox already.
+                return place._run(
+                    [*flags(sandbox="off", attempts=1, timeout=0, resident=True), *arguments], state=(process, caller.settings)
+                )
+            modules = shared().path("modules")
+            try:
+                shipping.link_modules(modules)
+                return place._run([*flags(file=large), *arguments], variables={"PYTHONPATH": modules})
+            finally:
+                shutil.rmtree(modules, ignore_errors=True)
+        finally:
+            discard(path)
+            # In this interpreter, the functions may have changed their own variables.
+            for given in planner.functions if place._is_attached else ():
+                given.remember()
+
+
+def tell(report: Report) -> None:
+    """Prints what a job has counted and skipped, since it has no `Result`."""
+    if skipped := report["bad_records"]:
+        print(f"gristmill: skipped {skipped} bad record{'s' * (skipped > 1)}; a write lists them in _bad/ of its output", file=sys.stderr)
+    if report["counters"]:
+        print("gristmill: " + ", ".join(f"{name} {n}" for name, n in report["counters"].items()), file=sys.stderr)

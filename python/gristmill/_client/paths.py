@@ -1,0 +1,37 @@
+"""Paths as a shell's user means them: `~` is the home folder, and a relative path is relative to where it was given."""
+
+from __future__ import annotations
+
+import os
+import re
+from typing import Sequence, Union
+
+from gristmill._client.errors import UsageError
+
+Path = Union[str, "os.PathLike[str]"]
+Paths = Union[Path, Sequence[Path]]
+
+
+def listed(paths: Paths) -> list[str]:
+    names = [os.fsdecode(path) for path in ([paths] if isinstance(paths, (str, bytes, os.PathLike)) else paths)]
+    if not names:
+        raise ValueError("the list of paths is empty")
+    # To the program, "-" is a standard stream.
+    return ["./-" if name == "-" else name for name in names]
+
+
+def located(path: str, folder: str | None = None) -> str:
+    """The path on this machine of one that was given while `folder` was the current one."""
+    path = os.path.expanduser(path)
+    if "://" in path or os.path.isabs(path) or folder is None or folder == os.getcwd():
+        return path
+    whole = os.path.join(folder, path)
+    is_glob = re.search(r"[*?\[{]", path) and not os.path.lexists(whole)
+    return os.path.join(re.sub(r"[*?\[\]{}\\]", r"\\\g<0>", folder), path) if is_glob else whole
+
+
+def check_text(arguments: Sequence[str]) -> None:
+    """Refuses arguments of the program that are not UTF-8."""
+    for argument in arguments:
+        if not argument.isascii() and re.search("[\ud800-\udfff]", argument):
+            raise UsageError(f"{argument.rpartition('=')[2]!a} is not UTF-8; name its folder, or a glob with * for those bytes", 2)

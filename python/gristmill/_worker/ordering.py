@@ -1,0 +1,61 @@
+"""Minima, maxima and the greatest records. Python's own depend on where a NaN stands, and so would on the tasks."""
+
+from __future__ import annotations
+
+from operator import itemgetter
+from typing import Any, Callable, Iterable, Sequence
+
+# Number of candidates beyond the wanted ones from which `largest` drops the worst.
+SPARE = 256
+
+
+class Extreme:
+    """Takes the place of NaN in comparisons: it is less than all other values, or greater."""
+
+    def __init__(self, is_greatest: bool) -> None:
+        self.is_greatest = is_greatest
+
+    def __lt__(self, other: object) -> bool:
+        return other is not self and not self.is_greatest
+
+    def __gt__(self, other: object) -> bool:
+        return other is not self and self.is_greatest
+
+
+LEAST, GREATEST = Extreme(False), Extreme(True)
+
+
+def comparable(value: Any, nan: Extreme) -> Any:
+    if type(value) is list:
+        return [comparable(item, nan) for item in value]
+    if isinstance(value, tuple) and type(value).__lt__ is tuple.__lt__:
+        return tuple([comparable(item, nan) for item in value])
+    return nan if hasattr(value, "__float__") and value != value else value
+
+
+def least(a: Any, b: Any) -> Any:
+    """Unlike with min, a NaN wins wherever it stands."""
+    return b if b < a or (not a < b and comparable(b, LEAST) < comparable(a, LEAST)) else a
+
+
+def greatest(a: Any, b: Any) -> Any:
+    return b if a < b or (not b < a and comparable(a, GREATEST) < comparable(b, GREATEST)) else a
+
+
+def largest(n: int, key: Callable[[Any], Any] | None, best: list[tuple[Any, Any]], records: Iterable[Any]) -> list[tuple[Any, Any]]:
+    """Adds records to the n best pairs of a key and a record. As in `sort_by`, NaN is the greatest number."""
+    bound, is_full = (comparable(best[-1][0], GREATEST), True) if best and len(best) == n else (None, False)
+    for record in records:
+        own = key(record) if key else record
+        if not (is_full and own < bound):
+            best.append((own, record))
+            if len(best) > 2 * n + SPARE:
+                best = first_of(n, best)
+                bound, is_full = (comparable(best[-1][0], GREATEST), True) if best else (None, False)
+    return first_of(n, best)
+
+
+def first_of(n: int, pairs: Sequence[tuple[Any, Any]]) -> list[tuple[Any, Any]]:
+    """The n pairs with the greatest keys, and among equal ones the first."""
+    ranked = sorted(((comparable(pair[0], GREATEST), pair) for pair in pairs), key=itemgetter(0), reverse=True)
+    return [pair for _, pair in ranked[:n]]

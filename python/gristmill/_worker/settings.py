@@ -1,0 +1,100 @@
+"""Settings that a program makes for its whole interpreter, and that shape what its functions compute."""
+
+from __future__ import annotations
+
+import importlib
+import os
+import sys
+import time
+from typing import Any, Callable, NamedTuple
+
+LOCALE = ("LC_COLLATE", "LC_MONETARY", "LC_NUMERIC", "LC_TIME")
+DECIMAL = ("prec", "rounding", "Emin", "Emax", "capitals", "clamp")
+
+
+class Setting(NamedTuple):
+    module: str
+    # Both get the module.
+    get: Callable[[Any], Any]
+    set: Callable[[Any, Any], Any]
+    default: Any
+
+
+def decimal_context(context: Any) -> dict[str, Any]:
+    traps = sorted(signal.__name__ for signal, is_set in context.traps.items() if is_set)
+    return {"traps": traps, **{name: getattr(context, name) for name in DECIMAL}}
+
+
+def set_decimal(decimal: Any, context: dict[str, Any]) -> None:
+    decimal.setcontext(decimal.Context(**{**context, "traps": [getattr(decimal, name) for name in context["traps"]]}))
+
+
+def pandas_options(pandas: Any) -> dict[str, Any]:
+    """The options that differ from their defaults, which only this private table has."""
+    config, changed = sys.modules.get("pandas._config.config"), {}
+    for name, option in getattr(config, "_registered_options", {}).items():
+        value = getattr(config, "_global_config", {})
+        for part in name.split("."):
+            value = value[part]
+        if isinstance(value, (int, float, str, type(None))) and value != option.defval and not name.startswith("display."):
+            changed[name] = value
+    return changed
+
+
+def set_zone(_: Any, zone: str) -> None:
+    os.environ["TZ"] = zone
+    time.tzset()
+
+
+SETTINGS = {
+    "the time zone": Setting("os", lambda os: os.environ.get("TZ"), set_zone, None),
+    "the limit of digits": Setting(
+        "sys", lambda sys: getattr(sys, "get_int_max_str_digits", lambda: 4300)(), lambda sys, n: sys.set_int_max_str_digits(n), 4300
+    ),
+    "the locale": Setting(
+        "locale",
+        lambda locale: {name: value for name in LOCALE if (value := locale.setlocale(getattr(locale, name))) != "C"},
+        lambda locale, values: [locale.setlocale(getattr(locale, name), value) for name, value in values.items()],
+        {},
+    ),
+    "the context of decimal": Setting(
+        "decimal",
+        lambda decimal: decimal_context(decimal.getcontext()),
+        set_decimal,
+        {"traps": ["DivisionByZero", "InvalidOperation", "Overflow"], **dict(zip(DECIMAL, (28, "ROUND_HALF_EVEN", -999999, 999999, 1, 0)))},
+    ),
+    "the field limit of csv": Setting("csv", lambda csv: csv.field_size_limit(), lambda csv, n: csv.field_size_limit(n), 131072),
+    "the timeout of sockets": Setting(
+        "socket", lambda socket: socket.getdefaulttimeout(), lambda socket, s: socket.setdefaulttimeout(s), None
+    ),
+    "the level of logging": Setting("logging", lambda logging: logging.root.level, lambda logging, n: logging.basicConfig(level=n), 30),
+    "the error handling of NumPy": Setting(
+        "numpy",
+        lambda numpy: {kind: action for kind, action in numpy.geterr().items() if action not in ("call", "log")},
+        lambda numpy, actions: numpy.seterr(**actions),
+        {"divide": "warn", "over": "warn", "under": "ignore", "invalid": "warn"},
+    ),
+    "the options of pandas": Setting("pandas", pandas_options, lambda pandas, all_: [pandas.set_option(*one) for one in all_.items()], {}),
+}
+
+
+def changed() -> dict[str, Any]:
+    """The settings of this interpreter that differ from their defaults."""
+    values = {name: setting.get(sys.modules[setting.module]) for name, setting in SETTINGS.items() if is_imported(setting.module)}
+    return {name: value for name, value in values.items() if value != SETTINGS[name].default}
+
+
+def is_imported(name: str) -> bool:
+    """Whether the import of a module is complete. Another thread may be within it."""
+    module = sys.modules.get(name)
+    return module is not None and not getattr(module.__spec__, "_initializing", False)
+
+
+def apply(values: dict[str, Any]) -> None:
+    """Makes the settings that `changed` has returned in another interpreter, except for packages that this one lacks."""
+    for name, value in values.items():
+        try:
+            module = importlib.import_module(SETTINGS[name].module)
+        except ModuleNotFoundError:
+            continue
+        SETTINGS[name].set(module, value)

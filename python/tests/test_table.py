@@ -1,0 +1,52 @@
+"""Each operation, over each kind of records, at three sizes and in three places, gives what plain Python gives.
+
+A run has a seeded share of these cells. GRISTMILL_LONG=1 runs all.
+"""
+
+from __future__ import annotations
+
+import itertools
+import os
+import random
+import sys
+import warnings
+from typing import Any
+
+import gristmill as gm
+import pytest
+from conftest import choose
+from kinds import KINDS, observed, pairs
+from operations import ACTIONS, LOSES, TRANSFORMATIONS, shown
+
+OPERATIONS = {**TRANSFORMATIONS, **ACTIONS}
+# For each place, the number of cells of each size that a run has. Each version of Python gets others.
+SHARES = {"local": {3: 15, 300: 45, 30_000: 3}, "in_process": {3: 10, 300: 30, 30_000: 1}, "cluster": {3: 1, 300: 3, 30_000: 1}}
+
+
+def cells() -> list[tuple[str, int, str, str]]:
+    chance, found = random.Random(sys.version_info[1]), []
+    for place, size in itertools.product(SHARES, (3, 300, 30_000)):
+        both = list(itertools.product(KINDS, OPERATIONS))
+        found += [(place, size, *cell) for cell in (both if os.environ.get("GRISTMILL_LONG") else chance.sample(both, SHARES[place][size]))]
+    return found
+
+
+@pytest.mark.parametrize("place, size, kind, name", cells())
+def test_a_cell_equals_plain_python(place: str, size: int, kind: str, name: str, request: Any) -> None:
+    (left, right), operation = pairs(kind, size), OPERATIONS[name]
+    with choose(place, request), warnings.catch_warnings(record=True) as caught:
+        warnings.simplefilter("default")
+        seen = gm.from_list(left, parts=3).map(observed)
+        result = operation.on_dataset(seen, gm.from_list(right, parts=2))
+        got, wanted = list(map(shown, result)), list(map(shown, operation.on_list(left, right)))
+    assert (sorted(got) == sorted(wanted)) if operation.order == LOSES else got == wanted
+    assert [(one.category, str(one.message), os.path.basename(one.filename)) for one in caught] == [
+        (FutureWarning, "a record was seen", "kinds.py")
+    ]
+    if name not in ("take", "reduce"):
+        assert (seen if name in ACTIONS else result).counters == {"table:records": size}
+
+
+def test_the_table_has_every_method() -> None:
+    methods = {name for name in vars(gm.Dataset) if not name.startswith(("_", "write_", "to_"))}
+    assert methods - set(OPERATIONS) == {"collect"}
