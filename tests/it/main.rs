@@ -17,6 +17,7 @@ mod code;
 mod connecting;
 #[cfg(feature = "objects")]
 mod data;
+mod datasets;
 #[cfg(all(feature = "kubernetes", feature = "scripts", feature = "ui", feature = "wasm"))]
 mod docs;
 #[cfg(feature = "cluster")]

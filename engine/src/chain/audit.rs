@@ -5,6 +5,7 @@ use std::sync::{Arc, Mutex};
 use super::Chain;
 use crate::error::Error;
 use crate::input::Input;
+use crate::job::audit::SEES_ORDER;
 use crate::job::{Context, Job, Mistake, Options, Plan, Report, Target};
 use crate::steps::local::LocalJob;
 use crate::steps::{Pass, Steps, Writes};
@@ -66,6 +67,10 @@ impl Job for Audited {
             let code = &self.chain.steps[self.pass.step];
             let role = mistake.function.split(' ').next().unwrap_or_default();
             mistake.function = code.author.clone().unwrap_or_else(|| format!("{role} of step {}", code.name));
+            if code.commutes && mistake.what == SEES_ORDER {
+                mistake.what = "is not associative or not commutative: its result depends on the order of values";
+                mistake.is_certain = true;
+            }
             let (mut found, is_certain) = (lock(&self.found), mistake.is_certain);
             // The rounds of a step have the same functions.
             found.retain(|other| other.function != mistake.function);

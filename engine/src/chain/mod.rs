@@ -56,6 +56,7 @@ pub(crate) use {dataset::slices, lookup::Table};
 
 use crate::app::{Fixed, Format, Value};
 use crate::job::{AppJob, Job};
+use crate::sort::compact;
 use crate::steps::{self, Graph, NamedInput, Step};
 use apps::{Folding, Map, Mapper, Reduce};
 use pairs::{Type, Writer};
@@ -87,6 +88,8 @@ struct Code {
     repeat: Option<rounds::Repeat>,
     /// What messages call its functions, if the user has not named the step.
     author: Option<String>,
+    /// Whether its reduce function has promised not to depend on the order of values.
+    commutes: bool,
 }
 
 /// What a step does with the pairs of its sources.
@@ -188,7 +191,16 @@ impl Chain {
 
     fn add<V: Show>(&mut self, name: &str, sources: Vec<Untyped>, reducer: Reducer) -> Dataset<V> {
         let (result, probes) = (Type::of::<V>(), Vec::new());
-        self.steps.push(Code { name: name.into(), sources, reducer, probes, result, repeat: None, author: None });
+        self.steps.push(Code {
+            name: name.into(),
+            sources,
+            reducer,
+            probes,
+            result,
+            repeat: None,
+            author: None,
+            commutes: false,
+        });
         Dataset::new(self.steps.len() - 1)
     }
 
@@ -200,6 +212,11 @@ impl Chain {
     /// Sets what messages call the functions of a step.
     pub(crate) fn attribute<V>(&mut self, step: Dataset<V>, author: String) {
         self.steps[step.step].author = Some(author);
+    }
+
+    /// Lets audits take it for a mistake if the result of a step depends on the order of its values.
+    pub(crate) fn must_commute<V>(&mut self, step: Dataset<V>) {
+        self.steps[step.step].commutes = true;
     }
 
     /// The checked graph of the steps.
@@ -232,7 +249,8 @@ impl Code {
     fn reads(&self) -> impl Iterator<Item = (Origin, Option<&Untyped>)> {
         let lookups = self.sources.iter().filter_map(|source| Some((Origin::Step(source.lookup?), None)));
         let mut all = Vec::from_iter(self.sources.iter().map(|source| (source.origin, Some(source))).chain(lookups));
-        all.sort_by_key(|(origin, _)| self.repeat.as_ref().is_some_and(|repeat| *origin == Origin::Step(repeat.start)));
+        let is_start = |origin| self.repeat.as_ref().is_some_and(|repeat| origin == Origin::Step(repeat.start));
+        compact::sort_by(&mut all, |a, b| is_start(a.0).cmp(&is_start(b.0)));
         all.into_iter()
     }
 }

@@ -63,6 +63,27 @@ impl<V: Value> Dataset<V> {
 }
 
 impl Dataset<Bytes> {
+    /// Like [`Dataset::map`], and `map` gets all pairs of a chunk at once.
+    pub(crate) fn map_chunks(
+        self,
+        map: impl Fn(&[(&[u8], &[u8])], &mut Pairs<'_, Bytes>) + Send + Sync + 'static,
+    ) -> Source<Bytes> {
+        let map: Map = Arc::new(move |chunk, _, out| {
+            let (mut out, mut bytes, mut ends) = (out.typed(), Vec::new(), vec![0]);
+            let read = dataset::read(chunk.bytes(), |pair| {
+                for part in [pair.key, pair.value()] {
+                    bytes.extend_from_slice(part);
+                    ends.push(bytes.len());
+                }
+                Some(())
+            });
+            let pairs = ends.windows(3).step_by(2).map(|at| (&bytes[at[0]..at[1]], &bytes[at[1]..at[2]]));
+            map(&Vec::from_iter(pairs), &mut out);
+            read.unwrap_or_else(|| out.bad_record(chunk.bytes(), DAMAGED));
+        });
+        Source::new(Origin::Step(self.step), Some(map), None)
+    }
+
     /// Like [`Dataset::map_with`], and `map` gets several values at a time, without their keys.
     pub(crate) fn map_batches_with(
         self,

@@ -2,23 +2,30 @@
 //!
 //! Values of a fixed size without floats are folded in the tables of the mappers. All others are grouped, and then reduced
 //! in input order, so that a sum of floats has the same digits in each run.
+//!
+//! All of that compares keys by their encodings. Keys with an [`Order`] of their own also pass through a merge.
 
 use std::borrow::Borrow;
 use std::ops::Add;
 use std::sync::Arc;
 
 use super::binary::{self, MAX_FIXED, decode};
+use super::merge::each_group;
 use super::plan::{Next, Operation, Out, Stage, Step, as_keys, as_pairs, next};
+use super::types::{Order, check, refuse, round_trips};
 use super::{Dataset, Item, Record};
 use crate::app::{Bytes, Fixed};
 use crate::chain::{Chain, Group, Pairs, Source, or_none};
-use crate::error::Error;
 
 impl<K: Record + Ord, V: Record> Dataset<(K, V)> {
     /// Each key with all its values, in input order. The values of one key must fit in memory.
     #[track_caller]
     pub fn group_by_key(&self) -> Dataset<(K, Vec<V>)> {
-        self.grouped(Operation::here("group_by_key"), |values| {
+        let operation = Operation::here("group_by_key");
+        if let Some(order) = Order::by_ord::<K>() {
+            return self.regrouped((operation, order), true, |values| values);
+        }
+        self.grouped(operation, false, |values| {
             let mut all = Vec::with_capacity(values.len());
             values.iter().try_for_each(|value| decode(value).map(|value| all.push(value))).map(|()| Some(all))
         })
@@ -39,28 +46,35 @@ impl<K: Record + Ord, V: Record> Dataset<(K, V)> {
         self.reduced(Operation::here("sum_by_key"), V::add)
     }
 
-    /// Each key with the least of its values.
+    /// Each key with the least of its values. A NaN wins.
     #[track_caller]
     pub fn min_by_key(&self) -> Self
     where
         V: PartialOrd,
     {
-        self.reduced(Operation::here("min_by_key"), |a, b| if b < a { b } else { a })
+        self.reduced(Operation::here("min_by_key"), |a, b| if b < a || is_nan(&b) { b } else { a })
     }
 
-    /// Each key with the greatest of its values.
+    /// Each key with the greatest of its values. A NaN wins.
     #[track_caller]
     pub fn max_by_key(&self) -> Self
     where
         V: PartialOrd,
     {
-        self.reduced(Operation::here("max_by_key"), |a, b| if b > a { b } else { a })
+        self.reduced(Operation::here("max_by_key"), |a, b| if b > a || is_nan(&b) { b } else { a })
     }
 
     /// Each key with the number of its values.
     #[track_caller]
     pub fn count_by_key(&self) -> Dataset<(K, u64)> {
-        self.counted(Operation::here("count_by_key"), next::<(K, V)>(|(key, _), out| out.put(&key, &ONE)))
+        let ones = match round_trips::<K>() {
+            true => next::<(K, V)>(|(key, _), out| out.put(&key, &ONE)),
+            false => {
+                let as_key = as_keys::<K>(&ONE);
+                next::<(K, V)>(move |(key, _), out| as_key(key, out))
+            }
+        };
+        self.counted(Operation::here("count_by_key"), Order::by_ord::<K>(), ones)
     }
 
     /// Each two values of the datasets that have the same key.
@@ -120,33 +134,45 @@ impl<K: Record + Ord, V: Record> Dataset<(K, V)> {
         other: &Dataset<(K, W)>,
         add: impl Fn(&mut Chain, &str, [Step; 2], Next<U>) -> Step + Send + Sync + 'static,
     ) -> Dataset<U> {
-        let (left, right) = (self.clone(), other.clone());
+        let (left, right, order) = (self.clone(), other.clone(), Order::by_ord::<K>());
         self.then(operation, Some(&other.node), move |planner, next| {
             let sides = [planner.keyed(&left), planner.keyed(&right)];
+            let sides = order.map_or(sides, |order| planner.with_one_encoding((operation, order), sides));
             Stage::Step(planner.add(operation, |chain, name| add(chain, name, sides, next)))
         })
     }
 
-    /// Each key with what `reduce` makes of its encoded values.
+    /// Each key with what `reduce` makes of its encoded values. `commutes`: it must not depend on their order.
     fn grouped<U: Record>(
         &self,
         operation: Operation,
+        commutes: bool,
         reduce: impl Fn(Group<'_, Bytes>) -> Result<Option<U>, binary::Error> + Send + Sync + 'static,
     ) -> Dataset<(K, U)> {
         let (pairs, reduce) = (self.clone(), Arc::new(reduce));
         self.then(operation, None, move |planner, next: Next<(K, U)>| {
             let (source, reduce) = (planner.feed(&pairs, as_pairs()), reduce.clone());
-            Stage::Step(planner.add(operation, |chain, name| {
+            let step = planner.add(operation, |chain, name| {
                 chain.reduce::<Bytes, _>(name, source, move |key, values, pairs| {
                     reduce(values).transpose().into_iter().for_each(|value| emit::<K, U>(key, || value, pairs, &next));
                 })
-            }))
+            });
+            if commutes {
+                planner.chain.must_commute(step);
+            }
+            Stage::Step(step)
         })
     }
 
     fn reduced(&self, operation: Operation, f: impl Fn(V, V) -> V + Send + Sync + 'static) -> Self {
+        let (f, order) = (Arc::new(f), Order::by_ord::<K>());
+        let own = f.clone();
+        self.reduced_by_encoding(operation, move |a, b| own(a, b)).reduced_again(operation, order, move |a, b| f(a, b))
+    }
+
+    fn reduced_by_encoding(&self, operation: Operation, f: impl Fn(V, V) -> V + Send + Sync + 'static) -> Self {
         let Some(size) = binary::fixed_size::<V>() else {
-            return self.grouped(operation, move |values| {
+            return self.grouped(operation, true, move |values| {
                 let mut values = values.iter().map(decode::<V>);
                 values.next().map(|first| values.try_fold(first?, |total, value| Ok(f(total, value?)))).transpose()
             });
@@ -154,19 +180,57 @@ impl<K: Record + Ord, V: Record> Dataset<(K, V)> {
         let combine: Combine = Arc::new(move |total, value| {
             let values = decode(&total[..size]).and_then(|total| Ok((total, decode(&value[..size])?)));
             let combined = values.and_then(|(a, b)| binary::encode(&f(a, b), &mut total[..size]));
-            combined.unwrap_or_else(|e| panic!("{e} ({operation})"));
+            combined.unwrap_or_else(|e| refuse::<V>(&e));
         });
         let pairs = self.clone();
         self.then(operation, None, move |planner, after: Next<(K, V)>| {
             let padded = next::<(K, V)>(move |(key, value), out| {
                 let mut slot = [0; MAX_FIXED];
                 let encoded = binary::encode(&value, &mut slot[..size]);
-                out.decoded(encoded, |(), out| out.put(&key, &slot[..if size <= SMALL { SMALL } else { MAX_FIXED }]));
+                encoded.unwrap_or_else(|e| refuse::<V>(&e));
+                out.put(&key, &slot[..if size <= SMALL { SMALL } else { MAX_FIXED }]);
             });
-            let source = planner.feed(&pairs, padded).into();
+            let source = planner.feed(&pairs, padded.checked()).into();
             let finish: Finish =
                 Box::new(move |key, total, pairs| emit::<K, V>(key, || decode(&total[..size]), pairs, &after));
             Stage::Step(planner.add(operation, |chain, name| fold(chain, name, source, size, combine.clone(), finish)))
+        })
+    }
+}
+
+impl<K: Record, V: Record> Dataset<(K, V)> {
+    /// Reduces the results of keys that have different encodings, but are equal by an `order` of their own.
+    fn reduced_again(
+        self,
+        operation: Operation,
+        order: Option<Order>,
+        f: impl Fn(V, V) -> V + Send + Sync + 'static,
+    ) -> Self {
+        let Some(order) = order else { return self };
+        self.regrouped((operation, order), false, move |values| {
+            values.into_iter().reduce(&f).expect("no group is empty")
+        })
+    }
+
+    /// Each key with what `f` makes of its values: in input order, or else in that of their keys' encodings.
+    fn regrouped<U: Record>(
+        &self,
+        by: (Operation, Order),
+        keeps_order: bool,
+        f: impl Fn(Vec<V>) -> U + Send + Sync + 'static,
+    ) -> Dataset<(K, U)> {
+        let (pairs, f) = (self.clone(), Arc::new(f));
+        self.then(by.0, None, move |planner, next: Next<(K, U)>| {
+            let (step, f) = (planner.keyed(&pairs), f.clone());
+            Stage::Step(planner.merged(by, step, move |sorted, pairs| {
+                each_group(sorted, &mut |key, group| {
+                    if !keeps_order {
+                        group.sort_unstable();
+                    }
+                    let values = || group.iter().map(|(_, value)| decode(value)).collect::<Result<_, _>>().map(&*f);
+                    emit::<K, U>(key, values, pairs, &next);
+                });
+            }))
         })
     }
 }
@@ -178,7 +242,7 @@ impl<T: Item + ?Sized> Dataset<T> {
     where
         T: Ord,
     {
-        self.counted(Operation::here("count_by_value"), as_keys(&ONE))
+        self.counted(Operation::here("count_by_value"), Order::by_ord::<T>(), as_keys(&ONE))
     }
 
     /// Each distinct record once.
@@ -203,7 +267,7 @@ impl<T: Item + ?Sized> Dataset<T> {
         self.sorted(Operation::here("sort_by_descending"), key, u8::MAX)
     }
 
-    /// The records of both datasets. They are sorted, as by [`Dataset::sort_by`] with the whole record as the key.
+    /// The records of both datasets. They are sorted by their fields, in the order of declaration.
     #[track_caller]
     pub fn union(&self, other: &Self) -> Self {
         let (operation, sides) = (Operation::here("union"), [self.clone(), other.clone()]);
@@ -220,10 +284,18 @@ impl<T: Item + ?Sized> Dataset<T> {
     }
 
     /// Sorts by encoded keys, each byte of which is XORed with `flip`.
-    fn sorted<K: Record>(&self, operation: Operation, key: impl Fn(&T) -> K + Send + Sync + 'static, flip: u8) -> Self {
+    fn sorted<K: Record + PartialOrd>(
+        &self,
+        operation: Operation,
+        key: impl Fn(&T) -> K + Send + Sync + 'static,
+        flip: u8,
+    ) -> Self {
+        if let Some(order) = Order::by_partial_ord::<K>() {
+            return self.merged((operation, order), key, flip != 0);
+        }
         let records = self.clone();
         let keyed = next::<T>(move |record, out| {
-            out.write(|buffer| {
+            out.write::<T>(|buffer| {
                 // In a tuple even a string is terminated, so that flipping its bytes reverses the order of prefixes too.
                 let len = binary::encode(&(key(record.borrow()),), &mut *buffer).map(|()| buffer.len())?;
                 buffer.iter_mut().for_each(|byte| *byte ^= flip);
@@ -231,13 +303,8 @@ impl<T: Item + ?Sized> Dataset<T> {
             });
         });
         self.then(operation, None, move |planner, after: Next<T>| {
-            // serde serializes `Reverse<K>` exactly as `K`.
-            if std::any::type_name::<K>().contains("core::cmp::Reverse<") {
-                let e = format!("{operation} cannot sort by Reverse; use sort_by_descending, or negate the number");
-                planner.failed.get_or_insert(Error::Usage(e));
-            }
             // Only a step that reduces another's result, without a map, sorts all its parts as a whole.
-            let stage = planner.feed(&records, keyed.clone());
+            let stage = planner.feed(&records, keyed.clone().checked());
             let step = planner.step(operation, stage);
             Stage::Step(planner.add(operation, |chain, name| {
                 chain.reduce::<Bytes, _>(name, step, move |key, values, pairs| {
@@ -248,15 +315,45 @@ impl<T: Item + ?Sized> Dataset<T> {
         })
     }
 
+    /// Sorts by keys with an order of their own.
+    fn merged<K: Record>(
+        &self,
+        (operation, order): (Operation, Order),
+        key: impl Fn(&T) -> K + Send + Sync + 'static,
+        descends: bool,
+    ) -> Self {
+        let (records, is_sound) = (self.clone(), round_trips::<K>());
+        let keyed = next::<T>(move |record, out| {
+            let key = key(record.borrow());
+            if !is_sound {
+                check(&key);
+            }
+            out.pair::<T>(&key, record.borrow());
+        });
+        self.then(operation, None, move |planner, after: Next<T>| {
+            let step = planner.emitted(&records, keyed.clone().checked());
+            Stage::Step(planner.merged((operation, Order { descends, ..order }), step, move |sorted, pairs| {
+                for ((key, value), _) in sorted {
+                    Out::new(pairs, key).decoded(T::decode(value), |record, out| after(record, out));
+                }
+            }))
+        })
+    }
+
     /// Counts the keys that `ones` emits with [`ONE`].
-    fn counted<K: Record>(&self, operation: Operation, ones: Next<T>) -> Dataset<(K, u64)> {
+    fn counted<K: Record>(&self, operation: Operation, order: Option<Order>, ones: Next<T>) -> Dataset<(K, u64)> {
         let records = self.clone();
-        self.then(operation, None, move |planner, next: Next<(K, u64)>| {
+        let counts = self.then(operation, None, move |planner, next: Next<(K, u64)>| {
             let source = planner.feed(&records, ones.clone()).into();
             let finish: Finish<u64> = Box::new(move |key, n, pairs| emit::<K, u64>(key, || Ok(*n), pairs, &next));
             Stage::Step(planner.add(operation, |chain, name| count(chain, name, source, finish)))
-        })
+        });
+        counts.reduced_again(operation, order, u64::add)
     }
+}
+
+fn is_nan<V: PartialOrd>(value: &V) -> bool {
+    value.partial_cmp(value).is_none()
 }
 
 /// Passes a key and its value from a reducer to the next function.

@@ -12,16 +12,20 @@
 //!
 //! There is no second engine: `plan` turns the operations into a [`Chain`](crate::chain::Chain), with neighbouring
 //! functions fused. This file has the operations on single records, `read` the inputs, `by_key` the shuffles, and `run`
-//! the actions. `binary` encodes records between steps, and `rows` in outputs.
+//! the actions. `binary` encodes records between steps, and `rows` in outputs. `types` finds the keys that do not sort as
+//! their encodings do, and `merge` sorts them.
 
 #![warn(missing_docs)]
 
 pub(crate) mod binary;
 mod by_key;
+mod merge;
+mod messages;
 mod plan;
 mod read;
 mod rows;
 mod run;
+mod types;
 
 use std::borrow::Borrow;
 use std::marker::PhantomData;
@@ -38,13 +42,16 @@ pub use run::Settings;
 use crate::app::Bytes;
 use crate::chain::Lookup;
 use plan::{Lower, Node, Operation, Out, Planner, Stage, next};
+use types::Order;
 
 /// A type of records, keys or values: numbers, `String`, tuples, collections, and structs and enums that derive serde's
 /// traits.
 ///
-/// Keys are equal, and sorted, by their fields in the order of declaration, as with derived `Eq` and `Ord`. Between steps
-/// records are stored without the names of fields. So a type must deserialize what it serializes, and a job fails if it
-/// must store one that needs the names, such as `serde_json::Value` or a struct with `#[serde(flatten)]`.
+/// Keys are equal, and sorted, by their `Ord`. They are quickest if that compares their fields in the order of declaration,
+/// as the derived one does. Others, such as the times of chrono, pass through a merge on one core.
+///
+/// Between steps records are stored without the names of fields. So a type must deserialize what it serializes, and a job
+/// fails if it must store one that does not, such as `serde_json::Value` or a struct with `#[serde(flatten)]`.
 pub trait Record: Serialize + DeserializeOwned + 'static {}
 
 impl<T: Serialize + DeserializeOwned + 'static> Record for T {}
@@ -54,7 +61,7 @@ pub trait Item: Serialize + 'static {
     /// The form in which functions get a record.
     type Arg<'a>: Borrow<Self>;
     /// The form in which actions return a record, and in which it becomes a key.
-    type Owned: Record;
+    type Owned: Record + Borrow<Self>;
 
     #[doc(hidden)]
     fn decode(bytes: &[u8]) -> Result<Self::Arg<'_>, binary::Error>;
@@ -116,7 +123,11 @@ impl<T: Item + ?Sized> Clone for Dataset<T> {
 pub type Rejection = Box<dyn std::error::Error>;
 
 impl<T: Item + ?Sized> Dataset<T> {
-    /// The result of `f` for each record.
+    /// The result of `f` for each record. It cannot borrow from a `str`, so copy what it keeps of a line:
+    ///
+    /// ```
+    /// let ones = gristmill_engine::dataset::read_text("books").map(|line| (line.to_owned(), 1));
+    /// ```
     #[track_caller]
     pub fn map<U: Record>(&self, f: impl Fn(T::Arg<'_>) -> U + Send + Sync + 'static) -> Dataset<U> {
         self.fused::<U>(Operation::here("map"), move |record, out, next| next(f(record), out))
@@ -169,10 +180,12 @@ impl<T: Item + ?Sized> Dataset<T> {
         f: impl Fn(T::Arg<'_>, &Table<'_, K, V>) -> U + Send + Sync + 'static,
     ) -> Dataset<U> {
         let (records, pairs, f) = (self.clone(), table.clone(), Arc::new(f));
-        self.then(Operation::here("map_with"), Some(&table.node), move |planner, next: plan::Next<U>| {
+        let (operation, order) = (Operation::here("map_with"), Order::by_ord::<K>());
+        self.then(operation, Some(&table.node), move |planner, next: plan::Next<U>| {
             let (records, pairs, f) = (planner.stored(&records), planner.keyed(&pairs), f.clone());
+            let pairs = order.map_or(pairs, |order| planner.ranked((operation, order), pairs));
             Stage::Source(records.map_batches_with(pairs, move |values, lookup, pairs| {
-                let (table, mut out) = (Table { lookup, types: PhantomData }, Out::new(pairs, &[]));
+                let (table, mut out) = (Table { lookup, order, types: PhantomData }, Out::new(pairs, &[]));
                 // With nothing between the calls of `f`, the cache misses of their lookups overlap.
                 let mut records = Vec::with_capacity(values.len());
                 values.iter().for_each(|value| out.decoded(T::decode(value), |record, _| records.push(record)));
@@ -223,6 +236,8 @@ impl<K: Record, V: Record> Dataset<(K, V)> {
 /// few gaps, and all values have the same size.
 pub struct Table<'t, K, V> {
     lookup: Lookup<'t, Bytes>,
+    /// Set if the pairs are ranked by it.
+    order: Option<Order>,
     types: PhantomData<fn(K) -> V>,
 }
 
@@ -248,7 +263,10 @@ impl<K: Record, V: Record> Table<'_, K, V> {
         let found = binary::with_encoded(
             key,
             #[inline(always)]
-            |key| self.lookup.get(key),
+            |key| match self.order {
+                None => self.lookup.get(key),
+                Some(order) => merge::search(&self.lookup, order, key),
+            },
         );
         Some(valid(binary::decode(valid(found)?)))
     }

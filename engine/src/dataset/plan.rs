@@ -14,6 +14,7 @@ use std::sync::Arc;
 
 use serde::Serialize;
 
+use super::types::{check, refuse, round_trips};
 use super::{Dataset, Item, Record, binary, rows};
 use crate::app::{Bytes, Format};
 use crate::chain::{self, Chain, Pairs, Source, WriteRecord};
@@ -60,6 +61,19 @@ pub(super) type Step = chain::Dataset<Bytes>;
 
 pub(super) fn next<T: Item + ?Sized>(f: impl Fn(T::Arg<'_>, &mut Out<'_, '_>) + Send + Sync + 'static) -> Next<T> {
     Next { take: Arc::new(f), under_keys: None }
+}
+
+impl<T: Item + ?Sized> Next<T> {
+    /// For a function that encodes its records: first checks each, if their type needs that.
+    pub(super) fn checked(self) -> Self {
+        if round_trips::<T>() {
+            return self;
+        }
+        next::<T>(move |record, out| {
+            check::<T>(record.borrow());
+            self(record, out);
+        })
+    }
 }
 
 impl<T: Item + ?Sized> Clone for Next<T> {
@@ -120,11 +134,11 @@ impl<'o, 'p> Out<'o, 'p> {
         }
     }
 
-    /// Emits the pair that `write` appends to a buffer. It returns the length of the key.
+    /// Emits the pair that `write` appends to a buffer for a record of type `T`. It returns the length of the key.
     #[inline(always)]
-    pub(super) fn write(&mut self, write: impl FnOnce(&mut Vec<u8>) -> Result<usize, binary::Error>) {
+    pub(super) fn write<T: ?Sized>(&mut self, write: impl FnOnce(&mut Vec<u8>) -> Result<usize, binary::Error>) {
         if let Err(e) = self.pairs.emit_written(write) {
-            self.fail(e);
+            refuse::<T>(&e);
         }
     }
 
@@ -136,13 +150,13 @@ impl<'o, 'p> Out<'o, 'p> {
             #[inline(always)]
             |key| self.pairs.emit(key, value),
         ) {
-            self.fail(e);
+            refuse::<K>(&e);
         }
     }
 
     #[inline(always)]
-    pub(super) fn pair(&mut self, key: &(impl Serialize + ?Sized), value: &(impl Serialize + ?Sized)) {
-        self.write(|buffer| {
+    pub(super) fn pair<V: Serialize + ?Sized>(&mut self, key: &(impl Serialize + ?Sized), value: &V) {
+        self.write::<V>(|buffer| {
             let len = binary::encode(key, &mut *buffer).map(|()| buffer.len())?;
             binary::encode(value, buffer).map(|()| len)
         });
@@ -151,16 +165,16 @@ impl<'o, 'p> Out<'o, 'p> {
 
 /// Emits each record as a value without a key.
 pub(super) fn as_values<T: Item + ?Sized>() -> Next<T> {
-    next::<T>(|record, out| out.pair(&(), Borrow::<T>::borrow(&record)))
+    next::<T>(|record, out| out.pair(&(), Borrow::<T>::borrow(&record))).checked()
 }
 
 /// Emits each record as the key of this value.
 pub(super) fn as_keys<T: Item + ?Sized>(value: &'static [u8]) -> Next<T> {
-    Next { under_keys: Some(value), ..next::<T>(move |record, out| out.put::<T>(record.borrow(), value)) }
+    Next { under_keys: Some(value), ..next::<T>(move |record, out| out.put::<T>(record.borrow(), value)) }.checked()
 }
 
 pub(super) fn as_pairs<K: Record, V: Record>() -> Next<(K, V)> {
-    next::<(K, V)>(|(key, value), out| out.pair(&key, &value))
+    next::<(K, V)>(|(key, value), out| out.pair(&key, &value)).checked()
 }
 
 /// How a plan will be used.

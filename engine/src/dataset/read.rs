@@ -3,11 +3,14 @@
 use std::path::Path;
 use std::sync::Arc;
 
+use serde::de::{self, Visitor};
 use simdutf8::basic::from_utf8;
 
 use super::plan::{Next, Node, Operation, Out, Planner, Stage};
+use super::types::fail;
 use super::{Dataset, Item, Record};
 use crate::app::{ByteSet, Chunk, Csv, Format};
+use crate::format::warnings::InputWarning;
 use crate::row::text::NOT_UTF8;
 
 /// The lines of a file, a folder or a glob, without their ends. Compressed files are unpacked. A line that is not UTF-8 is a
@@ -75,11 +78,57 @@ pub(super) fn input<T: Item + ?Sized>(
 fn csv_rows<'c, T: Record>(csv: Csv, chunk: &Chunk<'c>, out: &mut Out<'c, '_>, next: &Next<T>) {
     chunk.check_header(csv);
     let (names, mut cells) = (csv.names(chunk.header()).map(csv::ByteRecord::from), csv::ByteRecord::new());
+    if let Some(names) = names.as_ref().filter(|_| chunk.begins_input()) {
+        check_columns::<T>(names, chunk);
+    }
     for row in chunk.records().filter(|row| chunk.follows_header(row) && !csv.is_blank(row)) {
         out.record = row;
         cells.clear();
         cells.extend(csv.cells(row));
         out.decoded(csv_row(&cells, names.as_ref()), |row, out| next(row, out));
+    }
+}
+
+/// Notes the fields of a struct that no column fills, and fails if such a column is only spelt in another way.
+fn check_columns<T: Record>(names: &csv::ByteRecord, chunk: &Chunk<'_>) {
+    let mut fields: &[&str] = &[];
+    // It only asks for the fields.
+    let _ = T::deserialize(FieldNames(&mut fields));
+    let letters = |name: &[u8]| Vec::from_iter(name.to_ascii_lowercase().into_iter().filter(|b| !b" _-".contains(b)));
+    let is_unused = |name: &&[u8]| !fields.iter().any(|field| field.as_bytes() == *name);
+    for field in fields.iter().filter(|field| !names.is_empty() && !names.iter().any(|name| name == field.as_bytes())) {
+        if let Some(name) = names.iter().filter(is_unused).find(|name| letters(name) == letters(field.as_bytes())) {
+            let (input, name, type_) = (chunk.input_name(), String::from_utf8_lossy(name), std::any::type_name::<T>());
+            fail(format!(
+                "{input} has the column {name}, but {type_} has the field {field}; add #[serde(alias = {name:?})]"
+            ));
+        }
+        chunk.raise_at(InputWarning::MissingColumn, field.as_bytes());
+    }
+}
+
+/// Takes the names of a struct's fields, and their aliases.
+struct FieldNames<'f>(&'f mut &'static [&'static str]);
+
+impl<'d> serde::Deserializer<'d> for FieldNames<'_> {
+    type Error = de::value::Error;
+
+    serde::forward_to_deserialize_any! {
+        <V: Visitor<'d>> bool i8 i16 i32 i64 u8 u16 u32 u64 f32 f64 char str string bytes byte_buf option unit unit_struct
+        newtype_struct seq tuple tuple_struct map enum identifier ignored_any
+    }
+
+    fn deserialize_any<V: Visitor<'d>>(self, _: V) -> Result<V::Value, Self::Error> {
+        Err(de::Error::custom("no struct"))
+    }
+    fn deserialize_struct<V: Visitor<'d>>(
+        self,
+        _: &str,
+        fields: &'static [&str],
+        visitor: V,
+    ) -> Result<V::Value, Self::Error> {
+        *self.0 = fields;
+        self.deserialize_any(visitor)
     }
 }
 

@@ -3,10 +3,10 @@
 
 use std::borrow::Borrow;
 
-use serde::ser::{self, Serialize};
+use serde::ser::{self, Serialize, SerializeMap as _};
 
 use super::Item;
-use super::binary::Error;
+use super::binary::{Error, encode, is_hashed};
 use crate::row::{Text, Value};
 
 /// Appends a record as a line.
@@ -129,6 +129,16 @@ impl<'l> ser::Serializer for Cells<'l> {
     fn serialize_map(self, _: Option<usize>) -> Result<Parts<'l>, Error> {
         self.open(Kind::Map, None)
     }
+    fn collect_seq<I: IntoIterator<Item: Serialize>>(self, items: I) -> Cell {
+        let mut list = self.open(Kind::List, None)?;
+        in_fixed_order(items).iter().try_for_each(|item| list.push(None, item))?;
+        list.close()
+    }
+    fn collect_map<K: Serialize, V: Serialize, I: IntoIterator<Item = (K, V)>>(self, entries: I) -> Cell {
+        let mut map = self.open(Kind::Map, None)?;
+        in_fixed_order(entries).iter().try_for_each(|(key, value)| map.serialize_entry(key, value))?;
+        map.close()
+    }
     #[inline]
     fn serialize_tuple(self, _: usize) -> Result<Parts<'l>, Error> {
         self.open(Kind::Tuple, None)
@@ -145,6 +155,19 @@ impl<'l> ser::Serializer for Cells<'l> {
     fn serialize_struct_variant(self, _: &str, _: u32, name: &'static str, _: usize) -> Result<Parts<'l>, Error> {
         self.open(Kind::Struct, Some(name))
     }
+}
+
+/// The items of a collection. Those of a hash table are sorted by their encodings, as far as they have one.
+fn in_fixed_order<I: IntoIterator<Item: Serialize>>(items: I) -> Vec<I::Item> {
+    let mut items = Vec::from_iter(items);
+    if is_hashed::<I>() {
+        items.sort_by_cached_key(|item| {
+            let mut bytes = Vec::new();
+            let _ = encode(item, &mut bytes);
+            bytes
+        });
+    }
+    items
 }
 
 fn tagged(variant: &'static str, value: Value<'static>) -> Value<'static> {

@@ -6,6 +6,7 @@ use std::path::Path;
 use std::sync::atomic::AtomicBool;
 use std::sync::{Arc, Mutex};
 
+use super::messages::{PrintNotes, Reworded, reworded_error};
 use super::plan::{Mode, Next, Operation, Planner, as_values, next};
 use super::{Dataset, Item, Record, binary, read, rows};
 use crate::chain::{Chain, WriteRecord};
@@ -46,15 +47,6 @@ impl Default for Settings {
     }
 }
 
-struct PrintNotes;
-
-impl Observer for PrintNotes {
-    fn note(&self, message: &str) {
-        // A closed standard error must not fail the job.
-        let _ = writeln!(io::stderr(), "gristmill: note: {message}");
-    }
-}
-
 /// What the output of a job has for each record.
 #[derive(Clone, Copy)]
 enum Output {
@@ -71,12 +63,13 @@ impl Output {
         match self {
             Self::Encoded => (as_values::<T>(), as_record),
             Self::Line => (
-                next::<T>(|record, out| out.write(|line| rows::line::<T>(record.borrow(), line).map(|()| 0))),
+                next::<T>(|record, out| out.write::<T>(|line| rows::line::<T>(record.borrow(), line).map(|()| 0))),
                 |_, line, part| part.extend_from_slice(line),
             ),
-            Self::Row(_) => {
-                (next::<T>(|record, out| out.write(|row| rows::row::<T>(record.borrow(), row).map(|()| 0))), as_record)
-            }
+            Self::Row(_) => (
+                next::<T>(|record, out| out.write::<T>(|row| rows::row::<T>(record.borrow(), row).map(|()| 0))),
+                as_record,
+            ),
         }
     }
 
@@ -205,7 +198,7 @@ impl<T: Item + ?Sized> Dataset<T> {
     }
 
     fn run(&self, output: Output, settings: &Settings, target: Target) -> Result<Report, Error> {
-        run(Planner::of(self, Mode::Local, output.writers::<T>()), output, settings, target)
+        run(Planner::of(self, Mode::Local, output.writers::<T>()), output, settings, target).map_err(reworded_error)
     }
 
     /// The job of an app whose result is this dataset.
@@ -232,12 +225,18 @@ const CACHE: &str = "records";
 
 fn run(planner: Planner, output: Output, settings: &Settings, target: Target) -> Result<Report, Error> {
     planner.failed.map_or(Ok(()), Err)?;
-    let inputs = planner.inputs.iter().map(|(path, ..)| input::list(&[path.into()])).collect::<Result<_, _>>()?;
+    let list = |path: &Path| {
+        let inputs = input::list(&[path.into()])?;
+        input::refuse_tables(&[path], &inputs).map(|()| inputs)
+    };
+    let inputs = planner.inputs.iter().map(|(path, ..)| list(path)).collect::<Result<_, _>>()?;
+    let named = planner.inputs.iter().map(|(path, ..)| path.to_string_lossy().into_owned()).collect();
+    let options = &Options { named, ..settings.options.clone() };
     let job = output.job(planner.chain, None).map_err(Error::Usage)?;
     let exec = Threads::new(settings.threads).map_err(|e| Error::Usage(format!("cannot start threads: {e}")))?;
-    let context = &Context { exec: &exec, observer: &*settings.observer, stop: &AtomicBool::new(false) };
-    let steps = &job.steps(&settings.options, context)?.expect("the job of a whole chain has steps");
-    LocalJob { app: "dataset", steps, inputs, options: &settings.options, keep: None }.run(target, context)
+    let context = &Context { exec: &exec, observer: &Reworded(&*settings.observer), stop: &AtomicBool::new(false) };
+    let steps = &job.steps(options, context)?.expect("the job of a whole chain has steps");
+    LocalJob { app: "dataset", steps, inputs, options, keep: None }.run(target, context)
 }
 
 /// Collects records, and ends the job as a closed pipe does once none are missing.

@@ -20,7 +20,7 @@ const WHOLE: usize = 1 << 30;
 const CUTS: [usize; 2] = [1, 100];
 
 const HAS_STATE: &str = "returns another result when it is called again: it keeps state, or is random";
-const SEES_ORDER: &str = "depends on the order of its values, which earlier shuffles and joins may change";
+pub(crate) const SEES_ORDER: &str = "depends on the order of its values, which earlier shuffles and joins may change";
 const SEES_CHUNKS: &str = "depends on where a chunk ends";
 
 /// A function whose job has two results for one input.

@@ -2,7 +2,7 @@
 //! needs of a job. `local` runs an app on this machine, and `map_only` is the job of native code without a shuffle.
 //! `audit` finds mistakes in the functions of an app, and `results` compares two outputs.
 
-mod audit;
+pub(crate) mod audit;
 mod compat;
 pub(crate) mod local;
 pub(crate) mod map_only;

@@ -178,7 +178,6 @@ fn errors_name_their_cause() {
     let lines = read_text(input(b"1\nx\n"));
     let numbers = lines.try_map(|line| Ok(line.parse::<u8>()?));
     fails(numbers.count().err(), "try_map at engine/tests/oracle/datasets.rs");
-    fails(lines.sort_by(|line| std::cmp::Reverse(line.len())).count().err(), "sort_by_descending");
     fails(lines.write_csv(folder.path().join("out")).err(), "map the records to a struct");
     fails(read_text(folder.path().join("absent")).count().err(), "absent");
     let mut settings = Settings::default();

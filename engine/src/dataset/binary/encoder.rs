@@ -4,7 +4,7 @@ use std::io::Write;
 
 use serde::ser::{self, Serialize};
 
-use super::{END, ESCAPED, Error, MISMATCH, NEEDS_NAMES};
+use super::{END, ESCAPED, Error, MISMATCH, NEEDS_NAMES, is_hashed};
 
 pub(super) struct Encoder<W> {
     pub(super) out: W,
@@ -26,6 +26,26 @@ impl<W: Write> Encoder<W> {
     fn open(&mut self, bytes: &[u8]) -> Result<&mut Self, Error> {
         self.is_whole = false;
         self.put(bytes).map(|()| self)
+    }
+
+    /// Writes the items of a collection, or its entries.
+    #[inline(always)]
+    fn items(&mut self, mut items: impl Iterator<Item: Serialize>, is_hashed: bool) -> Done {
+        if is_hashed {
+            let encoded = |item: _| {
+                let mut encoder = Encoder { out: vec![1], is_whole: false };
+                Serialize::serialize(&item, &mut encoder).map(|()| encoder.out)
+            };
+            self.sorted(items.map(encoded).collect::<Result<_, _>>()?)?;
+        } else {
+            items.try_for_each(|item| item.serialize(self.open(&[1])?))?;
+        }
+        self.open(&[0]).map(drop)
+    }
+
+    fn sorted(&mut self, mut items: Vec<Vec<u8>>) -> Done {
+        items.sort_unstable();
+        items.iter().try_for_each(|item| self.put(item))
     }
 
     #[inline(always)]
@@ -119,6 +139,13 @@ impl<W: Write> ser::Serializer for &mut Encoder<W> {
     }
     fn serialize_map(self, _: Option<usize>) -> Result<Self, Error> {
         self.open(&[])
+    }
+    #[inline(always)]
+    fn collect_seq<I: IntoIterator<Item: Serialize>>(self, items: I) -> Done {
+        self.items(items.into_iter(), is_hashed::<I>())
+    }
+    fn collect_map<K: Serialize, V: Serialize, I: IntoIterator<Item = (K, V)>>(self, entries: I) -> Done {
+        self.items(entries.into_iter(), is_hashed::<I>())
     }
     fn serialize_tuple(self, _: usize) -> Result<Self, Error> {
         self.open(&[])

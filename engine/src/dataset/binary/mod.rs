@@ -7,12 +7,13 @@
 //! | float | its bits, big-endian, with the top bit flipped, or all bits if it is negative |
 //! | string, bytes | each 0 as 0 255, and then 0 0; unchanged if it is the whole record |
 //! | `Option` | 0, or 1 and the value |
-//! | sequence, map | 1 before each item or entry, and then 0 |
+//! | sequence, map | 1 before each item or entry, and then 0; those of a hash table are sorted |
 //! | tuple, struct | its fields |
 //! | enum | the number of the variant in two bytes, and its fields |
 
 mod decoder;
 mod encoder;
+mod samples;
 
 use std::borrow::Cow;
 use std::fmt::Display;
@@ -23,6 +24,7 @@ use serde::{Deserialize, Serialize};
 use super::{Item, Record};
 use decoder::Decoder;
 use encoder::Encoder;
+pub(super) use samples::samples;
 
 /// Most bytes of a value with a [`fixed_size`].
 pub(super) const MAX_FIXED: usize = 32;
@@ -36,11 +38,14 @@ const END: u8 = 0;
 pub struct Error(pub(super) Cow<'static, str>);
 
 /// The error for bytes that are no value of the type.
-const MISMATCH: Error = Error(Cow::Borrowed("the type of a record does not deserialize what it has serialized"));
+pub(super) const MISMATCH: Error = Error(Cow::Borrowed(
+    "it does not deserialize what it has serialized, as with `deserialize_with` alone or a skipped variant; map it to a \
+     plain struct or tuple first",
+));
 /// The error for types that only work with the names of their fields.
 const NEEDS_NAMES: Error = Error(Cow::Borrowed(
-    "the type of a record cannot be stored between steps, because it is untagged or dynamic, or flattens or omits \
-     fields; map it to a plain struct or tuple first",
+    "records between steps have no names of fields, but it is untagged or dynamic, or flattens or omits fields; map it to \
+     a plain struct or tuple first",
 ));
 
 impl serde::ser::Error for Error {
@@ -52,6 +57,16 @@ impl serde::ser::Error for Error {
 impl serde::de::Error for Error {
     fn custom<T: Display>(message: T) -> Self {
         Self(message.to_string().into())
+    }
+}
+
+/// Whether a collection that serde passes on is a hash table, whose order differs from run to run.
+#[inline(always)]
+pub(super) fn is_hashed<I: IntoIterator>() -> bool {
+    // The first test is a constant, and spares vectors the second.
+    size_of::<I::IntoIter>() > 2 * size_of::<usize>() && {
+        let name = std::any::type_name::<I>().split('<').next().unwrap_or_default();
+        name.ends_with("HashSet") || name.ends_with("HashMap")
     }
 }
 

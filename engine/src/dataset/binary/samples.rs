@@ -1,0 +1,197 @@
+//! Makes values of any serde type, to learn before a job how the type behaves. They depend only on the type, so all machines
+//! of a cluster learn the same.
+
+use serde::de::{self, DeserializeOwned, DeserializeSeed, IntoDeserializer as _, Visitor};
+
+use super::{Error, NEEDS_NAMES};
+
+/// Number of values that are varied. Each choice within one is changed in turn.
+const BASES: usize = 5;
+/// Most choices within one value, which ends recursive types, and how many of them are varied.
+const MAX_CHOICES: usize = 300;
+const VARIED: usize = 64;
+
+/// Strings that differ by their case, their spaces, their digits or their folders.
+const TEXTS: [&str; 13] = ["", "a", "A", "b", "B", "a ", " a", "ab", "9", "10", "09", "a/b", "a-b"];
+const INTEGERS: [i128; 13] = [0, 1, 2, 3, 10, 12, 60, 100, 361, 100_000, 999_999_999, -1, -10];
+/// Only keys with `Ord` get the last.
+const FLOATS: [f32; 6] = [0.0, 1.0, 1.25, 19.5, -2.5, -0.0];
+
+/// Values that differ in little. `None` if the type rejects one, as a type does that parses a string.
+pub(crate) fn samples<T: DeserializeOwned>(has_two_zeros: bool) -> Option<Vec<T>> {
+    let mut all = Vec::new();
+    each_sample(has_two_zeros, &mut |sampler| T::deserialize(sampler).map(|value| all.push(value)))?;
+    (!all.is_empty()).then_some(all)
+}
+
+fn each_sample(has_two_zeros: bool, make: &mut dyn FnMut(&mut Sampler) -> Result<(), Error>) -> Option<()> {
+    let mut sample = |base, changed| {
+        let mut sampler = Sampler { base, changed, has_two_zeros, options: Vec::new() };
+        let is_made = make(&mut sampler).is_ok();
+        (is_made || sampler.options.len() > MAX_CHOICES).then_some(sampler.options)
+    };
+    for base in 0..BASES {
+        for (at, options) in sample(base, None)?.into_iter().take(VARIED).enumerate() {
+            (0..options).try_for_each(|option| sample(base, Some((at, option))).map(drop))?;
+        }
+    }
+    Some(())
+}
+
+struct Sampler {
+    base: usize,
+    /// The number of the choice that differs from the base, and its option.
+    changed: Option<(usize, usize)>,
+    has_two_zeros: bool,
+    /// The number of options of each choice so far.
+    options: Vec<usize>,
+}
+
+impl Sampler {
+    fn choose<'o, T>(&mut self, options: &'o [T]) -> Result<&'o T, Error> {
+        let at = self.options.len();
+        self.options.push(options.len());
+        let changed = self.changed.filter(|(changed, _)| *changed == at);
+        let option = changed.map_or(self.base * (at / 3 + 1), |(_, option)| option);
+        options.get(option % options.len().max(1)).filter(|_| at < MAX_CHOICES).ok_or(NEEDS_NAMES)
+    }
+
+    fn float(&mut self) -> Result<f32, Error> {
+        self.choose(&FLOATS[..FLOATS.len() - usize::from(!self.has_two_zeros)]).copied()
+    }
+}
+
+macro_rules! integers {
+    ($($method:ident $visit:ident),*) => {$(
+        fn $method<V: Visitor<'d>>(self, visitor: V) -> Result<V::Value, Error> {
+            visitor.$visit((*self.choose(&INTEGERS)?).try_into().unwrap_or(5))
+        }
+    )*};
+}
+
+impl<'d> de::Deserializer<'d> for &mut Sampler {
+    type Error = Error;
+
+    integers!(deserialize_u8 visit_u8, deserialize_u16 visit_u16, deserialize_u32 visit_u32, deserialize_u64 visit_u64);
+    integers!(deserialize_i8 visit_i8, deserialize_i16 visit_i16, deserialize_i32 visit_i32, deserialize_i64 visit_i64);
+    integers!(deserialize_u128 visit_u128);
+    serde::forward_to_deserialize_any!(<V: Visitor<'d>> identifier ignored_any);
+
+    fn is_human_readable(&self) -> bool {
+        false
+    }
+    fn deserialize_any<V: Visitor<'d>>(self, _: V) -> Result<V::Value, Error> {
+        Err(NEEDS_NAMES)
+    }
+    fn deserialize_i128<V: Visitor<'d>>(self, visitor: V) -> Result<V::Value, Error> {
+        visitor.visit_i128(*self.choose(&INTEGERS)?)
+    }
+    fn deserialize_f32<V: Visitor<'d>>(self, visitor: V) -> Result<V::Value, Error> {
+        visitor.visit_f32(self.float()?)
+    }
+    fn deserialize_f64<V: Visitor<'d>>(self, visitor: V) -> Result<V::Value, Error> {
+        visitor.visit_f64(self.float()?.into())
+    }
+    fn deserialize_bool<V: Visitor<'d>>(self, visitor: V) -> Result<V::Value, Error> {
+        visitor.visit_bool(*self.choose(&[false, true])?)
+    }
+    fn deserialize_char<V: Visitor<'d>>(self, visitor: V) -> Result<V::Value, Error> {
+        visitor.visit_char(*self.choose(&['a', 'A', 'b', 'B'])?)
+    }
+    fn deserialize_str<V: Visitor<'d>>(self, visitor: V) -> Result<V::Value, Error> {
+        visitor.visit_str(self.choose(&TEXTS)?)
+    }
+    fn deserialize_string<V: Visitor<'d>>(self, visitor: V) -> Result<V::Value, Error> {
+        self.deserialize_str(visitor)
+    }
+    /// They have the length of a UUID.
+    fn deserialize_bytes<V: Visitor<'d>>(self, visitor: V) -> Result<V::Value, Error> {
+        visitor.visit_bytes(&[[*self.choose(b"aAb\0")?; 8], [*self.choose(b"aAb\0")?; 8]].concat())
+    }
+    fn deserialize_byte_buf<V: Visitor<'d>>(self, visitor: V) -> Result<V::Value, Error> {
+        self.deserialize_bytes(visitor)
+    }
+    fn deserialize_option<V: Visitor<'d>>(self, visitor: V) -> Result<V::Value, Error> {
+        if *self.choose(&[true, false])? { visitor.visit_some(self) } else { visitor.visit_none() }
+    }
+    fn deserialize_unit<V: Visitor<'d>>(self, visitor: V) -> Result<V::Value, Error> {
+        visitor.visit_unit()
+    }
+    fn deserialize_unit_struct<V: Visitor<'d>>(self, _: &str, visitor: V) -> Result<V::Value, Error> {
+        visitor.visit_unit()
+    }
+    fn deserialize_newtype_struct<V: Visitor<'d>>(self, _: &str, visitor: V) -> Result<V::Value, Error> {
+        visitor.visit_newtype_struct(self)
+    }
+    fn deserialize_seq<V: Visitor<'d>>(self, visitor: V) -> Result<V::Value, Error> {
+        visitor.visit_seq(Items(*self.choose(&[1, 2, 0])?, self))
+    }
+    fn deserialize_map<V: Visitor<'d>>(self, visitor: V) -> Result<V::Value, Error> {
+        visitor.visit_map(Items(*self.choose(&[1, 2, 0])?, self))
+    }
+    fn deserialize_tuple<V: Visitor<'d>>(self, len: usize, visitor: V) -> Result<V::Value, Error> {
+        visitor.visit_seq(Items(len, self))
+    }
+    fn deserialize_tuple_struct<V: Visitor<'d>>(self, _: &str, len: usize, visitor: V) -> Result<V::Value, Error> {
+        self.deserialize_tuple(len, visitor)
+    }
+    fn deserialize_struct<V: Visitor<'d>>(self, _: &str, names: &[&str], visitor: V) -> Result<V::Value, Error> {
+        self.deserialize_tuple(names.len(), visitor)
+    }
+    fn deserialize_enum<V: Visitor<'d>>(self, _: &str, names: &[&str], visitor: V) -> Result<V::Value, Error> {
+        visitor.visit_enum(Variant(self.choose(names)?, self))
+    }
+}
+
+/// This many further items, or entries of a map.
+struct Items<'s>(usize, &'s mut Sampler);
+
+impl<'d> de::SeqAccess<'d> for Items<'_> {
+    type Error = Error;
+
+    fn next_element_seed<S: DeserializeSeed<'d>>(&mut self, seed: S) -> Result<Option<S::Value>, Error> {
+        let Some(left) = self.0.checked_sub(1) else { return Ok(None) };
+        self.0 = left;
+        seed.deserialize(&mut *self.1).map(Some)
+    }
+}
+
+impl<'d> de::MapAccess<'d> for Items<'_> {
+    type Error = Error;
+
+    fn next_key_seed<S: DeserializeSeed<'d>>(&mut self, seed: S) -> Result<Option<S::Value>, Error> {
+        de::SeqAccess::next_element_seed(self, seed)
+    }
+    fn next_value_seed<S: DeserializeSeed<'d>>(&mut self, seed: S) -> Result<S::Value, Error> {
+        seed.deserialize(&mut *self.1)
+    }
+}
+
+/// The variant with this name.
+struct Variant<'s>(&'s str, &'s mut Sampler);
+
+impl<'d> de::EnumAccess<'d> for Variant<'_> {
+    type Error = Error;
+    type Variant = Self;
+
+    fn variant_seed<S: DeserializeSeed<'d>>(self, seed: S) -> Result<(S::Value, Self), Error> {
+        seed.deserialize(self.0.into_deserializer()).map(|variant| (variant, self))
+    }
+}
+
+impl<'d> de::VariantAccess<'d> for Variant<'_> {
+    type Error = Error;
+
+    fn unit_variant(self) -> Result<(), Error> {
+        Ok(())
+    }
+    fn newtype_variant_seed<S: DeserializeSeed<'d>>(self, seed: S) -> Result<S::Value, Error> {
+        seed.deserialize(self.1)
+    }
+    fn tuple_variant<V: Visitor<'d>>(self, len: usize, visitor: V) -> Result<V::Value, Error> {
+        visitor.visit_seq(Items(len, self.1))
+    }
+    fn struct_variant<V: Visitor<'d>>(self, names: &[&str], visitor: V) -> Result<V::Value, Error> {
+        visitor.visit_seq(Items(names.len(), self.1))
+    }
+}

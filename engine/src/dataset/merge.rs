@@ -1,0 +1,165 @@
+//! Sorts pairs by the [`Order`] of their keys, where the engine's own sort by bytes would be wrong.
+//!
+//! Each chunk of a step is sorted into a run, on all cores. The runs are the values of one key, whose reducer merges them.
+
+use std::cmp::Ordering;
+use std::collections::BinaryHeap;
+
+use super::plan::{Operation, Planner, Stage, Step};
+use super::types::{Key, Order};
+use crate::app::Bytes;
+use crate::chain::{Lookup, Pairs, Source};
+use crate::mem::prefixed;
+
+/// An encoded key and its value.
+pub(super) type Pair<'p> = (&'p [u8], &'p [u8]);
+
+impl Planner {
+    /// Adds a step that calls `f` with all pairs of another, in the order of their keys, and else in input order. With each pair
+    /// comes whether its key differs from the one before.
+    pub(super) fn merged(
+        &mut self,
+        (operation, order): (Operation, Order),
+        step: Step,
+        f: impl for<'p> Fn(&mut dyn Iterator<Item = (Pair<'p>, bool)>, &mut Pairs<'_, Bytes>) + Send + Sync + 'static,
+    ) -> Step {
+        self.add(operation, |chain, name| {
+            chain.reduce::<Bytes, _>(name, runs(step, order, true), move |_, runs, out| {
+                f(&mut merge(&mut runs.iter(), order), out);
+            })
+        })
+    }
+
+    /// A new step that holds each pair under its rank, for a binary search.
+    pub(super) fn ranked(&mut self, by: (Operation, Order), pairs: Step) -> Step {
+        self.merged(by, pairs, |pairs, out| {
+            let mut entry = Vec::new();
+            for (rank, ((key, value), _)) in (0_u64..).zip(pairs) {
+                entry.clear();
+                prefixed::put(key, &mut entry);
+                entry.extend_from_slice(value);
+                out.emit(&rank.to_be_bytes(), &entry);
+            }
+        })
+    }
+
+    /// The pairs of two steps, with one encoding for all keys that are equal.
+    pub(super) fn with_one_encoding(&mut self, (operation, order): (Operation, Order), sides: [Step; 2]) -> [Step; 2] {
+        let [left, right] = sides.map(|side| runs(side, order, false));
+        let table = self.add(operation, |chain, name| {
+            chain.join::<Bytes, Bytes, Bytes>(name, left, right, move |_, lefts, rights, out| {
+                each_group(&mut merge(&mut lefts.iter().chain(rights.iter()), order), &mut |key, group| {
+                    group.sort_unstable();
+                    group.dedup();
+                    group.iter().filter(|(other, _)| *other != key).for_each(|(other, _)| out.emit(other, key));
+                });
+            })
+        });
+        sides.map(|side| {
+            let source = side.map_with(table, |key, value, table, out: &mut Pairs<'_, Bytes>| {
+                out.emit(table.get(key).unwrap_or(key), value);
+            });
+            self.step(operation, Stage::Source(source))
+        })
+    }
+}
+
+/// The first value of a key in a table of [`Planner::ranked`].
+pub(super) fn search<'t>(table: &Lookup<'t, Bytes>, order: Order, key: &[u8]) -> Option<&'t [u8]> {
+    let (key, mut ranks, mut found) = ((order.decode)(key), 0..table.len() as u64, None);
+    while !ranks.is_empty() {
+        let middle = ranks.start.midpoint(ranks.end);
+        let (other, value) = prefixed::split(table.get(&middle.to_be_bytes())?)?;
+        match order.compare(&key, &(order.decode)(other)) {
+            Ordering::Less => ranks.end = middle,
+            Ordering::Equal => (ranks.end, found) = (middle, Some(value)),
+            Ordering::Greater => ranks.start = middle + 1,
+        }
+    }
+    found
+}
+
+/// Calls `f` with the pairs of equal keys, and with the least of their encodings.
+pub(super) fn each_group<'p>(
+    pairs: &mut dyn Iterator<Item = (Pair<'p>, bool)>,
+    f: &mut dyn FnMut(&'p [u8], &mut Vec<Pair<'p>>),
+) {
+    let mut group: Vec<Pair<'p>> = Vec::new();
+    for next in pairs.map(Some).chain([None]) {
+        if next.is_none_or(|(_, is_new)| is_new)
+            && let Some(key) = group.iter().map(|(key, _)| *key).min()
+        {
+            f(key, &mut group);
+            group.clear();
+        }
+        group.extend(next.map(|(pair, _)| pair));
+    }
+}
+
+/// A sorted run for each chunk: keys and values in turn, each with its length before it.
+fn runs(step: Step, order: Order, keeps_values: bool) -> Source<Bytes> {
+    step.map_chunks(move |pairs, out| {
+        let keys = Vec::from_iter(pairs.iter().map(|(key, _)| (order.decode)(key)));
+        let (mut sorted, mut run) = (Vec::from_iter(0..pairs.len()), Vec::new());
+        sorted.sort_by(|a, b| order.compare(&keys[*a], &keys[*b]));
+        sorted.dedup_by(|a, b| !keeps_values && pairs[*a].0 == pairs[*b].0);
+        for (key, value) in sorted.into_iter().map(|n| pairs[n]) {
+            prefixed::put(key, &mut run);
+            prefixed::put(if keeps_values { value } else { &[] }, &mut run);
+        }
+        out.emit(&[], &run);
+    })
+}
+
+fn merge<'p>(
+    runs: &mut dyn Iterator<Item = &'p [u8]>,
+    order: Order,
+) -> impl Iterator<Item = (Pair<'p>, bool)> + use<'p> {
+    let mut heads = BinaryHeap::from_iter(runs.enumerate().filter_map(|(number, run)| Head::of(run, number, order)));
+    let mut last: Option<Key> = None;
+    std::iter::from_fn(move || {
+        let Head { key, pair, rest, number, .. } = heads.pop()?;
+        heads.extend(Head::of(rest, number, order));
+        let is_new = last.as_ref().is_none_or(|last| order.compare(last, &key).is_ne());
+        last = Some(key);
+        Some((pair, is_new))
+    })
+}
+
+/// The next pair of a run. The least is the greatest to a heap.
+struct Head<'p> {
+    key: Key,
+    pair: Pair<'p>,
+    rest: &'p [u8],
+    /// The number of the run, in input order.
+    number: usize,
+    order: Order,
+}
+
+impl<'p> Head<'p> {
+    fn of(run: &'p [u8], number: usize, order: Order) -> Option<Self> {
+        let (key, rest) = prefixed::split(run)?;
+        let (value, rest) = prefixed::split(rest)?;
+        Some(Self { key: (order.decode)(key), pair: (key, value), rest, number, order })
+    }
+}
+
+impl Ord for Head<'_> {
+    fn cmp(&self, other: &Self) -> Ordering {
+        self.order.compare(&other.key, &self.key).then(other.number.cmp(&self.number))
+    }
+}
+
+impl PartialOrd for Head<'_> {
+    fn partial_cmp(&self, other: &Self) -> Option<Ordering> {
+        Some(self.cmp(other))
+    }
+}
+
+impl PartialEq for Head<'_> {
+    fn eq(&self, other: &Self) -> bool {
+        self.cmp(other).is_eq()
+    }
+}
+
+impl Eq for Head<'_> {}

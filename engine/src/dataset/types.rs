@@ -1,0 +1,165 @@
+//! What a job must do beyond encoding its records, so that their types keep their meaning.
+//!
+//! Most types are plain: they decode to what was encoded, and their encodings sort as they do. Nothing tells whether serde's
+//! traits and `Ord` were derived, so each type is tried with [`samples`]. The records of a type that fails are checked one
+//! by one, and its keys are compared by their own [`Order`].
+
+use std::any::{Any, TypeId, type_name};
+use std::borrow::Borrow;
+use std::cmp::Ordering;
+use std::collections::BTreeMap;
+use std::fmt::Display;
+use std::panic::catch_unwind;
+use std::sync::Mutex;
+
+use super::Item;
+use super::binary::{self, MISMATCH, samples};
+use crate::sort::compact;
+use crate::sync::lock;
+
+#[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
+enum Trial {
+    RoundTrip,
+    Ord,
+    PartialOrd,
+}
+
+/// The result of a trial, which runs once for each type. A panic fails it.
+fn passes(type_: TypeId, trial: Trial, run: fn() -> bool) -> bool {
+    static RESULTS: Mutex<BTreeMap<(TypeId, Trial), bool>> = Mutex::new(BTreeMap::new());
+    *lock(&RESULTS).entry((type_, trial)).or_insert_with(|| catch_unwind(run).unwrap_or(false))
+}
+
+/// Whether the records of a type need no [`check`].
+pub(super) fn round_trips<T: Item + ?Sized>() -> bool {
+    passes(TypeId::of::<T>(), Trial::RoundTrip, || {
+        samples::<T::Owned>(true).is_some_and(|all| all.iter().all(|value| round_trip::<T>(value.borrow()).is_ok()))
+    })
+}
+
+/// Fails the job unless a record decodes to what was encoded.
+#[inline(never)]
+pub(super) fn check<T: Item + ?Sized>(record: &T) {
+    round_trip(record).unwrap_or_else(|e| refuse::<T>(&e));
+}
+
+fn round_trip<T: Item + ?Sized>(record: &T) -> Result<(), binary::Error> {
+    let (mut first, mut second) = (Vec::new(), Vec::new());
+    binary::encode(record, &mut first)?;
+    binary::encode::<T>(T::decode(&first)?.borrow(), &mut second)?;
+    if first != second {
+        // A collection may have another order now.
+        first.sort_unstable();
+        second.sort_unstable();
+    }
+    if first == second { Ok(()) } else { Err(MISMATCH) }
+}
+
+#[cold]
+pub(super) fn refuse<T: ?Sized>(why: &dyn Display) -> ! {
+    fail(format!("cannot store or write {}: {why}", type_name::<T>()))
+}
+
+/// Fails the job because of a type. Unlike a bad record, that cannot be skipped.
+pub(super) fn fail(message: String) -> ! {
+    if cfg!(panic = "abort") {
+        panic!("{message}");
+    }
+    // The pipeline catches this, and no hook prints it.
+    std::panic::resume_unwind(Box::new(message))
+}
+
+/// A decoded key.
+pub(super) type Key = Box<dyn Any>;
+
+/// The comparison of a type of keys whose encodings do not sort as they do.
+#[derive(Clone, Copy)]
+pub(super) struct Order {
+    pub(super) decode: fn(&[u8]) -> Key,
+    pub(super) ascending: fn(&Key, &Key) -> Ordering,
+    pub(super) descends: bool,
+}
+
+impl Order {
+    pub(super) fn compare(&self, a: &Key, b: &Key) -> Ordering {
+        if self.descends { (self.ascending)(b, a) } else { (self.ascending)(a, b) }
+    }
+
+    /// `None` for a plain type.
+    pub(super) fn by_ord<T: Item + Ord + ?Sized>() -> Option<Self> {
+        let is_plain = passes(TypeId::of::<T>(), Trial::Ord, || sorts_as_encoded(true, T::cmp));
+        (!is_plain).then_some(Self {
+            descends: false,
+            decode: decoded::<T>,
+            ascending: |a, b| typed::<T>(a).cmp(typed(b)),
+        })
+    }
+
+    /// `None` for a plain type.
+    pub(super) fn by_partial_ord<T: Item + PartialOrd + ?Sized>() -> Option<Self> {
+        let is_plain = passes(TypeId::of::<T>(), Trial::PartialOrd, || sorts_as_encoded(false, total_cmp::<T>));
+        (!is_plain).then_some(Self {
+            descends: false,
+            decode: decoded::<T>,
+            ascending: |a, b| total_cmp::<T>(typed(a), typed(b)),
+        })
+    }
+}
+
+/// Keys without an order, such as NaN, come last.
+fn total_cmp<T: PartialOrd + ?Sized>(a: &T, b: &T) -> Ordering {
+    a.partial_cmp(b).unwrap_or_else(|| a.partial_cmp(a).is_none().cmp(&b.partial_cmp(b).is_none()))
+}
+
+fn decoded<T: Item + ?Sized>(bytes: &[u8]) -> Key {
+    Box::new(binary::decode::<T::Owned>(bytes).unwrap_or_else(|e| refuse::<T>(&e)))
+}
+
+fn typed<T: Item + ?Sized>(key: &Key) -> &T {
+    key.downcast_ref::<T::Owned>().expect("an order compares only the keys that it has decoded").borrow()
+}
+
+fn sorts_as_encoded<T: Item + ?Sized>(has_two_zeros: bool, compare: fn(&T, &T) -> Ordering) -> bool {
+    let Some(all) = samples::<T::Owned>(has_two_zeros) else { return false };
+    let mut encoded = vec![Vec::new(); all.len()];
+    all.iter().zip(&mut encoded).all(|(value, bytes)| binary::encode(value, bytes).is_ok())
+        && is_sorted(&encoded, &|a, b| compare(all[a].borrow(), all[b].borrow()))
+}
+
+/// Whether `compare` orders the numbers of values as their encodings are ordered.
+fn is_sorted(encoded: &[Vec<u8>], compare: &dyn Fn(usize, usize) -> Ordering) -> bool {
+    let mut numbers = Vec::from_iter(0..encoded.len());
+    compact::sort_by(&mut numbers, |a, b| encoded[*a].cmp(&encoded[*b]));
+    numbers.is_sorted_by(|a, b| encoded[*a] == encoded[*b] || compare(*a, *b).is_lt())
+}
+
+#[cfg(test)]
+mod tests {
+    use std::cmp::Reverse;
+    use std::collections::{BTreeSet, HashMap};
+    use std::path::PathBuf;
+
+    use serde::{Deserialize, Serialize};
+
+    use super::*;
+
+    #[derive(PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
+    enum Tree {
+        Pair(Box<Tree>, Box<Tree>),
+        #[serde(alias = "leaf")]
+        Leaf {
+            name: Option<String>,
+            marks: BTreeSet<(char, i8)>,
+        },
+    }
+
+    #[test]
+    fn derived_types_are_plain_and_so_stay_quick() {
+        assert!(round_trips::<str>() && round_trips::<(Tree, f64)>() && round_trips::<HashMap<String, Vec<u64>>>());
+        assert!(
+            Order::by_ord::<str>().is_none() && Order::by_ord::<()>().is_none() && Order::by_ord::<Tree>().is_none()
+        );
+        assert!(Order::by_partial_ord::<(f64, String)>().is_none());
+        assert!(Order::by_ord::<PathBuf>().is_some() && Order::by_ord::<(String, Option<Reverse<u8>>)>().is_some());
+    }
+}

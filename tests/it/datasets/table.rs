@@ -1,0 +1,223 @@
+//! Each operation, over each kind of keys and values, at three sizes, on this machine and on a simulated cluster, gives
+//! what plain code gives. A run has a share of the large and the simulated cells; `GRISTMILL_LONG=1` runs all.
+
+use std::cmp::Reverse;
+use std::collections::BTreeMap;
+use std::fmt::Debug;
+use std::path::PathBuf;
+use std::sync::Arc;
+
+use chrono::{DateTime, FixedOffset, NaiveDate, Utc};
+use gristmill::dataset::{Dataset, Record, Settings, read_text};
+use gristmill_sim::Test;
+use rust_decimal::Decimal;
+use serde::{Deserialize, Serialize};
+
+use super::Caseless;
+use crate::program::Folder;
+
+trait Kind: Record + Ord + Clone + Debug + Send + Sync {}
+
+impl<T: Record + Ord + Clone + Debug + Send + Sync> Kind for T {}
+
+/// A key of a result, and the rest as text.
+type Row<K> = (K, String);
+/// An operation's name, whether its result has an order, and the operation over two datasets and over two vectors.
+type Operation<K, V> = (
+    &'static str,
+    bool,
+    fn(&Dataset<(K, V)>, &Dataset<(K, V)>) -> Dataset<Row<K>>,
+    fn(&[(K, V)], &[(K, V)]) -> Vec<Row<K>>,
+);
+
+fn row<K, T: Debug>((key, rest): (K, T)) -> Row<K> {
+    (key, format!("{rest:?}"))
+}
+
+fn by_key<K: Kind, V: Kind, T: Debug>(pairs: &[(K, V)], f: fn(Vec<V>) -> T) -> Vec<Row<K>> {
+    groups(pairs).into_iter().map(|(key, values)| row((key, f(values)))).collect()
+}
+
+fn groups<K: Kind, V: Kind>(pairs: &[(K, V)]) -> BTreeMap<K, Vec<V>> {
+    let mut groups = BTreeMap::<K, Vec<V>>::new();
+    pairs.iter().cloned().for_each(|(key, value)| groups.entry(key).or_default().push(value));
+    groups
+}
+
+fn sorted<K: Kind, V: Kind>(pairs: &[(K, V)], descends: bool) -> Vec<Row<K>> {
+    let mut pairs = pairs.to_vec();
+    pairs.sort_by(|a, b| if descends { b.0.cmp(&a.0) } else { a.0.cmp(&b.0) });
+    pairs.into_iter().map(row).collect()
+}
+
+/// A join that keeps the unmatched pairs of these sides.
+fn joined<K: Kind, V: Kind>(left: &[(K, V)], right: &[(K, V)], keeps: [bool; 2]) -> Vec<Row<K>> {
+    let (lefts, rights, mut rows) = (groups(left), groups(right), Vec::new());
+    for (key, value) in left {
+        match rights.get(key) {
+            Some(others) => rows.extend(others.iter().map(|other| row((key.clone(), (Some(value), Some(other)))))),
+            None => rows.extend(keeps[0].then(|| row((key.clone(), (Some(value), None::<V>))))),
+        }
+    }
+    let unmatched = right.iter().filter(|(key, _)| keeps[1] && !lefts.contains_key(key));
+    rows.extend(unmatched.map(|(key, value)| row((key.clone(), (None::<V>, Some(value))))));
+    rows
+}
+
+fn len(value: &impl Debug) -> u64 {
+    format!("{value:?}").len() as u64
+}
+
+fn operations<K: Kind, V: Kind>() -> [Operation<K, V>; 16] {
+    [
+        ("cache", true, |d, _| d.cache().map(row), |x, _| x.iter().cloned().map(row).collect()),
+        ("sort_by", true, |d, _| d.sort_by(|pair| pair.0.clone()).map(row), |x, _| sorted(x, false)),
+        ("descending", true, |d, _| d.sort_by_descending(|pair| pair.0.clone()).map(row), |x, _| sorted(x, true)),
+        ("group_by_key", true, |d, _| d.group_by_key().map(row), |x, _| by_key(x, |values| values)),
+        ("count_by_key", true, |d, _| d.count_by_key().map(row), |x, _| by_key(x, |values| values.len())),
+        (
+            "count_by_value",
+            true,
+            |d, _| d.map(|pair| pair.0).count_by_value().map(row),
+            |x, _| by_key(x, |all| all.len()),
+        ),
+        ("distinct", true, |d, _| d.map(|pair| pair.0).distinct().map(|key| row((key, ()))), |x, _| by_key(x, drop)),
+        (
+            "sum_by_key",
+            true,
+            |d, _| d.map_values(|value| len(&value)).sum_by_key().map(row),
+            |x, _| by_key(x, |values| values.iter().map(len).sum::<u64>()),
+        ),
+        ("min_by_key", true, |d, _| d.min_by_key().map(row), |x, _| by_key(x, |all| all.into_iter().min().unwrap())),
+        (
+            "reduce_by_key",
+            true,
+            |d, _| d.reduce_by_key(V::max).map(row),
+            |x, _| by_key(x, |all| all.into_iter().max().unwrap()),
+        ),
+        ("union", false, |d, e| d.union(e).map(row), |x, y| x.iter().chain(y).cloned().map(row).collect()),
+        (
+            "join",
+            false,
+            |d, e| d.join(e).map_values(|(l, r)| (Some(l), Some(r))).map(row),
+            |x, y| joined(x, y, [false; 2]),
+        ),
+        (
+            "left_join",
+            false,
+            |d, e| d.left_join(e).map_values(|(l, r)| (Some(l), r)).map(row),
+            |x, y| joined(x, y, [true, false]),
+        ),
+        (
+            "right_join",
+            false,
+            |d, e| d.right_join(e).map_values(|(l, r)| (l, Some(r))).map(row),
+            |x, y| joined(x, y, [false, true]),
+        ),
+        ("full_join", false, |d, e| d.full_join(e).map(row), |x, y| joined(x, y, [true; 2])),
+        (
+            "map_with",
+            true,
+            |d, e| d.map_with(e, |(key, _), table| row((key.clone(), table.get(&key)))),
+            |x, y| {
+                let table = groups(y);
+                x.iter().map(|(key, _)| row((key.clone(), table.get(key).map(|values| &values[0])))).collect()
+            },
+        ),
+    ]
+}
+
+/// Runs the cells of a kind. `key` and `value` make those with a number; two numbers may give equal keys.
+fn check<K: Kind, V: Kind>(key: fn(usize) -> K, value: fn(usize) -> V) {
+    let is_long = std::env::var_os("GRISTMILL_LONG").is_some();
+    let (folder, chosen) = (Folder::new(), std::any::type_name::<(K, V)>().len());
+    let pair =
+        move |line: &str| line.split_once(' ').map(|(k, v)| (key(k.parse().unwrap()), value(v.parse().unwrap())));
+    for size in [3, 300, 30_000] {
+        // Each side has keys that the other lacks.
+        let keys = 2.max(size / 3);
+        let left: String = (0..size).map(|n| format!("{} {n}\n", n * 7919 % keys)).collect();
+        let right: String = (keys / 2..keys + 2).map(|n| format!("{n} {n}\n")).collect();
+        let [x, y] = [&left, &right].map(|text| Vec::from_iter(text.lines().flat_map(pair)));
+        // Equal keys may look different, so results have the rank of each in its place.
+        let ranks = Arc::new(Vec::from_iter(groups(&[&x[..], &y].concat()).into_keys()));
+        let line = move |(key, rest): Row<K>| format!("{} {rest}", ranks.binary_search(&key).unwrap());
+        let mut settings = Settings::default();
+        settings.options.chunk = size * 2;
+        let files = [folder.file("left", &left), folder.file("right", &right)];
+        let [d, e] = files.map(|path| read_text(path).with(settings.clone()).flat_map(pair));
+        let [named_d, named_e] = ["left", "right"].map(|name| read_text(name).flat_map(pair));
+        for (n, (name, is_ordered, on_datasets, on_vectors)) in operations::<K, V>().into_iter().enumerate() {
+            let is_chosen = is_long || (n + chosen) % 16 == 0;
+            let mut wanted = Vec::from_iter(on_vectors(&x, &y).into_iter().map(&line));
+            if size < 30_000 || is_chosen {
+                let mut got = Vec::from_iter(on_datasets(&d, &e).collect().unwrap().into_iter().map(&line));
+                if !is_ordered {
+                    got.sort();
+                    wanted.sort();
+                }
+                assert!(got == wanted, "{name} of {size}: {:?}", got.iter().zip(&wanted).find(|(a, b)| a != b));
+            }
+            // A test maps its input many times, in small pieces.
+            if size < 30_000 && is_chosen {
+                let test = Test::new(on_datasets(&named_d, &named_e).map(line.clone())).input("left", &left);
+                let reads_both = name.ends_with("join") || ["union", "map_with"].contains(&name);
+                let mut got = if reads_both { test.input("right", &right) } else { test }.seeds(0..1).check();
+                got.sort();
+                wanted.sort();
+                assert!(got == wanted, "{name} of {size} on a cluster");
+            }
+        }
+    }
+}
+
+#[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
+enum Event {
+    Click,
+    Buy { cents: i64, note: Option<String> },
+}
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
+enum Level {
+    High = 2,
+    Low = 1,
+}
+
+fn instant(millis: usize) -> DateTime<Utc> {
+    DateTime::from_timestamp_millis(millis as i64).unwrap()
+}
+
+#[test]
+fn derived_types() {
+    let event =
+        |n: usize| if n.is_multiple_of(5) { Event::Click } else { Event::Buy { cents: 9 - n as i64, note: None } };
+    check(move |n| (format!("{}\0", n % 7), n as i32 - 50), event);
+}
+
+#[test]
+fn timestamps_with_and_without_fractions() {
+    check(|n| instant(n * 500), |n| BTreeMap::from([(n % 3, vec![n])]));
+}
+
+#[test]
+fn one_instant_in_several_zones() {
+    check(
+        |n| instant(n / 2 * 3_600_000).with_timezone(&FixedOffset::east_opt((n % 5) as i32 * 3600).unwrap()),
+        |n| NaiveDate::from_epoch_days(n as i32).unwrap(),
+    );
+}
+
+#[test]
+fn decimals_of_several_scales() {
+    check(|n| Decimal::new((n as i64 / 2 - 9) * [5, 50][n % 2], 1 + n as u32 % 2), |n| Decimal::new(n as i64, 2));
+}
+
+#[test]
+fn orders_that_differ_from_the_fields() {
+    check(|n| ([Level::High, Level::Low][n % 2], Reverse(n)), |n| PathBuf::from(format!("a{}{n}", ["/", "-"][n % 2])));
+}
+
+#[test]
+fn an_equality_of_its_own() {
+    check(|n| Caseless(format!("{}{}", ["mill", "MILL"][n % 2], n / 2)), instant);
+}
