@@ -129,7 +129,7 @@ class Cluster:
             self.cancel(job)
         report: dict[str, Any] = json.loads(self.command("job", "show", job, "-o", "json"))
         notes, last = self.read_logs(job)
-        for note in [*submitted["notes"], *notes, *filter(None, (step["note"] for step in report["steps"]))]:
+        for note in [*submitted.get("notes", ()), *notes, *filter(None, (step["note"] for step in report["steps"]))]:
             progress.note(note)
         if report["state"] == "completed":
             return report

@@ -270,7 +270,7 @@ impl<E: MasterEnv> Operations<E> {
         let unreadable = || {
             EffectError::Later("the stored bad records do not exceed the job's limit, but the reported ones do".into())
         };
-        let message = error.ok_or_else(unreadable)?.to_string();
+        let message = error.ok_or_else(unreadable)?.for_command_line();
         Ok(JobError { reason: Reason::BadRecord.into(), message, next_step: String::new() })
     }
 

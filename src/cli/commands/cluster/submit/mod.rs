@@ -325,10 +325,10 @@ fn submit_spec(
     let mut interrupts = interrupts()?;
     let done = submitted(program, &channel, request, &mut interrupts)?;
     if detach {
-        let line = if reporting.json {
-            serde_json::json!({"job": done.job, "notes": reporting.notes}).to_string()
-        } else {
-            done.job
+        let line = match (reporting.json, &reporting.notes[..]) {
+            (false, _) => done.job,
+            (true, []) => serde_json::json!({"job": done.job}).to_string(),
+            (true, notes) => serde_json::json!({"job": done.job, "notes": notes}).to_string(),
         };
         return stdout::print(line + "\n");
     }
