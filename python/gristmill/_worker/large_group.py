@@ -6,6 +6,7 @@ import marshal
 import operator
 import os
 import resource
+import weakref
 from typing import IO, Any, Callable, Iterator, Sequence
 
 from gristmill._worker.frames import WANTED
@@ -40,6 +41,7 @@ class LargeGroup(Sequence[Any]):
             path = os.path.join(state.temporary, ".gristmill-group")
             self.files.append(open(path, "x+b", buffering=0))
             os.unlink(path)
+            weakref.finalize(self, self.files[-1].close)
             self.room = MAX_FILE
         file, left = self.files[-1], memoryview(frame)
         self.frames.append((file, file.tell(), len(frame)))
