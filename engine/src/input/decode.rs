@@ -3,11 +3,12 @@
 //! The first bytes of an input decide whether it is decompressed, converted from UTF-16, or read unchanged. The file
 //! extension decides only for formats without a magic number. A known but unsupported format is an error that names it.
 
+use std::collections::BTreeSet;
 use std::io::{self, Read};
 use std::ops::Range;
 use std::path::Path;
-use std::sync::Arc;
 use std::sync::atomic::{AtomicU32, AtomicUsize, Ordering};
+use std::sync::{Arc, OnceLock};
 
 use super::load::stream::Cutter;
 use super::load::{Content, Loaded, Visit};
@@ -54,6 +55,8 @@ pub(crate) struct ReadOptions {
     pub(crate) takes_batches: bool,
     /// [`Options::named`]; `None` if folders add no columns to Parquet files.
     pub(crate) named: Option<Arc<[String]>>,
+    /// The columns of such folders that have text.
+    pub(super) text_partitions: OnceLock<BTreeSet<String>>,
     /// Whether a damaged file is a bad record, not an error.
     pub(crate) skips: bool,
     /// The memory for the windows of codecs.
@@ -84,6 +87,7 @@ impl ReadOptions {
             rows: Rows::default(),
             takes_batches: false,
             named: Some(options.named.clone()),
+            text_partitions: OnceLock::new(),
             skips: options.skip_bad_records > 0,
             windows: Windows::new(options.memory / 2),
             warnings: Arc::default(),

@@ -50,7 +50,12 @@ impl ReadOptions {
                 if let Some(column) = file.repeated(&self.rows.columns) {
                     self.warnings.raise_at(InputWarning::RepeatedColumn, input, column.as_bytes());
                 }
-                let folders = self.named.as_ref().map(|named| partitions::columns(name, names, named));
+                // A damaged row group is skipped whole.
+                if self.takes_batches && !self.skips {
+                    file.slice(names.len());
+                }
+                let texts = self.text_partitions.get_or_init(|| partitions::texts(names));
+                let folders = self.named.as_ref().map(|named| partitions::columns(name, texts, named));
                 let selected = file.select(&self.rows.columns, folders.unwrap_or_default());
                 selected.map(|()| Ok(file)).map_err(|e| Error::Usage(format!("{name} {e}")))
             }

@@ -1,18 +1,29 @@
 //! Partitions as Hive names them: a folder `column=value` adds a column to the Parquet files below it.
 
+use std::collections::BTreeSet;
+
 use crate::row::Value;
 
 /// The value of a folder that holds the rows without one, as Hive and Spark name it.
-const NO_VALUE: &str = "__HIVE_DEFAULT_PARTITION__";
+pub(crate) const NO_VALUE: &str = "__HIVE_DEFAULT_PARTITION__";
 /// Columns whose numbers are padded with zeros so that they sort. In all others, such zeros belong to a code.
 const PADDED: [&str; 9] = ["month", "mm", "week", "day", "dd", "hour", "hh", "hr", "minute"];
 
-/// The columns that the folders of an input give, from the outermost on: name, value, and whether it has numbers. As in
-/// pyarrow, a column has numbers if its value is an integer for all inputs. `named` is how the user named the inputs.
-pub(super) fn columns(name: &str, names: &[String], named: &[String]) -> Vec<(String, Value<'static>, bool)> {
+/// The columns that have text. As in pyarrow, a column has numbers if its value is an integer for all inputs.
+pub(super) fn texts(names: &[String]) -> BTreeSet<String> {
+    let all = names.iter().flat_map(|name| folders(name));
+    let texts = all.filter(|(column, value)| *value != NO_VALUE && number(column, value).is_none());
+    texts.fold(BTreeSet::new(), |mut columns, (column, _)| {
+        columns.insert(column.into());
+        columns
+    })
+}
+
+/// The columns that the folders of an input give, from the outermost on: name, value, and whether it has numbers. `named`
+/// is how the user named the inputs.
+pub(super) fn columns(name: &str, texts: &BTreeSet<String>, named: &[String]) -> Vec<(String, Value<'static>, bool)> {
     let column = |(column, value): (&str, &str)| {
-        let mut values = names.iter().flat_map(|name| folders(name)).filter(|(own, _)| *own == column);
-        let is_number = values.all(|(_, value)| value == NO_VALUE || number(column, value).is_some());
+        let is_number = !texts.contains(column);
         let value = match number(column, value) {
             _ if value == NO_VALUE => Value::Null,
             Some(n) if is_number => Value::Int(n.into()),
@@ -75,7 +86,7 @@ mod tests {
             let quote = if is_number { "" } else { "'" };
             format!("{column}={quote}{}{quote}", String::from_utf8(text).unwrap())
         };
-        let columns = columns(name, &[name.into(), other.into()], &[named.into()]);
+        let columns = columns(name, &texts(&[name.into(), other.into()]), &[named.into()]);
         Vec::from_iter(columns.into_iter().map(column)).join(" ")
     }
 

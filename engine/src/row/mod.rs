@@ -131,12 +131,14 @@ impl OutputFormat {
 /// Fills a buffer with the bytes of a file from an offset on.
 pub(crate) type ReadAt = Arc<dyn Fn(&mut [u8], u64) -> io::Result<()> + Send + Sync>;
 
-/// A row group of a Parquet file.
+/// A row group of a Parquet file, or a slice of one.
 #[derive(Clone, Copy, Debug)]
 #[cfg_attr(not(feature = "parquet"), expect(dead_code, reason = "only the reader of Parquet has row groups"))]
 pub(crate) struct Group {
     number: usize,
-    /// Offset of its first byte.
+    /// Rows of the group before the slice.
+    skipped: u64,
+    /// Offset of its first byte. Slices divide the bytes of their group evenly.
     pub(crate) offset: u64,
     /// Numbers of its first row in the file, and of its rows.
     pub(crate) first_row: u64,

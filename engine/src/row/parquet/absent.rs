@@ -49,6 +49,10 @@ impl Reader {
         match self.0 {}
     }
 
+    pub(crate) fn slice(&mut self, _: usize) {
+        match self.0 {}
+    }
+
     pub(crate) fn groups(&self, _: Range<u64>) -> Vec<Group> {
         match self.0 {}
     }

@@ -23,6 +23,12 @@ const BATCH_ROWS: u64 = 8192;
 /// Maximum rows of a batch if the file does not say how large its dictionaries of text make them.
 const UNSIZED_ROWS: u64 = 1024;
 
+/// Bytes of a row group for each of its slices, and their maximum number. Each reads the headers of all pages before it.
+const SLICE_BYTES: u64 = 1 << 20;
+const MAX_SLICES: u64 = 32;
+/// Number of row groups in all inputs from which they are not sliced, because tasks in a bucket each fetch the whole group.
+const ENOUGH_GROUPS: usize = 8;
+
 /// An open file.
 pub(crate) struct Reader {
     read: ReadAt,
@@ -54,7 +60,7 @@ impl Reader {
             let rows = u64::try_from(group.num_rows()).unwrap_or(0);
             // Some range of the file must own the group, whatever the footer says.
             let offset = group.columns().first().map_or(0, |first| range_of(first).start).min(len - 1);
-            groups.push(Group { number, offset, first_row, rows });
+            groups.push(Group { number, skipped: 0, offset, first_row, rows });
             first_row = first_row.saturating_add(rows);
         }
         let columns = (0..metadata.schema().fields().len()).map(Column::Stored).collect();
@@ -103,6 +109,24 @@ impl Reader {
         Ok(())
     }
 
+    /// Divides large row groups into slices, if this many such files would have too few groups to share among tasks.
+    pub(crate) fn slice(&mut self, files: usize) {
+        if files.saturating_mul(self.groups.len()) >= ENOUGH_GROUPS {
+            return;
+        }
+        for group in std::mem::take(&mut self.groups) {
+            let stored = self.metadata.metadata().row_group(group.number).columns().iter().map(range_of);
+            let bytes = stored.map(|chunk| chunk.end).max().unwrap_or(0).min(self.len).saturating_sub(group.offset);
+            let slices = (bytes / SLICE_BYTES).clamp(1, MAX_SLICES);
+            let slice = |n: u64| {
+                let (offset, skipped) = (group.offset + bytes / slices * n, group.rows / slices * n);
+                let rows = if n + 1 == slices { group.rows - skipped } else { group.rows / slices };
+                Group { skipped, offset, first_row: group.first_row.saturating_add(skipped), rows, ..group }
+            };
+            self.groups.extend((0..slices).map(slice));
+        }
+    }
+
     /// The row groups that begin in a range of bytes.
     pub(crate) fn groups(&self, range: Range<u64>) -> Vec<Group> {
         self.groups.iter().filter(|group| group.rows > 0 && range.contains(&group.offset)).copied().collect()
@@ -123,7 +147,11 @@ impl Reader {
         let (chunks, file) = (self.selected(group), Windows::new(self.read.clone(), self.len, self.chunks(group)));
         let builder = ParquetRecordBatchReaderBuilder::new_with_metadata(file.clone(), self.metadata.clone());
         let builder = builder.with_row_groups(vec![group.number]).with_projection(self.mask.clone());
-        let builder = builder.with_batch_size(batch_rows(&chunks, group.rows));
+        let all = u64::try_from(self.metadata.metadata().row_group(group.number).num_rows()).unwrap_or(0);
+        let mut builder = builder.with_batch_size(batch_rows(&chunks, all));
+        if group.rows < all {
+            builder = builder.with_offset(group.skipped as usize).with_limit(group.rows as usize);
+        }
         let (mut builder, mut reader, mut left) = (Some(builder), None, group.rows);
         std::iter::from_fn(move || {
             let next = guarded(&file, || {
