@@ -1,11 +1,13 @@
 //! Jobs with `--output-format` and `--columns`.
 //!
 //! A job with an output format runs as a job with steps, whose last step is a [conversion](crate::steps::Graph::conversion).
-//! The job itself writes typed rows. `columns` is the pass that finds their schema, and `parts` the one that writes them.
+//! The job itself writes typed rows. `columns` is the pass that finds their schema, and `parts` the one that writes them,
+//! with `--partition-by` into `folders`.
 
 #![warn(missing_docs)]
 
 mod columns;
+mod folders;
 mod parts;
 mod print;
 
@@ -31,6 +33,15 @@ pub struct RowFlags {
     /// Write the result as a table for other tools, with the same columns in all parts
     #[arg(id = "rows.format", long = "output-format", value_name = "FORMAT", help_heading = "Output")]
     format: Option<OutputFormat>,
+    /// Write the table into folders such as year=2026, by the values of this column; may be given several times
+    #[arg(
+        id = "rows.partition-by",
+        long = "partition-by",
+        value_name = "NAME",
+        requires = "rows.format",
+        help_heading = "Output"
+    )]
+    partition_by: Vec<String>,
     /// Name of a column that the output has if it has no rows; replaces the app's names
     #[arg(id = "rows.empty-column", long = "empty-column", hide = true)]
     empty_columns: Vec<String>,
@@ -43,7 +54,7 @@ pub type Build =
 impl RowFlags {
     /// The flags of a job that has only an output format, if any.
     pub(crate) fn writing(format: Option<OutputFormat>) -> Self {
-        Self { columns: Vec::new(), format, empty_columns: Vec::new() }
+        Self { columns: Vec::new(), format, partition_by: Vec::new(), empty_columns: Vec::new() }
     }
 
     /// Whether the job has an output format.
@@ -65,6 +76,10 @@ impl RowFlags {
         if let Some(name) = rows.columns.iter().enumerate().find(|(n, name)| rows.columns[..*n].contains(name)) {
             return Err(format!("--columns names {} twice", name.1));
         }
+        let by = &self.partition_by;
+        if by.iter().enumerate().any(|(n, name)| name.is_empty() || by[..n].contains(name)) {
+            return Err("--partition-by needs names that are neither empty nor repeated".into());
+        }
         let Some(format) = self.format else { return Ok(build(rows, pass)?.0) };
         match pass {
             Some(pass) if pass.converts() && pass.writes == Writes::Dataset => {
@@ -75,7 +90,7 @@ impl RowFlags {
                     [] => build(rows, None)?.1.iter().map(ToString::to_string).collect(),
                     given => given.to_vec(),
                 };
-                Ok(Box::new(parts::Parts { format, names, pass }))
+                Ok(Box::new(parts::Parts { format, names, partition_by: by.clone(), pass }))
             }
             Some(pass) => Ok(build(rows, Some(pass).filter(|pass| !pass.is_whole_job()))?.0),
             None => {

@@ -5,6 +5,7 @@ use std::io::{self, BufWriter, Write};
 use std::sync::atomic::Ordering;
 use std::sync::{Arc, Mutex};
 
+use super::folders;
 use crate::codec::{Compression, Encoder};
 use crate::error::Error;
 use crate::exec::in_order;
@@ -34,6 +35,8 @@ pub(super) struct Parts {
     pub(super) format: OutputFormat,
     /// The columns of an output without rows.
     pub(super) names: Vec<String>,
+    /// The columns whose values name the folders of rows.
+    pub(super) partition_by: Vec<String>,
     pub(super) pass: Pass,
 }
 
@@ -43,6 +46,14 @@ type Open<'o> = dyn Fn() -> io::Result<Arc<dyn Mapping>> + Sync + 'o;
 /// A part of a dataset, with its name.
 type Stored<'s> = (String, Box<Open<'s>>);
 
+/// The rows of a file.
+#[derive(Clone, Copy)]
+enum Rows<'r> {
+    Parts(&'r [Stored<'r>]),
+    /// Some bytes of the part with this name.
+    Ranges(&'r str, &'r dyn Mapping, &'r [std::ops::Range<usize>]),
+}
+
 /// Takes a row, and its stored form.
 type TakeRow<'t, T> = dyn FnMut(&Value<'_>, &[u8]) -> T + 't;
 
@@ -51,26 +62,62 @@ impl Parts {
         self.pass.dataset_of(part) == Some(0)
     }
 
-    /// The columns in the parts of their dataset.
-    fn columns(&self, parts: &[Stored<'_>], context: &Context<'_>) -> Result<Fields, Error> {
-        let mut columns = Fields::default();
-        each_row(parts, context, &mut |example, _| {
-            columns.add(example, true);
+    /// What the files share. `parts` are those of the dataset with the columns.
+    fn table<'t>(
+        &'t self,
+        parts: &[Stored<'_>],
+        options: &Options,
+        context: &'t Context<'t>,
+    ) -> Result<Table<'t>, Error> {
+        // As in Hive, Parquet files leave out what their folders say. Readers of CSV and JSON do not look at folders.
+        let left_out = if self.format == OutputFormat::Parquet { &self.partition_by[..] } else { &[] };
+        let (mut columns, mut has_rows) = (Fields::default(), false);
+        each_row(Rows::Parts(parts), context, &mut |example, _| {
+            has_rows |= !example.fields().is_empty();
+            columns.add(&without(example, left_out), true);
             Ok(())
         })?;
+        if has_rows && columns.all.is_empty() {
+            return Err(Error::Usage("a Parquet file needs a column besides those that partition it".into()));
+        }
         if columns.all.is_empty() {
             let names = self.names.iter().map(|name| (name.as_bytes().into(), Value::Null));
             columns.add(&Value::Struct(names.collect()), true);
         }
-        Ok(columns)
+        Ok(Table { format: self.format, columns, left_out, compress: options.compress, context })
     }
 
-    /// Adds the file of part `number` to the output.
-    fn add(&self, number: usize, table: &Table<'_>, rows: &[Stored<'_>], files: &dyn SideFiles) -> Result<(), Error> {
+    /// Adds the files of part `number` to the output. `has_rows`: whether any part has some.
+    fn add(
+        &self,
+        (number, has_rows): (usize, bool),
+        table: &Table<'_>,
+        rows: &[Stored<'_>],
+        files: &dyn SideFiles,
+    ) -> Result<(), Error> {
+        if self.partition_by.is_empty() || !has_rows {
+            return self.add_file(("", number), table, Rows::Parts(rows), files);
+        }
+        for (name, open) in rows {
+            let part = open().map_err(|source| Error::Open { name: name.clone(), source })?;
+            for (folder, ranges) in folders::of_part(part.bytes(), &self.partition_by, self.format)? {
+                self.add_file((&folder, number), table, Rows::Ranges(name, &*part, &ranges), files)?;
+            }
+        }
+        Ok(())
+    }
+
+    fn add_file(
+        &self,
+        (folder, number): (&str, usize),
+        table: &Table<'_>,
+        rows: Rows<'_>,
+        files: &dyn SideFiles,
+    ) -> Result<(), Error> {
         let codec = table.compress.filter(|_| self.format != OutputFormat::Parquet);
         let ending = codec.map(|codec| format!(".{}", codec.extension())).unwrap_or_default();
         let mut failed = None;
-        let added = files.add(&format!("part-{number:05}.{}{ending}", self.format.name()), &mut |file| {
+        let added = files.add(&format!("{folder}part-{number:05}.{}{ending}", self.format.name()), &mut |file| {
             let written = match codec {
                 None => table.write(rows, file),
                 Some(codec) => {
@@ -90,47 +137,71 @@ fn stop(error: Error, failed: &mut Option<Error>) -> io::Error {
     io::ErrorKind::Other.into()
 }
 
-/// Calls `f` with each row of these parts.
-fn each_row(parts: &[Stored<'_>], context: &Context<'_>, f: &mut TakeRow<'_, Result<(), Error>>) -> Result<(), Error> {
-    for (name, open) in parts {
-        let unreadable = |source| Error::Open { name: name.clone(), source };
-        let (part, mut reader, mut done) = (open().map_err(unreadable)?, records::Reader::default(), Ok(()));
-        for (n, block) in part.bytes().chunks(BLOCK).enumerate() {
-            let read = reader.push(block, |stored| {
-                done = f(&Value::decode(stored)?, stored);
-                done.is_ok().then_some(())
+/// A row without these columns.
+fn without<'v>(row: &Value<'v>, columns: &[String]) -> Value<'v> {
+    let fields = row.fields().iter().filter(|(name, _)| !columns.iter().any(|column| **name == *column.as_bytes()));
+    Value::Struct(fields.cloned().collect())
+}
+
+/// Calls `f` with each row.
+fn each_row(rows: Rows<'_>, context: &Context<'_>, f: &mut TakeRow<'_, Result<(), Error>>) -> Result<(), Error> {
+    let (name, part, ranges) = match rows {
+        Rows::Ranges(name, part, ranges) => (name, part, ranges),
+        Rows::Parts(parts) => {
+            return parts.iter().try_for_each(|(name, open)| {
+                let part = open().map_err(|source| Error::Open { name: name.clone(), source })?;
+                each_row(Rows::Ranges(name, &*part, std::slice::from_ref(&(0..part.bytes().len()))), context, f)
             });
-            std::mem::replace(&mut done, Ok(()))?;
-            read.ok_or_else(|| unreadable(io::Error::other(DAMAGED)))?;
-            part.release(n * BLOCK..n * BLOCK + block.len());
-            context.observer.advance(block.len() as u64);
-            if context.stop.load(Ordering::Relaxed) {
-                return Err(Error::Interrupted);
-            }
         }
-        if !reader.is_complete() || !part.is_intact() {
-            return Err(unreadable(io::Error::other(DAMAGED)));
+    };
+    let damaged = || Error::Open { name: name.into(), source: io::Error::other(DAMAGED) };
+    let (mut reader, mut done) = (records::Reader::default(), Ok(()));
+    for block in ranges.iter().flat_map(|range| range.clone().step_by(BLOCK).map(|at| at..range.end.min(at + BLOCK))) {
+        let read = reader.push(&part.bytes()[block.clone()], |stored| {
+            done = f(&Value::decode(stored)?, stored);
+            done.is_ok().then_some(())
+        });
+        std::mem::replace(&mut done, Ok(()))?;
+        read.ok_or_else(damaged)?;
+        context.observer.advance(block.len() as u64);
+        // The pages of a short block hold rows of other files too.
+        if block.len() == BLOCK {
+            part.release(block);
+        }
+        if context.stop.load(Ordering::Relaxed) {
+            return Err(Error::Interrupted);
         }
     }
-    Ok(())
+    if reader.is_complete() && part.is_intact() { Ok(()) } else { Err(damaged()) }
 }
 
 /// What all files of an output share.
 struct Table<'t> {
     format: OutputFormat,
     columns: Fields,
+    /// The columns of rows that the files do not have.
+    left_out: &'t [String],
     compress: Option<Compression>,
     context: &'t Context<'t>,
 }
 
 impl Table<'_> {
     /// Writes these parts as one file. An error about a row is an [`Error`] within the `io::Error`.
-    fn write(&self, rows: &[Stored<'_>], to: &mut (dyn Write + Send)) -> io::Result<PartSummary> {
+    fn write(&self, rows: Rows<'_>, to: &mut (dyn Write + Send)) -> io::Result<PartSummary> {
         let mut file = BufWriter::with_capacity(BLOCK, Summed { to, summary: PartSummary::default() });
         let records = match self.format {
             OutputFormat::Parquet => {
                 let mut writer = parquet::Writer::new(&self.columns, self.compress, &mut file)?;
-                let records = self.each(rows, &mut |row, stored| writer.check(row).map(|()| writer.push(stored)))?;
+                let mut encoded = Vec::new();
+                let records = self.each(rows, &mut |row, stored| {
+                    if self.left_out.is_empty() {
+                        return writer.check(row).map(|()| writer.push(stored));
+                    }
+                    let row = without(row, self.left_out);
+                    encoded.clear();
+                    row.encode(&mut encoded);
+                    writer.check(&row).map(|()| writer.push(&encoded))
+                })?;
                 writer.finish().map(|_| records)
             }
             _ => self.write_text(rows, &mut file),
@@ -139,7 +210,7 @@ impl Table<'_> {
         Ok(PartSummary { records, ..file.get_ref().summary })
     }
 
-    fn write_text(&self, rows: &[Stored<'_>], file: &mut dyn Write) -> io::Result<u64> {
+    fn write_text(&self, rows: Rows<'_>, file: &mut dyn Write) -> io::Result<u64> {
         let mut line = Vec::new();
         if self.format == OutputFormat::Csv {
             let names = Vec::from_iter(self.columns.all.iter().map(|(name, _)| Value::text(name)));
@@ -159,7 +230,7 @@ impl Table<'_> {
 
     /// Calls `write` with each row, and returns their number. It says why a row does not fit, or returns the result of
     /// writing it.
-    fn each(&self, rows: &[Stored<'_>], write: &mut TakeRow<'_, Result<io::Result<()>, String>>) -> io::Result<u64> {
+    fn each(&self, rows: Rows<'_>, write: &mut TakeRow<'_, Result<io::Result<()>, String>>) -> io::Result<u64> {
         let (mut records, mut written) = (0, Ok(()));
         let read = each_row(rows, self.context, &mut |row, stored| {
             records += 1;
@@ -209,14 +280,13 @@ impl Job for Parts {
         context.observer.phase(Phase::Map, inputs.iter().map(|input| input.len).sum());
         let stored = inputs.iter().map(|input| -> Stored<'_> { (input.name().into(), Box::new(|| input.map())) });
         let (rows, columns): (Vec<_>, Vec<_>) = stored.partition(|(name, _)| self.has_rows(name));
-        let table = Table {
-            format: self.format,
-            columns: self.columns(&columns, context)?,
-            compress: options.compress,
-            context,
-        };
+        let table = self.table(&columns, options, context)?;
         if let Target::Writer(mut to) = target {
-            let part = table.write(&rows, &mut to).map_err(|e| e.downcast().unwrap_or_else(Error::Stdout))?;
+            if !self.partition_by.is_empty() {
+                return Err(Error::Usage("--partition-by writes folders; name an output with -o DIR".into()));
+            }
+            let part =
+                table.write(Rows::Parts(&rows), &mut to).map_err(|e| e.downcast().unwrap_or_else(Error::Stdout))?;
             return Ok(Report {
                 output_records: part.records,
                 output_bytes: part.bytes,
@@ -226,13 +296,14 @@ impl Job for Parts {
         }
         let scratch: Arc<dyn Scratch> = Arc::new(Folder::new(&options.scratch));
         let output = Output::begin(target, options, &scratch, 0)?;
+        let has_rows = inputs.iter().any(|input| input.len > 0 && self.has_rows(&input.name()));
         let writers = (options.memory / WRITER_BYTES).clamp(1, context.exec.threads() as u64) as usize;
         // The error of the first part that fails, whichever is noticed first: parts are begun in order.
         let (next, failed) = (Mutex::new(0..rows.len()), Mutex::new(None::<(usize, Error)>));
         let take = || lock(&next).next();
         in_order(context.exec, writers, &|_| {
             while let Some(n) = take() {
-                if let Err(e) = self.add(n, &table, &rows[n..=n], &output) {
+                if let Err(e) = self.add((n, has_rows), &table, &rows[n..=n], &output) {
                     *lock(&next) = 0..0;
                     let mut failed = lock(&failed);
                     *failed = failed.take().filter(|(first, _)| *first < n).or(Some((n, e)));
@@ -276,14 +347,10 @@ impl Tasks for Parts {
         };
         let (rows, columns): (Vec<_>, Vec<_>) =
             task.ranges.iter().filter_map(stored).partition(|(name, _)| self.has_rows(name));
-        let table = Table {
-            format: self.format,
-            columns: self.columns(&columns, context)?,
-            compress: options.compress,
-            context,
-        };
+        let table = self.table(&columns, options, context)?;
         let (made, side_files) = OnScratch::during(scratch, task.file, |files| {
-            self.add(task.which.number as usize, &table, &rows, files)?;
+            let has_rows = task.inputs.iter().any(|input| input.len > 0 && self.has_rows(&input.name));
+            self.add((task.which.number as usize, has_rows), &table, &rows, files)?;
             // The task's own part stays empty.
             let report = Report { input_bytes, parts: vec![PartSummary::default()], ..Report::default() };
             task::write_part((task.which.number, task.file), scratch, options, |_| Ok(report))

@@ -8,7 +8,7 @@ pub(crate) mod decode;
 mod list;
 pub(crate) mod load;
 pub(crate) mod parquet;
-mod partitions;
+pub(crate) mod partitions;
 pub(crate) mod sample;
 pub(crate) mod source;
 pub(crate) mod spans;

@@ -1,0 +1,79 @@
+//! `--partition-by`: the folder of each row, as Hive names it. `input/partitions.rs` reads such names.
+
+use std::collections::BTreeMap;
+use std::ops::Range;
+
+use percent_encoding::percent_encode_byte;
+
+use crate::error::Error;
+use crate::format::records;
+use crate::input::partitions::NO_VALUE;
+use crate::row::{OutputFormat, Value};
+
+/// Longest name of a folder in bytes, as file systems allow it.
+const MAX_NAME: usize = 255;
+
+/// The byte ranges of a part's rows, by the path of their folder.
+pub(super) type Folders = BTreeMap<String, Vec<Range<usize>>>;
+
+/// Finds the folders of the rows in a part. A damaged row is left to the writer, in the folder "".
+pub(super) fn of_part(part: &[u8], columns: &[String], format: OutputFormat) -> Result<Folders, Error> {
+    let (mut folders, mut path, mut start) = (Folders::new(), String::new(), 0);
+    while start < part.len() {
+        let (record, mut done) = (records::first(&part[start..]), Ok(()));
+        path.clear();
+        let _ = records::read(record, |stored| {
+            let row = Value::decode(stored)?;
+            let unfit = |why| Error::Unfit { format: format.name(), row: row.excerpt(), why };
+            done = columns.iter().try_for_each(|column| add_folder(&row, column, &mut path)).map_err(unfit);
+            Some(())
+        });
+        done?;
+        let end = start + record.len();
+        match folders.get_mut(&path) {
+            Some(ranges) => match ranges.last_mut().filter(|last| last.end == start) {
+                Some(last) => last.end = end,
+                None => ranges.push(start..end),
+            },
+            None => drop(folders.insert(path.clone(), Vec::from_iter(std::iter::once(start..end)))),
+        }
+        start = end;
+    }
+    Ok(folders)
+}
+
+/// Appends `column=value/`.
+fn add_folder(row: &Value<'_>, column: &str, path: &mut String) -> Result<(), String> {
+    let value = row.fields().iter().find(|(name, _)| **name == *column.as_bytes());
+    let (_, value) =
+        value.ok_or_else(|| format!("it lacks the column {column:?}, by which the output is partitioned"))?;
+    let (start, mut text) = (path.len(), Vec::new());
+    escape(column, path);
+    path.push('=');
+    match value {
+        Value::Null => path.push_str(NO_VALUE),
+        Value::Bytes(_) | Value::List(_) | Value::Tuple(_) | Value::Struct(_) => {
+            return Err(format!("{column} cannot name a folder; partition by text, numbers, dates or times"));
+        }
+        _ => {
+            value.plain(&mut text)?;
+            escape(str::from_utf8(&text).map_err(|_| format!("{column} is not UTF-8, so it names no folder"))?, path);
+        }
+    }
+    if path.len() - start > MAX_NAME {
+        return Err(format!("the folder of {column} would have a name of more than {MAX_NAME} bytes"));
+    }
+    path.push('/');
+    Ok(())
+}
+
+/// Writes `%XX` for what stores, globs or readers would take for something else. DuckDB reads `null` as no value.
+fn escape(text: &str, path: &mut String) {
+    let is_reserved = text.starts_with('.') || text == NO_VALUE || text.eq_ignore_ascii_case("null");
+    for (at, c) in text.char_indices() {
+        match (c.is_alphanumeric() || "-_.".contains(c)) && !(at == 0 && is_reserved) {
+            true => path.push(c),
+            false => path.extend(c.encode_utf8(&mut [0; 4]).bytes().map(percent_encode_byte)),
+        }
+    }
+}
