@@ -71,6 +71,15 @@ def alone(value: Any) -> list:
     return [value]
 
 
+def appended(values: list, value: Any) -> list:
+    values.append(value)
+    return values
+
+
+def ninth(value: Any) -> int:
+    return weight(value) % 9
+
+
 def tenths(value: Any) -> float:
     return weight(value) % 1000 / 10
 
@@ -100,6 +109,11 @@ TRANSFORMATIONS = {
     "map_batches": Operation(lambda d, _: d.map_batches(lambda b: map(swapped, b), size=7), lambda x, _: [swapped(p) for p in x]),
     "cache": Operation(lambda d, _: d.cache(), lambda x, _: x),
     "sample": Operation(lambda d, _: d.sample(1), lambda x, _: x),
+    "keys": Operation(lambda d, _: d.keys().map(lambda key: (key, 1)), lambda x, _: [(k, 1) for k, _ in x]),
+    "values": Operation(lambda d, _: d.values().map(lambda value: (1, value)), lambda x, _: [(1, v) for _, v in x]),
+    "limit": Operation(lambda d, _: d.limit(200), lambda x, _: x[:200], KEEPS, True),
+    "repartition": Operation(lambda d, _: d.repartition(5), lambda x, _: x),
+    "shuffle": Operation(lambda d, _: d.shuffle(1), lambda x, _: x, LOSES),
     "union": Operation(lambda d, e: d.union(e), operator.add),
     "used twice": Operation(lambda d, _: d.map_values(alone).union(d), lambda x, _: [(k, [v]) for k, v in x] + x),
     "sort_by": Operation(lambda d, _: d.sort_by(operator.itemgetter(0)), lambda x, _: sorted(x, key=lambda p: rank(p[0]))),
@@ -111,6 +125,10 @@ TRANSFORMATIONS = {
     "distinct keys": Operation(lambda d, _: d.distinct(operator.itemgetter(0)), lambda x, _: grouped(x, lambda v: v[0]), LOSES, True),
     "group_by_key": Operation(lambda d, _: d.group_by_key().map_values(list), lambda x, _: grouped(x, list), LOSES, True),
     "reduce_by_key": Operation(lambda d, _: d.map_values(alone).reduce_by_key(operator.iadd), lambda x, _: grouped(x, list), LOSES, True),
+    "aggregate_by_key": Operation(lambda d, _: d.aggregate_by_key([], appended, operator.iadd), lambda x, _: grouped(x, list), LOSES, True),
+    "top_by_key": Operation(
+        lambda d, _: d.top_by_key(2, ninth), lambda x, _: grouped(x, lambda v: sorted(v, key=ninth, reverse=True)[:2]), LOSES, True
+    ),
     "sum_by_key": Operation(lambda d, _: d.map_values(tenths).sum_by_key(), by_key(math.fsum, tenths), LOSES),
     "sum of integers": Operation(lambda d, _: d.map_values(weight).sum_by_key(), by_key(sum, weight), LOSES),
     "min_by_key": Operation(lambda d, _: d.map_values(weight).min_by_key(), by_key(min, weight), LOSES),
@@ -127,6 +145,11 @@ TRANSFORMATIONS = {
 # Each transformation ends in `collect`. These are the other actions, and they give lists too.
 ACTIONS = {
     "take": Operation(lambda d, _: d.take(50), lambda x, _: x[:50]),
+    "first": Operation(lambda d, _: [d.first()], lambda x, _: x[:1]),
+    "sum": Operation(lambda d, _: [d.values().map(tenths).sum()], lambda x, _: [math.fsum(tenths(v) for _, v in x)]),
+    "mean": Operation(lambda d, _: [d.map(weight_of).mean()], lambda x, _: [sum(map(weight_of, x)) / len(x)]),
+    "min": Operation(lambda d, _: [d.min(ninth)], lambda x, _: [min(x, key=ninth)]),
+    "max": Operation(lambda d, _: [d.map(shown).max()], lambda x, _: [max(map(shown, x))]),
     "count": Operation(lambda d, _: [d.count()], lambda x, _: [len(x)]),
     "reduce": Operation(lambda d, _: d.map(alone).reduce(operator.iadd), lambda x, _: x),
     "top": Operation(lambda d, _: d.top(5, lambda p: weight_of(p) % 9), lambda x, _: sorted(x, key=lambda p: -(weight_of(p) % 9))[:5]),

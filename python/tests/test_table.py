@@ -43,10 +43,10 @@ def test_a_cell_equals_plain_python(place: str, size: int, kind: str, name: str,
     assert [(one.category, str(one.message), os.path.basename(one.filename)) for one in caught] == [
         (FutureWarning, "a record was seen", "kinds.py")
     ]
-    if name not in ("take", "reduce"):
+    if name not in ("take", "first", "limit", "reduce", "sum", "mean", "max"):
         assert (seen if name in ACTIONS else result).counters == {"table:records": size}
 
 
 def test_the_table_has_every_method() -> None:
     methods = {name for name in vars(gm.Dataset) if not name.startswith(("_", "write_", "to_"))}
-    assert methods - set(OPERATIONS) == {"collect"}
+    assert methods - set(OPERATIONS) == {"collect", "show"}

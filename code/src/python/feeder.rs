@@ -95,6 +95,8 @@ pub(super) struct Settings<'s> {
     pub(super) plan: Option<&'s str>,
     /// Maximum records that the task needs, with `--limit` or `take`.
     pub(super) room: Option<u64>,
+    /// Whether it may offer pieces to helpers.
+    pub(super) shares: bool,
 }
 
 /// Packs the input of a task into frames.
@@ -125,7 +127,7 @@ enum Kind {
 impl Feeder {
     /// Starts the input of an attempt, with a frame that describes the task.
     pub(super) fn new(attempt: &Attempt<'_>, settings: &Settings<'_>, probe: Option<Probe>) -> Self {
-        let Settings { pass, reads_pairs, rows, pairs, plan, room } = *settings;
+        let Settings { pass, reads_pairs, rows, pairs, plan, room, shares } = *settings;
         let datasets = pass.map_or(0, |pass| pass.reads.len());
         let kind = match (attempt.stage, attempt.format) {
             (Stage::Reduce, _) => Kind::Groups(Groups::new(datasets.max(1))),
@@ -137,14 +139,8 @@ impl Feeder {
             _ => Kind::Records(0),
         };
         let name = attempt.split.map_or("", |split| split.name);
-        let parsed = match attempt.format {
-            Format::Csv(_) => "csv",
-            Format::Json => "json",
-            BATCHES => "parquet",
-            _ => "",
-        };
         let task = json!({
-            "parsed": parsed, "rows": rows, "skip": attempt.skip_bad_records,
+            "parsed": parsed(attempt.format), "shares": shares, "rows": rows, "skip": attempt.skip_bad_records,
             "name": name, "parts": attempt.reduces, "map_only": attempt.reduces == 0,
             "stage": attempt.stage.to_string(), "task": attempt.task, "attempt": attempt.id, "pass": pass,
             "pairs": pairs, "plan": plan, "room": room, "reads_file": attempt.stage == Stage::Map && !reads_pairs,
@@ -152,6 +148,23 @@ impl Feeder {
         let mut feeder = Self { kind, batch: Vec::new(), frames: Vec::new(), given: VecDeque::new() };
         frame(b'T', &[task.to_string().as_bytes()], &mut feeder.frames);
         feeder
+    }
+
+    /// The input of a task that consists of these frames.
+    pub(super) fn of_frames(frames: &[u8]) -> Self {
+        Self { kind: Kind::Frames, batch: Vec::new(), frames: frames.into(), given: VecDeque::new() }
+    }
+
+    /// Ends a file, and names the next. The interpreter refuses one whose format is another than that of the first.
+    pub(super) fn next_input(&mut self, name: &str, format: Format) {
+        match &mut self.kind {
+            Kind::Csv(rows) => rows.next_input(),
+            Kind::Records(at) => *at = 0,
+            _ => {}
+        }
+        self.give(0, self.batch.len());
+        self.batch.clear();
+        frame(b'I', &[json!({"name": name, "parsed": parsed(format)}).to_string().as_bytes()], &mut self.frames);
     }
 
     /// Adds input. Returns how many bytes were taken: a join stops after a batch, because a pair may have many matches.
@@ -272,6 +285,16 @@ impl Feeder {
             Kind::Pairs(.., probe) => probe.as_ref()?.types.note(),
             Kind::Lines | Kind::Json(_) | Kind::Records(_) | Kind::Frames => None,
         }
+    }
+}
+
+/// How an interpreter names the format of records that this program has parsed.
+fn parsed(format: Format) -> &'static str {
+    match format {
+        Format::Csv(_) => "csv",
+        Format::Json => "json",
+        BATCHES => "parquet",
+        _ => "",
     }
 }
 

@@ -6,6 +6,7 @@ use std::time::Duration;
 
 use gristmill_engine::error::Error;
 use gristmill_engine::job::Context;
+use gristmill_engine::job::sharing::Offers;
 use gristmill_engine::registry::Files;
 use gristmill_engine::runner::{AttemptError, Checkpoint};
 use gristmill_engine::sync::lock;
@@ -36,12 +37,12 @@ macro_rules! package {
 const PROGRAMS: Programs = package!(
     "__init__"
     "_client/__init__" "_client/actions" "_client/attached" "_client/captures" "_client/cluster" "_client/dataset"
-    "_client/errors" "_client/graph" "_client/paths" "_client/places" "_client/planner" "_client/progress"
+    "_client/display" "_client/errors" "_client/graph" "_client/paths" "_client/places" "_client/planner" "_client/progress"
     "_client/session" "_client/shipping" "_client/sources" "_client/stored"
     "_worker/__init__" "_worker/check" "_worker/classes" "_worker/context" "_worker/errors" "_worker/file_fingerprints"
     "_worker/fingerprints" "_worker/frames" "_worker/generators" "_worker/hidden" "_worker/job" "_worker/keys"
     "_worker/large_group" "_worker/main" "_worker/modules" "_worker/operators" "_worker/ordering" "_worker/output"
-    "_worker/plan" "_worker/raised" "_worker/serve" "_worker/settings" "_worker/shuffle" "_worker/sources"
+    "_worker/plan" "_worker/raised" "_worker/serve" "_worker/settings" "_worker/sharing" "_worker/shuffle" "_worker/sources"
     "_worker/steps" "_worker/tables" "_worker/task" "_worker/types" "_worker/values" "_worker/variables"
     "_worker/warned"
 );
@@ -58,6 +59,7 @@ pub(super) struct File {
     pub(super) installation: Installation,
     pub(super) flags: Flags,
     pub(super) notes: Notes,
+    pub(super) offers: Offers,
     pub(super) checkpoint: Option<Checkpoint>,
     pub(super) interpreters: Arc<Interpreters>,
     /// Set for the job of a check.
@@ -92,12 +94,26 @@ impl File {
         let interpreters =
             if flags.resident { lock(&RESIDENT).get_or_insert_with(resident).clone() } else { Arc::default() };
         let planned = flags.plan.clone().map(Defined::of_plan);
-        Ok(Self { installation, flags, notes: Notes::default(), checkpoint, interpreters, trial, planned })
+        Ok(Self {
+            installation,
+            flags,
+            notes: Notes::default(),
+            offers: Offers::default(),
+            checkpoint,
+            interpreters,
+            trial,
+            planned,
+        })
     }
 
     /// The job's steps and fingerprints; `None` until an interpreter has loaded the job file.
     pub(super) fn defined(&self) -> Option<&Defined> {
         self.planned.as_ref().or(self.interpreters.loaded.get().map(|loaded| &loaded.defined))
+    }
+
+    /// Whether its interpreters may help each other. A check and a debugger follow one task at a time.
+    pub(super) fn shares(&self) -> bool {
+        self.trial.is_none() && !self.flags.debug && self.flags.attach.is_none()
     }
 
     /// The command of an interpreter that runs the functions in `folder`.

@@ -38,6 +38,7 @@ use std::sync::Arc;
 
 use gristmill_engine::convert::Build;
 use gristmill_engine::error::Error;
+use gristmill_engine::job::sharing::Sharing;
 use gristmill_engine::job::{Context, Job, Observer};
 use gristmill_engine::mem::digest::Digest;
 use gristmill_engine::registry::{Entry, Files};
@@ -57,7 +58,7 @@ use file::File;
 pub use file::end_resident;
 use flags::Flags;
 pub use flags::SERIAL;
-use pairs::{Packer, Unmapped};
+use pairs::Unmapped;
 use plan::Plan;
 use probe::{Probe, Table};
 pub(crate) use rows::{frame_of_rows, pickle_each_row};
@@ -93,6 +94,9 @@ pub(crate) fn entry_with(policy: Option<Policy>, trial: Option<Arc<Trial>>) -> E
 
 /// The job of a file, or of one of its passes.
 fn job(file: Arc<File>, rows: Rows, pass: Option<Pass>) -> Box<dyn Job> {
+    if let Some(job) = file.flags.plan.as_ref().zip(pass.as_ref()).and_then(|(plan, pass)| plan.native_job(pass)) {
+        return job;
+    }
     let unloaded = job_with(file.clone(), rows.clone(), pass.clone(), None);
     let Some((dataset, pass)) = pass.and_then(|pass| Some((pass.broadcast()?, pass))) else { return unloaded };
     let own = pass.clone();
@@ -186,7 +190,7 @@ impl Functions {
         self.limit.as_ref().filter(|_| attempt.stage == Stage::Map).map(|limit| limit.room(attempt.task))
     }
 
-    fn feeder(&self, attempt: &Attempt<'_>, room: Option<u64>) -> Feeder {
+    fn feeder(&self, attempt: &Attempt<'_>, room: Option<u64>, shares: bool) -> Feeder {
         let (flags, pass) = (&self.file.flags, self.pass.as_ref());
         let graph = self.file.defined().and_then(|defined| defined.graph.as_ref());
         let step = graph.zip(pass).and_then(|(graph, pass)| graph.steps.get(pass.step));
@@ -194,7 +198,7 @@ impl Functions {
         let plan = flags.script.script.to_str().filter(|_| flags.resident);
         let (reads_pairs, rows, pairs) = (self.reads_pairs(), self.rows.writes, self.pairs);
         let probe = self.table.as_ref().map(|(table, _)| Probe::new(table.clone(), keeps_unmatched));
-        Feeder::new(attempt, &Settings { pass, reads_pairs, rows, pairs, plan, room }, probe)
+        Feeder::new(attempt, &Settings { pass, reads_pairs, rows, pairs, plan, room, shares }, probe)
     }
 
     /// Whether an attempt needs no interpreter, because it only passes the pairs of a dataset to the shuffle.
@@ -233,7 +237,9 @@ impl Runner for Functions {
             None => None,
         };
         let Some(graph) = graph else { return Ok(None) };
-        graph.check().map_err(|e| Error::Usage(format!("{}: {e}", file.installation.name)))?;
+        let checked =
+            graph.check().and_then(|()| if file.flags.plan.is_some() { Ok(()) } else { graph.refuse_concatenation() });
+        checked.map_err(|e| Error::Usage(format!("{}: {e}", file.installation.name)))?;
         if file.flags.map_only {
             return Err(Error::Usage("--map-only does not apply to steps; leave reduce out of a step instead".into()));
         }
@@ -264,6 +270,10 @@ impl Runner for Functions {
         self.limit.is_none() && !self.samples()
     }
 
+    fn sharing(&self) -> Option<&dyn Sharing> {
+        self.file.shares().then_some(&*self.file)
+    }
+
     fn batches(&self) -> Option<&dyn EncodeBatch> {
         Some(self)
     }
@@ -284,18 +294,17 @@ impl Runner for Functions {
         let has_fixed_parts = flags.plan.is_none() && pass.is_none_or(|pass| pass.writes != Writes::Dataset);
         let place = (has_fixed_parts.then_some(attempt.reduces), self.samples().then_some(attempt.task));
         let input = (attempt.format.to_string(), attempt.skip_bad_records, self.table.as_ref().map(|table| &table.1));
-        let output = (self.rows.writes, self.pairs, self.plan().map(|(plan, pass)| plan.descends(pass)));
+        let output = (self.rows.writes, self.pairs);
         Some(Digest::of(serde_json::json!([code, place, input, output]).to_string().as_bytes()))
     }
 
     fn begin<'r>(&'r self, attempt: &Attempt<'r>) -> Result<Box<dyn Session + 'r>, AttemptError> {
         let (file, pass) = (&*self.file, self.pass.as_ref());
         let failed = |what: &str| Failed { what: what.into(), words: Vec::new() };
-        let packer = Packer::new(self.plan().is_some_and(|(plan, pass)| plan.descends(pass)));
         if self.is_unmapped(attempt) {
             let side = pass.zip(attempt.split).and_then(|(pass, split)| pass.dataset_of(split.name));
             let side = side.ok_or_else(|| failed("its input is not the result of a step"))?;
-            return Ok(Box::new(Unmapped::new(side, attempt.reduces, packer)));
+            return Ok(Box::new(Unmapped::new(side, attempt.reduces)));
         }
         let (pool, room) = (&file.interpreters.pool, self.room(attempt));
         let loaded = file.interpreters.loaded.get().ok_or_else(|| failed("the files of its job are missing"))?;
@@ -308,13 +317,9 @@ impl Runner for Functions {
         };
         let limited =
             self.limit.as_ref().zip(room).map(|(limit, room)| Limited { limit, task: attempt.task, room, left: room });
-        Ok(Box::new(Task::new(
-            (pool, &file.notes),
-            interpreter,
-            attempt,
-            (self.feeder(attempt, room), packer),
-            limited,
-        )))
+        let task =
+            Task::new((pool, &file.notes), interpreter, attempt.observer, self.feeder(attempt, room, file.shares()));
+        Ok(Box::new(task.of_attempt(attempt, &file.offers, limited)))
     }
 
     fn keep(&self, attempt: &Attempt<'_>, input: &mut Input<'_>) -> Option<String> {
@@ -325,7 +330,7 @@ impl Runner for Functions {
         command.environment.push(("GRISTMILL_AGAIN".into(), "1".into()));
         // The input is kept as frames, as an interpreter reads it.
         let mut frames = |to: &mut dyn std::io::Write| {
-            let mut feeder = self.feeder(attempt, self.room(attempt));
+            let mut feeder = self.feeder(attempt, self.room(attempt), false);
             input(&mut Framed { feeder: &mut feeder, to })?;
             let written = feeder.finish().map_err(std::io::Error::other).and_then(|()| to.write_all(&feeder.frames));
             written.map_err(|source| Error::Write { action: "keep", path: "input".into(), source })
@@ -369,11 +374,11 @@ pub fn fuzz(bytes: &[u8]) {
         Some(())
     });
     let _ = pairs::write(bytes, &mut Vec::new());
-    let _ = Packer::new(true).pack_list(bytes, 3, &mut Vec::new());
+    let _ = pairs::Packer::default().pack_list(bytes, 3, &mut Vec::new());
     let _ = probe::table(&[bytes]);
     json::JsonRows::new(u64::MAX).push(bytes, &mut Vec::new());
     let _ = rows::store(bytes, &mut Vec::new());
-    let _ = Unmapped::new(0, 3, Packer::default()).exchange(bytes, &mut Vec::new());
+    let _ = Unmapped::new(0, 3).exchange(bytes, &mut Vec::new());
     let _ = fold::Fold::default().push(b'+', bytes, &mut |_, _| Some(()));
     let (mut sorts, mut key, mut again) = (Vec::new(), Vec::new(), Vec::new());
     if key::encode(bytes, &mut sorts).is_some() {

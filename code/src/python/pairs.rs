@@ -41,8 +41,6 @@ pub(super) fn split(record: &[u8]) -> Option<(&[u8], &[u8])> {
 /// Turns keys with their values into the packed records of a mapper.
 #[derive(Default)]
 pub(super) struct Packer {
-    /// Whether keys sort in reverse. They must be tuples, whose encoding has an end mark.
-    descends: bool,
     sorted: Vec<u8>,
     key: Vec<u8>,
     value: Vec<u8>,
@@ -55,10 +53,6 @@ pub(super) const TOO_LARGE: &str =
     "its pairs exceed a limit: 16 KiB for integers in keys, 100 levels of tuples, 1 GiB for a key with its values";
 
 impl Packer {
-    pub(super) fn new(descends: bool) -> Self {
-        Self { descends, ..Self::default() }
-    }
-
     /// Appends a record for one of `parts` parts: `part`, or else the one that the key's hash chooses. `None` if the key
     /// or the record is too large.
     pub(super) fn pack(
@@ -69,10 +63,7 @@ impl Packer {
         out: &mut Vec<u8>,
     ) -> Option<()> {
         [&mut self.sorted, &mut self.key, &mut self.value].into_iter().for_each(Vec::clear);
-        let same = key::encode(key, &mut self.sorted)? && !self.descends;
-        if self.descends {
-            self.sorted.iter_mut().for_each(|byte| *byte = !*byte);
-        }
+        let same = key::encode(key, &mut self.sorted)?;
         packed::number(part.unwrap_or_else(|| packed::part_of(&self.sorted, parts)), parts, &mut self.key);
         self.key.extend_from_slice(&self.sorted);
         Values { key: (!same).then_some(key), ..values }.write(&mut self.value);
@@ -107,8 +98,8 @@ pub(super) struct Unmapped {
 }
 
 impl Unmapped {
-    pub(super) fn new(side: usize, parts: u32, packer: Packer) -> Self {
-        Self { side, parts, reader: records::Reader::default(), packer }
+    pub(super) fn new(side: usize, parts: u32) -> Self {
+        Self { side, parts, reader: records::Reader::default(), packer: Packer::default() }
     }
 }
 
@@ -144,7 +135,7 @@ mod tests {
     fn pairs_reach_the_shuffle_with_their_side() {
         let (mut dataset, mut out, mut got) = (Vec::new(), Vec::new(), Vec::new());
         write(LIST, &mut dataset).unwrap();
-        let mut task = Unmapped::new(3, 1, Packer::default());
+        let mut task = Unmapped::new(3, 1);
         for byte in dataset.chunks(1) {
             assert_eq!(task.exchange(byte, &mut out), Ok(1));
         }
@@ -161,7 +152,7 @@ mod tests {
     fn damaged_pairs_fail_the_task() {
         assert!((0..LIST.len()).all(|n| write(&LIST[..n], &mut Vec::new()).is_none()));
         for dataset in [&b"N\xf5"[..], b"NNN\xf5", b"NN"] {
-            let mut task = Unmapped::new(0, 1, Packer::default());
+            let mut task = Unmapped::new(0, 1);
             let done = task.exchange(dataset, &mut Vec::new()).and_then(|_| task.finish(&mut Vec::new()));
             assert_eq!(done.unwrap_err().what, DAMAGED);
         }

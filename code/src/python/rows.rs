@@ -81,6 +81,11 @@ impl CsvRows {
         Self { csv, table: None, twins: Vec::new(), note: None }
     }
 
+    /// Expects the header of another file.
+    pub(super) fn next_input(&mut self) {
+        (self.table, self.twins) = Default::default();
+    }
+
     /// Appends the frame of a task's next record. Its length was sent before it, in four bytes.
     pub(super) fn push(&mut self, record: &[u8], out: &mut Vec<u8>) {
         let (mut content, mut offsets, mut cells) = (Vec::new(), Vec::new(), Vec::new());

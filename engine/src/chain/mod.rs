@@ -96,6 +96,8 @@ struct Code {
 enum Reducer {
     /// No shuffle: the mapped pairs are the result.
     None,
+    /// No shuffle: the pairs of one source follow those of the other.
+    Concat,
     Group(Reduce),
     /// Builds the job. Only folding needs a pipeline that is compiled for its type.
     Fold(Box<dyn Fn(Mapper, Writer) -> Box<dyn Job> + Send + Sync>),
@@ -189,6 +191,11 @@ impl Chain {
         result
     }
 
+    /// Adds a step with the pairs of these datasets, one after the other. It must not be the last.
+    pub(crate) fn concat<V: Show>(&mut self, name: &str, datasets: &[Dataset<V>]) -> Dataset<V> {
+        self.add(name, datasets.iter().map(|dataset| Source::from(*dataset).untyped).collect(), Reducer::Concat)
+    }
+
     fn add<V: Show>(&mut self, name: &str, sources: Vec<Untyped>, reducer: Reducer) -> Dataset<V> {
         let (result, probes) = (Type::of::<V>(), Vec::new());
         self.steps.push(Code {
@@ -234,12 +241,16 @@ impl Chain {
         let step = |code: &Code| Step {
             name: code.name.clone(),
             sources: code.reads().map(source).collect(),
-            reduces: !matches!(code.reducer, Reducer::None),
+            reduces: !matches!(code.reducer, Reducer::None | Reducer::Concat),
             repeat: code.repeat.as_ref().map(|repeat| repeat.limit.clone()),
             join: code.join(),
         };
         let graph = Graph { inputs: self.inputs.clone(), steps: self.steps.iter().map(step).collect() };
-        graph.check().map(|()| graph)
+        graph.check()?;
+        let mut others =
+            graph.steps.iter().zip(&self.steps).filter(|(_, code)| !matches!(code.reducer, Reducer::Concat));
+        others.try_for_each(|(step, _)| step.refuse_concatenation())?;
+        Ok(graph)
     }
 }
 

@@ -12,6 +12,7 @@ use crate::app::{Chunk, Output};
 use crate::error::Error;
 use crate::job::map_only::MapJob;
 use crate::job::{AppJob, Job};
+use crate::runner::RunnerJob;
 use crate::sizes::Size;
 use crate::steps::{Load, LookupJob, Pass, Work, Writes};
 
@@ -71,6 +72,7 @@ impl Chain {
             (Work::Compare, _) => comparing(code.repeat.as_ref()?.is_stable.clone()?),
             (_, Reducer::Group(reduce)) => reduce.clone(),
             (_, Reducer::Fold(job)) => return Some(job(mapper, writer)),
+            (_, Reducer::Concat) => return Some(Box::new(RunnerJob::concatenating(pass, None))),
             (_, Reducer::None) => return None,
         };
         let functions = Functions { mapper, reduce, writer };

@@ -17,7 +17,7 @@ const ESCAPE: u8 = 0xf6;
 const LONGEST: usize = 1 << 30;
 
 /// The format in which jobs read such a dataset.
-pub(crate) const FORMAT: Format = Format::Delimited(Delimiter::of_byte(END));
+pub const FORMAT: Format = Format::Delimited(Delimiter::of_byte(END));
 
 /// Why the bytes of a dataset cannot be read.
 pub(crate) const DAMAGED: &str = "the result of an earlier step is damaged, or was written by another program";

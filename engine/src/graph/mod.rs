@@ -48,7 +48,7 @@ pub struct NamedInput {
     pub format: Option<String>,
 }
 
-/// A step: map, reduce or both.
+/// A step: map, reduce or both, or a [concatenation](Step::concatenates).
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Step {
     /// Its name, for later steps and in reports.
@@ -149,10 +149,7 @@ impl Graph {
             _ if step.join.is_some() && (step.sources.len() != 2 || is_plain) => {
                 Err("has a join function, so it must read two inputs".into())
             }
-            _ if !step.reduces && !is_plain && step.sources.len() > 1 => {
-                Err("needs a reduce function to join its inputs".into())
-            }
-            _ if !step.reduces && !is_plain => Err("needs a map or a reduce function".into()),
+            Some(_) if step.concatenates() => Err("concatenates, so it cannot be repeated".into()),
             Some(repeat) if !(1..=MAX_ROUNDS).contains(&repeat.most) => {
                 Err(format!("must have 1 to {MAX_ROUNDS} rounds"))
             }
@@ -162,6 +159,14 @@ impl Graph {
             )),
             _ => Ok(()),
         }
+    }
+
+    /// Checks that no step concatenates. Where users write the steps, such a step has lost its function.
+    ///
+    /// # Errors
+    /// Says which function the first such step needs.
+    pub fn refuse_concatenation(&self) -> Result<(), String> {
+        self.steps.iter().try_for_each(Step::refuse_concatenation)
     }
 
     /// A checksum of all that the graph says about the job's own steps.
@@ -246,6 +251,17 @@ impl NamedInput {
 }
 
 impl Step {
+    /// Whether its result is the pairs of its sources, one after the other: it neither reduces nor only maps one source.
+    pub fn concatenates(&self) -> bool {
+        !self.reduces && self.only_mapped().is_none()
+    }
+
+    pub(crate) fn refuse_concatenation(&self) -> Result<(), String> {
+        let needed =
+            if self.sources.len() > 1 { "a reduce function to join its inputs" } else { "a map or a reduce function" };
+        if self.concatenates() { Err(format!("step {} needs {needed}", self.name.escape_debug())) } else { Ok(()) }
+    }
+
     /// The source that is looked up.
     fn lookup(&self) -> Option<&Source> {
         self.sources.iter().find(|source| source.is_lookup)
@@ -268,10 +284,11 @@ impl std::fmt::Display for Step {
         let (all, mapped) = (names(&mut self.sources.iter()), names(&mut self.sources.iter().filter(|one| one.maps)));
         if !mapped.is_empty() {
             let with = self.lookup().map(|source| format!(", with {} in memory", source.name)).unwrap_or_default();
-            write!(f, "map {mapped}{with}{}", if self.reduces { "; " } else { "" })?;
+            write!(f, "map {mapped}{with}{}", if self.reduces || self.concatenates() { "; " } else { "" })?;
         }
         match (&self.sources[..], self.join) {
             ([left, right], Some(join)) => f.write_str(&join.describe([&left.name, &right.name]))?,
+            _ if self.concatenates() => write!(f, "concatenate {all} into even parts")?,
             ([_, _, ..], _) if self.lookup().is_none() => write!(f, "sort and join {all} by key; reduce")?,
             _ if !self.reduces => {}
             _ if mapped.is_empty() => write!(f, "sort {all} by key; reduce")?,
@@ -326,6 +343,7 @@ pub(crate) mod tests {
             ("in | a=in", "step a needs a map function for in"),
             ("in x | -a=in*,x*", "step a needs a reduce function"),
             ("in | a=in* | -b=a", "step b needs a map or a reduce function"),
+            ("in | a=in* | -b=a!2", "step b concatenates, so it cannot be repeated"),
             ("in | a=in* | b=a!0", "step b must have 1 to 10000 rounds"),
             ("in | a=in*!2", "step a is repeated, so its last input must be a step"),
             ("in | a=in* | b=in*,a?", "step b looks up keys"),
@@ -337,7 +355,7 @@ pub(crate) mod tests {
             ("in | ../a=in*", "\"../a\" cannot be a name"),
             ("in | _a=in*", "\"_a\" cannot be a name"),
         ] {
-            let e = graph(text).check().unwrap_err();
+            let e = graph(text).check().and_then(|()| graph(text).refuse_concatenation()).unwrap_err();
             assert!(e.contains(message), "{text}: {e}");
         }
         graph("in x | -a=in* | b=x*,a!10000 | c=b").check().unwrap();

@@ -9,6 +9,7 @@ pub(crate) mod map_only;
 pub(crate) mod memory_dataset;
 #[doc(hidden)]
 pub mod results;
+pub mod sharing;
 pub mod tasks;
 
 use std::io::Write;

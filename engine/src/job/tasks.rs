@@ -2,6 +2,7 @@
 
 use std::sync::Arc;
 
+use super::sharing::Sharing;
 use crate::error::Error;
 use crate::options::Options;
 use crate::report::Context;
@@ -19,6 +20,11 @@ pub trait Tasks {
 
     /// Lines per map task, if the job divides its input by lines. Its plan then needs [`TaskPlan::divide_by_lines`].
     fn lines_per_task(&self) -> Option<u64> {
+        None
+    }
+
+    /// How the job's attempts share slow work with idle slots, if they do.
+    fn sharing(&self) -> Option<&dyn Sharing> {
         None
     }
 

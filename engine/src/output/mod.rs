@@ -174,6 +174,13 @@ impl<'o> Output<'o> {
         self.end();
     }
 
+    /// Writes a record of a dataset.
+    #[doc(hidden)]
+    #[inline]
+    pub fn stored(&mut self, record: &[u8]) {
+        self.whole_record(|buf| crate::format::records::write(record, buf));
+    }
+
     /// Writes a key-value record for [`crate::task`]: both lengths as 32-bit little-endian integers, then the key and
     /// the value.
     #[inline(always)]

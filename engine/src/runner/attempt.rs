@@ -7,6 +7,7 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use super::text::{LONGEST_LINE, Shape};
 use super::{Attempt, Bad, Counters, Failed, Runner, Session, TakeFile};
 use crate::error::{CodeFailed, Error, last_words};
+use crate::format::Format;
 use crate::report::Context;
 
 /// Output is passed on in blocks of at least this many bytes.
@@ -129,6 +130,11 @@ impl<'w> Work<'w> {
                 return Ok(counters);
             }
         }
+    }
+
+    /// See [`Session::next_input`].
+    pub(crate) fn next_input(&mut self, name: &str, format: Format) {
+        self.session.next_input(name, format);
     }
 
     /// See [`Session::has_enough`].

@@ -57,6 +57,8 @@ pub(crate) struct UserCodeRun<'c> {
     pub(super) orders_ties: bool,
     /// Whether user code reports the progress of the current phase, instead of the pipeline.
     advances: AtomicBool,
+    /// Numbers of map tasks and of reduce tasks that have not ended.
+    unfinished: Mutex<[i64; 2]>,
     /// The tasks of the job's checkpoint.
     pub(super) kept: Option<&'c Kept<'c>>,
     /// Takes the files that the code adds to the output.
@@ -73,7 +75,7 @@ impl<'c> UserCodeRun<'c> {
         context: &'c Context<'c>,
     ) -> Result<Self, Error> {
         job.prepare(options, context)?;
-        let (halt, counters, spilled, read, by_part, advances) = Default::default();
+        let (halt, counters, spilled, read, by_part, advances, unfinished) = Default::default();
         Ok(Self {
             job,
             scratch,
@@ -88,6 +90,7 @@ impl<'c> UserCodeRun<'c> {
             by_part,
             orders_ties: false,
             advances,
+            unfinished,
             kept: None,
             files,
         })
@@ -96,6 +99,7 @@ impl<'c> UserCodeRun<'c> {
     /// Runs a job or a map task: maps `input` and writes `parts` parts to `store`.
     pub(crate) fn run(&self, input: &dyn Splits, parts: u32, store: &dyn Store) -> Result<Finished, Error> {
         let source = Mapped::new(self, input);
+        self.count_tasks([input.count().into(), self.which.reduces.into()]);
         let (app, options, context) = (self.job.pairs(parts), self.job.left(self.options), self.context());
         let run = Pipeline::new(&app, &options, &context, &source, parts, self.scratch.clone());
         let run = if self.is_task && !self.which.keep { run.of_task() } else { run };
@@ -144,6 +148,7 @@ impl<'c> UserCodeRun<'c> {
                 return self.write(pairs, None, store, part);
             }
             let (mut written, counters) = self.reduced(part, pairs)?;
+            self.count_tasks([0, -1]);
             self.count(counters)?;
             if pairs.len() == 0 {
                 // As in Hadoop, a reducer without input runs, but its output is dropped.
@@ -221,6 +226,15 @@ impl<'c> UserCodeRun<'c> {
         let mut all = lock(&self.counters);
         counted.into_iter().for_each(|(name, n)| counters::add(&mut all, name, n));
         counters::check(all.keys())
+    }
+
+    /// Adds to the numbers of unfinished map and reduce tasks. On one machine, threads that have none become helpers.
+    pub(super) fn count_tasks(&self, more: [i64; 2]) {
+        let Some(sharing) = self.job.runner.sharing().filter(|_| !self.is_task) else { return };
+        let [maps, reduces] = &mut *lock(&self.unfinished);
+        (*maps, *reduces) = (*maps + more[0], *reduces + more[1]);
+        let tasks = if *maps > 0 { *maps } else { *reduces };
+        sharing.offers().set_helpers(self.context.exec.threads().saturating_sub(tasks.max(1) as usize));
     }
 
     /// Stops all running attempts after a failure.

@@ -3,7 +3,10 @@
 use std::sync::atomic::AtomicBool;
 
 use crate::error::Error;
+use crate::graph::Pass;
 use crate::input::load::{Sources, Split};
+use crate::sort::compact;
+use crate::task::plan::MAX_RANGES;
 
 /// Maximum bytes per map task if the job sets the number of tasks: the size of Hadoop's blocks.
 const BLOCK: u64 = 128 << 20;
@@ -59,9 +62,110 @@ impl Division {
     }
 }
 
+/// How inputs become map tasks, in the same way on one machine and on a cluster.
+#[derive(Clone, Debug, Default)]
+pub enum Layout {
+    /// As the job's [`Division`] says.
+    #[default]
+    Divided,
+    /// Like that, and then neighbouring small files share a task. Its [`Session`](super::Session) learns where each begins.
+    JoinsFiles,
+    /// The datasets of a pass, one after the other, in tasks of even size: this many, or as many as their size needs.
+    Even(Pass, Option<u32>),
+}
+
+/// The name of an input, and its length unless it is a pipe.
+pub(super) type Listed<'l> = (&'l str, Option<u64>);
+
+impl Layout {
+    /// The tasks for these inputs, from those that dividing them into tasks of `bytes` has given.
+    pub(super) fn apply(&self, divided: Vec<Vec<Split>>, inputs: &[Listed<'_>], bytes: u64) -> Vec<Vec<Split>> {
+        match self {
+            Self::Divided => divided,
+            Self::JoinsFiles => joined(divided, inputs, bytes),
+            Self::Even(pass, tasks) => {
+                let mut order =
+                    Vec::from_iter((0..).zip(inputs).map(|(n, (name, len))| (pass.dataset_of(name), n, *len)));
+                compact::sort_by(&mut order, |a, b| a.cmp(b));
+                even(&Vec::from_iter(order.iter().map(|(_, n, len)| (*n, len.unwrap_or(0)))), *tasks, bytes)
+            }
+        }
+    }
+}
+
+/// Joins neighbouring files of at most a quarter of `bytes` into tasks of up to `bytes`.
+fn joined(divided: Vec<Vec<Split>>, inputs: &[Listed<'_>], bytes: u64) -> Vec<Vec<Split>> {
+    // The bytes that still fit into the last task, if it has small files.
+    let (mut tasks, mut room) = (Vec::<Vec<Split>>::new(), None);
+    for split in divided.into_iter().flatten() {
+        let len = inputs[split.input as usize].1.filter(|len| *len <= bytes / 4);
+        let left = room.zip(len).and_then(|(room, len): (u64, u64)| room.checked_sub(len));
+        match tasks.last_mut().filter(|task| left.is_some() && task.len() < MAX_RANGES) {
+            Some(task) => {
+                task.push(split);
+                room = left;
+            }
+            None => {
+                tasks.push(vec![split]);
+                room = len.map(|len| bytes - len);
+            }
+        }
+    }
+    tasks
+}
+
+/// Cuts the sequence of these inputs, each a number and a length, into tasks of even size. A task has at least one range.
+fn even(inputs: &[(u32, u64)], tasks: Option<u32>, bytes: u64) -> Vec<Vec<Split>> {
+    let all: u64 = inputs.iter().map(|(_, len)| len).sum();
+    let count = tasks.map_or(all.div_ceil(bytes), u64::from).max(1);
+    let border = |task: u64| (u128::from(all) * u128::from(task) / u128::from(count)) as u64;
+    // The inputs that are left, and the bytes before them.
+    let (mut left, mut before) = (inputs, 0);
+    let task = |n| {
+        let (mut at, end, mut splits) = (border(n), border(n + 1), Vec::new());
+        while let [(input, len), rest @ ..] = left
+            && at < end
+        {
+            let next = end.min(before + len);
+            splits.extend((at < next).then_some(Split { input: *input, start: at - before, end: next - before }));
+            if next == before + len {
+                (left, before) = (rest, next);
+            }
+            at = next;
+        }
+        if splits.is_empty() {
+            splits.extend(inputs.first().map(|(input, _)| Split { input: *input, start: 0, end: 0 }));
+        }
+        splits
+    };
+    (0..count).map(task).collect()
+}
+
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    fn shown(tasks: Vec<Vec<Split>>) -> String {
+        let range = |Split { input, start, end }: &Split| format!("{input}:{start}-{end}");
+        Vec::from_iter(tasks.iter().map(|task| Vec::from_iter(task.iter().map(range)).join(" "))).join(" | ")
+    }
+
+    #[test]
+    fn small_files_share_tasks_but_large_ones_and_pipes_do_not() {
+        let inputs = [Some(2), Some(0), Some(2), Some(2), Some(2), Some(1), Some(3), Some(1), None, Some(1)]
+            .map(|len| ("", len));
+        let each = (0..).zip(inputs).map(|(input, (_, len))| vec![Split { input, start: 0, end: len.unwrap_or(0) }]);
+        let expected = "0:0-2 1:0-0 2:0-2 3:0-2 4:0-2 | 5:0-1 | 6:0-3 | 7:0-1 | 8:0-0 | 9:0-1";
+        assert_eq!(shown(joined(each.collect(), &inputs, 8)), expected);
+    }
+
+    #[test]
+    fn even_tasks_cover_their_inputs_in_order() {
+        let inputs = [(2, 5), (0, 0), (1, 4)];
+        assert_eq!(shown(even(&inputs, Some(3), 1)), "2:0-3 | 2:3-5 1:0-1 | 1:1-4");
+        assert_eq!(shown(even(&inputs, None, 9)), "2:0-5 1:0-4");
+        assert_eq!(shown(even(&[(7, 1)], Some(2), 1)), "7:0-0 | 7:0-1");
+    }
 
     #[test]
     fn sizes_of_tasks_follow_the_settings() {

@@ -6,7 +6,7 @@ use std::sync::{Arc, Mutex};
 
 use super::checkpoint::{Checkpoint, Kept};
 use super::code::UserCodeRun;
-use super::division::Division;
+use super::division::{Division, Layout};
 use super::splits::{Local, Splits, TaskSplits};
 use super::text::{AfterSort, Shape, ShuffleApp};
 use super::{Runner, Stage, ties};
@@ -20,6 +20,7 @@ use crate::input::Input;
 use crate::input::decode::ReadOptions;
 use crate::input::load::{Sources, Split};
 use crate::job::local::{Output, check_limit, describe};
+use crate::job::sharing::{self, Sharing};
 use crate::job::tasks::Tasks;
 use crate::job::{Job, Target};
 use crate::options::{MAX_ATTEMPTS, MAX_PARTS, MIN_MEMORY, Options};
@@ -31,7 +32,7 @@ use crate::scratch::{Folder, Scratch};
 use crate::steps::Steps;
 use crate::sync::lock;
 use crate::task::{
-    self, MapOutput, MapTask, Object, Objects, PartOutput, ReduceTask, TaskInfo, TaskInput, TaskPlan, plan,
+    self, MapOutput, MapTask, Object, Objects, PartOutput, Range, ReduceTask, TaskInfo, TaskInput, TaskPlan, plan,
 };
 
 /// The steps between the mappers and the job's output.
@@ -73,6 +74,8 @@ pub struct RunnerJob {
     pub compression: Option<Compression>,
     /// How the input is divided into map tasks.
     pub division: Division,
+    /// What then becomes of these tasks.
+    pub layout: Layout,
     /// Size map tasks by the input alone, from 1 MiB, so that `run` and `submit` cut it at the same offsets.
     pub has_even_tasks: bool,
     /// Encoding of the input, whatever the options say.
@@ -102,6 +105,7 @@ impl RunnerJob {
             splits_by_key: false,
             compression: None,
             division: Division::default(),
+            layout: Layout::default(),
             has_even_tasks: false,
             encoding: None,
             checkpoint: None,
@@ -162,6 +166,9 @@ impl RunnerJob {
             _ if parts == 0 || parts > MAX_PARTS => {
                 fail(format!("the number of reducers must be 1 to {MAX_PARTS}, not {parts}"))
             }
+            _ if matches!(self.layout, Layout::Even(_, Some(parts)) if parts > MAX_PARTS) => {
+                fail(format!("a result may have at most {MAX_PARTS} parts"))
+            }
             _ if options.memory < MIN_MEMORY => {
                 fail(format!("a job needs at least {} MiB of memory", MIN_MEMORY >> 20))
             }
@@ -198,7 +205,10 @@ impl RunnerJob {
         };
         let bytes = self.task_bytes(all, share);
         let bytes = kept.map_or(Ok(bytes), |kept| kept.task_bytes(bytes))?.max(all / u64::from(MAX_PARTS / 2));
-        self.division.divide(sources, bytes, stop)
+        let divided = self.division.divide(sources, bytes, stop)?;
+        let inputs = sources.names.iter().zip(&sources.inputs);
+        let inputs = inputs.map(|(name, input)| (name.as_str(), input.source.lasts().then_some(input.len)));
+        Ok(self.layout.apply(divided, &Vec::from_iter(inputs), bytes))
     }
 
     /// Calls `run` with the code and the input of a cluster's map task. Returns its result and the task's side files.
@@ -235,7 +245,7 @@ impl RunnerJob {
 
     /// Whether small files may share the tasks of a cluster: not if each task makes a part, or settings define the tasks.
     fn may_share_tasks(&self) -> bool {
-        self.reduces != Reduces::None && self.division == Division::default()
+        self.reduces != Reduces::None && self.division == Division::default() && matches!(self.layout, Layout::Divided)
     }
 
     /// Whether the job's plan went through [`TaskPlan::share_tasks`]. Otherwise it has a map task for each input at least,
@@ -310,7 +320,9 @@ impl Job for RunnerJob {
         output.lazy = self.lazy;
         let mut code = UserCodeRun::begin(self, (which, false), (&scratch, &output), options, context)?;
         (code.orders_ties, code.kept) = (self.orders_ties(sources.known_bytes()), kept.as_ref());
-        let done = code.run(&Local(&sources, &splits), parts, &output)?;
+        let run = || code.run(&Local(&sources, &splits), parts, &output);
+        let done =
+            self.runner.sharing().map_or_else(run, |own| sharing::with_helpers(own, &options.scratch, context, run))?;
         kept.into_iter().for_each(|kept| kept.finish(context.observer));
         output.publish(app, Vec::new(), done, context)
     }
@@ -346,10 +358,19 @@ impl Tasks for RunnerJob {
         let all = objects.iter().map(|object| object.len).sum();
         let parts = if self.reduces == Reduces::None { 0 } else { self.parts(options, all) };
         let target = if self.orders_ties(all) { ties::MAX_BYTES } else { self.task_bytes(all, target) };
-        let plan = plan::plan_splits(objects, (self.format(options), parts), self.division.combines, options, target)?;
+        let mut plan =
+            plan::plan_splits(objects, (self.format(options), parts), self.division.combines, options, target)?;
+        let inputs = Vec::from_iter(objects.iter().map(|object| (object.name.as_str(), Some(object.len))));
+        let divided = plan.tasks.iter().map(|task| task.iter().map(|range| Split::from(*range)).collect());
+        let tasks = self.layout.apply(divided.collect(), &inputs, target.max(all / u64::from(MAX_PARTS / 2)));
+        plan.tasks = tasks.into_iter().map(|task| task.into_iter().map(Range::from).collect()).collect();
         // In a shared task, each file's mapper gets the number of its file as its task number. That is right only if no
         // file is cut into several tasks.
         Ok(TaskPlan { shareable: self.may_share_tasks() && plan.tasks.len() == objects.len(), ..plan })
+    }
+
+    fn sharing(&self) -> Option<&dyn Sharing> {
+        self.runner.sharing()
     }
 
     fn lines_per_task(&self) -> Option<u64> {

@@ -66,6 +66,7 @@ impl<'m> Mapped<'m> {
             lock(&self.bad).insert(n.into(), bad);
         }
         code.read.fetch_add(read, Ordering::Relaxed);
+        code.count_tasks([-1, 0]);
         Ok(written)
     }
 
@@ -74,9 +75,8 @@ impl<'m> Mapped<'m> {
         let of = self.split_of(n);
         let code = self.code;
         let mut attempt = code.attempt(Stage::Map, n, Some(of));
-        if code.job.runner.batches().is_some() && self.input.is_parquet(self.input.split(n).input) {
-            attempt.format = BATCHES;
-        }
+        let first = self.input.split(n).input;
+        attempt.format = self.format_of(first);
         // A dataset is in another folder in each run, so only the end of its path names its task.
         let name = of.name.rsplitn(if code.job.reads_records { 3 } else { 1 }, '/').take(2).collect::<Vec<_>>();
         let kept = code.kept_task(&attempt, &format!("{name:?} {start}")).filter(|_| self.input.lasts(n));
@@ -97,18 +97,21 @@ impl<'m> Mapped<'m> {
             at.set((0, 0));
             let to = (code.context, &code.halt, &progress as &dyn Fn(u64));
             let mut work = Work::begin(&*code.job.runner, attempt, to, &code.job.shape)?;
-            let (mut failed, mut base) = (None, ((self.input.split(n).input, start), 0));
-            let (mut bases, mut bad, mut digester) = (Vec::new(), Vec::new(), Digester::default());
+            let (mut failed, mut base) = (None, ((first, start), 0));
+            let (mut bases, mut bad, mut digester) = (Vec::new(), Vec::new(), (Digester::default(), first));
             let read = input(&mut bad, &mut |position, bytes| {
                 if work.has_enough() {
                     return Err(Error::Interrupted);
                 }
                 if kept.is_some() {
-                    digester.update(bytes);
+                    self.digest(&mut digester, position, bytes);
                 }
-                base = (position, work.given());
+                if position.0 != std::mem::replace(&mut base, (position, work.given())).0.0 {
+                    work.next_input(&self.input.names()[position.0 as usize], self.format_of(position.0));
+                    return Ok(());
+                }
                 // Without skipping, only a line can be a bad record, and lines are sent as they are.
-                if bases.is_empty() || attempt.skip_bad_records > 0 {
+                if bases.last().is_none_or(|((input, _), _)| *input != position.0) || attempt.skip_bad_records > 0 {
                     bases.push(base);
                 }
                 at.set((position.1.saturating_sub(start), work.given()));
@@ -120,10 +123,12 @@ impl<'m> Mapped<'m> {
             let done = settled(read, failed).and_then(|read| {
                 let counters = work.finish(&mut |bytes| Ok(written.write(bytes)?), files)?;
                 bad.extend(work.bad_records().into_iter().map(|bad| placed(bad, &bases)));
-                Ok((read, counters, bad, digester.finish()))
+                Ok((read, counters, bad, digester.0.finish()))
             });
             if done.is_err() {
-                let ((input, offset), before) = base;
+                // The code may be some files behind.
+                let own = bases[..bases.partition_point(|(_, before)| *before <= work.read())].last();
+                let ((input, offset), before) = own.filter(|own| own.0.0 != base.0.0).copied().unwrap_or(base);
                 let name = &self.input.names()[input as usize];
                 *place = match attempt.format {
                     // The user does not know the files of a dataset.
@@ -145,7 +150,8 @@ impl<'m> Mapped<'m> {
         let again =
             keep.then_some(|to: &mut dyn Write| input(&mut Vec::new(), &mut |_, bytes| write_to(to, bytes)).map(drop));
         let (read, counters, bad, digest) = until_done(&*code.job.runner, (attempt, most), once, again)?;
-        if let Some(kept) = kept {
+        // A kept bad record does not name its input.
+        if let Some(kept) = kept.filter(|_| bad.iter().all(|(input, _)| *input == first)) {
             let bad = bad.iter().map(|(_, bad)| (bad.at, bad.reason.clone(), bad.record.clone())).collect();
             kept.save(digest, Outcome { counters: counters.clone(), bad, parts: attempt.reduces }, &written)?;
         }
@@ -154,16 +160,34 @@ impl<'m> Mapped<'m> {
         Ok(Mapping { written, bad, read })
     }
 
+    /// The format in which a mapper gets the records of an input.
+    fn format_of(&self, input: InputId) -> Format {
+        if self.code.job.runner.batches().is_some() && self.input.is_parquet(input) {
+            BATCHES
+        } else {
+            self.code.format()
+        }
+    }
+
+    /// Adds a block to a digest, after the name of its input if that is another than the last.
+    fn digest(&self, (digester, last): &mut (Digester, InputId), (input, _): At, bytes: &[u8]) {
+        if std::mem::replace(last, input) != input {
+            digester.update(format!("\0{}\0", self.input.names()[input as usize]).as_bytes());
+        }
+        digester.update(bytes);
+    }
+
     /// The mapping that a checkpoint has kept of `input`, unless it is stale.
     fn reuse(&self, n: u32, kept: &KeptTask<'_>, input: &Give<'_>) -> Result<Option<Mapping>, Error> {
         let code = self.code;
-        let (mut written, mut digester, mut read) = (code.spool(code.share()), Digester::default(), 0);
+        let first = self.input.split(n).input;
+        let (mut written, mut digester, mut read) = (code.spool(code.share()), (Digester::default(), first), 0);
         let outcome = kept.load(&mut written, || {
-            read = input(&mut Vec::new(), &mut |_, bytes| {
-                digester.update(bytes);
+            read = input(&mut Vec::new(), &mut |position, bytes| {
+                self.digest(&mut digester, position, bytes);
                 Ok(())
             })?;
-            Ok(digester.finish())
+            Ok(digester.0.finish())
         })?;
         let Some(Outcome { counters, bad, parts }) = outcome else { return Ok(None) };
         if parts != code.which.reduces {
@@ -172,7 +196,7 @@ impl<'m> Mapped<'m> {
         }
         code.count(counters)?;
         code.context.observer.advance(read);
-        let bad = bad.into_iter().map(|(at, reason, record)| (self.input.split(n).input, Bad { at, reason, record }));
+        let bad = bad.into_iter().map(|(at, reason, record)| (first, Bad { at, reason, record }));
         Ok(Some(Mapping { written, bad: bad.collect(), read }))
     }
 
@@ -185,8 +209,25 @@ impl<'m> Mapped<'m> {
         bad: &mut Vec<(InputId, Bad)>,
         take: &mut TakeAt<'_>,
     ) -> Result<u64, Error> {
+        let mut read = 0;
+        for (number, range) in self.input.ranges(n).enumerate() {
+            if number > 0 {
+                take((range.input, range.start), &[])?;
+            }
+            read += self.lines_of(range, loader, bad, take)?;
+        }
+        Ok(read)
+    }
+
+    fn lines_of(
+        &self,
+        range: Split,
+        loader: &mut Loader,
+        bad: &mut Vec<(InputId, Bad)>,
+        take: &mut TakeAt<'_>,
+    ) -> Result<u64, Error> {
         let (mut made, mut rows) = (Vec::new(), Rows::default());
-        let read = self.input.load(n, loader, self.code.context.stop, &mut |loaded| {
+        let read = self.input.load(range, loader, self.code.context.stop, &mut |loaded| {
             let chunk = &loaded.chunk;
             let at = |offset| (chunk.input(), offset);
             match (loaded.content, self.code.job.runner.batches()) {

@@ -14,13 +14,15 @@
 //!    a folder for each key.
 //!
 //! All steps share `attempt`: retries, counters that are added once per task, and the error that says what failed and
-//! where. `checkpoint` keeps finished tasks for a later run. The [`Runner`] takes care of processes, time limits, sandboxes
-//! and standard error. `normalise_flags` rewrites Hadoop's flags for the command line.
+//! where. [`Sharing`] lets idle threads help with slow attempts, and `checkpoint` keeps finished tasks for a later run. The
+//! [`Runner`] takes care of processes, time limits, sandboxes and standard error. `concat` is a runner that only copies.
+//! `normalise_flags` rewrites Hadoop's flags for the command line.
 
 mod attempt;
 mod by_key;
 mod checkpoint;
 mod code;
+mod concat;
 mod division;
 mod job;
 mod keys;
@@ -41,13 +43,14 @@ pub use attempt::AttemptError;
 #[doc(hidden)]
 pub use attempt::AttemptError as Trouble;
 pub use checkpoint::Checkpoint;
-pub use division::Division;
+pub use division::{Division, Layout};
 pub use job::{Reduces, RunnerJob};
 pub use keys::{Comparator, KeySpec, Partition};
 pub use text::{Between, Fed, Fields, PairFields, Shape, Text, Written};
 
 use crate::app::{Delimiter, Format};
 use crate::error::Error;
+use crate::job::sharing::Sharing;
 use crate::mem::digest::Digest;
 use crate::report::{Context, Observer};
 use crate::row::Batch;
@@ -190,6 +193,11 @@ pub trait Runner: Send + Sync {
         false
     }
 
+    /// How its attempts share slow work, if they do.
+    fn sharing(&self) -> Option<&dyn Sharing> {
+        None
+    }
+
     /// How mappers get the typed rows of Parquet inputs, if they do. Their attempts then have the format [`BATCHES`].
     /// Other mappers get lines.
     fn batches(&self) -> Option<&dyn EncodeBatch> {
@@ -254,6 +262,11 @@ pub trait Session {
     /// # Errors
     /// Returns the failure if the code has failed.
     fn finish(&mut self, out: &mut Vec<u8>) -> Result<Option<Counters>, Failed>;
+
+    /// Tells a mapper that further input comes from another file, with records of this format.
+    fn next_input(&mut self, name: &str, format: Format) {
+        let _ = (name, format);
+    }
 
     /// Whether a mapper needs no more input.
     fn has_enough(&self) -> bool {

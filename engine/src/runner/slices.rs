@@ -58,7 +58,9 @@ pub(super) fn map(
 ) -> Mapped {
     let ((queue, slices), mappers) = (mpsc::channel(), &AtomicUsize::new(0));
     let slices = Mutex::new(slices);
-    std::thread::scope(|scope| {
+    // Its slices count as tasks in place of the file.
+    code.count_tasks([-1, 0]);
+    let mapped = std::thread::scope(|scope| {
         let reader = move || {
             let all = Mapping { written: code.spool(code.share()), bad: Vec::new(), read: 0 };
             let (slice, header, pending) = Default::default();
@@ -69,12 +71,16 @@ pub(super) fn map(
         code.context.exec.run(code.context.exec.threads(), &|_| {
             mappers.fetch_add(1, Ordering::Relaxed);
             for (slice, done) in std::iter::from_fn(|| lock(&slices).recv().ok()) {
+                let mapped = map(&slice);
+                code.count_tasks([-1, 0]);
                 // After an error the reader no longer waits for the result.
-                let _ = done.send(map(&slice));
+                let _ = done.send(mapped);
             }
         });
         reader.join().unwrap_or_else(|panic| std::panic::resume_unwind(panic))
-    })
+    });
+    code.count_tasks([1, 0]);
+    mapped
 }
 
 /// The thread that reads: it queues slices, and collects their results.
@@ -134,6 +140,7 @@ impl Slicer<'_> {
 
     fn send(&mut self) {
         let (done, result) = mpsc::channel();
+        self.code.count_tasks([1, 0]);
         // The queue is open until this thread has ended.
         let _ = self.queue.send((std::mem::take(&mut self.slice), done));
         self.pending.push_back(result);

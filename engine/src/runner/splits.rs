@@ -17,7 +17,7 @@ const BLOCK: usize = 256 << 10;
 /// A position in the input: the number of the input, and an offset in it.
 pub(super) type At = (InputId, u64);
 
-/// Receives lines with the position where they begin.
+/// Receives lines with the position where they begin. Each input of a split but the first begins with an empty block.
 pub(super) type TakeAt<'t> = dyn FnMut(At, &[u8]) -> Result<(), Error> + 't;
 
 /// Passes the input of a mapper on, and adds what is damaged and skipped to the list. Returns the number of bytes read.
@@ -31,14 +31,21 @@ pub(crate) trait Splits: Sync {
     /// Number of splits.
     fn count(&self) -> u32;
 
-    /// The input and the byte range of split `n`. If it has several inputs: the first, extended to the length of all.
-    fn split(&self, n: u32) -> Split;
+    /// The inputs and byte ranges of split `n`.
+    fn ranges(&self, n: u32) -> Box<dyn Iterator<Item = Split> + '_>;
+
+    /// The first of these ranges, extended to the length of all.
+    fn split(&self, n: u32) -> Split {
+        let mut ranges = self.ranges(n);
+        let first = ranges.next().unwrap_or(Split { input: 0, start: 0, end: 0 });
+        Split { end: first.end + ranges.map(|range| range.end - range.start).sum::<u64>(), ..first }
+    }
 
     /// Bytes of input whose size is known before it is read.
     fn known_bytes(&self) -> u64;
 
-    /// Passes the records of split `n` to `visit`, in order. Returns the number of input bytes read.
-    fn load(&self, n: u32, loader: &mut Loader, stop: &AtomicBool, visit: &mut Visit<'_>) -> Result<u64, Error>;
+    /// Passes the records of one of these ranges to `visit`, in order. Returns the number of input bytes read.
+    fn load(&self, range: Split, loader: &mut Loader, stop: &AtomicBool, visit: &mut Visit<'_>) -> Result<u64, Error>;
 
     /// Whether an input is a Parquet file.
     fn is_parquet(&self, input: u32) -> bool;
@@ -63,14 +70,14 @@ impl Splits for Local<'_> {
     fn count(&self) -> u32 {
         self.1.len() as u32
     }
-    fn split(&self, n: u32) -> Split {
-        whole(self.1[n as usize].iter().copied())
+    fn ranges(&self, n: u32) -> Box<dyn Iterator<Item = Split> + '_> {
+        Box::new(self.1[n as usize].iter().copied())
     }
     fn known_bytes(&self) -> u64 {
         self.0.known_bytes()
     }
-    fn load(&self, n: u32, loader: &mut Loader, stop: &AtomicBool, visit: &mut Visit<'_>) -> Result<u64, Error> {
-        self.1[n as usize].iter().map(|split| self.0.load_split(*split, loader, stop, visit)).sum()
+    fn load(&self, range: Split, loader: &mut Loader, stop: &AtomicBool, visit: &mut Visit<'_>) -> Result<u64, Error> {
+        self.0.load_split(range, loader, stop, visit)
     }
     fn is_parquet(&self, input: u32) -> bool {
         self.0.is_parquet(input)
@@ -98,14 +105,14 @@ impl Splits for TaskSplits<'_> {
     fn count(&self) -> u32 {
         self.1.len() as u32
     }
-    fn split(&self, n: u32) -> Split {
-        whole(self.1[n as usize].iter().map(|range| Split { input: range.object, start: range.start, end: range.end }))
+    fn ranges(&self, n: u32) -> Box<dyn Iterator<Item = Split> + '_> {
+        Box::new(self.1[n as usize].iter().map(|range| Split::from(*range)))
     }
     fn known_bytes(&self) -> u64 {
         self.0.known_bytes()
     }
-    fn load(&self, n: u32, loader: &mut Loader, _: &AtomicBool, visit: &mut Visit<'_>) -> Result<u64, Error> {
-        self.1[n as usize].iter().map(|range| self.0.load_range(*range, loader, visit)).sum()
+    fn load(&self, range: Split, loader: &mut Loader, _: &AtomicBool, visit: &mut Visit<'_>) -> Result<u64, Error> {
+        self.0.load_range(range.into(), loader, visit)
     }
     fn is_parquet(&self, input: u32) -> bool {
         (input as usize) < self.0.names().len() && self.0.is_parquet(input)
@@ -120,12 +127,6 @@ impl Splits for TaskSplits<'_> {
     fn notes(&self) -> Vec<String> {
         self.0.notes()
     }
-}
-
-/// The first of these ranges, extended to the length of all.
-fn whole(mut ranges: impl Iterator<Item = Split>) -> Split {
-    let first = ranges.next().unwrap_or(Split { input: 0, start: 0, end: 0 });
-    Split { end: first.end + ranges.map(|range| range.end - range.start).sum::<u64>(), ..first }
 }
 
 /// Passes the rows of a CSV input to mappers that parse them. Each record that they read is a block of whole rows,

@@ -10,6 +10,7 @@ use crate::error::Error;
 use crate::exec::Exec;
 use crate::format::records::DAMAGED;
 use crate::input::Input;
+use crate::job::sharing::Sharing;
 use crate::job::tasks::Tasks;
 use crate::job::{Context, Job, Mistake, Options, Plan, Report, Target};
 use crate::scratch::{Mapping, Scratch};
@@ -139,6 +140,10 @@ impl Tasks for LookupJob {
             ranges.extend(looked_up.iter().map(|(object, _)| Range { object: *object, start: 0, end: 0 }));
         }
         Ok(plan)
+    }
+
+    fn sharing(&self) -> Option<&dyn Sharing> {
+        self.unloaded.tasks()?.sharing()
     }
 
     fn map_task(

@@ -75,6 +75,18 @@ pub struct Range {
     pub end: u64,
 }
 
+impl From<Range> for Split {
+    fn from(Range { object, start, end }: Range) -> Self {
+        Self { input: object, start, end }
+    }
+}
+
+impl From<Split> for Range {
+    fn from(Split { input, start, end }: Split) -> Self {
+        Self { object: input, start, end }
+    }
+}
+
 /// The map tasks and the number of parts of a job.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct TaskPlan {
@@ -127,8 +139,7 @@ impl TaskPlan {
             check_parts_of_maps(splits.len())?;
         }
         if !splits.is_empty() {
-            let task = |Split { input, start, end }| vec![Range { object: input, start, end }];
-            self.tasks = splits.into_iter().map(task).collect();
+            self.tasks = splits.into_iter().map(|split| vec![split.into()]).collect();
         }
         Ok(())
     }

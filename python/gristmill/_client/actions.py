@@ -31,6 +31,8 @@ class Action:
     # Whether a flow that several others read is stored, and whether one was.
     shares: bool = True
     has_shared: bool = False
+    # Whether small files share tasks.
+    joins_files: bool = True
 
     def counters(self) -> dict[str, int]:
         sums: Counter[str] = Counter()
@@ -45,13 +47,16 @@ class Action:
         """Passes the records of a flow through `sink`: to the flags of an `output`, or else into the result."""
         refuse_nesting()
         with LOCK:
-            try:
-                return self.run_all(last, sink, output, take)
-            except JobError as error:
-                if not (error._is_unstorable and self.has_shared):
-                    raise
-            self.shares = False
-            return self.run_all(last, sink, output, take)
+            while True:
+                try:
+                    return self.run_all(last, sink, output, take)
+                except JobError as error:
+                    if error._caused_by == "shares" and self.shares and self.has_shared:
+                        self.shares = False
+                    elif error._caused_by == "joins_files" and self.joins_files:
+                        self.joins_files = False
+                    else:
+                        raise
 
     def run_all(self, last: Flow, sink: tuple[Operator, ...], output: list[str] | None, take: int | None) -> Stored:
         # The flows that are stored only for this action, each with what it was before.
@@ -61,9 +66,9 @@ class Action:
             while waiting:
                 flow = waiting.pop()
                 if not flow.is_cached:
-                    self.has_shared = True
+                    self.has_shared |= flow.take is None
                     borrowed.append((flow, dict(vars(flow))))
-                flow.replace_by(self.run_job(flow, (), None, None))
+                flow.replace_by(self.run_job(flow, (), None, flow.take))
             return self.run_job(last, sink, output, take)
         finally:
             for flow, before in borrowed:
@@ -113,7 +118,7 @@ class Action:
             main = fingerprints.Main(script.get("__file__"), script if place._is_attached else None, pickled=shipping.pickled)
             common = {"the release": plan.VERSION, **{f"the seed of {name}": seed for name, seed in own.seeds.items()}}
             kept = fingerprints.of_functions(dict(planner.tasks()), common, main)
-        arguments = [planner.flag(take, bool(own.seeds), kept), *arguments, path]
+        arguments = [planner.flag(take, self.joins_files, bool(own.seeds), kept), *arguments, path]
         try:
             if place._is_attached:
                 open(path, "wb").close()

@@ -15,7 +15,7 @@ from gristmill._worker.frames import Closed, Streams, as_json
 from gristmill._worker.job import Job
 from gristmill._worker.plan import Plan
 from gristmill._worker.serve import serve
-from gristmill._worker.values import Unstorable, Wrong, state
+from gristmill._worker.values import Wrong, state
 
 Serve = Callable[[socket.socket], None]
 NUMBERS = itertools.count(1)
@@ -37,7 +37,7 @@ def attached(connection: socket.socket) -> Iterator[tuple[Streams, str]]:
             raise
     except Wrong as error:
         failed = TaskError(str(error), 3)
-        failed._is_unstorable = isinstance(error, Unstorable)
+        failed._caused_by = error.caused_by
         raise failed from error.__cause__
     finally:
         state.task = state.at = state.left = None

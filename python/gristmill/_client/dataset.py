@@ -9,9 +9,9 @@ import random
 from dataclasses import dataclass
 from functools import partial
 from itertools import islice
-from typing import Any, Callable, Generic, Iterable, Iterator, Literal, Mapping, Sequence, TypeVar, overload
+from typing import Any, Callable, Generic, Iterable, Iterator, Literal, Mapping, Sequence, TypeVar, Union, overload
 
-from gristmill._client import places
+from gristmill._client import display, places
 from gristmill._client.actions import Action
 from gristmill._client.captures import Given
 from gristmill._client.errors import Calling
@@ -25,6 +25,7 @@ K = TypeVar("K")
 U = TypeVar("U")
 V = TypeVar("V")
 W = TypeVar("W")
+Names = Union[str, Sequence[str], None]
 Codec = Literal["gzip", "zstd", "bzip2", "deflate"]
 
 
@@ -92,13 +93,27 @@ class Dataset(Generic[T]):
         """The records that `f` returns for batches of up to `size` records. It may return a table, such as one of pyarrow or pandas."""
         if format not in ("list", "pyarrow"):
             raise ValueError(f"format must be 'list' or 'pyarrow', not {format!r}")
-        return self._then(partial(operators.Batches, f, at_least(1, size, "size"), format == "pyarrow"), Given(f, "map_batches"))
+        batches = partial(operators.Batches, at_least(1, size, "size"), format == "pyarrow")
+        return Dataset(Flow(self._flow, (batches, each(operators.of_batches, f)), Given(f, "map_batches")))
 
     def sample(self, fraction: float, seed: int | None = None) -> Dataset[T]:
         """Each record with this probability. The same seed and input give the same records."""
         if not 0 <= fraction <= 1:
             raise ValueError(f"fraction must be from 0 to 1, not {fraction}")
-        return self._then(partial(operators.sampled, fraction, random.SystemRandom().getrandbits(64) if seed is None else seed))
+        return self._then(partial(operators.sampled, fraction, chosen(seed)))
+
+    def keys(self: Dataset[tuple[K, Any]]) -> Dataset[K]:
+        """The key of each pair."""
+        return self._then(each(operators.item_of, 0))
+
+    def values(self: Dataset[tuple[Any, V]]) -> Dataset[V]:
+        """The value of each pair."""
+        return self._then(each(operators.item_of, 1))
+
+    def limit(self, n: int) -> Dataset[T]:
+        """The first n records. Input beyond them is not read, unless it is shuffled."""
+        enough = Flow(self._flow, (partial(operators.Head, at_least(0, n, "n")),), take=n)
+        return Dataset(enough).repartition(1)._then(partial(operators.Limit, n))
 
     def _by_key(self, name: str, before: Operator, reduce: Callable[..., Any], given: Given | None = None) -> Dataset[Any]:
         return Dataset(Flow(Step(name, (Flow(self._flow, (before,), given),), reduce)))
@@ -110,6 +125,21 @@ class Dataset(Generic[T]):
     def reduce_by_key(self: Dataset[tuple[K, V]], f: Callable[[V, V], V]) -> Dataset[tuple[K, V]]:
         """Each key with its values reduced by `f`, which must be associative."""
         return self._by_key("reduce_by_key", partial(operators.Combine, f), partial(operators.reduce_group, f), Given(f, "reduce_by_key"))
+
+    def aggregate_by_key(self: Dataset[tuple[K, V]], zero: U, add: Callable[[U, V], U], merge: Callable[[U, U], U]) -> Dataset[tuple[K, U]]:
+        """Each key with its values added to copies of `zero`, and these merged. Both functions may change their first argument."""
+        added = Flow(self._flow, (partial(operators.Aggregate, zero, add),), Given(add, "aggregate_by_key"))
+        return Dataset(
+            Flow(Step("aggregate_by_key", (added,), partial(operators.reduce_group, merge)), (), Given(merge, "aggregate_by_key"))
+        )
+
+    def top_by_key(self: Dataset[tuple[K, V]], n: int, key: Callable[[V], Any] | None = None) -> Dataset[tuple[K, list[V]]]:
+        """Each key with the list that `top` gives for its values."""
+        add = partial(operators.Aggregate, [], partial(operators.with_value, at_least(0, n, "n"), key))
+        best = self._by_key(
+            "top_by_key", add, partial(operators.reduce_group, partial(operators.with_best, n)), optional(key, "top_by_key")
+        )
+        return best._then(each(operators.mapped_values, partial(operators.best_values, n)))
 
     def sum_by_key(self: Dataset[tuple[K, V]]) -> Dataset[tuple[K, V]]:
         """Each key with the sum of its values. A sum of floats is rounded only once, as by `math.fsum`."""
@@ -139,12 +169,20 @@ class Dataset(Generic[T]):
     def sort_by(self, key: Callable[[T], Any] | None = None, *, reverse: bool = False) -> Dataset[T]:
         """The records in the order of their keys. Those with equal keys keep their order."""
         keyed = Flow(self._flow, (each(operators.sort_keyed, key or operators.same),), optional(key, "sort_by"))
-        return Dataset(Flow(Step("sort_by", (keyed,), operators.ungroup, descends=bool(reverse)), (VALUES,)))
+        return Dataset(Flow(Step("sort_by", (keyed,), descends=bool(reverse)), (partial(operators.Sorted, bool(reverse)),)))
+
+    def shuffle(self, seed: int | None = None) -> Dataset[T]:
+        """All records in a random order. The same seed and input give the same order."""
+        keyed = Flow(self._flow, (partial(operators.shuffled, chosen(seed)),))
+        return Dataset(Flow(Step("shuffle", (keyed,), descends=False), (VALUES,)))
+
+    def repartition(self, n: int) -> Dataset[T]:
+        """The same records in n parts of even size. Each is a task for the next functions, and a file if they are written."""
+        return Dataset(Flow(Step("repartition", (Flow(self._flow, (UNKEYED,)),), parts=at_least(1, n, "the number of parts")), (VALUES,)))
 
     def union(self, other: Dataset[U]) -> Dataset[T | U]:
         """The records of this Dataset, and then those of the other."""
-        parents = (Flow(self._flow, (UNKEYED,)), Flow(dataset(other)._flow, (UNKEYED,)))
-        return Dataset(Flow(Step("union", parents, operators.concatenate, descends=False), (VALUES,)))
+        return Dataset(Flow(Step("union", (self._flow, dataset(other)._flow))))
 
     @functools.cached_property
     def _pairs(self) -> Flow:
@@ -197,18 +235,58 @@ class Dataset(Generic[T]):
         """The first n records. Input beyond them is not read, unless it is shuffled."""
         return list(islice(self._results(partial(operators.Head, at_least(0, n, "n")), take=n), n))
 
+    def first(self) -> T:
+        """The first record. Raises ValueError if there is none."""
+        return not_empty(self.take(1), "first")[0]
+
+    def show(self, n: int = 20) -> None:
+        """Prints the first n records as a table, which Jupyter draws as HTML."""
+        display.show(self.take(at_least(0, n, "n") + 1), n)
+
     def count(self) -> int:
         """The number of records."""
         return sum(self._results(partial(operators.Summary, operators.counted)))
 
     def reduce(self: Dataset[U], f: Callable[[U, U], U]) -> U:
         """The records reduced by `f`, which must be associative. Raises ValueError if there are none."""
-        results = list(self._results(partial(operators.Summary, partial(operators.reduced, f)), given=Given(f, "reduce")))
-        if not results:
-            raise ValueError("reduce of an empty Dataset")
-        with Calling():
-            result: U = functools.reduce(f, results)
+        result: U = self._reduce("reduce", f, Given(f, "reduce"))
         return result
+
+    def _reduce(self, name: str, f: Callable[[Any, Any], Any], given: Given | None, *before: Operator) -> Any:
+        results = not_empty(list(self._results(*before, partial(operators.Summary, partial(operators.reduced, f)), given=given)), name)
+        with Calling():
+            return functools.reduce(f, results)
+
+    def _extreme(self, name: str, choose: Callable[[Any, Any], Any], key: Callable[[Any], Any] | None) -> Any:
+        if key is None:
+            return self._reduce(name, choose, None)
+        return self._reduce(name, partial(operators.by_first, choose), Given(key, name), each(operators.keyed, key))[1]
+
+    def min(self, key: Callable[[T], Any] | None = None) -> T:
+        """The first of the least records, or of those with the least keys. A NaN wins. Raises ValueError if there are none."""
+        least: T = self._extreme("min", ordering.least, key)
+        return least
+
+    def max(self, key: Callable[[T], Any] | None = None) -> T:
+        """Like `min`, for the greatest."""
+        greatest: T = self._extreme("max", ordering.greatest, key)
+        return greatest
+
+    def _sums(self, keyed: Operator) -> dict[Any, Any]:
+        sums = self._then(keyed).sum_by_key()
+        found = dict(sums.collect())
+        self.counters, self.bad_records = sums.counters, sums.bad_records
+        return found
+
+    def sum(self) -> T:
+        """The sum of the records, as `sum_by_key` adds them. It is 0 if there are none."""
+        total: T = self._sums(UNKEYED).get(None, 0)
+        return total
+
+    def mean(self) -> Any:
+        """The sum of the records, divided by their number. Raises ValueError if there are none."""
+        sums = not_empty(self._sums(each(operators.with_count)), "mean")
+        return sums["sum"] / sums["count"]
 
     def top(self, n: int, key: Callable[[T], Any] | None = None) -> list[T]:
         """The n greatest records, or those with the greatest keys, in descending order. NaN is the greatest number."""
@@ -233,38 +311,93 @@ class Dataset(Generic[T]):
         """All records as a data frame of pandas, with the columns of `write_parquet`. Integers beside None stay integers."""
         return tables.as_frame(self._rows(names := column_names(columns)), names or None)
 
-    def _write(self, path: Path, format_: str | None, columns: Sequence[str] | None, **flags: object) -> Result:
+    def _write(
+        self, path: Path, format_: str | None, columns: Sequence[str] | None, parts: int | None, partition_by: Names, **flags: object
+    ) -> Result:
         names, action, folder = column_names(columns), Action(), listed(path)[0]
+        by, data = column_names([partition_by] if isinstance(partition_by, str) else partition_by), self
+        # With the records of a folder together, each folder gets few files.
+        if by and format_:
+            data, flags["partition_by"] = data.sort_by(partial(operators.partition_of, names, by)), by
+        elif by:
+            data, flags["split_by_key"] = data._then(each(operators.as_folders, *by)).sort_by(operator.itemgetter(0)), True
+        data = data if parts is None else data.repartition(parts)
         sink = each(operators.as_rows, names) if format_ else each(operators.as_lines)
         own = folder if action.place._cluster else located(folder)
-        self._run(action, sink, output=places.flags(output=own, output_format=format_, empty_column=names, **flags))
-        return Result(written(folder, format_), self.counters, self.bad_records)
+        data._run(action, sink, output=places.flags(output=own, output_format=format_, empty_column=names, **flags))
+        self.counters, self.bad_records = data.counters, data.bad_records
+        return Result(written(folder, format_, bool(by)), self.counters, self.bad_records)
 
-    def write_text(self, path: Path, *, overwrite: bool = False, compress: Codec | None = None) -> Result:
-        """Writes a line for each record to a new folder: for a pair its key, a tab and its value."""
-        return self._write(path, None, None, overwrite=overwrite, compress=compress)
+    def write_text(
+        self,
+        path: Path,
+        *,
+        parts: int | None = None,
+        partition_by: str | None = None,
+        overwrite: bool = False,
+        compress: Codec | None = None,
+    ) -> Result:
+        """Writes a line for each record to a new folder: for a pair its key, a tab and its value.
+
+        With `partition_by="NAME"`, the records must be pairs, and the values of each key go to a folder `NAME=key`.
+        """
+        if not isinstance(partition_by, (str, type(None))):
+            raise TypeError(f"partition_by of write_text must be one name for the keys of pairs, not {partition_by!r}")
+        return self._write(path, None, None, parts, partition_by, overwrite=overwrite, compress=compress)
 
     def write_json(
-        self, path: Path, columns: Sequence[str] | None = None, *, overwrite: bool = False, compress: Codec | None = None
+        self,
+        path: Path,
+        columns: Sequence[str] | None = None,
+        *,
+        parts: int | None = None,
+        partition_by: Names = None,
+        overwrite: bool = False,
+        compress: Codec | None = None,
     ) -> Result:
         """Like `write_parquet`, as JSON Lines."""
-        return self._write(path, "jsonl", columns, overwrite=overwrite, compress=compress)
+        return self._write(path, "jsonl", columns, parts, partition_by, overwrite=overwrite, compress=compress)
 
     def write_csv(
-        self, path: Path, columns: Sequence[str] | None = None, *, overwrite: bool = False, compress: Codec | None = None
+        self,
+        path: Path,
+        columns: Sequence[str] | None = None,
+        *,
+        parts: int | None = None,
+        partition_by: Names = None,
+        overwrite: bool = False,
+        compress: Codec | None = None,
     ) -> Result:
         """Like `write_parquet`, as CSV."""
-        return self._write(path, "csv", columns, overwrite=overwrite, compress=compress)
+        return self._write(path, "csv", columns, parts, partition_by, overwrite=overwrite, compress=compress)
 
     def write_parquet(
-        self, path: Path, columns: Sequence[str] | None = None, *, overwrite: bool = False, compress: Codec | None = None
+        self,
+        path: Path,
+        columns: Sequence[str] | None = None,
+        *,
+        parts: int | None = None,
+        partition_by: Names = None,
+        overwrite: bool = False,
+        compress: Codec | None = None,
     ) -> Result:
         """Writes a row for each record to a new folder.
 
         `columns` names the items of tuples, or chooses among the fields of dictionaries, dataclasses and named tuples.
-        Without it, a pair has the columns `key` and `value`, and a single value the latter.
+        Without it, a pair has the columns `key` and `value`, and a single value the latter. `parts` is the number of files.
+        `partition_by` names columns whose values become folders, as in `year=2026`; each has at most `parts` files.
         """
-        return self._write(path, "parquet", columns, overwrite=overwrite, compress=compress)
+        return self._write(path, "parquet", columns, parts, partition_by, overwrite=overwrite, compress=compress)
+
+
+def chosen(seed: int | None) -> int:
+    return random.SystemRandom().getrandbits(64) if seed is None else seed
+
+
+def not_empty(results: U, action: str) -> U:
+    if not results:
+        raise ValueError(f"{action} of an empty Dataset")
+    return results
 
 
 def optional(function: Any, method: str) -> Given | None:
@@ -277,12 +410,12 @@ def files(kind: str, paths: Paths, format_: str | None, **settings: Any) -> Data
     )
 
 
-def written(folder: Path, output_format: object) -> Dataset[Any]:
+def written(folder: Path, output_format: object, is_partitioned: bool = False) -> Dataset[Any]:
     """The Dataset that reads an output."""
     kind, format_ = {"jsonl": ("json", "json"), "csv": ("csv", "csv:,"), "parquet": ("parquet", None)}.get(
         str(output_format), ("text", "lines")
     )
-    return files(kind, os.path.join(os.fsdecode(folder), ""), format_, is_output=True)
+    return files(kind, os.path.join(os.fsdecode(folder), ""), format_, is_output=not is_partitioned)
 
 
 def dataset(given: Any) -> Dataset[Any]:

@@ -25,7 +25,7 @@ class JobError(Exception):
         self.code = code
         """The exit code that the command line has for this failure."""
         # Whether it has failed because its records were stored between two functions.
-        self._is_unstorable = False
+        self._caused_by = ""
 
 
 class UsageError(JobError):
@@ -86,7 +86,7 @@ def failure(told: Mapping[str, Any]) -> BaseException:
     """The exception for a failure that the program has reported: its message, code and kind, and the exception of a function."""
     message, exception = told["error"], json.loads(told.get("exception") or "{}")
     own = KINDS.get(told["kind"], JobError)(FLAGS.sub(as_argument, message), told["code"])
-    own._is_unstorable = exception.get("is_unstorable", False)
+    own._caused_by = exception.get("caused_by", "")
     if "traceback" not in exception:
         return own
     error = raised.unpacked(exception["error"])

@@ -28,13 +28,13 @@ class Files:
     # The current folder at the time when the paths were given.
     folder: str
     format: str | None
-    # As `Read` in code/src/python/plan.rs has them.
+    # As `Read` in code/src/python/plan/mod.rs has them.
     settings: dict[str, Any] = field(default_factory=dict)
 
 
 @dataclass(eq=False)
 class Step:
-    """Shuffles the pairs of its parents."""
+    """Shuffles the pairs of its parents. Without a function, a join or an order, it concatenates them."""
 
     name: str
     parents: tuple[Flow, ...]
@@ -43,6 +43,11 @@ class Step:
     how: str | None = None
     # For a sort, whether it is in reverse.
     descends: bool | None = None
+    # For a concatenation, the number of its parts, if that is chosen.
+    parts: int | None = None
+
+    def reduces(self) -> bool:
+        return bool(self.reduce or self.how) or self.descends is not None
 
 
 @dataclass(eq=False, repr=False)
@@ -55,13 +60,15 @@ class Flow:
     given: Given | None = None
     # Whether the next action that needs the records stores them.
     is_cached: bool = False
+    # If set, it is a job of its own that may stop after this many records.
+    take: int | None = None
 
     def parents(self) -> tuple[Flow, ...]:
         return (self.source,) if isinstance(self.source, Flow) else getattr(self.source, "parents", ())
 
     def replace_by(self, stored: Stored) -> None:
         """Its parents are freed with their files, unless the user still has them."""
-        self.source, self.operators, self.given, self.is_cached = stored, (VALUES,), None, False
+        self.source, self.operators, self.given, self.is_cached, self.take = stored, (VALUES,), None, False, None
 
 
 def flows_of(last: Flow) -> Iterator[Flow]:
@@ -81,6 +88,11 @@ def uses(chain: tuple[Operator, ...], function: Any) -> bool:
     return any(getattr(operator, "func", None) is function for operator in chain)
 
 
+def draws(chain: tuple[Operator, ...]) -> bool:
+    """Whether the operators draw random numbers that are seeded with the number of their task."""
+    return uses(chain, operators.sampled) or uses(chain, operators.shuffled)
+
+
 def sampled_from(flows: list[Flow]) -> set[Flow]:
     """The flows that a sample reads without a shuffle between. Storing one would change the sample, which goes by tasks."""
     found: set[Flow] = set()
@@ -98,7 +110,7 @@ def jobs_before(last: Flow, shares: bool) -> list[Flow]:
     for flow in reversed(flows):
         own = readers.pop(flow)
         is_computed = flow.given or isinstance(flow.source, Step)
-        if flow.is_cached or (shares and len(own) > 1 and is_computed and flow not in sampled):
+        if flow.is_cached or flow.take is not None or (shares and len(own) > 1 and is_computed and flow not in sampled):
             jobs.append(flow)
             own = {flow}
         for parent in flow.parents():

@@ -1,7 +1,8 @@
 """Turns the graph of a Dataset into the steps of a job, with neighbouring functions fused.
 
 Operators after a shuffle run in its reducers, unless several flows begin there. A flow that several others read is
-computed once, and stored between steps.
+computed once, and stored between steps. Operators after a union run in each of its branches, so its records are stored
+only if something needs them together.
 """
 
 from __future__ import annotations
@@ -12,13 +13,13 @@ from typing import Any, Iterator, Mapping, NamedTuple
 
 from gristmill._client.captures import Given
 from gristmill._client.errors import UsageError
-from gristmill._client.graph import PAIRED, UNKEYED, VALUES, Files, Flow, Operator, Step, flows_of, sampled_from, uses
+from gristmill._client.graph import PAIRED, UNKEYED, VALUES, Files, Flow, Operator, Step, draws, flows_of, sampled_from, uses
 from gristmill._client.stored import Stored
 from gristmill._worker import operators, plan
 from gristmill._worker.fingerprints import Function
 
 # As in engine/src/graph/mod.rs.
-MAX_STEPS = 256
+MAX_STEPS, MAX_SOURCES = 256, 16
 # Maximum number of operators in a row. Each takes two frames of Python's stack.
 MAX_OPERATORS = 100
 
@@ -33,6 +34,10 @@ class Source(NamedTuple):
     given: Given | None = None
     # Whether the origin is a shuffle that nothing else reads.
     is_alone: bool = False
+
+
+def followed(sources: list[Source], chain: tuple[Operator, ...]) -> list[Source]:
+    return [source._replace(chain=(*source.chain, *chain)) for source in sources]
 
 
 class Planner:
@@ -53,40 +58,66 @@ class Planner:
         self.steps: list[plan.Step] = []
         self.described: list[dict[str, Any]] = []
         self.numbers: dict[str, int] = {}
-        self.sources: dict[Flow, Source] = {}
+        # The steps that the program runs without an interpreter: whether a sort descends, and the parts of a concatenation.
+        self.sorts: dict[int, bool] = {}
+        self.parts: dict[int, int] = {}
+        # The branches of each flow. Only a union has several.
+        self.sources: dict[Flow, list[Source]] = {}
         for flow in flows:
-            source = self.source_of(flow)
-            self.sources[flow] = self.shared(source, shares and flow not in sampled) if readers[flow] > 1 else source
-        name, chain = self.read(self.sources[last])
-        if chain:
-            self.add_step("map", [(name, (*chain, *sink))])
+            sources = self.sources_of(flow)
+            self.sources[flow] = self.shared(sources, shares and flow not in sampled) if readers[flow] > 1 else sources
+        if len(self.sources[last]) > 1 and sink[-1] is UNKEYED:
+            self.concatenated(followed(self.sources[last], sink))
         else:
-            self.fuse(name, sink)
+            name, chain = self.read(self.single(self.sources[last]))
+            if chain:
+                self.add_step("map", [(name, (*chain, *sink))])
+            else:
+                self.fuse(name, sink)
         if len(self.steps) > MAX_STEPS:
             raise UsageError(f"a job may have {MAX_STEPS} steps, not {len(self.steps)}; divide it, as in data = data.cache()", 2)
 
-    def source_of(self, flow: Flow) -> Source:
-        if isinstance(flow.source, Flow):
-            source = self.sources[flow.source]
+    def sources_of(self, flow: Flow) -> list[Source]:
+        step = flow.source
+        if isinstance(step, Flow):
+            sources = self.sources[step]
+        elif not isinstance(step, Step):
+            sources = [Source(step)]
+        elif step.reduces() or step.parts:
+            sources = [Source(self.add_shuffle(step), is_alone=bool(step.reduce or step.how))]
         else:
-            source = Source(self.add_shuffle(flow.source), is_alone=True) if isinstance(flow.source, Step) else Source(flow.source)
-        if len(source.chain) >= MAX_OPERATORS:
-            source = self.stored(source)
-        return source._replace(chain=(*source.chain, *flow.operators), given=flow.given or source.given)
+            left, right = (self.sources[parent] for parent in step.parents)
+            sources = left + right if len(left + right) <= MAX_SOURCES else [self.single(left), self.single(right)]
+        if draws(flow.operators):
+            # Each branch numbers its tasks from 0.
+            sources = [self.single(sources)]
+        sources = [self.stored(source) if len(source.chain) >= MAX_OPERATORS else source for source in sources]
+        return [source._replace(given=flow.given or source.given) for source in followed(sources, flow.operators)]
 
-    def shared(self, source: Source, may_store: bool) -> Source:
+    def shared(self, sources: list[Source], may_store: bool) -> list[Source]:
         """The same records, for several readers."""
-        if source.chain[-1:] == (PAIRED,):
+        if sources[0].chain[-1:] == (PAIRED,):
             # Only joins read them, and these take the pairs of a step as they are.
-            return Source(self.written(source))
-        if source.given and may_store:
+            return [Source(self.written(self.of_pairs(sources)))]
+        givens = [source.given for source in sources if source.given]
+        if givens and may_store:
             self.has_shared = True
-            return self.stored(source)
-        self.repeated += [source.given] if source.given else []
-        return source._replace(is_alone=False)
+            return [self.stored(source) if source.given else source._replace(is_alone=False) for source in sources]
+        self.repeated += givens
+        return [source._replace(is_alone=False) for source in sources]
 
     def stored(self, source: Source) -> Source:
-        return Source(self.written(source._replace(chain=(*source.chain, UNKEYED))), (VALUES,))
+        return Source(self.written(*followed([source], (UNKEYED,))), (VALUES,))
+
+    def single(self, sources: list[Source]) -> Source:
+        return sources[0] if len(sources) == 1 else Source(self.concatenated(followed(sources, (UNKEYED,))), (VALUES,))
+
+    def of_pairs(self, sources: list[Source]) -> Source:
+        """Like `single`, for branches whose records are pairs."""
+        return sources[0] if len(sources) == 1 else Source(self.concatenated(sources))
+
+    def concatenated(self, sources: list[Source]) -> str:
+        return self.add_step("union", self.distinct(sources), Step("union", ()))
 
     def written(self, source: Source) -> str:
         """The name of a step whose result has these pairs."""
@@ -98,10 +129,8 @@ class Planner:
         origin, chain = source.origin, source.chain
         if not isinstance(origin, str):
             return self.add_input(origin, chain), chain or (PAIRED,)
-        # A sort has one reducer, which would run the functions after it on one core.
-        is_serial = self.steps[self.numbers[origin]].descends is not None and len(chain) > 1
         # A sample must see the same tasks, whatever else reads the step.
-        if not source.is_alone or is_serial or uses(chain, operators.sampled):
+        if not source.is_alone or draws(chain):
             return origin, chain
         self.fuse(origin, chain)
         return origin, ()
@@ -118,24 +147,34 @@ class Planner:
         else:
             # The first operator checks the format.
             batches: Any = chain[1] if uses(chain[1:2], operators.Batches) else None
-            self.reads.append({**origin.settings, "arrow": bool(batches and batches.args[2])})
+            self.reads.append({**origin.settings, "arrow": bool(batches and batches.args[1])})
         return name
 
-    def add_shuffle(self, step: Step) -> str:
-        sources = [self.read(self.sources[parent]) for parent in step.parents]
-        if len(sources) == 2 and sources[0][0] == sources[1][0]:
-            # A step cannot read a source twice.
-            sources[1] = self.add_step("map", [(sources[1][0], sources[1][1] or (PAIRED,))]), ()
-        return self.add_step(step.name, sources, step)
+    def distinct(self, sources: list[Source]) -> list[tuple[str, tuple[Operator, ...]]]:
+        """What a step reads. It cannot read a source twice."""
+        found: dict[str, tuple[Operator, ...]] = {}
+        for name, chain in map(self.read, sources):
+            found.update({self.add_step("map", [(name, chain or (PAIRED,))]): ()} if name in found else {name: chain})
+        return list(found.items())
 
-    def add_step(self, kind: str, sources: list[tuple[str, tuple[Operator, ...]]], shuffle: Step | None = None) -> str:
-        """Without a `shuffle`, the step only maps."""
-        name, (_, _, reduce, how, descends) = f"{len(self.steps) + 1}-{kind}", vars(shuffle or Step(kind, ())).values()
-        self.numbers[name] = len(self.steps)
-        self.steps.append(plan.Step([chain for _, chain in sources], reduce, how, (), descends))
+    def add_shuffle(self, step: Step) -> str:
+        sources = [self.sources[parent] for parent in step.parents]
+        own = sources[0] if step.parts else [self.of_pairs(branches) for branches in sources]
+        # The program sorts or divides the result of a step.
+        is_native = step.descends is not None or (step.parts and len(own) == 1)
+        return self.add_step(step.name, [(self.written(own[0]), ())] if is_native else self.distinct(own), step)
+
+    def add_step(self, kind: str, sources: list[tuple[str, tuple[Operator, ...]]], step: Step | None = None) -> str:
+        """Without a `step`, it only maps."""
+        step, number = step or Step(kind, ()), len(self.steps)
+        name = f"{number + 1}-{kind}"
+        self.numbers[name] = number
+        self.steps.append(plan.Step([chain for _, chain in sources], step.reduce, step.how, ()))
+        self.sorts.update({} if step.descends is None else {number: step.descends})
+        self.parts.update({number: step.parts} if step.parts else {})
         described = [{"name": source, "maps": bool(chain)} for source, chain in sources]
-        join = None if how == "full" else how
-        self.described.append({"name": name, "sources": described, "reduces": bool(shuffle), "repeat": None, "join": join})
+        join = None if step.how == "full" else step.how
+        self.described.append({"name": name, "sources": described, "reduces": step.reduces(), "repeat": None, "join": join})
         return name
 
     def tasks(self) -> Iterator[tuple[str, Function]]:
@@ -149,16 +188,18 @@ class Planner:
                 yield key, Function(name, (chain, classes), earlier, isinstance(input_, Stored) and not input_.is_plain)
             yield f"{n}/reduce", Function(f"the functions of step {described['name']}", tuple(step[1:]), maps)
 
-    def flag(self, take: int | None, is_seeded: bool, fingerprints: Mapping[str, Any]) -> str:
+    def flag(self, take: int | None, joins_files: bool, is_seeded: bool, fingerprints: Mapping[str, Any]) -> str:
         """The flag that describes the plan."""
         inputs = [{"name": name, "format": getattr(source, "format", None)} for name, source in self.inputs.items()]
         chains = (tuple(chain) for step in self.steps for chain in (*step.maps, step.then))
         whole = {
             "graph": {"inputs": inputs, "steps": self.described},
             "reads": self.reads,
-            "sorts": {n: step.descends for n, step in enumerate(self.steps) if step.descends is not None},
+            "sorts": self.sorts,
+            "parts": self.parts,
+            "joins_files": joins_files,
             "take": take,
-            "samples": is_seeded or any(uses(chain, operators.sampled) for chain in chains),
+            "samples": is_seeded or any(map(draws, chains)),
             "fingerprints": {},
             "dependencies": {},
             **fingerprints,

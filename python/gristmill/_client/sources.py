@@ -6,12 +6,15 @@ from typing import Any, Iterable, Mapping, Sequence, TypeVar
 
 from gristmill._client import attached, places, stored
 from gristmill._client.dataset import Dataset, Result, at_least, column_names, files, written
-from gristmill._client.graph import VALUES, Flow
+from gristmill._client.graph import VALUES, Flow, each
 from gristmill._client.paths import Path, Paths, listed, located
 from gristmill._client.session import LOCK, shared
+from gristmill._worker import operators
 from gristmill._worker.tables import records_of
 
 T = TypeVar("T")
+# Most numbers of a range for each task, unless that would give more than this many tasks.
+RANGE, MAX_RANGES = 1 << 20, 256
 
 
 def read_text(paths: Paths, *, format: str | None = None, encoding: str | None = None) -> Dataset[str]:
@@ -46,9 +49,16 @@ def read_parquet(paths: Paths, columns: Sequence[str] | None = None) -> Dataset[
 def from_list(records: Iterable[T], *, parts: int = 8) -> Dataset[T]:
     """These records as they are now, or the rows of a table. At least `parts` tasks share them."""
     places.refuse_nesting()
-    values = list(records_of(records))
+    parts, chain = at_least(1, parts, "parts"), [VALUES]
+    if isinstance(records, range):
+        n = len(records)
+        parts = max(1, min(max(parts, min(n // RANGE, MAX_RANGES)), n))
+        values: list[Any] = [records[n * part // parts : n * (part + 1) // parts] for part in range(parts)]
+        values, chain = [(one.start, one.stop, one.step) for one in values], [VALUES, each(operators.of_ranges)]
+    else:
+        values = list(records_of(records))
     with LOCK:
-        return Dataset(Flow(stored.of_values(values, at_least(1, parts, "parts")), (VALUES,)))
+        return Dataset(Flow(stored.of_values(values, parts), tuple(chain)))
 
 
 def run(
@@ -82,7 +92,9 @@ def run(
         own = places.flags(input=named, output=folder, pairs=output is None, **pairs, **flags)
         report = place._run([*own, "--", path, *unnamed], serve)
     if output is not None:
-        return Result(written(output, flags.get("output_format")), report["counters"], report["bad_records"])
+        return Result(
+            written(output, flags.get("output_format"), bool(flags.get("partition_by"))), report["counters"], report["bad_records"]
+        )
     result = stored.Stored(met)
     result.add(place._cluster, folder)
     return Result(Dataset(Flow(result)), report["counters"], report["bad_records"])

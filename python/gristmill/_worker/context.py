@@ -7,7 +7,7 @@ import sys
 import threading
 from typing import Dict
 
-from gristmill._worker.values import Unstorable, state
+from gristmill._worker.values import Joined, Unstorable, state
 
 # Highest value of a counter: it has 64 bits.
 MAX_COUNT = 2**63 - 1
@@ -48,4 +48,6 @@ def input_file() -> str:
         raise RuntimeError("input_file works only in a function that a job has called")
     if state.task.job.operators and not state.task.reads_file:
         raise Unstorable("input_file works only before a shuffle or a cache; there, write .map(lambda record: (input_file(), record))")
+    if not state.task.name:
+        raise Joined("input_file is unknown for a batch with the records of several files")
     return str(state.task.name)

@@ -6,13 +6,14 @@ In:  T task (JSON), L lines, R records (each after its length), C rows (the byte
      same with a stream in Arrow's IPC format, M pairs of an earlier step, J the same with a list of matches after each pair,
      G groups (a list of keys with lists of values), H groups whose values come in pieces (a list, or bytes that are a
      pickled list), B V E a group in several frames, F the end of a task. In a join, a group has a tuple with such a list for
-     each source.
+     each source. I the next file of a task (JSON), P a piece of another task, A the answer to a question.
 Out: I functions of the file (JSON), P pairs (the part in 32 bits, then a dict from keys to values), Q the same with pickled
      values, S pairs that are not grouped, W pairs for a later step, O lines of the output, R rows one after the other, N a
      note, B a bad record (its offset in 64 bits, the length of the reason in 32 bits, the reason, the record), A a frame of
      records was processed, K heartbeat, D a task is complete (JSON), X the job's code failed (JSON), U numbers to
      fold (+, < or >, then S or W and the content of such a frame), Y how many more records a limited task takes (64 bits),
-     T a status, G a warning (a line of text, then JSON).
+     T a status, G a warning (a line of text, then JSON), H a piece for helpers, J a question about such pieces, after which
+     the program holds back all input until C.
 M, S and W are a list in which keys and values alternate; a value of type bytes is a pickled list of the real value.
 Other structured content has the format of the module marshal, version 2.
 """
@@ -29,6 +30,7 @@ import struct
 import sys
 import threading
 import time
+from collections import deque
 from typing import Any, Callable
 
 from gristmill._worker import warned
@@ -89,8 +91,27 @@ class Streams:
         self.input = os.fdopen(input_, "rb", 1 << 20, closefd=False)
         self.output, self.lock = output, threading.Lock()
         self.unsent, self.owner = bytearray(), os.getpid()
+        # The frames that came before the answer to a question, whether further ones are held back, and the number of answers.
+        self.early: deque[tuple[str, bytes]] = deque()
+        self.is_held, self.answers = False, 0
 
     def read(self) -> tuple[str, bytes]:
+        if self.early:
+            return self.early.popleft()
+        if self.is_held:
+            self.is_held = False
+            self.write("C")
+        return self.receive()
+
+    def ask(self, question: bytes) -> bytes:
+        self.is_held = True
+        self.write("J", question)
+        while (frame := self.receive())[0] != "A":
+            self.early.append(frame)
+        self.answers += 1
+        return frame[1]
+
+    def receive(self) -> tuple[str, bytes]:
         head = self.input.read(HEAD.size)
         if len(head) < HEAD.size:
             raise Closed

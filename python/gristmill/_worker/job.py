@@ -19,7 +19,7 @@ from gristmill._worker.values import Wrong
 class Job:
     """The functions of a file. Older names of functions are accepted too."""
 
-    operators, descends = (), None
+    operators = ()
 
     def __init__(self, path: str, file: str, stem: str = "") -> None:
         """`file` is its name in tracebacks, and `stem` that of its module."""
@@ -68,6 +68,9 @@ class Job:
         self.as_written = {"map": self.map_batch or self.map, "combine": self.combine, "reduce": self.reduce}
         self.map = self.map and with_two(self.map, with_value)
         self.reduce = self.reduce and with_two(self.reduce, lambda reduce, key, values: reduce((key, values)))
+
+    def shares(self) -> bool:
+        return True
 
     def takes_arrow(self) -> bool:
         """Whether map_batch gets batches of pyarrow."""

@@ -15,7 +15,7 @@ import struct
 import types
 from datetime import date, datetime, time, timedelta
 from decimal import Decimal
-from typing import Any, Iterable
+from typing import Any
 
 from gristmill._worker.classes import dumps
 from gristmill._worker.modules import is_installed
@@ -107,17 +107,21 @@ def with_own_order(key: Any) -> type | None:
     return next(filter(None, map(with_own_order, parts)), None)
 
 
-def check_order(last: Any, keys: Iterable[Any], descends: bool) -> Any:
-    """Refuses a sort whose keys, as they were sent, are out of order by their own `__lt__`. Returns the last such key."""
-    for key in [restored(key) for key in keys if key[0] is StopIteration]:
-        if cls := with_own_order(key):
-            if last is not None and not (key < last if descends else last < key):
-                raise Wrong(
-                    f"the class {cls.__qualname__} has its own __lt__, which orders {shown(last[0])} and {shown(key[0])} in "
-                    "another way than their fields do; give sort_by a function that returns what that method compares"
-                )
-            last = key
-    return last
+def check_order(last: Any, key: Any, descends: bool) -> None:
+    """Refuses a sort in which two neighbouring keys are out of order by their own `__lt__`."""
+    cls = with_own_order(key)
+    if cls and not (key < last if descends else last < key) and fields_of(last) != fields_of(key):
+        raise Wrong(
+            f"the class {cls.__qualname__} has its own __lt__, which orders {shown(last)} and {shown(key)} in "
+            "another way than their fields do; give sort_by a function that returns what that method compares"
+        )
+
+
+def fields_of(key: Any) -> Any:
+    """What sorts a key, without the comparisons of its classes."""
+    if isinstance(key, tuple) or dataclasses.is_dataclass(key):
+        return [fields_of(part) for part in (key if isinstance(key, tuple) else compared_fields(key))]
+    return next((base.__repr__(key) for base in (str, bytes, int, float) if isinstance(key, base)), key)
 
 
 def compared_fields(record: Any) -> list[Any]:

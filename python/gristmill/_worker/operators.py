@@ -5,23 +5,25 @@ The last writes pairs to an output of the task. A variable `record` here has the
 
 from __future__ import annotations
 
+import copy
 import functools
 import math
 import operator
 import random
 from fractions import Fraction
-from itertools import chain, islice
+from itertools import chain, islice, starmap
 from types import CoroutineType
 from typing import Any, Callable, Iterable, Iterator, Sequence
 
-from gristmill._worker.keys import compared_fields, refuse_own_equality
-from gristmill._worker.ordering import greatest, least
-from gristmill._worker.output import Pairs, is_hashable
+from gristmill._worker.keys import check_order, compared_fields, refuse_own_equality
+from gristmill._worker.ordering import first_of, greatest, least
+from gristmill._worker.output import Pairs, field, is_hashable
+from gristmill._worker.sharing import Shared
 from gristmill._worker.shuffle import Shuffle
 from gristmill._worker.steps import copies
 from gristmill._worker.tables import as_arrow, is_table, records_of
 from gristmill._worker.types import is_record, simpler
-from gristmill._worker.values import PLAIN, Wrong, shown, state
+from gristmill._worker.values import PLAIN, shown, state
 from gristmill._worker.warned import warn
 
 Function = Callable[..., Any]
@@ -60,6 +62,31 @@ class Each(Operator):
         self.out.write(self.generator(self.argument, records))
 
 
+def chained(operators: Sequence[Any], out: Any, is_first: bool) -> Any:
+    """The first operator of a chain. Neighbouring generators are one stage, up to one that changes the number of records."""
+    groups: list[Any] = []
+    for one in operators:
+        if getattr(one, "func", None) is not Each:
+            groups.append(one)
+        elif groups and type(groups[-1]) is list and groups[-1][-1][0] not in (filtered, flattened, of_batches, of_ranges):
+            groups[-1].append(one.args)
+        else:
+            groups.append([one.args])
+    calls = [n for n, group in enumerate(groups) if type(group) is list and any(callable(argument) for _, argument in group)]
+    for n, group in reversed(list(enumerate(groups))):
+        if n in calls:
+            out = Shared(functools.partial(fused, group), out, is_first and n == calls[0], n + 1 == len(groups))
+        else:
+            out = Each(fused, group, out) if type(group) is list else group(out)
+    return out
+
+
+def fused(generators: Sequence[tuple[Function, Any]], records: Records) -> Records:
+    for generator, argument in generators:
+        records = generator(argument, records)
+    return records
+
+
 # Unlike Python's map and filter, a generator does not take a StopIteration of the function for the end of the records.
 
 
@@ -91,12 +118,33 @@ def sort_keyed(function: Function, records: Records) -> Iterator[Any]:
     state.task.sorts = True
     for record in records:
         key = function(record)
-        # The encoding of a tuple has an end mark, so its complement sorts in reverse.
-        yield (key if is_hashable(key) else without_lists(key),), record
+        yield key if type(key) in PLAIN or is_hashable(key) else without_lists(key), record
 
 
 def without_lists(key: Any) -> Any:
     return tuple(map(without_lists, key)) if isinstance(key, (list, tuple)) else key
+
+
+def of_batches(function: Function, batches: Records) -> Iterator[Any]:
+    for record in batches:
+        made = function(record)
+        if isinstance(made, (dict, str, bytes)):
+            raise TypeError(f"the function of map_batches must return a list of records or a table, not {shown(made)}")
+        yield from records_of(made)
+
+
+def of_ranges(_: None, bounds: Records) -> Iterator[Any]:
+    return chain.from_iterable(starmap(range, bounds))
+
+
+def item_of(index: int, records: Records) -> Iterator[Any]:
+    return map(operator.itemgetter(index), paired(None, records))
+
+
+def with_count(_: None, records: Records) -> Iterator[Any]:
+    for record in records:
+        yield "sum", record
+        yield "count", 1
 
 
 def with_one(_: None, records: Records) -> Iterator[Any]:
@@ -138,6 +186,20 @@ def as_lines(_: None, records: Records) -> Iterator[Any]:
         yield tuple("" if field is None else field for field in record) if is_pair else (None, record)
 
 
+def as_folders(column: str, records: Records) -> Iterator[Any]:
+    """Pairs whose keys name the folders of their lines."""
+    for record in paired(None, records):
+        key, line = "__HIVE_DEFAULT_PARTITION__" if record[0] is None else field(record[0]), field(record[1])
+        if not {"/", "\t", "\n", "\r"}.isdisjoint(key) or "\n" in line:
+            raise ValueError("with partition_by, a key cannot have slashes, tabs or line ends, and a value no line feed; use write_json")
+        yield f"{column}={key}", line
+
+
+def partition_of(columns: Sequence[str], by: Sequence[str], record: Any) -> str:
+    row = as_row(columns, record)
+    return str([row.get(name) for name in by])
+
+
 def as_rows(columns: Sequence[str] | None, records: Records) -> Iterator[Any]:
     for record in records:
         yield None, as_row(columns, record)
@@ -172,10 +234,7 @@ def frozen(record: Any) -> Any:
 
 
 def checked_format(is_parquet: bool, out: Any) -> Any:
-    """The program recognises Parquet by its content, whichever format was asked for."""
-    if (state.task.parsed == "parquet") != is_parquet:
-        advice = "is not a Parquet file" if is_parquet else "is a Parquet file; use read_parquet"
-        raise Wrong(f"{state.task.name} {advice}")
+    state.task.wants_parquet = is_parquet
     return out
 
 
@@ -184,11 +243,34 @@ def sampled(fraction: float, seed: int, out: Any) -> Each:
     return Each(filtered, lambda _: draw() < fraction, out)
 
 
-class Batches(Operator):
-    """Calls a function with lists of `size` records, or with batches of pyarrow."""
+def shuffled(seed: int, out: Any) -> Each:
+    draw = random.Random(f"shuffle {seed} {state.task.number}").random
+    return Each(keyed, lambda _: draw(), out)
 
-    def __init__(self, function: Function, size: int, takes_arrow: bool, out: Any) -> None:
-        self.function, self.size, self.takes_arrow, self.out = function, size, takes_arrow, out
+
+class Sorted(Operator):
+    """Passes on the values of sorted pairs. These have kept their keys only if such a key may have an order of its own."""
+
+    def __init__(self, descends: bool, out: Any) -> None:
+        self.descends, self.last, self.out = descends, None, out
+
+    def write(self, pairs: Records) -> None:
+        self.out.write(self.values(pairs))
+
+    def values(self, pairs: Records) -> Iterator[Any]:
+        for key, value in pairs:
+            if key is not None:
+                if self.last is not None:
+                    check_order(self.last, key, self.descends)
+                self.last = key
+            yield value
+
+
+class Batches(Operator):
+    """Writes lists of `size` records, or batches of pyarrow, each as one record."""
+
+    def __init__(self, size: int, takes_arrow: bool, out: Any) -> None:
+        self.size, self.takes_arrow, self.out = size, takes_arrow, out
         self.batch: list[Any] = []
 
     def write(self, records: Records) -> None:
@@ -208,13 +290,13 @@ class Batches(Operator):
         batch, self.batch = self.batch, []
         self.call(as_arrow(batch) if self.takes_arrow else batch)
 
-    def call(self, record: Any) -> None:
-        made = self.function(record)
-        if isinstance(made, (dict, str, bytes)):
-            raise TypeError(f"the function of map_batches must return a list of records or a table, not {shown(made)}")
-        self.out.write(records_of(made))
+    def call(self, batch: Any) -> None:
+        task = state.task
+        name, task.name = task.name, "" if task.has_files else task.name
+        self.out.write([batch])
         # The function may use the same objects for its next batch.
         self.out.hold(0)
+        task.name = name
 
     def flush(self) -> None:
         if self.batch:
@@ -258,6 +340,37 @@ class Combine(Operator):
     def flush(self) -> None:
         self.send()
         self.out.flush()
+
+
+class Aggregate(Combine):
+    """Adds the values of each key to a copy of `zero` within a task, before the shuffle."""
+
+    def __init__(self, zero: Any, function: Function, out: Any) -> None:
+        super().__init__(function, out)
+        self.zero = zero
+
+    def write(self, records: Records) -> None:
+        function, values = self.function, self.values
+        for record in records:
+            key, value = record if type(record) is tuple and len(record) == 2 else as_pair(record)
+            before = values.get(key, MISSING)
+            values[key] = function(copy.deepcopy(self.zero) if before is MISSING else before, value)
+            if len(values) > MAX_KEYS:
+                self.send()
+
+
+def with_value(n: int, key: Function | None, best: list[Any], value: Any) -> list[Any]:
+    return with_best(n, best, [(key(value) if key else value, value)])
+
+
+def with_best(n: int, best: list[Any], more: list[Any]) -> list[Any]:
+    """Pairs of a key and a value, among which are the n best of both lists."""
+    best += more
+    return first_of(n, best) if len(best) > 2 * n + 8 else best
+
+
+def best_values(n: int, best: list[Any]) -> list[Any]:
+    return [value for _, value in first_of(n, best)]
 
 
 def as_number(value: Any) -> Any:
@@ -364,6 +477,22 @@ class Head(Operator):
         self.out.write(state.task.taken(list(islice(records, state.task.room))))
 
 
+class Limit(Operator):
+    """Passes on the first n records."""
+
+    def __init__(self, n: int, out: Any) -> None:
+        self.room, self.out = n, out
+
+    def write(self, records: Records) -> None:
+        taken = list(islice(records, self.room))
+        self.room -= len(taken)
+        self.out.write(taken)
+
+
+def by_first(choose: Function, a: tuple[Any, Any], b: tuple[Any, Any]) -> tuple[Any, Any]:
+    return a if choose(a[0], b[0]) is a[0] else b
+
+
 def same(record: Any) -> Any:
     return record
 
@@ -413,12 +542,3 @@ def extreme_sum(values: Sequence[Any]) -> float:
         return float(total)
     except OverflowError:
         return math.inf if total > 0 else -math.inf
-
-
-def ungroup(key: Any, values: Records) -> Iterator[tuple[None, Any]]:
-    for value in values:
-        yield None, value
-
-
-def concatenate(key: Any, sides: Sequence[Sequence[Any]]) -> Iterator[tuple[None, Any]]:
-    return ungroup(key, chain(*sides))

@@ -21,7 +21,7 @@ from gristmill._worker.steps import Functions, nested_loops
 from gristmill._worker.values import Wrong, state
 
 # Changes with the operators, and with the layout of the file.
-VERSION = 2
+VERSION = 3
 # Variables that keep the value which the program has given them.
 OWN_VARIABLES = ("OMP_NUM_THREADS", "PYTHONHASHSEED")
 
@@ -36,8 +36,6 @@ class Step(NamedTuple):
     how: str | None
     # The operators for the results of reduce or the join.
     then: Operators
-    # For a sort, whether it is in reverse.
-    descends: bool | None
 
 
 class Caller(NamedTuple):
@@ -64,6 +62,10 @@ class Plan(NamedTuple):
     name: str = "the job"
     file: str = ""
 
+    def shares(self) -> bool:
+        """Seeded random numbers follow the order of a task's records, so no other interpreter can draw them."""
+        return not self.seeds
+
     def takes_arrow(self) -> bool:
         return False
 
@@ -75,7 +77,7 @@ class Plan(NamedTuple):
         if stage == "map":
             return Functions(operators=step.maps[pass_["source"]]), None
         reduce = nested_loops(matched, step.how) if step.how else step.reduce
-        return Functions(reduce=reduce, operators=step.then, descends=step.descends), None
+        return Functions(reduce=reduce, operators=step.then), None
 
 
 def versions() -> str:

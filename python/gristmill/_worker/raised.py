@@ -10,7 +10,7 @@ import zlib
 from typing import Any, Iterator
 
 from gristmill._worker.classes import dumps
-from gristmill._worker.values import Unstorable, Wrong, state
+from gristmill._worker.values import Wrong, state
 
 # Most bytes of the exception, and of its record, after compression. A cluster keeps 256 KiB for both and the traceback.
 MAX_BYTES = 64 << 10
@@ -70,6 +70,6 @@ def forms(error: BaseException) -> Iterator[str | None]:
 def described(error: BaseException, lines: list[str]) -> str:
     """An exception as JSON, for `_client/errors.py`. `lines` are its traceback."""
     if isinstance(error, Wrong):
-        return json.dumps({"is_unstorable": isinstance(error, Unstorable)})
+        return json.dumps({"caused_by": error.caused_by})
     form = next(filter(None, forms(error)), None)
     return json.dumps({"error": form, "record": packed(record_of(error)), "traceback": "\n".join(lines)[-MAX_TRACEBACK:]})

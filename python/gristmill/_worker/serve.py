@@ -21,6 +21,31 @@ def flush() -> None:
             pass
 
 
+def handle(task: Task, kind: str, payload: bytes) -> None:
+    if kind == "L":
+        task.map_lines(payload)
+    elif kind == "R":
+        task.map_records(payload)
+    elif kind in "CZ":
+        task.map_rows(payload, is_arrow=kind == "Z")
+    elif kind == "M":
+        task.map_pairs(payload)
+    elif kind == "J":
+        task.probe(marshal.loads(payload))
+    elif kind == "G":
+        task.reduce_groups(marshal.loads(payload))
+    elif kind == "H":
+        task.reduce_pieces(marshal.loads(payload))
+    elif kind == "B":
+        task.reduce_stream(*marshal.loads(payload))
+    elif kind == "I":
+        task.next_file(**json.loads(payload))
+    elif kind == "P":
+        task.help(*marshal.loads(payload))
+    elif kind == "F":
+        task.end()
+
+
 def serve(streams: Streams, job_of: Callable[[dict[str, Any]], Any]) -> None:
     """`job_of` gives the job file or the plan of a task. Ends with the error of a function, or with `Closed`."""
     while True:
@@ -31,24 +56,13 @@ def serve(streams: Streams, job_of: Callable[[dict[str, Any]], Any]) -> None:
             continue
         task = state.task
         assert task, "a task comes before its input"
-        if kind == "L":
-            task.map_lines(payload)
-        elif kind == "R":
-            task.map_records(payload)
-        elif kind in "CZ":
-            task.map_rows(payload, is_arrow=kind == "Z")
-        elif kind == "M":
-            task.map_pairs(payload)
-        elif kind == "J":
-            task.probe(marshal.loads(payload))
-        elif kind == "G":
-            task.reduce_groups(marshal.loads(payload))
-        elif kind == "H":
-            task.reduce_pieces(marshal.loads(payload))
-        elif kind == "B":
-            task.reduce_stream(*marshal.loads(payload))
-        elif kind == "F":
-            task.end()
+        try:
+            handle(task, kind, payload)
+        except (Exception, SystemExit):
+            # A record that a helper has may fail too, and is earlier.
+            task.drain()
+            raise
+        if kind == "F":
             flush()
             streams.write("D", as_json(state.counts))
             state.counts.clear()

@@ -5,7 +5,7 @@ from __future__ import annotations
 import marshal
 import struct
 from collections import defaultdict
-from itertools import repeat
+from itertools import islice, repeat
 from operator import length_hint
 from typing import Any, Iterable
 
@@ -40,12 +40,13 @@ class Shuffle:
     def write(self, pairs: Iterable[Any]) -> None:
         pairs = iter(pairs)
         while not self.ungrouped:
-            groups, room = self.groups, repeat(None, self.most - self.n + 1)
-            for _, pair in zip(room, pairs):
+            # The batch ends at the same pair, however the pairs are divided among calls.
+            groups, room = self.groups, repeat(None, wanted := self.most - self.n + 1)
+            for pair, _ in zip(islice(pairs, wanted), room):
                 key, value = pair if type(pair) is tuple else checked(pair)
                 groups[key].append(value)
-            self.n = self.most - length_hint(room)
-            if self.n < self.most:
+            self.n += wanted - length_hint(room)
+            if self.n <= self.most:
                 return
             self.flush()
         self.ungrouped.write(pairs)

@@ -121,8 +121,6 @@ class Functions(NamedTuple):
     join: Function = None
     # Of a Dataset: they take the place of map, and get the results of reduce and join.
     operators: Sequence[Callable[[Any], Any]] = ()
-    # For the reducer of a Dataset's sort, whether it is in reverse.
-    descends: bool | None = None
 
 
 def has_steps(file: dict[str, Any]) -> bool:

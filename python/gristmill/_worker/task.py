@@ -7,6 +7,7 @@ import pickle
 import re
 import struct
 import traceback
+from functools import partial
 from itertools import chain, repeat
 from operator import itemgetter
 from types import GeneratorType
@@ -15,13 +16,15 @@ from typing import Any, Callable, Iterable, Iterator, Sequence
 from gristmill._worker import generators
 from gristmill._worker.classes import dumps
 from gristmill._worker.frames import Streams
-from gristmill._worker.keys import check_order, restored
+from gristmill._worker.keys import restored
 from gristmill._worker.large_group import LargeGroup
+from gristmill._worker.operators import chained
 from gristmill._worker.output import Lines, Pairs, Rows, field
+from gristmill._worker.sharing import Shared, Stage
 from gristmill._worker.shuffle import Shuffle
 from gristmill._worker.steps import probes
 from gristmill._worker.tables import as_arrow
-from gristmill._worker.values import outputs, pairs_of, records_or_pairs, state, unpacked, unpickled
+from gristmill._worker.values import Wrong, outputs, pairs_of, records_or_pairs, state, unpacked, unpickled
 
 # Each of these ends a line, as in Hadoop.
 LINE_END = re.compile(rb"\r\n?|\n")
@@ -39,8 +42,15 @@ class Task:
         self.key, self.sides, self.source = self.name, 1, 0
         self.out: Any = (Rows if told["rows"] else Pairs if told["pairs"] else Lines)(streams)
         pass_ = told["pass"]
-        # Whether it maps records of the user's files, whether it gives the keys of a sort, and the last of these so far.
-        self.reads_file, self.sorts, self.last_key = told["reads_file"], False, None
+        # Whether it maps records of the user's files, whether it has had several, and whether it gives the keys of a sort.
+        self.reads_file, self.has_files, self.sorts = told["reads_file"], False, False
+        # Whether its files must be Parquet, or must not be, if that matters.
+        self.wants_parquet: bool | None = None
+        # Whether other interpreters may help, and the operators that they can help with, from the last to the first.
+        self.shares = told["shares"] and job.shares()
+        self.shared: list[Shared] = []
+        # While the results of a piece are passed on: the offset of the current record in the input.
+        self.offset_of_piece: int | None = None
         if pass_:
             self.job, key = job.of_pass(pass_, told["stage"])
             self.key, self.sides, self.source = key or self.name, max(len(pass_["reads"]), 1), pass_["source"]
@@ -62,8 +72,29 @@ class Task:
         self.catches = self.skip > 0
         # Number of records that the task still needs, if that is limited: those of its input, or a Dataset's results.
         self.room: int | None = told["room"]
-        for operator in reversed(self.job.operators):
-            self.out = operator(self.out)
+        has_stage = told["stage"] == "reduce" or bool(self.job.join) or not self.job.operators
+        self.out = chained(self.job.operators, self.out, not has_stage)
+        # Takes the arguments of map, map_batch, reduce or join.
+        self.first: Any = Shared(self.stage(told["stage"]), self.out, True, not self.job.operators) if has_stage else self.out
+        self.check_format()
+
+    def stage(self, name: str) -> Stage:
+        if name == "reduce" or self.job.join:
+            return partial(outputs, self.job.join or self.job.reduce or unreduced)
+        return self.of_batches if self.job.map_batch else self.of_records
+
+    def next_file(self, name: str, parsed: str) -> None:
+        self.name, self.parsed, self.has_files = name, parsed, True
+        self.check_format()
+
+    def check_format(self) -> None:
+        """The program recognises Parquet by its content, whichever format was asked for."""
+        if self.wants_parquet not in (None, self.parsed == "parquet"):
+            raise Wrong(f"{self.name} {'is not a Parquet file' if self.wants_parquet else 'is a Parquet file; use read_parquet'}")
+
+    def help(self, stage: int, names: list[str], records: list[bytes]) -> None:
+        """Computes a piece of another task."""
+        self.streams.write("O", self.shared[stage].compute(names, records))
 
     def taken(self, records: Any) -> Any:
         """The first records, as many as there is room for. Tells the program, which stops reading when none is left."""
@@ -113,13 +144,13 @@ class Task:
         if self.job.operators:
             self.out.write(zip(keys, values))
         elif self.skip >= 0:
-            self.each([(keys, values)])
+            self.each(keys, values)
         self.end_frame(len(data))
 
     def probe(self, items: list[Any]) -> None:
         """Joins keys and values with their matches. An exception fails the job, as it does if the join sorts."""
         found = zip(all_restored(items[::3]), unpickled(items[1::3]), items[2::3])
-        self.out.write(outputs(self.job.join, probes(found, self.source)))
+        self.first.write(probes(found, self.source))
         self.end_frame(0)
 
     def map_values(self, lists: Iterable[Any], length: int) -> None:
@@ -136,58 +167,68 @@ class Task:
         elif self.job.map_batch:
             values = joined(lists)
             # A frame may have only a header, or empty lines.
-            if len(values):
+            if len(values) and self.catches:
                 self.map_batch(values, 0)
+            elif len(values):
+                self.first.write([values])
             # The function may use the same objects for its next batch.
-            self.out.flush()
+            self.first.later(self.out.flush)
         elif self.job.shuffle and isinstance(self.out, Shuffle):
             self.shuffled(joined(lists), self.out)
         else:
-            self.each(zip(repeat(repeat(self.key)), lists))
+            for values in lists:
+                self.each(repeat(self.key), values)
         self.end_frame(length)
         self.before += length
 
     def end_frame(self, length: int) -> None:
         state.left = state.at = None
-        self.out.hold(length)
+        self.first.hold(length)
+
+    def of_batches(self, batches: Iterable[Any]) -> Iterator[Any]:
+        return chain.from_iterable(as_pairs(self.call_map_batch(values), "map_batch") for values in batches)
+
+    def call_map_batch(self, values: Any) -> Any:
+        return self.job.map_batch(self.key, as_arrow(values) if self.takes_arrow and type(values) is list else values)
 
     def map_batch(self, values: Any, first: int) -> None:
-        """Maps records, from number `first` of the frame on. If bad ones may be skipped, halving the batch finds them."""
-        counts = dict(state.counts) if self.catches else {}
+        """Maps records, from number `first` of the frame on. Halving the batch finds the bad ones."""
+        counts = dict(state.counts)
         try:
-            own = pickle.loads(dumps(values)) if self.catches and type(values) is list else values
-            made = self.job.map_batch(self.key, as_arrow(own) if self.takes_arrow and type(own) is list else own)
-            made = list(made) if self.catches and hasattr(made, "__next__") else made
+            made = self.call_map_batch(pickle.loads(dumps(values)) if type(values) is list else values)
+            made = list(made) if hasattr(made, "__next__") else made
+        except MemoryError:
+            raise
         except Exception as error:
-            if not self.catches or isinstance(error, MemoryError):
-                raise
             state.counts.clear()
             state.counts.update(counts)
             half = len(values) // 2
             if not half:
-                return self.report(first, self.reason(error), (values if type(values) is list else values.to_pylist())[0])
+                record = (values if type(values) is list else values.to_pylist())[0]
+                return self.report(self.before + self.offset(first), self.reason(error), record)
             for start, part in ((0, values[:half]), (half, values[half:])):
                 self.map_batch(part, first + start)
             return
-        if made is not None:
-            self.out.write((records_or_pairs if state.takes_records else pairs_of)(made, "map_batch"))
+        self.out.write(as_pairs(made, "map_batch"))
 
-    def each(self, batches: Iterable[tuple[Iterable[Any], list[Any]]]) -> None:
-        """Maps batches of keys and values."""
+    def each(self, keys: Iterable[Any], values: list[Any]) -> None:
+        state.left, self.count = iter(values), self.count + len(values)
+        self.first.write(zip(keys, state.left))
+
+    def of_records(self, records: Iterable[Any]) -> Iterator[Any]:
+        """The results of map for keys and values."""
 
         def results() -> Iterator[Iterable[Any]]:
             map_, takes_records = self.mapper(), state.takes_records
-            for keys, values in batches:
-                state.left, self.count = iter(values), self.count + len(values)
-                for key, value in zip(keys, state.left):
-                    state.at = value
-                    made = map_(key, value)
-                    if type(made) is GeneratorType and not takes_records:
-                        yield made
-                    elif made is not None:
-                        yield (records_or_pairs if takes_records else pairs_of)(made, "map")
+            for key, value in records:
+                state.at = value
+                made = map_(key, value)
+                if type(made) is GeneratorType and not takes_records:
+                    yield made
+                elif made is not None:
+                    yield (records_or_pairs if takes_records else pairs_of)(made, "map")
 
-        self.out.write(chain.from_iterable(results()))
+        return chain.from_iterable(results())
 
     def mapper(self) -> Callable[[Any, Any], Any]:
         """The map function. If bad records may be skipped, one that gives all pairs of a record, or none."""
@@ -200,7 +241,7 @@ class Task:
             except MemoryError:
                 raise
             except Exception as error:
-                return self.report(self.index(), self.reason(error), value)
+                return self.report(self.done(), self.reason(error), value)
 
         return catching if self.catches else map_
 
@@ -247,15 +288,18 @@ class Task:
 
     def reduce_groups(self, groups: list[Any]) -> None:
         if tuple in map(type, map(itemgetter(0), groups)):
-            if self.job.descends is not None:
-                self.last_key = check_order(self.last_key, [key for key, _ in groups], self.job.descends)
             groups = [(restored(key), values) for key, values in groups]
-        self.out.write(outputs(self.job.reduce or unreduced, groups))
+        self.first.write(groups)
         self.end_frame(0)
+
+    def drain(self) -> None:
+        """Passes on the results that helpers still owe."""
+        for operator in reversed(self.shared):
+            operator.drain()
 
     def end(self) -> None:
         """Sends all that is held."""
-        self.out.flush()
+        self.first.flush()
         generators.check()
         self.send_notes()
 
@@ -268,15 +312,15 @@ class Task:
     def progress(self) -> object:
         """A value that changes with every processed record or group."""
         left = state.left
-        return self.before, self.count, self.out.n, id(state.at), left and left.__length_hint__(), LargeGroup.read
+        return self.before, self.count, self.out.n, id(state.at), left and left.__length_hint__(), LargeGroup.read, self.streams.answers
 
     # Failing.
 
-    def report(self, number: int, reason: str, record: Any) -> None:
-        """Reports a record of the frame as bad."""
+    def report(self, offset: int, reason: str, record: Any) -> None:
+        """Reports the record at this offset of the input as bad."""
         self.skip -= 1
         cause, text = reason.encode("utf-8", "replace"), field(record).encode("utf-8", "gristmill")
-        self.streams.write("B", struct.pack("<QI", self.before + self.offset(number), len(cause)), cause, text)
+        self.streams.write("B", struct.pack("<QI", offset, len(cause)), cause, text)
 
     def reason(self, error: Exception) -> str:
         """An exception of the job's code, with its line."""
@@ -296,7 +340,13 @@ class Task:
 
     def done(self) -> int:
         """Bytes of input before the record that was being mapped."""
+        if self.offset_of_piece is not None:
+            return self.offset_of_piece
         return self.before if state.left is None else self.before + self.offset(self.index())
+
+
+def as_pairs(made: Any, what: str) -> Any:
+    return () if made is None else (records_or_pairs if state.takes_records else pairs_of)(made, what)
 
 
 def joined(lists: Iterable[Any]) -> Any:

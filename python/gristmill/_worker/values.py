@@ -29,10 +29,20 @@ class Wrong(Exception):
 
     # Whether the value comes from the current record, and not from any of a batch.
     has_record = True
+    # The attribute of an `Action` without which the job would not have failed, if there is one.
+    caused_by = ""
 
 
 class Unstorable(Wrong):
     """The job would not have failed if its records had gone from one function to the next without being stored."""
+
+    caused_by = "shares"
+
+
+class Joined(Wrong):
+    """The job would not have failed if each file had had its own task."""
+
+    caused_by = "joins_files"
 
 
 class State:

@@ -46,7 +46,7 @@ pub(super) fn encode(key: &[u8], out: &mut Vec<u8>) -> Option<bool> {
 }
 
 /// The part of a key that sorts.
-fn without_original(key: &[u8]) -> &[u8] {
+pub(super) fn without_original(key: &[u8]) -> &[u8] {
     let Some(mut items) = key.strip_prefix(ANNOTATED).map(Reader) else { return key };
     items.value().filter(|_| items.0.starts_with(&[mark::BYTES])).unwrap_or(key)
 }

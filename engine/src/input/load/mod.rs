@@ -331,7 +331,7 @@ impl Sources {
             _ if self.is_stream(i) => self.load_stream(i, stop, visit),
             _ if self.exact => self.load_range(i, start..end, loader, visit),
             0 => self.load_unsized(i, loader, stop, visit),
-            len if len < SMALL => self.load_small(i, loader, visit),
+            len if len < SMALL && end - start == len => self.load_small(i, loader, visit),
             _ => self.load_range(i, start..end, loader, visit),
         }
     }

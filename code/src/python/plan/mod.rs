@@ -1,10 +1,13 @@
 //! What this program knows of a Dataset of the Python package: its steps, and how their passes differ from those of a job's
 //! file. The functions are in the job's script, which only interpreters unpickle. `_client/planner.py` writes both.
 
+mod sort;
+
 use std::collections::BTreeMap;
 
-use gristmill_engine::runner::{Division, RunnerJob};
-use gristmill_engine::steps::{Graph, Pass, Writes};
+use gristmill_engine::job::{AppJob, Job};
+use gristmill_engine::runner::{Division, Layout, RunnerJob};
+use gristmill_engine::steps::{Graph, Pass, Work, Writes};
 use serde::Deserialize;
 
 /// The value of `--plan`.
@@ -15,6 +18,12 @@ pub(super) struct Plan {
     reads: Vec<Read>,
     /// The numbers of the steps that sort; `true` for descending order.
     sorts: BTreeMap<usize, bool>,
+    /// The number of parts of those steps that concatenate into a chosen number.
+    #[serde(default)]
+    parts: BTreeMap<usize, u32>,
+    /// Whether small files share tasks.
+    #[serde(default)]
+    joins_files: bool,
     /// The argument of `take`: maps may stop after this many records.
     take: Option<u64>,
     /// Whether the Dataset has generators of random numbers that are seeded with the task's number, as that of `sample` is.
@@ -56,9 +65,20 @@ impl Plan {
         self.reads.get(self.graph.inputs.iter().position(|input| input.name == source.name)?)
     }
 
-    /// Whether a pass sorts in reverse.
-    pub(super) fn descends(&self, pass: &Pass) -> bool {
-        self.sorts.get(&pass.step) == Some(&true)
+    /// The job of a pass that needs no interpreter.
+    pub(super) fn native_job(&self, pass: &Pass) -> Option<Box<dyn Job>> {
+        let step = self.graph.steps.get(pass.step).filter(|_| pass.work == Work::Reduce)?;
+        if step.concatenates() {
+            return Some(Box::new(RunnerJob::concatenating(pass, self.parts.get(&pass.step).copied())));
+        }
+        Some(Box::new(AppJob(sort::Sort { descends: *self.sorts.get(&pass.step)? })))
+    }
+
+    /// Whether a pass maps the result of a step whose number of parts was chosen.
+    fn maps_chosen_parts(&self, pass: &Pass) -> bool {
+        let source = self.graph.steps.get(pass.step).and_then(|step| step.sources.get(pass.source));
+        let step = source.and_then(|source| self.graph.steps.iter().position(|step| step.name == source.name));
+        pass.work.maps() && step.is_some_and(|step| self.parts.contains_key(&step))
     }
 
     /// The number of records after which the maps of a pass may stop.
@@ -69,9 +89,12 @@ impl Plan {
     /// Sets the task size, the parts and the input settings of a pass.
     pub(super) fn set_up(&self, job: &mut RunnerJob, pass: &Pass) {
         (job.division, job.has_even_tasks, job.parts_by_size) = (Division::default(), true, true);
-        job.parts = self.sorts.contains_key(&pass.step).then_some(1);
+        job.division.least = self.maps_chosen_parts(pass).then_some(u64::MAX);
         if let Some(read) = self.read(pass) {
             (job.reads_records, job.columns) = (read.is_stored, read.columns.clone());
+            if self.joins_files && !read.is_stored {
+                job.layout = Layout::JoinsFiles;
+            }
             job.encoding = read.encoding.as_ref().and_then(|name| name.parse().ok());
         }
     }

@@ -1,19 +1,22 @@
 //! Runs a task in an interpreter: sends frames of input, and handles the frames that it returns. The other side is
-//! `_worker/frames.py`, and `feeder` packs the frames of input.
+//! `_worker/frames.py`, and `feeder` packs the frames of input. `interpreter` has the process, and `sharing` lets other interpreters help with a slow task.
+
+mod interpreter;
+mod sharing;
 
 use std::collections::{BTreeMap, BTreeSet};
-use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering};
-use std::sync::{LazyLock, Mutex};
+use std::sync::Mutex;
 
+use gristmill_engine::app::Format;
 use gristmill_engine::format::records;
 use gristmill_engine::job::Observer;
+use gristmill_engine::job::sharing::Offers;
 use gristmill_engine::runner::{Attempt, Bad, Counters, Failed, Session};
 use gristmill_engine::stats::counters;
 use gristmill_engine::steps::Graph;
 use gristmill_engine::sync::lock;
 use serde::Deserialize;
 
-use super::attached::Attached;
 use super::feeder::value::Values;
 use super::feeder::{Feeder, first};
 use super::fold::{Emit, Fold};
@@ -22,107 +25,16 @@ use super::pairs::{self, Packer, TOO_LARGE};
 use super::plan::Plan;
 use super::rows;
 use crate::check::Function;
-use crate::process::folder::Folder;
 use crate::process::session::Process;
+pub(super) use interpreter::{Channel, Interpreter, Pool};
+use sharing::Owner;
 
 /// Maximum bytes of frames that wait for the interpreter to read them.
 const WAITING: usize = 2 << 20;
+/// Bytes of frames after which no further one is begun in the same write.
+const SENT_AT_ONCE: usize = 1 << 20;
 /// Part number which means that the key's hash chooses the part.
 const BY_HASH: u32 = u32::MAX;
-
-/// A process with the functions of a job, which runs one task after the other. Dropping it also removes its folder.
-pub(super) struct Interpreter {
-    channel: Channel,
-    _folder: Folder,
-    /// Output that is not a whole frame yet.
-    inbox: Vec<u8>,
-}
-
-/// The connection to an interpreter: pipes through a supervisor, or a socket.
-pub(super) enum Channel {
-    Supervised(Box<Process>),
-    Attached(Attached),
-}
-
-impl Interpreter {
-    /// An interpreter that has not loaded the functions yet.
-    pub(super) fn new(channel: Channel, folder: Folder) -> Self {
-        Self { channel, _folder: folder, inbox: Vec::new() }
-    }
-
-    /// The supervised process; `None` for an attached interpreter.
-    fn process(&mut self) -> Option<&mut Process> {
-        if let Channel::Supervised(process) = &mut self.channel { Some(process) } else { None }
-    }
-
-    /// Whether it has ended, as an idle interpreter does if the system kills it for its memory.
-    fn has_ended(&mut self) -> bool {
-        self.process().is_some_and(|process| process.has_ended() != Ok(false))
-    }
-
-    /// Passes the lines that it has printed to an observer.
-    fn log(&mut self, observer: &dyn Observer, task: &str) {
-        self.process().into_iter().flat_map(Process::take_lines).for_each(|line| observer.log(task, &line));
-    }
-
-    /// A failure that the code has reported, with the lines that it has printed.
-    fn failed(&mut self, what: String, words: Vec<String>) -> Failed {
-        match self.process() {
-            Some(process) => process.failed(what, words),
-            None => Failed { what, words },
-        }
-    }
-
-    /// Waits for the functions to be loaded, or for `stop`. Returns what the file defines.
-    pub(super) fn loaded(&mut self, observer: &dyn Observer, stop: &AtomicBool) -> Result<Defined, Failed> {
-        loop {
-            if stop.load(Ordering::Relaxed) {
-                return Err(failed("the job was stopped"));
-            }
-            self.exchange(&[])?;
-            self.log(observer, "setup");
-            if let Some(frame) = first(&self.inbox).map_err(failed)? {
-                let defined: Defined = serde_json::from_slice(frame.payload).unwrap_or_default();
-                defined.notes.iter().for_each(|note| observer.note(note));
-                let told = (frame.kind == b'X').then(|| frame.payload.to_vec());
-                let len = frame.len;
-                self.inbox.drain(..len);
-                return told.map_or(Ok(defined), |payload| {
-                    let ReportedFailure { what, words, .. } = ReportedFailure::of(&payload);
-                    Err(self.failed(what, words))
-                });
-            }
-        }
-    }
-
-    /// Sends input and reads the output that is available. Returns how many bytes were sent.
-    fn exchange(&mut self, input: &[u8]) -> Result<usize, Failed> {
-        let Self { channel, inbox, .. } = self;
-        let (given, has_ended) = match channel {
-            Channel::Attached(attached) => (Ok(attached.exchange(input, inbox)), attached.has_ended),
-            Channel::Supervised(process) => match process.exchange(input, inbox) {
-                Ok(given) => process.has_ended().map_or_else(|e| (Err(e), true), |has_ended| (Ok(given), has_ended)),
-                failure => (failure, true),
-            },
-        };
-        if !has_ended {
-            return given;
-        }
-        if let Channel::Supervised(process) = channel {
-            process.drain(inbox);
-        }
-        // A frame with the code's error explains more than the exit status, whichever was noticed first.
-        let mut at = 0;
-        while let Ok(Some(frame)) = first(&inbox[at..]) {
-            if frame.kind == b'X' {
-                return Ok(given.unwrap_or(0));
-            }
-            at += frame.len;
-        }
-        given?;
-        Err(self.failed("it ended before the task was complete".into(), Vec::new()))
-    }
-}
 
 /// The message that the functions are loaded.
 #[derive(Default, Deserialize)]
@@ -213,49 +125,6 @@ fn failed(what: &str) -> Failed {
     Failed { what: what.into(), words: Vec::new() }
 }
 
-/// Interpreters that wait for tasks. Each uses memory, so all jobs of this process together keep at most one per core.
-#[derive(Default)]
-pub(super) struct Pool {
-    waiting: Mutex<Vec<Interpreter>>,
-    /// Whether the interpreters stay between jobs. They are left out of `IDLE`, or other jobs could keep none.
-    is_resident: bool,
-}
-
-/// Number of waiting interpreters in all pools.
-static IDLE: AtomicUsize = AtomicUsize::new(0);
-/// Number of cores. It is read once, because that takes longer than a small task.
-static CORES: LazyLock<usize> =
-    LazyLock::new(|| std::thread::available_parallelism().map_or(1, std::num::NonZero::get));
-
-impl Pool {
-    pub(super) fn resident() -> Self {
-        Self { waiting: Mutex::default(), is_resident: true }
-    }
-
-    pub(super) fn take(&self) -> Option<Interpreter> {
-        loop {
-            let mut interpreter = lock(&self.waiting).pop()?;
-            IDLE.fetch_sub((!self.is_resident).into(), Ordering::Relaxed);
-            if !self.is_resident || !interpreter.has_ended() {
-                return Some(interpreter);
-            }
-        }
-    }
-
-    pub(super) fn put(&self, interpreter: Interpreter) {
-        let count = || IDLE.fetch_update(Ordering::Relaxed, Ordering::Relaxed, |n| (n < *CORES).then_some(n + 1));
-        if self.is_resident || count().is_ok() {
-            lock(&self.waiting).push(interpreter);
-        }
-    }
-}
-
-impl Drop for Pool {
-    fn drop(&mut self) {
-        IDLE.fetch_sub(if self.is_resident { 0 } else { lock(&self.waiting).len() }, Ordering::Relaxed);
-    }
-}
-
 /// A running task.
 pub(super) struct Task<'t> {
     pool: &'t Pool,
@@ -264,8 +133,13 @@ pub(super) struct Task<'t> {
     /// Returned to the pool if the task succeeds, else ended.
     interpreter: Option<Interpreter>,
     feeder: Feeder,
-    /// Number of bytes of the feeder's frames that were sent.
+    /// Number of bytes of the feeder's frames that were sent, and of the bytes that then remain of a frame.
     sent: usize,
+    unsent: usize,
+    /// `None` for the task of a helper.
+    owner: Option<Owner<'t>>,
+    /// The counters of its helpers.
+    helped: Counters,
     name: String,
     /// Number of earlier attempts on this machine.
     earlier: u32,
@@ -297,20 +171,43 @@ pub(super) struct Limited<'l> {
 }
 
 impl<'t> Task<'t> {
+    /// A task that belongs to no attempt, as that of a helper.
     pub(super) fn new(
         (pool, notes): (&'t Pool, &'t Notes),
         mut interpreter: Interpreter,
-        attempt: &Attempt<'t>,
-        (feeder, packer): (Feeder, Packer),
-        limited: Option<Limited<'t>>,
+        observer: &'t dyn Observer,
+        feeder: Feeder,
     ) -> Self {
         interpreter.process().into_iter().for_each(Process::begin_attempt);
         Self {
             pool,
-            notes: (notes, attempt.observer),
+            notes: (notes, observer),
             interpreter: Some(interpreter),
             feeder,
             sent: 0,
+            unsent: 0,
+            owner: None,
+            helped: Counters::new(),
+            name: String::new(),
+            earlier: 0,
+            observer,
+            logs_traceback: false,
+            parts: 0,
+            taken: 0,
+            done: 0,
+            finished: false,
+            counters: None,
+            bad: Vec::new(),
+            packer: Packer::default(),
+            fold: Fold::default(),
+            folds_to: b'S',
+            limited: None,
+        }
+    }
+
+    pub(super) fn of_attempt(self, attempt: &Attempt<'t>, offers: &'t Offers, limited: Option<Limited<'t>>) -> Self {
+        Self {
+            owner: Some(Owner::new(offers, self.feeder.frames.clone())),
             name: attempt.to_string(),
             earlier: attempt.number,
             // Log only the first attempt's messages: later attempts mostly repeat them, and the error holds those of the
@@ -318,35 +215,66 @@ impl<'t> Task<'t> {
             observer: if attempt.number == 0 { attempt.observer } else { &() },
             logs_traceback: !attempt.job.is_empty(),
             parts: attempt.reduces,
-            taken: 0,
-            done: 0,
-            finished: false,
-            counters: None,
-            bad: Vec::new(),
-            packer,
-            fold: Fold::default(),
-            folds_to: b'S',
             limited,
+            ..self
         }
+    }
+
+    /// Answers the interpreter's question about its pieces, and passes on what a helper has reported.
+    fn answer(&mut self) {
+        let Some(reported) = self.owner.as_mut().and_then(Owner::answer) else { return };
+        reported.counters.into_iter().for_each(|(name, n)| counters::add(&mut self.helped, name, n));
+        reported.notes.iter().for_each(|note| self.notes.0.add(note, self.notes.1));
+        reported.warnings.iter().for_each(|warning| self.notes.0.add_warning(warning, self.notes.1));
+        reported.lines.iter().for_each(|line| self.observer.log(&self.name, line));
+    }
+
+    /// Sends frames of input, or between two of them an answer.
+    fn send(&mut self) -> Result<(), Failed> {
+        let (Some(interpreter), frames) = (&mut self.interpreter, &mut self.feeder.frames) else { return Ok(()) };
+        let mut input = &frames[self.sent..];
+        if let Some(owner) = self.owner.as_mut().filter(|owner| owner.holds_input) {
+            if self.unsent == 0 {
+                let given = interpreter.exchange(&owner.answer)?;
+                owner.answer.drain(..given);
+                return Ok(());
+            }
+            input = &input[..input.len().min(self.unsent)];
+        }
+        // No frame is begun before its length is known.
+        let (mut end, mut known) = (self.unsent, input.len());
+        while end < known {
+            match input[end..].first_chunk() {
+                Some(len) => end += 5 + u32::from_le_bytes(*len) as usize,
+                None => known = end,
+            }
+            if end > SENT_AT_ONCE {
+                known = known.min(end);
+            }
+        }
+        let given = interpreter.exchange(&input[..known])?;
+        while self.unsent < given {
+            self.unsent += 5 + input[self.unsent..].first_chunk().map_or(0, |len| u32::from_le_bytes(*len) as usize);
+        }
+        (self.sent, self.unsent) = (self.sent + given, self.unsent - given);
+        // With a slow interpreter some frames always wait. Moving them costs no more than sending the others did.
+        if 2 * self.sent >= frames.len() {
+            frames.drain(..std::mem::take(&mut self.sent));
+        }
+        Ok(())
     }
 
     /// Sends and receives frames.
     fn step(&mut self, out: &mut Vec<u8>) -> Result<(), Failed> {
+        self.answer();
+        let stepped = self.send();
         let Some(interpreter) = &mut self.interpreter else { return Ok(()) };
-        let stepped = interpreter.exchange(&self.feeder.frames[self.sent..]);
         interpreter.log(self.observer, &self.name);
-        if let Ok(given) = stepped {
-            self.sent += given;
-            // With a slow interpreter some frames always wait. Moving them costs no more than sending the others did.
-            if 2 * self.sent >= self.feeder.frames.len() {
-                self.feeder.frames.drain(..std::mem::take(&mut self.sent));
-            }
-        }
         let mut inbox = std::mem::take(&mut interpreter.inbox);
         let mut at = 0;
         let heard = loop {
             match first(&inbox[at..]) {
-                Ok(None) => break stepped.map(drop),
+                Ok(None) => break stepped,
                 Err(what) => break Err(failed(what)),
                 Ok(Some(frame)) => {
                     if let Err(failed) = self.handle_frame(frame.kind, frame.payload, out) {
@@ -380,6 +308,10 @@ impl<'t> Task<'t> {
                 }
                 Ok(())
             }
+            b'H' | b'J' | b'C' => match &mut self.owner {
+                Some(owner) => owner.handle(kind, payload).ok_or_else(|| failed("its offer of a piece is invalid")),
+                None => Ok(()),
+            },
             b'R' => rows::store(payload, out).map_err(failed),
             b'N' => {
                 self.notes.0.add(&String::from_utf8_lossy(payload), self.notes.1);
@@ -489,9 +421,14 @@ impl Session for Task<'_> {
                 process.counters().into_iter().for_each(|(name, n)| counters::add(&mut counters, name, n));
             }
             interpreter.log(self.observer, &self.name);
-            self.pool.put(interpreter);
+            if self.owner.is_some() { self.pool.put(interpreter) } else { self.pool.keep(interpreter) }
         }
+        std::mem::take(&mut self.helped).into_iter().for_each(|(name, n)| counters::add(&mut counters, name, n));
         Ok(Some(counters))
+    }
+
+    fn next_input(&mut self, name: &str, format: Format) {
+        self.feeder.next_input(name, format);
     }
 
     fn has_enough(&self) -> bool {

@@ -1,0 +1,204 @@
+//! Shares slow work with idle threads, or on a cluster with idle slots: the helpers.
+//!
+//! An attempt whose code is slow [offers](Offers) pieces of its records. Helpers compute them, and the attempt takes the
+//! results in order. It computes those pieces itself that no helper takes, so no result depends on a helper. Only the code
+//! knows what a piece holds, and when to offer one.
+
+use std::collections::{BTreeMap, VecDeque};
+use std::path::Path;
+use std::sync::atomic::{AtomicBool, Ordering};
+use std::sync::{Arc, Condvar, Mutex, PoisonError};
+use std::time::Duration;
+
+use crate::report::Context;
+use crate::sync::lock;
+
+/// Longest wait of an attempt for a result, after which it checks whether it was stopped.
+const LOOK: Duration = Duration::from_millis(100);
+
+/// User code whose attempts share their work. A piece can be computed wherever the same job was built.
+pub trait Sharing: Sync {
+    /// The pieces of the job's attempts in this process.
+    fn offers(&self) -> &Offers;
+
+    /// Starts what [`Sharing::compute`] needs, so that no piece waits for that. Returns whether it has succeeded. It may use
+    /// `folder` as [`Runner::prepare`](crate::runner::Runner::prepare) does.
+    fn prepare_helper(&self, folder: &Path, context: &Context<'_>) -> bool;
+
+    /// The result of a piece. It is empty if the code has failed, and the attempt then finds the error itself.
+    fn compute(&self, piece: &[u8], context: &Context<'_>) -> Vec<u8>;
+}
+
+/// Pieces of work between attempts and helpers, each with a ticket.
+#[derive(Default)]
+pub struct Offers {
+    state: Mutex<State>,
+    changed: Condvar,
+}
+
+#[derive(Default)]
+struct State {
+    last_ticket: u64,
+    waiting: BTreeMap<u64, Arc<[u8]>>,
+    taken: BTreeMap<u64, Arc<[u8]>>,
+    done: BTreeMap<u64, Vec<u8>>,
+    helpers: usize,
+    is_wanted: bool,
+}
+
+/// What an attempt should do about its pieces.
+#[derive(Debug, PartialEq, Eq)]
+pub enum Next {
+    /// Pass on this result of the oldest.
+    Result(Vec<u8>),
+    /// Compute the one that had this position.
+    Own(usize),
+    /// Offer more, or ask again.
+    Nothing,
+}
+
+/// The side of an attempt. Its tickets are in the order of its input.
+impl Offers {
+    /// Offers a piece, and adds its ticket.
+    pub fn offer(&self, piece: Arc<[u8]>, tickets: &mut VecDeque<u64>) {
+        let state = &mut *lock(&self.state);
+        state.last_ticket += 1;
+        state.waiting.insert(state.last_ticket, piece);
+        tickets.push_back(state.last_ticket);
+        self.changed.notify_all();
+    }
+
+    /// Takes the result of the oldest piece, or else takes back a piece if at least `least` wait for helpers. With a `least`
+    /// of 0 it waits briefly for one of these. Also returns the number of helpers, and that of the pieces that still wait.
+    pub fn next(&self, tickets: &mut VecDeque<u64>, least: usize) -> (Next, usize, usize) {
+        let mut state = lock(&self.state);
+        state.is_wanted = true;
+        if least == 0 {
+            let are_taken = |state: &mut State| {
+                let is_done = tickets.front().is_none_or(|oldest| state.done.contains_key(oldest));
+                !is_done && !tickets.iter().any(|ticket| state.waiting.contains_key(ticket))
+            };
+            state = self.changed.wait_timeout_while(state, LOOK, are_taken).unwrap_or_else(PoisonError::into_inner).0;
+        }
+        let waiting = tickets.iter().filter(|ticket| state.waiting.contains_key(ticket)).count();
+        if let Some(result) = tickets.front().and_then(|oldest| state.done.remove(oldest)) {
+            tickets.pop_front();
+            return (Next::Result(result), state.helpers, waiting);
+        }
+        match tickets.iter().position(|ticket| waiting >= least && state.waiting.remove(ticket).is_some()) {
+            Some(position) => {
+                tickets.remove(position);
+                (Next::Own(position), state.helpers, waiting - 1)
+            }
+            None => (Next::Nothing, state.helpers, waiting),
+        }
+    }
+
+    /// Forgets the pieces of an attempt that has ended.
+    pub fn withdraw(&self, tickets: &VecDeque<u64>) {
+        let State { waiting, taken, done, .. } = &mut *lock(&self.state);
+        for ticket in tickets {
+            let _ = (waiting.remove(ticket), taken.remove(ticket), done.remove(ticket));
+        }
+    }
+}
+
+/// The side of helpers.
+impl Offers {
+    /// Whether an attempt has asked for helpers since the last call.
+    pub fn take_wanted(&self) -> bool {
+        std::mem::take(&mut lock(&self.state).is_wanted)
+    }
+
+    /// Sets the number of helpers, by which attempts decide whether to offer pieces, and how many.
+    pub fn set_helpers(&self, helpers: usize) {
+        if std::mem::replace(&mut lock(&self.state).helpers, helpers) < helpers {
+            self.changed.notify_all();
+        }
+    }
+
+    /// Takes the oldest waiting piece of at most this many bytes, with its ticket.
+    pub fn take(&self, max_bytes: usize) -> Option<(u64, Arc<[u8]>)> {
+        let state = &mut *lock(&self.state);
+        let (ticket, piece) = state.waiting.extract_if(.., |_, piece| piece.len() <= max_bytes).next()?;
+        state.taken.insert(ticket, piece.clone());
+        Some((ticket, piece))
+    }
+
+    /// Ends the work on a piece. Without a result it waits again.
+    pub fn finish(&self, ticket: u64, result: Option<Vec<u8>>) {
+        let state = &mut *lock(&self.state);
+        match (state.taken.remove(&ticket), result) {
+            (Some(_), Some(result)) => drop(state.done.insert(ticket, result)),
+            (Some(piece), None) => drop(state.waiting.insert(ticket, piece)),
+            (None, _) => {}
+        }
+        self.changed.notify_all();
+    }
+
+    /// Waits until there is a piece for the helper with this number. Returns `false` once `is_over` is set.
+    fn wait_for_piece(&self, helper: usize, is_over: &AtomicBool) -> bool {
+        let is_idle = |state: &mut State| {
+            !is_over.load(Ordering::Relaxed) && (helper >= state.helpers || state.waiting.is_empty())
+        };
+        drop(self.changed.wait_while(lock(&self.state), is_idle));
+        !is_over.load(Ordering::Relaxed)
+    }
+}
+
+/// Runs a job of this machine beside a helper for each of its threads but one. These only wait for user code, and work only
+/// as far as [`Offers::set_helpers`] has found threads without a task.
+pub(crate) fn with_helpers<T>(code: &dyn Sharing, folder: &Path, context: &Context<'_>, run: impl FnOnce() -> T) -> T {
+    /// Ends the helpers, also after a panic.
+    struct End<'e>(&'e Offers, &'e AtomicBool);
+    impl Drop for End<'_> {
+        fn drop(&mut self) {
+            let mut state = lock(&self.0.state);
+            state.helpers = 0;
+            self.1.store(true, Ordering::Relaxed);
+            self.0.changed.notify_all();
+        }
+    }
+    let (offers, is_over) = (code.offers(), &AtomicBool::new(false));
+    let context = &Context { stop: is_over, ..*context };
+    let help = move |helper| {
+        while offers.wait_for_piece(helper, is_over) && code.prepare_helper(folder, context) {
+            if let Some((ticket, piece)) = offers.take(usize::MAX) {
+                offers.finish(ticket, Some(code.compute(&piece, context)));
+            }
+        }
+    };
+    std::thread::scope(|scope| {
+        let _end = End(offers, is_over);
+        for helper in 0..context.exec.threads().saturating_sub(1) {
+            // If the system refuses a thread, there is one helper less.
+            let _ = std::thread::Builder::new().spawn_scoped(scope, move || help(helper));
+        }
+        run()
+    })
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn an_attempt_gets_results_in_order_and_takes_back_what_nobody_has() {
+        let (offers, mut tickets) = (Offers::default(), VecDeque::new());
+        offers.set_helpers(2);
+        [&b"a"[..], b"b", b"large", b"d"].into_iter().for_each(|piece| offers.offer(piece.into(), &mut tickets));
+        let [a, b, d] = [(); 3].map(|()| offers.take(1).unwrap().0);
+        offers.finish(b, Some(b"B".into()));
+        assert_eq!(offers.next(&mut tickets, 2), (Next::Nothing, 2, 1));
+        assert_eq!(offers.next(&mut tickets, 1), (Next::Own(2), 2, 0));
+        offers.finish(a, None);
+        assert_eq!(offers.next(&mut tickets, 0).0, Next::Own(0));
+        offers.finish(a, Some(b"late".into()));
+        assert_eq!(offers.next(&mut tickets, 0).0, Next::Result(b"B".into()));
+        assert_eq!(offers.next(&mut tickets, 0).0, Next::Nothing);
+        offers.withdraw(&tickets);
+        offers.finish(d, Some(b"D".into()));
+        let state = lock(&offers.state);
+        assert!(state.waiting.is_empty() && state.taken.is_empty() && state.done.is_empty());
+    }
+}

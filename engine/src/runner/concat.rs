@@ -1,0 +1,55 @@
+//! The pass of a step that [concatenates](crate::steps::Step::concatenates): it copies the records of datasets, one after
+//! the other, into parts of even size. No code of the user runs.
+
+use std::path::Path;
+
+use super::division::Layout;
+use super::{Attempt, AttemptError, Counters, Failed, Input, Reduces, Runner, RunnerJob, Session, Shape, Stage};
+use crate::error::Error;
+use crate::graph::Pass;
+use crate::report::Context;
+
+impl RunnerJob {
+    /// The job of such a pass. Without a number of `parts`, the size of the datasets chooses one.
+    pub fn concatenating(pass: &Pass, parts: Option<u32>) -> Self {
+        let mut job = Self::new(Box::new(Copying), Shape::Packed, Reduces::None, None, false);
+        (job.reads_records, job.writes_records, job.has_even_tasks) = (true, true, true);
+        job.layout = Layout::Even(pass.clone(), parts);
+        job
+    }
+}
+
+struct Copying;
+
+impl Runner for Copying {
+    fn prepare(&self, _: &Path, _: &Context<'_>) -> Result<(), Error> {
+        Ok(())
+    }
+
+    fn has(&self, stage: Stage) -> bool {
+        stage == Stage::Map
+    }
+
+    fn attempts(&self, _: Stage) -> u32 {
+        1
+    }
+
+    fn begin<'r>(&'r self, _: &Attempt<'r>) -> Result<Box<dyn Session + 'r>, AttemptError> {
+        Ok(Box::new(Self))
+    }
+
+    fn keep(&self, _: &Attempt<'_>, _: &mut Input<'_>) -> Option<String> {
+        None
+    }
+}
+
+impl Session for Copying {
+    fn exchange(&mut self, input: &[u8], out: &mut Vec<u8>) -> Result<usize, Failed> {
+        out.extend_from_slice(input);
+        Ok(input.len())
+    }
+
+    fn finish(&mut self, _: &mut Vec<u8>) -> Result<Option<Counters>, Failed> {
+        Ok(Some(Counters::new()))
+    }
+}
