@@ -374,7 +374,7 @@ async fn serve(network: Network, offer: Offer, method: Method, request: Bytes) -
             master.note_audit(wire::NoteAudit::decode(request).map_err(bad)?).await?;
             Ok(wire::AuditAnswer {}.encode_to_vec().into())
         }
-        Method::Fetch => Err(CallError::Refused("this node is a master".into())),
+        Method::Fetch | Method::Help => Err(CallError::Refused("this node is a master".into())),
     }
 }
 

@@ -27,6 +27,8 @@ pub enum Method {
     ReadIndex,
     /// Sends a master's audit events to the leader.
     Audit,
+    /// Exchanges pieces of a slow attempt with a worker.
+    Help,
 }
 
 impl Method {
@@ -36,6 +38,7 @@ impl Method {
             Self::Register => "/gristmill.internal.v1.Workers/Register",
             Self::Poll => "/gristmill.internal.v1.Workers/Poll",
             Self::Fetch => "/gristmill.internal.v1.Segments/Fetch",
+            Self::Help => "/gristmill.internal.v1.Segments/Help",
             Self::Level => "/gristmill.internal.v1.Masters/Level",
             Self::ReadIndex => "/gristmill.internal.v1.Masters/ReadIndex",
             Self::Audit => "/gristmill.internal.v1.Masters/Audit",

@@ -7,6 +7,7 @@
 mod access;
 mod counters;
 mod follow_ups;
+mod helpers;
 mod history;
 mod lifecycle;
 mod maps;

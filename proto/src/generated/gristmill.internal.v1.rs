@@ -898,6 +898,9 @@ pub struct Poll {
     /// The worker wants to end. It gives its tasks back, gets no others, and uploads segments that are still needed.
     #[prost(bool, tag = "9")]
     pub draining: bool,
+    /// Jobs whose attempts on this worker could use the help of idle slots. At most 8.
+    #[prost(uint64, repeated, tag = "10")]
+    pub slow_jobs: ::prost::alloc::vec::Vec<u64>,
 }
 #[derive(Clone, PartialEq, ::prost::Message)]
 pub struct Running {
@@ -1137,6 +1140,23 @@ pub struct PollAnswer {
     /// The worker must begin to drain.
     #[prost(bool, tag = "12")]
     pub drain: bool,
+    /// Slow attempts that the worker may help while it has free slots.
+    #[prost(message, repeated, tag = "13")]
+    pub calls: ::prost::alloc::vec::Vec<HelpCall>,
+}
+/// The attempts of a job on one worker offer pieces of their work.
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct HelpCall {
+    #[prost(fixed64, tag = "1")]
+    pub cluster: u64,
+    #[prost(uint64, tag = "2")]
+    pub job: u64,
+    /// As in an Assignment.
+    #[prost(bytes = "bytes", tag = "3")]
+    pub spec: ::prost::bytes::Bytes,
+    /// Address of that worker: host:port.
+    #[prost(string, tag = "4")]
+    pub address: ::prost::alloc::string::String,
 }
 /// An attempt to start.
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
@@ -2372,6 +2392,83 @@ pub struct Leader {
     #[prost(string, tag = "1")]
     pub address: ::prost::alloc::string::String,
 }
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct HelpRequest {
+    #[prost(fixed64, tag = "1")]
+    pub cluster: u64,
+    #[prost(uint64, tag = "2")]
+    pub job: u64,
+    /// Incarnation of the helper's worker, and the helper's number there.
+    #[prost(uint64, tag = "3")]
+    pub incarnation: u64,
+    #[prost(uint64, tag = "4")]
+    pub helper: u64,
+    #[prost(enumeration = "help_request::State", tag = "5")]
+    pub state: i32,
+    /// The helper's last piece. 0: none.
+    #[prost(uint64, tag = "6")]
+    pub ticket: u64,
+    /// The result of that piece, unless it still computes. Empty: it has failed.
+    #[prost(bytes = "bytes", tag = "7")]
+    pub result: ::prost::bytes::Bytes,
+}
+/// Nested message and enum types in `HelpRequest`.
+pub mod help_request {
+    #[derive(
+        Clone,
+        Copy,
+        Debug,
+        PartialEq,
+        Eq,
+        Hash,
+        PartialOrd,
+        Ord,
+        ::prost::Enumeration
+    )]
+    #[repr(i32)]
+    pub enum State {
+        Unspecified = 0,
+        /// It wants a piece.
+        Asks = 1,
+        /// It still computes its piece.
+        Computes = 2,
+        /// A task needs its slot.
+        Leaves = 3,
+    }
+    impl State {
+        /// String value of the enum field names used in the ProtoBuf definition.
+        ///
+        /// The values are not transformed in any way and thus are considered stable
+        /// (if the ProtoBuf definition does not change) and safe for programmatic use.
+        pub fn as_str_name(&self) -> &'static str {
+            match self {
+                Self::Unspecified => "STATE_UNSPECIFIED",
+                Self::Asks => "STATE_ASKS",
+                Self::Computes => "STATE_COMPUTES",
+                Self::Leaves => "STATE_LEAVES",
+            }
+        }
+        /// Creates an enum from field names used in the ProtoBuf definition.
+        pub fn from_str_name(value: &str) -> ::core::option::Option<Self> {
+            match value {
+                "STATE_UNSPECIFIED" => Some(Self::Unspecified),
+                "STATE_ASKS" => Some(Self::Asks),
+                "STATE_COMPUTES" => Some(Self::Computes),
+                "STATE_LEAVES" => Some(Self::Leaves),
+                _ => None,
+            }
+        }
+    }
+}
+/// Work for a helper. Only the job's app can read it.
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct Piece {
+    /// 0: there is none now.
+    #[prost(uint64, tag = "1")]
+    pub ticket: u64,
+    #[prost(bytes = "bytes", tag = "2")]
+    pub content: ::prost::bytes::Bytes,
+}
 #[derive(Clone, PartialEq, ::prost::Message)]
 pub struct FetchRequest {
     #[prost(uint64, tag = "1")]
@@ -2805,7 +2902,7 @@ pub mod segments_client {
     )]
     use tonic::codegen::*;
     use tonic::codegen::http::Uri;
-    /// Service of workers for reducers.
+    /// Service of workers for other workers.
     #[derive(Debug, Clone)]
     pub struct SegmentsClient<T> {
         inner: tonic::client::Grpc<T>,
@@ -2911,6 +3008,32 @@ pub mod segments_client {
                 .insert(GrpcMethod::new("gristmill.internal.v1.Segments", "Fetch"));
             self.inner.server_streaming(req, path, codec).await
         }
+        /// Takes the result of a helper, and gives it a piece of a slow attempt. The stream has one message, or none if the
+        /// helper should stop.
+        pub async fn help(
+            &mut self,
+            request: impl tonic::IntoRequest<super::HelpRequest>,
+        ) -> std::result::Result<
+            tonic::Response<tonic::codec::Streaming<super::Piece>>,
+            tonic::Status,
+        > {
+            self.inner
+                .ready()
+                .await
+                .map_err(|e| {
+                    tonic::Status::unknown(
+                        format!("Service was not ready: {}", e.into()),
+                    )
+                })?;
+            let codec = tonic_prost::ProstCodec::default();
+            let path = http::uri::PathAndQuery::from_static(
+                "/gristmill.internal.v1.Segments/Help",
+            );
+            let mut req = request.into_request();
+            req.extensions_mut()
+                .insert(GrpcMethod::new("gristmill.internal.v1.Segments", "Help"));
+            self.inner.server_streaming(req, path, codec).await
+        }
     }
 }
 /// Generated server implementations.
@@ -2937,8 +3060,20 @@ pub mod segments_server {
             &self,
             request: tonic::Request<super::FetchRequest>,
         ) -> impl Future<Output = std::result::Result<tonic::Response<Self::FetchStream>, tonic::Status>> + Send;
+        /// Server streaming response type for the Help method.
+        type HelpStream: tonic::codegen::tokio_stream::Stream<
+                Item = std::result::Result<super::Piece, tonic::Status>,
+            >
+            + std::marker::Send
+            + 'static;
+        /// Takes the result of a helper, and gives it a piece of a slow attempt. The stream has one message, or none if the
+        /// helper should stop.
+        fn help(
+            &self,
+            request: tonic::Request<super::HelpRequest>,
+        ) -> impl Future<Output = std::result::Result<tonic::Response<Self::HelpStream>, tonic::Status>> + Send;
     }
-    /// Service of workers for reducers.
+    /// Service of workers for other workers.
     #[derive(Debug)]
     pub struct SegmentsServer<T> {
         inner: Arc<T>,
@@ -3046,6 +3181,52 @@ pub mod segments_server {
                     let inner = self.inner.clone();
                     let fut = async move {
                         let method = FetchSvc(inner);
+                        let codec = tonic_prost::ProstCodec::default();
+                        let mut grpc = tonic::server::Grpc::new(codec)
+                            .apply_compression_config(
+                                accept_compression_encodings,
+                                send_compression_encodings,
+                            )
+                            .apply_max_message_size_config(
+                                max_decoding_message_size,
+                                max_encoding_message_size,
+                            );
+                        let res = grpc.server_streaming(method, req).await;
+                        Ok(res)
+                    };
+                    Box::pin(fut)
+                }
+                "/gristmill.internal.v1.Segments/Help" => {
+                    #[allow(non_camel_case_types)]
+                    struct HelpSvc<T: Segments>(pub Arc<T>);
+                    impl<
+                        T: Segments,
+                    > tonic::server::ServerStreamingService<super::HelpRequest>
+                    for HelpSvc<T> {
+                        type Response = super::Piece;
+                        type ResponseStream = T::HelpStream;
+                        type Future = BoxFuture<
+                            tonic::Response<Self::ResponseStream>,
+                            tonic::Status,
+                        >;
+                        fn call(
+                            &mut self,
+                            request: tonic::Request<super::HelpRequest>,
+                        ) -> Self::Future {
+                            let inner = Arc::clone(&self.0);
+                            let fut = async move {
+                                <T as Segments>::help(&inner, request).await
+                            };
+                            Box::pin(fut)
+                        }
+                    }
+                    let accept_compression_encodings = self.accept_compression_encodings;
+                    let send_compression_encodings = self.send_compression_encodings;
+                    let max_decoding_message_size = self.max_decoding_message_size;
+                    let max_encoding_message_size = self.max_encoding_message_size;
+                    let inner = self.inner.clone();
+                    let fut = async move {
+                        let method = HelpSvc(inner);
                         let codec = tonic_prost::ProstCodec::default();
                         let mut grpc = tonic::server::Grpc::new(codec)
                             .apply_compression_config(

@@ -156,6 +156,7 @@ const TABLE: &[(&str, &str, Code)] = &[
     ("gristmill.internal.v1.Workers/Register", "n", Code::PermissionDenied),
     ("gristmill.internal.v1.Workers/Poll", "n", Code::PermissionDenied),
     ("gristmill.internal.v1.Segments/Fetch", "n", Code::PermissionDenied),
+    ("gristmill.internal.v1.Segments/Help", "n", Code::PermissionDenied),
     ("grpc.health.v1.Health/Check", "*", Code::Ok),
     ("grpc.health.v1.Health/List", "*", Code::Unimplemented),
     ("grpc.health.v1.Health/Watch", "*", Code::Ok),

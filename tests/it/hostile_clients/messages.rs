@@ -118,6 +118,7 @@ fn calls() -> Vec<(&'static str, Vec<u8>)> {
             internal::Poll { incarnation: 1 << 40, ..Default::default() }.encode_to_vec(),
         ),
         ("gristmill.internal.v1.Segments/Fetch", internal::FetchRequest::default().encode_to_vec()),
+        ("gristmill.internal.v1.Segments/Help", internal::HelpRequest::default().encode_to_vec()),
         ("gristmill.internal.v1.Masters/Level", Vec::new()),
         (
             "gristmill.internal.v1.Peer/Call",

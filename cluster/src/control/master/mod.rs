@@ -8,12 +8,14 @@
 //! The leader has four parts, each with fields of its own: the `scheduler` (active jobs and their running attempts),
 //! the `fleet` (workers, and the next answer to each), the `lifecycle` (planning, publishing and archiving of jobs),
 //! and the `outbox` (effects and proposals). The functions of [`Master`] connect them: `sync` handles changes of the
-//! state, `poll` the polls of workers, `assign` assignments, `leave` workers that leave, and `timeouts` leases, delays
+//! state, `poll` the polls of workers, `assign` assignments, `helpers` calls for help,
+//! `leave` workers that leave, and `timeouts` leases, delays
 //! and time limits. `queries` answers read-only queries.
 
 mod assign;
 mod config;
 mod fleet;
+mod helpers;
 mod leave;
 mod lifecycle;
 mod missing_segments;

@@ -69,6 +69,7 @@ impl Master {
             self.fleet.add_to_answer(id, |answer| answer.drop_jobs = drop_jobs);
         }
         self.handle_draining(id, poll.draining);
+        self.call_helpers(id, &poll.slow_jobs);
         if self.has_new_segments(id) {
             self.fleet.answer_now(id);
         }

@@ -73,6 +73,7 @@ pub const CALLS: &[(&str, Needs)] = &[
     ("gristmill.internal.v1.Workers/Register", Needs::Node),
     ("gristmill.internal.v1.Workers/Poll", Needs::Node),
     ("gristmill.internal.v1.Segments/Fetch", Needs::Worker),
+    ("gristmill.internal.v1.Segments/Help", Needs::Worker),
     ("grpc.health.v1.Health/Check", Needs::Nothing),
     ("grpc.health.v1.Health/List", Needs::Nothing),
     ("grpc.health.v1.Health/Watch", Needs::Nothing),

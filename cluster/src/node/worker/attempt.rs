@@ -212,13 +212,19 @@ impl<E: Env> Inner<E> {
         let plan = self.unless_stopped(controls, self.plan(assignment, task)).await??;
         let (scratch, compress_segments) = (self.env.scratch().place(paths::CODE), !plan.file.plain_segments);
         let options = Options { scratch, compress_segments, ..options };
-        let done = match kind {
-            Kind::Survey(_) => self.unless_stopped(controls, self.survey(assignment, task, job, options, plan)).await?,
-            Kind::Map(map) => self.map(assignment, (task, map), (job, options), plan, controls).await,
-            Kind::Reduce(reduce) => {
-                self.reduce(assignment, (task, reduce), (job, options), plan, controls, begun).await
+        let shared = (task.job, &job.clone());
+        let attempt = async {
+            match kind {
+                Kind::Survey(_) => {
+                    self.unless_stopped(controls, self.survey(assignment, task, job, options, plan)).await?
+                }
+                Kind::Map(map) => self.map(assignment, (task, map), (job, options), plan, controls).await,
+                Kind::Reduce(reduce) => {
+                    self.reduce(assignment, (task, reduce), (job, options), plan, controls, begun).await
+                }
             }
-        }?;
+        };
+        let done = self.with_helpers(shared, attempt).await?;
         // A leader of an earlier release would cut the counters.
         counters::check(assignment.level, [], &done.counters).map_err(|e| failure(Cause::App, e))?;
         Ok(done)

@@ -96,6 +96,8 @@ pub(crate) struct Orders {
     pub(crate) upload: Vec<proto::Task>,
     /// Jobs with new segment locations.
     pub(crate) segments: Vec<u64>,
+    /// Slow attempts that free slots may help.
+    pub(crate) calls: Vec<proto::HelpCall>,
     /// The drain is complete: the worker may end.
     pub(crate) drained: bool,
 }
@@ -112,6 +114,8 @@ pub(crate) struct AttemptTable {
     segments: BTreeMap<u64, Segments>,
     scratch_jobs: BTreeSet<u64>,
     uploading: BTreeSet<Id>,
+    /// Jobs whose attempts have asked for help since the last poll.
+    pub(crate) slow_jobs: BTreeSet<u64>,
     /// The worker returns its tasks and ends once its results are not needed.
     pub(crate) draining: bool,
 }
@@ -128,6 +132,7 @@ impl AttemptTable {
             segments: BTreeMap::new(),
             scratch_jobs: BTreeSet::new(),
             uploading: BTreeSet::new(),
+            slow_jobs: BTreeSet::new(),
             draining: false,
         }
     }
@@ -189,6 +194,7 @@ impl AttemptTable {
                 .collect(),
             scratch_jobs: self.scratch_jobs.iter().copied().collect(),
             draining: self.draining,
+            slow_jobs: std::mem::take(&mut self.slow_jobs).into_iter().collect(),
         }
     }
 
@@ -249,6 +255,8 @@ impl AttemptTable {
             self.running.insert(id_of(task), Attempt { task: *task, given_ms, controls: controls.clone() });
             orders.begin.push((assignment, controls));
         }
+        self.scratch_jobs.extend(answer.calls.iter().map(|call| call.job));
+        orders.calls = answer.calls;
         self.segments.retain(|job, _| self.scratch_jobs.contains(job));
         orders
     }

@@ -3,12 +3,13 @@
 //!
 //! `attempt_table` has the worker's view of its attempts and does no I/O. `attempt` runs one attempt at a task.
 //! `shuffle` fetches segments of finished maps, and serves the segments of this worker. `apps` creates the apps of
-//! jobs and fetches their files, and `inputs` fetches what maps read.
+//! jobs and fetches their files, and `inputs` fetches what maps read. With `sharing`, free slots help slow attempts.
 
 mod apps;
 mod attempt;
 pub(crate) mod attempt_table;
 mod inputs;
+mod sharing;
 mod shuffle;
 mod tasklog;
 
@@ -26,6 +27,7 @@ use prost::Message as _;
 
 use self::apps::AppCache;
 use self::attempt_table::{AttemptTable, Orders};
+use self::sharing::{Helpers, Owners};
 #[cfg(feature = "fuzz")]
 #[doc(hidden)]
 pub use self::shuffle::fuzz::run as fuzz_shuffle;
@@ -111,6 +113,8 @@ struct Inner<E: Env> {
     /// Fetched objects of the store.
     inputs: Cache<E::Rt>,
     map_files: Arc<MapFiles>,
+    owners: Owners,
+    helpers: Helpers,
 }
 
 /// Plans that were read, by job and digest.
@@ -145,6 +149,8 @@ impl<E: Env> Worker<E> {
                 plans: Mutex::default(),
                 apps,
                 inputs,
+                owners: Owners::default(),
+                helpers: Helpers::default(),
             }),
         }
     }
@@ -219,6 +225,11 @@ impl<E: Env> Worker<E> {
     pub fn fetch(&self, request: Bytes) -> gristmill_raft::net::BoxStream<'static, Result<Bytes, CallError>> {
         let registration = (self.inner.cluster.load(Relaxed), self.inner.attempts().incarnation());
         shuffle::serve(self.inner.env.clone(), self.inner.map_files.clone(), registration, request)
+    }
+
+    /// Answers [`Method::Help`]. `None` if the helper should stop.
+    pub async fn help(&self, request: proto::HelpRequest) -> Option<proto::Piece> {
+        self.inner.serve_helper(request).await
     }
 }
 
@@ -362,6 +373,7 @@ impl<E: Env> Inner<E> {
             let worker = self.clone();
             drop(E::Rt::spawn(async move { worker.attempt(incarnation, assignment, controls).await }));
         }
+        self.follow_calls(incarnation, orders.calls);
         for task in orders.upload {
             let worker = self.clone();
             drop(E::Rt::spawn(async move { worker.upload(task).await }));

@@ -89,6 +89,7 @@ impl Worker {
             position: *position,
         };
         wire::Poll {
+            slow_jobs: Vec::new(),
             incarnation,
             sequence: self.sequence,
             free_slots: self.slots.saturating_sub(busy),

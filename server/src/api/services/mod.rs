@@ -396,7 +396,7 @@ impl Cluster for Master {
     }
 }
 
-/// The gRPC service through which a worker sends its segments.
+/// The gRPC service through which a worker sends its segments, and the pieces of its slow attempts.
 pub struct SegmentService(pub Worker<World>);
 
 impl SegmentService {
@@ -415,6 +415,12 @@ impl Segments for SegmentService {
             wire::SegmentPiece::decode(piece).map_err(|e| Status::internal(e.to_string()))
         });
         Ok(Response::new(Box::pin(decoded)))
+    }
+
+    type HelpStream = Answers<wire::Piece>;
+
+    async fn help(&self, request: Request<wire::HelpRequest>) -> Result<Response<Self::HelpStream>, Status> {
+        Ok(Response::new(Box::pin(tokio_stream::iter(self.0.help(request.into_inner()).await.map(Ok)))))
     }
 }
 

@@ -56,7 +56,7 @@ pub(crate) struct ActiveJob {
     cluster: u64,
     name: String,
     /// The encoded spec, which is sent with each task.
-    spec: Bytes,
+    pub(crate) spec: Bytes,
     /// Percentage of maps that must be done before reducers may start.
     slow_start_percent: u32,
     /// `None` until the plan is created or loaded.

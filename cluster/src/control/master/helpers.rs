@@ -1,0 +1,34 @@
+//! Tells idle workers of slow attempts that they can help. The leader keeps no record of this: a worker asks again while
+//! it wants help, and helpers give their slots up to tasks by themselves (`node/worker/sharing`).
+
+use gristmill_proto::internal::v1 as wire;
+
+use super::Master;
+
+/// Maximum number of workers that hear of one request.
+const MAX_CALLED: usize = 256;
+/// Maximum calls in one answer, and jobs that are read from a poll. Each call has a spec of at most 64 KiB.
+const MAX_CALLS: usize = 8;
+
+impl Master {
+    /// Calls helpers for the attempts of these jobs on a worker. Helpers would evade a quota, so its user gets none.
+    pub(super) fn call_helpers(&mut self, id: u64, jobs: &[u64]) {
+        let Some(address) = self.state.worker(id).and_then(|worker| Some(&worker.info.as_ref()?.address)) else {
+            return;
+        };
+        for job in jobs.iter().take(MAX_CALLS).filter_map(|job| self.scheduler.job(*job)) {
+            if self.state.access().quota(&job.record.principal).cores > 0 {
+                continue;
+            }
+            let suits = |id: &u64| {
+                let worker = self.fleet.get(*id).filter(|worker| worker.answer.calls.len() < MAX_CALLS);
+                worker.is_some_and(|worker| worker.can_run(job.offer, &job.record.spec.requires))
+            };
+            let (cluster, spec) = (self.state.cluster(), job.spec.clone());
+            let call = wire::HelpCall { cluster, job: job.record.id, spec, address: address.clone() };
+            for id in Vec::from_iter(self.fleet.idle.iter().map(|(_, id)| *id).filter(suits).take(MAX_CALLED)) {
+                self.fleet.add_to_answer(id, |answer| answer.calls.push(call.clone()));
+            }
+        }
+    }
+}

@@ -1,0 +1,160 @@
+//! The side of a worker with free slots: each runs a helper, which computes pieces until a task needs its slot.
+
+use std::collections::VecDeque;
+use std::sync::atomic::{AtomicBool, Ordering::Relaxed};
+use std::sync::{Arc, Mutex};
+
+use bytes::Bytes;
+use futures_util::StreamExt as _;
+use gristmill_engine::job::sharing::Sharing;
+use gristmill_engine::job::{Context, Job};
+use gristmill_engine::sync::lock;
+use gristmill_proto::internal::v1 as wire;
+use gristmill_proto::internal::v1::help_request::State;
+use gristmill_proto::v1::JobSpec;
+use gristmill_raft::runtime::{AsyncRuntime, Select2};
+use prost::Message as _;
+
+use super::{HEARTBEAT, LEASE, MAX_BYTES};
+use crate::node::env::Env;
+use crate::node::paths;
+use crate::node::rpc::{Method, Net as _};
+use crate::node::worker::Inner;
+
+/// Maximum number of calls that a worker remembers.
+const MAX_CALLS: usize = 64;
+
+/// The helpers of a worker.
+#[derive(Default)]
+pub(crate) struct Helpers(Mutex<Roster>);
+
+#[derive(Default)]
+struct Roster {
+    /// The owners that have asked for help. Helpers take them in turn.
+    calls: VecDeque<wire::HelpCall>,
+    running: u32,
+    /// Number of the last helper that was started.
+    last: u64,
+}
+
+/// A running helper.
+struct Helper<E: Env> {
+    worker: Arc<Inner<E>>,
+    request: wire::HelpRequest,
+    /// Whether it counts as running.
+    has_slot: bool,
+    /// Stops its work on a piece.
+    stop: Arc<AtomicBool>,
+}
+
+impl<E: Env> Inner<E> {
+    /// Remembers calls for help, and starts a helper for each free slot.
+    pub(in crate::node::worker) fn follow_calls(self: &Arc<Self>, incarnation: u64, calls: Vec<wire::HelpCall>) {
+        let (free, mut roster) = (self.free_slots(), lock(&self.helpers.0));
+        for call in calls {
+            if !roster.calls.contains(&call) && roster.calls.len() < MAX_CALLS {
+                roster.calls.push_back(call);
+            }
+        }
+        while roster.running < free && !roster.calls.is_empty() {
+            (roster.running, roster.last) = (roster.running + 1, roster.last + 1);
+            let request = wire::HelpRequest { incarnation, helper: roster.last, ..Default::default() };
+            drop(E::Rt::spawn(Helper { worker: self.clone(), request, has_slot: true, stop: Arc::default() }.run()));
+        }
+    }
+
+    fn free_slots(&self) -> u32 {
+        let attempts = self.attempts();
+        let ends = attempts.draining || self.stopped.load(Relaxed);
+        if ends { 0 } else { self.options.slots.saturating_sub(attempts.busy()) }
+    }
+}
+
+impl<E: Env> Helper<E> {
+    async fn run(mut self) {
+        while self.keeps_slot()
+            && let Some(call) = self.next_call()
+        {
+            if self.help(&call).await.is_none() {
+                self.stop = Arc::default();
+                lock(&self.worker.helpers.0).calls.retain(|other| *other != call);
+            }
+        }
+    }
+
+    fn next_call(&self) -> Option<wire::HelpCall> {
+        let calls = &mut lock(&self.worker.helpers.0).calls;
+        calls.rotate_left(calls.len().min(1));
+        calls.back().cloned()
+    }
+
+    /// Gives its slot up if there are more helpers than free slots.
+    fn keeps_slot(&mut self) -> bool {
+        let (free, mut roster) = (self.worker.free_slots(), lock(&self.worker.helpers.0));
+        if self.has_slot && roster.running > free {
+            (roster.running, self.has_slot) = (roster.running - 1, false);
+        }
+        self.has_slot
+    }
+
+    /// Computes the pieces of an owner while it has some. `None` if it needs no more help, or cannot get any from here.
+    async fn help(&mut self, call: &wire::HelpCall) -> Option<()> {
+        let (worker, app) = (self.worker.clone(), JobSpec::decode(call.spec.clone()).ok()?.app?);
+        let is_current = || worker.attempts().has_job(call.job);
+        is_current().then_some(())?;
+        let job = worker.apps.get(call.job, app, is_current).await.ok()?;
+        let folder = worker.env.scratch().place(paths::CODE);
+        self.offload(&job, move |code, context| code.prepare_helper(&folder, context).then_some(())).await??;
+        (self.request.cluster, self.request.job, self.request.ticket) = (call.cluster, call.job, 0);
+        let mut result = Bytes::new();
+        while self.keeps_slot() {
+            let wire::Piece { ticket, content } = self.send(call, State::Asks, result).await?;
+            if ticket == 0 {
+                return Some(());
+            }
+            self.request.ticket = ticket;
+            let mut work = std::pin::pin!(self.offload(&job, move |code, context| code.compute(&content, context)));
+            let computed = loop {
+                if let Select2::First(computed) = E::Rt::select2(work.as_mut(), E::Rt::sleep(HEARTBEAT)).await {
+                    break computed?;
+                }
+                if self.send(call, State::Computes, Bytes::new()).await.is_none() {
+                    self.stop.store(true, Relaxed);
+                    return work.await.and(None);
+                }
+            };
+            result = if computed.len() <= MAX_BYTES { computed.into() } else { Bytes::new() };
+        }
+        self.send(call, State::Leaves, result).await;
+        Some(())
+    }
+
+    fn offload<T: Send + 'static, F: FnOnce(&dyn Sharing, &Context<'_>) -> T + Send + 'static>(
+        &self,
+        job: &Arc<dyn Job>,
+        work: F,
+    ) -> impl Future<Output = Option<T>> + Send + use<E, T, F> {
+        let (env, job, stop) = (self.worker.env.clone(), job.clone(), self.stop.clone());
+        async move {
+            let done = env.offload(0, move |exec| {
+                Some(work(job.tasks()?.sharing()?, &Context { exec, observer: &(), stop: &stop }))
+            });
+            done.await?
+        }
+    }
+
+    /// Sends a request. `None` unless the owner wants this helper to go on.
+    async fn send(&self, call: &wire::HelpCall, state: State, result: Bytes) -> Option<wire::Piece> {
+        let request = wire::HelpRequest { state: state.into(), result, ..self.request.clone() }.encode_to_vec();
+        let mut answers = self.worker.env.net().fetch(&call.address, Method::Help, request.into(), LEASE);
+        wire::Piece::decode(answers.next().await?.ok()?).ok()
+    }
+}
+
+impl<E: Env> Drop for Helper<E> {
+    fn drop(&mut self) {
+        // The runtime may end while a piece is computed.
+        self.stop.store(true, Relaxed);
+        lock(&self.worker.helpers.0).running -= u32::from(self.has_slot);
+    }
+}

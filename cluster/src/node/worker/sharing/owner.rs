@@ -1,0 +1,175 @@
+//! The side of a worker whose attempts offer pieces: asks for helpers, hands out pieces, and takes back those of helpers
+//! that have fallen silent.
+
+use std::collections::BTreeMap;
+use std::sync::atomic::Ordering::Relaxed;
+use std::sync::{Arc, Mutex};
+use std::time::Duration;
+
+use bytes::Bytes;
+use gristmill_engine::job::Job;
+use gristmill_engine::job::sharing::Offers;
+use gristmill_engine::sync::lock;
+use gristmill_proto::internal::v1 as wire;
+use gristmill_proto::internal::v1::help_request::State;
+use gristmill_raft::runtime::{AsyncRuntime, Select2};
+
+use super::{HEARTBEAT, LEASE, MAX_BYTES};
+use crate::node::env::Env;
+use crate::node::worker::Inner;
+
+/// Interval at which an attempt checks its helpers, and asks for more.
+const TICK: Duration = Duration::from_millis(250);
+/// Interval at which a waiting request looks for a piece. The engine's threads cannot wake it.
+const LOOK: Duration = Duration::from_millis(5);
+/// Maximum helpers of a job on one worker. Its attempts could not keep more busy.
+const MAX_HELPERS: usize = 1024;
+
+/// The jobs whose attempts run here and may offer pieces.
+#[derive(Default)]
+pub(crate) struct Owners(Mutex<BTreeMap<u64, Owner>>);
+
+struct Owner {
+    job: Arc<dyn Job>,
+    attempts: u32,
+    helpers: Leases,
+}
+
+/// The helpers of a job, by the incarnation of each one's worker and its number there.
+#[derive(Default)]
+struct Leases(BTreeMap<(u64, u64), Lease>);
+
+#[derive(Default)]
+struct Lease {
+    /// The piece that the helper has.
+    ticket: Option<u64>,
+    /// Time since its last request.
+    silence: Duration,
+}
+
+fn offers(job: &dyn Job) -> Option<&Offers> {
+    Some(job.tasks()?.sharing()?.offers())
+}
+
+impl Leases {
+    /// Lets time pass, and takes back the pieces of helpers that have been silent for too long.
+    fn tick(&mut self, offers: &Offers, passed: Duration) {
+        self.0.values_mut().for_each(|lease| lease.silence += passed);
+        let expired = self.0.extract_if(.., |_, lease| lease.silence > LEASE);
+        expired.filter_map(|(_, lease)| lease.ticket).for_each(|ticket| offers.finish(ticket, None));
+        offers.set_helpers(self.0.len());
+    }
+
+    /// Handles a request. `None` if the helper should stop.
+    fn serve(&mut self, offers: &Offers, request: &wire::HelpRequest) -> Option<wire::Piece> {
+        let id = (request.incarnation, request.helper);
+        let mut lease = self.0.remove(&id).or_else(|| (self.0.len() < MAX_HELPERS).then(Lease::default))?;
+        let (is_own, mut piece) = (lease.ticket == Some(request.ticket), wire::Piece::default());
+        if request.state() != State::Computes || !is_own {
+            let result = (is_own && request.state() != State::Computes).then(|| request.result.to_vec());
+            lease.ticket.take().into_iter().for_each(|ticket| offers.finish(ticket, result.clone()));
+        }
+        if request.state() == State::Asks
+            && let Some((ticket, content)) = offers.take(MAX_BYTES)
+        {
+            (lease.ticket, piece) = (Some(ticket), wire::Piece { ticket, content: Bytes::from_owner(content) });
+        }
+        let stays = request.state() == State::Asks || lease.ticket.is_some();
+        self.0.extend(stays.then_some((id, Lease { silence: Duration::ZERO, ..lease })));
+        offers.set_helpers(self.0.len());
+        stays.then_some(piece)
+    }
+}
+
+/// Counts an attempt among those of its job, until it is dropped.
+struct Counted<'c>(&'c Owners, u64);
+
+impl Drop for Counted<'_> {
+    fn drop(&mut self) {
+        let mut owners = lock(&self.0.0);
+        owners.entry(self.1).and_modify(|owner| owner.attempts -= 1);
+        owners.retain(|_, owner| owner.attempts > 0);
+    }
+}
+
+impl<E: Env> Inner<E> {
+    /// Runs an attempt, and meanwhile looks after its helpers.
+    pub(in crate::node::worker) async fn with_helpers<T: Send>(
+        &self,
+        (id, job): (u64, &Arc<dyn Job>),
+        attempt: impl Future<Output = T> + Send,
+    ) -> T {
+        let Some(offers) = offers(&**job) else { return attempt.await };
+        let _counted = {
+            let mut owners = lock(&self.owners.0);
+            let owner = owners.entry(id).or_insert_with(|| {
+                offers.set_helpers(0);
+                Owner { job: job.clone(), attempts: 0, helpers: Leases::default() }
+            });
+            owner.attempts += 1;
+            Counted(&self.owners, id)
+        };
+        let mut attempt = std::pin::pin!(attempt);
+        loop {
+            if let Select2::First(done) = E::Rt::select2(attempt.as_mut(), E::Rt::sleep(TICK)).await {
+                return done;
+            }
+            lock(&self.owners.0).entry(id).and_modify(|owner| owner.helpers.tick(offers, TICK / owner.attempts));
+            if offers.take_wanted() {
+                self.attempts().slow_jobs.insert(id);
+                self.has_report.raise();
+            }
+        }
+    }
+
+    /// Answers a helper. `None` if it should stop.
+    pub(in crate::node::worker) async fn serve_helper(&self, mut request: wire::HelpRequest) -> Option<wire::Piece> {
+        for _ in 0..HEARTBEAT.as_millis() / LOOK.as_millis() {
+            let piece = {
+                let (mut owners, is_ours) = (lock(&self.owners.0), request.cluster == self.cluster.load(Relaxed));
+                let owner = owners.get_mut(&request.job).filter(|_| is_ours)?;
+                owner.helpers.serve(offers(&*owner.job)?, &request)?
+            };
+            if piece.ticket != 0 || request.state() != State::Asks {
+                return Some(piece);
+            }
+            (request.ticket, request.result) = Default::default();
+            E::Rt::sleep(LOOK).await;
+        }
+        Some(wire::Piece::default())
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use std::collections::VecDeque;
+
+    use gristmill_engine::job::sharing::Next;
+
+    use super::*;
+
+    #[test]
+    fn a_piece_returns_from_a_silent_helper_and_only_its_holder_gives_a_result() {
+        let (offers, mut tickets, mut leases) = (Offers::default(), VecDeque::new(), Leases::default());
+        offers.offer(b"piece"[..].into(), &mut tickets);
+        let send = |leases: &mut Leases, helper, state: State, ticket, result: &'static str| {
+            let (state, result) = (state.into(), result.into());
+            let request = wire::HelpRequest { helper, state, ticket, result, ..Default::default() };
+            leases.serve(&offers, &request).map(|piece| piece.ticket)
+        };
+        assert_eq!(send(&mut leases, 1, State::Asks, 0, ""), Some(1));
+        // The answer was lost.
+        assert_eq!(send(&mut leases, 1, State::Asks, 0, ""), Some(1));
+        leases.tick(&offers, LEASE);
+        assert_eq!(send(&mut leases, 1, State::Computes, 1, ""), Some(0));
+        leases.tick(&offers, LEASE);
+        assert_eq!(send(&mut leases, 2, State::Asks, 0, ""), Some(0));
+        leases.tick(&offers, TICK);
+        assert_eq!(send(&mut leases, 2, State::Asks, 0, ""), Some(1));
+        assert_eq!(send(&mut leases, 1, State::Computes, 1, ""), None);
+        assert_eq!(send(&mut leases, 1, State::Leaves, 1, "late"), None);
+        assert_eq!(offers.next(&mut tickets, 1), (Next::Nothing, 1, 0));
+        assert_eq!(send(&mut leases, 2, State::Leaves, 1, "result"), None);
+        assert_eq!(offers.next(&mut tickets, 1), (Next::Result(b"result".into()), 0, 0));
+    }
+}

@@ -1,0 +1,174 @@
+"""Idle interpreters help a task whose function is slow, and nothing but the time depends on that."""
+
+from __future__ import annotations
+
+import gzip
+import json
+import os
+import time
+from pathlib import Path
+from typing import Any, Callable
+
+import gristmill as gm
+import pytest
+from conftest import choose, command, succeeds
+
+N = 240
+
+
+def napping(seconds: float = 0.002) -> Callable[[Any], Any]:
+    def nap(record: Any) -> Any:
+        time.sleep(seconds)
+        return record
+
+    return nap
+
+
+def until_helped(folder: str, wanted: int) -> Callable[[Any], Any]:
+    """Gives the process that has called it. It is slow until this many have, however long these take to start."""
+
+    def process(record: Any) -> int:
+        Path(folder, str(os.getpid())).touch()
+        time.sleep(0.002 if len(os.listdir(folder)) >= wanted else 0.1)
+        return os.getpid()
+
+    return process
+
+
+def lines(path: str, n: int = N) -> str:
+    with (gzip.open if path.endswith(".gz") else open)(path, "wt") as file:
+        file.writelines(f"{number}\n" for number in range(n))
+    return path
+
+
+def small_files(folder: str) -> str:
+    os.makedirs(folder, exist_ok=True)
+    for number in range(N):
+        Path(folder, f"{number:03}.txt").write_text(f"{number}\n")
+    return folder
+
+
+def pairs() -> Any:
+    return gm.from_list([(n, n) for n in range(N)], parts=1)
+
+
+# Each has N records in fewer tasks than threads. It gets a folder for its files.
+SHAPES: dict[str, Callable[[str], Any]] = {
+    "file": lambda folder: gm.read_text(lines(f"{folder}/numbers")),
+    "compressed": lambda folder: gm.read_text(lines(f"{folder}/numbers.gz")),
+    "small files": lambda folder: gm.read_text(small_files(f"{folder}/small")),
+    "range": lambda _: gm.from_list(range(N), parts=2),
+    "sum_by_key": lambda _: pairs().sum_by_key(),
+    "join": lambda _: pairs().join(pairs()),
+    "sort_by": lambda _: pairs().sort_by(reverse=True),
+    "flat_map": lambda _: gm.from_list([N]).flat_map(range),
+    "batches": lambda _: pairs().map_batches(list, size=7),
+}
+
+
+@pytest.mark.parametrize("shape", [pytest.param(name, marks=[] if name == "file" else pytest.mark.one_version) for name in SHAPES])
+def test_all_threads_take_part(shape: str) -> None:
+    os.mkdir("seen")
+    with gm.local(threads=3):
+        processes = SHAPES[shape](".").map(until_helped("seen", 3)).collect()
+    assert (len(processes), len(set(processes))) == (N, 3)
+
+
+@pytest.mark.one_version
+def test_idle_slots_of_a_cluster_take_part(request: Any) -> None:
+    def process(record: int) -> int:
+        time.sleep(0.02)
+        gm.counter("calls", "all")
+        return hash(os.getcwd())
+
+    with choose("cluster", request):
+        data = gm.from_list([N]).flat_map(range).map(lambda n: (n, process(n)))
+        found = data.collect()
+    assert [n for n, _ in found] == list(range(N)) and data.counters == {"calls:all": N}
+    assert len({folder for _, folder in found}) > 1
+
+
+@pytest.mark.one_version
+def test_batches_samples_and_sums_do_not_depend_on_helpers(place: str) -> None:
+    def written(name: str) -> dict[str, bytes]:
+        batches = SHAPES["small files"](place).map(napping()).sample(0.9, seed=1).map_batches(lambda batch: [batch], size=9)
+        # The sum of floats depends on the borders of combining.
+        sums = batches.flat_map(lambda batch: [(len(batch), 1 / (int(line) + 3)) for line in batch]).map(napping())
+        sums.reduce_by_key(lambda a, b: a + b).union(batches).shuffle(3).write_text(name, parts=2)
+        return {path.name: path.read_bytes() for path in Path(name).glob("part-*")}
+
+    here = written(f"{place}/here")
+    for threads in (1, 5):
+        with gm.local(threads=threads):
+            assert written(f"{place}/{threads}") == here and len(here) == 2
+
+
+def test_the_first_error_is_that_of_a_plain_loop() -> None:
+    def early(line: str) -> str:
+        if line == "200":
+            raise KeyError(line)
+        return line
+
+    def slow(line: str) -> str:
+        time.sleep(0.3 if line == "190" else 0.003)
+        if int(line) >= 190:
+            raise ValueError(line)
+        return line
+
+    with gm.local(threads=4), pytest.raises(ValueError, match="190") as raised:
+        gm.read_text(small_files("small")).filter(early).map(slow).count()
+    assert raised.value.record == "190" and "small/190.txt near byte 0" in str(raised.value.__cause__)
+
+
+def test_records_keep_their_files_counters_and_identities() -> None:
+    missing, nap = object(), napping()
+
+    def look_up(line: str) -> Any:
+        gm.counter("calls", "all")
+        return missing if nap(line) == "150" else (os.path.basename(gm.input_file()), line)
+
+    def reused(_: int) -> Any:
+        row = {}
+        for row["n"] in range(N):
+            yield row
+
+    with gm.local(threads=3):
+        found = gm.read_text(small_files("small")).map(look_up).filter(bool).filter(lambda one: one is not missing)
+        assert found.collect() == [(f"{n:03}.txt", str(n)) for n in range(N) if n != 150]
+        assert found.counters == {"calls:all": N}
+        assert gm.from_list([0]).flat_map(reused).map(lambda row: nap(row)["n"]).collect() == list(range(N))
+        assert gm.from_list([N]).flat_map(range).map(lambda n: iter(lambda: nap(n), None)).filter(bool).map(next).sum() == sum(range(N))
+
+
+JOB = """
+import os, time
+def slowly(stage):
+    open(f"{os.environ['SEEN']}/{stage}/{os.getpid()}", "w").close()
+    time.sleep(0.002 if len(os.listdir(f"{os.environ['SEEN']}/{stage}")) >= int(os.environ["WANTED"]) else 0.1)
+def map(key, value):
+    slowly("map")
+    yield int(value) % 200, 1 / (int(value) % 101)
+def combine(key, values):
+    return sum(values)
+def reduce(key, values):
+    slowly("reduce")
+    return sum(values)
+"""
+
+
+@pytest.mark.one_version
+def test_job_files_share_maps_and_reduces_and_skip_the_same_records() -> None:
+    Path("job.py").write_text(JOB)
+
+    def run(threads: int, *flags: str) -> Any:
+        for stage in ("map", "reduce"):
+            os.makedirs(f"seen{threads}/{stage}", exist_ok=True)
+        variables = [f"--env=SEEN={os.path.abspath(f'seen{threads}')}", f"--env=WANTED={threads}"]
+        return command("run", "python", "job.py", lines("numbers"), "--sandbox=off", f"--threads={threads}", *variables, *flags)
+
+    for threads in (1, 3):
+        assert run(threads, "--skip-bad-records=3", f"--output=out{threads}").returncode == 0
+        assert all(len(os.listdir(f"seen{threads}/{stage}")) >= threads for stage in ("map", "reduce"))
+    assert succeeds("cat", "out1") == succeeds("cat", "out3")
+    bad = [[json.loads(line) for path in Path(f"out{threads}/_bad").iterdir() for line in path.open()] for threads in (1, 3)]
+    assert bad[0] == bad[1] and len(bad[0]) == 3
