@@ -8,7 +8,7 @@ use super::dataset;
 use super::lookup::Lookup;
 use super::pairs::{self, IsValid, Pairs};
 use crate::app::{Bytes, Chunk, Value};
-use crate::format::records::DAMAGED;
+use crate::format::records::{self, DAMAGED};
 
 /// An input of the job: files, which a function maps to pairs.
 #[derive(Clone, Copy, Debug)]
@@ -80,6 +80,25 @@ impl Dataset<Bytes> {
             let pairs = ends.windows(3).step_by(2).map(|at| (&bytes[at[0]..at[1]], &bytes[at[1]..at[2]]));
             map(&Vec::from_iter(pairs), &mut out);
             read.unwrap_or_else(|| out.bad_record(chunk.bytes(), DAMAGED));
+        });
+        Source::new(Origin::Step(self.step), Some(map), None)
+    }
+
+    /// Like [`Dataset::map`], and in place of its key `map` gets the place of a pair: the number of its part, and its offset.
+    pub(crate) fn map_places(
+        self,
+        map: impl Fn([u64; 2], &[u8], &mut Pairs<'_, Bytes>) + Send + Sync + 'static,
+    ) -> Source<Bytes> {
+        let map: Map = Arc::new(move |chunk, _, out| {
+            let (mut out, mut at) = (out.typed(), 0);
+            while let record @ [_, ..] = records::first(&chunk.bytes()[at..]) {
+                let read = dataset::read(record, |pair| {
+                    map([chunk.input().into(), chunk.offset() + at as u64], pair.value(), &mut out);
+                    Some(())
+                });
+                read.unwrap_or_else(|| out.bad_record(record, DAMAGED));
+                at += record.len();
+            }
         });
         Source::new(Origin::Step(self.step), Some(map), None)
     }

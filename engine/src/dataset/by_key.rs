@@ -17,6 +17,14 @@ use super::{Dataset, Item, Record};
 use crate::app::{Bytes, Fixed};
 use crate::chain::{Chain, Group, Pairs, Source, or_none};
 
+pub(super) fn least<V: PartialOrd>(a: V, b: V) -> V {
+    if b < a || is_nan(&b) { b } else { a }
+}
+
+pub(super) fn greatest<V: PartialOrd>(a: V, b: V) -> V {
+    if b > a || is_nan(&b) { b } else { a }
+}
+
 impl<K: Record + Ord, V: Record> Dataset<(K, V)> {
     /// Each key with all its values, in input order. The values of one key must fit in memory.
     #[track_caller]
@@ -52,7 +60,7 @@ impl<K: Record + Ord, V: Record> Dataset<(K, V)> {
     where
         V: PartialOrd,
     {
-        self.reduced(Operation::here("min_by_key"), |a, b| if b < a || is_nan(&b) { b } else { a })
+        self.reduced(Operation::here("min_by_key"), least)
     }
 
     /// Each key with the greatest of its values. A NaN wins.
@@ -61,7 +69,7 @@ impl<K: Record + Ord, V: Record> Dataset<(K, V)> {
     where
         V: PartialOrd,
     {
-        self.reduced(Operation::here("max_by_key"), |a, b| if b > a || is_nan(&b) { b } else { a })
+        self.reduced(Operation::here("max_by_key"), greatest)
     }
 
     /// Each key with the number of its values.
@@ -268,6 +276,7 @@ impl<T: Item + ?Sized> Dataset<T> {
     }
 
     /// The records of both datasets. They are sorted by their fields, in the order of declaration.
+    /// [`Dataset::concat`] keeps their order, and is quicker.
     #[track_caller]
     pub fn union(&self, other: &Self) -> Self {
         let (operation, sides) = (Operation::here("union"), [self.clone(), other.clone()]);

@@ -11,8 +11,9 @@
 //! ```
 //!
 //! There is no second engine: `plan` turns the operations into a [`Chain`](crate::chain::Chain), with neighbouring
-//! functions fused. This file has the operations on single records, `read` the inputs, `by_key` the shuffles, and `run`
-//! the actions. `binary` encodes records between steps, and `rows` in outputs. `types` finds the keys that do not sort as
+//! functions fused. This file has the operations on single records, `read` the inputs, `by_key` the shuffles, `sequence`
+//! those that go by position, `run` the actions, and `summaries` short forms of these.
+//! `binary` encodes records between steps, and `rows` in outputs. `types` finds the keys that do not sort as
 //! their encodings do, and `merge` sorts them.
 
 #![warn(missing_docs)]
@@ -25,6 +26,8 @@ mod plan;
 mod read;
 mod rows;
 mod run;
+mod sequence;
+mod summaries;
 mod types;
 
 use std::borrow::Borrow;
@@ -38,6 +41,7 @@ use serde::de::DeserializeOwned;
 pub use read::{read_csv, read_json, read_parquet, read_rows, read_text};
 pub(crate) use run::DatasetFlags;
 pub use run::Settings;
+pub use sequence::from_iter;
 
 use crate::app::Bytes;
 use crate::chain::Lookup;

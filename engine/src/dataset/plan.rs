@@ -19,6 +19,7 @@ use super::{Dataset, Item, Record, binary, rows};
 use crate::app::{Bytes, Format};
 use crate::chain::{self, Chain, Pairs, Source, WriteRecord};
 use crate::error::Error;
+use crate::scratch::TempFolder;
 
 /// A method of a dataset, and where the user called it.
 #[derive(Clone, Copy)]
@@ -196,6 +197,8 @@ pub(super) struct Planner {
     pub(super) inputs: Vec<(PathBuf, Format, chain::Input)>,
     /// The first error.
     pub(super) failed: Option<Error>,
+    /// The folders of inputs that exist only for this plan.
+    pub(super) folders: Vec<TempFolder>,
     /// Number of operations that read each node.
     readers: BTreeMap<*const Node, usize>,
     /// The steps that hold the records of nodes, as [`as_values`] emits them.
@@ -214,7 +217,7 @@ impl Planner {
                 unseen.extend(&node.sources);
             }
         }
-        let mut planner = Self { chain, mode, inputs, failed, readers, stored, steps };
+        let mut planner = Self { chain, mode, inputs, failed, folders: Vec::new(), readers, stored, steps };
         let stage = (result.lower)(&mut planner, last);
         let step = planner.step(result.node.operation, stage);
         planner.chain.write_as(step, write);

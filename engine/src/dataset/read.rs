@@ -10,6 +10,7 @@ use super::plan::{Next, Node, Operation, Out, Planner, Stage};
 use super::types::fail;
 use super::{Dataset, Item, Record};
 use crate::app::{ByteSet, Chunk, Csv, Format};
+use crate::format::records;
 use crate::format::warnings::InputWarning;
 use crate::row::text::NOT_UTF8;
 
@@ -73,6 +74,17 @@ pub(super) fn input<T: Item + ?Sized>(
     };
     let node = Arc::new(Node { operation, sources: Vec::new() });
     Dataset { node, lower: Arc::new(lower), settings: None, lines_of: None }
+}
+
+/// The records that a cache or a list has stored.
+pub(super) fn stored<T: Item + ?Sized>(operation: Operation, path: &Path) -> Dataset<T> {
+    input::<T>(operation, path, records::FORMAT, |chunk, out, next| {
+        let decoded = |record: &[u8]| {
+            out.decoded(T::decode(record), |record, out| next(record, out));
+            Some(())
+        };
+        records::read(chunk.bytes(), decoded).unwrap_or_else(|| out.fail(records::DAMAGED));
+    })
 }
 
 fn csv_rows<'c, T: Record>(csv: Csv, chunk: &Chunk<'c>, out: &mut Out<'c, '_>, next: &Next<T>) {

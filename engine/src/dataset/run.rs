@@ -13,7 +13,7 @@ use crate::chain::{Chain, WriteRecord};
 use crate::convert::{Build, RowFlags};
 use crate::error::Error;
 use crate::exec::Threads;
-use crate::format::records::{self, DAMAGED};
+use crate::format::records;
 use crate::graph::Pass;
 use crate::input;
 use crate::job::{Context, Job, Observer, Options, Report, Target};
@@ -115,14 +115,7 @@ impl<T: Item + ?Sized> Dataset<T> {
         let folder = TempFolder::new(scratch, "cache").map_err(Error::write("create a folder in", scratch))?;
         let path = folder.path().join(CACHE);
         self.run(Output::Encoded, &settings, Target::Folder { path: path.clone(), overwrite: false })?;
-        let stored = read::input::<T>(operation, &path, records::FORMAT, |chunk, out, next| {
-            let decoded = |record: &[u8]| {
-                out.decoded(T::decode(record), |record, out| next(record, out));
-                Some(())
-            };
-            records::read(chunk.bytes(), decoded).unwrap_or_else(|| out.fail(DAMAGED));
-        });
-        Ok((folder, stored))
+        Ok((folder, read::stored(operation, &path)))
     }
 
     /// All records. Those of an aggregate by key are in the order of their keys.

@@ -8,7 +8,7 @@ use std::path::PathBuf;
 use std::sync::Arc;
 
 use chrono::{DateTime, FixedOffset, NaiveDate, Utc};
-use gristmill::dataset::{Dataset, Record, Settings, read_text};
+use gristmill::dataset::{Dataset, Record, Settings, from_iter, read_text};
 use gristmill_sim::Test;
 use rust_decimal::Decimal;
 use serde::{Deserialize, Serialize};
@@ -68,7 +68,7 @@ fn len(value: &impl Debug) -> u64 {
     format!("{value:?}").len() as u64
 }
 
-fn operations<K: Kind, V: Kind>() -> [Operation<K, V>; 16] {
+fn operations<K: Kind, V: Kind>() -> [Operation<K, V>; 21] {
     [
         ("cache", true, |d, _| d.cache().map(row), |x, _| x.iter().cloned().map(row).collect()),
         ("sort_by", true, |d, _| d.sort_by(|pair| pair.0.clone()).map(row), |x, _| sorted(x, false)),
@@ -94,6 +94,26 @@ fn operations<K: Kind, V: Kind>() -> [Operation<K, V>; 16] {
             true,
             |d, _| d.reduce_by_key(V::max).map(row),
             |x, _| by_key(x, |all| all.into_iter().max().unwrap()),
+        ),
+        ("concat", true, |d, e| d.concat(e).map(row), |x, y| x.iter().chain(y).cloned().map(row).collect()),
+        ("sample", true, |d, _| d.sample(1.0, 7).map(row), |x, _| x.iter().cloned().map(row).collect()),
+        (
+            "keys",
+            true,
+            |d, _| d.keys().map(|key| row((key, ()))),
+            |x, _| x.iter().map(|pair| row((pair.0.clone(), ()))).collect(),
+        ),
+        (
+            "aggregate_by_key",
+            true,
+            |d, _| d.aggregate_by_key(0, |sum, value| sum + len(&value), |a, b| a + b).map(row),
+            |x, _| by_key(x, |values| values.iter().map(len).sum::<u64>()),
+        ),
+        (
+            "top_by_key",
+            true,
+            |d, _| d.top_by_key(1, len).map(row),
+            |x, _| by_key(x, |all| Vec::from_iter(all.into_iter().rev().max_by_key(len))),
         ),
         ("union", false, |d, e| d.union(e).map(row), |x, y| x.iter().chain(y).cloned().map(row).collect()),
         (
@@ -148,7 +168,7 @@ fn check<K: Kind, V: Kind>(key: fn(usize) -> K, value: fn(usize) -> V) {
         let [d, e] = files.map(|path| read_text(path).with(settings.clone()).flat_map(pair));
         let [named_d, named_e] = ["left", "right"].map(|name| read_text(name).flat_map(pair));
         for (n, (name, is_ordered, on_datasets, on_vectors)) in operations::<K, V>().into_iter().enumerate() {
-            let is_chosen = is_long || (n + chosen) % 16 == 0;
+            let is_chosen = is_long || (n + chosen) % 21 == 0;
             let mut wanted = Vec::from_iter(on_vectors(&x, &y).into_iter().map(&line));
             if size < 30_000 || is_chosen {
                 let mut got = Vec::from_iter(on_datasets(&d, &e).collect().unwrap().into_iter().map(&line));
@@ -161,7 +181,7 @@ fn check<K: Kind, V: Kind>(key: fn(usize) -> K, value: fn(usize) -> V) {
             // A test maps its input many times, in small pieces.
             if size < 30_000 && is_chosen {
                 let test = Test::new(on_datasets(&named_d, &named_e).map(line.clone())).input("left", &left);
-                let reads_both = name.ends_with("join") || ["union", "map_with"].contains(&name);
+                let reads_both = name.ends_with("join") || ["union", "concat", "map_with"].contains(&name);
                 let mut got = if reads_both { test.input("right", &right) } else { test }.seeds(0..1).check();
                 got.sort();
                 wanted.sort();
@@ -185,6 +205,33 @@ enum Level {
 
 fn instant(millis: usize) -> DateTime<Utc> {
     DateTime::from_timestamp_millis(millis as i64).unwrap()
+}
+
+#[test]
+fn lists_limits_and_summaries() {
+    let numbers = from_iter((0..30_000).map(|n| (n.to_string(), n % 1000 - 7)));
+    let values = numbers.values();
+    assert_eq!(numbers.limit(3).keys().collect().unwrap(), ["0", "1", "2"]);
+    let summaries = |values: &Dataset<i32>| {
+        let [first, min, max] = [values.first(), values.min(), values.max()].map(Result::unwrap);
+        (first, min, max, values.sum().unwrap(), values.mean().unwrap())
+    };
+    assert_eq!(summaries(&values), (Some(-7), Some(-7), Some(992), 14_775_000, Some(492.5)));
+    assert_eq!(summaries(&values.limit(0)), (None, None, None, 0, None));
+}
+
+#[test]
+fn a_sample_depends_on_its_seed_and_the_places_of_records_alone() {
+    let (folder, text) = (Folder::new(), String::from_iter((0..20_000).map(|n| format!("{}\n", n % 10))));
+    let sample = |seed, threads, chunk| {
+        let mut settings = Settings { threads, ..Settings::default() };
+        settings.options.chunk = chunk;
+        read_text(folder.file("digits", &text)).with(settings).sample(0.1, seed).collect().unwrap()
+    };
+    let mut first = sample(1, 1, 1 << 20);
+    assert!((1800..2200).contains(&first.len()) && first == sample(1, 16, 999) && first != sample(2, 1, 1 << 20));
+    first.sort();
+    assert_eq!(Test::new(read_text("digits").sample(0.1, 1)).input("digits", &text).seeds(0..1).check(), first);
 }
 
 #[test]

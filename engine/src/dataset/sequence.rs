@@ -1,0 +1,131 @@
+//! The operations of datasets that go by the positions of records: `from_iter`, `concat`, `sample` and `limit`.
+
+use std::io::{BufWriter, Write as _};
+use std::sync::Arc;
+
+use super::plan::{Mode, Next, Node, Operation, Out, Planner, Stage, Step, as_values};
+use super::types::{check, round_trips};
+use super::{Dataset, Item, Record, binary, read};
+use crate::error::Error;
+use crate::format::records;
+use crate::mem::digest::Digest;
+use crate::options::Options;
+use crate::scratch::{Folder, Scratch as _, TempFolder};
+
+/// These records. They are stored in a temporary folder at once, so an app, whose inputs are files, cannot use them.
+#[track_caller]
+pub fn from_iter<T: Record>(records: impl IntoIterator<Item = T>) -> Dataset<T> {
+    let operation = Operation::here("from_iter");
+    let stored = store::<T, T>(operation, records).map_err(|e| e.to_string());
+    let lower = move |planner: &mut Planner, next| {
+        lower_stored(operation, planner, stored.as_ref().map_err(Clone::clone), next)
+    };
+    let node = Arc::new(Node { operation, sources: Vec::new() });
+    Dataset { node, lower: Arc::new(lower), settings: None, lines_of: None }
+}
+
+impl<T: Record> FromIterator<T> for Dataset<T> {
+    fn from_iter<I: IntoIterator<Item = T>>(records: I) -> Self {
+        from_iter(records)
+    }
+}
+
+/// Writes records to a temporary folder. Returns it, and the dataset that reads it.
+fn store<R: Record, T: Item + ?Sized>(
+    operation: Operation,
+    all: impl IntoIterator<Item = R>,
+) -> Result<(TempFolder, Dataset<T>), Error> {
+    let scratch = Options::default().scratch;
+    let folder = TempFolder::new(&scratch, "list").map_err(Error::write("create a folder in", &scratch))?;
+    let (files, path) = (Folder::new(folder.path()), folder.path().to_owned());
+    let (mut file, mut encoded, mut record) = (BufWriter::new(files.create("records")?), Vec::new(), Vec::new());
+    let is_sound = round_trips::<R>();
+    for one in all {
+        if !is_sound {
+            check(&one);
+        }
+        [&mut encoded, &mut record].into_iter().for_each(Vec::clear);
+        binary::encode(&one, &mut encoded).map_err(|e| Error::Usage(e.to_string()))?;
+        records::write(&encoded, &mut record);
+        file.write_all(&record).map_err(Error::write("write to", &path))?;
+    }
+    file.flush().map_err(Error::write("write to", &path))?;
+    Ok((folder, read::stored(operation, &files.place("records"))))
+}
+
+/// Passes stored records to `next`, or fails the plan.
+fn lower_stored<T: Item + ?Sized>(
+    operation: Operation,
+    planner: &mut Planner,
+    stored: Result<&(TempFolder, Dataset<T>), String>,
+    next: Next<T>,
+) -> Stage {
+    let in_app = || format!("{operation} works only with actions such as collect, not in an app");
+    match stored.and_then(|stored| if planner.mode == Mode::Local { Ok(stored) } else { Err(in_app()) }) {
+        Ok((_, records)) => (records.lower)(planner, next),
+        Err(e) => {
+            planner.failed.get_or_insert(Error::Usage(e));
+            (read::stored::<T>(operation, "records".as_ref()).lower)(planner, next)
+        }
+    }
+}
+
+impl<T: Item + ?Sized> Dataset<T> {
+    /// The records of this dataset, and then those of the other.
+    #[track_caller]
+    pub fn concat(&self, other: &Self) -> Self {
+        self.concatenated(Operation::here("concat"), Some(other), |_| true)
+    }
+
+    /// Each record with this probability. The same seed and input give the same records.
+    ///
+    /// # Panics
+    /// If `fraction` is not from 0 to 1.
+    #[track_caller]
+    pub fn sample(&self, fraction: f64, seed: u64) -> Self {
+        assert!((0.0..=1.0).contains(&fraction), "fraction must be from 0 to 1, not {fraction}");
+        // The parts of a concatenation follow from its records alone, so these have the same places in each run.
+        self.concatenated(Operation::here("sample"), None, move |[part, offset]| {
+            let [a, b, c, d, e, f, ..] = Digest::of([seed, part, offset].map(u64::to_le_bytes).as_flattened()).0;
+            (u64::from_le_bytes([a, b, c, d, e, f, 0, 0]) as f64) < fraction * (1u64 << 48) as f64
+        })
+    }
+
+    /// The records of [`Dataset::take`]. An action holds them in memory before it goes on, and an app cannot use them.
+    #[track_caller]
+    pub fn limit(&self, n: usize) -> Self {
+        let (operation, records) = (Operation::here("limit"), self.clone());
+        let lower = move |planner: &mut Planner, next| {
+            let taken = if planner.mode == Mode::Local { records.take(n) } else { Ok(Vec::new()) };
+            let stored = match taken.and_then(|taken| store::<T::Owned, T>(operation, taken)) {
+                Ok(stored) => Ok(stored),
+                Err(e) => Err(planner.failed.get_or_insert(e).to_string()),
+            };
+            let stage = lower_stored(operation, planner, stored.as_ref().map_err(Clone::clone), next);
+            planner.folders.extend(stored.map(|(folder, _)| folder));
+            stage
+        };
+        let node = Arc::new(Node { operation, sources: Vec::new() });
+        Self { node, lower: Arc::new(lower), settings: self.settings.clone(), lines_of: None }
+    }
+
+    /// The records of both datasets whose places `keeps` accepts: the number of a part, and an offset in it.
+    fn concatenated(
+        &self,
+        operation: Operation,
+        other: Option<&Self>,
+        keeps: impl Fn([u64; 2]) -> bool + Copy + Send + Sync + 'static,
+    ) -> Self {
+        let sides = Vec::from_iter(std::iter::once(self).chain(other).cloned());
+        self.then(operation, other.map(|other| &other.node), move |planner, after: Next<T>| {
+            let steps: Vec<Step> = sides.iter().map(|side| planner.emitted(side, as_values::<T>())).collect();
+            Stage::Source(planner.add(operation, |chain, name| chain.concat(name, &steps)).map_places(
+                move |place, value, pairs| {
+                    if keeps(place) {
+                        Out::new(pairs, value).decoded(T::decode(value), |record, out| after(record, out));
+                    }
+                },
+            ))
+        })
+    }
+}

@@ -1,0 +1,91 @@
+//! Sums, extremes and other short forms of operations that exist.
+
+use std::iter::Sum;
+
+use super::by_key::{greatest, least};
+use super::{Dataset, Item, Record};
+use crate::error::Error;
+
+impl<T: Item + ?Sized> Dataset<T> {
+    /// The first record of [`Dataset::collect`], if there is one.
+    pub fn first(&self) -> Result<Option<T::Owned>, Error> {
+        Ok(self.take(1)?.pop())
+    }
+}
+
+impl<T: Record> Dataset<T> {
+    /// The sum of the records.
+    #[track_caller]
+    pub fn sum(&self) -> Result<T, Error>
+    where
+        T: Sum,
+    {
+        Ok(self.reduce(|a, b| [a, b].into_iter().sum())?.into_iter().sum())
+    }
+
+    /// The least record, if there is one. A NaN wins.
+    #[track_caller]
+    pub fn min(&self) -> Result<Option<T>, Error>
+    where
+        T: PartialOrd,
+    {
+        self.reduce(least)
+    }
+
+    /// The greatest record, if there is one. A NaN wins.
+    #[track_caller]
+    pub fn max(&self) -> Result<Option<T>, Error>
+    where
+        T: PartialOrd,
+    {
+        self.reduce(greatest)
+    }
+
+    /// The mean of the records, if there are any.
+    #[track_caller]
+    pub fn mean(&self) -> Result<Option<f64>, Error>
+    where
+        T: Into<f64>,
+    {
+        let total = self.map(|record| (record.into(), 1u64)).reduce(|a, b| (a.0 + b.0, a.1 + b.1))?;
+        Ok(total.map(|(sum, n)| sum / n as f64))
+    }
+}
+
+impl<K: Record, V: Record> Dataset<(K, V)> {
+    /// The key of each pair.
+    #[track_caller]
+    pub fn keys(&self) -> Dataset<K> {
+        self.map(|(key, _)| key)
+    }
+
+    /// The value of each pair.
+    #[track_caller]
+    pub fn values(&self) -> Dataset<V> {
+        self.map(|(_, value)| value)
+    }
+}
+
+impl<K: Record + Ord, V: Record> Dataset<(K, V)> {
+    /// Each key with its values added to copies of `zero`, and these merged as by [`Dataset::reduce_by_key`].
+    #[track_caller]
+    pub fn aggregate_by_key<U: Record + Clone + Send + Sync>(
+        &self,
+        zero: U,
+        add: impl Fn(U, V) -> U + Send + Sync + 'static,
+        merge: impl Fn(U, U) -> U + Send + Sync + 'static,
+    ) -> Dataset<(K, U)> {
+        self.map_values(move |value| add(zero.clone(), value)).reduce_by_key(merge)
+    }
+
+    /// Each key with the `n` of its values for which `rank` is greatest: the greatest first, and equal ones in input order.
+    /// The values of one key must fit in memory.
+    #[track_caller]
+    pub fn top_by_key<R: Ord>(&self, n: usize, rank: impl Fn(&V) -> R + Send + Sync + 'static) -> Dataset<(K, Vec<V>)> {
+        self.group_by_key().map_values(move |mut values| {
+            values.sort_by_cached_key(|value| std::cmp::Reverse(rank(value)));
+            values.truncate(n);
+            values
+        })
+    }
+}
