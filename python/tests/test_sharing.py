@@ -76,10 +76,14 @@ def test_all_threads_take_part(shape: str) -> None:
 
 @pytest.mark.one_version
 def test_idle_slots_of_a_cluster_take_part(request: Any) -> None:
-    def process(record: int) -> int:
-        time.sleep(0.02)
+    first: list[int] = []
+
+    def process(record: int) -> str:
+        # Only the task's own interpreter is very slow, so helpers have a long time to come.
+        first[:] = first or [record]
+        time.sleep(0.002 if first[0] else 0.15)
         gm.counter("calls", "all")
-        return hash(os.getcwd())
+        return os.getcwd()
 
     with choose("cluster", request):
         data = gm.from_list([N]).flat_map(range).map(lambda n: (n, process(n)))

@@ -73,6 +73,8 @@ pub(super) struct Interpreters {
     /// Declared before `loaded`, so that interpreters end before their files are removed.
     pub(super) pool: Pool,
     pub(super) loaded: OnceLock<Loaded>,
+    /// Held while the file is loaded. Helpers ask for that at the same time, and only the files of one load stay.
+    loading: Mutex<()>,
 }
 
 /// A file that an interpreter has loaded.
@@ -90,7 +92,7 @@ impl File {
         // Jobs skip a folder whose name begins with '_' and has no '=', so a checkpoint may lie among their inputs.
         let hidden = format!("_{}", name.replace('=', "-"));
         let checkpoint = flags.checkpoint.as_ref().map(|folder| Checkpoint::new(folder.join(hidden)));
-        let resident = || Arc::new(Interpreters { pool: Pool::resident(), loaded: OnceLock::new() });
+        let resident = || Arc::new(Interpreters { pool: Pool::resident(), ..Interpreters::default() });
         let interpreters =
             if flags.resident { lock(&RESIDENT).get_or_insert_with(resident).clone() } else { Arc::default() };
         let planned = flags.plan.clone().map(Defined::of_plan);
@@ -149,7 +151,8 @@ impl File {
 
     /// Loads the file once before the first task, so that an error in it is not retried for each task.
     pub(super) fn load(&self, folder: &Path, context: &Context<'_>) -> Result<&Defined, Error> {
-        let Interpreters { pool, loaded: once } = &*self.interpreters;
+        let Interpreters { pool, loaded: once, loading } = &*self.interpreters;
+        let _turn = lock(loading);
         let loaded = match once.get() {
             Some(loaded) => loaded,
             None => {

@@ -38,8 +38,8 @@ CERTAIN = 0.5
 PIECE, PIECE_BYTES, RESULT_BYTES = 0.02, 256 << 10, 2 << 20
 # Most pieces for each helper, and most bytes of their records, that wait to be passed on.
 MAX_PIECES, MAX_BYTES = 16, 32 << 20
-# A task stops sharing after this many pieces that came back without a result.
-MAX_REFUSALS = 3
+# After this many pieces that came back without a result, a task stops sharing: for these seconds, and then each time twice as long.
+MAX_REFUSALS, REST = 3, 2.0
 # The question is the number of a stage, and how many of its pieces must wait before it takes one back. The answer has
 # the number of helpers, that of its waiting pieces, and the position of the piece that it has taken back, or -1.
 QUESTION, ANSWER = struct.Struct("<II"), struct.Struct("<IIi")
@@ -97,7 +97,7 @@ class Shared:
         self.task.shared.append(self)
         # A task that needs only some records would call the function for too many.
         self.may_share = self.task.shares and self.task.room is None
-        self.stretch, self.pause, self.next_trial, self.refusals = 1, STRETCH, 0.0, 0
+        self.stretch, self.pause, self.next_trial, self.refusals, self.rest = 1, STRETCH, 0.0, 0, REST
         # The seconds for which trials in a row have found the stage slow, and their number.
         self.slow_seconds, self.slow_trials = 0.0, 0
         # For each record: recent seconds and bytes, and the seconds of packing it and its results.
@@ -191,6 +191,8 @@ class Shared:
 
     def end(self) -> None:
         self.drain()
+        if self.refusals >= MAX_REFUSALS:
+            self.next_trial, self.refusals, self.rest = perf_counter() + self.rest, 0, 2 * self.rest
         self.helpers = self.slow_trials = 0
         self.slow_seconds, self.next_trial = 0.0, max(self.next_trial, perf_counter() + self.pause)
 
