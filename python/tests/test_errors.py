@@ -117,6 +117,6 @@ def test_notes_skipped_records_and_counters_are_told(
     numbers = gm.read_json(f"{place}/in").map(lambda n: gm.counter("numbers", "seen"))
     assert (numbers.count(), numbers.bad_records, numbers.counters) == (2, 1, {"numbers:seen": 2})
     told = capsys.readouterr().err
-    assert "skipped 1 bad record" in told and "numbers:seen 2" in told
+    assert "skipped 1 bad record" in told and "numbers:seen 2" in told and "shipping" not in told
     written = numbers.cache().map(str).cache().write_text(f"{place}/out")
     assert (written.bad_records, written.counters) == (1, {"numbers:seen": 2})

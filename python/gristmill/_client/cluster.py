@@ -29,6 +29,8 @@ class Cluster:
     def __init__(self, flags: tuple[str, ...]) -> None:
         """`flags` name the cluster."""
         self.flags = flags
+        # The notes about what is shipped. Each job has the same.
+        self.told: set[str] = set()
         self.sessions = json.loads(self.command("whoami", "-o", "json"))["prefix"] + SESSIONS
         self.begin()
         self.garbage += self.expired(self.sessions)
@@ -129,7 +131,9 @@ class Cluster:
             self.cancel(job)
         report: dict[str, Any] = json.loads(self.command("job", "show", job, "-o", "json"))
         notes, last = self.read_logs(job)
-        for note in [*submitted.get("notes", ()), *notes, *filter(None, (step["note"] for step in report["steps"]))]:
+        shipped = [note for note in submitted.get("notes", ()) if note not in self.told]
+        self.told.update(shipped)
+        for note in [*shipped, *notes, *filter(None, (step["note"] for step in report["steps"]))]:
             progress.note(note)
         if report["state"] == "completed":
             return report

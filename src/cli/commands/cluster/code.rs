@@ -122,8 +122,12 @@ pub(super) fn portable(
         python::NAME | mrjob::NAME if entry.brings_code() => {
             let most = gristmill_cluster::control::limits::FILE_BYTES;
             let environment = python::pack::pack(of, most).map_err(Failure::Usage)?;
-            let all =
-                [("file", python::PACKED, environment), ("archives", python::MODULES, python::pack::modules(most))];
+            let mut modules = python::pack::modules(most);
+            // The first note says what is shipped. A Dataset has set that itself, to a temporary folder.
+            if modules.archive.is_some() && arguments.iter().any(|flag| flag.starts_with("--plan=")) {
+                modules.notes.drain(..modules.notes.len().min(1));
+            }
+            let all = [("file", python::PACKED, environment), ("archives", python::MODULES, modules)];
             let mut files = Vec::new();
             for (flag, name, packed) in all {
                 packed.notes.iter().for_each(|note| tell(note));
