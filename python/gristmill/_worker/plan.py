@@ -132,19 +132,28 @@ def load(path: str) -> Plan:
 imported_from = time.time()
 
 
+@functools.lru_cache(maxsize=1)
+def own_among(_: tuple[str, ...]) -> dict[str, str]:
+    """The user's modules, which are looked for again if the names of the loaded modules have changed."""
+    return dict(own_modules())
+
+
 def imitate(folder: str, path: list[str], environment: dict[str, str]) -> None:
     """Takes the current folder, `sys.path` and the variables of a caller on this machine, and forgets edited modules."""
     global imported_from
     os.chdir(folder)
-    environment.update((name, os.environ[name]) for name in OWN_VARIABLES if name in os.environ)
-    for name in os.environ.keys() - environment.keys():
-        del os.environ[name]
-    os.environ.update(environment.items() - os.environ.items())
+    current = dict(os.environ)
+    environment.update((name, current[name]) for name in OWN_VARIABLES if name in current)
+    if environment != current:
+        for name in current.keys() - environment.keys():
+            del os.environ[name]
+        os.environ.update(environment)
     time.tzset()
-    own = dict(own_modules())
+    own = own_among(tuple(sys.modules))
     # The clock of files lags by some milliseconds. Unlike the time of modification, this one also changes if a file is moved.
     if sys.path != path or not all(os.path.exists(file) and os.path.getctime(file) < imported_from - 0.02 for file in own.values()):
         for name in own:
             del sys.modules[name]
         sys.path[:], imported_from = path, time.time()
+        own_among.cache_clear()
     importlib.invalidate_caches()
