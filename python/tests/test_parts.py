@@ -34,6 +34,16 @@ def test_small_files_fill_batches_and_parts_and_keep_their_names(place: str) -> 
     assert parts_of(f"{place}/out") == ["part-00000"]
 
 
+def test_a_checkpoint_keeps_small_files_apart_unless_they_share_batches(capsys: Any) -> None:
+    for files in (3, 4):
+        for n in range(files):
+            Path(f"{n}.txt").write_text(f"{n}\n")
+        with gm.local(checkpoint="kept"):
+            assert gm.read_text("*.txt").map(int).collect() == list(range(files))
+            assert gm.read_text("*.txt").map_batches(lambda batch: [len(batch)]).collect() == [files]
+    assert "reused 3 of 4 map tasks" in capsys.readouterr().err
+
+
 def test_errors_name_their_file_among_small_ones() -> None:
     for n in range(9):
         Path(f"{n}.json").write_text(f"{n}\n" * 3 + "{\n" * (n == 5))

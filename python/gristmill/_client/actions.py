@@ -118,7 +118,9 @@ class Action:
             main = fingerprints.Main(script.get("__file__"), script if place._is_attached else None, pickled=shipping.pickled)
             common = {"the release": plan.VERSION, **{f"the seed of {name}": seed for name, seed in own.seeds.items()}}
             kept = fingerprints.of_functions(dict(planner.tasks()), common, main)
-        arguments = [planner.flag(take, self.joins_files, bool(own.seeds), kept), *arguments, path]
+        # A checkpoint keeps whole tasks. So each file keeps its own, unless the results would show that.
+        joins_files = self.joins_files and (not place._checkpoint or bool(own.seeds) or planner.shows_tasks())
+        arguments = [planner.flag(take, joins_files, bool(own.seeds), kept), *arguments, path]
         try:
             if place._is_attached:
                 open(path, "wb").close()

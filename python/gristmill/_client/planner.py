@@ -188,10 +188,16 @@ class Planner:
                 yield key, Function(name, (chain, classes), earlier, isinstance(input_, Stored) and not input_.is_plain)
             yield f"{n}/reduce", Function(f"the functions of step {described['name']}", tuple(step[1:]), maps)
 
+    def chains(self) -> Iterator[tuple[Operator, ...]]:
+        return (tuple(chain) for step in self.steps for chain in (*step.maps, step.then))
+
+    def shows_tasks(self) -> bool:
+        """Whether the records of the result depend on the borders of tasks."""
+        return any(draws(chain) or uses(chain, operators.Batches) for chain in self.chains())
+
     def flag(self, take: int | None, joins_files: bool, is_seeded: bool, fingerprints: Mapping[str, Any]) -> str:
         """The flag that describes the plan."""
         inputs = [{"name": name, "format": getattr(source, "format", None)} for name, source in self.inputs.items()]
-        chains = (tuple(chain) for step in self.steps for chain in (*step.maps, step.then))
         whole = {
             "graph": {"inputs": inputs, "steps": self.described},
             "reads": self.reads,
@@ -199,7 +205,7 @@ class Planner:
             "parts": self.parts,
             "joins_files": joins_files,
             "take": take,
-            "samples": is_seeded or any(map(draws, chains)),
+            "samples": is_seeded or any(map(draws, self.chains())),
             "fingerprints": {},
             "dependencies": {},
             **fingerprints,
