@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import collections
 import enum
 import functools
 import gzip
@@ -200,3 +201,17 @@ def test_a_group_may_exceed_memory() -> None:
     with gm.local(memory="16MiB"):
         groups = gm.from_list(range(8)).flat_map(lambda n: ((0, f"{n}{m:0999}") for m in range(3000))).group_by_key()
         assert groups.map_values(lambda values: (len(values), values[-1][0])).collect() == [(0, (24_000, "7"))]
+
+
+def test_pairs_make_a_dictionary_although_a_dataset_has_keys() -> None:
+    with gm.in_process():
+        pairs = gm.from_list([("a", 1), ("b", 2)])
+        for kind in dict, collections.OrderedDict, collections.UserDict, functools.partial(collections.defaultdict, int):
+            empty = kind()
+            empty.update(pairs)
+            assert kind(pairs) == empty == {"a": 1, "b": 2}
+        # Python specialises the instructions of a hot loop, and widens those of a module with many names.
+        assert [pairs.keys() for _ in range(1000)][-1].collect() == gm.Dataset.keys(pairs).collect() == ["a", "b"]
+        names = {"pairs": pairs}
+        exec("".join(f"n{i} = " for i in range(300)) + "0\nkeys, both = pairs.keys, dict(pairs)", names)
+        assert (names["keys"]().collect(), names["both"]) == (["a", "b"], {"a": 1, "b": 2})

@@ -37,8 +37,8 @@ macro_rules! package {
 const PROGRAMS: Programs = package!(
     "__init__"
     "_client/__init__" "_client/actions" "_client/attached" "_client/captures" "_client/cluster" "_client/dataset"
-    "_client/display" "_client/errors" "_client/graph" "_client/paths" "_client/places" "_client/planner" "_client/progress"
-    "_client/session" "_client/shipping" "_client/sources" "_client/stored"
+    "_client/display" "_client/errors" "_client/graph" "_client/mappings" "_client/paths" "_client/places" "_client/planner"
+    "_client/progress" "_client/session" "_client/shipping" "_client/sources" "_client/stored"
     "_worker/__init__" "_worker/check" "_worker/classes" "_worker/context" "_worker/errors" "_worker/file_fingerprints"
     "_worker/fingerprints" "_worker/frames" "_worker/generators" "_worker/hidden" "_worker/job" "_worker/keys"
     "_worker/large_group" "_worker/main" "_worker/modules" "_worker/operators" "_worker/ordering" "_worker/output"

@@ -16,6 +16,7 @@ from gristmill._client.actions import Action
 from gristmill._client.captures import Given
 from gristmill._client.errors import Calling
 from gristmill._client.graph import PAIRED, UNKEYED, VALUES, Files, Flow, Operator, Step, each
+from gristmill._client.mappings import hidden_from_dict
 from gristmill._client.paths import Path, Paths, listed, located
 from gristmill._client.stored import Stored
 from gristmill._worker import operators, ordering, tables
@@ -102,6 +103,7 @@ class Dataset(Generic[T]):
             raise ValueError(f"fraction must be from 0 to 1, not {fraction}")
         return self._then(partial(operators.sampled, fraction, chosen(seed)))
 
+    @hidden_from_dict
     def keys(self: Dataset[tuple[K, Any]]) -> Dataset[K]:
         """The key of each pair."""
         return self._then(each(operators.item_of, 0))

@@ -1,0 +1,34 @@
+"""Lets a Dataset have the method `keys` without being taken for a mapping.
+
+`dict(pairs)` and `update(pairs)` read their argument as a mapping if it has an attribute `keys`, and else as pairs. They ask from
+within a call, whereas `pairs.keys()` asks with an instruction of its own. Only the latter finds the method.
+"""
+
+from __future__ import annotations
+
+import dis
+import sys
+from types import FrameType
+from typing import Any, Callable, TypeVar, cast
+
+F = TypeVar("F", bound=Callable[..., Any])
+
+
+def loads_attribute(frame: FrameType) -> bool:
+    # Before Python 3.10, `f_lasti` can be the position of the instruction's prefix.
+    instructions = (dis.opname[code] for code in frame.f_code.co_code[frame.f_lasti :: 2])
+    return next(name for name in instructions if name != "EXTENDED_ARG") in ("LOAD_ATTR", "LOAD_METHOD", "LOAD_SUPER_ATTR")
+
+
+class Keys:
+    def __init__(self, method: Any) -> None:
+        self.method = method
+
+    def __get__(self, instance: object, owner: type) -> Any:
+        if instance is not None and not loads_attribute(sys._getframe(1)):
+            raise AttributeError("getattr does not find `keys`, so that dict() takes a Dataset for pairs; write `.keys`")
+        return self.method.__get__(instance, owner)
+
+
+def hidden_from_dict(method: F) -> F:
+    return cast(F, Keys(method))
