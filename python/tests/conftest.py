@@ -8,6 +8,7 @@ import re
 import subprocess
 import sys
 import time
+import zlib
 from pathlib import Path
 from typing import Any, Callable, Iterator
 
@@ -18,10 +19,20 @@ from gristmill._client.places import CLUSTERS
 PROGRAM = os.environ["GRISTMILL_PROGRAM"]
 # Longest wait for anything that must happen, in seconds.
 PATIENCE = 120
+PLACES = ["local", "in_process", "cluster"]
 
 
 def pytest_configure(config: pytest.Config) -> None:
     config.addinivalue_line("markers", "one_version: a slow test of the engine's behaviour, which runs with only one version of Python")
+
+
+@pytest.hookimpl(tryfirst=True)
+def pytest_collection_modifyitems(items: list[pytest.Function]) -> None:
+    """With each other version of Python, a test that takes `place` runs in one of the places."""
+    for item in items:
+        chosen = PLACES[(zlib.crc32(item.originalname.encode()) + sys.version_info[1] // 3) % len(PLACES)]
+        if "place" in item.fixturenames and item.callspec.params["place"] != chosen:
+            item.add_marker("one_version")
 
 
 def command(*arguments: str, input: str = "") -> subprocess.CompletedProcess[str]:
@@ -91,7 +102,7 @@ def choose(name: str, request: pytest.FixtureRequest, **arguments: Any) -> gm.Pl
     return gm.connect("test", python=PYTHON, **arguments) if name == "cluster" else getattr(gm, name)(**arguments)
 
 
-@pytest.fixture(params=["local", "in_process", "cluster"])
+@pytest.fixture(params=PLACES)
 def place(request: pytest.FixtureRequest, monkeypatch: pytest.MonkeyPatch, tmp_path: Path) -> Iterator[str]:
     """Chooses each place in turn. Gives a folder in which files have the same path for tests and for jobs."""
     if request.param == "cluster":

@@ -31,10 +31,10 @@ def cells() -> list[tuple[str, int, str, str]]:
     return found
 
 
-@pytest.mark.parametrize("place, size, kind, name", cells())
-def test_a_cell_equals_plain_python(place: str, size: int, kind: str, name: str, request: Any) -> None:
+@pytest.mark.parametrize("where, size, kind, name", cells())
+def test_a_cell_equals_plain_python(where: str, size: int, kind: str, name: str, request: Any) -> None:
     (left, right), operation = pairs(kind, size), OPERATIONS[name]
-    with choose(place, request), warnings.catch_warnings(record=True) as caught:
+    with choose(where, request), warnings.catch_warnings(record=True) as caught:
         warnings.simplefilter("default")
         seen = gm.from_list(left, parts=3).map(observed)
         result = operation.on_dataset(seen, gm.from_list(right, parts=2))

@@ -48,4 +48,4 @@ macro_rules! files {
     )*};
 }
 
-files!(chains checkpoints datasets edits errors examples job_files meaning sessions table tables);
+files!(chains checkpoints datasets edits errors examples job_files meaning parts sessions sharing table tables);
