@@ -71,6 +71,7 @@ const MARKS: &[&str] = &[
     "a middle pass fails",
     "a retry begins at the failed step",
     "a task leaves side files",
+    "a helper's result arrives",
     "a job keeps its steps",
     "small files share a task",
     "a job gets larger tasks",

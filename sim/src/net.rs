@@ -410,22 +410,35 @@ impl rpc::Net for Network {
     fn fetch(
         &self,
         to: &str,
-        _: Method,
+        method: Method,
         request: Bytes,
         stall: Duration,
     ) -> BoxStream<'static, Result<Bytes, CallError>> {
         let (network, node, address) = (self.clone(), self.node(to), to.to_string());
         let (send, receive) = mpsc::channel::<Result<Bytes, CallError>>(1);
-        drop(SimRuntime::spawn(fetched(network, node, address, request, stall, send)));
+        drop(SimRuntime::spawn(fetched(network, node, address, method, request, stall, send)));
         Box::pin(receive)
     }
 }
 
-/// Forwards a worker's segments to the reducer that requested them, until one side closes the stream.
+/// A worker's answers to a reducer or to a helper.
+fn answers(worker: Worker<World>, method: Method, request: Bytes) -> BoxStream<'static, Result<Bytes, CallError>> {
+    if method == Method::Fetch {
+        return worker.fetch(request);
+    }
+    Box::pin(futures_util::stream::once(async move {
+        let request = wire::HelpRequest::decode(request).map_err(|e| CallError::Refused(e.to_string()))?;
+        let piece = worker.help(request).await.ok_or_else(|| CallError::Refused("no help is needed".into()))?;
+        Ok(piece.encode_to_vec().into())
+    }))
+}
+
+/// Forwards a worker's answers to the one that has asked, until one side closes the stream.
 async fn fetched(
     network: Network,
     node: Option<NodeId>,
     address: String,
+    method: Method,
     request: Bytes,
     stall: Duration,
     mut out: mpsc::Sender<Result<Bytes, CallError>>,
@@ -435,7 +448,9 @@ async fn fetched(
     let begin = async {
         let to = node?;
         network.travel(from, to, &request).await;
-        network.observe(|| Observation::Fetch(to));
+        if method == Method::Fetch {
+            network.observe(|| Observation::Fetch(to));
+        }
         match network.offer_of(to)? {
             Offer::Worker(worker) => Some((to, worker)),
             Offer::Master(_) => None,
@@ -456,14 +471,16 @@ async fn fetched(
     let (end, ended) = oneshot::channel::<()>();
     let sending = network.clone();
     drop(spawn_on(to, async move {
-        let mut answers = worker.fetch(request);
+        let mut answers = answers(worker, method, request);
         while let Some(answer) = answers.next().await {
             let bytes = answer.clone().unwrap_or_default();
             sending.travel(to, from, &bytes).await;
             if send.send(answer).await.is_err() {
                 return;
             }
-            sending.observe(|| Observation::Piece(to));
+            if method == Method::Fetch {
+                sending.observe(|| Observation::Piece(to));
+            }
         }
         let _ = end.send(());
     }));

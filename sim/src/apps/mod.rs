@@ -2,6 +2,7 @@
 //! changing inputs. `reference` has the right results of those without a file here.
 
 pub(crate) mod count_without;
+mod helped;
 mod random_steps;
 mod reference;
 pub(crate) mod run_ids;

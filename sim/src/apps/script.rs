@@ -1,15 +1,17 @@
 //! Test app that runs as scripts do, but without a process. It brings a file, and its mapper copies the input, logs, counts,
-//! and leaves a side file for each input.
+//! offers work to helpers, and leaves a side file for each input.
 
 use std::path::Path;
 
 use gristmill_engine::error::Error;
+use gristmill_engine::job::sharing::Sharing;
 use gristmill_engine::job::{Context, Job};
 use gristmill_engine::registry::Entry;
 use gristmill_engine::runner::{
     Attempt, AttemptError, Counters, Failed, Input, Reduces, Runner, RunnerJob, Session, Shape, Stage, TakeFile, Text,
 };
 
+use super::helped::Helped;
 use super::lines;
 use crate::harness::{Expected, Test};
 use crate::marks::sometimes;
@@ -18,7 +20,8 @@ pub(crate) const NAME: &str = "script";
 /// A counter of minus one for each line.
 const BALANCE: &str = "balance";
 
-struct Script;
+#[derive(Default)]
+struct Script(Helped);
 
 impl Runner for Script {
     fn prepare(&self, _: &Path, _: &Context<'_>) -> Result<(), Error> {
@@ -41,6 +44,10 @@ impl Runner for Script {
 
     fn keep(&self, _: &Attempt<'_>, _: &mut Input<'_>) -> Option<String> {
         None
+    }
+
+    fn sharing(&self) -> Option<&dyn Sharing> {
+        Some(&self.0)
     }
 }
 
@@ -84,7 +91,8 @@ struct Flags {
 }
 
 fn job(flags: Flags) -> Box<dyn Job> {
-    let mut job = RunnerJob::new(Box::new(Script), Shape::Text(Text::default().into()), Reduces::Identity, None, false);
+    let mut job =
+        RunnerJob::new(Box::<Script>::default(), Shape::Text(Text::default().into()), Reduces::Identity, None, false);
     job.division.lines = flags.lines;
     Box::new(job)
 }
