@@ -70,7 +70,7 @@ impl Entry {
         name: &'static str,
         build: impl Fn(F) -> Dataset<T> + Send + Sync + 'static,
     ) -> Self {
-        Self::with(name, move |flags: DatasetFlags<F>| build(flags.own).job(flags.format, flags.pass))
+        Self::with(name, move |flags: DatasetFlags<F>| build(flags.own).job(flags.table, flags.pass))
     }
 
     /// An app whose flags name its code, which is shipped with the job. `named` lists all files that tasks need.

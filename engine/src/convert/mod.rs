@@ -30,9 +30,19 @@ pub struct RowFlags {
     /// Read only these columns of Parquet files
     #[arg(id = "rows.columns", long = "columns", value_name = "NAMES", value_delimiter = ',', help_heading = "Input")]
     columns: Vec<String>,
+    #[command(flatten)]
+    table: TableFlags,
+    /// Name of a column that the output has if it has no rows; replaces the app's names
+    #[arg(id = "rows.empty-column", long = "empty-column", hide = true)]
+    empty_columns: Vec<String>,
+}
+
+// No documentation comment, for the same reason.
+#[derive(Clone, Debug, Default, clap::Args)]
+pub(crate) struct TableFlags {
     /// Write the result as a table for other tools, with the same columns in all parts
     #[arg(id = "rows.format", long = "output-format", value_name = "FORMAT", help_heading = "Output")]
-    format: Option<OutputFormat>,
+    pub(crate) format: Option<OutputFormat>,
     /// Write the table into folders such as year=2026, by the values of this column; may be given several times
     #[arg(
         id = "rows.partition-by",
@@ -41,10 +51,7 @@ pub struct RowFlags {
         requires = "rows.format",
         help_heading = "Output"
     )]
-    partition_by: Vec<String>,
-    /// Name of a column that the output has if it has no rows; replaces the app's names
-    #[arg(id = "rows.empty-column", long = "empty-column", hide = true)]
-    empty_columns: Vec<String>,
+    pub(crate) partition_by: Vec<String>,
 }
 
 /// Builds a job with these settings, or one of its own passes. Also returns the names of its columns, if they are fixed.
@@ -52,19 +59,19 @@ pub type Build =
     Arc<dyn Fn(Rows, Option<Pass>) -> Result<(Box<dyn Job>, &'static [&'static str]), String> + Send + Sync>;
 
 impl RowFlags {
-    /// The flags of a job that has only an output format, if any.
-    pub(crate) fn writing(format: Option<OutputFormat>) -> Self {
-        Self { columns: Vec::new(), format, partition_by: Vec::new(), empty_columns: Vec::new() }
+    /// The flags of a job that has only those of its output.
+    pub(crate) fn writing(table: TableFlags) -> Self {
+        Self { columns: Vec::new(), table, empty_columns: Vec::new() }
     }
 
     /// Whether the job has an output format.
     pub fn converts(&self) -> bool {
-        self.format.is_some()
+        self.table.format.is_some()
     }
 
     /// Whether the user has given none of the flags.
     pub(crate) fn are_unset(&self) -> bool {
-        self.columns.is_empty() && self.format.is_none()
+        self.columns.is_empty() && self.table.format.is_none()
     }
 
     /// The whole job, or the job of a pass.
@@ -76,11 +83,11 @@ impl RowFlags {
         if let Some(name) = rows.columns.iter().enumerate().find(|(n, name)| rows.columns[..*n].contains(name)) {
             return Err(format!("--columns names {} twice", name.1));
         }
-        let by = &self.partition_by;
+        let by = &self.table.partition_by;
         if by.iter().enumerate().any(|(n, name)| name.is_empty() || by[..n].contains(name)) {
             return Err("--partition-by needs names that are neither empty nor repeated".into());
         }
-        let Some(format) = self.format else { return Ok(build(rows, pass)?.0) };
+        let Some(format) = self.table.format else { return Ok(build(rows, pass)?.0) };
         match pass {
             Some(pass) if pass.converts() && pass.writes == Writes::Dataset => {
                 Ok(Box::new(AppJob(columns::Columns { has_types: format == OutputFormat::Parquet })))

@@ -43,6 +43,8 @@ pub(crate) use run::DatasetFlags;
 pub use run::Settings;
 pub use sequence::from_iter;
 
+pub use crate::row::OutputFormat;
+
 use crate::app::Bytes;
 use crate::chain::Lookup;
 use plan::{Lower, Node, Operation, Out, Planner, Stage, next};

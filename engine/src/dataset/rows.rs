@@ -27,9 +27,14 @@ pub(super) fn shown<T: Item + ?Sized>(_: &[u8], record: &[u8], out: &mut Vec<u8>
     }
 }
 
+/// A record as a cell or a row.
+pub(super) fn value<T: Serialize + ?Sized>(record: &T) -> Cell {
+    record.serialize(Cells(None))
+}
+
 /// Appends a record as an encoded row.
 pub(super) fn row<T: Serialize + ?Sized>(record: &T, out: &mut Vec<u8>) -> Result<(), Error> {
-    match record.serialize(Cells(None))? {
+    match value(record)? {
         row @ Value::Struct(_) => row.encode(out),
         _ => return Err(Error("the columns of a table need names; map the records to a struct".into())),
     }

@@ -10,7 +10,7 @@ use super::messages::{PrintNotes, Reworded, reworded_error};
 use super::plan::{Mode, Next, Operation, Planner, as_values, next};
 use super::{Dataset, Item, Record, binary, read, rows};
 use crate::chain::{Chain, WriteRecord};
-use crate::convert::{Build, RowFlags};
+use crate::convert::{Build, RowFlags, TableFlags};
 use crate::error::Error;
 use crate::exec::Threads;
 use crate::format::records;
@@ -48,17 +48,16 @@ impl Default for Settings {
 }
 
 /// What the output of a job has for each record.
-#[derive(Clone, Copy)]
 enum Output {
     /// Its encoding, as one of [`records`].
     Encoded,
     Line,
-    Row(OutputFormat),
+    Row(TableFlags),
 }
 
 impl Output {
     /// The function that emits each record as a value, and the one that appends such a value to a part.
-    fn writers<T: Item + ?Sized>(self) -> (Next<T>, WriteRecord) {
+    fn writers<T: Item + ?Sized>(&self) -> (Next<T>, WriteRecord) {
         let as_record: WriteRecord = |_, value, part| records::write(value, part);
         match self {
             Self::Encoded => (as_values::<T>(), as_record),
@@ -77,7 +76,7 @@ impl Output {
     fn job(self, chain: Chain, pass: Option<Pass>) -> Result<Box<dyn Job>, String> {
         let chain = Arc::new(chain);
         let build: Build = Arc::new(move |_, pass| Ok((chain.clone().into_job(pass)?, &[])));
-        RowFlags::writing(if let Self::Row(format) = self { Some(format) } else { None }).job(pass, &build)
+        RowFlags::writing(if let Self::Row(table) = self { table } else { TableFlags::default() }).job(pass, &build)
     }
 }
 
@@ -168,17 +167,29 @@ impl<T: Item + ?Sized> Dataset<T> {
 
     /// Like [`Dataset::write`], as JSON Lines. The records must be structs or maps.
     pub fn write_json(&self, folder: impl AsRef<Path>) -> Result<Report, Error> {
-        self.write_as(Output::Row(OutputFormat::Jsonl), folder.as_ref())
+        self.write_partitioned(folder, OutputFormat::Jsonl, &[])
     }
 
     /// Like [`Dataset::write_json`], as CSV with a header.
     pub fn write_csv(&self, folder: impl AsRef<Path>) -> Result<Report, Error> {
-        self.write_as(Output::Row(OutputFormat::Csv), folder.as_ref())
+        self.write_partitioned(folder, OutputFormat::Csv, &[])
     }
 
     /// Like [`Dataset::write_json`], as Parquet. Needs the feature `parquet`.
     pub fn write_parquet(&self, folder: impl AsRef<Path>) -> Result<Report, Error> {
-        self.write_as(Output::Row(OutputFormat::Parquet), folder.as_ref())
+        self.write_partitioned(folder, OutputFormat::Parquet, &[])
+    }
+
+    /// Writes a table with a folder such as `year=2026` for each value of these columns. Each part of the job becomes a file
+    /// in each folder for which it has records, so records that are sorted by these columns give the fewest files.
+    pub fn write_partitioned(
+        &self,
+        folder: impl AsRef<Path>,
+        format: OutputFormat,
+        by: &[&str],
+    ) -> Result<Report, Error> {
+        let partition_by = by.iter().map(ToString::to_string).collect();
+        self.write_as(Output::Row(TableFlags { format: Some(format), partition_by }), folder.as_ref())
     }
 
     fn write_as(&self, output: Output, folder: &Path) -> Result<Report, Error> {
@@ -195,8 +206,8 @@ impl<T: Item + ?Sized> Dataset<T> {
     }
 
     /// The job of an app whose result is this dataset.
-    pub(crate) fn job(&self, format: Option<OutputFormat>, pass: Option<Pass>) -> Result<Box<dyn Job>, String> {
-        let output = format.map_or(Output::Line, Output::Row);
+    pub(crate) fn job(&self, table: TableFlags, pass: Option<Pass>) -> Result<Box<dyn Job>, String> {
+        let output = if table.format.is_some() { Output::Row(table) } else { Output::Line };
         let plan = |mode| Planner::of(self, mode, output.writers::<T>());
         let Planner { mut chain, failed, .. } = plan(Mode::App);
         failed.map_or(Ok(()), |e| Err(e.to_string()))?;
@@ -260,9 +271,8 @@ pub(crate) struct DatasetFlags<F: clap::Args> {
     pub(crate) own: F,
     #[command(flatten)]
     _inputs: InputFlags,
-    /// Write the result, whose records must be structs, as a table for other tools
-    #[arg(id = "rows.format", long = "output-format", value_name = "FORMAT", help_heading = "Output")]
-    pub(crate) format: Option<OutputFormat>,
+    #[command(flatten)]
+    pub(crate) table: TableFlags,
     /// Run only this pass
     #[arg(long, hide = true)]
     pub(crate) pass: Option<Pass>,

@@ -1,4 +1,4 @@
-//! The operations of datasets that go by the positions of records: `from_iter`, `concat`, `sample` and `limit`.
+//! The operations of datasets that go by the positions of records: `from_iter`, `concat`, `sample`, `shuffle` and `limit`.
 
 use std::io::{BufWriter, Write as _};
 use std::sync::Arc;
@@ -11,6 +11,9 @@ use crate::format::records;
 use crate::mem::digest::Digest;
 use crate::options::Options;
 use crate::scratch::{Folder, Scratch as _, TempFolder};
+
+/// Bits of a random number.
+const DRAWN_BITS: u32 = 48;
 
 /// These records. They are stored in a temporary folder at once, so an app, whose inputs are files, cannot use them.
 #[track_caller]
@@ -70,11 +73,31 @@ fn lower_stored<T: Item + ?Sized>(
     }
 }
 
+/// The random number of a record. The parts of a concatenation follow from its records alone, so these have the same places in
+/// each run.
+fn drawn(seed: u64, [part, offset]: [u64; 2]) -> u64 {
+    let [a, b, c, d, e, f, ..] = Digest::of([seed, part, offset].map(u64::to_le_bytes).as_flattened()).0;
+    u64::from_le_bytes([a, b, c, d, e, f, 0, 0])
+}
+
+impl<T: Record> Dataset<T> {
+    /// The records in a random order. The same seed and input give the same order.
+    #[track_caller]
+    pub fn shuffle(&self, seed: u64) -> Self {
+        // With the numbers of `sample`, a sample with the same seed would be the beginning of the shuffled records.
+        let numbered =
+            self.concatenated(Operation::here("shuffle"), None, move |place, record, out, next: &Next<(u64, T)>| {
+                next((drawn(!seed, place), record), out);
+            });
+        numbered.sort_by(|(number, _)| *number).values()
+    }
+}
+
 impl<T: Item + ?Sized> Dataset<T> {
     /// The records of this dataset, and then those of the other.
     #[track_caller]
     pub fn concat(&self, other: &Self) -> Self {
-        self.concatenated(Operation::here("concat"), Some(other), |_| true)
+        self.concatenated(Operation::here("concat"), Some(other), |_, record, out, next: &Next<T>| next(record, out))
     }
 
     /// Each record with this probability. The same seed and input give the same records.
@@ -84,10 +107,10 @@ impl<T: Item + ?Sized> Dataset<T> {
     #[track_caller]
     pub fn sample(&self, fraction: f64, seed: u64) -> Self {
         assert!((0.0..=1.0).contains(&fraction), "fraction must be from 0 to 1, not {fraction}");
-        // The parts of a concatenation follow from its records alone, so these have the same places in each run.
-        self.concatenated(Operation::here("sample"), None, move |[part, offset]| {
-            let [a, b, c, d, e, f, ..] = Digest::of([seed, part, offset].map(u64::to_le_bytes).as_flattened()).0;
-            (u64::from_le_bytes([a, b, c, d, e, f, 0, 0]) as f64) < fraction * (1u64 << 48) as f64
+        self.concatenated(Operation::here("sample"), None, move |place, record, out, next: &Next<T>| {
+            if (drawn(seed, place) as f64) < fraction * (1u64 << DRAWN_BITS) as f64 {
+                next(record, out);
+            }
         })
     }
 
@@ -109,21 +132,19 @@ impl<T: Item + ?Sized> Dataset<T> {
         Self { node, lower: Arc::new(lower), settings: self.settings.clone(), lines_of: None }
     }
 
-    /// The records of both datasets whose places `keeps` accepts: the number of a part, and an offset in it.
-    fn concatenated(
+    /// What `f` passes on of the records of both datasets. It also gets their places: the number of a part, and an offset in it.
+    fn concatenated<U: Item + ?Sized>(
         &self,
         operation: Operation,
         other: Option<&Self>,
-        keeps: impl Fn([u64; 2]) -> bool + Copy + Send + Sync + 'static,
-    ) -> Self {
+        f: impl Fn([u64; 2], T::Arg<'_>, &mut Out<'_, '_>, &Next<U>) + Copy + Send + Sync + 'static,
+    ) -> Dataset<U> {
         let sides = Vec::from_iter(std::iter::once(self).chain(other).cloned());
-        self.then(operation, other.map(|other| &other.node), move |planner, after: Next<T>| {
+        self.then(operation, other.map(|other| &other.node), move |planner, after: Next<U>| {
             let steps: Vec<Step> = sides.iter().map(|side| planner.emitted(side, as_values::<T>())).collect();
             Stage::Source(planner.add(operation, |chain, name| chain.concat(name, &steps)).map_places(
                 move |place, value, pairs| {
-                    if keeps(place) {
-                        Out::new(pairs, value).decoded(T::decode(value), |record, out| after(record, out));
-                    }
+                    Out::new(pairs, value).decoded(T::decode(value), |record, out| f(place, record, out, &after));
                 },
             ))
         })

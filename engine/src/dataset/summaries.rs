@@ -3,13 +3,26 @@
 use std::iter::Sum;
 
 use super::by_key::{greatest, least};
-use super::{Dataset, Item, Record};
+use super::{Dataset, Item, Record, rows};
 use crate::error::Error;
+use crate::row::display;
 
 impl<T: Item + ?Sized> Dataset<T> {
     /// The first record of [`Dataset::collect`], if there is one.
     pub fn first(&self) -> Result<Option<T::Owned>, Error> {
         Ok(self.take(1)?.pop())
+    }
+
+    /// Prints the first `n` records as a table.
+    pub fn show(&self, n: usize) -> Result<(), Error> {
+        let records = self.take(n.saturating_add(1))?;
+        let values: Result<Vec<_>, _> = records.iter().take(n).map(rows::value).collect();
+        match &values.map_err(|e| Error::Usage(e.to_string()))?[..] {
+            _ if records.is_empty() => println!("(no records)"),
+            all if records.len() <= n => print!("{}", display::records(all)),
+            first => println!("{}(the first {n} records)", display::records(first)),
+        }
+        Ok(())
     }
 }
 

@@ -1,10 +1,12 @@
 //! Typed rows: those of Parquet inputs, and those that jobs write for `--output-format`.
 //!
 //! A row is a [`Value::Struct`]. `stored` is its form between passes, `text` writes it as JSON or CSV, and `parquet` reads
-//! and writes Parquet files. `schema` finds the one type of each column. `docs/formats.md` has the table of conversions.
+//! and writes Parquet files. `schema` finds the one type of each column, and `display` shows rows in a terminal.
+//! `docs/formats.md` has the table of conversions.
 
 #![warn(missing_docs)]
 
+pub(crate) mod display;
 #[cfg_attr(not(feature = "parquet"), path = "parquet/absent.rs")]
 pub(crate) mod parquet;
 mod parse;
@@ -18,6 +20,7 @@ use std::sync::Arc;
 
 use jiff_core::civil::UnixEpochDay;
 
+pub use display::table;
 pub use parquet::Batch;
 
 /// Deepest nesting of lists and structs.

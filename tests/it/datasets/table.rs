@@ -8,7 +8,7 @@ use std::path::PathBuf;
 use std::sync::Arc;
 
 use chrono::{DateTime, FixedOffset, NaiveDate, Utc};
-use gristmill::dataset::{Dataset, Record, Settings, from_iter, read_text};
+use gristmill::dataset::{Dataset, OutputFormat, Record, Settings, from_iter, read_parquet, read_text};
 use gristmill_sim::Test;
 use rust_decimal::Decimal;
 use serde::{Deserialize, Serialize};
@@ -68,7 +68,7 @@ fn len(value: &impl Debug) -> u64 {
     format!("{value:?}").len() as u64
 }
 
-fn operations<K: Kind, V: Kind>() -> [Operation<K, V>; 21] {
+fn operations<K: Kind, V: Kind>() -> [Operation<K, V>; 22] {
     [
         ("cache", true, |d, _| d.cache().map(row), |x, _| x.iter().cloned().map(row).collect()),
         ("sort_by", true, |d, _| d.sort_by(|pair| pair.0.clone()).map(row), |x, _| sorted(x, false)),
@@ -115,6 +115,7 @@ fn operations<K: Kind, V: Kind>() -> [Operation<K, V>; 21] {
             |d, _| d.top_by_key(1, len).map(row),
             |x, _| by_key(x, |all| Vec::from_iter(all.into_iter().rev().max_by_key(len))),
         ),
+        ("shuffle", false, |d, _| d.shuffle(7).map(row), |x, _| x.iter().cloned().map(row).collect()),
         ("union", false, |d, e| d.union(e).map(row), |x, y| x.iter().chain(y).cloned().map(row).collect()),
         (
             "join",
@@ -168,7 +169,7 @@ fn check<K: Kind, V: Kind>(key: fn(usize) -> K, value: fn(usize) -> V) {
         let [d, e] = files.map(|path| read_text(path).with(settings.clone()).flat_map(pair));
         let [named_d, named_e] = ["left", "right"].map(|name| read_text(name).flat_map(pair));
         for (n, (name, is_ordered, on_datasets, on_vectors)) in operations::<K, V>().into_iter().enumerate() {
-            let is_chosen = is_long || (n + chosen) % 21 == 0;
+            let is_chosen = is_long || (n + chosen) % 22 == 0;
             let mut wanted = Vec::from_iter(on_vectors(&x, &y).into_iter().map(&line));
             if size < 30_000 || is_chosen {
                 let mut got = Vec::from_iter(on_datasets(&d, &e).collect().unwrap().into_iter().map(&line));
@@ -232,6 +233,32 @@ fn a_sample_depends_on_its_seed_and_the_places_of_records_alone() {
     assert!((1800..2200).contains(&first.len()) && first == sample(1, 16, 999) && first != sample(2, 1, 1 << 20));
     first.sort();
     assert_eq!(Test::new(read_text("digits").sample(0.1, 1)).input("digits", &text).seeds(0..1).check(), first);
+}
+
+#[test]
+fn a_shuffle_mixes_all_records_by_its_seed() {
+    let shuffled = |seed, threads| {
+        from_iter(0..30_000).with(Settings { threads, ..Settings::default() }).shuffle(seed).collect().unwrap()
+    };
+    let first = shuffled(1, 1);
+    assert!(first == shuffled(1, 16) && first != shuffled(2, 1));
+    let stayed = first[..15_000].iter().filter(|n| **n < 15_000).count();
+    let ascents = first.windows(2).filter(|pair| pair[0] < pair[1]).count();
+    assert!((7_200..7_800).contains(&stayed) && (14_700..15_300).contains(&ascents), "{stayed} {ascents}");
+}
+
+#[test]
+fn partitions_are_read_back_as_columns() {
+    #[derive(Debug, PartialEq, Serialize, Deserialize)]
+    struct Sale {
+        n: u32,
+        city: String,
+    }
+    let (folder, sales) = (Folder::new(), || (0..3000).map(|n| Sale { n, city: format!("a/{}", n % 3) }));
+    let out = folder.file("in", "").with_file_name("sales");
+    from_iter(sales()).write_partitioned(&out, OutputFormat::Parquet, &["city"]).unwrap();
+    assert!(out.join("city=a%2F2").is_dir());
+    assert_eq!(read_parquet::<Sale>(&out).sort_by(|sale| sale.n).collect().unwrap(), Vec::from_iter(sales()));
 }
 
 #[test]

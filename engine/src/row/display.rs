@@ -1,0 +1,78 @@
+//! Tables for a terminal.
+
+use unicode_width::UnicodeWidthStr as _;
+
+use super::Value;
+
+/// Most characters of a cell that shows a value.
+const WIDTH: usize = 40;
+
+/// Formats rows as a table. Each column is as wide as its widest cell.
+pub fn table(rows: &[Vec<String>]) -> String {
+    let columns = rows.iter().map(Vec::len).max().unwrap_or(0);
+    let width = |column: usize| rows.iter().filter_map(|row| row.get(column)).map(|cell| cell.width()).max();
+    let widths: Vec<usize> = (0..columns).map(|column| width(column).unwrap_or(0)).collect();
+    let line = |row: &Vec<String>| {
+        let cells = row.iter().zip(&widths).map(|(cell, width)| cell.clone() + &" ".repeat(width - cell.width()));
+        Vec::from_iter(cells).join("  ").trim_end().to_string() + "\n"
+    };
+    rows.iter().map(line).collect()
+}
+
+/// Text on one line, without characters that would steer a terminal.
+fn cell(text: &[u8]) -> String {
+    let escaped = |c: char| if c.is_control() { c.escape_debug().collect() } else { vec![c] };
+    let mut shown = Vec::from_iter(String::from_utf8_lossy(text).chars().flat_map(escaped).take(WIDTH + 1));
+    if shown.len() > WIDTH {
+        shown.splice(WIDTH - 1.., ['…']);
+    }
+    shown.into_iter().collect()
+}
+
+/// The values of a record, with the names of their columns.
+fn columns<'r>(record: &'r Value<'r>) -> Vec<(Vec<u8>, &'r Value<'r>)> {
+    match record {
+        Value::Struct(fields) => fields.iter().map(|(name, value)| (name.to_vec(), value)).collect(),
+        Value::Tuple(pair) if pair.len() == 2 => ["key", "value"].map(Vec::from).into_iter().zip(pair).collect(),
+        Value::Tuple(items) => (0..).map(|n: usize| n.to_string().into()).zip(items).collect(),
+        _ => vec![("value".into(), record)],
+    }
+}
+
+/// Formats records as a table below the names of their columns.
+pub(crate) fn records(records: &[Value<'_>]) -> String {
+    let (mut names, mut rows) = (Vec::<Vec<u8>>::new(), Vec::new());
+    for record in records {
+        let mut row = Vec::new();
+        for (name, value) in columns(record) {
+            let column = names.iter().position(|known| *known == name).unwrap_or(names.len());
+            names.extend((column == names.len()).then_some(name));
+            row.resize(names.len(), String::new());
+            let mut text = Vec::new();
+            row[column] = value.plain(&mut text).map_or_else(|why| cell(why.as_bytes()), |()| cell(&text));
+        }
+        rows.push(row);
+    }
+    let header = Vec::from_iter(names.iter().map(|name| cell(name)));
+    let widest = |n: usize| rows.iter().chain([&header]).filter_map(|row| row.get(n)).map(|cell| cell.width()).max();
+    let rule = (0..header.len()).map(|n| "-".repeat(widest(n).unwrap_or(0))).collect();
+    table(&[vec![header, rule], rows].concat())
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn cells_are_aligned_escaped_and_cut() {
+        let row = |name: &'static str, text: &'static str| {
+            Value::Struct(vec![(name.as_bytes().into(), Value::text(text.as_bytes())), (b"n".into(), Value::Int(1))])
+        };
+        let shown = records(&[row("city", "東京"), row("city", "\x1b[2J\n"), row("x", "a")]);
+        let lines =
+            ["city         n  x", "-----------  -  -", "東京         1", "\\u{1b}[2J\\n  1", "             1  a"];
+        assert_eq!(Vec::from_iter(shown.lines()), lines);
+        assert_eq!(records(&[Value::Tuple(vec![Value::Int(1), Value::Null])]), "key  value\n---  -----\n1\n");
+        assert_eq!([40, 41].map(|n| cell(&vec![b'a'; n])), ["a".repeat(40), "a".repeat(39) + "…"]);
+    }
+}
