@@ -60,6 +60,7 @@ SHAPES: dict[str, Callable[[str], Any]] = {
     "range": lambda _: gm.from_list(range(N), parts=2),
     "sum_by_key": lambda _: pairs().sum_by_key(),
     "join": lambda _: pairs().join(pairs()),
+    "hot key": lambda _: pairs().map(lambda pair: (pair[0] % 2 * pair[0], 1)).full_join(gm.from_list([(0, "hot")])),
     "sort_by": lambda _: pairs().sort_by(reverse=True),
     "flat_map": lambda _: gm.from_list([N]).flat_map(range),
     "batches": lambda _: pairs().map_batches(list, size=7),
@@ -105,6 +106,33 @@ def test_batches_samples_and_sums_do_not_depend_on_helpers(place: str) -> None:
     for threads in (1, 5):
         with gm.local(threads=threads):
             assert written(f"{place}/{threads}") == here and len(here) == 2
+
+
+DIVIDED: dict[str, Callable[[str], Any]] = {
+    **SHAPES,
+    "group_by_key": lambda _: pairs().group_by_key(),
+    "distinct": lambda _: pairs().keys().distinct(),
+    "union": lambda _: pairs().union(pairs().values()),
+    "cache": lambda _: pairs().sum_by_key().cache(),
+    "repartition": lambda _: pairs().repartition(7),
+    "shuffle": lambda _: pairs().shuffle(1),
+    "limit": lambda _: pairs().limit(N // 2),
+    "aggregate_by_key": lambda _: pairs().aggregate_by_key(0.0, lambda total, n: total + 1 / (n + 3), lambda a, b: a + b),
+    "top_by_key": lambda _: pairs().top_by_key(1),
+}
+
+
+@pytest.mark.one_version
+@pytest.mark.parametrize("shape", DIVIDED if os.environ.get("GRISTMILL_LONG") else ["hot key"])
+def test_parts_have_the_same_bytes_wherever_they_are_made(shape: str, store: Path, request: Any, monkeypatch: Any) -> None:
+    monkeypatch.chdir(store)
+    outputs = []
+    for n, where in enumerate([gm.local(threads=threads) for threads in (1, 2, 16)] + [choose("cluster", request)]):
+        os.makedirs(folder := f"ann/{shape}", exist_ok=True)
+        with where:
+            DIVIDED[shape](folder).map(napping(0.01)).map(repr).write_text(f"{folder}/{n}")
+        outputs.append({path.name: path.read_bytes() for path in Path(folder, str(n)).glob("part-*")})
+    assert any(outputs[0].values()) and outputs == outputs[:1] * 4
 
 
 def test_the_first_error_is_that_of_a_plain_loop() -> None:
