@@ -20,19 +20,31 @@ PROGRAM = os.environ["GRISTMILL_PROGRAM"]
 # Longest wait for anything that must happen, in seconds.
 PATIENCE = 120
 PLACES = ["local", "in_process", "cluster"]
+# The environments of the machine's Python, and of the oldest and the newest version.
+SHARES = ["tables", "python3.8", "python3.14"]
 
 
 def pytest_configure(config: pytest.Config) -> None:
     config.addinivalue_line("markers", "one_version: a slow test of the engine's behaviour, which runs with only one version of Python")
 
 
-@pytest.hookimpl(tryfirst=True)
-def pytest_collection_modifyitems(items: list[pytest.Function]) -> None:
-    """With each other version of Python, a test that takes `place` runs in one of the places."""
-    for item in items:
-        chosen = PLACES[(zlib.crc32(item.originalname.encode()) + sys.version_info[1] // 3) % len(PLACES)]
-        if "place" in item.fixturenames and item.callspec.params["place"] != chosen:
-            item.add_marker("one_version")
+def pytest_addoption(parser: pytest.Parser) -> None:
+    parser.addoption("--share", choices=SHARES, help="run only the tests of this version of Python")
+
+
+def shares_of(test: pytest.Function) -> list[str]:
+    """The versions of Python that run a test. One that takes `place` runs in another place with each."""
+    if test.get_closest_marker("one_version"):
+        return SHARES[:1]
+    if "place" in test.fixturenames:
+        return [SHARES[(zlib.crc32(test.originalname.encode()) + PLACES.index(test.callspec.params["place"])) % len(SHARES)]]
+    return SHARES if test.path.name == "test_table.py" else SHARES[1:]
+
+
+def pytest_collection_modifyitems(config: pytest.Config, items: list[pytest.Function]) -> None:
+    if share := config.getoption("share"):
+        config.hook.pytest_deselected(items=[test for test in items if share not in shares_of(test)])
+        items[:] = [test for test in items if share in shares_of(test)]
 
 
 def command(*arguments: str, input: str = "") -> subprocess.CompletedProcess[str]:

@@ -1,10 +1,13 @@
-//! The Python package. Its tests are in `python/tests`, and run in three environments of the folder that
-//! `GRISTMILL_EMULATORS` names: with the machine's Python, and with the oldest and the newest that the package supports.
+//! The Python package. Its tests are in `python/tests`, and `conftest.py` divides them among three environments of the
+//! folder that `GRISTMILL_EMULATORS` names: the machine's Python, and the oldest and the newest that the package supports.
 //! Without them they are skipped.
 
 use std::path::{Path, PathBuf};
 
 use crate::program::{Folder, ended, program, skip_without};
+
+/// The exit code of pytest if it has run no test.
+const NO_TESTS: i32 = 5;
 
 fn pytest(environment: &str, file: &str) {
     let bin = std::env::var_os("GRISTMILL_EMULATORS").map(|tools| PathBuf::from(tools).join(environment).join("bin"));
@@ -13,16 +16,25 @@ fn pytest(environment: &str, file: &str) {
     };
     let (folder, package) = (Folder::new(), Path::new(env!("CARGO_MANIFEST_DIR")).join("python"));
     let mut pytest = folder.command(bin.join("python"));
-    pytest.args(["-m", "pytest", "-q", "--tb=short", "-p", "no:cacheprovider", "--basetemp=tmp"]);
+    pytest.args([
+        "-m",
+        "pytest",
+        "-q",
+        "--tb=short",
+        "-p",
+        "no:cacheprovider",
+        "--basetemp=tmp",
+        &format!("--share={environment}"),
+    ]);
     pytest.arg(package.join("tests").join(file)).env("GRISTMILL_PROGRAM", program());
     if environment != "tables" {
-        pytest.args(["-m", "not one_version"]);
         // Job files and the workers of clusters find their interpreter in PATH.
         let usual = std::env::var_os("PATH").unwrap_or_default();
         pytest.env("PATH", std::env::join_paths([bin].into_iter().chain(std::env::split_paths(&usual))).unwrap());
     }
     let done = ended(pytest.env("PYTHONPATH", package).env("PYTHONDONTWRITEBYTECODE", "1").output().unwrap());
-    assert_eq!(done.code, Some(0), "{}{}", done.out, done.err);
+    let has_no_share = environment == "tables" && done.code == Some(NO_TESTS);
+    assert!(done.code == Some(0) || has_no_share, "{}{}", done.out, done.err);
 }
 
 macro_rules! files {
