@@ -2,6 +2,7 @@
 //! faults that still last.
 
 use std::sync::Arc;
+use std::sync::atomic::Ordering::Relaxed;
 use std::time::Duration;
 
 use gristmill_engine::sync::lock;
@@ -44,7 +45,7 @@ pub(crate) async fn inflict(cluster: &Arc<Cluster>, plan: &Plan) {
 pub(crate) fn heal(cluster: &Arc<Cluster>) {
     record("all faults end");
     cluster.points.disarm();
-    lock(&cluster.in_step).clear();
+    cluster.is_healed.store(true, Relaxed);
     cluster.network.set_weather(Weather::default());
     cluster.store.set_weather(StoreWeather::default());
     let nodes: Vec<NodeId> = cluster.machines.iter().map(|machine| machine.node).chain([OUTSIDE]).collect();
@@ -67,8 +68,10 @@ pub(crate) fn begin_step(cluster: &Arc<Cluster>, step: usize) {
         let cluster = cluster.clone();
         drop(spawn_on(OUTSIDE, async move {
             SimRuntime::sleep(ms(after)).await;
-            record(format!("step {step} began {after} ms ago"));
-            one(&cluster, fault).await;
+            if !cluster.is_healed.load(Relaxed) {
+                record(format!("step {step} began {after} ms ago"));
+                one(&cluster, fault).await;
+            }
         }));
     }
 }

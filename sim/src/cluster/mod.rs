@@ -8,7 +8,7 @@ mod pods;
 mod points;
 
 use std::collections::BTreeMap;
-use std::sync::atomic::{AtomicU32, Ordering::Relaxed};
+use std::sync::atomic::{AtomicBool, AtomicU32, Ordering::Relaxed};
 use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
@@ -78,6 +78,8 @@ pub(crate) struct Cluster {
     kubernetes: Option<Arc<Kubernetes>>,
     /// Faults that wait for a step, each with the step's number and its delay in milliseconds.
     pub(crate) in_step: Mutex<Vec<(usize, u32, Fault)>>,
+    /// Whether all faults have ended. None may begin then.
+    pub(crate) is_healed: AtomicBool,
     /// Masters that may have lost data, with the number of disk faults in progress. No other master may lose data at
     /// the same time.
     forgetful: Mutex<BTreeMap<NodeId, u32>>,
@@ -161,6 +163,7 @@ impl Cluster {
             old_level: plan.level.unwrap_or(LEVEL),
             kubernetes,
             in_step: Mutex::default(),
+            is_healed: AtomicBool::new(false),
             forgetful: Mutex::default(),
             surprises: Mutex::default(),
             restarts: AtomicU32::new(0),

@@ -65,6 +65,17 @@ fn removing_a_fault_does_not_change_earlier_events() {
 }
 
 #[test]
+fn no_fault_begins_after_all_have_ended() {
+    let mut case = Case::of(1, false, false);
+    let late =
+        |n| Fault::InStep { step: 1, after: n * 20, fault: Box::new(Fault::Pause { who: Target::W(0), time: 1 }) };
+    case.plan.faults = (0..=case.plan.time / 20).map(|n| Timed { at: 0, fault: late(n) }).collect();
+    let events = case.run().events;
+    let last = |text: &str| events.iter().rposition(|event| event.what.starts_with(text)).unwrap();
+    assert!(last("step 1 began") < last("all faults end"));
+}
+
+#[test]
 fn saved_cases_round_trip() {
     let mut case = Case::of(7, true, false);
     case.plan.faults.push(Timed { at: 1, fault: Fault::Pause { who: Target::Leader, time: 5 } });
