@@ -1,5 +1,6 @@
 //! Sums, extremes and other short forms of operations that exist.
 
+use std::io::{self, Write as _};
 use std::iter::Sum;
 
 use super::by_key::{greatest, least};
@@ -17,12 +18,12 @@ impl<T: Item + ?Sized> Dataset<T> {
     pub fn show(&self, n: usize) -> Result<(), Error> {
         let records = self.take(n.saturating_add(1))?;
         let values: Result<Vec<_>, _> = records.iter().take(n).map(rows::value).collect();
-        match &values.map_err(|e| Error::Usage(e.to_string()))?[..] {
-            _ if records.is_empty() => println!("(no records)"),
-            all if records.len() <= n => print!("{}", display::records(all)),
-            first => println!("{}(the first {n} records)", display::records(first)),
-        }
-        Ok(())
+        let text = match &values.map_err(|e| Error::Usage(e.to_string()))?[..] {
+            _ if records.is_empty() => "(no records)\n".into(),
+            all if records.len() <= n => display::records(all),
+            first => format!("{}(the first {n} records)\n", display::records(first)),
+        };
+        io::stdout().write_all(text.as_bytes()).map_err(Error::write("write to", "standard output"))
     }
 }
 
