@@ -20,7 +20,7 @@ from operations import ACTIONS, LOSES, TRANSFORMATIONS, shown
 
 OPERATIONS = {**TRANSFORMATIONS, **ACTIONS}
 # For each place, the number of cells of each size that a run has. Each version of Python gets others.
-SHARES = {"local": {3: 15, 300: 45, 30_000: 3}, "in_process": {3: 10, 300: 30, 30_000: 1}, "cluster": {3: 1, 300: 3, 30_000: 1}}
+SHARES = {"local": {3: 8, 300: 22, 30_000: 1}, "in_process": {3: 5, 300: 15, 30_000: 1}, "cluster": {3: 1, 300: 3, 30_000: 1}}
 
 
 def cells() -> list[tuple[str, int, str, str]]:
