@@ -433,7 +433,7 @@ fn answers(worker: Worker<World>, method: Method, request: Bytes) -> BoxStream<'
     }))
 }
 
-/// Forwards a worker's answers to the one that has asked, until one side closes the stream.
+/// Forwards a worker's answers to the reducer or helper that sent the request, until one side closes the stream.
 async fn fetched(
     network: Network,
     node: Option<NodeId>,

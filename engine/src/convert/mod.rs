@@ -37,7 +37,7 @@ pub struct RowFlags {
     empty_columns: Vec<String>,
 }
 
-// No documentation comment, for the same reason.
+// The flags of an output table. As a documentation comment, this would replace the help of the app.
 #[derive(Clone, Debug, Default, clap::Args)]
 pub(crate) struct TableFlags {
     /// Write the result as a table for other tools, with the same columns in all parts
@@ -59,7 +59,7 @@ pub type Build =
     Arc<dyn Fn(Rows, Option<Pass>) -> Result<(Box<dyn Job>, &'static [&'static str]), String> + Send + Sync>;
 
 impl RowFlags {
-    /// The flags of a job that has only those of its output.
+    /// These flags for the output, and the defaults of all others.
     pub(crate) fn writing(table: TableFlags) -> Self {
         Self { columns: Vec::new(), table, empty_columns: Vec::new() }
     }

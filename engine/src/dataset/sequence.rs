@@ -84,7 +84,7 @@ impl<T: Record> Dataset<T> {
     /// The records in a random order. The same seed and input give the same order.
     #[track_caller]
     pub fn shuffle(&self, seed: u64) -> Self {
-        // With the numbers of `sample`, a sample with the same seed would be the beginning of the shuffled records.
+        // The seed is inverted, so that `sample` and `shuffle` with equal seeds are independent.
         let numbered =
             self.concatenated(Operation::here("shuffle"), None, move |place, record, out, next: &Next<(u64, T)>| {
                 next((drawn(!seed, place), record), out);
@@ -132,7 +132,7 @@ impl<T: Item + ?Sized> Dataset<T> {
         Self { node, lower: Arc::new(lower), settings: self.settings.clone(), lines_of: None }
     }
 
-    /// What `f` passes on of the records of both datasets. It also gets their places: the number of a part, and an offset in it.
+    /// Concatenates both datasets, and calls `f` with each record and its place: the number of its part, and its offset there.
     fn concatenated<U: Item + ?Sized>(
         &self,
         operation: Operation,

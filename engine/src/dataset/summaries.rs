@@ -1,4 +1,4 @@
-//! Sums, extremes and other short forms of operations that exist.
+//! Sums, extremes, `show` and other short forms of operations that exist.
 
 use std::io::{self, Write as _};
 use std::iter::Sum;

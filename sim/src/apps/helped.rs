@@ -1,5 +1,5 @@
-//! The shared work of the test app `script`. Simulated work happens in an instant, so a task cannot wait for helpers. Instead
-//! numbers are on offer whenever the worker looks, and the results that have come back are checked then.
+//! Work for helpers, which the test app `script` offers. A simulated task cannot wait for helpers, so the pieces are made up:
+//! each is a number, and its result is its bytes reversed. Each call of `offers` checks the results and adds new pieces.
 
 use std::collections::VecDeque;
 use std::path::Path;
@@ -17,7 +17,7 @@ const PIECES: usize = 4;
 #[derive(Default)]
 pub(super) struct Helped {
     offers: Offers,
-    /// The tickets of the unchecked pieces, and the number in the oldest of them.
+    /// The tickets of the pieces that have no checked result yet, and the count of those that have one.
     pending: Mutex<(VecDeque<u64>, usize)>,
 }
 

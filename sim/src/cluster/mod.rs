@@ -78,7 +78,7 @@ pub(crate) struct Cluster {
     kubernetes: Option<Arc<Kubernetes>>,
     /// Faults that wait for a step, each with the step's number and its delay in milliseconds.
     pub(crate) in_step: Mutex<Vec<(usize, u32, Fault)>>,
-    /// Whether all faults have ended. None may begin then.
+    /// Set when the run ends all faults. A delayed fault is then dropped.
     pub(crate) is_healed: AtomicBool,
     /// Masters that may have lost data, with the number of disk faults in progress. No other master may lose data at
     /// the same time.
