@@ -16,6 +16,7 @@ use crate::input::load::{Loader, Visit};
 use crate::input::source::InputSource;
 use crate::knob;
 use crate::mem::digest::{Digest, Digester, Digesting};
+use crate::mem::prefetch::{LINE, prefetch};
 use crate::options::Options;
 use crate::output::PartSummary;
 use crate::output::commit::{BAD_RECORDS, part_name};
@@ -35,6 +36,8 @@ use crate::stats::heavy::HeavyKey;
 const IN_MEMORY: u64 = 4;
 /// Size of the copy buffer in bytes.
 const COPY: usize = 256 << 10;
+/// Lines of the cache that are asked for ahead of a segment's turn.
+const PREFETCHED: usize = 48;
 
 /// The segment that one map task made for a part.
 pub struct Segment {
@@ -166,7 +169,12 @@ pub(crate) fn merge(
     let (part, input_bytes) = (task.part, task.segments.iter().map(Segment::len).sum());
     let room = knob!(options.memory / IN_MEMORY, 0, 4096);
     let mut runs = Batcher::new(&run.shared.runs, task.segments.len(), room);
-    for segment in task.segments {
+    let mut segments = task.segments.into_iter().peekable();
+    while let Some(segment) = segments.next() {
+        // Small segments lie far apart, and each is read from its footer.
+        if let Some(Segment { bytes: SegmentBytes::Mapped(next), .. }) = segments.peek() {
+            next.bytes().rchunks(LINE).take(PREFETCHED).for_each(|line| prefetch(line.as_ptr().addr()));
+        }
         if context.stop.load(Relaxed) {
             return Err(Error::Interrupted);
         }

@@ -79,7 +79,7 @@ impl World {
 /// Once glibc has freed a mapped block, it takes smaller ones from the heap, and trims the heap only beyond twice that size
 /// (mallopt(3), `M_MMAP_THRESHOLD`).
 fn keep_freed_memory() {
-    drop(std::hint::black_box(Vec::<u8>::with_capacity(8 << 20)));
+    drop(std::hint::black_box(Vec::<u8>::with_capacity(24 << 20)));
 }
 
 impl Inner {
