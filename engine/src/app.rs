@@ -111,6 +111,12 @@ pub trait App: Send + Sync + 'static {
         false
     }
 
+    /// Whether the chunks of Parquet files have typed rows in place of lines of JSON.
+    #[doc(hidden)]
+    fn takes_batches(&self) -> bool {
+        false
+    }
+
     /// Names of the columns of a built-in app, for `--output-format`.
     #[doc(hidden)]
     fn columns(&self) -> &'static [&'static str] {

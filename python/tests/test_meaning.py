@@ -232,9 +232,8 @@ def test_nan_upsets_no_order(parts: int) -> None:
 
 
 def test_sums_do_not_join_in_silence() -> None:
-    for value, advice in (("9", r"map_values\(float\)"), ((9, 1), "zip")):
-        with pytest.raises(TypeError, match=advice):
-            gm.from_list([(0, value)]).sum_by_key().count()
+    with pytest.raises(TypeError, match=r"map_values\(float\)"):
+        gm.from_list([(0, "9")]).sum_by_key().count()
     with pytest.warns(gm.GristmillWarning, match="operator.add"):
         assert gm.from_list([(0, [1]), (0, [2])]).sum_by_key().collect() == [(0, [1, 2])]
 

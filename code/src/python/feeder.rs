@@ -4,20 +4,18 @@
 use std::collections::VecDeque;
 
 use gristmill_engine::app::Format;
-use gristmill_engine::format::records;
 use gristmill_engine::runner::{Attempt, BATCHES, Bad, Stage};
 use gristmill_engine::steps::Pass;
 use serde_json::json;
 
 use super::groups::Groups;
 use super::json::JsonRows;
-use super::marshal::{begin, mark};
-use super::pairs;
+use super::plan::{Read, Takes};
 use super::probe::Probe;
-use super::rows::CsvRows;
+use super::rows::{CsvRows, DatasetRows, Outlet, Router};
 
 /// Bytes of lines or records in a frame.
-const BATCH: usize = 256 << 10;
+pub(super) const BATCH: usize = 256 << 10;
 /// Bytes that an interpreter turns into objects at a time, so that these stay in the processor's cache.
 pub(super) const CACHED: usize = 16 << 10;
 /// Longest record in bytes.
@@ -97,6 +95,9 @@ pub(super) struct Settings<'s> {
     pub(super) room: Option<u64>,
     /// Whether it may offer pieces to helpers.
     pub(super) shares: bool,
+    /// How a Dataset reads the task's input, and what its first function takes.
+    pub(super) read: Option<&'s Read>,
+    pub(super) takes: Takes,
 }
 
 /// Packs the input of a task into frames.
@@ -104,8 +105,8 @@ pub(super) struct Feeder {
     kind: Kind,
     /// Input that does not fill a frame yet.
     batch: Vec<u8>,
-    /// Finished frames.
-    pub(super) frames: Vec<u8>,
+    /// Has the finished frames.
+    pub(super) router: Router,
     /// Bytes of input in each frame that the interpreter has not finished.
     pub(super) given: VecDeque<usize>,
 }
@@ -119,89 +120,69 @@ enum Kind {
     Csv(CsvRows),
     /// Whole frames, with the rows of a Parquet file.
     Frames,
-    /// The pairs of a dataset. Holds the number of pairs in the batch, and the lookup of a broadcast join.
-    Pairs(records::Reader, usize, Option<Probe>),
+    Dataset(DatasetRows),
     Groups(Groups),
 }
 
 impl Feeder {
     /// Starts the input of an attempt, with a frame that describes the task.
-    pub(super) fn new(attempt: &Attempt<'_>, settings: &Settings<'_>, probe: Option<Probe>) -> Self {
-        let Settings { pass, reads_pairs, rows, pairs, plan, room, shares } = *settings;
+    pub(super) fn new(attempt: &Attempt<'_>, settings: &Settings<'_>, probe: Option<Probe>, outlet: Outlet) -> Self {
+        let Settings { pass, reads_pairs, rows, pairs, plan, room, shares, read, takes } = *settings;
+        let (read, skip) = (read.cloned().unwrap_or_default(), attempt.skip_bad_records);
         let datasets = pass.map_or(0, |pass| pass.reads.len());
         let kind = match (attempt.stage, attempt.format) {
             (Stage::Reduce, _) => Kind::Groups(Groups::new(datasets.max(1))),
-            _ if reads_pairs => Kind::Pairs(records::Reader::default(), 0, probe),
+            _ if reads_pairs => Kind::Dataset(DatasetRows::new(probe)),
             (_, Format::Lines) => Kind::Lines,
-            (_, Format::Json) => Kind::Json(JsonRows::new(attempt.skip_bad_records)),
-            (_, Format::Csv(csv)) => Kind::Csv(CsvRows::new(csv)),
+            (_, Format::Json) => Kind::Json(JsonRows::new(skip, read.columns)),
+            (_, Format::Csv(csv)) => Kind::Csv(CsvRows::new(csv, read, skip)),
             (_, BATCHES) => Kind::Frames,
             _ => Kind::Records(0),
         };
         let name = attempt.split.map_or("", |split| split.name);
         let task = json!({
-            "parsed": parsed(attempt.format), "shares": shares, "rows": rows, "skip": attempt.skip_bad_records,
+            "parsed": parsed(attempt.format), "shares": shares, "rows": rows, "skip": skip,
             "name": name, "parts": attempt.reduces, "map_only": attempt.reduces == 0,
             "stage": attempt.stage.to_string(), "task": attempt.task, "attempt": attempt.id, "pass": pass,
             "pairs": pairs, "plan": plan, "room": room, "reads_file": attempt.stage == Stage::Map && !reads_pairs,
         });
-        let mut feeder = Self { kind, batch: Vec::new(), frames: Vec::new(), given: VecDeque::new() };
-        frame(b'T', &[task.to_string().as_bytes()], &mut feeder.frames);
+        let mut feeder = Self { kind, batch: Vec::new(), router: Router::new(takes, outlet), given: VecDeque::new() };
+        frame(b'T', &[task.to_string().as_bytes()], &mut feeder.router.frames);
         feeder
     }
 
     /// The input of a task that consists of these frames.
     pub(super) fn of_frames(frames: &[u8]) -> Self {
-        Self { kind: Kind::Frames, batch: Vec::new(), frames: frames.into(), given: VecDeque::new() }
+        let mut router = Router::new(Takes::Rows, Outlet::default());
+        router.frames = frames.into();
+        Self { kind: Kind::Frames, batch: Vec::new(), router, given: VecDeque::new() }
     }
 
     /// Ends a file, and names the next. The interpreter refuses one whose format is another than that of the first.
-    pub(super) fn next_input(&mut self, name: &str, format: Format) {
+    pub(super) fn next_input(&mut self, name: &str, format: Format, out: &mut Vec<u8>) -> Result<(), String> {
         match &mut self.kind {
             Kind::Csv(rows) => rows.next_input(),
             Kind::Records(at) => *at = 0,
             _ => {}
         }
-        self.give(0, self.batch.len());
+        self.give(0, self.batch.len(), out)?;
         self.batch.clear();
-        frame(b'I', &[json!({"name": name, "parsed": parsed(format)}).to_string().as_bytes()], &mut self.frames);
+        frame(b'I', &[json!({"name": name, "parsed": parsed(format)}).to_string().as_bytes()], &mut self.router.frames);
+        Ok(())
     }
 
-    /// Adds input. Returns how many bytes were taken: a join stops after a batch, because a pair may have many matches.
+    /// Adds input, and returns how many bytes were taken. What needs no interpreter is appended to `out`.
     ///
     /// # Errors
     /// Fails if a record is too long or invalid.
-    pub(super) fn push(&mut self, bytes: &[u8]) -> Result<usize, &'static str> {
+    pub(super) fn push(&mut self, bytes: &[u8], out: &mut Vec<u8>) -> Result<usize, String> {
         match &mut self.kind {
-            Kind::Groups(groups) => return groups.push(bytes, &mut self.frames).map(|()| bytes.len()).ok_or(DAMAGED),
-            Kind::Pairs(reader, n, probe) => {
-                let (mut taken, mut prepared, before) = (0, 0, self.frames.len());
-                while taken < bytes.len() && self.frames.len() < before + BATCH {
-                    if let Some(probe) = probe.as_mut().filter(|_| taken >= prepared) {
-                        prepared += probe.look_ahead(&bytes[taken..]);
-                    }
-                    let block = if probe.is_some() { records::first(&bytes[taken..]) } else { bytes };
-                    let add = |record: &[u8]| {
-                        let (key, value) = pairs::split(record)?;
-                        match probe {
-                            Some(probe) => *n += usize::from(probe.join(key, value, &mut self.batch)),
-                            None => {
-                                self.batch.extend_from_slice(record);
-                                *n += 1;
-                            }
-                        }
-                        if self.batch.len() >= CACHED {
-                            give_pairs(n, probe.is_some(), &mut self.batch, &mut self.frames);
-                        }
-                        Some(())
-                    };
-                    reader.push(block, add).ok_or(DAMAGED)?;
-                    taken += block.len();
-                }
-                return Ok(taken);
+            Kind::Groups(groups) => {
+                return groups.push(bytes, &mut self.router.frames).map(|()| bytes.len()).ok_or_else(|| DAMAGED.into());
             }
+            Kind::Dataset(rows) => return rows.push(bytes, &mut self.router, out),
             Kind::Frames => {
-                self.frames.extend_from_slice(bytes);
+                self.router.frames.extend_from_slice(bytes);
                 return Ok(bytes.len());
             }
             Kind::Lines | Kind::Json(_) | Kind::Records(_) | Kind::Csv(_) => {}
@@ -209,11 +190,11 @@ impl Feeder {
         self.batch.extend_from_slice(bytes);
         let mut from = 0;
         while let Some(whole) = self.complete_batch(from) {
-            self.give(from, from + whole);
+            self.give(from, from + whole, out)?;
             from += whole;
         }
         self.batch.drain(..from);
-        if self.batch.len() > LONGEST { Err(TOO_LONG) } else { Ok(bytes.len()) }
+        if self.batch.len() > LONGEST { Err(TOO_LONG.into()) } else { Ok(bytes.len()) }
     }
 
     /// Length of the next batch after `from`, if it is complete. A batch ends with the first record that ends at or
@@ -234,33 +215,33 @@ impl Feeder {
             Kind::Csv(_) => {
                 Some(4 + u32::from_le_bytes(*rest.first_chunk()?) as usize).filter(|len| *len <= rest.len())
             }
-            Kind::Pairs(..) | Kind::Groups(_) | Kind::Frames => None,
+            Kind::Dataset(_) | Kind::Groups(_) | Kind::Frames => None,
         }
     }
 
     /// Adds a frame with a range of the batch.
-    fn give(&mut self, from: usize, to: usize) {
+    fn give(&mut self, from: usize, to: usize, out: &mut Vec<u8>) -> Result<(), String> {
         if from < to {
             match &mut self.kind {
-                Kind::Csv(rows) => rows.push(&self.batch[from + 4..to], &mut self.frames),
-                Kind::Json(rows) => rows.push(&self.batch[from..to], &mut self.frames),
-                Kind::Lines => frame(b'L', &[&self.batch[from..to]], &mut self.frames),
-                _ => frame(b'R', &[&self.batch[from..to]], &mut self.frames),
+                Kind::Csv(rows) => rows.push(&self.batch[from + 4..to], &mut self.router, out)?,
+                Kind::Json(rows) => rows.push(&self.batch[from..to], &mut self.router, out)?,
+                Kind::Lines => frame(b'L', &[&self.batch[from..to]], &mut self.router.frames),
+                _ => frame(b'R', &[&self.batch[from..to]], &mut self.router.frames),
             }
             self.given.push_back(to - from);
         }
+        Ok(())
     }
 
     /// Adds frames with the rest of the input, and the end.
     ///
     /// # Errors
     /// Fails if a dataset ends within a record.
-    pub(super) fn finish(&mut self) -> Result<(), &'static str> {
+    pub(super) fn finish(&mut self, out: &mut Vec<u8>) -> Result<(), String> {
         match &mut self.kind {
-            Kind::Groups(groups) => groups.finish(&mut self.frames),
-            Kind::Pairs(reader, ..) if !reader.is_complete() => return Err(DAMAGED),
-            Kind::Pairs(_, n, probe) => give_pairs(n, probe.is_some(), &mut self.batch, &mut self.frames),
-            Kind::Lines | Kind::Json(_) | Kind::Records(_) => self.give(0, self.batch.len()),
+            Kind::Groups(groups) => groups.finish(&mut self.router.frames),
+            Kind::Dataset(rows) => rows.finish(&mut self.router, out)?,
+            Kind::Lines | Kind::Json(_) | Kind::Records(_) => self.give(0, self.batch.len(), out)?,
             Kind::Csv(_) | Kind::Frames => {}
         }
         self.end();
@@ -269,12 +250,16 @@ impl Feeder {
 
     /// Appends the frame that ends the task. Buffered input is not sent.
     pub(super) fn end(&mut self) {
-        frame(b'F', &[], &mut self.frames);
+        frame(b'F', &[], &mut self.router.frames);
     }
 
     /// Takes the records that could not be parsed.
     pub(super) fn bad_records(&mut self) -> Vec<Bad> {
-        if let Kind::Json(rows) = &mut self.kind { std::mem::take(&mut rows.bad) } else { Vec::new() }
+        match &mut self.kind {
+            Kind::Json(rows) => std::mem::take(&mut rows.bad),
+            Kind::Csv(rows) => std::mem::take(&mut rows.bad),
+            _ => Vec::new(),
+        }
     }
 
     /// A note for the user about the whole input.
@@ -282,7 +267,9 @@ impl Feeder {
         match &self.kind {
             Kind::Csv(rows) => rows.note.map(Into::into),
             Kind::Groups(groups) => groups.types.note(),
-            Kind::Pairs(.., probe) => probe.as_ref()?.types.note(),
+            Kind::Dataset(rows) => {
+                rows.probe.as_ref().map_or(self.router.note.map(Into::into), |probe| probe.types.note())
+            }
             Kind::Lines | Kind::Json(_) | Kind::Records(_) | Kind::Frames => None,
         }
     }
@@ -300,14 +287,6 @@ fn parsed(format: Format) -> &'static str {
 
 /// Error for invalid records. Only this program writes them, so they were damaged.
 pub(super) const DAMAGED: &str = "the stored copy of its input is damaged";
-
-/// Moves a batch of `n` pairs into a frame.
-fn give_pairs(n: &mut usize, has_matches: bool, batch: &mut Vec<u8>, frames: &mut Vec<u8>) {
-    let (mut head, (kind, items)) = (Vec::new(), if has_matches { (b'J', 3) } else { (b'M', 2) });
-    begin(mark::LIST, items * std::mem::take(n), &mut head);
-    frame(kind, &[&head, batch], frames);
-    batch.clear();
-}
 
 /// Appends a frame.
 pub(super) fn frame(kind: u8, payload: &[&[u8]], out: &mut Vec<u8>) {

@@ -38,13 +38,14 @@ const PROGRAMS: Programs = package!(
     "__init__"
     "_client/__init__" "_client/actions" "_client/attached" "_client/captures" "_client/cluster" "_client/dataset"
     "_client/display" "_client/errors" "_client/graph" "_client/mappings" "_client/paths" "_client/places" "_client/planner"
-    "_client/progress" "_client/session" "_client/shipping" "_client/sources" "_client/stored"
-    "_worker/__init__" "_worker/check" "_worker/classes" "_worker/context" "_worker/errors" "_worker/file_fingerprints"
-    "_worker/fingerprints" "_worker/frames" "_worker/generators" "_worker/hidden" "_worker/job" "_worker/keys"
-    "_worker/large_group" "_worker/main" "_worker/modules" "_worker/operators" "_worker/ordering" "_worker/output"
-    "_worker/plan" "_worker/raised" "_worker/serve" "_worker/settings" "_worker/sharing" "_worker/shuffle" "_worker/sources"
-    "_worker/steps" "_worker/tables" "_worker/task" "_worker/types" "_worker/values" "_worker/variables"
-    "_worker/warned"
+    "_client/progress" "_client/reading" "_client/results" "_client/routes" "_client/session" "_client/shipping"
+    "_client/sources" "_client/stored"
+    "_worker/__init__" "_worker/arrow" "_worker/batches" "_worker/chains" "_worker/check" "_worker/classes" "_worker/columns"
+    "_worker/context" "_worker/errors" "_worker/file_fingerprints" "_worker/fingerprints" "_worker/frames" "_worker/generators"
+    "_worker/hidden" "_worker/job" "_worker/keys" "_worker/large_group" "_worker/main" "_worker/modules" "_worker/operators"
+    "_worker/ordering" "_worker/output" "_worker/plan" "_worker/raised" "_worker/serve" "_worker/settings" "_worker/sharing"
+    "_worker/shuffle" "_worker/sources" "_worker/steps" "_worker/tables" "_worker/tags" "_worker/task" "_worker/types"
+    "_worker/values" "_worker/variables" "_worker/warned"
 );
 
 /// The interpreters of `--resident`.

@@ -1,15 +1,16 @@
 //! Folds the numbers of each key within a task: the sums, minima and maxima of Datasets. A reducer then gets few values.
 //!
 //! Sums are exact: an integer that would overflow the sum, and the rounding error of floats, are emitted as extra values
-//! of the key. The reducer adds them.
+//! of the key. The reducer adds them. Tuples of numbers are added item by item.
 
 use std::hash::BuildHasher as _;
 use std::ops::Range;
 
-use hashbrown::{DefaultHashBuilder, HashTable};
+use gristmill_engine::row::Value;
+use hashbrown::{DefaultHashBuilder, HashMap, HashTable};
 
-use super::marshal::{Reader, mark};
-use super::{key, pairs};
+use super::marshal::{Reader, begin, mark};
+use super::{key, pairs, tags};
 
 /// Bytes of keys and entries at which the table is emptied.
 const MAX_BYTES: usize = 16 << 20;
@@ -33,19 +34,24 @@ pub(super) struct Fold {
     table: HashTable<(u32, u32)>,
     hasher: DefaultHashBuilder,
     pair: Vec<u8>,
+    tuples: Tuples,
 }
 
 impl Fold {
     /// Adds a list of pairs by the operation `+`, `<` or `>`. `None` if it is invalid, or `emit` fails.
     pub(super) fn push(&mut self, operation: u8, list: &[u8], emit: &mut Emit<'_>) -> Option<()> {
         pairs::each(list, |pair, len| {
-            let Some(number) = Number::read(&pair[len..]) else { return emit(pair, len) };
+            let Some(number) = Number::read(&pair[len..]) else { return self.tuples.add(pair.split_at(len), emit) };
             match self.add(operation, &pair[..len], number) {
                 Some(rest) => emit_pair(&pair[..len], rest, &mut self.pair, emit),
                 None => Some(()),
             }
         })?;
-        if self.keys.len() + size_of_val(&self.entries[..]) > MAX_BYTES { self.flush(emit) } else { Some(()) }
+        if self.keys.len() + size_of_val(&self.entries[..]) + self.tuples.bytes > MAX_BYTES {
+            self.flush(emit)
+        } else {
+            Some(())
+        }
     }
 
     /// Folds a number into its key's entry. Returns a remainder that must be emitted separately.
@@ -74,20 +80,77 @@ impl Fold {
         }
         self.keys.clear();
         self.table.clear();
-        Some(())
+        self.tuples.flush(emit)
     }
+}
+
+/// The sums of tuples so far, in the order of their keys' first appearance.
+#[derive(Default)]
+struct Tuples {
+    /// The number of each entry, by its key and the types of its items.
+    numbers: HashMap<Vec<u8>, usize>,
+    entries: Vec<(Vec<u8>, Vec<Number>)>,
+    bytes: usize,
+    name: Vec<u8>,
+    items: Vec<Number>,
+}
+
+impl Tuples {
+    /// Adds a tuple of numbers. Emits any other value as it is.
+    #[inline(never)]
+    fn add(&mut self, (key, value): (&[u8], &[u8]), emit: &mut Emit<'_>) -> Option<()> {
+        if self.read(value).is_none() {
+            return emit(&[key, value].concat(), key.len());
+        }
+        self.name.clear();
+        self.name.extend_from_slice(key);
+        self.name.extend(self.items.iter().map(|item| u8::from(matches!(item, Number::Int(_)))));
+        let Some(n) = self.numbers.get(&self.name) else {
+            self.bytes += 2 * self.name.len() + size_of_val(&self.items[..]) + 4 * size_of::<Vec<u8>>();
+            self.numbers.insert(self.name.clone(), self.entries.len());
+            self.entries.push((key.into(), self.items.clone()));
+            return Some(());
+        };
+        for (held, item) in self.entries[*n].1.iter_mut().zip(&mut self.items) {
+            *item = held.fold(b'+', *item).unwrap_or(Number::Int(0));
+        }
+        emit_rests(key, &self.items, emit)
+    }
+
+    fn read(&mut self, value: &[u8]) -> Option<()> {
+        let mut reader = Reader(value.strip_prefix(&[mark::TUPLE])?);
+        self.items.clear();
+        (0..reader.len()?).try_for_each(|_| Number::read(reader.value()?).map(|item| self.items.push(item)))
+    }
+
+    fn flush(&mut self, emit: &mut Emit<'_>) -> Option<()> {
+        let error = |sum: &Number| match sum {
+            Number::Float(_, error) if *error != 0.0 => Number::of(*error),
+            _ => Number::Int(0),
+        };
+        std::mem::take(self).entries.iter().try_for_each(|(key, sums)| {
+            emit_tuple(key, sums, emit)?;
+            emit_rests(key, &Vec::from_iter(sums.iter().map(error)), emit)
+        })
+    }
+}
+
+/// Emits what could not be added, if there is anything.
+fn emit_rests(key: &[u8], rests: &[Number], emit: &mut Emit<'_>) -> Option<()> {
+    if rests.iter().all(|rest| *rest == Number::Int(0)) { Some(()) } else { emit_tuple(key, rests, emit) }
+}
+
+fn emit_tuple(key: &[u8], items: &[Number], emit: &mut Emit<'_>) -> Option<()> {
+    let mut pair = key.to_vec();
+    begin(mark::TUPLE, items.len(), &mut pair);
+    items.iter().for_each(|item| item.write(&mut pair));
+    emit(&pair, key.len())
 }
 
 fn emit_pair(key: &[u8], number: Number, pair: &mut Vec<u8>, emit: &mut Emit<'_>) -> Option<()> {
     pair.clear();
     pair.extend_from_slice(key);
-    match number {
-        Number::Int(n) => match i32::try_from(n) {
-            Ok(small) => pair.extend([mark::INT].into_iter().chain(small.to_le_bytes())),
-            Err(_) => key::number(n < 0, &n.unsigned_abs().to_be_bytes(), pair),
-        },
-        Number::Float(x, _) => pair.extend([mark::FLOAT].into_iter().chain(x.to_le_bytes())),
-    }
+    number.write(pair);
     emit(pair, key.len())?;
     match number {
         Number::Float(_, error) if error != 0.0 => emit_pair(key, Number::Float(error, 0.0), pair, emit),
@@ -105,6 +168,15 @@ impl Number {
             mark::FLOAT => Some(f64::from_le_bytes(*reader.0.first_chunk()?)).filter(|x| x.is_finite()).map(Self::of),
             _ => None,
         }
+    }
+
+    /// Appends it without its rounding error.
+    fn write(self, out: &mut Vec<u8>) {
+        let value = match self {
+            Self::Int(n) => Value::Int(n.into()),
+            Self::Float(x, _) => Value::Float(x),
+        };
+        tags::write(&value, mark::TUPLE, out);
     }
 
     fn of(x: f64) -> Self {

@@ -21,6 +21,8 @@ pub(super) mod mark {
     pub(crate) const TUPLE: u8 = b'(';
     pub(crate) const LIST: u8 = b'[';
     pub(crate) const DICT: u8 = b'{';
+    /// Not of marshal: like bytes, with a packed row of a batch. No interpreter gets it.
+    pub(crate) const PACKED: u8 = b'K';
 }
 
 /// The rest of a value that was not read yet.
@@ -86,7 +88,7 @@ impl<'m> Reader<'m> {
                     let digits = self.number()?.unsigned_abs() as usize;
                     self.take(digits.checked_mul(2)?)?;
                 }
-                mark::BYTES | mark::STR => drop(self.sized()?),
+                mark::BYTES | mark::STR | mark::PACKED => drop(self.sized()?),
                 mark::TUPLE | mark::LIST => left = left.checked_add(self.len()?)?,
                 mark::DICT if around.len() < DEEPEST => around.push(std::mem::take(&mut left)),
                 _ => return None,

@@ -5,8 +5,8 @@
 //! functions. Input and output are exchanged in batches (`feeder`, `groups`), in Python's own format for plain values
 //! (`marshal`). Only keys are decoded: `key` encodes them as bytes that sort in the same order. `steps` sets up the passes
 //! of a file with steps, `pairs` is what lies between them, `probe` joins them without sorting, and `fold` adds up numbers.
-//! `rows` sends rows of CSV and Parquet to the interpreter, and receives rows for `--output-format`. `json` parses JSON
-//! Lines. Both write with `pickle`.
+//! `rows` takes rows and batches to the interpreter and back, or past it. `json` parses JSON Lines. Both write with `pickle`.
+//! `tags` adds dates and Decimals to marshal's types.
 //!
 //! `installation` puts the file and its interpreter in place: `wheels` finds the packages that the file imports, `pack`
 //! packs a virtual environment for a cluster, and `environment` chooses the interpreter. The sandbox restricts the
@@ -31,6 +31,7 @@ mod probe;
 mod rows;
 mod session;
 mod steps;
+mod tags;
 mod wheels;
 
 use std::path::Path;
@@ -59,8 +60,9 @@ pub use file::end_resident;
 use flags::Flags;
 pub use flags::SERIAL;
 use pairs::Unmapped;
-use plan::Plan;
+use plan::{End, Plan, Route, Takes};
 use probe::{Probe, Table};
+use rows::Outlet;
 pub(crate) use rows::{frame_of_rows, pickle_each_row};
 use session::{Limit, Limited, Task};
 
@@ -148,6 +150,12 @@ fn mapper(file: &File, pass: Option<&Pass>) -> (FunctionId, Option<usize>) {
     (FunctionId { kind, step: pass.step, source }, input)
 }
 
+/// How plans and checkpoints name the functions that a task runs: `STEP/SOURCE` or `STEP/reduce`.
+fn function_name(pass: Option<&Pass>, stage: Stage) -> String {
+    let (step, source, work) = pass.map_or((0, 0, Work::MapReduce), |pass| (pass.step, pass.source, pass.work));
+    if stage == Stage::Map && work != Work::Probe { format!("{step}/{source}") } else { format!("{step}/reduce") }
+}
+
 /// The functions of a job or of a pass, as its runner.
 struct Functions {
     file: Arc<File>,
@@ -161,7 +169,8 @@ struct Functions {
 
 impl EncodeBatch for Functions {
     fn encode(&self, batch: &Batch, observer: &dyn Observer, out: &mut Vec<u8>) -> Result<(), String> {
-        let is_arrow = self.read().map_or(self.file.defined().is_some_and(|file| file.arrow), |read| read.arrow);
+        let is_arrow =
+            self.route(Stage::Map).takes == Takes::Tables || self.file.defined().is_some_and(|file| file.arrow);
         rows::of_batch(batch, is_arrow, out)?.iter().for_each(|note| self.file.notes.add(note, observer));
         Ok(())
     }
@@ -175,6 +184,10 @@ impl Functions {
     /// How a Dataset reads the input of this pass.
     fn read(&self) -> Option<&plan::Read> {
         self.plan().and_then(|(plan, pass)| plan.read(pass))
+    }
+
+    fn route(&self, stage: Stage) -> Route {
+        self.plan().and_then(|(plan, pass)| plan.route(pass, stage)).cloned().unwrap_or_default()
     }
 
     fn reads_pairs(&self) -> bool {
@@ -198,7 +211,16 @@ impl Functions {
         let plan = flags.script.script.to_str().filter(|_| flags.resident);
         let (reads_pairs, rows, pairs) = (self.reads_pairs(), self.rows.writes, self.pairs);
         let probe = self.table.as_ref().map(|(table, _)| Probe::new(table.clone(), keeps_unmatched));
-        Feeder::new(attempt, &Settings { pass, reads_pairs, rows, pairs, plan, room, shares }, probe)
+        let (Route { takes, end, .. }, read) = (self.route(attempt.stage), self.read());
+        let compress = if let End::Table { compress: Some(name), .. } = &end { name.parse().ok() } else { None };
+        let is_last = attempt.stage == Stage::Reduce || attempt.reduces == 0;
+        let outlet = Outlet::new(end, flags.rows.encoder(compress).filter(|_| rows && is_last), attempt.task);
+        Feeder::new(
+            attempt,
+            &Settings { pass, reads_pairs, rows, pairs, plan, room, shares, read, takes },
+            probe,
+            outlet,
+        )
     }
 
     /// Whether an attempt needs no interpreter, because it only passes the pairs of a dataset to the shuffle.
@@ -283,18 +305,22 @@ impl Runner for Functions {
     }
 
     fn fingerprint(&self, attempt: &Attempt<'_>) -> Option<Digest> {
-        if self.is_unmapped(attempt) || self.limit.is_some() {
+        let route = self.route(attempt.stage);
+        if self.is_unmapped(attempt) || self.limit.is_some() || route.takes == Takes::Nothing {
             return None;
         }
         let (flags, pass) = (&self.file.flags, self.pass.as_ref());
-        let (step, source, work) = pass.map_or((0, 0, Work::MapReduce), |pass| (pass.step, pass.source, pass.work));
-        let maps = attempt.stage == Stage::Map && work != Work::Probe;
-        let name = if maps { format!("{step}/{source}") } else { format!("{step}/reduce") };
+        let name = function_name(pass, attempt.stage);
         let code = (env!("CARGO_PKG_VERSION"), self.file.defined()?.fingerprints.get(&name)?, &flags.script.cmdenv);
         let has_fixed_parts = flags.plan.is_none() && pass.is_none_or(|pass| pass.writes != Writes::Dataset);
         let place = (has_fixed_parts.then_some(attempt.reduces), self.samples().then_some(attempt.task));
         let input = (attempt.format.to_string(), attempt.skip_bad_records, self.table.as_ref().map(|table| &table.1));
-        let output = (self.rows.writes, self.pairs);
+        // How rows are stored depends on the output's format, and how they are parsed on the plan.
+        let output = (
+            self.rows.writes,
+            self.pairs,
+            format!("{:?}", (self.rows.writes.then_some(&flags.rows), route, self.read())),
+        );
         Some(Digest::of(serde_json::json!([code, place, input, output]).to_string().as_bytes()))
     }
 
@@ -332,7 +358,10 @@ impl Runner for Functions {
         let mut frames = |to: &mut dyn std::io::Write| {
             let mut feeder = self.feeder(attempt, self.room(attempt), false);
             input(&mut Framed { feeder: &mut feeder, to })?;
-            let written = feeder.finish().map_err(std::io::Error::other).and_then(|()| to.write_all(&feeder.frames));
+            let written = feeder
+                .finish(&mut Vec::new())
+                .map_err(std::io::Error::other)
+                .and_then(|()| to.write_all(&feeder.router.frames));
             written.map_err(|source| Error::Write { action: "keep", path: "input".into(), source })
         };
         let kept = loaded.place.files.keep(&command, &mut frames).ok()?;
@@ -348,9 +377,9 @@ struct Framed<'f> {
 
 impl std::io::Write for Framed<'_> {
     fn write(&mut self, bytes: &[u8]) -> std::io::Result<usize> {
-        let taken = self.feeder.push(bytes).map_err(std::io::Error::other)?;
-        self.to.write_all(&self.feeder.frames)?;
-        self.feeder.frames.clear();
+        let taken = self.feeder.push(bytes, &mut Vec::new()).map_err(std::io::Error::other)?;
+        self.to.write_all(&self.feeder.router.frames)?;
+        self.feeder.router.frames.clear();
         Ok(taken)
     }
 
@@ -376,8 +405,12 @@ pub fn fuzz(bytes: &[u8]) {
     let _ = pairs::write(bytes, &mut Vec::new());
     let _ = pairs::Packer::default().pack_list(bytes, 3, &mut Vec::new());
     let _ = probe::table(&[bytes]);
-    json::JsonRows::new(u64::MAX).push(bytes, &mut Vec::new());
-    let _ = rows::store(bytes, &mut Vec::new());
+    for (takes, columns) in [(Takes::Rows, vec![]), (Takes::Nothing, vec![]), (Takes::Tables, vec!["a".into()])] {
+        let to = &mut rows::Router::new(takes, Outlet::default());
+        let _ = json::JsonRows::new(u64::MAX, columns).push(bytes, to, &mut Vec::new());
+    }
+    let _ = rows::rows_of_frame(bytes);
+    rows::fuzz_cells(bytes);
     let _ = Unmapped::new(0, 3).exchange(bytes, &mut Vec::new());
     let _ = fold::Fold::default().push(b'+', bytes, &mut |_, _| Some(()));
     let (mut sorts, mut key, mut again) = (Vec::new(), Vec::new(), Vec::new());

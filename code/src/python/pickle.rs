@@ -112,6 +112,11 @@ impl<'o> Pickler<'o> {
         self.out.push(b'u');
     }
 
+    /// Adds the last two values to the dictionary before them, as a key and its value.
+    pub(super) fn set_item(&mut self) {
+        self.out.push(b's');
+    }
+
     pub(super) fn begin_list(&mut self) {
         self.out.push(b'(');
     }
@@ -145,6 +150,10 @@ impl<'o> Pickler<'o> {
         self.out.push(b'L');
         self.out.extend_from_slice(digits);
         self.out.push(b'\n');
+    }
+
+    pub(super) fn bytes(&mut self, bytes: &[u8]) {
+        self.sized(b'B', bytes);
     }
 
     /// Appends a string of any bytes.
@@ -250,7 +259,7 @@ impl<'o> Pickler<'o> {
             Value::Float(x) => self.float(*x),
             Value::Decimal(digits) => self.call(DECIMAL, |to| to.text(digits.as_bytes())),
             Value::Text(text) => self.text(text),
-            Value::Bytes(bytes) => self.sized(b'B', bytes),
+            Value::Bytes(bytes) => self.bytes(bytes),
             Value::Uuid(n) => self.call(UUID, |to| to.text(format!("{n:032x}").as_bytes())),
             Value::Date(days) => self.moment(DATE, start_of(*days), 0..3, false)?,
             Value::Time(nanos) => self.moment(TIME, (*nanos).into(), 3..7, false)?,

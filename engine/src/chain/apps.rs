@@ -32,6 +32,7 @@ pub(super) struct Mapper {
     table: Table,
     /// For each dataset whose pairs are passed on: its side in the reduce function, and the check of its values.
     pub(super) sides: Vec<(usize, IsValid)>,
+    pub(super) takes_batches: bool,
 }
 
 impl Mapper {
@@ -40,7 +41,7 @@ impl Mapper {
             Writes::Dataset => Seed::of((pass.step as u64) << 40 | (pass.work as u64) << 32 | pass.round),
             Writes::Kept | Writes::Output => Seed::STABLE,
         };
-        Self { pass: pass.clone(), seed, map: None, table, sides: Vec::new() }
+        Self { pass: pass.clone(), seed, map: None, table, sides: Vec::new(), takes_batches: false }
     }
 
     pub(super) fn format(&self) -> Format {
@@ -157,6 +158,10 @@ impl App for Grouping {
     fn format(&self) -> Format {
         self.0.mapper.format()
     }
+
+    fn takes_batches(&self) -> bool {
+        self.0.mapper.takes_batches
+    }
 }
 
 /// Sorts the pairs of a dataset, or of the two sides of a join. They stay in their files, and take 16 bytes each.
@@ -221,6 +226,10 @@ impl<V: Fixed, C: Fn(&mut V, V) + Send + Sync + 'static> App for Folding<V, C> {
 
     fn format(&self) -> Format {
         self.mapper.format()
+    }
+
+    fn takes_batches(&self) -> bool {
+        self.mapper.takes_batches
     }
 }
 

@@ -49,7 +49,8 @@ impl ChainJob {
 
 impl Job for ChainJob {
     fn plan(&self, inputs: &[Input], options: &Options, threads: usize) -> Result<Plan, Error> {
-        MapJob { format: Format::Lines, map: Box::new(|_, _| ()), is_hidden: false }.plan(inputs, options, threads)
+        MapJob { format: Format::Lines, map: Box::new(|_, _| ()), is_hidden: false, takes_batches: false }
+            .plan(inputs, options, threads)
     }
 
     fn run(

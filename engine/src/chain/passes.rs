@@ -61,7 +61,10 @@ impl Chain {
         let writer = if pass.writes == Writes::Dataset { Writer::Dataset } else { Writer::Text(code.result) };
         let mut mapper = Mapper::new(pass, table);
         match pass.work {
-            Work::Map | Work::MapReduce => mapper.map = Some(code.reads().nth(pass.source)?.1?.map.clone()?),
+            Work::Map | Work::MapReduce => {
+                let source = code.reads().nth(pass.source)?.1?;
+                (mapper.map, mapper.takes_batches) = (Some(source.map.clone()?), source.takes_batches);
+            }
             Work::Probe => mapper.map = Some(code.probes.get(code.sides().get(pass.source)?.0)?.clone()),
             Work::Reduce => mapper.sides = code.sides(),
             Work::Compare | Work::Write => mapper.sides = vec![(0, code.result.is_valid), (1, code.result.is_valid)],
@@ -100,10 +103,10 @@ fn too_large(step: &str, most: Size) -> Error {
 }
 
 fn only_mapping(mapper: Mapper, writer: Writer) -> Box<dyn Job> {
-    let format = mapper.format();
+    let (format, takes_batches) = (mapper.format(), mapper.takes_batches);
     let map =
         move |chunk: &Chunk<'_>, out: &mut Output<'_>| writer.write(out, Some(chunk), |out| mapper.map(chunk, out));
-    Box::new(MapJob { format, map: Box::new(map), is_hidden: matches!(writer, Writer::Dataset) })
+    Box::new(MapJob { format, map: Box::new(map), is_hidden: matches!(writer, Writer::Dataset), takes_batches })
 }
 
 fn passing_on() -> Reduce {

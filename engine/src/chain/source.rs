@@ -151,12 +151,21 @@ pub struct Source<V> {
 
 impl<V: Value> Source<V> {
     fn new(origin: Origin, map: Option<Map>, lookup: Option<usize>) -> Self {
-        Self { untyped: Untyped { origin, map, lookup, is_valid: pairs::is_valid::<V> }, values: PhantomData }
+        Self {
+            untyped: Untyped { origin, map, lookup, is_valid: pairs::is_valid::<V>, takes_batches: false },
+            values: PhantomData,
+        }
     }
 
     /// The same pairs, whose values are encodings of `W`.
     pub(crate) fn retyped<W: Value>(self) -> Source<W> {
-        Source::new(self.untyped.origin, self.untyped.map, self.untyped.lookup)
+        Source { untyped: Untyped { is_valid: pairs::is_valid::<W>, ..self.untyped }, values: PhantomData }
+    }
+
+    /// Says whether its map function takes the typed rows of Parquet files.
+    pub(crate) fn taking_batches(mut self, takes_batches: bool) -> Self {
+        self.untyped.takes_batches = takes_batches;
+        self
     }
 }
 
@@ -182,4 +191,5 @@ pub(super) struct Untyped {
     pub(super) lookup: Option<usize>,
     /// Checks the encoding of the values that reach the step, after `map`.
     pub(super) is_valid: IsValid,
+    pub(super) takes_batches: bool,
 }

@@ -1,34 +1,50 @@
-//! The pass that finds the columns of all rows. It writes one row: an example of each column's type.
+//! The pass that finds the columns of all rows. It writes them as one record.
 
+use super::stored::{Record, after_file};
 use crate::app::{App, Bytes, Chunk, Emit, Format, Output, Shuffle, Values};
 use crate::format::records;
 use crate::row::Value;
+use crate::row::columns::Columns;
 use crate::row::schema::Fields;
 
-pub(super) struct Columns {
+pub(super) struct FindColumns {
     /// Whether the format has types. Otherwise only names are collected.
     pub(super) has_types: bool,
 }
 
-impl App for Columns {
+impl App for FindColumns {
     type Value = Bytes;
     // Examples arrive in the order of the input, which gives the columns theirs.
     const SHUFFLE: Shuffle = Shuffle::Group;
 
     fn map<E: Emit<Bytes>>(&self, chunk: &Chunk<'_>, out: &mut E) {
-        let (mut columns, mut example) = (Fields::default(), Vec::new());
+        let (mut columns, mut of_rows, mut example) = (Columns::default(), Fields::default(), Vec::new());
         // The pass that writes the rows reports damaged ones.
-        let _ = records::read(chunk.bytes(), |row| Value::decode(row).map(|row| columns.add(&row, self.has_types)));
-        columns.example().encode(&mut example);
+        let _ = records::read(after_file(chunk.bytes()), |record| {
+            let later = match Record::of(record)? {
+                Record::Row(row) => {
+                    of_rows.add(&row, self.has_types);
+                    return Some(());
+                }
+                Record::File(_) => return Some(()),
+                Record::Batch(batch) => batch.columns(),
+                Record::Ending(ending) => ending.columns,
+            };
+            columns.merge(&Columns::of_rows(std::mem::take(&mut of_rows)));
+            columns.merge(&later);
+            Some(())
+        });
+        columns.merge(&Columns::of_rows(of_rows));
+        columns.to_value().encode(&mut example);
         out.emit(b"", &example);
     }
 
     fn reduce<V: Values<Bytes>>(&self, _: &[u8], examples: &mut V, out: &mut Output<'_>) {
-        let mut columns = Fields::default();
+        let mut columns = Columns::default();
         while let Some(example) = examples.next() {
-            Value::decode(example).iter().for_each(|example| columns.add(example, true));
+            Value::decode(example).as_ref().and_then(Columns::of_value).iter().for_each(|later| columns.merge(later));
         }
-        columns.example().store(&mut Vec::new(), &mut out.buf);
+        columns.to_value().store(&mut Vec::new(), &mut out.buf);
         out.end();
     }
 

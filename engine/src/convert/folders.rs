@@ -5,10 +5,11 @@ use std::ops::Range;
 
 use percent_encoding::percent_encode_byte;
 
+use super::stored::Record;
 use crate::error::Error;
 use crate::format::records;
 use crate::input::partitions::NO_VALUE;
-use crate::row::{OutputFormat, Value};
+use crate::row::{Batch, OutputFormat, Value};
 
 /// Longest name of a folder in bytes, as file systems allow it.
 const MAX_NAME: usize = 255;
@@ -16,21 +17,31 @@ const MAX_NAME: usize = 255;
 /// The byte ranges of a part's rows, by the path of their folder.
 pub(super) type Folders = BTreeMap<String, Vec<Range<usize>>>;
 
-/// Finds the folders of the rows in a part. A damaged row is left to the writer, in the folder "".
+/// Finds the folders of the rows in a part, and of the batches that [`divide`] has given. A damaged row is left to the writer, in the folder "".
 pub(super) fn of_part(part: &[u8], columns: &[String], format: OutputFormat) -> Result<Folders, Error> {
     let (mut folders, mut path, mut start) = (Folders::new(), String::new(), 0);
     while start < part.len() {
-        let (record, mut done) = (records::first(&part[start..]), Ok(()));
+        let (record, mut done, mut is_empty) = (records::first(&part[start..]), Ok(()), false);
         path.clear();
         let _ = records::read(record, |stored| {
-            let row = Value::decode(stored)?;
+            let record = Record::of(stored)?;
+            let row = match &record {
+                Record::Row(row) => row,
+                Record::Batch(batch) if batch.is_empty() => {
+                    is_empty = true;
+                    return Some(());
+                }
+                Record::Batch(batch) => &batch.row(0).ok()?,
+                _ => return None,
+            };
             let unfit = |why| Error::Unfit { format: format.name(), row: row.excerpt(), why };
-            done = columns.iter().try_for_each(|column| add_folder(&row, column, &mut path)).map_err(unfit);
+            done = columns.iter().try_for_each(|column| add_folder(row, column, &mut path)).map_err(unfit);
             Some(())
         });
         done?;
         let end = start + record.len();
         match folders.get_mut(&path) {
+            _ if is_empty => {}
             Some(ranges) => match ranges.last_mut().filter(|last| last.end == start) {
                 Some(last) => last.end = end,
                 None => ranges.push(start..end),
@@ -42,11 +53,28 @@ pub(super) fn of_part(part: &[u8], columns: &[String], format: OutputFormat) -> 
     Ok(folders)
 }
 
+/// A batch for each folder of these rows. `None` if a row has none.
+pub(super) fn divide(batch: &Batch, columns: &[String]) -> Option<Vec<Batch>> {
+    if columns.is_empty() {
+        return Some(vec![batch.clone()]);
+    }
+    let (keys, mut folders, mut path) = (batch.select(columns)?, BTreeMap::<String, Vec<u32>>::new(), String::new());
+    for (n, row) in (0..).zip(keys.rows()) {
+        path.clear();
+        row.and_then(|row| columns.iter().try_for_each(|column| add_folder(&row, column, &mut path))).ok()?;
+        match folders.get_mut(&path) {
+            Some(rows) => rows.push(n),
+            None => drop(folders.insert(path.clone(), vec![n])),
+        }
+    }
+    folders.into_values().map(|rows| batch.take(rows).ok()).collect()
+}
+
 /// Appends `column=value/`.
 fn add_folder(row: &Value<'_>, column: &str, path: &mut String) -> Result<(), String> {
-    let value = row.fields().iter().find(|(name, _)| **name == *column.as_bytes());
-    let (_, value) =
-        value.ok_or_else(|| format!("it lacks the column {column:?}, by which the output is partitioned"))?;
+    let value = row
+        .field(column)
+        .ok_or_else(|| format!("it lacks the column {column:?}, by which the output is partitioned"))?;
     let (start, mut text) = (path.len(), Vec::new());
     escape(column, path);
     path.push('=');

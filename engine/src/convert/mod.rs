@@ -1,15 +1,18 @@
 //! Jobs with `--output-format` and `--columns`.
 //!
 //! A job with an output format runs as a job with steps, whose last step is a [conversion](crate::steps::Graph::conversion).
-//! The job itself writes typed rows. `columns` is the pass that finds their schema, and `parts` the one that writes them,
-//! with `--partition-by` into `folders`.
+//! The job itself writes typed rows, or through an `encoder` batches and Parquet files (`stored`). `columns` is the pass that
+//! finds their schema. `parts` is the one that writes each as a `table`, with `--partition-by` into `folders`.
 
 #![warn(missing_docs)]
 
 mod columns;
+mod encoder;
 mod folders;
 mod parts;
 mod print;
+mod stored;
+mod table;
 
 use std::sync::Arc;
 
@@ -21,6 +24,7 @@ use crate::job::{AppJob, Context, Job, Options, Plan, Report, Steps, Target};
 use crate::row::{OutputFormat, Rows, parquet};
 use crate::steps::local::LocalJob;
 
+pub use encoder::Encoder;
 pub use print::Printer;
 
 // No documentation comment: clap would take it for the help of the app.
@@ -52,6 +56,9 @@ pub(crate) struct TableFlags {
         help_heading = "Output"
     )]
     pub(crate) partition_by: Vec<String>,
+    /// In CSV, put ' before text that a spreadsheet would take for a formula
+    #[arg(id = "rows.escape-formulas", long = "escape-formulas", requires = "rows.format", help_heading = "Output")]
+    pub(crate) escape_formulas: bool,
 }
 
 /// Builds a job with these settings, or one of its own passes. Also returns the names of its columns, if they are fixed.
@@ -67,6 +74,11 @@ impl RowFlags {
     /// Whether the job has an output format.
     pub fn converts(&self) -> bool {
         self.table.format.is_some()
+    }
+
+    /// The encoder for a task of a job with an output format. `compress` is the output's codec, as far as it is known.
+    pub fn encoder(&self, compress: Option<Compression>) -> Option<Encoder> {
+        Some(Encoder::new(self.table.format?, compress, self.table.partition_by.clone()))
     }
 
     /// Whether the user has given none of the flags.
@@ -88,16 +100,19 @@ impl RowFlags {
             return Err("--partition-by needs names that are neither empty nor repeated".into());
         }
         let Some(format) = self.table.format else { return Ok(build(rows, pass)?.0) };
+        if self.table.escape_formulas && format != OutputFormat::Csv {
+            return Err("--escape-formulas needs --output-format csv".into());
+        }
         match pass {
             Some(pass) if pass.converts() && pass.writes == Writes::Dataset => {
-                Ok(Box::new(AppJob(columns::Columns { has_types: format == OutputFormat::Parquet })))
+                Ok(Box::new(AppJob(columns::FindColumns { has_types: format == OutputFormat::Parquet })))
             }
             Some(pass) if pass.converts() => {
                 let names = match &self.empty_columns[..] {
                     [] => build(rows, None)?.1.iter().map(ToString::to_string).collect(),
                     given => given.to_vec(),
                 };
-                Ok(Box::new(parts::Parts { format, names, partition_by: by.clone(), pass }))
+                Ok(Box::new(parts::Parts { format, names, flags: self.table.clone(), pass }))
             }
             Some(pass) => Ok(build(rows, Some(pass).filter(|pass| !pass.is_whole_job()))?.0),
             None => {

@@ -20,6 +20,7 @@
 
 pub(crate) mod binary;
 mod by_key;
+mod fields;
 mod merge;
 mod messages;
 mod plan;

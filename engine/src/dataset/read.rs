@@ -1,17 +1,18 @@
 //! Datasets of files: lines, the pieces of lines, and rows as structs.
 
+use std::any::Any;
 use std::path::Path;
 use std::sync::Arc;
 
-use serde::de::{self, Visitor};
 use simdutf8::basic::from_utf8;
 
 use super::plan::{Next, Node, Operation, Out, Planner, Stage};
 use super::types::fail;
-use super::{Dataset, Item, Record};
+use super::{Dataset, Item, Record, fields};
 use crate::app::{ByteSet, Chunk, Csv, Format};
 use crate::format::records;
 use crate::format::warnings::InputWarning;
+use crate::row::Batch;
 use crate::row::text::NOT_UTF8;
 
 /// The lines of a file, a folder or a glob, without their ends. Compressed files are unpacked. A line that is not UTF-8 is a
@@ -39,8 +40,8 @@ pub fn read_csv<T: Record>(path: impl AsRef<Path>) -> Dataset<T> {
     read_rows(path, Format::Csv(Csv::default()))
 }
 
-/// The rows of Parquet files. A struct gets them as it would get them from JSON: dates, decimals and bytes are strings, and
-/// NaN is `None`.
+/// The rows of Parquet files. A struct gets them as it would get them from JSON. So a date, a time, a decimal or a UUID fills a
+/// `String`, or a type that parses one, such as those of `chrono` and `rust_decimal`. Bytes are Base64, and NaN is `None`.
 #[track_caller]
 pub fn read_parquet<T: Record>(path: impl AsRef<Path>) -> Dataset<T> {
     read_rows(path, Format::Json)
@@ -51,6 +52,12 @@ pub fn read_parquet<T: Record>(path: impl AsRef<Path>) -> Dataset<T> {
 pub fn read_rows<T: Record>(path: impl AsRef<Path>, format: Format) -> Dataset<T> {
     input::<T>(Operation::here("read_rows"), path.as_ref(), format, |chunk, out, next| match chunk.format() {
         Format::Csv(csv) => csv_rows::<T>(csv, chunk, out, next),
+        _ if let Some(batch) = chunk.typed.and_then(|rows| (rows as &dyn Any).downcast_ref::<Batch>()) => {
+            for (row, line) in batch.rows().zip(chunk.bytes().chunks(1)) {
+                out.record = line;
+                out.decoded(row.and_then(|row| fields::record::<T>(&row)), |row, out| next(row, out));
+            }
+        }
         _ => {
             for record in chunk.records().filter(|record| !record.trim_ascii().is_empty()) {
                 out.record = record;
@@ -70,7 +77,8 @@ pub(super) fn input<T: Item + ?Sized>(
     let (path, parse) = (path.to_owned(), Arc::new(parse));
     let lower = move |planner: &mut Planner, next: Next<T>| {
         let (input, parse) = (planner.input(&path, format), parse.clone());
-        Stage::Source(input.map(move |chunk, pairs| parse(chunk, &mut Out::new(pairs, chunk.bytes()), &next)))
+        let source = input.map(move |chunk, pairs| parse(chunk, &mut Out::new(pairs, chunk.bytes()), &next));
+        Stage::Source(source.taking_batches(format == Format::Json))
     };
     let node = Arc::new(Node { operation, sources: Vec::new() });
     Dataset { node, lower: Arc::new(lower), settings: None, lines_of: None }
@@ -103,9 +111,7 @@ fn csv_rows<'c, T: Record>(csv: Csv, chunk: &Chunk<'c>, out: &mut Out<'c, '_>, n
 
 /// Notes the fields of a struct that no column fills, and fails if such a column is only spelt in another way.
 fn check_columns<T: Record>(names: &csv::ByteRecord, chunk: &Chunk<'_>) {
-    let mut fields: &[&str] = &[];
-    // It only asks for the fields.
-    let _ = T::deserialize(FieldNames(&mut fields));
+    let fields = fields::names::<T>();
     let letters = |name: &[u8]| Vec::from_iter(name.to_ascii_lowercase().into_iter().filter(|b| !b" _-".contains(b)));
     let is_unused = |name: &&[u8]| !fields.iter().any(|field| field.as_bytes() == *name);
     for field in fields.iter().filter(|field| !names.is_empty() && !names.iter().any(|name| name == field.as_bytes())) {
@@ -116,31 +122,6 @@ fn check_columns<T: Record>(names: &csv::ByteRecord, chunk: &Chunk<'_>) {
             ));
         }
         chunk.raise_at(InputWarning::MissingColumn, field.as_bytes());
-    }
-}
-
-/// Takes the names of a struct's fields, and their aliases.
-struct FieldNames<'f>(&'f mut &'static [&'static str]);
-
-impl<'d> serde::Deserializer<'d> for FieldNames<'_> {
-    type Error = de::value::Error;
-
-    serde::forward_to_deserialize_any! {
-        <V: Visitor<'d>> bool i8 i16 i32 i64 u8 u16 u32 u64 f32 f64 char str string bytes byte_buf option unit unit_struct
-        newtype_struct seq tuple tuple_struct map enum identifier ignored_any
-    }
-
-    fn deserialize_any<V: Visitor<'d>>(self, _: V) -> Result<V::Value, Self::Error> {
-        Err(de::Error::custom("no struct"))
-    }
-    fn deserialize_struct<V: Visitor<'d>>(
-        self,
-        _: &str,
-        fields: &'static [&str],
-        visitor: V,
-    ) -> Result<V::Value, Self::Error> {
-        *self.0 = fields;
-        self.deserialize_any(visitor)
     }
 }
 

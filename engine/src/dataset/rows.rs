@@ -7,13 +7,14 @@ use serde::ser::{self, Serialize, SerializeMap as _};
 
 use super::Item;
 use super::binary::{Error, encode, is_hashed};
+use crate::row::parquet::moment;
 use crate::row::{Text, Value};
 
 /// Appends a record as a line.
 #[inline]
 pub(super) fn line<T: Serialize + ?Sized>(record: &T, out: &mut Vec<u8>) -> Result<(), Error> {
     let start = out.len();
-    record.serialize(Cells(Some(out)))?;
+    record.serialize(Cells(Some(out), false))?;
     // The last field ends the line.
     out.truncate(start.max(out.len().saturating_sub(1)));
     out.push(b'\n');
@@ -29,12 +30,12 @@ pub(super) fn shown<T: Item + ?Sized>(_: &[u8], record: &[u8], out: &mut Vec<u8>
 
 /// A record as a cell or a row.
 pub(super) fn value<T: Serialize + ?Sized>(record: &T) -> Cell {
-    record.serialize(Cells(None))
+    record.serialize(Cells(None, false))
 }
 
-/// Appends a record as an encoded row.
-pub(super) fn row<T: Serialize + ?Sized>(record: &T, out: &mut Vec<u8>) -> Result<(), Error> {
-    match value(record)? {
+/// Appends a record as an encoded row. `has_types`: see [`Cells`].
+pub(super) fn row<T: Serialize + ?Sized>(record: &T, has_types: bool, out: &mut Vec<u8>) -> Result<(), Error> {
+    match record.serialize(Cells(None, has_types))? {
         row @ Value::Struct(_) => row.encode(out),
         _ => return Err(Error("the columns of a table need names; map the records to a struct".into())),
     }
@@ -42,11 +43,34 @@ pub(super) fn row<T: Serialize + ?Sized>(record: &T, out: &mut Vec<u8>) -> Resul
 }
 
 /// Turns a value into a cell. With a line, it appends the value's fields to that instead, each with a tab after it.
-struct Cells<'l>(Option<&'l mut Vec<u8>>);
+/// With `true`, dates, times, decimals and UUIDs keep their types.
+struct Cells<'l>(Option<&'l mut Vec<u8>>, bool);
 
 type Cell = Result<Value<'static>, Error>;
 
+/// The value that a type of `chrono`, `jiff`, `rust_decimal` or `uuid` has written as text. serde has no other sign of these
+/// types than their names.
+fn typed(type_name: &str, text: &[u8]) -> Option<Value<'static>> {
+    let path = type_name.trim_start_matches('&').split('<').next()?;
+    let text = || str::from_utf8(text).ok();
+    match (path.split_once("::")?.0, path.rsplit_once("::")?.1) {
+        ("chrono", "NaiveDate" | "NaiveTime" | "NaiveDateTime" | "DateTime")
+        | ("jiff", "Date" | "Time" | "DateTime" | "Timestamp") => moment(text()?),
+        ("rust_decimal", "Decimal") => Some(Value::Decimal(text()?.to_owned().into())),
+        ("uuid", "Uuid") => u128::from_str_radix(&text()?.replace('-', ""), 16).ok().map(Value::Uuid),
+        _ => None,
+    }
+}
+
 impl<'l> Cells<'l> {
+    /// The cell of a value within another.
+    #[inline(always)]
+    fn inner<T: Serialize + ?Sized>(&self, value: &T) -> Cell {
+        let cell = value.serialize(Cells(None, self.1))?;
+        let Value::Text(text) = &cell else { return Ok(cell) };
+        Ok(self.1.then(|| typed(std::any::type_name::<T>(), text)).flatten().unwrap_or(cell))
+    }
+
     #[inline(always)]
     fn put(self, value: Value<'static>) -> Cell {
         let Some(line) = self.0 else { return Ok(value) };
@@ -111,7 +135,7 @@ impl<'l> ser::Serializer for Cells<'l> {
     }
     fn serialize_some<T: Serialize + ?Sized>(self, value: &T) -> Cell {
         // One field, as for `None`, even if the value has several.
-        self.put(value.serialize(Cells(None))?)
+        self.inner(value).and_then(|cell| self.put(cell))
     }
     fn serialize_unit(self) -> Cell {
         Ok(Value::Null)
@@ -123,10 +147,10 @@ impl<'l> ser::Serializer for Cells<'l> {
         self.serialize_str(variant)
     }
     fn serialize_newtype_struct<T: Serialize + ?Sized>(self, _: &str, value: &T) -> Cell {
-        value.serialize(self)
+        if self.1 { self.inner(value) } else { value.serialize(self) }
     }
     fn serialize_newtype_variant<T: Serialize + ?Sized>(self, _: &str, _: u32, name: &'static str, value: &T) -> Cell {
-        self.put(tagged(name, value.serialize(Cells(None))?))
+        self.inner(value).and_then(|cell| self.put(tagged(name, cell)))
     }
     fn serialize_seq(self, _: Option<usize>) -> Result<Parts<'l>, Error> {
         self.open(Kind::List, None)
@@ -206,10 +230,10 @@ impl Parts<'_> {
     #[inline(always)]
     fn push<T: Serialize + ?Sized>(&mut self, name: Option<&'static str>, part: &T) -> Result<(), Error> {
         if self.is_flat() {
-            return part.serialize(Cells(self.outer.0.as_deref_mut())).map(drop);
+            return part.serialize(Cells(self.outer.0.as_deref_mut(), false)).map(drop);
         }
         self.names.extend(name.map(|name| name.as_bytes().into()));
-        part.serialize(Cells(None)).map(|value| self.values.push(value))
+        self.outer.inner(part).map(|value| self.values.push(value))
     }
 
     #[inline(always)]
@@ -257,7 +281,7 @@ parts!(SerializeStruct, serialize_field(name)
 parts!(SerializeMap, serialize_value()
     fn serialize_key<T: Serialize + ?Sized>(&mut self, key: &T) -> Result<(), Error> {
         let mut name = Vec::new();
-        key.serialize(Cells(None))?.plain(&mut name).map_err(|e| Error(e.into()))?;
+        value(key)?.plain(&mut name).map_err(|e| Error(e.into()))?;
         self.names.push(name.into());
         Ok(())
     }

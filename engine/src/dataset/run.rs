@@ -8,7 +8,7 @@ use std::sync::{Arc, Mutex};
 
 use super::messages::{PrintNotes, Reworded, reworded_error};
 use super::plan::{Mode, Next, Operation, Planner, as_values, next};
-use super::{Dataset, Item, Record, binary, read, rows};
+use super::{Dataset, Item, Record, binary, fields, read, rows};
 use crate::chain::{Chain, WriteRecord};
 use crate::convert::{Build, RowFlags, TableFlags};
 use crate::error::Error;
@@ -52,7 +52,8 @@ enum Output {
     /// Its encoding, as one of [`records`].
     Encoded,
     Line,
-    Row(TableFlags),
+    /// A row of a table, which has these columns if it has no rows.
+    Row(TableFlags, &'static [&'static str]),
 }
 
 impl Output {
@@ -65,18 +66,20 @@ impl Output {
                 next::<T>(|record, out| out.write::<T>(|line| rows::line::<T>(record.borrow(), line).map(|()| 0))),
                 |_, line, part| part.extend_from_slice(line),
             ),
-            Self::Row(_) => (
-                next::<T>(|record, out| out.write::<T>(|row| rows::row::<T>(record.borrow(), row).map(|()| 0))),
-                as_record,
-            ),
+            Self::Row(table, _) => {
+                let has_types = table.format == Some(OutputFormat::Parquet);
+                let row = move |record: &T, row: &mut _| rows::row(record, has_types, row).map(|()| 0);
+                (next::<T>(move |record, out| out.write::<T>(|bytes| row(record.borrow(), bytes))), as_record)
+            }
         }
     }
 
     /// The job of a chain that writes this output, or of one of its passes.
     fn job(self, chain: Chain, pass: Option<Pass>) -> Result<Box<dyn Job>, String> {
         let chain = Arc::new(chain);
-        let build: Build = Arc::new(move |_, pass| Ok((chain.clone().into_job(pass)?, &[])));
-        RowFlags::writing(if let Self::Row(table) = self { table } else { TableFlags::default() }).job(pass, &build)
+        let (table, names) = if let Self::Row(table, names) = self { (table, names) } else { Default::default() };
+        let build: Build = Arc::new(move |_, pass| Ok((chain.clone().into_job(pass)?, names)));
+        RowFlags::writing(table).job(pass, &build)
     }
 }
 
@@ -189,7 +192,8 @@ impl<T: Item + ?Sized> Dataset<T> {
         by: &[&str],
     ) -> Result<Report, Error> {
         let partition_by = by.iter().map(ToString::to_string).collect();
-        self.write_as(Output::Row(TableFlags { format: Some(format), partition_by }), folder.as_ref())
+        let table = TableFlags { format: Some(format), partition_by, escape_formulas: false };
+        self.write_as(Output::Row(table, fields::names::<T::Owned>()), folder.as_ref())
     }
 
     fn write_as(&self, output: Output, folder: &Path) -> Result<Report, Error> {
@@ -207,7 +211,8 @@ impl<T: Item + ?Sized> Dataset<T> {
 
     /// The job of an app whose result is this dataset.
     pub(crate) fn job(&self, table: TableFlags, pass: Option<Pass>) -> Result<Box<dyn Job>, String> {
-        let output = if table.format.is_some() { Output::Row(table) } else { Output::Line };
+        let output =
+            if table.format.is_some() { Output::Row(table, fields::names::<T::Owned>()) } else { Output::Line };
         let plan = |mode| Planner::of(self, mode, output.writers::<T>());
         let Planner { mut chain, failed, .. } = plan(Mode::App);
         failed.map_or(Ok(()), |e| Err(e.to_string()))?;

@@ -17,6 +17,15 @@ use crate::mem::prefetch::{AHEAD, prefetch};
 /// Number of an input in the sorted list of all inputs of the job.
 pub type InputId = u32;
 
+/// Rows of a Parquet file that a chunk stands for. Its bytes are then an empty line for each.
+pub(crate) trait TypedRows: std::any::Any + std::fmt::Debug + Sync + std::panic::RefUnwindSafe {
+    /// The bytes that they take.
+    fn bytes(&self) -> usize;
+
+    /// A row as JSON.
+    fn json(&self, row: usize) -> Vec<u8>;
+}
+
 /// Whole records of one input.
 #[derive(Clone, Copy, Debug)]
 pub struct Chunk<'c> {
@@ -34,6 +43,7 @@ pub struct Chunk<'c> {
     warnings: Option<&'c InputWarnings>,
     /// Whether the job writes rows for `--output-format`.
     pub(crate) is_for_rows: bool,
+    pub(crate) typed: Option<&'c dyn TypedRows>,
 }
 
 impl<'c> Chunk<'c> {
@@ -43,8 +53,8 @@ impl<'c> Chunk<'c> {
     }
 
     pub(crate) fn new_with(bytes: &'c [u8], format: Format, input: InputId, name: &'c str, isa: Isa) -> Self {
-        let (offset, header, rows, warnings, is_for_rows) = Default::default();
-        Self { bytes, format, isa, input, name, offset, begins_input: true, header, rows, warnings, is_for_rows }
+        let (offset, header, rows, warnings, is_for_rows, typed) = Default::default();
+        Self { bytes, format, isa, input, name, offset, begins_input: true, header, rows, warnings, is_for_rows, typed }
     }
 
     /// Sets the chunk's offset in its input. Drops a byte order mark at the start of the input.

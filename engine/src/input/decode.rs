@@ -22,7 +22,7 @@ use crate::format::json::{self, Relined};
 use crate::format::warnings::{InputWarning, InputWarnings};
 use crate::mem::isa::Isa;
 use crate::options::Options;
-use crate::row::Rows;
+use crate::row::{Rows, Scan};
 use crate::value::Stable;
 
 /// Number of bytes at the start of each chunk that are checked to be UTF-8. Checking whole chunks would slow down fast
@@ -51,6 +51,7 @@ pub(crate) struct ReadOptions {
     pub(super) is_for_code: bool,
     /// The columns of Parquet files to read, and whether the job writes rows.
     pub(super) rows: Rows,
+    pub(crate) scan: Scan,
     /// Whether the rows of Parquet files are passed on as batches, not as lines.
     pub(crate) takes_batches: bool,
     /// [`Options::named`]; `None` if folders add no columns to Parquet files.
@@ -85,6 +86,7 @@ impl ReadOptions {
             binary: format.is_binary(),
             is_for_code: false,
             rows: Rows::default(),
+            scan: Scan::default(),
             takes_batches: false,
             named: Some(options.named.clone()),
             text_partitions: OnceLock::new(),
@@ -104,6 +106,10 @@ impl ReadOptions {
 
     pub(crate) fn with_rows(self, rows: &Rows) -> Self {
         Self { rows: rows.clone(), ..self }
+    }
+
+    pub(crate) fn taking_batches(self, takes_batches: bool) -> Self {
+        Self { takes_batches, ..self }
     }
 
     /// Whether the file extension names a codec. Such an input is examined before it is split, even if it is small.

@@ -15,7 +15,7 @@ use crate::error::Error;
 use crate::format::Format;
 use crate::format::warnings::InputWarning;
 use crate::row::parquet::Reader;
-use crate::row::{Batch, Group, ReadAt};
+use crate::row::{Batch, Group, ReadAt, Value};
 use crate::scratch::Mapping;
 use crate::value::Stable;
 
@@ -42,6 +42,16 @@ impl ReadOptions {
         self.format.is_lines() && (is_cut || (head.starts_with(b"PAR1") && detect(Path::new(""), head) == Err(PARQUET)))
     }
 
+    fn folders(&self, input: u32, names: &[String]) -> Vec<(String, Value<'static>, bool)> {
+        let texts = self.text_partitions.get_or_init(|| partitions::texts(names));
+        self.named.as_ref().map(|named| partitions::columns(&names[input as usize], texts, named)).unwrap_or_default()
+    }
+
+    /// Whether the filter excludes an input by its folders, so that it need not be opened. The first is opened for its columns.
+    pub(crate) fn excludes(&self, input: u32, names: &[String]) -> bool {
+        input > 0 && !self.scan.filter.is_empty() && self.scan.excludes(&self.folders(input, names))
+    }
+
     /// Reads the footer of input number `input`, and selects its columns. `names` are the names of all inputs.
     pub(crate) fn open_parquet(&self, input: u32, names: &[String], read: ReadAt, len: u64) -> Result<Opened, Error> {
         let name = &names[input as usize];
@@ -50,13 +60,11 @@ impl ReadOptions {
                 if let Some(column) = file.repeated(&self.rows.columns) {
                     self.warnings.raise_at(InputWarning::RepeatedColumn, input, column.as_bytes());
                 }
+                let selected = file.select((&self.rows.columns, &self.scan), self.folders(input, names));
                 // A damaged row group is skipped whole.
                 if self.takes_batches && !self.skips {
                     file.slice(names.len());
                 }
-                let texts = self.text_partitions.get_or_init(|| partitions::texts(names));
-                let folders = self.named.as_ref().map(|named| partitions::columns(name, texts, named));
-                let selected = file.select(&self.rows.columns, folders.unwrap_or_default());
                 selected.map(|()| Ok(file)).map_err(|e| Error::Usage(format!("{name} {e}")))
             }
             Err(e) if self.skips && is_damage(&e) => Ok(Err(e)),
@@ -77,6 +85,9 @@ impl ReadOptions {
             Err(e) if range.start == 0 => return self.give_damage(named, 0, &e.to_string(), visit).map(|()| range.end),
             Err(_) => return Ok(range.end - range.start),
         };
+        if let Some(batch) = (self.scan.keeps_empty && range.start == 0).then(|| file.only_columns()).flatten() {
+            visit(&Loaded { chunk: self.chunk(named, &[]), stable: Stable::NONE, content: Content::Batch(&batch) })?;
+        }
         for group in file.groups(range.clone()) {
             // A row group is skipped whole or not at all.
             match self.skips.then(|| file.batches(&group).find_map(Result::err)).flatten().filter(is_damage) {
@@ -94,18 +105,23 @@ impl ReadOptions {
         let (mut row, mut lines) = (group.first_row, Vec::new());
         for batch in file.batches(group) {
             let batch = batch.map_err(|e| unreadable(named.1, group, e))?;
+            if batch.is_empty() && !self.scan.keeps_empty {
+                continue;
+            }
             lines.clear();
-            if !self.takes_batches {
-                self.write_lines(&batch, &mut lines).map_err(|e| unreadable(named.1, group, e))?;
+            match self.takes_batches {
+                true => lines.resize(batch.len(), b'\n'),
+                false => self.write_lines(&batch, &mut lines).map_err(|e| unreadable(named.1, group, e))?,
             }
             // The number of its first row stands for a chunk's offset. An app may take the first line for a header.
-            let chunk = self.chunk(named, &lines).at(row.max(u64::from(!self.takes_batches)));
+            let mut chunk = self.chunk(named, &lines).at(row.max(u64::from(!self.takes_batches)));
+            chunk.typed = self.takes_batches.then_some(&batch);
             if !self.is_for_code && self.format == Format::Lines && self.rows.columns.is_empty() {
                 chunk.raise(InputWarning::ParquetAsJson);
             }
             let content = if self.takes_batches { Content::Batch(&batch) } else { Content::Records };
             visit(&Loaded { chunk, stable: Stable::NONE, content })?;
-            row += batch.rows().len() as u64;
+            row += batch.len() as u64;
         }
         Ok(())
     }
@@ -142,5 +158,8 @@ impl ReadOptions {
 }
 
 fn unreadable(name: &str, group: &Group, source: io::Error) -> Error {
-    Error::Read { name: name.into(), offset: group.offset, source }
+    match source.kind() {
+        io::ErrorKind::InvalidInput => Error::Usage(format!("{name}: {source}")),
+        _ => Error::Read { name: name.into(), offset: group.offset, source },
+    }
 }

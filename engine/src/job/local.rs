@@ -82,7 +82,8 @@ pub(crate) fn run(
 ) -> Result<Report, Error> {
     check(app, options)?;
     let format = options.format.unwrap_or(app.format());
-    let mut sources = Sources::new(inputs, ReadOptions::new(format, options).with_rows(rows))?;
+    let mut sources =
+        Sources::new(inputs, ReadOptions::new(format, options).with_rows(rows).taking_batches(app.takes_batches()))?;
     let held = MappingPolicy::new(app, sources.mapped_bytes(), options);
     (sources.release, sources.pin) = (held.release, held.pin);
     if app.shuffle() == Shuffle::Fold && context.exec.threads() > 1 {

@@ -32,6 +32,8 @@ pub(crate) struct MapJob {
     pub(crate) map: Box<MapChunk>,
     /// Whether no user sees the parts, so that even a small input may be divided among threads.
     pub(crate) is_hidden: bool,
+    /// See [`App::takes_batches`](crate::app::App::takes_batches).
+    pub(crate) takes_batches: bool,
 }
 
 impl MapJob {
@@ -39,13 +41,16 @@ impl MapJob {
         options.format.unwrap_or(self.format)
     }
 
+    fn reading(&self, options: &Options) -> ReadOptions {
+        ReadOptions::new(self.format(options), options).taking_batches(self.takes_batches)
+    }
+
     /// The inputs on one machine, and their number of parts.
     fn sources(&self, inputs: Vec<Input>, options: &Options) -> Result<(Sources, u32), Error> {
         // Parts are runs of whole chunks, and must not depend on an option that only affects the run.
         let bytes: u64 = inputs.iter().map(|input| input.len).sum();
         let chunk = even_chunk(bytes);
-        let mut sources =
-            Sources::new(inputs, ReadOptions::new(self.format(options), &Options { chunk, ..options.clone() }))?;
+        let mut sources = Sources::new(inputs, self.reading(&Options { chunk, ..options.clone() }))?;
         sources.release = sources.mapped_bytes() > options.memory / 4;
         let least = if self.is_hidden && !shares_parts(&sources) { MIN_HIDDEN_PARTS } else { 1 };
         let parts = bytes.div_ceil(even_share(bytes)).max(least).min(sources.units()).clamp(1, MAX_LOCAL_PARTS);
@@ -118,8 +123,7 @@ impl Tasks for MapJob {
         options: &Options,
         context: &Context<'_>,
     ) -> Result<PartOutput, Error> {
-        let (reading, held) =
-            (ReadOptions::new(self.format(options), options), MappingPolicy { release: true, pin: false });
+        let (reading, held) = (self.reading(options), MappingPolicy { release: true, pin: false });
         let mut input = TaskInput::new((objects, task.inputs), task.ranges, reading, held)?;
         input.find_excerpts()?;
         let (made, side_files) = OnScratch::during(scratch, task.file, |files| {

@@ -25,6 +25,7 @@ pub(crate) trait AnyApp: Sync {
     fn extra_files(&self, inputs: &[String]) -> Vec<(String, Vec<u8>)>;
     /// Whether the shuffle is [`Shuffle::Fold`] and [`App::has_few_keys`] is true.
     fn folds_to_few_keys(&self) -> bool;
+    fn takes_batches(&self) -> bool;
     /// Whether its values may refer to the input.
     fn values_refer(&self) -> bool;
     /// The app, if its shuffle is [`Shuffle::Sort`].
@@ -58,6 +59,10 @@ impl<A: App> AnyApp for A {
 
     fn format(&self) -> Format {
         App::format(self)
+    }
+
+    fn takes_batches(&self) -> bool {
+        App::takes_batches(self)
     }
 
     fn top(&self) -> Option<usize> {

@@ -179,8 +179,9 @@ impl<'r> Shared<'r> {
                 let place = format!("{} after byte {}", loaded.chunk.input_name(), loaded.chunk.offset());
                 Err(Error::Panic { phase: "map", place, message: panic_message(&*panic) })
             })?;
-            self.input_bytes.fetch_add(loaded.chunk.bytes().len() as u64, Ordering::Relaxed);
-            self.context.observer.advance(loaded.chunk.bytes().len() as u64);
+            let bytes = loaded.chunk.typed.map_or(loaded.chunk.bytes().len(), |rows| rows.bytes()) as u64;
+            self.input_bytes.fetch_add(bytes, Ordering::Relaxed);
+            self.context.observer.advance(bytes);
             self.take(unit, tally, loaded);
             let left_out = self.bad.are_before_end(unit, &loaded.chunk);
             if left_out || self.stopped() { Err(Error::Interrupted) } else { Ok(()) }

@@ -1,12 +1,15 @@
 //! Typed rows: those of Parquet inputs, and those that jobs write for `--output-format`.
 //!
 //! A row is a [`Value::Struct`]. `stored` is its form between passes, `text` writes it as JSON or CSV, and `parquet` reads
-//! and writes Parquet files. `schema` finds the one type of each column, and `display` shows rows in a terminal.
+//! and writes Parquet files, and has batches of Arrow. `schema` and `columns` find the one type of each column. `filter` chooses
+//! rows, and `display` shows them in a terminal.
 //! `docs/formats.md` has the table of conversions.
 
 #![warn(missing_docs)]
 
+pub(crate) mod columns;
 pub(crate) mod display;
+mod filter;
 #[cfg_attr(not(feature = "parquet"), path = "parquet/absent.rs")]
 pub(crate) mod parquet;
 mod parse;
@@ -21,7 +24,8 @@ use std::sync::Arc;
 use jiff_core::civil::UnixEpochDay;
 
 pub use display::table;
-pub use parquet::Batch;
+pub use filter::{Condition, Operator, Scan};
+pub use parquet::{Batch, Unpacker};
 
 /// Deepest nesting of lists and structs.
 pub const MAX_DEPTH: usize = 64;
@@ -76,8 +80,13 @@ impl<'v> Value<'v> {
     }
 
     /// The fields of a struct; none for other values.
-    pub(crate) fn fields(&self) -> &[(Text<'v>, Self)] {
+    pub fn fields(&self) -> &[(Text<'v>, Self)] {
         if let Self::Struct(fields) = self { fields } else { &[] }
+    }
+
+    /// The field of a struct with this name.
+    pub fn field(&self, name: &str) -> Option<&Self> {
+        self.fields().iter().rev().find(|(own, _)| **own == *name.as_bytes()).map(|(_, value)| value)
     }
 }
 

@@ -117,10 +117,12 @@ impl Type {
 
     /// Widens the type so that it holds a value, if it can.
     pub(crate) fn add(&mut self, value: &Value<'_>) {
-        if *self == Self::Null {
+        if matches!(self, Self::Null) {
             *self = Self::of(value);
         }
         match (&mut *self, value) {
+            (_, Value::Null) | (Self::Text, _) | (Self::Float, _) => {}
+            (Self::Int, Value::Int(n)) if i64::try_from(*n).is_ok() => {}
             (Self::Struct(fields), Value::Struct(_)) => fields.add(value, true),
             (Self::Tuple(types), Value::Tuple(items)) if types.len() == items.len() => {
                 types.iter_mut().zip(items).for_each(|(of, item)| of.add(item));
@@ -143,6 +145,48 @@ impl Type {
             | (Self::Instant(unit), Self::Instant(finer))
             | (Self::Duration(unit), Self::Duration(finer)) => *unit = *finer.min(unit),
             _ => {}
+        }
+    }
+
+    /// The values of this type, for a message.
+    pub(crate) fn name(&self) -> &'static str {
+        match self {
+            Self::Null => "missing values",
+            Self::Bool => "booleans",
+            Self::Int => "integers",
+            Self::Float => "floats",
+            Self::Decimal(_) => "Decimals or integers beyond 64 bits",
+            Self::Text => "text",
+            Self::Bytes => "bytes",
+            Self::Uuid => "UUIDs",
+            Self::Date => "dates",
+            Self::Time(_) => "times of day",
+            Self::DateTime(_) => "datetimes without a time zone",
+            Self::Instant(_) => "datetimes with a time zone",
+            Self::Duration(_) => "durations",
+            Self::List(_) => "lists",
+            Self::Tuple(_) => "tuples",
+            Self::Struct(_) => "dictionaries",
+        }
+    }
+
+    /// Whether Parquet gives such values back as they were. It has neither tuples, nor structs without fields.
+    pub(crate) fn is_read_back(&self) -> bool {
+        match self {
+            Self::Tuple(_) => false,
+            Self::List(item) => item.is_read_back(),
+            Self::Struct(fields) => !fields.all.is_empty() && fields.all.iter().all(|(_, of)| of.is_read_back()),
+            _ => true,
+        }
+    }
+
+    /// The number of arrays that hold such values in a batch.
+    pub(crate) fn arrays(&self) -> usize {
+        1 + match self {
+            Self::List(item) => item.arrays(),
+            Self::Tuple(types) => types.iter().map(Self::arrays).sum(),
+            Self::Struct(fields) => fields.all.iter().map(|(_, of)| of.arrays()).sum(),
+            _ => 0,
         }
     }
 

@@ -1,8 +1,9 @@
-//! Rows between the pass that makes them and the passes that convert them. Each is a record of a dataset.
+//! Rows and batches between the pass that makes them and those that read them. Each is a record of a dataset.
 //!
 //! A value is a letter for its type, then its content. Numbers and lengths are LEB128, signed ones after zigzag encoding.
 
-use super::{MAX_DEPTH, Value};
+use super::{Batch, MAX_DEPTH, Value};
+use crate::format::chunk::TypedRows;
 use crate::format::records;
 
 impl<'v> Value<'v> {
@@ -58,6 +59,46 @@ impl<'v> Value<'v> {
     }
 }
 
+impl Batch {
+    /// Appends the batch as a record of a dataset. `buffer` is overwritten.
+    ///
+    /// # Errors
+    /// See [`Batch::write_arrow`].
+    pub fn store(&self, buffer: &mut Vec<u8>, out: &mut Vec<u8>) -> Result<(), String> {
+        buffer.clear();
+        buffer.push(BATCH);
+        self.write_arrow(buffer).map(|()| records::write(buffer, out))
+    }
+
+    /// Whether a record is a batch.
+    pub fn is_stored(record: &[u8]) -> bool {
+        record.first() == Some(&BATCH)
+    }
+
+    /// The batch of such a record.
+    ///
+    /// # Errors
+    /// Fails if it is damaged.
+    pub fn of_stored(record: &[u8]) -> Result<Self, String> {
+        Self::read_arrow(record.get(1..).unwrap_or_default())
+    }
+}
+
+impl TypedRows for Batch {
+    fn bytes(&self) -> usize {
+        self.bytes()
+    }
+
+    fn json(&self, row: usize) -> Vec<u8> {
+        let mut json = Vec::new();
+        // The start of a row is enough for a message.
+        let _ = (row < self.len()).then(|| self.row(row).and_then(|row| row.json(&mut json)));
+        json
+    }
+}
+
+/// Begins a batch, whose bytes are in Arrow's IPC format.
+const BATCH: u8 = b'A';
 /// Begins each row. No text does.
 const STRUCT: u8 = 1;
 

@@ -50,6 +50,20 @@ proptest! {
     }
 
     #[test]
+    #[cfg(feature = "parquet")]
+    fn packed_rows_give_their_batch_back(values in vec(values(), 1..4), copies in 1..4usize) {
+        let fields = (0..).zip(values).map(|(n, value)| (format!("c\0{n}").into_bytes().into(), value));
+        let rows = vec![Value::Struct(fields.collect()); copies];
+        let Some(batch) = Batch::of_rows(&rows) else { return Ok(()) };
+        let mut packed = Unpacker::default();
+        batch.pack(&mut |row| packed.push(&row.concat()).unwrap()).unwrap();
+        let again = packed.take(false).unwrap().remove(0);
+        prop_assert_eq!(again.columns(), batch.columns());
+        prop_assert_eq!(columns::Columns::of_value(&batch.columns().to_value()), Some(batch.columns()));
+        prop_assert_eq!(Vec::from_iter(again.rows()), Vec::from_iter(batch.rows()));
+    }
+
+    #[test]
     fn an_example_has_the_type_of_its_rows(values in vec(values(), 0..4)) {
         let (mut columns, mut again) = (Fields::default(), Fields::default());
         values.into_iter().for_each(|value| columns.add(&row(value), true));
@@ -73,7 +87,7 @@ fn values_have_their_documented_text() {
         (Value::List(vec![Value::Int(1), Value::Bool(true)]), "[1,true]", "\"[1,true]\""),
     ] {
         let (mut line, mut csv) = (Vec::new(), Vec::new());
-        value.json(&mut line).and(text::csv_row(&[&value], &mut csv)).unwrap();
+        value.json(&mut line).and(text::csv_row(&[&value], false, &mut csv)).unwrap();
         assert_eq!((str::from_utf8(&line), str::from_utf8(&csv)), (Ok(json), Ok(&*format!("{cell}\n"))));
     }
     assert_eq!(Value::text(b"a\xed\xa0\xbd").excerpt(), r#""a\ud83d""#);

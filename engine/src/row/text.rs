@@ -77,14 +77,16 @@ impl Value<'_> {
     }
 
     /// Appends the value as a cell of CSV. A missing value is an empty cell, and empty text is `""`.
-    fn cell(&self, out: &mut Vec<u8>) -> Result<(), String> {
+    fn cell(&self, escapes_formulas: bool, out: &mut Vec<u8>) -> Result<(), String> {
         let start = out.len();
+        let is_formula = escapes_formulas && matches!(self, Self::Text(text) if is_formula(text));
+        out.extend(is_formula.then_some(b'\''));
         self.plain(out)?;
         let text = str::from_utf8(&out[start..]).map_err(|_| format!("it has {NOT_UTF8}"))?;
         // Readers that guess the separator may take any of these for it, and some trim spaces or skip comments.
         let has_marks = text.bytes().any(|byte| matches!(byte, b',' | b';' | b'\t' | b'"' | b'\n' | b'\r'));
         let is_odd = text.is_empty() || text.starts_with([' ', '#', '\u{feff}']);
-        if has_marks || (is_odd && *self != Self::Null) {
+        if has_marks || is_formula || (is_odd && *self != Self::Null) {
             let quoted = format!("\"{}\"", text.replace('"', "\"\""));
             out.splice(start.., quoted.into_bytes());
         }
@@ -102,15 +104,21 @@ impl Value<'_> {
     }
 }
 
+/// Whether a spreadsheet may evaluate a text. The characters are those of OWASP's page "CSV Injection".
+fn is_formula(text: &[u8]) -> bool {
+    let first = text.utf8_chunks().next().and_then(|chunk| chunk.valid().trim_start_matches(' ').chars().next());
+    first.is_some_and(|first| "=+-@\t\r\n＝＋－＠".contains(first))
+}
+
 /// Appends a row of CSV.
-pub(crate) fn csv_row(cells: &[&Value<'_>], out: &mut Vec<u8>) -> Result<(), String> {
+pub(crate) fn csv_row(cells: &[&Value<'_>], escapes_formulas: bool, out: &mut Vec<u8>) -> Result<(), String> {
     // Readers skip empty lines, and some skip lines of separators.
     if cells.iter().all(|cell| **cell == Value::Null) {
         out.extend_from_slice(b"\"\"");
     }
     for (n, cell) in cells.iter().enumerate() {
         out.extend_from_slice(if n > 0 { b"," } else { b"" });
-        cell.cell(out)?;
+        cell.cell(escapes_formulas, out)?;
     }
     out.push(b'\n');
     Ok(())

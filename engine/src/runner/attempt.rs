@@ -9,6 +9,7 @@ use super::{Attempt, Bad, Counters, Failed, Runner, Session, TakeFile};
 use crate::error::{CodeFailed, Error, last_words};
 use crate::format::Format;
 use crate::report::Context;
+use crate::row::Batch;
 
 /// Output is passed on in blocks of at least this many bytes.
 const BLOCK: usize = 256 << 10;
@@ -112,6 +113,13 @@ impl<'w> Work<'w> {
             self.hand_on(BLOCK, take)?;
         }
         Ok(())
+    }
+
+    /// Offers a batch as it is. See [`Session::take_batch`].
+    pub(crate) fn give_batch(&mut self, batch: &Batch, take: &mut Take<'_>) -> Result<bool, AttemptError> {
+        check_running(self.context, self.halt)?;
+        let is_taken = self.session.take_batch(batch, &mut self.out)?;
+        self.hand_on(BLOCK, take).map(|()| is_taken)
     }
 
     /// Waits for the code to end, after all input was sent. Then passes the files that it left to `files`.

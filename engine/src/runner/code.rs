@@ -42,7 +42,7 @@ pub(crate) struct UserCodeRun<'c> {
     /// The job's name and its numbers of map tasks and parts; on a cluster, also the number of the task.
     pub(super) which: TaskInfo<'c>,
     /// Whether this is a task of a cluster. The leader retries it, so this process makes only one attempt.
-    is_task: bool,
+    pub(super) is_task: bool,
     /// Set once the job has failed, so that running attempts stop.
     pub(super) halt: AtomicBool,
     /// Sums of the counters of successful attempts.

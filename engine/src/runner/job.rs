@@ -27,7 +27,7 @@ use crate::options::{MAX_ATTEMPTS, MAX_PARTS, MIN_MEMORY, Options};
 use crate::output::side_files::{OnScratch, SideFile};
 use crate::pipeline::{MappingPolicy, check_skipping, parts_by_size};
 use crate::report::{Context, Plan, Report};
-use crate::row::Rows;
+use crate::row::{Rows, Scan};
 use crate::scratch::{Folder, Scratch};
 use crate::steps::Steps;
 use crate::sync::lock;
@@ -64,6 +64,8 @@ pub struct RunnerJob {
     pub writes_records: bool,
     /// The columns of Parquet inputs to read; all if empty.
     pub columns: Vec<String>,
+    /// What else is chosen of these inputs.
+    pub scan: Scan,
     /// Keep the values of a key in input order, also in small jobs of scripts.
     pub is_stable: bool,
     /// Leave out parts without records.
@@ -100,6 +102,7 @@ impl RunnerJob {
             reads_records: false,
             writes_records: false,
             columns: Vec::new(),
+            scan: Scan::default(),
             is_stable: false,
             lazy,
             splits_by_key: false,
@@ -147,7 +150,9 @@ impl RunnerJob {
         let rows = Rows { columns: self.columns.clone(), writes: false };
         let options = &Options { encoding: self.encoding.or(options.encoding), ..options.clone() };
         let mut reading = ReadOptions::for_code(self.format(options), options).with_rows(&rows);
-        reading.takes_batches = self.runner.batches().is_some();
+        (reading.takes_batches, reading.scan) = (self.runner.batches().is_some(), self.scan.clone());
+        // A damaged row group shows only when it is read.
+        reading.scan.only_counts &= !reading.skips;
         reading.named.take_if(|_| !self.runner.reads_partitions());
         reading
     }

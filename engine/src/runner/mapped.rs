@@ -13,9 +13,9 @@ use super::checkpoint::{self, KeptTask, Outcome};
 use super::code::{PerPart, RunPart, UserCodeRun, aside, settled, write_to};
 use super::packed::{pack, whole_records};
 use super::slices::{self, Mapping};
-use super::splits::{At, Give, Rows, Splits, TakeAt, fed_text, offset_of};
+use super::splits::{At, Block, Give, Rows, Splits, TakeAt, TakeBlock, fed_text, offset_of};
 use super::text::{AfterSort, Shape, ShuffleApp, Text, whole_lines};
-use super::{Attempt, BATCHES, Bad, Counters, SplitOf, Stage, ties};
+use super::{Attempt, BATCHES, Bad, Counters, EncodeBatch, SplitOf, Stage, ties};
 use crate::error::Error;
 use crate::exec::Inline;
 use crate::format::chunk::{Chunk, Format, InputId};
@@ -56,7 +56,11 @@ impl<'m> Mapped<'m> {
     pub(super) fn map(&self, n: u32, loader: &mut Loader) -> Result<Spool, Error> {
         let code = self.code;
         let Mapping { written, bad, read } = if code.job.runner.divides_streams() && self.input.is_shared(n) {
-            let read = |bad: &mut _, take: &mut TakeAt<'_>| self.lines(n, &mut Loader::default(), bad, take);
+            let read = |bad: &mut _, take: &mut TakeAt<'_>| {
+                self.lines(n, &mut Loader::default(), bad, &mut |at, block| {
+                    take(at, self.bytes(at, block, &mut Vec::new())?)
+                })
+            };
             slices::map(code, &read, &|slice| self.attempts(n, slice.start(), &|_, take| slice.give(take)))?
         } else {
             let loader = RefCell::new(loader);
@@ -97,12 +101,20 @@ impl<'m> Mapped<'m> {
             at.set((0, 0));
             let to = (code.context, &code.halt, &progress as &dyn Fn(u64));
             let mut work = Work::begin(&*code.job.runner, attempt, to, &code.job.shape)?;
-            let (mut failed, mut base) = (None, ((first, start), 0));
+            let (mut failed, mut base, mut made) = (None, ((first, start), 0), Vec::new());
             let (mut bases, mut bad, mut digester) = (Vec::new(), Vec::new(), (Digester::default(), first));
-            let read = input(&mut bad, &mut |position, bytes| {
+            let read = input(&mut bad, &mut |position, block| {
                 if work.has_enough() {
                     return Err(Error::Interrupted);
                 }
+                if let (Block::Batch(batch), None) = (block, &kept)
+                    && work
+                        .give_batch(batch, &mut |bytes| Ok(written.write(bytes)?))
+                        .map_err(|e| aside(e, &mut failed))?
+                {
+                    return Ok(());
+                }
+                let bytes = self.bytes(position, block, &mut made)?;
                 if kept.is_some() {
                     self.digest(&mut digester, position, bytes);
                 }
@@ -110,8 +122,9 @@ impl<'m> Mapped<'m> {
                     work.next_input(&self.input.names()[position.0 as usize], self.format_of(position.0));
                     return Ok(());
                 }
-                // Without skipping, only a line can be a bad record, and lines are sent as they are.
-                if bases.last().is_none_or(|((input, _), _)| *input != position.0) || attempt.skip_bad_records > 0 {
+                // Without skipping, only a line or a row of CSV can be a bad record, and lines are sent as they are.
+                let may_be_bad = attempt.skip_bad_records > 0 || matches!(attempt.format, Format::Csv(_));
+                if may_be_bad || bases.last().is_none_or(|((input, _), _)| *input != position.0) {
                     bases.push(base);
                 }
                 at.set((position.1.saturating_sub(start), work.given()));
@@ -147,8 +160,9 @@ impl<'m> Mapped<'m> {
             true => (code.most(Stage::Map), code.which.keep),
             false => (1, false),
         };
-        let again =
-            keep.then_some(|to: &mut dyn Write| input(&mut Vec::new(), &mut |_, bytes| write_to(to, bytes)).map(drop));
+        let again = keep.then_some(|to: &mut dyn Write| {
+            input(&mut Vec::new(), &mut |at, block| write_to(to, self.bytes(at, block, &mut Vec::new())?)).map(drop)
+        });
         let (read, counters, bad, digest) = until_done(&*code.job.runner, (attempt, most), once, again)?;
         // A kept bad record does not name its input.
         if let Some(kept) = kept.filter(|_| bad.iter().all(|(input, _)| *input == first)) {
@@ -158,6 +172,23 @@ impl<'m> Mapped<'m> {
         code.count(counters)?;
         code.context.observer.advance(read.saturating_sub(told.get()));
         Ok(Mapping { written, bad, read })
+    }
+
+    /// A block as a mapper reads it. A batch is encoded into `made`.
+    fn bytes<'b>(&self, (input, _): At, block: Block<'b>, made: &'b mut Vec<u8>) -> Result<&'b [u8], Error> {
+        let batch = match block {
+            Block::Bytes(bytes) => return Ok(bytes),
+            Block::Batch(batch) => batch,
+        };
+        let unreadable = |e| Error::Read {
+            name: self.input.names()[input as usize].clone(),
+            offset: 0,
+            source: io::Error::new(io::ErrorKind::InvalidData, e),
+        };
+        made.clear();
+        let encode = |encoder: &dyn EncodeBatch| encoder.encode(batch, self.code.context.observer, made);
+        self.code.job.runner.batches().map_or(Ok(()), encode).map_err(unreadable)?;
+        Ok(made)
     }
 
     /// The format in which a mapper gets the records of an input.
@@ -183,8 +214,8 @@ impl<'m> Mapped<'m> {
         let first = self.input.split(n).input;
         let (mut written, mut digester, mut read) = (code.spool(code.share()), (Digester::default(), first), 0);
         let outcome = kept.load(&mut written, || {
-            read = input(&mut Vec::new(), &mut |position, bytes| {
-                self.digest(&mut digester, position, bytes);
+            read = input(&mut Vec::new(), &mut |position, block| {
+                self.digest(&mut digester, position, self.bytes(position, block, &mut Vec::new())?);
                 Ok(())
             })?;
             Ok(digester.0.finish())
@@ -207,12 +238,12 @@ impl<'m> Mapped<'m> {
         n: u32,
         loader: &mut Loader,
         bad: &mut Vec<(InputId, Bad)>,
-        take: &mut TakeAt<'_>,
+        take: &mut TakeBlock<'_>,
     ) -> Result<u64, Error> {
         let mut read = 0;
         for (number, range) in self.input.ranges(n).enumerate() {
             if number > 0 {
-                take((range.input, range.start), &[])?;
+                take((range.input, range.start), Block::Bytes(&[]))?;
             }
             read += self.lines_of(range, loader, bad, take)?;
         }
@@ -224,32 +255,24 @@ impl<'m> Mapped<'m> {
         range: Split,
         loader: &mut Loader,
         bad: &mut Vec<(InputId, Bad)>,
-        take: &mut TakeAt<'_>,
+        take: &mut TakeBlock<'_>,
     ) -> Result<u64, Error> {
         let (mut made, mut rows) = (Vec::new(), Rows::default());
         let read = self.input.load(range, loader, self.code.context.stop, &mut |loaded| {
             let chunk = &loaded.chunk;
             let at = |offset| (chunk.input(), offset);
-            match (loaded.content, self.code.job.runner.batches()) {
-                (Content::Damage(reason), _) => {
+            match loaded.content {
+                Content::Damage(reason) => {
                     bad.push((
                         chunk.input(),
                         Bad { at: chunk.offset() as usize, reason: reason.into(), record: Vec::new() },
                     ));
                     return Ok(());
                 }
-                (Content::Batch(batch), Some(encoder)) => {
-                    made.clear();
-                    let unreadable = |e| Error::Read {
-                        name: chunk.input_name().into(),
-                        offset: 0,
-                        source: io::Error::new(io::ErrorKind::InvalidData, e),
-                    };
-                    encoder.encode(batch, self.code.context.observer, &mut made).map_err(unreadable)?;
-                    return take(at(chunk.offset()), &made);
-                }
-                _ => {}
+                Content::Batch(batch) => return take(at(chunk.offset()), Block::Batch(batch)),
+                Content::Records => {}
             }
+            let take = &mut |at, bytes: &[u8]| take(at, Block::Bytes(bytes));
             match (&self.code.job.shape, chunk.format()) {
                 (Shape::Text(text), _) => fed_text(&text.fed, chunk, &mut made, take),
                 (Shape::Packed, format) if format.is_lines() || self.code.job.reads_records => {
@@ -264,7 +287,7 @@ impl<'m> Mapped<'m> {
                 }),
             }
         })?;
-        rows.finish(take)?;
+        rows.finish(&mut |at, bytes| take(at, Block::Bytes(bytes)))?;
         Ok(read)
     }
 

@@ -187,7 +187,7 @@ pub trait Runner: Send + Sync {
         true
     }
 
-    /// Whether several mappers of packed records may share a compressed file on one machine. Each attempt then gets a
+    /// Whether several mappers of packed records may share a compressed file. Each attempt then gets a
     /// slice of the task's records.
     fn divides_streams(&self) -> bool {
         false
@@ -262,6 +262,16 @@ pub trait Session {
     /// # Errors
     /// Returns the failure if the code has failed.
     fn finish(&mut self, out: &mut Vec<u8>) -> Result<Option<Counters>, Failed>;
+
+    /// Appends the output for a batch of a Parquet input, if that needs no code. Returns whether it did; otherwise the batch
+    /// is [encoded](EncodeBatch) for `exchange`.
+    ///
+    /// # Errors
+    /// Fails if the batch cannot be written.
+    fn take_batch(&mut self, batch: &Batch, out: &mut Vec<u8>) -> Result<bool, Failed> {
+        let _ = (batch, out);
+        Ok(false)
+    }
 
     /// Tells a mapper that further input comes from another file, with records of this format.
     fn next_input(&mut self, name: &str, format: Format) {

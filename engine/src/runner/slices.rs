@@ -7,7 +7,7 @@ use std::sync::atomic::{AtomicUsize, Ordering};
 use std::sync::mpsc::{self, Receiver, Sender};
 
 use super::code::UserCodeRun;
-use super::splits::{At, TakeAt};
+use super::splits::{At, Block, TakeAt, TakeBlock};
 use crate::error::Error;
 use crate::format::chunk::{Format, InputId};
 use crate::scratch::Spool;
@@ -38,8 +38,8 @@ impl Slice {
         self.blocks.first().map_or(0, |((_, offset), _)| *offset)
     }
 
-    pub(super) fn give(&self, take: &mut TakeAt<'_>) -> Result<u64, Error> {
-        self.blocks.iter().try_for_each(|(at, block)| take(*at, block)).map(|()| self.len as u64)
+    pub(super) fn give(&self, take: &mut TakeBlock<'_>) -> Result<u64, Error> {
+        self.blocks.iter().try_for_each(|(at, block)| take(*at, Block::Bytes(block))).map(|()| self.len as u64)
     }
 
     fn push(&mut self, at: At, block: &[u8]) {
@@ -68,7 +68,8 @@ pub(super) fn map(
         };
         let reader = std::thread::Builder::new().spawn_scoped(scope, reader);
         let reader = reader.map_err(Error::write("start a thread for", "a compressed input"))?;
-        code.context.exec.run(code.context.exec.threads(), &|_| {
+        // The limits of a worker's slot are for one mapper at a time.
+        code.context.exec.run(if code.is_task { 1 } else { code.context.exec.threads() }, &|_| {
             mappers.fetch_add(1, Ordering::Relaxed);
             for (slice, done) in std::iter::from_fn(|| lock(&slices).recv().ok()) {
                 let mapped = map(&slice);

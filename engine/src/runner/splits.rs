@@ -8,6 +8,7 @@ use crate::format::MARK;
 use crate::format::chunk::{Chunk, Csv, Format, InputId};
 use crate::input::load::{Access, Loader, Sources, Split, Visit};
 use crate::input::source::InputSource;
+use crate::row::Batch;
 use crate::stats::Bad;
 use crate::task::{Range, TaskInput};
 
@@ -20,8 +21,18 @@ pub(super) type At = (InputId, u64);
 /// Receives lines with the position where they begin. Each input of a split but the first begins with an empty block.
 pub(super) type TakeAt<'t> = dyn FnMut(At, &[u8]) -> Result<(), Error> + 't;
 
+/// A part of a mapper's input.
+#[derive(Clone, Copy)]
+pub(super) enum Block<'b> {
+    Bytes(&'b [u8]),
+    Batch(&'b Batch),
+}
+
+/// Like [`TakeAt`], also for the batches of Parquet files.
+pub(super) type TakeBlock<'t> = dyn FnMut(At, Block<'_>) -> Result<(), Error> + 't;
+
 /// Passes the input of a mapper on, and adds what is damaged and skipped to the list. Returns the number of bytes read.
-pub(super) type Give<'g> = dyn Fn(&mut Vec<(InputId, Bad)>, &mut TakeAt<'_>) -> Result<u64, Error> + 'g;
+pub(super) type Give<'g> = dyn Fn(&mut Vec<(InputId, Bad)>, &mut TakeBlock<'_>) -> Result<u64, Error> + 'g;
 
 /// Inputs that are read in splits. Each split is a map task.
 pub(crate) trait Splits: Sync {
@@ -80,7 +91,7 @@ impl Splits for Local<'_> {
         self.0.load_split(range, loader, stop, visit)
     }
     fn is_parquet(&self, input: u32) -> bool {
-        self.0.is_parquet(input)
+        self.0.reading.excludes(input, &self.0.names) || self.0.is_parquet(input)
     }
     fn lasts(&self, n: u32) -> bool {
         // A pipe can be read only once.
@@ -115,14 +126,13 @@ impl Splits for TaskSplits<'_> {
         self.0.load_range(range.into(), loader, visit)
     }
     fn is_parquet(&self, input: u32) -> bool {
-        (input as usize) < self.0.names().len() && self.0.is_parquet(input)
+        self.0.access(input) == Some(Access::Parquet)
     }
     fn lasts(&self, _: u32) -> bool {
         true
     }
-    fn is_shared(&self, _: u32) -> bool {
-        // The limits of a worker's slot are for one mapper at a time.
-        false
+    fn is_shared(&self, n: u32) -> bool {
+        matches!(self.1[n as usize], [one] if self.0.access(one.object) == Some(Access::Stream))
     }
     fn notes(&self) -> Vec<String> {
         self.0.notes()

@@ -48,7 +48,7 @@ pub(crate) struct TaskInput<'t> {
 enum Partial {
     Records(Excerpt),
     Parquet,
-    /// The object is a stream, which the task with its start reads.
+    /// The object is a stream, which the task with its start reads, or a filter excludes it.
     Nothing,
 }
 
@@ -97,6 +97,9 @@ impl<'t> TaskInput<'t> {
     /// `None` if the task needs the whole object.
     fn partial_of(&self, Range { object, start, end }: Range, remote: &Remote) -> Result<Option<Partial>, Error> {
         let failed = |e| self.read_error(object, start, e);
+        if self.reading.excludes(object, &self.names) {
+            return Ok(Some(Partial::Nothing));
+        }
         let head = remote.head().map_err(failed)?;
         let (format, access) = (self.reading.format, self.reading.access(&self.names[object as usize], head.bytes())?);
         Ok(Some(match access {
@@ -176,11 +179,13 @@ impl<'t> TaskInput<'t> {
         Err(Error::Shrank { name: self.names[object as usize].clone(), offset: now })
     }
 
-    /// Whether an object is a Parquet file. If it cannot be read, loading it reports that.
-    pub(crate) fn is_parquet(&self, object: u32) -> bool {
+    /// How an object is read. If that fails, loading it reports why.
+    pub(crate) fn access(&self, object: u32) -> Option<Access> {
         match self.remote(object) {
-            Some(remote) => remote.head().is_ok_and(|head| self.reading.is_parquet(self.named(object).1, head.bytes())),
-            None => self.map(object, &mut Loader::default()).is_ok_and(|(_, access)| access == Access::Parquet),
+            _ if object as usize >= self.names.len() => None,
+            _ if self.reading.excludes(object, &self.names) => Some(Access::Parquet),
+            Some(remote) => self.reading.access(self.named(object).1, remote.head().ok()?.bytes()).ok(),
+            None => self.map(object, &mut Loader::default()).ok().map(|(_, access)| access),
         }
     }
 
@@ -195,6 +200,7 @@ impl<'t> TaskInput<'t> {
             Some((_, Partial::Records(excerpt))) => return self.load_excerpt(range, excerpt, loader, visit),
             Some((_, Partial::Parquet)) => return load_parquet(loader, visit),
             Some((_, Partial::Nothing)) => return Ok(0),
+            None if self.reading.excludes(object, &self.names) => return Ok(0),
             None => {}
         }
         let (mapping, access) = self.map(object, loader)?;

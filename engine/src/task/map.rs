@@ -90,8 +90,12 @@ pub(crate) fn map(
     check_task(app, task, options)?;
     let format = options.format.unwrap_or(app.format());
     let held = MappingPolicy::new(app, task.ranges.iter().map(|r| r.end - r.start).sum(), options);
-    let mut input =
-        TaskInput::new((objects, task.inputs), task.ranges, ReadOptions::new(format, options).with_rows(rows), held)?;
+    let mut input = TaskInput::new(
+        (objects, task.inputs),
+        task.ranges,
+        ReadOptions::new(format, options).with_rows(rows).taking_batches(app.takes_batches()),
+        held,
+    )?;
     input.find_excerpts()?;
     let run = Pipeline::new(app, options, context, &input, task.parts, scratch.clone()).of_map_task(task.splitters);
     // The segments of an app with few keys are small beside its input, so that LZ4 would cost more than it saves.

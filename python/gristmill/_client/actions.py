@@ -12,7 +12,7 @@ from typing import Any
 from gristmill._client import attached
 from gristmill._client.captures import Given, References
 from gristmill._client.errors import JobError
-from gristmill._client.graph import UNKEYED, Files, Flow, Operator, jobs_before
+from gristmill._client.graph import STORED, Files, Flow, Operator, jobs_before
 from gristmill._client.paths import located
 from gristmill._client.places import Place, current, flags, refuse_nesting
 from gristmill._client.planner import Planner
@@ -44,7 +44,7 @@ class Action:
         return sum(report["bad_records"] for report in self.reports.values())
 
     def run(self, last: Flow, sink: tuple[Operator, ...], output: list[str] | None = None, take: int | None = None) -> Stored:
-        """Passes the records of a flow through `sink`: to the flags of an `output`, or else into the result."""
+        """Passes the records of a flow through `sink`, which gives pairs: to the flags of an `output`, or else into the result."""
         refuse_nesting()
         with LOCK:
             while True:
@@ -68,7 +68,7 @@ class Action:
                 if not flow.is_cached:
                     self.has_shared |= flow.take is None
                     borrowed.append((flow, dict(vars(flow))))
-                flow.replace_by(self.run_job(flow, (), None, flow.take))
+                flow.replace_by(self.run_job(flow, (STORED,), None, flow.take))
             return self.run_job(last, sink, output, take)
         finally:
             for flow, before in borrowed:
@@ -76,7 +76,7 @@ class Action:
 
     def run_job(self, flow: Flow, sink: tuple[Operator, ...], output: list[str] | None, take: int | None) -> Stored:
         cluster = self.place._cluster
-        planner = Planner(flow, sink if output else (*sink, UNKEYED), self.shares)
+        planner = Planner(flow, sink, self.shares)
         self.has_shared |= planner.has_shared
         folder = None if output else (cluster or shared()).path("result")
         arguments, self.reports = output or ["--pairs", f"--output={folder}"], {}

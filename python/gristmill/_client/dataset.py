@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import functools
+import hashlib
 import operator
 import os
 import random
@@ -18,8 +19,10 @@ from gristmill._client.errors import Calling
 from gristmill._client.graph import PAIRED, UNKEYED, VALUES, Files, Flow, Operator, Step, each
 from gristmill._client.mappings import hidden_from_dict
 from gristmill._client.paths import Path, Paths, listed, located
+from gristmill._client.results import Results
 from gristmill._client.stored import Stored
-from gristmill._worker import operators, ordering, tables
+from gristmill._worker import arrow, batches, operators, ordering, tables
+from gristmill._worker.operators import End
 
 T = TypeVar("T", covariant=True)
 K = TypeVar("K")
@@ -27,6 +30,7 @@ U = TypeVar("U")
 V = TypeVar("V")
 W = TypeVar("W")
 Names = Union[str, Sequence[str], None]
+Tabular = Literal["pyarrow", "pandas", "polars", "numpy"]
 Codec = Literal["gzip", "zstd", "bzip2", "deflate"]
 
 
@@ -89,13 +93,15 @@ class Dataset(Generic[T]):
     @overload
     def map_batches(self, f: Callable[[list[T]], Iterable[U]], *, size: int = ..., format: Literal["list"] = ...) -> Dataset[U]: ...
     @overload
-    def map_batches(self, f: Callable[[Any], Any], *, size: int = ..., format: Literal["pyarrow"]) -> Dataset[Any]: ...
+    def map_batches(self, f: Callable[[Any], Any], *, size: int = ..., format: Tabular) -> Dataset[Any]: ...
     def map_batches(self, f: Callable[[Any], Any], *, size: int = 8192, format: str = "list") -> Dataset[Any]:
-        """The records that `f` returns for batches of up to `size` records. It may return a table, such as one of pyarrow or pandas."""
-        if format not in ("list", "pyarrow"):
-            raise ValueError(f"format must be 'list' or 'pyarrow', not {format!r}")
-        batches = partial(operators.Batches, at_least(1, size, "size"), format == "pyarrow")
-        return Dataset(Flow(self._flow, (batches, each(operators.of_batches, f)), Given(f, "map_batches")))
+        """The records that `f` returns for batches of `size` records. The last one of a task may have fewer.
+
+        A batch is a list, a RecordBatch of pyarrow, a DataFrame of pandas or Polars, or for "numpy" a dictionary of arrays. `f` may
+        return any of these. The columns of a table keep their types until a function asks for rows.
+        """
+        sized = partial(batches.Batches, at_least(1, size, "size"), known_format(format))
+        return Dataset(Flow(self._flow, (sized, each(batches.of_batches, f)), Given(f, "map_batches")))
 
     def sample(self, fraction: float, seed: int | None = None) -> Dataset[T]:
         """Each record with this probability. The same seed and input give the same records."""
@@ -163,24 +169,34 @@ class Dataset(Generic[T]):
         """Each distinct record with its number."""
         return self._then(each(operators.with_one))._by_key("count_by_value", partial(operators.Fold, "+"), operators.sum_group)
 
-    def distinct(self, key: Callable[[T], Any] | None = None) -> Dataset[T]:
-        """The first of all records that are equal, or have the same `key`."""
+    def distinct(self, key: Callable[[T], Any] | Names = None) -> Dataset[T]:
+        """The first of all records that are equal, or have the same `key`. That is a function, or the names of columns."""
+        if not (key is None or callable(key)):
+            keyed_ = Flow(self._flow, (by_columns(key),))
+            return Dataset(Flow(Step("distinct", (keyed_,), descends=False, keeps_first=True), (VALUES,)))
         keyed = self._then(each(operators.keyed, key or operators.frozen), optional(key, "distinct"))
         return keyed._by_key("distinct", partial(operators.Combine, operators.first), operators.first_of_group)._then(VALUES)
 
-    def sort_by(self, key: Callable[[T], Any] | None = None, *, reverse: bool = False) -> Dataset[T]:
-        """The records in the order of their keys. Those with equal keys keep their order."""
-        keyed = Flow(self._flow, (each(operators.sort_keyed, key or operators.same),), optional(key, "sort_by"))
-        return Dataset(Flow(Step("sort_by", (keyed,), descends=bool(reverse)), (partial(operators.Sorted, bool(reverse)),)))
+    def sort_by(self, key: Callable[[T], Any] | Names = None, *, reverse: bool = False) -> Dataset[T]:
+        """The records in the order of a function's results, or of some columns. Those with equal keys keep their order."""
+        if key is None or callable(key):
+            return self._sorted(each(operators.sort_keyed, key or operators.same), bool(reverse), optional(key, "sort_by"))
+        return self._sorted(by_columns(key), bool(reverse))
+
+    def _sorted(self, keyed: Operator, descends: bool = False, given: Given | None = None) -> Dataset[T]:
+        step = Step("sort_by", (Flow(self._flow, (keyed,), given),), descends=descends)
+        return Dataset(Flow(step, (partial(operators.Sorted, descends),)))
 
     def shuffle(self, seed: int | None = None) -> Dataset[T]:
         """All records in a random order. The same seed and input give the same order."""
-        keyed = Flow(self._flow, (partial(operators.shuffled, chosen(seed)),))
+        number = int.from_bytes(hashlib.blake2b(str(chosen(seed)).encode(), digest_size=8).digest(), "little")
+        keyed = Flow(self._flow, (each(operators.stored, End({"shuffle": number})),))
         return Dataset(Flow(Step("shuffle", (keyed,), descends=False), (VALUES,)))
 
     def repartition(self, n: int) -> Dataset[T]:
         """The same records in n parts of even size. Each is a task for the next functions, and a file if they are written."""
-        return Dataset(Flow(Step("repartition", (Flow(self._flow, (UNKEYED,)),), parts=at_least(1, n, "the number of parts")), (VALUES,)))
+        rows = Flow(self._flow, (each(operators.stored, End("rows")),))
+        return Dataset(Flow(Step("repartition", (rows,), parts=at_least(1, n, "the number of parts")), (VALUES,)))
 
     def union(self, other: Dataset[U]) -> Dataset[T | U]:
         """The records of this Dataset, and then those of the other."""
@@ -223,7 +239,7 @@ class Dataset(Generic[T]):
         return stored
 
     def _results(self, *sink: Operator, given: Given | None = None, take: int | None = None) -> Iterator[Any]:
-        return self._run(Action(given), *sink, take=take).values()
+        return self._run(Action(given), *sink, UNKEYED, take=take).values()
 
     def __iter__(self) -> Iterator[T]:
         """The records. They are computed at once, and read from disk one after the other."""
@@ -247,7 +263,7 @@ class Dataset(Generic[T]):
 
     def count(self) -> int:
         """The number of records."""
-        return sum(self._results(partial(operators.Summary, operators.counted)))
+        return sum(self._results(operators.Count))
 
     def reduce(self: Dataset[U], f: Callable[[U, U], U]) -> U:
         """The records reduced by `f`, which must be associative. Raises ValueError if there are none."""
@@ -299,34 +315,63 @@ class Dataset(Generic[T]):
         with Calling():
             return [record for _, record in largest([], pairs)]
 
-    def _rows(self, columns: Sequence[str]) -> list[dict[str, Any]]:
-        return [operators.as_row(columns, record) for record in self]
+    def _batches(self, columns: Sequence[str] | None) -> Results:
+        if not arrow.is_installed():
+            raise ModuleNotFoundError("batches of Arrow need pyarrow; install it", name="pyarrow")
+        names = column_names(columns)
+        return Results(self._run(Action(), each(operators.stored, End("stream", keeps_rows=False))), names)
 
     def to_arrow(self, columns: Sequence[str] | None = None) -> Any:
         """All records as a table of pyarrow, with the columns of `write_parquet`."""
-        import pyarrow
-
-        rows = self._rows(names := column_names(columns))
-        return pyarrow.Table.from_batches([tables.as_arrow(rows)]) if rows else pyarrow.table({name: [] for name in names})
+        return self._batches(columns).table()
 
     def to_pandas(self, columns: Sequence[str] | None = None) -> Any:
         """All records as a data frame of pandas, with the columns of `write_parquet`. Integers beside None stay integers."""
-        return tables.as_frame(self._rows(names := column_names(columns)), names or None)
+        if arrow.is_installed():
+            return self._batches(columns).frame()
+        names = column_names(columns)
+        return tables.as_frame([operators.as_row(names, record) for record in self], names or None)
+
+    def iter_batches(self, size: int = 8192, *, format: Tabular | Literal["list"] = "pyarrow") -> Iterator[Any]:
+        """The records in batches of `size`, as `map_batches` gives them. They are computed at once, and read from disk one by one."""
+        size = at_least(1, size, "size")
+        if known_format(format) != "list":
+            return self._batches(None).batches(size, format)
+        records = iter(self)
+        return iter(lambda: list(islice(records, size)), [])
+
+    def __arrow_c_stream__(self, requested_schema: object = None) -> object:
+        """Lets DuckDB, Polars and pyarrow read the rows of `to_arrow`, one batch after the other. Each call is an action."""
+        return self._batches(None).reader().__arrow_c_stream__(requested_schema)
 
     def _write(
-        self, path: Path, format_: str | None, columns: Sequence[str] | None, parts: int | None, partition_by: Names, **flags: object
+        self,
+        path: Path,
+        format_: str | None,
+        columns: Sequence[str] | None,
+        parts: int | None,
+        partition_by: Names,
+        schema: Any = None,
+        **flags: object,
     ) -> Result:
         names, action, folder = column_names(columns), Action(), listed(path)[0]
         by, data = column_names([partition_by] if isinstance(partition_by, str) else partition_by), self
         # With the records of a folder together, each folder gets few files.
         if by and format_:
-            data, flags["partition_by"] = data.sort_by(partial(operators.partition_of, names, by)), by
+            data, flags["partition_by"] = data._sorted(by_columns(by, names or getattr(schema, "names", ()), False)), by
         elif by:
             data, flags["split_by_key"] = data._then(each(operators.as_folders, *by)).sort_by(operator.itemgetter(0)), True
         data = data if parts is None else data.repartition(parts)
-        sink = each(operators.as_rows, names) if format_ else each(operators.as_lines)
+        if schema is not None:
+            data, names = data._then(partial(batches.Cast, storable(schema), names)), []
+        route = {"table": {"columns": names, "compress": flags["compress"]}}
+        sink = each(operators.as_rows, End(route, names, keeps_rows=format_ != "parquet")) if format_ else each(operators.as_lines)
         own = folder if action.place._cluster else located(folder)
-        data._run(action, sink, output=places.flags(output=own, output_format=format_, empty_column=names, **flags))
+        data._run(
+            action,
+            sink,
+            output=places.flags(output=own, output_format=format_, empty_column=names or getattr(schema, "names", None), **flags),
+        )
         self.counters, self.bad_records = data.counters, data.bad_records
         return Result(written(folder, format_, bool(by)), self.counters, self.bad_records)
 
@@ -352,32 +397,37 @@ class Dataset(Generic[T]):
         path: Path,
         columns: Sequence[str] | None = None,
         *,
+        schema: Any = None,
         parts: int | None = None,
         partition_by: Names = None,
         overwrite: bool = False,
         compress: Codec | None = None,
     ) -> Result:
         """Like `write_parquet`, as JSON Lines."""
-        return self._write(path, "jsonl", columns, parts, partition_by, overwrite=overwrite, compress=compress)
+        return self._write(path, "jsonl", columns, parts, partition_by, schema, overwrite=overwrite, compress=compress)
 
     def write_csv(
         self,
         path: Path,
         columns: Sequence[str] | None = None,
         *,
+        schema: Any = None,
         parts: int | None = None,
         partition_by: Names = None,
         overwrite: bool = False,
         compress: Codec | None = None,
+        escape_formulas: bool = False,
     ) -> Result:
-        """Like `write_parquet`, as CSV."""
-        return self._write(path, "csv", columns, parts, partition_by, overwrite=overwrite, compress=compress)
+        """Like `write_parquet`, as CSV. `escape_formulas` puts ' before text that a spreadsheet would take for a formula."""
+        flags = {"overwrite": overwrite, "compress": compress, "escape_formulas": escape_formulas}
+        return self._write(path, "csv", columns, parts, partition_by, schema, **flags)
 
     def write_parquet(
         self,
         path: Path,
         columns: Sequence[str] | None = None,
         *,
+        schema: Any = None,
         parts: int | None = None,
         partition_by: Names = None,
         overwrite: bool = False,
@@ -388,8 +438,31 @@ class Dataset(Generic[T]):
         `columns` names the items of tuples, or chooses among the fields of dictionaries, dataclasses and named tuples.
         Without it, a pair has the columns `key` and `value`, and a single value the latter. `parts` is the number of files.
         `partition_by` names columns whose values become folders, as in `year=2026`; each has at most `parts` files.
+        A `schema` of pyarrow chooses the columns and their types.
         """
-        return self._write(path, "parquet", columns, parts, partition_by, overwrite=overwrite, compress=compress)
+        return self._write(path, "parquet", columns, parts, partition_by, schema, overwrite=overwrite, compress=compress)
+
+
+def known_format(format_: str) -> str:
+    if format_ not in batches.FORMATS:
+        raise ValueError(f"format must be one of {', '.join(map(repr, batches.FORMATS))}, not {format_!r}")
+    return format_
+
+
+def by_columns(given: Names, columns: Sequence[str] = (), needs_keys: bool = True) -> Operator:
+    names = [given] if isinstance(given, str) else given
+    if not (isinstance(names, (list, tuple)) and names and all(isinstance(name, str) for name in names)):
+        raise TypeError(f"a key must be a function, the name of a column, or a list of names, not {given!r}")
+    return each(operators.by_columns, End({"keys": names}, columns, column_names(names), needs_keys))
+
+
+def storable(schema: Any) -> Any:
+    import pyarrow
+
+    schema = pyarrow.schema(schema).remove_metadata()
+    if not (tables.distinct_names(schema.names) and arrow.all_types(schema, arrow.is_storable)):
+        raise ValueError(f"a schema needs columns of types that Parquet has, unlike {schema.types}")
+    return schema
 
 
 def chosen(seed: int | None) -> int:

@@ -7,6 +7,7 @@ from functools import partial
 from typing import Any, Callable, Iterator
 
 from gristmill._client.captures import Given
+from gristmill._client.routes import end_of
 from gristmill._client.stored import Stored
 from gristmill._worker import operators
 
@@ -19,6 +20,8 @@ def each(generator: Callable[..., Any], argument: Any = None) -> Operator:
 
 # A step or a stored dataset has pairs. Other records are the values of the key None.
 UNKEYED, VALUES, PAIRED = each(operators.unkeyed), each(operators.values_of), each(operators.paired)
+# Like UNKEYED, but batches stay batches.
+STORED = each(operators.stored, operators.End("batches"))
 
 
 @dataclass(eq=False)
@@ -43,6 +46,8 @@ class Step:
     how: str | None = None
     # For a sort, whether it is in reverse.
     descends: bool | None = None
+    # Whether that sort keeps only the first record of each key.
+    keeps_first: bool = False
     # For a concatenation, the number of its parts, if that is chosen.
     parts: int | None = None
 
@@ -90,7 +95,8 @@ def uses(chain: tuple[Operator, ...], function: Any) -> bool:
 
 def draws(chain: tuple[Operator, ...]) -> bool:
     """Whether the operators draw random numbers that are seeded with the number of their task."""
-    return uses(chain, operators.sampled) or uses(chain, operators.shuffled)
+    end = end_of(chain)
+    return uses(chain, operators.sampled) or bool(end and "shuffle" in end.route)
 
 
 def sampled_from(flows: list[Flow]) -> set[Flow]:

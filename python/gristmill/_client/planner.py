@@ -13,9 +13,11 @@ from typing import Any, Iterator, Mapping, NamedTuple
 
 from gristmill._client.captures import Given
 from gristmill._client.errors import UsageError
-from gristmill._client.graph import PAIRED, UNKEYED, VALUES, Files, Flow, Operator, Step, draws, flows_of, sampled_from, uses
+from gristmill._client.graph import PAIRED, STORED, UNKEYED, VALUES, Files, Flow, Operator, Step, draws, flows_of, sampled_from, uses
+from gristmill._client.routes import route_of
 from gristmill._client.stored import Stored
-from gristmill._worker import operators, plan
+from gristmill._worker import plan
+from gristmill._worker.batches import Batches
 from gristmill._worker.fingerprints import Function
 
 # As in engine/src/graph/mod.rs.
@@ -58,15 +60,17 @@ class Planner:
         self.steps: list[plan.Step] = []
         self.described: list[dict[str, Any]] = []
         self.numbers: dict[str, int] = {}
-        # The steps that the program runs without an interpreter: whether a sort descends, and the parts of a concatenation.
+        # The steps that the program runs without an interpreter: whether a sort descends or keeps only the first
+        # record of each key, and the parts of a concatenation.
         self.sorts: dict[int, bool] = {}
+        self.firsts: list[int] = []
         self.parts: dict[int, int] = {}
         # The branches of each flow. Only a union has several.
         self.sources: dict[Flow, list[Source]] = {}
         for flow in flows:
             sources = self.sources_of(flow)
             self.sources[flow] = self.shared(sources, shares and flow not in sampled) if readers[flow] > 1 else sources
-        if len(self.sources[last]) > 1 and sink[-1] is UNKEYED:
+        if len(self.sources[last]) > 1 and sink[-1] in (UNKEYED, STORED):
             self.concatenated(followed(self.sources[last], sink))
         else:
             name, chain = self.read(self.single(self.sources[last]))
@@ -107,10 +111,10 @@ class Planner:
         return [source._replace(is_alone=False) for source in sources]
 
     def stored(self, source: Source) -> Source:
-        return Source(self.written(*followed([source], (UNKEYED,))), (VALUES,))
+        return Source(self.written(*followed([source], (STORED,))), (VALUES,))
 
     def single(self, sources: list[Source]) -> Source:
-        return sources[0] if len(sources) == 1 else Source(self.concatenated(followed(sources, (UNKEYED,))), (VALUES,))
+        return sources[0] if len(sources) == 1 else Source(self.concatenated(followed(sources, (STORED,))), (VALUES,))
 
     def of_pairs(self, sources: list[Source]) -> Source:
         """Like `single`, for branches whose records are pairs."""
@@ -128,7 +132,7 @@ class Planner:
         """The name of an input or a step, and the operators that its reader has to run."""
         origin, chain = source.origin, source.chain
         if not isinstance(origin, str):
-            return self.add_input(origin, chain), chain or (PAIRED,)
+            return self.add_input(origin), chain or (PAIRED,)
         # A sample must see the same tasks, whatever else reads the step.
         if not source.is_alone or draws(chain):
             return origin, chain
@@ -139,15 +143,10 @@ class Planner:
         step = self.steps[self.numbers[name]]
         self.steps[self.numbers[name]] = step._replace(then=(*step.then, *chain))
 
-    def add_input(self, origin: Files | Stored, chain: tuple[Operator, ...]) -> str:
+    def add_input(self, origin: Files | Stored) -> str:
         name = f"{origin.name if isinstance(origin, Files) else 'cached'}-{len(self.inputs) + 1}"
         self.inputs[name] = origin
-        if isinstance(origin, Stored):
-            self.reads.append({"is_stored": True})
-        else:
-            # The first operator checks the format.
-            batches: Any = chain[1] if uses(chain[1:2], operators.Batches) else None
-            self.reads.append({**origin.settings, "arrow": bool(batches and batches.args[1])})
+        self.reads.append({"is_stored": True} if isinstance(origin, Stored) else origin.settings)
         return name
 
     def distinct(self, sources: list[Source]) -> list[tuple[str, tuple[Operator, ...]]]:
@@ -171,6 +170,7 @@ class Planner:
         self.numbers[name] = number
         self.steps.append(plan.Step([chain for _, chain in sources], step.reduce, step.how, ()))
         self.sorts.update({} if step.descends is None else {number: step.descends})
+        self.firsts += [number] * step.keeps_first
         self.parts.update({number: step.parts} if step.parts else {})
         described = [{"name": source, "maps": bool(chain)} for source, chain in sources]
         join = None if step.how == "full" else step.how
@@ -191,9 +191,15 @@ class Planner:
     def chains(self) -> Iterator[tuple[Operator, ...]]:
         return (tuple(chain) for step in self.steps for chain in (*step.maps, step.then))
 
+    def routes(self) -> dict[str, Any]:
+        """How the records of each kind of task enter and leave it, by the keys of `tasks`."""
+        maps = {f"{n}/{source}": route_of(chain, True) for n, step in enumerate(self.steps) for source, chain in enumerate(step.maps)}
+        reduces = {f"{n}/reduce": route_of(step.then, False) for n, step in enumerate(self.steps)}
+        return {key: route for key, route in {**maps, **reduces}.items() if route}
+
     def shows_tasks(self) -> bool:
         """Whether the records of the result depend on the borders of tasks."""
-        return any(draws(chain) or uses(chain, operators.Batches) for chain in self.chains())
+        return any(draws(chain) or uses(chain, Batches) for chain in self.chains())
 
     def flag(self, take: int | None, joins_files: bool, is_seeded: bool, fingerprints: Mapping[str, Any]) -> str:
         """The flag that describes the plan."""
@@ -201,7 +207,9 @@ class Planner:
         whole = {
             "graph": {"inputs": inputs, "steps": self.described},
             "reads": self.reads,
+            "routes": self.routes(),
             "sorts": self.sorts,
+            "firsts": self.firsts,
             "parts": self.parts,
             "joins_files": joins_files,
             "take": take,

@@ -2,15 +2,16 @@
 
 from __future__ import annotations
 
-from typing import Any, Iterable, Mapping, Sequence, TypeVar
+from typing import Any, Iterable, Mapping, Sequence, TypeVar, overload
 
 from gristmill._client import attached, places, stored
 from gristmill._client.dataset import Dataset, Result, at_least, column_names, files, written
 from gristmill._client.graph import VALUES, Flow, each
 from gristmill._client.paths import Path, Paths, listed, located
+from gristmill._client.reading import Filters, Types, filters_of, spellings_of
 from gristmill._client.session import LOCK, shared
-from gristmill._worker import operators
-from gristmill._worker.tables import records_of
+from gristmill._worker import arrow, operators
+from gristmill._worker.tables import is_table, records_of, settled
 
 T = TypeVar("T")
 # Most numbers of a range for each task, unless that would give more than this many tasks.
@@ -25,29 +26,64 @@ def read_text(paths: Paths, *, format: str | None = None, encoding: str | None =
     return files("text", paths, format or "lines", encoding=encoding)
 
 
-def read_json(paths: Paths, *, encoding: str | None = None) -> Dataset[Any]:
-    """The values of JSON Lines, or the elements of a file's array."""
-    return files("json", paths, "json", encoding=encoding)
+def read_json(paths: Paths, columns: Sequence[str] | None = None, *, encoding: str | None = None) -> Dataset[Any]:
+    """The values of JSON Lines, or the elements of a file's array.
 
-
-def read_csv(
-    paths: Paths, *, separator: str | None = None, options: str | None = None, encoding: str | None = None
-) -> Dataset[dict[str, str]]:
-    """The rows of CSV files as dictionaries of text, with the names of each file's header.
-
-    `options` are those of `--input-format csv`, such as "header=3,quote=none".
+    With `columns`, each is a dictionary of only these fields, and has None for those that it lacks.
     """
+    return files("json", paths, "json", columns=column_names(columns), encoding=encoding)
+
+
+@overload
+def read_csv(
+    paths: Paths, columns: Sequence[str] | None = ..., *, separator: str | None = ..., options: str | None = ..., encoding: str | None = ...
+) -> Dataset[dict[str, str]]: ...
+@overload
+def read_csv(
+    paths: Paths,
+    columns: Sequence[str] | None = ...,
+    *,
+    types: Types,
+    decimal: str = ...,
+    thousands: str | None = ...,
+    separator: str | None = ...,
+    options: str | None = ...,
+    encoding: str | None = ...,
+) -> Dataset[dict[str, Any]]: ...
+def read_csv(
+    paths: Paths,
+    columns: Sequence[str] | None = None,
+    *,
+    types: Types = None,
+    decimal: str = ".",
+    thousands: str | None = None,
+    separator: str | None = None,
+    options: str | None = None,
+    encoding: str | None = None,
+) -> Dataset[dict[str, Any]]:
+    """The rows of CSV files as dictionaries, with the names of each file's header, or only these `columns`.
+
+    Cells are text, unless `types` names another type for their column, as in {"n": int, "day": (date, "%d.%m.%Y")}. `decimal` and
+    `thousands` are the signs within such numbers. `options` are those of `--input-format csv`, such as "header=3,quote=none".
+    """
+    if (columns or types) and "header=none" in (options or ""):
+        raise ValueError("columns and types need the names of a header")
     own = "csv" if separator is None else "csv:" + separator.replace("\\", "\\\\").replace("\t", "\\t")
-    return files("csv", paths, ",".join(filter(None, (own, options))), encoding=encoding)
+    format_, spellings = ",".join(filter(None, (own, options))), spellings_of(types, decimal, thousands)
+    return files("csv", paths, format_, columns=column_names(columns), types=spellings, encoding=encoding)
 
 
-def read_parquet(paths: Paths, columns: Sequence[str] | None = None) -> Dataset[dict[str, Any]]:
-    """The rows of Parquet files as dictionaries, with all columns or only these."""
-    return files("parquet", paths, None, columns=column_names(columns))
+def read_parquet(paths: Paths, columns: Sequence[str] | None = None, *, filters: Filters = None) -> Dataset[dict[str, Any]]:
+    """The rows of Parquet files as dictionaries, with all columns or only these.
+
+    `filters` chooses rows as in pyarrow: those that meet all of [("day", ">=", 7), ("city", "in", ["Oslo"])], or all of one list
+    among several. Folders and row groups without such rows are not read.
+    """
+    return files("parquet", paths, None, columns=column_names(columns), filters=filters_of(filters))
 
 
 def from_list(records: Iterable[T], *, parts: int = 8) -> Dataset[T]:
-    """These records as they are now, or the rows of a table. At least `parts` tasks share them."""
+    """These records as they are now, or the rows of a table or of any object with Arrow's C stream. At least `parts` tasks share them."""
     places.refuse_nesting()
     parts, chain = at_least(1, parts, "parts"), [VALUES]
     if isinstance(records, range):
@@ -55,7 +91,12 @@ def from_list(records: Iterable[T], *, parts: int = 8) -> Dataset[T]:
         parts = max(1, min(max(parts, min(n // RANGE, MAX_RANGES)), n))
         values: list[Any] = [records[n * part // parts : n * (part + 1) // parts] for part in range(parts)]
         values, chain = [(one.start, one.stop, one.step) for one in values], [VALUES, each(operators.of_ranges)]
+    elif isinstance(records, Dataset):
+        values = records.collect()
     else:
+        records = settled(records) if is_table(records) else records
+        if batches := is_table(records) and arrow.batches_of(records, True):
+            return Dataset(Flow(stored.of_batches(batches, parts), (VALUES,)))
         values = list(records_of(records))
     with LOCK:
         return Dataset(Flow(stored.of_values(values, parts), tuple(chain)))

@@ -7,18 +7,21 @@ import marshal
 import os
 import shutil
 import weakref
-from typing import Any, Iterator, Mapping, Sequence
+from itertools import chain
+from typing import Any, Iterable, Iterator, Mapping, Sequence
 
 from gristmill._client.errors import InputNotFoundError
 from gristmill._client.session import shared
-from gristmill._worker import classes
-from gristmill._worker.output import converted
+from gristmill._worker import arrow, classes, tags
+from gristmill._worker.output import converted, has_got_tags
 from gristmill._worker.values import Wrong, marshalled, unpickled
 
 Report = Mapping[str, Any]
 END, ESCAPE = b"\xf5", b"\xf6"
 # Records that are encoded at a time, and bytes that are decoded at a time.
 BATCH, BLOCK = 1000, 1 << 20
+# Bytes of a table from which it is not divided into parts. Tasks then divide it by its size.
+LARGE = 64 << 20
 # An item for each fork of this process and of its ancestors.
 FORKS: list[None] = []
 os.register_at_fork(before=lambda: FORKS.append(None))
@@ -105,32 +108,65 @@ def remove(folders: dict[Any, str], forks: int) -> None:
 
 def decoded(records: bytes) -> Any:
     items = records.replace(END, b"").replace(ESCAPE + b"\0", END).replace(ESCAPE + b"\1", ESCAPE)
-    return marshal.loads(b"[" + (2 * records.count(END)).to_bytes(4, "little") + items)
+    return tags.loads(b"[" + (2 * records.count(END)).to_bytes(4, "little") + items, 2)
 
 
 def encoded(values: list[Any], stored: Stored) -> bytes:
     """Records with the key None."""
     if bytes in map(type, values) or not marshalled(values):
-        stored.is_plain = False
-        values = converted([item for value in values for item in (None, value)])[1::2]
-    dumped = (marshal.dumps(value, 2).replace(ESCAPE, ESCAPE + b"\1").replace(END, ESCAPE + b"\0") for value in values)
-    return b"N" + (END + b"N").join(dumped) + END
+        items = [item for value in values for item in (None, value)]
+        if not has_got_tags(items):
+            stored.is_plain, items = False, converted(items)
+        values = items[1::2]
+    return b"N" + (END + b"N").join(escaped(marshal.dumps(value, 2)) for value in values) + END
+
+
+def escaped(record: bytes) -> bytes:
+    return record.replace(ESCAPE, ESCAPE + b"\1").replace(END, ESCAPE + b"\0")
 
 
 def of_values(values: Sequence[Any], parts: int) -> Stored:
     """Stores values in this many parts, or in one for each value."""
-    parts = max(1, min(parts, len(values)))
+
+    def records(start: int, end: int) -> Iterator[bytes]:
+        return (encoded(list(values[at : min(at + BATCH, end)]), stored) for at in range(start, end, BATCH))
+
     with meeting_classes() as met:
         stored = Stored(met)
-        folder = stored.folders[None] = shared().path("list")
-        stored.is_plain = True
-        os.mkdir(folder)
-        for part in range(parts):
-            start, end = len(values) * part // parts, len(values) * (part + 1) // parts
-            with open(os.path.join(folder, f"part-{part:05}"), "wb") as file:
-                try:
-                    file.writelines(encoded(list(values[at : min(at + BATCH, end)]), stored) for at in range(start, end, BATCH))
-                except Wrong as error:
-                    raise TypeError(str(error)) from error.__cause__
+        try:
+            return filled(stored, [records(*bounds) for bounds in divided(len(values), parts)])
+        except Wrong as error:
+            raise TypeError(str(error)) from error.__cause__
+
+
+def of_batches(batches: Iterator[Any], parts: int) -> Stored:
+    """Like `of_values` for the rows of batches of Arrow, which stay batches."""
+    import pyarrow
+
+    def records(batches: Iterable[Any]) -> Iterator[bytes]:
+        return (b"A" + escaped(stream.to_pybytes()) + END for batch in batches for stream in arrow.streams_of(batch))
+
+    first, size = [], 0
+    for batch in batches:
+        first.append(batch)
+        if (size := size + batch.nbytes) > LARGE:
+            return filled(Stored({}), [records(chain(first, batches))])
+    table = pyarrow.Table.from_batches(first)
+    slices = (table.slice(start, end - start).to_batches() or first for start, end in divided(len(table), parts))
+    return filled(Stored({}), list(map(records, slices)))
+
+
+def divided(n: int, parts: int) -> list[tuple[int, int]]:
+    parts = max(1, min(parts, n))
+    return [(n * part // parts, n * (part + 1) // parts) for part in range(parts)]
+
+
+def filled(stored: Stored, parts: list[Iterator[bytes]]) -> Stored:
+    folder = stored.folders[None] = shared().path("list")
+    stored.is_plain = True
+    os.mkdir(folder)
+    for number, records in enumerate(parts):
+        with open(os.path.join(folder, f"part-{number:05}"), "wb") as file:
+            file.writelines(records)
     stored.add(None, folder)
     return stored

@@ -2,20 +2,21 @@
 
 A frame consists of the length of its content (32 bits, little-endian), a letter for its kind, and the content.
 In:  T task (JSON), L lines, R records (each after its length), C rows (the bytes of input that they stand for and the
-     number of offsets, then the offset of each row, all in 32 bits, then pickled lists, each after its length), Z the
-     same with a stream in Arrow's IPC format, M pairs of an earlier step, J the same with a list of matches after each pair,
+     number of offsets, then the offset of each row, all in 32 bits, then pickled lists, each after its length), K the
+     same with columns, Z the same with a stream in Arrow's IPC format, Y such a stream to send back,
+     M pairs of an earlier step, J the same with a list of matches after each pair,
      G groups (a list of keys with lists of values), H groups whose values come in pieces (a list, or bytes that are a
      pickled list), B V E a group in several frames, F the end of a task. In a join, a group has a tuple with such a list for
      each source. I the next file of a task (JSON), P a piece of another task, A the answer to a question.
 Out: I functions of the file (JSON), P pairs (the part in 32 bits, then a dict from keys to values), Q the same with pickled
-     values, S pairs that are not grouped, W pairs for a later step, O lines of the output, R rows one after the other, N a
+     values, S pairs that are not grouped, W pairs for a later step, O lines of the output, R runs of rows, Z a batch of Arrow, N a
      note, B a bad record (its offset in 64 bits, the length of the reason in 32 bits, the reason, the record), A a frame of
      records was processed, K heartbeat, D a task is complete (JSON), X the job's code failed (JSON), U numbers to
      fold (+, < or >, then S or W and the content of such a frame), Y how many more records a limited task takes (64 bits),
      T a status, G a warning (a line of text, then JSON), H a piece for helpers, J a question about such pieces, after which
      the program holds back all input until C.
 M, S and W are a list in which keys and values alternate; a value of type bytes is a pickled list of the real value.
-Other structured content has the format of the module marshal, version 2.
+Other structured content has the format of the module marshal, version 2, with the additions of `tags`.
 """
 
 from __future__ import annotations
@@ -33,7 +34,7 @@ import time
 from collections import deque
 from typing import Any, Callable
 
-from gristmill._worker import warned
+from gristmill._worker import tags, warned
 from gristmill._worker.keys import restored
 
 HEAD = struct.Struct("<IB")
@@ -121,12 +122,23 @@ class Streams:
             raise Closed
         return chr(kind), payload
 
-    def write(self, kind: str, *payload: bytes) -> None:
+    def write(self, kind: str, *payload: Any) -> None:
         with self.lock:
             for part in (HEAD.pack(sum(map(len, payload)), ord(kind)), *payload):
-                self.unsent += part
-            while self.unsent and (kind not in "PQSUW" or len(self.unsent) > BUFFERED):
-                del self.unsent[: os.write(self.output, self.unsent)]
+                if len(part) > BUFFERED:
+                    self.send(part)
+                else:
+                    self.unsent += part
+            if kind not in "PQSUW" or len(self.unsent) > BUFFERED:
+                self.send(b"")
+
+    def send(self, large: Any) -> None:
+        """Sends all that waits, and then a part that is not worth copying."""
+        while self.unsent:
+            del self.unsent[: os.write(self.output, self.unsent)]
+        sent = 0
+        while sent < len(large):
+            sent += os.write(self.output, memoryview(large)[sent:])
 
     def write_warnings(self) -> None:
         while warned.unsent:
@@ -150,21 +162,26 @@ class Streams:
 class Again(Streams):
     """Prints the output of a task as text, for the script that repeats a failed task."""
 
-    def write(self, kind: str, *payload: bytes) -> None:
+    def write(self, kind: str, *payload: Any) -> None:
         content = b"".join(payload)
         text = content.decode("utf-8", "surrogateescape") if kind in "OX" else ""
         if kind in "PQ":
-            for key, values in marshal.loads(content[4:]).items():
+            for key, values in tags.without_tags(list(marshal.loads(content[4:]).items())):
                 for value in pickle.loads(values) if kind == "Q" else values:
                     text += f"{restored(key)!r}\t{value!r}\n"
         elif kind in "SW":
-            pairs = marshal.loads(content)
+            pairs = tags.loads(content)
             for key, value in zip(pairs[::2], pairs[1::2]):
                 text += f"{restored(key)!r}\t{pickle.loads(value)[0] if type(value) is bytes else value!r}\n"
         elif kind == "R":
             rows = io.BytesIO(content)
             while rows.tell() < len(content):
-                text += f"{marshal.load(rows)!r}\n"
+                names, n, cells = marshal.load(rows)
+                text += "".join(f"{dict(zip(names, cells[row * len(names) :]))!r}\n" for row in range(n))
+        elif kind == "Z":
+            from gristmill._worker.arrow import parsed
+
+            text = "".join(f"{row!r}\n" for row in parsed(content).to_pylist())
         elif kind == "X":
             told = json.loads(text)
             sys.stderr.write("\n".join(told["words"] + [told["what"]]) + "\n")

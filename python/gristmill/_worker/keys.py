@@ -1,7 +1,7 @@
 """Keys of other types than str, bytes, numbers, None and tuples: a plain key that sorts like each, and the way back.
 
 Such a key is sent as (StopIteration, the plain key, the pickled original). Within a plain key, (..., type, content) stands
-for a value of another type, and (StopIteration, number, digits) for a Decimal just above that number. key.rs reads them.
+for a value of another type, and (StopIteration, number, digits) for a Decimal just above that number. key/mod.rs reads them.
 """
 
 from __future__ import annotations
@@ -145,7 +145,7 @@ def typed(key: Any, changed: list[object]) -> tuple[Any, ...]:
         found = None
     if not found:
         raise Wrong(f"keys must be {TYPES}, not {type(key).__name__}: {shown(key)}")
-    return {"l": "datetime", "z": "datetime with a zone", "t": "time", "p": "timedelta", "u": "UUID"}[found[0]], found[1]
+    return {b"l": "datetime", b"z": "datetime with a zone", b"t": "time", b"p": "timedelta", b"u": "UUID"}[found[0]], found[1]
 
 
 def rank(plain: Any) -> tuple[Any, ...]:

@@ -2,13 +2,13 @@
 
 from __future__ import annotations
 
-import marshal
 import operator
 import os
 import resource
 import weakref
 from typing import IO, Any, Callable, Iterator, Sequence
 
+from gristmill._worker import tags
 from gristmill._worker.frames import WANTED
 from gristmill._worker.values import Wrong, state, unpacked
 
@@ -64,7 +64,7 @@ class LargeGroup(Sequence[Any]):
                     raise Wrong("the stored values of a large group were cut short")
                 frame += more
             self.last, self.values = None, []
-            self.values = list(unpacked(marshal.loads(frame)))
+            self.values = list(unpacked(tags.loads(frame)))
             self.last, self.counts[n] = n, len(self.values)
             LargeGroup.read += 1
         return self.values

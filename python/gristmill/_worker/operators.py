@@ -10,18 +10,20 @@ import functools
 import math
 import operator
 import random
+from datetime import timedelta
+from decimal import Decimal
 from fractions import Fraction
 from itertools import chain, islice, starmap
+from numbers import Number
 from types import CoroutineType
-from typing import Any, Callable, Iterable, Iterator, Sequence
+from typing import Any, Callable, Iterable, Iterator, NamedTuple, Sequence
 
 from gristmill._worker.keys import check_order, compared_fields, refuse_own_equality
 from gristmill._worker.ordering import first_of, greatest, least
 from gristmill._worker.output import Pairs, field, is_hashable
-from gristmill._worker.sharing import Shared
 from gristmill._worker.shuffle import Shuffle
 from gristmill._worker.steps import copies
-from gristmill._worker.tables import as_arrow, is_table, records_of
+from gristmill._worker.tags import IMMUTABLE
 from gristmill._worker.types import is_record, simpler
 from gristmill._worker.values import PLAIN, shown, state
 from gristmill._worker.warned import warn
@@ -32,11 +34,15 @@ Records = Iterable[Any]
 MAX_KEYS = 200_000
 MISSING = object()
 NUMBERS = {int, float}
+ADDED = NUMBERS | {Decimal, timedelta}
 AWAIT = "an async function would never run; call it from a plain one, as in lambda record: asyncio.run(f(record))"
 
 
 class Operator:
     """Has the methods of an output: `write` takes records, `hold` ends a frame, and `flush` the task."""
+
+    # Whether it also has `write_table`, and whether the rows of such a table may be asked for later.
+    takes_tables = keeps_rows = False
 
     def __init__(self, out: Any) -> None:
         self.out = out
@@ -60,25 +66,6 @@ class Each(Operator):
 
     def write(self, records: Records) -> None:
         self.out.write(self.generator(self.argument, records))
-
-
-def chained(operators: Sequence[Any], out: Any, is_first: bool) -> Any:
-    """The first operator of a chain. Neighbouring generators are one stage, up to one that changes the number of records."""
-    groups: list[Any] = []
-    for one in operators:
-        if getattr(one, "func", None) is not Each:
-            groups.append(one)
-        elif groups and type(groups[-1]) is list and groups[-1][-1][0] not in (filtered, flattened, of_batches, of_ranges):
-            groups[-1].append(one.args)
-        else:
-            groups.append([one.args])
-    calls = [n for n, group in enumerate(groups) if type(group) is list and any(callable(argument) for _, argument in group)]
-    for n, group in reversed(list(enumerate(groups))):
-        if n in calls:
-            out = Shared(functools.partial(fused, group), out, is_first and n == calls[0], n + 1 == len(groups))
-        else:
-            out = Each(fused, group, out) if type(group) is list else group(out)
-    return out
 
 
 def fused(generators: Sequence[tuple[Function, Any]], records: Records) -> Records:
@@ -123,14 +110,6 @@ def sort_keyed(function: Function, records: Records) -> Iterator[Any]:
 
 def without_lists(key: Any) -> Any:
     return tuple(map(without_lists, key)) if isinstance(key, (list, tuple)) else key
-
-
-def of_batches(function: Function, batches: Records) -> Iterator[Any]:
-    for record in batches:
-        made = function(record)
-        if isinstance(made, (dict, str, bytes)):
-            raise TypeError(f"the function of map_batches must return a list of records or a table, not {shown(made)}")
-        yield from records_of(made)
 
 
 def of_ranges(_: None, bounds: Records) -> Iterator[Any]:
@@ -195,14 +174,45 @@ def as_folders(column: str, records: Records) -> Iterator[Any]:
         yield f"{column}={key}", line
 
 
-def partition_of(columns: Sequence[str], by: Sequence[str], record: Any) -> str:
-    row = as_row(columns, record)
-    return str([row.get(name) for name in by])
+class End(NamedTuple):
+    """The argument of a generator that ends a chain, and that tables pass as they are."""
+
+    # As `End` in code/src/python/plan/route.rs.
+    route: Any
+    # The names for `as_row`, and those of the columns that are the key.
+    columns: Sequence[str] = ()
+    keys: Sequence[str] = ()
+    # Whether a record must have these keys, and whether a table must give exactly its own rows later.
+    needs_keys: bool = True
+    keeps_rows: bool = True
 
 
-def as_rows(columns: Sequence[str] | None, records: Records) -> Iterator[Any]:
+def stored(_: End, records: Records) -> Iterator[Any]:
+    return unkeyed(None, records)
+
+
+def by_columns(end: End, records: Records) -> Iterator[Any]:
     for record in records:
-        yield None, as_row(columns, record)
+        row = record if type(record) is dict else as_row(end.columns, record)
+        try:
+            key = tuple(map(row.__getitem__ if end.needs_keys else row.get, end.keys))
+        except KeyError as error:
+            advice = "in JSON, read_json(columns=[...]) gives None for a missing field"
+            raise KeyError(f"a record has no column {error}, but {', '.join(map(repr, row))}; {advice}") from None
+        yield key if is_hashable(key) else as_tuples(key), record
+
+
+def as_tuples(key: Any) -> Any:
+    """As `write` in tags.rs turns nested values into a key."""
+    if isinstance(key, dict):
+        return tuple((name, as_tuples(key[name])) for name in sorted(key))
+    return tuple(map(as_tuples, key)) if isinstance(key, (list, tuple)) else key
+
+
+def as_rows(end: End, records: Records) -> Iterator[Any]:
+    columns = end.columns
+    for record in records:
+        yield None, record if type(record) is dict and not columns else as_row(columns, record)
 
 
 def as_row(columns: Sequence[str] | None, record: Any) -> Any:
@@ -243,16 +253,15 @@ def sampled(fraction: float, seed: int, out: Any) -> Each:
     return Each(filtered, lambda _: draw() < fraction, out)
 
 
-def shuffled(seed: int, out: Any) -> Each:
-    draw = random.Random(f"shuffle {seed} {state.task.number}").random
-    return Each(keyed, lambda _: draw(), out)
-
-
 class Sorted(Operator):
     """Passes on the values of sorted pairs. These have kept their keys only if such a key may have an order of its own."""
 
     def __init__(self, descends: bool, out: Any) -> None:
         self.descends, self.last, self.out = descends, None, out
+        self.takes_tables, self.keeps_rows = getattr(out, "takes_tables", False), getattr(out, "keeps_rows", False)
+
+    def write_table(self, batch: Any) -> None:
+        self.out.write_table(batch)
 
     def write(self, pairs: Records) -> None:
         self.out.write(self.values(pairs))
@@ -266,47 +275,10 @@ class Sorted(Operator):
             yield value
 
 
-class Batches(Operator):
-    """Writes lists of `size` records, or batches of pyarrow, each as one record."""
-
-    def __init__(self, size: int, takes_arrow: bool, out: Any) -> None:
-        self.size, self.takes_arrow, self.out = size, takes_arrow, out
-        self.batch: list[Any] = []
-
-    def write(self, records: Records) -> None:
-        if is_table(records):
-            whole: Any = records
-            for start in range(0, len(whole), self.size):
-                self.call(whole.slice(start, self.size))
-            return
-        records = iter(records)
-        while True:
-            self.batch.extend(islice(records, self.size - len(self.batch)))
-            if len(self.batch) < self.size:
-                return
-            self.send()
-
-    def send(self) -> None:
-        batch, self.batch = self.batch, []
-        self.call(as_arrow(batch) if self.takes_arrow else batch)
-
-    def call(self, batch: Any) -> None:
-        task = state.task
-        name, task.name = task.name, "" if task.has_files else task.name
-        self.out.write([batch])
-        # The function may use the same objects for its next batch.
-        self.out.hold(0)
-        task.name = name
-
-    def flush(self) -> None:
-        if self.batch:
-            self.send()
-        self.out.flush()
-
-
 def own(value: Any) -> Any:
     """A copy for a function that may change its first argument, as `a += b` does. Other records may share the value."""
-    return value if type(value) is tuple and set(map(type, value)) <= PLAIN else next(copies(value, 2))
+    is_fixed = type(value) in IMMUTABLE or (type(value) is tuple and IMMUTABLE.issuperset(map(type, value)))
+    return value if is_fixed else next(copies(value, 2))
 
 
 class Combine(Operator):
@@ -375,6 +347,8 @@ def best_values(n: int, best: list[Any]) -> list[Any]:
 
 def as_number(value: Any) -> Any:
     """Truth values and the scalars of NumPy as Python's numbers: their own sums saturate, wrap or round."""
+    if type(value) in ADDED:
+        return value
     is_scalar = getattr(value, "shape", None) == () and getattr(getattr(value, "dtype", None), "kind", "O") in "biuf"
     value = simpler(value) if is_scalar else value
     return int(value) if type(value) is bool else value
@@ -382,11 +356,23 @@ def as_number(value: Any) -> Any:
 
 def check_summand(value: Any) -> None:
     """`+` joins sequences, which Python's `sum` refuses to add."""
-    if isinstance(value, tuple) and len(value) > 1 and all(isinstance(item, (int, float)) for item in value):
-        advice = "to add their items, write reduce_by_key(lambda a, b: tuple(x + y for x, y in zip(a, b)))"
-        raise TypeError(f"sum_by_key would join tuples such as {shown(value)}; {advice}")
     if isinstance(value, (str, bytes)) and is_number(value):
         raise TypeError(f"sum_by_key would join text such as {shown(value)}; convert it first, as in map_values(float)")
+
+
+def is_numbers(value: Any) -> bool:
+    """Whether a value is a tuple whose items are added one by one."""
+    return isinstance(value, tuple) and len(value) > 1 and all(isinstance(as_number(item), (Number, timedelta)) for item in value)
+
+
+def added(a: tuple[Any, ...], b: tuple[Any, ...]) -> tuple[Any, ...]:
+    return tuple(map(operator.add, *same_length([a, b])))
+
+
+def same_length(tuples: Sequence[Any]) -> Sequence[Any]:
+    if len(set(map(len, tuples))) > 1:
+        raise ValueError(f"sum_by_key adds the items of tuples, but these differ in their lengths: {sorted(set(map(len, tuples)))}")
+    return tuples
 
 
 def is_number(text: str | bytes) -> bool:
@@ -398,13 +384,14 @@ def is_number(text: str | bytes) -> bool:
 
 
 class Fold(Pairs):
-    """Like `Combine` for sums, minima and maxima, but leaves integers and floats to the program (fold.rs)."""
+    """Like `Combine` for sums, minima and maxima, but leaves integers, floats and tuples of these to the program (fold.rs)."""
 
     def __init__(self, kind: str, out: Any) -> None:
         super().__init__(out.streams, isinstance(out, Shuffle))
         self.are_hashed = False
         self.head = (kind + ("S" if self.is_shuffled else "W")).encode()
         self.adds, self.others = kind == "+", Combine(operator.add if kind == "+" else least if kind == "<" else greatest, out)
+        self.tuples = Combine(added, out)
 
     def write(self, records: Records) -> None:
         items, most = self.items, self.most
@@ -416,17 +403,36 @@ class Fold(Pairs):
 
     def send(self) -> None:
         items = self.items
-        if not set(map(type, items[1::2])) <= NUMBERS:
-            pairs = list(zip(items[::2], map(as_number, items[1::2]) if self.adds else items[1::2]))
-            items[:] = chain.from_iterable(pair for pair in pairs if type(pair[1]) in NUMBERS)
-            others = [pair for pair in pairs if type(pair[1]) not in NUMBERS]
-            joined = [value for _, value in others if isinstance(value, (str, bytes, tuple, list))] if self.adds else []
-            for value in joined:
-                check_summand(value)
-            for kind in set(map(type, joined)):
-                warn(f"sum_by_key joins values of type {kind.__name__}; if you mean that, write reduce_by_key(operator.add)")
-            self.others.write(others)
+        values = items[1::2]
+        kinds = set(map(type, values))
+        if kinds == {Decimal}:
+            self.others.write(zip(items[::2], values))
+            items.clear()
+        elif not (kinds <= NUMBERS or (self.adds and kinds == {tuple} and are_folded(values))):
+            items[:] = chain.from_iterable(self.folded(zip(items[::2], map(as_number, values) if self.adds else values)))
         super().send()
+
+    def folded(self, pairs: Records) -> list[tuple[Any, Any]]:
+        """The pairs that the program folds. The others are combined here."""
+        folded: list[Any] = []
+        tuples: list[Any] = []
+        others: list[Any] = []
+        for pair in pairs:
+            if type(pair[1]) in NUMBERS:
+                folded.append(pair)
+            elif self.adds and is_numbers(pair[1]):
+                numbers = tuple(map(as_number, pair[1]))
+                (folded if are_folded([numbers]) else tuples).append((pair[0], numbers))
+            else:
+                others.append(pair)
+        joined = [value for _, value in others if isinstance(value, (str, bytes, tuple, list))] if self.adds else []
+        for value in joined:
+            check_summand(value)
+        for kind in set(map(type, joined)):
+            warn(f"sum_by_key joins values of type {kind.__name__}; if you mean that, write reduce_by_key(operator.add)")
+        self.tuples.write(tuples)
+        self.others.write(others)
+        return folded
 
     def emit(self, payload: bytes) -> None:
         self.streams.write("U", self.head, payload)
@@ -436,7 +442,12 @@ class Fold(Pairs):
 
     def flush(self) -> None:
         self.send()
+        self.tuples.send()
         self.others.flush()
+
+
+def are_folded(tuples: Sequence[tuple[Any, ...]]) -> bool:
+    return min(map(len, tuples)) > 1 and NUMBERS.issuperset(map(type, chain.from_iterable(tuples)))
 
 
 class Summary(Operator):
@@ -454,8 +465,21 @@ class Summary(Operator):
         self.out.flush()
 
 
-def counted(before: list[int], records: Records) -> list[int]:
-    return [sum(before) + sum(1 for _ in records)]
+class Count(Operator):
+    """Writes the number of a task's records."""
+
+    takes_tables = True
+    count = 0
+
+    def write(self, records: Records) -> None:
+        self.count += sum(1 for _ in records)
+
+    def write_table(self, batch: Any, _: bool = False) -> None:
+        self.count += len(batch)
+
+    def flush(self) -> None:
+        self.out.write([self.count])
+        self.out.flush()
 
 
 def reduced(function: Function, before: list[Any], records: Records) -> list[Any]:
@@ -521,7 +545,13 @@ def reduce_group(function: Function, key: Any, values: Sequence[Any]) -> tuple[A
 
 
 def sum_group(key: Any, values: Sequence[Any]) -> tuple[Any, Any]:
+    if len(values) == 1 and type(values[0]) is Decimal:
+        return key, values[0]
     kinds = set(map(type, values))
+    if tuple in kinds and any(map(is_numbers, values)):
+        if odd := [value for value in values if not is_numbers(value)]:
+            raise TypeError(f"sum_by_key cannot add {shown(odd[0])} to a tuple of numbers")
+        return key, tuple(sum_group(key, items)[1] for items in zip(*same_length(values)))
     if not kinds <= NUMBERS:
         return key, functools.reduce(operator.add, values)
     if float not in kinds:

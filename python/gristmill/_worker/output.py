@@ -5,17 +5,22 @@ from __future__ import annotations
 import json
 import marshal
 import re
+from datetime import date
 from decimal import Decimal
 from typing import Any, Iterable
 
 from gristmill._worker.frames import Streams
 from gristmill._worker.keys import sent
 from gristmill._worker.large_group import LargeGroup
+from gristmill._worker.tables import Whole, rows_of
+from gristmill._worker.tags import FIRST_DAY, IMMUTABLE, with_tags
 from gristmill._worker.types import Unknown, as_json, is_record, simpler, tagged
 from gristmill._worker.values import PLAIN, Wrong, checked, marshalled, note, pickled, shown
 
 # Target bytes of a frame, and maximum keys and values in one, which stay in the processor's cache.
 BYTES, ITEMS = 256 << 10, 4_000
+# Most rows that are packed together. They may be large.
+RUN = 32
 # Types that a frame holds without conversion.
 UNCHANGED = PLAIN - {bytes}
 JSON = json.JSONEncoder(ensure_ascii=False, default=as_json).encode
@@ -27,8 +32,24 @@ AS_TABLE = "for output that can be read back, add --output-format jsonl, csv or 
 
 
 class Output:
+    streams: Streams
+
     def hold(self, length: int) -> None:
         """Ends a frame of `length` bytes of input."""
+
+    def flush(self) -> None:
+        raise NotImplementedError
+
+    def write_batch(self, batch: Any) -> None:
+        from gristmill._worker.arrow import streams_of
+
+        for stream in streams_of(batch):
+            self.write_stream(stream)
+
+    def write_stream(self, stream: Any) -> None:
+        """Sends a batch in Arrow's IPC format, after all that was written."""
+        self.flush()
+        self.streams.write("Z", stream)
 
 
 class Lines(Output):
@@ -122,28 +143,73 @@ def name_of(key: Any) -> str:
 
 
 class Rows(Output):
-    """Each pair is a row. Rows are packed at once, because a function may change a record after it has yielded it."""
+    """Each pair is a row. Its cells are taken at once, because a function may change a record after it has yielded it."""
 
     def __init__(self, streams: Streams) -> None:
-        self.streams, self.n = streams, 0
-        self.rows = bytearray()
+        self.streams, self.packed, self.sent = streams, bytearray(), 0
+        # The names of the last rows, their cells, and the number of these from which they are packed.
+        self.names: tuple[str, ...] | None = None
+        self.cells: list[Any] = []
+        self.most = 0
+
+    @property
+    def n(self) -> int:
+        return self.sent + len(self.cells)
 
     def write(self, pairs: Iterable[Any]) -> None:
+        cells, are_plain = self.cells, PLAIN.issuperset
         for pair in pairs:
-            key, value = pair if type(pair) is tuple else checked(pair)
-            try:
-                self.rows += marshal.dumps(row_of(key, value), 2)
-            except (Unknown, RecursionError) as error:
-                what = error if isinstance(error, Unknown) else "a value that contains itself"
-                raise Wrong(f"--output-format cannot write {what}, in {shown(value if key is None else pair)}") from None
-            self.n += 1
-            if len(self.rows) > BYTES:
-                self.flush()
+            key, row = pair if type(pair) is tuple else checked(pair)
+            if key is None and type(row) is dict and tuple(row) == self.names and are_plain(map(type, row.values())):
+                cells += row.values()
+            else:
+                self.add(key, row)
+            if len(cells) >= self.most:
+                self.pack()
+
+    def add(self, key: Any, value: Any) -> None:
+        if type(value) is Whole:
+            return self.add_table(value.table)
+        try:
+            row = row_of(key, value)
+        except (Unknown, RecursionError) as error:
+            what = error if isinstance(error, Unknown) else "a value that contains itself"
+            raise Wrong(f"--output-format cannot write {what}, in {shown(value if key is None else (key, value))}") from None
+        if tuple(row) != self.names:
+            self.pack()
+            self.names = tuple(row) or None
+        self.cells += row.values()
+        if not row:
+            self.append((), 1)
+        elif not IMMUTABLE.issuperset(map(type, (key, *(value.values() if type(value) is dict else [value])))):
+            self.pack()
+
+    def add_table(self, table: Any) -> None:
+        from gristmill._worker.arrow import batches_of
+
+        batches = batches_of(table, True)
+        if batches is None:
+            self.write((None, row) for row in rows_of(table))
+        for batch in batches or ():
+            self.write_batch(batch)
+
+    def pack(self) -> None:
+        if self.cells and self.names:
+            self.append(self.names, len(self.cells) // len(self.names))
+
+    def append(self, names: tuple[str, ...], rows: int) -> None:
+        run = marshal.dumps((names, rows, self.cells), 2)
+        self.packed += run
+        self.most, self.sent = min(RUN, rows * BYTES // len(run)) * len(names), self.n + 1
+        self.cells.clear()
+        if len(self.packed) > BYTES:
+            self.flush()
 
     def flush(self) -> None:
-        if self.rows:
-            self.streams.write("R", bytes(self.rows))
-            self.rows.clear()
+        self.pack()
+        if self.packed:
+            self.streams.write("R", self.packed)
+            self.packed.clear()
 
 
 def row_of(key: Any, value: Any) -> Any:
@@ -160,7 +226,7 @@ def row_of(key: Any, value: Any) -> Any:
 
 
 def packable(value: Any) -> Any:
-    """The value in types that marshal preserves. (..., tag, content) stands for a date, a time, a Decimal or a UUID."""
+    """The value in types that marshal preserves. A date, a time, a Decimal or a UUID gets a tag."""
     kind = type(value)
     if kind in PLAIN:
         return value
@@ -175,6 +241,8 @@ def packable(value: Any) -> Any:
         if len(named) < len(value):
             raise Unknown("two keys of a dictionary that have the same text")
         return named
+    if kind is date:
+        return ..., b"d", value.toordinal() - FIRST_DAY
     if kind is list or kind is tuple:
         return value if set(map(type, value)) <= PLAIN else kind(map(packable, value))
     found = tagged(value)
@@ -183,7 +251,7 @@ def packable(value: Any) -> Any:
     return float(value) if isinstance(value, Decimal) else packable(simpler(value))
 
 
-class Pairs:
+class Pairs(Output):
     """Keys and values for a later step, or for the shuffle."""
 
     def __init__(self, streams: Streams, is_shuffled: bool = False) -> None:
@@ -219,7 +287,7 @@ class Pairs:
         if not items:
             return
         kinds = set(map(type, items))
-        payload = marshal.dumps(items, 2) if kinds <= UNCHANGED else None
+        payload = marshal.dumps(items, 2) if kinds <= UNCHANGED or has_got_tags(items) else None
         if not payload and bytes not in kinds and (self.are_hashed or is_hashable(tuple(items[::2]))):
             payload = marshalled(items)
         payload = payload or marshal.dumps(converted(items), 2)
@@ -229,6 +297,15 @@ class Pairs:
 
     def emit(self, payload: bytes) -> None:
         self.streams.write("S" if self.is_shuffled else "W", payload)
+
+
+def has_got_tags(items: list[Any]) -> bool:
+    """Converts alternating keys and values to types that marshal preserves, if none of them needs to be pickled."""
+    keys, values = with_tags(items[::2], {tuple}), items[1::2]
+    tagged_values = None if keys is None or bytes in map(type, values) else with_tags(values)
+    if keys is not None and tagged_values is not None:
+        items[::2], items[1::2] = keys, tagged_values
+    return tagged_values is not None
 
 
 def is_hashable(value: Any) -> bool:

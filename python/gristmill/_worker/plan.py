@@ -21,7 +21,7 @@ from gristmill._worker.steps import Functions, nested_loops
 from gristmill._worker.values import Wrong, state
 
 # Changes with the operators, and with the layout of the file.
-VERSION = 3
+VERSION = 4
 # Variables that keep the value which the program has given them.
 OWN_VARIABLES = ("OMP_NUM_THREADS", "PYTHONHASHSEED")
 

@@ -22,7 +22,7 @@ def record_of(error: BaseException) -> Any:
     """The record that the failed function was given, or the key of its group."""
     found = state.at
     for frame, _ in traceback.walk_tb(error.__traceback__):
-        if frame.f_globals.get("__name__") in ("gristmill._worker.operators", "gristmill._worker.ordering"):
+        if frame.f_globals.get("__name__") in ("gristmill._worker.batches", "gristmill._worker.operators", "gristmill._worker.ordering"):
             found = frame.f_locals.get("record", found)
     return found
 

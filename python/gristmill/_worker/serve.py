@@ -7,6 +7,7 @@ import marshal
 import sys
 from typing import Any, Callable
 
+from gristmill._worker import tags
 from gristmill._worker.frames import Streams, as_json
 from gristmill._worker.task import Task
 from gristmill._worker.values import state
@@ -26,16 +27,18 @@ def handle(task: Task, kind: str, payload: bytes) -> None:
         task.map_lines(payload)
     elif kind == "R":
         task.map_records(payload)
-    elif kind in "CZ":
-        task.map_rows(payload, is_arrow=kind == "Z")
+    elif kind in "CKZ":
+        task.map_rows(payload, kind)
+    elif kind == "Y":
+        task.output.write_stream(payload)
     elif kind == "M":
         task.map_pairs(payload)
     elif kind == "J":
-        task.probe(marshal.loads(payload))
+        task.probe(tags.loads(payload, 3))
     elif kind == "G":
-        task.reduce_groups(marshal.loads(payload))
+        task.reduce_groups(tags.loads(payload))
     elif kind == "H":
-        task.reduce_pieces(marshal.loads(payload))
+        task.reduce_pieces(tags.loads(payload))
     elif kind == "B":
         task.reduce_stream(*marshal.loads(payload))
     elif kind == "I":
@@ -69,5 +72,5 @@ def serve(streams: Streams, job_of: Callable[[dict[str, Any]], Any]) -> None:
             state.task = None
             continue
         task.send_notes()
-        if kind in "LRCZ":
+        if kind in "LRCKZ":
             streams.write("A")

@@ -12,6 +12,7 @@ from typing import Any, Iterable
 from gristmill._worker.frames import WANTED, Streams
 from gristmill._worker.keys import sent
 from gristmill._worker.output import Pairs
+from gristmill._worker.tags import MAX_ITEMS, with_tags
 from gristmill._worker.values import SCALARS, Wrong, checked, combined_values, marshalled, pickled, shown, state
 
 HASH = struct.pack("<I", 0xFFFFFFFF)
@@ -97,14 +98,14 @@ class Shuffle:
             self.send(struct.pack("<I", part), groups)
 
     def send(self, part: bytes, groups: dict[Any, Any]) -> None:
-        kind, payload = "P", marshalled(dict(groups))
+        kind, n = "P", sum(map(len, groups.values()))
+        payload = marshalled(dict(groups)) or with_all_tags(groups, n)
         if not payload and not marshalled(list(groups)):
             plain = defaultdict(list)
             for key, values in groups.items():
                 state.at = key
                 plain[sent(key)].extend(values)
             groups = plain
-        n = sum(map(len, groups.values()))
         if not payload and not marshalled(list(groups.values())):
             kind = "Q"
             for key in groups:
@@ -115,3 +116,10 @@ class Shuffle:
         payload = payload or marshal.dumps(dict(groups), 2)
         self.most = max(1, min(PAIRS, n * WANTED // len(payload))) * (FOR_COMBINE if self.combine else 1)
         self.streams.write(kind, part, payload)
+
+
+def with_all_tags(groups: dict[Any, Any], n: int) -> bytes | None:
+    """Groups of n values in marshal's format, if their dates, times and Decimals are all that it lacks."""
+    keys = with_tags(list(groups), {tuple})
+    values = keys and with_tags(list(groups.values()), room=MAX_ITEMS * n)
+    return marshal.dumps(dict(zip(keys, values)), 2) if keys and values else None

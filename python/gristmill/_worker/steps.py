@@ -13,7 +13,8 @@ import sys
 from typing import Any, Callable, Iterable, Iterator, NamedTuple, Optional, Sequence
 
 from gristmill._worker.classes import dumps
-from gristmill._worker.values import PLAIN, outputs, unpickled
+from gristmill._worker.tags import IMMUTABLE
+from gristmill._worker.values import outputs, unpickled
 
 Function = Optional[Callable[..., Any]]
 
@@ -217,7 +218,7 @@ def nested_loops(join: Callable[..., Any], how: str) -> Function:
 
 def copies(value: Any, n: int) -> Iterator[Any]:
     """A value for each of n calls of a function, which may change it. The last one is the value itself."""
-    if n > 1 and type(value) not in PLAIN:
+    if n > 1 and type(value) not in IMMUTABLE:
         packed = dumps(value)
         return itertools.chain(map(pickle.loads, itertools.repeat(packed, n - 1)), (value,))
     return itertools.repeat(value, n)

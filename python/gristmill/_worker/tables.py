@@ -5,7 +5,7 @@ from __future__ import annotations
 from collections import Counter
 from datetime import date, datetime
 from itertools import chain
-from typing import Any, Iterable, Sequence
+from typing import Any, Iterable, NamedTuple, Sequence
 
 from gristmill._worker.types import is_missing
 from gristmill._worker.warned import warn
@@ -15,10 +15,20 @@ INT64, UINT64, EXACT_FLOATS = range(-(2**63), 2**63), range(2**64), range(-(2**5
 METHODS = ("to_pylist", "iloc", "to_dicts", "sink_parquet", "__arrow_c_stream__", "fetchall")
 
 
+class Whole(NamedTuple):
+    """A table among records, which stands for its rows."""
+
+    table: Any
+
+
 def is_table(made: object) -> bool:
     # The class is asked, because a table may have an attribute for each of its columns.
     cls = type(made)
-    return (hasattr(cls, "columns") and any(hasattr(cls, name) for name in METHODS)) or hasattr(cls, "read_next_batch")
+    if hasattr(cls, "columns"):
+        return any(hasattr(cls, name) for name in METHODS)
+    # A single column exports to Arrow too.
+    is_column = hasattr(cls, "dtype") or hasattr(cls, "type")
+    return hasattr(cls, "read_next_batch") or (hasattr(cls, "__arrow_c_stream__") and not is_column)
 
 
 def distinct_names(names: Iterable[Any]) -> list[Any]:
@@ -29,12 +39,20 @@ def distinct_names(names: Iterable[Any]) -> list[Any]:
     return list(counts)
 
 
+def settled(table: Any) -> Any:
+    """A table with the same rows that is not lazy, and has no index."""
+    if hasattr(type(table), "iloc"):
+        return without_index(table)
+    return table.collect() if hasattr(type(table), "sink_parquet") and not hasattr(type(table), "to_dicts") else table
+
+
 def rows_of(table: Any) -> list[dict[Any, Any]]:
+    table = settled(table)
     cls = type(table)
     if hasattr(cls, "iloc"):
         return rows_of_frame(table)
-    if hasattr(cls, "sink_parquet") or hasattr(cls, "to_dicts"):
-        return list((table if hasattr(cls, "to_dicts") else table.collect()).to_dicts())
+    if hasattr(cls, "to_dicts"):
+        return list(table.to_dicts())
     if hasattr(cls, "fetchall"):
         names = distinct_names(table.columns)
         return [dict(zip(names, row)) for row in table.fetchall()]
@@ -46,15 +64,19 @@ def rows_of(table: Any) -> list[dict[Any, Any]]:
     return list(table.to_pylist())
 
 
-def rows_of_frame(frame: Any) -> list[dict[Any, Any]]:
-    """As with pyarrow's `Table.from_pandas`, a named index is a column, and all that pandas takes for missing is None."""
+def without_index(frame: Any) -> Any:
+    """As with pyarrow's `Table.from_pandas`, a named index becomes a column."""
     index, names = frame.index, distinct_names(frame.columns)
     is_copy = {name: index.get_level_values(name).tolist() == frame[name].tolist() for name in index.names if name in names}
     levels = [name for name in index.names if name is not None and not is_copy.get(name)]
     distinct_names([*levels, *names])
     if any(name is None and index.get_level_values(n).dtype.kind not in "iu" for n, name in enumerate(index.names)) and len(frame):
         warn("the index of a data frame has no name, so it was left out; to keep it, write frame.rename_axis('name')")
-    frame = frame.reset_index(levels) if levels else frame
+    return (frame.reset_index(levels) if levels else frame).reset_index(drop=True)
+
+
+def rows_of_frame(frame: Any) -> list[dict[Any, Any]]:
+    """All that pandas takes for missing is None."""
     rows: list[dict[Any, Any]] = frame.to_dict("records")
     for row, column in zip(*frame.isna().to_numpy().nonzero()):
         rows[row][frame.columns[column]] = None
@@ -74,11 +96,16 @@ def columns_of(rows: Sequence[dict[Any, Any]], names: Sequence[Any] | None = Non
     return {name: [row.get(name) for row in rows] for name in names or dict.fromkeys(chain.from_iterable(rows))}
 
 
+def as_dicts(records: list[Any]) -> list[dict[Any, Any]]:
+    """Records that are no dictionaries are the column `value`."""
+    return [record if isinstance(record, dict) else {"value": record} for record in records]
+
+
 def as_arrow(rows: list[Any]) -> Any:
-    """A batch of pyarrow with all columns of these rows. Records that are no dictionaries are the column `value`."""
+    """A batch of pyarrow with all columns of these rows."""
     import pyarrow
 
-    columns = columns_of([row if isinstance(row, dict) else {"value": row} for row in rows])
+    columns = columns_of(as_dicts(rows))
     return pyarrow.RecordBatch.from_pydict({name: arrow_column(name, values) for name, values in columns.items()})
 
 

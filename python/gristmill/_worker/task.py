@@ -13,12 +13,11 @@ from operator import itemgetter
 from types import GeneratorType
 from typing import Any, Callable, Iterable, Iterator, Sequence
 
-from gristmill._worker import generators
+from gristmill._worker import generators, tags
 from gristmill._worker.classes import dumps
 from gristmill._worker.frames import Streams
 from gristmill._worker.keys import restored
 from gristmill._worker.large_group import LargeGroup
-from gristmill._worker.operators import chained
 from gristmill._worker.output import Lines, Pairs, Rows, field
 from gristmill._worker.sharing import Shared, Stage
 from gristmill._worker.shuffle import Shuffle
@@ -73,7 +72,12 @@ class Task:
         # Number of records that the task still needs, if that is limited: those of its input, or a Dataset's results.
         self.room: int | None = told["room"]
         has_stage = told["stage"] == "reduce" or bool(self.job.join) or not self.job.operators
-        self.out = chained(self.job.operators, self.out, not has_stage)
+        # The end of its chain, and whether tables reach it whole.
+        self.output, self.keeps_tables = self.out, type(self.out) is Rows and not self.job.operators
+        if self.job.operators:
+            from gristmill._worker.chains import chained
+
+            self.out = chained(self.job.operators, self.out, not has_stage)
         # Takes the arguments of map, map_batch, reduce or join.
         self.first: Any = Shared(self.stage(told["stage"]), self.out, True, not self.job.operators) if has_stage else self.out
         self.check_format()
@@ -116,14 +120,19 @@ class Task:
         self.records, self.data = None, data
         self.map_values([values], len(data))
 
-    def map_rows(self, data: bytes, is_arrow: bool) -> None:
+    def map_rows(self, data: bytes, kind: str) -> None:
         length, n = struct.unpack_from("<II", data)
         offsets, content = memoryview(data)[8 : 8 + 4 * n], memoryview(data)[8 + 4 * n :]
-        if is_arrow:
-            import pyarrow
+        if kind == "Z":
+            from gristmill._worker.arrow import parsed
 
-            batch = pyarrow.ipc.open_stream(content).read_next_batch()
-            lists: Iterable[Any] = [batch if self.job.map_batch or self.job.operators else batch.to_pylist()]
+            batch = parsed(content)
+            is_whole = self.job.map_batch or getattr(self.out, "takes_tables", False)
+            lists: Iterable[Any] = [batch if is_whole else batch.to_pylist()]
+        elif kind == "K":
+            from gristmill._worker.columns import lists_of_rows
+
+            lists = lists_of_rows(content)
         else:
             lists = (pickle.loads(content[start : start + size]) for start, size in records_of(content))
         self.records, self.data = offsets.cast("I") if n else range(2**32), b""
@@ -138,7 +147,7 @@ class Task:
         self.map_values([values], len(data))
 
     def map_pairs(self, data: bytes) -> None:
-        items, self.count = marshal.loads(data), 0
+        items, self.count = tags.loads(data, 2), 0
         self.records = [0] * len(items)
         keys, values = all_restored(items[::2]), unpickled(items[1::2])
         if self.job.operators:
@@ -163,7 +172,10 @@ class Task:
         elif self.job.operators:
             for values in lists:
                 state.left, self.count = iter(values) if type(values) is list else None, self.count + len(values)
-                self.out.write(state.left or values)
+                if state.left:
+                    self.out.write(state.left if self.reads_file else zip(repeat(None), state.left))
+                else:
+                    self.out.write_table(values)
         elif self.job.map_batch:
             values = joined(lists)
             # A frame may have only a header, or empty lines.
@@ -284,7 +296,7 @@ class Task:
             kind, payload = self.streams.read()
         # A side with few values is a list, as in any other group.
         values = [side if side.is_large() or self.sides == 1 else list(side) for side in sides]
-        self.reduce_groups([(key, values if self.sides > 1 else values[0])])
+        self.reduce_groups([(tags.without_tags([key])[0], values if self.sides > 1 else values[0])])
 
     def reduce_groups(self, groups: list[Any]) -> None:
         if tuple in map(type, map(itemgetter(0), groups)):
@@ -351,7 +363,7 @@ def as_pairs(made: Any, what: str) -> Any:
 
 def joined(lists: Iterable[Any]) -> Any:
     """The records of a frame as one list, or one batch of pyarrow."""
-    first, *others = lists
+    first, *others = [*lists] or [[]]
     return list(chain(first, *others)) if others else first
 
 

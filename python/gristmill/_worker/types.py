@@ -97,24 +97,24 @@ def nanos(span: timedelta, value: object) -> int:
     return whole * 1000 + int(getattr(value, "nanosecond", 0) or getattr(value, "nanoseconds", 0))
 
 
-def tagged(value: Any) -> tuple[str, Any] | None:
+def tagged(value: Any) -> tuple[bytes, Any] | None:
     """A letter for the type of a date, a time, a finite Decimal or a UUID, and its content. None for other values."""
     if isinstance(value, Decimal):
-        return ("m", format(value, "f")) if value.is_finite() else None
+        return (b"m", format(value, "f")) if value.is_finite() else None
     if isinstance(value, datetime):
         if is_missing(value):
             return None
-        tag, epoch = ("l", EPOCH) if value.utcoffset() is None else ("z", UTC_EPOCH)
+        tag, epoch = (b"l", EPOCH) if value.utcoffset() is None else (b"z", UTC_EPOCH)
         return tag, nanos(datetime.__sub__(value, epoch), value)
     if isinstance(value, date):
-        return "d", value.toordinal() - EPOCH.toordinal()
+        return b"d", value.toordinal() - EPOCH.toordinal()
     if isinstance(value, timedelta):
-        return "p", nanos(value, value)
+        return b"p", nanos(value, value)
     if isinstance(value, time):
         if value.tzinfo:
             raise Unknown("a time of day with a time zone")
-        return "t", nanos(datetime.combine(EPOCH, value) - EPOCH, value)
-    return ("u", value.bytes) if is_uuid(value) else None
+        return b"t", nanos(datetime.combine(EPOCH, value) - EPOCH, value)
+    return (b"u", value.bytes) if is_uuid(value) else None
 
 
 def as_json(value: Any) -> Any:

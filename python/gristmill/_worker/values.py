@@ -12,11 +12,10 @@ from types import GeneratorType
 from typing import Any, Callable, Iterable, Iterator
 
 from gristmill._worker.classes import dumps
-from gristmill._worker.tables import is_table, rows_of
+from gristmill._worker.tables import Whole, is_table, rows_of, settled
+from gristmill._worker.tags import PLAIN as PLAIN
 from gristmill._worker.types import is_named, is_record
 
-# Types that marshal preserves. It silently turns some other types into bytes.
-PLAIN = {int, str, float, bool, bytes, type(None)}
 # Types of results that are one value, whatever the function.
 SCALARS = PLAIN - {type(None)}
 # Larger values are pickled, which writes each object once.
@@ -112,7 +111,7 @@ def records_or_pairs(made: Any, what: str) -> Iterator[Any]:
         elif type(one) is not tuple and is_record(one):
             yield None, one
         elif type(one) is not tuple and is_table(one):
-            yield from zip(repeat(None), rows_of(one))
+            yield from [(None, Whole(settled(one)))] if state.task.keeps_tables else zip(repeat(None), rows_of(one))
         else:
             yield one
 

@@ -47,7 +47,7 @@ pub fn list(urls: &[String], readers: Readers, runtime: &Handle) -> Result<Vec<I
     let listed: Vec<_> = objects.iter().map(|object| (object.url.clone(), object.meta.len)).collect();
     let all = ReadAhead::new(Listed(objects, readers), readers, runtime.clone());
     let inputs = listed.into_iter().zip(heads).enumerate().map(|(number, ((url, len), head))| {
-        let bytes = Content { all: all.clone(), number, head };
+        let bytes = Content { all: all.clone(), number, head, is_picked: len >= EXAMINED && url.ends_with(".parquet") };
         Input::remote(url, len, Arc::new(bytes))
     });
     Ok(inputs.collect())
@@ -169,6 +169,8 @@ struct Content {
     all: Arc<ReadAhead<Listed>>,
     number: usize,
     head: Bytes,
+    /// Whether a job may need only a few of its bytes, so that none are downloaded beyond those that it peeks at.
+    is_picked: bool,
 }
 
 impl ReadRemote for Content {
@@ -179,7 +181,11 @@ impl ReadRemote for Content {
     fn peek_at(&self, buf: &mut [u8], offset: u64) -> io::Result<usize> {
         let head = usize::try_from(offset).ok().and_then(|at| self.head.get(at..)).unwrap_or_default();
         if head.is_empty() {
-            return self.all.peek_at(self.number, buf, offset);
+            return if self.is_picked {
+                self.all.download_at(self.number, buf, offset)
+            } else {
+                self.all.peek_at(self.number, buf, offset)
+            };
         }
         let n = head.len().min(buf.len());
         buf[..n].copy_from_slice(&head[..n]);

@@ -172,7 +172,8 @@ impl<D: Download> ReadAhead<D> {
         if self.small { self.read_at(object, buf, offset) } else { self.download_at(object, buf, offset) }
     }
 
-    fn download_at(&self, object: usize, buf: &mut [u8], offset: u64) -> io::Result<usize> {
+    /// Like [`ReadAhead::read_at`], and downloads only these bytes.
+    pub(super) fn download_at(&self, object: usize, buf: &mut [u8], offset: u64) -> io::Result<usize> {
         let end = self.objects.length(object).unwrap_or(0).min(offset + buf.len() as u64);
         if offset >= end {
             return Ok(0);

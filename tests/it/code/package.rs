@@ -60,4 +60,4 @@ macro_rules! files {
     )*};
 }
 
-files!(chains checkpoints datasets edits errors examples job_files meaning parts sessions sharing table tables);
+files!(batches chains checkpoints datasets edits errors examples job_files meaning parts reading sessions sharing table tables tags);

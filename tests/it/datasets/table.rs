@@ -7,7 +7,7 @@ use std::fmt::Debug;
 use std::path::PathBuf;
 use std::sync::Arc;
 
-use chrono::{DateTime, FixedOffset, NaiveDate, Utc};
+use chrono::{DateTime, Datelike as _, FixedOffset, NaiveDate, Utc};
 use gristmill::dataset::{Dataset, OutputFormat, Record, Settings, from_iter, read_parquet, read_text};
 use gristmill_sim::Test;
 use rust_decimal::Decimal;
@@ -259,6 +259,33 @@ fn partitions_are_read_back_as_columns() {
     from_iter(sales()).write_partitioned(&out, OutputFormat::Parquet, &["city"]).unwrap();
     assert!(out.join("city=a%2F2").is_dir());
     assert_eq!(read_parquet::<Sale>(&out).sort_by(|sale| sale.n).collect().unwrap(), Vec::from_iter(sales()));
+}
+
+#[test]
+fn parquet_keeps_dates_and_decimals_and_may_be_empty() {
+    #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
+    struct Sale {
+        day: NaiveDate,
+        at: Option<DateTime<Utc>>,
+        prices: Vec<Decimal>,
+    }
+    let sale = |n: i64| Sale {
+        day: NaiveDate::MIN.with_year(2026).unwrap(),
+        at: DateTime::from_timestamp(n, 0),
+        prices: vec![Decimal::new(n, 1 + n as u32)],
+    };
+    let folder = Folder::new();
+    let path = |name| folder.file("in", "").with_file_name(name);
+    from_iter([sale(0), sale(1)]).write_parquet(path("sales")).unwrap();
+    assert_eq!(read_parquet::<Sale>(path("sales")).collect().unwrap(), [sale(0), sale(1)]);
+    // Only a column of decimals gives all numbers the same places, and only one of times has this form of UTC.
+    let as_text = read_parquet::<BTreeMap<String, serde_json::Value>>(path("sales"))
+        .map(|row| format!("{} {}", row["at"], row["prices"]));
+    assert_eq!(as_text.first().unwrap().unwrap(), r#""1970-01-01T00:00:00+00:00" ["0.00"]"#);
+    let unfit = read_parquet::<BTreeMap<String, u32>>(path("sales")).count().unwrap_err().to_string();
+    assert!(unfit.contains("expected u32") && unfit.contains(r#"{"day":"2026-01-01""#), "{unfit}");
+    read_parquet::<Sale>(path("sales")).filter(|_| false).write_parquet(path("none")).unwrap();
+    assert_eq!(read_parquet::<Sale>(path("none")).count().unwrap(), 0);
 }
 
 #[test]

@@ -32,6 +32,9 @@ const MAX_FETCHES: usize = 32;
 /// Bytes that only tell where records are stay in memory up to this many. Further ones go through the cache.
 const MAX_PEEKED: u64 = 48 << 20;
 
+/// Bytes up to which one request for a whole Parquet file is cheaper than those for its footer and its columns.
+const SMALL_PARQUET: u64 = 64 << 10;
+
 /// The inputs of one attempt. Clones share the fetched bytes.
 #[derive(Clone)]
 pub(super) struct Inputs(Arc<BTreeMap<u32, Place>>);
@@ -141,7 +144,7 @@ impl Inputs {
     pub(super) fn want_whole<E: Env>(&self, cache: &Cache<E::Rt>, ranges: &[task::Range]) {
         for range in ranges {
             if let Some(Place::Remote(remote)) = self.0.get(&range.object)
-                && (range.end == 0 || range.end - range.start == remote.object.size || cache.has_whole(&remote.object))
+                && (range.end == 0 || is_read_whole(range, &remote.object) || cache.has_whole(&remote.object))
             {
                 drop(Ranges::map(&**remote, 0..remote.object.size));
             }
@@ -199,6 +202,11 @@ impl Inputs {
         });
         unchanged(env, all.collect()).await
     }
+}
+
+/// Whether a task reads all of an object. Of a Parquet file it may need only some columns and row groups, or nothing.
+fn is_read_whole(range: &task::Range, object: &wire::PlannedObject) -> bool {
+    range.end - range.start == object.size && !(object.name.ends_with(".parquet") && object.size > SMALL_PARQUET)
 }
 
 async fn unchanged<E: Env>(env: &E, all: Vec<&wire::PlannedObject>) -> Result<(), Error> {

@@ -5,9 +5,13 @@
 //! decoding would return another type, `encode` reports it, and the value carries the original key.
 //!
 //! A number is encoded as its integer part, truncated towards zero (two bytes for sign and length, then its bytes), and
-//! its fraction. `_worker/keys.py` turns keys of other types into tuples that begin with `...` or `StopIteration`.
+//! its fraction. Keys of other types are tuples that begin with `...` or `StopIteration`: `typed` makes them for values with a
+//! tag, and `_worker/keys.py` for all others.
+
+mod typed;
 
 use super::marshal::{Reader, mark};
+use super::tags::{self, TAGGED};
 
 const NONE: u8 = 0x10;
 const LESS: u8 = 0x1f;
@@ -59,6 +63,9 @@ pub(super) fn type_name(key: &[u8]) -> Option<String> {
             mark::NONE => return None,
             mark::STR => "str".into(),
             mark::BYTES => "bytes".into(),
+            _ if value.starts_with(TAGGED) => {
+                typed::name(&tags::read(&mut Reader(value), 0, &mut "")?).unwrap_or("number").into()
+            }
             _ if value.starts_with(OF_TYPE) => {
                 String::from_utf8_lossy(Reader(value.get(OF_TYPE.len() + 1..)?).sized()?).into()
             }
@@ -78,8 +85,10 @@ pub(super) fn type_name(key: &[u8]) -> Option<String> {
 /// Reads an integer after its mark; `None` if it has more than 127 bits.
 pub(super) fn long(from: &mut Reader<'_>) -> Option<i128> {
     let digits = from.number()?;
-    let magnitude = from_digits(from.take((digits.unsigned_abs() as usize).checked_mul(2)?)?)?;
-    let n = magnitude.iter().try_fold(0i128, |n, byte| n.checked_mul(256)?.checked_add((*byte).into()))?;
+    let mut magnitude = from.take((digits.unsigned_abs() as usize).checked_mul(2)?)?.as_chunks().0.iter().rev();
+    let n = magnitude.try_fold(0i128, |n, digit| {
+        (n < 1 << 112).then(|| n << 15 | i128::from(u16::from_le_bytes(*digit) & 0x7fff))
+    })?;
     Some(if digits < 0 { -n } else { n })
 }
 
@@ -90,6 +99,9 @@ fn one(key: &mut Reader<'_>, out: &mut Vec<u8>, depth: usize) -> Option<bool> {
         out.push(ABOVE);
         escaped(key.byte().and_then(|_| key.sized())?, out);
         return Some(false);
+    }
+    if key.0.starts_with(TAGGED) {
+        return one(&mut Reader(&typed::plain(&tags::read(key, 0, &mut "")?)?), out, depth).map(|_| false);
     }
     let kind = key.byte()?;
     let mut same = true;

@@ -1,14 +1,18 @@
 //! What this program knows of a Dataset of the Python package: its steps, and how their passes differ from those of a job's
 //! file. The functions are in the job's script, which only interpreters unpickle. `_client/planner.py` writes both.
 
+mod route;
 mod sort;
 
 use std::collections::BTreeMap;
 
 use gristmill_engine::job::{AppJob, Job};
-use gristmill_engine::runner::{Division, Layout, RunnerJob};
+use gristmill_engine::row::Scan;
+use gristmill_engine::runner::{Division, Layout, RunnerJob, Stage};
 use gristmill_engine::steps::{Graph, Pass, Work, Writes};
 use serde::Deserialize;
+
+pub(super) use route::{End, Read, Route, Takes};
 
 /// The value of `--plan`.
 #[derive(Clone, Debug, Deserialize)]
@@ -16,8 +20,14 @@ pub(super) struct Plan {
     pub(super) graph: Graph,
     /// How each of the graph's inputs is read.
     reads: Vec<Read>,
+    /// The routes of tasks, by the names of their functions.
+    #[serde(default)]
+    routes: BTreeMap<String, Route>,
     /// The numbers of the steps that sort; `true` for descending order.
     sorts: BTreeMap<usize, bool>,
+    /// Those of them that keep only the first record of each key.
+    #[serde(default)]
+    firsts: Vec<usize>,
     /// The number of parts of those steps that concatenate into a chosen number.
     #[serde(default)]
     parts: BTreeMap<usize, u32>,
@@ -33,19 +43,6 @@ pub(super) struct Plan {
     pub(super) dependencies: BTreeMap<String, String>,
 }
 
-#[derive(Clone, Debug, Default, Deserialize)]
-#[serde(default)]
-pub(super) struct Read {
-    /// Whether the input is a cache or a list, stored as the pairs of a dataset.
-    pub(super) is_stored: bool,
-    /// Whether the input's first function takes batches of Arrow.
-    pub(super) arrow: bool,
-    /// Whether the input is the output of a job, whose folders add no columns.
-    pub(super) is_output: bool,
-    columns: Vec<String>,
-    encoding: Option<String>,
-}
-
 impl std::str::FromStr for Plan {
     type Err = String;
 
@@ -54,6 +51,7 @@ impl std::str::FromStr for Plan {
         for name in plan.reads.iter().filter_map(|read| read.encoding.as_ref()) {
             name.parse::<gristmill_engine::codec::charset::Encoding>()?;
         }
+        plan.reads.iter().try_for_each(|read| read.filter().map(drop))?;
         Ok(plan)
     }
 }
@@ -65,13 +63,20 @@ impl Plan {
         self.reads.get(self.graph.inputs.iter().position(|input| input.name == source.name)?)
     }
 
+    pub(super) fn route(&self, pass: &Pass, stage: Stage) -> Option<&Route> {
+        self.routes.get(&super::function_name(Some(pass), stage))
+    }
+
     /// The job of a pass that needs no interpreter.
     pub(super) fn native_job(&self, pass: &Pass) -> Option<Box<dyn Job>> {
         let step = self.graph.steps.get(pass.step).filter(|_| pass.work == Work::Reduce)?;
         if step.concatenates() {
             return Some(Box::new(RunnerJob::concatenating(pass, self.parts.get(&pass.step).copied())));
         }
-        Some(Box::new(AppJob(sort::Sort { descends: *self.sorts.get(&pass.step)? })))
+        Some(Box::new(AppJob(sort::Sort {
+            descends: *self.sorts.get(&pass.step)?,
+            keeps_first: self.firsts.contains(&pass.step),
+        })))
     }
 
     /// Whether a pass maps the result of a step whose number of parts was chosen.
@@ -95,6 +100,11 @@ impl Plan {
             if self.joins_files && !read.is_stored {
                 job.layout = Layout::JoinsFiles;
             }
+            let Route { takes, end, batch_rows, keeps_empty } =
+                self.route(pass, Stage::Map).cloned().unwrap_or_default();
+            let (filter, only_counts) =
+                (read.filter().unwrap_or_default(), takes == Takes::Nothing && end == End::Count);
+            job.scan = Scan { filter, only_counts, batch_rows, keeps_empty };
             job.encoding = read.encoding.as_ref().and_then(|name| name.parse().ok());
         }
     }

@@ -1,4 +1,4 @@
-//! The pass of `sort_by` and `shuffle`: sorts the pairs of a dataset into sampled ranges of keys, without an interpreter.
+//! The pass of `sort_by`, `shuffle`, and `distinct` by columns: sorts the pairs of a dataset into sampled ranges of keys, without an interpreter.
 
 use gristmill_engine::app::{App, Bytes, Chunk, Emit, Format, Output, Shuffle, Values};
 use gristmill_engine::format::records;
@@ -10,6 +10,8 @@ use crate::python::{key, pairs};
 /// A sorted pair keeps its key only if that has a class, whose own order `Sorted` in `_worker/operators.py` checks.
 pub(super) struct Sort {
     pub(super) descends: bool,
+    /// Whether only the first pair of each key is written.
+    pub(super) keeps_first: bool,
 }
 
 impl App for Sort {
@@ -46,6 +48,9 @@ impl App for Sort {
     fn reduce<V: Values<Bytes>>(&self, _: &[u8], pairs: &mut V, out: &mut Output<'_>) {
         while let Some(pair) = pairs.next() {
             out.stored(pair);
+            if self.keeps_first {
+                break;
+            }
         }
     }
 

@@ -11,6 +11,7 @@ use gristmill_engine::app::Format;
 use gristmill_engine::format::records;
 use gristmill_engine::job::Observer;
 use gristmill_engine::job::sharing::Offers;
+use gristmill_engine::row::Batch;
 use gristmill_engine::runner::{Attempt, Bad, Counters, Failed, Session};
 use gristmill_engine::stats::counters;
 use gristmill_engine::steps::Graph;
@@ -21,9 +22,8 @@ use super::feeder::value::Values;
 use super::feeder::{Feeder, first};
 use super::fold::{Emit, Fold};
 use super::marshal::Reader;
-use super::pairs::{self, Packer, TOO_LARGE};
+use super::pairs::{Packer, TOO_LARGE};
 use super::plan::Plan;
-use super::rows;
 use crate::check::Function;
 use crate::process::session::Process;
 pub(super) use interpreter::{Channel, Interpreter, Pool};
@@ -121,7 +121,7 @@ impl ReportedFailure {
     }
 }
 
-fn failed(what: &str) -> Failed {
+fn failed(what: impl Into<String>) -> Failed {
     Failed { what: what.into(), words: Vec::new() }
 }
 
@@ -136,6 +136,8 @@ pub(super) struct Task<'t> {
     /// Number of bytes of the feeder's frames that were sent, and of the bytes that then remain of a frame.
     sent: usize,
     unsent: usize,
+    /// The files that have begun since the last input.
+    next_inputs: Vec<(String, Format)>,
     /// `None` for the task of a helper.
     owner: Option<Owner<'t>>,
     /// The counters of its helpers.
@@ -186,6 +188,7 @@ impl<'t> Task<'t> {
             feeder,
             sent: 0,
             unsent: 0,
+            next_inputs: Vec::new(),
             owner: None,
             helped: Counters::new(),
             name: String::new(),
@@ -207,7 +210,7 @@ impl<'t> Task<'t> {
 
     pub(super) fn of_attempt(self, attempt: &Attempt<'t>, offers: &'t Offers, limited: Option<Limited<'t>>) -> Self {
         Self {
-            owner: Some(Owner::new(offers, self.feeder.frames.clone())),
+            owner: Some(Owner::new(offers, self.feeder.router.frames.clone())),
             name: attempt.to_string(),
             earlier: attempt.number,
             // Log only the first attempt's messages: later attempts mostly repeat them, and the error holds those of the
@@ -231,7 +234,9 @@ impl<'t> Task<'t> {
 
     /// Sends frames of input, or between two of them an answer.
     fn send(&mut self) -> Result<(), Failed> {
-        let (Some(interpreter), frames) = (&mut self.interpreter, &mut self.feeder.frames) else { return Ok(()) };
+        let (Some(interpreter), frames) = (&mut self.interpreter, &mut self.feeder.router.frames) else {
+            return Ok(());
+        };
         let mut input = &frames[self.sent..];
         if let Some(owner) = self.owner.as_mut().filter(|owner| owner.holds_input) {
             if self.unsent == 0 {
@@ -262,6 +267,13 @@ impl<'t> Task<'t> {
             frames.drain(..std::mem::take(&mut self.sent));
         }
         Ok(())
+    }
+
+    fn begin_input(&mut self, out: &mut Vec<u8>) -> Result<(), Failed> {
+        self.next_inputs
+            .drain(..)
+            .try_for_each(|(name, format)| self.feeder.next_input(&name, format, out))
+            .map_err(failed)
     }
 
     /// Sends and receives frames.
@@ -295,7 +307,7 @@ impl<'t> Task<'t> {
         match kind {
             b'P' | b'Q' => self.pairs(payload, kind == b'Q', out).ok_or_else(|| failed(TOO_LARGE)),
             b'S' => self.packer.pack_list(payload, self.parts, out).ok_or_else(|| failed(TOO_LARGE)),
-            b'W' => pairs::write(payload, out).ok_or_else(|| failed("its pairs are invalid")),
+            b'W' => self.feeder.router.outlet.pairs(payload, out).ok_or_else(|| failed("its pairs are invalid")),
             b'U' => {
                 let ([operation, kind], list) = payload.split_first_chunk().ok_or_else(|| failed(TOO_LARGE))?;
                 self.folds_to = *kind;
@@ -312,7 +324,10 @@ impl<'t> Task<'t> {
                 Some(owner) => owner.handle(kind, payload).ok_or_else(|| failed("its offer of a piece is invalid")),
                 None => Ok(()),
             },
-            b'R' => rows::store(payload, out).map_err(failed),
+            b'R' => self.feeder.router.outlet.rows(payload, out).map_err(failed),
+            b'Z' => Batch::read_arrow(payload)
+                .and_then(|batch| self.feeder.router.outlet.batch(&batch, out))
+                .map_err(failed),
             b'N' => {
                 self.notes.0.add(&String::from_utf8_lossy(payload), self.notes.1);
                 Ok(())
@@ -340,8 +355,9 @@ impl<'t> Task<'t> {
             }
             b'D' => {
                 let counters = serde_json::from_slice(payload);
-                self.counters = Some(counters.map_err(|e| failed(&format!("its counters are invalid: {e}")))?);
-                self.fold(out, Fold::flush)
+                self.counters = Some(counters.map_err(|e| failed(format!("its counters are invalid: {e}")))?);
+                self.fold(out, Fold::flush)?;
+                self.feeder.router.outlet.finish(out).map_err(failed)
             }
             b'X' => {
                 let Some(interpreter) = &mut self.interpreter else { return Ok(()) };
@@ -393,11 +409,12 @@ impl Session for Task<'_> {
         if self.has_enough() {
             return Ok(input.len());
         }
-        let room = WAITING.saturating_sub(self.feeder.frames.len() - self.sent);
-        let taken = self.feeder.push(&input[..input.len().min(room)]).map_err(failed)?;
+        self.begin_input(out)?;
+        let room = WAITING.saturating_sub(self.feeder.router.frames.len() - self.sent);
+        let taken = self.feeder.push(&input[..input.len().min(room)], out).map_err(failed)?;
         self.taken += taken as u64;
         // Without a full frame to send, there is no reason to wait for the interpreter.
-        if !self.feeder.frames.is_empty() {
+        if !self.feeder.router.frames.is_empty() {
             self.step(out)?;
         }
         Ok(taken)
@@ -405,10 +422,11 @@ impl Session for Task<'_> {
 
     fn finish(&mut self, out: &mut Vec<u8>) -> Result<Option<Counters>, Failed> {
         if !self.finished {
+            self.begin_input(out)?;
             if self.has_enough() {
                 self.feeder.end()
             } else {
-                self.feeder.finish().map_err(failed)?
+                self.feeder.finish(out).map_err(failed)?
             }
             self.feeder.note().iter().for_each(|note| self.notes.0.add(note, self.notes.1));
             self.finished = true;
@@ -428,7 +446,11 @@ impl Session for Task<'_> {
     }
 
     fn next_input(&mut self, name: &str, format: Format) {
-        self.feeder.next_input(name, format);
+        self.next_inputs.push((name.into(), format));
+    }
+
+    fn take_batch(&mut self, batch: &Batch, out: &mut Vec<u8>) -> Result<bool, Failed> {
+        self.feeder.router.take_batch(batch, out).map_err(failed)
     }
 
     fn has_enough(&self) -> bool {

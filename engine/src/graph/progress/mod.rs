@@ -203,6 +203,10 @@ impl Progress {
         round.passes += 1;
         if round.passes == calls.len() {
             self.end_round(step, pass.writes, pass.step + 1 == graph.own_steps().len());
+            // A stored record of the step before may have many rows.
+            if let ([.., own, converted], true) = (&mut self.steps[..], pass.converts()) {
+                own.records = converted.records;
+            }
         }
     }
 

@@ -94,7 +94,7 @@ pub(crate) struct Loaded<'l> {
     pub(crate) content: Content<'l>,
 }
 
-/// What a loaded chunk stands for. It has bytes only for records.
+/// What a loaded chunk stands for.
 #[derive(Clone, Copy)]
 pub(crate) enum Content<'l> {
     Records,
@@ -328,12 +328,27 @@ impl Sources {
         let Split { input: i, start, end } = split;
         let input = &self.inputs[i as usize];
         match input.len {
+            _ if self.reading.excludes(i, &self.names) => Ok(end - start),
             _ if self.is_stream(i) => self.load_stream(i, stop, visit),
+            // Not even a small file is read whole.
+            _ if self.reading.scan.is_selective() && self.is_parquet(i) => {
+                self.load_parquet(i, start..end, loader, visit)
+            }
             _ if self.exact => self.load_range(i, start..end, loader, visit),
             0 => self.load_unsized(i, loader, stop, visit),
             len if len < SMALL && end - start == len => self.load_small(i, loader, visit),
             _ => self.load_range(i, start..end, loader, visit),
         }
+    }
+
+    fn load_parquet(
+        &self,
+        i: u32,
+        range: Range<u64>,
+        loader: &mut Loader,
+        visit: &mut Visit<'_>,
+    ) -> Result<u64, Error> {
+        self.reading.load_parquet(self.named(i), loader.parquet(i, || self.parquet(i))?, range, visit)
     }
 
     fn load_chunk(&self, i: u32, n: u64, loader: &mut Loader, visit: &mut Visit<'_>) -> Result<u64, Error> {
@@ -354,7 +369,7 @@ impl Sources {
         visit: &mut Visit<'_>,
     ) -> Result<u64, Error> {
         if self.access[i as usize] == Access::Parquet {
-            return self.reading.load_parquet(self.named(i), loader.parquet(i, || self.parquet(i))?, start..end, visit);
+            return self.load_parquet(i, start..end, loader, visit);
         }
         if let Source::Memory(all) = &self.inputs[i as usize].source {
             let range = self.cut(i, all, start..end, loader);

@@ -1,12 +1,15 @@
-//! Stands for the Parquet reader and writer in a build without the feature `parquet`. None of them can be created.
+//! Stands for batches, and for the Parquet reader and writer, in a build without the feature `parquet`. None of them can be
+//! created.
+
+#![expect(missing_docs, reason = "the real items have the documentation")]
 
 use std::convert::Infallible;
 use std::io::{self, Write};
 use std::marker::PhantomData;
 use std::ops::Range;
 
-use super::schema::Fields;
-use super::{Group, ReadAt, Value};
+use super::columns::Columns;
+use super::{Group, ReadAt, Scan, Value};
 use crate::codec::Compression;
 
 const ABSENT: &str = "this program was built without Parquet; build it with the feature parquet";
@@ -15,22 +18,100 @@ pub(crate) fn check_feature() -> Result<(), &'static str> {
     Err(ABSENT)
 }
 
-/// Consecutive rows of a Parquet file.
-#[derive(Debug)]
+pub(crate) fn moment(_: &str) -> Option<Value<'static>> {
+    None
+}
+
+/// Methods of a type that has no values.
+macro_rules! unreachable_methods {
+    ($($vis:vis fn $name:ident($self:ident: $this:ty $(, $argument:ty)*) -> $result:ty;)*) => {$(
+        $vis fn $name($self: $this $(, _: $argument)*) -> $result {
+            match $self.0 {}
+        }
+    )*};
+}
+
+#[derive(Clone, Debug)]
 pub struct Batch(Infallible);
 
 impl Batch {
-    /// The rows.
     pub fn rows(&self) -> impl ExactSizeIterator<Item = Result<Value<'_>, String>> {
         std::iter::empty()
     }
 
-    /// Appends the rows as a stream in Arrow's IPC format.
-    ///
-    /// # Errors
-    /// Never fails.
-    pub fn write_arrow(&self, _: &mut Vec<u8>) -> Result<(), String> {
-        match self.0 {}
+    pub fn of_rows(_: &[Value<'_>]) -> Option<Self> {
+        None
+    }
+
+    pub fn read_arrow(_: &[u8]) -> Result<Self, String> {
+        Err(ABSENT.into())
+    }
+
+    unreachable_methods! {
+        pub fn len(self: &Self) -> usize;
+        pub fn is_empty(self: &Self) -> bool;
+        pub fn names(self: &Self) -> Vec<&str>;
+        pub fn cells(self: &Self, usize) -> Result<Vec<Value<'_>>, String>;
+        pub fn unscaled(self: &Self, usize) -> Option<(Vec<Value<'static>>, u8)>;
+        pub fn has_own_rows(self: &Self) -> bool;
+        pub fn select(self: &Self, &[impl AsRef<str>]) -> Option<Self>;
+        pub fn write_arrow(self: &Self, &mut Vec<u8>) -> Result<(), String>;
+        pub fn can_be_packed(self: &Self) -> bool;
+        pub fn pack(self: &Self, &mut dyn FnMut([&[u8]; 2])) -> Result<(), String>;
+        pub(crate) fn row(self: &Self, usize) -> Result<Value<'_>, String>;
+        pub(crate) fn take(self: &Self, Vec<u32>) -> Result<Self, String>;
+        pub(crate) fn bytes(self: &Self) -> usize;
+        pub(crate) fn columns(self: &Self) -> Columns;
+    }
+}
+
+#[derive(Default)]
+pub struct Unpacker(());
+
+impl Unpacker {
+    pub fn push(&mut self, _: &[u8]) -> Option<()> {
+        None
+    }
+
+    pub fn is_empty(&self) -> bool {
+        true
+    }
+
+    pub fn is_full(&self) -> bool {
+        false
+    }
+
+    pub fn take(&mut self, _: bool) -> Result<Vec<Batch>, String> {
+        Ok(Vec::new())
+    }
+}
+
+#[derive(Clone, Debug, PartialEq)]
+pub(crate) struct Declared(Infallible);
+
+impl Declared {
+    pub(crate) fn decode(_: &[u8]) -> Option<Self> {
+        None
+    }
+
+    unreachable_methods! {
+        pub(crate) fn nullable(self: &Self) -> Self;
+        pub(crate) fn agreed(self: &Self, &Self) -> Option<Self>;
+        pub(crate) fn encode(self: &Self) -> Vec<u8>;
+    }
+}
+
+#[derive(Clone, PartialEq)]
+pub(crate) struct Layout(Infallible);
+
+impl Layout {
+    pub(crate) fn of(_: &Columns) -> Result<Self, String> {
+        Err(ABSENT.into())
+    }
+
+    unreachable_methods! {
+        pub(crate) fn check(self: &Self, &Value<'_>) -> Result<(), String>;
+        pub(crate) fn fit(self: &Self, &Batch) -> Result<Batch, (usize, String)>;
     }
 }
 
@@ -41,47 +122,29 @@ impl Reader {
         Err(io::Error::new(io::ErrorKind::Unsupported, ABSENT))
     }
 
-    pub(crate) fn repeated(&self, _: &[String]) -> Option<&str> {
-        match self.0 {}
-    }
-
-    pub(crate) fn select(&mut self, _: &[String], _: Vec<(String, Value<'static>, bool)>) -> Result<(), String> {
-        match self.0 {}
-    }
-
-    pub(crate) fn slice(&mut self, _: usize) {
-        match self.0 {}
-    }
-
-    pub(crate) fn groups(&self, _: Range<u64>) -> Vec<Group> {
-        match self.0 {}
-    }
-
-    pub(crate) fn chunks(&self, _: &Group) -> Vec<Range<u64>> {
-        match self.0 {}
-    }
-
-    pub(crate) fn batches(&self, _: &Group) -> std::iter::Empty<io::Result<Batch>> {
-        match self.0 {}
+    unreachable_methods! {
+        pub(crate) fn repeated(self: &Self, &[String]) -> Option<&str>;
+        pub(crate) fn select(self: &mut Self, (&[String], &Scan), Vec<(String, Value<'static>, bool)>) -> Result<(), String>;
+        pub(crate) fn only_columns(self: &Self) -> Option<Batch>;
+        pub(crate) fn slice(self: &mut Self, usize) -> ();
+        pub(crate) fn groups(self: &Self, Range<u64>) -> Vec<Group>;
+        pub(crate) fn chunks(self: &Self, &Group) -> Vec<Range<u64>>;
+        pub(crate) fn batches(self: &Self, &Group) -> std::iter::Empty<io::Result<Batch>>;
     }
 }
 
 pub(crate) struct Writer<W>(Infallible, PhantomData<W>);
 
 impl<W: Write + Send> Writer<W> {
-    pub(crate) fn new(_: &Fields, _: Option<Compression>, _: W) -> io::Result<Self> {
+    pub(crate) fn new(_: Layout, _: Option<Compression>, _: W) -> io::Result<Self> {
         Err(io::Error::new(io::ErrorKind::Unsupported, ABSENT))
     }
 
-    pub(crate) fn check(&self, _: &Value<'_>) -> Result<(), String> {
-        match self.0 {}
-    }
-
-    pub(crate) fn push(&mut self, _: &[u8]) -> io::Result<()> {
-        match self.0 {}
-    }
-
-    pub(crate) fn finish(self) -> io::Result<W> {
-        match self.0 {}
+    unreachable_methods! {
+        pub(crate) fn layout(self: &Self) -> &Layout;
+        pub(crate) fn destination(self: &mut Self) -> &mut W;
+        pub(crate) fn push(self: &mut Self, &[u8]) -> io::Result<()>;
+        pub(crate) fn write(self: &mut Self, &Batch) -> io::Result<()>;
+        pub(crate) fn finish(self: Self) -> io::Result<W>;
     }
 }

@@ -1,13 +1,26 @@
-//! Parquet files, by the crate `parquet`. `read` gives the row groups of a file as Arrow batches, fetched through `bytes`;
-//! `values` converts their cells. `write` builds batches from rows. Without the feature `parquet`, `absent` stands here.
+//! Batches of Arrow and Parquet files, by the crates `arrow-*` and `parquet`. Without the feature `parquet`, `absent` stands here.
+//!
+//! `read` gives the row groups of a file as a `batch` each, fetched through `bytes` and with corrected `types`. `prune` leaves out what a filter
+//! excludes. `values` turns cells into values, and `build` values into arrays. `layout` gives batches the columns of an output,
+//! which `write` encodes. `packed` takes a batch apart into rows that can be sorted, and `moments` parses dates.
 
+mod batch;
+mod build;
 mod bytes;
+mod layout;
+mod moments;
+mod packed;
+mod prune;
 mod read;
+mod types;
 mod values;
 mod write;
 
+pub use batch::Batch;
+pub(crate) use layout::{Declared, Layout};
+pub(crate) use moments::moment;
+pub use packed::Unpacker;
 pub(crate) use read::Reader;
-pub use values::Batch;
 pub(crate) use write::Writer;
 
 /// Whether this build reads and writes Parquet.

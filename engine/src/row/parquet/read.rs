@@ -5,21 +5,25 @@ use std::ops::Range;
 use std::panic::{AssertUnwindSafe, catch_unwind};
 use std::sync::Arc;
 
-use arrow_array::{ArrayRef, Int64Array, RecordBatch, RecordBatchOptions, StringArray};
-use arrow_schema::{DataType, Field, FieldRef, Schema, TimeUnit};
+use arrow_array::{ArrayRef, Int64Array, RecordBatch, RecordBatchReader as _, StringArray};
+use arrow_schema::{Field, FieldRef, Schema};
 use parquet::arrow::ProjectionMask;
-use parquet::arrow::arrow_reader::{ArrowReaderMetadata, ArrowReaderOptions, ParquetRecordBatchReaderBuilder};
+use parquet::arrow::arrow_reader::{ArrowReaderMetadata, ParquetRecordBatchReaderBuilder};
 use parquet::basic::Type as Physical;
 use parquet::errors::ParquetError;
 use parquet::file::metadata::{ColumnChunkMetaData, FileMetaData, ParquetMetaData, ParquetMetaDataReader};
 
-use super::Batch;
+use super::batch::assembled;
 use super::bytes::Windows;
-use crate::row::{Group, ReadAt, Value};
+use super::{Batch, prune, types};
+use crate::row::{Group, ReadAt, Scan, Value};
 
 /// Target bytes of a batch, and its maximum number of rows.
 const BATCH_BYTES: u64 = 256 << 10;
 const BATCH_ROWS: u64 = 8192;
+/// Maximum bytes and rows of a batch whose rows a job has chosen.
+const CHOSEN_BYTES: u64 = 4 << 20;
+const CHOSEN_ROWS: u64 = 1 << 17;
 /// Maximum rows of a batch if the file does not say how large its dictionaries of text make them.
 const UNSIZED_ROWS: u64 = 1024;
 
@@ -38,6 +42,9 @@ pub(crate) struct Reader {
     mask: ProjectionMask,
     /// The columns of each batch.
     columns: Vec<Column>,
+    scan: Scan,
+    /// The column of each condition of the filter.
+    tested: Vec<Column>,
 }
 
 enum Column {
@@ -53,7 +60,7 @@ impl Reader {
         let file = Windows::new(read.clone(), len, Vec::new());
         let metadata = guarded(&file, || {
             let footer = ParquetMetaDataReader::new().parse_and_finish(&file)?;
-            with_whole_years(ArrowReaderMetadata::try_new(with_row_count(footer).into(), Default::default())?)
+            types::corrected(ArrowReaderMetadata::try_new(with_row_count(footer).into(), Default::default())?)
         })?;
         let (mut groups, mut first_row) = (Vec::new(), 0u64);
         for (number, group) in metadata.metadata().row_groups().iter().enumerate() {
@@ -64,7 +71,16 @@ impl Reader {
             first_row = first_row.saturating_add(rows);
         }
         let columns = (0..metadata.schema().fields().len()).map(Column::Stored).collect();
-        Ok(Self { read, len, metadata, groups, mask: ProjectionMask::all(), columns })
+        Ok(Self {
+            read,
+            len,
+            metadata,
+            groups,
+            mask: ProjectionMask::all(),
+            columns,
+            scan: Scan::default(),
+            tested: Vec::new(),
+        })
     }
 
     /// A name that several columns have, among these names or among all.
@@ -74,25 +90,27 @@ impl Reader {
         selected.find(|name| !seen.insert(*name)).map(String::as_str)
     }
 
-    /// Selects the columns with these names, or all. `folders` are the columns from the file's path; a stored column of
-    /// the same name takes precedence.
+    /// Selects the columns with these names, or all, and the rows that pass the filter. `folders` are the columns from the
+    /// file's path; a stored column of the same name takes precedence.
     pub(crate) fn select(
         &mut self,
-        names: &[String],
+        (names, scan): (&[String], &Scan),
         mut folders: Vec<(String, Value<'static>, bool)>,
     ) -> Result<(), String> {
         let schema = self.metadata.schema();
         folders.retain(|(name, ..)| schema.index_of(name).is_err());
-        if names.is_empty() {
-            self.columns
-                .extend(folders.into_iter().map(|(name, value, is_number)| Column::Folder(name, value, is_number)));
-            return Ok(());
-        }
-        let mut roots = Vec::from_iter(names.iter().filter_map(|name| schema.index_of(name).ok()));
+        let tested = || scan.filter.iter().flatten().map(|condition| &condition.column);
+        let is_all = names.is_empty() && !scan.only_counts;
+        let wanted =
+            names.iter().filter(|_| !scan.only_counts).chain(tested()).filter_map(|name| schema.index_of(name).ok());
+        let mut roots = Vec::from_iter(wanted.chain((0..schema.fields().len()).filter(|_| is_all)));
         roots.sort_unstable();
         roots.dedup();
-        let column = |name: &String| match folders.iter().find(|(own, ..)| own == name).cloned() {
-            Some((name, value, is_number)) => Ok(Column::Folder(name, value, is_number)),
+        let of_folder = |(name, value, is_number): &(String, Value<'static>, bool)| {
+            Column::Folder(name.clone(), value.clone(), *is_number)
+        };
+        let column = |name: &String| match folders.iter().find(|(own, ..)| own == name) {
+            Some(folder) => Ok(of_folder(folder)),
             None => {
                 schema.index_of(name).map(|root| Column::Stored(roots.partition_point(|n| *n < root))).map_err(|_| {
                     let all =
@@ -104,14 +122,39 @@ impl Reader {
                 })
             }
         };
-        self.columns = names.iter().map(column).collect::<Result<_, _>>()?;
+        let named = names.iter().map(column).collect::<Result<_, _>>()?;
+        self.tested = tested().map(column).collect::<Result<_, _>>()?;
+        match is_all {
+            true => self.columns.extend(folders.iter().map(of_folder)),
+            false => self.columns = if scan.only_counts { Vec::new() } else { named },
+        }
         self.mask = ProjectionMask::roots(self.metadata.parquet_schema(), roots);
+        let is_excluded = scan.excludes(&folders);
+        // Damaged statistics exclude nothing.
+        let may_pass = |group: &Group| {
+            catch_unwind(AssertUnwindSafe(|| prune::may_pass(&scan.filter, &self.metadata, group.number)))
+                .unwrap_or(true)
+        };
+        self.groups.retain(|group| !is_excluded && may_pass(group));
+        self.scan = scan.clone();
         Ok(())
+    }
+
+    /// A batch without rows, if no row group is left to read.
+    pub(crate) fn only_columns(&self) -> Option<Batch> {
+        self.groups.iter().all(|group| group.rows == 0).then_some(())?;
+        let file = Windows::new(self.read.clone(), self.len, Vec::new());
+        let builder = ParquetRecordBatchReaderBuilder::new_with_metadata(file.clone(), self.metadata.clone());
+        let build = || {
+            let reader = builder.with_row_groups(Vec::new()).with_projection(self.mask.clone()).build()?;
+            arranged(&RecordBatch::new_empty(reader.schema()), &self.columns)
+        };
+        guarded(&file, build).ok()
     }
 
     /// Divides large row groups into slices, if this many such files would have too few groups to share among tasks.
     pub(crate) fn slice(&mut self, files: usize) {
-        if files.saturating_mul(self.groups.len()) >= ENOUGH_GROUPS {
+        if files.saturating_mul(self.metadata.metadata().num_row_groups()) >= ENOUGH_GROUPS {
             return;
         }
         for group in std::mem::take(&mut self.groups) {
@@ -148,7 +191,7 @@ impl Reader {
         let builder = ParquetRecordBatchReaderBuilder::new_with_metadata(file.clone(), self.metadata.clone());
         let builder = builder.with_row_groups(vec![group.number]).with_projection(self.mask.clone());
         let all = u64::try_from(self.metadata.metadata().row_group(group.number).num_rows()).unwrap_or(0);
-        let mut builder = builder.with_batch_size(batch_rows(&chunks, all));
+        let mut builder = builder.with_batch_size(batch_rows(&chunks, all, self.scan.batch_rows));
         if group.rows < all {
             builder = builder.with_offset(group.skipped as usize).with_limit(group.rows as usize);
         }
@@ -164,36 +207,42 @@ impl Reader {
                     None if left > 0 => return Err(ParquetError::General(format!("a row group lacks {left} rows"))),
                     None => {}
                 }
-                batch.map(|batch| self.arrange(&batch)).transpose()
+                let both = |batch| Ok((arranged(&batch, &self.columns)?, arranged(&batch, &self.tested)?));
+                batch.map(both).transpose()
             });
+            let passing = |(batch, tested)| match self.scan.filter.is_empty() {
+                true => Ok(batch),
+                false => prune::passing(&self.scan.filter, &tested, batch)
+                    .map_err(|e| io::Error::new(io::ErrorKind::InvalidInput, e)),
+            };
+            let next = next.and_then(|next| next.map(passing).transpose());
             if next.is_err() {
                 (reader, left) = (None, 0);
             }
             next.transpose()
         })
     }
+}
 
-    /// Orders the columns of a batch, and adds those of folders.
-    fn arrange(&self, batch: &RecordBatch) -> Result<Batch, ParquetError> {
-        let rows = batch.num_rows();
-        let column = |column: &Column| -> (FieldRef, ArrayRef) {
-            let (name, array): (_, ArrayRef) = match column {
-                Column::Stored(n) => return (batch.schema_ref().fields()[*n].clone(), batch.column(*n).clone()),
-                Column::Folder(name, value, true) => {
-                    let n = if let Value::Int(n) = value { i64::try_from(*n).ok() } else { None };
-                    (name, Arc::new(Int64Array::from(vec![n; rows])))
-                }
-                Column::Folder(name, value, false) => {
-                    let text = if let Value::Text(text) = value { str::from_utf8(text).ok() } else { None };
-                    (name, Arc::new(StringArray::from(vec![text; rows])))
-                }
-            };
-            (Field::new(name, array.data_type().clone(), true).into(), array)
+/// Orders the columns of a batch, and adds those of folders.
+fn arranged(batch: &RecordBatch, columns: &[Column]) -> Result<Batch, ParquetError> {
+    let rows = batch.num_rows();
+    let column = |column: &Column| -> (FieldRef, ArrayRef) {
+        let (name, array): (_, ArrayRef) = match column {
+            Column::Stored(n) => return (batch.schema_ref().fields()[*n].clone(), batch.column(*n).clone()),
+            Column::Folder(name, value, true) => {
+                let n = if let Value::Int(n) = value { i64::try_from(*n).ok() } else { None };
+                (name, Arc::new(Int64Array::from(vec![n; rows])))
+            }
+            Column::Folder(name, value, false) => {
+                let text = if let Value::Text(text) = value { str::from_utf8(text).ok() } else { None };
+                (name, Arc::new(StringArray::from(vec![text; rows])))
+            }
         };
-        let (fields, arrays): (Vec<_>, Vec<_>) = self.columns.iter().map(column).unzip();
-        let options = RecordBatchOptions::new().with_row_count(Some(rows));
-        Ok(Batch(RecordBatch::try_new_with_options(Schema::new(fields).into(), arrays, &options)?))
-    }
+        (Field::new(name, array.data_type().clone(), true).into(), array)
+    };
+    let (fields, arrays): (Vec<_>, Vec<_>) = columns.iter().map(column).unzip();
+    Ok(Batch(assembled(Schema::new(fields).into(), arrays, rows)?))
 }
 
 /// The bytes of a column chunk. `ColumnChunkMetaData::byte_range` panics for negative numbers, and some writers set the
@@ -204,7 +253,7 @@ fn range_of(chunk: &ColumnChunkMetaData) -> Range<u64> {
 }
 
 /// Rows of a batch of these column chunks.
-fn batch_rows(chunks: &[&ColumnChunkMetaData], rows: u64) -> usize {
+fn batch_rows(chunks: &[&ColumnChunkMetaData], rows: u64, chosen: Option<u64>) -> usize {
     let size = |chunk: &&ColumnChunkMetaData| {
         let text = chunk.unencoded_byte_array_data_bytes().unwrap_or(0);
         text.max(chunk.uncompressed_size()).max(chunk.num_values().saturating_mul(8)).max(0) as u64
@@ -213,7 +262,9 @@ fn batch_rows(chunks: &[&ColumnChunkMetaData], rows: u64) -> usize {
         chunk.column_type() == Physical::BYTE_ARRAY && chunk.unencoded_byte_array_data_bytes().is_none()
     };
     let row = chunks.iter().map(size).fold(0, u64::saturating_add) / rows.max(1);
-    (BATCH_BYTES / row.max(1)).clamp(1, if chunks.iter().any(is_unsized) { UNSIZED_ROWS } else { BATCH_ROWS }) as usize
+    let (bytes, most) = chosen.map_or((BATCH_BYTES, BATCH_ROWS), |rows| (CHOSEN_BYTES, rows.clamp(1, CHOSEN_ROWS)));
+    let most_unsized = if chosen.is_some() { BATCH_ROWS } else { UNSIZED_ROWS };
+    (bytes / row.max(1)).clamp(1, if chunks.iter().any(is_unsized) { most.min(most_unsized) } else { most }) as usize
 }
 
 /// Some writers leave the file's number of rows at 0, and the crate reads no more rows at once than that.
@@ -232,35 +283,6 @@ fn with_row_count(footer: ParquetMetaData) -> ParquetMetaData {
         None,
     );
     ParquetMetaData::new(file, groups.into())
-}
-
-/// Reads the timestamps of Spark and Hive (INT96) as microseconds. As nanoseconds, which is the crate's default, those
-/// before 1677 and after 2262 silently wrap around.
-fn with_whole_years(metadata: ArrowReaderMetadata) -> Result<ArrowReaderMetadata, ParquetError> {
-    fn changed(field: &FieldRef, leaves: &mut dyn Iterator<Item = Physical>) -> FieldRef {
-        let of = match field.data_type() {
-            DataType::Struct(fields) => DataType::Struct(fields.iter().map(|field| changed(field, leaves)).collect()),
-            DataType::List(item) => DataType::List(changed(item, leaves)),
-            DataType::LargeList(item) => DataType::LargeList(changed(item, leaves)),
-            DataType::FixedSizeList(item, n) => DataType::FixedSizeList(changed(item, leaves), *n),
-            DataType::Map(entry, is_sorted) => DataType::Map(changed(entry, leaves), *is_sorted),
-            leaf => match (leaves.next(), leaf) {
-                (Some(Physical::INT96), DataType::Timestamp(_, zone)) => {
-                    DataType::Timestamp(TimeUnit::Microsecond, zone.clone())
-                }
-                _ => leaf.clone(),
-            },
-        };
-        Field::clone(field).with_data_type(of).into()
-    }
-    let mut leaves = metadata.parquet_schema().columns().iter().map(|leaf| leaf.physical_type());
-    let fields: arrow_schema::Fields =
-        metadata.schema().fields().iter().map(|field| changed(field, &mut leaves)).collect();
-    if fields == *metadata.schema().fields() {
-        return Ok(metadata);
-    }
-    let options = ArrowReaderOptions::new().with_schema(Schema::new(fields).into());
-    ArrowReaderMetadata::try_new(metadata.metadata().clone(), options)
 }
 
 /// Runs code of the crate `parquet`, which panics on some damaged files. Errors about the content are `InvalidData`.

@@ -1,39 +1,71 @@
 //! The cells of Arrow batches as values, with the types that pyarrow gives them.
 
+use std::fmt::{Display, Write as _};
 use std::ops::Range;
 
 use arrow_array::cast::AsArray as _;
 use arrow_array::types::*;
-use arrow_array::{Array, RecordBatch, downcast_dictionary_array};
-use arrow_ipc::writer::StreamWriter;
+use arrow_array::{Array, ArrayRef, downcast_dictionary_array};
 use arrow_schema::{DataType, Field, FieldRef, TimeUnit};
 
 use crate::row::{DAY, MAX_DEPTH, SECOND, Value};
 
-/// Consecutive rows of a Parquet file.
-#[derive(Debug)]
-pub struct Batch(pub(super) RecordBatch);
+/// All cells of a column.
+pub(super) fn cells<'a>(field: &Field, array: &'a dyn Array) -> Result<Vec<Value<'a>>, String> {
+    let text = |text: &'a str| Value::text(text.as_bytes());
+    // The commonest types spare each cell the search for its type.
+    Ok(match array.data_type() {
+        DataType::Int64 => {
+            array.as_primitive::<Int64Type>().iter().map(|n| n.map_or(Value::Null, |n| Value::Int(n.into()))).collect()
+        }
+        DataType::Float64 => {
+            array.as_primitive::<Float64Type>().iter().map(|x| x.map_or(Value::Null, Value::Float)).collect()
+        }
+        DataType::Utf8 => array.as_string::<i32>().iter().map(|cell| cell.map_or(Value::Null, text)).collect(),
+        _ => {
+            let mut all = Vec::with_capacity(array.len());
+            (0..array.len()).try_for_each(|row| cell(field, array, row, 1).map(|cell| all.push(cell)))?;
+            all
+        }
+    })
+}
 
-impl Batch {
-    /// The rows. One fails if a column has a type that no value has.
-    pub fn rows(&self) -> impl ExactSizeIterator<Item = Result<Value<'_>, String>> {
-        (0..self.0.num_rows()).map(|row| fields(self.0.schema_ref().fields(), self.0.columns(), row, 0))
-    }
-
-    /// Appends the rows as a stream in Arrow's IPC format.
-    ///
-    /// # Errors
-    /// Fails if that format cannot hold them.
-    pub fn write_arrow(&self, out: &mut Vec<u8>) -> Result<(), String> {
-        let written = StreamWriter::try_new(out, self.0.schema_ref())
-            .and_then(|mut stream| stream.write(&self.0).and_then(|()| stream.finish()));
-        written.map_err(|e| e.to_string())
+/// A value of the [`Type`](crate::row::schema::Type) that holds all cells of an array.
+pub(super) fn example<'a>(field: &Field, array: &'a dyn Array, depth: usize) -> Value<'a> {
+    let inner = |field: &Field, array: &'a ArrayRef| example(field, &**array, depth + 1);
+    let is_wide = |n: Option<u64>| n.is_some_and(|n| i64::try_from(n).is_err());
+    match array.data_type() {
+        _ if array.logical_null_count() == array.len() || depth > MAX_DEPTH => Value::Null,
+        DataType::List(item) => Value::List(vec![inner(item, array.as_list::<i32>().values())]),
+        DataType::LargeList(item) => Value::List(vec![inner(item, array.as_list::<i64>().values())]),
+        DataType::FixedSizeList(item, _) => Value::List(vec![inner(item, array.as_fixed_size_list().values())]),
+        DataType::Struct(own) => {
+            let all = own.iter().zip(array.as_struct().columns());
+            Value::Struct(
+                all.map(|(field, column)| (field.name().clone().into_bytes().into(), inner(field, column))).collect(),
+            )
+        }
+        DataType::Map(..) => {
+            let entries = array.as_map().entries();
+            let pair = entries.fields().iter().zip(entries.columns()).map(|(field, column)| inner(field, column));
+            Value::List(vec![Value::Tuple(pair.collect())])
+        }
+        DataType::Dictionary(..) => inner(field, array.as_any_dictionary().values()),
+        DataType::UInt64 if array.as_primitive::<UInt64Type>().iter().any(is_wide) => Value::Int(u64::MAX.into()),
+        DataType::Timestamp(TimeUnit::Nanosecond, None) => Value::DateTime(1),
+        DataType::Timestamp(TimeUnit::Nanosecond, Some(_)) => Value::Instant(1),
+        DataType::Duration(TimeUnit::Nanosecond) => Value::Duration(1),
+        DataType::Time64(TimeUnit::Nanosecond) => Value::Time(1),
+        _ => (0..array.len())
+            .find(|row| array.is_valid(*row))
+            .and_then(|row| cell(field, array, row, depth).ok())
+            .unwrap_or(Value::Null),
     }
 }
 
-fn fields<'a>(
+pub(super) fn fields<'a>(
     fields: &'a [FieldRef],
-    columns: &'a [arrow_array::ArrayRef],
+    columns: &'a [ArrayRef],
     row: usize,
     depth: usize,
 ) -> Result<Value<'a>, String> {
@@ -48,7 +80,7 @@ fn items<'a>(field: &Field, array: &'a dyn Array, rows: Range<usize>, depth: usi
     rows.map(|row| cell(field, array, row, depth + 1)).collect::<Result<_, _>>().map(Value::List)
 }
 
-fn cell<'a>(field: &Field, array: &'a dyn Array, row: usize, depth: usize) -> Result<Value<'a>, String> {
+pub(super) fn cell<'a>(field: &Field, array: &'a dyn Array, row: usize, depth: usize) -> Result<Value<'a>, String> {
     macro_rules! of {
         ($type:ty) => {
             array.as_primitive::<$type>().value(row)
@@ -56,7 +88,7 @@ fn cell<'a>(field: &Field, array: &'a dyn Array, row: usize, depth: usize) -> Re
     }
     macro_rules! decimal {
         ($type:ty, $scale:expr) => {
-            Value::Decimal(with_point(&of!($type).to_string(), *$scale).into())
+            Value::Decimal(with_point(of!($type), *$scale).into())
         };
     }
     macro_rules! between {
@@ -92,7 +124,10 @@ fn cell<'a>(field: &Field, array: &'a dyn Array, row: usize, depth: usize) -> Re
         DataType::Float64 => Value::Float(of!(Float64Type)),
         DataType::Decimal32(_, scale) => decimal!(Decimal32Type, scale),
         DataType::Decimal64(_, scale) => decimal!(Decimal64Type, scale),
-        DataType::Decimal128(_, scale) => decimal!(Decimal128Type, scale),
+        DataType::Decimal128(_, scale) => match i64::try_from(of!(Decimal128Type)) {
+            Ok(small) => Value::Decimal(with_point(small, *scale).into()),
+            Err(_) => decimal!(Decimal128Type, scale),
+        },
         DataType::Decimal256(_, scale) => decimal!(Decimal256Type, scale),
         DataType::Utf8 => Value::text(array.as_string::<i32>().value(row).as_bytes()),
         DataType::LargeUtf8 => Value::text(array.as_string::<i64>().value(row).as_bytes()),
@@ -160,11 +195,18 @@ fn cell<'a>(field: &Field, array: &'a dyn Array, row: usize, depth: usize) -> Re
 }
 
 /// The digits of an integer, divided by ten to the power of `scale`.
-fn with_point(integer: &str, scale: i8) -> String {
-    let (sign, digits) = integer.split_at(usize::from(integer.starts_with('-')));
-    let Ok(scale @ 1..) = usize::try_from(scale) else {
-        return format!("{integer}{}", "0".repeat(scale.unsigned_abs().into()));
-    };
-    let digits = format!("{digits:0>len$}", len = scale + 1);
-    format!("{sign}{}.{}", &digits[..digits.len() - scale], &digits[digits.len() - scale..])
+fn with_point(integer: impl Display, scale: i8) -> String {
+    let mut text = String::with_capacity(24);
+    // Writing to a string cannot fail.
+    let _ = write!(text, "{integer}");
+    let (sign, places) = (usize::from(text.starts_with('-')), usize::from(scale.unsigned_abs()));
+    if scale <= 0 {
+        text.extend(std::iter::repeat_n('0', places));
+        return text;
+    }
+    while text.len() <= sign + places {
+        text.insert(sign, '0');
+    }
+    text.insert(text.len() - places, '.');
+    text
 }

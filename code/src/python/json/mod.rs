@@ -1,12 +1,19 @@
-//! Parses JSON Lines for a mapper, straight into the `pickle` format, which an interpreter loads faster than JSON.
+//! Parses JSON Lines for a mapper, straight into the `pickle` format, which an interpreter loads faster than JSON, or
+//! into typed rows (`sinks`).
 //!
 //! The values are those of Python's `json.loads`. That also reads `NaN`, `Infinity`, very long integers and halves of
 //! surrogate pairs, which the JSON crates refuse or round. Source: `Lib/json/decoder.py` and `scanner.py` of CPython.
 
+mod sinks;
+
+use std::borrow::Cow;
+
+use gristmill_engine::row::Value;
 use gristmill_engine::runner::Bad;
 
 use super::pickle::{Pickler, with_surrogates};
-use super::rows;
+use super::rows::{self, Router};
+use sinks::{Rows, Sink};
 
 /// Deepest nesting of a value: the default limit of Python's own recursion.
 const MAX_DEPTH: usize = 1000;
@@ -22,69 +29,122 @@ pub(super) struct JsonRows {
     before: usize,
     pub(super) bad: Vec<Bad>,
     content: Vec<u8>,
+    /// The only fields of each object that are read, if there are any.
+    columns: Vec<String>,
 }
 
 impl JsonRows {
-    pub(super) fn new(skip: u64) -> Self {
-        Self { skip, ..Self::default() }
+    pub(super) fn new(skip: u64, columns: Vec<String>) -> Self {
+        Self { skip, columns, ..Self::default() }
     }
 
-    /// Appends the frame of a block of whole lines.
-    pub(super) fn push(&mut self, block: &[u8], out: &mut Vec<u8>) {
-        self.content.clear();
-        let (mut to, mut offsets, mut start) = (Pickler::new(&mut self.content), Vec::new(), 0);
-        let is_utf8 = str::from_utf8(block).is_ok();
+    /// Passes on a block of whole lines.
+    pub(super) fn push(&mut self, block: &[u8], to: &mut Router, out: &mut Vec<u8>) -> Result<(), String> {
+        let (is_utf8, earlier) = (str::from_utf8(block).is_ok(), self.bad.len());
+        let columns = std::mem::take(&mut self.columns);
+        let rows = (is_utf8 && to.takes_values()).then(|| self.rows(block, &columns)).flatten();
+        if !rows.map_or(Ok(false), |rows| to.rows(&rows, block.len(), out))? {
+            self.bad.truncate(earlier);
+            self.pickle(block, (is_utf8, &columns), to.for_code());
+        }
+        (self.before, self.columns) = (self.before + block.len(), columns);
+        Ok(())
+    }
+
+    /// Calls `parse` with each line and its offset, and collects the bad ones.
+    fn each_line<'b>(&mut self, block: &'b [u8], mut parse: impl FnMut(&'b [u8], usize) -> Result<(), String>) {
+        let mut start = 0;
         for end in memchr::memchr2_iter(b'\n', b'\r', block).chain([block.len()]) {
             if self.bad.len() as u64 > self.skip {
                 break;
             }
-            to.next_row();
-            let (line, mark) = (&block[start..end], to.mark());
-            let escaped = (!is_utf8).then(|| with_surrogates(line));
-            let mut parser = Parser { text: escaped.as_deref().unwrap_or(line), at: 0, to: &mut to };
-            match parser.line() {
-                Ok(n) => offsets.extend(std::iter::repeat_n(start as u32, n)),
-                Err(what) => {
-                    let column = parser.text.iter().take(parser.at).filter(|byte| **byte & 0xc0 != 0x80).count() + 1;
-                    let reason = format!("the line is no JSON value: {what} at column {column}");
-                    self.bad.push(Bad { at: self.before + start, reason, record: line.into() });
-                    to.return_to(mark);
-                }
+            if let Err(reason) = parse(&block[start..end], start) {
+                self.bad.push(Bad { at: self.before + start, reason, record: block[start..end].into() });
             }
             start = end + 1;
         }
+    }
+
+    fn rows<'b>(&mut self, block: &'b [u8], columns: &'b [String]) -> Option<Vec<Value<'b>>> {
+        let mut rows = Rows::default();
+        self.each_line(block, |text, _| {
+            let mark = rows.mark();
+            Parser { text, at: 0 }.line(columns, &mut rows).map(drop).inspect_err(|_| rows.return_to(mark))
+        });
+        rows.finish()
+    }
+
+    fn pickle(&mut self, block: &[u8], (is_utf8, columns): (bool, &[String]), out: &mut Vec<u8>) {
+        let (mut content, mut offsets) = (std::mem::take(&mut self.content), Vec::new());
+        content.clear();
+        let mut to = Pickler::new(&mut content);
+        self.each_line(block, |line, start| {
+            to.next_row();
+            let (mark, escaped) = (to.mark(), (!is_utf8).then(|| with_surrogates(line)));
+            let parsed = Parser { text: escaped.as_deref().unwrap_or(line), at: 0 }.line(columns, &mut to);
+            parsed.map(|n| offsets.extend(std::iter::repeat_n(start as u32, n))).inspect_err(|_| to.return_to(mark))
+        });
         to.finish();
-        rows::frame(b'C', Some(block.len()), &offsets, out, |out| out.extend_from_slice(&self.content));
-        self.before += block.len();
+        rows::frame(b'C', Some(block.len()), &offsets, out, |out| out.extend_from_slice(&content));
+        self.content = content;
     }
 }
 
 type Parsed<T = ()> = Result<T, &'static str>;
 
 /// Parses one line. After an error, `at` is its place.
-struct Parser<'p, 'o> {
-    text: &'p [u8],
+struct Parser<'t> {
+    text: &'t [u8],
     at: usize,
-    to: &'p mut Pickler<'o>,
 }
 
-impl Parser<'_, '_> {
+impl<'t> Parser<'t> {
     /// Appends the values of the line, and returns their number: none if it is blank, several for objects in a row.
-    fn line(&mut self) -> Parsed<usize> {
+    fn line(&mut self, columns: &'t [String], to: &mut impl Sink<'t>) -> Result<usize, String> {
         let is_object = self.peek() == Some(b'{');
         if !is_object && str::from_utf8(self.text).is_ok_and(|line| line.trim().is_empty()) {
             return Ok(0);
         }
         let mut n = 0;
-        loop {
-            self.value(0)?;
+        let what = loop {
+            let parsed = match columns {
+                [] => self.value(0, to),
+                _ if is_object => self.select(columns, to),
+                _ => return Err("the line is no JSON object, so it has no columns".into()),
+            };
             n += 1;
-            match self.peek() {
-                None => return Ok(n),
-                Some(b'{') if is_object => {}
-                Some(_) => return Err("text follows the value"),
+            match parsed.map(|()| self.peek()) {
+                Ok(None) => return Ok(n),
+                Ok(Some(b'{')) if is_object => {}
+                Ok(Some(_)) => break "text follows the value",
+                Err(what) => break what,
+            }
+        };
+        let column = self.text.iter().take(self.at).filter(|byte| **byte & 0xc0 != 0x80).count() + 1;
+        Err(format!("the line is no JSON value: {what} at column {column}"))
+    }
+
+    /// Appends an object with these fields of the next. One that it lacks is null.
+    fn select(&mut self, columns: &'t [String], to: &mut impl Sink<'t>) -> Parsed {
+        let mut starts = vec![None; columns.len()];
+        self.members(|parser, name| {
+            columns
+                .iter()
+                .position(|own| own.as_bytes() == &*name)
+                .into_iter()
+                .for_each(|n| starts[n] = Some(parser.at));
+            parser.value(1, &mut ())
+        })?;
+        to.begin(true);
+        for (name, start) in columns.iter().zip(starts) {
+            to.name(name.as_bytes().into());
+            match start {
+                Some(at) => Self { text: self.text, at }.value(1, to)?,
+                None => to.scalar(Value::Null),
             }
         }
+        to.end(true);
+        Ok(())
     }
 
     /// Skips white space, and returns the byte after it.
@@ -102,60 +162,66 @@ impl Parser<'_, '_> {
         is_next
     }
 
-    fn value(&mut self, depth: usize) -> Parsed {
+    fn value(&mut self, depth: usize, to: &mut impl Sink<'t>) -> Parsed {
         match self.peek() {
-            Some(b'"') => self.string(Pickler::unicode),
+            Some(b'"') => self.string().map(|text| to.text(text)),
             Some(b'{' | b'[') if depth == MAX_DEPTH => Err("it has more than 1,000 levels"),
-            Some(b'{') => self.object(depth + 1),
-            Some(b'[') => self.array(depth + 1),
-            _ => self.number().or_else(|e| self.word().ok_or(e)),
+            Some(b'{') => {
+                to.begin(true);
+                let member = |parser: &mut Self, name| {
+                    to.name(name);
+                    parser.value(depth + 1, to)
+                };
+                self.members(member).map(|()| to.end(true))
+            }
+            Some(b'[') => self.array(depth + 1, to),
+            _ => self.number(to).or_else(|e| self.word().map(|word| to.scalar(word)).ok_or(e)),
         }
     }
 
-    fn object(&mut self, depth: usize) -> Parsed {
+    /// Calls `member` with each name of an object. It must read the value.
+    #[inline(always)]
+    fn members(&mut self, mut member: impl FnMut(&mut Self, Cow<'t, [u8]>) -> Parsed) -> Parsed {
         self.at += 1;
-        self.to.begin_dict();
         let mut goes_on = self.peek() != Some(b'}');
         while goes_on {
             if self.peek() != Some(b'"') {
                 return Err("expected a name in double quotes");
             }
-            self.string(Pickler::unicode_name)?;
+            let name = self.string()?;
             if !self.takes(b':') {
                 return Err("expected ':'");
             }
-            self.value(depth)?;
+            member(self, name)?;
             goes_on = self.takes(b',');
         }
-        self.to.end_dict();
         self.takes(b'}').then_some(()).ok_or("expected ',' or '}'")
     }
 
-    fn array(&mut self, depth: usize) -> Parsed {
+    fn array(&mut self, depth: usize, to: &mut impl Sink<'t>) -> Parsed {
         self.at += 1;
-        self.to.begin_list();
+        to.begin(false);
         let mut goes_on = self.peek() != Some(b']');
         while goes_on {
-            self.value(depth)?;
+            self.value(depth, to)?;
             goes_on = self.takes(b',');
         }
-        self.to.end_list();
+        to.end(false);
         self.takes(b']').then_some(()).ok_or("expected ',' or ']'")
     }
 
-    fn word(&mut self) -> Option<()> {
+    fn word(&mut self) -> Option<Value<'static>> {
         const WORDS: [&str; 6] = ["null", "true", "false", "NaN", "Infinity", "-Infinity"];
         let word = WORDS.into_iter().find(|word| self.text[self.at..].starts_with(word.as_bytes()))?;
-        match word {
-            "null" => self.to.none(),
-            "true" | "false" => self.to.bool(word == "true"),
-            _ => self.to.float(word.parse().ok()?),
-        }
         self.at += word.len();
-        Some(())
+        Some(match word {
+            "null" => Value::Null,
+            "true" | "false" => Value::Bool(word == "true"),
+            _ => Value::Float(word.parse().ok()?),
+        })
     }
 
-    fn number(&mut self) -> Parsed {
+    fn number(&mut self, to: &mut impl Sink<'t>) -> Parsed {
         const NONE: &str = "expected a value";
         let rest = &self.text[self.at..];
         let digits = |from: usize| rest.iter().skip(from).take_while(|byte| byte.is_ascii_digit()).count();
@@ -177,13 +243,13 @@ impl Parser<'_, '_> {
         let number = &rest[..len];
         match whole {
             _ if len > sign + whole => {
-                self.to.float(str::from_utf8(number).ok().and_then(|x| x.parse().ok()).ok_or(NONE)?)
+                to.scalar(Value::Float(str::from_utf8(number).ok().and_then(|x| x.parse().ok()).ok_or(NONE)?));
             }
             ..=18 => {
                 let n = number[sign..].iter().fold(0, |n, digit| n * 10 + i64::from(digit - b'0'));
-                self.to.int((if sign == 1 { -n } else { n }).into());
+                to.scalar(Value::Int((if sign == 1 { -n } else { n }).into()));
             }
-            19..=MAX_DIGITS => self.to.digits(number),
+            19..=MAX_DIGITS => to.digits(number),
             _ => return Err("an integer has more than 4,300 digits"),
         }
         self.at += len;
@@ -192,31 +258,37 @@ impl Parser<'_, '_> {
 }
 
 /// Strings.
-impl<'o> Parser<'_, 'o> {
-    /// Passes the content of a string to `append`.
-    fn string(&mut self, append: impl FnOnce(&mut Pickler<'o>, &[u8])) -> Parsed {
-        let mut unescaped = Vec::new();
+impl<'t> Parser<'t> {
+    /// The content of a string.
+    #[inline(always)]
+    fn string(&mut self) -> Parsed<Cow<'t, [u8]>> {
         self.at += 1;
+        let rest = &self.text[self.at..];
+        let len = plain_len(rest);
+        if rest.get(len) != Some(&b'"') {
+            return self.unescaped().map(Cow::Owned);
+        }
+        self.at += len + 1;
+        Ok(rest[..len].into())
+    }
+
+    /// The rest of a string that may have escapes.
+    fn unescaped(&mut self) -> Parsed<Vec<u8>> {
+        let mut unescaped = Vec::new();
         loop {
             let rest = &self.text[self.at..];
             let plain = &rest[..plain_len(rest)];
             self.at += plain.len();
+            unescaped.extend_from_slice(plain);
             match rest.get(plain.len()) {
-                Some(b'"') if unescaped.is_empty() => append(self.to, plain),
                 Some(b'"') => {
-                    unescaped.extend_from_slice(plain);
-                    append(self.to, &unescaped);
+                    self.at += 1;
+                    return Ok(unescaped);
                 }
-                Some(b'\\') => {
-                    unescaped.extend_from_slice(plain);
-                    self.escape(&mut unescaped).ok_or("a string has an invalid escape")?;
-                    continue;
-                }
+                Some(b'\\') => self.escape(&mut unescaped).ok_or("a string has an invalid escape")?,
                 Some(_) => return Err("a string has a control character"),
                 None => return Err("a string has no end"),
             }
-            self.at += 1;
-            return Ok(());
         }
     }
 
@@ -267,8 +339,9 @@ mod tests {
     use super::*;
 
     fn reasons(lines: &str, skip: u64) -> Vec<(usize, String)> {
-        let mut rows = JsonRows::new(skip);
-        lines.split_inclusive('\n').for_each(|line| rows.push(line.as_bytes(), &mut Vec::new()));
+        let mut rows = JsonRows::new(skip, Vec::new());
+        let mut to = Router::new(Default::default(), Default::default());
+        lines.split_inclusive('\n').for_each(|line| rows.push(line.as_bytes(), &mut to, &mut Vec::new()).unwrap());
         rows.bad.into_iter().map(|bad| (bad.at, bad.reason.replace("the line is no JSON value: ", ""))).collect()
     }
 

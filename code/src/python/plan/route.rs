@@ -1,0 +1,110 @@
+//! How the records of a Dataset's task enter and leave it, and what is read of its inputs.
+
+use std::collections::BTreeMap;
+
+use gristmill_engine::row::{Condition, Operator, Value};
+use serde::Deserialize;
+
+use crate::python::rows::Spelling;
+use crate::python::tags;
+
+#[derive(Clone, Debug, Default, Deserialize)]
+#[serde(default)]
+pub(in crate::python) struct Route {
+    pub(in crate::python) takes: Takes,
+    pub(in crate::python) end: End,
+    /// See [`Scan`](gristmill_engine::row::Scan).
+    pub(super) batch_rows: Option<u64>,
+    pub(super) keeps_empty: bool,
+}
+
+/// What the first function of a task takes.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Deserialize)]
+#[serde(rename_all = "snake_case")]
+pub(in crate::python) enum Takes {
+    #[default]
+    Rows,
+    Tables,
+    /// The task has no function.
+    Nothing,
+}
+
+/// What becomes of a task's records.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Deserialize)]
+#[serde(rename_all = "snake_case")]
+pub(in crate::python) enum End {
+    /// A dataset, in which a batch is one record.
+    #[default]
+    Batches,
+    /// A dataset with a record for each row, so that it can be cut anywhere.
+    Rows,
+    /// The same, with these columns as the keys.
+    Keys(Vec<String>),
+    /// The same, with random keys from this seed.
+    Shuffle(u64),
+    /// The rows of an output, with these columns or all, and the name of its codec.
+    Table { columns: Vec<String>, compress: Option<String> },
+    /// Frames of batches and of pairs, which the caller maps into memory.
+    Stream,
+    /// Their number.
+    Count,
+}
+
+/// How an input is read.
+#[derive(Clone, Debug, Default, Deserialize)]
+#[serde(default)]
+pub(in crate::python) struct Read {
+    /// Whether the input is a cache or a list, stored as a dataset.
+    pub(in crate::python) is_stored: bool,
+    /// Whether the input is the output of a job, whose folders add no columns.
+    pub(in crate::python) is_output: bool,
+    pub(in crate::python) columns: Vec<String>,
+    pub(in crate::python) types: BTreeMap<String, Spelling>,
+    pub(super) encoding: Option<String>,
+    filters: Vec<Vec<(String, Operator, Vec<Literal>)>>,
+}
+
+/// A value of a filter. Its tag is that of [`tags`], `i` for an integer, `f` for a float, or `b` for bytes in hexadecimal.
+#[derive(Clone, Debug, Deserialize)]
+#[serde(untagged)]
+enum Literal {
+    Null,
+    Bool(bool),
+    Int(i64),
+    Text(String),
+    Tagged(char, String),
+}
+
+impl Literal {
+    fn value(&self) -> Option<Value<'static>> {
+        let text = |text: &String| Value::Text(text.clone().into_bytes().into());
+        let byte = |digits: &[u8]| u8::from_str_radix(str::from_utf8(digits).ok()?, 16).ok();
+        let bytes = |hex: &String| Some(Value::Bytes(hex.as_bytes().chunks(2).map(byte).collect::<Option<_>>()?));
+        match self {
+            Self::Null => Some(Value::Null),
+            Self::Bool(is) => Some(Value::Bool(*is)),
+            Self::Int(n) => Some(Value::Int((*n).into())),
+            Self::Text(own) => Some(text(own)),
+            Self::Tagged('i', digits) => digits.parse().ok().map(Value::Int),
+            Self::Tagged('f', digits) => digits.parse().ok().map(Value::Float),
+            Self::Tagged('b', hex) => bytes(hex),
+            Self::Tagged('u', hex) => tags::tagged(b'u', bytes(hex)?),
+            Self::Tagged('m', digits) => tags::tagged(b'm', text(digits)),
+            Self::Tagged(tag, digits) => tags::tagged(u8::try_from(*tag).ok()?, Value::Int(digits.parse().ok()?)),
+        }
+    }
+}
+
+impl Read {
+    pub(super) fn filter(&self) -> Result<Vec<Vec<Condition>>, String> {
+        let condition = |(column, operator, literals): &(String, Operator, Vec<Literal>)| {
+            let values = literals.iter().map(Literal::value).collect::<Option<_>>();
+            Condition::new(
+                column.clone(),
+                *operator,
+                values.ok_or_else(|| format!("the filter of column {column} has an invalid value"))?,
+            )
+        };
+        self.filters.iter().map(|all| all.iter().map(condition).collect()).collect()
+    }
+}

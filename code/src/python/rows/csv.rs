@@ -1,0 +1,164 @@
+//! Parses the blocks of a CSV input into rows.
+
+use std::borrow::Cow;
+
+use gristmill_engine::format::chunk::{Csv, Table};
+use gristmill_engine::row::{Value, calendar};
+use gristmill_engine::runner::Bad;
+
+use super::cells::Spelling;
+use super::{Router, frame};
+use crate::python::pickle::Pickler;
+use crate::python::plan::Read;
+
+const LOST_CELLS: &str = "a CSV input has cells under names that its header repeats or leaves empty, and each row keeps \
+                          only the last of them; name each column once, or use --input-format csv,header=none";
+
+/// Turns the blocks of a task into frames.
+pub(in crate::python) struct CsvRows {
+    csv: Csv,
+    read: Read,
+    header: Option<Header>,
+    /// Number of bad rows that may be skipped. After one more the job fails, and no further row is read.
+    skip: u64,
+    /// Bytes of the task's records so far.
+    before: usize,
+    pub(in crate::python) bad: Vec<Bad>,
+    /// A note for the user.
+    pub(in crate::python) note: Option<&'static str>,
+}
+
+/// What the header of a file says.
+struct Header {
+    table: Table,
+    /// The columns of its rows: the name, the number in the file, and the spelling. Empty if the file has no names.
+    columns: Vec<(Vec<u8>, usize, Spelling)>,
+    /// The pairs of columns that have the same name.
+    twins: Vec<(usize, usize)>,
+}
+
+/// A row with its offset in the block, and its cells beyond the header.
+type Row<'b> = (u32, Value<'b>, Vec<Cow<'b, [u8]>>);
+
+impl Header {
+    fn new(table: Table, read: &Read) -> Result<Self, String> {
+        let names = table.names().unwrap_or_default();
+        let number = |name: &String| {
+            names.iter().rposition(|own| own == name.as_bytes()).ok_or_else(|| {
+                let all = Vec::from_iter(names.iter().map(|name| String::from_utf8_lossy(name))).join(", ");
+                format!("the file has no column {name}; its columns are {all}")
+            })
+        };
+        // An empty file has no header.
+        let mut numbers = Vec::from_iter(0..names.len());
+        if names.iter().any(|name| !name.is_empty()) {
+            read.types.keys().try_for_each(|name| number(name).map(drop))?;
+            if !read.columns.is_empty() {
+                numbers = read.columns.iter().map(number).collect::<Result<_, _>>()?;
+            }
+        }
+        let spelling = |n: usize| read.types.get(&*String::from_utf8_lossy(&names[n])).cloned().unwrap_or_default();
+        let columns = numbers.into_iter().map(|n| (names[n].clone(), n, spelling(n))).collect();
+        let mut sorted = Vec::from_iter(names.iter().zip(0..));
+        sorted.sort_unstable();
+        let is_read = |name: &[u8]| read.columns.is_empty() || read.columns.iter().any(|own| own.as_bytes() == name);
+        let twins = sorted.windows(2).filter(|pair| pair[0].0 == pair[1].0 && is_read(pair[0].0));
+        Ok(Self { twins: twins.map(|pair| (pair[0].1, pair[1].1)).collect(), table, columns })
+    }
+
+    /// A row as `csv.DictReader` gives it: missing cells are None. Without names, a list.
+    fn row<'b>(&'b self, cells: &mut [Cow<'b, [u8]>]) -> Result<Value<'b>, String> {
+        if self.table.names().is_none() {
+            return Ok(Value::List(cells.iter_mut().map(|cell| Value::Text(std::mem::take(cell))).collect()));
+        }
+        let mut fields = Vec::with_capacity(self.columns.len());
+        for (name, n, spelling) in &self.columns {
+            let cell = cells.get_mut(*n).map_or(Ok(Value::Null), |cell| spelling.value(std::mem::take(cell)));
+            let cell =
+                cell.and_then(
+                    |cell| if let Value::Instant(nanos) = cell { calendar(nanos).map(|_| cell) } else { Ok(cell) },
+                );
+            fields.push((name.into(), cell.map_err(|why| format!("column {}: {why}", String::from_utf8_lossy(name)))?));
+        }
+        Ok(Value::Struct(fields))
+    }
+}
+
+impl CsvRows {
+    pub(in crate::python) fn new(csv: Csv, read: Read, skip: u64) -> Self {
+        Self { csv, read, header: None, skip, before: 0, bad: Vec::new(), note: None }
+    }
+
+    /// Expects the header of another file.
+    pub(in crate::python) fn next_input(&mut self) {
+        self.header = None;
+    }
+
+    /// Passes on a task's next record. Its length was sent before it, in four bytes.
+    pub(in crate::python) fn push(&mut self, record: &[u8], to: &mut Router, out: &mut Vec<u8>) -> Result<(), String> {
+        let (len, before) = (4 + record.len(), self.before);
+        self.before += len;
+        let Some(header) = &self.header else {
+            self.header = Some(Header::new(Table::new(self.csv, record), &self.read)?);
+            to.skip(len);
+            return Ok(());
+        };
+        let (mut rows, mut cells) = (Vec::<Row<'_>>::new(), Vec::new());
+        let width = header.table.names().map_or(usize::MAX, <[_]>::len);
+        let is_strict = !(self.read.columns.is_empty() && self.read.types.is_empty());
+        for (offset, row) in header.table.rows(record) {
+            if self.bad.len() as u64 > self.skip {
+                break;
+            }
+            cells.clear();
+            cells.extend(row);
+            let is_lost = |(first, later): &(usize, usize)| {
+                cells.get(*first).is_some_and(|cell| !cell.is_empty() && Some(cell) != cells.get(*later))
+            };
+            self.note = self.note.or(header.twins.iter().any(is_lost).then_some(LOST_CELLS));
+            let further = cells.split_off(width.min(cells.len()));
+            // A separator without quotes around it moves all later cells to the wrong columns.
+            let row = match is_strict && further.iter().any(|cell| !cell.is_empty()) {
+                true => Err(format!("it has {} cells, but the header has {width}", width + further.len())),
+                false => header.row(&mut cells),
+            };
+            match row {
+                Ok(row) => rows.push((offset as u32, row, if is_strict { Vec::new() } else { further })),
+                Err(reason) => {
+                    let end = header.table.rows(&record[offset..]).nth(1).map_or(record.len(), |(len, _)| offset + len);
+                    self.bad.push(Bad {
+                        at: before + offset,
+                        reason,
+                        record: record[offset..end].trim_ascii_end().into(),
+                    });
+                }
+            }
+        }
+        let are_plain =
+            width < usize::MAX && header.twins.is_empty() && rows.iter().all(|(.., further)| further.is_empty());
+        let (offsets, (rows, further)): (Vec<_>, (Vec<_>, Vec<_>)) =
+            rows.into_iter().map(|(at, row, further)| (at, (row, further))).unzip();
+        let is_text =
+            || str::from_utf8(record).is_ok() && header.columns.iter().all(|(name, ..)| str::from_utf8(name).is_ok());
+        if to.takes_values() && are_plain && is_text() && to.rows(&rows, len, out)? {
+            return Ok(());
+        }
+        frame(b'C', Some(len), &offsets, to.for_code(), |out| pickle(&rows, &further, out))
+    }
+}
+
+/// Appends rows. As with `csv.DictReader`, further cells are a list under the key None.
+fn pickle(rows: &[Value<'_>], further: &[Vec<Cow<'_, [u8]>>], out: &mut Vec<u8>) -> Result<(), String> {
+    let mut to = Pickler::new(out);
+    for (row, further) in rows.iter().zip(further) {
+        to.next_row();
+        to.value(row)?;
+        if !further.is_empty() {
+            to.none();
+            to.value(&Value::List(further.iter().map(|cell| Value::text(cell)).collect()))?;
+            to.set_item();
+        }
+    }
+    to.finish();
+    Ok(())
+}

@@ -1,0 +1,127 @@
+//! Stores the rows and batches of a task for the conversion.
+//!
+//! For Parquet, a task writes its part at once, with the columns that it has seen. If all tasks end with the same columns, the
+//! last pass only copies these files. A task that meets further columns begins another file, and after some it gives up.
+
+use super::folders;
+use super::stored::{self, Ending};
+use crate::codec::Compression;
+use crate::row::columns::Columns;
+use crate::row::parquet::{Layout, Writer};
+use crate::row::{Batch, OutputFormat, Value};
+
+/// Most Parquet files of a task.
+const MAX_FILES: usize = 4;
+
+/// Turns the rows and batches of one task into the records that the conversion reads.
+pub struct Encoder {
+    format: OutputFormat,
+    compress: Option<Compression>,
+    partition_by: Vec<String>,
+    /// The open file with its number of rows, and the columns of all files so far.
+    file: Option<(Writer<Vec<u8>>, u64)>,
+    columns: Columns,
+    /// The number of files that it may still begin.
+    files_left: usize,
+    /// The first batch without rows, and whether there have been rows.
+    empty: Option<Batch>,
+    has_rows: bool,
+    buffer: Vec<u8>,
+}
+
+impl Encoder {
+    pub(super) fn new(format: OutputFormat, compress: Option<Compression>, partition_by: Vec<String>) -> Self {
+        let files_left = if format == OutputFormat::Parquet && partition_by.is_empty() { MAX_FILES } else { 0 };
+        let (file, columns, empty, has_rows, buffer) = Default::default();
+        Self { format, compress, partition_by, file, columns, files_left, empty, has_rows, buffer }
+    }
+
+    /// Whether rows with different columns stay different in the output.
+    pub fn shows_missing_fields(&self) -> bool {
+        self.format != OutputFormat::Parquet
+    }
+
+    /// Appends the records of some rows.
+    ///
+    /// # Errors
+    /// This and the other methods fail for a type that cannot be written. The conversion reports rows that do not fit together.
+    pub fn rows(&mut self, rows: &[Value<'_>], out: &mut Vec<u8>) -> Result<(), String> {
+        if rows.is_empty() {
+            return Ok(());
+        }
+        self.has_rows = true;
+        let batch = (self.files_left > 0 || self.file.is_some()).then(|| Batch::of_rows(rows)).flatten();
+        if !batch.map_or(Ok(false), |batch| self.encode(&batch, out))? {
+            self.give_up(out)?;
+            rows.iter().for_each(|row| row.store(&mut self.buffer, out));
+        }
+        Ok(())
+    }
+
+    /// Appends the records of a batch.
+    pub fn batch(&mut self, batch: &Batch, out: &mut Vec<u8>) -> Result<(), String> {
+        if batch.is_empty() {
+            self.empty.get_or_insert_with(|| batch.clone());
+            return Ok(());
+        }
+        self.has_rows = true;
+        if self.encode(batch, out)? {
+            return Ok(());
+        }
+        self.give_up(out)?;
+        match (self.format == OutputFormat::Parquet).then(|| folders::divide(batch, &self.partition_by)).flatten() {
+            Some(batches) => batches.iter().try_for_each(|batch| batch.store(&mut self.buffer, out)),
+            None => batch.rows().try_for_each(|row| row.map(|row| row.store(&mut self.buffer, out))),
+        }
+    }
+
+    /// Appends the last records.
+    pub fn finish(&mut self, out: &mut Vec<u8>) -> Result<(), String> {
+        let empty = self.empty.take().filter(|_| !self.has_rows && self.format != OutputFormat::Jsonl);
+        empty.map_or(Ok(()), |empty| empty.store(&mut self.buffer, out))?;
+        self.close(out)
+    }
+
+    /// Adds a batch to a file, if one can hold it.
+    fn encode(&mut self, batch: &Batch, out: &mut Vec<u8>) -> Result<bool, String> {
+        if self.files_left == 0 && self.file.is_none() {
+            return Ok(false);
+        }
+        let mut columns = self.columns.clone();
+        columns.merge(&batch.columns());
+        let is_same = columns == self.columns;
+        let layout = match self.file.as_ref().filter(|_| is_same) {
+            Some((file, _)) => file.layout().clone(),
+            None if columns.are_read_back() && !columns.fields.all.is_empty() => Layout::of(&columns)?,
+            None => return Ok(false),
+        };
+        let Ok(fitted) = layout.fit(batch) else { return Ok(false) };
+        if self.file.as_ref().is_none_or(|(file, _)| *file.layout() != layout) {
+            self.close(out)?;
+            let Some(left) = self.files_left.checked_sub(1) else { return Ok(false) };
+            self.files_left = left;
+            self.file = Some((Writer::new(layout, self.compress, Vec::new()).map_err(|e| e.to_string())?, 0));
+        }
+        self.columns = columns;
+        for (file, rows) in self.file.iter_mut() {
+            file.write(&fitted).map_err(|e| e.to_string())?;
+            *rows += batch.len() as u64;
+            stored::write_file(&std::mem::take(file.destination()), out);
+        }
+        Ok(true)
+    }
+
+    /// The conversion encodes all of a part again if it has to encode anything.
+    fn give_up(&mut self, out: &mut Vec<u8>) -> Result<(), String> {
+        self.files_left = 0;
+        self.close(out)
+    }
+
+    fn close(&mut self, out: &mut Vec<u8>) -> Result<(), String> {
+        if let Some((file, rows)) = self.file.take() {
+            stored::write_file(&file.finish().map_err(|e| e.to_string())?, out);
+            Ending { columns: self.columns.clone(), rows, compress: self.compress }.write(out);
+        }
+        Ok(())
+    }
+}

@@ -1,0 +1,79 @@
+//! The records of the dataset that a conversion reads. The first byte tells their kind: a row, a batch, some bytes of a Parquet
+//! file, or the end of such a file.
+
+use crate::codec::Compression;
+use crate::format::records;
+use crate::row::columns::Columns;
+use crate::row::{Batch, Value};
+
+const FILE: u8 = b'P';
+const ENDING: u8 = b'E';
+/// Most bytes of a file in one record.
+const PIECE: usize = 256 << 10;
+
+pub(super) enum Record<'r> {
+    Row(Value<'r>),
+    Batch(Batch),
+    File(&'r [u8]),
+    Ending(Ending),
+}
+
+/// What the Parquet file before it has.
+pub(super) struct Ending {
+    pub(super) columns: Columns,
+    pub(super) rows: u64,
+    pub(super) compress: Option<Compression>,
+}
+
+impl<'r> Record<'r> {
+    /// `None` if it is damaged.
+    pub(super) fn of(record: &'r [u8]) -> Option<Self> {
+        match record.split_first()? {
+            (&FILE, bytes) => Some(Self::File(bytes)),
+            (&ENDING, bytes) => Ending::of(bytes).map(Self::Ending),
+            _ if Batch::is_stored(record) => Batch::of_stored(record).ok().map(Self::Batch),
+            _ => Value::decode(record).map(Self::Row),
+        }
+    }
+}
+
+/// The bytes after the first records, as far as these hold a file.
+pub(super) fn after_file(mut bytes: &[u8]) -> &[u8] {
+    while bytes.first() == Some(&FILE) {
+        bytes = &bytes[records::first(bytes).len()..];
+    }
+    bytes
+}
+
+/// Appends the records with the next bytes of a file.
+pub(super) fn write_file(bytes: &[u8], out: &mut Vec<u8>) {
+    bytes.chunks(PIECE).for_each(|piece| records::write_fields([&[FILE], piece, &[], &[]], out));
+}
+
+impl Ending {
+    pub(super) fn write(&self, out: &mut Vec<u8>) {
+        let codec = self.compress.map_or(Value::Null, |codec| Value::Text(codec.to_string().into_bytes().into()));
+        let mut record = vec![ENDING];
+        Value::Tuple(vec![self.columns.to_value(), Value::Int(self.rows.into()), codec]).encode(&mut record);
+        records::write(&record, out);
+    }
+
+    fn of(bytes: &[u8]) -> Option<Self> {
+        let Value::Tuple(items) = Value::decode(bytes)? else { return None };
+        let [columns, Value::Int(rows), codec] = &items[..] else { return None };
+        let compress =
+            if let Value::Text(name) = codec { Some(str::from_utf8(name).ok()?.parse().ok()?) } else { None };
+        Some(Self { columns: Columns::of_value(columns)?, rows: u64::try_from(*rows).ok()?, compress })
+    }
+
+    /// The ending of the file that is all of a part.
+    pub(super) fn of_only_file(part: &[u8]) -> Option<Self> {
+        let (rest, mut found) = (after_file(part), None);
+        (rest.len() < part.len() && records::first(rest).len() == rest.len()).then_some(())?;
+        records::read(rest, |record| {
+            found = Self::of(record.strip_prefix(&[ENDING])?);
+            Some(())
+        })?;
+        found
+    }
+}

@@ -1,0 +1,222 @@
+//! Writes stored rows, batches and files as one file of the output's format.
+
+use std::io::{self, BufWriter, Write};
+use std::ops::Range;
+use std::sync::Arc;
+use std::sync::atomic::Ordering;
+
+use super::stored::{Ending, Record};
+use crate::codec::Compression;
+use crate::error::Error;
+use crate::format::records::{self, DAMAGED};
+use crate::job::Context;
+use crate::output::PartSummary;
+use crate::row::columns::Columns;
+use crate::row::parquet::{Layout, Reader, Writer};
+use crate::row::{Batch, OutputFormat, Value, text};
+use crate::scratch::{Mapping, Scratch, Temporary};
+
+/// Bytes of rows that are read at a time, and bytes of text that are written at a time.
+const BLOCK: usize = 1 << 20;
+
+/// Maps a part of a dataset.
+type Open<'o> = dyn Fn() -> io::Result<Arc<dyn Mapping>> + Sync + 'o;
+
+/// A part of a dataset, with its name.
+pub(super) type Stored<'s> = (String, Box<Open<'s>>);
+
+/// The rows of a file.
+#[derive(Clone, Copy)]
+pub(super) enum Rows<'r> {
+    Parts(&'r [Stored<'r>]),
+    /// Some bytes of the part with this name.
+    Ranges(&'r str, &'r dyn Mapping, &'r [Range<usize>]),
+}
+
+/// Takes a record, and its bytes. An error about the rows is an [`Error`] within the `io::Error`.
+type Take<'t> = dyn FnMut(Record<'_>, &[u8]) -> io::Result<()> + 't;
+
+pub(super) fn open((name, open): &Stored<'_>) -> Result<Arc<dyn Mapping>, Error> {
+    open().map_err(|source| Error::Open { name: name.clone(), source })
+}
+
+/// Calls `f` with each record.
+pub(super) fn each_record(rows: Rows<'_>, context: &Context<'_>, f: &mut Take<'_>) -> io::Result<()> {
+    let (name, part, ranges) = match rows {
+        Rows::Ranges(name, part, ranges) => (name, part, ranges),
+        Rows::Parts(parts) => {
+            return parts.iter().try_for_each(|stored| {
+                let part = open(stored).map_err(io::Error::other)?;
+                each_record(Rows::Ranges(&stored.0, &*part, std::slice::from_ref(&(0..part.bytes().len()))), context, f)
+            });
+        }
+    };
+    let damaged = || io::Error::other(Error::Open { name: name.into(), source: io::Error::other(DAMAGED) });
+    let (mut reader, mut done) = (records::Reader::default(), Ok(()));
+    for block in ranges.iter().flat_map(|range| range.clone().step_by(BLOCK).map(|at| at..range.end.min(at + BLOCK))) {
+        let read = reader.push(&part.bytes()[block.clone()], |stored| {
+            done = f(Record::of(stored)?, stored);
+            done.is_ok().then_some(())
+        });
+        std::mem::replace(&mut done, Ok(()))?;
+        read.ok_or_else(damaged)?;
+        context.observer.advance(block.len() as u64);
+        // The pages of a short block hold rows of other files too.
+        if block.len() == BLOCK {
+            part.release(block);
+        }
+        if context.stop.load(Ordering::Relaxed) {
+            return Err(io::Error::other(Error::Interrupted));
+        }
+    }
+    if reader.is_complete() && part.is_intact() { Ok(()) } else { Err(damaged()) }
+}
+
+/// What all files of an output share.
+pub(super) struct Table<'t> {
+    pub(super) format: OutputFormat,
+    pub(super) columns: Columns,
+    /// Whether only batches without rows were stored.
+    pub(super) is_empty: bool,
+    /// The columns of rows that the files do not have.
+    pub(super) left_out: &'t [String],
+    pub(super) compress: Option<Compression>,
+    pub(super) escapes_formulas: bool,
+    pub(super) scratch: &'t dyn Scratch,
+    pub(super) context: &'t Context<'t>,
+}
+
+impl Table<'_> {
+    /// Writes these rows as one file. An error about a row is an [`Error`] within the `io::Error`.
+    pub(super) fn write(&self, rows: Rows<'_>, to: &mut (dyn Write + Send)) -> io::Result<PartSummary> {
+        let mut file = BufWriter::with_capacity(BLOCK, Summed { to, summary: PartSummary::default() });
+        let records = match self.format {
+            OutputFormat::Parquet => {
+                let layout = Layout::of(&self.columns).map_err(io::Error::other)?;
+                match self.finished_file(rows, &layout) {
+                    Some(ending) => self.copy(rows, &mut file).map(|()| ending.rows),
+                    None => self.write_parquet(rows, Writer::new(layout, self.compress, &mut file)?),
+                }
+            }
+            _ => self.write_text(rows, &mut file),
+        }?;
+        file.flush()?;
+        Ok(PartSummary { records, ..file.get_ref().summary })
+    }
+
+    fn unfit(&self, row: &Value<'_>, why: String) -> io::Error {
+        io::Error::other(Error::Unfit { format: self.format.name(), row: row.excerpt(), why })
+    }
+
+    /// The ending of the file that a task has written, if that is just what the output needs.
+    fn finished_file(&self, rows: Rows<'_>, layout: &Layout) -> Option<Ending> {
+        let Rows::Parts([part]) = rows else { return None };
+        let ending = Ending::of_only_file(open(part).ok()?.bytes())?;
+        (ending.compress == self.compress && Layout::of(&ending.columns).ok()? == *layout).then_some(ending)
+    }
+
+    fn copy(&self, rows: Rows<'_>, file: &mut dyn Write) -> io::Result<()> {
+        each_record(rows, self.context, &mut |record, _| {
+            if let Record::File(bytes) = record { file.write_all(bytes) } else { Ok(()) }
+        })
+    }
+
+    fn write_parquet(&self, rows: Rows<'_>, mut writer: Writer<impl Write + Send>) -> io::Result<u64> {
+        let (mut records, mut encoded, mut earlier) = (0, Vec::new(), None::<(Box<dyn Temporary>, u64)>);
+        let add = |batch: Batch, writer: &mut Writer<_>| {
+            let names =
+                Vec::from_iter(batch.names().into_iter().filter(|name| !self.left_out.iter().any(|out| out == name)));
+            let own = Some(&names).filter(|_| !self.left_out.is_empty()).and_then(|names| batch.select(names));
+            let unfit = |(row, why)| self.unfit(&batch.row(row).unwrap_or(Value::Null), why);
+            if !batch.is_empty() {
+                writer.write(&writer.layout().fit(own.as_ref().unwrap_or(&batch)).map_err(unfit)?)?;
+            }
+            Ok::<_, io::Error>(batch.len() as u64)
+        };
+        each_record(rows, self.context, &mut |record, stored| {
+            match record {
+                Record::Row(mut row) => {
+                    if let Value::Struct(fields) = &mut row
+                        && !self.left_out.is_empty()
+                    {
+                        fields.retain(|(name, _)| !self.left_out.iter().any(|column| **name == *column.as_bytes()));
+                        encoded.clear();
+                        row.encode(&mut encoded);
+                    }
+                    writer.layout().check(&row).map_err(|why| self.unfit(&row, why))?;
+                    writer.push(if self.left_out.is_empty() { stored } else { &encoded })?;
+                    records += 1;
+                }
+                Record::Batch(batch) => records += add(batch, &mut writer)?,
+                Record::File(bytes) => {
+                    let new =
+                        || self.scratch.temporary().map(|file| (file, 0)).map_err(|e| io::Error::other(Error::from(e)));
+                    let (mut file, len) = earlier.take().map_or_else(new, Ok)?;
+                    file.write_all(bytes)?;
+                    earlier = Some((file, len + bytes.len() as u64));
+                }
+                Record::Ending(_) => {
+                    let (mut file, len) = earlier.take().ok_or_else(|| io::Error::other(DAMAGED))?;
+                    file.flush()?;
+                    let file = Reader::open(Arc::new(move |out, at| file.read_exact_at(out, at)), len)?;
+                    for batch in file.groups(0..len).iter().flat_map(|group| file.batches(group)) {
+                        records += add(batch?, &mut writer)?;
+                        if self.context.stop.load(Ordering::Relaxed) {
+                            return Err(io::Error::other(Error::Interrupted));
+                        }
+                    }
+                }
+            }
+            Ok(())
+        })?;
+        earlier.map_or(Ok(()), |_| Err(io::Error::other(DAMAGED)))?;
+        writer.finish().map(|_| records)
+    }
+
+    fn write_text(&self, rows: Rows<'_>, file: &mut dyn Write) -> io::Result<u64> {
+        let (mut line, mut records, fields) = (Vec::new(), 0, &self.columns.fields);
+        if self.format == OutputFormat::Csv {
+            let names = Vec::from_iter(fields.all.iter().map(|(name, _)| Value::text(name)));
+            let unfit = |why| io::Error::other(Error::Unfit { format: "csv", row: "of names".into(), why });
+            text::csv_row(&Vec::from_iter(&names), self.escapes_formulas, &mut line).map_err(unfit)?;
+            file.write_all(&line)?;
+        }
+        each_record(rows, self.context, &mut |record, _| {
+            let row = match record {
+                Record::Row(row) => row,
+                Record::Batch(batch) if batch.is_empty() => return Ok(()),
+                _ => return Err(io::Error::other(DAMAGED)),
+            };
+            line.clear();
+            let written = match self.format {
+                OutputFormat::Csv => {
+                    fields.arrange(&row).and_then(|cells| text::csv_row(&cells, self.escapes_formulas, &mut line))
+                }
+                _ => row.json(&mut line).map(|()| line.push(b'\n')),
+            };
+            written.map_err(|why| self.unfit(&row, why))?;
+            records += 1;
+            file.write_all(&line)
+        })?;
+        Ok(records)
+    }
+}
+
+/// A writer that counts and checksums its bytes.
+struct Summed<'s> {
+    to: &'s mut (dyn Write + Send),
+    summary: PartSummary,
+}
+
+impl Write for Summed<'_> {
+    fn write(&mut self, bytes: &[u8]) -> io::Result<usize> {
+        let n = self.to.write(bytes)?;
+        self.summary.bytes += n as u64;
+        self.summary.crc32c = crc32c::crc32c_append(self.summary.crc32c, &bytes[..n]);
+        Ok(n)
+    }
+
+    fn flush(&mut self) -> io::Result<()> {
+        self.to.flush()
+    }
+}

@@ -1,0 +1,115 @@
+//! The columns of an output, from all of its rows and batches.
+//!
+//! A column keeps the type that batches declare for it, such as `int8`, if all batches with values in it agree, and no row has
+//! a value there. Otherwise it gets the [`Type`] that holds all values.
+
+use super::Value;
+use super::parquet::Declared;
+use super::schema::{Fields, Type};
+
+#[derive(Clone, Debug, Default, PartialEq)]
+pub(crate) struct Columns {
+    pub(crate) fields: Fields,
+    /// The declared types of the first fields.
+    declared: Vec<Option<Declared>>,
+    /// Batches without rows give columns only to an output without rows.
+    has_rows: bool,
+}
+
+impl Columns {
+    /// The columns of some rows.
+    pub(crate) fn of_rows(fields: Fields) -> Self {
+        Self { has_rows: !fields.all.is_empty(), fields, declared: Vec::new() }
+    }
+
+    /// The columns of a batch: the name of each, an example of its values, and its type.
+    pub(crate) fn of_batch<'v>(
+        all: impl Iterator<Item = (&'v [u8], Value<'v>, Option<Declared>)>,
+        has_rows: bool,
+    ) -> Self {
+        let mut columns = Self { has_rows, ..Self::default() };
+        for (name, example, declared) in all {
+            columns.fields.add(&Value::Struct(vec![(name.into(), example)]), true);
+            columns.declared.resize(columns.fields.all.len(), None);
+            columns.fields.find(name, 0).into_iter().for_each(|n| columns.declared[n].clone_from(&declared));
+        }
+        columns
+    }
+
+    /// Whether they come from a batch without rows.
+    pub(crate) fn are_of_empty_batch(&self) -> bool {
+        !self.has_rows && !self.fields.all.is_empty()
+    }
+
+    /// The type that field number `n` keeps.
+    pub(crate) fn declared(&self, n: usize) -> Option<&Declared> {
+        self.declared.get(n)?.as_ref()
+    }
+
+    /// Adds the columns of later rows.
+    pub(crate) fn merge(&mut self, later: &Self) {
+        if !self.has_rows && (later.has_rows || self.fields.all.is_empty()) {
+            return self.clone_from(later);
+        }
+        if !later.has_rows {
+            return;
+        }
+        let had_values = Vec::from_iter(self.fields.all.iter().map(|(_, of)| *of != Type::Null));
+        self.fields.add(&later.fields.example(), true);
+        let merged = |(n, (name, _)): (usize, &(Vec<u8>, Type))| {
+            let at = later.fields.find(name, n);
+            let (own, other) = (self.declared(n), at.and_then(|at| later.declared(at)));
+            let has_values =
+                (had_values.get(n) == Some(&true), at.is_some_and(|at| later.fields.all[at].1 != Type::Null));
+            own.zip(other).and_then(|(own, other)| own.agreed(other)).or_else(|| match has_values {
+                (true, true) => None,
+                (true, false) => own.map(Declared::nullable),
+                (false, true) => other.map(Declared::nullable),
+                (false, false) => own.or(other).map(Declared::nullable),
+            })
+        };
+        self.declared = self.fields.all.iter().enumerate().map(merged).collect();
+    }
+
+    /// The same without the columns of these names.
+    pub(crate) fn without(&self, names: &[String]) -> Self {
+        let all = self.fields.all.iter().enumerate();
+        let kept = all.filter(|(_, (name, _))| !names.iter().any(|other| other.as_bytes() == name));
+        Self::of_batch(kept.map(|(n, (name, of))| (&name[..], of.example(), self.declared(n).cloned())), self.has_rows)
+    }
+
+    /// Whether a Parquet file of these columns gives their values back as they were.
+    pub(crate) fn are_read_back(&self) -> bool {
+        self.fields.all.iter().enumerate().all(|(n, (_, of))| self.declared(n).is_some() || of.is_read_back())
+    }
+
+    /// The columns as a value. For those of rows, it is an example of a row.
+    pub(crate) fn to_value(&self) -> Value<'static> {
+        if self.declared.iter().all(Option::is_none) && !self.are_of_empty_batch() {
+            return self.fields.example();
+        }
+        let declared =
+            |one: &Option<Declared>| one.as_ref().map_or(Value::Null, |one| Value::Bytes(one.encode().into()));
+        let declared = Value::List(self.declared.iter().map(declared).collect());
+        Value::Tuple(vec![self.fields.example(), declared, Value::Bool(self.has_rows)])
+    }
+
+    /// Reverses [`Columns::to_value`].
+    pub(crate) fn of_value(value: &Value<'_>) -> Option<Self> {
+        let fields = |example| {
+            let mut fields = Fields::default();
+            fields.add(example, true);
+            fields
+        };
+        let Value::Tuple(items) = value else { return Some(Self::of_rows(fields(value))) };
+        let [example, Value::List(declared), Value::Bool(has_rows)] = &items[..] else { return None };
+        let decoded = |one: &Value<'_>| {
+            if let Value::Bytes(bytes) = one { Declared::decode(bytes).map(Some) } else { Some(None) }
+        };
+        Some(Self {
+            fields: fields(example),
+            declared: declared.iter().map(decoded).collect::<Option<_>>()?,
+            has_rows: *has_rows,
+        })
+    }
+}

@@ -1,0 +1,200 @@
+//! Conditions on the columns of Parquet files, with the meaning that `filters=` has in pyarrow: a comparison with a missing
+//! value is false, and `not in` is the opposite of `in`.
+
+use std::cmp::Ordering;
+
+use super::schema::Type;
+use super::{Value, start_of};
+
+/// What a job of user code reads of its Parquet inputs, apart from the choice of columns.
+#[derive(Clone, Debug, Default)]
+pub struct Scan {
+    /// A row is read if it meets all conditions of one of these lists, or if there is no list.
+    pub filter: Vec<Vec<Condition>>,
+    /// Whether only the number of rows is needed. Batches then have no columns.
+    pub only_counts: bool,
+    /// The rows that a batch should have, if they are not too large. By default its bytes decide.
+    pub batch_rows: Option<u64>,
+    /// Whether batches without rows are passed on, so that an empty input has columns.
+    pub keeps_empty: bool,
+}
+
+/// How a cell is compared.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, serde::Deserialize)]
+#[expect(missing_docs, reason = "their spellings say it")]
+pub enum Operator {
+    #[serde(rename = "==", alias = "=")]
+    Equal,
+    #[serde(rename = "!=")]
+    NotEqual,
+    #[serde(rename = "<")]
+    Less,
+    #[serde(rename = "<=")]
+    AtMost,
+    #[serde(rename = ">")]
+    Greater,
+    #[serde(rename = ">=")]
+    AtLeast,
+    #[serde(rename = "in")]
+    In,
+    #[serde(rename = "not in")]
+    NotIn,
+}
+
+/// A comparison of a column with one value, or for `in` with several.
+#[derive(Clone, Debug)]
+pub struct Condition {
+    pub(crate) column: String,
+    operator: Operator,
+    /// In ascending order, without a missing value and NaN.
+    values: Vec<Value<'static>>,
+    has_null: bool,
+    has_nan: bool,
+}
+
+fn is_nan(value: &Value<'_>) -> bool {
+    matches!(value, Value::Float(x) if x.is_nan())
+}
+
+impl Condition {
+    /// # Errors
+    /// Fails if the values cannot be compared with each other.
+    pub fn new(column: String, operator: Operator, mut values: Vec<Value<'static>>) -> Result<Self, String> {
+        let (has_null, has_nan) = (values.contains(&Value::Null), values.iter().any(is_nan));
+        values.retain(|value| *value != Value::Null && !is_nan(value));
+        if let Some(odd) = values.iter().find(|value| !is_alike(value, &values[0]) || compare(value, value).is_none()) {
+            let (one, other) = (Type::of(&values[0]).name(), Type::of(odd).name());
+            return Err(format!("the filter of column {column} cannot compare {one} with {other}"));
+        }
+        values.sort_by(|a, b| compare(a, b).unwrap_or(Ordering::Equal));
+        Ok(Self { column, operator, values, has_null, has_nan })
+    }
+
+    /// Whether a cell meets the condition. Fails if it has a type that the values cannot be compared with.
+    pub(crate) fn holds(&self, cell: &Value<'_>) -> Result<bool, String> {
+        let is_member = match cell {
+            Value::Null if !matches!(self.operator, Operator::In | Operator::NotIn) => return Ok(false),
+            Value::Null => self.has_null,
+            _ if is_nan(cell) => {
+                self.has_nan && self.operator != Operator::Equal && self.operator != Operator::NotEqual
+            }
+            _ => {
+                let Some(first) = self.values.first() else {
+                    return Ok(
+                        self.operator == Operator::NotIn || (self.operator == Operator::NotEqual && self.has_nan)
+                    );
+                };
+                let order = compare(cell, first).ok_or_else(|| {
+                    let (own, other) = (Type::of(cell).name(), Type::of(first).name());
+                    format!("column {} has {own}, but its filter has {other}", self.column)
+                })?;
+                match self.operator {
+                    Operator::Less => return Ok(order.is_lt()),
+                    Operator::AtMost => return Ok(order.is_le()),
+                    Operator::Greater => return Ok(order.is_gt()),
+                    Operator::AtLeast => return Ok(order.is_ge()),
+                    _ => {
+                        order.is_eq()
+                            || self.first_from(cell).and_then(|next| compare(next, cell)) == Some(Ordering::Equal)
+                    }
+                }
+            }
+        };
+        Ok(match self.operator {
+            Operator::Equal | Operator::In => is_member,
+            Operator::NotEqual => !is_member && !self.has_null,
+            Operator::NotIn => !is_member,
+            _ => false,
+        })
+    }
+
+    /// The least value that is not below `bound`.
+    fn first_from(&self, bound: &Value<'_>) -> Option<&Value<'static>> {
+        self.values.get(self.values.partition_point(|value| compare(value, bound) == Some(Ordering::Less)))
+    }
+
+    /// Whether a cell from `least` to `most`, a missing one or NaN may meet the condition. A bound may be unknown.
+    #[cfg_attr(not(feature = "parquet"), expect(dead_code, reason = "only Parquet has statistics"))]
+    pub(crate) fn may_hold(&self, least: &Value<'_>, most: &Value<'_>) -> bool {
+        let holds = |bound: &Value<'_>| *bound == Value::Null || is_nan(bound) || self.holds(bound) != Ok(false);
+        match self.operator {
+            Operator::Less | Operator::AtMost => holds(least),
+            Operator::Greater | Operator::AtLeast => holds(most),
+            Operator::Equal | Operator::In if !self.has_null && !self.has_nan => {
+                self.first_from(least).is_some_and(|value| compare(value, most) != Some(Ordering::Greater))
+            }
+            _ => true,
+        }
+    }
+}
+
+/// Whether values have one order among themselves.
+fn is_alike(a: &Value<'_>, b: &Value<'_>) -> bool {
+    let is_number = |value: &Value<'_>| matches!(value, Value::Int(_) | Value::Float(_));
+    std::mem::discriminant(a) == std::mem::discriminant(b) || (is_number(a) && is_number(b))
+}
+
+/// `None` for NaN, and for types without a common order. Folders have dates as text, so such text compares with dates.
+fn compare(a: &Value<'_>, b: &Value<'_>) -> Option<Ordering> {
+    let text = |value: &Value<'_>| {
+        let mut text = Vec::new();
+        value.plain(&mut text).ok().and_then(|()| String::from_utf8(text).ok())
+    };
+    Some(match (a, b) {
+        (Value::Int(a), Value::Int(b))
+        | (Value::DateTime(a), Value::DateTime(b))
+        | (Value::Instant(a), Value::Instant(b))
+        | (Value::Duration(a), Value::Duration(b)) => a.cmp(b),
+        (Value::Text(a), Value::Text(b)) | (Value::Bytes(a), Value::Bytes(b)) => a.cmp(b),
+        (Value::Float(a), Value::Float(b)) => a.partial_cmp(b)?,
+        (Value::Date(a), Value::Date(b)) => a.cmp(b),
+        (Value::Time(a), Value::Time(b)) => a.cmp(b),
+        (Value::Bool(a), Value::Bool(b)) => a.cmp(b),
+        (Value::Uuid(a), Value::Uuid(b)) => a.cmp(b),
+        (Value::Int(n), Value::Float(x)) => (*n as f64).partial_cmp(x)?.then_with(|| n.cmp(&(*x as i128))),
+        (Value::Decimal(a), Value::Decimal(b)) => compare_digits(a, b),
+        (Value::Decimal(digits), Value::Int(n)) => compare_digits(digits, &n.to_string()),
+        (Value::Decimal(digits), Value::Float(x)) => digits.parse::<f64>().ok()?.partial_cmp(x)?,
+        (Value::Date(days), Value::DateTime(nanos)) => start_of(*days).cmp(nanos),
+        (Value::Text(own), Value::Date(_)) => {
+            let date = text(b)?;
+            let is_same_form = |(a, b): (&u8, u8)| if b == b'-' { *a == b } else { a.is_ascii_digit() };
+            (own.len() == date.len() && own.iter().zip(date.bytes()).all(is_same_form))
+                .then(|| (**own).cmp(date.as_bytes()))?
+        }
+        (Value::Float(_), Value::Int(_))
+        | (Value::Int(_) | Value::Float(_), Value::Decimal(_))
+        | (Value::DateTime(_), Value::Date(_))
+        | (Value::Date(_), Value::Text(_)) => compare(b, a)?.reverse(),
+        _ => return None,
+    })
+}
+
+/// Compares the digits of two [`Value::Decimal`]s.
+fn compare_digits(a: &str, b: &str) -> Ordering {
+    /// The sign, and what orders the magnitude.
+    fn parts(digits: &str) -> (i8, (usize, &str, &str)) {
+        let magnitude = digits.trim_start_matches('-');
+        let (whole, fraction) = magnitude.split_once('.').unwrap_or((magnitude, ""));
+        let (whole, fraction) = (whole.trim_start_matches('0'), fraction.trim_end_matches('0'));
+        let sign = if magnitude.len() < digits.len() { -1 } else { 1 };
+        (if whole.is_empty() && fraction.is_empty() { 0 } else { sign }, (whole.len(), whole, fraction))
+    }
+    let ((sign, a), (other, b)) = (parts(a), parts(b));
+    sign.cmp(&other).then(if sign < 0 { b.cmp(&a) } else { a.cmp(&b) })
+}
+
+impl Scan {
+    /// Whether most of a file may stay unread.
+    pub(crate) fn is_selective(&self) -> bool {
+        self.only_counts || !self.filter.is_empty()
+    }
+
+    /// Whether the values of these columns from folders fail the filter, whatever the other columns have.
+    pub(crate) fn excludes(&self, folders: &[(String, Value<'static>, bool)]) -> bool {
+        let fails = |one: &Condition| {
+            folders.iter().any(|(name, value, _)| *name == one.column && one.holds(value) == Ok(false))
+        };
+        !self.filter.is_empty() && self.filter.iter().all(|all| all.iter().any(fails))
+    }
+}

@@ -1,0 +1,169 @@
+//! A batch of rows in Arrow's columns, and its form in Arrow's IPC format.
+
+use std::panic::{AssertUnwindSafe, RefUnwindSafe, catch_unwind};
+use std::sync::Arc;
+
+use arrow_array::cast::AsArray as _;
+use arrow_array::types::Decimal128Type;
+use arrow_array::{Array, ArrayRef, RecordBatch, RecordBatchOptions, UInt32Array};
+use arrow_buffer::Buffer;
+use arrow_ipc::reader::StreamDecoder;
+use arrow_ipc::writer::StreamWriter;
+use arrow_schema::{ArrowError, DataType, Metadata, Schema};
+use arrow_select::take::take_record_batch;
+
+use super::layout::MAX_CELLS;
+use super::{Declared, build, values};
+use crate::row::Value;
+use crate::row::columns::Columns;
+use crate::row::schema::{Fields, MAX_FIELDS};
+
+/// The key in a schema's metadata that marks [`Batch::has_own_rows`].
+pub(super) const OWN_ROWS: &str = "gristmill.own_rows";
+/// Most rows of a batch from outside. Columns of missing values can claim any number.
+const MAX_ROWS: usize = 1 << 20;
+
+/// Consecutive rows in columns.
+#[derive(Clone, Debug)]
+pub struct Batch(pub(super) RecordBatch);
+
+// Arrays never change.
+impl RefUnwindSafe for Batch {}
+
+/// Runs code of Arrow's crates, which panics on some damaged bytes.
+pub(super) fn guarded<T>(decode: impl FnOnce() -> Result<T, ArrowError>) -> Result<T, String> {
+    catch_unwind(AssertUnwindSafe(decode)).map_err(|_| "a batch is damaged")?.map_err(|e| e.to_string())
+}
+
+pub(super) fn assembled(schema: Arc<Schema>, arrays: Vec<ArrayRef>, rows: usize) -> Result<RecordBatch, ArrowError> {
+    RecordBatch::try_new_with_options(schema, arrays, &RecordBatchOptions::new().with_row_count(Some(rows)))
+}
+
+impl Batch {
+    /// The number of rows.
+    pub fn len(&self) -> usize {
+        self.0.num_rows()
+    }
+
+    /// Whether it has no rows.
+    pub fn is_empty(&self) -> bool {
+        self.len() == 0
+    }
+
+    /// The names of the columns.
+    pub fn names(&self) -> Vec<&str> {
+        self.0.schema_ref().fields().iter().map(|field| field.name().as_str()).collect()
+    }
+
+    /// The rows. One fails if a column has a type that no value has.
+    pub fn rows(&self) -> impl ExactSizeIterator<Item = Result<Value<'_>, String>> {
+        (0..self.len()).map(|row| self.row(row))
+    }
+
+    pub(crate) fn row(&self, row: usize) -> Result<Value<'_>, String> {
+        values::fields(self.0.schema_ref().fields(), self.0.columns(), row, 0)
+    }
+
+    /// The cells of column number `n`.
+    ///
+    /// # Errors
+    /// Fails if it has a type that no value has.
+    pub fn cells(&self, n: usize) -> Result<Vec<Value<'_>>, String> {
+        values::cells(self.0.schema_ref().field(n), &**self.0.column(n))
+    }
+
+    /// The digits of the decimals in column number `n` as integers, and their number of places, if all fit into 64 bits.
+    pub fn unscaled(&self, n: usize) -> Option<(Vec<Value<'static>>, u8)> {
+        let array = self.0.column(n).as_primitive_opt::<Decimal128Type>()?;
+        let fits = array.iter().flatten().all(|digits| i64::try_from(digits).is_ok());
+        let places = u8::try_from(array.scale()).ok().filter(|_| fits)?;
+        Some((array.iter().map(|digits| digits.map_or(Value::Null, Value::Int)).collect(), places))
+    }
+
+    /// Whether the code that has made it would turn it into other rows than [`Batch::rows`] does, such as with time zones.
+    pub fn has_own_rows(&self) -> bool {
+        self.0.schema_ref().metadata.contains_key(OWN_ROWS)
+    }
+
+    /// The batch of some structs. `None` if a column mixes types, would change its values, or if most cells would be missing.
+    pub fn of_rows(rows: &[Value<'_>]) -> Option<Self> {
+        let mut fields = Fields::default();
+        rows.iter().for_each(|row| fields.add(row, true));
+        let arrays: usize = fields.all.iter().map(|(_, of)| of.arrays()).sum();
+        let is_kept = fields.all.iter().all(|(_, of)| of.is_read_back()) && (1..MAX_FIELDS).contains(&fields.all.len());
+        (is_kept && arrays.saturating_mul(rows.len()) <= 4 * MAX_CELLS).then_some(())?;
+        let column = |((name, of), cells): (&(Vec<u8>, _), Vec<&Value<'_>>)| {
+            cells.iter().try_for_each(|cell| build::check(of, cell)).ok()?;
+            build::column(str::from_utf8(name).ok()?, of, &cells).ok()
+        };
+        let columns = fields.all.iter().zip(build::transposed(&fields, rows.iter())).map(column);
+        let (own, arrays): (Vec<_>, Vec<_>) = columns.collect::<Option<_>>()?;
+        assembled(Schema::new(own).into(), arrays, rows.len()).ok().map(Self)
+    }
+
+    /// The columns with these names. `None` if one is missing.
+    pub fn select(&self, names: &[impl AsRef<str>]) -> Option<Self> {
+        let own = self.names();
+        let numbers = names.iter().map(|name| own.iter().rposition(|own| *own == name.as_ref()));
+        self.0.project(&numbers.collect::<Option<Vec<_>>>()?).ok().map(Self)
+    }
+
+    /// The rows with these numbers.
+    pub(crate) fn take(&self, rows: Vec<u32>) -> Result<Self, String> {
+        take_record_batch(&self.0, &UInt32Array::from(rows)).map(Self).map_err(|e| e.to_string())
+    }
+
+    /// The bytes that it holds.
+    pub(crate) fn bytes(&self) -> usize {
+        self.0.get_array_memory_size()
+    }
+
+    pub(crate) fn columns(&self) -> Columns {
+        let all = self.0.schema_ref().fields().iter().zip(self.0.columns());
+        let all = all
+            .map(|(field, array)| (field.name().as_bytes(), values::example(field, &**array, 1), Declared::of(field)));
+        Columns::of_batch(all, !self.is_empty())
+    }
+
+    /// Appends the rows as a stream in Arrow's IPC format.
+    ///
+    /// # Errors
+    /// Fails if that format cannot hold them.
+    pub fn write_arrow(&self, out: &mut Vec<u8>) -> Result<(), String> {
+        // A view refers to whole pages of its file, which would all be written.
+        let compact = |array: &ArrayRef| -> ArrayRef {
+            match array.data_type() {
+                DataType::Utf8View => Arc::new(array.as_string_view().gc()),
+                DataType::BinaryView => Arc::new(array.as_binary_view().gc()),
+                _ => array.clone(),
+            }
+        };
+        let mut write = || {
+            let batch = assembled(self.0.schema(), self.0.columns().iter().map(compact).collect(), self.len())?;
+            let mut stream = StreamWriter::try_new(&mut *out, batch.schema_ref())?;
+            stream.write(&batch).and_then(|()| stream.finish())
+        };
+        write().map_err(|e| e.to_string())
+    }
+
+    /// The first batch of a stream in Arrow's IPC format. It keeps the metadata of its columns, but not that of its schema.
+    ///
+    /// # Errors
+    /// Fails if the bytes are damaged.
+    pub fn read_arrow(bytes: &[u8]) -> Result<Self, String> {
+        guarded(|| {
+            let batch =
+                StreamDecoder::new().decode(&mut Buffer::from(bytes))?.filter(|batch| batch.num_rows() <= MAX_ROWS);
+            let batch = batch.ok_or_else(|| ArrowError::IpcError("a batch is missing, or has too many rows".into()))?;
+            let schema =
+                marked(batch.schema_ref().fields().clone(), batch.schema_ref().metadata.contains_key(OWN_ROWS));
+            assembled(schema, batch.columns().into(), batch.num_rows()).map(Self)
+        })
+    }
+}
+
+/// The schema of a batch that [has its own rows](Batch::has_own_rows), or has not.
+pub(super) fn marked(fields: impl Into<arrow_schema::Fields>, has_own_rows: bool) -> Arc<Schema> {
+    let metadata = if has_own_rows { Metadata::new().with(OWN_ROWS, "") } else { Metadata::new() };
+    Schema::new_with_metadata(fields, metadata).into()
+}

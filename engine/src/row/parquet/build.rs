@@ -1,0 +1,184 @@
+//! Builds arrays of Arrow from values, and says why a type cannot hold a value.
+
+use std::sync::Arc;
+
+use arrow_array::*;
+use arrow_buffer::{NullBuffer, OffsetBuffer};
+use arrow_schema::{ArrowError, Field, extension};
+
+use crate::row::Value;
+use crate::row::schema::{Fields, MAX_DIGITS, MICRO, Type};
+use crate::row::text::NOT_UTF8;
+
+/// An example of the type as Parquet can hold it. Tuples become lists if one type holds all of their items. Parquet has
+/// no structs without fields, so these get one that is always missing.
+pub(super) fn settle(of: &Type) -> Value<'static> {
+    match of {
+        Type::List(item) => Value::List(vec![settle(item)]),
+        Type::Tuple(types) => {
+            let common = Type::common(types);
+            match types.iter().all(|of| check(&common, &of.example()).is_ok()) {
+                true => Value::List(vec![settle(&common)]),
+                false => Value::Tuple(types.iter().map(settle).collect()),
+            }
+        }
+        Type::Struct(fields) if fields.all.is_empty() => Value::Struct(vec![(b"_".into(), Value::Null)]),
+        Type::Struct(fields) => {
+            Value::Struct(fields.all.iter().map(|(name, of)| (name.clone().into(), settle(of))).collect())
+        }
+        other => other.example(),
+    }
+}
+
+/// The path of a field, and what is wrong with its value.
+pub(super) type Misfit = (String, String);
+
+pub(super) fn check_fields(fields: &Fields, row: &Value<'_>) -> Result<(), Misfit> {
+    for (n, (name, value)) in row.fields().iter().enumerate() {
+        let checked = match fields.find(name, n) {
+            _ if str::from_utf8(name).is_err() => Err((String::new(), "has a name that is not UTF-8".into())),
+            Some(number) => check(&fields.all[number].1, value),
+            None => fields.arrange(row).map(drop).map_err(|e| (String::new(), format!("cannot be added: {e}"))),
+        };
+        let below = |path: &str| [&*String::from_utf8_lossy(name), path].join(if path.is_empty() { "" } else { "." });
+        checked.map_err(|(path, why)| (below(&path), why))?;
+    }
+    Ok(())
+}
+
+pub(super) fn check(of: &Type, value: &Value<'_>) -> Result<(), Misfit> {
+    let unless = |is_fine: bool, why: &str| if is_fine { Ok(()) } else { Err((String::new(), why.to_string())) };
+    match (of, value) {
+        (_, Value::Null) | (Type::Float, Value::Float(_)) => Ok(()),
+        (Type::Int, Value::Int(n)) if i64::try_from(*n).is_ok() => Ok(()),
+        (Type::Struct(fields), Value::Struct(_)) => check_fields(fields, value),
+        (Type::List(of), Value::List(items) | Value::Tuple(items)) => items.iter().try_for_each(|item| check(of, item)),
+        (Type::Tuple(types), Value::Tuple(items)) if types.len() == items.len() => {
+            types.iter().zip(items).try_for_each(|(of, item)| check(of, item))
+        }
+        (Type::Float, Value::Int(n)) => {
+            unless(*n as f64 as i128 == *n, "has floats, and an integer that no float holds; give it one type")
+        }
+        (Type::Decimal(scale), Value::Int(_) | Value::Decimal(_)) => unless(
+            scaled(value, *scale).is_some(),
+            "needs more than 38 digits; round its numbers, or write them as text",
+        ),
+        (Type::Text, Value::Text(text)) if text.is_ascii() || str::from_utf8(text).is_ok() => Ok(()),
+        (Type::Text, Value::Text(_)) => unless(false, &format!("has {NOT_UTF8}")),
+        (Type::DateTime(unit), Value::DateTime(nanos))
+        | (Type::Instant(unit), Value::Instant(nanos))
+        | (Type::Duration(unit), Value::Duration(nanos)) => {
+            unless(i64::try_from(nanos / unit).is_ok(), "has times that are too far apart for their precision")
+        }
+        (Type::Time(_), Value::Time(_)) => Ok(()),
+        _ if *of == Type::of(value) => Ok(()),
+        _ => unless(false, &format!("has {}, but also {}; give it one type", of.name(), Type::of(value).name())),
+    }
+}
+
+/// A number times ten to the power of `scale`, if that is an integer of at most [`MAX_DIGITS`] digits.
+fn scaled(value: &Value<'_>, scale: usize) -> Option<i128> {
+    let (digits, own) = match value {
+        Value::Int(n) => (*n, 0),
+        Value::Decimal(text) => {
+            let (whole, fraction) = text.split_once('.').unwrap_or((text, ""));
+            ([whole, fraction].concat().parse().ok()?, fraction.len())
+        }
+        _ => return None,
+    };
+    let scaled = digits.checked_mul(10i128.pow(scale.checked_sub(own)? as u32))?;
+    (scaled.unsigned_abs() < 10u128.pow(MAX_DIGITS as u32)).then_some(scaled)
+}
+
+/// The cells of each field of these structs.
+pub(super) fn transposed<'r, 'v>(
+    fields: &Fields,
+    structs: impl ExactSizeIterator<Item = &'r Value<'v>>,
+) -> Vec<Vec<&'r Value<'v>>> {
+    let mut columns = vec![vec![&Value::Null; structs.len()]; fields.all.len()];
+    for (row, value) in structs.enumerate() {
+        for (n, (name, cell)) in value.fields().iter().enumerate() {
+            fields.find(name, n).into_iter().for_each(|column| columns[column][row] = cell);
+        }
+    }
+    columns
+}
+
+fn structs(fields: &Fields, values: &[&Value<'_>]) -> Result<StructArray, ArrowError> {
+    let columns = fields.all.iter().zip(transposed(fields, values.iter().copied()));
+    joined(columns.map(|((name, of), cells)| (String::from_utf8_lossy(name).into(), of, cells)), values)
+}
+
+/// The structs of `values`, from the name, the type and the cells of each field.
+fn joined<'r, 'v: 'r>(
+    columns: impl Iterator<Item = (String, &'r Type, Vec<&'r Value<'v>>)>,
+    values: &[&Value<'_>],
+) -> Result<StructArray, ArrowError> {
+    let columns = columns.map(|(name, of, cells)| column(&name, of, &cells)).collect::<Result<Vec<_>, _>>()?;
+    let (fields, arrays): (Vec<_>, Vec<_>) = columns.into_iter().unzip();
+    StructArray::try_new(fields.into(), arrays, nulls(values))
+}
+
+fn nulls(values: &[&Value<'_>]) -> Option<NullBuffer> {
+    Some(NullBuffer::from_iter(values.iter().map(|value| **value != Value::Null)))
+        .filter(|nulls| nulls.null_count() > 0)
+}
+
+fn items<'r, 'v>(value: &'r Value<'v>) -> &'r [Value<'v>] {
+    if let Value::List(items) | Value::Tuple(items) = value { items } else { &[] }
+}
+
+pub(super) fn column(name: &str, of: &Type, values: &[&Value<'_>]) -> Result<(Field, ArrayRef), ArrowError> {
+    macro_rules! each {
+        ($($pattern:pat => $cell:expr),*) => {
+            values.iter().map(|value| match value {
+                $($pattern => Some($cell),)*
+                _ => None,
+            })
+        };
+    }
+    macro_rules! times {
+        ($unit:expr, $kind:ident, $micros:ty, $nanos:ty $(, $zone:expr)?) => {{
+            let counts = each!(Value::$kind(nanos) => (i128::from(*nanos) / $unit) as i64);
+            match *$unit {
+                MICRO => Arc::new(<$micros>::from_iter(counts)$(.with_timezone($zone))?),
+                _ => Arc::new(<$nanos>::from_iter(counts)$(.with_timezone($zone))?),
+            }
+        }};
+    }
+    let array: ArrayRef = match of {
+        Type::Null => Arc::new(NullArray::new(values.len())),
+        Type::Bool => Arc::new(BooleanArray::from_iter(each!(Value::Bool(is) => *is))),
+        Type::Int => Arc::new(Int64Array::from_iter(each!(Value::Int(n) => *n as i64))),
+        Type::Float => Arc::new(Float64Array::from_iter(each!(Value::Float(x) => *x, Value::Int(n) => *n as f64))),
+        Type::Decimal(scale) => {
+            let digits = Decimal128Array::from_iter(values.iter().map(|value| scaled(value, *scale)));
+            Arc::new(digits.with_precision_and_scale(MAX_DIGITS as u8, *scale as i8)?)
+        }
+        Type::Text => {
+            Arc::new(StringArray::try_from_binary(BinaryArray::from_iter(each!(Value::Text(text) => &**text)))?)
+        }
+        Type::Bytes => Arc::new(BinaryArray::from_iter(each!(Value::Bytes(raw) => &**raw))),
+        Type::Uuid => Arc::new(FixedSizeBinaryArray::try_from_sparse_iter_with_size(
+            each!(Value::Uuid(n) => n.to_be_bytes()),
+            16,
+        )?),
+        Type::Date => Arc::new(Date32Array::from_iter(each!(Value::Date(days) => *days))),
+        Type::Time(unit) => times!(unit, Time, Time64MicrosecondArray, Time64NanosecondArray),
+        Type::DateTime(unit) => times!(unit, DateTime, TimestampMicrosecondArray, TimestampNanosecondArray),
+        Type::Instant(unit) => times!(unit, Instant, TimestampMicrosecondArray, TimestampNanosecondArray, "UTC"),
+        Type::Duration(unit) => times!(unit, Duration, DurationMicrosecondArray, DurationNanosecondArray),
+        Type::List(of) => {
+            let (field, all) = column("element", of, &Vec::from_iter(values.iter().flat_map(|list| items(list))))?;
+            let offsets = OffsetBuffer::from_lengths(values.iter().map(|list| items(list).len()));
+            Arc::new(ListArray::try_new(field.into(), offsets, all, nulls(values))?)
+        }
+        Type::Tuple(types) => {
+            let at = |n: usize| values.iter().map(|tuple| items(tuple).get(n).unwrap_or(&Value::Null)).collect();
+            Arc::new(joined(types.iter().enumerate().map(|(n, of)| (format!("_{}", n + 1), of, at(n))), values)?)
+        }
+        Type::Struct(fields) => Arc::new(structs(fields, values)?),
+    };
+    let field = Field::new(name, array.data_type().clone(), true);
+    Ok((if *of == Type::Uuid { field.with_extension_type(extension::Uuid) } else { field }, array))
+}

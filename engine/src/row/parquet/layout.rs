@@ -1,0 +1,201 @@
+//! The columns of an output as a schema of Arrow, and the conversion of rows and of other batches to it.
+
+use std::sync::Arc;
+
+use arrow_array::cast::AsArray as _;
+use arrow_array::*;
+use arrow_schema::{ArrowError, DataType, Field, FieldRef, Schema, TimeUnit};
+
+use super::batch::assembled;
+use super::{Batch, build, values};
+use crate::row::Value;
+use crate::row::columns::Columns;
+use crate::row::schema::{Fields, MAX_FIELDS};
+
+/// Most cells of a batch that is built from rows, missing ones included.
+pub(super) const MAX_CELLS: usize = 256 << 10;
+
+/// The type that a batch declares for a column.
+#[derive(Clone, Debug, PartialEq)]
+pub(crate) struct Declared(FieldRef);
+
+impl Declared {
+    pub(super) fn of(field: &FieldRef) -> Option<Self> {
+        (*field.data_type() != DataType::Null && is_portable(field.data_type())).then(|| Self(with_usual_names(field)))
+    }
+
+    pub(crate) fn nullable(&self) -> Self {
+        if self.0.is_nullable() { self.clone() } else { Self(Field::clone(&self.0).with_nullable(true).into()) }
+    }
+
+    /// The type of a column that has both, unless they differ.
+    pub(crate) fn agreed(&self, other: &Self) -> Option<Self> {
+        let (a, b) = (&self.0, &other.0);
+        let is_same = a.data_type() == b.data_type() && a.extension_type_name() == b.extension_type_name();
+        (is_same && a.extension_type_metadata() == b.extension_type_metadata())
+            .then(|| if b.is_nullable() { self.nullable() } else { self.clone() })
+    }
+
+    pub(crate) fn encode(&self) -> Vec<u8> {
+        let mut bytes = Vec::new();
+        // Without bytes, it fails to decode.
+        let _ = Batch(RecordBatch::new_empty(Schema::new([self.0.clone()]).into())).write_arrow(&mut bytes);
+        bytes
+    }
+
+    pub(crate) fn decode(bytes: &[u8]) -> Option<Self> {
+        Self::of(Batch::read_arrow(bytes).ok()?.0.schema_ref().fields().first()?)
+    }
+}
+
+/// The same field with the names that Parquet's standard gives the levels of lists and maps. Libraries differ in these.
+fn with_usual_names(field: &FieldRef) -> FieldRef {
+    let named = |field: &FieldRef, name| FieldRef::from(Field::clone(&with_usual_names(field)).with_name(name));
+    let of = match field.data_type() {
+        DataType::List(item) => DataType::List(named(item, "element")),
+        DataType::LargeList(item) => DataType::LargeList(named(item, "element")),
+        DataType::FixedSizeList(item, len) => DataType::FixedSizeList(named(item, "element"), *len),
+        DataType::Struct(fields) => DataType::Struct(fields.iter().map(with_usual_names).collect()),
+        DataType::Map(entry, is_sorted) if let DataType::Struct(pair) = entry.data_type() => {
+            let pair = pair.iter().zip(["key", "value"]).map(|(field, name)| named(field, name));
+            DataType::Map(Field::new_struct("key_value", Vec::from_iter(pair), false).into(), *is_sorted)
+        }
+        _ => return field.clone(),
+    };
+    Field::clone(field).with_data_type(of).into()
+}
+
+/// The same array with a type that differs from its own only in names.
+fn renamed(array: &ArrayRef, to: &DataType) -> Result<ArrayRef, ArrowError> {
+    let inner = |field: &FieldRef, array| renamed(array, field.data_type());
+    let nulls = array.nulls().cloned();
+    Ok(match to {
+        _ if array.data_type() == to => array.clone(),
+        DataType::List(item) => {
+            let list = array.as_list::<i32>();
+            Arc::new(ListArray::try_new(item.clone(), list.offsets().clone(), inner(item, list.values())?, nulls)?)
+        }
+        DataType::LargeList(item) => {
+            let list = array.as_list::<i64>();
+            Arc::new(LargeListArray::try_new(item.clone(), list.offsets().clone(), inner(item, list.values())?, nulls)?)
+        }
+        DataType::FixedSizeList(item, len) => Arc::new(FixedSizeListArray::try_new(
+            item.clone(),
+            *len,
+            inner(item, array.as_fixed_size_list().values())?,
+            nulls,
+        )?),
+        DataType::Struct(fields) => {
+            let columns = fields.iter().zip(array.as_struct().columns()).map(|(field, column)| inner(field, column));
+            Arc::new(StructArray::try_new(fields.clone(), columns.collect::<Result<_, _>>()?, nulls)?)
+        }
+        DataType::Map(entry, is_sorted) => {
+            let map = array.as_map();
+            let entries = renamed(&(Arc::new(map.entries().clone()) as ArrayRef), entry.data_type())?;
+            Arc::new(MapArray::try_new(
+                entry.clone(),
+                map.offsets().clone(),
+                entries.as_struct().clone(),
+                nulls,
+                *is_sorted,
+            )?)
+        }
+        _ => array.clone(),
+    })
+}
+
+/// Whether other tools read such a column from Parquet. The crate writes seconds and `Date64` as bare integers
+/// (`arrow_to_parquet_type` in its `arrow/schema/mod.rs`), and cannot write some other types.
+fn is_portable(of: &DataType) -> bool {
+    match of {
+        DataType::Timestamp(unit, _) | DataType::Time32(unit) => *unit != TimeUnit::Second,
+        DataType::Date64 | DataType::Union(..) | DataType::RunEndEncoded(..) => false,
+        DataType::List(item)
+        | DataType::LargeList(item)
+        | DataType::FixedSizeList(item, _)
+        | DataType::Map(item, _) => is_portable(item.data_type()),
+        DataType::Struct(fields) => !fields.is_empty() && fields.iter().all(|field| is_portable(field.data_type())),
+        DataType::Dictionary(_, values) => is_portable(values),
+        _ => true,
+    }
+}
+
+/// The schema of an output.
+#[derive(Clone)]
+pub(crate) struct Layout {
+    pub(super) schema: Arc<Schema>,
+    /// The types of the values in each column.
+    fields: Fields,
+    /// Most rows of a batch that is built from rows.
+    pub(super) most_rows: usize,
+}
+
+/// Files with equal layouts have the same schema.
+impl PartialEq for Layout {
+    fn eq(&self, other: &Self) -> bool {
+        self.schema == other.schema
+    }
+}
+
+impl Layout {
+    pub(crate) fn of(columns: &Columns) -> Result<Self, String> {
+        let mut fields = Fields::default();
+        fields.add(
+            &Value::Struct(columns.fields.all.iter().map(|(name, of)| (name.into(), build::settle(of))).collect()),
+            true,
+        );
+        let field = |(n, (name, of)): (usize, &(Vec<u8>, _))| match columns.declared(n) {
+            Some(declared) => Ok(declared.0.clone()),
+            None => build::column(&String::from_utf8_lossy(name), of, &[]).map(|(field, _)| field.into()),
+        };
+        let all: Result<Vec<FieldRef>, _> = fields.all.iter().enumerate().map(field).collect();
+        let schema = Schema::new(all.map_err(|e| e.to_string())?);
+        let most_rows = (MAX_CELLS / schema.flattened_fields().len().max(1)).max(1);
+        Ok(Self { schema: schema.into(), fields, most_rows })
+    }
+
+    /// Says why the columns cannot hold a row.
+    pub(crate) fn check(&self, row: &Value<'_>) -> Result<(), String> {
+        build::check_fields(&self.fields, row).map_err(|(path, why)| format!("column {path} {why}"))
+    }
+
+    /// The batch of rows that have passed [`Layout::check`].
+    pub(super) fn batch(&self, rows: &[Value<'_>]) -> Result<RecordBatch, ArrowError> {
+        let columns = build::transposed(&self.fields, rows.iter()).into_iter().enumerate();
+        let arrays = columns.map(|(n, cells)| self.array(n, &cells)).collect::<Result<_, _>>()?;
+        assembled(self.schema.clone(), arrays, rows.len())
+    }
+
+    fn array(&self, n: usize, cells: &[&Value<'_>]) -> Result<ArrayRef, ArrowError> {
+        if cells.iter().all(|cell| matches!(cell, Value::Null)) {
+            return Ok(new_null_array(self.schema.field(n).data_type(), cells.len()));
+        }
+        build::column("", &self.fields.all[n].1, cells).map(|(_, array)| array)
+    }
+
+    /// The same rows with this schema. Otherwise the number of a row that does not fit, and why.
+    pub(crate) fn fit(&self, batch: &Batch) -> Result<Batch, (usize, String)> {
+        let (rows, wanted) = (batch.len(), self.schema.fields());
+        let mut arrays: Vec<Option<ArrayRef>> = vec![None; wanted.len()];
+        for (at, (field, array)) in batch.0.schema_ref().fields().iter().zip(batch.0.columns()).enumerate() {
+            let name = field.name();
+            let too_many = || (0, format!("column {name} cannot be added: there are more than {MAX_FIELDS} columns"));
+            let n = self.fields.find(name.as_bytes(), at).ok_or_else(too_many)?;
+            if with_usual_names(field).data_type() == wanted[n].data_type() {
+                arrays[n] = Some(renamed(array, wanted[n].data_type()).map_err(|e| (0, e.to_string()))?);
+                continue;
+            }
+            let cells = values::cells(field, &**array).map_err(|why| (0, why))?;
+            for (row, cell) in cells.iter().enumerate() {
+                let below = |path: &str| [name, path].join(if path.is_empty() { "" } else { "." });
+                let checked = build::check(&self.fields.all[n].1, cell);
+                checked.map_err(|(path, why)| (row, format!("column {} {why}", below(&path))))?;
+            }
+            arrays[n] = Some(self.array(n, &Vec::from_iter(&cells)).map_err(|e| (0, e.to_string()))?);
+        }
+        let filled =
+            |(array, field): (Option<_>, &FieldRef)| array.unwrap_or_else(|| new_null_array(field.data_type(), rows));
+        let arrays = arrays.into_iter().zip(wanted).map(filled).collect();
+        assembled(self.schema.clone(), arrays, rows).map(Batch).map_err(|e| (0, e.to_string()))
+    }
+}

@@ -1,0 +1,46 @@
+//! Applies a filter: to row groups by their statistics, and to the rows of a batch.
+
+use arrow_array::{Array as _, BooleanArray};
+use arrow_select::filter::filter_record_batch;
+use parquet::arrow::arrow_reader::ArrowReaderMetadata;
+use parquet::arrow::arrow_reader::statistics::StatisticsConverter;
+use parquet::basic::{ColumnOrder, SortOrder, Type as Physical};
+
+use super::{Batch, values};
+use crate::row::{Condition, Value};
+
+/// Whether a row of row group number `group` may pass a filter.
+pub(super) fn may_pass(filter: &[Vec<Condition>], file: &ArrowReaderMetadata, group: usize) -> bool {
+    filter.is_empty() || filter.iter().any(|all| all.iter().all(|one| may_hold(one, file, group) != Some(false)))
+}
+
+/// `None` without statistics that can be trusted.
+fn may_hold(condition: &Condition, file: &ArrowReaderMetadata, group: usize) -> Option<bool> {
+    let statistics = StatisticsConverter::try_new(&condition.column, file.schema(), file.parquet_schema()).ok()?;
+    let (leaf, group) = (statistics.parquet_column_index()?, file.metadata().row_group(group));
+    let (column, order) = (group.column(leaf), file.metadata().file_metadata().column_order(leaf));
+    // Old writers compared all values as signed numbers or signed bytes: see `Statistics` in parquet.thrift.
+    let is_number =
+        matches!(column.column_type(), Physical::INT32 | Physical::INT64 | Physical::FLOAT | Physical::DOUBLE);
+    let is_ordered =
+        !column.statistics()?.is_min_max_deprecated() && matches!(order, ColumnOrder::TYPE_DEFINED_ORDER(_));
+    (is_ordered || (is_number && column.column_descr().sort_order() == SortOrder::SIGNED)).then_some(())?;
+    let (least, most) = (statistics.row_group_mins([group]).ok()?, statistics.row_group_maxes([group]).ok()?);
+    let bound = |array| values::cell(statistics.arrow_field(), array, 0, 1).unwrap_or(Value::Null);
+    (!least.is_empty() && !most.is_empty()).then(|| condition.may_hold(&bound(&*least), &bound(&*most)))
+}
+
+/// The rows of `batch` that pass a filter. `tested` has the same rows, with a column for each of its conditions.
+pub(super) fn passing(filter: &[Vec<Condition>], tested: &Batch, batch: Batch) -> Result<Batch, String> {
+    let (mut passes, mut columns) = (vec![false; batch.len()], 0..);
+    for all in filter {
+        let mut holds = vec![true; batch.len()];
+        for (condition, n) in all.iter().zip(&mut columns) {
+            for (holds, cell) in holds.iter_mut().zip(tested.cells(n)?) {
+                *holds &= condition.holds(&cell)?;
+            }
+        }
+        passes.iter_mut().zip(holds).for_each(|(passes, holds)| *passes |= holds);
+    }
+    filter_record_batch(&batch.0, &BooleanArray::from(passes)).map(Batch).map_err(|e| e.to_string())
+}

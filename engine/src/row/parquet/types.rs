@@ -1,0 +1,66 @@
+//! Corrects the types that the crate `parquet` gives some columns, so that they hold what pyarrow reads.
+
+use arrow_ipc::convert::try_schema_from_ipc_buffer;
+use arrow_schema::{DataType, Field, FieldRef, Fields, Schema, TimeUnit};
+use base64::Engine as _;
+use base64::engine::general_purpose::STANDARD;
+use parquet::arrow::ARROW_SCHEMA_META_KEY;
+use parquet::arrow::arrow_reader::{ArrowReaderMetadata, ArrowReaderOptions};
+use parquet::basic::Type as Physical;
+use parquet::errors::ParquetError;
+
+/// The same fields, with what `change` makes of each type that has no others inside.
+fn with_leaves(fields: &[FieldRef], change: &mut dyn FnMut(&DataType) -> DataType) -> Fields {
+    let changed = |field: &FieldRef| {
+        let mut inner = |item| with_leaves(std::slice::from_ref(item), change)[0].clone();
+        let of = match field.data_type() {
+            DataType::List(item) => DataType::List(inner(item)),
+            DataType::LargeList(item) => DataType::LargeList(inner(item)),
+            DataType::FixedSizeList(item, n) => DataType::FixedSizeList(inner(item), *n),
+            DataType::Map(entry, is_sorted) => DataType::Map(inner(entry), *is_sorted),
+            DataType::Struct(fields) => DataType::Struct(with_leaves(fields, change)),
+            leaf => change(leaf),
+        };
+        Field::clone(field).with_data_type(of)
+    };
+    fields.iter().map(changed).collect()
+}
+
+/// The types that the writer of a file had for its leaves.
+fn written_leaves(metadata: &ArrowReaderMetadata) -> Option<Vec<DataType>> {
+    let stored = metadata
+        .metadata()
+        .file_metadata()
+        .key_value_metadata()?
+        .iter()
+        .find(|one| one.key == ARROW_SCHEMA_META_KEY)?;
+    let (schema, mut leaves) =
+        (try_schema_from_ipc_buffer(&STANDARD.decode(stored.value.as_ref()?).ok()?).ok()?, Vec::new());
+    with_leaves(schema.fields(), &mut |leaf| {
+        leaves.push(leaf.clone());
+        DataType::Null
+    });
+    (leaves.len() == metadata.parquet_schema().num_columns()).then_some(leaves)
+}
+
+pub(super) fn corrected(metadata: ArrowReaderMetadata) -> Result<ArrowReaderMetadata, ParquetError> {
+    let mut stored = metadata.parquet_schema().columns().iter().map(|leaf| leaf.physical_type());
+    let mut written = written_leaves(&metadata).into_iter().flatten();
+    let fields = with_leaves(metadata.schema().fields(), &mut |leaf| match (leaf, stored.next(), written.next()) {
+        // The timestamps of Spark and Hive. As nanoseconds, those before 1677 and after 2262 silently wrap around.
+        (DataType::Timestamp(_, zone), Some(Physical::INT96), _) => {
+            DataType::Timestamp(TimeUnit::Microsecond, zone.clone())
+        }
+        // Parquet has no seconds. The crate forgets the zone of times that were written in another unit.
+        (DataType::Timestamp(unit, Some(_)), _, Some(DataType::Timestamp(_, zone @ Some(_)))) => {
+            DataType::Timestamp(*unit, zone)
+        }
+        (DataType::Date64, Some(Physical::INT32), _) => DataType::Date32,
+        _ => leaf.clone(),
+    });
+    if fields == *metadata.schema().fields() {
+        return Ok(metadata);
+    }
+    let options = ArrowReaderOptions::new().with_schema(Schema::new(fields).into());
+    ArrowReaderMetadata::try_new(metadata.metadata().clone(), options)
+}

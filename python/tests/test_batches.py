@@ -1,0 +1,293 @@
+"""A batch stays a batch, with its types, until a function asks for rows."""
+
+from __future__ import annotations
+
+import json
+import os
+from datetime import date
+from decimal import Decimal
+from pathlib import Path
+from typing import Any, Callable
+
+import gristmill as gm
+import numpy as np
+import pandas as pd
+import pyarrow as pa
+import pyarrow.compute as pc
+import pyarrow.parquet as pq
+import pytest
+from conftest import choose, succeeds
+from hypothesis import HealthCheck, given, settings
+from hypothesis import strategies as st
+
+pytestmark = pytest.mark.filterwarnings("error::gristmill.GristmillWarning")
+
+
+def typed(n: int) -> pa.Table:
+    """Columns whose types rows would lose."""
+    return pa.table(
+        {
+            "id": pa.array(range(n), pa.uint32()),
+            "small": pa.array([i % 100 if i % 7 else None for i in range(n)], pa.int8()),
+            "vector": pa.array([[i, 0.5] for i in range(n)], pa.list_(pa.float32(), 2)),
+            "tags": pa.array([[("a", i)] for i in range(n)], pa.map_(pa.string(), pa.int32())),
+            "price": pa.array([Decimal(i * 37 % 1000 - 500).scaleb(-2) for i in range(n)], pa.decimal128(9, 2)),
+            "at": pa.array([i * 1001 for i in range(n)], pa.timestamp("ns", "Europe/Oslo")),
+        }
+    )
+
+
+def files(folder: str) -> list[Path]:
+    return sorted(Path(folder).rglob("*.parquet"))
+
+
+def read(folder: str) -> pa.Table:
+    """All parts, which must have one schema."""
+    return pa.concat_tables(pq.ParquetFile(part).read() for part in files(folder))
+
+
+def same(batch: Any) -> Any:
+    return batch
+
+
+@pytest.mark.parametrize("where", ["local", "cluster"])
+def test_types_survive_each_operation_on_batches(where: str, request: pytest.FixtureRequest, monkeypatch: pytest.MonkeyPatch) -> None:
+    if where == "cluster":
+        monkeypatch.chdir(request.getfixturevalue("store"))
+    os.makedirs("ann/typed")
+    pq.write_table(table := typed(3000), "ann/typed/in.parquet", row_group_size=700)
+
+    def mapped(data: Any) -> Any:
+        # The interpreters of the cluster lack pyarrow, and need none without a function.
+        return data if where == "cluster" else data.map_batches(same, format="pyarrow", size=500)
+
+    with choose(where, request):
+        data = mapped(gm.read_parquet("ann/typed/in.parquet")).cache()
+        again = mapped(data.union(gm.from_list(table)).shuffle(1).distinct("id").repartition(3))
+        again.sort_by(["price", "at"], reverse=True).write_parquet("ann/typed/out")
+        assert data.to_arrow().equals(table)
+    assert read("ann/typed/out").equals(table.sort_by([("price", "descending"), ("at", "descending")]))
+
+
+def test_what_no_function_touches_enters_no_interpreter(monkeypatch: pytest.MonkeyPatch) -> None:
+    from gristmill._worker.task import Task
+
+    pq.write_table(typed(3000), "in.parquet")
+    Path("in.jsonl").write_text("".join(json.dumps({"id": n, "text": "é" * (n % 3)}) + "\n" for n in range(3000)))
+    Path("in.csv").write_text("id,text\n" + "".join(f"{n},a\n" for n in range(3000)))
+    seen: list[Any] = []
+    monkeypatch.setattr(Task, "map_values", lambda _, lists, length: seen.extend(lists))
+    monkeypatch.setattr(Task, "map_pairs", lambda _, frame: seen.append(frame))
+    batches = gm.read_parquet("in.parquet")
+    mixed = batches.union(batches).shuffle(1).distinct("id").repartition(2)
+    with gm.in_process():
+        for n, data in enumerate([mixed, gm.read_json("in.jsonl"), gm.read_csv("in.csv", types={"id": int})]):
+            data.sort_by("id").write_parquet(f"out{n}")
+            assert read(f"out{n}")["id"].to_pylist() == list(range(3000)) and data.count() == len(data.to_arrow()) == 3000
+    assert seen == []
+
+
+def test_batches_have_their_size_in_each_format() -> None:
+    table = pa.table({"n": pa.array(range(2500), pa.int16()), "vector": pa.array([[1, 2]] * 2500, pa.list_(pa.float32(), 2))})
+    pq.write_table(table, "in.parquet", row_group_size=300)
+    Path("in.jsonl").write_text(
+        "".join(json.dumps({"n": n, "long": "x" * 300, **({"late": 0.5} if n > 1700 else {})}) + "\n" for n in range(2500))
+    )
+    for data in (gm.read_parquet("in.parquet"), gm.read_json("in.jsonl"), gm.from_list(table, parts=1)):
+        for format_, kind in (("list", list), ("pyarrow", pa.RecordBatch), ("pandas", pd.DataFrame), ("numpy", dict)):
+            seen = data.map_batches(
+                lambda batch: [(type(batch), len(batch["n"] if type(batch) is dict else batch))], size=1000, format=format_
+            )
+            assert seen.collect() == [(kind, 1000), (kind, 1000), (kind, 500)]
+    doubled = gm.from_list(table).map_batches(lambda arrays: {**arrays, "vector": arrays["vector"] * 2}, format="numpy").to_arrow()
+    assert doubled.schema == table.schema and doubled["vector"].to_pylist() == [[2, 4]] * 2500
+    assert [len(batch) for batch in gm.from_list(table).iter_batches(999)] == [999, 999, 502]
+    assert [arrays["vector"].shape for arrays in gm.from_list(table).iter_batches(2000, format="numpy")] == [(2000, 2), (500, 2)]
+    assert list(gm.from_list(range(3)).iter_batches(2, format="list")) == [[0, 1], [2]]
+
+
+def test_a_function_may_use_its_memory_again() -> None:
+    memory = np.zeros(3)
+
+    def numbered(rows: list[int]) -> pa.Table:
+        memory[:] = rows
+        return pa.table({"n": memory})
+
+    data = gm.from_list(range(9), parts=1).map_batches(numbered, size=3).map_batches(same, format="pyarrow")
+    assert [row["n"] for row in data] == list(range(9))
+
+
+def test_rows_of_stored_batches_are_those_of_their_library() -> None:
+    table = typed(5)
+    frame = pd.DataFrame({"at": pd.to_datetime(["2026-01-01"]), "set": [{1}]})
+    for given_, rows in ((table, table.to_pylist()), (frame, frame.to_dict("records")), (frame[["at"]], frame[["at"]].to_dict("records"))):
+        assert repr(gm.from_list(given_).repartition(2).collect()) == repr(rows)
+    large = gm.from_list(pa.table({"n": [2**53 + 1, None]})).map_batches(same, format="pandas")
+    assert large.collect() == [{"n": 2**53 + 1}, {"n": None}]
+
+
+def test_tasks_that_disagree_get_one_schema(place: str) -> None:
+    first = pa.table({"n": pa.array([1], pa.int8()), "kept": pa.array([1], pa.int16()), "late": pa.array([None], pa.float64())})
+    second = pa.table({"late": ["a"], "n": [0.5], "new": pa.array([2], pa.uint8())})
+    pq.write_table(first, f"{place}/a.parquet")
+    data = gm.read_parquet(f"{place}/a.parquet").union(gm.from_list([{"n": 3}])).union(gm.from_list(second))
+    wanted = pa.table(
+        {
+            "n": [1, 3, 0.5],
+            "kept": pa.array([1, None, None], pa.int16()),
+            "late": [None, None, "a"],
+            "new": pa.array([None, None, 2], pa.uint8()),
+        }
+    )
+    data.write_parquet(f"{place}/out", parts=3)
+    assert read(f"{place}/out").equals(wanted)
+    assert gm.from_list(first).union(gm.from_list(second)).sort_by("n").collect() == [*second.to_pylist(), *first.to_pylist()]
+    with pytest.raises(gm.JobError, match="column n has integers, but also text"):
+        gm.from_list(first).union(gm.from_list(pa.table({"n": ["one"]}))).write_parquet(f"{place}/mixed")
+
+
+def test_columns_that_keep_appearing_are_all_written() -> None:
+    rows = [{"text": "x" * 200, f"c{n // 1500}": n} for n in range(12_000)]
+    gm.from_list(rows, parts=1).write_parquet("out", parts=1, compress="zstd")
+    assert [{name: cell for name, cell in row.items() if cell is not None} for row in read("out").to_pylist()] == rows
+    assert pq.ParquetFile(files("out")[0]).metadata.row_group(0).column(0).compression == "ZSTD"
+
+
+def test_an_empty_result_keeps_its_columns() -> None:
+    table = typed(10)
+    pq.write_table(table, "in.parquet")
+    pq.write_table(table.slice(0, 0), "empty.parquet")
+    for n, data in enumerate(
+        [
+            gm.read_parquet("empty.parquet").map_batches(same, format="pyarrow"),
+            gm.read_parquet("in.parquet").map_batches(lambda batch: batch.slice(0, 0), format="pyarrow").sort_by("id"),
+            gm.read_parquet("in.parquet", filters=[("id", ">", 99)]),
+        ]
+    ):
+        data.write_parquet(f"out{n}", partition_by=["small"] * (n == 2))
+        assert read(f"out{n}").equals(table.slice(0, 0)) and data.to_arrow().equals(table.slice(0, 0))
+    data.write_csv("csv")
+    assert succeeds("cat", "csv") == ",".join(table.schema.names) + "\n"
+    assert gm.read_parquet("empty.parquet").map_batches(lambda batch: batch[0][0].as_py(), format="pyarrow").to_arrow().num_rows == 0
+
+
+def test_a_schema_gives_the_types_or_says_why_not() -> None:
+    schema = pa.schema([pa.field("n", pa.int8(), False), ("vector", pa.list_(pa.float32(), 2)), ("tags", pa.map_(pa.string(), pa.int8()))])
+    row = {"n": 1, "vector": [0.5, 1], "tags": [("a", 1)]}
+    for n, (records, rows) in enumerate(
+        [([{**row, "other": 1}], [row]), ([tuple(row.values())], [row]), (pa.table({"n": [2]}), [{"n": 2}]), ([], [])]
+    ):
+        gm.from_list(records).write_parquet(f"out{n}", schema=schema)
+        assert read(f"out{n}").equals(pa.Table.from_pylist(rows, schema))
+    for cell in (300, 1.5, None, "one"):
+        with pytest.raises(ValueError, match="the column 'n'"):
+            gm.from_list([{"n": cell}]).write_parquet("refused", schema=schema)
+
+
+def test_partitions_of_batches_keep_their_types() -> None:
+    table = typed(500)
+    gm.from_list(table).write_parquet("out", partition_by="small")
+    assert len(files("out")) == len(set(table["small"].to_pylist()))
+    assert read("out/small=3").equals(table.filter(pc.equal(table["small"], 3)).drop_columns("small"))
+
+
+def test_columns_order_rows_and_batches_alike() -> None:
+    prices = [Decimal(text) for text in ("0.10", "-0.10", "0.50", "-7.25", "1.00", "12345678901234567890.10", "12345678901234567890.09")]
+    rows = [{"price": price, "day": date(2026, 1, 1 + n % 2), "list": [n % 3], "n": n} for n, price in enumerate(prices)]
+    both = gm.from_list(rows).union(gm.from_list(pa.Table.from_pylist(rows)))
+    for names in (["price"], ["day", "list"]):
+        assert both.sort_by(names).collect() == sorted(rows * 2, key=lambda row: [row[name] for name in names])  # noqa: B023
+    assert both.distinct("price").count() == len(rows) and [row["n"] for row in both.distinct("day")] == [0, 1]
+    with pytest.raises(KeyError, match="no column 'prize', but 'price'"):
+        both.sort_by("prize").count()
+
+
+@pytest.mark.one_version
+def test_neighbours_read_a_dataset_and_are_read_by_it() -> None:
+    import duckdb
+    import polars
+
+    class Exporter:
+        def __arrow_c_stream__(self, requested_schema: object = None) -> object:
+            return typed(9).__arrow_c_stream__(requested_schema)
+
+    assert pa.table(gm.from_list(Exporter())).equals(typed(9))
+    data = gm.from_list([{"n": 1}, {"n": 0.5, "text": "a"}], parts=2).cache()
+    wanted = [{"n": 1, "text": None}, {"n": 0.5, "text": "a"}]
+    assert polars.DataFrame(data).to_dicts() == wanted and duckdb.sql("select sum(n) from data").fetchall() == [(1.5,)]
+    assert gm.from_list(data).collect() == data.collect()
+    narrow = gm.from_list(pa.table({"n": pa.array([1], pa.int8())})).map_batches(
+        lambda frame: frame.with_columns(m=frame["n"]), format="polars"
+    )
+    assert narrow.to_arrow().schema.types == [pa.int8()] * 2
+    assert repr(gm.from_list(duckdb.sql("select sum(range) as n from range(4)")).collect()) == "[{'n': 6}]"
+
+
+def test_a_job_file_keeps_the_types_of_its_tables() -> None:
+    pq.write_table(typed(50), "in.parquet")
+    Path("job.py").write_text("batch_format = 'pyarrow'\ndef map_batch(_, batch): return batch\n")
+    gm.run("job.py", "in.parquet", "out", map_only=True, output_format="parquet")
+    assert read("out").equals(typed(50))
+
+
+def test_text_that_looks_like_a_formula_is_escaped_on_request() -> None:
+    data = gm.from_list([{"=a": "=1+1", "b": -1, "c": " @x", "d": "a=b"}])
+    data.write_csv("plain")
+    data.write_csv("safe", escape_formulas=True)
+    assert succeeds("cat", "plain") == '=a,b,c,d\n=1+1,-1," @x",a=b\n'
+    assert succeeds("cat", "safe") == '"\'=a",b,c,d\n"\'=1+1",-1,"\' @x",a=b\n'
+
+
+LEAVES: list[tuple[Any, Any]] = [
+    (pa.null(), st.none()),
+    (pa.bool_(), st.booleans()),
+    *((of, st.integers(0, 127)) for of in (pa.int8(), pa.int16(), pa.int32(), pa.uint8(), pa.uint16(), pa.uint32())),
+    (pa.int64(), st.integers(-(2**63), 2**63 - 1)),
+    (pa.uint64(), st.integers(0, 2**64 - 1)),
+    *((of, st.floats(allow_nan=False, width=32)) for of in (pa.float32(), pa.float64())),
+    *((of, st.text(max_size=20)) for of in (pa.string(), pa.large_string())),
+    *((of, st.binary(min_size=3, max_size=3)) for of in (pa.binary(), pa.large_binary(), pa.binary(3))),
+    *((of, st.decimals(-99, 99, places=2)) for of in (pa.decimal128(5, 2), pa.decimal128(30, 2), pa.decimal256(50, 2))),
+    *((of, st.dates()) for of in (pa.date32(), pa.date64())),
+    *((pa.timestamp(unit, zone), st.integers(-(10**9), 10**9)) for unit in ("s", "ms", "us", "ns") for zone in (None, "Asia/Tokyo")),
+    *((of, st.integers(0, 86_399)) for of in (pa.time32("s"), pa.time32("ms"), pa.time64("us"), pa.time64("ns"))),
+    *((pa.duration(unit), st.integers(-(10**9), 10**9)) for unit in ("s", "ns")),
+]
+
+
+def nested(inner: Any) -> Any:
+    """Types with the strategies of their values."""
+
+    def optional(cells: Any) -> Any:
+        return st.none() | cells
+
+    wrappers: list[Callable[[Any, Any], Any]] = [
+        lambda of, cells: (pa.list_(of), optional(st.lists(cells, max_size=3))),
+        lambda of, cells: (pa.large_list(of), optional(st.lists(cells, max_size=3))),
+        lambda of, cells: (pa.struct([("a", of), ("b", pa.int8())]), optional(st.fixed_dictionaries({"a": cells}))),
+        lambda of, cells: (pa.map_(pa.string(), of), optional(st.lists(st.tuples(st.just("k"), cells), max_size=1))),
+    ]
+    return st.tuples(st.sampled_from(wrappers), inner).map(lambda both: both[0](*both[1]))
+
+
+@st.composite
+def tables(draw: Any) -> pa.Table:
+    leaves = st.sampled_from(LEAVES).map(lambda leaf: (leaf[0], st.none() | leaf[1]))
+    # pyarrow cannot read a missing list of a fixed size, nor one within something that is missing.
+    fixed = st.sampled_from(LEAVES[1:]).map(lambda leaf: (pa.list_(leaf[0], 2), st.lists(leaf[1], min_size=2, max_size=2)))
+    columns, rows = draw(st.lists(st.recursive(leaves, nested, max_leaves=3) | fixed, min_size=4, max_size=12)), draw(st.integers(0, 5))
+    arrays = [pa.array(draw(st.lists(cells, min_size=rows, max_size=rows)), of) for of, cells in columns]
+    return pa.table([pa.array(range(rows), pa.int8()), *arrays], names=[f"c{n}" for n in range(len(arrays) + 1)])
+
+
+@pytest.mark.one_version
+@settings(
+    max_examples=400 if os.environ.get("GRISTMILL_LONG") else 15, deadline=None, derandomize=True, suppress_health_check=list(HealthCheck)
+)
+@given(tables(), st.booleans())
+def test_random_schemas_come_out_of_an_identity_job(table: pa.Table, is_sorted: bool) -> None:
+    pq.write_table(table, "in.parquet")
+    data = gm.read_parquet("in.parquet").map_batches(same, format="pyarrow", size=3)
+    (data.sort_by("c0") if is_sorted else data).write_parquet("out", overwrite=True)
+    got, wanted = read("out"), pq.read_table("in.parquet")
+    assert got.schema == wanted.schema and got.equals(wanted)
