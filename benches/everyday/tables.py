@@ -1,0 +1,110 @@
+"""Jobs over one table in Gristmill and in its peers: tables.py TOOL DATA [JOB...]. Prints seconds without the tool's start.
+
+DATA has events.jsonl of make.py, and events.parquet, which DuckDB has made of it. Each tool is used in its own manner: a function of
+Daft gets one column, and those of the others a whole row. Daft and Ray report their use, so run them without a network.
+"""
+
+from __future__ import annotations
+
+import re
+import sys
+import tempfile
+import time
+from typing import Any, Callable
+
+import pyarrow.compute as pc
+import pyarrow.dataset
+import pyarrow.parquet
+
+Jobs = dict[str, Callable[[str], Any]]
+SECTION = re.compile(r"/(\w+)/")
+
+
+def section(path: str) -> str:
+    found = SECTION.match(path)
+    return found[1].upper() if found else ""
+
+
+def doubled(batch: Any) -> Any:
+    return batch.append_column("twice", pc.multiply(batch["amount"], 2))
+
+
+def with_section(row: dict[str, Any]) -> dict[str, Any]:
+    row["section"] = section(row["path"])
+    return row
+
+
+def of_gristmill(parquet: str, json: str) -> Jobs:
+    import gristmill as gm
+
+    gm.from_list([1]).count()
+    rows = gm.read_parquet(parquet)
+    return {
+        "batches": rows.map_batches(doubled, format="pyarrow").write_parquet,
+        "column": rows.map(with_section).write_parquet,
+        "copy": rows.write_parquet,
+        "sort": lambda out: rows.sort_by("amount").write_parquet(out),
+        "sort-by-function": rows.sort_by(lambda row: row["amount"]).write_parquet,
+        "group": gm.read_json(json).map(lambda row: (section(row["path"]), row["amount"])).sum_by_key().write_parquet,
+        "json": gm.read_json(json).write_parquet,
+        "to-arrow": lambda _: rows.to_arrow(),
+    }
+
+
+def of_daft(parquet: str, json: str) -> Jobs:
+    import daft
+
+    daft.from_pydict({"a": [1]}).collect()
+    sections = daft.func(return_dtype=daft.DataType.string())(section)(daft.col("path"))
+    twice = daft.func.batch(return_dtype=daft.DataType.int64())(lambda amount: pc.multiply(amount.to_arrow(), 2))
+    return {
+        "batches": lambda out: daft.read_parquet(parquet).with_column("twice", twice(daft.col("amount"))).write_parquet(out),
+        "column": lambda out: daft.read_parquet(parquet).with_column("section", sections).write_parquet(out),
+        "copy": lambda out: daft.read_parquet(parquet).write_parquet(out),
+        "sort": lambda out: daft.read_parquet(parquet).sort("amount").write_parquet(out),
+        "group": lambda out: daft.read_json(json).with_column("section", sections).groupby("section").sum("amount").write_parquet(out),
+    }
+
+
+def of_ray(parquet: str, json: str) -> Jobs:
+    import ray
+
+    ray.init(num_cpus=2, include_dashboard=False, _node_ip_address="127.0.0.1", logging_level="ERROR")
+    ray.data.DataContext.get_current().enable_progress_bars = False
+    ray.data.range(4).map(lambda row: row).count()
+
+    def pair(row: dict[str, Any]) -> dict[str, Any]:
+        return {"section": section(row["path"]), "amount": row["amount"]}
+
+    return {
+        "batches": lambda out: ray.data.read_parquet(parquet).map_batches(doubled, batch_format="pyarrow").write_parquet(out),
+        "column": lambda out: ray.data.read_parquet(parquet).map(with_section).write_parquet(out),
+        "sort": lambda out: ray.data.read_parquet(parquet).sort("amount").write_parquet(out),
+        "group": lambda out: ray.data.read_json(json).map(pair).groupby("section").sum("amount").write_parquet(out),
+    }
+
+
+def of_duckdb(parquet: str, json: str) -> Jobs:
+    import duckdb
+
+    duckdb.sql("select 1").fetchall()
+    return {"copy": lambda out: duckdb.read_parquet(parquet).to_parquet(out), "json": lambda out: duckdb.read_json(json).to_parquet(out)}
+
+
+def of_pyarrow(parquet: str, _: str) -> Jobs:
+    return {"to-arrow": lambda _: pyarrow.parquet.read_table(parquet)}
+
+
+def main(tool: str, data: str, *names: str) -> None:
+    jobs = globals()[f"of_{tool}"](f"{data}/events.parquet", f"{data}/events.jsonl")
+    for name in names or jobs:
+        with tempfile.TemporaryDirectory() as folder:
+            start = time.perf_counter()
+            made = jobs[name](f"{folder}/out")
+            seconds = time.perf_counter() - start
+            rows = len(made) if name == "to-arrow" else pyarrow.dataset.dataset(f"{folder}/out", format="parquet").count_rows()
+        print(f"{tool} {name} {seconds:.2f} s, {rows} rows", flush=True)
+
+
+if __name__ == "__main__":
+    main(*sys.argv[1:])
