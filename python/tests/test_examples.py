@@ -32,7 +32,7 @@ def write_json(path: str, values: list[object]) -> None:
     Path(path).write_text("".join(json.dumps(value) + "\n" for value in values))
 
 
-@pytest.mark.parametrize("page", ["README.md", "docs/python.md"])
+@pytest.mark.parametrize("page", ["README.md", "docs/python.md", "docs/tables.md"])
 def test_the_manual_runs_as_printed(page: str) -> None:
     os.symlink(EXAMPLES.parent, "examples")
     blocks = re.findall(r"```pycon\n(.*?)```", (EXAMPLES.parents[1] / page).read_text(), re.DOTALL)
