@@ -4,7 +4,7 @@
 use std::io;
 use std::ops::Range;
 use std::path::Path;
-use std::sync::Arc;
+use std::sync::{Arc, Mutex};
 
 use super::decode::{Named, ReadOptions, is_damage};
 use super::load::{Content, Loaded, Visit};
@@ -17,6 +17,7 @@ use crate::format::warnings::InputWarning;
 use crate::row::parquet::Reader;
 use crate::row::{Batch, Group, ReadAt, Value};
 use crate::scratch::Mapping;
+use crate::sync::lock;
 use crate::value::Stable;
 
 /// Maximum number of row groups of a file whose first rows are sampled.
@@ -24,6 +25,27 @@ const SAMPLED_GROUPS: usize = 16;
 
 /// A Parquet input whose footer was read, or the reason why it is damaged.
 pub(crate) type Opened = Result<Reader, io::Error>;
+
+/// An input that one thread opens while others wait for it.
+type Opening = Arc<Mutex<Option<Arc<Opened>>>>;
+
+/// The input that was opened last, so that the tasks of a file read its footer only once.
+#[derive(Default)]
+pub(super) struct LastFooter(Mutex<(u32, Opening)>);
+
+impl LastFooter {
+    pub(super) fn of(&self, input: u32, open: impl FnOnce() -> Result<Opened, Error>) -> Result<Arc<Opened>, Error> {
+        let mut last = lock(&self.0);
+        if last.0 != input {
+            *last = (input, Opening::default());
+        }
+        let opening = last.1.clone();
+        drop(last);
+        let mut opened = lock(&opening);
+        let file = opened.take().map_or_else(|| open().map(Arc::new), Ok)?;
+        Ok(opened.insert(file).clone())
+    }
+}
 
 /// Reads from a mapping, and releases the pages that were read.
 pub(crate) fn read_mapping(mapping: Arc<dyn Mapping>) -> ReadAt {

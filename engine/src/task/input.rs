@@ -193,7 +193,7 @@ impl<'t> TaskInput<'t> {
     pub(crate) fn load_range(&self, range: Range, loader: &mut Loader, visit: &mut Visit<'_>) -> Result<u64, Error> {
         let Range { object, start, end } = range;
         let load_parquet = |loader: &mut Loader, visit: &mut Visit<'_>| {
-            let file = loader.parquet(object, || self.parquet(object))?;
+            let file = loader.parquet(object, || self.parquet(object).map(Arc::new))?;
             self.reading.load_parquet(self.named(object), file, start..end, visit)
         };
         match self.partial.iter().find(|(of, _)| of.object == object && of.start <= start && end <= of.end) {

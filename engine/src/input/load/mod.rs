@@ -21,7 +21,7 @@ use std::sync::atomic::AtomicBool;
 use std::sync::{Arc, Mutex, Weak};
 
 use super::decode::{LastCut, Named, ReadOptions};
-use super::parquet::{Opened, read_mapping};
+use super::parquet::{LastFooter, Opened, read_mapping};
 use super::sample::{Extent, ReadSome, Records, STREAM_READ, Sampled, Sequential, Stretch, sample};
 use super::{Input, Source};
 use crate::error::Error;
@@ -67,6 +67,7 @@ pub(crate) struct Sources {
     exact: bool,
     /// The streams that threads take turns at, by their units.
     turns: BTreeMap<u64, Turns>,
+    footer: LastFooter,
 }
 
 /// Consecutive units of one kind.
@@ -135,7 +136,7 @@ pub(crate) struct Loader {
     /// local files.
     pub(crate) object: Option<(u32, Arc<dyn Mapping>, Access)>,
     /// The Parquet file that was read last, with its number.
-    parquet: Option<(u32, Opened)>,
+    parquet: Option<(u32, Arc<Opened>)>,
     pub(crate) last: LastCut,
     /// Asks to keep the local files of the next units mapped until the job ends.
     pub(crate) pin: bool,
@@ -145,7 +146,11 @@ pub(crate) struct Loader {
 
 impl Loader {
     /// Input number `i`, a Parquet file. Its footer is read once for consecutive units.
-    pub(crate) fn parquet(&mut self, i: u32, open: impl FnOnce() -> Result<Opened, Error>) -> Result<&Opened, Error> {
+    pub(crate) fn parquet(
+        &mut self,
+        i: u32,
+        open: impl FnOnce() -> Result<Arc<Opened>, Error>,
+    ) -> Result<&Opened, Error> {
         let kept = self.parquet.take().filter(|(own, _)| *own == i);
         Ok(&self.parquet.insert(kept.map_or_else(|| open().map(|file| (i, file)), Ok)?).1)
     }
@@ -187,6 +192,7 @@ impl Sources {
             release: false,
             exact: false,
             turns: BTreeMap::new(),
+            footer: LastFooter::default(),
         };
         all.lay_out();
         Ok(all)
@@ -348,7 +354,8 @@ impl Sources {
         loader: &mut Loader,
         visit: &mut Visit<'_>,
     ) -> Result<u64, Error> {
-        self.reading.load_parquet(self.named(i), loader.parquet(i, || self.parquet(i))?, range, visit)
+        let file = loader.parquet(i, || self.footer.of(i, || self.parquet(i)))?;
+        self.reading.load_parquet(self.named(i), file, range, visit)
     }
 
     fn load_chunk(&self, i: u32, n: u64, loader: &mut Loader, visit: &mut Visit<'_>) -> Result<u64, Error> {
