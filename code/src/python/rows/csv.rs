@@ -37,9 +37,6 @@ struct Header {
     twins: Vec<(usize, usize)>,
 }
 
-/// A row with its offset in the block, and its cells beyond the header.
-type Row<'b> = (u32, Value<'b>, Vec<Cow<'b, [u8]>>);
-
 impl Header {
     fn new(table: Table, read: &Read) -> Result<Self, String> {
         let names = table.names().unwrap_or_default();
@@ -103,7 +100,10 @@ impl CsvRows {
             to.skip(len);
             return Ok(());
         };
-        let (mut rows, mut cells) = (Vec::<Row<'_>>::new(), Vec::new());
+        // Rows are held, each with its cells beyond the header, only if they may not need the interpreter.
+        let (mut rows, mut held_further, mut cells) = (Vec::new(), Vec::new(), Vec::new());
+        let (mut offsets, mut content) = (Vec::new(), Vec::new());
+        let mut pickled = Pickler::new(&mut content);
         let width = header.table.names().map_or(usize::MAX, <[_]>::len);
         let is_strict = !(self.read.columns.is_empty() && self.read.types.is_empty());
         for (offset, row) in header.table.rows(record) {
@@ -123,7 +123,16 @@ impl CsvRows {
                 false => header.row(&mut cells),
             };
             match row {
-                Ok(row) => rows.push((offset as u32, row, if is_strict { Vec::new() } else { further })),
+                Ok(row) => {
+                    offsets.push(offset as u32);
+                    let further = if is_strict { Vec::new() } else { further };
+                    if to.takes_values() {
+                        rows.push(row);
+                        held_further.push(further);
+                    } else {
+                        pickle(&row, &further, &mut pickled)?;
+                    }
+                }
                 Err(reason) => {
                     let end = header.table.rows(&record[offset..]).nth(1).map_or(record.len(), |(len, _)| offset + len);
                     self.bad.push(Bad {
@@ -134,31 +143,27 @@ impl CsvRows {
                 }
             }
         }
-        let are_plain =
-            width < usize::MAX && header.twins.is_empty() && rows.iter().all(|(.., further)| further.is_empty());
-        let (offsets, (rows, further)): (Vec<_>, (Vec<_>, Vec<_>)) =
-            rows.into_iter().map(|(at, row, further)| (at, (row, further))).unzip();
+        let are_plain = width < usize::MAX && header.twins.is_empty() && held_further.iter().all(Vec::is_empty);
         let is_text =
             || str::from_utf8(record).is_ok() && header.columns.iter().all(|(name, ..)| str::from_utf8(name).is_ok());
         if to.takes_values() && are_plain && is_text() && to.rows(&rows, len, out)? {
             return Ok(());
         }
-        frame(b'C', Some(len), &offsets, to.for_code(), |out| pickle(&rows, &further, out))
+        rows.iter().zip(&held_further).try_for_each(|(row, further)| pickle(row, further, &mut pickled))?;
+        pickled.finish();
+        frame(b'C', Some(len), &offsets, to.for_code(), |out| out.extend_from_slice(&content));
+        Ok(())
     }
 }
 
-/// Appends rows. As with `csv.DictReader`, further cells are a list under the key None.
-fn pickle(rows: &[Value<'_>], further: &[Vec<Cow<'_, [u8]>>], out: &mut Vec<u8>) -> Result<(), String> {
-    let mut to = Pickler::new(out);
-    for (row, further) in rows.iter().zip(further) {
-        to.next_row();
-        to.value(row)?;
-        if !further.is_empty() {
-            to.none();
-            to.value(&Value::List(further.iter().map(|cell| Value::text(cell)).collect()))?;
-            to.set_item();
-        }
+/// Appends a row. As with `csv.DictReader`, further cells are a list under the key None.
+fn pickle(row: &Value<'_>, further: &[Cow<'_, [u8]>], to: &mut Pickler<'_>) -> Result<(), String> {
+    to.next_row();
+    to.value(row)?;
+    if !further.is_empty() {
+        to.none();
+        to.value(&Value::List(further.iter().map(|cell| Value::text(cell)).collect()))?;
+        to.set_item();
     }
-    to.finish();
     Ok(())
 }
