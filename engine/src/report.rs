@@ -85,6 +85,11 @@ pub trait Observer: Sync {
     fn exception(&self, task: &str, earlier: u32, data: &str) {
         let _ = (task, earlier, data);
     }
+    /// The user code of a task has got through this many records so far. They are this `share` of the input of all tasks, if that
+    /// is known.
+    fn records(&self, task: &str, records: u64, share: Option<f64>) {
+        let _ = (task, records, share);
+    }
     /// Counters of a running task's user code so far, and its last status. The final counters are in the report.
     fn so_far(&self, task: &str, counters: &BTreeMap<String, i64>, status: Option<&str>) {
         let _ = (task, counters, status);

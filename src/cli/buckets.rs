@@ -8,7 +8,7 @@ use std::path::{Path, PathBuf};
 use std::sync::OnceLock;
 
 use gristmill_engine::error::Error;
-use gristmill_engine::input::{self, Input};
+use gristmill_engine::input::{self, Hidden, Input};
 use gristmill_engine::output::commit::{Manifest, SUCCESS};
 use gristmill_server::store::{Output, Readers, inputs, on_outage};
 use tokio::runtime::{Builder, Handle, Runtime};
@@ -38,10 +38,10 @@ fn text(url: impl Into<OsString>) -> Result<String, Failure> {
 }
 
 /// Lists the objects that URLs name, as inputs of a job with this many threads and this much memory.
-pub(crate) fn list(urls: &[OsString], threads: usize, memory: u64) -> Result<Vec<Input>, Failure> {
+pub(crate) fn list(urls: &[OsString], hidden: Hidden, threads: usize, memory: u64) -> Result<Vec<Input>, Failure> {
     let urls = urls.iter().map(text).collect::<Result<Vec<_>, _>>()?;
     let readers = Readers { threads, memory, stop: &signals::STOP };
-    Ok(inputs::list(&urls, readers, runtime()?).map_err(Error::from)?)
+    Ok(inputs::list_without(&urls, hidden, readers, runtime()?).map_err(Error::from)?)
 }
 
 /// Opens the output of a job. The job writes it below `scratch` first.
@@ -51,7 +51,7 @@ pub(crate) fn output(url: &Path, overwrite: bool, scratch: &Path) -> Result<Outp
 
 /// Like [`list`], for one reader. The error is [`io::ErrorKind::NotFound`] if there is no object.
 fn find(url: &Path) -> io::Result<Vec<Input>> {
-    list(&[url.into()], 1, MEMORY).map_err(|e| match e {
+    list(&[url.into()], Hidden::Hadoop, 1, MEMORY).map_err(|e| match e {
         Failure::Engine(Error::Input(input::Error::NoObjects { .. })) => io::ErrorKind::NotFound.into(),
         Failure::Engine(Error::Input(input::Error::Remote { source, .. })) => match source.kind() {
             // The bucket is missing, not the object.

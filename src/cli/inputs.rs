@@ -9,7 +9,7 @@ use std::os::unix::ffi::{OsStrExt, OsStringExt};
 use std::path::{Path, PathBuf};
 
 use gristmill_engine::error::Error;
-use gristmill_engine::input::{self, Input, Listing, Source};
+use gristmill_engine::input::{self, Hidden, Input, Listing, Source};
 
 use super::flags::JobFlags;
 use super::location;
@@ -26,7 +26,7 @@ pub(crate) type Named = BTreeMap<String, Vec<Input>>;
 /// Lists all inputs: those that have names, or else those that the flags give.
 pub(crate) fn list(flags: &JobFlags, named: &BTreeMap<String, Vec<String>>) -> Result<(Listing, Named), Failure> {
     if named.is_empty() {
-        return Ok((list_specs(&specs(flags)?, flags)?, Named::new()));
+        return Ok((list_specs(&specs(flags)?, Hidden::Hadoop, flags)?, Named::new()));
     }
     if named.values().flatten().filter(|spec| *spec == STDIN).count() > 1 {
         return Err(Error::from(input::Error::StdinTwice).into());
@@ -34,7 +34,7 @@ pub(crate) fn list(flags: &JobFlags, named: &BTreeMap<String, Vec<String>>) -> R
     let (mut all, mut files) = (Listing::default(), Named::new());
     for (name, specs) in named {
         let Listing { inputs, hidden, repeated, outputs } =
-            list_specs(&Vec::from_iter(specs.iter().map(Into::into)), flags)?;
+            list_specs(&Vec::from_iter(specs.iter().map(Into::into)), Hidden::of_input(name), flags)?;
         all.inputs.extend_from_slice(&inputs);
         all.hidden += hidden;
         all.repeated.extend(repeated);
@@ -67,9 +67,9 @@ fn specs(flags: &JobFlags) -> Result<Vec<OsString>, Failure> {
     Ok(specs)
 }
 
-fn list_specs(specs: &[OsString], flags: &JobFlags) -> Result<Listing, Failure> {
+fn list_specs(specs: &[OsString], hidden: Hidden, flags: &JobFlags) -> Result<Listing, Failure> {
     let specs = specs.iter().map(|spec| here(spec)).collect::<Result<Vec<_>, _>>()?;
-    let listing = listing(&specs, flags)?;
+    let listing = listing(&specs, hidden, flags)?;
     input::refuse_tables(&specs, &listing.inputs)?;
     if let Some(output) = flags.folder().filter(|_| flags.overwrite) {
         refuse_own_output(&specs, &listing.inputs, output)?;
@@ -78,18 +78,18 @@ fn list_specs(specs: &[OsString], flags: &JobFlags) -> Result<Listing, Failure> 
 }
 
 /// Lists the inputs on this machine and in buckets.
-fn listing(specs: &[OsString], flags: &JobFlags) -> Result<Listing, Failure> {
+fn listing(specs: &[OsString], hidden: Hidden, flags: &JobFlags) -> Result<Listing, Failure> {
     #[cfg(feature = "objects")]
     if specs.iter().any(location::is_bucket) {
         let (urls, paths): (Vec<_>, Vec<_>) = specs.iter().cloned().partition(|spec| location::is_bucket(spec));
-        let mut listing = input::listing(&paths).map_err(Error::from)?;
-        listing.inputs.extend(super::buckets::list(&urls, flags.readers(), flags.options().memory)?);
+        let mut listing = input::listing_without(&paths, hidden).map_err(Error::from)?;
+        listing.inputs.extend(super::buckets::list(&urls, hidden, flags.readers(), flags.options().memory)?);
         listing.inputs.sort_by(|a, b| a.path.as_os_str().cmp(b.path.as_os_str()));
         return Ok(listing);
     }
     #[cfg(not(feature = "objects"))]
     let _ = flags;
-    Ok(input::listing(specs).map_err(Error::from)?)
+    Ok(input::listing_without(specs, hidden).map_err(Error::from)?)
 }
 
 /// The path of an input on this machine, or its URL in a bucket.

@@ -6,7 +6,7 @@
 use std::collections::BTreeSet;
 
 use futures_util::{StreamExt as _, stream};
-use gristmill_engine::input::{table_of_log, table_refusal};
+use gristmill_engine::input::{Hidden, table_of_log, table_refusal};
 use gristmill_engine::output::commit::{Manifest, SUCCESS};
 
 use super::{Error, Kind, Meta, Name, Page, Pattern, Publish, Store, content, list_whole};
@@ -23,6 +23,18 @@ const ABREAST: usize = 32;
 /// [`Kind::Denied`] if the pattern is invalid, if a folder contains a key that is not a valid name, or if it is an
 /// incomplete output or a table with a log, such as one of Delta Lake. Also fails if the store fails.
 pub async fn list_inputs<S: Store>(store: &S, pattern: &str) -> Result<Vec<(Name, Meta)>, Error> {
+    list_inputs_without(store, pattern, Hidden::Hadoop).await
+}
+
+/// Like [`list_inputs`], with this rule for hidden names.
+///
+/// # Errors
+/// Same as [`list_inputs`].
+pub async fn list_inputs_without<S: Store>(
+    store: &S,
+    pattern: &str,
+    hidden: Hidden,
+) -> Result<Vec<(Name, Meta)>, Error> {
     if let Ok(name) = Name::new(pattern)
         && let Some(meta) = literally(pattern, store.head(&name).await)?
     {
@@ -39,7 +51,7 @@ pub async fn list_inputs<S: Store>(store: &S, pattern: &str) -> Result<Vec<(Name
         return Err(Error::new(Kind::Denied, text));
     }
     let (mut inputs, others): (Vec<_>, Vec<_>) =
-        listed.objects.into_iter().partition(|(name, _)| named.names_input(name));
+        listed.objects.into_iter().partition(|(name, _)| named.selects(name, hidden));
     refuse_tables(&inputs, &others)?;
     if store.publish() == Publish::Copy {
         let strays = strays(store, &named, &inputs, &others).await?;

@@ -20,8 +20,8 @@ use std::path::PathBuf;
 use std::sync::Arc;
 
 pub use folder::Folder;
-pub use inputs::list_inputs;
 pub(crate) use inputs::{PUBLISHING, literally};
+pub use inputs::{list_inputs, list_inputs_without};
 pub use memory::Memory;
 pub use name::Name;
 pub use pattern::Pattern;

@@ -2,6 +2,7 @@
 //! prefix, so that only a part of the store must be listed.
 
 use globset::{GlobBuilder, GlobMatcher};
+use gristmill_engine::input::Hidden;
 
 use super::{Error, Kind, Name};
 
@@ -59,9 +60,12 @@ impl Pattern {
     /// a folder that it matches, and names with a component that begins with '_' or '.' below the prefix are skipped,
     /// except for partitions such as `_batch=7`.
     pub fn names_input(&self, name: &Name) -> bool {
-        let hidden = |below: &str| {
-            below.split('/').any(|part| part.starts_with('.') || (part.starts_with('_') && !part.contains('=')))
-        };
+        self.selects(name, Hidden::Hadoop)
+    }
+
+    /// Like [`Pattern::names_input`], with this rule for hidden names.
+    pub(crate) fn selects(&self, name: &Name, hidden: Hidden) -> bool {
+        let hidden = |below: &str| below.split('/').any(|part| hidden.hides(part.as_bytes()));
         let text = name.as_str();
         let matches_path = |glob: &GlobMatcher| {
             // As with local files, a slash at the end of a glob has no effect.

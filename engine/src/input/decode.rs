@@ -47,6 +47,8 @@ pub(crate) struct ReadOptions {
     /// Whether records are raw bytes, not text. Raw input is decompressed only if its file extension names a codec, and
     /// converted to UTF-8 only if the user sets an encoding.
     binary: bool,
+    /// Whether files are never decompressed either.
+    pub(crate) is_raw: bool,
     /// Whether user code reads the input. For it, a CR without an LF ends a line.
     pub(super) is_for_code: bool,
     /// The columns of Parquet files to read, and whether the job writes rows.
@@ -84,6 +86,7 @@ impl ReadOptions {
             isa: options.isa,
             encoding: options.encoding,
             binary: format.is_binary(),
+            is_raw: false,
             is_for_code: false,
             rows: Rows::default(),
             scan: Scan::default(),
@@ -139,7 +142,7 @@ impl ReadOptions {
     }
 
     fn codec(&self, name: &str, head: &[u8]) -> Result<Option<Packing>, Error> {
-        if self.binary && !Self::is_packed_by_name(name) {
+        if self.is_raw || (self.binary && !Self::is_packed_by_name(name)) {
             return Ok(None);
         }
         match detect(Path::new(name), head) {

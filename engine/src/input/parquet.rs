@@ -185,3 +185,21 @@ fn unreadable(name: &str, group: &Group, source: io::Error) -> Error {
         _ => Error::Read { name: name.into(), offset: group.offset, source },
     }
 }
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn the_tasks_of_a_file_open_it_once() {
+        let (last, opened) = (LastFooter::default(), Mutex::new(Vec::new()));
+        for input in [0, 0, 1, 1, 1] {
+            let open = || {
+                lock(&opened).push(input);
+                Ok(Err(io::Error::other(input.to_string())))
+            };
+            assert!((*last.of(input, open).unwrap()).as_ref().is_err_and(|e| e.to_string() == input.to_string()));
+        }
+        assert_eq!(*lock(&opened), [0, 1]);
+    }
+}

@@ -60,6 +60,10 @@ pub struct RunnerJob {
     pub parts_by_size: bool,
     /// The input is datasets of [`records`], whatever the options say. Only for [`Shape::Packed`].
     pub reads_records: bool,
+    /// Each file is one record with exactly its bytes. Only for [`Shape::Packed`] and [`Format::Whole`].
+    pub reads_raw: bool,
+    /// Whether a damaged file may be skipped as a bad record. Otherwise only the code finds such records.
+    pub skips_damage: bool,
     /// The code writes the output as [`records`], not as lines. Only for [`Shape::Packed`].
     pub writes_records: bool,
     /// The columns of Parquet inputs to read; all if empty.
@@ -100,6 +104,8 @@ impl RunnerJob {
             parts,
             parts_by_size: false,
             reads_records: false,
+            reads_raw: false,
+            skips_damage: true,
             writes_records: false,
             columns: Vec::new(),
             scan: Scan::default(),
@@ -151,6 +157,7 @@ impl RunnerJob {
         let options = &Options { encoding: self.encoding.or(options.encoding), ..options.clone() };
         let mut reading = ReadOptions::for_code(self.format(options), options).with_rows(&rows);
         (reading.takes_batches, reading.scan) = (self.runner.batches().is_some(), self.scan.clone());
+        (reading.is_raw, reading.skips) = (self.reads_raw, reading.skips && self.skips_damage);
         // A damaged row group shows only when it is read.
         reading.scan.only_counts &= !reading.skips;
         reading.named.take_if(|_| !self.runner.reads_partitions());
@@ -327,7 +334,9 @@ impl Job for RunnerJob {
         (code.orders_ties, code.kept) = (self.orders_ties(sources.known_bytes()), kept.as_ref());
         let run = || code.run(&Local(&sources, &splits), parts, &output);
         let done =
-            self.runner.sharing().map_or_else(run, |own| sharing::with_helpers(own, &options.scratch, context, run))?;
+            self.runner.sharing().map_or_else(run, |own| sharing::with_helpers(own, &options.scratch, context, run));
+        let ended = self.runner.end(context);
+        let done = done.and_then(|done| ended.map(|()| done))?;
         kept.into_iter().for_each(|kept| kept.finish(context.observer));
         output.publish(app, Vec::new(), done, context)
     }

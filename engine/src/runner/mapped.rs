@@ -13,7 +13,7 @@ use super::checkpoint::{self, KeptTask, Outcome};
 use super::code::{PerPart, RunPart, UserCodeRun, aside, settled, write_to};
 use super::packed::{pack, whole_records};
 use super::slices::{self, Mapping};
-use super::splits::{At, Block, Give, Rows, Splits, TakeAt, TakeBlock, fed_text, offset_of};
+use super::splits::{At, Block, Give, Rows, Splits, TakeAt, TakeBlock, fed_text, offset_of, raw_record};
 use super::text::{AfterSort, Shape, ShuffleApp, Text, whole_lines};
 use super::{Attempt, BATCHES, Bad, Counters, EncodeBatch, SplitOf, Stage, ties};
 use crate::error::Error;
@@ -257,7 +257,7 @@ impl<'m> Mapped<'m> {
         bad: &mut Vec<(InputId, Bad)>,
         take: &mut TakeBlock<'_>,
     ) -> Result<u64, Error> {
-        let (mut made, mut rows) = (Vec::new(), Rows::default());
+        let (mut made, mut rows, mut is_empty) = (Vec::new(), Rows::default(), true);
         let read = self.input.load(range, loader, self.code.context.stop, &mut |loaded| {
             let chunk = &loaded.chunk;
             let at = |offset| (chunk.input(), offset);
@@ -275,6 +275,10 @@ impl<'m> Mapped<'m> {
             let take = &mut |at, bytes: &[u8]| take(at, Block::Bytes(bytes));
             match (&self.code.job.shape, chunk.format()) {
                 (Shape::Text(text), _) => fed_text(&text.fed, chunk, &mut made, take),
+                (Shape::Packed, _) if self.code.job.reads_raw => {
+                    is_empty = false;
+                    raw_record(chunk, take)
+                }
                 (Shape::Packed, format) if format.is_lines() || self.code.job.reads_records => {
                     take(at(chunk.offset()), chunk.bytes())
                 }
@@ -287,6 +291,9 @@ impl<'m> Mapped<'m> {
                 }),
             }
         })?;
+        if self.code.job.reads_raw && is_empty {
+            take((range.input, 0), Block::Bytes(&0u32.to_le_bytes()))?;
+        }
         rows.finish(&mut |at, bytes| take(at, Block::Bytes(bytes)))?;
         Ok(read)
     }

@@ -223,6 +223,15 @@ pub trait Runner: Send + Sync {
     /// needs.
     fn begin<'r>(&'r self, attempt: &Attempt<'r>) -> Result<Box<dyn Session + 'r>, AttemptError>;
 
+    /// Ends what the attempts of a job on one machine have shared, before its output is published. A worker only drops the runner.
+    ///
+    /// # Errors
+    /// Fails if the code fails meanwhile.
+    fn end(&self, context: &Context<'_>) -> Result<(), Error> {
+        let _ = context;
+        Ok(())
+    }
+
     /// Saves what is needed to repeat a failed attempt by hand, and returns the command for it. `input` writes the
     /// input that the code was given.
     fn keep(&self, attempt: &Attempt<'_>, input: &mut Input<'_>) -> Option<String>;

@@ -194,8 +194,7 @@ pub(super) fn fed_text(fed: &Fed, chunk: &Chunk<'_>, made: &mut Vec<u8>, take: &
     let (bytes, is_lines) = (chunk.bytes(), chunk.format().is_lines());
     let at = |offset| (chunk.input(), offset);
     if chunk.format() == Format::Whole {
-        // A chunk begins after the byte order mark.
-        take(at(0), &MARK[..MARK.len().min(chunk.offset() as usize)])?;
+        take(at(0), mark_of(chunk))?;
         return take(at(chunk.offset()), bytes);
     }
     if is_lines && *fed == Fed::Lines && memchr::memchr(b'\r', bytes).is_none() {
@@ -220,6 +219,18 @@ pub(super) fn fed_text(fed: &Fed, chunk: &Chunk<'_>, made: &mut Vec<u8>, take: &
     take(at(chunk.offset()), made)?;
     made.clear();
     Ok(())
+}
+
+/// The byte order mark of a whole file. Its chunk begins after that.
+fn mark_of(chunk: &Chunk<'_>) -> &'static [u8] {
+    &MARK[..MARK.len().min(chunk.offset() as usize)]
+}
+
+/// Passes a whole file to `take` as one record, after its length. A mapper refuses one whose length does not fit.
+pub(super) fn raw_record(chunk: &Chunk<'_>, take: &mut TakeAt<'_>) -> Result<(), Error> {
+    let len = u32::try_from(mark_of(chunk).len() + chunk.bytes().len()).unwrap_or(u32::MAX);
+    take((chunk.input(), 0), &[&len.to_le_bytes(), mark_of(chunk)].concat())?;
+    take((chunk.input(), chunk.offset()), chunk.bytes())
 }
 
 /// Offset of a record of this chunk in its input. A byte order mark at the start belongs to the first record.

@@ -9,9 +9,9 @@ use std::sync::Arc;
 
 use bytes::Bytes;
 use gristmill_cluster::node::patiently;
-use gristmill_cluster::store::{Error, Kind, Meta, Name, Pattern, list_inputs};
+use gristmill_cluster::store::{Error, Kind, Meta, Name, Pattern, list_inputs_without};
 use gristmill_engine::codec::{Compression, HEAD};
-use gristmill_engine::input::{self, Input, ReadRemote};
+use gristmill_engine::input::{self, Hidden, Input, ReadRemote};
 use gristmill_raft::tokio::TokioRuntime;
 use tokio::runtime::Handle;
 use tokio::task::JoinSet;
@@ -42,7 +42,20 @@ struct Object {
 /// # Errors
 /// A URL names no object, or a bucket cannot be read.
 pub fn list(urls: &[String], readers: Readers, runtime: &Handle) -> Result<Vec<Input>, input::Error> {
-    let found = runtime.block_on(unless_stopped(readers.stop, find_all(urls)));
+    list_without(urls, Hidden::Hadoop, readers, runtime)
+}
+
+/// Like [`list`], with this rule for hidden names.
+///
+/// # Errors
+/// Same as [`list`].
+pub fn list_without(
+    urls: &[String],
+    hidden: Hidden,
+    readers: Readers,
+    runtime: &Handle,
+) -> Result<Vec<Input>, input::Error> {
+    let found = runtime.block_on(unless_stopped(readers.stop, find_all(urls, hidden)));
     let (objects, heads) = found.unwrap_or_else(|| Err(failed(&urls.join(", "), stopped())))?;
     let listed: Vec<_> = objects.iter().map(|object| (object.url.clone(), object.meta.len)).collect();
     let all = ReadAhead::new(Listed(objects, readers), readers, runtime.clone());
@@ -62,7 +75,7 @@ fn invalid(url: &str, e: Error) -> input::Error {
 }
 
 /// Finds all objects, and reads their first bytes.
-async fn find_all(urls: &[String]) -> Result<(Vec<Object>, Vec<Bytes>), input::Error> {
+async fn find_all(urls: &[String], hidden: Hidden) -> Result<(Vec<Object>, Vec<Bytes>), input::Error> {
     let (mut stores, mut places) = (BTreeMap::<String, Objects>::new(), Vec::new());
     for url in urls {
         let invalid = |e| invalid(url, e);
@@ -77,7 +90,7 @@ async fn find_all(urls: &[String]) -> Result<(Vec<Object>, Vec<Bytes>), input::E
                 place.insert(store).clone()
             }
         };
-        places.push((url.clone(), store, location, name.to_string()));
+        places.push((url.clone(), store, location, name.to_string(), hidden));
     }
     let mut objects = each(places, find).await?.concat();
     // Jobs read their inputs in this order, and the objects after the current one are downloaded ahead.
@@ -111,9 +124,11 @@ where
 }
 
 /// The objects that a name or pattern selects in a bucket.
-async fn find((url, store, location, name): (String, Objects, Location, String)) -> Result<Vec<Object>, input::Error> {
+async fn find(
+    (url, store, location, name, hidden): (String, Objects, Location, String, Hidden),
+) -> Result<Vec<Object>, input::Error> {
     let pattern = if name.is_empty() { "/" } else { &name };
-    let found = patiently::<TokioRuntime, _, _>(|| list_inputs(&store, pattern)).await;
+    let found = patiently::<TokioRuntime, _, _>(|| list_inputs_without(&store, pattern, hidden)).await;
     let found = found.map_err(|e| match e.kind {
         Kind::NotFound => failed(&url, Error::new(e.kind, "there is no such bucket; check its name")),
         _ if Pattern::new(&name).is_err() => invalid(&url, e),

@@ -1,6 +1,7 @@
 //! Checks a job against the store before it is accepted, to reject jobs that are certain to fail. Planning and
 //! publishing check again, because the store may change.
 
+use gristmill_engine::input::Hidden;
 use gristmill_proto::v1 as api;
 
 use super::api::{ApiError, Code, refused};
@@ -14,8 +15,9 @@ impl<E: MasterEnv> MasterNode<E> {
     /// here, because planning or publishing reports them. Publishing also reports an output folder whose parent is an
     /// object.
     pub(super) async fn check_store(&self, job: &api::JobSpec) -> Result<(), ApiError> {
-        for input in &job.inputs {
-            match self.is_there(input).await {
+        for (n, input) in job.inputs.iter().enumerate() {
+            let hidden = job.input_names.get(n).map_or(Hidden::Hadoop, |name| Hidden::of_input(name));
+            match self.is_there(input, hidden).await {
                 Ok(true) => {}
                 Ok(false) => {
                     let text = format!("no object in the store matches {input}");
@@ -50,7 +52,7 @@ impl<E: MasterEnv> MasterNode<E> {
 
     /// Whether an input matches any object. Looks at one page of the listing only; if there are more pages, assumes a
     /// match.
-    async fn is_there(&self, input: &str) -> Result<bool, Error> {
+    async fn is_there(&self, input: &str, hidden: Hidden) -> Result<bool, Error> {
         let store = self.inner.env.store();
         // `may_run` has rejected invalid patterns.
         let Ok(named) = Pattern::new(input) else { return Ok(true) };
@@ -60,17 +62,17 @@ impl<E: MasterEnv> MasterNode<E> {
             return Ok(true);
         }
         if let Ok(folder) = Pattern::folder(input)
-            && literally(input, self.has_input(&folder).await)? == Some(true)
+            && literally(input, self.has_input(&folder, hidden).await)? == Some(true)
         {
             return Ok(true);
         }
-        Ok(named.is_glob() && self.has_input(&named).await?)
+        Ok(named.is_glob() && self.has_input(&named, hidden).await?)
     }
 
-    async fn has_input(&self, named: &Pattern) -> Result<bool, Error> {
+    async fn has_input(&self, named: &Pattern, hidden: Hidden) -> Result<bool, Error> {
         let store = self.inner.env.store();
         let page = store.list(named.prefix(), None).await?;
         // Keys that are not valid names are reported when the job is planned.
-        Ok(page.more || !page.left_out.is_empty() || page.objects.iter().any(|(name, _)| named.names_input(name)))
+        Ok(page.more || !page.left_out.is_empty() || page.objects.iter().any(|(name, _)| named.selects(name, hidden)))
     }
 }

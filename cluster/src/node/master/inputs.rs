@@ -6,6 +6,7 @@
 
 use std::sync::Arc;
 
+use gristmill_engine::input::Hidden;
 use gristmill_engine::steps::flags::KEPT_APART;
 use gristmill_proto::internal::v1 as wire;
 use gristmill_proto::v1::{JobSpec, job_error::Reason};
@@ -30,29 +31,37 @@ impl<E: MasterEnv> Operations<E> {
     pub(super) async fn inputs(&self, job: &Job) -> Listed {
         let (state, patterns) = (self.state(), &job.spec.inputs);
         let Some(parent) = job.parent() else {
-            let listed = self.list(patterns).await?;
+            let listed = self.list(patterns, Hidden::Hadoop).await?;
             return check_apart(&job.spec, patterns, &listed).map(|()| listed);
         };
         let parent = state.job(parent).ok_or_else(|| EffectError::Later("the job of this pass has ended".into()))?;
         let steps = Steps::of(&parent.spec).map_err(|e| never(Reason::Arguments, e, ""))?;
-        let inputs = steps.as_ref().map_or(&[][..], Steps::inputs);
+        let inputs = Vec::from_iter(steps.iter().flat_map(|steps| steps.input_names().zip(steps.inputs())));
+        // Two inputs with the same patterns may differ in their hidden names. Raw files are read whole.
+        let differs = |n: &usize| (Hidden::of_input(inputs[*n].0) == Hidden::Shell) != (job.spec.format == "whole");
+        let own = (0..inputs.len()).filter(|n| inputs[*n].1 == patterns).min_by_key(differs);
         // A pass that reads no input of the job reads datasets, which never change.
-        let Some(own) = inputs.iter().position(|input| input == patterns) else { return self.list(patterns).await };
+        let Some(own) = own else { return self.list(patterns, Hidden::Hadoop).await };
         let name = |input| commit::inputs(state.cluster(), parent.id, input);
-        for (input, patterns) in inputs.iter().enumerate() {
-            self.store_list(&name(input), &parent.spec, patterns).await?;
+        for (n, (input, patterns)) in inputs.into_iter().enumerate() {
+            self.store_list(&name(n), &parent.spec, (input, patterns)).await?;
         }
         self.stored_list(&name(own)).await
     }
 
     /// Lists an input of a job with steps and stores the list after its digest, unless it is stored already.
-    pub(super) async fn store_list(&self, name: &str, spec: &JobSpec, patterns: &[String]) -> Result<(), EffectError> {
+    pub(super) async fn store_list(
+        &self,
+        name: &str,
+        spec: &JobSpec,
+        (input, patterns): (&str, &[String]),
+    ) -> Result<(), EffectError> {
         let key = Name::new(name).map_err(step_failed(Reason::Output))?;
         match objects::patiently::<E::Rt, _, _>(|| self.env.store().head(&key)).await {
             Err(e) if e.kind == Kind::NotFound => {}
             found => return found.map(drop).map_err(step_failed(Reason::Output)),
         }
-        let listed = self.list(patterns).await?;
+        let listed = self.list(patterns, Hidden::of_input(input)).await?;
         check_apart(spec, patterns, &listed)?;
         let list = wire::PlanFile { objects: listed, ..Default::default() }.encode_to_vec();
         let bytes = [&ids::digest(&[&list])[..], &list].concat();
@@ -68,10 +77,12 @@ impl<E: MasterEnv> Operations<E> {
     }
 
     /// The objects that match these patterns now.
-    async fn list(&self, patterns: &[String]) -> Listed {
+    async fn list(&self, patterns: &[String], hidden: Hidden) -> Listed {
         let mut all = Vec::new();
         for pattern in patterns {
-            let found = objects::patiently::<E::Rt, _, _>(|| store::list_inputs(self.env.store(), pattern)).await;
+            let found =
+                objects::patiently::<E::Rt, _, _>(|| store::list_inputs_without(self.env.store(), pattern, hidden))
+                    .await;
             let found = found.map_err(step_failed(Reason::Input))?;
             if found.is_empty() {
                 let advice = "upload the files with `gristmill data put`, or correct the name";

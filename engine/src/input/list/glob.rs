@@ -10,7 +10,7 @@ use std::path::{Path, PathBuf};
 use globset::{GlobBuilder, GlobMatcher};
 
 use super::walk::{self, Walk};
-use super::{Error, Listing, is_absent};
+use super::{Error, Hidden, Listing, is_absent};
 
 /// A pattern, split after its longest prefix of literal folders.
 pub(super) struct Glob {
@@ -52,8 +52,8 @@ impl Glob {
     }
 
     /// Appends all files that match the pattern. Fails if there are none.
-    pub(super) fn list(&self, listing: &mut Listing) -> Result<(), Error> {
-        let mut walk = Walk::new(listing);
+    pub(super) fn list(&self, hidden: Hidden, listing: &mut Listing) -> Result<(), Error> {
+        let mut walk = Walk::new(hidden, listing);
         let (mut folders, mut links) = (vec![(self.root.clone(), 0)], BTreeSet::new());
         // Links can lead to a folder by many paths. Search it once for each level of the pattern, and by a path without
         // links if there is one.
@@ -98,7 +98,7 @@ impl Glob {
         walk: &mut Walk<'_>,
     ) -> Result<Option<PathBuf>, Error> {
         let name = entry.file_name();
-        if self.hides(&name) {
+        if walk.hidden.hides(name.as_bytes()) && !self.spells_out(&name) {
             return Ok(None);
         }
         let path = folder.join(&name);
@@ -110,12 +110,9 @@ impl Glob {
         Ok((self.enters(&name, level) && walk::is_folder(&path, entry)).then_some(path))
     }
 
-    fn hides(&self, name: &OsStr) -> bool {
-        match name.as_bytes().first() {
-            Some(b'.') => !self.dots,
-            Some(b'_') => !self.underscores && !name.as_bytes().contains(&b'='),
-            _ => false,
-        }
+    /// Whether the pattern has the first character of a hidden name.
+    fn spells_out(&self, name: &OsStr) -> bool {
+        if name.as_bytes().starts_with(b".") { self.dots } else { self.underscores }
     }
 
     fn enters(&self, name: &OsStr, level: usize) -> bool {

@@ -189,6 +189,28 @@ fn spelt_out(path: &[u8]) -> String {
     out
 }
 
+/// The names that are skipped below a folder, and that a wildcard does not match.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub enum Hidden {
+    /// Those that begin with `.` or `_`, as in Hadoop's `FileInputFormat`. Like Spark, it keeps partitions such as `_batch=7`.
+    #[default]
+    Hadoop,
+    /// Those that begin with `.`, as in a shell.
+    Shell,
+}
+
+impl Hidden {
+    /// The rule for the input of a job with this name. `read_files` of a Dataset gives it this prefix.
+    pub fn of_input(name: &str) -> Self {
+        if name.starts_with("raw-files-") { Self::Shell } else { Self::Hadoop }
+    }
+
+    /// Whether it hides a file or a folder with this name.
+    pub fn hides(self, name: &[u8]) -> bool {
+        name.starts_with(b".") || (self == Self::Hadoop && name.starts_with(b"_") && !name.contains(&b'='))
+    }
+}
+
 /// The inputs of a job, and findings that the user may want to know.
 #[derive(Debug, Default)]
 pub struct Listing {
@@ -231,17 +253,26 @@ pub fn list(specs: &[OsString]) -> Result<Vec<Input>, Error> {
 ///
 /// Same as [`list`].
 pub fn listing(specs: &[OsString]) -> Result<Listing, Error> {
+    listing_without(specs, Hidden::Hadoop)
+}
+
+/// Like [`listing`], with this rule for hidden names.
+///
+/// # Errors
+///
+/// Same as [`list`].
+pub fn listing_without(specs: &[OsString], hidden: Hidden) -> Result<Listing, Error> {
     if specs.iter().filter(|spec| *spec == STDIN).count() > 1 {
         return Err(Error::StdinTwice);
     }
     let (ours, others) = specs.split_at(if specs.len() < MANY_SPECS { specs.len() } else { specs.len() / 2 });
     let mut listing = thread::scope(|scope| {
-        let spawn = || thread::Builder::new().spawn_scoped(scope, || list_specs(others)).ok();
+        let spawn = || thread::Builder::new().spawn_scoped(scope, || list_specs(others, hidden)).ok();
         let helper = if others.is_empty() { None } else { spawn() };
-        let mut listing = list_specs(ours)?;
+        let mut listing = list_specs(ours, hidden)?;
         let more = match helper {
             Some(helper) => helper.join().unwrap_or_else(|panic| std::panic::resume_unwind(panic))?,
-            None => list_specs(others)?,
+            None => list_specs(others, hidden)?,
         };
         listing.inputs.extend(more.inputs);
         listing.hidden += more.hidden;
@@ -256,13 +287,13 @@ pub fn listing(specs: &[OsString]) -> Result<Listing, Error> {
     Ok(listing)
 }
 
-fn list_specs(specs: &[OsString]) -> Result<Listing, Error> {
+fn list_specs(specs: &[OsString], hidden: Hidden) -> Result<Listing, Error> {
     let mut listing = Listing::default();
     for spec in specs {
         if spec == STDIN {
             listing.inputs.push(Input::new(STDIN.into(), 0, Source::Stdin));
         } else {
-            list_spec(spec, &mut listing)?;
+            list_spec(spec, hidden, &mut listing)?;
         }
     }
     Ok(listing)
@@ -272,36 +303,36 @@ fn bytes(path: &Path) -> &[u8] {
     path.as_os_str().as_bytes()
 }
 
-fn list_spec(spec: &OsStr, inputs: &mut Listing) -> Result<(), Error> {
+fn list_spec(spec: &OsStr, hidden: Hidden, inputs: &mut Listing) -> Result<(), Error> {
     let path = Path::new(spec);
     if spec.is_empty() {
         return Err(Error::Nameless);
     }
     match fs::metadata(path) {
-        Ok(metadata) => list_existing(path, &metadata, inputs),
+        Ok(metadata) => list_existing(path, &metadata, hidden, inputs),
         Err(error) if is_absent(&error) => {
             if let Ok(target) = fs::read_link(path) {
                 let link = path.to_owned();
                 return Err(Error::BrokenLink { link, target });
             }
             match Glob::new(spec)? {
-                Some(glob) => glob.list(inputs),
+                Some(glob) => glob.list(hidden, inputs),
                 None => Err(Error::Missing { path: path.into() }),
             }
         }
         // The file system may reject a pattern as a name, for example because it is too long.
         Err(error) if error.kind() == io::ErrorKind::InvalidFilename => match Glob::new(spec)? {
-            Some(glob) => glob.list(inputs),
+            Some(glob) => glob.list(hidden, inputs),
             None => Err(metadata_error(path, error)),
         },
         Err(error) => Err(metadata_error(path, error)),
     }
 }
 
-fn list_existing(path: &Path, metadata: &Metadata, listing: &mut Listing) -> Result<(), Error> {
+fn list_existing(path: &Path, metadata: &Metadata, hidden: Hidden, listing: &mut Listing) -> Result<(), Error> {
     let kind = metadata.file_type();
     if kind.is_dir() {
-        return walk::list_folder(path, listing);
+        return walk::list_folder(path, hidden, listing);
     }
     if kind.is_socket() {
         return Err(Error::Socket { path: path.into() });

@@ -13,7 +13,7 @@ use std::path::{Path, PathBuf};
 use std::sync::atomic::{AtomicUsize, Ordering};
 use std::thread;
 
-use super::{Error, Input, Listing, Source, is_absent, metadata_error};
+use super::{Error, Hidden, Input, Listing, Source, is_absent, metadata_error};
 use crate::output::commit::SUCCESS;
 
 /// Threads that list folders. Two hide most of the time spent waiting for the file system; more threads gain little.
@@ -22,8 +22,8 @@ const THREADS: usize = 2;
 const FOLDERS_MIN: usize = 8;
 
 /// Appends all files below `folder`. Fails if there are none.
-pub(super) fn list_folder(folder: &Path, listing: &mut Listing) -> Result<(), Error> {
-    let mut walk = Walk::new(listing);
+pub(super) fn list_folder(folder: &Path, hidden: Hidden, listing: &mut Listing) -> Result<(), Error> {
+    let mut walk = Walk::new(hidden, listing);
     walk.list_below(without_trailing_slashes(folder).to_owned())?;
     if walk.end()? == 0 {
         let path = folder.to_owned();
@@ -37,6 +37,7 @@ type Id = (u64, u64);
 
 /// Lists each file of one spec once. Links are followed last, and only to targets that were not found without them.
 pub(super) struct Walk<'l> {
+    pub(super) hidden: Hidden,
     listing: &'l mut Listing,
     /// Number of inputs listed for earlier specs.
     before: usize,
@@ -47,8 +48,15 @@ pub(super) struct Walk<'l> {
 }
 
 impl<'l> Walk<'l> {
-    pub(super) fn new(listing: &'l mut Listing) -> Self {
-        Self { before: listing.inputs.len(), listing, folders: Vec::new(), links: Vec::new(), seen: HashSet::new() }
+    pub(super) fn new(hidden: Hidden, listing: &'l mut Listing) -> Self {
+        Self {
+            hidden,
+            before: listing.inputs.len(),
+            listing,
+            folders: Vec::new(),
+            links: Vec::new(),
+            seen: HashSet::new(),
+        }
     }
 
     /// Adds an entry of a folder, with all that is below it.
@@ -71,7 +79,7 @@ impl<'l> Walk<'l> {
         let mut level = vec![folder];
         while !level.is_empty() {
             let mut below = Vec::new();
-            for part in list_level(&level) {
+            for part in list_level(&level, self.hidden) {
                 let part = part?;
                 below.extend(part.folders);
                 self.listing.inputs.extend(part.inputs);
@@ -168,13 +176,13 @@ struct Found {
 }
 
 /// Lists the folders of one level. Returns one result per thread.
-fn list_level(level: &[PathBuf]) -> Vec<Result<Found, Error>> {
+fn list_level(level: &[PathBuf], hidden: Hidden) -> Vec<Result<Found, Error>> {
     let next = AtomicUsize::new(0);
     let list_some = || {
         let mut found = Found::default();
         // Folders differ widely in size, so each thread takes the next one when it is free.
         while let Some(folder) = level.get(next.fetch_add(1, Ordering::Relaxed)) {
-            list_entries(folder, &mut found)?;
+            list_entries(folder, hidden, &mut found)?;
         }
         Ok(found)
     };
@@ -194,10 +202,10 @@ fn list_level(level: &[PathBuf]) -> Vec<Result<Found, Error>> {
     })
 }
 
-fn list_entries(folder: &Path, found: &mut Found) -> Result<(), Error> {
+fn list_entries(folder: &Path, hidden: Hidden, found: &mut Found) -> Result<(), Error> {
     for entry in read_folder(folder)? {
         let name = entry.file_name();
-        if is_hidden(&name) {
+        if hidden.hides(name.as_bytes()) {
             found.hidden += 1;
             if name == SUCCESS {
                 found.outputs.push(folder.to_owned());
@@ -277,11 +285,6 @@ pub(super) fn read_folder(folder: &Path) -> Result<Vec<DirEntry>, Error> {
 
 fn or_current(folder: &Path) -> &Path {
     if folder.as_os_str().is_empty() { Path::new(".") } else { folder }
-}
-
-/// Whether to skip the name. The rule is that of Hadoop's `FileInputFormat`, with Spark's exception for partitions.
-fn is_hidden(name: &OsStr) -> bool {
-    name.as_bytes().starts_with(b".") || (name.as_bytes().starts_with(b"_") && !name.as_bytes().contains(&b'='))
 }
 
 fn without_trailing_slashes(folder: &Path) -> &Path {
