@@ -10,13 +10,13 @@ from __future__ import annotations
 import importlib
 from typing import TYPE_CHECKING
 
-from gristmill._worker.context import counter, input_file, params, status
+from gristmill._worker.context import counter, input_file, interpreter, params, status
 from gristmill._worker.steps import step, until
 from gristmill._worker.warned import GristmillWarning
 
-__all__ = ["GristmillWarning", "counter", "input_file", "params", "status", "step", "until"]
-__all__ += ["Dataset", "JobError", "Place", "Result", "connect", "from_list", "in_process", "local"]
-__all__ += ["read_csv", "read_json", "read_parquet", "read_text", "run"]
+__all__ = ["GristmillWarning", "counter", "input_file", "interpreter", "params", "status", "step", "until"]
+__all__ += ["Dataset", "JobError", "Place", "Profile", "Result", "connect", "from_list", "in_process", "local"]
+__all__ += ["read_csv", "read_files", "read_json", "read_parquet", "read_skipped", "read_text", "run"]
 __all__ += ["AccessError", "ClusterError", "DataError", "InputNotFoundError", "OutputExistsError", "TaskError", "UsageError"]
 
 if TYPE_CHECKING:
@@ -32,7 +32,8 @@ if TYPE_CHECKING:
         UsageError,
     )
     from gristmill._client.places import Place, connect, in_process, local
-    from gristmill._client.sources import from_list, read_csv, read_json, read_parquet, read_text, run
+    from gristmill._client.profile import Profile
+    from gristmill._client.sources import from_list, read_csv, read_files, read_json, read_parquet, read_skipped, read_text, run
 else:
 
     def __getattr__(name):

@@ -47,13 +47,13 @@ def test_no_function_ends_its_caller_in_silence(place: str, stop: Any) -> None:
         gm.from_list([1, 2], parts=2).reduce(lambda a, b: stop())
 
 
-def test_async_functions_are_refused() -> None:
+def test_async_functions_are_refused_where_nothing_awaits_them() -> None:
     async def never(_: object) -> bool:
         return False
 
     numbers = gm.from_list([1])
-    for give in (numbers.map, numbers.filter, numbers.sort_by, lambda f: numbers.filter(lambda n: f(n)).count()):
-        with pytest.raises(TypeError, match="asyncio.run"):
+    for give in (numbers.reduce, numbers.sort_by, lambda f: numbers.filter(lambda n: f(n)).count()):
+        with pytest.raises(TypeError, match="never be awaited"):
             give(never)
 
 

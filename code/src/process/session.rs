@@ -349,14 +349,19 @@ impl Process {
 
     /// Reads all of standard error that has arrived, without waiting for more. An unfinished line ends here.
     pub(crate) fn settle(&mut self) {
+        self.read_lines();
+        let shown = &mut self.shown;
+        self.stderr.end(&mut |line| shown.push(line.into()));
+    }
+
+    /// Like [`Process::settle`], but an unfinished line may go on.
+    pub(crate) fn read_lines(&mut self) {
         let mut rounds = 0..READS;
         while rounds.next().is_some()
             && let Some(pipe) = &self.error
             && rustix::io::ioctl_fionread(pipe).is_ok_and(|n| n > 0)
             && self.read_stderr().is_ok()
         {}
-        let shown = &mut self.shown;
-        self.stderr.end(&mut |line| shown.push(line.into()));
     }
 
     /// Begins another attempt in the same process. Forgets earlier messages and idle time.

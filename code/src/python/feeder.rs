@@ -98,6 +98,8 @@ pub(super) struct Settings<'s> {
     /// How a Dataset reads the task's input, and what its first function takes.
     pub(super) read: Option<&'s Read>,
     pub(super) takes: Takes,
+    /// Whether only functions may skip records, and not the parsers.
+    pub(super) is_strict: bool,
 }
 
 /// Packs the input of a task into frames.
@@ -109,6 +111,8 @@ pub(super) struct Feeder {
     pub(super) router: Router,
     /// Bytes of input in each frame that the interpreter has not finished.
     pub(super) given: VecDeque<usize>,
+    /// See [`Settings::is_strict`].
+    pub(super) is_strict: bool,
 }
 
 enum Kind {
@@ -127,8 +131,9 @@ enum Kind {
 impl Feeder {
     /// Starts the input of an attempt, with a frame that describes the task.
     pub(super) fn new(attempt: &Attempt<'_>, settings: &Settings<'_>, probe: Option<Probe>, outlet: Outlet) -> Self {
-        let Settings { pass, reads_pairs, rows, pairs, plan, room, shares, read, takes } = *settings;
-        let (read, skip) = (read.cloned().unwrap_or_default(), attempt.skip_bad_records);
+        let Settings { pass, reads_pairs, rows, pairs, plan, room, shares, read, takes, is_strict } = *settings;
+        let (read, skip) = (read.cloned().unwrap_or_default(), if is_strict { 0 } else { attempt.skip_bad_records });
+        let is_raw = read.is_raw;
         let datasets = pass.map_or(0, |pass| pass.reads.len());
         let kind = match (attempt.stage, attempt.format) {
             (Stage::Reduce, _) => Kind::Groups(Groups::new(datasets.max(1))),
@@ -141,12 +146,14 @@ impl Feeder {
         };
         let name = attempt.split.map_or("", |split| split.name);
         let task = json!({
-            "parsed": parsed(attempt.format), "shares": shares, "rows": rows, "skip": skip,
+            "parsed": parsed(attempt.format), "shares": shares, "rows": rows, "skip": attempt.skip_bad_records,
             "name": name, "parts": attempt.reduces, "map_only": attempt.reduces == 0,
             "stage": attempt.stage.to_string(), "task": attempt.task, "attempt": attempt.id, "pass": pass,
             "pairs": pairs, "plan": plan, "room": room, "reads_file": attempt.stage == Stage::Map && !reads_pairs,
+            "is_raw": is_raw, "maps": attempt.maps, "bytes": attempt.split.map_or(0, |split| split.len), "job": attempt.job,
         });
-        let mut feeder = Self { kind, batch: Vec::new(), router: Router::new(takes, outlet), given: VecDeque::new() };
+        let mut feeder =
+            Self { kind, batch: Vec::new(), router: Router::new(takes, outlet), given: VecDeque::new(), is_strict };
         frame(b'T', &[task.to_string().as_bytes()], &mut feeder.router.frames);
         feeder
     }
@@ -155,7 +162,7 @@ impl Feeder {
     pub(super) fn of_frames(frames: &[u8]) -> Self {
         let mut router = Router::new(Takes::Rows, Outlet::default());
         router.frames = frames.into();
-        Self { kind: Kind::Frames, batch: Vec::new(), router, given: VecDeque::new() }
+        Self { kind: Kind::Frames, batch: Vec::new(), router, given: VecDeque::new(), is_strict: false }
     }
 
     /// Ends a file, and names the next. The interpreter refuses one whose format is another than that of the first.

@@ -38,9 +38,10 @@ const PROGRAMS: Programs = package!(
     "__init__"
     "_client/__init__" "_client/actions" "_client/attached" "_client/captures" "_client/cluster" "_client/dataset"
     "_client/display" "_client/errors" "_client/graph" "_client/mappings" "_client/paths" "_client/places" "_client/planner"
-    "_client/progress" "_client/reading" "_client/results" "_client/routes" "_client/session" "_client/shipping"
-    "_client/sources" "_client/stored"
-    "_worker/__init__" "_worker/arrow" "_worker/batches" "_worker/chains" "_worker/check" "_worker/classes" "_worker/columns"
+    "_client/options" "_client/profile" "_client/progress" "_client/reading" "_client/results" "_client/routes" "_client/session" "_client/shipping"
+    "_client/explain" "_client/sources" "_client/stored"
+    "_worker/__init__" "_worker/actor" "_worker/attempts" "_worker/calls" "_worker/journal" "_worker/logs" "_worker/skipped" "_worker/profile"
+    "_worker/arrow" "_worker/batches" "_worker/chains" "_worker/check" "_worker/classes" "_worker/columns"
     "_worker/context" "_worker/errors" "_worker/file_fingerprints" "_worker/fingerprints" "_worker/frames" "_worker/generators"
     "_worker/hidden" "_worker/job" "_worker/keys" "_worker/large_group" "_worker/main" "_worker/modules" "_worker/operators"
     "_worker/ordering" "_worker/output" "_worker/plan" "_worker/raised" "_worker/serve" "_worker/settings" "_worker/sharing"
@@ -59,6 +60,8 @@ pub fn end_resident() {
 pub(super) struct File {
     pub(super) installation: Installation,
     pub(super) flags: Flags,
+    /// Whether the job has started on this machine, and not on a cluster.
+    pub(super) is_here: bool,
     pub(super) notes: Notes,
     pub(super) offers: Offers,
     pub(super) checkpoint: Option<Checkpoint>,
@@ -100,6 +103,7 @@ impl File {
         Ok(Self {
             installation,
             flags,
+            is_here: matches!(files, Files::Here),
             notes: Notes::default(),
             offers: Offers::default(),
             checkpoint,

@@ -29,7 +29,7 @@ const PROBE_BYTES: usize = 8 << 10;
 /// result.
 const VARIABLES: [(&str, &str); 3] = [("PYTHONHASHSEED", "0"), ("PYTHONDONTWRITEBYTECODE", "1"), ("PYTHONUTF8", "1")];
 /// The variable for the threads of numerical libraries. Its default is 1 here, since each core has an interpreter.
-const THREADS: &str = "OMP_NUM_THREADS";
+pub(super) const THREADS: &str = "OMP_NUM_THREADS";
 
 // A documentation comment here would replace the help of the app.
 #[derive(Clone, Debug, clap::Args)]

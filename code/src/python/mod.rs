@@ -64,7 +64,7 @@ use plan::{End, Plan, Route, Takes};
 use probe::{Probe, Table};
 use rows::Outlet;
 pub(crate) use rows::{frame_of_rows, pickle_each_row};
-use session::{Limit, Limited, Task};
+use session::{Actors, Limit, Limited, Task};
 
 /// The app's name.
 pub const NAME: &str = "python";
@@ -123,7 +123,9 @@ fn job_with(file: Arc<File>, mut rows: Rows, pass: Option<Pass>, table: Option<B
         None => flags.limit.filter(|_| pass.as_ref().is_none_or(|pass| pass.reads.is_empty())),
     };
     let limit = limit.map(Limit::new);
-    let functions = Functions { file: file.clone(), rows: rows.clone(), pass: pass.clone(), pairs, table, limit };
+    let actors = Actors::new(&file);
+    let functions =
+        Functions { file: file.clone(), rows: rows.clone(), pass: pass.clone(), pairs, table, limit, actors };
     let mut job = RunnerJob::new(Box::new(functions), Shape::Packed, reduces, None, false);
     (job.splits_by_key, job.notes) = (flags.split_by_key, file.installation.notes.clone());
     pass.iter().for_each(|pass| steps::set_up(&mut job, pass));
@@ -165,6 +167,7 @@ struct Functions {
     pairs: bool,
     table: Option<Broadcast>,
     limit: Option<Limit>,
+    actors: Actors,
 }
 
 impl EncodeBatch for Functions {
@@ -215,9 +218,10 @@ impl Functions {
         let compress = if let End::Table { compress: Some(name), .. } = &end { name.parse().ok() } else { None };
         let is_last = attempt.stage == Stage::Reduce || attempt.reduces == 0;
         let outlet = Outlet::new(end, flags.rows.encoder(compress).filter(|_| rows && is_last), attempt.task);
+        let is_strict = self.plan().is_some_and(|(plan, _)| plan.is_strict);
         Feeder::new(
             attempt,
-            &Settings { pass, reads_pairs, rows, pairs, plan, room, shares, read, takes },
+            &Settings { pass, reads_pairs, rows, pairs, plan, room, shares, read, takes, is_strict },
             probe,
             outlet,
         )
@@ -233,6 +237,7 @@ impl Runner for Functions {
     fn prepare(&self, folder: &Path, context: &Context<'_>) -> Result<(), Error> {
         let name = &self.file.installation.name;
         let defined = self.file.load(folder, context)?;
+        self.actors.set_threads(context.exec.threads());
         self.file.checkpoint.iter().for_each(|checkpoint| checkpoint.compare(&defined.dependencies, context.observer));
         match (&defined.graph, &self.pass) {
             (Some(_), None) => Err(Error::Usage(format!(
@@ -345,7 +350,11 @@ impl Runner for Functions {
             self.limit.as_ref().zip(room).map(|(limit, room)| Limited { limit, task: attempt.task, room, left: room });
         let task =
             Task::new((pool, &file.notes), interpreter, attempt.observer, self.feeder(attempt, room, file.shares()));
-        Ok(Box::new(task.of_attempt(attempt, &file.offers, limited)))
+        Ok(Box::new(task.of_attempt(attempt, (&file.offers, &self.actors), limited)))
+    }
+
+    fn end(&self, context: &Context<'_>) -> Result<(), Error> {
+        self.actors.end(context)
     }
 
     fn keep(&self, attempt: &Attempt<'_>, input: &mut Input<'_>) -> Option<String> {

@@ -16,9 +16,13 @@ from gristmill._client.graph import STORED, Files, Flow, Operator, jobs_before
 from gristmill._client.paths import located
 from gristmill._client.places import Place, current, flags, refuse_nesting
 from gristmill._client.planner import Planner
+from gristmill._client.profile import Profile
 from gristmill._client.session import LOCK, discard, shared
 from gristmill._client.stored import Report, Stored, meeting_classes
-from gristmill._worker import fingerprints, plan, settings, warned
+from gristmill._worker import fingerprints, logs, plan, settings, warned
+
+# The records that a job may skip by `on_error`, unless its place has `skip_bad_records`.
+SKIPPED = 1000
 
 
 @dataclass
@@ -33,6 +37,7 @@ class Action:
     has_shared: bool = False
     # Whether small files share tasks.
     joins_files: bool = True
+    profile: Profile = field(default_factory=Profile)
 
     def counters(self) -> dict[str, int]:
         sums: Counter[str] = Counter()
@@ -42,6 +47,10 @@ class Action:
 
     def bad_records(self) -> int:
         return sum(report["bad_records"] for report in self.reports.values())
+
+    def skipped(self) -> list[tuple[str, object]]:
+        """The folders with lists of bad records, each with what must stay for it."""
+        return [report["folder"] for report in self.reports.values() if report["bad_records"]]
 
     def run(self, last: Flow, sink: tuple[Operator, ...], output: list[str] | None = None, take: int | None = None) -> Stored:
         """Passes the records of a flow through `sink`, which gives pairs: to the flags of an `output`, or else into the result."""
@@ -96,12 +105,16 @@ class Action:
                 "call cache() on that Dataset" if self.shares else "let it return values that can be pickled, and call input_file in it"
             )
             warned.warn(f"{given.name} runs twice for each record, because its Dataset is used twice and {why}; to run it once, {advice}")
-        if report["counters"] or report["bad_records"]:
-            self.reports[id(report)] = report
+        self.profile._add(report)
         stored = Stored(met, self.reports)
+        if report["counters"] or report["bad_records"]:
+            written = next(word for word in arguments if word.startswith("--output="))[len("--output=") :]
+            kept = (written if cluster or "://" in written else os.path.abspath(written), stored) if report["bad_records"] else None
+            report = {"counters": report["counters"], "bad_records": report["bad_records"], "folder": kept}
+            self.reports[id(report)] = report
         if folder:
             stored.add(cluster, folder)
-            tell(report)
+        tell(report, bool(folder))
         return stored
 
     def run_plan(self, planner: Planner, take: int | None, needed: dict[str, type], arguments: list[str]) -> Report:
@@ -112,15 +125,20 @@ class Action:
         for given in planner.functions:
             given.check()
         references = References(given.function for given in [*planner.functions, *filter(None, [self.given])])
-        own, kept = plan.Plan(planner.steps, references.seeds()), {}
-        if place._checkpoint:
+        actors, checkpoint = planner.actors(), place._next_checkpoint()
+        own, kept = plan.Plan(planner.steps, references.seeds(), actors=actors), {}
+        if checkpoint:
             script = vars(sys.modules["__main__"])
             main = fingerprints.Main(script.get("__file__"), script if place._is_attached else None, pickled=shipping.pickled)
             common = {"the release": plan.VERSION, **{f"the seed of {name}": seed for name, seed in own.seeds.items()}}
             kept = fingerprints.of_functions(dict(planner.tasks()), common, main)
-        # A checkpoint keeps whole tasks. So each file keeps its own, unless the results would show that.
-        joins_files = self.joins_files and (not place._checkpoint or bool(own.seeds) or planner.shows_tasks())
-        arguments = [planner.flag(take, joins_files, bool(own.seeds), kept), *arguments, path]
+            digests = [kept["fingerprints"][f"actor/{n}"] for n in range(len(actors))]
+            own = own._replace(journals=[os.path.join(checkpoint, "_calls", f"{n}-{digest}.sqlite") for n, digest in enumerate(digests)])
+        # A checkpoint keeps whole tasks. So each file keeps its own, unless the results would show that, or journals keep the calls.
+        joins_files = self.joins_files and (not place._checkpoint or bool(own.seeds or actors) or planner.shows_tasks())
+        is_strict = any(one.skips for one in actors) and not any(word.startswith("--skip-bad-records=") for word in place._flags)
+        arguments = [*flags(checkpoint=checkpoint, skip_bad_records=SKIPPED if is_strict else None), *arguments, path]
+        arguments.insert(0, planner.flag(take, joins_files, bool(own.seeds), is_strict, kept))
         try:
             if place._is_attached:
                 open(path, "wb").close()
@@ -128,7 +146,8 @@ class Action:
             process = None if place._cluster else (os.getcwd(), list(map(os.path.abspath, sys.path)), dict(os.environ))
             # They may hold secrets, so a cluster gets them only if it needs them.
             argv = sys.argv if process or "argv" in references.names else [""]
-            caller = plan.Caller(process, argv, settings.changed(), warned.filters(), sys.getrecursionlimit(), references.checksums())
+            limit = sys.getrecursionlimit()
+            caller = plan.Caller(process, argv, settings.changed(), warned.filters(), limit, references.checksums(), logs.levels())
             large = shipping.write(path, caller, own, needed)
             if not place._cluster:
                 # The caller has run the same code without a sandbox already.
@@ -148,9 +167,12 @@ class Action:
                 given.remember()
 
 
-def tell(report: Report) -> None:
-    """Prints what a job has counted and skipped, since it has no `Result`."""
+def tell(report: Report, has_no_result: bool) -> None:
+    """Prints what a job has skipped, and what it has counted if no `Result` has that."""
     if skipped := report["bad_records"]:
-        print(f"gristmill: skipped {skipped} bad record{'s' * (skipped > 1)}; a write lists them in _bad/ of its output", file=sys.stderr)
-    if report["counters"]:
+        print(
+            f"gristmill: skipped {skipped} bad record{'s' * (skipped > 1)}; .skipped of the {'Dataset' if has_no_result else 'Result'} has them",
+            file=sys.stderr,
+        )
+    if report["counters"] and has_no_result:
         print("gristmill: " + ", ".join(f"{name} {n}" for name, n in report["counters"].items()), file=sys.stderr)

@@ -56,7 +56,11 @@ def of_plan(plan: Plan) -> Serve:
         # Tasks seed the generators of this interpreter.
         with attached(connection) as (streams, _), generators.restored(plan.seeds):
             streams.write("I", b"{}")
-            serve(streams, lambda _: plan)
+            try:
+                serve(streams, lambda _: plan)
+            finally:
+                while state.actors:
+                    state.actors.popitem()[1].close()
 
     return run
 

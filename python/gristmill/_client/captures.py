@@ -4,14 +4,14 @@ from __future__ import annotations
 
 import contextlib
 import functools
-import inspect
 import os
 import re
 import sys
 import types
 from typing import Any, Callable, Iterable, Iterator
 
-from gristmill._worker import generators
+from gristmill._client.options import is_async
+from gristmill._worker import generators, profile
 from gristmill._worker.fingerprints import all_code, cells_of, is_imported, operands
 from gristmill._worker.modules import is_installed
 from gristmill._worker.operators import AWAIT
@@ -148,12 +148,12 @@ def may_have_seeded() -> bool:
 class Given:
     """A function that was given to a method of a Dataset, with the values that its captured variables had then."""
 
-    def __init__(self, function: Any, method: str) -> None:
+    def __init__(self, function: Any, method: str, may_await: bool = False) -> None:
         if not callable(function):
             raise TypeError(f"expected a function, not {function!r}")
-        for called in (function, None if isinstance(function, type) else type(function).__call__):
-            if inspect.iscoroutinefunction(called) or inspect.isasyncgenfunction(called):
-                raise TypeError(f"{method} cannot await: {AWAIT}")
+        if is_async(function) and not may_await:
+            raise TypeError(f"{method} cannot take an async function: {AWAIT}")
+        self.label = f"{method} {function.__name__ if isinstance(function, type) else profile.name_of(function)}"
         frame: Any = sys._getframe()
         while frame.f_back and frame.f_globals.get("__name__", "").startswith("gristmill."):
             frame = frame.f_back

@@ -13,7 +13,6 @@ from typing import Any, Mapping
 from gristmill._client.errors import JobError, failure
 from gristmill._client.progress import Progress
 from gristmill._client.session import Session, program
-from gristmill._worker import warned
 
 # The folder below the user's prefix that has a folder for each program with stored datasets.
 SESSIONS = "gristmill-sessions/"
@@ -130,7 +129,7 @@ class Cluster:
         if watch.returncode:
             self.cancel(job)
         report: dict[str, Any] = json.loads(self.command("job", "show", job, "-o", "json"))
-        notes, last = self.read_logs(job)
+        notes, last = self.read_logs(job, progress)
         shipped = [note for note in submitted.get("notes", ()) if note not in self.told]
         self.told.update(shipped)
         for note in [*shipped, *notes, *filter(None, (step["note"] for step in report["steps"]))]:
@@ -144,7 +143,7 @@ class Cluster:
             {"error": message, "code": watch.returncode, "kind": error["reason"], "exception": exception, "where": last.get("line")}
         )
 
-    def read_logs(self, job: str) -> tuple[list[str], dict[str, Any]]:
+    def read_logs(self, job: str, progress: Progress) -> tuple[list[str], dict[str, Any]]:
         """Issues the warnings of an ended job. Returns its notes, and the last failure of the task that has failed most often."""
         notes: dict[str, None] = {}
         warnings: dict[str, None] = {}
@@ -164,7 +163,7 @@ class Cluster:
                 elif entry["kind"] == "note" and len(notes) <= MAX_NOTES:
                     notes[entry["line"][len(NOTE) :]] = None
         for warning in warnings:
-            warned.issue(warning)
+            progress.issue(warning)
         more = [f"the job's logs have more notes; see gristmill job logs {job}"] if len(notes) > MAX_NOTES else []
         return [*list(notes)[:MAX_NOTES], *more], last
 

@@ -7,22 +7,44 @@ import hashlib
 import operator
 import os
 import random
-from dataclasses import dataclass
+from dataclasses import dataclass, field
 from functools import partial
 from itertools import islice
-from typing import Any, Callable, Generic, Iterable, Iterator, Literal, Mapping, Sequence, TypeVar, Union, overload
+from typing import (
+    TYPE_CHECKING,
+    Any,
+    AsyncIterator,
+    Callable,
+    Coroutine,
+    Generic,
+    Iterable,
+    Iterator,
+    Literal,
+    Mapping,
+    Sequence,
+    TypeVar,
+    Union,
+    overload,
+)
 
-from gristmill._client import display, places
+from gristmill._client import display, explain, places
 from gristmill._client.actions import Action
 from gristmill._client.captures import Given
 from gristmill._client.errors import Calling
 from gristmill._client.graph import PAIRED, UNKEYED, VALUES, Files, Flow, Operator, Step, each
 from gristmill._client.mappings import hidden_from_dict
+from gristmill._client.options import Options, called_of
 from gristmill._client.paths import Path, Paths, listed, located
+from gristmill._client.profile import Profile
 from gristmill._client.results import Results
-from gristmill._client.stored import Stored
-from gristmill._worker import arrow, batches, operators, ordering, tables
+from gristmill._client.session import LOCK
+from gristmill._client.stored import Stored, of_values
+from gristmill._worker import arrow, batches, operators, ordering, skipped, tables
+from gristmill._worker.calls import Calls
 from gristmill._worker.operators import End
+
+if TYPE_CHECKING:
+    from typing_extensions import Unpack
 
 T = TypeVar("T", covariant=True)
 K = TypeVar("K")
@@ -31,6 +53,8 @@ V = TypeVar("V")
 W = TypeVar("W")
 Names = Union[str, Sequence[str], None]
 Tabular = Literal["pyarrow", "pandas", "polars", "numpy"]
+# A class whose instances are functions, or a function whose results are awaited.
+Other = Union[type, Callable[[Any], Coroutine[Any, Any, Any]], Callable[[Any], AsyncIterator[Any]]]
 Codec = Literal["gzip", "zstd", "bzip2", "deflate"]
 
 
@@ -59,6 +83,18 @@ class Dataset(Generic[T]):
         """The sums of `counter` in the last action, by "GROUP:NAME". Those of the caches that it has read are included."""
         self.bad_records = 0
         """The number of records that were skipped in the last action, or in the caches that it has read."""
+        self.profile = Profile()
+        """Where the last action has spent its time."""
+        self._skipped: list[tuple[str, object]] = []
+
+    @property
+    def skipped(self) -> Dataset[dict[str, Any]]:
+        """The `bad_records` as dictionaries with the "record", its "file" if that is known, and the "error" as text."""
+        return skipped_in(self._skipped)
+
+    def explain(self) -> None:
+        """Prints the steps that an action would run. The functions of one line run together, in the same tasks."""
+        print(explain.explained(self._flow))
 
     def __repr__(self) -> str:
         source: object = self._flow
@@ -72,36 +108,72 @@ class Dataset(Generic[T]):
     def _then(self, operator_: Operator, given: Given | None = None) -> Dataset[Any]:
         return Dataset(Flow(self._flow, (operator_,), given))
 
+    def _apply(self, method: str, generator: Callable[..., Any], f: Any, options: Options) -> Dataset[Any]:
+        given, called = Given(f, method, True), called_of(f, generator, options)
+        return self._then(partial(Calls, called) if called else each(generator, f), given)
+
+    def _reports_of(self, other: Dataset[Any]) -> None:
+        self.counters, self.bad_records, self.profile, self._skipped = other.counters, other.bad_records, other.profile, other._skipped
+
     # Transformations.
 
-    def map(self, f: Callable[[T], U]) -> Dataset[U]:
-        """The result of `f` for each record."""
-        return self._then(each(operators.mapped, f), Given(f, "map"))
+    @overload
+    def map(self, f: Callable[[T], Coroutine[Any, Any, U]], **options: Unpack[Options]) -> Dataset[U]: ...
+    @overload
+    def map(self, f: Callable[[T], U], **options: Unpack[Options]) -> Dataset[U]: ...
+    @overload
+    def map(self, f: type, **options: Unpack[Options]) -> Dataset[Any]: ...
+    def map(self, f: Any, **options: Unpack[Options]) -> Dataset[Any]:
+        """The result of `f` for each record.
 
-    def filter(self, f: Callable[[T], object]) -> Dataset[T]:
+        `f` may be async, or a class whose instances are called. Such a class is built once in each of its interpreters, with `args` and
+        `kwargs`, and its `close` is called at the end. The other options are `interpreters`, `concurrency`, `retries`, `timeout` and
+        `on_error="skip"`. `filter`, `flat_map`, `map_values` and `map_batches` take the same.
+        """
+        return self._apply("map", operators.mapped, f, options)
+
+    def filter(self, f: Callable[[T], object] | type, **options: Unpack[Options]) -> Dataset[T]:
         """The records for which `f` is true."""
-        return self._then(each(operators.filtered, f), Given(f, "filter"))
+        return self._apply("filter", operators.filtered, f, options)
 
-    def flat_map(self, f: Callable[[T], Iterable[U]]) -> Dataset[U]:
+    @overload
+    def flat_map(self, f: Callable[[T], Iterable[U]], **options: Unpack[Options]) -> Dataset[U]: ...
+    @overload
+    def flat_map(self, f: Other, **options: Unpack[Options]) -> Dataset[Any]: ...
+    def flat_map(self, f: Any, **options: Unpack[Options]) -> Dataset[Any]:
         """All that `f` returns or yields for each record."""
-        return self._then(each(operators.flattened, f), Given(f, "flat_map"))
+        return self._apply("flat_map", operators.flattened, f, options)
 
-    def map_values(self: Dataset[tuple[K, V]], f: Callable[[V], U]) -> Dataset[tuple[K, U]]:
+    @overload
+    def map_values(
+        self: Dataset[tuple[K, V]], f: Callable[[V], Coroutine[Any, Any, U]], **options: Unpack[Options]
+    ) -> Dataset[tuple[K, U]]: ...
+    @overload
+    def map_values(self: Dataset[tuple[K, V]], f: Callable[[V], U], **options: Unpack[Options]) -> Dataset[tuple[K, U]]: ...
+    @overload
+    def map_values(self: Dataset[tuple[K, V]], f: type, **options: Unpack[Options]) -> Dataset[tuple[K, Any]]: ...
+    def map_values(self, f: Any, **options: Unpack[Options]) -> Dataset[Any]:
         """Each pair with the result of `f` for its value."""
-        return self._then(each(operators.mapped_values, f), Given(f, "map_values"))
+        return self._apply("map_values", operators.mapped_values, f, options)
 
     @overload
-    def map_batches(self, f: Callable[[list[T]], Iterable[U]], *, size: int = ..., format: Literal["list"] = ...) -> Dataset[U]: ...
+    def map_batches(
+        self, f: Callable[[list[T]], Iterable[U]], *, size: int = ..., format: Literal["list"] = ..., **options: Unpack[Options]
+    ) -> Dataset[U]: ...
     @overload
-    def map_batches(self, f: Callable[[Any], Any], *, size: int = ..., format: Tabular) -> Dataset[Any]: ...
-    def map_batches(self, f: Callable[[Any], Any], *, size: int = 8192, format: str = "list") -> Dataset[Any]:
+    def map_batches(self, f: Callable[[Any], Any], *, size: int = ..., format: Tabular, **options: Unpack[Options]) -> Dataset[Any]: ...
+    @overload
+    def map_batches(self, f: Other, *, size: int = ..., format: str = ..., **options: Unpack[Options]) -> Dataset[Any]: ...
+    def map_batches(self, f: Any, *, size: int = 8192, format: str = "list", **options: Unpack[Options]) -> Dataset[Any]:
         """The records that `f` returns for batches of `size` records. The last one of a task may have fewer.
 
         A batch is a list, a RecordBatch of pyarrow, a DataFrame of pandas or Polars, or for "numpy" a dictionary of arrays. `f` may
         return any of these. The columns of a table keep their types until a function asks for rows.
         """
-        sized = partial(batches.Batches, at_least(1, size, "size"), known_format(format))
-        return Dataset(Flow(self._flow, (sized, each(batches.of_batches, f)), Given(f, "map_batches")))
+        given, called = Given(f, "map_batches", True), called_of(f, batches.of_batches, options, known_format(format))
+        sized = partial(batches.Batches, at_least(1, size, "size"), batches.AS_IT_IS if called and format != "list" else format)
+        calls = (partial(Calls, called), each(batches.of_batches, operators.same)) if called else (each(batches.of_batches, f),)
+        return Dataset(Flow(self._flow, (sized, *calls), given))
 
     def sample(self, fraction: float, seed: int | None = None) -> Dataset[T]:
         """Each record with this probability. The same seed and input give the same records."""
@@ -236,6 +308,7 @@ class Dataset(Generic[T]):
     def _run(self, action: Action, *sink: Operator, output: list[str] | None = None, take: int | None = None) -> Stored:
         stored = action.run(self._flow, sink, output, take)
         self.counters, self.bad_records = action.counters(), action.bad_records()
+        self.profile, self._skipped = action.profile, action.skipped()
         return stored
 
     def _results(self, *sink: Operator, given: Given | None = None, take: int | None = None) -> Iterator[Any]:
@@ -293,7 +366,7 @@ class Dataset(Generic[T]):
     def _sums(self, keyed: Operator) -> dict[Any, Any]:
         sums = self._then(keyed).sum_by_key()
         found = dict(sums.collect())
-        self.counters, self.bad_records = sums.counters, sums.bad_records
+        self._reports_of(sums)
         return found
 
     def sum(self) -> T:
@@ -372,8 +445,8 @@ class Dataset(Generic[T]):
             sink,
             output=places.flags(output=own, output_format=format_, empty_column=names or getattr(schema, "names", None), **flags),
         )
-        self.counters, self.bad_records = data.counters, data.bad_records
-        return Result(written(folder, format_, bool(by)), self.counters, self.bad_records)
+        self._reports_of(data)
+        return Result(written(folder, format_, bool(by)), self.counters, self.bad_records, self.profile, self._skipped)
 
     def write_text(
         self,
@@ -493,6 +566,14 @@ def written(folder: Path, output_format: object, is_partitioned: bool = False) -
     return files(kind, os.path.join(os.fsdecode(folder), ""), format_, is_output=not is_partitioned)
 
 
+def skipped_in(folders: Sequence[tuple[str, object]]) -> Dataset[dict[str, Any]]:
+    if not folders:
+        with LOCK:
+            return Dataset(Flow(of_values([], 1), (VALUES,)))
+    lists = Files("json", [f"{folder.rstrip('/')}/{skipped.LIST}" for folder, _ in folders], os.getcwd(), "json", owner=folders)
+    return Dataset(Flow(lists, (each(skipped.entries),)))
+
+
 def dataset(given: Any) -> Dataset[Any]:
     if not isinstance(given, Dataset):
         raise TypeError(f"expected a Dataset, not {type(given).__name__}; from_list makes one")
@@ -509,3 +590,11 @@ class Result:
     """The sums of `counter`, by "GROUP:NAME"."""
     bad_records: int
     """The number of records that were skipped."""
+    profile: Profile = field(default_factory=Profile, repr=False, compare=False)
+    """Where the job of a Dataset has spent its time."""
+    _skipped: Sequence[tuple[str, object]] = field(default=(), repr=False, compare=False)
+
+    @property
+    def skipped(self) -> Dataset[dict[str, Any]]:
+        """See `Dataset.skipped`."""
+        return skipped_in(self._skipped)

@@ -13,10 +13,10 @@ from gristmill._worker.operators import as_row
 WIDTH = 40
 
 
-def cell(value: Any) -> str:
+def cell(value: Any, most: int = WIDTH) -> str:
     """A value on one line, without characters that would steer a terminal."""
-    text = "".join(c if c.isprintable() else repr(c)[1:-1] for c in str(value)[: WIDTH + 1])
-    return text if len(text) <= WIDTH else text[: WIDTH - 1] + "…"
+    text = "".join(c if c.isprintable() else repr(c)[1:-1] for c in str(value)[: most + 1])
+    return text if len(text) <= most else text[: most - 1] + "…"
 
 
 def width(text: str) -> int:

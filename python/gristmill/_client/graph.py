@@ -33,6 +33,8 @@ class Files:
     format: str | None
     # As `Read` in code/src/python/plan/mod.rs has them.
     settings: dict[str, Any] = field(default_factory=dict)
+    # What must stay for the files to stay.
+    owner: object = None
 
 
 @dataclass(eq=False)

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import contextlib
 import contextvars
 import itertools
 import os
@@ -14,7 +15,10 @@ from gristmill._client.paths import Path, check_text, located
 from gristmill._client.progress import Progress
 from gristmill._client.session import LOCK, Session, shared
 from gristmill._client.stored import Report
+from gristmill._worker.context import CALL
 from gristmill._worker.values import state
+
+NESTED = "a function of a job cannot start another job; collect that Dataset first, or join it"
 
 
 def flags(**values: object) -> list[str]:
@@ -47,6 +51,10 @@ class Place:
         within = WITHIN.get()
         WITHIN.set(within[: max((n for n, place in enumerate(within) if place is self), default=len(within))])
 
+    def _next_checkpoint(self) -> str | None:
+        """The folder for the next job."""
+        return os.path.join(self._checkpoint, str(next(self._actions))) if self._checkpoint else None
+
     def _run(
         self,
         arguments: Sequence[str],
@@ -55,31 +63,31 @@ class Place:
         state: object = None,
     ) -> Report:
         """Runs a job from the arguments of `run python` or `submit python`. Resident interpreters stay while `state` does."""
-        checkpoint = self._checkpoint and os.path.join(self._checkpoint, str(next(self._actions)))
-        arguments = [*self._flags, *flags(raises=True, checkpoint=checkpoint), *arguments]
+        arguments = [*self._flags, "--raises", *arguments]
         check_text(arguments)
         with LOCK, Progress(self._shows_progress and not serve) as progress:
             if self._cluster:
-                return self._cluster.run(arguments, progress, variables or {})
-            if not any("://" in argument for argument in arguments):
+                report = self._cluster.run(arguments, progress, variables or {})
+            elif any("://" in argument for argument in arguments):
+                # The credentials of buckets are variables, which may have changed since the shared session began.
+                with contextlib.closing(Session()) as session:
+                    report = session.run(arguments, progress, serve)
+            else:
                 if state:
                     shared().prepare((state, self._flags))
-                return shared().run(arguments, progress, serve)
-            # The credentials of buckets are variables, which may have changed since the shared session began.
-            session = Session()
-            try:
-                return session.run(arguments, progress, serve)
-            finally:
-                session.close()
+                report = shared().run(arguments, progress, serve)
+        return {**report, "times": progress.times}
 
 
 def refuse_nesting() -> None:
+    if CALL.get():
+        raise RuntimeError(NESTED)
     if state.is_supervised and not state.task:
         raise RuntimeError("a job file cannot start jobs; start a script that uses Datasets with python")
     # The job of another thread has the lock.
     with LOCK:
         if state.task:
-            raise RuntimeError("a function of a job cannot start another job; collect that Dataset first, or join it")
+            raise RuntimeError(NESTED)
 
 
 # The places that were chosen for the whole program, and within the `with` statements of this thread or task. The last one counts.

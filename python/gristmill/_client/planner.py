@@ -18,6 +18,7 @@ from gristmill._client.routes import route_of
 from gristmill._client.stored import Stored
 from gristmill._worker import plan
 from gristmill._worker.batches import Batches
+from gristmill._worker.calls import Called, Calls
 from gristmill._worker.fingerprints import Function
 
 # As in engine/src/graph/mod.rs.
@@ -133,8 +134,8 @@ class Planner:
         origin, chain = source.origin, source.chain
         if not isinstance(origin, str):
             return self.add_input(origin), chain or (PAIRED,)
-        # A sample must see the same tasks, whatever else reads the step.
-        if not source.is_alone or draws(chain):
+        # A sample must see the same tasks, whatever else reads the step. Only a map task can skip records.
+        if not source.is_alone or draws(chain) or uses(chain, Calls):
             return origin, chain
         self.fuse(origin, chain)
         return origin, ()
@@ -178,7 +179,10 @@ class Planner:
         return name
 
     def tasks(self) -> Iterator[tuple[str, Function]]:
-        """What each kind of task runs, for a checkpoint. The key STEP/SOURCE is for a map, and STEP/reduce for the rest."""
+        """What each kind of task runs, for a checkpoint. The key STEP/SOURCE is for a map, STEP/reduce for the rest, and actor/N for
+        what the journal of a function depends on."""
+        for n, called in enumerate(self.actors()):
+            yield f"actor/{n}", Function(f"function {n + 1} with interpreters of its own", called[:4])
         for n, (step, described) in enumerate(zip(self.steps, self.described)):
             maps = [f"{n}/{number}" for number in range(len(step.maps))]
             for key, chain, source in zip(maps, step.maps, (source["name"] for source in described["sources"])):
@@ -191,6 +195,10 @@ class Planner:
     def chains(self) -> Iterator[tuple[Operator, ...]]:
         return (tuple(chain) for step in self.steps for chain in (*step.maps, step.then))
 
+    def actors(self) -> list[Called]:
+        found: list[Any] = [operator for chain in self.chains() for operator in chain if uses((operator,), Calls)]
+        return list({id(operator.args[0]): operator.args[0] for operator in found}.values())
+
     def routes(self) -> dict[str, Any]:
         """How the records of each kind of task enter and leave it, by the keys of `tasks`."""
         maps = {f"{n}/{source}": route_of(chain, True) for n, step in enumerate(self.steps) for source, chain in enumerate(step.maps)}
@@ -201,7 +209,7 @@ class Planner:
         """Whether the records of the result depend on the borders of tasks."""
         return any(draws(chain) or uses(chain, Batches) for chain in self.chains())
 
-    def flag(self, take: int | None, joins_files: bool, is_seeded: bool, fingerprints: Mapping[str, Any]) -> str:
+    def flag(self, take: int | None, joins_files: bool, is_seeded: bool, is_strict: bool, fingerprints: Mapping[str, Any]) -> str:
         """The flag that describes the plan."""
         inputs = [{"name": name, "format": getattr(source, "format", None)} for name, source in self.inputs.items()]
         whole = {
@@ -212,6 +220,8 @@ class Planner:
             "firsts": self.firsts,
             "parts": self.parts,
             "joins_files": joins_files,
+            "actors": [{"interpreters": one.interpreters, "is_concurrent": bool(one.concurrency)} for one in self.actors()],
+            "is_strict": is_strict,
             "take": take,
             "samples": is_seeded or any(map(draws, self.chains())),
             "fingerprints": {},

@@ -1,11 +1,14 @@
-"""Shows how far a job is, in one line of a terminal or of a notebook."""
+"""Shows how far a job is, in one line of a terminal or of a notebook, and takes what its interpreters report."""
 
 from __future__ import annotations
 
+import json
 import shutil
 import sys
 import time
 from typing import Any
+
+from gristmill._worker import logs, warned
 
 # A job that ends sooner shows nothing, in seconds.
 PATIENCE = 0.5
@@ -23,6 +26,8 @@ class Progress:
         # The line that is shown, and its place in a notebook.
         self.line = ""
         self.display: Any = None
+        # For the profile: functions, lines and seconds.
+        self.times: list[Any] = []
 
     def __enter__(self) -> Progress:
         return self
@@ -38,6 +43,15 @@ class Progress:
         """Prints a note of the program, or a line that a function has printed."""
         self.show("")
         print(f"gristmill: {text}", file=sys.stderr)
+
+    def issue(self, data: str) -> None:
+        """Handles the data of a warning, of a record of `logging`, or of the times of a task."""
+        told = json.loads(data)
+        if "times" in told and type(told) is dict:
+            self.times += told["times"]
+            return
+        self.show("")
+        logs.issue(told) if type(told) is dict else warned.issue(data)
 
     def show(self, line: str) -> None:
         if line == self.line:

@@ -20,7 +20,6 @@ from typing import Any, Callable
 
 from gristmill._client.errors import JobError, failure
 from gristmill._client.progress import Progress
-from gristmill._worker import warned
 from gristmill._worker.modules import own_modules
 from gristmill._worker.values import state
 
@@ -165,7 +164,7 @@ class Session:
                 for note in [*message["notes"], *message.get("report", {}).get("notes", ())]:
                     progress.note(note)
                 for warning in message["warnings"]:
-                    warned.issue(warning)
+                    progress.issue(warning)
                 progress.update(message.get("progress", ""))
         finally:
             self.cancel()

@@ -5,7 +5,7 @@ from __future__ import annotations
 from typing import Any, Iterable, Mapping, Sequence, TypeVar, overload
 
 from gristmill._client import attached, places, stored
-from gristmill._client.dataset import Dataset, Result, at_least, column_names, files, written
+from gristmill._client.dataset import Dataset, Result, at_least, column_names, files, skipped_in, written
 from gristmill._client.graph import VALUES, Flow, each
 from gristmill._client.paths import Path, Paths, listed, located
 from gristmill._client.reading import Filters, Types, filters_of, spellings_of
@@ -24,6 +24,20 @@ def read_text(paths: Paths, *, format: str | None = None, encoding: str | None =
     `format` chooses other records as `--input-format` does, such as "whole" for one record for each file.
     """
     return files("text", paths, format or "lines", encoding=encoding)
+
+
+def read_files(paths: Paths) -> Dataset[dict[str, Any]]:
+    """A dictionary for each file, with its "path" and its "bytes" exactly as they are stored. A file may have up to 256 MiB.
+
+    As in a shell, folders and wildcards leave out only names that begin with a point.
+    """
+    # The program knows such an input by this name (`Hidden::of_input`).
+    return files("raw-files", paths, "whole", is_raw=True)._then(each(operators.with_path))
+
+
+def read_skipped(output: Path) -> Dataset[dict[str, Any]]:
+    """What `Result.skipped` has, from the folder that a job has written. It unpickles the records, so the folder must be your own."""
+    return skipped_in([(listed(output)[0], None)])
 
 
 def read_json(paths: Paths, columns: Sequence[str] | None = None, *, encoding: str | None = None) -> Dataset[Any]:
@@ -130,7 +144,9 @@ def run(
     serve = attached.of_file(path, texts, variables, has_checkpoint) if place._is_attached else None
     with LOCK, stored.meeting_classes() as met:
         folder = (place._cluster or shared()).path("result") if output is None else own_paths(output)[0]
-        own = places.flags(input=named, output=folder, pairs=output is None, **pairs, **flags)
+        own = places.flags(checkpoint=place._next_checkpoint()) + places.flags(
+            input=named, output=folder, pairs=output is None, **pairs, **flags
+        )
         report = place._run([*own, "--", path, *unnamed], serve)
     if output is not None:
         return Result(

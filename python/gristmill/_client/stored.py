@@ -44,7 +44,7 @@ class Stored:
     def __init__(self, needed: dict[str, type], reports: dict[int, Report] | None = None) -> None:
         self.classes = needed
         # See `Action.reports`.
-        self.reports = reports or {}
+        self.reports = {} if reports is None else reports
         # Whether all records are known to consist of Python's plain types.
         self.is_plain = False
         # The folder in each store; that of this machine has the key None.

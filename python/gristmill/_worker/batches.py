@@ -14,6 +14,8 @@ from gristmill._worker.tables import Whole, arrow_column, as_arrow, as_dicts, as
 from gristmill._worker.values import shown, state
 
 FORMATS = ("list", "pyarrow", "pandas", "polars", "numpy")
+# For a function in actors, which give a batch its format.
+AS_IT_IS = ""
 # Bytes of columns from which a batch is full, whatever its size.
 MAX_BYTES = 128 << 20
 
@@ -50,6 +52,8 @@ class Rebatcher:
 def formatted(batch: Any, format_: str) -> Any:
     """A list of records or a batch of Arrow in one of the `FORMATS`."""
     is_list = type(batch) is list
+    if format_ == AS_IT_IS:
+        return batch
     if format_ == "list":
         return batch if is_list else batch.to_pylist()
     if format_ == "pandas":
@@ -78,6 +82,8 @@ class Batches(Operator):
         # A batch without rows, as long as there have been no others.
         self.empty: Any = None
         self.has_called = False
+        # A chain is built from its end, so the first of these operators stays.
+        state.task.batcher = self
 
     def write(self, records: Iterable[Any]) -> None:
         records = iter(records)
@@ -109,6 +115,8 @@ class Batches(Operator):
         for batch in batches:
             name, task.name, self.has_called = task.name, "" if task.has_files else task.name, True
             self.call(batch)
+            if task.batcher is self:
+                task.batched += len(batch)
             # The function may use the same objects for its next batch.
             self.out.hold(0)
             task.name = name

@@ -2,13 +2,14 @@
 
 from __future__ import annotations
 
+import json
 import traceback
 from typing import Any
 
 from gristmill_site import denied_folders
 
 from gristmill._worker.task import Task
-from gristmill._worker.values import Wrong, shown, state
+from gristmill._worker.values import Forwarded, Wrong, shown, state
 
 
 def is_ours(path: str) -> bool:
@@ -43,8 +44,10 @@ def advice(error: BaseException, task: Task | None) -> str:
 def told(error: BaseException, name: str, raises: bool) -> dict[str, Any]:
     """The description of an error in the job's code. `raises`: a Python program has started the job, and raises it again."""
     task: Task | None = state.task
-    last_frame = traceback.extract_tb(error.__traceback__)[-1]
-    if isinstance(error, RuntimeError) and isinstance(error.__cause__, StopIteration) and is_ours(last_frame.filename):
+    if isinstance(error, Forwarded):
+        return {**(json.loads(error.args[0]) if type(error.args[0]) is bytes else error.args[0]), "done": task.done() if task else 0}
+    is_raised_by_us = all(is_ours(frame.filename) for frame in traceback.extract_tb(error.__traceback__)[-1:])
+    if isinstance(error, RuntimeError) and isinstance(error.__cause__, StopIteration) and is_raised_by_us:
         # Python turns a StopIteration that leaves a generator into a RuntimeError. Show the original.
         error = error.__cause__
     whole = traceback.TracebackException.from_exception(error)

@@ -8,13 +8,15 @@ In:  T task (JSON), L lines, R records (each after its length), C rows (the byte
      G groups (a list of keys with lists of values), H groups whose values come in pieces (a list, or bytes that are a
      pickled list), B V E a group in several frames, F the end of a task. In a join, a group has a tuple with such a list for
      each source. I the next file of a task (JSON), P a piece of another task, A the answer to a question.
+     E makes it an actor (JSON), which then gets V a piece after its ticket (64 bits), and F.
 Out: I functions of the file (JSON), P pairs (the part in 32 bits, then a dict from keys to values), Q the same with pickled
      values, S pairs that are not grouped, W pairs for a later step, O lines of the output, R runs of rows, Z a batch of Arrow, N a
      note, B a bad record (its offset in 64 bits, the length of the reason in 32 bits, the reason, the record), A a frame of
      records was processed, K heartbeat, D a task is complete (JSON), X the job's code failed (JSON), U numbers to
      fold (+, < or >, then S or W and the content of such a frame), Y how many more records a limited task takes (64 bits),
      T a status, G a warning (a line of text, then JSON), H a piece for helpers, J a question about such pieces, after which
-     the program holds back all input until C.
+     the program holds back all input until C, V a piece for actors, L such a question about it. An actor sends R once it has
+     built its function, O a ticket with outcomes, and D. G also carries records of `logging` and the times of a task.
 M, S and W are a list in which keys and values alternate; a value of type bytes is a pickled list of the real value.
 Other structured content has the format of the module marshal, version 2, with the additions of `tags`.
 """
@@ -36,6 +38,7 @@ from typing import Any, Callable
 
 from gristmill._worker import tags, warned
 from gristmill._worker.keys import restored
+from gristmill._worker.values import state
 
 HEAD = struct.Struct("<IB")
 # Target bytes of a frame of pairs.
@@ -90,11 +93,13 @@ class Streams:
 
     def __init__(self, input_: int, output: int) -> None:
         self.input = os.fdopen(input_, "rb", 1 << 20, closefd=False)
-        self.output, self.lock = output, threading.Lock()
+        self.output, self.lock = output, threading.RLock()
         self.unsent, self.owner = bytearray(), os.getpid()
         # The frames that came before the answer to a question, whether further ones are held back, and the number of answers.
         self.early: deque[tuple[str, bytes]] = deque()
         self.is_held, self.answers = False, 0
+        # A value that changes with the progress of the work, or None without work.
+        self.progress: Callable[[], object] = lambda: state.task and state.task.progress()
 
     def read(self) -> tuple[str, bytes]:
         if self.early:
@@ -104,9 +109,9 @@ class Streams:
             self.write("C")
         return self.receive()
 
-    def ask(self, question: bytes) -> bytes:
+    def ask(self, question: bytes, kind: str = "J") -> bytes:
         self.is_held = True
-        self.write("J", question)
+        self.write(kind, question)
         while (frame := self.receive())[0] != "A":
             self.early.append(frame)
         self.answers += 1
@@ -141,19 +146,21 @@ class Streams:
             sent += os.write(self.output, memoryview(large)[sent:])
 
     def write_warnings(self) -> None:
-        while warned.unsent:
-            self.write("G", warned.unsent.pop(0))
+        with self.lock:
+            while warned.unsent:
+                self.write("G", warned.unsent.pop(0))
 
-    def live(self, progress: Callable[[], object]) -> None:
+    def live(self) -> None:
         """Sends a heartbeat whenever the task has made progress."""
 
         def tell() -> None:
             before = None
             while True:
                 time.sleep(ALIVE)
-                now = progress()
+                now, task = self.progress(), state.task
                 if now is not None and now != before:
-                    self.write("K")
+                    self.write("K", task.reached() if task else b"")
+                    self.write_warnings()
                 before = now
 
         threading.Thread(target=tell, daemon=True).start()

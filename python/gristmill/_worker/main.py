@@ -13,7 +13,7 @@ import os
 import sys
 from typing import Any
 
-from gristmill._worker import warned
+from gristmill._worker import profile, warned
 from gristmill._worker.context import params
 from gristmill._worker.errors import told
 from gristmill._worker.frames import Again, Closed, Streams, as_json, standard_streams
@@ -27,6 +27,7 @@ def run(path: str, streams: Streams) -> None:
     if path.endswith(".plan"):
         from gristmill._worker.plan import load
 
+        profile.begin()
         job_of, defined = lambda task: load(task["plan"] or path), {}
     else:
         job = Job(path, os.path.basename(path))
@@ -43,7 +44,7 @@ def run(path: str, streams: Streams) -> None:
     # A batch has many small objects without cycles, so collect garbage rarely.
     gc.freeze()
     gc.set_threshold(100_000, 20, 100)
-    streams.live(lambda: state.task and state.task.progress())
+    streams.live()
     streams.write("I", as_json(defined))
     if os.environ.get("GRISTMILL_RAISES"):
         warned.forward()

@@ -35,7 +35,7 @@ MAX_KEYS = 200_000
 MISSING = object()
 NUMBERS = {int, float}
 ADDED = NUMBERS | {Decimal, timedelta}
-AWAIT = "an async function would never run; call it from a plain one, as in lambda record: asyncio.run(f(record))"
+AWAIT = "its result would never be awaited; give the async function itself to map, filter, flat_map, map_values or map_batches"
 
 
 class Operator:
@@ -113,7 +113,14 @@ def without_lists(key: Any) -> Any:
 
 
 def of_ranges(_: None, bounds: Records) -> Iterator[Any]:
-    return chain.from_iterable(starmap(range, bounds))
+    return chain.from_iterable(ranges(bounds))
+
+
+def ranges(bounds: Records) -> Iterator[Any]:
+    """The numbers of a range are the records of the task's progress."""
+    for numbers in starmap(range, bounds):
+        state.left, state.task.count = iter(numbers), len(numbers)
+        yield state.left
 
 
 def item_of(index: int, records: Records) -> Iterator[Any]:
@@ -241,6 +248,11 @@ def frozen(record: Any) -> Any:
     if hasattr(type(record), "__dataclass_fields__"):
         return b"\0" + type(record).__qualname__.encode(), tuple(map(frozen, compared_fields(record)))
     return frozenset(record) if isinstance(record, set) else bytes(record) if isinstance(record, bytearray) else record
+
+
+def with_path(_: None, contents: Records) -> Iterator[Any]:
+    for content in contents:
+        yield {"path": state.task.name, "bytes": content}
 
 
 def checked_format(is_parquet: bool, out: Any) -> Any:

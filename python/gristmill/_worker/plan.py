@@ -15,13 +15,13 @@ import sys
 import time
 from typing import IO, Any, Callable, Mapping, NamedTuple, Sequence
 
-from gristmill._worker import classes, generators, settings, variables, warned
+from gristmill._worker import classes, generators, logs, settings, variables, warned
 from gristmill._worker.modules import own_modules
 from gristmill._worker.steps import Functions, nested_loops
 from gristmill._worker.values import Wrong, state
 
 # Changes with the operators, and with the layout of the file.
-VERSION = 4
+VERSION = 5
 # Variables that keep the value which the program has given them.
 OWN_VARIABLES = ("OMP_NUM_THREADS", "PYTHONHASHSEED")
 
@@ -49,6 +49,8 @@ class Caller(NamedTuple):
     recursion_limit: int
     # The checksums of the variables that the functions read in the user's modules.
     variables: dict[tuple[str, str], int]
+    # The levels of its loggers.
+    levels: dict[str, int]
 
 
 def matched(key: Any, left: Any, right: Any) -> tuple[Any, Any]:
@@ -61,6 +63,9 @@ class Plan(NamedTuple):
     seeds: Mapping[str, int]
     name: str = "the job"
     file: str = ""
+    # The functions that run in actors (`calls.Called`), and with a checkpoint the path of each one's journal.
+    actors: Sequence[Any] = ()
+    journals: Sequence[str] = ()
 
     def shares(self) -> bool:
         """Seeded random numbers follow the order of a task's records, so no other interpreter can draw them."""
@@ -120,6 +125,7 @@ def load(path: str) -> Plan:
             imitate(*caller.process)
         sys.argv[:] = caller.arguments
         settings.apply(caller.settings)
+        logs.forward(caller.levels)
         sys.setrecursionlimit(max(caller.recursion_limit, 1000))
         plan, brought, copies = Unpickler(file, os.path.dirname(path)).load()
     classes.register(brought)

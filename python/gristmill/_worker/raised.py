@@ -16,13 +16,15 @@ from gristmill._worker.values import Wrong, state
 MAX_BYTES = 64 << 10
 # Most characters of the traceback.
 MAX_TRACEBACK = 8000
+# The modules that call functions, with the record in a variable `record`.
+CALLERS = {f"gristmill._worker.{name}" for name in ("attempts", "batches", "operators", "ordering")}
 
 
 def record_of(error: BaseException) -> Any:
     """The record that the failed function was given, or the key of its group."""
     found = state.at
     for frame, _ in traceback.walk_tb(error.__traceback__):
-        if frame.f_globals.get("__name__") in ("gristmill._worker.batches", "gristmill._worker.operators", "gristmill._worker.ordering"):
+        if frame.f_globals.get("__name__") in CALLERS:
             found = frame.f_locals.get("record", found)
     return found
 

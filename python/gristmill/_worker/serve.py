@@ -5,9 +5,10 @@ from __future__ import annotations
 import json
 import marshal
 import sys
+from functools import partial
 from typing import Any, Callable
 
-from gristmill._worker import tags
+from gristmill._worker import profile, tags
 from gristmill._worker.frames import Streams, as_json
 from gristmill._worker.task import Task
 from gristmill._worker.values import state
@@ -53,7 +54,14 @@ def serve(streams: Streams, job_of: Callable[[dict[str, Any]], Any]) -> None:
     """`job_of` gives the job file or the plan of a task. Ends with the error of a function, or with `Closed`."""
     while True:
         kind, payload = streams.read()
+        if kind == "E":
+            from gristmill._worker import actor
+
+            told = json.loads(payload)
+            actor.serve(streams, partial(job_of, told), told)
+            continue
         if kind == "T":
+            profile.resume()
             told = json.loads(payload)
             state.task = Task(job_of(told), streams, told)
             continue
@@ -70,6 +78,7 @@ def serve(streams: Streams, job_of: Callable[[dict[str, Any]], Any]) -> None:
             streams.write("D", as_json(state.counts))
             state.counts.clear()
             state.task = None
+            profile.pause()
             continue
         task.send_notes()
         if kind in "LRCKZ":

@@ -67,7 +67,7 @@ SETTINGS = {
     "the timeout of sockets": Setting(
         "socket", lambda socket: socket.getdefaulttimeout(), lambda socket, s: socket.setdefaulttimeout(s), None
     ),
-    "the level of logging": Setting("logging", lambda logging: logging.root.level, lambda logging, n: logging.basicConfig(level=n), 30),
+    "the level of logging": Setting("logging", lambda logging: logging.root.level, lambda logging, n: logging.root.setLevel(n), 30),
     "the error handling of NumPy": Setting(
         "numpy",
         lambda numpy: {kind: action for kind, action in numpy.geterr().items() if action not in ("call", "log")},

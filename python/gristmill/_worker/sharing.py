@@ -18,7 +18,7 @@ from itertools import chain, islice
 from time import perf_counter, process_time
 from typing import Any, Callable, Iterable, Iterator, Sequence
 
-from gristmill._worker import classes
+from gristmill._worker import classes, profile
 from gristmill._worker.large_group import LargeGroup
 from gristmill._worker.modules import is_installed
 from gristmill._worker.values import state
@@ -86,15 +86,84 @@ class Piece:
         self.calls: list[tuple[int, Callable[[], None]]] = []
         # A pickled list for each of its first records, once it is computed.
         self.results: list[bytes] | None = None
+        # How far the task was at its first record, and what `Calls` has offered of it.
+        self.position = 0, 0.0
+        self.offered: Any = None
+
+    def add(self, record: bytes, task: Any) -> None:
+        self.position = self.position if self.records else task.position()
+        self.records.append(record)
+        self.names.append(task.name)
+        self.offsets.append(task.done())
+        self.bytes += len(record)
 
 
-class Shared:
+class Deferring:
+    """An operator that gives pieces of its records to other interpreters, and writes their results in order."""
+
+    def __init__(self, out: Any) -> None:
+        self.out, self.task = out, state.task
+        self.number = len(self.task.deferring)
+        self.task.deferring.append(self)
+        self.current = Piece()
+        self.pending: deque[Piece] = deque()
+
+    @property
+    def n(self) -> int:
+        return int(self.out.n)
+
+    def hold(self, length: int) -> None:
+        self.later(functools.partial(self.out.hold, length))
+
+    def later(self, call: Callable[[], None]) -> None:
+        """Makes a call after the results of all records so far."""
+        if not (self.pending or self.current.records):
+            return call()
+        piece = self.current if self.current.records else self.pending[-1]
+        piece.calls.append((len(piece.records), call))
+
+    def drain(self) -> None:
+        """Passes on the results of all records so far."""
+        raise NotImplementedError
+
+    def flush(self) -> None:
+        self.drain()
+        self.out.flush()
+
+    def abandon(self) -> None:
+        """After an error, which its later records must not hide."""
+        self.pending.clear()
+        self.current = Piece()
+
+    def pass_on(self, piece: Piece, results_of: Callable[[int], Iterable[Any]]) -> None:
+        """Writes the results for each record of a piece, by its number."""
+        task, start = self.task, 0
+        before = task.name, task.offset_of_piece, task.position_of_piece, state.at
+        task.position_of_piece = piece.position
+
+        def made(start: int, end: int) -> Iterator[Any]:
+            for n in range(start, end):
+                task.name, task.offset_of_piece, state.at = piece.names[n], piece.offsets[n], None
+                yield from results_of(n)
+
+        try:
+            for end, call in piece.calls:
+                self.out.write(made(start, end))
+                call()
+                start = end
+            self.out.write(made(start, len(piece.records)))
+        except BaseException:
+            self.abandon()
+            raise
+        task.name, task.offset_of_piece, task.position_of_piece, state.at = before
+
+
+class Shared(Deferring):
     """An operator that writes what a stage makes of its records. A stage keeps nothing from one record to the next."""
 
     def __init__(self, stage: Stage, out: Any, is_first: bool, is_last: bool) -> None:
-        self.stage, self.out, self.task, self.is_first, self.is_last = stage, out, state.task, is_first, is_last
-        self.number = len(self.task.shared)
-        self.task.shared.append(self)
+        super().__init__(out)
+        self.stage, self.is_first, self.is_last = stage, is_first, is_last
         # A task that needs only some records would call the function for too many.
         self.may_share = self.task.shares and self.task.room is None
         self.stretch, self.pause, self.next_trial, self.refusals, self.rest = 1, STRETCH, 0.0, 0, REST
@@ -106,12 +175,6 @@ class Shared:
         self.sample: tuple[Any, Any, float] | None = None
         # The task shares while it has helpers. Those of its offered pieces that none of them has taken are waiting.
         self.helpers = self.waiting = 0
-        self.current = Piece()
-        self.pending: deque[Piece] = deque()
-
-    @property
-    def n(self) -> int:
-        return int(self.out.n)
 
     def write(self, records: Iterable[Any]) -> None:
         if not self.may_share:
@@ -129,22 +192,6 @@ class Shared:
                 self.out.write(self.trial(chain((first,), islice(records, min(self.stretch, TRIAL_RECORDS) - 1))))
                 self.begin()
             self.stretch = min(int(self.stretch * min(4, STRETCH / (perf_counter() - started + 1e-9))) + 1, MAX_STRETCH)
-
-    def hold(self, length: int) -> None:
-        if self.helpers:
-            return self.later(functools.partial(self.out.hold, length))
-        self.out.hold(length)
-
-    def later(self, call: Callable[[], None]) -> None:
-        """Makes a call after the results of all records so far."""
-        if not (self.pending or self.current.records):
-            return call()
-        piece = self.current if self.current.records else self.pending[-1]
-        piece.calls.append((len(piece.records), call))
-
-    def flush(self) -> None:
-        self.drain()
-        self.out.flush()
 
     # Deciding.
 
@@ -204,10 +251,7 @@ class Shared:
             self.end()
             self.out.write(self.stage((record,)))
             return
-        piece.records.append(data)
-        piece.names.append(self.task.name)
-        piece.offsets.append(self.task.done())
-        piece.bytes += len(data)
+        piece.add(data, self.task)
         # The task handles each piece, so more helpers need longer ones.
         n, seconds = len(piece.records), PIECE * max(1, self.helpers / 16)
         if n * self.seconds < seconds and max(piece.bytes, n * self.bytes) < PIECE_BYTES:
@@ -226,7 +270,6 @@ class Shared:
         self.task.streams.write("H", struct.pack("<I", self.number), marshal.dumps((self.number, piece.names, piece.records)))
 
     def drain(self) -> None:
-        """Passes on the results of all records so far."""
         if self.current.records:
             self.offer()
         while self.pending:
@@ -246,11 +289,12 @@ class Shared:
         else:
             piece.results = self.measured(piece, self.compute(piece.names, piece.records))
         while self.pending and self.pending[0].results is not None:
-            self.pass_on(self.pending.popleft())
+            self.pass_on(piece := self.pending.popleft(), functools.partial(self.taken_from, piece))
         return True
 
     def measured(self, piece: Piece, result: bytes) -> list[bytes]:
-        seconds, results = marshal.loads(result) or (0, [])
+        seconds, results, times = marshal.loads(result) or (0, [], [])
+        profile.merge(times)
         if results:
             self.seconds += (seconds / len(results) - self.seconds) / 4
             self.bytes += (sum(map(len, results)) / len(results) + piece.bytes / len(piece.records) - self.bytes) / 4
@@ -258,7 +302,7 @@ class Shared:
         return list(results)
 
     def compute(self, names: Sequence[str], records: Sequence[bytes]) -> bytes:
-        """The seconds that the first records of a piece took, and their results."""
+        """The seconds that the first records of a piece took, their results, and the times for the profile."""
         task, seconds, size = self.task, 0.0, 0
         results: list[bytes] = []
         before, task.catches = (task.name, task.catches, state.at), False
@@ -274,7 +318,7 @@ class Shared:
             if (size := size + len(made)) > RESULT_BYTES:
                 break
         task.name, task.catches, state.at = before
-        return marshal.dumps((seconds, results))
+        return marshal.dumps((seconds, results, profile.take()))
 
     def results_of(self, record: Any) -> bytes | None:
         """Each result is packed at once, because the function may change it for the next."""
@@ -288,28 +332,7 @@ class Shared:
             return None
         return marshal.dumps(results)
 
-    def pass_on(self, piece: Piece) -> None:
-        """Writes the results of a piece, and runs the stage over the records that have none."""
-        task, results, start = self.task, piece.results or [], 0
-        before = task.name, task.offset_of_piece, state.at
-
-        def made(start: int, end: int) -> Iterator[Any]:
-            for n in range(start, end):
-                task.name, task.offset_of_piece, state.at = piece.names[n], piece.offsets[n], None
-                if n < len(results):
-                    yield from map(pickle.loads, marshal.loads(results[n]))
-                else:
-                    yield from self.stage((pickle.loads(piece.records[n]),))
-
-        try:
-            for end, call in piece.calls:
-                self.out.write(made(start, end))
-                call()
-                start = end
-            self.out.write(made(start, len(piece.records)))
-        except BaseException:
-            # Its later records must not hide this error.
-            self.pending.clear()
-            self.current = Piece()
-            raise
-        task.name, task.offset_of_piece, state.at = before
+    def taken_from(self, piece: Piece, n: int) -> Iterable[Any]:
+        """The results of a piece's record. The stage runs over one that has none."""
+        results = piece.results or []
+        return map(pickle.loads, marshal.loads(results[n])) if n < len(results) else self.stage((pickle.loads(piece.records[n]),))

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import json
 import marshal
 import pickle
 import re
@@ -13,7 +14,7 @@ from operator import itemgetter
 from types import GeneratorType
 from typing import Any, Callable, Iterable, Iterator, Sequence
 
-from gristmill._worker import generators, tags
+from gristmill._worker import generators, profile, tags
 from gristmill._worker.classes import dumps
 from gristmill._worker.frames import Streams
 from gristmill._worker.keys import restored
@@ -27,10 +28,15 @@ from gristmill._worker.values import Wrong, outputs, pairs_of, records_or_pairs,
 
 # Each of these ends a line, as in Hadoop.
 LINE_END = re.compile(rb"\r\n?|\n")
+# The names of compressed files.
+PACKED = re.compile(r"\.(gz|zst|bz2|xz|lz4|snappy|deflate|Z)$")
 
 
 class Task:
     """A running task, with output that was not sent yet."""
+
+    # Other threads look at a task, but only once it is set up.
+    is_ready = False
 
     def __init__(self, job: Any, streams: Streams, told: dict[str, Any]) -> None:
         """`job` is a job's file or a plan."""
@@ -45,17 +51,31 @@ class Task:
         self.reads_file, self.has_files, self.sorts = told["reads_file"], False, False
         # Whether its files must be Parquet, or must not be, if that matters.
         self.wants_parquet: bool | None = None
-        # Whether other interpreters may help, and the operators that they can help with, from the last to the first.
+        # Whether other interpreters may help, and the operators that give them pieces, from the last to the first.
         self.shares = told["shares"] and job.shares()
-        self.shared: list[Shared] = []
+        self.deferring: list[Any] = []
         # While the results of a piece are passed on: the offset of the current record in the input.
         self.offset_of_piece: int | None = None
+        self.position_of_piece: tuple[int, float] | None = None
+        # For actors: the plan, the task's name in each run of it, and the number of map tasks.
+        self.plan, self.label = job, f"{pass_ and (pass_['step'], pass_['source'])} {self.number}"
+        self.maps, self.is_on_cluster = max(told["maps"], 1), bool(told["job"])
+        # For the progress: the records and the bytes of finished frames, the bytes of the current frame, and those of the whole
+        # input if frames have it unchanged.
+        self.records_before = self.bytes_before = self.length = 0
+        self.bytes = 0 if told["parsed"] == "parquet" or (PACKED.search(self.name) and not told["is_raw"]) else told["bytes"]
+        # The first operator that makes batches, and its records so far.
+        self.batcher, self.batched = None, 0
+        self.is_dataset, self.has_helped = hasattr(job, "actors"), False
+        self.is_raw, self.reduces = told["is_raw"], told["stage"] == "reduce"
+        self.title = pass_ and f"{told['stage']} task {self.number} of step {pass_['step'] + 1}"
         if pass_:
             self.job, key = job.of_pass(pass_, told["stage"])
             self.key, self.sides, self.source = key or self.name, max(len(pass_["reads"]), 1), pass_["source"]
             self.out = Pairs(streams) if pass_["writes"] == "dataset" else self.out
         if told["stage"] == "map" and not told["map_only"]:
             self.out = Shuffle(streams, self.job, told["parts"])
+        self.shuffles = isinstance(self.out, Shuffle)
         state.takes_records = told["rows"] and not (isinstance(self.out, Shuffle) and self.job.reduce)
         state.at = state.left = None
         # Bytes of input before the current frame; its content; offsets of its records, or None if they are its lines.
@@ -81,6 +101,7 @@ class Task:
         # Takes the arguments of map, map_batch, reduce or join.
         self.first: Any = Shared(self.stage(told["stage"]), self.out, True, not self.job.operators) if has_stage else self.out
         self.check_format()
+        self.is_ready = True
 
     def stage(self, name: str) -> Stage:
         if name == "reduce" or self.job.join:
@@ -98,7 +119,8 @@ class Task:
 
     def help(self, stage: int, names: list[str], records: list[bytes]) -> None:
         """Computes a piece of another task."""
-        self.streams.write("O", self.shared[stage].compute(names, records))
+        self.has_helped = True
+        self.streams.write("O", self.deferring[stage].compute(names, records))
 
     def taken(self, records: Any) -> Any:
         """The first records, as many as there is room for. Tells the program, which stops reading when none is left."""
@@ -142,16 +164,18 @@ class Task:
         starts, values = [], []
         for start, length in records_of(data):
             starts.append(start - 4)
-            values.append(data[start : start + length].decode("utf-8", "surrogateescape"))
+            record = data[start : start + length]
+            values.append(record if self.is_raw else record.decode("utf-8", "surrogateescape"))
         self.records, self.data = starts, data
         self.map_values([values], len(data))
 
     def map_pairs(self, data: bytes) -> None:
-        items, self.count = tags.loads(data, 2), 0
+        items, self.count, self.length = tags.loads(data, 2), 0, len(data)
         self.records = [0] * len(items)
         keys, values = all_restored(items[::2]), unpickled(items[1::2])
         if self.job.operators:
-            self.out.write(zip(keys, values))
+            state.left, self.count = iter(values), len(values)
+            self.out.write(zip(keys, state.left))
         elif self.skip >= 0:
             self.each(keys, values)
         self.end_frame(len(data))
@@ -164,7 +188,7 @@ class Task:
 
     def map_values(self, lists: Iterable[Any], length: int) -> None:
         """Maps the lists of records of a frame, which stands for `length` bytes of input."""
-        self.count = 0
+        self.count, self.length = 0, length
         if self.room is not None and not self.job.operators:
             lists = [self.taken(joined(lists))]
         if self.skip < 0:
@@ -195,6 +219,7 @@ class Task:
 
     def end_frame(self, length: int) -> None:
         state.left = state.at = None
+        self.records_before, self.bytes_before = self.records_before + self.count, self.bytes_before + length
         self.first.hold(length)
 
     def of_batches(self, batches: Iterable[Any]) -> Iterator[Any]:
@@ -306,13 +331,16 @@ class Task:
 
     def drain(self) -> None:
         """Passes on the results that helpers still owe."""
-        for operator in reversed(self.shared):
+        for operator in reversed(self.deferring):
             operator.drain()
 
     def end(self) -> None:
         """Sends all that is held."""
         self.first.flush()
         generators.check()
+        if self.is_dataset and not self.has_helped:
+            profile.report(self.title)
+            self.streams.write("K", self.reached(True))
         self.send_notes()
 
     def send_notes(self) -> None:
@@ -323,8 +351,28 @@ class Task:
 
     def progress(self) -> object:
         """A value that changes with every processed record or group."""
+        if not self.is_ready:
+            return None
         left = state.left
         return self.before, self.count, self.out.n, id(state.at), left and left.__length_hint__(), LargeGroup.read, self.streams.answers
+
+    def position(self) -> tuple[int, float]:
+        """The records and the bytes of input before the current record."""
+        if self.position_of_piece:
+            return self.position_of_piece
+        left = state.left
+        index = max(self.count - left.__length_hint__() - 1, 0) if left else 0
+        records = self.batched if self.batcher else self.records_before + index
+        return records, self.bytes_before + self.length * index / max(self.count, 1)
+
+    def reached(self, has_ended: bool = False) -> bytes:
+        """The content of a heartbeat: the records that a Dataset's functions are through with, and their share of all input."""
+        if not self.is_ready or self.reduces or not self.is_dataset:
+            return b""
+        pieces = [piece for operator in self.deferring for piece in list(operator.pending)[:1]]
+        records, done = min([self.position(), *(piece.position for piece in pieces)])
+        share = 1.0 if has_ended else min(done / self.bytes, 1.0) if self.bytes else None
+        return json.dumps([records, share and share / self.maps]).encode()
 
     # Failing.
 

@@ -44,6 +44,10 @@ class Joined(Wrong):
     caused_by = "joins_files"
 
 
+class Forwarded(Exception):
+    """A failure in an actor. Its argument is what `errors.told` has returned there, or that as JSON."""
+
+
 class State:
     """What all parts of the running task share."""
 
@@ -59,6 +63,8 @@ class State:
         self.takes_records = False
         # The notes of this interpreter, each with whether it was sent.
         self.notes: dict[str, bool] = {}
+        # In process: the actors of the running job, by the numbers of their functions.
+        self.actors: dict[int, Any] = {}
         # For errors: the current key or record, and an iterator of the records after it.
         self.at: Any = None
         self.left: Any = None

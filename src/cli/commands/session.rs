@@ -15,6 +15,7 @@ use std::sync::mpsc::{self, RecvTimeoutError, Sender};
 use std::time::Duration;
 
 use gristmill_engine::error::Error;
+
 use gristmill_engine::registry::Entry;
 use gristmill_engine::scratch::TempFolder;
 use gristmill_engine::sync::lock;
@@ -169,5 +170,10 @@ fn run(
     let mut job = UnlistedJob::new(entry, flags)?.list()?;
     let notes = job.notes();
     let report = job.run(watch)?;
-    Ok(json!({"report": {"counters": report.counters, "bad_records": report.bad_records, "notes": notes}}))
+    let heaviest =
+        report.heaviest.iter().map(|key| json!({"key": String::from_utf8_lossy(&key.key), "values": key.values}));
+    Ok(json!({"report": {
+        "counters": report.counters, "bad_records": report.bad_records, "notes": notes, "steps": report.steps,
+        "heaviest": Vec::from_iter(heaviest),
+    }}))
 }

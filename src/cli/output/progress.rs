@@ -15,7 +15,7 @@ use indicatif::{ProgressBar, ProgressDrawTarget, ProgressStyle};
 
 use super::{failure, say, stdout};
 use crate::cli::flags::{JobFlags, ShowProgress};
-use gristmill_engine::sizes::Size;
+use gristmill_engine::sizes::{Size, counted, grouped};
 
 /// A job that ends sooner shows no bar.
 const PATIENCE: Duration = Duration::from_millis(300);
@@ -41,6 +41,8 @@ pub(crate) struct ProgressObserver {
     pub(crate) exceptions: Mutex<BTreeMap<String, (u32, String)>>,
     /// Counters and statuses that user code reports while it runs.
     so_far: Mutex<LiveCounters>,
+    /// The arguments of [`Observer::records`] in the current phase, by task.
+    records: Mutex<BTreeMap<String, (u64, Option<f64>)>>,
     /// The last status before the first phase, such as "compiling app.wasm".
     preparation: Mutex<Option<String>>,
     /// The current step and round, as the beginning of a line; empty for a job without steps.
@@ -70,6 +72,7 @@ impl Observer for ProgressObserver {
         self.total.store(total, Ordering::Relaxed);
         self.done.store(0, Ordering::Relaxed);
         begun.push((phase, Instant::now()));
+        lock(&self.records).clear();
         #[cfg(feature = "ui")]
         self.pieces.iter().for_each(|pieces| pieces.phase(phase, total));
     }
@@ -101,6 +104,10 @@ impl Observer for ProgressObserver {
             Some(_) => lock(&self.so_far).update(task, counters, status),
             None => *lock(&self.preparation) = status.map(failure::one_line),
         }
+    }
+
+    fn records(&self, task: &str, records: u64, share: Option<f64>) {
+        lock(&self.records).insert(task.into(), (records, share));
     }
 
     fn log(&self, task: &str, line: &str) {
@@ -175,7 +182,9 @@ impl ProgressObserver {
         let number = begun.len();
         let (phase, since) = *begun.last()?;
         let (total, done) = (self.total.load(Ordering::Relaxed), self.done.load(Ordering::Relaxed));
-        Some(Now { phase, number, total, done, time: since.elapsed() })
+        let tasks = lock(&self.records);
+        let records = (tasks.values().map(|task| task.0).sum(), tasks.values().map(|task| task.1).sum());
+        Some(Now { phase, number, total, done, records, time: since.elapsed() })
     }
 }
 
@@ -187,6 +196,8 @@ struct Now {
     number: usize,
     total: u64,
     done: u64,
+    /// The records that user code has got through, and their share of the input.
+    records: (u64, Option<f64>),
     /// Time since the phase began.
     time: Duration,
 }
@@ -199,6 +210,16 @@ impl Now {
         let rate = self.done as f64 / self.time.as_secs_f64().max(1e-9);
         let shown = Size(rate as u64);
         match self.phase {
+            Phase::Map if self.records.0 > 0 => {
+                let (records, seconds) = (self.records.0, self.time.as_secs_f64().max(1e-9));
+                let rate = records as f64 / seconds;
+                let rate = if rate < 10.0 { format!("{rate:.2}") } else { grouped(rate as u64) };
+                let share = self.records.1.unwrap_or(self.done as f64 / self.total as f64);
+                // Input that was only read says nothing once all of it is.
+                let left = Duration::try_from_secs_f64(seconds * (1.0 - share) / share).ok().filter(|_| share < 1.0);
+                let left = left.map_or(String::new(), |left| format!(", {} left", clock(left)));
+                format!("{}, {rate}/s{left}", counted(records, "record"))
+            }
             // Input counts once user code has received it, which may be long before the code has mapped it.
             Phase::Map if sized && self.total > 0 && self.done >= self.total => {
                 format!("{done} read, waiting for the mappers")
@@ -413,7 +434,7 @@ mod tests {
     #[test]
     fn rates_are_averages_of_the_phase() {
         let text = |phase, done, total, seconds, sized| {
-            Now { phase, number: 1, total, done, time: Duration::from_secs(seconds) }.text(sized)
+            Now { phase, number: 1, total, done, records: (0, None), time: Duration::from_secs(seconds) }.text(sized)
         };
         assert_eq!(text(Phase::Map, 4 << 20, 12 << 20, 2, true), "4.0 MiB of 12 MiB, 2.0 MiB/s, 4 s left");
         assert_eq!(text(Phase::Map, 0, 12 << 20, 0, true), "0 bytes of 12 MiB, 0 bytes/s");
@@ -422,6 +443,16 @@ mod tests {
         assert_eq!(text(Phase::Reduce, 1, 3, 2, true), "33%");
         let longest = text(Phase::Map, 1023 << 20, 1023 << 30, 10, true);
         assert!("[12345678901234567890] map     ".len() + longest.len() <= 80, "{longest}");
+    }
+
+    #[test]
+    fn records_have_a_time_left_only_while_their_share_tells_something() {
+        let text = |done, records| {
+            Now { phase: Phase::Map, number: 1, total: 100, done, records, time: Duration::from_secs(4) }.text(true)
+        };
+        assert_eq!(text(100, (5000, Some(0.25))), "5,000 records, 1,250/s, 12 s left");
+        assert_eq!(text(50, (2, None)), "2 records, 0.50/s, 4 s left");
+        assert_eq!(text(100, (2, None)), "2 records, 0.50/s");
     }
 
     #[test]

@@ -14,6 +14,9 @@ use serde::Deserialize;
 
 pub(super) use route::{End, Read, Route, Takes};
 
+/// Most actors of a function on one machine, as in `_client/options.py`.
+const MAX_ACTORS: usize = 256;
+
 /// The value of `--plan`.
 #[derive(Clone, Debug, Deserialize)]
 pub(super) struct Plan {
@@ -34,6 +37,12 @@ pub(super) struct Plan {
     /// Whether small files share tasks.
     #[serde(default)]
     joins_files: bool,
+    /// The functions that run in actors.
+    #[serde(default)]
+    pub(super) actors: Vec<Limits>,
+    /// Whether the job may skip only records that these functions fail at, and none that cannot be read.
+    #[serde(default)]
+    pub(super) is_strict: bool,
     /// The argument of `take`: maps may stop after this many records.
     take: Option<u64>,
     /// Whether the Dataset has generators of random numbers that are seeded with the task's number, as that of `sample` is.
@@ -41,6 +50,15 @@ pub(super) struct Plan {
     /// See [`Defined::fingerprints`](super::session::Defined::fingerprints).
     pub(super) fingerprints: BTreeMap<String, String>,
     pub(super) dependencies: BTreeMap<String, String>,
+}
+
+/// The actors of a function.
+#[derive(Clone, Copy, Debug, Deserialize)]
+pub(super) struct Limits {
+    /// Their number on each machine; by default that of its threads.
+    pub(super) interpreters: Option<usize>,
+    /// Whether each makes several calls at once.
+    pub(super) is_concurrent: bool,
 }
 
 impl std::str::FromStr for Plan {
@@ -52,6 +70,9 @@ impl std::str::FromStr for Plan {
             name.parse::<gristmill_engine::codec::charset::Encoding>()?;
         }
         plan.reads.iter().try_for_each(|read| read.filter().map(drop))?;
+        if plan.actors.iter().any(|limits| limits.interpreters > Some(MAX_ACTORS)) {
+            return Err(format!("a function may have at most {MAX_ACTORS} interpreters"));
+        }
         Ok(plan)
     }
 }
@@ -97,6 +118,7 @@ impl Plan {
         job.division.least = self.maps_chosen_parts(pass).then_some(u64::MAX);
         if let Some(read) = self.read(pass) {
             (job.reads_records, job.columns) = (read.is_stored, read.columns.clone());
+            (job.reads_raw, job.skips_damage) = (read.is_raw, !self.is_strict);
             if self.joins_files && !read.is_stored {
                 job.layout = Layout::JoinsFiles;
             }

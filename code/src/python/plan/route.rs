@@ -58,6 +58,8 @@ pub(in crate::python) struct Read {
     pub(in crate::python) is_stored: bool,
     /// Whether the input is the output of a job, whose folders add no columns.
     pub(in crate::python) is_output: bool,
+    /// Whether each file is a record with exactly its bytes.
+    pub(in crate::python) is_raw: bool,
     pub(in crate::python) columns: Vec<String>,
     pub(in crate::python) types: BTreeMap<String, Spelling>,
     pub(super) encoding: Option<String>,

@@ -1,6 +1,8 @@
 //! Runs a task in an interpreter: sends frames of input, and handles the frames that it returns. The other side is
 //! `_worker/frames.py`, and `feeder` packs the frames of input. `interpreter` has the process, and `sharing` lets other interpreters help with a slow task.
+//! `actors` has those that call only one function.
 
+mod actors;
 mod interpreter;
 mod sharing;
 
@@ -26,6 +28,7 @@ use super::pairs::{Packer, TOO_LARGE};
 use super::plan::Plan;
 use crate::check::Function;
 use crate::process::session::Process;
+pub(super) use actors::Actors;
 pub(super) use interpreter::{Channel, Interpreter, Pool};
 use sharing::Owner;
 
@@ -208,9 +211,14 @@ impl<'t> Task<'t> {
         }
     }
 
-    pub(super) fn of_attempt(self, attempt: &Attempt<'t>, offers: &'t Offers, limited: Option<Limited<'t>>) -> Self {
+    pub(super) fn of_attempt(
+        self,
+        attempt: &Attempt<'t>,
+        (offers, actors): (&'t Offers, &'t Actors),
+        limited: Option<Limited<'t>>,
+    ) -> Self {
         Self {
-            owner: Some(Owner::new(offers, self.feeder.router.frames.clone())),
+            owner: Some(Owner::new(offers, actors, self.feeder.router.frames.clone())),
             name: attempt.to_string(),
             earlier: attempt.number,
             // Log only the first attempt's messages: later attempts mostly repeat them, and the error holds those of the
@@ -226,10 +234,8 @@ impl<'t> Task<'t> {
     /// Answers the interpreter's question about its pieces, and passes on what a helper has reported.
     fn answer(&mut self) {
         let Some(reported) = self.owner.as_mut().and_then(Owner::answer) else { return };
+        reported.tell(self.notes, (self.observer, &self.name));
         reported.counters.into_iter().for_each(|(name, n)| counters::add(&mut self.helped, name, n));
-        reported.notes.iter().for_each(|note| self.notes.0.add(note, self.notes.1));
-        reported.warnings.iter().for_each(|warning| self.notes.0.add_warning(warning, self.notes.1));
-        reported.lines.iter().for_each(|line| self.observer.log(&self.name, line));
     }
 
     /// Sends frames of input, or between two of them an answer.
@@ -276,6 +282,14 @@ impl<'t> Task<'t> {
             .map_err(failed)
     }
 
+    /// Fails at a record that cannot be parsed, if the job may skip only those that its functions fail at.
+    fn refuse_unreadable(&mut self) -> Result<(), Failed> {
+        let bad = if self.feeder.is_strict { self.feeder.bad_records() } else { Vec::new() };
+        let Some(Bad { at, reason, .. }) = bad.first() else { return Ok(()) };
+        self.done = *at as u64;
+        Err(failed(format!("a record cannot be read: {reason}; --skip-bad-records N allows skipping it")))
+    }
+
     /// Sends and receives frames.
     fn step(&mut self, out: &mut Vec<u8>) -> Result<(), Failed> {
         self.answer();
@@ -320,10 +334,13 @@ impl<'t> Task<'t> {
                 }
                 Ok(())
             }
-            b'H' | b'J' | b'C' => match &mut self.owner {
-                Some(owner) => owner.handle(kind, payload).ok_or_else(|| failed("its offer of a piece is invalid")),
-                None => Ok(()),
-            },
+            b'H' | b'J' | b'V' | b'L' | b'C' => self.owner.as_mut().map_or(Ok(()), |owner| owner.handle(kind, payload)),
+            b'K' => {
+                if let Ok((records, share)) = serde_json::from_slice(payload) {
+                    self.notes.1.records(&self.name, records, share);
+                }
+                Ok(())
+            }
             b'R' => self.feeder.router.outlet.rows(payload, out).map_err(failed),
             b'Z' => Batch::read_arrow(payload)
                 .and_then(|batch| self.feeder.router.outlet.batch(&batch, out))
@@ -370,7 +387,7 @@ impl<'t> Task<'t> {
                 self.done = done;
                 Err(failed)
             }
-            // A heartbeat, or the message that the functions are loaded.
+            // The message that the functions are loaded.
             _ => Ok(()),
         }
     }
@@ -413,6 +430,7 @@ impl Session for Task<'_> {
         let room = WAITING.saturating_sub(self.feeder.router.frames.len() - self.sent);
         let taken = self.feeder.push(&input[..input.len().min(room)], out).map_err(failed)?;
         self.taken += taken as u64;
+        self.refuse_unreadable()?;
         // Without a full frame to send, there is no reason to wait for the interpreter.
         if !self.feeder.router.frames.is_empty() {
             self.step(out)?;
@@ -430,6 +448,7 @@ impl Session for Task<'_> {
             }
             self.feeder.note().iter().for_each(|note| self.notes.0.add(note, self.notes.1));
             self.finished = true;
+            self.refuse_unreadable()?;
         }
         self.step(out)?;
         let Some(mut counters) = self.counters.take() else { return Ok(None) };

@@ -13,18 +13,28 @@ use gristmill_engine::runner::{Counters, Session as _};
 use gristmill_engine::sync::lock;
 use serde::{Deserialize, Serialize};
 
-use super::{Notes, Task};
+use super::actors::{Actors, Calls};
+use super::{Failed, Notes, Task, failed};
 use crate::python::feeder::{Feeder, frame};
 use crate::python::file::File;
 use crate::python::marshal::mark;
 
-/// What the interpreter of a helper has reported, for the task that it helps.
+/// What the interpreter of a helper or an actor has reported, for the task that it helps.
 #[derive(Default, Serialize, Deserialize)]
 pub(super) struct Reported {
     pub(super) counters: Counters,
     pub(super) notes: Vec<String>,
     pub(super) warnings: Vec<String>,
     pub(super) lines: Vec<String>,
+}
+
+impl Reported {
+    /// Passes on all but the counters: notes to the job's observer, and lines to that of a task with this name.
+    pub(super) fn tell(&self, (notes, of_job): (&Notes, &dyn Observer), (of_task, name): (&dyn Observer, &str)) {
+        self.notes.iter().for_each(|note| notes.add(note, of_job));
+        self.warnings.iter().for_each(|warning| notes.add_warning(warning, of_job));
+        self.lines.iter().for_each(|line| of_task.log(name, line));
+    }
 }
 
 #[derive(Default)]
@@ -88,6 +98,9 @@ pub(super) struct Owner<'o> {
     tickets: BTreeMap<u32, VecDeque<u64>>,
     /// A stage, and how many of its pieces must wait before it takes one back.
     question: Option<[u32; 2]>,
+    calls: Calls<'o>,
+    /// A question about a piece for an actor.
+    call: Option<Vec<u8>>,
     /// What is not sent yet of an answer.
     pub(super) answer: Vec<u8>,
     /// Whether further frames of input are held back. The interpreter would have to keep all that precede an answer.
@@ -95,16 +108,23 @@ pub(super) struct Owner<'o> {
 }
 
 impl<'o> Owner<'o> {
-    pub(super) fn new(offers: &'o Offers, head: Vec<u8>) -> Self {
-        Self { offers, head, tickets: BTreeMap::new(), question: None, answer: Vec::new(), holds_input: false }
+    pub(super) fn new(offers: &'o Offers, actors: &'o Actors, head: Vec<u8>) -> Self {
+        let (tickets, question, call, answer, holds_input) = Default::default();
+        Self { offers, head, tickets, question, calls: Calls::new(actors), call, answer, holds_input }
     }
 
-    /// Handles a frame of the kinds H, J and C. `None` if it is invalid.
-    pub(super) fn handle(&mut self, kind: u8, payload: &[u8]) -> Option<()> {
-        if kind == b'C' {
-            self.holds_input = false;
-            return Some(());
+    /// Handles a frame of the kinds H, J, V, L and C.
+    pub(super) fn handle(&mut self, kind: u8, payload: &[u8]) -> Result<(), Failed> {
+        match kind {
+            b'C' => self.holds_input = false,
+            b'V' => self.calls.offer(payload)?,
+            b'L' => (self.call, self.holds_input) = (Some(payload.into()), true),
+            _ => self.share(kind, payload).ok_or_else(|| failed("its offer of a piece is invalid"))?,
         }
+        Ok(())
+    }
+
+    fn share(&mut self, kind: u8, payload: &[u8]) -> Option<()> {
         let (stage, rest) = payload.split_first_chunk()?;
         let stage = u32::from_le_bytes(*stage);
         if kind == b'J' {
@@ -119,6 +139,9 @@ impl<'o> Owner<'o> {
 
     /// Answers the question, if there is one. Returns what a helper has reported with the result in the answer.
     pub(super) fn answer(&mut self) -> Option<Reported> {
+        if let Some(question) = self.call.take() {
+            return self.calls.answer(&question, &mut self.answer);
+        }
         let [stage, least] = self.question.take()?;
         let (next, helpers, waiting) = self.offers.next(self.tickets.entry(stage).or_default(), least as usize);
         let (position, reported, output) = match &next {

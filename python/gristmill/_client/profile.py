@@ -1,0 +1,57 @@
+"""Where the jobs of an action have spent their time."""
+
+from __future__ import annotations
+
+from collections import defaultdict
+from typing import Any, Mapping
+
+from gristmill._client import display
+
+# Most rows of each table that is shown.
+ROWS = 10
+
+
+def by_size(seconds: Mapping[str, float]) -> dict[str, float]:
+    return dict(sorted(seconds.items(), key=lambda pair: -pair[1]))
+
+
+class Profile:
+    """The seconds of all interpreters, from 50 looks a second at what each is doing. Print it, or let Jupyter show it."""
+
+    def __init__(self) -> None:
+        self._times: dict[str, dict[str, float]] = defaultdict(lambda: defaultdict(float))
+        self.records: list[tuple[str, int]] = []
+        """The name of each step, and the number of records that it has written."""
+        self.hottest_keys: list[tuple[str, int]] = []
+        """The keys with the most values in the last step, after combining, as text with that number."""
+
+    def _add(self, report: Mapping[str, Any]) -> None:
+        for function, line, seconds in report["times"]:
+            self._times[function][line] += seconds
+        self.records += [(step["name"], step["records"]) for step in report["steps"]]
+        self.hottest_keys = [(one["key"], one["values"]) for one in report["heaviest"] if one["values"] > 1] or self.hottest_keys
+
+    @property
+    def seconds(self) -> dict[str, float]:
+        """By each of your functions, and by "reading", "shuffle", "writing" and the like, from the longest on."""
+        return by_size({function: sum(lines.values()) for function, lines in self._times.items()})
+
+    def lines(self, function: str) -> dict[str, float]:
+        """The seconds of one of these functions by the innermost line of your code."""
+        return by_size({line: seconds for line, seconds in self._times.get(function, {}).items() if line})
+
+    def _tables(self) -> list[list[list[str]]]:
+        seconds = self.seconds
+        times = [[name, f"{s:.2f}", f"{s / sum(seconds.values()):.0%}", next(iter(self.lines(name)), "")] for name, s in seconds.items()]
+        tables = [
+            [["time in", "seconds", "share", "mostly at"], *times[:ROWS]],
+            [["step", "records"], *([name, f"{n:,}"] for name, n in self.records[-ROWS:])],
+            [["hottest key", "values"], *([key, f"{n:,}"] for key, n in self.hottest_keys[:ROWS])],
+        ]
+        return [[[display.cell(text, 100) for text in row] for row in table] for table in tables if table[1:]]
+
+    def __repr__(self) -> str:
+        return "\n\n".join(map(display.as_text, self._tables()))
+
+    def _repr_html_(self) -> str:
+        return "".join(map(display.as_html, self._tables()))
