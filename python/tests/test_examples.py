@@ -3,6 +3,9 @@
 from __future__ import annotations
 
 import doctest
+import http.server
+import io
+import itertools
 import json
 import os
 import random
@@ -10,12 +13,15 @@ import re
 import runpy
 import subprocess
 import sys
+import threading
 from pathlib import Path
+from typing import Iterator
 
 import gristmill as gm
 import nbclient
 import nbformat
 import pytest
+from conftest import PLACES, choose
 
 EXAMPLES = Path(__file__).parents[2] / "examples/python"
 
@@ -32,12 +38,89 @@ def write_json(path: str, values: list[object]) -> None:
     Path(path).write_text("".join(json.dumps(value) + "\n" for value in values))
 
 
-@pytest.mark.parametrize("page", ["README.md", "docs/python.md", "docs/tables.md"])
+@pytest.mark.parametrize("page", ["README.md", "docs/python.md", "docs/tables.md", "docs/functions.md"])
 def test_the_manual_runs_as_printed(page: str) -> None:
     os.symlink(EXAMPLES.parent, "examples")
     blocks = re.findall(r"```pycon\n(.*?)```", (EXAMPLES.parents[1] / page).read_text(), re.DOTALL)
     failed, attempted = doctest.DocTestRunner().run(doctest.DocTestParser().get_doctest("".join(blocks), {}, page, page, 0))
     assert attempted and not failed
+
+
+@pytest.fixture
+def places(request: pytest.FixtureRequest, store: Path, monkeypatch: pytest.MonkeyPatch, tmp_path: Path) -> Iterator[list[str]]:
+    """A folder for the output of each place, whose paths are the same for tests and for jobs. The inputs are in `in` beside them."""
+    monkeypatch.chdir(store)
+    os.makedirs(f"ann/{tmp_path.name}/in")
+    yield [f"ann/{tmp_path.name}/{place}" for place in PLACES]
+
+
+def everywhere(request: pytest.FixtureRequest, places: list[str], name: str, *arguments: str) -> str:
+    """Runs an example in each place, and checks that all write the same files. Returns one of the outputs."""
+    for place, output in zip(PLACES, places):
+        # The workers' interpreter lacks the packages, so these are sent with the environment.
+        with gm.connect("test") if place == "cluster" else choose(place, request):
+            example(name, *arguments, f"{os.path.dirname(output)}/in", output)
+    files = [{str(path.relative_to(output)): path.read_bytes() for path in Path(output).rglob("part-*")} for output in places]
+    assert files[0] and files[0] == files[1] == files[2]
+    return places[0]
+
+
+@pytest.mark.one_version
+def test_thumbnails(request: pytest.FixtureRequest, places: list[str]) -> None:
+    from PIL import Image
+
+    folder = Path(places[0]).with_name("in")
+    for name in ("a.png", "_MG_2.JPG"):
+        Image.new("RGB", (640, 480), "teal").save(folder / name)
+    (folder / "cut.png").write_bytes((folder / "a.png").read_bytes()[:100])
+    output = everywhere(request, places, "thumbnails.py")
+    sizes = {os.path.basename(row["path"]): Image.open(io.BytesIO(row["thumbnail"])).size for row in gm.read_parquet(output)}
+    assert sizes == {"_MG_2.JPG": (128, 96), "a.png": (128, 96)}
+    assert [one["file"] for one in gm.read_skipped(output)] == [str(folder / "cut.png")]
+
+
+@pytest.mark.one_version
+def test_embeddings(request: pytest.FixtureRequest, places: list[str]) -> None:
+    import numpy
+
+    texts = ["A cat sleeps on the sofa.", "The kitten is napping on a couch.", "Interest rates rose again."]
+    Path(places[0]).with_name("in").joinpath("texts").write_text("\n".join(texts * 30))
+    cat, kitten, rates = (numpy.array(row["vector"]) for row in gm.read_parquet(everywhere(request, places, "embed.py")).take(3))
+    assert len(cat) == 384 and cat @ kitten > 0.5 > cat @ rates
+
+
+@pytest.mark.one_version
+def test_a_service(request: pytest.FixtureRequest, places: list[str]) -> None:
+    calls = itertools.count()
+
+    class Service(http.server.BaseHTTPRequestHandler):
+        def do_POST(self) -> None:
+            text = json.loads(self.rfile.read(int(self.headers["Content-Length"])))["text"]
+            self.send_response(500 if next(calls) % 20 == 0 else 200)
+            self.send_header("Content-Type", "application/json")
+            self.end_headers()
+            self.wfile.write(json.dumps({"text": text.upper()}).encode())
+
+    class Server(http.server.ThreadingHTTPServer):
+        request_queue_size = 256
+
+    write_json(str(Path(places[0]).with_name("in") / "rows"), [{"text": f"row {n}"} for n in range(300)])
+    with Server(("127.0.0.1", 0), Service) as server:
+        threading.Thread(target=server.serve_forever, daemon=True).start()
+        output = everywhere(request, places, "translate.py", f"http://127.0.0.1:{server.server_port}")
+        server.shutdown()
+    assert gm.read_json(output).collect() == [{"text": f"row {n}", "translation": f"ROW {n}"} for n in range(300)]
+
+
+@pytest.mark.one_version
+def test_cleaning_a_corpus(request: pytest.FixtureRequest, places: list[str], capsys: pytest.CaptureFixture[str]) -> None:
+    good = [{"language": ("en", "nb")[n % 2], "text": f"Document number {n} " + "has words " * 10} for n in range(40)]
+    bad = [{"language": "en", "text": text} for text in ("Too short", "1 2 3 " * 20, good[0]["text"].upper())]
+    write_json(str(Path(places[0]).with_name("in") / "documents"), [*good, *bad])
+    output = everywhere(request, places, "clean_corpus.py")
+    english = gm.read_parquet(f"{output}/language=en").collect()
+    assert english != good[::2] and sorted(row["text"] for row in english) == sorted(row["text"] for row in good[::2])
+    assert "'dropped:few letters': 1, 'dropped:short': 1" in capsys.readouterr().out
 
 
 def test_near_duplicates(place: str) -> None:

@@ -1,0 +1,36 @@
+"""Embeds each line of some texts with a model from Hugging Face: python embed.py TEXTS OUT
+
+It needs onnxruntime, tokenizers, huggingface_hub, NumPy and pyarrow.
+"""
+
+from __future__ import annotations
+
+import sys
+from pathlib import Path
+from typing import Any
+
+import gristmill as gm
+import numpy as np
+import onnxruntime
+from huggingface_hub import hf_hub_download
+from tokenizers import Tokenizer
+
+
+class Embed:
+    def __init__(self, model: bytes, tokenizer: bytes) -> None:
+        options = onnxruntime.SessionOptions()
+        options.intra_op_num_threads = gm.interpreter().threads
+        self.model, self.tokenizer = onnxruntime.InferenceSession(model, options), Tokenizer.from_buffer(tokenizer)
+        self.tokenizer.enable_padding()
+
+    def __call__(self, texts: list[str]) -> dict[str, Any]:
+        tokens = self.tokenizer.encode_batch(texts)
+        ids, mask = np.array([one.ids for one in tokens]), np.array([one.attention_mask for one in tokens])
+        states = self.model.run(None, {"input_ids": ids, "attention_mask": mask, "token_type_ids": np.zeros_like(ids)})[0]
+        sums = (states * mask[..., None].astype(np.float32)).sum(axis=1)
+        return {"text": np.array(texts, object), "vector": sums / np.linalg.norm(sums, axis=1, keepdims=True)}
+
+
+# The files travel with the job, so workers need no access to the hub.
+files = [Path(hf_hub_download("Xenova/all-MiniLM-L6-v2", name)).read_bytes() for name in ("onnx/model.onnx", "tokenizer.json")]
+gm.read_text(sys.argv[1]).map_batches(Embed, args=files, size=64).write_parquet(sys.argv[2])
