@@ -10,7 +10,7 @@ from collections import defaultdict
 from datetime import date, datetime, time, timedelta, timezone
 from decimal import Decimal
 from itertools import chain, islice, repeat
-from operator import add, attrgetter, floordiv, itemgetter, mul, sub
+from operator import add, attrgetter, floordiv, itemgetter, length_hint, mul, sub
 from typing import Any, Callable, Iterable, Iterator
 
 from gristmill._worker.types import EPOCH, UTC_EPOCH, tagged
@@ -23,6 +23,8 @@ CONTAINERS: set[type] = {tuple, list, dict}
 TAGGED = b"(\x03\0\0\0.s\x01\0\0\0"
 # Values with more levels, or with more items for each of them, get no tags. Frames put up to 4 levels around values.
 MAX_DEPTH, MAX_ITEMS = 6, 64
+# Most characters and bytes of all values. marshal repeats a text that many of them share.
+MAX_TEXT = 32 << 20
 # Most characters of a Decimal, so that it has at most 38 places.
 MAX_DIGITS = 39
 MICROSECOND, FIRST_DAY = timedelta(microseconds=1), EPOCH.toordinal()
@@ -43,6 +45,9 @@ def with_tags(values: list[Any], containers: set[type] = CONTAINERS, room: int =
     def of_type(values: Values, depth: int) -> Values:
         kinds = set(map(type, values))
         if kinds <= PLAIN:
+            text[0] += sum(map(length_hint, values)) if str in kinds or bytes in kinds else 0
+            if text[0] > MAX_TEXT:
+                raise Untaggable
             return values
         if len(kinds) > 1:
             return by_label(values, list(map(type, values)), lambda own: of_type(own, depth))
@@ -56,7 +61,7 @@ def with_tags(values: list[Any], containers: set[type] = CONTAINERS, room: int =
             raise Untaggable
         return by_column(values, lambda own: of_type(own, depth + 1))
 
-    most = room or MAX_ITEMS * len(values)
+    most, text = room or MAX_ITEMS * len(values), [0]
     try:
         return of_type(values, 0)  # type: ignore[no-any-return]
     except Untaggable:
