@@ -11,7 +11,7 @@ from gristmill._worker import raised
 from gristmill._worker.values import shown, state
 
 # Flags that messages of the program name, and that are arguments here.
-FLAGS = re.compile(r"--(overwrite|skip-bad-records|memory|temp-dir|encoding|columns)\b( [A-Z]+\b)?")
+FLAGS = re.compile(r"--(overwrite|network|skip-bad-records|memory|temp-dir|encoding|columns)\b( [A-Z]+\b)?")
 FRAME = re.compile(r'^  File "(.*)", line (\d+), in .*$(?!\n    )', re.MULTILINE)
 # Exceptions that end a loop or a program in silence. An action never raises them for its functions.
 SILENT = (StopIteration, StopAsyncIteration, GeneratorExit, SystemExit)
@@ -96,7 +96,7 @@ def failure(told: Mapping[str, Any]) -> BaseException:
 
 
 def as_argument(flag: re.Match[str]) -> str:
-    return flag[1].replace("-", "_") + ("=True" if flag[1] == "overwrite" else "=...")
+    return flag[1].replace("-", "_") + ("=True" if flag[1] in ("overwrite", "network") else "=...")
 
 
 class Calling:

@@ -141,17 +141,19 @@ def connect(
     python: str | None = None,
     priority: int | None = None,
     require: Sequence[str] = (),
+    network: bool = False,
     skip_bad_records: int | None = None,
     progress: bool = True,
 ) -> Place:
     """Run jobs on the cluster of a context of the command line, or `at` an address. Paths then name files in its store.
 
-    Workers get the packages of this virtual environment, unless `python` names an interpreter of their own.
+    Workers get the packages of this virtual environment, unless `python` names an interpreter of their own. With `network`,
+    functions may use the network, on workers that allow it.
     """
     address = tuple(flags(context=context, at=at))
     with LOCK:
         if address not in CLUSTERS:
             CLUSTERS[address] = Cluster(address)
     python = python or (sys.executable if sys.prefix != sys.base_prefix else "python{}.{}".format(*sys.version_info))
-    own = flags(python=python, priority=priority, require=list(require), skip_bad_records=skip_bad_records)
+    own = flags(python=python, priority=priority, require=list(require), network=network, skip_bad_records=skip_bad_records)
     return chosen(Place(CLUSTERS[address], own, progress))
