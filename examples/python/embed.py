@@ -1,6 +1,6 @@
 """Embeds each line of some texts with a model from Hugging Face: python embed.py TEXTS OUT
 
-It needs onnxruntime, tokenizers, huggingface_hub, NumPy and pyarrow.
+It needs onnxruntime, tokenizers 1.0, huggingface_hub, NumPy and pyarrow.
 """
 
 from __future__ import annotations
@@ -13,18 +13,17 @@ import gristmill as gm
 import numpy as np
 import onnxruntime
 from huggingface_hub import hf_hub_download
-from tokenizers import Tokenizer
+from tokenizers import Padding, Tokenizer
 
 
 class Embed:
     def __init__(self, model: bytes, tokenizer: bytes) -> None:
         options = onnxruntime.SessionOptions()
         options.intra_op_num_threads = gm.interpreter().threads
-        self.model, self.tokenizer = onnxruntime.InferenceSession(model, options), Tokenizer.from_buffer(tokenizer)
-        self.tokenizer.enable_padding()
+        self.model, self.tokenizer = onnxruntime.InferenceSession(model, options), Tokenizer.from_str(tokenizer.decode()).compile()
 
     def __call__(self, texts: list[str]) -> dict[str, Any]:
-        tokens = self.tokenizer.encode_batch(texts)
+        tokens = self.tokenizer.encode_batch(texts, padding=Padding())
         ids, mask = np.array([one.ids for one in tokens]), np.array([one.attention_mask for one in tokens])
         states = self.model.run(None, {"input_ids": ids, "attention_mask": mask, "token_type_ids": np.zeros_like(ids)})[0]
         sums = (states * mask[..., None].astype(np.float32)).sum(axis=1)

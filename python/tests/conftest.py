@@ -87,8 +87,11 @@ def store(tmp_path_factory: pytest.TempPathFactory) -> Iterator[Path]:
     os.environ.update(GRISTMILL_CONFIG=str(folder / "config.json"), GRISTMILL_CREDENTIALS=str(folder / "credentials.json"))
     (folder / "password").touch(0o600)
     (folder / "password").write_text("the first password\n")
-    flags = "--listen 127.0.0.1:0 --data node --store files --processes isolated --admin-password-file password"
-    with open(folder / "log", "w") as log, subprocess.Popen([PROGRAM, "serve", *flags.split()], cwd=folder, stderr=log) as server:
+    flags = "--listen 127.0.0.1:0 --data node --store files --processes network --admin-password-file password"
+    # The worker's own interpreter is then that of the tests, with their packages.
+    variables = {**os.environ, "PATH": os.pathsep.join([os.path.dirname(sys.executable), os.environ["PATH"]])}
+    words = [PROGRAM, "serve", *flags.split()]
+    with open(folder / "log", "w") as log, subprocess.Popen(words, cwd=folder, stderr=log, env=variables) as server:
         try:
             address = wait_until(lambda: re.search(r"127\.0\.0\.1:[1-9]\d*", (folder / "log").read_text()))[0]
             succeeds("context", "add", "test", address)

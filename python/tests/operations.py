@@ -144,7 +144,7 @@ TRANSFORMATIONS = {
 }
 # Each transformation ends in `collect`. These are the other actions, and they give lists too.
 ACTIONS = {
-    "iter_batches": Operation(lambda d, _: [pair for batch in d.iter_batches(size=7) for pair in batch], lambda x, _: x),
+    "iter_batches": Operation(lambda d, _: [pair for batch in d.iter_batches(7, format="list") for pair in batch], lambda x, _: x),
     "take": Operation(lambda d, _: d.take(50), lambda x, _: x[:50]),
     "first": Operation(lambda d, _: [d.first()], lambda x, _: x[:1]),
     "sum": Operation(lambda d, _: [d.values().map(tenths).sum()], lambda x, _: [math.fsum(tenths(v) for _, v in x)]),

@@ -175,7 +175,12 @@ def test_a_schema_gives_the_types_or_says_why_not() -> None:
     schema = pa.schema([pa.field("n", pa.int8(), False), ("vector", pa.list_(pa.float32(), 2)), ("tags", pa.map_(pa.string(), pa.int8()))])
     row = {"n": 1, "vector": [0.5, 1], "tags": [("a", 1)]}
     for n, (records, rows) in enumerate(
-        [([{**row, "other": 1}], [row]), ([tuple(row.values())], [row]), (pa.table({"n": [2]}), [{"n": 2}]), ([], [])]
+        [
+            ([{**row, "other": 1}], [row]),
+            ([tuple(row.values())], [row]),
+            (pa.table({"n": [2], "vector": [[1, 2]]}), [{"n": 2, "vector": [1, 2]}]),
+            ([], []),
+        ]
     ):
         gm.from_list(records).write_parquet(f"out{n}", schema=schema)
         assert read(f"out{n}").equals(pa.Table.from_pylist(rows, schema))

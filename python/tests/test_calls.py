@@ -160,6 +160,7 @@ def test_time_limits_end_all_kinds_of_calls(place: str) -> None:
     assert [(one["record"], one["error"][:12]) for one in left.skipped.sort_by("record")] == [(n, "TimeoutError") for n in (1, 2, 3)]
 
 
+@pytest.mark.one_version
 @pytest.mark.parametrize("where", ["local", "cluster"])
 @pytest.mark.parametrize("concurrency", [None, 4])
 def test_a_record_that_crashes_its_interpreter_fails_alone(where: str, concurrency: int | None, request: pytest.FixtureRequest) -> None:
@@ -197,6 +198,7 @@ def test_skipped_records_are_counted_told_and_read_back(place: str, capsys: pyte
     assert lines.count() == 200 and lines.skipped.collect() == []
 
 
+@pytest.mark.one_version
 def test_skipping_has_a_bound_and_leaves_unreadable_input_alone() -> None:
     with pytest.raises(gm.DataError, match="ZeroDivisionError"):
         gm.from_list(range(1001)).map(lambda n: n / 0, on_error="skip").count()
@@ -227,6 +229,7 @@ def test_take_calls_only_what_it_needs() -> None:
     assert len(noted()) < 6
 
 
+@pytest.mark.one_version
 def test_a_slow_function_holds_back_those_before_it() -> None:
     note = notes()
 

@@ -38,7 +38,9 @@ def write_json(path: str, values: list[object]) -> None:
     Path(path).write_text("".join(json.dumps(value) + "\n" for value in values))
 
 
-@pytest.mark.parametrize("page", ["README.md", "docs/python.md", "docs/tables.md", "docs/functions.md"])
+@pytest.mark.parametrize(
+    "page", ["README.md", "docs/python.md", pytest.param("docs/tables.md", marks=pytest.mark.one_version), "docs/functions.md"]
+)
 def test_the_manual_runs_as_printed(page: str) -> None:
     os.symlink(EXAMPLES.parent, "examples")
     blocks = re.findall(r"```pycon\n(.*?)```", (EXAMPLES.parents[1] / page).read_text(), re.DOTALL)
@@ -57,8 +59,7 @@ def places(request: pytest.FixtureRequest, store: Path, monkeypatch: pytest.Monk
 def everywhere(request: pytest.FixtureRequest, places: list[str], name: str, *arguments: str) -> str:
     """Runs an example in each place, and checks that all write the same files. Returns one of the outputs."""
     for place, output in zip(PLACES, places):
-        # The workers' interpreter lacks the packages, so these are sent with the environment.
-        with gm.connect("test") if place == "cluster" else choose(place, request):
+        with choose(place, request, **({"network": name == "translate.py"} if place == "cluster" else {})):
             example(name, *arguments, f"{os.path.dirname(output)}/in", output)
     files = [{str(path.relative_to(output)): path.read_bytes() for path in Path(output).rglob("part-*")} for output in places]
     assert files[0] and files[0] == files[1] == files[2]

@@ -14,6 +14,7 @@ from conftest import PATIENCE, choose
 from gristmill._client.progress import Progress
 
 
+@pytest.mark.one_version
 @pytest.mark.parametrize("where", ["local", "cluster"])
 @pytest.mark.parametrize("options", [{}, {"retries": 1}, {"concurrency": 2}], ids=str)
 def test_the_profile_has_the_slow_function_among_five(where: str, options: dict[str, int], request: pytest.FixtureRequest) -> None:

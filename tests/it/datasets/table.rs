@@ -283,7 +283,7 @@ fn parquet_keeps_dates_and_decimals_and_may_be_empty() {
         .map(|row| format!("{} {}", row["at"], row["prices"]));
     assert_eq!(as_text.first().unwrap().unwrap(), r#""1970-01-01T00:00:00+00:00" ["0.00"]"#);
     let unfit = read_parquet::<BTreeMap<String, u32>>(path("sales")).count().unwrap_err().to_string();
-    assert!(unfit.contains("expected u32") && unfit.contains(r#"{"day":"2026-01-01""#), "{unfit}");
+    assert!(unfit.contains("expected u32") && unfit.contains(r#"string "2026-01-01""#), "{unfit}");
     read_parquet::<Sale>(path("sales")).filter(|_| false).write_parquet(path("none")).unwrap();
     assert_eq!(read_parquet::<Sale>(path("none")).count().unwrap(), 0);
 }
