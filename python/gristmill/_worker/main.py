@@ -44,6 +44,9 @@ def run(path: str, streams: Streams) -> None:
     # A batch has many small objects without cycles, so collect garbage rarely.
     gc.freeze()
     gc.set_threshold(100_000, 20, 100)
+    # Once glibc has freed a mapped block, it keeps smaller ones for reuse (mallopt(3), M_MMAP_THRESHOLD). Otherwise each image or
+    # batch would get fresh pages.
+    bytes(16 << 20)
     streams.live()
     streams.write("I", as_json(defined))
     if os.environ.get("GRISTMILL_RAISES"):
