@@ -1,6 +1,6 @@
 """A model, images and a service in Gristmill and in its peers: functions.py TOOL JOB INPUT OUT. Time the whole process.
 
-`embed` reads a file of paragraphs, and `thumbnails` a folder of images. `service` is only for Gristmill: it starts a service that takes
+`embed` reads a file of paragraphs, and `thumbnails` a folder of images. `service` is for `gristmill` and `asyncio`: it starts a service that takes
 50 ms and fails 2 % of its calls, calls it for INPUT records, and prints the seconds and the most calls that it had at once. Daft and Ray
 report their use, so run them without a network, once the model is downloaded.
 """
@@ -8,6 +8,7 @@ report their use, so run them without a network, once the model is downloaded.
 from __future__ import annotations
 
 import asyncio
+import contextlib
 import io
 import multiprocessing
 import os
@@ -117,24 +118,28 @@ def by_daft(job: str, path: str, out: str) -> None:
 
 
 def serve(listener: socket.socket, most: Any) -> None:
-    from aiohttp import web
+    """A server of HTTP that leaves the cores to its client. It answers with the request's path."""
+    loop, running = asyncio.new_event_loop(), set()
 
-    running = 0
+    class Connection(asyncio.Protocol):
+        def connection_made(self, transport: Any) -> None:
+            self.transport = transport
 
-    async def answer(request: Any) -> Any:
-        nonlocal running
-        running += 1
-        most.value = max(most.value, running)
-        await asyncio.sleep(0.05)
-        running -= 1
-        return web.Response(status=500 if random.random() < 0.02 else 200, text=request.path)
+        def data_received(self, request: bytes) -> None:
+            running.add(self)
+            most.value = max(most.value, len(running))
+            loop.call_later(0.05, self.answer, request.split(b" ", 2)[1])
 
-    app = web.Application()
-    app.router.add_get("/{n}", answer)
-    web.run_app(app, sock=listener, print=None, backlog=1024)
+        def answer(self, path: bytes) -> None:
+            running.remove(self)
+            status = 500 if random.random() < 0.02 else 200
+            self.transport.write(b"HTTP/1.1 %d X\r\nContent-Length: %d\r\n\r\n%s" % (status, len(path), path))
+
+    loop.run_until_complete(loop.create_server(Connection, sock=listener, backlog=1024))
+    loop.run_forever()
 
 
-def service(records: int) -> None:
+def service(tool: str, records: int) -> None:
     import aiohttp
     import gristmill as gm
 
@@ -149,12 +154,27 @@ def service(records: int) -> None:
         async def close(self) -> None:
             await self.session.close()
 
+    async def by_hand(port: int) -> list[int]:
+        ask, slots = Ask(port), asyncio.Semaphore(200)
+
+        async def until_answered(n: int) -> int:
+            async with slots:
+                while True:
+                    with contextlib.suppress(aiohttp.ClientResponseError):
+                        return await ask(n)
+
+        async with ask.session:
+            return await asyncio.gather(*map(until_answered, range(records)))
+
     listener, most = socket.create_server(("127.0.0.1", 0), backlog=1024), multiprocessing.RawValue("i")
     multiprocessing.Process(target=serve, args=(listener, most), daemon=True).start()
-    start = time.perf_counter()
-    answers = gm.from_list(range(records)).map(Ask, args=[listener.getsockname()[1]], concurrency=200, retries=5).collect()
+    start, port = time.perf_counter(), listener.getsockname()[1]
+    if tool == "asyncio":
+        answers = asyncio.run(by_hand(port))
+    else:
+        answers = gm.from_list(range(records)).map(Ask, args=[port], concurrency=200, retries=5).collect()
     print(f"{time.perf_counter() - start:.2f} s, at most {most.value} at once, all in order: {answers == list(range(records))}")
 
 
 if __name__ == "__main__":
-    service(int(sys.argv[3])) if sys.argv[2] == "service" else globals()[f"by_{sys.argv[1]}"](*sys.argv[2:])
+    service(sys.argv[1], int(sys.argv[3])) if sys.argv[2] == "service" else globals()[f"by_{sys.argv[1]}"](*sys.argv[2:])
