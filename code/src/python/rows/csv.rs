@@ -106,6 +106,7 @@ impl CsvRows {
         let mut pickled = Pickler::new(&mut content);
         let width = header.table.names().map_or(usize::MAX, <[_]>::len);
         let is_strict = !(self.read.columns.is_empty() && self.read.types.is_empty());
+        let as_text = header.table.names().filter(|_| !is_strict && !to.takes_values());
         for (offset, row) in header.table.rows(record) {
             if self.bad.len() as u64 > self.skip {
                 break;
@@ -116,6 +117,11 @@ impl CsvRows {
                 cells.get(*first).is_some_and(|cell| !cell.is_empty() && Some(cell) != cells.get(*later))
             };
             self.note = self.note.or(header.twins.iter().any(is_lost).then_some(LOST_CELLS));
+            if let Some(names) = as_text.filter(|names| names.len() == cells.len()) {
+                offsets.push(offset as u32);
+                pickle_texts(names, &cells, &mut pickled);
+                continue;
+            }
             let further = cells.split_off(width.min(cells.len()));
             // A separator without quotes around it moves all later cells to the wrong columns.
             let row = match is_strict && further.iter().any(|cell| !cell.is_empty()) {
@@ -154,6 +160,17 @@ impl CsvRows {
         frame(b'C', Some(len), &offsets, to.for_code(), |out| out.extend_from_slice(&content));
         Ok(())
     }
+}
+
+/// Appends the usual row, which has a text for each name, without making a value of it.
+fn pickle_texts(names: &[Vec<u8>], cells: &[Cow<'_, [u8]>], to: &mut Pickler<'_>) {
+    to.next_row();
+    to.begin_dict();
+    for (name, cell) in names.iter().zip(cells) {
+        to.name(name);
+        to.text(cell);
+    }
+    to.end_dict();
 }
 
 /// Appends a row. As with `csv.DictReader`, further cells are a list under the key None.
