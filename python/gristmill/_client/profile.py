@@ -29,7 +29,9 @@ class Profile:
         for function, line, seconds in report["times"]:
             self._times[function][line] += seconds
         self.records += [(step["name"], step["records"]) for step in report["steps"]]
-        self.hottest_keys = [(one["key"], one["values"]) for one in report["heaviest"] if one["values"] > 1] or self.hottest_keys
+        # Records without keys have the key None.
+        hot = [(one["key"], one["values"]) for one in report["heaviest"] if one["values"] > 1 and one["key"] != "None"]
+        self.hottest_keys = hot or self.hottest_keys
 
     @property
     def seconds(self) -> dict[str, float]:

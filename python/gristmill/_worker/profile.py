@@ -21,6 +21,7 @@ PERIOD = 0.02
 MAX_LINES = 50
 # What the time in the package's own modules counts as.
 READING, SHUFFLE, WRITING, STARTING, OTHER = "reading", "shuffle", "writing", "starting", "operators and built-in functions"
+PASSING = "passing records to other interpreters"
 WORK = {"plan": STARTING, "receive": READING, "send": WRITING, **dict.fromkeys(("serve", "task", "columns"), READING)}
 WORK.update(dict.fromkeys(("output", "shuffle", "frames"), WRITING))
 # The modules whose time belongs to the one that has called them.
@@ -88,8 +89,13 @@ def found_in(frame: Any) -> tuple[str, str] | None:
             break
         inner.insert(0, (frame, frame.f_lineno))
         frame = frame.f_back
-    if not frame or (module == "frames" and frame.f_back and frame.f_back.f_code.co_name == "ask"):
+    if not frame:
         return None
+    caller = frame
+    while caller.f_back and caller.f_globals is frame.f_globals:
+        caller = caller.f_back
+    if module == "calls" or (module == "frames" and str(caller.f_globals.get("__name__")).endswith(("calls", "sharing"))):
+        return None if frame.f_code.co_name in ("ask", "receive") else (PASSING, "")
     if inner and module != "plan" and (is_users(inner[0][0].f_code.co_filename) or "function" in frame.f_code.co_varnames):
         if not str(inner[0][0].f_globals.get("__name__")).startswith("gristmill."):
             return name_of_code(inner[0][0].f_code), place_of(inner)
