@@ -170,7 +170,7 @@ def service(tool: str, records: int) -> None:
     multiprocessing.Process(target=serve, args=(listener, most), daemon=True).start()
     start, port = time.perf_counter(), listener.getsockname()[1]
     if tool == "asyncio":
-        answers = asyncio.run(by_hand(port))
+        answers: Any = asyncio.run(by_hand(port))
     else:
         answers = gm.from_list(range(records)).map(Ask, args=[port], concurrency=200, retries=5).collect()
     print(f"{time.perf_counter() - start:.2f} s, at most {most.value} at once, all in order: {answers == list(range(records))}")

@@ -181,6 +181,7 @@ impl Type {
     }
 
     /// The number of arrays that hold such values in a batch.
+    #[cfg(feature = "parquet")]
     pub(crate) fn arrays(&self) -> usize {
         1 + match self {
             Self::List(item) => item.arrays(),
