@@ -1,6 +1,8 @@
 //! What the caller of a job sees: the plan before it runs, progress while it runs, and the report at its end.
 
 use std::collections::BTreeMap;
+use std::path::Path;
+use std::sync::Arc;
 use std::sync::atomic::AtomicBool;
 
 use crate::exec::Exec;
@@ -49,6 +51,17 @@ impl LiveCounters {
     }
 }
 
+/// Keeps what the attempts at one task have computed so far, for a later attempt. Only the task's code knows the format.
+pub trait Journal: Send + Sync {
+    /// The file with the entries of earlier attempts. It may be missing.
+    fn earlier(&self) -> &Path;
+    /// Adds an entry.
+    ///
+    /// # Errors
+    /// Fails if it cannot be kept.
+    fn append(&self, entry: &[u8]) -> std::io::Result<()>;
+}
+
 /// Watches a job run. Called from many threads.
 pub trait Observer: Sync {
     /// A pass of a job with steps begins. `label` names its step and round. Its phases follow.
@@ -93,6 +106,10 @@ pub trait Observer: Sync {
     /// Counters of a running task's user code so far, and its last status. The final counters are in the report.
     fn so_far(&self, task: &str, counters: &BTreeMap<String, i64>, status: Option<&str>) {
         let _ = (task, counters, status);
+    }
+    /// The journal of a cluster's task, if its job has a checkpoint.
+    fn journal(&self) -> Option<Arc<dyn Journal>> {
+        None
     }
 }
 

@@ -234,6 +234,14 @@ pub(crate) fn slots(spec: &PodSpec) -> Option<u32> {
     joined.or(apart)?.parse().ok()
 }
 
+/// Whether the template's worker may run the programs of jobs. One that another command starts may get any flag.
+pub(crate) fn runs_programs(spec: &PodSpec) -> bool {
+    let Some(container) = spec.containers.iter().find(|container| container.name == CONTAINER) else { return true };
+    let words = container.args.clone().unwrap_or_default().join("=");
+    let is_plain = container.command.is_none() && words.starts_with("worker");
+    !is_plain || (words.contains("--processes=") && !words.contains("--processes=never"))
+}
+
 #[cfg(test)]
 mod tests {
     use serde_json::{Value, json};

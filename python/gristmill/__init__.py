@@ -16,11 +16,11 @@ from gristmill._worker.warned import GristmillWarning
 
 __all__ = ["GristmillWarning", "counter", "input_file", "interpreter", "params", "status", "step", "until"]
 __all__ += ["Dataset", "JobError", "Place", "Profile", "Result", "connect", "from_list", "in_process", "local"]
-__all__ += ["read_csv", "read_files", "read_json", "read_parquet", "read_skipped", "read_text", "run"]
+__all__ += ["read_csv", "read_files", "read_json", "read_parquet", "read_skipped", "read_text", "result_of", "run"]
 __all__ += ["AccessError", "ClusterError", "DataError", "InputNotFoundError", "OutputExistsError", "TaskError", "UsageError"]
 
 if TYPE_CHECKING:
-    from gristmill._client.dataset import Dataset, Result
+    from gristmill._client.dataset import Dataset
     from gristmill._client.errors import (
         AccessError,
         ClusterError,
@@ -34,11 +34,12 @@ if TYPE_CHECKING:
     from gristmill._client.places import Place, connect, in_process, local
     from gristmill._client.profile import Profile
     from gristmill._client.sources import from_list, read_csv, read_files, read_json, read_parquet, read_skipped, read_text, run
+    from gristmill._client.writes import Result, result_of
 else:
 
     def __getattr__(name):
         """Imports the client at its first use: it would slow the start of each interpreter of a job."""
-        for module in ("dataset", "errors", "places", "sources") if name in __all__ else ():
+        for module in ("dataset", "errors", "places", "sources", "writes") if name in __all__ else ():
             found = getattr(importlib.import_module(f"gristmill._client.{module}"), name, None)
             if found:
                 return found

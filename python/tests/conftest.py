@@ -80,30 +80,56 @@ def folder(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.chdir(tmp_path)
 
 
-@pytest.fixture(scope="session")
-def store(tmp_path_factory: pytest.TempPathFactory) -> Iterator[Path]:
-    """A cluster with logins as the context `test`, at which `ann` is logged in. Gives the folder of its store."""
-    folder = tmp_path_factory.mktemp("cluster")
-    os.environ.update(GRISTMILL_CONFIG=str(folder / "config.json"), GRISTMILL_CREDENTIALS=str(folder / "credentials.json"))
+@contextlib.contextmanager
+def acting_as(user: str) -> Iterator[None]:
+    """Programs that start meanwhile have this user's logins. Otherwise they have those of `ann`."""
+    with pytest.MonkeyPatch.context() as patch:
+        patch.setenv("GRISTMILL_CREDENTIALS", str(Path(os.environ["GRISTMILL_CONFIG"]).with_name(f"{user}.json")))
+        yield
+
+
+def add_user(user: str, context: str = "test", role: str = "user") -> None:
+    with acting_as("admin"):
+        succeeds("user", "add", user, f"--role={role}", f"--context={context}", "--password-stdin", input="a password to begin\n")
+    with acting_as(user):
+        succeeds("login", f"--context={context}", "--password-stdin", user, input="a password to begin\na secret of their own\n")
+
+
+@contextlib.contextmanager
+def serving(folder: Path, context: str, *more: str) -> Iterator[None]:
+    """A cluster as this context, at which `admin` and `ann` are logged in."""
     (folder / "password").touch(0o600)
     (folder / "password").write_text("the first password\n")
-    flags = "--listen 127.0.0.1:0 --data node --store files --processes network --admin-password-file password"
+    flags = "--listen 127.0.0.1:0 --data node --processes network --admin-password-file password"
     # The worker's own interpreter is then that of the tests, with their packages.
     variables = {**os.environ, "PATH": os.pathsep.join([os.path.dirname(sys.executable), os.environ["PATH"]])}
-    words = [PROGRAM, "serve", *flags.split()]
+    words, others = [PROGRAM, "serve", *flags.split(), *more], set(CLUSTERS)
     with open(folder / "log", "w") as log, subprocess.Popen(words, cwd=folder, stderr=log, env=variables) as server:
         try:
-            address = wait_until(lambda: re.search(r"127\.0\.0\.1:[1-9]\d*", (folder / "log").read_text()))[0]
-            succeeds("context", "add", "test", address)
-            login = ["login", "--context=test", "--password-stdin"]
-            wait_until(lambda: command(*login, "admin", input="the first password\nthe second password\n").returncode == 0)
-            succeeds("user", "add", "ann", "--role=user", "--context=test", "--password-stdin", input="a password of ann\n")
-            succeeds(*login, "ann", input="a password of ann\nher own password\n")
-            yield folder / "files"
+            succeeds("context", "add", context, wait_until(lambda: re.search(r"127\.0\.0\.1:[1-9]\d*", (folder / "log").read_text()))[0])
+            login = ["login", f"--context={context}", "--password-stdin", "admin"]
+            with acting_as("admin"):
+                wait_until(lambda: command(*login, input="the first password\nthe second password\n").returncode == 0)
+            add_user("ann", context)
+            yield
         finally:
-            for cluster in CLUSTERS.values():
-                cluster.janitor.close()
+            for address in set(CLUSTERS) - others:
+                CLUSTERS.pop(address).session.close()
             server.terminate()
+
+
+@pytest.fixture(scope="session", autouse=True)
+def contexts(tmp_path_factory: pytest.TempPathFactory) -> None:
+    folder = tmp_path_factory.mktemp("contexts")
+    os.environ.update(GRISTMILL_CONFIG=str(folder / "config.json"), GRISTMILL_CREDENTIALS=str(folder / "ann.json"))
+
+
+@pytest.fixture(scope="session")
+def store(tmp_path_factory: pytest.TempPathFactory) -> Iterator[Path]:
+    """The cluster of the context `test`. Gives the folder of its store."""
+    folder = tmp_path_factory.mktemp("cluster")
+    with serving(folder, "test", "--store=files"):
+        yield folder / "files"
 
 
 # The workers' own interpreter. The environment of the tests is large, and would be packed for each job.

@@ -258,13 +258,14 @@ def test_seeded_numbers_do_not_depend_on_the_interpreter(request: pytest.Fixture
 
 
 @pytest.mark.one_version
-@pytest.mark.parametrize("options", ["interpreters=1", "concurrency=4"])
+@pytest.mark.parametrize("options", ["interpreters=1", "concurrency=4", ""])
 def test_a_checkpoint_keeps_each_call_of_an_unfinished_task(options: str) -> None:
     code = """
 import os, time
 def paid(batch):
     while batch[0] >= 400 and not os.path.exists("go on"):
         time.sleep(0.05)
+    time.sleep(0.01)
     with open("notes", "a") as file:
         file.write(f"{batch[0]}\\n")
     gm.counter("paid", "calls")
@@ -280,11 +281,33 @@ print(gm.from_list(range(800), parts=1).map_batches(paid, size=10, %s).write_jso
         assert again.communicate()[0] == "{'paid:calls': 80}\n"
     assert 80 <= len(noted()) <= 84 and [row["value"] for row in gm.read_json("out")] == [-n for n in range(800)]
     for path in Path("kept").rglob("*"):
-        if path.suffix in (".task", ".sqlite"):
+        if path.is_file() and (path.suffix == ".task" or "_calls" in path.parts):
             path.write_bytes(b"damaged" * 1000)
     with script(code.replace('"out"', '"other"') % (1, options)) as again:
         assert again.communicate()[0] == "{'paid:calls': 80}\n"
     assert len(noted()) >= 160
+
+
+@pytest.mark.parametrize("where", ["local", "cluster"])
+@pytest.mark.parametrize("options", [{}, {"concurrency": 4}], ids=str)
+def test_a_failed_job_does_not_repeat_its_calls(
+    where: str, options: dict[str, int], request: pytest.FixtureRequest, tmp_path: Path
+) -> None:
+    def stamps(last: int | None) -> list[float]:
+        with choose(where, request, checkpoint=f"ann/{tmp_path.name}"):
+            return gm.from_list([*range(99), last], parts=1).map(lambda n: time.sleep(0.01 + 0 * n) or time.time(), **options).collect()
+
+    with pytest.raises(TypeError):
+        stamps(None)
+    between = time.time()
+    assert 90 <= sum(stamp < between for stamp in stamps(99)) <= 99
+
+
+@pytest.mark.parametrize("where", ["local", "cluster"])
+def test_the_bound_of_calls_holds_for_more_tasks_than_calls(where: str, request: pytest.FixtureRequest) -> None:
+    with choose(where, request):
+        spans = gm.from_list(range(24), parts=6).map(lambda _: (time.time(), time.sleep(0.02) or time.time()), concurrency=1).collect()
+    assert all(end <= begin for (_, end), (begin, _) in zip(sorted(spans), sorted(spans)[1:]))
 
 
 def is_in_this_folder(pid: str) -> bool:

@@ -9,7 +9,6 @@ import os
 import shutil
 import signal
 import threading
-import time
 from pathlib import Path
 
 import gristmill as gm
@@ -87,14 +86,10 @@ def test_a_killed_caller_leaves_nothing_on_a_cluster(store: Path) -> None:
     def states() -> list[str]:
         return [job["state"] for job in json.loads(succeeds("jobs", "--context=test", "-o", "json"))]
 
-    abandoned = store / "ann/gristmill-sessions/abandoned/list-1/part-00000"
-    abandoned.parent.mkdir(parents=True)
-    abandoned.touch()
-    os.utime(abandoned, (0, time.time() - 8 * 24 * 3600))
     with script(f"import time\nprint({CONNECT}._cluster.folder, flush=True)\ngm.from_list([600]).map(time.sleep).count()") as caller:
         folder = store / caller.stdout.readline().strip()
         wait_until(lambda: "running" in states())
-        assert list(folder.rglob("part-*")) and not abandoned.exists()
+        assert list(folder.rglob("part-*"))
         caller.kill()
     wait_until(lambda: "cancelled" in states() and not list(folder.rglob("part-*")))
 

@@ -9,6 +9,8 @@ use signal_hook::flag;
 
 /// Set when the job is to stop.
 pub(crate) static STOP: AtomicBool = AtomicBool::new(false);
+/// Set by the first signal. Other causes set `STOP` too, and must not make that one count as the second.
+static SIGNALLED: AtomicBool = AtomicBool::new(false);
 /// The signal that set `STOP`.
 static SIGNAL: AtomicUsize = AtomicUsize::new(0);
 /// Set by SIGXFSZ. With a handler, a file at its size limit causes a write error and does not end the process.
@@ -25,7 +27,8 @@ pub(crate) fn listen() -> io::Result<()> {
         if signal == SIGHUP && is_ignored(signal) {
             continue;
         }
-        flag::register_conditional_shutdown(signal, 128 + signal, &STOP)?;
+        flag::register_conditional_shutdown(signal, 128 + signal, &SIGNALLED)?;
+        flag::register(signal, &SIGNALLED)?;
         flag::register_usize(signal, &SIGNAL, signal as usize)?;
         flag::register(signal, &STOP)?;
     }

@@ -127,6 +127,13 @@ impl Store {
         self.path.with_file_name(name)
     }
 
+    /// Replaces such a file atomically, by a value as JSON.
+    pub(crate) fn replace_beside(&self, name: &str, value: &impl serde::Serialize) -> std::io::Result<()> {
+        let file = tempfile::NamedTempFile::new_in(self.make_folder().map_err(std::io::Error::other)?)?;
+        serde_json::to_writer_pretty(&file, value)?;
+        Ok(file.persist(self.beside(name)).map(drop)?)
+    }
+
     /// Creates the folder if it does not exist. Only its owner has access.
     pub(crate) fn make_folder(&self) -> Result<&Path, Error> {
         let folder = self.path.parent().filter(|folder| *folder != Path::new("")).unwrap_or(Path::new("."));

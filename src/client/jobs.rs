@@ -135,7 +135,8 @@ impl Watch {
         Ok(None)
     }
 
-    async fn receive(&mut self) -> Result<JobStatus, Status> {
+    /// The next status, without reconnecting.
+    pub(crate) async fn receive(&mut self) -> Result<JobStatus, Status> {
         let updates = match &mut self.updates {
             Some(updates) => updates,
             none => none.insert(self.jobs.watch(api::WatchJobRequest { job: self.job.clone() }).await?.into_inner()),
@@ -154,11 +155,14 @@ impl Watch {
                 None => drop(self.next().await?),
             }
         };
-        let kind = match ended.state() {
-            JobState::Completed => return Ok(ended),
-            JobState::Cancelled => ErrorKind::JobCancelled,
-            _ => ErrorKind::JobFailed,
-        };
-        Err(Error { kind, cause: Cause::Job(Box::new(ended)) })
+        if ended.state() == JobState::Completed { Ok(ended) } else { Err(Error::of_job(ended)) }
+    }
+}
+
+impl Error {
+    /// The error for a job that has failed or was cancelled.
+    pub(crate) fn of_job(ended: JobStatus) -> Self {
+        let kind = if ended.state() == JobState::Cancelled { ErrorKind::JobCancelled } else { ErrorKind::JobFailed };
+        Self { kind, cause: Cause::Job(Box::new(ended)) }
     }
 }

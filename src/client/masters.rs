@@ -50,10 +50,7 @@ fn keep(store: &Store, address: &str, members: Members) -> io::Result<()> {
     if all.insert(address.into(), members.clone()) == Some(members) {
         return Ok(());
     }
-    let file = tempfile::NamedTempFile::new_in(store.make_folder().map_err(io::Error::other)?)?;
-    serde_json::to_writer_pretty(&file, &all)?;
-    file.persist(store.beside(FILE))?;
-    Ok(())
+    store.replace_beside(FILE, &all)
 }
 
 /// The address under which the login for a cluster is stored: its own, or that of another master of the same cluster.

@@ -118,6 +118,10 @@ impl<'s> Steps<'s> {
             spec.output = below(if pass.writes == Writes::Kept { &self.spec.keep_steps } else { datasets }, folder);
             spec.compress = Default::default();
         }
+        if !spec.checkpoint.is_empty() {
+            let own = format!("{}-{:?}-{}", pass.step, pass.work, pass.source);
+            spec.checkpoint = below(&spec.checkpoint, &own.to_lowercase());
+        }
         if pass.writes != Writes::Output {
             spec.reducers = 0;
         }

@@ -9,6 +9,7 @@ use prost::Message as _;
 
 use super::apply::{Decision, refused};
 use super::limits;
+use crate::store::Name;
 
 /// The specs of a job and of the jobs after it in the sequence.
 pub(super) fn sequence(spec: &JobSpec) -> impl Iterator<Item = &JobSpec> {
@@ -30,6 +31,12 @@ pub(super) fn output(spec: &JobSpec) -> &str {
     spec.output.trim_end_matches('/')
 }
 
+/// The folders that a job writes to, without a trailing '/'.
+pub(crate) fn folders(spec: &JobSpec) -> impl Iterator<Item = &str> {
+    let optional = [&spec.keep_steps, &spec.checkpoint].into_iter().filter(|folder| !folder.is_empty());
+    optional.chain([&spec.output]).map(|folder| folder.trim_end_matches('/'))
+}
+
 /// The description of a job's steps, if it has some.
 pub(super) fn steps(spec: &JobSpec) -> Option<&str> {
     spec.app.as_ref().map(|app| app.steps.as_str()).filter(|steps| !steps.is_empty())
@@ -37,7 +44,13 @@ pub(super) fn steps(spec: &JobSpec) -> Option<&str> {
 
 /// The feature level that a job and the jobs after it need.
 pub(crate) fn level(spec: &JobSpec) -> u32 {
-    if sequence(spec).any(|spec| steps(spec).is_some()) { limits::STEPS_LEVEL } else { 1 }
+    let of_one = |spec: &JobSpec| match steps(spec) {
+        _ if !spec.checkpoint.is_empty() || spec.max_running_tasks > 0 => limits::TEAMS_LEVEL,
+        _ if folders(spec).any(|folder| !Name::scheme(folder).is_empty()) => limits::TEAMS_LEVEL,
+        Some(_) => limits::STEPS_LEVEL,
+        None => 1,
+    };
+    sequence(spec).map(of_one).fold(1, u32::max)
 }
 
 /// Checks the specs of a job and of the jobs after it in the sequence.
@@ -112,10 +125,7 @@ fn check_one(spec: &JobSpec, follows: bool) -> Decision<()> {
     if let Some((_, message)) = bounds.into_iter().find(|(holds, _)| !holds) {
         return invalid(message.into(), "correct the job's spec");
     }
-    if !spec.keep_steps.is_empty() {
-        check_output(spec.keep_steps.trim_end_matches('/'))?;
-    }
-    check_output(output(spec))
+    folders(spec).try_for_each(check_output)
 }
 
 fn is_file(file: &AppFile) -> bool {
@@ -125,7 +135,8 @@ fn is_file(file: &AppFile) -> bool {
 
 fn check_output(name: &str) -> Decision<()> {
     let good = |component: &str| !component.is_empty() && component != "." && component != "..";
-    if name.len() > limits::NAME_BYTES || !name.split('/').all(good) || name.contains('\0') {
+    if name.len() > limits::NAME_BYTES || !name[Name::scheme(name).len()..].split('/').all(good) || name.contains('\0')
+    {
         let message = format!("{:?} is not a valid name of an output", super::task::cut(name.into(), 100));
         return invalid(message, "name a folder in the store, such as out/words");
     }

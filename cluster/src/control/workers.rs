@@ -9,6 +9,8 @@ use gristmill_proto::internal::v1 as wire;
 use imbl::OrdMap;
 
 use super::job::Job;
+use super::limits::TEAMS_LEVEL;
+use super::pools::RESERVED;
 
 /// All workers of the cluster.
 #[derive(Clone, Debug, Default, PartialEq)]
@@ -49,12 +51,16 @@ impl Workers {
     /// Chooses the build of an app for a new job, among live workers with all required capabilities. Builds that the
     /// newest workers of a pool offer come first, then the build that most workers offer, then the first by name.
     /// Without any such worker, a build that pools can provide is chosen.
-    pub(super) fn build_of(&self, app: &str, wanted: &str, requires: &[String]) -> Option<String> {
+    pub(super) fn build_of(&self, level: u32, (app, wanted): (&str, &str), requires: &[String]) -> Option<String> {
+        // Masters of a lower level know no reserved workers.
+        let is_able = |own: &[String]| if level >= TEAMS_LEVEL { suits(own, requires) } else { has_all(own, requires) };
         let fits = |offer: &&wire::AppOffer| offer.name == app && (wanted.is_empty() || wanted == offer.build);
-        let pooled: BTreeSet<&str> = self.pooled(requires).filter(fits).map(|offer| offer.build.as_str()).collect();
+        let pools = self.pools.values().filter(|pool| is_able(&pool.capabilities));
+        let pooled: BTreeSet<&str> =
+            pools.flat_map(|pool| &pool.apps).filter(fits).map(|offer| offer.build.as_str()).collect();
         let mut live = BTreeMap::<&str, u32>::new();
         let workers = self.live.values().filter_map(|worker| worker.info.as_ref());
-        let able = workers.filter(|info| has_all(&info.capabilities, requires));
+        let able = workers.filter(|info| is_able(&info.capabilities));
         able.flat_map(|info| info.apps.iter().filter(fits))
             .for_each(|offer| *live.entry(&offer.build).or_default() += 1);
         let rank = |(build, number): &(&str, u32)| (pooled.contains(build), *number, Reverse(build.to_string()));
@@ -62,20 +68,28 @@ impl Workers {
         best.or_else(|| pooled.first().copied()).map(str::to_string)
     }
 
-    /// The apps that new workers of the pools with these capabilities will offer.
-    fn pooled(&self, requires: &[String]) -> impl Iterator<Item = &wire::AppOffer> {
-        self.pools.values().filter(|pool| has_all(&pool.capabilities, requires)).flat_map(|pool| &pool.apps)
-    }
-
     /// The build on which a job can begin again, if no pool can start workers with its own.
-    pub(super) fn other_build(&self, job: &Job) -> Option<String> {
+    pub(super) fn other_build(&self, level: u32, job: &Job) -> Option<String> {
         let (app, requires) = (job.spec.app.as_ref()?, &job.spec.requires);
-        let is_pooled = self.pooled(requires).any(|offer| offer.name == app.name && offer.build == app.build);
-        self.build_of(&app.name, "", requires).filter(|build| *build != app.build && !is_pooled && !job.keeps_build)
+        let is_pooled =
+            self.pools.values().any(|pool| !pool.apps.is_empty() && can_serve(pool, (&app.name, &app.build), requires));
+        self.build_of(level, (&app.name, ""), requires)
+            .filter(|build| *build != app.build && !is_pooled && !job.keeps_build)
     }
 }
 
 /// Whether `capabilities` include all capabilities in `required`.
-pub(super) fn has_all(capabilities: &[String], required: &[String]) -> bool {
+fn has_all(capabilities: &[String], required: &[String]) -> bool {
     required.iter().all(|word| capabilities.contains(word))
+}
+
+/// Whether a worker with these capabilities runs a job that requires these.
+pub(super) fn suits(capabilities: &[String], required: &[String]) -> bool {
+    has_all(capabilities, required) && (!required.is_empty() || capabilities.iter().all(|word| word != RESERVED))
+}
+
+/// Whether the workers of a pool run a job with this app and build. A pool whose apps are not known yet may offer all.
+pub(super) fn can_serve(pool: &wire::PoolRecord, (app, build): (&str, &str), required: &[String]) -> bool {
+    let offers = pool.apps.is_empty() || pool.apps.iter().any(|offer| offer.name == app && offer.build == build);
+    offers && suits(&pool.capabilities, required)
 }

@@ -249,6 +249,13 @@ impl Apps {
         self.entries.contains_key(name)
     }
 
+    /// The flag that names a job's user, if the app keeps things for that user's next job. It cannot be given twice, so the job
+    /// cannot name another.
+    pub(crate) fn user_flag(&self, name: &str, user: &str) -> Option<String> {
+        let command = self.entries.get(name)?.command();
+        command.get_arguments().any(|flag| flag.get_id() == "worker.user").then(|| format!("--worker-user={user}"))
+    }
+
     /// Creates the job of an app with these flags and the files that they name.
     ///
     /// # Errors

@@ -27,3 +27,6 @@ pub use spec::{codec, compression, options as options_of};
 
 /// Begins the lines of a task's log that are notes for the job's user. `submit` prints them.
 pub const NOTE: &str = "job note: ";
+
+/// The folder below a user's prefix in which each Python program has a folder for its lists and results.
+pub const SESSIONS: &str = "gristmill-sessions/";

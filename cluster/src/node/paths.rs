@@ -38,6 +38,11 @@ pub(crate) fn map(of: u64, map: u32, attempt: Option<wire::Attempt>) -> String {
     self::attempt(&wire::Task { job: of, stage, epoch: 0, partition: map, attempt })
 }
 
+/// File with the journal that an attempt begins with.
+pub(crate) fn journal(task: &wire::Task) -> String {
+    format!("{}journal", attempt(task))
+}
+
 /// File with the segments of a map attempt, and their index.
 pub(crate) fn segments(attempt: &str) -> String {
     format!("{attempt}segments")

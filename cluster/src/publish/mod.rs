@@ -50,6 +50,12 @@ pub struct Decision {
     pub manifest: Manifest,
 }
 
+impl Decision {
+    fn way(&self, store: &impl Store) -> Publish {
+        store.publish_at(self.output.as_str())
+    }
+}
+
 /// The content of a file: bytes in memory, or a mapped file. Clones share it.
 #[derive(Clone)]
 pub struct Content(pub Arc<dyn Mapping>);
@@ -258,14 +264,14 @@ pub async fn publish_stepwise<S: Store>(
     };
     // The mark would let a later `--overwrite` delete files that somebody has put there while the job ran.
     if !decision.overwrite
-        && store.publish() == Publish::Copy
+        && decision.way(store) == Publish::Copy
         && let Some(obstacle) = obstacle(store, &decision.output, false).await?
         && !has_begun(store, decision).await?
         && !is_published(store, decision).await?
     {
         return Err(obstacle.error(&decision.output));
     }
-    let operations = operations(decision, store.publish(), call, &replaced)?;
+    let operations = operations(decision, decision.way(store), call, &replaced)?;
     for batch in batches(&operations) {
         batch.iter().for_each(&before);
         if let Err(e) = run_all(store, batch).await {
@@ -308,7 +314,7 @@ async fn is_published<S: Store>(store: &S, decision: &Decision) -> Result<bool, 
 /// Whether an earlier call has begun to copy this output, in stores that publish by copying. Such a call first writes
 /// a copy of `_SUCCESS` into the job's folder.
 async fn has_begun<S: Store>(store: &S, decision: &Decision) -> Result<bool, Error> {
-    if store.publish() == Publish::Rename {
+    if decision.way(store) == Publish::Rename {
         return Ok(false);
     }
     exists(store, &home(&decision.cluster, &decision.job)?.join("ready")?.join(SUCCESS)?).await
@@ -318,7 +324,7 @@ async fn has_begun<S: Store>(store: &S, decision: &Decision) -> Result<bool, Err
 /// new parts for old ones.
 async fn replaced<S: Store>(store: &S, decision: &Decision) -> Result<Replaced, Error> {
     let note = home(&decision.cluster, &decision.job)?.join("replaced")?;
-    if store.publish() == Publish::Copy
+    if decision.way(store) == Publish::Copy
         && let Some(noted) = noted(store, &note).await?
     {
         return Ok(noted);
@@ -328,7 +334,7 @@ async fn replaced<S: Store>(store: &S, decision: &Decision) -> Result<Replaced, 
     if !there.is_empty() && !there.iter().any(|(name, _)| marks.contains(name)) {
         return Err(Obstacle::Foreign.error(&decision.output));
     }
-    if store.publish() == Publish::Rename {
+    if decision.way(store) == Publish::Rename {
         return Ok(there);
     }
     let json =
@@ -354,7 +360,7 @@ async fn noted<S: Store>(store: &S, note: &Name) -> Result<Option<Replaced>, Err
 
 /// Deletes this job's mark from its complete output.
 async fn unmark<S: Store>(store: &S, decision: &Decision) -> Result<(), Error> {
-    if store.publish() == Publish::Rename {
+    if decision.way(store) == Publish::Rename {
         return Ok(());
     }
     let mark = decision.output.join(PUBLISHING)?;
@@ -370,7 +376,7 @@ async fn unmark<S: Store>(store: &S, decision: &Decision) -> Result<(), Error> {
 /// before deleting them.
 async fn finish<S: Store>(store: &S, decision: &Decision) -> Result<(), Error> {
     unmark(store, decision).await?;
-    if !decision.overwrite || store.publish() == Publish::Rename {
+    if !decision.overwrite || decision.way(store) == Publish::Rename {
         return Ok(());
     }
     let note = home(&decision.cluster, &decision.job)?.join("replaced")?;

@@ -53,7 +53,7 @@ pub async fn list_inputs_without<S: Store>(
     let (mut inputs, others): (Vec<_>, Vec<_>) =
         listed.objects.into_iter().partition(|(name, _)| named.selects(name, hidden));
     refuse_tables(&inputs, &others)?;
-    if store.publish() == Publish::Copy {
+    if store.publish_at(pattern) == Publish::Copy {
         let strays = strays(store, &named, &inputs, &others).await?;
         inputs.retain(|(name, _)| !strays.contains(name));
     }
@@ -114,7 +114,8 @@ async fn strays<S: Store>(
     if inputs.iter().any(|(name, _)| is_part(name)) {
         // The pattern may name a folder inside an output.
         let above = named.prefix().trim_end_matches('/');
-        outputs.extend(above.match_indices('/').map(|(end, _)| &above[..end]));
+        let ends = above.match_indices('/').map(|(end, _)| end).filter(|end| *end >= Name::scheme(above).len());
+        outputs.extend(ends.map(|end| &above[..end]));
     }
     let examined: Vec<_> = outputs.into_iter().map(|output| strays_in(store, named, inputs, others, output)).collect();
     let (mut examined, mut all) = (stream::iter(examined).buffered(ABREAST), BTreeSet::new());

@@ -6,6 +6,7 @@
 //! nodes share, [`Memory`] in memory. Network adapters, with their protocols, credentials and retries, are elsewhere.
 //! Every store must pass [`conformance`].
 
+mod attached;
 mod beneath;
 pub mod conformance;
 mod folder;
@@ -19,6 +20,7 @@ use std::ops::Range;
 use std::path::PathBuf;
 use std::sync::Arc;
 
+pub use attached::{Attached, within};
 pub use folder::Folder;
 pub(crate) use inputs::{PUBLISHING, literally};
 pub use inputs::{list_inputs, list_inputs_without};
@@ -121,6 +123,21 @@ pub trait Store: Send + Sync + 'static {
 
     /// How this store makes outputs visible.
     fn publish(&self) -> Publish;
+
+    /// How the output of this name is made visible. A store may have names in several places.
+    fn publish_at(&self, name: &str) -> Publish {
+        if Name::scheme(name).is_empty() { self.publish() } else { Publish::Copy }
+    }
+
+    /// The URL of the store if it is a bucket. Objects may be named by it too.
+    fn url(&self) -> Option<&str> {
+        None
+    }
+
+    /// The other buckets whose objects this store reads and writes, by their URLs.
+    fn attached(&self) -> &[Attached] {
+        &[]
+    }
 
     /// Renames a folder: moves all objects from below `from/` to below `to/` in one step. If there are objects below
     /// `to/` already, it fails with [`Kind::AlreadyExists`], or exchanges the two folders if `exchange` is set. Only

@@ -10,7 +10,8 @@ const MAX_NAME: usize = 1024;
 /// Maximum length of a part between two slashes, in bytes.
 const MAX_PART: usize = 255;
 
-/// The name of an object: UTF-8, parts divided by single slashes, none of them `.` or `..`, no control characters.
+/// The name of an object: UTF-8, parts divided by single slashes, none of them `.` or `..`, no control characters. The
+/// name of an object in an attached bucket begins with a [scheme](Name::scheme).
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Hash, serde::Serialize, serde::Deserialize)]
 #[serde(try_from = "String", into = "String")]
 pub struct Name(String);
@@ -34,7 +35,7 @@ impl Name {
         if name.chars().any(|c| c.is_control() || c == '\\') {
             return fail("it contains a control character or a backslash");
         }
-        for part in name.split('/') {
+        for part in name[Self::scheme(&name).len()..].split('/') {
             match part {
                 "" => return fail("it begins or ends with a slash, or contains two in a row"),
                 "." | ".." => return fail("it contains the folder '.' or '..'"),
@@ -43,6 +44,11 @@ impl Name {
             }
         }
         Ok(Self(name))
+    }
+
+    /// The `s3://`, `az://` or `gs://` that a name, pattern or prefix begins with, or nothing.
+    pub fn scheme(name: &str) -> &'static str {
+        ["s3://", "az://", "gs://"].into_iter().find(|scheme| name.starts_with(scheme)).unwrap_or_default()
     }
 
     pub fn as_str(&self) -> &str {
@@ -88,13 +94,29 @@ mod tests {
 
     #[test]
     fn invalid_names_are_rejected() {
-        for name in ["a", "a/b.c/d e", "…/ü", ".hidden/..x", &"x".repeat(255)] {
+        for name in ["a", "a/b.c/d e", "…/ü", ".hidden/..x", "s3://b/a", &"x".repeat(255)] {
             assert_eq!(Name::new(name).unwrap().as_str(), name);
         }
         let long = ["x".repeat(200).as_str(); 6].join("/");
-        for name in
-            ["", "/", "/a", "a/", "a//b", ".", "..", "a/../b", "a/./b", "a\0b", "a\nb", "a\\b", &"x".repeat(256), &long]
-        {
+        for name in [
+            "",
+            "/",
+            "/a",
+            "a/",
+            "a//b",
+            "s3://",
+            "s3://b//a",
+            "x://b",
+            ".",
+            "..",
+            "a/../b",
+            "a/./b",
+            "a\0b",
+            "a\nb",
+            "a\\b",
+            &"x".repeat(256),
+            &long,
+        ] {
             assert_eq!(Name::new(name).unwrap_err().kind, Kind::Denied, "{name:?}");
         }
         assert!(serde_json::from_str::<Name>("\"../x\"").is_err());

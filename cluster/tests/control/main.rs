@@ -22,4 +22,5 @@ mod rights;
 mod rules;
 mod size;
 mod state;
+mod teams;
 mod world;

@@ -6,7 +6,7 @@ use std::time::Duration;
 
 use gristmill_cluster::control::master::pool::{Demand, PodWorker};
 use gristmill_cluster::control::pools::decide::{Action, Memory, PoolRecords, PoolStatus, View, decide};
-use gristmill_cluster::control::pools::{Phase, Pod, Pool, Reason, Seat};
+use gristmill_cluster::control::pools::{Phase, Pod, Pool, RESERVED, Reason, Seat};
 use gristmill_proto::internal::v1 as wire;
 
 const IDLE: Duration = Duration::from_secs(60);
@@ -14,6 +14,8 @@ const PAUSE: Duration = Duration::from_secs(5);
 
 fn pool(name: &str, min: u32, max: u32) -> Pool {
     Pool {
+        priority: 0,
+        runs_programs: true,
         name: name.into(),
         min,
         max,
@@ -507,4 +509,15 @@ fn the_successor_of_a_busy_old_worker_is_not_drained_and_created_again() {
         world.drained.extend(world.workers.extract_if(.., |worker| worker.draining).map(|worker| worker.uid));
     }
     assert_eq!(world.made, 2);
+}
+
+#[test]
+fn the_preferred_pool_grows_first_and_a_reserved_one_only_on_request() {
+    let gpu = Pool { capabilities: vec!["gpu".into(), RESERVED.into()], priority: 9, ..pool("gpu", 0, 3) };
+    let mut world = World::of(&[gpu, pool("a", 0, 4), Pool { priority: 1, ..pool("spot", 0, 2) }]);
+    let wanted = |world: &World| Vec::from_iter(world.decide(&mut Memory::new(PAUSE)).1.iter().map(|pool| pool.wanted));
+    world.waiting = 6;
+    assert_eq!(wanted(&world), [1, 0, 2]);
+    world.requires = vec!["gpu".into()];
+    assert_eq!(wanted(&world), [0, 3, 0]);
 }

@@ -28,6 +28,8 @@ const LINKS: usize = 64 << 20;
 /// Bytes copied between two checks of `Room::stop`.
 const STRETCH: u64 = 16 << 20;
 
+type Input = Box<dyn Read + Send>;
+
 /// Limits for unpacking all archives of a job.
 #[derive(Debug)]
 pub(crate) struct Room<'r> {
@@ -100,10 +102,21 @@ fn is_tar(name: &str) -> bool {
 /// # Errors
 /// Fails if it is not an archive, has entries outside of the folder, or exceeds a limit.
 pub(crate) fn unpack(name: &str, archive: &Path, to: &Path, room: &mut Room<'_>) -> Result<(), Error> {
+    unpack_pieces(name, (archive, &[]), to, room)
+}
+
+/// Like [`unpack`], for a tar that goes on in further files.
+pub(crate) fn unpack_pieces(
+    name: &str,
+    (first, further): (&Path, &[PathBuf]),
+    to: &Path,
+    room: &mut Room<'_>,
+) -> Result<(), Error> {
     let mut links = Links::default();
-    let unpacked = fs::create_dir_all(to).and_then(|()| File::open(archive)).and_then(|file| match is_zip(name) {
+    let chain = |before: Input, next: &PathBuf| File::open(next).map(|next| Box::new(before.chain(next)) as Input);
+    let unpacked = fs::create_dir_all(to).and_then(|()| File::open(first)).and_then(|file| match is_zip(name) {
         true => zip(file, to, room, &mut links),
-        false => tar(name, file, to, room, &mut links),
+        false => tar(name, further.iter().try_fold(Box::new(file) as Input, chain)?, to, room, &mut links),
     });
     // Several wheels are unpacked into one folder, and a later one could write through the links of an earlier one.
     let unpacked = unpacked.and_then(|()| if name.ends_with(".whl") { Ok(()) } else { links.create(to) });
@@ -208,11 +221,11 @@ impl Read for LimitedReader {
     }
 }
 
-fn tar(name: &str, file: File, to: &Path, room: &mut Room<'_>, links: &mut Links) -> io::Result<()> {
+fn tar(name: &str, file: Input, to: &Path, room: &mut Room<'_>, links: &mut Links) -> io::Result<()> {
     let kind = if name.ends_with(".tgz") { Some(Compression::Gzip) } else { Compression::of(Path::new(name)) };
     let from: Box<dyn Read> = match kind {
-        None => Box::new(file),
-        Some(kind) => Box::new(Decoder::new(kind, Box::new(file), name.into())?),
+        None => file,
+        Some(kind) => Box::new(Decoder::new(kind, file, name.into())?),
     };
     let left = Rc::new(Cell::new(HEADERS));
     let mut archive = tar::Archive::new(LimitedReader { from, left: left.clone() });

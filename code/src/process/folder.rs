@@ -7,6 +7,7 @@ use std::fs;
 use std::io::{self, BufWriter, Write};
 use std::os::unix::fs::{PermissionsExt, symlink};
 use std::path::{Component, Path, PathBuf};
+use std::sync::atomic::AtomicBool;
 
 use gristmill_engine::error::Error;
 use gristmill_engine::registry;
@@ -243,6 +244,17 @@ impl Files {
         let shipped = self.shipped();
         let folders = self.names.iter().filter_map(|name| fs::read_link(shipped.join(name)).ok()).collect::<Vec<_>>();
         [vec![shipped], folders].concat()
+    }
+
+    /// Copies further files into a new folder among the shipped ones, where processes that already run can read them.
+    pub(crate) fn add(&self, shipped: &[Shipped], stop: &AtomicBool) -> Result<Folder, Error> {
+        let made = tempfile::Builder::new().prefix(".job-").tempdir_in(self.shipped());
+        let folder = Folder(made.map_err(|source| Error::Write {
+            action: "create a folder in",
+            path: self.shipped(),
+            source,
+        })?);
+        shipped.iter().try_for_each(|file| file.ship(folder.path(), &mut Room::new(0, stop))).map(|()| folder)
     }
 
     /// Creates a folder for an attempt, with links to all files of the job.

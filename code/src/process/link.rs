@@ -64,6 +64,10 @@ impl Supervisor {
         Ok(supervisor)
     }
 
+    pub(super) fn pid(&self) -> rustix::process::Pid {
+        rustix::process::Pid::from_child(&self.child)
+    }
+
     /// Sends a request with up to three descriptors.
     pub(super) fn request(&self, payload: &[u8], streams: &[BorrowedFd<'_>]) -> io::Result<()> {
         send(&self.socket, payload, streams)

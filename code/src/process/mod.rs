@@ -137,7 +137,9 @@ impl Place {
 /// The variables of this process's environment that user code inherits.
 pub(crate) fn inherited() -> BTreeMap<OsString, OsString> {
     const NAMES: [&str; 9] = ["HOME", "USER", "LOGNAME", "SHELL", "TZ", "LANG", "LANGUAGE", "LD_LIBRARY_PATH", "PATH"];
-    let kept = |name: &str| NAMES.contains(&name) || name.starts_with("LC_") || name.ends_with("_NUM_THREADS");
+    const ENDINGS: [&str; 2] = ["_NUM_THREADS", "_VISIBLE_DEVICES"];
+    let kept =
+        |name: &str| NAMES.contains(&name) || name.starts_with("LC_") || ENDINGS.iter().any(|end| name.ends_with(end));
     let mut all: BTreeMap<_, _> = std::env::vars_os().filter(|(name, _)| name.to_str().is_some_and(kept)).collect();
     let entries = Some(python_path::inherited()).filter(|entries| !entries.is_empty());
     all.extend(entries.map(|entries| (python_path::NAME.into(), python_path::joined(entries))));

@@ -83,6 +83,11 @@ impl Process {
         Ok(process)
     }
 
+    /// The resident bytes of the process and of all that it started.
+    pub(crate) fn memory(&self) -> u64 {
+        super::tree::used(&super::tree::descendants_of(self.supervisor.pid())).memory
+    }
+
     /// Starts a new process of the command after `change`, which must keep the supervisor's plan and `PATH`. The supervisor
     /// must be idle.
     ///

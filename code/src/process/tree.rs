@@ -19,7 +19,11 @@ const MAX_PROCESSES: usize = 100_000;
 
 /// All descendants of this process, parents before children.
 pub(crate) fn descendants() -> Vec<Pid> {
-    let mut all = children(&[rustix::process::getpid()]);
+    descendants_of(rustix::process::getpid())
+}
+
+pub(super) fn descendants_of(process: Pid) -> Vec<Pid> {
+    let mut all = children(&[process]);
     let mut from = 0;
     while from < all.len() && all.len() < MAX_PROCESSES {
         let next = children(&all[from..]);

@@ -8,13 +8,15 @@ use std::fs;
 use std::io::{self, Read as _};
 use std::os::unix::fs::symlink;
 use std::path::{Component, Path, PathBuf};
+use std::sync::{Arc, Mutex};
 
 use gristmill_engine::error::Error;
 use gristmill_engine::job::Observer;
+use gristmill_engine::sync::lock;
 
-use super::PACKED;
+use super::{PACKED, warm};
 use crate::process::archive::{self, Room};
-use crate::process::folder::Shipped;
+use crate::process::folder::{Files, Shipped};
 
 /// The file that makes a folder a virtual environment.
 pub(super) const CONFIGURATION: &str = "pyvenv.cfg";
@@ -34,13 +36,14 @@ pub(super) const PROBE: &str = "import os, sys; print('%d.%d' % sys.version_info
 pub(super) type Probe<'p> = dyn Fn(&str) -> Result<String, Error> + 'p;
 
 /// Where the interpreter of `--python` is.
+#[derive(Debug)]
 pub(super) enum Source {
     /// On this machine.
     Machine,
     /// In an archive, at this path within the job's files.
     Archive(PathBuf),
-    /// In a virtual environment that `pack` made this file of.
-    Packed(PathBuf),
+    /// In a virtual environment that `pack` made an archive of: its first piece, and the further ones.
+    Packed(PathBuf, Vec<PathBuf>),
 }
 
 /// The interpreter that runs a job.
@@ -48,6 +51,25 @@ pub(super) struct Python {
     pub(super) program: String,
     /// The command whose files the sandbox must open: `program`, or the interpreter that it links to.
     pub(super) base: String,
+    /// The folder with its packages, if that is not among the job's files, and what keeps it.
+    pub(super) packages: Option<(PathBuf, Arc<Unpacked>)>,
+}
+
+/// The files of a packed environment, once they are unpacked.
+#[derive(Default)]
+pub(super) struct Unpacked(Mutex<Option<Files>>);
+
+impl Unpacked {
+    /// The folder with the files. The first call unpacks them, below `parent`.
+    fn folder(&self, pieces: (&Path, &[PathBuf]), parent: &Path, room: &mut Room<'_>) -> Result<PathBuf, Error> {
+        let mut unpacked = lock(&self.0);
+        if let Some(files) = &*unpacked {
+            return Ok(files.shipped());
+        }
+        let files = Files::new(parent, &[], room, true)?;
+        archive::unpack_pieces(PACKED, pieces, &files.shipped(), room)?;
+        Ok(unpacked.insert(files).shipped())
+    }
 }
 
 /// The shipped file or folder in which the path `python` begins, and the path within the job's files.
@@ -58,24 +80,32 @@ pub(super) fn shipped_with<'s>(python: &str, shipped: &'s [Shipped]) -> Option<(
 }
 
 impl Source {
-    /// Prepares the interpreter `python` among the job's `files`.
+    /// Prepares the interpreter `python` among the job's `files`. A worker keeps the environment of a `user` below `parent`.
     pub(super) fn prepare(
         &self,
-        python: &str,
-        files: &Path,
+        (python, user): (&str, &str),
+        (files, parent): (&Path, &Path),
         room: &mut Room<'_>,
         probe: &Probe<'_>,
         observer: &dyn Observer,
     ) -> Result<Python, Error> {
-        let plain = |program: String| Ok(Python { base: program.clone(), program });
+        let plain = |program: String| Ok(Python { base: program.clone(), program, packages: None });
+        let mut packages = None;
         let folder = match self {
             Self::Machine => return plain(python.into()),
             // An absolute path names the worker's own environment, if it has one there.
-            Self::Packed(_) if python.starts_with('/') && probe(python)?.split(' ').nth(1) == Some("True") => {
+            Self::Packed(..) if python.starts_with('/') && probe(python)?.split(' ').nth(1) == Some("True") => {
                 return plain(python.into());
             }
-            Self::Packed(archive) => {
-                archive::unpack(PACKED, archive, &files.join(UNPACKED), room)?;
+            Self::Packed(first, further) => {
+                let unpacked = if user.is_empty() {
+                    Arc::default()
+                } else {
+                    warm::ENVIRONMENTS.get(user, self, Unpacked::default)
+                };
+                let (real, path) = (unpacked.folder((first, further), parent, room)?, files.join(UNPACKED));
+                symlink(&real, &path).map_err(|source| Error::Write { action: "create", path, source })?;
+                packages = Some((real, unpacked));
                 Path::new(UNPACKED)
             }
             Self::Archive(path) => match path.ancestors().nth(2) {
@@ -87,7 +117,8 @@ impl Source {
         let wrong = |e: String| Error::Usage(format!("cannot use the environment of {python}: {e}"));
         // Links of an archive may lead to the system's files, which must not be read outside of the sandbox.
         let real = files.join(folder).join(CONFIGURATION).canonicalize();
-        if !real.is_ok_and(|real| files.canonicalize().is_ok_and(|files| real.starts_with(files))) {
+        let root = packages.as_ref().map_or(files, |(root, _)| root).canonicalize();
+        if !real.is_ok_and(|real| root.is_ok_and(|root| real.starts_with(root))) {
             return Err(wrong(format!("it has no {CONFIGURATION} of its own")));
         }
         let configuration = Configuration::read(&files.join(folder)).map_err(wrong)?;
@@ -101,7 +132,7 @@ impl Source {
         };
         let path = files.join(LINKED);
         match configuration.link(&path, folder, &real) {
-            Ok(program) => Ok(Python { program: program.to_string_lossy().into_owned(), base }),
+            Ok(program) => Ok(Python { program: program.to_string_lossy().into_owned(), base, packages }),
             Err(source) => Err(Error::Write { action: "create", path, source }),
         }
     }

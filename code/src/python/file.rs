@@ -15,7 +15,9 @@ use super::attached::Attached;
 use super::flags::Flags;
 use super::installation::{self, Installation, Launcher, Programs};
 use super::session::{Channel, Defined, Interpreter, Notes, Pool};
+use super::warm;
 use crate::check::{Kind, Trial};
+use crate::process::folder::Folder;
 use crate::process::session::Process;
 use crate::process::{Command, Place, python_path};
 
@@ -39,7 +41,7 @@ const PROGRAMS: Programs = package!(
     "_client/__init__" "_client/actions" "_client/attached" "_client/captures" "_client/cluster" "_client/dataset"
     "_client/display" "_client/errors" "_client/graph" "_client/mappings" "_client/paths" "_client/places" "_client/planner"
     "_client/options" "_client/profile" "_client/progress" "_client/reading" "_client/results" "_client/routes" "_client/session" "_client/shipping"
-    "_client/explain" "_client/sources" "_client/stored"
+    "_client/explain" "_client/sources" "_client/stored" "_client/writes"
     "_worker/__init__" "_worker/actor" "_worker/attempts" "_worker/calls" "_worker/journal" "_worker/logs" "_worker/skipped" "_worker/profile"
     "_worker/arrow" "_worker/batches" "_worker/chains" "_worker/check" "_worker/classes" "_worker/columns"
     "_worker/context" "_worker/errors" "_worker/file_fingerprints" "_worker/fingerprints" "_worker/frames" "_worker/generators"
@@ -70,6 +72,8 @@ pub(super) struct File {
     pub(super) trial: Option<Arc<Trial>>,
     /// A Dataset's steps and fingerprints, from `--plan`. For a job file, the first interpreter reports them.
     planned: Option<Defined>,
+    /// With warm interpreters, the folder among their files that has the plan of this job, and the plan's path.
+    own: OnceLock<(Folder, String)>,
 }
 
 #[derive(Default)]
@@ -90,15 +94,22 @@ pub(super) struct Loaded {
 
 impl File {
     pub(super) fn new(flags: Flags, files: Files<'_>, trial: Option<Arc<Trial>>) -> Result<Self, String> {
-        let installation = Installation::new(&flags.script, PROGRAMS, files)?;
+        let mut installation = Installation::new(&flags.script, PROGRAMS, files)?;
+        installation.user.clone_from(&flags.user);
         // Plan files are numbered, so a checkpoint under their name would not be found again.
         let name = if flags.plan.is_some() { "dataset" } else { &installation.name };
         // Jobs skip a folder whose name begins with '_' and has no '=', so a checkpoint may lie among their inputs.
         let hidden = format!("_{}", name.replace('=', "-"));
         let checkpoint = flags.checkpoint.as_ref().map(|folder| Checkpoint::new(folder.join(hidden)));
-        let resident = || Arc::new(Interpreters { pool: Pool::resident(), ..Interpreters::default() });
-        let interpreters =
-            if flags.resident { lock(&RESIDENT).get_or_insert_with(resident).clone() } else { Arc::default() };
+        let resident = || Interpreters { pool: Pool::resident(), ..Interpreters::default() };
+        let interpreters = match (&flags.warm, flags.user.as_str()) {
+            _ if flags.resident => lock(&RESIDENT).get_or_insert_with(|| resident().into()).clone(),
+            (None, _) | (_, "") => Arc::default(),
+            (Some(state), user) => {
+                let settings = (state, flags.params(), flags.raises, flags.timeout, &flags.sandbox);
+                warm::INTERPRETERS.get(user, &(installation.set_own_apart(), settings), resident)
+            }
+        };
         let planned = flags.plan.clone().map(Defined::of_plan);
         Ok(Self {
             installation,
@@ -110,7 +121,14 @@ impl File {
             interpreters,
             trial,
             planned,
+            own: OnceLock::new(),
         })
+    }
+
+    /// The path of the plan, if its interpreters may have begun with another one.
+    pub(super) fn plan_path(&self) -> Option<&str> {
+        let here = self.flags.script.script.to_str().filter(|_| self.flags.resident);
+        here.or(self.own.get().map(|(_, path)| path.as_str()))
     }
 
     /// The job's steps and fingerprints; `None` until an interpreter has loaded the job file.
@@ -176,6 +194,11 @@ impl File {
                 once.get_or_init(|| loaded)
             }
         };
+        if !self.installation.own.is_empty() && self.own.get().is_none() {
+            let folder = loaded.place.files.add(&self.installation.own, context.stop)?;
+            let path = folder.path().join(&self.installation.name).to_string_lossy().into_owned();
+            self.own.get_or_init(|| (folder, path));
+        }
         Ok(self.planned.as_ref().unwrap_or(&loaded.defined))
     }
 }

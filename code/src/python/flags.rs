@@ -64,6 +64,15 @@ pub(super) struct Flags {
     /// Share the interpreters with the other plans of this process
     #[arg(id = "job.resident", long = "resident", hide = true, requires = "plan")]
     pub(super) resident: bool,
+    /// On a worker, share the interpreters with the user's other plans that have this state
+    #[arg(long, hide = true, requires = "plan")]
+    pub(super) warm: Option<String>,
+    /// The job's user. Workers set this, and a second one is an error
+    #[arg(id = "worker.user", long = "worker-user", hide = true, default_value = "")]
+    pub(super) user: String,
+    /// Ship the modules in this folder instead of those of PYTHONPATH
+    #[arg(id = "job.modules", long = "modules", hide = true)]
+    _modules: Option<PathBuf>,
     /// The script is the plan of a Dataset
     #[arg(long, hide = true)]
     pub(super) plan: Option<Plan>,

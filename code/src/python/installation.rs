@@ -105,6 +105,10 @@ pub(crate) struct Installation {
     pub(crate) name: String,
     programs: Programs,
     shipped: Vec<Shipped>,
+    /// The files that belong only to this job, if its interpreters serve others too.
+    pub(super) own: Vec<Shipped>,
+    /// The job's user on a worker, if that is known.
+    pub(super) user: String,
     /// Wheels with packages that it imports.
     wheels: Vec<PathBuf>,
     /// The value of `--python`, and where that interpreter is.
@@ -122,7 +126,10 @@ impl Installation {
         let (mut shipped, mut python) = (flags.shipped()?, flags.python.clone());
         let source = match (environment::shipped_with(&python, &shipped), files) {
             (Some((file, path)), _) if file.unpack => Source::Archive(path),
-            (_, Files::Copies(all)) => all.get(PACKED).cloned().map_or(Source::Machine, Source::Packed),
+            (_, Files::Copies(all)) => {
+                let mut pieces = folder::copies_of(PACKED.as_ref(), all).into_iter().flatten().map(|(_, copy)| copy);
+                pieces.next().map_or(Source::Machine, |first| Source::Packed(first, pieces.collect()))
+            }
             _ => Source::Machine,
         };
         shipped.retain(|file| file.name != PACKED);
@@ -149,7 +156,14 @@ impl Installation {
         let own = VARIABLES.into_iter().chain([(THREADS, &*threads)]).map(|(name, value)| (name.into(), value.into()));
         let variables: Vec<_> = own.chain(process::variables(&flags.cmdenv)?).collect();
         let notes = if let Files::Here = files { flags.notes(&variables) } else { Vec::new() };
-        Ok(Self { name: flags.name(), programs, shipped, wheels, python, source, variables, notes })
+        let (own, user) = Default::default();
+        Ok(Self { name: flags.name(), programs, shipped, own, user, wheels, python, source, variables, notes })
+    }
+
+    /// Leaves only the user's modules among the files with which interpreters start. Returns all that they then depend on.
+    pub(super) fn set_own_apart(&mut self) -> String {
+        self.own = self.shipped.extract_if(.., |file| file.name != python_path::MODULES).collect();
+        format!("{:?}", (&self.shipped, &self.wheels, &self.python, &self.source, &self.variables))
     }
 
     /// The environment of an interpreter that works in `folder`.
@@ -179,7 +193,8 @@ impl Installation {
                 out => Ok(String::from_utf8_lossy(&out.unwrap_or_default()).into_owned()),
             }
         };
-        let python = self.source.prepare(&self.python, &files, &mut room, &probe, context.observer)?;
+        let python =
+            self.source.prepare((&self.python, &self.user), (&files, folder), &mut room, &probe, context.observer)?;
         let program = files.join(OURS).join(self.programs.first().map_or("", |program| program.0));
         Ok((here, Launcher { python, program, script: files.join(&self.name) }))
     }
@@ -199,6 +214,9 @@ impl Launcher {
         let [program, script] = [&self.program, &self.script].map(|path| path.display().to_string());
         let mut command = build([&[self.python.base.clone(), program, script], arguments].concat());
         command.words[0].clone_from(&self.python.program);
+        if let Some((sandbox, (folder, _))) = command.sandbox.as_mut().zip(self.python.packages.as_ref()) {
+            sandbox.readable.push(folder.clone());
+        }
         command
     }
 }

@@ -10,7 +10,7 @@
 //!
 //! `installation` puts the file and its interpreter in place: `wheels` finds the packages that the file imports, `pack`
 //! packs a virtual environment for a cluster, and `environment` chooses the interpreter. The sandbox restricts the
-//! interpreters, and `process` runs them, unless they are `attached`.
+//! interpreters, and `process` runs them, unless they are `attached`. A worker keeps both `warm`.
 
 mod attached;
 mod environment;
@@ -32,6 +32,7 @@ mod rows;
 mod session;
 mod steps;
 mod tags;
+mod warm;
 mod wheels;
 
 use std::path::Path;
@@ -64,6 +65,7 @@ use plan::{End, Plan, Route, Takes};
 use probe::{Probe, Table};
 use rows::Outlet;
 pub(crate) use rows::{frame_of_rows, pickle_each_row};
+use session::journal::{Entries, LocalJournal};
 use session::{Actors, Limit, Limited, Task};
 
 /// The app's name.
@@ -211,7 +213,7 @@ impl Functions {
         let graph = self.file.defined().and_then(|defined| defined.graph.as_ref());
         let step = graph.zip(pass).and_then(|(graph, pass)| graph.steps.get(pass.step));
         let keeps_unmatched = step.is_some_and(|step| step.join != Some(Join::Inner));
-        let plan = flags.script.script.to_str().filter(|_| flags.resident);
+        let plan = self.file.plan_path();
         let (reads_pairs, rows, pairs) = (self.reads_pairs(), self.rows.writes, self.pairs);
         let probe = self.table.as_ref().map(|(table, _)| Probe::new(table.clone(), keeps_unmatched));
         let (Route { takes, end, .. }, read) = (self.route(attempt.stage), self.read());
@@ -225,6 +227,15 @@ impl Functions {
             probe,
             outlet,
         )
+    }
+
+    /// The calls of an attempt that a Dataset's checkpoint keeps.
+    fn entries(&self, attempt: &Attempt<'_>) -> Option<Entries> {
+        let here = self.file.flags.checkpoint.as_ref().zip(self.plan()).map(|(folder, (_, pass))| {
+            let task = format!("_calls/{}/{}", function_name(Some(pass), attempt.stage), attempt.task);
+            Arc::new(LocalJournal::new(folder.join(task))) as _
+        });
+        here.or_else(|| attempt.observer.journal()).map(Entries::new)
     }
 
     /// Whether an attempt needs no interpreter, because it only passes the pairs of a dataset to the shuffle.
@@ -293,8 +304,8 @@ impl Runner for Functions {
     }
 
     fn divides_streams(&self) -> bool {
-        // Limits and samples go by task number, which all slices of a compressed file share.
-        self.limit.is_none() && !self.samples()
+        // Limits, samples and journals go by task number, which all slices of a compressed file share.
+        self.limit.is_none() && !self.samples() && !self.plan().is_some_and(|(plan, _)| plan.has_journal)
     }
 
     fn sharing(&self) -> Option<&dyn Sharing> {
@@ -350,7 +361,7 @@ impl Runner for Functions {
             self.limit.as_ref().zip(room).map(|(limit, room)| Limited { limit, task: attempt.task, room, left: room });
         let task =
             Task::new((pool, &file.notes), interpreter, attempt.observer, self.feeder(attempt, room, file.shares()));
-        Ok(Box::new(task.of_attempt(attempt, (&file.offers, &self.actors), limited)))
+        Ok(Box::new(task.of_attempt(attempt, (&file.offers, &self.actors, self.entries(attempt)), limited)))
     }
 
     fn end(&self, context: &Context<'_>) -> Result<(), Error> {
@@ -419,6 +430,7 @@ pub fn fuzz(bytes: &[u8]) {
         let _ = json::JsonRows::new(u64::MAX, columns).push(bytes, to, &mut Vec::new());
     }
     let _ = rows::rows_of_frame(bytes);
+    assert!(session::journal::index(bytes).1 <= bytes.len() as u64);
     rows::fuzz_cells(bytes);
     let _ = Unmapped::new(0, 3).exchange(bytes, &mut Vec::new());
     let _ = fold::Fold::default().push(b'+', bytes, &mut |_, _| Some(()));

@@ -6,13 +6,16 @@ use std::ffi::OsString;
 use std::fmt::Display;
 use std::fs::{self, File};
 use std::io::{self, Read as _};
-use std::os::unix::fs::PermissionsExt as _;
+use std::os::unix::fs::{MetadataExt as _, PermissionsExt as _};
 use std::path::{Path, PathBuf};
+use std::sync::Mutex;
 
 use clap::parser::ValueSource;
 use clap::{ArgMatches, FromArgMatches as _};
 use gristmill_engine::codec::{Compression, Encoder};
+use gristmill_engine::mem::digest::{Digest, Digester};
 use gristmill_engine::sizes::Size;
+use gristmill_engine::sync::lock;
 use tempfile::NamedTempFile;
 
 use super::environment::{self, CONFIGURATION, FOLDERS};
@@ -22,6 +25,8 @@ use crate::process::python_path;
 
 /// Maximum depth of folders. Links can form a cycle.
 const DEPTH: usize = 32;
+/// The depth of a package below `lib`.
+const PACKAGES_DEPTH: usize = 3;
 /// Endings of modules, and of the folders that `pip install --target` puts beside packages.
 const IMPORTED: [&str; 5] = [".py", ".so", ".dist-info", ".egg-info", ".libs"];
 
@@ -71,13 +76,18 @@ pub fn pack(of: &ArgMatches, most_bytes: u64) -> Result<Packed, String> {
 /// Packs the modules and packages of this process's `PYTHONPATH` into at most `most_bytes`. The archive is to be shipped
 /// as [`super::MODULES`], and unpacked.
 pub fn modules(most_bytes: u64) -> Packed {
+    modules_in(python_path::inherited(), most_bytes)
+}
+
+/// Like [`modules`], for these entries of a `PYTHONPATH`.
+pub fn modules_in(entries: Vec<PathBuf>, most_bytes: u64) -> Packed {
     // Only those that `run` lets code read.
     let readable = crate::sandbox::needed(&[], |name| match name {
-        python_path::NAME => python_path::joined(python_path::inherited()).into_string().ok(),
+        python_path::NAME => python_path::joined(&entries).into_string().ok(),
         "HOME" => std::env::var(name).ok(),
         _ => None,
     });
-    let entries = python_path::inherited().into_iter().filter_map(|entry| entry.canonicalize().ok());
+    let entries = entries.into_iter().filter_map(|entry| entry.canonicalize().ok());
     let entries: Vec<PathBuf> = entries.filter(|entry| readable.contains(entry)).collect();
     if entries.is_empty() {
         return Packed::default();
@@ -94,6 +104,38 @@ pub fn modules(most_bytes: u64) -> Packed {
         })
     };
     packed(None, most_bytes, add).unwrap_or_else(|e| left_behind(&name, &e, most_bytes))
+}
+
+/// A text that changes with all that [`pack`] would put into its archive; `None` if it would pack nothing.
+///
+/// That takes a look at every file. So later calls of a process look only whether packages were installed or removed.
+pub fn stamp(of: &ArgMatches) -> Option<String> {
+    static LAST: Mutex<Option<(Digest, Digest)>> = Mutex::new(None);
+    let python = ScriptFlags::from_arg_matches(of).ok()?.python;
+    let is_default = of.value_source("python") == Some(ValueSource::DefaultValue);
+    let named = || Some(std::path::absolute(&python).ok()?.ancestors().nth(2)?.into());
+    let root: PathBuf = if is_default { active(&python)? } else { python.contains('/').then(named)?? };
+    let digest = |depth| {
+        let mut digester = Digester::default();
+        digester.update(format!("{python:?} {root:?} {is_default}").as_bytes());
+        FOLDERS.into_iter().chain([CONFIGURATION]).for_each(|name| look_at(&root.join(name), depth, &mut digester));
+        digester.finish()
+    };
+    let (packages, mut last) = (root.join(CONFIGURATION).is_file().then(|| digest(PACKAGES_DEPTH))?, lock(&LAST));
+    let whole = last.filter(|last| last.0 == packages).map_or_else(|| digest(DEPTH), |last| last.1);
+    Some(last.insert((packages, whole)).1.to_string())
+}
+
+fn look_at(path: &Path, depth: usize, digester: &mut Digester) {
+    let Some(meta) = fs::metadata(path).ok().filter(|_| !path.ends_with("__pycache__")) else { return };
+    digester.update(path.as_os_str().as_encoded_bytes());
+    // An import changes the time of its package's folder, but not that of the folder which describes the package.
+    if meta.is_file() || path.extension().is_some_and(|end| end == "dist-info") {
+        digester.update(&[meta.size().cast_signed(), meta.ctime(), meta.ctime_nsec()].map(i64::to_le_bytes).concat());
+    }
+    for name in (meta.is_dir() && depth > 0).then(|| names_in(path).ok()).flatten().unwrap_or_default() {
+        look_at(&path.join(name), depth - 1, digester);
+    }
 }
 
 /// The virtual environment of the program that this name finds in `PATH`.

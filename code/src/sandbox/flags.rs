@@ -62,6 +62,8 @@ pub struct Policy {
     pub network: bool,
     /// Files and folders that code may read in addition to its own and the system's.
     pub readable: Vec<PathBuf>,
+    /// Devices that code may use, such as those of a GPU.
+    pub devices: Vec<PathBuf>,
     /// Bytes of memory for a task's code: the default, and the highest that a job can ask for.
     pub memory: u64,
     /// The most bytes that a task may write into its folder.
@@ -113,6 +115,7 @@ impl SandboxFlags {
             return Err(format!("--task-processes {asked} exceeds {PROCESSES}, the limit on a cluster"));
         }
         self.sandbox_read.clone_from(&policy.readable);
+        self.sandbox_write.clone_from(&policy.devices);
         Ok(self)
     }
 

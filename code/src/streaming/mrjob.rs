@@ -171,7 +171,7 @@ fn pass_job(
         parts: scripts::reducers(None, &settings)?,
         settings,
         variables: &description.variables.iter().map(extended).collect::<Vec<_>>(),
-        kit: Kit::Python(Installation::new(&description.with_files(&flags.script), PROGRAMS, files)?),
+        kit: Kit::Python(Installation::new(&description.with_files(&flags.script), PROGRAMS, files)?.into()),
         sandbox: flags.sandbox.clone(),
         prepared,
     }

@@ -46,7 +46,7 @@ pub(super) struct Setup<'s> {
 pub(super) enum Kit {
     Files(Vec<Shipped>),
     /// A Python file, with its interpreter and other files.
-    Python(Installation),
+    Python(Box<Installation>),
 }
 
 /// The files and the waiting supervisors of a job on this machine. Its passes share them.

@@ -43,6 +43,8 @@ pub(super) fn job(spec: &MapReduceJobSpec) -> JobSpec {
         encoding: spec.encoding.clone().unwrap_or_default(),
         input_names: spec.input_names.clone(),
         keep_steps: String::new(),
+        checkpoint: String::new(),
+        max_running_tasks: 0,
     }
 }
 
@@ -95,6 +97,8 @@ mod tests {
             encoding: "latin-1".into(),
             input_names: vec!["left".into(), "right".into()],
             keep_steps: String::new(),
+            checkpoint: String::new(),
+            max_running_tasks: 0,
         };
         assert_eq!(translated, wanted);
     }

@@ -7,6 +7,8 @@
 //! pending: 10         # maximum number of pods whose workers have not registered yet
 //! startWithin: 10m    # a pod whose worker has not registered within this time is deleted
 //! capabilities: []    # capabilities that jobs may require
+//! reserved: false     # whether it runs only jobs that require one, or the pool itself as pool:NAME
+//! priority: 0         # the pool with the highest grows first
 //! slots: 2            # concurrent tasks of a worker; default: --slots in the container's arguments
 //! template: {}        # a PodTemplateSpec with a container named "worker"
 //! ```
@@ -19,6 +21,7 @@ use std::io::Read as _;
 use std::path::Path;
 use std::time::Duration;
 
+use gristmill_cluster::control::pools::RESERVED;
 use gristmill_cluster::node::pods::Pool;
 use k8s_openapi::api::core::v1::PodTemplateSpec;
 use serde::Deserialize;
@@ -70,6 +73,10 @@ struct Written {
     start_within: String,
     #[serde(default)]
     capabilities: Vec<String>,
+    #[serde(default)]
+    reserved: bool,
+    #[serde(default)]
+    priority: i32,
     slots: Option<u32>,
     template: Value,
 }
@@ -110,10 +117,15 @@ pub fn parse(name: &str, text: &str) -> Result<File, String> {
     pod::check(&template)?;
     let slots = slots(written.slots, template.spec.as_ref().and_then(pod::slots))?;
     let mut capabilities = written.capabilities.clone();
+    capabilities.extend(written.reserved.then(|| RESERVED.into()));
     capabilities.sort();
     capabilities.dedup();
     if capabilities.len() > CAPABILITIES || capabilities.iter().any(|word| !(1..=CAPABILITY).contains(&word.len())) {
         return Err(format!("capabilities: at most {CAPABILITIES} words of 1 to {CAPABILITY} bytes are allowed"));
+    }
+    let own = format!("pool:{name}");
+    if capabilities.len() < CAPABILITIES && !capabilities.contains(&own) {
+        capabilities.push(own);
     }
     within("max", written.max, (0, WORKERS))?;
     if written.min > written.max {
@@ -130,6 +142,8 @@ pub fn parse(name: &str, text: &str) -> Result<File, String> {
         slots,
         generation: generation(&template, slots, &capabilities)?,
         capabilities,
+        priority: written.priority,
+        runs_programs: template.spec.as_ref().is_none_or(pod::runs_programs),
     };
     Ok(File { pool, template })
 }

@@ -30,6 +30,8 @@ fn error_text(change: impl Fn(String) -> String) -> String {
 fn files_define_pools_with_defaults() {
     let file = parse("default", GOOD).expect("the pool is valid");
     let expected = Pool {
+        priority: 0,
+        runs_programs: true,
         name: "default".into(),
         min: 1,
         max: 10,

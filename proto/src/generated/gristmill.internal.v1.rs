@@ -1157,6 +1157,9 @@ pub struct HelpCall {
     /// Address of that worker: host:port.
     #[prost(string, tag = "4")]
     pub address: ::prost::alloc::string::String,
+    /// As in an Assignment.
+    #[prost(string, tag = "5")]
+    pub principal: ::prost::alloc::string::String,
 }
 /// An attempt to start.
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
@@ -1191,6 +1194,9 @@ pub struct Assignment {
     /// Feature level of the cluster. 0: below 4.
     #[prost(uint32, tag = "13")]
     pub level: u32,
+    /// The user whose job it is. Empty: unknown.
+    #[prost(string, tag = "14")]
+    pub principal: ::prost::alloc::string::String,
     #[prost(oneof = "assignment::Kind", tags = "6, 7, 8")]
     pub kind: ::core::option::Option<assignment::Kind>,
 }

@@ -2723,6 +2723,13 @@ pub struct JobSpec {
     /// Empty: they are not kept.
     #[prost(string, tag = "19")]
     pub keep_steps: ::prost::alloc::string::String,
+    /// For a Dataset of Python: folder in the store that keeps the results of slow calls, for later attempts and jobs.
+    /// Empty: none are kept.
+    #[prost(string, tag = "20")]
+    pub checkpoint: ::prost::alloc::string::String,
+    /// Most attempts that run at a time. 0: no limit.
+    #[prost(uint32, tag = "21")]
+    pub max_running_tasks: u32,
 }
 /// An app with its flags.
 #[derive(Clone, PartialEq, ::prost::Message)]
@@ -3270,6 +3277,8 @@ pub mod log_line {
         Note = 2,
         /// The last line of a failed attempt.
         Failure = 3,
+        /// A line of the traceback of an exception, whose data comes with the last line.
+        Traceback = 4,
     }
     impl Kind {
         /// String value of the enum field names used in the ProtoBuf definition.
@@ -3282,6 +3291,7 @@ pub mod log_line {
                 Self::Printed => "KIND_PRINTED",
                 Self::Note => "KIND_NOTE",
                 Self::Failure => "KIND_FAILURE",
+                Self::Traceback => "KIND_TRACEBACK",
             }
         }
         /// Creates an enum from field names used in the ProtoBuf definition.
@@ -3291,6 +3301,7 @@ pub mod log_line {
                 "KIND_PRINTED" => Some(Self::Printed),
                 "KIND_NOTE" => Some(Self::Note),
                 "KIND_FAILURE" => Some(Self::Failure),
+                "KIND_TRACEBACK" => Some(Self::Traceback),
                 _ => None,
             }
         }
@@ -5834,6 +5845,9 @@ pub struct Worker {
     /// Attempts that failed there since the current leader was elected.
     #[prost(uint64, tag = "10")]
     pub tasks_failed: u64,
+    /// What jobs can require of it.
+    #[prost(string, repeated, tag = "11")]
+    pub capabilities: ::prost::alloc::vec::Vec<::prost::alloc::string::String>,
 }
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct DrainRequest {

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import hashlib
 import os
 import shutil
 import sys
@@ -11,6 +12,7 @@ from typing import Any
 
 from gristmill._client import attached
 from gristmill._client.captures import Given, References
+from gristmill._client.cluster import Cluster
 from gristmill._client.errors import JobError
 from gristmill._client.graph import STORED, Files, Flow, Operator, jobs_before
 from gristmill._client.paths import located
@@ -20,9 +22,12 @@ from gristmill._client.profile import Profile
 from gristmill._client.session import LOCK, discard, shared
 from gristmill._client.stored import Report, Stored, meeting_classes
 from gristmill._worker import fingerprints, logs, plan, settings, warned
+from gristmill._worker.calls import Called
 
 # The records that a job may skip by `on_error`, unless its place has `skip_bad_records`.
 SKIPPED = 1000
+# The slots that a cluster is expected to grow to.
+MIN_SLOTS = 4
 
 
 @dataclass
@@ -38,6 +43,8 @@ class Action:
     # Whether small files share tasks.
     joins_files: bool = True
     profile: Profile = field(default_factory=Profile)
+    # The id of its last job on a cluster.
+    job: str | None = None
 
     def counters(self) -> dict[str, int]:
         sums: Counter[str] = Counter()
@@ -84,7 +91,7 @@ class Action:
                 vars(flow).update(before)
 
     def run_job(self, flow: Flow, sink: tuple[Operator, ...], output: list[str] | None, take: int | None) -> Stored:
-        cluster = self.place._cluster
+        cluster = self.place._checked()
         planner = Planner(flow, sink, self.shares)
         self.has_shared |= planner.has_shared
         folder = None if output else (cluster or shared()).path("result")
@@ -98,13 +105,19 @@ class Action:
                     met.update(source.classes)
                     self.reports.update(source.reports)
                 arguments = [*arguments, *(f"--input={name}={path}" for path in paths)]
-            report = self.run_plan(planner, take, met, arguments)
+            detaches = bool(output) and self.place._detaches
+            if cluster and detaches:
+                cluster.keep([source for source in planner.inputs.values() if isinstance(source, Stored)])
+            report = self.run_plan(planner, take, met, [*arguments, *flags(detach=detaches)])
+        self.job = report.get("job")
         for given in planner.repeated:
             why = "a sample reads its records" if self.shares else "its records cannot be stored"
             advice = (
                 "call cache() on that Dataset" if self.shares else "let it return values that can be pickled, and call input_file in it"
             )
             warned.warn(f"{given.name} runs twice for each record, because its Dataset is used twice and {why}; to run it once, {advice}")
+        if detaches:
+            return Stored(met)
         self.profile._add(report)
         stored = Stored(met, self.reports)
         if report["counters"] or report["bad_records"]:
@@ -132,13 +145,16 @@ class Action:
             main = fingerprints.Main(script.get("__file__"), script if place._is_attached else None, pickled=shipping.pickled)
             common = {"the release": plan.VERSION, **{f"the seed of {name}": seed for name, seed in own.seeds.items()}}
             kept = fingerprints.of_functions(dict(planner.tasks()), common, main)
-            digests = [kept["fingerprints"][f"actor/{n}"] for n in range(len(actors))]
-            own = own._replace(journals=[os.path.join(checkpoint, "_calls", f"{n}-{digest}.sqlite") for n, digest in enumerate(digests)])
-        # A checkpoint keeps whole tasks. So each file keeps its own, unless the results would show that, or journals keep the calls.
-        joins_files = self.joins_files and (not place._checkpoint or bool(own.seeds or actors) or planner.shows_tasks())
+            own = own._replace(fingerprints=kept["fingerprints"])
+        if place._cluster:
+            own, kept = own._replace(most_tasks=most_tasks(actors, place._cluster)), {}
+            # A backup attempt would repeat paid calls.
+            arguments = [*flags(no_backups=bool(actors), max_running_tasks=own.most_tasks or None), *arguments]
+        # This machine also keeps whole tasks. So each file keeps its own, unless the results would show that, or there are actors.
+        joins_files = self.joins_files and (not kept or bool(own.seeds or actors) or planner.shows_tasks())
         is_strict = any(one.skips for one in actors) and not any(word.startswith("--skip-bad-records=") for word in place._flags)
         arguments = [*flags(checkpoint=checkpoint, skip_bad_records=SKIPPED if is_strict else None), *arguments, path]
-        arguments.insert(0, planner.flag(take, joins_files, bool(own.seeds), is_strict, kept))
+        arguments.insert(0, planner.flag(own, take, joins_files, is_strict, kept))
         try:
             if place._is_attached:
                 open(path, "wb").close()
@@ -157,7 +173,8 @@ class Action:
             modules = shared().path("modules")
             try:
                 shipping.link_modules(modules)
-                return place._run([*flags(file=large), *arguments], variables={"PYTHONPATH": modules})
+                state = hashlib.sha1(shipping.pickled((place._cluster.folder, caller.settings))).hexdigest()
+                return place._run([*flags(file=large, modules=modules, warm=state), *arguments])
             finally:
                 shutil.rmtree(modules, ignore_errors=True)
         finally:
@@ -165,6 +182,12 @@ class Action:
             # In this interpreter, the functions may have changed their own variables.
             for given in planner.functions if place._is_attached else ():
                 given.remember()
+
+
+def most_tasks(actors: list[Called], cluster: Cluster) -> int:
+    """How many tasks may run at a time, so that each has a share of every `concurrency`. 0 if none was chosen."""
+    bounds = [one.concurrency // (one.interpreters or 1) for one in actors if one.is_bounded and one.concurrency]
+    return min(*bounds, max(cluster.slots(), MIN_SLOTS)) if bounds else 0
 
 
 def tell(report: Report, has_no_result: bool) -> None:

@@ -1,27 +1,14 @@
-"""A cluster, as the program's commands reach it."""
+"""A cluster, which a process of the program reaches over one connection (`src/cli/commands/cluster/session`)."""
 
 from __future__ import annotations
 
-import collections
-import json
 import os
-import subprocess
-import time
-import uuid
-from typing import Any, Mapping
+import re
+from typing import Any, Mapping, Sequence
 
-from gristmill._client.errors import JobError, failure
+from gristmill._client.errors import ClusterError, failure
 from gristmill._client.progress import Progress
-from gristmill._client.session import Session, program
-
-# The folder below the user's prefix that has a folder for each program with stored datasets.
-SESSIONS = "gristmill-sessions/"
-# Such a folder is removed by a later program once it has had no new file for this many seconds.
-EXPIRY = 7 * 24 * 3600
-# Most notes of a job that are printed. Each task may name another input.
-MAX_NOTES = 10
-# As `NOTE` in cluster/src/node/mod.rs.
-NOTE = "job note: "
+from gristmill._client.session import LOCK, Session, current_folder
 
 
 class Cluster:
@@ -30,146 +17,90 @@ class Cluster:
         self.flags = flags
         # The notes about what is shipped. Each job has the same.
         self.told: set[str] = set()
-        self.sessions = json.loads(self.command("whoami", "-o", "json"))["prefix"] + SESSIONS
+        # What detached jobs read.
+        self.kept: list[object] = []
         self.begin()
-        self.garbage += self.expired(self.sessions)
 
     def begin(self) -> None:
-        self.folder, self.folders = self.sessions + uuid.uuid4().hex, 0
+        # The session's process removes the folder, also if this interpreter is killed.
+        session = Session()
+        try:
+            self.folder: str = session.ask({"cluster": {"connect": self.flags}}, Progress(False))
+        except BaseException:
+            session.close()
+            raise
+        self.session, self.folders = session, 0
         # Folders that are no longer needed.
         self.garbage: list[str] = []
-        # The session's process removes the folder, also if this interpreter is killed.
-        self.janitor = Session()
-        self.at_exit()
+
+    def ask(self, request: object, progress: Progress | None = None) -> Any:
+        with LOCK:
+            self.revive()
+            return self.session.ask({"cluster": request}, progress or Progress(False))
 
     def revive(self) -> None:
-        """Begins another folder in a forked child, or if the janitor was killed."""
-        if self.janitor.owner != os.getpid() or self.janitor.process.poll() is not None:
+        """Begins another session in a forked child, or if the process was killed."""
+        if not self.session.is_alive():
             self.begin()
-
-    def command(self, *arguments: str, variables: Mapping[str, str] | None = None) -> str:
-        """Runs a command of the program, and returns what it prints."""
-        words = [program(), *self.aimed(*arguments)]
-        environment = {**os.environ, **(variables or {}), "GRISTMILL_JSON_ERRORS": "1"}
-        done = subprocess.run(words, stdin=subprocess.DEVNULL, capture_output=True, errors="replace", env=environment)
-        if done.returncode:
-            last = done.stderr.rstrip().rpartition("\n")[2]
-            raise (
-                failure(json.loads(last))
-                if last.startswith("{")
-                else JobError(f"{program()} has ended with status {done.returncode}: {last}")
-            )
-        return done.stdout
-
-    def aimed(self, *arguments: str) -> list[str]:
-        end = arguments.index("--") if "--" in arguments else len(arguments)
-        return [*arguments[:end], *self.flags, *arguments[end:]]
-
-    def at_exit(self, *job: str) -> None:
-        cancels = [self.aimed("job", "cancel", one) for one in job]
-        self.janitor.send({"at_exit": [*cancels, self.aimed("data", "rm", "-r", self.folder)]})
-
-    def expired(self, sessions: str) -> list[str]:
-        try:
-            files = json.loads(self.command("data", "ls", sessions, "-o", "json"))
-        except JobError:
-            # The folder does not exist yet, so there is nothing to remove.
-            return []
-        newest: dict[str, int] = collections.defaultdict(int)
-        for file in files:
-            folder = sessions + file["name"][len(sessions) :].partition("/")[0]
-            newest[folder] = max(newest[folder], file["modified_ms"])
-        return [folder for folder, modified in newest.items() if modified < (time.time() - EXPIRY) * 1000]
 
     def path(self, purpose: str) -> str:
         """A new folder in the store. Removes those that are no longer needed."""
         self.revive()
         garbage, self.garbage = self.garbage, []
-        try:
-            if garbage:
-                self.command("data", "rm", "-r", "--", *garbage)
-        except JobError:
-            # They go with the session's folder, or expire.
-            pass
+        if garbage:
+            self.ask({"remove": garbage})
         self.folders += 1
         return f"{self.folder}/{purpose}-{self.folders}"
 
+    def keep(self, stored: Sequence[object]) -> None:
+        """Lets these stored Datasets outlive the program, until the cluster finds them expired."""
+        if stored:
+            self.kept += stored
+            self.ask("keep")
+
     def put(self, local: str) -> str:
         folder = self.path("list")
-        parts = [os.path.join(local, name) for name in sorted(os.listdir(local)) if name.startswith("part-")]
-        self.command("data", "put", "--", *parts, folder + "/")
+        self.ask({"put": [folder, [os.path.join(local, name) for name in os.listdir(local) if name.startswith("part-")]]})
         return folder
 
     def sizes(self, folder: str) -> dict[str, int]:
         """The size of each file in a folder, by its name."""
-        return {
-            file["name"][len(folder) + 1 :]: file["bytes"] for file in json.loads(self.command("data", "ls", folder + "/", "-o", "json"))
-        }
+        return {name: size for name, size in self.ask({"sizes": folder}).items() if "/" not in name}
 
-    def get(self, folder: str, local: str) -> str:
-        self.command("data", "get", "--", folder + "/", local)
+    def get(self, folder: str, names: Sequence[str], local: str) -> str:
+        self.ask({"get": [folder, names, local]})
         return local
 
-    def run(self, arguments: list[str], progress: Progress, variables: Mapping[str, str]) -> dict[str, Any]:
-        """Runs a job from the arguments of `submit python`, and returns its report."""
-        self.revive()
-        submitted = json.loads(self.command("submit", "python", "--detach", "--json", *arguments, variables=variables))
-        job = submitted["job"]
-        self.at_exit(job)
-        words = [program(), *self.aimed("job", "watch", job)]
-        with subprocess.Popen(words, stdin=subprocess.DEVNULL, stderr=subprocess.PIPE, errors="replace", start_new_session=True) as watch:
-            try:
-                for line in watch.stderr or ():
-                    progress.update(line.rstrip().partition(": ")[2])
-            except BaseException:
-                watch.kill()
-                self.cancel(job)
-                raise
-        self.at_exit()
-        if watch.returncode:
-            self.cancel(job)
-        report: dict[str, Any] = json.loads(self.command("job", "show", job, "-o", "json"))
-        notes, last = self.read_logs(job, progress)
-        shipped = [note for note in submitted.get("notes", ()) if note not in self.told]
-        self.told.update(shipped)
-        for note in [*shipped, *notes, *filter(None, (step["note"] for step in report["steps"]))]:
-            progress.note(note)
-        if report["state"] == "completed":
-            return report
-        error = report["error"] or {"reason": "cancelled", "message": "it could not be followed", "next_step": ""}
-        message = "; ".join(filter(None, (f"job {job} has not completed: {error['message']}", error["next_step"])))
-        exception = last.get("data") if error["reason"] == "task_failed" else None
-        raise failure(
-            {"error": message, "code": watch.returncode, "kind": error["reason"], "exception": exception, "where": last.get("line")}
-        )
+    def slots(self) -> int:
+        return sum(worker["slots"] for worker in self.ask("workers")["workers"])
 
-    def read_logs(self, job: str, progress: Progress) -> tuple[list[str], dict[str, Any]]:
-        """Issues the warnings of an ended job. Returns its notes, and the last failure of the task that has failed most often."""
-        notes: dict[str, None] = {}
-        warnings: dict[str, None] = {}
-        failures: collections.Counter[str] = collections.Counter()
-        most = 0
-        last: dict[str, Any] = {}
-        words = [program(), *self.aimed("job", "logs", job, "-o", "json")]
-        # Logs may have gigabytes.
-        with subprocess.Popen(words, stdin=subprocess.DEVNULL, stdout=subprocess.PIPE) as logs:
-            for entry in map(json.loads, logs.stdout or ()):
-                if entry["kind"] == "failure":
-                    failures[entry["task"]] += 1
-                    if failures[entry["task"]] > most:
-                        most, last = failures[entry["task"]], entry
-                elif entry["kind"] == "note" and entry["data"]:
-                    warnings[entry["data"]] = None
-                elif entry["kind"] == "note" and len(notes) <= MAX_NOTES:
-                    notes[entry["line"][len(NOTE) :]] = None
-        for warning in warnings:
-            progress.issue(warning)
-        more = [f"the job's logs have more notes; see gristmill job logs {job}"] if len(notes) > MAX_NOTES else []
-        return [*list(notes)[:MAX_NOTES], *more], last
+    def check_python(self, wanted: str, requires: Sequence[str]) -> None:
+        """Refuses a version that no pod has which could run the job. Other workers do not name their versions."""
+        told, needed = self.ask("workers"), set(requires)
+        able = [one["capabilities"] for one in told["workers"] if "python" in one["apps"] and needed <= set(one["capabilities"])]
+        versions = [{word for word in words if re.fullmatch(r"python3\.\d+", word)} for words in able]
+        may_grow = any(not pool["ready"] and needed <= set(pool["capabilities"]) for pool in told["pools"])
+        if versions and all(own and wanted not in own for own in versions) and not may_grow:
+            theirs = ", ".join(sorted(set().union(*versions)))
+            raise ClusterError(f"this program runs in {wanted}, but the workers have {theirs}; use that version, or give them this one")
 
-    def cancel(self, job: str) -> None:
-        try:
-            self.command("job", "cancel", job)
-        except JobError:
-            # The job has ended already, or the cluster cannot be reached.
-            pass
+    def run(self, arguments: list[str], progress: Progress) -> dict[str, Any]:
+        """Runs a job from the arguments of `submit python`, and returns its report. That of a detached job has only its id."""
+        report = self.ask({"submit": [current_folder(), ["python", *arguments]]}, progress)
+        for note in report["shipping"]:
+            if note not in self.told:
+                progress.note(note)
+        self.told.update(report["shipping"])
+        return completed(report, progress)
+
+    def follow(self, job: str, progress: Progress) -> dict[str, Any]:
+        return completed(self.ask({"follow": job}, progress), progress)
+
+
+def completed(report: Mapping[str, Any], progress: Progress) -> dict[str, Any]:
+    for note in filter(None, (step["note"] for step in report.get("steps", ()))):
+        progress.note(note)
+    if not (error := report.get("error")):
+        return dict(report)
+    message = "; ".join(filter(None, (f"job {report['job']} has not completed: {error['message']}", error["next_step"])))
+    raise failure({**error, "error": message, "exception": error["kind"] == "task_failed" and error["exception"]})

@@ -7,7 +7,6 @@ import hashlib
 import operator
 import os
 import random
-from dataclasses import dataclass, field
 from functools import partial
 from itertools import islice
 from typing import (
@@ -39,6 +38,7 @@ from gristmill._client.profile import Profile
 from gristmill._client.results import Results
 from gristmill._client.session import LOCK
 from gristmill._client.stored import Stored, of_values
+from gristmill._client.writes import Detached, Result
 from gristmill._worker import arrow, batches, operators, ordering, skipped, tables
 from gristmill._worker.calls import Calls
 from gristmill._worker.operators import End
@@ -446,7 +446,9 @@ class Dataset(Generic[T]):
             output=places.flags(output=own, output_format=format_, empty_column=names or getattr(schema, "names", None), **flags),
         )
         self._reports_of(data)
-        return Result(written(folder, format_, bool(by)), self.counters, self.bad_records, self.profile, self._skipped)
+        if action.job and action.place._detaches:
+            return Detached(action.place, action.job)
+        return Result(written(folder, format_, bool(by)), self.counters, self.bad_records, self.profile, self._skipped, action.job)
 
     def write_text(
         self,
@@ -578,23 +580,3 @@ def dataset(given: Any) -> Dataset[Any]:
     if not isinstance(given, Dataset):
         raise TypeError(f"expected a Dataset, not {type(given).__name__}; from_list makes one")
     return given
-
-
-@dataclass(frozen=True)
-class Result:
-    """What a job has written and counted."""
-
-    output: Dataset[Any]
-    """Reads the job's output."""
-    counters: Mapping[str, int]
-    """The sums of `counter`, by "GROUP:NAME"."""
-    bad_records: int
-    """The number of records that were skipped."""
-    profile: Profile = field(default_factory=Profile, repr=False, compare=False)
-    """Where the job of a Dataset has spent its time."""
-    _skipped: Sequence[tuple[str, object]] = field(default=(), repr=False, compare=False)
-
-    @property
-    def skipped(self) -> Dataset[dict[str, Any]]:
-        """See `Dataset.skipped`."""
-        return skipped_in(self._skipped)

@@ -18,6 +18,7 @@ from gristmill._client.stored import Report
 from gristmill._worker.context import CALL
 from gristmill._worker.values import state
 
+VERSION = "python{}.{}".format(*sys.version_info)
 NESTED = "a function of a job cannot start another job; collect that Dataset first, or join it"
 
 
@@ -35,8 +36,11 @@ class Place:
         self, cluster: Cluster | None, flags_: list[str], progress: bool, is_attached: bool = False, checkpoint: Any = None
     ) -> None:
         self._cluster, self._flags, self._shows_progress, self._is_attached = cluster, flags_, progress, is_attached
-        self._checkpoint = checkpoint and absolute(checkpoint)
+        self._checkpoint = checkpoint and (os.fsdecode(checkpoint) if cluster else absolute(checkpoint))
         self._actions, self._was_entered = itertools.count(1), False
+        # On a cluster: whether writes return at once, and the capabilities of workers whose Python is not checked yet.
+        self._detaches = False
+        self._unchecked: list[str] | None = None
 
     def __enter__(self) -> Place:
         # Its creation has chosen it, and could not know of the `with`.
@@ -51,23 +55,24 @@ class Place:
         within = WITHIN.get()
         WITHIN.set(within[: max((n for n, place in enumerate(within) if place is self), default=len(within))])
 
+    def _checked(self) -> Cluster | None:
+        """The cluster, if its workers can run the functions of a Dataset. These work only in this version of Python."""
+        if self._cluster and self._unchecked is not None:
+            self._cluster.check_python(VERSION, self._unchecked)
+            self._unchecked = None
+        return self._cluster
+
     def _next_checkpoint(self) -> str | None:
         """The folder for the next job."""
         return os.path.join(self._checkpoint, str(next(self._actions))) if self._checkpoint else None
 
-    def _run(
-        self,
-        arguments: Sequence[str],
-        serve: attached.Serve | None = None,
-        variables: Mapping[str, str] | None = None,
-        state: object = None,
-    ) -> Report:
+    def _run(self, arguments: Sequence[str], serve: attached.Serve | None = None, state: object = None) -> Report:
         """Runs a job from the arguments of `run python` or `submit python`. Resident interpreters stay while `state` does."""
         arguments = [*self._flags, "--raises", *arguments]
         check_text(arguments)
         with LOCK, Progress(self._shows_progress and not serve) as progress:
             if self._cluster:
-                report = self._cluster.run(arguments, progress, variables or {})
+                report = self._cluster.run(arguments, progress)
             elif any("://" in argument for argument in arguments):
                 # The credentials of buckets are variables, which may have changed since the shared session began.
                 with contextlib.closing(Session()) as session:
@@ -138,22 +143,36 @@ def connect(
     context: str | None = None,
     *,
     at: str | None = None,
+    tls_ca: Path | None = None,
     python: str | None = None,
     priority: int | None = None,
-    require: Sequence[str] = (),
+    require: str | Sequence[str] = (),
+    pool: str | None = None,
+    memory: int | str | None = None,
+    env: Mapping[str, str] | None = None,
+    detach: bool = False,
     network: bool = False,
+    checkpoint: Path | None = None,
     skip_bad_records: int | None = None,
     progress: bool = True,
 ) -> Place:
-    """Run jobs on the cluster of a context of the command line, or `at` an address. Paths then name files in its store.
+    """Run jobs on the cluster of a context of the command line, or `at` an address whose certificate `tls_ca` verifies.
 
-    Workers get the packages of this virtual environment, unless `python` names an interpreter of their own. With `network`,
-    functions may use the network, on workers that allow it.
+    Paths then name files in its store. Workers get the packages of this virtual environment, unless `python` names an interpreter of their own. Jobs run on workers with
+    the capabilities in `require`, and in `pool`. Each task may use `memory`, and has the variables of `env`, which are stored with
+    the job. With `network`, functions may use the network, on workers that allow it. `checkpoint` is a folder of the store. With
+    `detach`, a write returns once it is submitted, and `result_of` finds it again.
     """
-    address = tuple(flags(context=context, at=at))
+    address = tuple(flags(context=context, at=at, tls_ca=tls_ca and absolute(tls_ca)))
     with LOCK:
         if address not in CLUSTERS:
             CLUSTERS[address] = Cluster(address)
-    python = python or (sys.executable if sys.prefix != sys.base_prefix else "python{}.{}".format(*sys.version_info))
-    own = flags(python=python, priority=priority, require=list(require), network=network, skip_bad_records=skip_bad_records)
-    return chosen(Place(CLUSTERS[address], own, progress))
+    words = [*([require] if isinstance(require, str) else require), *([f"pool:{pool}"] if pool else [])]
+    own = flags(
+        python=python or (sys.executable if sys.prefix != sys.base_prefix else VERSION),
+        env=[f"{name}={value}" for name, value in (env or {}).items()],
+        **dict(priority=priority, require=words, task_memory=memory, network=network, skip_bad_records=skip_bad_records),
+    )
+    place = Place(CLUSTERS[address], own, progress, checkpoint=checkpoint)
+    place._detaches, place._unchecked = detach, None if python and "/" in python else words
+    return chosen(place)

@@ -209,7 +209,7 @@ class Planner:
         """Whether the records of the result depend on the borders of tasks."""
         return any(draws(chain) or uses(chain, Batches) for chain in self.chains())
 
-    def flag(self, take: int | None, joins_files: bool, is_seeded: bool, is_strict: bool, fingerprints: Mapping[str, Any]) -> str:
+    def flag(self, own: plan.Plan, take: int | None, joins_files: bool, is_strict: bool, fingerprints: Mapping[str, Any]) -> str:
         """The flag that describes the plan."""
         inputs = [{"name": name, "format": getattr(source, "format", None)} for name, source in self.inputs.items()]
         whole = {
@@ -222,8 +222,9 @@ class Planner:
             "joins_files": joins_files,
             "actors": [{"interpreters": one.interpreters, "is_concurrent": bool(one.concurrency)} for one in self.actors()],
             "is_strict": is_strict,
+            "has_journal": bool(own.fingerprints),
             "take": take,
-            "samples": is_seeded or any(map(draws, self.chains())),
+            "samples": bool(own.seeds) or any(map(draws, self.chains())),
             "fingerprints": {},
             "dependencies": {},
             **fingerprints,

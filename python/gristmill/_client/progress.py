@@ -21,6 +21,7 @@ def is_notebook() -> bool:
 
 class Progress:
     def __init__(self, is_wanted: bool) -> None:
+        self.is_wanted = is_wanted
         self.is_shown = is_wanted and (is_notebook() or bool(sys.stderr and sys.stderr.isatty()))
         self.begun = time.monotonic()
         # The line that is shown, and its place in a notebook.
@@ -45,11 +46,13 @@ class Progress:
         print(f"gristmill: {text}", file=sys.stderr)
 
     def issue(self, data: str) -> None:
-        """Handles the data of a warning, of a record of `logging`, or of the times of a task."""
+        """Handles the data of a warning, of a record of `logging`, of the times of a task, or about the page of a job."""
         told = json.loads(data)
         if "times" in told and type(told) is dict:
             self.times += told["times"]
             return
+        if "page" in told and type(told) is dict:
+            return self.note(f"job {told['job']}: {told['page']}") if self.is_wanted else None
         self.show("")
         logs.issue(told) if type(told) is dict else warned.issue(data)
 

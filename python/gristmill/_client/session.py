@@ -64,6 +64,11 @@ def discard(path: str) -> None:
         os.unlink(path)
 
 
+def current_folder() -> object:
+    """As serde reads a path that may not be UTF-8."""
+    return {"Unix": list(os.getcwdb())}
+
+
 class Session:
     def __init__(self) -> None:
         # In a session of its own, the process does not get the terminal's Ctrl-C, which cancels only the job.
@@ -134,8 +139,15 @@ class Session:
 
     def run(self, arguments: list[str], progress: Progress, serve: Callable[[socket.socket], None] | None = None) -> dict[str, Any]:
         """Runs a Python job from the arguments of `run python`, and returns its report. With `serve`, its tasks run here."""
+
+        def run(*first: str, listener: Any = None) -> dict[str, Any]:
+            report = self.ask({"run": [current_folder(), ["python", *first, *arguments]]}, progress, listener, serve)
+            for note in report["notes"]:
+                progress.note(note)
+            return dict(report)
+
         if not serve:
-            return self.follow(arguments, progress)
+            return run()
         # The path of a socket has at most 107 bytes.
         folder = os.open(self.folder, os.O_RDONLY)
         name = os.path.basename(self.path("socket"))
@@ -143,16 +155,17 @@ class Session:
             with socket.socket(socket.AF_UNIX) as listener:
                 listener.bind(f"/proc/self/fd/{folder}/{name}")
                 listener.listen()
-                return self.follow([f"--attach=/proc/{os.getpid()}/fd/{folder}/{name}", *arguments], progress, listener, serve)
+                return run(f"--attach=/proc/{os.getpid()}/fd/{folder}/{name}", listener=listener)
         finally:
             os.close(folder)
             discard(os.path.join(self.folder, name))
 
-    def follow(self, arguments: list[str], progress: Progress, listener: Any = None, serve: Any = None) -> dict[str, Any]:
+    def ask(self, request: object, progress: Progress, listener: Any = None, serve: Any = None) -> Any:
+        """Sends a request, and returns its report. An exception meanwhile cancels it."""
         self.cancel()
         try:
             self.may_run = True
-            self.send({"run": [{"Unix": list(os.getcwdb())}, ["python", *arguments]]})
+            self.send(request)
             while self.may_run:
                 line = self.receive(listener)
                 if not line:
@@ -161,7 +174,7 @@ class Session:
                     continue
                 message = json.loads(line)
                 self.may_run = "progress" in message
-                for note in [*message["notes"], *message.get("report", {}).get("notes", ())]:
+                for note in message["notes"]:
                     progress.note(note)
                 for warning in message["warnings"]:
                     progress.issue(warning)
@@ -170,7 +183,7 @@ class Session:
             self.cancel()
         if "error" in message:
             raise failure(message)
-        return dict(message["report"])
+        return message["report"]
 
     def cancel(self) -> None:
         """Stops the job that runs, and waits for its end."""

@@ -5,11 +5,12 @@ from __future__ import annotations
 from typing import Any, Iterable, Mapping, Sequence, TypeVar, overload
 
 from gristmill._client import attached, places, stored
-from gristmill._client.dataset import Dataset, Result, at_least, column_names, files, skipped_in, written
+from gristmill._client.dataset import Dataset, at_least, column_names, files, skipped_in, written
 from gristmill._client.graph import VALUES, Flow, each
 from gristmill._client.paths import Path, Paths, listed, located
 from gristmill._client.reading import Filters, Types, filters_of, spellings_of
 from gristmill._client.session import LOCK, shared
+from gristmill._client.writes import Detached, Result
 from gristmill._worker import arrow, operators
 from gristmill._worker.tables import is_table, records_of, settled
 
@@ -147,11 +148,12 @@ def run(
         own = places.flags(checkpoint=place._next_checkpoint()) + places.flags(
             input=named, output=folder, pairs=output is None, **pairs, **flags
         )
-        report = place._run([*own, "--", path, *unnamed], serve)
+        report = place._run([*own, *places.flags(detach=place._detaches and output is not None), "--", path, *unnamed], serve)
+    if output is not None and place._detaches:
+        return Detached(place, report["job"])
     if output is not None:
-        return Result(
-            written(output, flags.get("output_format"), bool(flags.get("partition_by"))), report["counters"], report["bad_records"]
-        )
+        read = written(output, flags.get("output_format"), bool(flags.get("partition_by")))
+        return Result(read, report["counters"], report["bad_records"], job=report.get("job"))
     result = stored.Stored(met)
     result.add(place._cluster, folder)
     return Result(Dataset(Flow(result)), report["counters"], report["bad_records"])

@@ -64,7 +64,7 @@ class Stored:
                 self.folders[store] = store.put(self.on(None))
                 return self.folders[store]
             source, folder = next(iter(self.folders.items()))
-            self.folders[None] = source.get(folder, shared().path("result"))
+            self.folders[None] = source.get(folder, list(self.sizes), shared().path("result"))
         if sizes_in(store, self.folders[store]) != self.sizes:
             raise InputNotFoundError(
                 f"files of a cached Dataset are gone from {self.folders[store]}: they were removed, or the program gristmill was killed"

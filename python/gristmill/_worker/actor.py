@@ -7,18 +7,20 @@ import marshal
 import os
 import threading
 from concurrent.futures import Future
+from functools import partial
 from time import perf_counter
 from typing import Any, Callable, Coroutine
 
-from gristmill._worker import context, generators, profile
+from gristmill._worker import context, generators, journal, profile
 from gristmill._worker.attempts import Attempts, Slots
 from gristmill._worker.calls import DONE, FAILED, Item, Outcome
 from gristmill._worker.frames import Streams, as_json
-from gristmill._worker.journal import Journal
 from gristmill._worker.sharing import RESULT_BYTES
 
 # The seconds that the calls of a piece took, and the outcomes of its first records.
 Result = Any
+# Keeps an outcome in the journal, by its key.
+Keep = Callable[[bytes, Outcome], None]
 
 
 def at_once(coroutine: Coroutine[Any, Any, Any]) -> Any:
@@ -34,7 +36,6 @@ class Actor:
     def __init__(self, plan: Any, function: int, number: int, count: int) -> None:
         self.called, self.seeds, self.number, self.count = plan.actors[function], plan.seeds, number, count
         self.attempts = Attempts(self.called)
-        self.journal = Journal(plan.journals[function]) if plan.journals else None
         self.slots: dict[int, Slots] = {}
         # The number of pieces in the event loop, and the time up to which the profile has their waiting.
         self.pieces, self.since = 0, 0.0
@@ -56,42 +57,38 @@ class Actor:
         if error := asyncio.run_coroutine_threadsafe(caught(), self.loop).result() if self.loop and in_loop else at_once(caught()):
             raise error
 
-    def begin(self, lane: int, limit: int, task: str, items: list[Item]) -> Future[Result]:
+    def begin(self, keep: Keep, lane: int, limit: int, task: str, items: list[Item]) -> Future[Result]:
         """Begins a piece. All pieces of a `lane` together have at most `limit` calls in flight, in all actors."""
         if self.loop:
             if lane not in self.slots:
                 self.slots[lane] = Slots(limit // self.count + (self.number < limit % self.count))
-            return asyncio.run_coroutine_threadsafe(self.together(task, items, self.slots[lane]), self.loop)
+            return asyncio.run_coroutine_threadsafe(self.together(keep, items, self.slots[lane]), self.loop)
         done: Future[Result] = Future()
-        done.set_result(self.in_turn(task, items))
+        done.set_result(self.in_turn(keep, task, items))
         return done
 
-    def in_turn(self, task: str, items: list[Item]) -> Result:
+    def in_turn(self, keep: Keep, task: str, items: list[Item]) -> Result:
         started, outcomes, size = perf_counter(), [], 0
         with generators.restored(self.seeds):
             for item in items:
                 generators.seed(self.seeds, f"{task} {item[0]}")
-                outcomes.append(outcome := at_once(self.outcome(task, item, None)))
+                outcomes.append(outcome := at_once(self.outcome(keep, item, None)))
                 size += sum(map(len, outcome[1])) if outcome[0] == DONE else 0
                 if outcome[0] == FAILED or size > RESULT_BYTES:
                     break
         return perf_counter() - started, outcomes
 
-    async def together(self, task: str, items: list[Item], slots: Slots) -> Result:
+    async def together(self, keep: Keep, items: list[Item], slots: Slots) -> Result:
         self.since, self.pieces = self.since if self.pieces else perf_counter(), self.pieces + 1
-        outcomes = await asyncio.gather(*(self.outcome(task, item, slots) for item in items))
+        outcomes = await asyncio.gather(*(self.outcome(keep, item, slots) for item in items))
         before, self.since, self.pieces = self.since, perf_counter(), self.pieces - 1
         profile.add(profile.name_of(self.attempts.function), "", self.since - before)
         return 0.0, outcomes
 
-    async def outcome(self, task: str, item: Item, slots: Slots | None) -> Outcome:
-        position, name, record = item
-        if not self.journal:
-            return await self.attempts.outcome(record, name, slots)
-        key = self.journal.key(f"{task} {position}", name, record)
-        outcome: Outcome = self.journal.get(key)
-        if not outcome and (outcome := await self.attempts.outcome(record, name, slots))[0] == DONE:
-            self.journal.put(key, outcome)
+    async def outcome(self, keep: Keep, item: Item, slots: Slots | None) -> Outcome:
+        _, name, record, key = item
+        if (outcome := await self.attempts.outcome(record, name, slots))[0] == DONE and key:
+            keep(key, outcome)
         return outcome
 
     def close(self) -> None:
@@ -110,8 +107,6 @@ class Actor:
                 self.loop.call_soon_threadsafe(self.loop.stop)
                 self.thread.join()
                 self.loop.close()
-            if self.journal:
-                self.journal.close()
 
 
 def serve(streams: Streams, load: Callable[[], Any], told: dict[str, Any]) -> None:
@@ -131,6 +126,9 @@ def serve(streams: Streams, load: Callable[[], Any], told: dict[str, Any]) -> No
         streams.write_warnings()
         streams.write("O", ticket, marshal.dumps((seconds, outcomes, profile.take())))
 
+    def keep(ticket: bytes, key: bytes, outcome: Outcome) -> None:
+        journal.keep(streams, ticket + key, outcome)
+
     if told["sets_threads"]:
         os.environ["OMP_NUM_THREADS"] = str(told["threads"])
     context.own = context.Interpreter(told["number"], told["count"], told["threads"])
@@ -142,7 +140,7 @@ def serve(streams: Streams, load: Callable[[], Any], told: dict[str, Any]) -> No
         profile.pause()
     while (frame := streams.read())[0] == "V":
         ticket, piece = frame[1][:8], marshal.loads(memoryview(frame[1])[8:])
-        actor.begin(*piece).add_done_callback(lambda done, ticket=ticket: send(ticket, done))  # type: ignore[misc]
+        actor.begin(partial(keep, ticket), *piece).add_done_callback(partial(send, ticket))
     actor.close()
     flush()
     streams.write_warnings()

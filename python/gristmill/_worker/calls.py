@@ -12,16 +12,17 @@ import marshal
 import pickle
 import struct
 import zlib
+from functools import partial
 from time import perf_counter
 from typing import Any, Callable, Iterable, Iterator, Mapping, NamedTuple, Tuple
 
-from gristmill._worker import arrow, batches, context, profile
+from gristmill._worker import arrow, batches, context, journal, profile
 from gristmill._worker.classes import dumps
 from gristmill._worker.sharing import PIECE, PIECE_BYTES, Deferring, Piece
 from gristmill._worker.values import Forwarded, Wrong, shown, state
 
-# The position of a record in its task, the name of its file, and its pickle.
-Item = Tuple[str, Any, bytes]
+# The position of a record in its task, the name of its file, its pickle, and its key if there is a journal.
+Item = Tuple[str, Any, bytes, bytes]
 # A kind, then pickled results, a reason or an exception, then counters.
 Outcome = Tuple[int, Any, Mapping[str, int]]
 DONE, SKIPPED, FAILED = range(3)
@@ -109,7 +110,7 @@ class Here:
             from gristmill._worker.actor import Actor
 
             state.actors[self.function] = Actor(state.task.plan, self.function, 0, 1)
-        return state.actors[self.function].begin(*piece)
+        return state.actors[self.function].begin(partial(journal.keep, state.task.streams), *piece)
 
     def result(self, ticket: Any, waits: bool) -> Any:
         return ticket.result() if waits or ticket.done() else None
@@ -121,13 +122,12 @@ class Calls(Deferring):
         task, self.called, self.is_batched = self.task, called, called.generator is batches.of_batches
         function = next(n for n, one in enumerate(task.plan.actors) if one is called)
         self.actors = Remote(function) if state.is_supervised else Here(function)
+        fingerprint = task.plan.fingerprints.get(f"actor/{function}")
+        self.journal = journal.Journal(task.streams, fingerprint) if fingerprint else None
         # The tasks of a cluster cannot know of each other, so each has its share.
-        is_divided = called.is_bounded and task.is_on_cluster
-        self.lane: int = task.number if is_divided else 0
-        self.limit: int = (called.concurrency or 0) // (task.maps if is_divided else 1)
-        if called.concurrency and self.limit < (called.interpreters or 1):
-            most = called.concurrency // (called.interpreters or 1)
-            raise Wrong(f"concurrency={called.concurrency} is too low for {task.maps} tasks on a cluster; add .repartition({most}) before")
+        tasks = min(task.maps, task.plan.most_tasks) if called.is_bounded else 0
+        self.lane: int = task.number if tasks else 0
+        self.limit: int = (called.concurrency or 0) // (tasks or 1)
         # The number of all records so far, and of those in the window, and the bytes of these.
         self.added = self.records = self.bytes = 0
         # For each record: recent seconds, and bytes of results. None until the first piece is back.
@@ -145,10 +145,19 @@ class Calls(Deferring):
             if self.is_over():
                 return
 
+    def item(self, position: str, name: str | None, record: bytes) -> Item:
+        # Seeded random numbers follow the position.
+        known = f"{self.task.label} {position} {name}" if self.task.plan.seeds else name
+        return position, name, record, self.journal.key(known, record) if self.journal else b""
+
     def add(self, record: bytes) -> None:
-        piece = self.current
+        piece, item = self.current, self.item(str(self.added), self.task.name if self.task.reads_file else None, record)
         self.begun = self.begun if piece.records else perf_counter()
         piece.add(record, self.task)
+        piece.items.append(item)
+        if self.journal and (outcome := self.journal.take(item[3])):
+            piece.kept[len(piece.items) - 1] = outcome
+            self.measure([outcome])
         self.added, self.records, self.bytes = self.added + 1, self.records + 1, self.bytes + len(record)
         n = len(piece.records)
         is_long = n >= min(self.limit // 8, RECORDS) if self.limit else n * self.seconds >= PIECE
@@ -169,9 +178,8 @@ class Calls(Deferring):
 
     def offer(self) -> None:
         piece, self.current = self.current, Piece()
-        positions = map(str, range(self.added - len(piece.records), self.added))
-        items = list(zip(positions, piece.names if self.task.reads_file else itertools.repeat(None), piece.records))
-        piece.offered = items, self.actors.offer((self.lane, self.limit, self.task.label, items), False)
+        items = [item for n, item in enumerate(piece.items) if n not in piece.kept]
+        piece.offered = items, self.actors.offer((self.lane, self.limit, self.task.label, items), False) if items else None
         self.pending.append(piece)
 
     def drain(self) -> None:
@@ -184,16 +192,16 @@ class Calls(Deferring):
         """Passes on the results of the oldest piece, if it has them."""
         items, ticket = (piece := self.pending[0]).offered
         try:
-            result = self.actors.result(ticket, waits)
+            result = self.actors.result(ticket, waits) if items else ()
         except BaseException:
             self.abandon()
             raise
         if result is None:
             return False
         self.pending.popleft()
-        self.records, self.bytes = self.records - len(items), self.bytes - piece.bytes
+        self.records, self.bytes = self.records - len(piece.items), self.bytes - piece.bytes
         outcomes = self.outcomes(items, result)
-        self.pass_on(piece, lambda n: self.results(items[n], next(outcomes)))
+        self.pass_on(piece, lambda n: self.results(piece.items[n], piece.kept.get(n) or next(outcomes)))
         return True
 
     def awaited(self, items: list[Item], is_alone: bool) -> Any:
@@ -206,14 +214,17 @@ class Calls(Deferring):
         """The outcome of each item, from the first result of their piece. An actor returns the rest of a piece with large results."""
         while not isinstance(result, Crash):
             seconds, outcomes = result
-            size = sum(sum(map(len, made)) for kind, made, _ in outcomes if kind == DONE) / len(outcomes)
-            self.result_bytes = max(size, 0.75 * (self.result_bytes or 0))
+            self.measure(outcomes)
             self.seconds = max(seconds / len(outcomes), self.seconds / 4)
             yield from outcomes
             if not (items := items[len(outcomes) :]):
                 return
             result = self.awaited(items, False)
         yield from map(self.alone, items)
+
+    def measure(self, outcomes: list[Outcome]) -> None:
+        size = sum(sum(map(len, made)) for kind, made, _ in outcomes if kind == DONE) / len(outcomes)
+        self.result_bytes = max(size, 0.75 * (self.result_bytes or 0))
 
     def alone(self, item: Item) -> Outcome:
         for _ in range(self.called.retries + 1):
@@ -238,8 +249,10 @@ class Calls(Deferring):
             self.skip(made, item[1], batches.formatted(record, "list")[0])
         else:
             for side, half in enumerate((record[: len(record) // 2], record[len(record) // 2 :])):
-                items = [(f"{item[0]}.{side}", item[1], packed(half, True))]
-                yield from () if self.is_over() else self.results(items[0], next(self.outcomes(items, self.awaited(items, False))))
+                if not self.is_over():
+                    own = self.item(f"{item[0]}.{side}", item[1], packed(half, True))
+                    kept = self.journal and self.journal.take(own[3])
+                    yield from self.results(own, kept or next(self.outcomes([own], self.awaited([own], False))))
 
     def skip(self, reason: str, name: str | None, record: Any) -> None:
         """Reports a bad record as text for people, and after a NUL as a pickle for `skipped.py`."""

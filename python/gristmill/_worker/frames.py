@@ -8,15 +8,16 @@ In:  T task (JSON), L lines, R records (each after its length), C rows (the byte
      G groups (a list of keys with lists of values), H groups whose values come in pieces (a list, or bytes that are a
      pickled list), B V E a group in several frames, F the end of a task. In a join, a group has a tuple with such a list for
      each source. I the next file of a task (JSON), P a piece of another task, A the answer to a question.
-     E makes it an actor (JSON), which then gets V a piece after its ticket (64 bits), and F.
+     N the path of the plan for the next task. E makes it an actor (JSON), which then gets V a piece after its ticket (64 bits), and F.
 Out: I functions of the file (JSON), P pairs (the part in 32 bits, then a dict from keys to values), Q the same with pickled
      values, S pairs that are not grouped, W pairs for a later step, O lines of the output, R runs of rows, Z a batch of Arrow, N a
      note, B a bad record (its offset in 64 bits, the length of the reason in 32 bits, the reason, the record), A a frame of
      records was processed, K heartbeat, D a task is complete (JSON), X the job's code failed (JSON), U numbers to
      fold (+, < or >, then S or W and the content of such a frame), Y how many more records a limited task takes (64 bits),
      T a status, G a warning (a line of text, then JSON), H a piece for helpers, J a question about such pieces, after which
-     the program holds back all input until C, V a piece for actors, L such a question about it. An actor sends R once it has
-     built its function, O a ticket with outcomes, and D. G also carries records of `logging` and the times of a task.
+     the program holds back all input until C, V a piece for actors, L such a question about it, F one about the
+     journal, M an entry for it. An actor sends R once it has built its function, M after a ticket, O a ticket with outcomes, and D.
+     G also carries records of `logging` and the times of a task.
 M, S and W are a list in which keys and values alternate; a value of type bytes is a pickled list of the real value.
 Other structured content has the format of the module marshal, version 2, with the additions of `tags`.
 """

@@ -63,9 +63,12 @@ class Plan(NamedTuple):
     seeds: Mapping[str, int]
     name: str = "the job"
     file: str = ""
-    # The functions that run in actors (`calls.Called`), and with a checkpoint the path of each one's journal.
+    # The functions that run in actors (`calls.Called`).
     actors: Sequence[Any] = ()
-    journals: Sequence[str] = ()
+    # With a checkpoint, the digests of the functions, by the keys of `Planner.tasks`.
+    fingerprints: Mapping[str, str] = {}
+    # Most tasks that a cluster runs at a time, if the `concurrency` of a function is divided among them.
+    most_tasks: int = 0
 
     def shares(self) -> bool:
         """Seeded random numbers follow the order of a task's records, so no other interpreter can draw them."""

@@ -52,8 +52,12 @@ def handle(task: Task, kind: str, payload: bytes) -> None:
 
 def serve(streams: Streams, job_of: Callable[[dict[str, Any]], Any]) -> None:
     """`job_of` gives the job file or the plan of a task. Ends with the error of a function, or with `Closed`."""
+    own: dict[str, str] = {}
     while True:
         kind, payload = streams.read()
+        if kind == "N":
+            own = {"plan": payload.decode()}
+            continue
         if kind == "E":
             from gristmill._worker import actor
 
@@ -62,7 +66,7 @@ def serve(streams: Streams, job_of: Callable[[dict[str, Any]], Any]) -> None:
             continue
         if kind == "T":
             profile.resume()
-            told = json.loads(payload)
+            told, own = {**json.loads(payload), **own}, {}
             state.task = Task(job_of(told), streams, told)
             continue
         task = state.task

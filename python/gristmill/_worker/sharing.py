@@ -2,7 +2,8 @@
 
 The task sends its next records in pieces, and passes their results on in the order of the input. Batches, combining and the
 output stay with the task, so timing decides only who calls the function. A helper gives up at the first record that fails,
-or whose results cannot be sent. The task then runs that record itself, and so reports the error.
+or whose results cannot be sent. The task then runs that record itself, and so reports the error. With a checkpoint, the task
+also keeps the results of a slow function in its journal.
 """
 
 from __future__ import annotations
@@ -16,14 +17,15 @@ import struct
 from collections import deque
 from itertools import chain, islice
 from time import perf_counter, process_time
-from typing import Any, Callable, Iterable, Iterator, Sequence
+from typing import Any, Callable, Dict, Iterable, Iterator, List, Sequence, Tuple
 
-from gristmill._worker import classes, profile
+from gristmill._worker import classes, context, journal, profile
 from gristmill._worker.large_group import LargeGroup
 from gristmill._worker.modules import is_installed
 from gristmill._worker.values import state
 
 Stage = Callable[[Iterable[Any]], Iterable[Any]]
+Made = Tuple[List[bytes], Dict[str, int]]
 # Sharing pays if a function takes more seconds than these: for each record, for each result, and for each byte of both.
 PER_RECORD, PER_RESULT, PER_BYTE = 1e-4, 5e-6, 2e-9
 # It must also take this many times as long as packing them. After it has packed a sample, a task pauses this many times as long.
@@ -40,6 +42,8 @@ PIECE, PIECE_BYTES, RESULT_BYTES = 0.02, 256 << 10, 2 << 20
 MAX_PIECES, MAX_BYTES = 16, 32 << 20
 # After this many pieces that came back without a result, a task stops sharing: for these seconds, and then each time twice as long.
 MAX_REFUSALS, REST = 3, 2.0
+# A journal keeps a call that takes more seconds than these: in all, and for each byte of its record and results.
+KEPT, KEPT_PER_BYTE = 1e-3, 2e-8
 # The question is the number of a stage, and how many of its pieces must wait before it takes one back. The answer has
 # the number of helpers, that of its waiting pieces, and the position of the piece that it has taken back, or -1.
 QUESTION, ANSWER = struct.Struct("<II"), struct.Struct("<IIi")
@@ -73,6 +77,10 @@ def packed(value: object, is_strict: bool) -> bytes | None:
     return data
 
 
+def counted_since(before: dict[str, int]) -> dict[str, int]:
+    return {name: n - before.get(name, 0) for name, n in state.counts.items() if n != before.get(name)}
+
+
 class Piece:
     """Consecutive records as pickles."""
 
@@ -84,10 +92,13 @@ class Piece:
         self.offsets: list[int] = []
         # Calls for the next operator, each with the number of records before it.
         self.calls: list[tuple[int, Callable[[], None]]] = []
-        # A pickled list for each of its first records, once it is computed.
-        self.results: list[bytes] | None = None
-        # How far the task was at its first record, and what `Calls` has offered of it.
+        # For each of its first records, once it is computed: the pickles of the results, and what the call has counted.
+        self.results: list[Made] | None = None
+        # How far the task was at its first record.
         self.position = 0, 0.0
+        # For `Calls`: its items, the outcomes that the journal has for some, and what is offered of the others.
+        self.items: list[Any] = []
+        self.kept: dict[int, Any] = {}
         self.offered: Any = None
 
     def add(self, record: bytes, task: Any) -> None:
@@ -175,6 +186,10 @@ class Shared(Deferring):
         self.sample: tuple[Any, Any, float] | None = None
         # The task shares while it has helpers. Those of its offered pieces that none of them has taken are waiting.
         self.helpers = self.waiting = 0
+        fingerprint = self.task.fingerprint
+        self.journal = journal.Journal(self.task.streams, f"{fingerprint} {self.number}") if fingerprint else None
+        # The seconds from which the last call would have been worth keeping.
+        self.worth = KEPT
 
     def write(self, records: Iterable[Any]) -> None:
         if not self.may_share:
@@ -182,16 +197,57 @@ class Shared(Deferring):
             return
         records = iter(records)
         for first in records:
+            if self.journal and self.journal.unused and self.replay(self.journal, first):
+                continue
             if self.helpers:
                 self.add(first)
                 continue
             started = perf_counter()
             if started < self.next_trial:
-                self.out.write(self.stage(chain((first,), islice(records, self.stretch - 1))))
+                self.out.write(self.keeping(chain((first,), islice(records, self.stretch - 1))))
             else:
                 self.out.write(self.trial(chain((first,), islice(records, min(self.stretch, TRIAL_RECORDS) - 1))))
                 self.begin()
             self.stretch = min(int(self.stretch * min(4, STRETCH / (perf_counter() - started + 1e-9))) + 1, MAX_STRETCH)
+
+    # The journal.
+
+    def name(self, name: str) -> str | None:
+        return name if self.task.reads_file else None
+
+    def replay(self, own: journal.Journal, record: Any) -> bool:
+        """Passes on the results of an earlier run, if there are any. The next record may have some too, so it comes alone."""
+        self.stretch, data = 1, packed(record, False)
+        made = data and own.take(own.key(self.name(self.task.name), data))
+        if made:
+            self.drain()
+            for name, n in made[1].items():
+                context.add(state.counts, name, n)
+            self.out.write(map(pickle.loads, made[0]))
+        return bool(made)
+
+    def keeping(self, records: Iterable[Any]) -> Iterable[Any]:
+        """The results of the stage, which the journal keeps unless a trial has found them quick."""
+        if not self.journal or (self.seconds and self.seconds < self.worth):
+            return self.stage(records)
+        return chain.from_iterable(map(self.kept, records))
+
+    def kept(self, record: Any) -> Iterable[Any]:
+        data, counts, started = packed(record, False), dict(state.counts), perf_counter()
+        results: list[bytes] = []
+        made, size = iter(self.stage((record,))), 0
+        for result in made if data else ():
+            if (own := packed(result, not self.is_last)) is None or (size := size + len(own)) > MAX_BYTES:
+                return chain(map(pickle.loads, results), (result,), made)
+            results.append(own)
+        if data:
+            self.keep(self.task.name, data, (results, counted_since(counts)), perf_counter() - started)
+        return chain(map(pickle.loads, results), made)
+
+    def keep(self, name: str, record: bytes, made: Made, seconds: float) -> None:
+        self.worth = KEPT + KEPT_PER_BYTE * (len(record) + sum(map(len, made[0])))
+        if self.journal and seconds > self.worth:
+            journal.keep(self.task.streams, self.journal.key(self.name(name), record), made)
 
     # Deciding.
 
@@ -200,7 +256,7 @@ class Shared(Deferring):
         seconds, n, results, result = 0.0, 0, 0, None
         for record in records:
             n, started = n + 1, perf_counter()
-            for result in (made := iter(self.stage((record,)))):
+            for result in (made := iter(self.keeping((record,)))):
                 seconds, results = seconds + perf_counter() - started, results + 1
                 yield result
                 if results > TRIAL_RESULTS:
@@ -292,19 +348,21 @@ class Shared(Deferring):
             self.pass_on(piece := self.pending.popleft(), functools.partial(self.taken_from, piece))
         return True
 
-    def measured(self, piece: Piece, result: bytes) -> list[bytes]:
+    def measured(self, piece: Piece, result: bytes) -> list[Made]:
         seconds, results, times = marshal.loads(result) or (0, [], [])
         profile.merge(times)
         if results:
             self.seconds += (seconds / len(results) - self.seconds) / 4
-            self.bytes += (sum(map(len, results)) / len(results) + piece.bytes / len(piece.records) - self.bytes) / 4
+            self.bytes += (len(result) / len(results) + piece.bytes / len(piece.records) - self.bytes) / 4
+        for name, record, made in zip(piece.names, piece.records, results):
+            self.keep(name, record, made, seconds / len(results))
         self.refusals += not results
         return list(results)
 
     def compute(self, names: Sequence[str], records: Sequence[bytes]) -> bytes:
         """The seconds that the first records of a piece took, their results, and the times for the profile."""
         task, seconds, size = self.task, 0.0, 0
-        results: list[bytes] = []
+        results: list[Made] = []
         before, task.catches = (task.name, task.catches, state.at), False
         for task.name, record in zip(names, records):
             counts, own, started = dict(state.counts), pickle.loads(record), perf_counter()
@@ -314,13 +372,13 @@ class Shared(Deferring):
                 state.counts.clear()
                 state.counts.update(counts)
                 break
-            results.append(made)
-            if (size := size + len(made)) > RESULT_BYTES:
+            results.append((made, counted_since(counts)))
+            if (size := size + sum(map(len, made))) > RESULT_BYTES:
                 break
         task.name, task.catches, state.at = before
         return marshal.dumps((seconds, results, profile.take()))
 
-    def results_of(self, record: Any) -> bytes | None:
+    def results_of(self, record: Any) -> list[bytes] | None:
         """Each result is packed at once, because the function may change it for the next."""
         results, size = [], 0
         try:
@@ -330,9 +388,9 @@ class Shared(Deferring):
                 results.append(data)
         except (Exception, SystemExit):
             return None
-        return marshal.dumps(results)
+        return results
 
     def taken_from(self, piece: Piece, n: int) -> Iterable[Any]:
         """The results of a piece's record. The stage runs over one that has none."""
         results = piece.results or []
-        return map(pickle.loads, marshal.loads(results[n])) if n < len(results) else self.stage((pickle.loads(piece.records[n]),))
+        return map(pickle.loads, results[n][0]) if n < len(results) else self.keeping((pickle.loads(piece.records[n]),))

@@ -59,7 +59,10 @@ class Task:
         self.position_of_piece: tuple[int, float] | None = None
         # For actors: the plan, the task's name in each run of it, and the number of map tasks.
         self.plan, self.label = job, f"{pass_ and (pass_['step'], pass_['source'])} {self.number}"
-        self.maps, self.is_on_cluster = max(told["maps"], 1), bool(told["job"])
+        self.maps = max(told["maps"], 1)
+        # With a checkpoint, the digest of its functions.
+        own = pass_ and f"{pass_['step']}/{pass_['source'] if told['stage'] == 'map' and pass_['work'] != 'probe' else 'reduce'}"
+        self.fingerprint: str | None = getattr(job, "fingerprints", {}).get(own)
         # For the progress: the records and the bytes of finished frames, the bytes of the current frame, and those of the whole
         # input if frames have it unchanged.
         self.records_before = self.bytes_before = self.length = 0

@@ -173,11 +173,9 @@ impl Data {
 
     /// Denies access to a file, and records the denial in the audit log.
     fn refuse(&self, who: &Principal, action: &str, name: &str) -> Status {
-        let next_step = match &*who.prefix {
-            "" => "ask an administrator".to_string(),
-            prefix => format!("your own files are below {prefix}, files that everybody may read below shared/"),
-        };
-        let why = ApiError::Refused { code: Code::Denied, message: format!("{name} is another user's"), next_step };
+        let what = if Name::scheme(name).is_empty() { "is another user's" } else { "is not open to you for this" };
+        let next_step = self.node.advice(who, name);
+        let why = ApiError::Refused { code: Code::Denied, message: format!("{name} {what}"), next_step };
         self.node.denied(who, action, name, &why);
         of_api(why)
     }
@@ -512,18 +510,18 @@ impl api::data_server::Data for Data {
 
     async fn list(&self, request: Request<api::ListDataRequest>) -> Result<Response<api::ListDataResponse>, Status> {
         let (who, mut request) = (who(&request)?, request.into_inner());
-        if request.pattern.is_empty() && !who.may_read("") {
+        if request.pattern.is_empty() && !self.node.may_read(&who, "") {
             request.pattern = who.prefix.to_string();
         }
         let pattern = Pattern::new(&request.pattern).map_err(|e| Status::invalid_argument(e.text))?;
         // Users may name their own folder without its final slash.
-        let own = |prefix: &str| who.may_read(prefix) || who.may_read(&format!("{prefix}/"));
+        let own = |prefix: &str| self.node.may_read(&who, prefix) || self.node.may_read(&who, &format!("{prefix}/"));
         if !own(pattern.prefix()) {
             return Err(self.refuse(&who, "Data/List", &request.pattern));
         }
         let mut page = self.page(&request).await?;
-        page.files.retain(|file| who.may_read(&file.name));
-        page.left_out.retain(|key| who.may_read(key));
+        page.files.retain(|file| self.node.may_read(&who, &file.name));
+        page.left_out.retain(|key| self.node.may_read(&who, key));
         Ok(Response::new(page))
     }
 
@@ -535,7 +533,7 @@ impl api::data_server::Data for Data {
             return Err(Status::invalid_argument("the first message must contain the file's name"));
         };
         let name = named(&begin.name)?;
-        if !who.may_write(name.as_str()) {
+        if !self.node.may_write(&who, name.as_str()) {
             return Err(self.refuse(&who, "Data/Put", name.as_str()));
         }
         let quota = self.node.who_am_i(&who).quota.unwrap_or_default();
@@ -558,7 +556,7 @@ impl api::data_server::Data for Data {
     async fn get(&self, request: Request<api::GetDataRequest>) -> Result<Response<Pieces>, Status> {
         let (who, request) = (who(&request)?, request.into_inner());
         let (name, store) = (named(&request.name)?, self.store.clone());
-        if !who.may_read(name.as_str()) {
+        if !self.node.may_read(&who, name.as_str()) {
             return Err(self.refuse(&who, "Data/Get", name.as_str()));
         }
         // Check first that the file exists, so that a missing file is the call's status and not an error inside the
@@ -577,7 +575,7 @@ impl api::data_server::Data for Data {
     ) -> Result<Response<api::RemoveDataResponse>, Status> {
         let (who, request) = (who(&request)?, request.into_inner());
         named(request.name.trim_end_matches('/'))?;
-        if !who.may_write(&request.name) {
+        if !self.node.may_write(&who, &request.name) {
             return Err(self.refuse(&who, "Data/Remove", &request.name));
         }
         let files = Self::remove(self, &request).await?;

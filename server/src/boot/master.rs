@@ -43,7 +43,7 @@ impl Master {
         let data = &process.common.data;
         let scratch = data.join("master");
         folder::make_private(&scratch)?;
-        let world = process.world(&scratch, of_masters, (1, 1));
+        let world = process.world((&scratch, None), of_masters, (1, 1));
         if let Some(wanted) = &part.restore {
             restore::begin(data, wanted, here, &world).await?;
         }

@@ -27,7 +27,7 @@ use tokio::sync::watch;
 use tokio::task::JoinHandle;
 use tonic::service::Routes;
 
-use super::store::Location;
+use super::store::{Attach, Location};
 use super::world::World;
 use crate::api::guard::Guard;
 use crate::api::services::SegmentService;
@@ -115,6 +115,8 @@ pub struct Common {
     pub data: PathBuf,
     /// The store that all nodes share.
     pub store: Location,
+    /// Further buckets that jobs may use.
+    pub attach: Vec<Attach>,
     /// Address and port to listen on.
     pub listen: String,
     /// Address at which other nodes reach this one. Defaults to the listen address.
@@ -192,6 +194,8 @@ pub struct WorkerPart {
     pub memory: u64,
     /// Disk space for cached bucket objects that no task is reading, in bytes.
     pub input_cache: u64,
+    /// Disk space for all files of tasks, in bytes, if it is less than the disk has.
+    pub scratch: Option<u64>,
     /// UID of the worker's Kubernetes pod. Empty outside Kubernetes.
     pub uid: String,
     /// Capabilities that jobs may ask for: at most 16 words of 1 to 64 bytes.
@@ -400,7 +404,8 @@ fn start_worker(process: &Process, part: WorkerPart, apps: Apps) -> Result<Worke
         folder: folder::worker(&common.data)?,
         master_timeout: times.master_timeout,
     };
-    let worker = Worker::new(process.world(&scratch, apps, (part.slots as usize, part.threads)), options);
+    let worker =
+        Worker::new(process.world((&scratch, part.scratch), apps, (part.slots as usize, part.threads)), options);
     process.page.is_worker(&worker);
     Ok(worker)
 }

@@ -61,7 +61,8 @@ impl Process {
         let connector = Connector { wire: common.wire.clone(), ..Connector::new(times.log.election_min) };
         let metrics = Metrics::new()?;
         let counted = metrics.clone();
-        let store = Shared::open(&common.store).await?.on_call(move |call, took, why| counted.stored(call, took, why));
+        let store = Shared::open(&common.store).await?.attach(&common.attach).await?;
+        let store = store.on_call(move |call, took, why| counted.stored(call, took, why));
         let log = notes.clone();
         let listener = Listener::bind(&common.listen, common.wire.clone()).await?;
         let listener = listener.on_trouble(move |what| log(Note::Trouble { what }));
@@ -95,7 +96,12 @@ impl Process {
     }
 
     /// The environment of this process's master or worker.
-    pub(super) fn world(&self, folder: &Path, apps: Apps, slots_and_threads: (usize, usize)) -> World {
+    pub(super) fn world(
+        &self,
+        (folder, limit): (&Path, Option<u64>),
+        apps: Apps,
+        slots_and_threads: (usize, usize),
+    ) -> World {
         let (notes, metrics) = (self.notes.clone(), self.metrics.clone());
         // With a master in this process, readiness follows the master, not the worker.
         let readiness = (!self.has_master).then(|| self.readiness.clone());
@@ -104,7 +110,10 @@ impl Process {
             readiness.iter().for_each(|ready| ready.update(&note));
             notes(note);
         };
-        let scratch = Arc::new(scratch::Folder::new(folder));
+        let scratch: Arc<dyn scratch::Scratch> = match limit {
+            Some(limit) => Arc::new(crate::world::Disk::new(folder, limit)),
+            None => Arc::new(scratch::Folder::new(folder)),
+        };
         World::new(self.channels.clone(), self.store.clone(), scratch, apps, slots_and_threads, noted)
     }
 

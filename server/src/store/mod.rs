@@ -1,7 +1,7 @@
 //! The store that all nodes of a cluster share, opened by its URL: a folder, or a bucket of S3, Azure or Google Cloud.
 //!
 //! Calls to a folder run on blocking threads, because syncing files may take long. `objects` is the adapter for buckets
-//! (feature `objects`). `shared` wraps both, and reports the duration and error of each call. `inputs` and `output`
+//! (feature `objects`). `shared` wraps both, adds the buckets of `attach`, and reports each call. `inputs` and `output`
 //! read and write buckets for jobs that run without a cluster; `read_ahead` downloads inputs in advance, and `outage`
 //! waits for a bucket that is down. `aws` finds credentials for S3, and `silence` times out uploads. `identity` checks that
 //! a worker has the masters' store.
@@ -9,6 +9,7 @@
 
 #[cfg(feature = "objects")]
 mod answers;
+mod attach;
 #[cfg(feature = "objects")]
 mod aws;
 #[cfg(feature = "objects")]
@@ -47,6 +48,7 @@ use gristmill_engine::scratch::Mapping;
 use tokio::runtime::Handle;
 use tokio::task::spawn_blocking;
 
+pub use attach::Attach;
 #[cfg(feature = "objects")]
 pub use objects::{Limits, Objects};
 #[cfg(feature = "objects")]
@@ -170,6 +172,22 @@ impl Backend {
                 Err(Error::new(Kind::Denied, text))
             }
         }
+    }
+
+    /// Opens an attached bucket. The node starts although the bucket does not answer.
+    #[cfg(feature = "objects")]
+    async fn attach(attach: &Attach) -> Result<Self, Error> {
+        let own = variables().filter_map(|(name, value)| Some((name.strip_prefix(&attach.prefix)?.to_string(), value)));
+        let objects = Objects::open(&attach.location, own, Limits::default())?;
+        if !attach.attached.writers.is_empty() {
+            objects.look_at_conditions().await?;
+        }
+        Ok(Self::Objects(objects))
+    }
+
+    #[cfg(not(feature = "objects"))]
+    async fn attach(attach: &Attach) -> Result<Self, Error> {
+        Self::open(&attach.location).await
     }
 }
 

@@ -26,6 +26,7 @@ use object_store::{
 
 use super::answers::OddKeys;
 use super::signed::{Signed, Signer};
+use super::upload::Source;
 use super::{Location, azure_copy, failure, open};
 
 /// Prefix of objects that are still being uploaded or copied. Listings hide them.
@@ -171,7 +172,7 @@ impl Objects {
     }
 
     /// Detects services that accept conditional writes but ignore the condition. Succeeds if this node has no write access.
-    async fn look_at_conditions(&self) -> Result<(), Error> {
+    pub(super) async fn look_at_conditions(&self) -> Result<(), Error> {
         let probe = self.raw_key(&format!("{STAGED}{:032x}", rand::random::<u128>()))?;
         let put = async || {
             let options = PutOptions { mode: PutMode::Create, ..Default::default() };
@@ -306,17 +307,7 @@ impl Store for Objects {
     }
 
     async fn put(&self, name: &Name, bytes: Arc<dyn Mapping>) -> Result<(), Error> {
-        let bytes = shared(bytes);
-        if bytes.len() as u64 <= self.0.limits.part {
-            return self.put_whole(name, bytes, PutMode::Create).await;
-        }
-        // Check first, so that a large object is not uploaded if its name is taken.
-        match self.head(name).await {
-            Ok(_) => return Err(Error::new(Kind::AlreadyExists, format!("cannot put {name}: it already exists"))),
-            Err(e) if e.kind != Kind::NotFound => return Err(e),
-            Err(_) => {}
-        }
-        self.put_in_parts(name, bytes).await
+        self.put_from(name, Source::Bytes(shared(bytes))).await
     }
 
     async fn replace(&self, name: &Name, version: &Version, bytes: Arc<dyn Mapping>) -> Result<(), Error> {
@@ -421,13 +412,13 @@ impl Objects {
     /// Returns a key without the store's prefix if the rest is not a valid [`Name`].
     fn nameless(&self, key: &str) -> Option<String> {
         let key = key.strip_prefix(&self.0.prefix)?;
-        Name::new(key).is_err().then(|| key.to_string())
+        (Name::new(key).is_err() || !Name::scheme(key).is_empty()).then(|| key.to_string())
     }
 
     /// Name and metadata of a listed object. `None` if it is staged, or if its key is not a valid name.
     fn listed(&self, meta: &ObjectMeta) -> Option<(Name, Meta)> {
         let name = meta.location.as_ref().strip_prefix(&self.0.prefix)?;
-        let name = Name::new(name).ok().filter(|name| !name.as_str().starts_with(STAGED))?;
+        let name = Name::new(name).ok().filter(|_| !name.starts_with(STAGED) && Name::scheme(name).is_empty())?;
         Some((name, meta_of(meta)))
     }
 

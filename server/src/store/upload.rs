@@ -6,25 +6,75 @@
 //! deletion, this object remains, but no listing shows it. A lifecycle rule of the bucket should delete such objects after
 //! a day (`docs/stores.md`).
 
+use std::ops::Range;
+
 use bytes::Bytes;
-use gristmill_cluster::store::{Error, Kind, Name};
+use gristmill_cluster::store::{Error, Kind, Meta, Name, Store as _};
 use object_store::multipart::PartId;
 use object_store::path::Path;
-use object_store::{MultipartId, ObjectStoreExt as _, PutPayload};
+use object_store::{MultipartId, ObjectStoreExt as _, PutMode, PutPayload};
+use tokio::sync::Semaphore;
 use tokio::task::JoinSet;
 
-use super::failure;
 use super::objects::{Client, Objects, STAGED};
 use super::signed::Signed;
+use super::{Backend, failure};
 
 /// Concurrent uploads of parts.
 const MAX_CONCURRENT: usize = 4;
 /// Maximum parts of an upload. The stores' own limits are 10,000 or more.
 const MAX_PARTS: u64 = 9_000;
+/// Bytes of copies between stores that a process holds at a time, in MiB.
+const COPYING_MIB: u32 = 128;
+
+/// The content of a new object.
+#[derive(Clone)]
+pub(super) enum Source {
+    Bytes(Bytes),
+    /// An object of another store.
+    Object(Backend, Name, Meta),
+}
+
+impl Source {
+    fn len(&self) -> u64 {
+        match self {
+            Self::Bytes(bytes) => bytes.len() as u64,
+            Self::Object(_, _, meta) => meta.len,
+        }
+    }
+
+    async fn read(&self, range: Range<u64>) -> Result<Bytes, Error> {
+        match self {
+            Self::Bytes(bytes) => Ok(bytes.slice(range.start as usize..range.end as usize)),
+            Self::Object(store, name, meta) => Ok(store.get_version(name, &meta.version, range).await?.into()),
+        }
+    }
+}
 
 impl Objects {
-    /// Uploads a large object, if no object has its name.
-    pub(super) async fn put_in_parts(&self, name: &Name, bytes: Bytes) -> Result<(), Error> {
+    /// Copies an object of another store through this process, if no object has the name `to`.
+    pub(super) async fn copy_from(&self, store: &Backend, from: &Name, to: &Name) -> Result<(), Error> {
+        static ROOM: Semaphore = Semaphore::const_new(COPYING_MIB as usize);
+        let meta = store.head(from).await?;
+        let held = meta.len.min(self.0.limits.part * MAX_CONCURRENT as u64) >> 20;
+        let _room = ROOM.acquire_many(held.min(COPYING_MIB.into()) as u32).await;
+        self.put_from(to, Source::Object(store.clone(), from.clone(), meta)).await
+    }
+
+    /// Uploads an object, if no object has its name.
+    pub(super) async fn put_from(&self, name: &Name, source: Source) -> Result<(), Error> {
+        if source.len() <= self.0.limits.part {
+            return self.put_whole(name, source.read(0..source.len()).await?, PutMode::Create).await;
+        }
+        // Check first, so that a large object is not uploaded if its name is taken.
+        match self.head(name).await {
+            Ok(_) => Err(Error::new(Kind::AlreadyExists, format!("cannot put {name}: it already exists"))),
+            Err(e) if e.kind != Kind::NotFound => Err(e),
+            Err(_) => self.put_in_parts(name, &source).await,
+        }
+    }
+
+    async fn put_in_parts(&self, name: &Name, source: &Source) -> Result<(), Error> {
         let key = self.key(name)?;
         if let Client::S3(_, signer) = &self.0.client {
             let signed = Signed::new(signer, &self.0.limits, "put", name);
@@ -32,7 +82,7 @@ impl Objects {
                 let parts: Vec<_> = parts.iter().map(Into::into).collect();
                 signed.complete(&key, id, &parts).await
             };
-            return self.upload(&key, name, &bytes, complete).await;
+            return self.upload(&key, name, source, complete).await;
         }
         let staged = self.raw_key(&format!("{STAGED}{:032x}", rand::random::<u128>()))?;
         let complete = async |id: &MultipartId, parts| {
@@ -40,14 +90,14 @@ impl Objects {
             let Err(e) = done else { return Ok(()) };
             // Nobody else uses this random name: if the object exists, an earlier attempt has completed the upload.
             let there = self.0.client.objects().head(&staged).await;
-            match there.is_ok_and(|there| there.size == bytes.len() as u64) {
+            match there.is_ok_and(|there| there.size == source.len()) {
                 true => Ok(()),
                 false => Err(failure::of("put", name, &e)),
             }
         };
-        let mut done = self.upload(&staged, name, &bytes, complete).await;
+        let mut done = self.upload(&staged, name, source, complete).await;
         if done.is_ok() {
-            done = self.copy_within(&staged, &key, bytes.len() as u64).await;
+            done = self.copy_within(&staged, &key, source.len()).await;
         }
         // If the outcome of the copy is unknown, the store may still be reading this object. Then leave it: it does no
         // harm.
@@ -62,14 +112,14 @@ impl Objects {
         &self,
         key: &Path,
         name: &Name,
-        bytes: &Bytes,
+        source: &Source,
         complete: impl AsyncFnOnce(&MultipartId, Vec<PartId>) -> Result<(), Error>,
     ) -> Result<(), Error> {
         let created = self.0.client.parts().create_multipart(key).await;
         let id = created.map_err(|e| failure::of("put", name, &e))?;
-        let done = match self.send(key, &id, bytes).await {
+        let done = match self.send((key, name), &id, source).await {
             Ok(parts) => complete(&id, parts).await,
-            Err(e) => Err(failure::of("put", name, &e)),
+            Err(e) => Err(e),
         };
         if done.is_err() {
             // Parts cost money until they are deleted. If this call fails, a lifecycle rule of the bucket deletes them.
@@ -78,24 +128,27 @@ impl Objects {
         done
     }
 
-    async fn send(&self, key: &Path, id: &MultipartId, bytes: &Bytes) -> Result<Vec<PartId>, object_store::Error> {
-        let len = bytes.len() as u64;
-        let size = self.0.limits.part.max(len.div_ceil(MAX_PARTS)) as usize;
-        let mut ranges = (0..bytes.len().div_ceil(size)).map(|n| (n, n * size..bytes.len().min((n + 1) * size)));
+    async fn send(&self, (key, name): (&Path, &Name), id: &MultipartId, source: &Source) -> Result<Vec<PartId>, Error> {
+        let len = source.len();
+        let size = self.0.limits.part.max(len.div_ceil(MAX_PARTS));
+        let range = |n: usize| (n, n as u64 * size..len.min((n as u64 + 1) * size));
+        let mut ranges = (0..len.div_ceil(size) as usize).map(range);
         let mut sent: Vec<Option<PartId>> = vec![None; ranges.len()];
         let mut sending = JoinSet::new();
         loop {
             while sending.len() < MAX_CONCURRENT
                 && let Some((n, range)) = ranges.next()
             {
-                let (store, key, id, part) = (self.clone(), key.clone(), id.clone(), bytes.slice(range));
+                let (store, key, name, id, source) =
+                    (self.clone(), key.clone(), name.clone(), id.clone(), source.clone());
                 sending.spawn(async move {
-                    let sent = store.0.client.parts().put_part(&key, &id, n, PutPayload::from(part)).await;
-                    sent.map(|part| (n, part))
+                    let part = PutPayload::from(source.read(range).await?);
+                    let sent = store.0.client.parts().put_part(&key, &id, n, part).await;
+                    sent.map(|part| (n, part)).map_err(|e| failure::of("put", name, &e))
                 });
             }
             let Some(done) = sending.join_next().await else { break };
-            let (n, part) = done??;
+            let (n, part) = done.map_err(|e| failure::of("put", name, &e.into()))??;
             sent[n] = Some(part);
         }
         Ok(sent.into_iter().flatten().collect())

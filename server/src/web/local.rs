@@ -47,7 +47,7 @@ impl<J: Job> Local<J> {
         let changed = self.trace.learn(&events);
         let command = Some(self.job.command());
         let (job, trace, now_ms) = (&status, &self.trace, now_ms());
-        let view = job::View { job, trace, now_ms, visitor: None, preview: None, command };
+        let view = job::View { job, trace, now_ms, visitor: None, preview: None, profile: None, command };
         let tasks = job::tasks(job, trace, (known, now_ms), changed.into_iter());
         let over = status.state() >= api::JobState::Completed;
         Snapshot { sections: job::sections(&view), tasks: Some(tasks), over }

@@ -20,7 +20,7 @@ use super::session::Visit;
 use super::{as_file, document, forwarded, query, submit, to};
 use crate::dates::now_ms;
 use crate::trace::Trace;
-use crate::ui::job::{Preview, attempts};
+use crate::ui::job::{Preview, Profile, attempts};
 use crate::ui::jobs::{JobFilter, short_id};
 use crate::ui::submit::Form;
 use crate::ui::{Page, access, cluster, data, encoded, job, jobs};
@@ -39,6 +39,8 @@ const MAX_PREVIEW_BYTES: u64 = 64 << 10;
 const PREVIEW: (usize, usize) = (10, 16 << 10);
 /// Maximum parts that are read for these lines.
 const PREVIEW_PARTS: u32 = 8;
+/// How long a job's page waits for the logs with its profile.
+const PROFILE_WITHIN: Duration = Duration::from_secs(5);
 /// Events may arrive this late, so each request starts this long before the newest known event.
 const OVERLAP_MS: u64 = 5_000;
 
@@ -216,9 +218,10 @@ impl Subject for OneJob {
             let changed = self.learn(over).await?;
             let preview =
                 if status.state() == api::JobState::Completed { preview(&self.visit, &status).await } else { None };
+            let profile = if over { profile(&self.visit, &status).await } else { None };
             let (visitor, now_ms) = (Some(&self.visit.visitor), now_ms());
             let (job, trace, preview) = (&status, &self.trace, preview.as_ref());
-            let view = job::View { job, trace, now_ms, visitor, preview, command: None };
+            let view = job::View { job, trace, now_ms, visitor, preview, profile: profile.as_ref(), command: None };
             let known = std::mem::replace(&mut self.workers, self.trace.workers().len());
             let tasks = job::tasks(&status, &self.trace, (known, now_ms), changed.into_iter());
             Ok(Snapshot { sections: job::sections(&view), tasks: Some(tasks), over })
@@ -228,6 +231,20 @@ impl Subject for OneJob {
     fn pause(&self) -> Duration {
         Duration::from_secs(1)
     }
+}
+
+/// The times of a Dataset's functions. `None` for other jobs, and if the logs are not read in time.
+async fn profile(visit: &Visit, job: &api::JobStatus) -> Option<Profile> {
+    job.spec.as_ref()?.app.as_ref()?.arguments.iter().find(|flag| flag.starts_with("--plan="))?;
+    let read = async {
+        let request = visit.call.request(api::LogsRequest { job: job.id.clone(), ..Default::default() });
+        let (mut lines, mut profile) = (visit.jobs().logs(request).await.ok()?.into_inner(), Profile::default());
+        while let Some(line) = lines.message().await.ok()? {
+            profile.add(&line);
+        }
+        Some(profile)
+    };
+    tokio::time::timeout(PROFILE_WITHIN, read).await.ok()?
 }
 
 /// The first lines of a result, or why the user cannot get it. `None` if the result is empty or is not text.

@@ -3,6 +3,9 @@
 //! The engine accesses its environment through traits, which are implemented here.
 
 mod cores;
+mod disk;
+
+pub(crate) use disk::Disk;
 
 use std::future::Future;
 use std::sync::{Arc, Mutex, PoisonError};

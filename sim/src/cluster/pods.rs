@@ -43,7 +43,7 @@ impl Kubernetes {
         let (max, slots) = (u32::from(plan.workers.max(1)), u32::from(plan.slots.max(1)));
         let (idle, start_within) = (Duration::from_secs(2), Duration::from_secs(5));
         let (name, capabilities) = (POOL.into(), Vec::new());
-        let pool = Pool { name, min: max % 2, max, idle, pending: 2, start_within, slots, capabilities, generation: 1 };
+        let pool = Pool { name, min: max % 2, max, idle, pending: 2, start_within, slots, capabilities, generation: 1, priority: 0, runs_programs: true };
         Self { pool: pool.into(), pods: Mutex::default(), created: AtomicU64::new(0), points }
     }
 

@@ -26,6 +26,9 @@ pub(crate) struct ClusterArgs {
     context: Option<String>,
     #[command(flatten)]
     secured: Secured,
+    /// A connection to that cluster, if there is one already.
+    #[arg(skip)]
+    client: Option<Client>,
 }
 
 impl ClusterArgs {
@@ -74,7 +77,30 @@ impl ClusterArgs {
 
     /// A client that sends the user's token with every call, if there is one.
     pub(crate) fn channel(self) -> Result<Client, Failure> {
-        finish(self.options()?.connect())
+        match self.client {
+            Some(client) => Ok(client),
+            None => finish(self.options()?.connect()),
+        }
+    }
+
+    /// The same flags, whose [`ClusterArgs::channel`] is this one.
+    #[cfg(feature = "scripts")]
+    pub(crate) fn through(self, client: Client) -> Self {
+        Self { client: Some(client), ..self }
+    }
+
+    /// The URL at which a browser finds the cluster's first master.
+    #[cfg(feature = "scripts")]
+    pub(crate) fn page(self) -> Result<String, Failure> {
+        let options = self.options()?;
+        let has_tls = options.target.secured.tls_ca.is_some();
+        let addresses = options.finder()?.0;
+        let first = addresses.split(',').next().unwrap_or_default();
+        Ok(if first.contains("://") {
+            first.into()
+        } else {
+            format!("http{}://{first}", if has_tls { "s" } else { "" })
+        })
     }
 
     /// The flags as command-line arguments, to be parsed again.
@@ -122,7 +148,7 @@ mod tests {
     #[test]
     fn flags_round_trip_as_arguments() {
         let secured = Secured { tls_ca: Some("ca.pem".into()), ..Secured::default() };
-        let at = ClusterArgs { at: Some("m:1".into()), context: None, secured };
+        let at = ClusterArgs { at: Some("m:1".into()), context: None, secured, client: None };
         let again = at.arguments();
         assert_eq!(again, ["--at=m:1", "--tls-ca=ca.pem"]);
         assert!(ClusterArgs::is_among(&again) && ClusterArgs::is_among(&["jobs".into(), "--insecure".into()]));

@@ -2,7 +2,7 @@
 //!
 //! `connect` makes the client from a command's flags, and `call` runs its calls.
 
-mod call;
+pub(crate) mod call;
 mod connect;
 
 pub(crate) use crate::client::{Client, WITHIN};

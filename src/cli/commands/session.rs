@@ -2,13 +2,12 @@
 //! is `python/gristmill/_client/session.py`.
 //!
 //! Both sides write lines of JSON. A session first names its folder. For each job it writes progress, and then a report or
-//! an error. It ends with its parent, and then runs the commands that clean up on a cluster.
+//! an error. It ends with its parent. A program has another one for each cluster that it uses.
 
 use std::ffi::OsString;
 use std::fs::File;
 use std::io::{self, BufRead as _, BufReader, Write as _};
 use std::path::PathBuf;
-use std::process::{Command, Stdio};
 use std::sync::Mutex;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::mpsc::{self, RecvTimeoutError, Sender};
@@ -40,8 +39,8 @@ enum Request {
     Restart,
     /// Stops the job that runs, if any. The answer has this number, and follows the job's last message.
     Cancel(u64),
-    /// Replaces the clean-up commands, such as `job cancel`, that this program runs when the session ends.
-    AtExit(Vec<Vec<String>>),
+    #[cfg(feature = "cluster")]
+    Cluster(super::cluster::session::Request),
 }
 
 /// Runs a session with its folder below `parent`.
@@ -55,14 +54,18 @@ pub(crate) fn session(program: &str, apps: &[Entry], parent: PathBuf) -> Result<
     session.send(&json!({"folder": folder.path()}));
     let (sender, requests) = mpsc::channel();
     std::thread::Builder::new().spawn(move || read(input, &sender)).map_err(|e| Failure::System("start threads", e))?;
-    let mut at_exit = Vec::new();
+    #[cfg(feature = "cluster")]
+    let mut connection = None;
     while session.goes_on() {
         match requests.recv_timeout(TICK) {
             Ok(Request::Run(folder, arguments)) => {
                 session.run(|watch| run(program, apps, folder.into(), &arguments, watch))
             }
             Ok(Request::Restart) => gristmill_code::python::end_resident(),
-            Ok(Request::AtExit(commands)) => at_exit = commands,
+            #[cfg(feature = "cluster")]
+            Ok(Request::Cluster(request)) => {
+                session.run(|watch| super::cluster::session::serve(&mut connection, (program, apps), &request, watch));
+            }
             Ok(Request::Cancel(number)) => session.send(&json!({"cancelled": number})),
             Err(RecvTimeoutError::Timeout) => {}
             Err(RecvTimeoutError::Disconnected) => break,
@@ -70,10 +73,8 @@ pub(crate) fn session(program: &str, apps: &[Entry], parent: PathBuf) -> Result<
     }
     gristmill_code::python::end_resident();
     drop(folder);
-    for arguments in at_exit {
-        // Nobody is left to tell of a failure.
-        let _ = Command::new("/proc/self/exe").args(arguments).stderr(Stdio::null()).status();
-    }
+    #[cfg(feature = "cluster")]
+    connection.into_iter().for_each(super::cluster::session::Connection::close);
     Ok(())
 }
 
@@ -87,10 +88,8 @@ fn own_streams() -> io::Result<(File, File)> {
 
 /// Forwards requests to the main thread. Sets the stop flag here, because a running job blocks that thread.
 fn read(input: File, requests: &Sender<Request>) {
-    for request in BufReader::new(input).lines().map_while(|line| serde_json::from_str(&line.ok()?).ok()) {
-        if matches!(request, Request::Run(..) | Request::Cancel(_)) {
-            signals::STOP.store(matches!(request, Request::Cancel(_)), Ordering::SeqCst);
-        }
+    for request in BufReader::new(input).lines().map_while(|line| serde_json::from_str::<Request>(&line.ok()?).ok()) {
+        signals::STOP.store(matches!(request, Request::Cancel(_)), Ordering::SeqCst);
         // The main thread may have ended.
         let _ = requests.send(request);
     }
@@ -130,7 +129,7 @@ impl Session {
             let _ = std::thread::Builder::new().spawn_scoped(scope, tell);
             job(watch)
         });
-        self.tell(done.unwrap_or_else(|failure| failed(&failure, watch)), watch);
+        self.tell(done.map_or_else(|failure| failed(&failure, watch), |report| json!({"report": report})), watch);
     }
 
     /// Sends a message with the job's new notes and warnings.
@@ -172,8 +171,8 @@ fn run(
     let report = job.run(watch)?;
     let heaviest =
         report.heaviest.iter().map(|key| json!({"key": String::from_utf8_lossy(&key.key), "values": key.values}));
-    Ok(json!({"report": {
+    Ok(json!({
         "counters": report.counters, "bad_records": report.bad_records, "notes": notes, "steps": report.steps,
         "heaviest": Vec::from_iter(heaviest),
-    }}))
+    }))
 }

@@ -60,7 +60,7 @@ impl State {
         self.jobs.check_limits(cx)?;
         self.jobs.check_unclaimed(&spec)?;
         let names_build = spec::sequence(&spec).any(|spec| spec.app.as_ref().is_some_and(|app| !app.build.is_empty()));
-        self.workers.pin_builds(&mut spec)?;
+        self.workers.pin_builds(cx.level, &mut spec)?;
         self.access.count_submission(cx);
         self.jobs.keys.remember(key, Key { spec: content, job: cx.index, at_ms: cx.now_ms });
         let mut job = Job::new(cx.index, cx.principal.clone(), Arc::new(spec), cx.now_ms);
@@ -90,14 +90,14 @@ impl Keys {
 impl Workers {
     /// Pins the app builds of a job and of the jobs after it in the sequence. Rejects an app that no worker offers now,
     /// at submission, instead of when its turn in the sequence comes.
-    fn pin_builds(&self, spec: &mut JobSpec) -> Decision<()> {
-        self.pin_build(spec)?;
-        spec.then.as_deref_mut().map_or(Ok(()), |then| self.pin_builds(then))
+    fn pin_builds(&self, level: u32, spec: &mut JobSpec) -> Decision<()> {
+        self.pin_build(level, spec)?;
+        spec.then.as_deref_mut().map_or(Ok(()), |then| self.pin_builds(level, then))
     }
 
-    fn pin_build(&self, spec: &mut JobSpec) -> Decision<()> {
+    fn pin_build(&self, level: u32, spec: &mut JobSpec) -> Decision<()> {
         let app = spec.app.get_or_insert_default();
-        let Some(build) = self.build_of(&app.name, &app.build, &spec.requires) else {
+        let Some(build) = self.build_of(level, (&app.name, &app.build), &spec.requires) else {
             let of = if app.build.is_empty() { String::new() } else { format!(" in build {}", app.build) };
             let with = if spec.requires.is_empty() {
                 String::new()

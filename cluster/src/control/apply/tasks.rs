@@ -83,7 +83,7 @@ impl Jobs {
             What::Lost(_) => job.segments_lost(cx, task, attempt),
             What::Moved(_) => job.segments_moved(task, attempt, (change.worker, info)),
             What::Fetched(_) => job.segments_fetched(task),
-            What::Gone(gone) => job.attempt_gone(task, attempt, info, gone),
+            What::Gone(gone) => job.attempt_gone(cx, task, attempt, info, gone),
         };
         if verdict == Verdict::Counted {
             cx.changes.push(Change::Task(task));
@@ -262,9 +262,20 @@ impl Job {
         self.add_incident(incident(Incident::Stopped, id, beside.attempt.unwrap_or_default().into(), &info));
     }
 
-    fn attempt_gone(&mut self, id: TaskId, attempt: AttemptId, mut info: AttemptInfo, gone: wire::Gone) -> Verdict {
+    fn attempt_gone(
+        &mut self,
+        cx: &ApplyContext,
+        id: TaskId,
+        attempt: AttemptId,
+        mut info: AttemptInfo,
+        gone: wire::Gone,
+    ) -> Verdict {
         let same = |seen: &Arc<wire::Incident>| seen.attempt == Some(attempt.into());
-        if self.incidents.iter().rev().any(same) {
+        if let Some(at) = self.incidents.iter().rposition(same) {
+            // The cause of a worker's end may be known only later.
+            if cx.level >= limits::TEAMS_LEVEL && self.incidents[at].kind() == Incident::Gone {
+                Arc::make_mut(&mut self.incidents[at]).detail = task::cut(gone.why, limits::INCIDENT_BYTES);
+            }
             return Verdict::Repeated;
         }
         if info.worker.is_empty() {

@@ -3,6 +3,7 @@
 use std::time::Duration;
 
 use super::Master;
+use super::fleet::Worker;
 use super::scheduler::{Rules, RunningAttempt};
 use crate::control::ids::{AttemptId, Stage, TaskId};
 use gristmill_engine::knob;
@@ -30,6 +31,26 @@ impl Master {
             }
         }
         self.fleet.idle.extend(unsuitable);
+        self.scheduler.starving().into_iter().for_each(|job| self.assign_extra(job));
+    }
+
+    /// Lets a small job start a task although all slots are taken, so that it does not wait for the long tasks of other users.
+    fn assign_extra(&mut self, job: u64) {
+        let (now, rules) = (self.now.mono, self.rules());
+        let mut workers = Vec::from_iter(self.fleet.iter().filter(|(_, worker)| worker.takes_extra_task(now)));
+        workers.retain(|(_, worker)| worker.free == 0 && worker.answer.assignments.len() < MAX_ASSIGNMENTS);
+        workers.sort_by_key(|(_, worker)| worker.attempts.len().saturating_sub(worker.slots as usize));
+        let found = workers
+            .into_iter()
+            .find_map(|(id, worker)| Some((id, self.scheduler.take_task_of(job, id, worker, rules)?)));
+        found.into_iter().for_each(|(id, task)| self.assign(id, task));
+    }
+
+    fn rules(&self) -> Rules {
+        // With a single worker, a failed task must be retried on the same worker.
+        let avoid = if self.fleet.len() > 1 { self.config.avoid } else { Duration::ZERO };
+        let early_reducers = self.scheduler.early_reducers() < self.max_early_reducers();
+        Rules { avoid, early_reducers, now: self.now.mono }
     }
 
     /// Assigns one task to a worker. Returns `false` if no task suits it.
@@ -39,10 +60,7 @@ impl Master {
         if worker.answer.assignments.len() >= knob!(MAX_ASSIGNMENTS, 1, 2) {
             return false;
         }
-        // With a single worker, a failed task must be retried on the same worker.
-        let avoid = if self.fleet.len() > 1 { self.config.avoid } else { Duration::ZERO };
-        let early_reducers = self.scheduler.early_reducers() < self.max_early_reducers();
-        let rules = Rules { avoid, early_reducers, now };
+        let rules = self.rules();
         let Some(task) = self.scheduler.take_task(id, worker, self.state.access(), rules) else { return false };
         self.assign(id, task);
         true
@@ -57,8 +75,12 @@ impl Master {
         let backup = !job.attempts_of(task).is_empty();
         let running = RunningAttempt::new(task, job.record.epoch, id, now, given_ms);
         let assignment = job.assignment(task, attempt, given_ms, self.state.level());
+        let is_alone = job.is_suspect(task) && self.fleet.get(id).is_some_and(Worker::is_empty);
         self.fleet.assign(id, assignment, job.objects_of(task), now);
         self.begin_attempt(attempt, RunningAttempt { early, backup, ..running });
+        if is_alone {
+            self.fleet.update(id, now, |worker| worker.suspect = Some(attempt));
+        }
     }
 
     /// Maximum number of reducers that run while maps of their jobs are missing.

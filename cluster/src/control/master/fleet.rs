@@ -12,7 +12,7 @@ use gristmill_proto::internal::v1 as wire;
 use crate::control::commit::MAX_OWN_PARTS;
 use crate::control::ids::{AttemptId, TaskId, tag};
 use crate::control::state::Settled;
-use crate::control::workers::has_all;
+use crate::control::workers::suits;
 
 /// Number of recently fetched input objects that are remembered for each worker.
 const MAX_CACHED_OBJECTS: usize = 8;
@@ -28,6 +28,9 @@ const SET_ASIDE: Duration = Duration::from_secs(60);
 const MAX_SET_ASIDE_DOUBLINGS: u32 = 4;
 /// Maximum number of times that the pause of a worker that caused a failure is doubled.
 const MAX_PAUSE_DOUBLINGS: u32 = 6;
+
+/// Maximum tasks of small jobs that a worker runs beyond its slots.
+const MAX_EXTRA_TASKS: usize = 2;
 
 /// The workers of the cluster.
 #[derive(Debug, Default)]
@@ -84,6 +87,10 @@ pub(super) struct Worker {
     pub(super) retiring: bool,
     /// Why the worker leaves or has ended, as reported by the code that manages its pod.
     pub(super) leave_reason: Option<String>,
+    /// Whether its tasks may have caused its end.
+    pub(super) has_crashed: bool,
+    /// The last attempt that was to run alone on it (`deaths`).
+    pub(super) suspect: Option<AttemptId>,
     /// Segments that the leader asked the worker to upload: (job, map).
     pub(super) uploading: BTreeSet<(u64, u32)>,
     /// Attempts in the last poll that the leader asked the worker to cancel.
@@ -111,14 +118,31 @@ impl Worker {
 
     /// Whether the worker offers a build and has all required capabilities.
     pub(super) fn can_run(&self, offer: u32, requires: &[String]) -> bool {
-        self.offers.contains(&offer) && has_all(&self.capabilities, requires)
+        self.offers.contains(&offer) && suits(&self.capabilities, requires)
     }
 
     /// Whether the worker can start another task now.
     pub(super) fn takes_tasks(&self, now: Duration) -> bool {
+        self.free > 0 && self.is_available(now)
+    }
+
+    /// Whether the worker could start a task beyond its slots now.
+    pub(super) fn takes_extra_task(&self, now: Duration) -> bool {
+        self.is_available(now) && self.attempts.len() < self.slots as usize + MAX_EXTRA_TASKS
+    }
+
+    fn is_available(&self, now: Duration) -> bool {
         let stays = !self.draining && !self.retiring;
         let is_trusted = !self.is_set_aside(now) && now >= self.paused_until;
-        self.waiting_since.is_some() && self.free > 0 && stays && is_trusted
+        self.waiting_since.is_some() && stays && is_trusted && !self.runs_suspect()
+    }
+
+    pub(super) fn runs_suspect(&self) -> bool {
+        self.suspect.is_some_and(|attempt| self.attempts.contains(&attempt))
+    }
+
+    pub(super) fn is_empty(&self) -> bool {
+        self.free == self.slots
     }
 
     /// Number of occupied slots.
@@ -187,6 +211,8 @@ impl Fleet {
             jobs_before_drain: BTreeSet::new(),
             retiring: false,
             leave_reason: None,
+            has_crashed: false,
+            suspect: None,
             uploading: BTreeSet::new(),
             cancelling: BTreeSet::new(),
             next_proposal_at: Duration::ZERO,

@@ -25,7 +25,13 @@ impl Master {
                 worker.is_some_and(|worker| worker.can_run(job.offer, &job.record.spec.requires))
             };
             let (cluster, spec) = (self.state.cluster(), job.spec.clone());
-            let call = wire::HelpCall { cluster, job: job.record.id, spec, address: address.clone() };
+            let call = wire::HelpCall {
+                cluster,
+                job: job.record.id,
+                spec,
+                address: address.clone(),
+                principal: job.record.principal.to_string(),
+            };
             for id in Vec::from_iter(self.fleet.idle.iter().map(|(_, id)| *id).filter(suits).take(MAX_CALLED)) {
                 self.fleet.add_to_answer(id, |answer| answer.calls.push(call.clone()));
             }

@@ -8,35 +8,28 @@ use std::collections::BTreeSet;
 use gristmill_engine::knob;
 use gristmill_proto::internal::v1 as wire;
 use gristmill_proto::internal::v1::command::Action;
-use gristmill_proto::v1::{JobError, job_error::Reason};
 
 use super::Master;
+use super::deaths::CRASH;
 use super::outbox::Proposal;
 use super::pool::News;
-use crate::control::history::task_name;
 use crate::control::ids::{Stage, TaskId};
 use crate::control::limits;
 
 /// Maximum segments that a draining worker is asked to upload in one answer.
 const MAX_UPLOADS: usize = 64;
-/// A job fails after this many attempts of one task ended because their worker ran out of memory. Such attempts do not
-/// count as failures of the task, since the cluster is at fault. Without this limit, a task that needs more memory than
-/// any worker has would kill one worker after the other.
-const MAX_OUT_OF_MEMORY: u32 = 8;
 
 impl Master {
     /// Handles news from the code that manages the pods of workers.
     pub(super) fn pool_news(&mut self, news: News) {
         match news {
-            News::Gone { incarnation, why, out_of_memory } => {
-                let Some(worker) = self.fleet.get_mut(incarnation) else { return };
-                let is_new = worker.leave_reason.as_ref() != Some(&why);
-                worker.leave_reason = Some(why.clone());
-                if is_new && out_of_memory {
-                    self.worker_out_of_memory(incarnation, &why);
+            News::Gone { incarnation, why, has_crashed } => match self.fleet.get_mut(incarnation) {
+                Some(worker) => {
+                    (worker.leave_reason, worker.has_crashed) = (Some(why), has_crashed);
+                    self.propose_remove(incarnation);
                 }
-                self.propose_remove(incarnation);
-            }
+                None => self.explain_departure(incarnation, &why, if has_crashed { CRASH } else { 0 }),
+            },
             News::Leaves { incarnation, why } => {
                 if let Some(worker) = self.fleet.get_mut(incarnation) {
                     worker.leave_reason = Some(why);
@@ -57,24 +50,6 @@ impl Master {
         self.fleet.update(id, self.now.mono, |worker| worker.retiring = true);
         if self.fleet.get(id).is_some_and(|worker| worker.attempts.is_empty() && !worker.draining) {
             self.propose_drain(id);
-        }
-    }
-
-    /// Fails jobs whose tasks have made too many workers run out of memory.
-    fn worker_out_of_memory(&mut self, id: u64, why: &str) {
-        let attempts = self.fleet.get(id).map(|worker| worker.attempts.clone()).unwrap_or_default();
-        let tasks: Vec<TaskId> =
-            attempts.iter().filter_map(|id| self.scheduler.attempt(*id)).map(|running| running.task).collect();
-        for task in tasks {
-            let Some(job) = self.scheduler.job_mut(task.job) else { continue };
-            if job.record_out_of_memory(task) >= MAX_OUT_OF_MEMORY {
-                let name = task_name(task.stage, task.partition);
-                let message =
-                    format!("{name} ran on {MAX_OUT_OF_MEMORY} workers that ran out of memory; the last: {why}");
-                let next_step =
-                    "give the pool's pods more memory or fewer slots, or the job smaller map tasks".to_string();
-                self.fail(task.job, JobError { reason: Reason::TaskFailed.into(), message, next_step }, false);
-            }
         }
     }
 

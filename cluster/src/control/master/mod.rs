@@ -9,11 +9,12 @@
 //! the `fleet` (workers, and the next answer to each), the `lifecycle` (planning, publishing and archiving of jobs),
 //! and the `outbox` (effects and proposals). The functions of [`Master`] connect them: `sync` handles changes of the
 //! state, `poll` the polls of workers, `assign` assignments, `helpers` calls for help,
-//! `leave` workers that leave, and `timeouts` leases, delays
+//! `leave` workers that leave, `deaths` tasks that kill them, and `timeouts` leases, delays
 //! and time limits. `queries` answers read-only queries.
 
 mod assign;
 mod config;
+mod deaths;
 mod fleet;
 mod helpers;
 mod leave;
@@ -217,6 +218,8 @@ pub struct Master {
     scheduler: Scheduler,
     lifecycles: BTreeMap<u64, Lifecycle>,
     missing_segments: MissingSegments,
+    /// Workers that have just left attempts, by incarnation.
+    departures: BTreeMap<u64, deaths::Departure>,
     /// Current problems of the pools of workers.
     pool_notices: Vec<pool::Notices>,
     /// When the store was last swept.
@@ -239,6 +242,7 @@ impl Master {
             scheduler: Scheduler::default(),
             lifecycles: BTreeMap::new(),
             missing_segments: MissingSegments::default(),
+            departures: BTreeMap::new(),
             pool_notices: Vec::new(),
             swept_at: None,
             outbox: Outbox::default(),

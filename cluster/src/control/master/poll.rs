@@ -57,7 +57,11 @@ impl Master {
         }
         let attempts = self.fleet.get(id).map(|worker| &worker.attempts);
         let lost: Vec<AttemptId> = attempts.into_iter().flatten().filter(|a| !alive.contains(a)).copied().collect();
-        lost.into_iter().for_each(|attempt| self.give_up(attempt, "the worker does not run it"));
+        if poll.draining {
+            self.note_departure(id, &lost);
+        }
+        let why = if poll.draining { "its worker is ending" } else { "the worker does not run it" };
+        lost.into_iter().for_each(|attempt| self.give_up(attempt, why));
         poll.missing.iter().take(MAX_REPORTS).for_each(|missing| self.handle_missing(id, missing));
         self.fleet.update(id, now, |worker| {
             worker.free = poll.free_slots.min(worker.slots);

@@ -34,13 +34,13 @@ pub struct PodWorker {
 /// News from the code that manages the pods of workers.
 #[derive(Clone, Debug)]
 pub enum News {
-    /// A worker has ended permanently, because its pod has ended.
+    /// A worker has ended permanently, because its pod has ended. It may have left the cluster before.
     Gone {
         incarnation: u64,
         /// Why, in at most 256 bytes.
         why: String,
-        /// Whether the pod ran out of memory.
-        out_of_memory: bool,
+        /// Whether its tasks may have caused that.
+        has_crashed: bool,
     },
     /// A worker will end soon, for a reason that the leader does not control.
     Leaves {
@@ -57,10 +57,8 @@ pub enum News {
 /// Problems of a pool.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Notices {
-    /// Whether the problems affect all pools.
-    pub general: bool,
-    /// Capabilities of the pool's workers.
-    pub capabilities: Vec<String>,
+    /// Its name; `None` if the problems affect all pools.
+    pub pool: Option<String>,
     /// The problems, one line each.
     pub lines: Vec<String>,
 }

@@ -14,7 +14,7 @@ use crate::control::history;
 use crate::control::ids::{AttemptId, Stage, TaskId};
 use crate::control::state::State;
 use crate::control::task::AttemptInfo;
-use crate::control::workers::has_all;
+use crate::control::workers::can_serve;
 
 /// Maximum notices that are shown for a job.
 const MAX_NOTICES: usize = 16;
@@ -173,9 +173,10 @@ impl Master {
             Some(format!("worker {} leaves: {why}", worker.name))
         });
         let waits = job.is_runnable(Duration::MAX);
-        let requires = &job.record.spec.requires;
-        let pools = self.pool_notices.iter();
-        let of_pools = pools.filter(|pool| waits && (pool.general || has_all(&pool.capabilities, requires)));
+        let (app, requires) = (job.record.spec.app.clone().unwrap_or_default(), &job.record.spec.requires);
+        let serves =
+            |name: &String| self.state.pool(name).is_none_or(|pool| can_serve(pool, (&app.name, &app.build), requires));
+        let of_pools = self.pool_notices.iter().filter(|notices| waits && notices.pool.as_ref().is_none_or(serves));
         leaving.chain(of_pools.flat_map(|pool| pool.lines.iter().cloned())).take(MAX_NOTICES).collect()
     }
 }

@@ -9,6 +9,7 @@ use gristmill_proto::internal::v1 as wire;
 use gristmill_proto::internal::v1::task_change::What;
 
 use super::Master;
+use super::deaths::{CRASH, SILENCE};
 use super::scheduler::ActiveJob;
 use crate::control::apply::Change;
 use crate::control::ids::{AttemptId, Stage, TaskId};
@@ -153,7 +154,15 @@ impl Master {
             Some(why) => format!("its worker is gone: {why}"),
             None => "its worker is gone".to_string(),
         };
-        worker.attempts.clone().into_iter().for_each(|attempt| self.give_up(attempt, &why));
+        let (attempts, reason) = (Vec::from_iter(worker.attempts.iter().copied()), worker.leave_reason.clone());
+        let (has_crashed, was_draining) = (worker.has_crashed, worker.draining);
+        self.note_departure(id, &attempts);
+        attempts.into_iter().for_each(|attempt| self.give_up(attempt, &why));
+        match reason {
+            Some(reason) if has_crashed => self.explain_departure(id, &reason, CRASH),
+            None if !was_draining => self.blame(id, "it stopped answering", SILENCE),
+            _ => {}
+        }
         let Some(worker) = self.fleet.remove(id) else { return };
         if worker.waiting_since.is_some() {
             self.answer_removed_worker(id, worker.sequence);

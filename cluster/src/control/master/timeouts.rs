@@ -18,6 +18,7 @@ impl Master {
         workers.into_iter().for_each(|id| self.tick_worker(id));
         self.fleet.note_idle(now).into_iter().for_each(|id| self.propose_drain(id));
         self.missing_segments.forget_old(now, self.config.lease);
+        self.forget_old_departures();
         let all_have_polled = self.fleet.iter().all(|(_, worker)| worker.has_polled);
         for id in self.scheduler.job_ids() {
             if let Some(job) = self.scheduler.job_mut(id).filter(|_| all_have_polled) {
@@ -76,7 +77,7 @@ impl Master {
         if now >= since.max(job.restart_proposed_at) + self.config.lease
             && self.state.level() >= RESTART_LEVEL
             && let Some(whole) = self.state.job(record.parent().unwrap_or(id))
-            && let Some(to) = self.state.workers.other_build(whole)
+            && let Some(to) = self.state.workers.other_build(self.state.level(), whole)
         {
             job.restart_proposed_at = now;
             let restart = wire::RestartJob { job: whole.id, from: record.build().into(), to };

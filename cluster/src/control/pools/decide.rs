@@ -13,7 +13,7 @@ use std::time::Duration;
 
 use gristmill_proto::internal::v1 as wire;
 
-use super::plan::{Plan, by_capabilities, notices, status, wanted};
+use super::plan::{Plan, by_preference, notices, status, wanted};
 use super::{Phase, Pod, Pool, Reason, Seat};
 use crate::control::master::pool::{Demand, PodWorker};
 use crate::control::task::cut;
@@ -23,6 +23,8 @@ const MIN_UPTIME: Duration = Duration::from_secs(30);
 /// Time from the end of a pool's pause until its failures are forgotten, unless more pods fail. A worker that keeps
 /// running clears them earlier.
 const FORGET_AFTER: Duration = Duration::from_secs(600);
+/// A pool is stuck if it has no worker, and a pod has had a reason to wait for this long.
+const STUCK: Duration = Duration::from_secs(120);
 /// Maximum length of a reason's text, in bytes.
 const MAX_TEXT_BYTES: usize = 256;
 /// Reason that Kubernetes gives for a container that ran out of memory (`ContainerStateTerminated.reason`).
@@ -234,13 +236,18 @@ pub fn decide(view: View<'_>, memory: &mut Memory) -> (Vec<Action>, Vec<PoolStat
     }
     let mut unmet: Vec<u64> = view.demand.iter().map(|demand| demand.waiting).collect();
     let mut statuses = Vec::new();
-    for pool in by_capabilities(view.pools) {
+    for pool in by_preference(view.pools) {
         let pods = live.remove(pool.name.as_str()).unwrap_or_default();
         let decided = view.decided.record(&pool.name);
         let mut status = status(pool, decided, &pods);
         let (all, draining) = ending.get(pool.name.as_str()).copied().unwrap_or_default();
         status.ending += all;
-        status.wanted = wanted(&status, decided, &pods, view.demand, &mut unmet);
+        // While a pool gets no pods, as when spot nodes are sold out, the next one grows too.
+        let is_stuck =
+            status.ready == 0 && pods.iter().any(|member| member.pod.reason.is_some() && member.age >= STUCK);
+        let mut left = unmet.clone();
+        status.wanted =
+            wanted((pool, &status), decided, &pods, view.demand, if is_stuck { &mut left } else { &mut unmet });
         let plan = Plan { pool, status: &status, pods: &pods, draining, taken: &taken, now: view.now };
         actions.extend(plan.actions(memory));
         status.notices = notices(&pool.name, &pods, memory.pauses.get(&pool.name), view.now);

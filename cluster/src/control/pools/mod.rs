@@ -10,6 +10,11 @@ mod plan;
 
 use std::time::Duration;
 
+/// A worker with this capability runs only jobs that require some capability.
+pub const RESERVED: &str = "reserved";
+/// The apps that a worker offers only with `--processes`.
+const PROGRAMS: [&str; 3] = ["mrjob", "python", "streaming"];
+
 /// Settings of a pool, as read from its file.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Pool {
@@ -31,6 +36,21 @@ pub struct Pool {
     pub capabilities: Vec<String>,
     /// Changes whenever other settings in the file change. Idle pods of another generation are replaced.
     pub generation: u32,
+    /// Of the pools that can run a task, the one with the highest priority grows first.
+    pub priority: i32,
+    /// Whether its workers may run the programs of jobs.
+    pub runs_programs: bool,
+}
+
+impl Pool {
+    /// Whether its workers can have this app.
+    pub(crate) fn may_offer(&self, app: &str) -> bool {
+        self.runs_programs || !is_program(app)
+    }
+}
+
+pub(crate) fn is_program(app: &str) -> bool {
+    PROGRAMS.contains(&app)
 }
 
 /// Identifies a pod of a pool. There is at most one such pod at a time.
@@ -72,6 +92,18 @@ pub enum Phase {
     Running,
     /// The pod has ended and is not restarted.
     Ended,
+}
+
+impl Pod {
+    /// Whether its tasks may have ended it. Runtimes differ in their words for a crash, so this lists the other causes.
+    pub(crate) fn has_crashed(&self) -> bool {
+        match self.reason.as_ref().map_or("", |reason| &reason.word) {
+            decide::OUT_OF_MEMORY | "Evicted" => true,
+            "Completed" | "DeadlineExceeded" | "NodeLost" | "NodeShutdown" | "Preempting" | "Shutdown"
+            | "Terminated" => false,
+            _ => !self.leaving,
+        }
+    }
 }
 
 /// Why a pod does not run, or will soon end.

@@ -9,7 +9,7 @@ use gristmill_proto::internal::v1 as wire;
 use super::decide::{Action, Memory, Pause, PodAndWorker, PoolStatus};
 use super::{Pool, Reason, Seat};
 use crate::control::master::pool::Demand;
-use crate::control::workers::has_all;
+use crate::control::workers::can_serve;
 
 /// Idle time after which a worker of an older generation is removed, unless the pool's own limit is shorter. The worker
 /// is not removed at once, because it may be the only one with the build that submitted jobs need.
@@ -17,10 +17,10 @@ const OUTDATED_IDLE: Duration = Duration::from_secs(10);
 /// Maximum notices that are shown for a pool.
 const MAX_NOTICES: usize = 16;
 
-/// Sorts pools by number of capabilities, fewest first, to keep more capable workers free for the jobs that need them.
-pub(super) fn by_capabilities(pools: &[Pool]) -> Vec<&Pool> {
+/// Sorts pools by priority, and then by number of capabilities, to keep more capable workers free for the jobs that need them.
+pub(super) fn by_preference(pools: &[Pool]) -> Vec<&Pool> {
     let mut sorted: Vec<&Pool> = pools.iter().collect();
-    sorted.sort_by(|a, b| (a.capabilities.len(), &a.name).cmp(&(b.capabilities.len(), &b.name)));
+    sorted.sort_by_key(|pool| (std::cmp::Reverse(pool.priority), pool.capabilities.len(), &pool.name));
     sorted
 }
 
@@ -48,7 +48,7 @@ pub(super) fn status(pool: &Pool, decided: Option<&wire::PoolRecord>, pods: &[Po
 /// Number of workers that a pool should have. Subtracts from `unmet` the demand that the pool can serve within its
 /// maximum.
 pub(super) fn wanted(
-    status: &PoolStatus,
+    (pool, status): (&Pool, &PoolStatus),
     decided: Option<&wire::PoolRecord>,
     pods: &[PodAndWorker<'_>],
     demand: &[Demand],
@@ -57,14 +57,10 @@ pub(super) fn wanted(
     let slots = u64::from(status.slots);
     let busy: u64 = pods.iter().filter_map(|member| member.worker).map(|worker| u64::from(worker.busy)).sum();
     let mut left = (u64::from(status.max) * slots).saturating_sub(busy);
-    let mut taken = 0;
+    let (mut taken, apps) = (0, decided.map(|decided| decided.apps.clone()).unwrap_or_default());
+    let known = wire::PoolRecord { apps, capabilities: pool.capabilities.clone(), ..Default::default() };
     for (demand, unmet) in demand.iter().zip(unmet) {
-        // The apps of a pool are unknown until one of its workers has registered. Until then, assume that it offers all
-        // apps.
-        let apps = decided.map(|decided| decided.apps.as_slice()).unwrap_or_default();
-        let offers =
-            |offer: &wire::AppOffer| (offer.name.as_str(), offer.build.as_str()) == (&demand.app.0, &demand.app.1);
-        let can = has_all(&status.capabilities, &demand.requires) && (apps.is_empty() || apps.iter().any(offers));
+        let can = pool.may_offer(&demand.app.0) && can_serve(&known, (&demand.app.0, &demand.app.1), &demand.requires);
         let some = if can { left.min(*unmet) } else { 0 };
         (left, taken, *unmet) = (left - some, taken + some, *unmet - some);
     }

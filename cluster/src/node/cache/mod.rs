@@ -250,7 +250,7 @@ impl<Rt: AsyncRuntime> Cache<Rt> {
         remove(env, room).await;
         match self.fetch(env, object, &fetching).await {
             // The disk may be full of unused entries.
-            Err(e) if e.kind == Kind::Scratch && self.remove_unused(env).await => {
+            Err(e) if matches!(e.kind, Kind::Scratch | Kind::Denied) && self.remove_unused(env).await => {
                 self.fetch(env, object, &fetching).await
             }
             fetched => fetched,
@@ -289,7 +289,9 @@ async fn write<E: Env>(
     (start, end): (u64, u64),
     file: &str,
 ) -> Result<Arc<dyn Mapping>, Error> {
-    let on_scratch = |e: scratch::Error| Error::new(Kind::Scratch, e.to_string());
+    // What exceeds the limit of this worker's scratch exceeds that of the others too.
+    let is_beyond_limit = |e: &scratch::Error| e.source.kind() == std::io::ErrorKind::FileTooLarge;
+    let on_scratch = |e| Error::new(if is_beyond_limit(&e) { Kind::Denied } else { Kind::Scratch }, e.to_string());
     let mut spool = Spool::create(env, file.to_string()).await.map_err(on_scratch)?;
     let mut reads = objects::planned_range(env, object, start..end);
     while let Some(bytes) = reads.try_next().await? {

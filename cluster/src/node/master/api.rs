@@ -352,6 +352,7 @@ impl<E: MasterEnv> MasterNode<E> {
                 state: state.into(),
                 apps: info.apps.into_iter().map(|app| app.name).collect(),
                 silent_ms: view.map_or(0, |view| u64::try_from(view.silent.as_millis()).unwrap_or(u64::MAX)),
+                capabilities: info.capabilities,
                 tasks_done: view.map_or(0, |view| view.done),
                 tasks_failed: view.map_or(0, |view| view.failed),
             }

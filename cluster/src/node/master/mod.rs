@@ -23,6 +23,7 @@ mod notes;
 mod passwords;
 mod pools;
 mod resume;
+mod sessions;
 mod split_phases;
 mod submit;
 mod users;
@@ -386,7 +387,10 @@ impl<E: MasterEnv> Inner<E> {
                     let (job, work) = (of.id, async move { operations.retire(&of).await });
                     self.run_step("archiving", job, work, move |result| Input::Retired { job, result });
                 }
-                Effect::Sweep { upto, keep } => drop(E::Rt::spawn(async move { operations.sweep(upto, &keep).await })),
+                Effect::Sweep { upto, keep } => drop(E::Rt::spawn(async move {
+                    operations.sweep(upto, &keep).await;
+                    operations.expire_sessions().await;
+                })),
             }
         }
     }

@@ -18,6 +18,7 @@ use crate::control::commit;
 use crate::control::ids::job_name;
 use crate::control::passes::Steps;
 use crate::control::rights::{Principal, Right};
+use crate::control::spec::folders;
 use crate::node::point::Point;
 use crate::node::{clock, spec};
 use crate::store::Pattern;
@@ -27,32 +28,27 @@ const MAX_ARCHIVE_WAIT: Duration = Duration::from_secs(10);
 /// Interval at which a waiting submission checks again if no change is signalled.
 const CHECK_INTERVAL: Duration = Duration::from_millis(200);
 
-/// Checks that all inputs are valid patterns, and that `who` may submit jobs, read all inputs and write the output.
-fn may_run(who: &Principal, spec: &api::JobSpec) -> Result<(), ApiError> {
-    if !who.rights.has(Right::JobsSubmit) {
-        return Err(refused(Code::Denied, "submitting jobs needs the right jobs.submit", "ask an administrator"));
-    }
-    let below = || match &*who.prefix {
-        "" => "ask an administrator".to_string(),
-        prefix => format!("your own files are below {prefix}, files that everybody may read below shared/"),
-    };
-    let denied = |what: String| refused(Code::Denied, what, &below());
-    for input in &spec.inputs {
-        let pattern =
-            Pattern::new(input).map_err(|e| refused(Code::Invalid, e.text, "correct the name of the input"))?;
-        // All matches of a pattern begin with its prefix.
-        if !who.may_read(pattern.prefix()) {
-            return Err(denied(format!("you may not read {input}")));
-        }
-    }
-    let kept = (!spec.keep_steps.is_empty()).then(|| format!("{}/", spec.keep_steps.trim_end_matches('/')));
-    match [spec.output.clone()].into_iter().chain(kept).find(|output| !who.may_write(output)) {
-        None => Ok(()),
-        Some(output) => Err(denied(format!("you may not write {output}"))),
-    }
-}
-
 impl<E: MasterEnv> MasterNode<E> {
+    /// Checks that all inputs are valid patterns, and that `who` may submit jobs, read all inputs and write the output.
+    fn may_run(&self, who: &Principal, spec: &api::JobSpec) -> Result<(), ApiError> {
+        if !who.rights.has(Right::JobsSubmit) {
+            return Err(refused(Code::Denied, "submitting jobs needs the right jobs.submit", "ask an administrator"));
+        }
+        let denied = |verb, name| refused(Code::Denied, format!("you may not {verb} {name}"), &self.advice(who, name));
+        for input in &spec.inputs {
+            let pattern =
+                Pattern::new(input).map_err(|e| refused(Code::Invalid, e.text, "correct the name of the input"))?;
+            // All matches of a pattern begin with its prefix.
+            if !self.may_read(who, pattern.prefix()) {
+                return Err(denied("read", input));
+            }
+        }
+        let may_write = |folder: &&str| {
+            self.may_write(who, &if *folder == spec.output { folder.to_string() } else { format!("{folder}/") })
+        };
+        folders(spec).find(|folder| !may_write(folder)).map_or(Ok(()), |output| Err(denied("write", output)))
+    }
+
     /// `Jobs.Submit`.
     ///
     /// # Errors
@@ -61,7 +57,7 @@ impl<E: MasterEnv> MasterNode<E> {
         let mut spec = request.spec.ok_or_else(|| refused(Code::Invalid, "the submission has no job", ""))?;
         let mut each = Some(&mut spec);
         while let Some(one) = each {
-            may_run(who, one)?;
+            self.may_run(who, one)?;
             self.complete(one).await?;
             each = one.then.as_deref_mut();
         }
@@ -101,8 +97,7 @@ impl<E: MasterEnv> MasterNode<E> {
         let advice = format!("see `gristmill run {} --help`", app.name);
         let invalid = |e: String| refused(Code::Invalid, e, &advice);
         spec::options(job, 1 << 30).map_err(invalid)?;
-        let is_reserved = |name: &String| name.starts_with(commit::ROOT);
-        if job.inputs.iter().any(is_reserved) || is_reserved(&job.output) || is_reserved(&job.keep_steps) {
+        if job.inputs.iter().map(String::as_str).chain(folders(job)).any(|name| name.starts_with(commit::ROOT)) {
             return Err(refused(
                 Code::Invalid,
                 format!("{}/ is reserved for the cluster", commit::ROOT),
@@ -175,7 +170,7 @@ impl<E: MasterEnv> MasterNode<E> {
         }
         // The new job belongs to the caller, who needs the rights to run it.
         let sequence = std::iter::successors(status.spec.as_ref(), |spec| spec.then.as_deref());
-        sequence.into_iter().try_for_each(|spec| may_run(who, spec))?;
+        sequence.into_iter().try_for_each(|spec| self.may_run(who, spec))?;
         let number = self.number(job)?;
         if self.inner.state().job(number).is_some() {
             let retry = wire::RetryJob { job: number, key: key.clone() };

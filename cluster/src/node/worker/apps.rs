@@ -112,7 +112,12 @@ impl<E: Env> AppCache<E> {
     }
 
     /// The app of a job. The first call creates it, and caches it if `is_current` still returns `true` afterwards.
-    pub(super) async fn get(&self, job: u64, app: App, is_current: impl Fn() -> bool) -> Result<Arc<dyn Job>, Failure> {
+    pub(super) async fn get(
+        &self,
+        job: u64,
+        (mut app, user): (App, &str),
+        is_current: impl Fn() -> bool,
+    ) -> Result<Arc<dyn Job>, Failure> {
         if let Some((app, _)) = lock(&self.apps).get(&job) {
             return Ok(app.clone());
         }
@@ -127,6 +132,7 @@ impl<E: Env> AppCache<E> {
             copies.insert(file.path.clone(), self.file(&file.path, digest).await?);
         }
         let env = self.env.clone();
+        app.arguments.splice(..0, env.apps().user_flag(&app.name, user));
         let made =
             self.env.blocking(move || env.apps().job(&app.name, &app.arguments, registry::Files::Copies(&copies)));
         let made = made.await.ok_or_else(panicked)?.map_err(|e| failure(Cause::App, e))?;

@@ -1,10 +1,10 @@
 //! Runs one attempt at a task: fetches its inputs, calls the engine, and saves the result. The segments of a map stay
 //! on this worker's disk; output parts are uploaded to the store.
 
-use std::collections::BTreeMap;
 use std::future::Future;
+use std::io::ErrorKind::FileTooLarge;
 use std::pin::pin;
-use std::sync::atomic::{AtomicU32, AtomicU64, Ordering::Relaxed};
+use std::sync::atomic::Ordering::Relaxed;
 use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
@@ -12,28 +12,27 @@ use gristmill_engine::knob;
 use gristmill_proto::internal::v1 as wire;
 use gristmill_proto::internal::v1::assignment::Kind;
 use gristmill_proto::internal::v1::failure::Cause;
-use gristmill_proto::v1::log_line::Kind as LineKind;
 use gristmill_proto::v1::{self as api, JobSpec};
 use gristmill_raft::runtime::{AsyncRuntime, Instant as _, Select2};
 use prost::Message as _;
 
 use super::attempt_table::Controls;
 use super::inputs::Inputs;
-use super::tasklog::TaskLog;
+use super::journal::StoredJournal;
+use super::meter::{Meter, on_wire};
 use super::{Inner, paths, shuffle};
-use crate::control::limits::{COUNTERS, ERROR_BYTES, FETCHED_PPM};
+use crate::control::limits::{ERROR_BYTES, FETCHED_PPM};
 use crate::control::{commit, counters};
 use crate::node::env::Env;
 use crate::node::point::Point;
-use crate::node::{NOTE, clock, objects, side_files, spec, spool};
+use crate::node::{clock, objects, side_files, spec, spool};
 use crate::store::{self, Name, Store as _};
 use gristmill_engine::error::Error;
 use gristmill_engine::exec::Exec;
-use gristmill_engine::job::{Context, Job, LiveCounters, MIN_MEMORY, Observer, Options, Phase};
+use gristmill_engine::job::{Context, Job, MIN_MEMORY, Options};
 use gristmill_engine::output::commit::BAD_RECORDS;
 use gristmill_engine::output::side_files::SideFile;
 use gristmill_engine::sizes::counted;
-use gristmill_engine::stats::counters::to_bits;
 use gristmill_engine::stats::heavy::HeavyKey;
 use gristmill_engine::sync::lock;
 use gristmill_engine::task::plan::TASK_BYTES;
@@ -81,7 +80,7 @@ pub(super) fn of_store(e: store::Error) -> wire::Failure {
 }
 
 pub(super) fn of_scratch(e: scratch::Error) -> wire::Failure {
-    failure(Cause::Worker, e)
+    failure(if e.source.kind() == FileTooLarge { Cause::Limit } else { Cause::Worker }, e)
 }
 
 fn of_engine(e: Error) -> wire::Failure {
@@ -91,6 +90,11 @@ fn of_engine(e: Error) -> wire::Failure {
             return wire::Failure { input, offset, ..failure(Cause::Record, e.for_command_line()) };
         }
         Error::Interrupted => Cause::Returned,
+        Error::Scratch(scratch::Error { source, .. }) | Error::Write { source, .. }
+            if source.kind() == FileTooLarge =>
+        {
+            Cause::Limit
+        }
         Error::Scratch(_) | Error::Write { .. } | Error::Segment(_) | Error::Open { .. } => Cause::Worker,
         // Damaged data cannot be read on any worker, so do not blame this worker.
         Error::Read { source, .. } => match source.get_ref().and_then(|e| e.downcast_ref::<codec::Error>()) {
@@ -109,85 +113,12 @@ fn number_of(task: &wire::Task) -> u32 {
     task.attempt.map_or(0, |attempt| attempt.counter as u32)
 }
 
-fn on_wire(all: BTreeMap<String, u64>) -> impl Iterator<Item = wire::Counter> {
-    all.into_iter().map(|(name, value)| wire::Counter { name, value })
-}
-
 fn heavy(HeavyKey { key, values, part }: HeavyKey) -> api::HeavyKey {
     api::HeavyKey { key: key.into(), values, part }
 }
 
 /// A point in time, by the runtime's clock.
 type Moment<E> = <<E as Env>::Rt as AsyncRuntime>::Instant;
-
-/// Converts the engine's progress into parts per million of the whole task.
-struct Meter {
-    log: TaskLog,
-    wall_ms: Box<dyn Fn() -> u64 + Send + Sync>,
-    progress: Arc<AtomicU32>,
-    counters: Arc<Mutex<Vec<wire::Counter>>>,
-    so_far: Mutex<LiveCounters>,
-    /// Progress of the whole task at the beginning and at the end of the metered work, in parts per million.
-    share: (u32, u32),
-    total: AtomicU64,
-    done: AtomicU64,
-}
-
-impl Meter {
-    fn new<E: Env>(env: &E, controls: &Controls, share: (u32, u32)) -> Self {
-        let (total, done, so_far) = Default::default();
-        let (env, log) = (env.clone(), controls.log.clone());
-        let wall_ms = Box::new(move || env.wall_ms());
-        let (progress, counters) = (controls.progress.clone(), controls.counters.clone());
-        Self { log, wall_ms, progress, counters, so_far, share, total, done }
-    }
-}
-
-impl Observer for Meter {
-    fn phase(&self, phase: Phase, total: u64) {
-        // Progress ignores the final sorting and writing of a map, which take little time compared to reading the
-        // input.
-        if self.total.load(Relaxed) == 0 || phase == Phase::Map {
-            self.total.store(total.max(1), Relaxed);
-        }
-    }
-
-    fn advance(&self, n: u64) {
-        let (total, (from, to)) = (self.total.load(Relaxed).max(1), self.share);
-        let done = (self.done.fetch_add(n, Relaxed) + n).min(total);
-        let ppm = u64::from(from) + u64::from(to - from) * done / total;
-        self.progress.fetch_max(ppm as u32, Relaxed);
-    }
-
-    fn note(&self, message: &str) {
-        self.warning(message, "");
-    }
-
-    fn warning(&self, text: &str, data: &str) {
-        self.log.append_as(LineKind::Note, (self.wall_ms)(), &format!("{NOTE}{text}"), data);
-    }
-
-    fn exception(&self, _: &str, _: u32, data: &str) {
-        self.log.set_exception(data);
-    }
-
-    fn log(&self, _: &str, line: &str) {
-        self.log.append_as(LineKind::Printed, (self.wall_ms)(), line, "");
-    }
-
-    fn so_far(&self, task: &str, counted: &BTreeMap<String, i64>, status: Option<&str>) {
-        let mut so_far = lock(&self.so_far);
-        let before = so_far.status.clone();
-        // A map and its combiner report separately.
-        so_far.update(task, counted, status);
-        // Every poll repeats them, so the others wait for the end of the attempt.
-        let shown = on_wire(to_bits(so_far.counters())).filter(counters::suits_every_level).take(COUNTERS);
-        *lock(&self.counters) = shown.collect();
-        if let Some((_, status)) = so_far.status.as_ref().filter(|_| so_far.status != before) {
-            self.log("", &format!("status: {status}"));
-        }
-    }
-}
 
 impl<E: Env> Inner<E> {
     /// Runs one attempt to its end.
@@ -205,14 +136,19 @@ impl<E: Env> Inner<E> {
         let begun = clock::now::<E::Rt>();
         self.cluster.store(assignment.cluster, Relaxed);
         let spec = JobSpec::decode(assignment.spec.clone()).map_err(|e| failure(Cause::Worker, e))?;
-        let app = spec.app.clone().unwrap_or_default();
+        let app = (spec.app.clone().unwrap_or_default(), &*assignment.principal);
         let job =
             self.unless_stopped(controls, self.apps.get(task.job, app, || self.attempts().has_job(task.job))).await??;
         let options = spec::options(&spec, self.options.task_memory).map_err(|e| failure(Cause::App, e))?;
         let plan = self.unless_stopped(controls, self.plan(assignment, task)).await??;
         let (scratch, compress_segments) = (self.env.scratch().place(paths::CODE), !plan.file.plain_segments);
         let options = Options { scratch, compress_segments, ..options };
-        let shared = (task.job, &job.clone());
+        let journal = match spec.checkpoint.as_str() {
+            "" => None,
+            folder => Some(Arc::new(StoredJournal::open(&self.env, folder, task).await?)),
+        };
+        journal.iter().for_each(|journal| journal.follow(self.env.clone()));
+        let (shared, controls) = ((task.job, &job.clone()), &Controls { journal, ..controls.clone() });
         let attempt = async {
             match kind {
                 Kind::Survey(_) => {
@@ -224,7 +160,13 @@ impl<E: Env> Inner<E> {
                 }
             }
         };
-        let done = self.with_helpers(shared, attempt).await?;
+        let done = self.with_helpers(shared, attempt).await;
+        if let Some(journal) = &controls.journal
+            && let Err(e) = journal.store(&self.env).await
+        {
+            return done.and(Err(of_store(e)));
+        }
+        let done = done?;
         // A leader of an earlier release would cut the counters.
         counters::check(assignment.level, [], &done.counters).map_err(|e| failure(Cause::App, e))?;
         Ok(done)

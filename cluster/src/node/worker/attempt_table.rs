@@ -12,6 +12,7 @@ use gristmill_engine::knob;
 use gristmill_proto::internal::v1 as proto;
 use prost::Message as _;
 
+use super::journal::StoredJournal;
 use super::tasklog::TaskLog;
 use crate::control::limits::SLOTS;
 use crate::node::rpc::MAX_MESSAGE_BYTES;
@@ -46,6 +47,8 @@ pub(crate) struct Controls {
     /// Counters of the user code so far.
     pub(crate) counters: Arc<Mutex<Vec<proto::Counter>>>,
     pub(crate) log: TaskLog,
+    /// Set if its job has a checkpoint.
+    pub(super) journal: Option<Arc<StoredJournal>>,
 }
 
 struct Attempt {

@@ -4,11 +4,14 @@
 //! `attempt_table` has the worker's view of its attempts and does no I/O. `attempt` runs one attempt at a task.
 //! `shuffle` fetches segments of finished maps, and serves the segments of this worker. `apps` creates the apps of
 //! jobs and fetches their files, and `inputs` fetches what maps read. With `sharing`, free slots help slow attempts.
+//! `meter` observes the engine, and `journal` keeps its slow calls in a checkpoint.
 
 mod apps;
 mod attempt;
 pub(crate) mod attempt_table;
 mod inputs;
+mod journal;
+mod meter;
 mod sharing;
 mod shuffle;
 mod tasklog;
@@ -402,7 +405,7 @@ impl<E: Env> Inner<E> {
         let performed = E::Rt::spawn(async move { worker.perform(&assignment, &controls).await });
         let end = match performed.await.unwrap_or_else(|_| Err(attempt::panicked())) {
             Ok(done) => proto::task_report::End::Done(done),
-            Err(failure) => proto::task_report::End::Failure(failure),
+            Err(failure) => proto::task_report::End::Failure(self.judged(task, failure).await),
         };
         if let Some(task) = &task {
             self.env.note(noted(task, &end, clock::now::<E::Rt>() - begun));
@@ -422,7 +425,8 @@ impl<E: Env> Inner<E> {
         if let Some(task) = task.filter(|_| !mine || matches!(end, proto::task_report::End::Failure(_))) {
             spool::discard(&self.env, paths::attempt(&task)).await;
         }
-        if matches!(&end, proto::task_report::End::Failure(f) if f.cause() == proto::failure::Cause::Worker) {
+        if matches!(&end, proto::task_report::End::Failure(f) if matches!(f.cause(), proto::failure::Cause::Worker | proto::failure::Cause::Limit))
+        {
             // The cache may have filled the disk.
             self.inputs.remove_unused(&self.env).await;
         }
@@ -432,6 +436,23 @@ impl<E: Env> Inner<E> {
         }
         drop(attempts);
         self.has_report.raise();
+    }
+
+    /// A task is not to blame for a full scratch folder if other jobs hold more of it than its own.
+    async fn judged(&self, task: Option<proto::Task>, mut failure: proto::Failure) -> proto::Failure {
+        if let (Some(task), proto::failure::Cause::Limit) = (task, failure.cause()) {
+            let scratch = self.env.scratch().clone();
+            let is_crowded = self.env.blocking(move || {
+                let bytes =
+                    |prefix: &str| scratch.list(prefix).unwrap_or_default().iter().map(|file| file.1).sum::<u64>();
+                let own = bytes(&paths::job(task.job));
+                bytes(paths::JOBS).saturating_sub(own) > own + scratch.free().unwrap_or(0)
+            });
+            if is_crowded.await == Some(true) {
+                failure.set_cause(proto::failure::Cause::Worker);
+            }
+        }
+        failure
     }
 
     /// Uploads the segments of a finished map, for a drain.

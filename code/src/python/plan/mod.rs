@@ -43,6 +43,9 @@ pub(super) struct Plan {
     /// Whether the job may skip only records that these functions fail at, and none that cannot be read.
     #[serde(default)]
     pub(super) is_strict: bool,
+    /// Whether a checkpoint keeps its slow calls.
+    #[serde(default)]
+    pub(super) has_journal: bool,
     /// The argument of `take`: maps may stop after this many records.
     take: Option<u64>,
     /// Whether the Dataset has generators of random numbers that are seeded with the task's number, as that of `sample` is.

@@ -15,6 +15,7 @@ use gristmill_engine::runner::{AttemptError, Failed};
 use gristmill_engine::sync::lock;
 use serde_json::json;
 
+use super::journal::Entries;
 use super::sharing::Reported;
 use super::{Interpreter, Process, ReportedFailure, failed};
 use crate::python::feeder::{first, frame};
@@ -67,6 +68,8 @@ struct Piece {
     actor: Option<usize>,
     /// `O` and the outcomes, `X` and a failure of the job as JSON, or `C` and the description of a crash.
     result: Mutex<Option<Vec<u8>>>,
+    /// The journal of its task.
+    entries: Option<Arc<Entries>>,
 }
 
 impl Actors {
@@ -124,10 +127,15 @@ impl Group {
     }
 
     /// Queues a piece, and starts an actor if it needs one.
-    fn offer(self: &Arc<Self>, content: &[u8], is_alone: bool) -> std::io::Result<Arc<Piece>> {
+    fn offer(
+        self: &Arc<Self>,
+        content: &[u8],
+        is_alone: bool,
+        entries: Option<Arc<Entries>>,
+    ) -> std::io::Result<Arc<Piece>> {
         let state = &mut *lock(&self.state);
         let actor = self.limits.is_concurrent.then(|| state.offered % self.count());
-        let piece = Arc::new(Piece { content: content.into(), is_alone, actor, result: Mutex::default() });
+        let piece = Arc::new(Piece { content: content.into(), is_alone, actor, result: Mutex::default(), entries });
         state.offered += 1;
         state.waiting.push_back(Arc::downgrade(&piece));
         let is_short = state.waiting.len() > state.is_busy.values().filter(|is_busy| !**is_busy).count();
@@ -202,7 +210,7 @@ impl Actor<'_> {
     /// Runs an interpreter until it is closed. An error is the result of the pieces that it still has.
     fn run(&mut self, first: Arc<Piece>) -> Result<(), Vec<u8>> {
         let Group { file, function, threads, .. } = self.group;
-        let (count, plan) = (self.group.count(), file.flags.script.script.to_str().filter(|_| file.flags.resident));
+        let (count, plan) = (self.group.count(), file.plan_path());
         let head = json!({
             "plan": plan, "function": function, "number": self.number, "count": count,
             "threads": (threads.load(Ordering::Relaxed) / count).max(1), "sets_threads": std::env::var_os(THREADS).is_none(),
@@ -274,6 +282,11 @@ impl Actor<'_> {
                     piece.iter().for_each(|piece| *lock(&piece.result) = Some([b"O", outcomes].concat()));
                     self.group.changed.notify_all();
                 }
+                (b'M', Some((ticket, content))) => {
+                    let entries =
+                        self.running.get(&u64::from_le_bytes(*ticket)).and_then(|piece| piece.entries.as_ref());
+                    entries.iter().try_for_each(|entries| entries.add(content)).map_err(|what| fatal(failed(what)))?;
+                }
                 (b'R', _) => self.is_built = true,
                 (b'G', _) => state.reported.warnings.push(String::from_utf8_lossy(frame.payload).into()),
                 (b'X', _) => return Err([b"X", frame.payload].concat()),
@@ -307,10 +320,11 @@ impl<'c> Calls<'c> {
     }
 
     /// Handles a frame of the kind V. Its flag says that the piece must run alone.
-    pub(super) fn offer(&mut self, payload: &[u8]) -> Result<(), Failed> {
+    pub(super) fn offer(&mut self, payload: &[u8], entries: Option<Arc<Entries>>) -> Result<(), Failed> {
         let found = parsed(payload).and_then(|parsed| Some((self.actors.0.get(parsed.0.0 as usize)?, parsed)));
         let (group, (key, is_alone, content)) = found.ok_or_else(|| failed("its piece for an actor is invalid"))?;
-        let piece = group.offer(content, is_alone).map_err(|e| failed(format!("cannot start an actor: {e}")))?;
+        let piece =
+            group.offer(content, is_alone, entries).map_err(|e| failed(format!("cannot start an actor: {e}")))?;
         self.pieces.insert(key, piece);
         Ok(())
     }

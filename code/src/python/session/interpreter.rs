@@ -142,6 +142,17 @@ impl Pool {
         lock(&self.waiting).push(interpreter);
     }
 
+    /// Adds the memory of the waiting interpreters to `used`, and ends those with which it would exceed `most`. Returns whether
+    /// any is left.
+    pub(in crate::python) fn shrink(&self, used: &mut u64, most: u64) -> bool {
+        let mut waiting = lock(&self.waiting);
+        waiting.retain_mut(|interpreter| {
+            let sum = *used + interpreter.process().map_or(0, |process| process.memory());
+            (sum <= most).then(|| *used = sum).is_some()
+        });
+        !waiting.is_empty()
+    }
+
     pub(in crate::python) fn put(&self, interpreter: Interpreter) {
         let count = || IDLE.fetch_update(Ordering::Relaxed, Ordering::Relaxed, |n| (n < *CORES).then_some(n + 1));
         if self.is_resident || count().is_ok() {

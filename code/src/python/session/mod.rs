@@ -1,9 +1,10 @@
 //! Runs a task in an interpreter: sends frames of input, and handles the frames that it returns. The other side is
 //! `_worker/frames.py`, and `feeder` packs the frames of input. `interpreter` has the process, and `sharing` lets other interpreters help with a slow task.
-//! `actors` has those that call only one function.
+//! `actors` has those that call only one function, and `journal` the calls that a checkpoint keeps.
 
 mod actors;
 mod interpreter;
+pub(super) mod journal;
 mod sharing;
 
 use std::collections::{BTreeMap, BTreeSet};
@@ -30,6 +31,7 @@ use crate::check::Function;
 use crate::process::session::Process;
 pub(super) use actors::Actors;
 pub(super) use interpreter::{Channel, Interpreter, Pool};
+use journal::Entries;
 use sharing::Owner;
 
 /// Maximum bytes of frames that wait for the interpreter to read them.
@@ -214,11 +216,11 @@ impl<'t> Task<'t> {
     pub(super) fn of_attempt(
         self,
         attempt: &Attempt<'t>,
-        (offers, actors): (&'t Offers, &'t Actors),
+        (offers, actors, entries): (&'t Offers, &'t Actors, Option<Entries>),
         limited: Option<Limited<'t>>,
     ) -> Self {
         Self {
-            owner: Some(Owner::new(offers, actors, self.feeder.router.frames.clone())),
+            owner: Some(Owner::new(offers, actors, entries, self.feeder.router.frames.clone())),
             name: attempt.to_string(),
             earlier: attempt.number,
             // Log only the first attempt's messages: later attempts mostly repeat them, and the error holds those of the
@@ -334,7 +336,9 @@ impl<'t> Task<'t> {
                 }
                 Ok(())
             }
-            b'H' | b'J' | b'V' | b'L' | b'C' => self.owner.as_mut().map_or(Ok(()), |owner| owner.handle(kind, payload)),
+            b'H' | b'J' | b'V' | b'L' | b'C' | b'F' | b'M' => {
+                self.owner.as_mut().map_or(Ok(()), |owner| owner.handle(kind, payload))
+            }
             b'K' => {
                 if let Ok((records, share)) = serde_json::from_slice(payload) {
                     self.notes.1.records(&self.name, records, share);
@@ -379,10 +383,10 @@ impl<'t> Task<'t> {
             b'X' => {
                 let Some(interpreter) = &mut self.interpreter else { return Ok(()) };
                 let ReportedFailure { what, words, done, exception } = ReportedFailure::of(payload);
-                exception.iter().for_each(|data| self.notes.1.exception(&self.name, self.earlier, data));
                 let traceback = if self.logs_traceback { words.clone() } else { Vec::new() };
                 let failed = interpreter.failed(what, words);
                 interpreter.log(self.observer, &self.name);
+                exception.iter().for_each(|data| self.notes.1.exception(&self.name, self.earlier, data));
                 traceback.iter().for_each(|line| self.observer.log(&self.name, line));
                 self.done = done;
                 Err(failed)

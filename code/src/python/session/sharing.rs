@@ -4,8 +4,8 @@
 
 use std::collections::{BTreeMap, VecDeque};
 use std::path::Path;
-use std::sync::Mutex;
 use std::sync::atomic::Ordering;
+use std::sync::{Arc, Mutex};
 
 use gristmill_engine::job::sharing::{Next, Offers, Sharing};
 use gristmill_engine::job::{Context, Observer};
@@ -14,6 +14,7 @@ use gristmill_engine::sync::lock;
 use serde::{Deserialize, Serialize};
 
 use super::actors::{Actors, Calls};
+use super::journal::Entries;
 use super::{Failed, Notes, Task, failed};
 use crate::python::feeder::{Feeder, frame};
 use crate::python::file::File;
@@ -62,20 +63,25 @@ impl Sharing for File {
     fn prepare_helper(&self, folder: &Path, context: &Context<'_>) -> bool {
         let (pool, context) = (&self.interpreters.pool, &Context { observer: &(), ..*context });
         let start = || {
-            self.load(folder, context).ok()?;
-            pool.take().or_else(|| {
-                let mut interpreter = self.interpreter(self.interpreters.loaded.get()?).ok()?;
-                interpreter.loaded(&(), context.stop).ok().map(|_| interpreter)
-            })
+            let mut interpreter = self.interpreter(self.interpreters.loaded.get()?).ok()?;
+            interpreter.loaded(&(), context.stop).ok().map(|_| interpreter)
         };
-        pool.take().or_else(start).map(|interpreter| pool.keep(interpreter)).is_some()
+        self.load(folder, context)
+            .ok()
+            .and_then(|_| pool.take().or_else(start))
+            .map(|interpreter| pool.keep(interpreter))
+            .is_some()
     }
 
     fn compute(&self, piece: &[u8], context: &Context<'_>) -> Vec<u8> {
         let (pool, notes, recorder) = (&self.interpreters.pool, Notes::default(), Recorder::default());
+        // The piece names the plan by its path on the owner's machine.
+        let mut frames = Vec::new();
+        self.plan_path().iter().for_each(|path| frame(b'N', &[path.as_bytes()], &mut frames));
+        frames.extend_from_slice(piece);
         let run = || {
             let interpreter = pool.take().or_else(|| self.interpreter(self.interpreters.loaded.get()?).ok())?;
-            let mut task = Task::new((pool, &notes), interpreter, &recorder, Feeder::of_frames(piece));
+            let mut task = Task::new((pool, &notes), interpreter, &recorder, Feeder::of_frames(&frames));
             let mut out = Vec::new();
             while !context.stop.load(Ordering::Relaxed) {
                 if let Some(counters) = task.finish(&mut out).ok()? {
@@ -99,6 +105,7 @@ pub(super) struct Owner<'o> {
     /// A stage, and how many of its pieces must wait before it takes one back.
     question: Option<[u32; 2]>,
     calls: Calls<'o>,
+    entries: Option<Arc<Entries>>,
     /// A question about a piece for an actor.
     call: Option<Vec<u8>>,
     /// What is not sent yet of an answer.
@@ -108,16 +115,24 @@ pub(super) struct Owner<'o> {
 }
 
 impl<'o> Owner<'o> {
-    pub(super) fn new(offers: &'o Offers, actors: &'o Actors, head: Vec<u8>) -> Self {
+    pub(super) fn new(offers: &'o Offers, actors: &'o Actors, entries: Option<Entries>, head: Vec<u8>) -> Self {
+        let (calls, entries) = (Calls::new(actors), entries.map(Arc::new));
         let (tickets, question, call, answer, holds_input) = Default::default();
-        Self { offers, head, tickets, question, calls: Calls::new(actors), call, answer, holds_input }
+        Self { offers, head, tickets, question, calls, entries, call, answer, holds_input }
     }
 
-    /// Handles a frame of the kinds H, J, V, L and C.
+    /// Handles a frame of the kinds H, J, V, L, C, F and M.
     pub(super) fn handle(&mut self, kind: u8, payload: &[u8]) -> Result<(), Failed> {
         match kind {
             b'C' => self.holds_input = false,
-            b'V' => self.calls.offer(payload)?,
+            b'V' => self.calls.offer(payload, self.entries.clone())?,
+            b'M' => self.entries.iter().try_for_each(|entries| entries.add(payload)).map_err(failed)?,
+            b'F' => {
+                let answer =
+                    self.entries.as_ref().map(|entries| entries.answer(payload)).transpose().map_err(failed)?;
+                frame(b'A', &[&answer.unwrap_or_default()], &mut self.answer);
+                self.holds_input = true;
+            }
             b'L' => (self.call, self.holds_input) = (Some(payload.into()), true),
             _ => self.share(kind, payload).ok_or_else(|| failed("its offer of a piece is invalid"))?,
         }

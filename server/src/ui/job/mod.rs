@@ -8,6 +8,7 @@ mod curves;
 mod failures;
 mod figures;
 pub mod history;
+mod profile;
 mod result;
 mod steps;
 #[cfg(test)]
@@ -26,6 +27,7 @@ use crate::trace::remaining::{range_text as range, remaining};
 use crate::trace::report::Report;
 use crate::trace::{Attempt, Trace};
 use history::command;
+pub(crate) use profile::Profile;
 pub(crate) use result::Preview;
 
 /// The pages of a job: the end of the address, and the name.
@@ -40,6 +42,8 @@ pub(crate) struct View<'v> {
     pub(crate) visitor: Option<&'v Visitor>,
     /// The beginning of the result. `None` if it was not read, or is not text.
     pub(crate) preview: Option<&'v Preview>,
+    /// The times of a Dataset's functions. `None` if they were not read.
+    pub(crate) profile: Option<&'v Profile>,
     /// The command line that started a local job. `None` for a job that was submitted to a cluster.
     pub(crate) command: Option<&'v str>,
 }
@@ -67,6 +71,7 @@ pub(crate) fn sections(view: &View<'_>) -> Sections {
         ("trouble", trouble),
         ("facts", facts(view)),
         ("steps", steps::steps(view.job)),
+        ("profile", view.profile.map(profile::profile).unwrap_or_default()),
         ("bars", bars::bars(view.job)),
         ("tasks", tasks),
         ("rates", curves::curves(view)),
@@ -194,7 +199,7 @@ pub(crate) fn tasks(
 /// The page as a single file, for mail and archives. The file sends no requests.
 pub fn alone(job: &api::JobStatus, trace: &Trace) -> String {
     let now_ms = if job.ended_ms > 0 { job.ended_ms } else { trace.latest_ms() };
-    let view = View { job, trace, now_ms, visitor: None, preview: None, command: None };
+    let view = View { job, trace, now_ms, visitor: None, preview: None, profile: None, command: None };
     // Escape `<`, so that the data cannot end the script element.
     let tasks = tasks(job, trace, (0, now_ms), 0..trace.attempts().len() as u32).replace('<', "\\u003c");
     let draw = "const canvas = document.getElementById('timeline');

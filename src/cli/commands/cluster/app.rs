@@ -126,9 +126,17 @@ fn sources(path: &Path, name: &str, all: &mut Vec<(String, PathBuf)>) -> Result<
     Ok(())
 }
 
+/// The digests of those files that the cluster lacks.
+pub(super) fn missing(channel: Client, files: &[api::AppFile]) -> Result<Vec<bytes::Bytes>, Failure> {
+    let digests = files.iter().map(|file| file.digest.clone()).collect();
+    // This may take long: the cluster renews old files that it finds, so that they are not deleted meanwhile.
+    let asked = grpc_status::request(api::MissingFilesRequest { digests }, SENT_WITHIN);
+    Ok(block_on(answered_within(SENT_WITHIN, AppsClient::new(channel).missing(asked)))?.digests)
+}
+
 /// Uploads the files that the cluster does not have yet. Returns the entries of all files for a job's spec.
 pub(super) fn send(channel: Client, sources: &[(String, PathBuf)]) -> Result<Vec<api::AppFile>, Failure> {
-    let mut client = AppsClient::new(channel);
+    let mut client = AppsClient::new(channel.clone());
     let mut files = Vec::new();
     for (name, path) in sources {
         let bytes = fs::read(path).map_err(failed("read", path))?;
@@ -142,10 +150,7 @@ pub(super) fn send(channel: Client, sources: &[(String, PathBuf)]) -> Result<Vec
         let digest: [u8; 32] = Sha256::digest(&bytes).into();
         files.push(api::AppFile { path: name.clone(), digest: digest.to_vec().into(), bytes: bytes.len() as u64 });
     }
-    let digests = files.iter().map(|file| file.digest.clone()).collect();
-    // This may take long: the cluster renews old files that it finds, so that they are not deleted meanwhile.
-    let asked = grpc_status::request(api::MissingFilesRequest { digests }, SENT_WITHIN);
-    let missing = block_on(async { answered_within(SENT_WITHIN, client.missing(asked)).await })?.digests;
+    let missing = missing(channel, &files)?;
     for (file, (_, path)) in files.iter().zip(sources).filter(|(file, _)| missing.contains(&file.digest)) {
         let bytes = fs::read(path).map_err(failed("read", path))?;
         let name = hex(&file.digest);

@@ -13,6 +13,7 @@ use crate::cli::output::Failure;
 use gristmill_code::sandbox::flags::{Policy, SandboxMode};
 use gristmill_engine::mem::limit;
 use gristmill_engine::sizes::Size;
+use gristmill_server::boot::WorkerPart;
 
 /// Minimum memory for a task's code in bytes, unless the administrator sets another value.
 const MIN_MEMORY: u64 = 256 << 20;
@@ -36,6 +37,11 @@ struct CodeFlags {
     #[cfg(feature = "scripts")]
     #[arg(long, value_name = "PATH", help_heading = HEADING)]
     sandbox_read: Vec<std::path::PathBuf>,
+    /// Device that programs of jobs may use, such as /dev/nvidia0, or with a * at its end all whose names begin so; may be given
+    /// several times
+    #[cfg(feature = "scripts")]
+    #[arg(long, value_name = "PATH", help_heading = HEADING)]
+    sandbox_device: Vec<std::path::PathBuf>,
     /// Maximum bytes that a task's program may write to its folder
     #[cfg(feature = "scripts")]
     #[arg(long, value_name = "SIZE", default_value = "10GiB", help_heading = HEADING)]
@@ -63,11 +69,11 @@ pub(super) fn flags(command: Command) -> Command {
     <CodeFlags as clap::Args>::augment_args(command)
 }
 
-/// The apps that a worker runs: the built-in ones, and the kinds of user code that its administrator allows. `rest` is
-/// the machine's memory beyond `--memory`, in bytes. By default, each slot may use an equal share of it for user code.
-pub(super) fn of_worker(here: &[Entry], of: &ArgMatches, slots: u32, rest: u64) -> Result<Vec<Entry>, Failure> {
+/// The apps that a worker runs: the built-in ones, and the kinds of user code that its administrator allows. By default, each
+/// slot may use an equal share of the memory beyond `--memory` for user code. A pod's versions of Python become capabilities.
+pub(super) fn of_worker(here: &[Entry], of: &ArgMatches, part: &mut WorkerPart) -> Result<Vec<Entry>, Failure> {
     let flags = <CodeFlags as clap::FromArgMatches>::from_arg_matches(of)?;
-    let share = || (rest / u64::from(slots.max(1))).max(MIN_MEMORY);
+    let share = || (limit::whole().saturating_sub(part.memory) / u64::from(part.slots.max(1))).max(MIN_MEMORY);
     let memory = flags.code_memory.map_or_else(share, |size| size.0);
     #[cfg(feature = "scripts")]
     let policy = Policy {
@@ -75,8 +81,17 @@ pub(super) fn of_worker(here: &[Entry], of: &ArgMatches, slots: u32, rest: u64) 
         network: flags.processes == Processes::Network,
         readable: flags.sandbox_read.clone(),
         memory,
-        scratch: flags.code_scratch.0,
+        devices: flags.sandbox_device.iter().map(|path| devices(path)).collect::<Result<Vec<_>, _>>()?.concat(),
+        // The engine needs room too.
+        scratch: flags.code_scratch.0.min(part.scratch.map_or(u64::MAX, |all| all / 4 * 3)),
     };
+    #[cfg(feature = "scripts")]
+    if flags.processes != Processes::Never && !part.uid.is_empty() {
+        let new = Vec::from_iter(pythons().into_iter().filter(|word| !part.capabilities.contains(word)));
+        if part.capabilities.len() + new.len() <= gristmill_cluster::control::limits::CAPABILITIES {
+            part.capabilities.extend(new);
+        }
+    }
     #[cfg(feature = "scripts")]
     if flags.processes != Processes::Never && policy.required {
         // Report a missing sandbox when the worker starts, not for each job.
@@ -101,9 +116,33 @@ pub(super) fn of_worker(here: &[Entry], of: &ArgMatches, slots: u32, rest: u64) 
     Ok(chosen)
 }
 
-/// Bytes of the machine's memory that remain if its tasks use `tasks` bytes.
-pub(super) fn rest(tasks: u64) -> u64 {
-    limit::whole().saturating_sub(tasks)
+/// The devices that a value of `--sandbox-device` names.
+#[cfg(feature = "scripts")]
+fn devices(path: &std::path::Path) -> Result<Vec<std::path::PathBuf>, Failure> {
+    let text = path.to_string_lossy();
+    let beside = path.parent().and_then(|folder| std::fs::read_dir(folder).ok()).into_iter().flatten().flatten();
+    let is_named = |other: &std::path::PathBuf| match text.strip_suffix('*') {
+        Some(start) => other.to_string_lossy().starts_with(start),
+        None => other == path,
+    };
+    let is_device =
+        |path: &std::path::PathBuf| path.canonicalize().is_ok_and(|real| real.starts_with("/dev") && !real.is_file());
+    let found = Vec::from_iter(beside.map(|entry| entry.path()).filter(is_named).filter(is_device));
+    if found.is_empty() {
+        Err(Failure::Usage(format!("--sandbox-device {text}: there is no such device")))
+    } else {
+        Ok(found)
+    }
+}
+
+/// The versions of Python in `PATH`, as in "python3.13".
+#[cfg(feature = "scripts")]
+fn pythons() -> std::collections::BTreeSet<String> {
+    let folders = Vec::from_iter(std::env::split_paths(&std::env::var_os("PATH").unwrap_or_default()));
+    let programs = folders.iter().flat_map(std::fs::read_dir).flatten().flatten().map(|entry| entry.path());
+    let linked = folders.iter().flat_map(|folder| folder.join("python3").canonicalize());
+    let names = programs.chain(linked).filter_map(|path| Some(path.file_name()?.to_str()?.to_string()));
+    names.filter(|name| name.strip_prefix("python3.").is_some_and(|minor| minor.parse::<u8>().is_ok())).collect()
 }
 
 /// Adds to the `arguments` of a submission what they refer to on this machine: the settings of `-conf`, or the virtual
@@ -120,21 +159,26 @@ pub(super) fn portable(
             streaming::inline_settings(of, arguments).map_err(Failure::Usage)?.iter().for_each(|note| tell(note));
         }
         python::NAME | mrjob::NAME if entry.brings_code() => {
+            let environment = super::environments::ship(|| at.clone().channel(), of)?;
+            let (mut files, notes) = (environment.files(), environment.notes);
+            arguments.splice(..0, (!files.is_empty()).then(|| format!("--file={}", python::PACKED)));
             let most = gristmill_cluster::control::limits::FILE_BYTES;
-            let environment = python::pack::pack(of, most).map_err(Failure::Usage)?;
-            let mut modules = python::pack::modules(most);
-            // The first note says what is shipped. A Dataset has set that itself, to a temporary folder.
-            if modules.archive.is_some() && arguments.iter().any(|flag| flag.starts_with("--plan=")) {
-                modules.notes.drain(..modules.notes.len().min(1));
-            }
-            let all = [("file", python::PACKED, environment), ("archives", python::MODULES, modules)];
-            let mut files = Vec::new();
-            for (flag, name, packed) in all {
-                packed.notes.iter().for_each(|note| tell(note));
-                if let Some(archive) = packed.archive {
-                    arguments.insert(0, format!("--{flag}={name}"));
-                    files.extend(super::app::send(at.clone().channel()?, &[(name.into(), archive.path().into())])?);
+            let modules = match of.try_get_one::<std::path::PathBuf>("job.modules") {
+                Ok(Some(folder)) => {
+                    let mut modules = python::pack::modules_in(vec![folder.clone()], most);
+                    // The first note names the folder, which is a temporary one of a Dataset.
+                    modules.notes.drain(..usize::from(modules.archive.is_some()));
+                    modules
                 }
+                _ => python::pack::modules(most),
+            };
+            notes.iter().chain(&modules.notes).for_each(|note| tell(note));
+            if let Some(archive) = modules.archive {
+                arguments.insert(0, format!("--archives={}", python::MODULES));
+                files.extend(super::app::send(
+                    at.clone().channel()?,
+                    &[(python::MODULES.into(), archive.path().into())],
+                )?);
             }
             return Ok(files);
         }

@@ -9,6 +9,8 @@ mod code;
 mod context;
 mod data;
 mod debug;
+#[cfg(feature = "scripts")]
+mod environments;
 mod history;
 #[cfg(feature = "kubernetes")]
 mod k8s;
@@ -17,6 +19,8 @@ mod pool;
 mod query;
 mod report;
 mod result;
+#[cfg(feature = "scripts")]
+pub(crate) mod session;
 mod shell;
 mod steps;
 mod submit;

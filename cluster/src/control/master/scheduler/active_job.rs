@@ -15,11 +15,14 @@ use super::map_outputs::MapOutputs;
 use super::map_queue::MapQueue;
 use crate::control::ids::{AttemptId, Digest, Stage, TaskId, job_name, tag};
 use crate::control::job::Job;
+use crate::control::master::deaths::Deaths;
 use crate::control::master::fleet::Worker;
 use crate::control::{commit, history};
 
 /// Maximum waiting reduces that are searched for one that may run on a worker.
 const MAX_SEARCHED: usize = 64;
+/// How long a suspect waits for an empty worker. The successor of the worker that died is one.
+const ISOLATION_WAIT: Duration = Duration::from_secs(60);
 
 /// How a job is split into tasks. The plan is in the store, under its digest.
 #[derive(Clone, Debug, Default, PartialEq)]
@@ -81,8 +84,8 @@ pub(crate) struct ActiveJob {
     /// Number and total duration of accepted attempts, by stage.
     durations: BTreeMap<Stage, (u32, Duration)>,
     pub(crate) outputs: MapOutputs,
-    /// For each task, the number of attempts that ended because their worker ran out of memory.
-    out_of_memory: BTreeMap<(Stage, u32), u32>,
+    /// The deaths of the workers that its tasks ran on.
+    pub(in crate::control::master) deaths: BTreeMap<(Stage, u32), Deaths>,
     /// When maps began to wait while reducers of the same job held slots.
     pub(super) starved_since: Option<Duration>,
     /// When the leader noticed that no worker has the build and the capabilities that the job needs.
@@ -113,7 +116,7 @@ impl ActiveJob {
             failed_at: BTreeMap::new(),
             durations: BTreeMap::new(),
             outputs: MapOutputs::new(list),
-            out_of_memory: BTreeMap::new(),
+            deaths: BTreeMap::new(),
             starved_since: None,
             unserved_since: None,
             restart_proposed_at: Duration::ZERO,
@@ -167,7 +170,9 @@ impl ActiveJob {
     fn may_start_reducers(&self) -> bool {
         let maps = self.record.maps.len() as u64;
         let done = maps - u64::from(self.record.maps_missing());
-        self.record.maps_missing() == 0 || done * 100 >= maps * u64::from(self.slow_start_percent)
+        // They would take the places of a limited job's maps.
+        let may_be_early = self.record.spec.max_running_tasks == 0;
+        self.record.maps_missing() == 0 || (may_be_early && done * 100 >= maps * u64::from(self.slow_start_percent))
     }
 
     /// Whether lost maps can stay lost, because every unfinished reduce task has fetched all segments.
@@ -180,7 +185,15 @@ impl ActiveJob {
         let maps = !self.maps_wait.is_empty() && self.is_surveyed();
         let reduces = !self.reduces_wait.is_empty() && self.may_start_reducers();
         let waits = self.survey_waits || maps || reduces || !self.stragglers.is_empty();
-        waits && self.plan.is_some() && now >= self.held_until && !self.record.is_spoilt()
+        waits && self.plan.is_some() && now >= self.held_until && !self.record.is_spoilt() && self.room() > 0
+    }
+
+    /// Number of further attempts that the job's own limit allows.
+    fn room(&self) -> u64 {
+        match self.record.spec.max_running_tasks {
+            0 => u64::MAX,
+            most => u64::from(most).saturating_sub(self.attempts.values().map(|all| all.len() as u64).sum()),
+        }
     }
 
     /// Number of tasks that could start now if there were free slots. `early` is the number of reducers, over all jobs,
@@ -199,7 +212,7 @@ impl ActiveJob {
             }
             _ => 0,
         };
-        u64::from(self.survey_waits) + maps as u64 + reduces
+        self.room().min(u64::from(self.survey_waits) + maps as u64 + reduces)
     }
 
     /// Number of maps that wait for a slot, including the survey.
@@ -288,8 +301,29 @@ impl ActiveJob {
         Some(waits)
     }
 
-    /// Whether to keep a task off this worker for now, because the task failed there before, or everywhere.
+    pub(crate) fn is_suspect(&self, task: TaskId) -> bool {
+        self.deaths.get(&(task.stage, task.partition)).is_some_and(Deaths::is_suspect)
+    }
+
+    /// Whether a suspect waits, and could have this worker for itself. One that has failed takes its turn.
+    pub(super) fn may_run_alone(&self, task: TaskId, worker: &Worker) -> bool {
+        let waits = match task.stage {
+            Stage::Survey => self.survey_waits,
+            Stage::Map => self.is_surveyed() && self.maps_wait.contains(task.partition),
+            _ => self.record.maps_missing() == 0 && self.reduces_wait.contains(&task.partition),
+        };
+        let has_failed = self.failed_at.contains_key(&(task.stage, task.partition));
+        waits && !has_failed && worker.can_run(self.offer, &self.record.spec.requires)
+    }
+
+    /// Whether to keep a task off this worker for now: it should run alone, or it failed there before, or everywhere.
     fn avoids(&self, stage: Stage, partition: u32, worker: &Worker, rules: Rules) -> bool {
+        if let Some(deaths) = self.deaths.get(&(stage, partition)).filter(|deaths| deaths.is_suspect()) {
+            let is_early = stage == Stage::Reduce && self.record.maps_missing() > 0;
+            if is_early || (!worker.is_empty() && rules.now < deaths.last + ISOLATION_WAIT) {
+                return true;
+            }
+        }
         let failed = self.failed_at.get(&(stage, partition)).zip(self.record.task(stage, partition));
         failed.is_some_and(|(at, record)| {
             let failed_here = record.failed.iter().any(|failed| failed.worker == worker.tag);
@@ -333,8 +367,9 @@ impl ActiveJob {
                 return Some(task(Stage::Reduce, part));
             }
         }
-        let runs_once_elsewhere =
-            |task: &&TaskId| matches!(self.attempts_of(**task), [first] if runs_elsewhere(*first));
+        let runs_once_elsewhere = |task: &&TaskId| {
+            matches!(self.attempts_of(**task), [first] if runs_elsewhere(*first)) && !self.is_suspect(**task)
+        };
         self.stragglers.iter().find(runs_once_elsewhere).copied()
     }
 
@@ -375,6 +410,7 @@ impl ActiveJob {
             given_ms,
             parent: record.parent().unwrap_or(0),
             level,
+            principal: record.principal.to_string(),
         }
     }
 
@@ -387,12 +423,5 @@ impl ActiveJob {
     /// Mean duration of a stage's accepted attempts.
     pub(super) fn mean_duration(&self, stage: Stage) -> Option<Duration> {
         self.durations.get(&stage).map(|(tasks, total)| *total / *tasks)
-    }
-
-    /// Records that an attempt ended because its worker ran out of memory. Returns how often this happened to the task.
-    pub(crate) fn record_out_of_memory(&mut self, task: TaskId) -> u32 {
-        let times = self.out_of_memory.entry((task.stage, task.partition)).or_default();
-        *times += 1;
-        *times
     }
 }

@@ -52,6 +52,11 @@ impl MapQueue {
         self.waiting
     }
 
+    pub(super) fn contains(&self, map: u32) -> bool {
+        let object = self.object_of.get(map as usize).and_then(|&object| self.objects.get(object as usize));
+        object.is_some_and(|object| object.waiting.contains(&map))
+    }
+
     /// Tag of the object that a map reads.
     pub(super) fn tag(&self, map: u32) -> Option<u64> {
         let object = *self.object_of.get(map as usize)?;

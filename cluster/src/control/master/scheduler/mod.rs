@@ -35,6 +35,10 @@ pub(super) use running_attempt::RunningAttempt;
 
 /// A job has a backlog if it has more than this many waiting tasks per slot.
 const BACKLOG: u64 = 32;
+/// A job is small if its input has at most this many bytes.
+const SMALL_BYTES: u64 = 16 << 20;
+/// Maximum users whose small jobs are looked at in one assignment.
+const MAX_STARVING: usize = 16;
 
 /// All jobs that are mapping, shuffling or reducing.
 #[derive(Debug, Default)]
@@ -42,6 +46,8 @@ pub(super) struct Scheduler {
     jobs: BTreeMap<u64, ActiveJob>,
     attempts: BTreeMap<AttemptId, RunningAttempt>,
     shares: Shares,
+    /// Tasks that should run alone (`deaths`).
+    pub(super) suspects: BTreeSet<TaskId>,
     /// Number of running reducers that started before all maps of their job were done.
     early_reducers: u64,
     /// Whether tasks may have become runnable, so that all idle workers must be checked, not only those that polled.
@@ -88,6 +94,7 @@ impl Scheduler {
 
     /// Removes a job. Its attempts must have been ended.
     pub(super) fn remove_job(&mut self, id: u64) {
+        self.suspects.retain(|task| task.job != id);
         if let Some(job) = self.jobs.remove(&id) {
             self.shares.set(&job.record.principal, job.record.spec.priority, id, false);
         }
@@ -159,18 +166,27 @@ impl Scheduler {
 
     /// Takes the next task for worker `id` out of its queue; `None` if no task suits the worker.
     pub(super) fn take_task(&mut self, id: u64, worker: &Worker, access: &Access, rules: Rules) -> Option<TaskId> {
-        for job in self.shares.jobs(|user| access.quota(user).cores) {
-            let Some(job) = self.jobs.get_mut(&job) else { continue };
-            if !worker.can_run(job.offer, &job.record.spec.requires) {
-                continue;
-            }
-            let runs_elsewhere = |attempt: AttemptId| self.attempts.get(&attempt).is_some_and(|r| r.worker != id);
-            let task = job.take_task(worker, rules, runs_elsewhere);
-            if task.is_some() {
-                return task;
-            }
+        let jobs = || self.shares.jobs(|user| access.quota(user).cores);
+        // An empty worker is rare in a busy cluster, so suspects come first.
+        let suits = |task: &&TaskId| self.jobs.get(&task.job).is_some_and(|job| job.may_run_alone(**task, worker));
+        let mut suspects = self.suspects.iter().take_while(|_| worker.is_empty()).filter(suits);
+        if let Some(task) = suspects.find(|task| jobs().any(|job| job == task.job)) {
+            return Some(*task);
         }
-        None
+        jobs().find_map(|job| take_from(self.jobs.get_mut(&job)?, &self.attempts, (id, worker), rules))
+    }
+
+    /// Like [`Scheduler::take_task`], for one job.
+    pub(super) fn take_task_of(&mut self, job: u64, id: u64, worker: &Worker, rules: Rules) -> Option<TaskId> {
+        take_from(self.jobs.get_mut(&job)?, &self.attempts, (id, worker), rules)
+    }
+
+    /// The first small job of each user who has no running attempt.
+    pub(super) fn starving(&self) -> Vec<u64> {
+        let is_small = |job: &u64| {
+            self.jobs.get(job).and_then(|job| job.plan.as_ref()).is_some_and(|plan| plan.input_bytes <= SMALL_BYTES)
+        };
+        self.shares.starving().filter_map(|mut jobs| jobs.find(is_small)).take(MAX_STARVING).collect()
     }
 
     /// Records a running attempt that was just assigned, or that an earlier leader assigned.
@@ -193,12 +209,15 @@ impl Scheduler {
         self.shares.ended(&job.record.principal);
         // If the user was at the quota, another task of theirs may start, on any worker.
         self.has_new_tasks |= access.quota(&job.record.principal).cores > 0;
+        // A small job may start its next task beyond the slots.
+        self.has_new_tasks |= self.shares.running(&job.record.principal) == 0;
         job.end(attempt, task);
         let other_has_fetched = job.attempts_of(task).iter().any(|a| self.attempts.get(a).is_some_and(|r| r.fetched));
         if ended.fetched && !other_has_fetched {
             job.fetched.remove(&task.partition);
             self.requeue_lost_maps(task.job, now);
         }
+        self.update_runnable(task.job, now);
         Some(ended)
     }
 
@@ -302,4 +321,14 @@ impl Scheduler {
         });
         wire::TaskChange { task: Some(task), worker, given_ms, backup, beside, what: Some(what) }
     }
+}
+
+fn take_from(
+    job: &mut ActiveJob,
+    attempts: &BTreeMap<AttemptId, RunningAttempt>,
+    (id, worker): (u64, &Worker),
+    rules: Rules,
+) -> Option<TaskId> {
+    let runs_elsewhere = |attempt: AttemptId| attempts.get(&attempt).is_some_and(|running| running.worker != id);
+    worker.can_run(job.offer, &job.record.spec.requires).then(|| job.take_task(worker, rules, runs_elsewhere))?
 }

@@ -35,6 +35,12 @@ impl Shares {
         users.filter_map(|(_, user)| self.users.get(user)).flat_map(|user| user.runnable.iter().map(|(_, job)| *job))
     }
 
+    /// The runnable jobs of each user who has no running attempt.
+    pub(super) fn starving(&self) -> impl Iterator<Item = impl Iterator<Item = u64>> {
+        let users = self.order.iter().take_while(|(running, _)| *running == 0);
+        users.filter_map(|(_, user)| self.users.get(user)).map(|user| user.runnable.iter().map(|(_, job)| *job))
+    }
+
     /// Sets whether a job is runnable. Returns `true` if this changed.
     pub(super) fn set(&mut self, user: &Arc<str>, priority: i32, job: u64, runnable: bool) -> bool {
         self.change(user, |user| {

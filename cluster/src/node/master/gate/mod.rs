@@ -4,6 +4,7 @@
 //! old, because a quorum has confirmed a read that began within the last second. A follower asks the leader up to
 //! which index it must apply the log (ReadIndex; Ongaro's thesis §6.4).
 
+mod files;
 pub(crate) mod tokens;
 
 use std::sync::{Arc, Mutex, PoisonError};

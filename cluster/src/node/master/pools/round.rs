@@ -17,8 +17,8 @@ use super::super::{Inner, Input, MasterEnv};
 use super::calls::{Calls, Done, Lost};
 use crate::control::limits::INCIDENT_BYTES;
 use crate::control::master::pool::{Demand, News, Notices, PodWorker};
-use crate::control::pools::decide::{Action, Memory, OUT_OF_MEMORY, PoolRecords, PoolStatus, View, decide};
-use crate::control::pools::{Pod, Pool, Reason};
+use crate::control::pools::decide::{Action, Memory, PoolRecords, PoolStatus, View, decide};
+use crate::control::pools::{Phase, Pod, Pool, Reason, is_program};
 use crate::control::rights::Principal;
 use crate::control::state::State;
 use crate::control::task::cut;
@@ -65,6 +65,8 @@ struct Observation {
     /// Workers that run in pods.
     workers: Vec<PodWorker>,
     demand: Vec<Demand>,
+    /// The incarnations of workers that have left attempts for an unknown reason, by the UIDs of their pods.
+    unexplained: BTreeMap<String, u64>,
     /// Monotonic time.
     now: Duration,
 }
@@ -83,6 +85,7 @@ impl<E: MasterEnv> Round<'_, E> {
             Ok(None) => return,
             Err(why) => return self.publish(None, Some(why.to_string())),
         };
+        self.explain(&observed);
         let actions = self.decide(&observed);
         self.learn(&observed).await;
         if actions.is_empty() || !self.is_confirmed().await {
@@ -95,14 +98,39 @@ impl<E: MasterEnv> Round<'_, E> {
     /// `None` if this node no longer leads.
     fn observe(&self) -> Result<Option<Observation>, Reason> {
         let (pools, pods) = (self.pods.pools()?, self.pods.pods()?);
-        let view = self.node.leading().as_ref().map(|l| (l.master.pod_workers().collect(), l.master.demand()));
-        let Some((workers, demand)) = view else { return Ok(None) };
-        Ok(Some(Observation { state: self.node.state(), pools, pods, workers, demand, now: self.node.now().mono }))
+        let view = self.node.leading().as_ref().map(|leading| {
+            let unexplained = leading.master.unexplained().map(|(id, uid)| (uid.to_string(), id)).collect();
+            (leading.master.pod_workers().collect(), leading.master.demand(), unexplained)
+        });
+        let Some((workers, demand, unexplained)) = view else { return Ok(None) };
+        Ok(Some(Observation {
+            state: self.node.state(),
+            pools,
+            pods,
+            workers,
+            demand,
+            unexplained,
+            now: self.node.now().mono,
+        }))
+    }
+
+    /// Tells the leader why the pods of workers have ended that had left the cluster before. An evicted worker first drains.
+    fn explain(&self, observed: &Observation) {
+        let has_left = |pod: &&Pod| observed.workers.iter().all(|worker| worker.uid != pod.uid);
+        for pod in observed.pods.iter().filter(|pod| pod.phase == Phase::Ended).filter(has_left) {
+            if let Some((incarnation, why)) = observed.unexplained.get(&pod.uid).zip(pod.reason.as_ref()) {
+                let (why, has_crashed) = (ended(&pod.name, why), pod.has_crashed());
+                self.node.handle_input(Input::Pools(News::Gone { incarnation: *incarnation, why, has_crashed }));
+            }
+        }
     }
 
     /// Also publishes the resulting state of the pools.
     fn decide(&mut self, observed: &Observation) -> Vec<Action> {
-        let drained = observed.state.drained().map(|(_, uid)| uid).filter(|uid| !uid.is_empty()).collect();
+        // Deleting a pod would hide why it ends.
+        let is_explained = |uid: &&str| !observed.unexplained.contains_key(*uid);
+        let drained =
+            observed.state.drained().map(|(_, uid)| uid).filter(|uid| !uid.is_empty()).filter(is_explained).collect();
         let view = View {
             pools: &observed.pools,
             decided: &observed.state,
@@ -136,12 +164,12 @@ impl<E: MasterEnv> Round<'_, E> {
                     }
                 }
                 Action::Gone { incarnation, why, pod } => {
-                    let out_of_memory = why.word == OUT_OF_MEMORY;
-                    let why = cut(format!("pod {} has ended: {why}", pod.0), INCIDENT_BYTES);
+                    let has_crashed = observed.pods.iter().any(|other| other.uid == pod.1 && other.has_crashed());
+                    let why = ended(&pod.0, &why);
                     // Record the worker's jobs first, because the leader removes the worker after this news. When the
                     // pod is deleted, its output is stored with the logs of these jobs.
                     kept.lost.insert(pod.1, (jobs_on(node, incarnation), why.clone()));
-                    node.handle_input(Input::Pools(News::Gone { incarnation, why, out_of_memory }));
+                    node.handle_input(Input::Pools(News::Gone { incarnation, why, has_crashed }));
                 }
                 Action::Make(_) => makes.push(action),
                 Action::Delete { .. } => deletes.push(action),
@@ -227,13 +255,17 @@ impl<E: MasterEnv> Round<'_, E> {
         // as the previous workers. If these offered the apps of this program, assume its current apps: workers
         // usually run the masters' image, and are upgraded with it.
         let own = self.node.env.apps().offers();
-        let names = |apps: &[wire::AppOffer]| apps.iter().map(|app| app.name.clone()).collect::<BTreeSet<_>>();
-        match observed.state.pool(&pool.name).filter(|known| !known.apps.is_empty()) {
+        let names = |apps: &[wire::AppOffer]| {
+            BTreeSet::from_iter(apps.iter().map(|app| app.name.clone()).filter(|name| !is_program(name)))
+        };
+        let mut apps = match observed.state.pool(&pool.name).filter(|known| !known.apps.is_empty()) {
             Some(known) if known.generation == pool.generation || names(&known.apps) != names(&own) => {
                 known.apps.clone()
             }
             _ => own,
-        }
+        };
+        apps.retain(|app| pool.may_offer(&app.name));
+        apps
     }
 
     /// Publishes the state of the pools to clients, and reports each new error once, to the log and to waiting jobs.
@@ -245,16 +277,10 @@ impl<E: MasterEnv> Round<'_, E> {
             }
             self.kept.reported_trouble = what;
         }
-        let general = trouble.iter().map(|what| Notices {
-            general: true,
-            lines: vec![format!("pools: {what}")],
-            ..Notices::default()
-        });
-        let own = statuses.iter().flatten().filter(|status| !status.notices.is_empty()).map(|status| Notices {
-            general: false,
-            capabilities: status.capabilities.clone(),
-            lines: status.notices.clone(),
-        });
+        let general = trouble.iter().map(|what| Notices { pool: None, lines: vec![format!("pools: {what}")] });
+        // No job waits for a pool that has the workers which it wants.
+        let own = statuses.iter().flatten().filter(|status| !status.notices.is_empty() && status.wanted > status.ready);
+        let own = own.map(|status| Notices { pool: Some(status.name.clone()), lines: status.notices.clone() });
         let notices: Vec<Notices> = general.chain(own).collect();
         {
             let mut known = self.node.pools.lock().unwrap_or_else(PoisonError::into_inner);
@@ -266,6 +292,10 @@ impl<E: MasterEnv> Round<'_, E> {
             self.node.handle_input(Input::Pools(News::Notices(notices)));
         }
     }
+}
+
+fn ended(pod: &str, why: &Reason) -> String {
+    cut(format!("pod {pod} has ended: {why}"), INCIDENT_BYTES)
 }
 
 /// Jobs with running tasks or map results on a worker.

@@ -102,7 +102,7 @@ impl<E: Env> Helper<E> {
         let (worker, app) = (self.worker.clone(), JobSpec::decode(call.spec.clone()).ok()?.app?);
         let is_current = || worker.attempts().has_job(call.job);
         is_current().then_some(())?;
-        let job = worker.apps.get(call.job, app, is_current).await.ok()?;
+        let job = worker.apps.get(call.job, (app, &call.principal), is_current).await.ok()?;
         let folder = worker.env.scratch().place(paths::CODE);
         self.offload(&job, move |code, context| code.prepare_helper(&folder, context).then_some(())).await??;
         (self.request.cluster, self.request.job, self.request.ticket) = (call.cluster, call.job, 0);

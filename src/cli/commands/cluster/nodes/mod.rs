@@ -28,13 +28,15 @@ use gristmill_engine::mem::limit;
 use gristmill_engine::sizes::Size;
 use gristmill_server::boot::{Common, MasterPart, Node, WorkerPart};
 use gristmill_server::net::wire::{Plain, Wire};
-use gristmill_server::store::Location;
+use gristmill_server::store::{Attach, Location};
 use gristmill_server::tls::roles::Roles;
 use gristmill_server::tls::{Files, Tls};
 use log::{Format, Log};
 
 /// Maximum number of capabilities of a worker.
 const CAPABILITIES: usize = 16;
+/// The variable for `--scratch`. The chart sets it, because a pool may have the image of a release without that flag.
+const SCRATCH: &str = "GRISTMILL_SCRATCH";
 
 fn node(name: &'static str, listen: &'static str) -> Command {
     Command::new(name)
@@ -57,6 +59,17 @@ fn node(name: &'static str, listen: &'static str) -> Command {
                     "Where inputs and outputs are stored, the same for all nodes: a folder, file:///PATH, \
                      s3://BUCKET/PREFIX, az://CONTAINER/PREFIX or gs://BUCKET/PREFIX; by default 'store' in the data \
                      folder",
+                ),
+        )
+        .arg(
+            Arg::new("attach")
+                .long("attach")
+                .value_name("URL[,read=ROLE][,write=ROLE][,env=PREFIX]")
+                .action(ArgAction::Append)
+                .value_parser(|bucket: &str| bucket.parse::<Attach>())
+                .help(
+                    "Another bucket or prefix that users of these roles may name by its URL, the same for all nodes. Its \
+                     credentials are in variables that begin with PREFIX; may be given several times",
                 ),
         )
         .arg(
@@ -145,6 +158,9 @@ fn working(command: Command) -> Command {
                 .default_value("32GiB")
                 .help("Disk space to cache inputs and results of steps from a bucket, besides those that running tasks read"),
         )
+        .arg(Arg::new("scratch").long("scratch").value_name("SIZE").value_parser(value_parser!(Size)).help(
+            "Disk space for all files of tasks; a task that needs more fails. By default $GRISTMILL_SCRATCH, or all that is free",
+        ))
         .arg(
             Arg::new("name")
                 .long("name")
@@ -158,7 +174,7 @@ fn working(command: Command) -> Command {
                 .action(ArgAction::Append)
                 .value_parser(capability)
                 .help(
-                    "Capability of the worker that jobs can ask for with submit --require; may be given up to 16 times",
+                    "Capability of the worker that jobs can ask for with submit --require; may be given up to 16 times. With the capability 'reserved', it runs only jobs that require one",
                 ),
         )
 }
@@ -253,7 +269,8 @@ pub(super) fn run(program: &str, role: &str, here: &[Entry], of: &ArgMatches) ->
     let advertise = of.get_one::<String>("advertise").cloned();
     let wire = wire(role, &data, of)?;
     let metrics = of.get_one::<String>("metrics").cloned();
-    let common = Common { data, store, listen: listen.clone(), advertise, wire, metrics };
+    let attach = of.get_many::<Attach>("attach").into_iter().flatten().cloned().collect();
+    let common = Common { data, store, attach, listen: listen.clone(), advertise, wire, metrics };
     let text = |name| of.try_get_one::<String>(name).ok().flatten().cloned();
     let texts = |name| of.try_get_many::<String>(name).ok().flatten().into_iter().flatten().cloned().collect();
     let access = (role != "worker").then(|| accounts::access(of)).transpose()?;
@@ -282,7 +299,9 @@ pub(super) fn run(program: &str, role: &str, here: &[Entry], of: &ArgMatches) ->
         kubernetes_pools,
     });
     let machine = available_parallelism().map_or(1, |n| u32::try_from(n.get()).unwrap_or(1));
-    let worker = (role != "master").then(|| {
+    let of_environment = std::env::var(SCRATCH).ok().map(|text| text.parse::<Size>()).transpose();
+    let of_environment = of_environment.map_err(|e| Failure::Usage(format!("{SCRATCH} is invalid: {e}")))?;
+    let mut worker = (role != "master").then(|| {
         let given = of.get_one::<String>("name").cloned();
         let unnamed = || unnamed(&common.data);
         WorkerPart {
@@ -292,13 +311,14 @@ pub(super) fn run(program: &str, role: &str, here: &[Entry], of: &ArgMatches) ->
             threads: 1,
             memory: of.get_one::<Size>("memory").map_or_else(limit::half, |size| size.0),
             input_cache: of.get_one::<Size>("input-cache").map_or(0, |size| size.0),
+            scratch: of.get_one::<Size>("scratch").or(of_environment.as_ref()).map(|size| size.0),
             uid: text("pod-uid").unwrap_or_default(),
             capabilities,
         }
     });
     // Masters need all apps to plan jobs, but run none.
-    let of_worker = match &worker {
-        Some(part) => super::code::of_worker(here, of, part.slots, super::code::rest(part.memory))?,
+    let of_worker = match &mut worker {
+        Some(part) => super::code::of_worker(here, of, part)?,
         None => Vec::new(),
     };
     let build = build::id()?;

@@ -101,6 +101,10 @@ struct SubmitFlags {
     /// Do not start backup attempts of tasks that take much longer than others
     #[arg(id = "job.no-backups", long = "no-backups")]
     no_backups: bool,
+    /// Run at most N tasks at a time, as for a service that they call
+    #[arg(id = "job.max-running-tasks", long = "max-running-tasks", value_name = "N")]
+    #[arg(value_parser = value_parser!(u32).range(1..))]
+    max_running_tasks: Option<u32>,
     /// Key of this submission; submitting again with the same key does not create a second job
     #[arg(id = "job.submission-key", long = "submission-key", value_name = "KEY")]
     submission_key: Option<String>,
@@ -212,6 +216,31 @@ pub(super) fn submit(program: &str, apps: &[Entry], pushed: Option<Pushed>, of: 
     submit_spec(program, flags.at, (&key, spec), flags.detach, reporting)
 }
 
+/// A job that a Python program has submitted.
+#[cfg(feature = "scripts")]
+pub(super) struct Submitted {
+    pub(super) job: String,
+    pub(super) is_detached: bool,
+    pub(super) notes: Vec<String>,
+}
+
+/// Submits a job to the cluster of a session, and prints nothing.
+#[cfg(feature = "scripts")]
+pub(super) fn for_session(
+    program: &str,
+    apps: &[Entry],
+    of: &ArgMatches,
+    at: ClusterArgs,
+) -> Result<Submitted, Failure> {
+    let (entry, of) = crate::cli::app_of(apps, of).ok_or_else(|| Failure::Usage("a job needs an app".into()))?;
+    let flags = SubmitFlags { at, ..SubmitFlags::from_arg_matches(of)? };
+    let mut reporting = Reporting { talks: false, ..Reporting::WATCH };
+    let mut spec = spec((entry, of), &flags, None, &mut reporting)?;
+    spec.then = then::follow(program, apps, &flags.then, &flags.at, &mut reporting)?.map(Box::new);
+    let done = block_on(send(program, &flags.at.channel()?, (&flags.submission_key.unwrap_or_else(key), spec)))?;
+    Ok(Submitted { job: done.job, is_detached: flags.detach, notes: reporting.notes })
+}
+
 /// The spec of the submitted job, without the follow-up jobs. Uploads the files of the job's app.
 fn spec(
     (entry, of): (&Entry, &ArgMatches),
@@ -282,6 +311,8 @@ fn spec(
         priority: flags.priority,
         max_attempts: flags.max_attempts.or(job.attempts()).unwrap_or(0),
         no_backups: flags.no_backups,
+        max_running_tasks: flags.max_running_tasks.unwrap_or(0),
+        checkpoint: run_flags::checkpoint(of).unwrap_or_default(),
         requires: flags.require.clone(),
         ..Default::default()
     };

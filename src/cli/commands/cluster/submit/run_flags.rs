@@ -52,12 +52,18 @@ pub(super) fn all() -> Vec<Arg> {
     of_run.get_arguments().filter_map(for_submit).map(last).collect()
 }
 
+/// The checkpoint of a Dataset, as a folder of the store.
+pub(super) fn checkpoint(of: &ArgMatches) -> Option<String> {
+    let folder = of.try_get_one::<std::path::PathBuf>("job.checkpoint").ok()??;
+    of.try_contains_id("plan").ok()?.then(|| folder.to_string_lossy().into_owned())
+}
+
 /// Fails if a flag is given that only one machine can obey.
 pub(super) fn check(of: &ArgMatches) -> Result<(), Failure> {
     // A build without pages has no `--ui`.
     let is_given =
         |id: &str| of.ids().any(|given| given == id) && of.value_source(id) == Some(ValueSource::CommandLine);
-    match REFUSED.into_iter().find(|(id, _)| is_given(id)) {
+    match REFUSED.into_iter().find(|(id, _)| is_given(id) && (*id != "job.checkpoint" || checkpoint(of).is_none())) {
         Some((id, why)) => Err(Failure::Usage(format!("--{} does not apply to a cluster: {why}", &id["job.".len()..]))),
         None => Ok(()),
     }

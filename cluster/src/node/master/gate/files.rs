@@ -1,0 +1,56 @@
+//! Decides who may read and write which files, in the store and in attached buckets.
+
+use crate::control::commit::ROOT;
+use crate::control::rights::{Principal, Right};
+use crate::node::master::{MasterEnv, MasterNode};
+use crate::store::{Attached, Name, Store as _, within};
+
+impl<E: MasterEnv> MasterNode<E> {
+    /// Whether the caller may read this file, or all files whose names begin with it.
+    pub fn may_read(&self, who: &Principal, name: &str) -> bool {
+        if let Some(name) = self.in_store(name) {
+            return who.may_read(name);
+        }
+        self.attached(name).any(|bucket| {
+            let is_named = self.has_role(who, &[&bucket.readers[..], &bucket.writers].concat());
+            who.rights.has(Right::DataReadAny) || (who.rights.has(Right::DataRead) && is_named)
+        })
+    }
+
+    /// Whether the caller may write or remove this file, or all files whose names begin with it.
+    pub fn may_write(&self, who: &Principal, name: &str) -> bool {
+        if let Some(name) = self.in_store(name) {
+            return !name.is_empty() && who.may_write(name);
+        }
+        let innermost = self.attached(name).max_by_key(|bucket| bucket.url.len());
+        innermost.filter(|bucket| !bucket.writers.is_empty()).is_some_and(|bucket| {
+            who.rights.has(Right::DataWriteAny)
+                || (who.rights.has(Right::DataWrite) && self.has_role(who, &bucket.writers))
+        })
+    }
+
+    /// What to do for a caller who may not use this name.
+    pub fn advice(&self, who: &Principal, name: &str) -> String {
+        match (self.in_store(name), &*who.prefix) {
+            (None, _) => "ask an administrator to attach this bucket to the cluster for your role (--attach)".into(),
+            (_, "") => "ask an administrator".into(),
+            (_, prefix) => format!("your own files are below {prefix}, files that everybody may read below shared/"),
+        }
+    }
+
+    /// The name that a file has in the cluster's own store. The cluster's objects have no URL.
+    fn in_store<'n>(&self, name: &'n str) -> Option<&'n str> {
+        let by_url = || within(self.inner.env.store().url()?, name).filter(|name| !name.starts_with(ROOT));
+        if Name::scheme(name).is_empty() { Some(name) } else { by_url() }
+    }
+
+    fn attached(&self, name: &str) -> impl Iterator<Item = &Attached> {
+        self.inner.env.store().attached().iter().filter(move |bucket| within(&bucket.url, name).is_some())
+    }
+
+    /// Users choose the roles of their machine tokens, so the role of the user must be listed too.
+    fn has_role(&self, who: &Principal, roles: &[String]) -> bool {
+        let user = self.inner.log.read_stale(|replica| replica.state.access().user(&who.name).cloned());
+        roles.iter().any(|role| **role == *who.role) && user.is_some_and(|user| roles.contains(&user.role))
+    }
+}

@@ -1,0 +1,98 @@
+//! The [`Journal`] of a task whose job has a checkpoint: a folder in the store, to which each attempt adds objects with its
+//! new entries. The next attempt begins with all of them, also that of a later job.
+
+use std::io;
+use std::path::{Path, PathBuf};
+use std::sync::{Arc, Mutex};
+use std::time::Duration;
+
+use gristmill_engine::job::Journal;
+use gristmill_engine::sync::lock;
+use gristmill_proto::internal::v1 as wire;
+use gristmill_raft::runtime::AsyncRuntime as _;
+
+use super::attempt::{of_scratch, of_store};
+use super::paths;
+use crate::control::history;
+use crate::node::env::Env;
+use crate::node::objects;
+use crate::node::spool::Spool;
+use crate::store;
+
+/// How long entries are collected before they are stored.
+const INTERVAL: Duration = Duration::from_secs(2);
+/// Most bytes of entries that wait for the store. They become one object, which must be read whole.
+const MAX_WAITING: usize = 256 << 20;
+
+#[derive(Debug)]
+pub(super) struct StoredJournal {
+    earlier: PathBuf,
+    /// The start of the names of this attempt's objects.
+    prefix: String,
+    /// The entries that are not stored yet, and the number of objects so far.
+    waiting: Mutex<(Vec<u8>, u32)>,
+    /// Held while an object is stored.
+    storing: futures_util::lock::Mutex<()>,
+}
+
+impl Journal for StoredJournal {
+    fn earlier(&self) -> &Path {
+        &self.earlier
+    }
+
+    fn append(&self, entry: &[u8]) -> io::Result<()> {
+        let waiting = &mut lock(&self.waiting).0;
+        if waiting.len() + entry.len() > MAX_WAITING {
+            return Err(io::Error::other(format!("more than {} MiB of results wait for the store", MAX_WAITING >> 20)));
+        }
+        waiting.extend_from_slice(entry);
+        Ok(())
+    }
+}
+
+impl StoredJournal {
+    /// Fetches the entries of earlier attempts.
+    pub(super) async fn open<E: Env>(env: &E, checkpoint: &str, task: &wire::Task) -> Result<Self, wire::Failure> {
+        let own = history::task_name(task.stage(), task.partition).replace(' ', "-");
+        let (folder, file) = (format!("{}/{own}/", checkpoint.trim_end_matches('/')), paths::journal(task));
+        let listed = objects::patiently::<E::Rt, _, _>(|| store::list_all(env.store(), &folder)).await;
+        let mut spool = Spool::create(env, file.clone()).await.map_err(of_scratch)?;
+        for (name, _) in listed.map_err(of_store)? {
+            let entries = objects::whole(env, name.as_str()).await.map_err(of_store)?;
+            spool.write(env, entries.into()).await.map_err(of_scratch)?;
+        }
+        spool.map(env).await.map_err(of_scratch)?;
+        let wire::Attempt { term, counter } = task.attempt.unwrap_or_default();
+        let (prefix, waiting, storing) =
+            (format!("{folder}{}-{term}-{counter}", env.wall_ms()), Mutex::default(), ().into());
+        Ok(Self { earlier: env.scratch().place(&file), prefix, waiting, storing })
+    }
+
+    /// Stores the new entries. After an error they wait for the next call.
+    pub(super) async fn store<E: Env>(&self, env: &E) -> Result<(), store::Error> {
+        let _storing = self.storing.lock().await;
+        let (entries, number) = {
+            let (waiting, objects) = &mut *lock(&self.waiting);
+            *objects += 1;
+            (Arc::new(std::mem::take(waiting)), *objects)
+        };
+        if entries.is_empty() {
+            return Ok(());
+        }
+        let stored = objects::put(env, &format!("{}-{number:06}", self.prefix), entries.clone()).await;
+        stored.inspect_err(|_| drop(lock(&self.waiting).0.splice(..0, entries.iter().copied())))
+    }
+
+    /// Stores new entries at intervals, as long as the attempt has its journal.
+    pub(super) fn follow<E: Env>(self: &Arc<Self>, env: E) {
+        let journal = Arc::downgrade(self);
+        drop(E::Rt::spawn(async move {
+            loop {
+                E::Rt::sleep(INTERVAL).await;
+                let Some(journal) = journal.upgrade() else { return };
+                // The attempt's last call reports an error that lasts.
+                let _ = journal.store(&env).await;
+            }
+        }));
+    }
+}

@@ -1,0 +1,112 @@
+//! Observes the engine during an attempt: its progress and counters go into the polls, and its messages into the log.
+
+use std::collections::BTreeMap;
+use std::sync::atomic::{AtomicBool, AtomicU32, AtomicU64, Ordering::Relaxed};
+use std::sync::{Arc, Mutex};
+
+use gristmill_engine::job::{Journal, LiveCounters, Observer, Phase};
+use gristmill_engine::stats::counters::to_bits;
+use gristmill_engine::sync::lock;
+use gristmill_proto::internal::v1 as wire;
+use gristmill_proto::v1::log_line::Kind as LineKind;
+
+use super::attempt_table::Controls;
+use super::journal::StoredJournal;
+use super::tasklog::TaskLog;
+use crate::control::counters;
+use crate::control::limits::COUNTERS;
+use crate::node::NOTE;
+use crate::node::env::Env;
+
+pub(super) fn on_wire(all: BTreeMap<String, u64>) -> impl Iterator<Item = wire::Counter> {
+    all.into_iter().map(|(name, value)| wire::Counter { name, value })
+}
+
+/// Converts the engine's progress into parts per million of the whole task.
+pub(super) struct Meter {
+    log: TaskLog,
+    journal: Option<Arc<StoredJournal>>,
+    wall_ms: Box<dyn Fn() -> u64 + Send + Sync>,
+    progress: Arc<AtomicU32>,
+    counters: Arc<Mutex<Vec<wire::Counter>>>,
+    so_far: Mutex<LiveCounters>,
+    /// Progress of the whole task at the beginning and at the end of the metered work, in parts per million.
+    share: (u32, u32),
+    total: AtomicU64,
+    done: AtomicU64,
+    /// Whether user code has reported an exception. Its traceback follows.
+    has_failed: AtomicBool,
+}
+
+impl Meter {
+    pub(super) fn new<E: Env>(env: &E, controls: &Controls, share: (u32, u32)) -> Self {
+        let (total, done, so_far, has_failed) = Default::default();
+        let (env, log) = (env.clone(), controls.log.clone());
+        let wall_ms = Box::new(move || env.wall_ms());
+        let (progress, counters) = (controls.progress.clone(), controls.counters.clone());
+        Self {
+            log,
+            journal: controls.journal.clone(),
+            wall_ms,
+            progress,
+            counters,
+            so_far,
+            share,
+            total,
+            done,
+            has_failed,
+        }
+    }
+}
+
+impl Observer for Meter {
+    fn phase(&self, phase: Phase, total: u64) {
+        // Progress ignores the final sorting and writing of a map, which take little time compared to reading the
+        // input.
+        if self.total.load(Relaxed) == 0 || phase == Phase::Map {
+            self.total.store(total.max(1), Relaxed);
+        }
+    }
+
+    fn advance(&self, n: u64) {
+        let (total, (from, to)) = (self.total.load(Relaxed).max(1), self.share);
+        let done = (self.done.fetch_add(n, Relaxed) + n).min(total);
+        let ppm = u64::from(from) + u64::from(to - from) * done / total;
+        self.progress.fetch_max(ppm as u32, Relaxed);
+    }
+
+    fn note(&self, message: &str) {
+        self.warning(message, "");
+    }
+
+    fn warning(&self, text: &str, data: &str) {
+        self.log.append_as(LineKind::Note, (self.wall_ms)(), &format!("{NOTE}{text}"), data);
+    }
+
+    fn exception(&self, _: &str, _: u32, data: &str) {
+        self.log.set_exception(data);
+        self.has_failed.store(true, Relaxed);
+    }
+
+    fn log(&self, _: &str, line: &str) {
+        let kind = if self.has_failed.load(Relaxed) { LineKind::Traceback } else { LineKind::Printed };
+        self.log.append_as(kind, (self.wall_ms)(), line, "");
+    }
+
+    fn journal(&self) -> Option<Arc<dyn Journal>> {
+        Some(self.journal.clone()?)
+    }
+
+    fn so_far(&self, task: &str, counted: &BTreeMap<String, i64>, status: Option<&str>) {
+        let mut so_far = lock(&self.so_far);
+        let before = so_far.status.clone();
+        // A map and its combiner report separately.
+        so_far.update(task, counted, status);
+        // Every poll repeats them, so the others wait for the end of the attempt.
+        let shown = on_wire(to_bits(so_far.counters())).filter(counters::suits_every_level).take(COUNTERS);
+        *lock(&self.counters) = shown.collect();
+        if let Some((_, status)) = so_far.status.as_ref().filter(|_| so_far.status != before) {
+            self.log("", &format!("status: {status}"));
+        }
+    }
+}

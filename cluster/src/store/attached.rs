@@ -1,0 +1,31 @@
+//! Buckets that an administrator has attached to a cluster. The names of their objects are URLs.
+
+/// A bucket or a prefix of one, and the roles that may use it.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct Attached {
+    /// Such as `s3://lake/logs`, without a slash at its end.
+    pub url: String,
+    /// Roles that may read it, besides the writers.
+    pub readers: Vec<String>,
+    /// Roles that may write it. Without any, it is read-only for everybody.
+    pub writers: Vec<String>,
+}
+
+/// What follows a folder in a name, pattern or prefix: empty for the folder itself, `None` if it is not in the folder.
+pub fn within<'n>(folder: &str, name: &'n str) -> Option<&'n str> {
+    let rest = name.strip_prefix(folder)?;
+    let rest = if rest.is_empty() { rest } else { rest.strip_prefix('/')? };
+    (!rest.split('/').any(|part| matches!(part, "." | ".."))).then_some(rest)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_folder_contains_neither_its_neighbours_nor_its_parents() {
+        let rest = |name| within("s3://lake/a", name);
+        assert_eq!(["s3://lake/a", "s3://lake/a/", "s3://lake/a/b/c"].map(rest), [Some(""), Some(""), Some("b/c")]);
+        assert_eq!(["s3://lake/ab", "s3://lake/", "s3://lake/a/../b", "gs://lake/a", "a"].map(rest), [None; 5]);
+    }
+}

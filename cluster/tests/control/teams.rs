@@ -1,0 +1,82 @@
+//! What lets several users share a cluster: tasks that kill workers, small jobs behind long ones, and limits of jobs.
+
+use gristmill_cluster::control::ids::Stage;
+use gristmill_cluster::control::job::JobState;
+use gristmill_cluster::control::limits::LEVEL;
+use gristmill_cluster::control::master::Input;
+use gristmill_cluster::control::master::pool::News;
+use gristmill_proto::internal::v1 as wire;
+use gristmill_proto::v1::JobSpec;
+use wire::command::Action;
+
+use super::rules::{pass, settle, tasks};
+use super::world::{World, spec};
+
+fn upgraded(workers: usize, slots: u32) -> World {
+    let mut world = World::new(workers, slots);
+    world.commit("system", Action::RaiseLevel(wire::RaiseLevel { level: LEVEL }));
+    world.pass_changes();
+    (0..workers).for_each(|worker| world.step(worker));
+    world
+}
+
+/// Ends the only worker's pod, and lets its successor take tasks.
+fn end_pod(world: &mut World, has_crashed: bool) {
+    let incarnation = world.workers[0].incarnation.unwrap();
+    world.handle(Input::Pools(News::Gone { incarnation, why: "exit code 137".into(), has_crashed }));
+    settle(world);
+    world.workers[0].restart();
+    pass(world, 200, &[0]);
+}
+
+#[test]
+fn a_task_that_kills_its_workers_runs_alone_and_fails_only_its_own_job() {
+    let mut world = upgraded(1, 2);
+    let jobs = ["killer", "neighbour"].map(|name| world.job(name, "maps=1 parts=1"));
+    pass(&mut world, 200, &[0]);
+    let mut neighbours = Vec::new();
+    while world.state().job(jobs[0]).is_some_and(|job| !job.has_ended()) {
+        assert!(neighbours.len() < 10 && !world.task(jobs[0], Stage::Map, 0).is_empty(), "{neighbours:?}");
+        neighbours.push(tasks(&world, 0).len() - 1);
+        end_pod(&mut world, true);
+    }
+    assert_eq!(neighbours, [1, 1, 0, 0, 0]);
+    assert_eq!(world.state_of(jobs[1]), JobState::Mapping);
+    world.heal();
+}
+
+#[test]
+fn reclaimed_nodes_fail_nothing() {
+    let mut world = upgraded(1, 2);
+    let job = world.job("out", "maps=2 parts=1");
+    pass(&mut world, 200, &[0]);
+    for _ in 0..20 {
+        end_pod(&mut world, false);
+        assert_eq!((world.state_of(job), tasks(&world, 0).len()), (JobState::Mapping, 2));
+    }
+}
+
+#[test]
+fn a_small_job_begins_although_another_user_has_all_slots() {
+    let mut world = upgraded(1, 2);
+    world.job("long", "maps=9 parts=1");
+    pass(&mut world, 200, &[0]);
+    let jobs = ["ann", "bob", "cid", "dan"].map(|user| world.accepted(user, "", spec(user, "maps=3 parts=1")));
+    pass(&mut world, 200, &[0]);
+    let running = |job| world.workers[0].tasks.values().filter(|running| running.task.job == job).count();
+    assert_eq!(jobs.map(running), [0, 1, 1, 0], "one for each other user, and two beyond the slots");
+    world.heal();
+}
+
+#[test]
+fn a_job_keeps_within_its_limit_of_running_tasks() {
+    let mut world = upgraded(2, 4);
+    let job = world.accepted("ann", "", JobSpec { max_running_tasks: 3, ..spec("out", "maps=9 parts=5") });
+    let mut most = 0;
+    while world.state().job(job).is_some() {
+        pass(&mut world, 100, &[0, 1]);
+        most = most.max(world.master.running().count());
+        world.calm_round();
+    }
+    assert_eq!(most, 3);
+}

@@ -1,0 +1,169 @@
+"""A cluster that several users share from their programs."""
+
+from __future__ import annotations
+
+import contextlib
+import os
+import socket
+import subprocess
+import time
+import urllib.request
+from pathlib import Path
+from typing import Any, Iterator
+
+import gristmill as gm
+import pytest
+from conftest import CONNECT, PYTHON, acting_as, add_user, choose, command, script, serving, succeeds, wait_until
+
+
+def in_store(store: Path, pattern: str) -> list[Path]:
+    return [path for path in store.glob(pattern) if path.is_file()]
+
+
+def test_interpreters_stay_for_their_user_and_serve_no_other(store: Path) -> None:
+    def visitors(user: str) -> list[str]:
+        visit = f"lambda _: vars(json).setdefault('seen', []).append('{user}') or json.seen"
+        code = f"import json\n{CONNECT}\nprint(*max((gm.from_list([0]).map({visit}).collect()[0] for _ in range(6)), key=len))"
+        with acting_as(user), script(code) as caller:
+            return caller.communicate()[0].split()
+
+    add_user("bob")
+    for user in ("ann", "bob", "ann"):
+        seen = visitors(user)
+        assert len(seen) > 1 and set(seen) == {user}
+
+
+def test_output_and_the_page_arrive_while_the_job_runs(store: Path, capfd: pytest.CaptureFixture[str]) -> None:
+    told = []
+    with script(f"import time\n{CONNECT}\ngm.from_list([600]).map(lambda n: print('so far', flush=True) or time.sleep(n)).count()"):
+        wait_until(lambda: told.extend(capfd.readouterr()) or all(text in "".join(told) for text in ("so far", "/ui/jobs/")))
+
+
+def test_a_detached_write_is_found_by_another_program(store: Path, request: pytest.FixtureRequest, tmp_path: Path) -> None:
+    slow = "gm.from_list(range(100)).map(lambda n: time.sleep(0.02) or gm.counter('a', 'b') or {'n': n})"
+    with script(f"import time\ngm.connect('test', python='{PYTHON}', detach=True)\nprint({slow}.write_json('ann/detached').job)") as first:
+        job = first.communicate()[0].strip()
+    with choose("cluster", request):
+        result = gm.result_of(job)
+        assert (result.counters, result.output.collect()) == ({"a:b": 100}, [{"n": n} for n in range(100)])
+
+
+def test_variables_memory_and_capabilities_can_be_chosen(request: pytest.FixtureRequest) -> None:
+    with choose("cluster", request, env={"SHADE": "a=b"}, memory="200MiB"):
+        assert gm.from_list([0]).map(lambda _: os.environ["SHADE"]).collect() == ["a=b"]
+        with pytest.raises(gm.JobError, match="(?i)memory"):
+            gm.from_list([400 << 20]).map(lambda n: time.sleep(len([b"x" * n]) and 60)).count()
+    with choose("cluster", request, require="gpu"), pytest.raises(gm.JobError, match=r"\bgpu\b"):
+        gm.from_list([0]).map(abs).count()
+
+
+@pytest.mark.one_version
+def test_clean_exits_leave_nothing_in_the_store(store: Path) -> None:
+    add_user("cid")
+    for _ in range(10):
+        with acting_as("cid"), script(f"{CONNECT}\nkept = gm.from_list([1]).map(abs).cache()\nprint(kept.count())") as caller:
+            assert caller.communicate()[0] == "1\n"
+    assert in_store(store, "cid/**/*") == []
+
+
+@pytest.mark.one_version
+def test_the_cluster_removes_what_programs_have_left_a_week_ago(tmp_path: Path) -> None:
+    old, new = (tmp_path / "files/gristmill-sessions" / name / "part-00000" for name in ("old", "new"))
+    for path, days in ((old, 8), (new, 6)):
+        path.parent.mkdir(parents=True)
+        path.touch()
+        os.utime(path, (0, time.time() - days * 24 * 3600))
+    with serving(tmp_path, "expiry", "--store=files"):
+        wait_until(lambda: not old.exists())
+    assert new.exists()
+
+
+@pytest.mark.one_version
+def test_a_task_that_fills_the_scratch_fails_with_that_cause(tmp_path: Path) -> None:
+    with serving(tmp_path, "small", "--scratch=8MiB"), gm.connect("small", python=PYTHON):
+        with pytest.raises(gm.JobError, match="scratch is full"):
+            gm.from_list(range(400), parts=1).map(lambda n: (n, os.urandom(100_000))).group_by_key().count()
+        assert gm.from_list([1, 2]).map(abs).count() == 2
+
+
+@pytest.mark.one_version
+def test_only_granted_devices_can_be_opened(tmp_path: Path, request: pytest.FixtureRequest) -> None:
+    opened = gm.from_list(["/dev/ptmx"]).map(lambda path: os.close(os.open(path, os.O_RDWR)))
+    with serving(tmp_path, "devices", "--sandbox-device=/dev/ptm*"), gm.connect("devices", python=PYTHON):
+        assert opened.count() == 1
+    with choose("cluster", request), pytest.raises(PermissionError):
+        opened.count()
+
+
+@contextlib.contextmanager
+def minio(folder: Path, buckets: list[str]) -> Iterator[dict[str, str]]:
+    """Gives the variables of its clients."""
+    with socket.socket() as free:
+        free.bind(("127.0.0.1", 0))
+        address = f"127.0.0.1:{free.getsockname()[1]}"
+    for bucket in buckets:
+        (folder / bucket).mkdir(parents=True)
+
+    def is_ready() -> Any:
+        with contextlib.suppress(OSError):
+            return urllib.request.urlopen(f"http://{address}/minio/health/cluster").close() or True
+
+    own = {"MINIO_ROOT_USER": "miller", "MINIO_ROOT_PASSWORD": "only-for-tests", "MINIO_UPDATE": "off", "MINIO_BROWSER": "off"}
+    words = [f"{os.environ['GRISTMILL_EMULATORS']}/minio/bin/minio", "server", "--quiet", "--address", address, str(folder)]
+    with subprocess.Popen(words, env={**os.environ, **own}, stdout=subprocess.DEVNULL) as server:
+        try:
+            wait_until(is_ready)
+            keys = {"AWS_ACCESS_KEY_ID": own["MINIO_ROOT_USER"], "AWS_SECRET_ACCESS_KEY": own["MINIO_ROOT_PASSWORD"]}
+            yield {"AWS_ENDPOINT_URL": f"http://{address}", "AWS_ALLOW_HTTP": "true", **keys}
+        finally:
+            server.kill()
+
+
+@pytest.mark.one_version
+@pytest.mark.parametrize("own", ["files", "s3://own/store"])
+def test_attached_buckets_have_the_same_urls_and_rights_by_role(own: str, tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+    def refusal(user: str, *arguments: str) -> str:
+        with acting_as(user):
+            done = command(*arguments, context)
+        assert done.returncode != 0 and done.stdout == ""
+        return done.stderr
+
+    rows = [{"n": n, "text": f"row {n}"} for n in range(1000)]
+    # The part of this one is copied in several pieces.
+    large = gm.from_list(range(20), parts=1).map(lambda n: {"n": n, "noise": os.urandom(1 << 20)})
+    attach = ["--attach=s3://lake/open,read=analyst,env=LAKE_", "--attach=s3://results,write=analyst,env=LAKE_", f"--store={own}"]
+    with minio(tmp_path / "minio", ["own", "lake", "results"]) as variables:
+        for name, value in variables.items():
+            monkeypatch.setenv(name, value)
+            monkeypatch.setenv(f"LAKE_{name}", value)
+        for folder in ("open/rows", "open-not/rows"):
+            gm.from_list(rows).write_parquet(f"s3://lake/{folder}")
+        with serving(tmp_path, own[:2], *attach):
+            context, rights = f"--context={own[:2]}", "jobs.submit jobs.read jobs.cancel data.read data.write apps.read apps.push"
+            with acting_as("admin"):
+                succeeds("role", "put", "analyst", *rights.split(), context)
+            add_user("eve", own[:2], "analyst")
+            with acting_as("eve"), gm.connect(own[:2], python=PYTHON):
+                for overwrite in (False, True):
+                    even = gm.read_parquet("s3://lake/open/rows").filter(lambda row: row["n"] % 2 == 0)
+                    assert even.write_parquet("s3://results/even", overwrite=overwrite).output.collect() == rows[::2]
+                large.write_parquet("s3://results/large")
+                assert gm.from_list([0]).map(lambda _: [name for name in os.environ if "AWS" in name]).collect() == [[]]
+                for url in ("s3://lake/open-not/rows", "s3://lake/*/rows", "s3://lake/open/../open-not/*", "s3://own/store/ann/x"):
+                    with pytest.raises(gm.JobError, match="may not read"):
+                        gm.read_parquet(url).count()
+                with pytest.raises(gm.JobError, match="may not write"):
+                    even.write_parquet("s3://lake/open/more")
+                if "://" in own:
+                    even.write_parquet(f"{own}/eve/even")
+                    assert gm.read_parquet("eve/even").count() == gm.read_parquet(f"{own}/eve/even").count() == 500
+                assert "s3://lake/open/rows/_SUCCESS" in succeeds("data", "ls", "s3://lake/open", context)
+            for arguments in (("ls", "s3://lake/open"), ("get", "s3://lake/open/rows/_SUCCESS", "got"), ("rm", "-r", "s3://results/even")):
+                assert "for your role" in refusal("ann", "data", *arguments)
+            assert "may not read" in refusal("ann", "submit", "wordcount", "s3://lake/open/rows", "-o", "ann/words")
+            assert "not open to you" in refusal("admin", "data", "rm", "-r", "s3://lake/open/rows")
+            # Ann has all rights of the role, and may therefore give it to a token.
+            monkeypatch.setenv("GRISTMILL_TOKEN", succeeds("token", "create", "--role=analyst", context).strip())
+            assert "for your role" in refusal("ann", "data", "ls", "s3://lake/open")
+        assert gm.read_parquet("s3://results/even").collect() == rows[::2]
+        assert gm.read_parquet("s3://results/large").map(lambda row: len(row["noise"])).collect() == [1 << 20] * 20

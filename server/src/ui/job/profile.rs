@@ -1,0 +1,82 @@
+//! Where the interpreters of a Dataset have spent their time. Each task logs its own as a note (`_worker/profile.py`).
+
+use std::collections::BTreeMap;
+
+use gristmill_proto::v1 as api;
+use maud::{Markup, html};
+use serde::Deserialize;
+
+use crate::ui::duration;
+
+/// Most functions that are shown, and most functions and lines that are counted. A job's code can write such notes too.
+const ROWS: usize = 10;
+const MAX_PLACES: usize = 1_000;
+
+/// Seconds by function, and by line.
+#[derive(Default)]
+pub(crate) struct Profile(BTreeMap<(String, String), f64>);
+
+#[derive(Deserialize)]
+struct Note {
+    times: Vec<(String, String, f64)>,
+}
+
+impl Profile {
+    pub(crate) fn add(&mut self, line: &api::LogLine) {
+        for (function, line, seconds) in serde_json::from_str(&line.data).map_or(Vec::new(), |note: Note| note.times) {
+            let place = (function, line);
+            if seconds > 0.0 && (self.0.len() < MAX_PLACES || self.0.contains_key(&place)) {
+                *self.0.entry(place).or_default() += seconds;
+            }
+        }
+    }
+
+    /// The slowest functions, each with its seconds and its slowest line.
+    fn functions(&self) -> Vec<(&str, f64, &str)> {
+        let mut places = Vec::from_iter(&self.0);
+        places.sort_by(|a, b| b.1.total_cmp(a.1));
+        let mut functions = BTreeMap::<&str, (f64, &str)>::new();
+        for ((function, line), seconds) in places {
+            let (sum, slowest) = functions.entry(function).or_default();
+            (*sum, *slowest) = (*sum + seconds, if slowest.is_empty() { line } else { *slowest });
+        }
+        let mut functions = Vec::from_iter(functions.into_iter().map(|(name, (sum, line))| (name, sum, line)));
+        functions.sort_by(|a, b| b.1.total_cmp(&a.1));
+        functions
+    }
+}
+
+pub(super) fn profile(profile: &Profile) -> Markup {
+    let all: f64 = profile.0.values().sum();
+    html! { @if all > 0.0 {
+        h2 { "Time by function" }
+        div.scrolls { table {
+            thead { tr { th { "Time in" } th.number { "Took" } th.number { "Share" } th { "Mostly at" } } }
+            tbody { @for (function, seconds, line) in profile.functions().into_iter().take(ROWS) { tr {
+                td { (function) }
+                td.number { (duration((seconds * 1e3) as u64)) }
+                td.number { (format!("{:.0} %", 100.0 * seconds / all)) }
+                td { (line) }
+            } } }
+        } }
+    } }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn times_of_all_tasks_add_up_and_names_stay_text() {
+        let mut all = Profile::default();
+        let notes = [
+            r#"{"times": [["<f>", "a.py, line 3", 1.0], ["reading", "", 1.5], ["<f>", "", 3.0]]}"#,
+            r#"{"times": [["<f>", "a.py, line 4", 2.0]]}"#,
+            r#"{"log": {}}"#,
+            "",
+        ];
+        notes.iter().for_each(|data| all.add(&api::LogLine { data: data.to_string(), ..Default::default() }));
+        assert_eq!(all.functions(), [("<f>", 6.0, "a.py, line 4"), ("reading", 1.5, "")]);
+        assert!(profile(&all).0.contains("<td>&lt;f&gt;</td>"));
+    }
+}

@@ -1,0 +1,167 @@
+//! A worker's scratch folder with a limit. Kubernetes does not refuse a write beyond the size of an `emptyDir`, but evicts the
+//! pod, and all its tasks with it.
+
+use std::io::{self, Write};
+use std::os::unix::fs::MetadataExt as _;
+use std::path::{Path, PathBuf};
+use std::sync::atomic::{AtomicU64, Ordering::Relaxed};
+use std::sync::{Arc, Mutex};
+use std::time::{Duration, Instant};
+
+use gristmill_engine::scratch::{Error, Fill, Folder, Mapping, ReadAt, Scratch, Temporary};
+use gristmill_engine::sizes::Size;
+use gristmill_engine::sync::lock;
+
+/// A measurement is repeated after this time, because user code writes to the folder too.
+const FRESH: Duration = Duration::from_secs(5);
+
+pub(crate) struct Disk {
+    folder: Folder,
+    budget: Arc<Budget>,
+}
+
+struct Budget {
+    root: PathBuf,
+    limit: u64,
+    /// The bytes of the last measurement and of all writes since, and its time.
+    used: Mutex<(u64, Instant)>,
+    /// The bytes of files without a name, which no measurement finds.
+    unnamed: AtomicU64,
+}
+
+impl Budget {
+    /// The bytes that are free after `wanted` more, which are then taken. `None` if they do not fit.
+    fn take(&self, wanted: u64) -> Option<u64> {
+        let (used, measured) = &mut *lock(&self.used);
+        if *used + wanted > self.limit || measured.elapsed() > FRESH {
+            (*used, *measured) = (size_of(&self.root) + self.unnamed.load(Relaxed), Instant::now());
+        }
+        self.limit.checked_sub(*used + wanted).inspect(|_| *used += wanted)
+    }
+}
+
+/// The bytes of all files below a folder. Files come and go meanwhile, so errors count as 0.
+fn size_of(root: &Path) -> u64 {
+    let (mut folders, mut bytes) = (vec![root.to_path_buf()], 0);
+    while let Some(folder) = folders.pop() {
+        for entry in std::fs::read_dir(folder).into_iter().flatten().flatten() {
+            let Ok(meta) = entry.metadata() else { continue };
+            bytes += meta.blocks() * 512;
+            folders.extend(meta.is_dir().then(|| entry.path()));
+        }
+    }
+    bytes
+}
+
+/// A file whose writes are taken from the budget.
+struct Counted<W> {
+    file: W,
+    budget: Arc<Budget>,
+    /// Its bytes so far, if it has no name.
+    unnamed: Option<u64>,
+}
+
+impl<W: Write> Write for Counted<W> {
+    fn write(&mut self, bytes: &[u8]) -> io::Result<usize> {
+        if self.budget.take(bytes.len() as u64).is_none() {
+            let text = format!("the worker's scratch is full: it may have {} (--scratch)", Size(self.budget.limit));
+            return Err(io::Error::new(io::ErrorKind::FileTooLarge, text));
+        }
+        let written = self.file.write(bytes)?;
+        if let Some(own) = &mut self.unnamed {
+            *own += written as u64;
+            self.budget.unnamed.fetch_add(written as u64, Relaxed);
+        }
+        Ok(written)
+    }
+
+    fn flush(&mut self) -> io::Result<()> {
+        self.file.flush()
+    }
+}
+
+impl ReadAt for Counted<Box<dyn Temporary>> {
+    fn read_exact_at(&self, buf: &mut [u8], offset: u64) -> io::Result<()> {
+        self.file.read_exact_at(buf, offset)
+    }
+}
+
+impl<W> Drop for Counted<W> {
+    fn drop(&mut self) {
+        self.budget.unnamed.fetch_sub(self.unnamed.unwrap_or(0), Relaxed);
+    }
+}
+
+impl Disk {
+    pub(crate) fn new(root: &Path, limit: u64) -> Self {
+        let used = Mutex::new((size_of(root), Instant::now()));
+        let budget = Arc::new(Budget { root: root.into(), limit, used, unnamed: AtomicU64::new(0) });
+        Self { folder: Folder::new(root), budget }
+    }
+
+    fn counted<W>(&self, file: W, unnamed: Option<u64>) -> Counted<W> {
+        Counted { file, budget: self.budget.clone(), unnamed }
+    }
+}
+
+impl Scratch for Disk {
+    fn create(&self, name: &str) -> Result<Box<dyn Write + Send>, Error> {
+        Ok(Box::new(self.counted(self.folder.create(name)?, None)))
+    }
+
+    fn append(&self, name: &str) -> Result<Box<dyn Write + Send>, Error> {
+        Ok(Box::new(self.counted(self.folder.append(name)?, None)))
+    }
+
+    fn temporary(&self) -> Result<Box<dyn Temporary>, Error> {
+        Ok(Box::new(self.counted(self.folder.temporary()?, Some(0))))
+    }
+
+    fn mapped(&self, write: &mut Fill<'_>) -> Result<Arc<dyn Mapping>, Error> {
+        self.folder.mapped(&mut |file| write(&mut self.counted(file, Some(0))))
+    }
+
+    fn map(&self, name: &str) -> Result<Arc<dyn Mapping>, Error> {
+        self.folder.map(name)
+    }
+
+    fn remove(&self, name: &str) -> Result<(), Error> {
+        self.folder.remove(name)
+    }
+
+    fn list(&self, prefix: &str) -> Result<Vec<(String, u64)>, Error> {
+        self.folder.list(prefix)
+    }
+
+    fn size(&self, name: &str) -> Result<u64, Error> {
+        self.folder.size(name)
+    }
+
+    fn free(&self) -> Option<u64> {
+        Some(self.budget.take(0).unwrap_or(0).min(self.folder.free().unwrap_or(u64::MAX)))
+    }
+
+    fn place(&self, name: &str) -> PathBuf {
+        self.folder.place(name)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn files_with_and_without_names_share_the_limit_and_give_their_bytes_back() {
+        let root = tempfile::tempdir().unwrap();
+        let (disk, block) = (Disk::new(root.path(), 1 << 20), vec![1; 400 << 10]);
+        disk.create("a").unwrap().write_all(&block).unwrap();
+        let mut unnamed = disk.temporary().unwrap();
+        unnamed.write_all(&block).unwrap();
+        let write = |name| disk.create(name).unwrap().write_all(&block).map_err(|e| e.to_string());
+        assert_eq!(write("b"), Err("the worker's scratch is full: it may have 1.0 MiB (--scratch)".into()));
+        drop(unnamed);
+        assert!(write("b").is_ok() && write("c").is_err());
+        disk.remove("a").unwrap();
+        assert_eq!(write("c"), Ok(()));
+    }
+}

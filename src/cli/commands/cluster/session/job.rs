@@ -1,0 +1,217 @@
+//! Follows a job for a Python program: its progress, and what its tasks print and note. It outlasts a lost connection.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::ffi::OsString;
+use std::path::Path;
+use std::time::Duration;
+
+use gristmill_cluster::node::NOTE;
+use gristmill_engine::job::Observer as _;
+use gristmill_engine::registry::Entry;
+use gristmill_proto::v1 as api;
+use gristmill_proto::v1::jobs_client::JobsClient;
+use gristmill_proto::v1::log_line::Kind;
+use gristmill_server::trace::report::state;
+use serde_json::{Value, json};
+use tokio::time::{Instant, sleep, timeout};
+use tonic::{Code, Status};
+
+use super::{Connection, failed, until_cancelled};
+use crate::cli::client::{Client, WITHIN, block_on};
+use crate::cli::commands::cluster::submit;
+use crate::cli::output::Failure;
+use crate::cli::output::progress::ProgressObserver;
+use crate::cli::tree;
+use crate::client::{self, ErrorKind};
+
+/// A job that lasts longer gets its page named, and its logs followed.
+const PATIENCE: Duration = Duration::from_secs(1);
+/// Pause before the next attempt to reach the cluster, and the time without it after which the user is told.
+const PAUSE: Duration = Duration::from_millis(500);
+const OUTAGE: Duration = Duration::from_secs(3);
+/// Most notes and most printed lines of a job that are passed on.
+const MAX_NOTES: usize = 10;
+const MAX_PRINTED: usize = 10_000;
+
+impl Connection {
+    pub(super) fn submit(
+        &mut self,
+        (program, apps): (&str, &[Entry]),
+        folder: &Path,
+        arguments: &[String],
+        watch: &ProgressObserver,
+    ) -> Result<Value, Failure> {
+        std::env::set_current_dir(folder).map_err(failed("enter", folder))?;
+        let words = [program, "submit"].into_iter().chain(arguments.iter().map(String::as_str));
+        let words = Vec::from_iter(words.map(OsString::from));
+        let matches = tree::for_arguments(program, apps, apps, &words)?.try_get_matches_from(&words)?;
+        let at = self.flags.clone().through(self.client.clone());
+        let submitted = submit::for_session(program, apps, matches.subcommand().map_or(&matches, |(_, of)| of), at)?;
+        let mut report = match submitted.is_detached {
+            true => json!({"job": submitted.job}),
+            false => self.follow(&submitted.job, watch).inspect_err(|_| self.cancel(&submitted.job))?,
+        };
+        report["shipping"] = submitted.notes.into();
+        Ok(report)
+    }
+
+    /// Returns when the job has ended, so that it publishes nothing after the session's folder was removed.
+    fn cancel(&self, job: &str) {
+        let ended = async {
+            if self.client.cancel(job).await.is_err_and(|e| e.kind() == ErrorKind::State) {
+                let _ = timeout(WITHIN, self.client.wait(job)).await;
+            }
+            Ok(())
+        };
+        let _ = block_on(ended);
+    }
+
+    /// The report of a job, once it has ended.
+    pub(super) fn follow(&mut self, job: &str, watch: &ProgressObserver) -> Result<Value, Failure> {
+        let (page, mut logs) = (format!("{}/ui/jobs/{job}", self.address), Logs::new(job, watch));
+        let mut follow = |client: &Client| {
+            until_cancelled(async {
+                let slow = async {
+                    sleep(PATIENCE).await;
+                    watch.warning("", &json!({"page": page, "job": job}).to_string());
+                    while logs.read(client, true).await.is_err() {
+                        sleep(PAUSE).await;
+                    }
+                    std::future::pending().await
+                };
+                let status = tokio::select! { status = ended(client, job, watch) => status?, never = slow => never };
+                if logs.read(client, false).await.is_err() {
+                    watch.note(&format!("the job's logs cannot be read now; see {page}"));
+                }
+                Ok(status)
+            })
+        };
+        let status = match follow(&self.client) {
+            Err(Failure::Refused(ErrorKind::Unauthenticated, _)) => {
+                self.log_in_again().and_then(|()| follow(&self.client))
+            }
+            status => status,
+        };
+        Ok(report(&status?, logs.failure.map(|(_, line)| line)))
+    }
+}
+
+/// Waits for the end of a job, however long the cluster cannot be reached.
+async fn ended(client: &Client, job: &str, watch: &ProgressObserver) -> Result<api::JobStatus, client::Error> {
+    let (mut statuses, mut lost, mut is_told) = (client.watch(job), None, false);
+    loop {
+        let error = match statuses.receive().await {
+            Ok(status) if status.state() >= api::JobState::Completed => return Ok(status),
+            Ok(status) => {
+                if std::mem::take(&mut is_told) {
+                    watch.note("the cluster answers again");
+                }
+                lost = None;
+                watch.so_far("", &BTreeMap::new(), Some(&progress(&status)));
+                continue;
+            }
+            Err(error) => error,
+        };
+        if matches!(
+            error.code(),
+            Code::NotFound | Code::PermissionDenied | Code::Unauthenticated | Code::InvalidArgument
+        ) {
+            return Err(error.into());
+        }
+        if lost.get_or_insert_with(Instant::now).elapsed() >= OUTAGE && !std::mem::replace(&mut is_told, true) {
+            watch.note(&format!("the cluster does not answer; waiting for it, as job {job} goes on there"));
+        }
+        sleep(PAUSE).await;
+        statuses = client.watch(job);
+    }
+}
+
+fn progress(status: &api::JobStatus) -> String {
+    let counts = |name: &str, tasks: Option<api::TaskCounts>| {
+        tasks.filter(|tasks| tasks.total > 0).map(|tasks| format!(", {name} {}/{}", tasks.done, tasks.total))
+    };
+    let what = status.pass.as_ref().map_or_else(|| state(status), |pass| pass.label.clone());
+    let waits = status.notices.first().map(|why| format!("; waiting: {why}"));
+    [Some(what), counts("map", status.maps), counts("reduce", status.reduces), waits].into_iter().flatten().collect()
+}
+
+fn report(status: &api::JobStatus, failure: Option<api::LogLine>) -> Value {
+    let error = status.error.as_ref().map(|error| {
+        let reason = error.reason().as_str_name().trim_start_matches("REASON_").to_lowercase();
+        let code = Failure::from(client::Error::of_job(status.clone())).code();
+        let (exception, line) = failure.map(|line| (line.data, line.line)).unzip();
+        json!({"kind": reason, "code": code, "message": error.message, "next_step": error.next_step, "exception": exception, "where": line})
+    });
+    let step = |step: &api::StepStatus| json!({"name": step.name, "records": step.records, "note": step.note});
+    let key = |key: &api::HeavyKey| json!({"key": String::from_utf8_lossy(&key.key), "values": key.values});
+    let spec = status.spec.clone().unwrap_or_default();
+    json!({
+        "job": status.id, "error": error, "counters": status.all_counters(), "bad_records": status.bad_records,
+        "steps": Vec::from_iter(status.steps.iter().map(step)), "heaviest": Vec::from_iter(status.heaviest.iter().map(key)),
+        "output": spec.output, "arguments": spec.app.unwrap_or_default().arguments,
+    })
+}
+
+/// Passes on each line of a job's logs once, however often they are read.
+struct Logs<'l> {
+    job: &'l str,
+    watch: &'l ProgressObserver,
+    /// The number of lines that are known of each attempt.
+    known: BTreeMap<String, usize>,
+    /// The notes and warnings so far. Many tasks give the same.
+    told: BTreeSet<String>,
+    notes: usize,
+    printed: usize,
+    /// The failures of each task, and the last one of the task with the most, after their number.
+    failures: BTreeMap<String, usize>,
+    failure: Option<(usize, api::LogLine)>,
+}
+
+impl<'l> Logs<'l> {
+    fn new(job: &'l str, watch: &'l ProgressObserver) -> Self {
+        let (known, told, notes, printed, failures, failure) = Default::default();
+        Self { job, watch, known, told, notes, printed, failures, failure }
+    }
+
+    async fn read(&mut self, client: &Client, follow: bool) -> Result<(), Status> {
+        let request = api::LogsRequest { job: self.job.into(), follow, ..Default::default() };
+        let mut lines = JobsClient::new(client.clone()).logs(request).await?.into_inner();
+        let mut counts = BTreeMap::<String, usize>::new();
+        while let Some(line) = lines.message().await? {
+            let count = counts.entry(line.attempt.clone()).and_modify(|count| *count += 1).or_insert(1);
+            let known = self.known.entry(line.attempt.clone()).or_default();
+            if *count > *known {
+                *known = *count;
+                self.pass_on(line);
+            }
+        }
+        Ok(())
+    }
+
+    fn pass_on(&mut self, line: api::LogLine) {
+        let (watch, job) = (self.watch, self.job);
+        let within = |count: &mut usize, most: usize, what: &str| {
+            *count += 1;
+            if *count == most + 1 {
+                watch.note(&format!("the job's logs have more {what}; see gristmill job logs {job}"));
+            }
+            *count <= most
+        };
+        match line.kind() {
+            Kind::Printed if within(&mut self.printed, MAX_PRINTED, "lines") => watch.log(&line.task, &line.line),
+            Kind::Note if !line.data.is_empty() => {
+                self.told.insert(line.data.clone()).then(|| watch.warning("", &line.data));
+            }
+            Kind::Note if self.notes <= MAX_NOTES && self.told.insert(line.line.clone()) => {
+                within(&mut self.notes, MAX_NOTES, "notes").then(|| watch.note(line.line.trim_start_matches(NOTE)));
+            }
+            Kind::Failure => {
+                let count = *self.failures.entry(line.task.clone()).and_modify(|count| *count += 1).or_insert(1);
+                if self.failure.as_ref().is_none_or(|(most, _)| count > *most) {
+                    self.failure = Some((count, line));
+                }
+            }
+            _ => {}
+        }
+    }
+}

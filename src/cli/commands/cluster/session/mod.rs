@@ -1,0 +1,225 @@
+//! The part of `__session` that serves a Python program on a cluster, over one connection. Its other side is
+//! `python/gristmill/_client/cluster.py`.
+//!
+//! The program stores its lists and results in a folder of the store, which is removed when the session ends. `job` follows
+//! its jobs.
+
+mod job;
+
+use std::ffi::OsString;
+use std::io::Write as _;
+use std::path::{Path, PathBuf};
+use std::sync::atomic::Ordering;
+use std::time::Duration;
+
+use futures_util::stream::{self, StreamExt as _, TryStreamExt as _};
+use gristmill_cluster::node::SESSIONS;
+use gristmill_engine::registry::Entry;
+use gristmill_proto::v1 as api;
+use gristmill_proto::v1::access_client::AccessClient;
+use gristmill_proto::v1::cluster_client::ClusterClient;
+use gristmill_proto::v1::data_client::DataClient;
+use gristmill_proto::v1::pools_client::PoolsClient;
+use serde::Deserialize;
+use serde_json::{Value, json};
+use tokio::task::JoinHandle;
+
+use crate::cli::client::call::runtime;
+use crate::cli::client::{Client, ClusterArgs, answered, block_on};
+use crate::cli::output::Failure;
+use crate::cli::output::progress::ProgressObserver;
+use crate::cli::signals::STOP;
+use crate::client::{ErrorKind, jobs, request};
+
+/// Files that are transferred at a time.
+const TRANSFERS: usize = 8;
+/// Interval between checks whether a request was cancelled.
+const LOOK: Duration = Duration::from_millis(50);
+/// Interval at which a file is written to the session's folder, so that the cluster does not take it for abandoned.
+const REFRESH: Duration = Duration::from_secs(6 * 60 * 60);
+
+#[derive(Deserialize)]
+#[serde(rename_all = "snake_case")]
+pub(crate) enum Request {
+    /// Connects to the cluster that these flags name. The answer is the session's folder.
+    Connect(Vec<String>),
+    /// The workers and the pools, as far as the user may see them.
+    Workers,
+    /// The size of each file in a folder, by its name.
+    Sizes(String),
+    /// Uploads files to a folder.
+    Put(String, Vec<PathBuf>),
+    /// Downloads these files of a folder to a new one.
+    Get(String, Vec<String>, PathBuf),
+    /// Removes folders, without waiting for that.
+    Remove(Vec<String>),
+    /// Submits a job in a folder, from the arguments of `submit`. Unless it is detached, follows it, and cancels it with the request.
+    Submit(OsString, Vec<String>),
+    /// Follows a job that stays if the request is cancelled.
+    Follow(String),
+    /// Lets the session's folder outlive it, because a detached job reads it.
+    Keep,
+}
+
+/// A session's connection.
+pub(crate) struct Connection {
+    flags: ClusterArgs,
+    address: String,
+    client: Client,
+    folder: String,
+    is_kept: bool,
+    refreshing: JoinHandle<()>,
+}
+
+/// Carries out a request. It is repeated once with a new token if the old one has expired, as it does while a laptop sleeps.
+pub(crate) fn serve(
+    connection: &mut Option<Connection>,
+    (program, apps): (&str, &[Entry]),
+    request: &Request,
+    watch: &ProgressObserver,
+) -> Result<Value, Failure> {
+    let connection = match (connection, request) {
+        (Some(connection), _) => connection,
+        (none, Request::Connect(flags)) => none.insert(Connection::open(flags)?),
+        (None, _) => return Err(Failure::Usage("the session has no cluster".into())),
+    };
+    match connection.carry_out((program, apps), request, watch) {
+        Err(Failure::Refused(ErrorKind::Unauthenticated, _)) => {
+            connection.log_in_again()?;
+            connection.carry_out((program, apps), request, watch)
+        }
+        done => done,
+    }
+}
+
+impl Connection {
+    fn open(flags: &[String]) -> Result<Self, Failure> {
+        let flags = ClusterArgs::among(&Vec::from_iter(flags.iter().map(OsString::from)));
+        let flags = flags.ok_or_else(|| Failure::Usage("name either a context or an address".into()))?;
+        let (address, client) = (flags.clone().page()?, flags.clone().channel()?);
+        let me = block_on(answered(AccessClient::new(client.clone()).who_am_i(request(api::WhoAmIRequest {}))))?;
+        let (folder, runtime) = (format!("{}{SESSIONS}{}", me.prefix, jobs::key()), runtime()?);
+        // Between two requests, this thread renews the token and answers the cluster's pings.
+        let idle = std::thread::Builder::new().spawn(|| runtime.block_on(std::future::pending::<()>()));
+        idle.map_err(|e| Failure::System("start threads", e))?;
+        let refreshing = runtime.spawn(refresh(client.clone(), folder.clone()));
+        Ok(Self { flags, address, client, folder, is_kept: false, refreshing })
+    }
+
+    fn log_in_again(&mut self) -> Result<(), Failure> {
+        self.client = self.flags.clone().channel()?;
+        self.refreshing.abort();
+        self.refreshing = runtime()?.spawn(refresh(self.client.clone(), self.folder.clone()));
+        Ok(())
+    }
+
+    fn carry_out(
+        &mut self,
+        program: (&str, &[Entry]),
+        request: &Request,
+        watch: &ProgressObserver,
+    ) -> Result<Value, Failure> {
+        let client = &self.client;
+        match request {
+            Request::Connect(_) => Ok(json!(self.folder)),
+            Request::Workers => until_cancelled(async { Ok(workers(client).await) }),
+            Request::Sizes(folder) => until_cancelled(async {
+                let (below, sizes) = (format!("{folder}/"), |file: api::FileInfo| (file.name, file.bytes));
+                let files = match client.list(&below).await {
+                    Err(e) if e.kind() == ErrorKind::NotFound => Vec::new(),
+                    listed => listed?.files,
+                };
+                Ok(files
+                    .into_iter()
+                    .map(sizes)
+                    .filter_map(|(name, n)| Some((name.strip_prefix(&below)?.to_string(), n)))
+                    .collect())
+            }),
+            Request::Put(folder, files) => each(files.iter().map(|file| put(client, folder, file))),
+            Request::Get(folder, names, local) => {
+                std::fs::create_dir_all(local).map_err(failed("create", local))?;
+                each(names.iter().map(|name| get(client, format!("{folder}/{name}"), local.join(name))))
+            }
+            Request::Remove(folders) => {
+                let runtime = runtime()?;
+                folders.iter().for_each(|folder| drop(runtime.spawn(remove(client.clone(), folder.clone()))));
+                Ok(Value::Null)
+            }
+            Request::Submit(folder, arguments) => self.submit(program, folder.as_ref(), arguments, watch),
+            Request::Follow(job) => self.follow(job, watch),
+            Request::Keep => {
+                self.is_kept = true;
+                Ok(Value::Null)
+            }
+        }
+    }
+
+    /// Removes the session's folder. What remains after an error expires.
+    pub(crate) fn close(self) {
+        if let (false, Ok(runtime)) = (self.is_kept, runtime()) {
+            runtime.block_on(remove(self.client, self.folder));
+        }
+    }
+}
+
+/// Runs a request until it ends, or the program cancels it.
+fn until_cancelled<T>(work: impl Future<Output = Result<T, Failure>>) -> Result<T, Failure> {
+    let cancelled = async {
+        while !STOP.load(Ordering::SeqCst) {
+            tokio::time::sleep(LOOK).await;
+        }
+    };
+    block_on(async {
+        tokio::select! {
+            done = work => done,
+            () = cancelled => Err(Failure::Interrupted { begun: false }),
+        }
+    })
+}
+
+fn each(transfers: impl Iterator<Item = impl Future<Output = Result<(), Failure>>>) -> Result<Value, Failure> {
+    until_cancelled(stream::iter(transfers).buffer_unordered(TRANSFERS).try_collect()).map(|()| Value::Null)
+}
+
+fn failed(action: &'static str, path: &Path) -> impl Fn(std::io::Error) -> Failure {
+    move |source| Failure::File { action, path: path.into(), source }
+}
+
+async fn put(client: &Client, folder: &str, path: &Path) -> Result<(), Failure> {
+    let file = std::fs::File::open(path).map_err(failed("read", path))?;
+    let name = format!("{folder}/{}", path.file_name().unwrap_or_default().display());
+    Ok(client.upload(&name, true, Box::new(file), path).await.map(drop)?)
+}
+
+async fn get(client: &Client, name: String, path: PathBuf) -> Result<(), Failure> {
+    let (mut download, mut file) =
+        (client.get(&name).await?, std::fs::File::create(&path).map_err(failed("create", &path))?);
+    while let Some(piece) = download.next().await? {
+        file.write_all(&piece).map_err(failed("write", &path))?;
+    }
+    Ok(())
+}
+
+/// After an error, the folder goes with that of its session, or expires.
+async fn remove(client: Client, name: String) {
+    let _ = answered(DataClient::new(client).remove(request(api::RemoveDataRequest { name, recursive: true }))).await;
+}
+
+async fn refresh(client: Client, folder: String) {
+    loop {
+        tokio::time::sleep(REFRESH).await;
+        // The folder outlasts many failures.
+        let _ = client.overwrite(&format!("{folder}/alive"), std::io::empty()).await;
+    }
+}
+
+async fn workers(client: &Client) -> Value {
+    let workers = answered(ClusterClient::new(client.clone()).workers(request(api::WorkersRequest {}))).await;
+    let pools = answered(PoolsClient::new(client.clone()).list(request(api::ListPoolsRequest {}))).await;
+    let worker = |one: api::Worker| json!({"slots": one.slots, "apps": one.apps, "capabilities": one.capabilities});
+    let pool = |one: api::Pool| json!({"ready": one.ready, "capabilities": one.capabilities});
+    json!({
+        "workers": Vec::from_iter(workers.unwrap_or_default().workers.into_iter().map(worker)),
+        "pools": Vec::from_iter(pools.unwrap_or_default().pools.into_iter().map(pool)),
+    })
+}
