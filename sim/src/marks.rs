@@ -29,6 +29,7 @@ const MARKS: &[&str] = &[
     "a user gives up a submission",
     "a job is cancelled",
     "a job fails",
+    "a job fails because it kills its workers",
     "a job is retried",
     "a follow-up job starts",
     "a job with steps completes",

@@ -17,6 +17,7 @@ use gristmill_raft::model::{ModelFiles, ModelKv};
 use openraft_rt::AsyncRuntime as _;
 use rand::Rng as _;
 
+use crate::apps::killer;
 use crate::marks::sometimes;
 use crate::net::Network;
 use crate::points::{FINISHED, Points};
@@ -96,12 +97,17 @@ impl Inner {
         takes: Duration,
         work: F,
     ) -> impl Future<Output = Option<T>> + Send + use<T, F> {
+        let intact = self.intact.clone();
         let done = SimRuntime::spawn(async move {
             SimRuntime::sleep(takes).await;
             // Apps may panic. The caller reports the panic, which is not a defect of the node.
-            catch_unwind(AssertUnwindSafe(work))
-                .inspect_err(|panic| record(format!("panics: {}", panic_message(&**panic))))
-                .ok()
+            let done = catch_unwind(AssertUnwindSafe(work));
+            if killer::has_struck() {
+                record("is killed by its task");
+                intact.store(0, Relaxed);
+                kill(here());
+            }
+            done.inspect_err(|panic| record(format!("panics: {}", panic_message(&**panic)))).ok()
         });
         async move { done.await.ok().flatten() }
     }

@@ -3,6 +3,7 @@
 
 pub(crate) mod count_without;
 mod helped;
+pub(crate) mod killer;
 mod random_steps;
 mod reference;
 pub(crate) mod run_ids;
@@ -84,7 +85,10 @@ pub(crate) fn workload(seed: u64, plan: &Plan) -> Workload {
             _ => reading(test, "all", &[&large, &skewed, &small, &tiny, &void]),
         }
     };
-    let tests = Vec::from_iter((0..JOBS).map(|_| job()));
+    let mut tests = Vec::from_iter((0..JOBS).map(|_| job()));
+    if below(random, 10) == 0 {
+        tests[..JOBS / 4].fill(reading(killer::test(), "deadly", &[&small]));
+    }
     let followers = [reference::sort(), reference::word_count(), reference::distinct(), reference::grep("w1")];
     Workload::varied(tests, with_steps, followers.into())
 }

@@ -27,6 +27,8 @@ pub(crate) struct Machine {
     pub(super) is_old: AtomicBool,
     /// Whether its folder is being replaced.
     pub(super) is_replaced: AtomicBool,
+    /// Whether its last process ended with the machine, as on a spot node that is reclaimed.
+    pub(super) has_lost_power: AtomicBool,
     /// Incarnation of the running worker if its scratch has lost nothing, else 0.
     pub(super) intact: Arc<AtomicU64>,
     pub(super) kind: Kind,
@@ -75,7 +77,8 @@ impl Machine {
     }
 
     fn new(node: u32, address: String, kind: Kind) -> Self {
-        let (wall_offset_ms, wall_ahead_ms, is_wanted, is_old, is_replaced, intact) = Default::default();
+        let (wall_offset_ms, wall_ahead_ms, is_wanted, is_old, is_replaced, has_lost_power, intact) =
+            Default::default();
         Self {
             node: NodeId(node),
             address,
@@ -84,6 +87,7 @@ impl Machine {
             is_wanted,
             is_old,
             is_replaced,
+            has_lost_power,
             intact,
             kind,
         }

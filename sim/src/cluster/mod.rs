@@ -333,6 +333,7 @@ impl Cluster {
                 Death::Power => disk.crash(),
             }
         }
+        self.machine(node).has_lost_power.store(death == Death::Power, Relaxed);
         // Drop the handle in the node's context, so that tasks spawned by destructors die with the node.
         let offer = self.network.withdraw(node);
         in_node(node, || drop(offer));

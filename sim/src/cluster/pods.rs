@@ -43,7 +43,19 @@ impl Kubernetes {
         let (max, slots) = (u32::from(plan.workers.max(1)), u32::from(plan.slots.max(1)));
         let (idle, start_within) = (Duration::from_secs(2), Duration::from_secs(5));
         let (name, capabilities) = (POOL.into(), Vec::new());
-        let pool = Pool { name, min: max % 2, max, idle, pending: 2, start_within, slots, capabilities, generation: 1, priority: 0, runs_programs: true };
+        let pool = Pool {
+            name,
+            min: max % 2,
+            max,
+            idle,
+            pending: 2,
+            start_within,
+            slots,
+            capabilities,
+            generation: 1,
+            priority: 0,
+            runs_programs: true,
+        };
         Self { pool: pool.into(), pods: Mutex::default(), created: AtomicU64::new(0), points }
     }
 
@@ -65,7 +77,9 @@ impl Kubernetes {
             match (*on, pod.phase) {
                 (Some(node), _) if !is_alive(node) => {
                     cluster.machine(node).wipe_scratch();
-                    let word = if pod.created_ms.is_multiple_of(2) { OUT_OF_MEMORY } else { "Error" };
+                    let crash = if pod.created_ms.is_multiple_of(2) { OUT_OF_MEMORY } else { "Error" };
+                    let word =
+                        if cluster.machine(node).has_lost_power.swap(false, Relaxed) { "Terminated" } else { crash };
                     (*on, pod.phase, pod.reason) = (None, Phase::Ended, Some(reason(word)));
                 }
                 (Some(node), _) if pod.leaving => {

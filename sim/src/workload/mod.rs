@@ -23,7 +23,7 @@ use gristmill_proto::v1::JobState;
 use openraft_rt::AsyncRuntime as _;
 use rand_pcg::Pcg64Mcg;
 
-use crate::apps::count_without;
+use crate::apps::{count_without, killer};
 use crate::cluster::Cluster;
 use crate::marks::sometimes;
 use crate::plan::Plan;
@@ -314,6 +314,9 @@ impl User {
         if let Some(known) = ledger.jobs.get_mut(job) {
             if error.contains(count_without::REASON) {
                 sometimes("a job has too many bad records");
+            }
+            if error.contains(killer::FAILURE) {
+                sometimes("a job fails because it kills its workers");
             }
             if let (JobState::Failed, [first, .., middle, _]) = (state, &status.steps[..])
                 && first.done

@@ -1,0 +1,43 @@
+//! Test app whose map kills its worker at the beginning of each input, as a task does that needs too much memory.
+
+use std::cell::Cell;
+
+use gristmill_engine::app::{App, Chunk, Emit, Output, Shuffle, Values};
+use gristmill_engine::registry::Entry;
+
+use crate::harness::{Expected, Test};
+
+thread_local! {
+    static HAS_STRUCK: Cell<bool> = const { Cell::new(false) };
+}
+
+/// Whether the work that has just run kills its process.
+pub(crate) fn has_struck() -> bool {
+    HAS_STRUCK.take()
+}
+
+/// Kill the worker
+#[derive(Clone, clap::Args)]
+struct Killer {}
+
+impl App for Killer {
+    type Value = u64;
+    const SHUFFLE: Shuffle = Shuffle::Group;
+
+    fn map<E: Emit<u64>>(&self, chunk: &Chunk<'_>, _: &mut E) {
+        HAS_STRUCK.set(HAS_STRUCK.get() || chunk.offset() == 0);
+    }
+
+    fn combine(&self, _: &mut u64, _: u64) -> bool {
+        false
+    }
+
+    fn reduce<V: Values<u64>>(&self, _: &[u8], _: &mut V, _: &mut Output<'_>) {}
+}
+
+/// The error of its job. No other job may have it.
+pub(crate) const FAILURE: &str = "keeps killing its workers";
+
+pub(super) fn test() -> Test {
+    Test::new(Entry::new::<Killer>("killer")).reference(|_| Expected { excuse: Some(FAILURE), ..Expected::default() })
+}
