@@ -25,10 +25,11 @@ WORKDIR /tmp
 ENTRYPOINT ["/usr/bin/gristmill"]
 
 FROM system AS system-python
-RUN apt-get update -qq && DEBIAN_FRONTEND=noninteractive apt-get install -y -qq --no-install-recommends python3 && \
+RUN apt-get update -qq && DEBIAN_FRONTEND=noninteractive apt-get install -y -qq --no-install-recommends python3 python3-cloudpickle && \
     apt-get clean && rm -rf /var/lib/apt/lists/*
 
 FROM system-python AS python
+COPY python/gristmill /usr/lib/python3/dist-packages/gristmill
 COPY --from=program --chmod=0755 gristmill /usr/bin/gristmill
 # A number and not a name, so that kubelet can verify that it is not root.
 USER 65532:65532

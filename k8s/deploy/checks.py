@@ -13,6 +13,7 @@ import shutil
 import subprocess
 import sys
 import tempfile
+from collections.abc import Iterator
 
 import kubernetes_validate
 import yaml
@@ -36,6 +37,8 @@ REFUSED = [
     (["pools.a-name-that-is-too-long.min=0"], "invalid propertyName"),
     (["pools.default.mni=1"], "pools/default"),
     (["pools.default.min=-1"], "pools/default"),
+    (["pools.default.resources.limits.memory=64Mi"], "memory 2GiB is above the container's limit of 64Mi"),
+    (["poolDefaults.memory=4.3GB"], "memory 4.3GB is above the container's limit of 4Gi"),
     (["pools.default.slots=0"], "pools/default"),
     (["pools.default.processes=always"], "pools/default"),
     (["pools.default.sandbox=off"], "pools/default"),
@@ -195,6 +198,25 @@ def refuses(tools):
             yield f"{' '.join(values)} is accepted"
         elif why not in said and why.replace("/", ".") not in said:
             yield f"{' '.join(values)} is rejected, but not with '{why}': {done.stderr.strip()}"
+
+
+def derived(tools: Tools) -> Iterator[str]:
+    """what follows from other values: requests from limits, the limit of scratch, the store's port; a pool restarts no master"""
+    values = "store.url=s3://b,store.env.AWS_ALLOW_HTTP=true,store.env.AWS_ENDPOINT_URL=http://minio:9000/"
+    pool = "pools.default.resources.limits.memory=2Gi,pools.default.scratch.size=1G"
+    before, after = ([one for one in documents(tools.text("--set", them)) if one] for them in (values, f"{values},{pool}"))
+    if [one for one in before if one["kind"] == "StatefulSet"] != [one for one in after if one["kind"] == "StatefulSet"]:
+        yield "a changed pool changes the StatefulSet"
+    worker = next(document(text) for one in after for _, text in pools(one))["template"]["spec"]["containers"][0]
+    if worker["resources"]["requests"]["memory"] != "2Gi":
+        yield f"the requests are {worker['resources']['requests']}"
+    for name, value in [("AWS_ALLOW_HTTP", "true"), ("GRISTMILL_SCRATCH", "900000000")]:
+        if {"name": name, "value": value} not in worker["env"]:
+            yield f"workers lack {name}={value}"
+    for one in after:
+        if one["kind"] == "NetworkPolicy" and one["metadata"]["name"].endswith(("-masters", "-workers")):
+            if all(port["port"] != 9000 for rule in one["spec"]["egress"] for port in rule.get("ports", [])):
+                yield f"{one['metadata']['name']} cannot reach the store's endpoint"
 
 
 def commented(tools):
@@ -480,7 +502,7 @@ def pool_agreed(pool, text, name, seen):
             yield f"'{line.strip()}' has another meaning in YAML 1.2"
     of = document(text)
     keys = {"min", "max", "idle", "pending", "startWithin", "capabilities", "template"}
-    if set(of) != keys:
+    if set(of) - {"reserved", "priority"} != keys:
         yield f"missing or unexpected fields: {sorted(set(of) ^ keys)}"
     spec = of["template"]["spec"]
     if [one["name"] for one in spec["containers"]] != ["worker"]:
@@ -618,6 +640,7 @@ CHECKS = [
     lint,
     renders,
     refuses,
+    derived,
     commented,
     known,
     valid,

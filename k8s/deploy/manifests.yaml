@@ -311,6 +311,8 @@ data:
               # Programs expect a writable home. The cache of compiled WebAssembly, up to 512MiB, is on the scratch volume.
               - {name: HOME, value: /tmp}
               - {name: XDG_CACHE_HOME, value: /var/lib/gristmill/cache}
+              # Nine tenths of the volume, so that a task fails before the pod is evicted.
+              - {name: GRISTMILL_SCRATCH, value: "9663676416"}
             ports:
               - {name: gristmill, containerPort: 7071, protocol: TCP}
               - {name: metrics, containerPort: 7072, protocol: TCP}

@@ -86,13 +86,17 @@ poolDefaults:
   startWithin: 10m
   # What the image can run besides built-in apps and WebAssembly, such as python. Default: nothing.
   capabilities: []
+  # Whether it runs only jobs that require one of its capabilities, or the pool itself. Default: false.
+  reserved: false
+  # Of the pools that can run a task, the one with the highest grows first; -1000 to 1000. Default: 0.
+  priority: 0
   # Another image for workers: repository, tag, digest. Default: the masters' image.
   image: {}
   # Concurrent tasks in a worker, 1 to 1024. Use the number of requested cores. Default: 2.
   slots: 2
   # Memory of all tasks together (--memory). The rest of the container's limit is for users' code and the program itself. Default: 2GiB.
   memory: 2GiB
-  # Cache on the scratch volume for inputs from a bucket (--input-cache). Unused if the store is a volume. Default: 4GiB.
+  # Cache on the scratch volume for inputs from a bucket (--input-cache). Unused without buckets. Default: 4GiB.
   inputCache: 4GiB
   # Whether jobs may run their own programs: never, isolated (without network) or network. Default: never.
   processes: never
@@ -101,8 +105,10 @@ poolDefaults:
   sandbox: auto
   # Maximum that one task of such a program may write (--code-scratch). Default: 2GiB.
   codeScratch: 2GiB
+  # Devices that these programs may use, such as /dev/nvidia* (--sandbox-device). Default: none.
+  devices: []
   scratch:
-    # Size for spills, segments and fetched inputs. A pod that exceeds it is evicted. Default: 10Gi.
+    # Size for spills, segments and fetched inputs. A task fails when nine tenths are used. Default: 10Gi.
     size: 10Gi
     # Class for a separate volume, which is deleted with the pod. Default: none, scratch is on the node's disk.
     storageClass: ""
@@ -157,6 +163,10 @@ store:
     storageClass: ""
     # Size. Default: 100Gi.
     size: 100Gi
+
+# Further buckets that jobs may name by their URLs (docs/stores.md). Each has a name of lower-case letters and digits, a `url`, the roles
+# that may `read` and `write` it, and `existingSecret` and `env` like the store. Default: none.
+attached: {}
 
 tls:
   # false: connections are not encrypted, and nodes authenticate with nodeSecret. Only for networks that encrypt all traffic. Default: true.
@@ -244,11 +254,11 @@ networkPolicy:
     to: []
     # Ports of the API server, and of the endpoints behind its Service. Default: 443, 6443, 8443 (minikube) and 16443 (MicroK8s).
     ports: [443, 6443, 8443, 16443]
-  # Only with store.url.
+  # Only with store.url or attached buckets.
   store:
     # Peers that serve the bucket. Default: anywhere.
     to: []
-    # Ports. Add 80 if credentials come from the cloud machine's metadata service. Default: 443.
+    # Ports besides that of an endpoint in `env`. Add 80 if credentials come from the cloud machine's metadata service. Default: 443.
     ports: [443]
   # Additional egress rules for masters. Default: none.
   mastersEgress: []

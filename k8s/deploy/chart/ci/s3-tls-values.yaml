@@ -4,6 +4,9 @@ store:
   existingSecret: bucket
   env:
     AWS_REGION: eu-central-1
+attached:
+  lake: {url: "s3://lake", read: [user, reader], existingSecret: lake, env: {AWS_REGION: eu-west-1}}
+  results: {url: "gs://results/team", write: [user]}
 tls:
   existingSecret: {master: issued-master, worker: issued-worker}
 admin:

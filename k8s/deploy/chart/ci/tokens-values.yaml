@@ -32,6 +32,9 @@ pools:
         labelSelector: {matchLabels: {gristmill.dev/pool: spot}}
   python:
     capabilities: [python]
+    reserved: true
+    priority: -1
+    devices: ["/dev/nvidia*"]
     image: {repository: "registry.example.com/gristmill-python", tag: 0.1.0}
     processes: isolated
     sandbox: required

@@ -134,14 +134,36 @@ capabilities:
 {{- range $name, $value := ternary .Values.store.env dict (ne .Values.store.url "") -}}
 {{- $env = append $env (dict "name" $name "value" ($value | toString)) -}}
 {{- end -}}
+{{- range $bucket, $of := .Values.attached }}
+{{- range $name, $value := $of.env -}}
+{{- $env = append $env (dict "name" (print (include "gristmill.envPrefix" $bucket) $name) "value" ($value | toString)) -}}
+{{- end -}}
+{{- end -}}
 {{- if $env }}{{ toYaml $env }}{{ end -}}
 {{- end -}}
 
 {{- define "gristmill.storeEnvFrom" -}}
+{{- $from := list -}}
 {{- if and .Values.store.url .Values.store.existingSecret -}}
+{{- $from = append $from (dict "secretRef" (dict "name" .Values.store.existingSecret)) -}}
+{{- end -}}
+{{- range $bucket, $of := .Values.attached -}}
+{{- with $of.existingSecret -}}
+{{- $from = append $from (dict "prefix" (include "gristmill.envPrefix" $bucket) "secretRef" (dict "name" .)) -}}
+{{- end -}}
+{{- end -}}
+{{- with $from -}}
 envFrom:
-  - secretRef:
-      name: {{ .Values.store.existingSecret }}
+  {{- toYaml . | nindent 2 }}
+{{- end }}
+{{- end -}}
+
+{{/* What the variables of an attached bucket begin with. Names have no underscores, so no prefix begins with another. */}}
+{{- define "gristmill.envPrefix" -}}ATTACHED_{{ upper . }}_{{- end -}}
+
+{{- define "gristmill.attachFlags" -}}
+{{- range $bucket, $of := .Values.attached }}
+- "--attach={{ $of.url }}{{ range $of.read }},read={{ . }}{{ end }}{{ range $of.write }},write={{ . }}{{ end }},env={{ include "gristmill.envPrefix" $bucket }}"
 {{- end }}
 {{- end -}}
 

@@ -1,9 +1,18 @@
-{{/* Egress of both masters and workers: to DNS, and to the store if it is a bucket. */}}
+{{/* Egress of both masters and workers: to DNS, and to buckets. */}}
 {{- define "gristmill.commonEgress" -}}
 {{ include "gristmill.dnsEgress" . }}
-{{- if .Values.store.url }}
+{{- if or .Values.store.url .Values.attached }}
+{{- $ports := list }}
+{{- range .Values.networkPolicy.store.ports }}
+{{- $ports = append $ports (int .) }}
+{{- end }}
+{{- range include "gristmill.storeEnv" . | fromYamlArray }}
+{{- if regexMatch "ENDPOINT|EMULATOR_HOST" .name }}
+{{- $ports = append $ports (include "gristmill.port" .value | int) }}
+{{- end }}
+{{- end }}
 - ports:
-    {{- range .Values.networkPolicy.store.ports }}
+    {{- range uniq $ports }}
     - {port: {{ . }}, protocol: TCP}
     {{- end }}
   {{- with .Values.networkPolicy.store.to }}
@@ -11,6 +20,12 @@
     {{- toYaml . | nindent 4 }}
   {{- end }}
 {{- end }}
+{{- end -}}
+
+{{/* The port of an address. */}}
+{{- define "gristmill.port" -}}
+{{- $host := regexReplaceAll "^[a-z]+://|/.*$" . "" -}}
+{{- regexFind ":[0-9]+$" $host | trimPrefix ":" | default (hasPrefix "https://" . | ternary "443" "80") -}}
 {{- end -}}
 
 {{/* Egress to DNS. Policies apply to the port of the DNS pods, which can differ from the Service's port: on OpenShift it is 5353. */}}

@@ -9,6 +9,18 @@ a pod adds its host name, its labels and the environment variables that name it.
 {{- if gt (int $of.min) (int $of.max) }}
 {{- fail (printf "pools.%s: min %d is larger than max %d" $pool (int $of.min) (int $of.max)) }}
 {{- end }}
+{{- /* As in a pod, a limit without requests is the request too. */}}
+{{- $resources := dig "resources" dict ($own | default dict) }}
+{{- if not $resources.requests }}
+{{- range $name, $limit := $resources.limits }}
+{{- $_ := set $of.resources.requests $name $limit }}
+{{- end }}
+{{- end }}
+{{- with $of.resources.limits.memory }}
+{{- if gt (include "gristmill.sizeBytes" $of.memory | int64) (include "gristmill.quantityBytes" . | int64) }}
+{{- fail (printf "pools.%s: memory %s is above the container's limit of %v; lower it, or raise resources.limits.memory" $pool $of.memory .) }}
+{{- end }}
+{{- end }}
 {{ $pool }}.yaml: |
   min: {{ $of.min }}
   max: {{ $of.max }}
@@ -16,9 +28,29 @@ a pod adds its host name, its labels and the environment variables that name it.
   pending: {{ $of.pending }}
   startWithin: {{ $of.startWithin }}
   capabilities: {{ $of.capabilities | toJson }}
+  {{- range $key := list "reserved" "priority" }}
+  {{- with index $of $key }}
+  {{ $key }}: {{ . }}
+  {{- end }}
+  {{- end }}
   template:
     {{- include "gristmill.workerPod" (list $root $of) | nindent 4 }}
 {{- end }}
+{{- end -}}
+
+{{/* The bytes of a Kubernetes quantity, in which G is 1000^3 and Gi is 1024^3. */}}
+{{- define "gristmill.quantityBytes" -}}
+{{- $text := kindIs "string" . | ternary (toString .) (int64 . | toString) -}}
+{{- $unit := regexFind "[a-zA-Z]*$" $text -}}
+{{- $factors := dict "" 1 "m" 1e-3 "k" 1e3 "M" 1e6 "G" 1e9 "T" 1e12 "P" 1e15 "Ki" 1024 "Mi" 1048576 "Gi" 1073741824 "Ti" 1099511627776 "Pi" 1125899906842624 -}}
+{{- mulf (trimSuffix $unit $text) (get $factors $unit) | int64 -}}
+{{- end -}}
+
+{{/* The bytes of a size in gristmill's flags, in which only GB is 1000^3. */}}
+{{- define "gristmill.sizeBytes" -}}
+{{- $letters := regexFind "[a-zA-Z]*$" . -}}
+{{- $units := dict "kb" "k" "mb" "M" "gb" "G" "tb" "T" "k" "Ki" "m" "Mi" "g" "Gi" "t" "Ti" -}}
+{{- include "gristmill.quantityBytes" (print (trimSuffix $letters .) (lower $letters | trimSuffix "ib" | get $units)) -}}
 {{- end -}}
 
 {{- define "gristmill.workerPod" -}}
@@ -60,6 +92,9 @@ spec:
         - worker
         - --data=/var/lib/gristmill
         - --store={{ include "gristmill.store" $root }}
+        {{- with include "gristmill.attachFlags" $root | trim }}
+        {{- . | nindent 8 }}
+        {{- end }}
         {{- /* The first address never changes. DNS may give old addresses for the second, but also masters that are not ready. */}}
         - --masters={{ $name }}.$(POD_NAMESPACE).svc:{{ $root.Values.service.port }},{{ $name }}-masters.$(POD_NAMESPACE).svc:7070
         - --listen=0.0.0.0:7071
@@ -71,13 +106,16 @@ spec:
         - --pod-uid=$(POD_UID)
         - --slots={{ $of.slots }}
         - --memory={{ $of.memory }}
-        {{- if $root.Values.store.url }}
+        {{- if or $root.Values.store.url $root.Values.attached }}
         - --input-cache={{ $of.inputCache }}
         {{- end }}
         {{- if ne $of.processes "never" }}
         - --processes={{ $of.processes }}
         - --sandbox={{ $of.sandbox }}
         - --code-scratch={{ $of.codeScratch }}
+        {{- range $of.devices }}
+        - {{ printf "--sandbox-device=%s" . | quote }}
+        {{- end }}
         {{- end }}
         {{- include "gristmill.tlsFlags" $root | trim | nindent 8 }}
         {{- with $of.extraArgs }}
@@ -87,6 +125,8 @@ spec:
         # Programs expect a writable home. The cache of compiled WebAssembly, up to 512MiB, is on the scratch volume.
         - {name: HOME, value: /tmp}
         - {name: XDG_CACHE_HOME, value: /var/lib/gristmill/cache}
+        # Nine tenths of the volume, so that a task fails before the pod is evicted.
+        - {name: GRISTMILL_SCRATCH, value: "{{ div (mul (include "gristmill.quantityBytes" $of.scratch.size | int64) 9) 10 }}"}
         {{- with include "gristmill.storeEnv" $root }}
         {{- . | nindent 8 }}
         {{- end }}

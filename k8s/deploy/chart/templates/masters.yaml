@@ -46,10 +46,6 @@ spec:
         {{- end }}
       annotations:
         kubectl.kubernetes.io/default-container: master
-        {{- if not .Values.plain }}
-        # Masters reload changed pool files, but kubelet updates them late. A restart applies them before the upgrade is complete.
-        checksum/pools: {{ include "gristmill.pools" . | sha256sum }}
-        {{- end }}
         {{- with .Values.masters.podAnnotations }}
         {{- toYaml . | nindent 8 }}
         {{- end }}
@@ -107,6 +103,9 @@ spec:
             - master
             - --data=/var/lib/gristmill
             - --store={{ include "gristmill.store" . }}
+            {{- with include "gristmill.attachFlags" . | trim }}
+            {{- . | nindent 12 }}
+            {{- end }}
             - --listen=0.0.0.0:{{ $port }}
             - --advertise=$(POD_NAME).{{ $name }}-masters.$(POD_NAMESPACE).svc:{{ $port }}
             {{- with include "gristmill.metricsFlag" . }}
