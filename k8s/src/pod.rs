@@ -234,6 +234,11 @@ pub(crate) fn slots(spec: &PodSpec) -> Option<u32> {
     joined.or(apart)?.parse().ok()
 }
 
+/// Whether flags can be added for the worker. Otherwise they would replace the command of its image.
+pub(crate) fn has_arguments(spec: &PodSpec) -> bool {
+    spec.containers.iter().any(|container| container.name == CONTAINER && container.args.is_some())
+}
+
 /// Whether the template's worker may run the programs of jobs. One that another command starts may get any flag.
 pub(crate) fn runs_programs(spec: &PodSpec) -> bool {
     let Some(container) = spec.containers.iter().find(|container| container.name == CONTAINER) else { return true };

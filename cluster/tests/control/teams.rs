@@ -61,7 +61,7 @@ fn a_small_job_begins_although_another_user_has_all_slots() {
     let mut world = upgraded(1, 2);
     world.job("long", "maps=9 parts=1");
     pass(&mut world, 200, &[0]);
-    let jobs = ["ann", "bob", "cid", "dan"].map(|user| world.accepted(user, "", spec(user, "maps=3 parts=1")));
+    let jobs = ["ann", "bob", "cid", "dan"].map(|user| world.accepted(user, "key", spec(user, "maps=3 parts=1")));
     pass(&mut world, 200, &[0]);
     let running = |job| world.workers[0].tasks.values().filter(|running| running.task.job == job).count();
     assert_eq!(jobs.map(running), [0, 1, 1, 0], "one for each other user, and two beyond the slots");
@@ -71,7 +71,7 @@ fn a_small_job_begins_although_another_user_has_all_slots() {
 #[test]
 fn a_job_keeps_within_its_limit_of_running_tasks() {
     let mut world = upgraded(2, 4);
-    let job = world.accepted("ann", "", JobSpec { max_running_tasks: 3, ..spec("out", "maps=9 parts=5") });
+    let job = world.accepted("ann", "key", JobSpec { max_running_tasks: 3, ..spec("out", "maps=9 parts=5") });
     let mut most = 0;
     while world.state().job(job).is_some() {
         pass(&mut world, 100, &[0, 1]);

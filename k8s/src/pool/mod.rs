@@ -124,7 +124,10 @@ pub fn parse(name: &str, text: &str) -> Result<File, String> {
         return Err(format!("capabilities: at most {CAPABILITIES} words of 1 to {CAPABILITY} bytes are allowed"));
     }
     let own = format!("pool:{name}");
-    if capabilities.len() < CAPABILITIES && !capabilities.contains(&own) {
+    if capabilities.len() < CAPABILITIES
+        && !capabilities.contains(&own)
+        && template.spec.as_ref().is_some_and(pod::has_arguments)
+    {
         capabilities.push(own);
     }
     within("max", written.max, (0, WORKERS))?;

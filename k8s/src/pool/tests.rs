@@ -30,8 +30,6 @@ fn error_text(change: impl Fn(String) -> String) -> String {
 fn files_define_pools_with_defaults() {
     let file = parse("default", GOOD).expect("the pool is valid");
     let expected = Pool {
-        priority: 0,
-        runs_programs: true,
         name: "default".into(),
         min: 1,
         max: 10,
@@ -39,8 +37,10 @@ fn files_define_pools_with_defaults() {
         pending: 10,
         start_within: Duration::from_secs(600),
         slots: 2,
-        capabilities: vec!["gpu".into(), "python".into()],
+        capabilities: vec!["gpu".into(), "python".into(), "pool:default".into()],
         generation: file.pool.generation,
+        priority: 0,
+        runs_programs: false,
     };
     assert_eq!(file.pool, expected);
     let least = "max: 3\nslots: 4\ntemplate: {spec: {containers: [{name: worker, image: i}]}}";

@@ -10,12 +10,12 @@ metadata:
     app.kubernetes.io/managed-by: gristmill
     app.kubernetes.io/name: gristmill
     gristmill.dev/cluster: 0123456789abcdef
-    gristmill.dev/generation: 55d2a4b2
+    gristmill.dev/generation: 315765f1
     gristmill.dev/index: "999999"
     gristmill.dev/pool: pppppppppppppppppppppppppppppppp
     gristmill.dev/term: "42"
     team: data
-  name: rrrrr-0718deb9-pppppppppppppppppppppppppppppppp-55d2a4b2-999999
+  name: rrrrr-0718deb9-pppppppppppppppppppppppppppppppp-315765f1-999999
   ownerReferences:
   - apiVersion: apps/v1
     blockOwnerDeletion: false
@@ -37,6 +37,7 @@ spec:
     - --slots
     - "8"
     - --capability=python
+    - --capability=pool:pppppppppppppppppppppppppppppppp
     env:
     - name: POD_NAME
       valueFrom:
@@ -62,7 +63,7 @@ spec:
       limits:
         cpu: "2"
         memory: 4Gi
-  hostname: rrrrr-0718deb9-pppppppppppppppppppppppppppppppp-55d2a4b2-999999
+  hostname: rrrrr-0718deb9-pppppppppppppppppppppppppppppppp-315765f1-999999
   initContainers:
   - command:
     - sh

@@ -9,11 +9,11 @@ metadata:
     app.kubernetes.io/managed-by: gristmill
     app.kubernetes.io/name: gristmill
     gristmill.dev/cluster: 0123456789abcdef
-    gristmill.dev/generation: fc5c287a
+    gristmill.dev/generation: d75accd4
     gristmill.dev/index: "0"
     gristmill.dev/pool: default
     gristmill.dev/term: "42"
-  name: gristmill-default-fc5c287a-0
+  name: gristmill-default-d75accd4-0
   ownerReferences:
   - apiVersion: apps/v1
     blockOwnerDeletion: false
@@ -40,6 +40,7 @@ spec:
     - --tls-ca=/etc/gristmill/tls/ca.crt
     - --tls-cert=/etc/gristmill/tls/tls.crt
     - --tls-key=/etc/gristmill/tls/tls.key
+    - --capability=pool:default
     env:
     - name: POD_NAME
       valueFrom:
@@ -63,6 +64,8 @@ spec:
       value: /tmp
     - name: XDG_CACHE_HOME
       value: /var/lib/gristmill/cache
+    - name: GRISTMILL_SCRATCH
+      value: "9663676416"
     image: gristmill:0.1.0
     imagePullPolicy: IfNotPresent
     name: worker
@@ -98,7 +101,7 @@ spec:
     - mountPath: /srv/gristmill
       name: store
   enableServiceLinks: false
-  hostname: gristmill-default-fc5c287a-0
+  hostname: gristmill-default-d75accd4-0
   restartPolicy: Never
   securityContext:
     fsGroup: 65532

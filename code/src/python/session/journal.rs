@@ -30,7 +30,8 @@ pub(in crate::python) fn index(mut journal: impl Read) -> (Vec<Indexed>, u64) {
         let (mut len, mut digest) = ([0; 4], [0; 16]);
         journal.read_exact(&mut len).and_then(|()| journal.read_exact(&mut digest)).ok()?;
         content.clear();
-        (&mut journal).take(u32::from_le_bytes(len).into()).read_to_end(&mut content).ok()?;
+        let len = u32::from_le_bytes(len);
+        (&mut journal).take(len.into()).read_to_end(&mut content).ok().filter(|read| *read == len as usize)?;
         let (key, value) = content.split_first_chunk().filter(|_| Digest::of(&content).0 == digest)?;
         Some((*key, at + (HEAD + KEY) as u64, value.len() as u32))
     };
@@ -123,10 +124,12 @@ impl Entries {
 #[cfg(test)]
 mod tests {
     use proptest::prelude::*;
+    use proptest::test_runner::RngSeed;
 
     use super::*;
 
     proptest! {
+        #![proptest_config(ProptestConfig { cases: 1000, rng_seed: RngSeed::Fixed(1), ..ProptestConfig::default() })]
         #[test]
         fn entries_before_any_damage_stay_and_later_ones_follow_them(
             values in prop::collection::vec(prop::collection::vec(any::<u8>(), 0..40), 1..8),

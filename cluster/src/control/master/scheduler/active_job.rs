@@ -8,16 +8,14 @@ use std::time::Duration;
 use bytes::Bytes;
 use gristmill_engine::knob;
 use gristmill_proto::internal::v1 as wire;
-use gristmill_proto::internal::v1::assignment::Kind;
-use gristmill_proto::v1::Phase;
 
 use super::map_outputs::MapOutputs;
 use super::map_queue::MapQueue;
+use crate::control::history;
 use crate::control::ids::{AttemptId, Digest, Stage, TaskId, job_name, tag};
 use crate::control::job::Job;
 use crate::control::master::deaths::Deaths;
 use crate::control::master::fleet::Worker;
-use crate::control::{commit, history};
 
 /// Maximum waiting reduces that are searched for one that may run on a worker.
 const MAX_SEARCHED: usize = 64;
@@ -56,8 +54,8 @@ pub(crate) struct ActiveJob {
     pub(crate) record: Arc<Job>,
     /// Id that `Fleet` assigned to the app's build; workers that offer the build list it in `offers`.
     pub(crate) offer: u32,
-    cluster: u64,
-    name: String,
+    pub(super) cluster: u64,
+    pub(super) name: String,
     /// The encoded spec, which is sent with each task.
     pub(crate) spec: Bytes,
     /// Percentage of maps that must be done before reducers may start.
@@ -371,47 +369,6 @@ impl ActiveJob {
             matches!(self.attempts_of(**task), [first] if runs_elsewhere(*first)) && !self.is_suspect(**task)
         };
         self.stragglers.iter().find(runs_once_elsewhere).copied()
-    }
-
-    /// Digests (`ids::tag`) of the input object that a task reads, and of the part of a dataset that it writes.
-    pub(crate) fn objects_of(&self, task: TaskId) -> (Option<u64>, Option<u64>) {
-        let record = &self.record;
-        let reads = self.maps_wait.tag(task.partition).filter(|_| task.stage == Stage::Map);
-        let last_stage = if record.ends_with_maps() { Stage::Map } else { Stage::Reduce };
-        let parent = record.parent().filter(|_| task.stage == last_stage);
-        let part = parent.and_then(|job| commit::dataset_part(self.cluster, job, &record.spec.output, task.partition));
-        (reads, part.map(|name| tag(&[name.as_bytes()])))
-    }
-
-    /// The message that assigns a task to a worker.
-    pub(crate) fn assignment(&self, task: TaskId, attempt: AttemptId, given_ms: u64, level: u32) -> wire::Assignment {
-        let record = &self.record;
-        let survey = record.survey.as_ref().and_then(|survey| survey.result.as_ref());
-        let kind = match task.stage {
-            Stage::Survey => Kind::Survey(wire::SurveyTask {}),
-            Stage::Map => Kind::Map(wire::MapTask {
-                survey: survey.map(|result| wire::SurveyResult {
-                    attempt: Some(result.attempt.into()),
-                    digest: Bytes::copy_from_slice(&result.digest),
-                }),
-                store_segments: record.phase() == Phase::Map,
-            }),
-            _ => Kind::Reduce(wire::ReduceTask { from_manifest: record.phase() == Phase::Reduce }),
-        };
-        wire::Assignment {
-            task: Some(task.write(attempt, record.epoch)),
-            job_name: self.name.clone(),
-            spec: self.spec.clone(),
-            maps: u32::try_from(record.maps.len()).unwrap_or(u32::MAX),
-            reduces: record.plan.as_ref().map_or(0, |plan| plan.reduces),
-            cluster: self.cluster,
-            plan: self.plan.as_ref().map(|plan| Bytes::copy_from_slice(&plan.digest)).unwrap_or_default(),
-            kind: Some(kind),
-            given_ms,
-            parent: record.parent().unwrap_or(0),
-            level,
-            principal: record.principal.to_string(),
-        }
     }
 
     pub(super) fn record_duration(&mut self, stage: Stage, took: Duration) {

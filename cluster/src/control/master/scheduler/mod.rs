@@ -5,6 +5,7 @@
 //! from the state and the polls of the workers, so a new leader rebuilds it.
 
 mod active_job;
+mod assignment;
 mod backups;
 mod map_outputs;
 mod map_queue;

@@ -19,8 +19,9 @@ impl<E: MasterEnv> MasterNode<E> {
 
     /// Whether the caller may write or remove this file, or all files whose names begin with it.
     pub fn may_write(&self, who: &Principal, name: &str) -> bool {
-        if let Some(name) = self.in_store(name) {
-            return !name.is_empty() && who.may_write(name);
+        if let Some(own) = self.in_store(name) {
+            // The URL of the whole store would include the cluster's objects.
+            return (own == name || !own.is_empty()) && who.may_write(own);
         }
         let innermost = self.attached(name).max_by_key(|bucket| bucket.url.len());
         innermost.filter(|bucket| !bucket.writers.is_empty()).is_some_and(|bucket| {
