@@ -259,6 +259,9 @@ impl Cluster {
     fn boot(self: &Arc<Self>, node: NodeId) {
         let machine = self.machine(node);
         machine.is_wanted.store(true, Relaxed);
+        // A process that was killed at a point has left its handle, which an upgrade would stop instead of the new process.
+        let stale = self.network.withdraw(node);
+        in_node(node, || drop(stale));
         revive(node);
         let (cluster, world) = (self.clone(), self.world(machine));
         drop(spawn_on(node, async move {
