@@ -27,7 +27,7 @@ from gristmill._worker.tables import is_table
 from gristmill._worker.values import Wrong, state
 
 # Seconds before the first retry. Each further one waits twice as long, up to the second number. Up to half of that is left out at random.
-BACKOFF, MAX_BACKOFF = 0.2, 30.0
+BACKOFF, MAX_BACKOFF = 0.1, 30.0
 JITTER = random.Random()
 # Most threads whose calls have exceeded their time and still run.
 MAX_ABANDONED = 500
@@ -81,13 +81,13 @@ class Attempts:
 
     async def outcome(self, data: bytes, name: str | None, slots: Slots | None) -> Outcome:
         """Only the counters of a successful attempt count."""
-        order, retries = next(self.order), 0
+        order, retries, attempt = next(self.order), 0, self.in_time if self.called.timeout else self.awaited
         while True:
             if slots:
                 await slots.take(order)
             token = CALL.set(call := Call(name, {}))
             try:
-                results, error = await (self.concurrently(data) if slots else self.serially(data))
+                results, error = await (attempt(data) if slots else self.serially(data))
             finally:
                 CALL.reset(token)
                 self.ended += 1
@@ -111,16 +111,17 @@ class Attempts:
         except Expired as expired:
             return None, self.timed_out().with_traceback(expired.__traceback__)
 
-    async def concurrently(self, data: bytes) -> tuple[Any, BaseException | None]:
+    async def in_time(self, data: bytes) -> tuple[Any, BaseException | None]:
         try:
-            return await asyncio.wait_for(self.awaited(unpacked(data)), self.called.timeout)
+            return await asyncio.wait_for(self.awaited(data), self.called.timeout)
         except asyncio.TimeoutError:
             return None, self.timed_out()
 
     def timed_out(self) -> TimeoutError:
         return TimeoutError(f"the call has taken more than {self.called.timeout:g} s")
 
-    async def awaited(self, record: Any) -> tuple[Any, BaseException | None]:
+    async def awaited(self, data: bytes) -> tuple[Any, BaseException | None]:
+        record = unpacked(data)
         if self.called.is_async:
             made, error = self.call(record, True)
         else:

@@ -173,7 +173,7 @@ class Calls(Deferring):
         if len(self.pending) > 1 and self.bytes + self.records * (self.result_bytes or 0) > MAX_BYTES:
             return True
         if self.limit:
-            return self.records >= self.limit * (2 if self.result_bytes is None else RECORDS)
+            return self.records >= self.limit * (PIECES if self.result_bytes is None else RECORDS)
         return len(self.pending) >= self.actors.count * (1 if self.result_bytes is None else PIECES)
 
     def offer(self) -> None:
