@@ -5,7 +5,7 @@ use rustix::process::Signal;
 use serde_json::{Value, json};
 
 use super::harness::Installation;
-use super::namespace::{IMAGE, until};
+use super::namespace::{IMAGE, uid, until};
 
 /// Waits until a job's history has an event of this kind about this worker, with this text.
 fn told(cluster: &mut Installation, job: &str, kind: &str, worker: &str, text: &str) {
@@ -18,7 +18,7 @@ fn told(cluster: &mut Installation, job: &str, kind: &str, worker: &str, text: &
 fn jobs_show_why_pods_do_not_start() {
     let mut cluster = Installation::of("--set poolDefaults.nodeSelector.disk=none");
     cluster.texts(2, 3);
-    let job = cluster.slow("out");
+    let (job, master) = (cluster.slow("out"), uid(&cluster.get("pod/mill-0")));
     cluster.shows(&job, "Unschedulable: 0/");
     cluster.upgrade(
         "--set poolDefaults.nodeSelector=null,poolDefaults.image.repository=localhost/none,poolDefaults.startWithin=8s",
@@ -31,6 +31,7 @@ fn jobs_show_why_pods_do_not_start() {
     assert!(staying.count() <= 3, "pods must not pile up");
     cluster.upgrade(&format!("--set poolDefaults.image.repository={IMAGE}-python,poolDefaults.startWithin=5m"));
     cluster.complete(&job, "out");
+    assert_eq!(uid(&cluster.get("pod/mill-0")), master, "a changed pool restarts no master");
     cluster.settles(0);
     // The master's own pod uses up this quota.
     cluster.kubectl("create quota few --hard pods=1");
@@ -56,10 +57,27 @@ fn ended_pods_show_their_reason_and_do_not_count_as_failed_tasks() {
     cluster.kubectl(&format!("wait pod/{worker} --for condition=Ready"));
     cluster.kubectl(&format!("exec {worker} -- dd if=/dev/zero of=/tmp/full bs=1M count=2"));
     // The kubelet stops the worker with SIGTERM, and names the reason only afterwards.
-    until("the eviction", || !cluster.list("events --field-selector reason=Evicted").is_empty());
+    told(&mut cluster, &job, "gone", &worker, "Evicted");
     cluster.complete(&job, "out");
     let shown = cluster.job(&job);
     assert_eq!((&shown["maps"]["failures"], &shown["reduces"]["failures"]), (&0.into(), &0.into()), "{shown}");
     let kept = cluster.done(&format!("job logs {job}"));
     assert!(kept.contains(said.lines().next().unwrap()), "the last lines of a lost pod are kept: {said:?} in {kept}");
+}
+
+#[test]
+#[ignore = "needs Kubernetes: run k8s/tests/cluster/test"]
+fn a_task_whose_workers_keep_dying_fails_with_the_last_reason() {
+    let mut cluster = Installation::of("--set poolDefaults.max=1");
+    cluster.texts(1, 3);
+    let job = cluster.slow("out");
+    for _ in 0..5 {
+        let worker = cluster.busy();
+        let deaths = cluster.events(&job, "gone").len();
+        cluster.signal(&worker, Signal::KILL);
+        until("the death", || cluster.events(&job, "gone").len() > deaths);
+    }
+    until("the job to fail", || !cluster.goes_on(&job));
+    let error = cluster.job(&job)["error"].to_string();
+    assert!(error.contains("keeps killing its workers") && error.contains("137"), "{error}");
 }
