@@ -48,6 +48,29 @@ def test_a_detached_write_is_found_by_another_program(store: Path, request: pyte
         assert (result.counters, result.output.collect()) == ({"a:b": 100}, [{"n": n} for n in range(100)])
 
 
+@pytest.mark.parametrize("writer, reader", [("write_csv", gm.read_csv), ("write_json", gm.read_json)])
+def test_a_write_whose_last_pass_has_failed_can_be_retried(writer: str, reader: Any, store: Path, request: pytest.FixtureRequest) -> None:
+    obstacle, go = store / f"ann/{writer}/obstacle", str(store / f"ann/go-{writer}")
+
+    def waits(text: str) -> dict[str, str]:
+        while not os.path.exists(go):
+            time.sleep(0.05)
+        return {"text": text}
+
+    with choose("cluster", request, detach=True):
+        written = getattr(gm.from_list(["a", "b"]).map(waits), writer)(f"ann/{writer}")
+        obstacle.parent.mkdir()
+        obstacle.touch()
+        Path(go).touch()
+        with pytest.raises(gm.JobError, match="cannot be published"):
+            written.output.count()
+        obstacle.unlink()
+        obstacle.parent.rmdir()
+        succeeds("job", "retry", str(written.job), "--context=test")
+        wait_until((obstacle.parent / "_SUCCESS").exists)
+        assert reader(f"ann/{writer}").collect() == [{"text": "a"}, {"text": "b"}]
+
+
 def test_variables_memory_and_capabilities_can_be_chosen(request: pytest.FixtureRequest) -> None:
     with choose("cluster", request, env={"SHADE": "a=b"}, memory="200MiB"):
         assert gm.from_list([0]).map(lambda _: os.environ["SHADE"]).collect() == ["a=b"]

@@ -181,7 +181,7 @@ impl Progress {
             *sum = sum.saturating_add(*n);
         }
         self.input_bytes.extend(input.map(|n| (graph.inputs[n].name.clone(), outcome.input_bytes)));
-        if pass.writes == Writes::Dataset {
+        if pass.writes == Writes::Dataset || folder == ROWS {
             self.stored.insert(folder.clone());
             if graph.steps.iter().any(|step| step.join.is_some()) {
                 self.sizes.insert(folder.clone(), Multimap::size(outcome.records, outcome.bytes));
