@@ -6,6 +6,7 @@
 //!
 //! A new leader counts from 0.
 
+use std::collections::BTreeMap;
 use std::time::Duration;
 
 use gristmill_proto::internal::v1 as wire;
@@ -25,7 +26,7 @@ pub(super) const SILENCE: u32 = 1;
 /// The blame at which a task fails its job.
 const MAX_BLAME: u32 = 3 * CRASH;
 /// How long the attempts of a worker are remembered after it has left.
-const REMEMBERED: Duration = Duration::from_secs(15);
+const REMEMBERED: Duration = Duration::from_secs(60);
 
 /// The deaths of the workers on which one task has run.
 #[derive(Clone, Copy, Debug, Default)]
@@ -51,6 +52,7 @@ pub(super) struct Departure {
     /// Each attempt, with the blame that it has got for this worker.
     attempts: Vec<(wire::Task, u32)>,
     was_alone: bool,
+    was_signalled: bool,
     is_explained: bool,
 }
 
@@ -65,6 +67,7 @@ impl Master {
         let departure = self.departures.entry(id).or_default();
         (departure.name, departure.uid, departure.at) = (worker.name.clone(), worker.uid.clone(), self.now.mono);
         departure.was_alone |= worker.runs_suspect();
+        departure.was_signalled = worker.was_signalled;
         departure.attempts.extend(tasks);
     }
 
@@ -72,10 +75,11 @@ impl Master {
         self.departures.retain(|_, departure| self.now.mono < departure.at + REMEMBERED);
     }
 
-    /// The workers that have left attempts for a reason that is not known yet, each with the UID of its pod.
-    pub fn unexplained(&self) -> impl Iterator<Item = (u64, &str)> {
+    /// The workers that have left attempts for a reason that is not known yet, by the UIDs of their pods. Each comes with
+    /// whether a signal has ended it.
+    pub(crate) fn unexplained(&self) -> BTreeMap<String, (u64, bool)> {
         let open = self.departures.iter().filter(|(_, departure)| !departure.is_explained);
-        open.map(|(id, departure)| (*id, departure.uid.as_str()))
+        open.map(|(id, departure)| (departure.uid.clone(), (*id, departure.was_signalled))).collect()
     }
 
     /// Puts the reason why a worker has ended into the histories of its attempts, and blames their tasks.

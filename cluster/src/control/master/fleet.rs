@@ -89,6 +89,8 @@ pub(super) struct Worker {
     pub(super) leave_reason: Option<String>,
     /// Whether its tasks may have caused its end.
     pub(super) has_crashed: bool,
+    /// Whether it began to drain without an order of the leader.
+    pub(super) was_signalled: bool,
     /// The last attempt that was to run alone on it (`deaths`).
     pub(super) suspect: Option<AttemptId>,
     /// Segments that the leader asked the worker to upload: (job, map).
@@ -212,6 +214,7 @@ impl Fleet {
             retiring: false,
             leave_reason: None,
             has_crashed: false,
+            was_signalled: false,
             suspect: None,
             uploading: BTreeSet::new(),
             cancelling: BTreeSet::new(),

@@ -36,6 +36,7 @@ impl Master {
         worker.sequence = sequence;
         worker.lease_until = now + self.config.lease;
         worker.has_polled = true;
+        worker.was_signalled |= poll.draining && !worker.draining;
         if poll.draining && worker.jobs_before_drain.is_empty() {
             // The worker is returning its attempts. The reason may arrive later, so remember which jobs are affected.
             worker.jobs_before_drain = self.scheduler.jobs_of(&worker.attempts);

@@ -65,8 +65,8 @@ struct Observation {
     /// Workers that run in pods.
     workers: Vec<PodWorker>,
     demand: Vec<Demand>,
-    /// The incarnations of workers that have left attempts for an unknown reason, by the UIDs of their pods.
-    unexplained: BTreeMap<String, u64>,
+    /// See `Master::unexplained`.
+    unexplained: BTreeMap<String, (u64, bool)>,
     /// Monotonic time.
     now: Duration,
 }
@@ -98,10 +98,11 @@ impl<E: MasterEnv> Round<'_, E> {
     /// `None` if this node no longer leads.
     fn observe(&self) -> Result<Option<Observation>, Reason> {
         let (pools, pods) = (self.pods.pools()?, self.pods.pods()?);
-        let view = self.node.leading().as_ref().map(|leading| {
-            let unexplained = leading.master.unexplained().map(|(id, uid)| (uid.to_string(), id)).collect();
-            (leading.master.pod_workers().collect(), leading.master.demand(), unexplained)
-        });
+        let view = self
+            .node
+            .leading()
+            .as_ref()
+            .map(|l| (l.master.pod_workers().collect(), l.master.demand(), l.master.unexplained()));
         let Some((workers, demand, unexplained)) = view else { return Ok(None) };
         Ok(Some(Observation {
             state: self.node.state(),
@@ -118,19 +119,25 @@ impl<E: MasterEnv> Round<'_, E> {
     fn explain(&self, observed: &Observation) {
         let has_left = |pod: &&Pod| observed.workers.iter().all(|worker| worker.uid != pod.uid);
         for pod in observed.pods.iter().filter(|pod| pod.phase == Phase::Ended).filter(has_left) {
-            if let Some((incarnation, why)) = observed.unexplained.get(&pod.uid).zip(pod.reason.as_ref()) {
-                let (why, has_crashed) = (ended(&pod.name, why), pod.has_crashed());
-                self.node.handle_input(Input::Pools(News::Gone { incarnation: *incarnation, why, has_crashed }));
-            }
+            let Some((&(incarnation, was_signalled), why)) =
+                observed.unexplained.get(&pod.uid).zip(pod.reason.as_ref())
+            else {
+                continue;
+            };
+            // A pod that exits with 0 when it is evicted for its own disk gets no reason:
+            // https://github.com/kubernetes/kubernetes/issues/120182
+            let is_evicted = was_signalled && !pod.leaving && why.word == "Completed";
+            let text = "stopped but not deleted, which the kubelet does when a volume is too full";
+            let evicted = Reason { word: "Evicted".into(), text: text.into() };
+            let (why, has_crashed) =
+                (ended(&pod.name, if is_evicted { &evicted } else { why }), is_evicted || pod.has_crashed());
+            self.node.handle_input(Input::Pools(News::Gone { incarnation, why, has_crashed }));
         }
     }
 
     /// Also publishes the resulting state of the pools.
     fn decide(&mut self, observed: &Observation) -> Vec<Action> {
-        // Deleting a pod would hide why it ends.
-        let is_explained = |uid: &&str| !observed.unexplained.contains_key(*uid);
-        let drained =
-            observed.state.drained().map(|(_, uid)| uid).filter(|uid| !uid.is_empty()).filter(is_explained).collect();
+        let drained = observed.state.drained().map(|(_, uid)| uid).filter(|uid| !uid.is_empty()).collect();
         let view = View {
             pools: &observed.pools,
             decided: &observed.state,
@@ -140,7 +147,11 @@ impl<E: MasterEnv> Round<'_, E> {
             drained: &drained,
             now: observed.now,
         };
-        let (actions, statuses) = decide(view, &mut self.kept.memory);
+        let (mut actions, statuses) = decide(view, &mut self.kept.memory);
+        // Deleting a pod would hide why it ends.
+        let is_ending = |pod: &&Pod| pod.phase != Phase::Ended && observed.unexplained.contains_key(&pod.uid);
+        let ending = BTreeSet::from_iter(observed.pods.iter().filter(is_ending).map(|pod| &pod.uid));
+        actions.retain(|action| !matches!(action, Action::Delete { uid, failed: false, .. } if ending.contains(uid)));
         self.publish(Some(statuses), self.pods.trouble().map(|why| why.to_string()));
         actions
     }
