@@ -59,7 +59,8 @@ proptest! {
         batch.pack(&mut |row| packed.push(&row.concat()).unwrap()).unwrap();
         let again = packed.take(false).unwrap().remove(0);
         prop_assert_eq!(again.columns(), batch.columns());
-        prop_assert_eq!(columns::Columns::of_value(&batch.columns().to_value()), Some(batch.columns()));
+        let stored = batch.columns().to_value();
+        prop_assert_eq!(columns::Columns::of_value(&stored).map(|columns| columns.to_value()), Some(stored));
         prop_assert_eq!(Vec::from_iter(again.rows()), Vec::from_iter(batch.rows()));
     }
 
