@@ -23,7 +23,7 @@ fn upgraded(workers: usize, slots: u32) -> World {
 /// Ends the only worker's pod, and lets its successor take tasks.
 fn end_pod(world: &mut World, has_crashed: bool) {
     let incarnation = world.workers[0].incarnation.unwrap();
-    world.handle(Input::Pools(News::Gone { incarnation, why: "exit code 137".into(), has_crashed }));
+    world.handle(Input::Pools(News::Gone { incarnation, why: "exit code 137".into(), out_of_memory: has_crashed }));
     settle(world);
     world.workers[0].restart();
     pass(world, 200, &[0]);

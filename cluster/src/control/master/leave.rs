@@ -23,7 +23,7 @@ impl Master {
     /// Handles news from the code that manages the pods of workers.
     pub(super) fn pool_news(&mut self, news: News) {
         match news {
-            News::Gone { incarnation, why, has_crashed } => match self.fleet.get_mut(incarnation) {
+            News::Gone { incarnation, why, out_of_memory: has_crashed } => match self.fleet.get_mut(incarnation) {
                 Some(worker) => {
                     (worker.leave_reason, worker.has_crashed) = (Some(why), has_crashed);
                     self.propose_remove(incarnation);

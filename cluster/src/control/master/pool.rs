@@ -39,8 +39,8 @@ pub enum News {
         incarnation: u64,
         /// Why, in at most 256 bytes.
         why: String,
-        /// Whether its tasks may have caused that.
-        has_crashed: bool,
+        /// Whether the pod ran out of memory, or ended in another way that its tasks may have caused.
+        out_of_memory: bool,
     },
     /// A worker will end soon, for a reason that the leader does not control.
     Leaves {
@@ -57,8 +57,12 @@ pub enum News {
 /// Problems of a pool.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Notices {
-    /// Its name; `None` if the problems affect all pools.
-    pub pool: Option<String>,
+    /// Whether the problems affect all pools.
+    pub general: bool,
+    /// Name of the pool.
+    pub pool: String,
+    /// Capabilities of the pool's workers.
+    pub capabilities: Vec<String>,
     /// The problems, one line each.
     pub lines: Vec<String>,
 }

@@ -14,7 +14,7 @@ use crate::control::history;
 use crate::control::ids::{AttemptId, Stage, TaskId};
 use crate::control::state::State;
 use crate::control::task::AttemptInfo;
-use crate::control::workers::can_serve;
+use crate::control::workers::{can_serve, suits};
 
 /// Maximum notices that are shown for a job.
 const MAX_NOTICES: usize = 16;
@@ -174,9 +174,11 @@ impl Master {
         });
         let waits = job.is_runnable(Duration::MAX);
         let (app, requires) = (job.record.spec.app.clone().unwrap_or_default(), &job.record.spec.requires);
-        let serves =
-            |name: &String| self.state.pool(name).is_none_or(|pool| can_serve(pool, (&app.name, &app.build), requires));
-        let of_pools = self.pool_notices.iter().filter(|notices| waits && notices.pool.as_ref().is_none_or(serves));
+        let serves = |of: &super::pool::Notices| match self.state.pool(&of.pool) {
+            Some(pool) => can_serve(pool, (&app.name, &app.build), requires),
+            None => of.general || suits(&of.capabilities, requires),
+        };
+        let of_pools = self.pool_notices.iter().filter(|notices| waits && serves(notices));
         leaving.chain(of_pools.flat_map(|pool| pool.lines.iter().cloned())).take(MAX_NOTICES).collect()
     }
 }

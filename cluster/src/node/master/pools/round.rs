@@ -131,7 +131,7 @@ impl<E: MasterEnv> Round<'_, E> {
             let evicted = Reason { word: "Evicted".into(), text: text.into() };
             let (why, has_crashed) =
                 (ended(&pod.name, if is_evicted { &evicted } else { why }), is_evicted || pod.has_crashed());
-            self.node.handle_input(Input::Pools(News::Gone { incarnation, why, has_crashed }));
+            self.node.handle_input(Input::Pools(News::Gone { incarnation, why, out_of_memory: has_crashed }));
         }
     }
 
@@ -180,7 +180,7 @@ impl<E: MasterEnv> Round<'_, E> {
                     // Record the worker's jobs first, because the leader removes the worker after this news. When the
                     // pod is deleted, its output is stored with the logs of these jobs.
                     kept.lost.insert(pod.1, (jobs_on(node, incarnation), why.clone()));
-                    node.handle_input(Input::Pools(News::Gone { incarnation, why, has_crashed }));
+                    node.handle_input(Input::Pools(News::Gone { incarnation, why, out_of_memory: has_crashed }));
                 }
                 Action::Make(_) => makes.push(action),
                 Action::Delete { .. } => deletes.push(action),
@@ -288,10 +288,19 @@ impl<E: MasterEnv> Round<'_, E> {
             }
             self.kept.reported_trouble = what;
         }
-        let general = trouble.iter().map(|what| Notices { pool: None, lines: vec![format!("pools: {what}")] });
+        let general = trouble.iter().map(|what| Notices {
+            general: true,
+            lines: vec![format!("pools: {what}")],
+            ..Notices::default()
+        });
         // No job waits for a pool that has the workers which it wants.
         let own = statuses.iter().flatten().filter(|status| !status.notices.is_empty() && status.wanted > status.ready);
-        let own = own.map(|status| Notices { pool: Some(status.name.clone()), lines: status.notices.clone() });
+        let own = own.map(|status| Notices {
+            general: false,
+            pool: status.name.clone(),
+            capabilities: status.capabilities.clone(),
+            lines: status.notices.clone(),
+        });
         let notices: Vec<Notices> = general.chain(own).collect();
         {
             let mut known = self.node.pools.lock().unwrap_or_else(PoisonError::into_inner);
