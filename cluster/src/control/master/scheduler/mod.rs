@@ -168,7 +168,7 @@ impl Scheduler {
     /// Takes the next task for worker `id` out of its queue; `None` if no task suits the worker.
     pub(super) fn take_task(&mut self, id: u64, worker: &Worker, access: &Access, rules: Rules) -> Option<TaskId> {
         let jobs = || self.shares.jobs(|user| access.quota(user).cores);
-        // An empty worker is rare in a busy cluster, so suspects come first.
+        // A task that may have killed workers needs one for itself. Idle workers are rare, so it gets them first.
         let suits = |task: &&TaskId| self.jobs.get(&task.job).is_some_and(|job| job.may_run_alone(**task, worker));
         let mut suspects = self.suspects.iter().take_while(|_| worker.is_empty()).filter(suits);
         if let Some(task) = suspects.find(|task| jobs().any(|job| job == task.job)) {

@@ -293,7 +293,7 @@ impl<E: MasterEnv> Round<'_, E> {
             lines: vec![format!("pools: {what}")],
             ..Notices::default()
         });
-        // No job waits for a pool that has the workers which it wants.
+        // Show jobs the problems of a pool only while it has fewer workers than it needs.
         let own = statuses.iter().flatten().filter(|status| !status.notices.is_empty() && status.wanted > status.ready);
         let own = own.map(|status| Notices {
             general: false,

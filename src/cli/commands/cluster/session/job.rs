@@ -156,7 +156,7 @@ fn report(status: &api::JobStatus, failure: Option<api::LogLine>) -> Value {
 struct Logs<'l> {
     job: &'l str,
     watch: &'l ProgressObserver,
-    /// The number of lines that are known of each attempt.
+    /// For each attempt, how many lines of its log were already passed on.
     known: BTreeMap<String, usize>,
     /// The notes and warnings so far. Many tasks give the same.
     told: BTreeSet<String>,
