@@ -30,6 +30,9 @@ const PROBE_BYTES: usize = 8 << 10;
 const VARIABLES: [(&str, &str); 3] = [("PYTHONHASHSEED", "0"), ("PYTHONDONTWRITEBYTECODE", "1"), ("PYTHONUTF8", "1")];
 /// The variable for the threads of numerical libraries. Its default is 1 here, since each core has an interpreter.
 pub(super) const THREADS: &str = "OMP_NUM_THREADS";
+/// Variables of every interpreter, unless this process has its own value. From version 2.35 on, glibc then asks for huge pages for
+/// `malloc`, which spares decoders and models most of their page faults.
+const DEFAULTS: [(&str, &str); 2] = [(THREADS, "1"), ("GLIBC_TUNABLES", "glibc.malloc.hugetlb=1")];
 
 // A documentation comment here would replace the help of the app.
 #[derive(Clone, Debug, clap::Args)]
@@ -152,8 +155,9 @@ impl Installation {
             (Some(folder), Files::Here) => wheels::below(folder)?,
             (Some(folder), Files::Copies(all)) => wheels::among(folder, folder::copies_of(folder, all)?)?,
         };
-        let threads = std::env::var(THREADS).unwrap_or_else(|_| "1".into());
-        let own = VARIABLES.into_iter().chain([(THREADS, &*threads)]).map(|(name, value)| (name.into(), value.into()));
+        let defaults =
+            DEFAULTS.map(|(name, value)| (name.into(), std::env::var(name).unwrap_or_else(|_| value.into())));
+        let own = VARIABLES.into_iter().map(|(name, value)| (name.into(), value.into())).chain(defaults);
         let variables: Vec<_> = own.chain(process::variables(&flags.cmdenv)?).collect();
         let notes = if let Files::Here = files { flags.notes(&variables) } else { Vec::new() };
         let (own, user) = Default::default();
