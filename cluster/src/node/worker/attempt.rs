@@ -42,8 +42,8 @@ use gristmill_engine::{codec, scratch};
 /// How long a reducer runs before it reports that it has fetched all segments. A quicker one reports only its end,
 /// which saves a poll and a log entry.
 const FETCHED_DELAY: Duration = Duration::from_millis(25);
-/// Parts of at least this many bytes are stored while their slot runs the next task. A smaller one is not worth another
-/// poll.
+/// A reducer's part of at least this many bytes is stored while its slot runs the next task. A smaller one is not worth
+/// another poll.
 const OVERLAPPED_PART: u64 = 256 << 10;
 
 /// The plan of a job, which all its attempts on this worker share.
@@ -329,6 +329,7 @@ impl<E: Env> Inner<E> {
         let made = match made.ok_or_else(panicked)?.map_err(of_engine)? {
             MapResult::Segments(made) => made,
             MapResult::Part(made) => {
+                self.free_slot(controls);
                 inputs.check_all(&self.env).await.map_err(of_store)?;
                 return self.put_part(assignment, task, paths::segments(&attempt), made).await;
             }
@@ -412,8 +413,7 @@ impl<E: Env> Inner<E> {
         let (made, extras) = self.reporting_fetched(made).await.ok_or_else(panicked)?.map_err(of_engine)?;
         self.log_spilled(controls, made.spilled_runs);
         if made.bytes >= knob!(OVERLAPPED_PART, 0, 64) {
-            controls.only_waits.store(true, Relaxed);
-            self.has_report.raise();
+            self.free_slot(controls);
         }
         // Publishing finds these files by their prefix. Every attempt writes the same files.
         for (extra, bytes) in extras {
@@ -422,6 +422,12 @@ impl<E: Env> Inner<E> {
         }
         let done = self.put_part(assignment, task, file, made).await?;
         Ok(wire::Done { fetched_after_ms, ..done })
+    }
+
+    /// Lets the slot take its next task, while this attempt waits for the store.
+    fn free_slot(&self, controls: &Controls) {
+        controls.only_waits.store(true, Relaxed);
+        self.has_report.raise();
     }
 
     /// Waits for the work of a reducer, and reports to the leader if it takes longer than [`FETCHED_DELAY`].
