@@ -96,26 +96,36 @@ def add_user(user: str, context: str = "test", role: str = "user") -> None:
 
 
 @contextlib.contextmanager
-def serving(folder: Path, context: str, *more: str) -> Iterator[None]:
-    """A cluster as this context, at which `admin` and `ann` are logged in."""
+def node(folder: Path, *more: str, address: str = "127.0.0.1:0") -> Iterator[tuple[subprocess.Popen[bytes], str]]:
+    """A process of `serve`, and its address."""
     (folder / "password").touch(0o600)
     (folder / "password").write_text("the first password\n")
-    flags = "--listen 127.0.0.1:0 --data node --processes network --admin-password-file password"
+    flags = f"--listen {address} --data node --processes network --admin-password-file password"
     # The worker's own interpreter is then that of the tests, with their packages.
     variables = {**os.environ, "PATH": os.pathsep.join([os.path.dirname(sys.executable), os.environ["PATH"]])}
-    words, others = [PROGRAM, "serve", *flags.split(), *more], set(CLUSTERS)
+    words = [PROGRAM, "serve", *flags.split(), *more]
     with open(folder / "log", "w") as log, subprocess.Popen(words, cwd=folder, stderr=log, env=variables) as server:
         try:
-            succeeds("context", "add", context, wait_until(lambda: re.search(r"127\.0\.0\.1:[1-9]\d*", (folder / "log").read_text()))[0])
+            yield server, wait_until(lambda: re.search(r"127\.0\.0\.1:[1-9]\d*", (folder / "log").read_text()))[0]
+        finally:
+            server.terminate()
+
+
+@contextlib.contextmanager
+def serving(folder: Path, context: str, *more: str) -> Iterator[tuple[subprocess.Popen[bytes], str]]:
+    """A `node` as this context, at which `admin` and `ann` are logged in."""
+    others = set(CLUSTERS)
+    with node(folder, *more) as (server, address):
+        try:
+            succeeds("context", "add", context, address)
             login = ["login", f"--context={context}", "--password-stdin", "admin"]
             with acting_as("admin"):
                 wait_until(lambda: command(*login, input="the first password\nthe second password\n").returncode == 0)
             add_user("ann", context)
-            yield
+            yield server, address
         finally:
-            for address in set(CLUSTERS) - others:
-                CLUSTERS.pop(address).session.close()
-            server.terminate()
+            for flags_of_cluster in set(CLUSTERS) - others:
+                CLUSTERS.pop(flags_of_cluster).session.close()
 
 
 @pytest.fixture(scope="session", autouse=True)

@@ -6,6 +6,7 @@ import contextlib
 import os
 import socket
 import subprocess
+import sys
 import time
 import urllib.request
 from pathlib import Path
@@ -13,7 +14,7 @@ from typing import Any, Iterator
 
 import gristmill as gm
 import pytest
-from conftest import CONNECT, PYTHON, acting_as, add_user, choose, command, script, serving, succeeds, wait_until
+from conftest import CONNECT, PYTHON, acting_as, add_user, choose, command, node, script, serving, succeeds, wait_until
 
 
 def in_store(store: Path, pattern: str) -> list[Path]:
@@ -37,6 +38,45 @@ def test_output_and_the_page_arrive_while_the_job_runs(store: Path, capfd: pytes
     told = []
     with script(f"import time\n{CONNECT}\ngm.from_list([600]).map(lambda n: print('so far', flush=True) or time.sleep(n)).count()"):
         wait_until(lambda: told.extend(capfd.readouterr()) or all(text in "".join(told) for text in ("so far", "/ui/jobs/")))
+
+
+@pytest.mark.one_version
+def test_a_program_waits_for_a_cluster_that_does_not_answer(tmp_path: Path, capfd: pytest.CaptureFixture[str]) -> None:
+    def wait_for(text: str) -> None:
+        wait_until(lambda: told.extend(capfd.readouterr()) or text in "".join(told))
+
+    told: list[str] = []
+    slow = "lambda n: print('so far', flush=True) or time.sleep(3) or n + 1"
+    code = f"import time\ngm.connect('outage', python='{PYTHON}')\nprint(gm.from_list([1]).map({slow}).collect())"
+    with serving(tmp_path, "outage") as (server, address), script(code) as caller:
+        wait_for("so far")
+        server.kill()
+        wait_for("the cluster does not answer")
+        with node(tmp_path, address=address):
+            assert caller.communicate()[0].endswith("[2]\n")
+
+
+@pytest.mark.one_version
+def test_another_version_of_python_is_refused_before_anything_is_sent(tmp_path: Path) -> None:
+    with serving(tmp_path, "old", "--store=files", "--capability=python3.7"), gm.connect("old"):
+        wait_until(lambda: "ready" in succeeds("workers", "--context=old"))
+        with pytest.raises(gm.ClusterError, match=f"runs in {PYTHON}, but the workers have python3.7"):
+            gm.from_list([1]).map(abs).count()
+        assert in_store(tmp_path / "files", "ann/**/*") + in_store(tmp_path / "files", "**/apps/**/*") == []
+
+
+@pytest.mark.one_version
+def test_an_environment_above_the_size_of_a_file_is_sent_once(tmp_path: Path) -> None:
+    subprocess.run([sys.executable, "-m", "venv", "--without-pip", tmp_path / "env"], check=True)
+    site = tmp_path / f"env/lib/{PYTHON}/site-packages"
+    (site / "weights.bin").write_bytes(os.urandom(1 << 20).join(os.urandom(20 << 20) for _ in range(13)))
+    (site / "model.py").write_text("import os\nSIZE = os.path.getsize(os.path.dirname(__file__) + '/weights.bin')\n")
+    with serving(tmp_path, "large", "--store=files"), gm.connect("large", python=str(tmp_path / "env/bin/python")):
+        sent = []
+        for _ in range(2):
+            assert gm.from_list(["model"]).map(lambda name: __import__(name).SIZE).collect() == [272 << 20]
+            sent.append({(path, path.stat().st_mtime_ns) for path in (tmp_path / "files").rglob("*") if path.stat().st_size > 1 << 20})
+        assert len(sent[0]) == 3 and sent[0] == sent[1]
 
 
 def test_a_detached_write_is_found_by_another_program(store: Path, request: pytest.FixtureRequest, tmp_path: Path) -> None:
