@@ -65,6 +65,10 @@ impl MissingSegments {
         self.0.retain(|_, report| now <= report.last_at + lease);
     }
 
+    pub(super) fn len(&self) -> usize {
+        self.0.len()
+    }
+
     pub(super) fn forget_job(&mut self, job: u64) {
         self.0.retain(|(of, _), _| *of != job);
     }

@@ -84,6 +84,11 @@ impl Outbox {
         std::mem::take(&mut self.effects)
     }
 
+    /// Number of task changes that wait or are in flight.
+    pub(super) fn changes(&self) -> usize {
+        self.known.len()
+    }
+
     /// Adds a task change to the next batch, unless it is already waiting or in flight.
     pub(super) fn add_change(&mut self, change: wire::TaskChange) {
         if key(&change).is_some_and(|key| self.known.insert(key)) {

@@ -130,6 +130,20 @@ impl Master {
         metrics
     }
 
+    /// The tables with entries about jobs, each with their number.
+    pub(crate) fn held(&self) -> Vec<(&'static str, usize)> {
+        let of_workers = self.fleet.iter().map(|(_, one)| one.attempts.len() + one.lists_read.len()).sum();
+        let own = [
+            ("claimed outputs", self.state.jobs.outputs.len()),
+            ("users with unfinished jobs", self.state.jobs.live_of_user.len()),
+            ("lifecycles", self.lifecycles.len()),
+            ("missing segments", self.missing_segments.len()),
+            ("attempts and lists of workers", of_workers),
+            ("task changes", self.outbox.changes()),
+        ];
+        own.into_iter().chain(self.scheduler.held()).collect()
+    }
+
     /// Tasks that wait for slots, by job. Tasks beyond a user's quota of running tasks are left out.
     pub fn demand(&self) -> Vec<Demand> {
         self.scheduler.demand(self.state.access(), self.max_early_reducers(), self.now.mono)

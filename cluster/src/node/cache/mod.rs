@@ -212,6 +212,15 @@ impl<Rt: AsyncRuntime> Cache<Rt> {
         has_freed
     }
 
+    /// Removes the objects whose names are selected, except those that are being fetched. Attempts keep their mappings.
+    pub(crate) async fn forget<E: Env<Rt = Rt>>(&self, env: &E, selects: impl Fn(&str) -> bool) {
+        let is_selected = |key: &Key, entry: &mut Entry| entry.mapping.is_some() && selects(&key.0);
+        let entries = Vec::from_iter(self.lock().entries.extract_if(.., is_selected));
+        if !entries.is_empty() {
+            remove(env, entries.into_iter().filter_map(|(_, entry)| entry.file).collect()).await;
+        }
+    }
+
     /// A range of a planned object. Fetches it if it is not cached.
     ///
     /// # Errors

@@ -14,4 +14,11 @@ impl<E: MasterEnv> MasterNode<E> {
         let pools = self.inner.pools.lock().unwrap_or_else(PoisonError::into_inner).statuses.clone();
         Some((metrics, pools))
     }
+
+    /// The leader's tables with entries about jobs, each with their number. All are empty once all jobs are archived.
+    #[doc(hidden)]
+    pub fn held(&self) -> Vec<(&'static str, usize)> {
+        let Some(leading) = &*self.inner.leading() else { return Vec::new() };
+        leading.master.held().into_iter().chain([("started jobs", leading.started_jobs.len())]).collect()
+    }
 }

@@ -465,7 +465,7 @@ impl<E: MasterEnv> Inner<E> {
     }
 }
 
-/// Changes that cover all jobs, tasks and workers, including workers that have been removed.
+/// Changes that cover all jobs, tasks and workers, including those that have been removed.
 fn all_changes(before: &State, state: &State) -> Vec<Change> {
     let jobs = state.jobs().flat_map(|job| {
         let task = |stage, partition| Change::Task(TaskId { job: job.id, stage, partition });
@@ -473,6 +473,8 @@ fn all_changes(before: &State, state: &State) -> Vec<Change> {
         let reduces = (0..job.reduces.len() as u32).map(move |part| task(ids::Stage::Reduce, part));
         [Change::Job(job.id)].into_iter().chain(maps).chain(reduces)
     });
+    let archived = before.jobs().filter(|job| state.job(job.id).is_none()).map(|job| Change::Job(job.id));
     let gone = before.workers().filter(|worker| state.worker(worker.incarnation).is_none());
-    jobs.chain(state.workers().chain(gone).map(|worker| Change::Worker(worker.incarnation))).collect()
+    let workers = state.workers().chain(gone).map(|worker| Change::Worker(worker.incarnation));
+    jobs.chain(archived).chain(workers).collect()
 }

@@ -40,6 +40,10 @@ impl StartedJobs {
         notes
     }
 
+    pub(super) fn len(&self) -> usize {
+        self.0.len()
+    }
+
     /// Forgets changed jobs that have ended.
     pub(super) fn forget_ended(&mut self, state: &State, changes: &[Change]) {
         for change in changes {

@@ -144,6 +144,10 @@ impl<E: Env> AppCache<E> {
         Ok(lock(&self.apps).entry(job).or_insert_with(|| (made.into(), needed)).0.clone())
     }
 
+    pub(super) fn len(&self) -> usize {
+        lock(&self.apps).len()
+    }
+
     /// Forgets the apps of dropped jobs. Frees them in the background, because this also deletes the files that their
     /// code left, which may take a while.
     pub(super) fn forget(&self, is_dropped: impl Fn(u64) -> bool) {

@@ -449,7 +449,8 @@ impl<E: Env> Inner<E> {
     fn fetched_later(&self, assignment: &wire::Assignment, part: u32) -> Option<String> {
         let spec = JobSpec::decode(assignment.spec.clone()).ok()?;
         let name = commit::dataset_part(assignment.cluster, assignment.parent, &spec.output, part)?;
-        self.env.store().local_path(&Name::new(name.as_str()).ok()?).is_none().then_some(name)
+        let is_fetched = self.env.store().local_path(&Name::new(name.as_str()).ok()?).is_none();
+        (is_fetched && self.attempts().has_job(assignment.parent)).then_some(name)
     }
 
     /// Uploads a finished part, and the side files of its task. A part of a dataset is also kept for the next step.

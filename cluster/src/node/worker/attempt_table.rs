@@ -253,7 +253,8 @@ impl AttemptTable {
                 continue;
             }
             let controls = Controls::default();
-            self.scratch_jobs.insert(task.job);
+            // The datasets of a job with steps stay in the cache beyond their pass.
+            self.scratch_jobs.extend([task.job, assignment.parent].into_iter().filter(|job| *job != 0));
             let given_ms = assignment.given_ms;
             self.running.insert(id_of(task), Attempt { task: *task, given_ms, controls: controls.clone() });
             orders.begin.push((assignment, controls));

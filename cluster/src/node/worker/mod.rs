@@ -44,6 +44,7 @@ pub use super::paths::CODE;
 use super::rpc::{CallError, Method};
 use super::signal::Signal;
 use super::spool;
+use crate::control::commit;
 
 /// Timeout of a registration.
 const REGISTER_WITHIN: Duration = Duration::from_secs(10);
@@ -224,6 +225,14 @@ impl<E: Env> Worker<E> {
         self.inner.attempts().is_idle()
     }
 
+    /// The tables with entries about jobs, each with their number. All are empty soon after all jobs have ended.
+    #[doc(hidden)]
+    pub fn held(&self) -> Vec<(&'static str, usize)> {
+        let Inner { apps, owners, helpers, .. } = &*self.inner;
+        let plans = self.inner.plans().len();
+        vec![("plans", plans), ("apps", apps.len()), ("helped jobs", owners.len()), ("calls for help", helpers.len())]
+    }
+
     /// Answers [`Method::Fetch`] with segments of this worker.
     pub fn fetch(&self, request: Bytes) -> gristmill_raft::net::BoxStream<'static, Result<Bytes, CallError>> {
         let registration = (self.inner.cluster.load(Relaxed), self.inner.attempts().incarnation());
@@ -363,6 +372,9 @@ impl<E: Env> Inner<E> {
                 for prefix in useless {
                     spool::discard(&worker.env, prefix).await;
                 }
+                let job_of = |name: &str| commit::job_of(worker.cluster.load(Relaxed), name);
+                let is_dropped = |name: &str| job_of(name).is_some_and(|job| orders.drop_jobs.contains(&job));
+                worker.inputs.forget(&worker.env, is_dropped).await;
                 let discarded = Vec::from_iter(orders.discard.iter().map(attempt_table::id_of));
                 worker
                     .forget_map_files(move |job, id| orders.drop_jobs.contains(&job) || discarded.contains(&id))

@@ -150,6 +150,16 @@ impl Scheduler {
         std::mem::take(&mut self.has_new_tasks)
     }
 
+    pub(super) fn held(&self) -> [(&'static str, usize); 5] {
+        [
+            ("active jobs", self.jobs.len()),
+            ("running attempts", self.attempts.len()),
+            ("shares", self.shares.users()),
+            ("suspects", self.suspects.len()),
+            ("early reducers", self.early_reducers as usize),
+        ]
+    }
+
     /// Whether any job has tasks that can run.
     pub(super) fn has_tasks(&self) -> bool {
         !self.shares.is_empty()

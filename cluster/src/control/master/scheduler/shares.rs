@@ -24,6 +24,11 @@ impl Shares {
         self.order.is_empty()
     }
 
+    /// Number of users with a runnable job or a running attempt.
+    pub(super) fn users(&self) -> usize {
+        self.users.len()
+    }
+
     /// Runnable jobs, in the order in which they should get slots. `quota` returns the limit of a user's running
     /// attempts; 0 means no limit. Users at their limit are skipped.
     pub(super) fn jobs<'s>(&'s self, quota: impl Fn(&str) -> u32 + 's) -> impl Iterator<Item = u64> + 's {
@@ -76,9 +81,9 @@ impl Shares {
             if !after.1 {
                 self.order.insert((after.0, name.clone()));
             }
-            if after == (0, true) {
-                self.users.remove(name);
-            }
+        }
+        if after == (0, true) {
+            self.users.remove(name);
         }
         changed
     }

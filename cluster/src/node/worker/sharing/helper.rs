@@ -28,6 +28,14 @@ const MAX_CALLS: usize = 64;
 #[derive(Default)]
 pub(crate) struct Helpers(Mutex<Roster>);
 
+impl Helpers {
+    /// Number of calls and of running helpers.
+    pub(crate) fn len(&self) -> usize {
+        let roster = lock(&self.0);
+        roster.calls.len() + roster.running as usize
+    }
+}
+
 #[derive(Default)]
 struct Roster {
     /// The owners that have asked for help. Helpers take them in turn.

@@ -29,6 +29,12 @@ const MAX_HELPERS: usize = 1024;
 #[derive(Default)]
 pub(crate) struct Owners(Mutex<BTreeMap<u64, Owner>>);
 
+impl Owners {
+    pub(crate) fn len(&self) -> usize {
+        lock(&self.0).len()
+    }
+}
+
 struct Owner {
     job: Arc<dyn Job>,
     attempts: u32,
