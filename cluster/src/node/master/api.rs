@@ -261,17 +261,18 @@ impl<E: MasterEnv> MasterNode<E> {
     /// # Errors
     /// Fails if the job has ended, `who` may not cancel it, or this master does not lead.
     pub async fn cancel(&self, who: &Principal, job: &str, reason: String) -> Result<api::JobStatus, ApiError> {
-        let status = self.changeable(who, job).await?;
+        self.changeable(who, job).await?;
         let number = self.number(job)?;
-        if self.inner.state().job(number).is_none() && status.state() != api::JobState::Cancelled {
-            return Err(refused(Code::State, format!("job {job} has ended"), ""));
-        }
-        match self.inner.propose(who, Action::CancelJob(wire::CancelJob { job: number, reason })).await? {
-            Outcome::Refused(no) => Err(no.into()),
-            _ => {
-                self.confirm().await?;
-                self.status_of(job).await
+        let is_archived = || self.inner.state().job(number).is_none();
+        if !is_archived() {
+            match self.inner.propose(who, Action::CancelJob(wire::CancelJob { job: number, reason })).await? {
+                Outcome::Refused(no) if !is_archived() => return Err(no.into()),
+                _ => self.confirm().await?,
             }
+        }
+        match self.status_of(job).await? {
+            status if status.state() == api::JobState::Cancelled => Ok(status),
+            _ => Err(refused(Code::State, format!("job {job} has ended"), "")),
         }
     }
 
