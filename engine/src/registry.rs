@@ -39,6 +39,7 @@ pub struct Entry {
     build: Build,
     /// Lists the files that tasks need, for an app whose code is shipped with the job.
     named: Option<Named>,
+    paths: Vec<PathBuf>,
 }
 
 impl Entry {
@@ -90,7 +91,8 @@ impl Entry {
     ) -> Self {
         let build: Build =
             Arc::new(move |matches, files| build(F::from_arg_matches(matches)?, files).map_err(of_usage));
-        Self { command: F::augment_args(Command::new(name)), example: "INPUT -o out/".into(), build, named }
+        let (command, example) = (F::augment_args(Command::new(name)), "INPUT -o out/".into());
+        Self { command, example, build, named, paths: Vec::new() }
     }
 
     /// Adds `--columns` and `--output-format` to a built-in app.
@@ -156,6 +158,11 @@ impl Entry {
         self.named.as_ref().map_or(Ok(Vec::new()), |named| named(matches))
     }
 
+    /// The paths that the [`Dataset`] reads, if the app was converted from one.
+    pub fn paths(&self) -> &[PathBuf] {
+        &self.paths
+    }
+
     /// Whether the app's code is shipped with the job.
     pub fn brings_code(&self) -> bool {
         self.named.is_some()
@@ -165,7 +172,7 @@ impl Entry {
 /// The app `dataset`, without flags.
 impl<T: Item + ?Sized> From<Dataset<T>> for Entry {
     fn from(dataset: Dataset<T>) -> Self {
-        Self::dataset("dataset", move |()| dataset.clone())
+        Self { paths: dataset.paths(), ..Self::dataset("dataset", move |()| dataset.clone()) }
     }
 }
 

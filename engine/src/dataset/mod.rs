@@ -39,7 +39,7 @@ use std::sync::Arc;
 use serde::Serialize;
 use serde::de::DeserializeOwned;
 
-pub use read::{read_csv, read_json, read_parquet, read_rows, read_text};
+pub use read::{input_name, read_csv, read_json, read_parquet, read_rows, read_text};
 pub(crate) use run::DatasetFlags;
 pub use run::Settings;
 pub use sequence::from_iter;

@@ -15,7 +15,7 @@ use std::sync::Arc;
 use serde::Serialize;
 
 use super::types::{check, refuse, round_trips};
-use super::{Dataset, Item, Record, binary, rows};
+use super::{Dataset, Item, Record, binary, input_name, rows};
 use crate::app::{Bytes, Format};
 use crate::chain::{self, Chain, Pairs, Source, WriteRecord};
 use crate::error::Error;
@@ -279,7 +279,7 @@ impl Planner {
         }
         let name = match self.mode {
             Mode::Local => format!("input-{}", self.inputs.len() + 1),
-            Mode::App | Mode::Unfused => path.to_string_lossy().into(),
+            Mode::App | Mode::Unfused => input_name(path),
         };
         let input = self.chain.input_as(&name, format);
         self.inputs.push((path.into(), format, input));

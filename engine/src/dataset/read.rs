@@ -15,6 +15,15 @@ use crate::format::warnings::InputWarning;
 use crate::row::Batch;
 use crate::row::text::NOT_UTF8;
 
+/// The name that a path has as the input of an app: the path itself if it is a word, otherwise its checksum.
+#[doc(hidden)]
+pub fn input_name(path: &Path) -> String {
+    match path.to_str().filter(|word| crate::graph::is_name(word)) {
+        Some(word) => word.into(),
+        None => format!("path-{:08x}", crc32c::crc32c(path.as_os_str().as_encoded_bytes())),
+    }
+}
+
 /// The lines of a file, a folder or a glob, without their ends. Compressed files are unpacked. A line that is not UTF-8 is a
 /// bad record.
 ///

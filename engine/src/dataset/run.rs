@@ -2,7 +2,7 @@
 
 use std::borrow::Borrow;
 use std::io::{self, Write};
-use std::path::Path;
+use std::path::{Path, PathBuf};
 use std::sync::atomic::AtomicBool;
 use std::sync::{Arc, Mutex};
 
@@ -207,6 +207,11 @@ impl<T: Item + ?Sized> Dataset<T> {
 
     fn run(&self, output: Output, settings: &Settings, target: Target) -> Result<Report, Error> {
         run(Planner::of(self, Mode::Local, output.writers::<T>()), output, settings, target).map_err(reworded_error)
+    }
+
+    /// The paths that it reads.
+    pub(crate) fn paths(&self) -> Vec<PathBuf> {
+        Planner::of(self, Mode::App, Output::Line.writers::<T>()).inputs.into_iter().map(|(path, ..)| path).collect()
     }
 
     /// The job of an app whose result is this dataset.

@@ -228,10 +228,14 @@ impl std::str::FromStr for Graph {
     }
 }
 
-/// Names become folders and parts of flags.
-fn add_name<'n>(known: &mut BTreeSet<&'n str>, name: &'n str) -> Result<(), String> {
+/// Whether an input or a step may have this name. Names become folders and parts of flags.
+pub(crate) fn is_name(name: &str) -> bool {
     let is_plain = |c: char| c.is_alphanumeric() || c == '-' || c == '_';
-    if !name.starts_with(char::is_alphanumeric) || name.len() > LONGEST_NAME || !name.chars().all(is_plain) {
+    name.starts_with(char::is_alphanumeric) && name.len() <= LONGEST_NAME && name.chars().all(is_plain)
+}
+
+fn add_name<'n>(known: &mut BTreeSet<&'n str>, name: &'n str) -> Result<(), String> {
+    if !is_name(name) {
         return Err(format!(
             "{name:?} cannot be a name; use up to {LONGEST_NAME} letters, digits, '-' and '_', and begin with a letter \
              or digit"
