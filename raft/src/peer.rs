@@ -162,7 +162,7 @@ impl<Rt: AsyncRuntime, N: Net, F: Files> RaftNetworkV2<Types<Rt>> for Connection
             bytes: snapshot.snapshot.bytes,
         };
         let first = futures_util::stream::iter([Bytes::from(head.encode_to_vec())]);
-        let chunks = first.chain(chunks_of(snapshot.snapshot));
+        let chunks = first.chain(chunks_of(snapshot.snapshot, self.peers.net.chunk_bytes()));
         let sent = self.peers.net.stream(&self.peer(), Box::pin(chunks), option.soft_ttl());
         let answer = match Rt::select2(Box::pin(cancel), Box::pin(sent)).await {
             Select2::First(closed) => return Err(closed.into()),
@@ -179,9 +179,10 @@ impl<Rt: AsyncRuntime, N: Net, F: Files> RaftNetworkV2<Types<Rt>> for Connection
 
 /// The bytes of a snapshot's file. The stream ends early if the disk fails; the receiver then notices the missing
 /// bytes.
-fn chunks_of<F: Files>(sealed: Sealed<F>) -> impl futures_util::Stream<Item = Bytes> + Send {
-    futures_util::stream::unfold((sealed, 0), |(sealed, offset)| async move {
-        let chunk = if offset < sealed.bytes { sealed.chunk(offset).ok()? } else { Vec::new() };
+fn chunks_of<F: Files>(sealed: Sealed<F>, most: usize) -> impl futures_util::Stream<Item = Bytes> + Send {
+    futures_util::stream::unfold((sealed, 0), move |(sealed, offset)| async move {
+        let mut chunk = if offset < sealed.bytes { sealed.chunk(offset).ok()? } else { Vec::new() };
+        chunk.truncate(most);
         let next = offset + chunk.len() as u64;
         (!chunk.is_empty()).then(|| (Bytes::from(chunk), (sealed, next)))
     })

@@ -3,6 +3,7 @@
 
 use std::sync::Arc;
 
+use gristmill_engine::knob;
 use gristmill_proto::internal::v1 as wire;
 use gristmill_proto::internal::v1::record::Kind;
 use gristmill_proto::internal::v1::result::Place as WirePlace;
@@ -56,7 +57,7 @@ pub(super) fn incidents(job: &Job, first: usize) -> Option<Kind> {
 
 /// Number of a job's tasks in each record.
 pub(super) fn tasks_per_record(job: &Job) -> usize {
-    (COUNTER_VALUES / job.counter_names.len().max(1)).clamp(1, TASKS)
+    (COUNTER_VALUES / job.counter_names.len().max(1)).clamp(1, knob!(TASKS, 1, 4))
 }
 
 /// Tasks of a stage from `first` on, or `None` if there are none.

@@ -65,6 +65,11 @@ pub trait Net: Clone + Send + Sync + 'static {
         chunks: BoxStream<'static, Bytes>,
         stall: Duration,
     ) -> impl Future<Output = Result<Bytes, Error>> + Send + 'static + use<Self>;
+
+    /// Most bytes in a chunk of a stream, at least 1. More than 1 MiB has no effect.
+    fn chunk_bytes(&self) -> usize {
+        crate::snapshot::CHUNK_BYTES
+    }
 }
 
 /// The requests that a node serves, for networks that connect nodes of several types.

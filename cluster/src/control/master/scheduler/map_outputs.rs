@@ -4,6 +4,7 @@
 use std::collections::BTreeMap;
 
 use bytes::Bytes;
+use gristmill_engine::knob;
 use gristmill_proto::internal::v1 as wire;
 
 use crate::control::ids::{AttemptId, Stage};
@@ -35,7 +36,7 @@ impl MapOutputs {
             return;
         }
         // Rebuild the list when it gets long, because maps may be lost and run again any number of times.
-        if self.maps.len() > 4 * job.maps.len() + 1024 {
+        if self.maps.len() > knob!(4 * job.maps.len() + 1024, 1, 12) {
             self.list += 1;
             let done = (0..).zip(&job.maps).filter(|(_, record)| record.is_done());
             self.maps = done.map(|(map, _)| map).filter(|done| *done != map).collect();
