@@ -39,6 +39,10 @@ impl Assignments {
         match observation {
             Observation::Poll(poll) => polled(poll, cluster),
             Observation::Answer(worker, answer) => {
+                // The lowest bits count the lists of one leader.
+                if answer.segments.iter().any(|update| update.list as u16 > 0) {
+                    sometimes("a list of maps is rebuilt");
+                }
                 answer.assignments.iter().for_each(|one| _ = self.assigned(*worker, one, cluster))
             }
             _ => {}
@@ -73,6 +77,15 @@ impl Assignments {
             if before.is_some_and(|before| before != object.version) {
                 sometimes("a cached input has changed");
             }
+        }
+        let is_inside = |input: &str| {
+            ranges.iter().any(|range| range.start > 0 && plan.objects[range.object as usize].name.starts_with(input))
+        };
+        if is_inside("in/csv/") {
+            sometimes("a task reads a range of CSV");
+        }
+        if is_inside("in/parquet/") {
+            sometimes("a task reads a range of Parquet");
         }
         if app.name == script::NAME && ranges.len() > 1 {
             sometimes("small files share a task");

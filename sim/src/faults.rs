@@ -82,6 +82,7 @@ fn name(cluster: &Cluster, node: NodeId) -> String {
 
 /// Runs one fault from its start to its end.
 async fn one(cluster: &Arc<Cluster>, fault: Fault) {
+    fault.causes().iter().for_each(|cause| cluster.causes.add(*cause));
     match fault {
         Fault::Kill { who, death, down } => {
             let Some(node) = cluster.find(who) else { return };
@@ -222,9 +223,7 @@ async fn one(cluster: &Arc<Cluster>, fault: Fault) {
         }
         Fault::Drain { worker, outage } => {
             let Some(node) = cluster.find(crate::plan::Target::W(worker)) else { return };
-            let Some(handle) = cluster.worker(node) else { return };
-            record(format!("{} begins to drain", name(cluster, node)));
-            crate::runtime::in_node(node, || handle.drain());
+            cluster.drain(node);
             if outage > 0 {
                 record(format!("all calls of the store fail for {outage} ms"));
                 cluster.store.set_weather(StoreWeather { failed: 1_000, ..StoreWeather::default() });
@@ -245,6 +244,9 @@ async fn disk(cluster: &Arc<Cluster>, master: u8, fault: DiskFault, time: Durati
         return;
     }
     record(format!("the disk of {} has a fault for {time:?}: {fault:?}", name(cluster, node)));
+    if fault.is_fatal() {
+        cluster.causes.allow_exit(node);
+    }
     let faulty = match fault {
         DiskFault::Full => {
             sometimes("a master's disk is full");
@@ -288,6 +290,8 @@ async fn wipe(cluster: &Arc<Cluster>, who: crate::plan::Target, down: u32) {
     record(format!("{} loses its disk", name(cluster, node)));
     cluster.stop(node, Death::Power);
     SimRuntime::sleep(ms(down)).await;
+    // The end of all faults may have started it again.
+    cluster.stop(node, Death::Power);
     cluster.clone().replace(node).await;
     cluster.forgot_nothing(node);
 }

@@ -10,21 +10,27 @@
 //!
 //! `paper` runs the scheduler alone on modelled machines, to predict how long jobs take on clusters of any size.
 //!
-//! The simulator implements no behaviour of masters or workers and reads none of their internal state. It does not
+//! The simulator implements no behaviour of masters or workers and of their state reads only sizes and digests. It does not
 //! cover gRPC, sled and the kernel; the process tests of the workspace do.
+
+#![cfg_attr(not(feature = "campaigns"), allow(dead_code))]
 
 mod apps;
 mod assignments;
 mod attempts;
+#[cfg(feature = "campaigns")]
 pub mod case;
+mod causes;
 mod cluster;
 mod faults;
+mod formats;
 mod harness;
 mod invariants;
 mod knobs;
 pub mod marks;
 pub mod net;
 mod observation;
+#[cfg(feature = "campaigns")]
 pub mod paper;
 pub mod plan;
 mod points;
@@ -32,6 +38,7 @@ mod random;
 pub mod run;
 pub mod runtime;
 pub mod store;
+mod timeline;
 mod trace;
 mod workload;
 pub mod world;

@@ -84,6 +84,15 @@ const MARKS: &[&str] = &[
     "a job begins again on another build",
     "a pod starts",
     "a backup is restored",
+    "a snapshot has several chunks",
+    "a list of maps is rebuilt",
+    "a master leads a term again in the middle of a shuffle",
+    "a task reads a range of CSV",
+    "a task reads a range of Parquet",
+    "an output is converted",
+    "an output is obstructed in the last pass",
+    "a straggler needs a backup",
+    "a reducer begins early",
 ];
 
 /// Number of runs of a campaign that reached each mark.
@@ -132,13 +141,14 @@ mod tests {
     /// A misspelled mark would never be reached.
     #[test]
     fn marks_in_the_code_match_the_list() {
-        let sources = ["src", "src/apps", "src/cluster", "src/invariants", "src/workload"].map(|folder| {
-            let folder = std::path::Path::new(env!("CARGO_MANIFEST_DIR")).join(folder);
-            let entries = std::fs::read_dir(folder).unwrap().map(|entry| entry.unwrap().path());
-            let files =
-                entries.filter(|file| file.extension().is_some_and(|e| e == "rs") && !file.ends_with("marks.rs"));
-            files.map(|file| std::fs::read_to_string(file).unwrap()).collect::<String>()
-        });
+        let sources = ["src", "src/apps", "src/cluster", "src/invariants", "src/invariants/scheduling", "src/workload"]
+            .map(|folder| {
+                let folder = std::path::Path::new(env!("CARGO_MANIFEST_DIR")).join(folder);
+                let entries = std::fs::read_dir(folder).unwrap().map(|entry| entry.unwrap().path());
+                let files =
+                    entries.filter(|file| file.extension().is_some_and(|e| e == "rs") && !file.ends_with("marks.rs"));
+                files.map(|file| std::fs::read_to_string(file).unwrap()).collect::<String>()
+            });
         let text = sources.concat();
         let set = text.split("sometimes(\"").skip(1).filter_map(|rest| rest.split_once('"').map(|(mark, _)| mark));
         let set: std::collections::BTreeSet<&str> = set.collect();

@@ -11,7 +11,7 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use futures_channel::{mpsc, oneshot};
-use futures_util::{SinkExt as _, StreamExt as _};
+use futures_util::{FutureExt as _, SinkExt as _, StreamExt as _};
 use gristmill_cluster::control::limits::LEVEL;
 use gristmill_cluster::node::master::MasterNode;
 use gristmill_cluster::node::rpc::{self, CallError, Method};
@@ -19,7 +19,7 @@ use gristmill_cluster::node::worker::Worker;
 use gristmill_proto::internal::v1 as wire;
 use gristmill_raft::net::{self, BoxStream, Peer};
 use gristmill_raft::promise;
-use openraft_rt::AsyncRuntime as _;
+use openraft_rt::{AsyncRuntime as _, Select2};
 use prost::Message as _;
 use rand_pcg::Pcg64Mcg;
 use serde::{Deserialize, Serialize};
@@ -69,6 +69,8 @@ struct Lines {
     places: BTreeMap<String, NodeId>,
     /// Highest feature level of each master.
     levels: BTreeMap<NodeId, u32>,
+    /// Most bytes in a chunk of a snapshot.
+    chunk_bytes: usize,
     /// Called for each event that invariants observe.
     observer: Option<Observer>,
 }
@@ -95,9 +97,9 @@ struct Fate {
 }
 
 impl Network {
-    pub(crate) fn new(seed: u64, weather: Weather) -> Self {
+    pub(crate) fn new(seed: u64, weather: Weather, chunk_bytes: usize) -> Self {
         let (fates, cut, offers, places, levels, observer) = Default::default();
-        Self(Arc::new(Mutex::new(Lines { seed, weather, fates, cut, offers, places, levels, observer })))
+        Self(Arc::new(Mutex::new(Lines { seed, weather, fates, cut, offers, places, levels, chunk_bytes, observer })))
     }
 
     fn lines(&self) -> MutexGuard<'_, Lines> {
@@ -261,6 +263,10 @@ impl Network {
 
 /// The network for raft.
 impl net::Net for Network {
+    fn chunk_bytes(&self) -> usize {
+        self.lines().chunk_bytes
+    }
+
     fn call(
         &self,
         to: &Peer,
@@ -293,7 +299,7 @@ impl net::Net for Network {
     fn stream(
         &self,
         to: &Peer,
-        mut chunks: BoxStream<'static, Bytes>,
+        chunks: BoxStream<'static, Bytes>,
         stall: Duration,
     ) -> impl Future<Output = Result<Bytes, net::Error>> + Send + 'static + use<> {
         let (network, node, address) = (self.clone(), self.node(&to.address), to.address.clone());
@@ -308,10 +314,14 @@ impl net::Net for Network {
             };
             let (mut send, receive) = mpsc::channel(1);
             let answer = spawn_on(to, async move { master.log().receive(Box::pin(receive)).await });
-            let mut is_first = true;
-            while let Some(chunk) = chunks.next().await {
-                if let Some(asked) = promise::snapshot_request(&chunk).filter(|_| std::mem::take(&mut is_first)) {
-                    network.observe(|| Observation::Request(asked));
+            let mut chunks = chunks.enumerate();
+            while let Some((number, chunk)) = chunks.next().await {
+                match number {
+                    0 => promise::snapshot_request(&chunk)
+                        .into_iter()
+                        .for_each(|asked| network.observe(|| Observation::Request(asked))),
+                    2 => sometimes("a snapshot has several chunks"),
+                    _ => {}
                 }
                 let sent = async {
                     network.travel(from, to, &chunk).await;
@@ -348,7 +358,9 @@ async fn serve(network: Network, offer: Offer, method: Method, request: Bytes) -
     let Offer::Master(master) = offer else { return Err(CallError::Refused("this node is a worker".into())) };
     match method {
         Method::Register => {
-            let answer = master.register(wire::Register::decode(request).map_err(bad)?).await?;
+            let request = wire::Register::decode(request).map_err(bad)?;
+            let (apps, answer) = (request.apps.clone(), master.register(request).await?);
+            network.observe(|| Observation::Registered(answer.incarnation, apps));
             Ok(answer.encode_to_vec().into())
         }
         Method::Poll => {
@@ -391,10 +403,18 @@ impl rpc::Net for Network {
         async move {
             let node = node.ok_or_else(|| CallError::NotSent(format!("unknown address {address}")))?;
             let serving = network.clone();
+            // The master learns that some polls were abandoned, as gRPC tells it if the connection is intact.
+            let (_waits, has_left) = oneshot::channel::<()>();
+            let has_left = has_left.shared();
             let answer = network.exchange(node, request, move |offer, request| {
-                let serving = serving.clone();
+                let (serving, has_left) = (serving.clone(), has_left.clone());
                 async move {
-                    let answer = serve(serving, offer, method, request).await;
+                    let is_told = method == Method::Poll && request.len().is_multiple_of(2);
+                    let closed = async { if is_told { _ = has_left.await } else { pending().await } };
+                    let answer = match SimRuntime::select2(serve(serving, offer, method, request), closed).await {
+                        Select2::First(answer) => answer,
+                        Select2::Second(()) => Err(CallError::Unknown("the caller has left".into())),
+                    };
                     (answer.clone().unwrap_or_default(), answer)
                 }
             });
@@ -474,8 +494,8 @@ async fn fetched(
         let mut answers = answers(worker, method, request);
         while let Some(answer) = answers.next().await {
             let bytes = answer.clone().unwrap_or_default();
-            sending.travel(to, from, &bytes).await;
-            if send.send(answer).await.is_err() {
+            let is_lost = SimRuntime::timeout(stall, sending.travel(to, from, &bytes)).await.is_err();
+            if is_lost || send.send(answer).await.is_err() {
                 return;
             }
             if method == Method::Fetch {

@@ -1,5 +1,6 @@
 //! Messages and events between nodes, as invariants and fault points observe them.
 
+use gristmill_cluster::node::env::Note;
 use gristmill_proto::internal::v1 as wire;
 use gristmill_raft::promise::{Promise, PromiseRequest};
 
@@ -9,6 +10,8 @@ use crate::runtime::NodeId;
 /// lost.
 #[derive(Debug, Clone)]
 pub(crate) enum Observation {
+    /// A worker with these offers is registered as this incarnation.
+    Registered(u64, Vec<wire::AppOffer>),
     /// A worker polls the leader.
     Poll(wire::Poll),
     /// The leader answers the worker with this incarnation.
@@ -23,4 +26,8 @@ pub(crate) enum Observation {
     Piece(NodeId),
     /// A raft member has started with this vote and last entry on its disk.
     Start(u64, Promise),
+    /// A node reports an event to its operator.
+    Note(NodeId, Note),
+    /// A process has ended by itself, or could not start, for this reason.
+    Exit(NodeId, String),
 }

@@ -13,7 +13,7 @@ use serde::{Deserialize, Serialize};
 use crate::net::Weather;
 use crate::points::{
     ARCHIVING, COPYING, ENTRIES_TAKEN, FINISHED, NUMBERING, PIECE_SENT, POD_CREATED, SEGMENTS_DAMAGED, SEGMENTS_GONE,
-    SUBMITTING, VOTE_GRANTED,
+    SEGMENTS_MOVED, SHUFFLING, SUBMITTING, VOTE_GRANTED,
 };
 use crate::random::{Stream, stream};
 use crate::store::StoreWeather;
@@ -207,6 +207,9 @@ pub struct Plan {
     /// Concurrent jobs per user; 0: unlimited.
     #[serde(default)]
     pub quota: u8,
+    /// Concurrent tasks per user; 0: unlimited.
+    #[serde(default)]
+    pub cores: u8,
     /// Whether users submit jobs that want the output name of a running job.
     #[serde(default)]
     pub rivals: bool,
@@ -249,7 +252,7 @@ pub(crate) const DRIFT: i32 = 100_000;
 const BURSTS: u32 = 2_500;
 
 /// Number of kinds of faults in [`fault`].
-const KINDS: usize = 29;
+const KINDS: usize = 31;
 
 fn target() -> impl Strategy<Value = Target> {
     prop_oneof![3 => (0..3_u8).prop_map(Target::M), 4 => (0..8_u8).prop_map(Target::W), 2 => Just(Target::Leader)]
@@ -351,6 +354,8 @@ fn fault(kind: usize) -> BoxedStrategy<Fault> {
             })
             .boxed(),
         27 => points(&[FINISHED], 12),
+        28 => points(&[SHUFFLING], 6),
+        29 => points(&[SEGMENTS_MOVED], 3),
         _ => (0..3_u8, time()).prop_map(|(master, time)| Fault::SnapshotCut { master, time }).boxed(),
     }
 }
@@ -372,7 +377,10 @@ fn plans_of(kinds: u32, time: u32) -> impl Strategy<Value = Plan> {
             // Half of the faults come in bursts, because some bugs need two faults at nearly the same time.
             let burst = (0..time / BURSTS, 0..200_u32).prop_map(|(n, after)| n * BURSTS + after);
             let timed = (prop_oneof![0..time, burst], proptest::strategy::Union::new(of));
-            prop::collection::vec(timed.prop_map(|(at, fault)| Timed { at, fault }), 0..time as usize / 500).boxed()
+            let timed = timed.prop_map(|(at, fault)| Timed { at, fault });
+            // Some runs have hardly any faults, because faults excuse much.
+            let count = |most| prop::collection::vec(timed.clone(), 0..most);
+            prop_oneof![1 => count(2), 5 => count(time as usize / 500)].boxed()
         }
     };
     let masters = prop_oneof![1 => Just(1_u8), 6 => Just(3), 1 => Just(5)];
@@ -382,13 +390,13 @@ fn plans_of(kinds: u32, time: u32) -> impl Strategy<Value = Plan> {
     let age = prop_oneof![7 => Just(0_u16), 1 => 200..256_u16];
     let piece = prop_oneof![1 => Just(large()), 1 => 200..1_000_u32];
     let cluster = (masters, 1..8_u8, 1..3_u8, speed, piece, age, any::<bool>());
-    let work = (1..4_u8, 1..4_u8, 0..3_u8, any::<bool>());
+    let work = (1..4_u8, 1..4_u8, 0..3_u8, prop_oneof![5 => Just(0), 1 => 1..4_u8], any::<bool>());
     let features = [0.33, 0.7, 0.15, 0.5, 0.33].map(prop::bool::weighted);
     let upgrades = prop::collection::vec((0..time, target()), 0..12);
     let release = prop::option::weighted(0.2, (prop_oneof![1 => Just(1), 4 => 2..LEVEL], upgrades));
     (cluster, work, faults, features, release).prop_map(move |(cluster, work, mut faults, features, release)| {
         let (masters, workers, slots, speed, piece, age, copies) = cluster;
-        let ((users, jobs, quota, rivals), [steps, knobs, pool, writer, auditor]) = (work, features);
+        let ((users, jobs, quota, cores, rivals), [steps, knobs, pool, writer, auditor]) = (work, features);
         let (level, upgrades) = release.unzip();
         faults.extend(upgrades.into_iter().flatten().map(|(at, who)| Timed { at, fault: Fault::Upgrade { who } }));
         faults.sort_by_key(|timed| timed.at);
@@ -403,6 +411,7 @@ fn plans_of(kinds: u32, time: u32) -> impl Strategy<Value = Plan> {
             users,
             jobs,
             quota,
+            cores,
             rivals,
             steps,
             knobs,

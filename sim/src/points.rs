@@ -3,12 +3,17 @@
 
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 
+use crate::causes::{Causes, of_point};
+
 /// A master loses power while it sends an answer that grants a vote.
 pub(crate) const VOTE_GRANTED: &str = "vote-granted";
 /// A master loses power while it sends an answer that accepts entries.
 pub(crate) const ENTRIES_TAKEN: &str = "entries-taken";
 /// While a user submits a job, the leader is cut off from the other masters.
 pub(crate) const SUBMITTING: &str = "submitting";
+/// A reducer requests segments: the leader hears nothing from the other masters for a moment. It steps down, and then leads
+/// the same term again.
+pub(crate) const SHUFFLING: &str = "shuffling";
 /// On submission, the new job gets a number that starts with that of a running job (213 and 21), to find code that
 /// matches jobs by prefix.
 pub(crate) const NUMBERING: &str = "numbering";
@@ -16,6 +21,8 @@ pub(crate) const NUMBERING: &str = "numbering";
 pub(crate) const SEGMENTS_GONE: &str = "segments-gone";
 /// A reducer requests segments from a worker: the output of all finished maps there is damaged.
 pub(crate) const SEGMENTS_DAMAGED: &str = "segments-damaged";
+/// A reducer requests segments from a worker: the worker begins to drain.
+pub(crate) const SEGMENTS_MOVED: &str = "segments-moved";
 /// A worker has sent a piece of a segment: its process dies.
 pub(crate) const PIECE_SENT: &str = "piece-sent";
 /// A worker has finished a task, and stalls before it reports that: until a backup attempt is done, or its lease is over.
@@ -29,10 +36,14 @@ pub(crate) const ARCHIVING: &str = "archiving";
 pub(crate) const POD_CREATED: &str = "pod-created";
 
 /// Points whose fault is pending, each with the number of nodes that pass it unharmed before.
-#[derive(Clone, Default)]
-pub(crate) struct Points(Arc<Mutex<Vec<(String, u8)>>>);
+#[derive(Clone)]
+pub(crate) struct Points(Arc<Mutex<Vec<(String, u8)>>>, Causes);
 
 impl Points {
+    pub(crate) fn new(causes: Causes) -> Self {
+        Self(Arc::default(), causes)
+    }
+
     /// Schedules the fault of a point for the next node that reaches it after `after` others.
     pub(crate) fn arm(&self, point: &str, after: u8) {
         self.lock().push((point.to_string(), after));
@@ -53,6 +64,7 @@ impl Points {
         match armed[at].1 {
             0 => {
                 armed.remove(at);
+                of_point(point).into_iter().for_each(|cause| self.1.add(cause));
                 true
             }
             _ => {

@@ -15,7 +15,7 @@ use crate::observation::Observation;
 use crate::plan::Plan;
 use crate::runtime::{NodeId, OUTSIDE, SimRuntime, Simulation, here, now, record, spawn_on};
 use crate::workload::{Users, Workload};
-use crate::{apps, faults, knobs};
+use crate::{faults, knobs};
 use gristmill_engine::sync::lock;
 
 /// Interval between checks of all masters.
@@ -60,8 +60,9 @@ impl std::fmt::Display for Event {
 }
 
 /// Runs a plan. The seed determines everything that the plan leaves open.
+#[cfg(feature = "campaigns")]
 pub fn run(seed: u64, plan: &Plan) -> Outcome {
-    run_workload(seed, plan, &apps::workload(seed, plan))
+    run_workload(seed, plan, &crate::apps::workload(seed, plan))
 }
 
 pub(crate) fn run_workload(seed: u64, plan: &Plan, workload: &Workload) -> Outcome {
@@ -96,9 +97,9 @@ fn simulate(seed: u64, plan: &Plan, workload: &Workload) -> Outcome {
     *lock(&store) = Some(cluster.store.memory().clone());
     let users = Users::new(cluster.clone(), seed, plan, workload);
     simulation.block_on(story(&cluster, &users, (plan, workload), &watches));
-    let ended = simulation.ended();
     let run = FinishedRun { users: &users, cluster: &cluster };
     let mut violations = lock(&watches).end(&run);
+    let ended = simulation.ended();
     violations.extend(invariants::check(&run, &ended));
     let name = |node: NodeId| match node {
         OUTSIDE => String::new(),
@@ -143,12 +144,13 @@ async fn story(
     faults::heal(cluster);
     lock(watches).healed();
     let healed = now();
-    let rests = || users.ledger().busy == 0 && invariants::is_clean(&FinishedRun { users, cluster });
+    let rests = || users.ledger().busy == 0 && lock(watches).is_clean(&FinishedRun { users, cluster });
     // Each new job or pass gets the whole time.
     while now() < healed.max(lock(watches).assignments.newest) + BOUND {
         // Look twice: a late put can arrive while the list is fetched, and the next sweep deletes its object.
-        if rests() && users.list().await && rests() {
+        if rests() && users.list().await && users.take_census().await && rests() {
             record("all jobs have ended and are cleaned up");
+            users.ledger().has_rested = true;
             return users.restore().await;
         }
         SimRuntime::sleep(CHECK_INTERVAL).await;

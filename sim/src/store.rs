@@ -250,7 +250,8 @@ impl Store for SharedStore {
             sometimes("a job's history is stored late");
             SimRuntime::sleep(LATE).await;
         }
-        let (change, name) = (Change::Put(name.clone()), name.clone());
+        // A copy, so that the store does not keep a worker's file mapped.
+        let (change, name, bytes) = (Change::Put(name.clone()), name.clone(), Arc::new(bytes.bytes().to_vec()));
         self.change(change, |memory| async move { memory.put(&name, bytes).await }).await
     }
 

@@ -18,8 +18,10 @@ use openraft_rt::AsyncRuntime as _;
 use rand::Rng as _;
 
 use crate::apps::killer;
+use crate::causes::{Cause, Causes};
 use crate::marks::sometimes;
 use crate::net::Network;
+use crate::observation::Observation;
 use crate::points::{FINISHED, Points};
 use crate::runtime::{NodeId, OUTSIDE, SimRuntime, here, kill, now, panic_message, pause, record, resume, spawn_on};
 use crate::store::SharedStore;
@@ -61,6 +63,9 @@ pub(crate) struct Inner {
     /// Bytes per message when a reducer fetches a segment.
     pub(crate) piece: usize,
     pub(crate) points: Points,
+    pub(crate) causes: Causes,
+    /// The kind of fault that the death of this process is.
+    pub(crate) death: Cause,
     /// How far the machine's wall clock is ahead, in milliseconds.
     pub(crate) wall_offset_ms: Arc<AtomicI64>,
     /// Incarnation of the running worker if its scratch has lost nothing, else 0.
@@ -97,13 +102,14 @@ impl Inner {
         takes: Duration,
         work: F,
     ) -> impl Future<Output = Option<T>> + Send + use<T, F> {
-        let intact = self.intact.clone();
+        let (intact, causes) = (self.intact.clone(), self.causes.clone());
         let done = SimRuntime::spawn(async move {
             SimRuntime::sleep(takes).await;
             // Apps may panic. The caller reports the panic, which is not a defect of the node.
             let done = catch_unwind(AssertUnwindSafe(work));
             if killer::has_struck() {
                 record("is killed by its task");
+                causes.add(Cause::Worker);
                 intact.store(0, Relaxed);
                 kill(here());
             }
@@ -154,6 +160,7 @@ impl Env for World {
     }
 
     fn note(&self, note: Note) {
+        self.0.network.observe(|| Observation::Note(self.0.node, note.clone()));
         match note {
             Note::Registered { incarnation } => {
                 self.0.intact.store(incarnation, Relaxed);
@@ -190,6 +197,7 @@ impl Env for World {
             sometimes(point.name());
             record(format!("is killed at point '{}'", point.name()));
             debug_assert_eq!(here(), self.0.node);
+            self.0.causes.add(self.0.death);
             // The next process clears the scratch before it registers with the leader.
             self.0.intact.store(0, Relaxed);
             kill(self.0.node);

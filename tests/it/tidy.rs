@@ -96,6 +96,19 @@ fn the_simulator_does_not_interpret_commands() {
     }
 }
 
+#[test]
+fn the_tests_that_hold_promises_exist() {
+    let all = FOLDERS.into_iter().flat_map(sources).chain(files("python/tests", "py"));
+    let (all, promises): (String, _) = (all.map(|(_, text)| text).collect(), root().join("sim/PROMISES.md"));
+    for name in Regex::new(r"`(\w+_\w+)`").unwrap().captures_iter(&fs::read_to_string(promises).unwrap()) {
+        assert!(
+            ["fn", "def"].iter().any(|word| all.contains(&format!("{word} {}(", &name[1]))),
+            "no test is named {}",
+            &name[0]
+        );
+    }
+}
+
 /// Planted bugs are patches in `sim/bugs`, see `sim/README.md`. If a hunk fitted several places, it might be applied to
 /// the wrong one.
 #[test]

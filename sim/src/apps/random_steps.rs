@@ -11,14 +11,12 @@ use openraft_rt::AsyncRuntime as _;
 use rand::Rng as _;
 use rand_pcg::Pcg64Mcg;
 
-use super::{CHANGING, lines, words};
+use super::{CHANGING, OUTAGE, lines, words};
 use crate::harness::{Expected, Files, Test};
 use crate::marks::sometimes;
 use crate::random::below;
 use crate::runtime::SimRuntime;
 
-/// The message of a step that fails.
-const OUTAGE: &str = "a service is down";
 /// Most rounds of a step.
 const ROUNDS: u64 = 4;
 /// The counter that ends rounds. It sorts after the others.

@@ -10,6 +10,8 @@ use gristmill_engine::scratch::{self, Scratch as _};
 use gristmill_engine::sync::lock;
 use gristmill_raft::model::{Disk, Faults};
 
+use super::scratch::Watched;
+use crate::causes::Cause;
 use crate::marks::sometimes;
 use crate::runtime::{NodeId, SimRuntime};
 use crate::world::World;
@@ -49,7 +51,8 @@ pub(super) enum Kind {
         is_full: Arc<AtomicBool>,
         /// The files of its input cache that were fetched completely.
         cached: Arc<Mutex<BTreeSet<String>>>,
-        handle: Mutex<Option<Worker<World>>>,
+        /// The worker of its latest process, and the scratch as that process sees it.
+        process: Mutex<Option<(Worker<World>, Arc<Watched>)>>,
     },
 }
 
@@ -73,7 +76,7 @@ impl Machine {
             let writes = matches!(op, scratch::Op::Create | scratch::Op::Write(_));
             (writes && full.load(Relaxed)).then(|| std::io::ErrorKind::StorageFull.into())
         });
-        Self::new(101 + n, format!("w{}", n + 1), Kind::Worker { scratch, is_full, cached, handle: Mutex::default() })
+        Self::new(101 + n, format!("w{}", n + 1), Kind::Worker { scratch, is_full, cached, process: Mutex::default() })
     }
 
     fn new(node: u32, address: String, kind: Kind) -> Self {
@@ -91,6 +94,11 @@ impl Machine {
             intact,
             kind,
         }
+    }
+
+    /// The kind of fault that the death of its process is.
+    pub(super) fn death(&self) -> Cause {
+        if matches!(self.kind, Kind::Master { .. }) { Cause::Master } else { Cause::Worker }
     }
 
     /// Moves the wall clock.
@@ -144,6 +152,12 @@ impl Machine {
     /// Whether this file on a worker's scratch is a whole object of its input cache.
     pub(crate) fn has_cached(&self, file: &str) -> bool {
         matches!(&self.kind, Kind::Worker { cached, .. } if lock(cached).contains(file))
+    }
+
+    /// The files that a worker's process has mapped.
+    pub(crate) fn mappings(&self) -> Vec<String> {
+        let Kind::Worker { process, .. } = &self.kind else { return Vec::new() };
+        lock(process).iter().flat_map(|(_, scratch)| scratch.mappings()).collect()
     }
 
     /// A worker's scratch.

@@ -6,6 +6,7 @@
 mod machine;
 mod pods;
 mod points;
+mod scratch;
 
 use std::collections::BTreeMap;
 use std::sync::atomic::{AtomicBool, AtomicU32, Ordering::Relaxed};
@@ -19,14 +20,16 @@ use gristmill_cluster::node::env::Apps;
 use gristmill_cluster::node::master::{Accounts, MasterNode, Options};
 use gristmill_cluster::node::worker::{self, Worker};
 use gristmill_cluster::store::Publish;
+use gristmill_engine::knob;
+use gristmill_engine::scratch::{Memory, Scratch};
 use gristmill_engine::sync::lock;
-use gristmill_engine::{knob, scratch};
 use gristmill_proto::internal::v1 as wire;
 use gristmill_raft::model::Disk;
 use gristmill_raft::net::Peer;
 use gristmill_raft::node::Disks;
 use openraft_rt::AsyncRuntime as _;
 
+use crate::causes::{Cause, Causes};
 use crate::marks::sometimes;
 use crate::net::{Network, Offer, Weather};
 use crate::observation::Observation;
@@ -38,11 +41,14 @@ use crate::workload::Workload;
 use crate::world::{Inner, World};
 use machine::Kind;
 use pods::{Kubernetes, SPARE_MACHINES};
+use scratch::Watched;
 
 pub(crate) use machine::{Machine, calm};
-pub(crate) use pods::POOL;
+pub(crate) use pods::{IDLE, POOL};
 
 pub(crate) const CLUSTER: u64 = 0x6715_7311;
+/// A capability of every second worker that is not a pod.
+pub(crate) const LARGE: &str = "large";
 /// Initial password of the first user.
 pub(crate) const FIRST_PASSWORD: &str = "the first password";
 /// Parts of the error messages of a master whose folder lacks data that it had acknowledged, or its id.
@@ -69,6 +75,9 @@ pub(crate) struct Cluster {
     pub(crate) network: Network,
     pub(crate) store: SharedStore,
     pub(crate) points: Points,
+    pub(crate) causes: Causes,
+    /// When the cluster was initialized.
+    ready: Mutex<Duration>,
     pub(crate) machines: Vec<Machine>,
     /// The apps of the earlier release, and those of the new one.
     apps: [Arc<Apps>; 2],
@@ -88,7 +97,7 @@ pub(crate) struct Cluster {
     restarts: AtomicU32,
 }
 
-fn leader_config() -> Config {
+pub(crate) fn leader_config() -> Config {
     let ms = Duration::from_millis;
     // Leases take only seconds, so that some expire within a short run.
     let (lease, poll_wait, tick, retry, sweep) = (ms(2_000), ms(600), ms(100), ms(200), ms(10_000));
@@ -139,14 +148,19 @@ impl Cluster {
         workload: &Workload,
         changed: impl Fn(&Change, bool) + Send + Sync + 'static,
     ) -> Arc<Self> {
-        let network = Network::new(seed, Weather::default());
+        let network = Network::new(seed, Weather::default(), 4 * plan.piece.max(1) as usize);
         let publish = if plan.copies { Publish::Copy } else { Publish::Rename };
         let masters = (0..u32::from(plan.masters)).map(|n| Machine::master(seed, n));
         let workers = u32::from(plan.workers.max(1)) + if plan.pool { SPARE_MACHINES } else { 0 };
         let machines: Vec<Machine> = masters.chain((0..workers).map(Machine::worker)).collect();
         machines.iter().for_each(|machine| network.place(&machine.address, machine.node));
         machines.iter().for_each(|machine| machine.is_old.store(plan.level.is_some(), Relaxed));
-        let points = Points::default();
+        let causes = Causes::default();
+        let points = Points::new(causes.clone());
+        if plan.pool {
+            causes.add(Cause::Pool);
+            machines[usize::from(plan.masters)..].iter().for_each(|worker| causes.allow_exit(worker.node));
+        }
         let kubernetes = plan.pool.then(|| Arc::new(Kubernetes::new(plan, points.clone())));
         Arc::new(Self {
             seed,
@@ -157,6 +171,8 @@ impl Cluster {
             network,
             store: SharedStore::new(publish, StoreWeather::default(), points.clone(), changed),
             points,
+            causes,
+            ready: Duration::MAX.into(),
             machines,
             apps: ["old", "new"]
                 .map(|build| Arc::new(Apps::new(workload.tests().map(|test| test.entry.clone()), build))),
@@ -205,12 +221,21 @@ impl Cluster {
         }
     }
 
-    pub(crate) fn world(&self, machine: &Machine) -> World {
+    pub(crate) fn ready(&self) -> Duration {
+        *lock(&self.ready)
+    }
+
+    /// What a worker offers. The fourth is reserved for the jobs that ask for it.
+    pub(crate) fn capabilities(&self, node: NodeId) -> Vec<String> {
+        match self.workers().position(|machine| machine.node == node).filter(|_| self.kubernetes.is_none()) {
+            Some(3) => vec![LARGE.into(), "reserved".into()],
+            Some(number) if number % 2 == 1 => vec![LARGE.into()],
+            _ => Vec::new(),
+        }
+    }
+
+    pub(crate) fn world(&self, machine: &Machine, scratch: Arc<dyn Scratch>) -> World {
         let is_old = machine.is_old.load(Relaxed);
-        let scratch: Arc<dyn scratch::Scratch> = match &machine.kind {
-            Kind::Worker { scratch, .. } => Arc::new(scratch.clone()),
-            Kind::Master { .. } => Arc::new(scratch::Memory::default()),
-        };
         World(Arc::new(Inner {
             node: machine.node,
             network: self.network.clone(),
@@ -221,6 +246,8 @@ impl Cluster {
             speed: self.speed,
             piece: self.piece,
             points: self.points.clone(),
+            causes: self.causes.clone(),
+            death: machine.death(),
             wall_offset_ms: machine.wall_offset_ms.clone(),
             intact: machine.intact.clone(),
         }))
@@ -244,6 +271,8 @@ impl Cluster {
             return;
         }
         record(format!("{} is upgraded", self.machine(node).address));
+        self.causes.add(self.machine(node).death());
+        self.causes.allow_exit(node);
         if let Some(kubernetes) = self.kubernetes_of(node) {
             self.workers().for_each(|worker| worker.is_old.store(false, Relaxed));
             kubernetes.change_pool();
@@ -263,19 +292,22 @@ impl Cluster {
         let stale = self.network.withdraw(node);
         in_node(node, || drop(stale));
         revive(node);
-        let (cluster, world) = (self.clone(), self.world(machine));
+        let scratch = Arc::new(Watched::new(machine.scratch().map_or_else(Memory::default, Clone::clone)));
+        let (cluster, world) = (self.clone(), self.world(machine, scratch.clone()));
         drop(spawn_on(node, async move {
             let machine = cluster.machine(node);
-            match &machine.kind {
+            let why = match &machine.kind {
                 Kind::Master { .. } => cluster.run_master(machine, world).await,
-                Kind::Worker { handle, .. } => {
+                Kind::Worker { process, .. } => {
                     let worker = Worker::new(world, cluster.worker_options(machine));
-                    *lock(handle) = Some(worker.clone());
+                    *lock(process) = Some((worker.clone(), scratch));
                     cluster.network.offer(node, Offer::Worker(worker.clone()));
                     worker.run().await;
-                    record("has exited");
+                    "has exited".into()
                 }
-            }
+            };
+            record(&why);
+            cluster.network.observe(|| Observation::Exit(node, why));
             cluster.end(node, Death::Process);
         }));
     }
@@ -288,15 +320,16 @@ impl Cluster {
             masters: self.masters().map(|master| master.address.clone()).collect(),
             task_memory: 16 << 20,
             uid: self.kubernetes.as_ref().map(|kubernetes| kubernetes.uid_on(machine.node)).unwrap_or_default(),
-            capabilities: Vec::new(),
+            capabilities: self.capabilities(machine.node),
             input_cache: knob!(INPUT_CACHE, input / 32),
             folder: u64::from(machine.node.0),
             master_timeout: worker::MASTER_TIMEOUT,
         }
     }
 
-    async fn run_master(&self, machine: &Machine, world: World) {
-        let Kind::Master { disk, member, refused, .. } = &machine.kind else { return };
+    /// Returns how the process has ended.
+    async fn run_master(&self, machine: &Machine, world: World) -> String {
+        let Kind::Master { disk, member, refused, .. } = &machine.kind else { return String::new() };
         let (kv, files) = disk.boot();
         let (pods, level) = (self.kubernetes.clone().map(|kubernetes| kubernetes as _), world.0.level);
         let options = Options { log: log_options(), leader: leader_config(), accounts: accounts(level), pods };
@@ -308,13 +341,11 @@ impl Cluster {
                 *lock(member) = Some(id);
                 self.network.offer(machine.node, Offer::Master(master.clone()));
                 self.network.set_level(machine.node, level);
-                let why = master.run().await;
-                record(format!("has exited: {why}"));
+                format!("has exited: {}", master.run().await)
             }
             Err(e) => {
                 let causes = std::iter::successors(std::error::Error::source(&e), |cause| cause.source());
                 let e = causes.fold(e.to_string(), |text, cause| format!("{text}: {cause}"));
-                record(format!("cannot start: {e}"));
                 // Other errors may be temporary: the operator restarts the process.
                 if FORGOT.iter().any(|part| e.contains(part)) {
                     sometimes("a master rejects its folder");
@@ -323,6 +354,7 @@ impl Cluster {
                         lock(&self.surprises).push(format!("{}: {e}", machine.address));
                     }
                 }
+                format!("cannot start: {e}")
             }
         }
     }
@@ -393,6 +425,7 @@ impl Cluster {
         if is_first {
             self.forgetting(node);
         }
+        self.causes.allow_exit(node);
         disk.wipe();
         // The feature level may rise while it is no member.
         machine.is_old.store(false, Relaxed);
@@ -469,6 +502,7 @@ impl Cluster {
         }
         self.grow_old().await;
         drop(spawn_on(OUTSIDE, self.clone().operate()));
+        *lock(&self.ready) = now();
         record(format!("the cluster is ready after {:?}", now()));
     }
 
@@ -535,9 +569,17 @@ impl Cluster {
 
     pub(crate) fn worker(&self, node: NodeId) -> Option<Worker<World>> {
         match &self.machine(node).kind {
-            Kind::Worker { handle, .. } => lock(handle).clone(),
+            Kind::Worker { process, .. } => lock(process).as_ref().map(|(worker, _)| worker.clone()),
             Kind::Master { .. } => None,
         }
+    }
+
+    /// Signals a worker to drain.
+    pub(crate) fn drain(&self, node: NodeId) {
+        let Some(worker) = self.worker(node) else { return };
+        record(format!("{} begins to drain", self.machine(node).address));
+        self.causes.allow_exit(node);
+        in_node(node, || worker.drain());
     }
 
     /// Number of processes restarted after they ended by themselves.

@@ -20,6 +20,8 @@ use crate::world::true_ms;
 
 /// Name of the pool.
 pub(crate) const POOL: &str = "pool";
+/// How long its workers stay without a task.
+pub(crate) const IDLE: Duration = Duration::from_secs(2);
 /// Machines beyond the pool's maximum: for the worker that the auditor adds, and for the successor of an outdated pod. Without
 /// room for that, an upgrade waits.
 pub(super) const SPARE_MACHINES: u32 = 2;
@@ -41,7 +43,7 @@ fn reason(word: &str) -> Reason {
 impl Kubernetes {
     pub(super) fn new(plan: &Plan, points: Points) -> Self {
         let (max, slots) = (u32::from(plan.workers.max(1)), u32::from(plan.slots.max(1)));
-        let (idle, start_within) = (Duration::from_secs(2), Duration::from_secs(5));
+        let (idle, start_within) = (IDLE, Duration::from_secs(5));
         let (name, capabilities) = (POOL.into(), Vec::new());
         let pool = Pool {
             name,

@@ -11,12 +11,19 @@ use openraft_rt::AsyncRuntime as _;
 use super::{CALL_TIMEOUT, Cluster};
 use crate::marks::sometimes;
 use crate::plan::Death;
-use crate::points::{ENTRIES_TAKEN, NUMBERING, PIECE_SENT, SEGMENTS_DAMAGED, SEGMENTS_GONE, SUBMITTING, VOTE_GRANTED};
-use crate::runtime::{NodeId, OUTSIDE, SimRuntime, now, record, spawn_on};
+use crate::points::{
+    ENTRIES_TAKEN, NUMBERING, PIECE_SENT, SEGMENTS_DAMAGED, SEGMENTS_GONE, SEGMENTS_MOVED, SHUFFLING, SUBMITTING,
+    VOTE_GRANTED,
+};
+use crate::runtime::{NodeId, OUTSIDE, SimRuntime, now, pause, record, resume, spawn_on};
 
 /// How long a leader is partitioned while it accepts a job: long enough for a new election, short enough that the
 /// client still waits.
 const CUT_OFF: Duration = Duration::from_millis(1_500);
+/// How long a leader hears nothing from its followers in a shuffle: long enough to lose its quorum.
+const UNHEARD: Duration = Duration::from_millis(950);
+/// How long a leader must be suspended to step down.
+const SUSPENDED: Duration = Duration::from_millis(2_400);
 /// Maximum number of empty log entries written to give a job a chosen number, which is the index of its log entry.
 const MAX_EMPTY_ENTRIES: u64 = 1_000;
 /// Number of empty entries written concurrently.
@@ -40,12 +47,41 @@ impl Cluster {
     }
 
     /// Called when a reducer requests segments from a worker. The plan may delete or damage them here.
-    pub(crate) fn is_asked_for_segments(&self, worker: NodeId) {
+    pub(crate) fn is_asked_for_segments(self: &Arc<Self>, worker: NodeId) {
+        if self.points.reached(SHUFFLING) {
+            drop(spawn_on(OUTSIDE, self.clone().deafen_leader()));
+        }
+        if self.points.reached(SEGMENTS_MOVED) {
+            let cluster = self.clone();
+            drop(spawn_on(OUTSIDE, async move { cluster.drain(worker) }));
+        }
         if self.points.reached(SEGMENTS_GONE) {
             self.lose_segments(worker, None);
         }
         if self.points.reached(SEGMENTS_DAMAGED) {
             self.lose_segments(worker, Some(now().as_micros() as u64));
+        }
+    }
+
+    /// The followers still hear the leader, so they elect no other. A master without followers is suspended instead.
+    async fn deafen_leader(self: Arc<Self>) {
+        let Some(leader) = self.leader() else { return };
+        record(format!("{} hears nothing from other masters", self.machine(leader).address));
+        let cut = |is_cut| self.masters().for_each(|other| self.network.cut(other.node, leader, is_cut));
+        let term = || self.handle(leader).map(|master| master.log().leadership().term);
+        let before = term();
+        if self.masters().count() == 1 {
+            pause(leader);
+            SimRuntime::sleep(SUSPENDED).await;
+            resume(leader);
+        } else {
+            cut(true);
+            SimRuntime::sleep(UNHEARD).await;
+            cut(false);
+        }
+        SimRuntime::sleep(UNHEARD).await;
+        if term() == before && self.leader() == Some(leader) {
+            sometimes("a master leads a term again in the middle of a shuffle");
         }
     }
 

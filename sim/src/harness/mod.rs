@@ -2,13 +2,16 @@
 //! simulated clusters with faults. The simulator's own workload is a list of such tests (`apps`).
 
 mod local;
+mod paths;
 
 use std::collections::BTreeMap;
 use std::fmt::{self, Write as _};
 use std::ops::Range;
+use std::path::PathBuf;
 use std::sync::atomic::{AtomicBool, Ordering::Relaxed};
 use std::sync::{Arc, Mutex};
 
+use gristmill_engine::dataset::input_name;
 use gristmill_engine::registry::Entry;
 use gristmill_engine::shrink::smallest;
 use gristmill_engine::sync::lock;
@@ -26,7 +29,7 @@ const TIME_MS: u32 = 300_000;
 /// Longest time from the beginning of a step to a random fault, in milliseconds.
 const FAULT_DELAY_MS: u32 = 400;
 
-/// The contents of input files by their names, which are `in/INPUT/NUMBER`.
+/// The contents of input files by their names, which are `in/INPUT/NUMBER`. If an input is a path, `INPUT` is a word made from it.
 pub type Files = BTreeMap<String, Arc<Vec<u8>>>;
 
 /// A job, its inputs, and the faults that it must survive.
@@ -47,6 +50,10 @@ pub struct Test {
     pub(crate) arguments: Vec<String>,
     /// The files of each input.
     pub(crate) inputs: BTreeMap<String, Vec<Arc<Vec<u8>>>>,
+    /// The paths that were given as inputs.
+    paths: Vec<PathBuf>,
+    /// The format of its inputs on a cluster; empty: that of the app.
+    pub(crate) format: &'static str,
     pub(crate) skip_bad_records: u64,
     pub(crate) reference: Option<Arc<Reference>>,
     seeds: Range<u64>,
@@ -68,6 +75,8 @@ pub struct Expected {
     pub(crate) steps: BTreeMap<String, Vec<String>>,
     /// The files that its tasks leave in the output.
     pub(crate) side_files: BTreeMap<String, Vec<u8>>,
+    /// The most values that a key has, if its app combines none.
+    pub(crate) most_values: Option<u64>,
     /// Part of an error with which the job may fail.
     pub(crate) excuse: Option<&'static str>,
 }
@@ -103,8 +112,8 @@ impl fmt::Debug for Failure {
 impl Test {
     /// Tests a [`Dataset`](gristmill_engine::dataset::Dataset), or the [`Entry`] of any app whose output is lines.
     pub fn new(job: impl Into<Entry>) -> Self {
-        let (arguments, inputs, skip_bad_records, reference, script) = Default::default();
-        Self { entry: job.into(), arguments, inputs, skip_bad_records, reference, seeds: SEEDS, script }
+        let (arguments, inputs, paths, format, skip_bad_records, reference, script) = Default::default();
+        Self { entry: job.into(), arguments, inputs, paths, format, skip_bad_records, reference, seeds: SEEDS, script }
     }
 
     /// Adds flags of the app.
@@ -113,9 +122,11 @@ impl Test {
         self
     }
 
-    /// Adds a file to an input. A job with steps reads it by this name; for other jobs any word will do.
+    /// Adds a file to an input: a path that a dataset reads, or the name by which a job with steps reads it. For other jobs any word
+    /// will do. For a path without such files, the test reads those on this machine.
     pub fn input(mut self, name: &str, content: impl AsRef<[u8]>) -> Self {
-        self.inputs.entry(name.into()).or_default().push(Arc::new(content.as_ref().into()));
+        self.paths.push(name.into());
+        self.inputs.entry(input_name(name.as_ref())).or_default().push(Arc::new(content.as_ref().into()));
         self
     }
 
@@ -162,6 +173,12 @@ impl Test {
     /// Names a wrong function, with the smallest input that shows it. Or names the first seed that fails, with the fewest
     /// of its faults.
     pub fn try_check(&self) -> Result<Vec<String>, Failure> {
+        let test = self.clone().with_files_of_paths().map_err(Failure)?;
+        test.check_inputs().map_err(|Failure(text)| Failure(self.naming_paths(text)))
+    }
+
+    /// [`Test::try_check`] for a test that has all its inputs.
+    fn check_inputs(&self) -> Result<Vec<String>, Failure> {
         let steps = self.steps().map_err(Failure)?.map_or(1, |graph| graph.steps.len());
         if let Some((step, _)) = self.script.iter().find(|(step, _)| !(1..=steps).contains(step)) {
             return Err(Failure(format!("a fault waits for step {step}, but the job's steps are 1 to {steps}")));
@@ -203,9 +220,25 @@ impl Test {
             true => (drawn.masters, drawn.faults.iter().cloned().map(random).collect()),
             false => (3, self.script.iter().cloned().map(|(step, fault)| timed(step, 0, fault)).collect()),
         };
-        let (age, quota, rivals, steps, level, writer, auditor) = Default::default();
+        let (age, quota, cores, rivals, steps, level, writer, auditor) = Default::default();
         let (users, jobs, time, knobs) = (1, 1, TIME_MS, true);
-        Plan { masters, faults, users, jobs, time, knobs, age, quota, rivals, steps, level, writer, auditor, ..drawn }
+        Plan {
+            masters,
+            faults,
+            users,
+            jobs,
+            time,
+            knobs,
+            age,
+            quota,
+            cores,
+            rivals,
+            steps,
+            level,
+            writer,
+            auditor,
+            ..drawn
+        }
     }
 
     /// The folders of its inputs in the store.

@@ -4,9 +4,10 @@
 use std::collections::BTreeMap;
 
 use gristmill_engine::job::results::only_in;
-use gristmill_proto::v1::JobState;
+use gristmill_proto::v1::{JobState, JobStatus};
 
-use super::{FinishedRun, Manifest, SUCCESS, Violation, is_one_of, objects, violation};
+use super::{FinishedRun, Manifest, ManifestPart, SUCCESS, Violation, is_one_of, objects, same, violation};
+use crate::formats;
 use crate::harness::{Expected, Order};
 
 /// Object that lists the records a job skipped.
@@ -49,6 +50,7 @@ pub(super) fn check(run: &FinishedRun<'_>) -> Vec<Violation> {
             continue;
         }
         let is_right = |expected: &Expected| {
+            describes(&manifest, &job.status, job.submission.extension())?;
             holds(&job.submission.output, &output, &manifest, expected)?;
             job.submission.keep.as_ref().map_or(Ok(()), |folder| has_steps(run, folder, expected))
         };
@@ -57,6 +59,29 @@ pub(super) fn check(run: &FinishedRun<'_>) -> Vec<Violation> {
         }
     }
     found
+}
+
+/// Checks that a manifest agrees with the status of its job, and that its parts have this extension.
+fn describes(manifest: &Manifest, status: &JobStatus, extension: String) -> Result<(), String> {
+    let app = status.spec.as_ref().and_then(|spec| spec.app.as_ref()).map_or("", |app| &app.name);
+    same!((&*manifest.app, manifest.bad_records), (app, status.bad_records));
+    same!((manifest.records, manifest.bytes), (status.output_records, status.output_bytes));
+    if status.steps.is_empty() {
+        same!(manifest.counters, status.all_counters());
+    }
+    let is_misnamed = |(n, part): &(usize, &ManifestPart)| {
+        !manifest.segments && !(part.name.starts_with(&format!("part-{n:05}")) && part.name.ends_with(&extension))
+    };
+    same!(manifest.parts.iter().enumerate().find(is_misnamed), None);
+    Ok(())
+}
+
+/// The lines of a part, which must be as the manifest says.
+fn lines_of(part: &ManifestPart, bytes: &[u8]) -> Result<Vec<u8>, String> {
+    let lines = formats::lines(&part.name, bytes)?;
+    same!(part.crc32c, crc32c::crc32c(&formats::unpacked(&part.name, bytes)?));
+    same!(part.records, lines.iter().filter(|byte| **byte == b'\n').count() as u64);
+    Ok(lines)
 }
 
 /// Checks the objects of an output folder.
@@ -76,8 +101,13 @@ fn holds(
         return Err(format!("{stray} exists, but {SUCCESS} does not list it"));
     }
     let Some(lines) = &expected.lines else { return Ok(()) };
+    let parts =
+        manifest.parts.iter().zip(parts).map(|(part, bytes)| bytes.map(|bytes| lines_of(part, bytes)).transpose());
+    let parts = parts.collect::<Result<Vec<_>, _>>()?;
     match output.get(BAD_RECORDS).map_or(0, |bytes| bytes.iter().filter(|byte| **byte == b'\n').count() as u64) {
-        bad if bad == expected.bad_records => compare(expected.order, lines, &parts),
+        bad if bad == expected.bad_records => {
+            compare(expected.order, lines, &Vec::from_iter(parts.iter().map(Option::as_ref)))
+        }
         bad => Err(format!("{bad} bad records instead of {}", expected.bad_records)),
     }
 }
@@ -123,7 +153,6 @@ fn compare(order: Order, want: &[String], parts: &[Option<&Vec<u8>>]) -> Result<
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::invariants::ManifestPart;
 
     #[test]
     fn parts_hold_the_lines_of_the_reference_in_order() {
@@ -143,8 +172,8 @@ mod tests {
 
     #[test]
     fn parts_that_the_manifest_does_not_list_are_detected() {
-        let part = ManifestPart { name: "part-00000".into(), bytes: 3 };
-        let manifest = Manifest { job: "j".into(), parts: vec![part] };
+        let part = ManifestPart { name: "part-00000".into(), bytes: 3, ..Default::default() };
+        let manifest = Manifest { job: "j".into(), parts: vec![part], ..Default::default() };
         let output = |names: &[&str]| names.iter().map(|name| (format!("out/a/{name}"), Vec::new())).collect();
         let check = |names| holds("out/a", &output(names), &manifest, &Expected::default());
         assert_eq!(check(&["part-00000", SUCCESS, BAD_RECORDS]), Ok(()));

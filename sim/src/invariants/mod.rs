@@ -1,14 +1,15 @@
 //! Invariants that must hold in every run, one file each. They check the answers to users, the objects in the store and
-//! the reports of nodes, but never the internal state of a node.
+//! the reports of nodes. Of the internal state of a node they see only a digest, and the sizes of its tables.
 
+mod causes;
 mod cheap_drain;
 mod claims;
 mod commit_stays;
-mod ended_clean;
 mod equal_output;
 mod equal_replicas;
 mod fetchable;
 mod forward_only;
+mod given_back;
 mod kept;
 mod linear_reads;
 mod no_loss;
@@ -17,7 +18,8 @@ mod no_phantoms;
 mod no_regress;
 mod one_epoch;
 mod refusals;
-mod right_status;
+mod reports;
+mod scheduling;
 mod tokens_end;
 mod whole_output;
 
@@ -29,7 +31,9 @@ use futures_util::FutureExt as _;
 use gristmill_cluster::store::{Memory, Name, Store as _, list_all};
 use serde::{Deserialize, Serialize};
 
+pub(crate) use no_loss::NEEDS_UPGRADE;
 pub(crate) use no_phantoms::number_of_history;
+pub(crate) use reports::{is_plausible, same};
 
 use crate::assignments::Assignments;
 use crate::attempts::Attempts;
@@ -38,6 +42,7 @@ use crate::harness::Expected;
 use crate::observation::Observation;
 use crate::runtime::{Ended, now};
 use crate::store::Change;
+use crate::timeline::Timeline;
 use crate::workload::Users;
 
 /// A broken invariant.
@@ -72,6 +77,7 @@ pub(crate) struct Watches {
     cheap_drain: cheap_drain::Watch,
     kept: kept::Watch,
     attempts: Attempts,
+    timeline: Timeline,
     pub(crate) assignments: Assignments,
     found: Vec<Violation>,
 }
@@ -80,6 +86,8 @@ impl Watches {
     /// Checks a message between two nodes.
     pub(crate) fn observe(&mut self, observation: &Observation, cluster: &Arc<Cluster>) {
         self.assignments.observe(observation, cluster);
+        self.found.extend(causes::observe(observation, cluster).or(scheduling::observe(observation, &self.timeline)));
+        self.timeline.observe(observation, cluster);
         let found = self.attempts.observe(observation);
         let found = found
             .into_iter()
@@ -114,9 +122,18 @@ impl Watches {
         self.found.extend(found);
     }
 
+    /// Whether everything that ended jobs held is given back.
+    pub(crate) fn is_clean(&self, run: &FinishedRun<'_>) -> bool {
+        given_back::left(run, &self.timeline).is_empty()
+    }
+
     /// All violations, including those that only a finished run shows.
     pub(crate) fn end(&mut self, run: &FinishedRun<'_>) -> Vec<Violation> {
         self.found.extend(claims::check(run, self.kept.histories()));
+        self.found.extend(causes::check(run, &self.timeline));
+        self.found.extend(scheduling::check(run, &self.timeline));
+        self.found.extend(reports::check(run, &self.timeline));
+        self.found.extend(given_back::check(run, &self.timeline));
         std::mem::take(&mut self.found)
     }
 }
@@ -126,7 +143,6 @@ pub(crate) fn check(run: &FinishedRun<'_>, ended: &Ended) -> Vec<Violation> {
     let mut found = Vec::new();
     found.extend(no_loss::check(run));
     found.extend(equal_output::check(run));
-    found.extend(right_status::check(run));
     found.extend(commit_stays::check(run));
     found.extend(one_epoch::check(run));
     found.extend(forward_only::check(run));
@@ -135,14 +151,8 @@ pub(crate) fn check(run: &FinishedRun<'_>, ended: &Ended) -> Vec<Violation> {
     found.extend(refusals::check(run));
     found.extend(tokens_end::check(run));
     found.extend(no_regress::check(run));
-    found.extend(ended_clean::check(run));
     found.extend(no_panic::check(ended));
     found
-}
-
-/// Whether all temporary files and objects of ended jobs are deleted.
-pub(crate) fn is_clean(run: &FinishedRun<'_>) -> bool {
-    ended_clean::left(run).is_empty()
 }
 
 pub(crate) fn violation(invariant: u8, what: impl Into<String>) -> Violation {
@@ -155,7 +165,7 @@ fn is_one_of(all: &[Arc<Expected>], check: impl Fn(&Expected) -> Result<(), Stri
 }
 
 /// The job number at the end of an id.
-fn number_of(job: &str) -> Option<u64> {
+pub(crate) fn number_of(job: &str) -> Option<u64> {
     job.rsplit_once('-')?.1.parse().ok()
 }
 
@@ -167,16 +177,27 @@ fn objects(store: &Memory, prefix: &str) -> BTreeMap<String, Vec<u8>> {
 }
 
 /// Content of an output's `_SUCCESS` object: the job, and the name and length of each part.
-#[derive(Debug, Clone, PartialEq, Eq, Deserialize)]
+#[derive(Debug, Clone, Default, PartialEq, Eq, Deserialize)]
+#[serde(default)]
 struct Manifest {
     job: String,
+    app: String,
+    records: u64,
+    bytes: u64,
+    bad_records: u64,
+    counters: BTreeMap<String, i64>,
+    segments: bool,
     parts: Vec<ManifestPart>,
 }
 
-#[derive(Debug, Clone, PartialEq, Eq, Deserialize)]
+#[derive(Debug, Clone, Default, PartialEq, Eq, Deserialize)]
+#[serde(default)]
 struct ManifestPart {
     name: String,
+    /// Before compression, like the checksum.
     bytes: u64,
+    crc32c: u32,
+    records: u64,
 }
 
 const SUCCESS: &str = "_SUCCESS";

@@ -10,11 +10,11 @@ use crate::harness::Expected;
 use crate::workload::{AcceptedJob, Ledger};
 
 /// Error text of a job whose output name was taken.
-const UNPUBLISHED: &str = "the output cannot be published";
+pub(super) const UNPUBLISHED: &str = "the output cannot be published";
 /// Error text of a job whose input was replaced.
-const CHANGED: &str = "has changed since the job was planned";
+pub(super) const CHANGED: &str = "has changed since the job was planned";
 /// Error text of a job that needs a higher feature level.
-pub(super) const NEEDS_UPGRADE: &str = "once all masters are upgraded";
+pub(crate) const NEEDS_UPGRADE: &str = "once all masters are upgraded";
 
 pub(super) fn check(run: &FinishedRun<'_>) -> Vec<Violation> {
     let keys_last = run.users.keys_last();
@@ -27,7 +27,7 @@ pub(super) fn check(run: &FinishedRun<'_>) -> Vec<Violation> {
         let (submission, expected) = (&job.submission, run.users.inputs.expected(&job.submission));
         let must_fail = |expected: &Arc<Expected>| submission.lacks_input() || expected.bad_records > submission.skip;
         let is_hopeless = expected.iter().all(must_fail);
-        let may_be_taken = !keys_last || is_taken(&ledger, id, job);
+        let may_be_taken = !keys_last || submission.is_obstructed || is_taken(&ledger, id, job);
         let excuses = [
             may_be_taken.then_some(UNPUBLISHED),
             run.users.inputs.have_changed(submission).then_some(CHANGED),

@@ -29,9 +29,10 @@ fn has_reason(refusal: &Refusal, ledger: &Ledger) -> bool {
         // A repeated submission must return the existing job.
         _ if refusal.is_taken => false,
         Code::NotFound => refusal.submission.lacks_input(),
-        Code::Invalid => ledger.is_old && refusal.why.contains(super::no_loss::NEEDS_UPGRADE),
+        Code::Invalid => ledger.is_old && refusal.submission.has_passes() && refusal.why.contains(super::NEEDS_UPGRADE),
         // An attempt whose outcome is unknown may hold the name or use up the quota.
         Code::Limit | Code::Conflict | Code::Output if ledger.unsure > 0 => true,
+        Code::Output if refusal.submission.is_obstructed => true,
         Code::Limit => {
             let mine =
                 ledger.jobs.iter().filter(|(_, accepted)| accepted.user == refusal.user && accepted_then(accepted));

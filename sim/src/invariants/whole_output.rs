@@ -4,6 +4,7 @@
 use gristmill_cluster::store::{Memory, Publish, Store as _};
 
 use super::{Manifest, SUCCESS, Violation, objects, violation};
+use crate::formats::unpacked;
 use crate::store::Change;
 
 #[derive(Default)]
@@ -30,7 +31,9 @@ impl Watch {
             Err(e) => return Some(violation(9, format!("{output}/{SUCCESS} cannot be parsed: {e}"))),
         };
         let partial = manifest.parts.iter().find(|part| {
-            there.get(&format!("{output}/{}", part.name)).is_none_or(|bytes| bytes.len() as u64 != part.bytes)
+            let content =
+                there.get(&format!("{output}/{}", part.name)).and_then(|bytes| unpacked(&part.name, bytes).ok());
+            content.is_none_or(|bytes| bytes.len() as u64 != part.bytes)
         });
         partial.map(|part| {
             violation(

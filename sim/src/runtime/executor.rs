@@ -4,7 +4,7 @@ use std::any::Any;
 use std::cell::{Cell, RefCell};
 use std::collections::{BTreeMap, BTreeSet};
 use std::future::Future;
-use std::panic::{AssertUnwindSafe, catch_unwind, resume_unwind};
+use std::panic::{AssertUnwindSafe, Location, catch_unwind, resume_unwind};
 use std::pin::pin;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering::Relaxed};
@@ -105,6 +105,8 @@ impl Clock {
 
 struct Task {
     node: NodeId,
+    /// The code that has spawned it.
+    origin: &'static Location<'static>,
     /// `None` while the task is being polled.
     work: Option<Work>,
     waker: Waker,
@@ -243,7 +245,9 @@ pub(super) fn forget(timer: (Duration, u64)) {
 }
 
 /// Adds a task to `node`. If the node is dead, the work is dropped.
+#[track_caller]
 pub(super) fn spawn(node: NodeId, work: Work) {
+    let origin = Location::caller();
     let refused = with(|e| {
         if !e.is_alive(node) {
             return Some(work);
@@ -251,7 +255,7 @@ pub(super) fn spawn(node: NodeId, work: Work) {
         e.next_task += 1;
         let id = e.next_task;
         let waker = Waker::from(Arc::new(TaskWaker { simulation: e.number, task: id }));
-        e.tasks.insert(id, Task { node, work: Some(work), waker, is_queued: false });
+        e.tasks.insert(id, Task { node, origin, work: Some(work), waker, is_queued: false });
         e.trace.mix(id ^ u64::from(node.0) << 48);
         e.enqueue(id);
         None
@@ -321,6 +325,11 @@ pub fn in_node<R>(node: NodeId, f: impl FnOnce() -> R) -> R {
 /// Starts a process on the node, with a clock that runs at true speed.
 pub(crate) fn revive(node: NodeId) {
     with(|e| e.revive(node));
+}
+
+/// The code that has spawned each of the node's tasks.
+pub(crate) fn tasks_of(node: NodeId) -> Vec<&'static Location<'static>> {
+    with(|e| e.tasks.values().filter(|task| task.node == node).map(|task| task.origin).collect())
 }
 
 /// Number of processes started on the node so far.

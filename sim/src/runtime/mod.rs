@@ -25,7 +25,9 @@ use rand::SeedableRng as _;
 use rand::rngs::SmallRng;
 
 pub use executor::{Ended, Simulation, here, in_node, now, record};
-pub(crate) use executor::{boots, is_alive, kill, mix, panic_message, pause, resume, revive, set_drift, sometimes};
+pub(crate) use executor::{
+    boots, is_alive, kill, mix, panic_message, pause, resume, revive, set_drift, sometimes, tasks_of,
+};
 pub use sleep::{Elapsed, Sleep, Timeout};
 
 /// A simulated node. 0 is the world outside the cluster.
@@ -121,6 +123,7 @@ impl<T> Future for JoinHandle<T> {
 }
 
 /// Runs `future` as a task of `node`. If the node is dead, the future is dropped.
+#[track_caller]
 pub fn spawn_on<T>(node: NodeId, future: T) -> JoinHandle<T::Output>
 where
     T: Future + Send + 'static,
@@ -141,6 +144,7 @@ impl AsyncRuntime for SimRuntime {
     type Timeout<R, T: Future<Output = R> + OptionalSend> = Timeout<T>;
     type ThreadLocalRng = SmallRng;
 
+    #[track_caller]
     fn spawn<T>(future: T) -> JoinHandle<T::Output>
     where
         T: Future + OptionalSend + 'static,

@@ -11,6 +11,7 @@ use openraft_rt::AsyncRuntime as _;
 use super::access::Revoked;
 use super::session::{Failed, MasterCall, ask};
 use super::{User, Users, password_of, user_name};
+use crate::causes::Cause;
 use crate::cluster::FIRST_PASSWORD;
 use crate::marks::sometimes;
 use crate::random::{Stream, stream};
@@ -95,6 +96,7 @@ impl Administrator {
             self.me.pass = None;
         }
         self.me.other = None;
+        self.me.expect_audit("Access/ChangePassword", NAME);
     }
 
     /// Restores the role and all users.
@@ -111,6 +113,7 @@ impl Administrator {
     async fn take_something(&mut self, until: Duration) {
         let number = self.me.roll(self.names.len() as u64) as usize;
         let Some(name) = self.names.get(number).cloned() else { return };
+        self.me.users.cluster.causes.add(Cause::Access);
         let is_sure = match self.me.roll(7) {
             0 => self.demote(&name, until).await,
             1 => self.disable(&name, until).await,
@@ -128,6 +131,7 @@ impl Administrator {
         self.change(name, Some(DEMOTED), None).await;
         sometimes("a user is demoted");
         record(format!("{name} is demoted"));
+        self.me.expect_audit("Users/Change", &format!("{name} role={DEMOTED:?}"));
         self.record_revocation(Some(name), Revoked::Sessions, begun);
         self.record_revocation(Some(name), Revoked::RightsBut(built_in(DEMOTED).unwrap_or_default()), begun);
         self.wait(until).await;
@@ -144,6 +148,7 @@ impl Administrator {
         let begun = self.shuts_out(name);
         self.change(name, None, Some(true)).await;
         record(format!("{name} is disabled"));
+        self.me.expect_audit("Users/Change", &format!("{name} disabled=true"));
         self.is_away(name, begun, until).await;
         let is_sure = self.change(name, None, Some(false)).await;
         self.me.users.ledger().shut_out.remove(name);
@@ -153,6 +158,7 @@ impl Administrator {
 
     async fn remove(&mut self, name: &str, until: Duration) -> bool {
         let begun = self.shuts_out(name);
+        self.me.users.cluster.causes.add(Cause::Removal);
         let user = name.to_string();
         let removes = move |master: MasterNode<World>, who: Principal| {
             let user = user.clone();
@@ -160,6 +166,7 @@ impl Administrator {
         };
         self.until_done(Some(Code::NotFound), removes).await;
         record(format!("{name} is removed"));
+        self.me.expect_audit("Users/Remove", name);
         self.is_away(name, begun, until).await;
         let is_sure = self.add(name).await;
         self.me.users.ledger().shut_out.remove(name);
@@ -187,6 +194,7 @@ impl Administrator {
         let begun = now();
         self.put_role(&LESS).await;
         record(format!("role {ROLE} loses rights"));
+        self.me.expect_audit("Users/PutRole", ROLE);
         let left = Rights::of(LESS).unwrap_or_default();
         self.names.iter().for_each(|name| self.record_revocation(Some(name), Revoked::RightsBut(left), begun));
         self.wait(until).await;
@@ -228,8 +236,14 @@ impl Administrator {
 
     /// Adds a new signing key. It does not matter if this fails, because there may be too many keys.
     async fn rotate_keys(&mut self) -> bool {
-        if ask!(self.me, [], |master, who| master.rotate_keys(&who, false).await).is_ok() {
+        if let Ok((new, keys)) =
+            ask!(self.me, [], |master, who| Ok((master.rotate_keys(&who, false).await?.kid, master.keys().await?.keys)))
+        {
             record("a new key signs tokens");
+            self.me.expect_audit("Users/RotateKeys", &new);
+            let signing = keys.iter().filter(|key| key.expires_ms == 0).count();
+            let _ =
+                self.me.expect(signing == 1 && keys.iter().all(|key| key.created_ms > 0), "not one key signs", keys);
         }
         true
     }
@@ -247,7 +261,8 @@ impl Administrator {
     async fn add(&mut self, name: &str) -> bool {
         let (name, password) = (name.to_string(), password_of(name));
         let (keep_password, jobs) = (true, self.me.users.ledger().quota as u32);
-        let quota = (jobs > 0).then(|| api::Quota { jobs, ..Default::default() });
+        let cores = self.me.users.ledger().cores;
+        let quota = (jobs + cores > 0).then(|| api::Quota { jobs, cores, ..Default::default() });
         let role = ROLE.into();
         let request = api::AddUserRequest { name, role, password, keep_password, quota, ..Default::default() };
         let adds = move |master: MasterNode<World>, who: Principal| {

@@ -116,7 +116,7 @@ fn compute(submission: &Submission, all: &Files) -> Expected {
 }
 
 /// Creates or replaces an object, without the simulated latency and errors of the store.
-async fn write(store: &Memory, name: &str, content: Arc<Vec<u8>>) {
+pub(super) async fn write(store: &Memory, name: &str, content: Arc<Vec<u8>>) {
     let name = Name::new(name).unwrap_or_else(|e| panic!("an input needs another name: {e}"));
     let written = match store.head(&name).await {
         Ok(old) => store.replace(&name, &old.version, content).await,

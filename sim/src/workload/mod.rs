@@ -6,8 +6,13 @@
 
 mod access;
 mod administrator;
+mod audit_log;
 mod auditor;
+mod census;
 mod inputs;
+mod nonsense;
+mod obstacle;
+mod probes;
 mod refusal;
 mod session;
 mod submission;
@@ -25,6 +30,7 @@ use rand_pcg::Pcg64Mcg;
 
 use crate::apps::{count_without, killer};
 use crate::cluster::Cluster;
+use crate::invariants::is_plausible;
 use crate::marks::sometimes;
 use crate::plan::Plan;
 use crate::random::{Stream, below, stream};
@@ -32,6 +38,7 @@ use crate::runtime::{NodeId, OUTSIDE, SimRuntime, now, record, spawn_on};
 use crate::world::World;
 use inputs::Inputs;
 use session::{Failed, MasterCall, Pass, ask};
+use submission::Offers;
 
 pub(crate) use access::{AcceptedAccess, Credential, Revocation, Revoked};
 pub(crate) use refusal::Refusal;
@@ -39,6 +46,9 @@ pub(crate) use submission::{Phases, Submission, Workload};
 
 /// Interval between checks whether the users exist yet.
 const POLL_INTERVAL: Duration = Duration::from_millis(50);
+
+/// The reason that users give when they cancel a job.
+pub(crate) const CANCELLED: &str = "no longer needed";
 
 /// Retries of a submission whose output name is taken.
 const MAX_WAITS: u64 = 100;
@@ -92,6 +102,12 @@ pub(crate) struct Ledger {
     pub(crate) refusals: Vec<Refusal>,
     /// Concurrent jobs per user; 0: unlimited.
     pub(crate) quota: usize,
+    /// Concurrent tasks per user; 0: unlimited.
+    pub(crate) cores: u32,
+    /// Whether all jobs have ended, everything was given back, and the census was right.
+    pub(crate) has_rested: bool,
+    /// What was wrong in the latest census.
+    pub(crate) wrong_census: Option<String>,
     /// Whether the cluster began with an earlier release.
     pub(crate) is_old: bool,
     /// The masters' job list at the end of the run.
@@ -100,6 +116,9 @@ pub(crate) struct Ledger {
     pub(crate) contradictions: Vec<(u8, String)>,
     /// Users that still have jobs to submit or to wait for.
     pub(crate) busy: usize,
+    audited: Vec<audit_log::Audited>,
+    /// Whether a backup was acknowledged.
+    has_backup: bool,
     /// Whether the cluster has created its users.
     is_open: bool,
     /// Users that know that they are disabled or removed.
@@ -114,6 +133,7 @@ pub(crate) struct Users {
     cluster: Arc<Cluster>,
     seed: u64,
     rivals: bool,
+    offers: Offers,
     workload: Arc<Workload>,
     pub(crate) inputs: Arc<Inputs>,
     ledger: Arc<Mutex<Ledger>>,
@@ -121,13 +141,24 @@ pub(crate) struct Users {
 
 impl Users {
     pub(crate) fn new(cluster: Arc<Cluster>, seed: u64, plan: &Plan, workload: &Workload) -> Self {
-        let ledger = Ledger { quota: plan.quota.into(), is_old: plan.level.is_some(), ..Ledger::default() };
+        let ledger = Ledger {
+            quota: plan.quota.into(),
+            cores: plan.cores.into(),
+            is_old: plan.level.is_some(),
+            ..Ledger::default()
+        };
+        let has_large = cluster.workers().any(|worker| !cluster.capabilities(worker.node).is_empty());
+        let offers = Offers { has_large, is_new: plan.level.is_none() };
         let (inputs, workload) = (Arc::new(Inputs::new(workload)), Arc::new(workload.clone()));
-        Self { cluster, seed, rivals: plan.rivals, workload, inputs, ledger: Arc::new(Mutex::new(ledger)) }
+        Self { cluster, seed, rivals: plan.rivals, offers, workload, inputs, ledger: Arc::new(Mutex::new(ledger)) }
     }
 
     pub(crate) fn ledger(&self) -> MutexGuard<'_, Ledger> {
         self.ledger.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+
+    pub(crate) fn is_calm(&self) -> bool {
+        self.workload.is_calm
     }
 
     /// Waits until the cluster has its users.
@@ -265,6 +296,9 @@ impl User {
 
     /// `is_sure`: no answer to an earlier attempt was lost.
     fn record_accepted(&self, key: &str, job: &str, submission: &Submission, is_sure: bool) {
+        if submission.retry_of.is_empty() {
+            self.expect_audit("Jobs/Submit", &submission.output);
+        }
         let mut ledger = self.users.ledger();
         let before = ledger.keys.insert((self.name.clone(), key.into()), job.into());
         let may_be_second = !is_sure || before.as_ref().is_some_and(|before| before != job);
@@ -311,6 +345,9 @@ impl User {
         let status = status?;
         let (state, next) = (status.state(), status.next.clone());
         let error = status.error.as_ref().map(|e| e.message.clone()).unwrap_or_default();
+        if let Some(why) = ledger.jobs.get(job).and_then(|known| is_plausible(job, known, &status).err()) {
+            ledger.contradictions.push((25, format!("the status of job {job} is wrong: {why}")));
+        }
         if let Some(known) = ledger.jobs.get_mut(job) {
             if error.contains(count_without::REASON) {
                 sometimes("a job has too many bad records");
@@ -337,6 +374,9 @@ impl User {
     async fn await_end(&mut self, job: &str, cancels_after: Option<u64>) -> (JobState, String) {
         for round in 0_u64.. {
             self.pause(400).await;
+            if self.roll(8) == 0 {
+                let _ = self.watch(job).await;
+            }
             if let Some((state, next)) = self.read_status(job).await
                 && state >= JobState::Completed
             {
@@ -347,9 +387,8 @@ impl User {
                     known.cancel_asked = true;
                 }
                 let (id, asked) = (job.to_string(), now());
-                if let Ok(status) =
-                    ask!(self, [id], |master, who| master.cancel(&who, &id, "no longer needed".into()).await)
-                {
+                if let Ok(status) = ask!(self, [id], |master, who| master.cancel(&who, &id, CANCELLED.into()).await) {
+                    self.expect_audit("Jobs/Cancel", job);
                     self.record_status(job, asked, Some(status));
                 }
             }
@@ -363,7 +402,9 @@ impl User {
             self.log_out().await;
         }
         let is_first = n == 0 && self.name == user_name(0);
-        let submission = self.users.workload.draw(&mut self.random, &format!("{}-{n}", self.name), is_first);
+        let name = format!("{}-{n}", self.name);
+        let mut submission = self.users.workload.draw(&mut self.random, &name, is_first, self.users.offers);
+        submission.is_obstructed = !self.users.is_calm() && self.may_obstruct(&submission, &name);
         let key = format!("key{n}");
         let submit = {
             let request = api::SubmitRequest { key: key.clone(), spec: Some(submission.spec()) };
@@ -377,6 +418,7 @@ impl User {
             self.follow(job, submission).await;
             return;
         }
+        self.obstruct(&submission).await;
         if self.roll(4) == 0 {
             // Look for it and submit it again, as if the answer had been lost.
             let found = ask!(self, [key], |master, who| master.job_of_key(&who, &key).await);
@@ -391,6 +433,8 @@ impl User {
         let beside = self.beside(n, &submission).await;
         let (first, asked) = (job.clone(), submission.clone());
         let (state, job, mut submission) = self.follow(job, submission).await;
+        self.remove_obstacle(&asked, state).await;
+        let _ = self.probe(&first, &key, &asked).await;
         if self.roll(4) == 0 {
             // Repeat the submission after the job was archived.
             self.pause(2_000).await;
@@ -403,9 +447,10 @@ impl User {
         if let Some((job, submission)) = beside {
             self.follow(job, submission).await;
         }
-        if state == JobState::Completed || (self.roll(2) == 0 && !submission.has_steps) {
+        if state == JobState::Completed || (self.roll(2) == 0 && !submission.has_steps && !submission.is_obstructed) {
             return;
         }
+        (submission.retry_of, submission.is_obstructed) = (job.clone(), false);
         // The retry of a follow-up job reads what the job before has written.
         if submission.before.is_none() && submission.phases != Phases::Reduce {
             submission.asked = now();
@@ -426,11 +471,12 @@ impl User {
 
     /// Submits a second job while `first` runs. The quota may leave no room for it, and it may want the same output name.
     async fn beside(&mut self, n: u8, first: &Submission) -> Option<(String, Submission)> {
-        let is_rival = self.users.rivals && first.then.is_none() && self.roll(2) == 0;
-        if !is_rival && (self.users.ledger().quota == 0 || self.roll(2) == 0) {
+        let is_rival = self.users.rivals && first.then.is_none() && !first.is_obstructed && self.roll(2) == 0;
+        if !is_rival && self.roll(if self.users.ledger().quota == 0 { 4 } else { 2 }) > 0 {
             return None;
         }
-        let mut submission = self.users.workload.draw(&mut self.random, &format!("{}-beside-{n}", self.name), false);
+        let mut submission =
+            self.users.workload.draw(&mut self.random, &format!("{}-beside-{n}", self.name), false, self.users.offers);
         if is_rival {
             submission = submission.replacing(first);
         }
@@ -455,6 +501,7 @@ impl User {
                 JobState::Completed if submission.phases == Phases::Reduce => {
                     sometimes("a job reduces another job's segments")
                 }
+                JobState::Completed if submission.format.is_some() => sometimes("an output is converted"),
                 JobState::Completed if submission.keep.is_some() => sometimes("a job keeps its steps"),
                 JobState::Completed if submission.has_steps => sometimes("a job with steps completes"),
                 JobState::Cancelled if submission.has_steps => sometimes("a job with steps is cancelled"),

@@ -2,17 +2,20 @@
 
 use std::time::Duration;
 
+use gristmill_cluster::control::limits;
 use gristmill_cluster::control::rights::Principal;
 use gristmill_cluster::node::master::{Code, MasterNode};
+use gristmill_engine::knob;
 use gristmill_proto::v1 as api;
 use gristmill_proto::v1::JobState;
 
 use super::{Ledger, StatusRead, Submission, Users};
+use crate::invariants::number_of;
 use crate::runtime::now;
 use crate::world::World;
 
-/// Timeout for the job list.
-const PATIENCE: Duration = Duration::from_secs(2);
+/// Timeout of the calls at the end of a run.
+pub(super) const PATIENCE: Duration = Duration::from_secs(2);
 
 /// A submission that a master rejected because of its content, a conflict or a limit.
 #[derive(Debug, Clone)]
@@ -69,6 +72,11 @@ impl Users {
         });
         let Some(Some(listed)) = listed.await else { return false };
         let (mut ledger, answered) = (self.ledger(), now());
+        let ids = Vec::from_iter(listed.iter().map(|job| number_of(&job.id)));
+        let accepted = ledger.jobs.len().min(knob!(limits::ARCHIVE, 1, 4));
+        if ids.len() < accepted || !ids.is_sorted_by(|a, b| a > b) {
+            ledger.contradictions.push((22, format!("the list of at least {accepted} jobs is {ids:?}")));
+        }
         ledger.listed = listed.into_iter().map(|job| (job.id.clone(), job.state())).collect();
         let accepted = ledger.listed.iter().filter(|(job, _)| ledger.jobs.contains_key(*job));
         let read =

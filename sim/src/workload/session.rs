@@ -12,12 +12,15 @@ use gristmill_proto::v1 as api;
 
 use super::access::{AcceptedAccess, Credential, Revoked};
 use super::{User, Users};
+use crate::causes::{Cause, OF_MACHINES, OF_THE_LEADER};
 use crate::marks::sometimes;
 use crate::runtime::{NodeId, OUTSIDE, now, spawn_on};
 use crate::world::World;
 
 /// Timeout of a request.
 const PATIENCE: Duration = Duration::from_secs(3);
+/// Time by which all workers have registered: their second attempt comes after 2 s.
+const STARTED: Duration = Duration::from_secs(3);
 /// Longest pause after a failed request, in milliseconds.
 const TROUBLE: u64 = 300;
 /// Longest pause after a request that the user has no right to make, in milliseconds.
@@ -125,7 +128,10 @@ impl User {
                     }
                 }
             });
-            let Some((rights, answer)) = answer.await else { return Err(Failed::Unknown) };
+            let Some((rights, answer)) = answer.await else {
+                self.needs_cause(&OF_MACHINES, "no answer");
+                return Err(Failed::Unknown);
+            };
             if let Some(rights) = rights {
                 self.users.record_access(&self.name, Credential::Token(rights), &pass, asked);
             }
@@ -133,6 +139,17 @@ impl User {
                 Err(ApiError::Refused { code, .. }) => Some(*code),
                 _ => None,
             };
+            match code {
+                Some(Code::Unauthenticated | Code::Denied) => {
+                    self.needs_cause(
+                        &[&OF_THE_LEADER[..], &[Cause::Access, Cause::Clock]].concat(),
+                        answer.as_ref().err(),
+                    );
+                }
+                Some(Code::Unknown) => self.needs_cause(&OF_THE_LEADER, answer.as_ref().err()),
+                Some(Code::Unavailable) if now() > STARTED => self.needs_cause(&OF_MACHINES, answer.as_ref().err()),
+                _ => {}
+            }
             match (rights, code) {
                 (None, Some(Code::Unauthenticated)) => {
                     self.was_refused(pass).await;
@@ -143,6 +160,14 @@ impl User {
                 _ => {}
             }
             return self.check(to, answer);
+        }
+    }
+
+    /// Records a refusal that none of these faults explains.
+    fn needs_cause(&self, causes: &[Cause], refusal: impl std::fmt::Debug) {
+        if !self.users.cluster.causes.any(causes) {
+            let what = format!("no fault explains that {} gets {refusal:?} at {:?}", self.name, now());
+            self.users.ledger().contradictions.push((23, what));
         }
     }
 
@@ -199,6 +224,7 @@ impl User {
             Ok(tokens) => {
                 let pass = Pass::from(tokens);
                 self.users.record_access(&self.name, Credential::Password, &pass, asked);
+                self.expect_audit("Access/Login", &self.name);
                 self.pass = Some(pass);
                 true
             }

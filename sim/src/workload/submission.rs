@@ -9,6 +9,7 @@ use gristmill_proto::v1 as api;
 use rand_pcg::Pcg64Mcg;
 use sha2::{Digest as _, Sha256};
 
+use crate::cluster::LARGE;
 use crate::harness::Test;
 use crate::random::below;
 use crate::runtime::now;
@@ -21,6 +22,15 @@ pub(super) const CODE: &[u8] = b"cat\n";
 /// The name of [`CODE`] in the store.
 pub(super) fn code_name() -> String {
     commit::app_file(&Sha256::digest(CODE))
+}
+
+/// What the cluster of a run can do.
+#[derive(Clone, Copy)]
+pub(super) struct Offers {
+    /// Some worker has the capability [`LARGE`].
+    pub(super) has_large: bool,
+    /// It has the highest feature level from the beginning.
+    pub(super) is_new: bool,
 }
 
 /// The jobs of a run.
@@ -49,8 +59,13 @@ impl Workload {
         self.tests.iter().chain(&self.with_steps).chain(&self.followers).map(|test| &**test)
     }
 
+    /// A job without steps whose inputs exist.
+    pub(super) fn plain(&self) -> &Arc<Test> {
+        self.tests.iter().find(|test| test.inputs.values().all(|files| !files.is_empty())).unwrap_or(&self.tests[0])
+    }
+
     /// A job of a user, with an output of this name unless it competes for another.
-    pub(crate) fn draw(&self, random: &mut Pcg64Mcg, name: &str, is_first: bool) -> Submission {
+    pub(super) fn draw(&self, random: &mut Pcg64Mcg, name: &str, is_first: bool, offers: Offers) -> Submission {
         let mut roll = |n: usize| below(random, n as u64) as usize;
         let test = self.with_steps.as_ref().filter(|_| is_first).unwrap_or(&self.tests[roll(self.tests.len())]);
         let own = Submission::new(test, format!("out/{name}"));
@@ -67,6 +82,11 @@ impl Workload {
             reducers: roll(4) as u32,
             task_bytes: if roll(3) == 0 { MAP_TASK } else { 0 },
             priority: roll(3) as i32,
+            is_compressed: roll(8) == 0 && test.entry.name() != crate::apps::run_ids::NAME,
+            needs_large: roll(5) == 0 && offers.has_large,
+            no_backups: roll(6) == 0,
+            max_running: if roll(6) == 0 && offers.is_new { 1 + roll(3) as u32 } else { 0 },
+            max_attempts: [0, 0, 2, 6][roll(4)],
             ..own.clone()
         };
         // A follow-up job reads this output, so no other job may replace it.
@@ -80,9 +100,15 @@ impl Workload {
                 let (before, test) = (Some(test.clone()), self.followers[roll(self.followers.len())].clone());
                 (Phases::Both, Submission { test, before, output, has_steps: false, keep: None, ..submission.clone() })
             }
+            2..=4 if ["wordcount", "distinct", "sort", "grep"].contains(&test.entry.name()) => {
+                let format = ["csv", "jsonl", "parquet"][roll(3)];
+                let is_compressed = submission.is_compressed && format != "parquet";
+                return Submission { format: Some(format), is_compressed, ..submission };
+            }
             _ => return submission,
         };
-        Submission { phases, output: own.output, then: Some(Box::new(then)), ..submission }
+        let is_compressed = submission.is_compressed && phases == Phases::Both;
+        Submission { phases, is_compressed, output: own.output, then: Some(Box::new(then)), ..submission }
     }
 }
 
@@ -116,6 +142,17 @@ pub(crate) struct Submission {
     reducers: u32,
     task_bytes: u64,
     priority: i32,
+    /// Its `--output-format`.
+    pub(super) format: Option<&'static str>,
+    is_compressed: bool,
+    needs_large: bool,
+    no_backups: bool,
+    max_running: u32,
+    max_attempts: u32,
+    /// Whether its user puts a file into its output while it runs.
+    pub(crate) is_obstructed: bool,
+    /// The job that it retries; empty: none.
+    pub(crate) retry_of: String,
     /// Its follow-up job.
     pub(crate) then: Option<Box<Self>>,
 }
@@ -123,6 +160,7 @@ pub(crate) struct Submission {
 impl Submission {
     pub(crate) fn new(test: &Arc<Test>, output: String) -> Self {
         let (before, keep, overwrite, reducers, task_bytes, priority, then) = Default::default();
+        let (format, is_compressed, needs_large, no_backups, max_running, max_attempts) = Default::default();
         let (has_steps, skip) = (matches!(test.steps(), Ok(Some(_))), test.skip_bad_records);
         let (test, phases, asked) = (test.clone(), Phases::Both, now());
         Self {
@@ -138,6 +176,14 @@ impl Submission {
             reducers,
             task_bytes,
             priority,
+            format,
+            is_compressed,
+            needs_large,
+            no_backups,
+            max_running,
+            max_attempts,
+            is_obstructed: false,
+            retry_of: String::new(),
             then,
         }
     }
@@ -175,7 +221,11 @@ impl Submission {
         api::JobSpec {
             app: Some(api::App {
                 name: entry.name().into(),
-                arguments: arguments.clone(),
+                arguments: arguments
+                    .iter()
+                    .cloned()
+                    .chain(self.format.map(|name| format!("--output-format={name}")))
+                    .collect(),
                 files,
                 ..Default::default()
             }),
@@ -188,10 +238,25 @@ impl Submission {
             overwrite: self.overwrite,
             priority: self.priority,
             skip_bad_records: self.skip,
+            format: self.test.format.into(),
+            compress: if self.is_compressed { api::Compression::Gzip.into() } else { 0 },
+            requires: self.needs_large.then(|| LARGE.into()).into_iter().collect(),
+            no_backups: self.no_backups,
+            max_running_tasks: self.max_running,
+            max_attempts: self.max_attempts,
             phase: phase.into(),
             then: self.then.as_ref().map(|then| Box::new(then.spec())),
             ..Default::default()
         }
+    }
+
+    pub(crate) fn has_passes(&self) -> bool {
+        self.has_steps || self.format.is_some()
+    }
+
+    /// The end of the names of its parts.
+    pub(crate) fn extension(&self) -> String {
+        self.format.into_iter().chain(self.is_compressed.then_some("gz")).map(|name| format!(".{name}")).collect()
     }
 
     /// Whether an input does not exist.
@@ -208,7 +273,7 @@ impl fmt::Display for Submission {
             (None, Phases::Both) => {}
             (None, phases) => write!(f, " ({phases:?} phase only)")?,
         }
-        write!(f, ", output {}", self.output)?;
+        write!(f, ", output {}/*{}", self.output, self.extension())?;
         self.then.as_ref().map_or(Ok(()), |then| write!(f, ", then {:?}", then.test))
     }
 }

@@ -140,6 +140,16 @@ fn a_failure_on_a_cluster_is_shrunk_and_names_its_seed() {
 }
 
 #[test]
+fn a_dataset_is_tested_with_its_own_paths() {
+    let shipped = Test::new(read_text("data/2026/*.txt").count_by_value()).seeds(0..2);
+    assert_eq!(shipped.clone().input("data/2026/*.txt", "a\nb\na\n").check(), ["a\t2", "b\t1"]);
+    fails(shipped.clone(), &["data/2026/*.txt", ".input("], 0);
+    fails(shipped.input("data/2026/*.txt", "a\n").input("data/other", ""), &["there is no input data/other"], 0);
+    let on_disk = read_text("./Cargo.toml").filter(|line| line == "[lints]").count_by_value();
+    assert_eq!(Test::new(on_disk).seeds(0..2).check(), ["[lints]\t1"]);
+}
+
+#[test]
 fn mistakes_in_the_test_itself_are_explained() {
     fails(test(pairs()).input("other", ""), &["there is no input other"], 0);
     fails(test(pairs()).in_step(2, Fault::Transfer), &["step 2", "1 to 1"], 0);

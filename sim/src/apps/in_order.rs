@@ -1,0 +1,48 @@
+//! Test app whose result depends on the order in which the reducer gets the values of a key: that of the input.
+
+use std::collections::BTreeMap;
+
+use gristmill_engine::app::{App, Chunk, Emit, Output, Shuffle, Values};
+use gristmill_engine::registry::Entry;
+
+use super::{lines, reference};
+use crate::harness::{Expected, Test};
+
+/// Hash the lengths of the lines that begin with each word, in order
+#[derive(Clone, clap::Args)]
+struct InOrder {}
+
+fn hash(lengths: impl Iterator<Item = u64>) -> u64 {
+    lengths.fold(0, |hash, length| (hash * 31 + length) % 1_000_000_007)
+}
+
+impl App for InOrder {
+    type Value = u64;
+    const SHUFFLE: Shuffle = Shuffle::Group;
+
+    fn map<E: Emit<u64>>(&self, chunk: &Chunk<'_>, out: &mut E) {
+        for line in chunk.records().filter(|line| !line.is_empty()) {
+            out.emit(line.split(|byte| *byte == b' ').next().unwrap_or_default(), line.len() as u64);
+        }
+    }
+
+    fn combine(&self, _: &mut u64, _: u64) -> bool {
+        false
+    }
+
+    fn reduce<V: Values<u64>>(&self, word: &[u8], lengths: &mut V, out: &mut Output<'_>) {
+        out.pair(word, hash(lengths.iter()));
+    }
+}
+
+pub(super) fn test() -> Test {
+    Test::new(Entry::new::<InOrder>("in-order")).reference(|files| {
+        let mut lengths = BTreeMap::<&str, Vec<u64>>::new();
+        for line in lines(files).filter(|line| !line.is_empty()) {
+            lengths.entry(line.split(' ').next().unwrap_or_default()).or_default().push(line.len() as u64);
+        }
+        let most_values = lengths.values().map(|all| all.len() as u64).max().filter(|most| *most > 1);
+        let hashed = lengths.into_iter().map(|(word, all)| format!("{word}\t{}", hash(all.into_iter())));
+        Expected { most_values, ..reference::in_order(hashed) }
+    })
+}

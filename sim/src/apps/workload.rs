@@ -1,0 +1,83 @@
+//! Draws the jobs of a run, and their inputs.
+
+use std::sync::Arc;
+
+use super::{
+    CHANGING, count_without, counted, in_order, killer, random_steps, reference, run_ids, script, text, word_chain,
+    words,
+};
+use crate::formats;
+use crate::harness::Test;
+use crate::plan::Plan;
+use crate::random::{Stream, below, stream};
+use crate::workload::Workload;
+
+/// Number of jobs without steps that the users of a run choose from.
+const JOBS: usize = 12;
+
+/// The jobs of a run.
+pub(crate) fn workload(seed: u64, plan: &Plan) -> Workload {
+    let random = &mut stream(seed, Stream::Workload, 0);
+    let mut file = |bytes, kinds| Arc::new(text(random, bytes, kinds).into_bytes());
+    let (large, skewed, small) = (file(150 << 10, 400), file(70 << 10, 2), file(1 << 10, 40));
+    let changing = Vec::from_iter((0..6).map(|_| file(4 << 10, 200)));
+    let (tiny, void) = (Arc::new(b"the end\n".to_vec()), Arc::<Vec<u8>>::default());
+    let reading = |mut test: Test, name: &str, files: &[&Arc<Vec<u8>>]| {
+        test.inputs.insert(name.into(), files.iter().copied().cloned().collect());
+        test
+    };
+    let changing = &Vec::from_iter(&changing);
+    let with_steps = plan.steps.then(|| match below(random, 4) {
+        0 => {
+            let linked = [&small, &small, &skewed, &void][below(random, 4) as usize];
+            reading(reading(word_chain::test(), word_chain::COUNTED, &[&large]), "linked", &[linked])
+        }
+        _ => reading(random_steps::test(random), CHANGING, changing),
+    });
+    let mut job = || {
+        let word = ["mill", "w1", "xyzzy"][below(random, 3) as usize];
+        let test = match below(random, 16) {
+            0 => reference::grep(word),
+            1 => reference::sort(),
+            2 => reference::distinct(),
+            3 => reference::index(),
+            4..=6 => run_ids::test(),
+            7 => count_without::test(word),
+            8 | 9 => script::test(),
+            10 | 11 => in_order::test(),
+            _ => reference::word_count(),
+        };
+        match below(random, 10) {
+            6..=8 if test.entry.name() == "wordcount" => encoded(&skewed, below(random, 3)),
+            4 if test.entry.brings_code() => reading(test.args(["--lines", "150"]), CHANGING, changing),
+            0 => reading(test, "tiny", &[&tiny]),
+            1 => reading(test, "void", &[&void]),
+            2 => reading(test, "two", &[&skewed, &small]),
+            3 if below(random, 3) == 0 => reading(test, "absent", &[]),
+            4 | 5 => reading(test, CHANGING, changing),
+            _ => reading(test, "all", &[&large, &skewed, &small, &tiny, &void]),
+        }
+    };
+    let mut tests = Vec::from_iter((0..JOBS).map(|_| job()));
+    if below(random, 10) == 0 {
+        tests[..JOBS / 4].fill(reading(killer::test(), "deadly", &[&small]));
+    }
+    let followers = [reference::sort(), reference::word_count(), reference::distinct(), reference::grep("w1")];
+    Workload::varied(tests, with_steps, followers.into())
+}
+
+/// Counts the words of a text that is stored as CSV, as Parquet, or compressed.
+fn encoded(text: &Arc<Vec<u8>>, choice: u64) -> Test {
+    let text = String::from_utf8_lossy(text).into_owned();
+    let (name, format, content, column) = match choice {
+        0 => ("csv", "csv", formats::csv(&text), None),
+        // The app sees each row as JSON.
+        1 => ("parquet", "", formats::parquet::of(&text).expect("memory takes all bytes"), Some("text")),
+        _ => ("gzip", "", formats::gzip(&text), None),
+    };
+    let header = (choice == 0).then_some("text");
+    let expected = move |_: &_| counted(text.lines().flat_map(|line| words(line).chain(column)).chain(header));
+    let mut test = reference::word_count().input(name, content).reference(expected);
+    test.format = format;
+    test
+}

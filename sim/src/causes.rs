@@ -1,0 +1,131 @@
+//! The kinds of faults that a run has had so far. Exits, refusals, retries and repeated tasks need one of them as their cause
+//! (`invariants/causes`).
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::sync::{Arc, Mutex};
+use std::time::Duration;
+
+use gristmill_engine::sync::lock;
+
+use crate::plan::{DiskFault, Fault, Target};
+use crate::points::{
+    ARCHIVING, COPYING, ENTRIES_TAKEN, FINISHED, NUMBERING, PIECE_SENT, POD_CREATED, SEGMENTS_DAMAGED, SEGMENTS_GONE,
+    SEGMENTS_MOVED, SHUFFLING, SUBMITTING, VOTE_GRANTED,
+};
+use crate::runtime::{NodeId, now};
+
+/// A kind of fault.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
+pub(crate) enum Cause {
+    /// A master dies, pauses, hands over, or has a faulty disk.
+    Master,
+    /// A worker dies.
+    Worker,
+    /// Messages are lost or late, or a worker pauses.
+    Silence,
+    Store,
+    /// A worker's disk is full or loses files.
+    Scratch,
+    /// Somebody drains a worker, or changes its pool.
+    Drain,
+    /// Workers are pods, which the leader drains by itself.
+    Pool,
+    /// A wall clock jumps.
+    Clock,
+    /// A session ends, or a user loses rights.
+    Access,
+    /// A user is removed, and with it its quota.
+    Removal,
+}
+
+/// The faults after which a leader may have another view of the workers than the messages show.
+pub(crate) const OF_THE_LEADER: [Cause; 2] = [Cause::Master, Cause::Silence];
+/// The faults that change which workers there are, or which of them the leader knows.
+pub(crate) const OF_NODES: [Cause; 5] = [Cause::Master, Cause::Silence, Cause::Worker, Cause::Drain, Cause::Pool];
+/// All faults of machines.
+pub(crate) const OF_MACHINES: [Cause; 7] =
+    [Cause::Master, Cause::Silence, Cause::Worker, Cause::Drain, Cause::Pool, Cause::Store, Cause::Scratch];
+
+/// Clones share the record.
+#[derive(Clone, Default)]
+pub(crate) struct Causes(Arc<Mutex<Record>>);
+
+#[derive(Default)]
+struct Record {
+    /// When each kind of fault first began.
+    first: BTreeMap<Cause, Duration>,
+    /// Nodes that were asked to end, or whose disk has failed.
+    may_exit: BTreeSet<NodeId>,
+}
+
+impl Causes {
+    pub(crate) fn add(&self, cause: Cause) {
+        let now = now();
+        lock(&self.0).first.entry(cause).or_insert(now);
+    }
+
+    /// When the first fault of these kinds began; [`Duration::MAX`] if none has.
+    pub(crate) fn first(&self, of: &[Cause]) -> Duration {
+        let record = lock(&self.0);
+        of.iter().filter_map(|cause| record.first.get(cause)).copied().min().unwrap_or(Duration::MAX)
+    }
+
+    pub(crate) fn any(&self, of: &[Cause]) -> bool {
+        self.first(of) < Duration::MAX
+    }
+
+    pub(crate) fn allow_exit(&self, node: NodeId) {
+        lock(&self.0).may_exit.insert(node);
+    }
+
+    pub(crate) fn may_exit(&self, node: NodeId) -> bool {
+        lock(&self.0).may_exit.contains(&node)
+    }
+}
+
+impl Fault {
+    /// Its kinds. An upgrade and a fault that waits for a step have theirs when they strike.
+    pub(crate) fn causes(&self) -> &'static [Cause] {
+        match self {
+            Self::Kill { who: Target::W(_), .. } | Self::Wipe { who: Target::W(_), .. } | Self::KillRack { .. } => {
+                &[Cause::Worker]
+            }
+            Self::Pause { who: Target::W(_), .. } | Self::Cut { .. } | Self::Isolate { .. } | Self::Weather { .. } => {
+                &[Cause::Silence]
+            }
+            Self::Kill { .. }
+            | Self::Wipe { .. }
+            | Self::Pause { .. }
+            | Self::KillMasters { .. }
+            | Self::Disk { .. }
+            | Self::SnapshotCut { .. }
+            | Self::Transfer => &[Cause::Master],
+            Self::Store { .. } => &[Cause::Store],
+            Self::SegmentsLost { .. } | Self::ScratchFull { .. } => &[Cause::Scratch],
+            Self::Drain { outage: 0, .. } => &[Cause::Drain],
+            Self::Drain { .. } => &[Cause::Drain, Cause::Store],
+            Self::WallStep { .. } => &[Cause::Clock],
+            Self::Drift { .. } | Self::Point { .. } | Self::Upgrade { .. } | Self::InStep { .. } => &[],
+        }
+    }
+}
+
+impl DiskFault {
+    /// Whether a master may exit, or fail to start, because of it.
+    pub(crate) fn is_fatal(self) -> bool {
+        !matches!(self, Self::Slow(_))
+    }
+}
+
+/// The kind of the fault at one of the simulator's own points.
+pub(crate) fn of_point(point: &str) -> Option<Cause> {
+    match point {
+        VOTE_GRANTED | ENTRIES_TAKEN | COPYING | NUMBERING => Some(Cause::Master),
+        SUBMITTING | SHUFFLING | FINISHED => Some(Cause::Silence),
+        SEGMENTS_GONE | SEGMENTS_DAMAGED => Some(Cause::Scratch),
+        PIECE_SENT => Some(Cause::Worker),
+        ARCHIVING => Some(Cause::Store),
+        POD_CREATED | SEGMENTS_MOVED => Some(Cause::Drain),
+        _ => None,
+    }
+}

@@ -1,0 +1,46 @@
+//! Lets a test run a dataset with the paths that it ships with. On a cluster, each path is an input with a name made from it.
+
+use std::path::Path;
+
+use gristmill_engine::dataset::input_name;
+use gristmill_engine::input;
+
+use super::Test;
+
+/// Most bytes that a test reads from one path of this machine.
+const MAX_BYTES: u64 = 64 << 20;
+
+impl Test {
+    /// Adds the files of this machine for each path of its dataset that has no [`Test::input`].
+    pub(super) fn with_files_of_paths(mut self) -> Result<Self, String> {
+        for path in self.entry.paths() {
+            if !self.inputs.contains_key(&input_name(path)) {
+                let advice = |why| format!("{why}; or give the test a sample with .input({path:?}, CONTENT)");
+                self.inputs.insert(input_name(path), read(path).map_err(advice)?.into_iter().map(Into::into).collect());
+            }
+        }
+        Ok(self)
+    }
+
+    /// Puts the paths into a message, in place of their names.
+    pub(super) fn naming_paths(&self, message: String) -> String {
+        let paths = self.paths.iter().chain(self.entry.paths());
+        paths.fold(message, |message, path| message.replace(&input_name(path), &path.to_string_lossy()))
+    }
+}
+
+/// The contents of the files that a job would read.
+fn read(path: &Path) -> Result<Vec<Vec<u8>>, String> {
+    let files = input::list(&[path.into()]).map_err(|e| e.to_string())?;
+    if files.iter().map(|file| file.len).sum::<u64>() > MAX_BYTES {
+        return Err(format!(
+            "{} has more than the {} MiB that a test reads; make it smaller",
+            path.display(),
+            MAX_BYTES >> 20
+        ));
+    }
+    let read = |file: &input::Input| {
+        std::fs::read(&file.path).map_err(|e| format!("cannot read {}: {e}", file.path.display()))
+    };
+    files.iter().map(read).collect()
+}

@@ -1,0 +1,58 @@
+//! Invariant 23: Every exit, election, warning, failed attempt and repeated task has a cause among the faults that were
+//! injected before it. Users check the same for refusals (`workload/session.rs`).
+
+mod repeats;
+
+use std::time::Duration;
+
+use gristmill_cluster::node::env::{Leaving, Note};
+use gristmill_proto::internal::v1::failure;
+
+use super::{FinishedRun, Violation, violation};
+use crate::apps::OUTAGE;
+use crate::causes::{Cause, OF_MACHINES, OF_NODES, OF_THE_LEADER};
+use crate::cluster::Cluster;
+use crate::observation::Observation;
+use crate::timeline::{Attempt, NEVER, Timeline};
+
+pub(super) fn observe(observation: &Observation, cluster: &Cluster) -> Option<Violation> {
+    let Observation::Exit(node, why) = observation else { return None };
+    let what = || format!("{} has ended without a cause: {why}", cluster.machine(*node).address);
+    (!cluster.causes.may_exit(*node)).then(|| violation(23, what()))
+}
+
+pub(super) fn check(run: &FinishedRun<'_>, timeline: &Timeline) -> Vec<Violation> {
+    let lacks = |causes: &[Cause], at: Duration| !causes.is_empty() && at < run.cluster.causes.first(causes);
+    let notes = timeline.notes.iter().filter(|(at, _, note)| *at > run.cluster.ready() && lacks(of_note(note), *at));
+    let notes = notes.map(|(at, node, note)| format!("{note:?} on {} at {at:?}", run.cluster.machine(*node).address));
+    let failed = timeline.attempts.values().filter(|attempt| attempt.accepted < NEVER);
+    let failed = failed.filter(|attempt| lacks(of_failure(attempt, run), attempt.reported));
+    let failed = failed.map(|attempt| format!("the failure of {:?}: {:?}", attempt.task, attempt.failure()));
+    let repeated = repeats::check(timeline, run.cluster.causes.first(&OF_THE_LEADER));
+    notes.chain(failed).chain(repeated).take(1).map(|what| violation(23, format!("no fault explains {what}"))).collect()
+}
+
+/// The faults of which a note needs one. Empty if it needs none.
+fn of_note(note: &Note) -> &'static [Cause] {
+    match note {
+        Note::Leads { term: 2.. } | Note::Follows { .. } => &OF_THE_LEADER,
+        Note::WorkerLeft { how: Leaving::Drained, .. } => &[Cause::Drain, Cause::Pool],
+        Note::Fenced { .. } | Note::WorkerLeft { .. } => &OF_NODES,
+        Note::StepError { .. } => &[Cause::Store, Cause::Master, Cause::Silence],
+        Note::Trouble { .. } => &OF_MACHINES,
+        _ => &[],
+    }
+}
+
+/// Like [`of_note`], for the end of an attempt. Invariant 1 checks the failures that end a job.
+fn of_failure(attempt: &Attempt, run: &FinishedRun<'_>) -> &'static [Cause] {
+    let Some(failure) = attempt.failure() else { return &[] };
+    match failure.cause() {
+        failure::Cause::Worker => &OF_MACHINES,
+        failure::Cause::Returned => &OF_NODES,
+        failure::Cause::InputChanged => &[],
+        // The code of a user's test may fail now and then.
+        _ if run.users.is_calm() || failure.message.contains(OUTAGE) => &[],
+        _ => &[Cause::Scratch],
+    }
+}

@@ -1,0 +1,28 @@
+//! Invariant 23, continued: A task runs again only if its earlier attempts have failed or are lost, or as the one backup of an
+//! attempt that is slow.
+
+use std::time::Duration;
+
+use crate::invariants::scheduling::{MIN_BEFORE_BACKUP, SAME_INSTANT};
+use crate::timeline::{Attempt, Timeline};
+
+/// Describes the first attempt before the time `until` that need not have run.
+pub(super) fn check(timeline: &Timeline, until: Duration) -> Option<String> {
+    timeline.attempts.values().filter(|attempt| attempt.assigned < until).find_map(|new| {
+        let counts = |old: &&Attempt| {
+            let has_failed = old.failure().is_some() && old.reported <= new.assigned;
+            let is_same = (old.epoch, &old.assignment.spec) == (new.epoch, &new.assignment.spec);
+            old.id < new.id && is_same && !has_failed && old.void > new.assigned + SAME_INSTANT
+        };
+        let why = match Vec::from_iter(timeline.of_task(new.task).filter(counts))[..] {
+            [] => return None,
+            [old] if old.accepted < new.assigned => "its result is intact",
+            [_] if new.spec.no_backups => "its job wants no backups",
+            [old] if old.worker == new.worker => "it still runs on the same worker",
+            [old] if new.assigned < old.assigned + MIN_BEFORE_BACKUP => "it has just begun",
+            [_] => return None,
+            _ => "it has two attempts",
+        };
+        Some(format!("attempt {:?} of {:?} at {:?}: {why}", new.id, new.task, new.assigned))
+    })
+}

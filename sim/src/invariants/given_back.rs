@@ -1,0 +1,100 @@
+//! Invariant 15: Everything that ended jobs held is given back in bounded time: objects, files, mappings, tasks, and the entries
+//! of tables with the memory behind them.
+
+use futures_util::FutureExt as _;
+use gristmill_cluster::store::list_all;
+use gristmill_engine::scratch::Scratch as _;
+
+use super::{FinishedRun, Violation, objects, violation};
+use crate::cluster::Machine;
+use crate::runtime::{is_alive, tasks_of};
+use crate::timeline::Timeline;
+
+/// Tasks that a master always has. They maintain the feature level, the accounts and the pools.
+const LASTING_TASKS: usize = 3;
+
+pub(super) fn check(run: &FinishedRun<'_>, timeline: &Timeline) -> Vec<Violation> {
+    let ledger = run.users.ledger();
+    // Jobs that have not ended still hold things. Invariant 1 reports such jobs.
+    if ledger.busy > 0 || ledger.has_rested {
+        return Vec::new();
+    }
+    let left = left(run, timeline).into_iter().map(|what| violation(15, format!("{what} was not given back")));
+    let found = Vec::from_iter(left);
+    let census = ledger.wrong_census.as_deref().unwrap_or("no leader answers, or it lists a job that has not ended");
+    if found.is_empty() { vec![violation(25, format!("the cluster does not come to rest: {census}"))] } else { found }
+}
+
+/// Describes everything that jobs still hold.
+pub(super) fn left(run: &FinishedRun<'_>, timeline: &Timeline) -> Vec<String> {
+    let alive = run.cluster.machines.iter().filter(|machine| is_alive(machine.node));
+    let on = |machine: &'_ Machine| {
+        Vec::from_iter(
+            in_process(run, machine, timeline).into_iter().map(|what| format!("{what} on {}", machine.address)),
+        )
+    };
+    let held = Vec::from_iter(alive.flat_map(on));
+    if held.is_empty() { files(run) } else { held }
+}
+
+fn in_process(run: &FinishedRun<'_>, machine: &Machine, timeline: &Timeline) -> Vec<String> {
+    let (master, worker) = (run.cluster.handle(machine.node), run.cluster.worker(machine.node));
+    let mut tables =
+        Vec::from_iter(master.iter().flat_map(|one| one.held()).chain(worker.iter().flat_map(|one| one.held())));
+    if let Some((_, seen)) = timeline.workers.iter().find(|(incarnation, _)| machine.is_intact(**incarnation)) {
+        let poll = &seen.poll;
+        tables.push(("attempts in polls", poll.running.len() + poll.reports.len() + poll.missing.len()));
+        tables.push(("jobs in polls", poll.known.len() + poll.scratch_jobs.len()));
+    }
+    let tables =
+        tables.into_iter().filter(|(_, entries)| *entries > 0).map(|(name, entries)| format!("{name} ({entries})"));
+    let mappings = machine.mappings().into_iter().filter(|name| !may_stay(machine, name));
+    let tasks =
+        Vec::from_iter(tasks_of(machine.node).into_iter().filter(|origin| origin.file().contains("cluster/src/node")));
+    let tasks = tasks.iter().filter(|_| tasks.len() > if master.is_some() { LASTING_TASKS } else { 0 });
+    let mappings = mappings.map(|name| format!("the mapping of {name}"));
+    tables.chain(mappings).chain(tasks.map(|origin| format!("a task from {origin}"))).collect()
+}
+
+/// Whether a worker's file belongs to one of its caches.
+fn may_stay(machine: &Machine, file: &str) -> bool {
+    file.starts_with("apps/") || machine.has_cached(file)
+}
+
+/// Files and objects of ended jobs that should have been deleted, in the store and on the workers' scratch. Outputs,
+/// histories, logs, backups, apps, the workers' caches, and what a failed job keeps for a retry may stay.
+fn files(run: &FinishedRun<'_>) -> Vec<String> {
+    let root = format!("{}/", gristmill_cluster::control::commit::ROOT);
+    let names = Vec::from_iter(objects(run.store(), &root).into_keys());
+    let kept = Vec::from_iter(names.iter().filter_map(|name| name.strip_suffix("resumable")));
+    let is_left = |name: &&String| is_temporary(name) && !kept.iter().any(|folder| name.starts_with(folder));
+    let all = list_all(run.store(), "").now_or_never().and_then(Result::ok).unwrap_or_default();
+    let is_stray = |name: &String| !["in/", "out/", "kept/", &root].iter().any(|folder| name.starts_with(folder));
+    let stored =
+        names.iter().filter(is_left).cloned().chain(all.iter().map(|(name, _)| name.to_string()).filter(is_stray));
+    let scratch = run.cluster.workers().filter_map(|machine| Some((machine, machine.scratch()?)));
+    let files = scratch.flat_map(|(machine, scratch)| {
+        let files = scratch.list("").unwrap_or_default().into_iter().map(|(name, _)| name);
+        files.filter(|name| !may_stay(machine, name)).map(move |name| format!("{name} on {}", machine.address))
+    });
+    stored.chain(files).collect()
+}
+
+/// Whether an object below the cluster's root is useless once its job has ended.
+fn is_temporary(name: &str) -> bool {
+    !name.split('/').any(|part| ["history", "logs", "audit", "backups", "restored", "apps"].contains(&part))
+}
+
+#[cfg(test)]
+mod tests {
+    use gristmill_cluster::control::{commit, ids::AttemptId};
+
+    use super::*;
+
+    #[test]
+    fn histories_are_not_temporaries() {
+        let attempt = AttemptId { term: 1, counter: 2 };
+        assert!(is_temporary(&commit::segments(1, 7, 0, attempt)));
+        assert!(!is_temporary(&commit::history(1, 7)));
+    }
+}

@@ -1,0 +1,172 @@
+//! Invariant 25, continued: The stored history of a job has each event that the messages show, and no other.
+
+use std::time::Duration;
+
+use gristmill_cluster::control::commit::ROOT;
+use gristmill_proto::internal::v1::{HistoryFile, Stage};
+use gristmill_proto::v1::job_event::Kind;
+use gristmill_proto::v1::{JobEvent, JobState, JobStatus};
+use prost::Message as _;
+
+use super::same;
+use crate::causes::{Cause, OF_NODES, OF_THE_LEADER};
+use crate::invariants::{FinishedRun, number_of, number_of_history, objects};
+use crate::timeline::{Attempt, NEVER, Timeline};
+
+/// Time in which a leader without faults has settled a report.
+const SETTLED: Duration = Duration::from_millis(300);
+
+pub(super) fn check(run: &FinishedRun<'_>, timeline: &Timeline) -> Result<(), String> {
+    objects(run.store(), &format!("{ROOT}/")).into_iter().try_for_each(|(name, bytes)| {
+        let Some(job) = number_of_history(&name) else { return Ok(()) };
+        let HistoryFile { status, events } = HistoryFile::decode(&bytes[..]).map_err(|e| format!("{name}: {e}"))?;
+        let history = History { run, timeline, job, status: status.unwrap_or_default(), events };
+        history.check().map_err(|why| format!("the history of job {job} is wrong: {why}"))
+    })
+}
+
+struct History<'h> {
+    run: &'h FinishedRun<'h>,
+    timeline: &'h Timeline,
+    job: u64,
+    status: JobStatus,
+    events: Vec<JobEvent>,
+}
+
+pub(super) fn task_name(attempt: &Attempt) -> String {
+    match attempt.task {
+        (_, Stage::Survey, _) => "survey".into(),
+        (_, Stage::Map, number) => format!("map {number}"),
+        (.., number) => format!("reduce {number}"),
+    }
+}
+
+pub(super) fn attempt_name(attempt: &Attempt) -> String {
+    format!("{}.{}", attempt.id.0, attempt.id.1)
+}
+
+impl History<'_> {
+    fn of_kind(&self, kind: Kind) -> impl Iterator<Item = &JobEvent> {
+        self.events.iter().filter(move |event| event.kind() == kind)
+    }
+
+    fn times(&self, kind: Kind) -> Vec<u64> {
+        self.of_kind(kind).map(|event| event.time_ms).collect()
+    }
+
+    fn check(&self) -> Result<(), String> {
+        same!(self.events.is_sorted_by_key(|event| event.time_ms), true);
+        same!(self.events.iter().find(|event| event.what.is_empty() || event.kind() == Kind::Unspecified), None);
+        let is_of_worker = |event: &&JobEvent| matches!(event.kind(), Kind::WorkerLost | Kind::WorkerLeaves);
+        same!(self.events.iter().filter(is_of_worker).find(|event| event.worker.is_empty()), None);
+        same!(self.of_kind(Kind::Pass).find(|event| number_of(&event.detail) <= Some(self.job)), None);
+        self.has_life_of_job()?;
+        for event in self.events.iter().filter(|event| !event.attempt.is_empty()) {
+            self.is_true(event).map_err(|why| format!("{why}, in {event:?}"))?;
+        }
+        if self.times(Kind::LeftOut).is_empty() {
+            self.timeline.of_job(self.job).try_for_each(|attempt| self.has_end_of(attempt))?;
+        }
+        Ok(())
+    }
+
+    fn has_life_of_job(&self) -> Result<(), String> {
+        let status = &self.status;
+        let end = match status.state() {
+            JobState::Completed => Kind::Completed,
+            JobState::Cancelled => Kind::Cancelled,
+            _ => Kind::FailedJob,
+        };
+        same!(self.times(Kind::Submitted), [status.submitted_ms]);
+        same!(self.times(end), [status.ended_ms]);
+        let says = |kind, text: &str| self.of_kind(kind).all(|event| event.detail.contains(text));
+        same!(says(Kind::Submitted, &status.principal) && says(Kind::Submitted, &status.retry_of), true);
+        same!(says(end, status.error.as_ref().map_or(&status.next, |error| &error.message)), true);
+        if !status.steps.is_empty() {
+            let has_passes = self.times(Kind::Pass).len() + self.times(Kind::LeftOut).len() > 0;
+            same!(has_passes || end != Kind::Completed, true);
+            return Ok(());
+        }
+        let (maps, reduces) = (status.maps.unwrap_or_default(), status.reduces.unwrap_or_default());
+        let done = |stage: &str| self.of_kind(Kind::Done).filter(|event| event.task.starts_with(stage)).count() as u32;
+        if let Some(attempt) = self.timeline.of_job(self.job).next() {
+            same!(maps.total, attempt.assignment.maps);
+            same!(self.times(Kind::Planned), [status.started_ms]);
+        }
+        if end == Kind::Completed {
+            same!((done("map"), done("reduce")), (maps.total, reduces.total));
+            same!(self.times(Kind::Committed).len(), 1);
+        }
+        if self.times(Kind::LeftOut).is_empty() && self.times(Kind::Restarted).is_empty() {
+            let failed = self.of_kind(Kind::Failed).filter(|event| event.task != "survey").count();
+            same!((maps.failures + reduces.failures) as usize, failed);
+        }
+        Ok(())
+    }
+
+    /// Checks an event about an attempt.
+    fn is_true(&self, event: &JobEvent) -> Result<(), String> {
+        let causes = &self.run.cluster.causes;
+        let Some(attempt) = self.timeline.of_job(self.job).find(|attempt| attempt_name(attempt) == event.attempt)
+        else {
+            // No worker has seen it, if the answer with its assignment was abandoned.
+            same!(matches!(event.kind(), Kind::Given | Kind::Gone | Kind::Stopped), true);
+            return Ok(());
+        };
+        same!(event.task, task_name(attempt));
+        same!(event.what.contains(&event.task), true);
+        let worker = self.timeline.workers[&attempt.worker].node.map(|node| &self.run.cluster.machine(node).address);
+        if !event.worker.is_empty() || !causes.any(&OF_NODES) {
+            same!(Some(&event.worker), worker);
+        }
+        if !causes.any(&OF_THE_LEADER) && event.kind() != Kind::Moved {
+            // An attempt that the leader has given up may still report its end.
+            let given_ms = if attempt.void < NEVER && event.given_ms == 0 { 0 } else { attempt.assignment.given_ms };
+            same!(event.given_ms, given_ms);
+            same!(causes.any(&[Cause::Clock]) || event.time_ms >= given_ms, true);
+        }
+        let given = self.of_kind(Kind::Given).any(|other| other.attempt == event.attempt);
+        match (event.kind(), attempt.done(), attempt.failure()) {
+            (Kind::Done, Some(done), _) => {
+                let bytes = if attempt.task.1 == Stage::Reduce { done.output_bytes } else { done.length };
+                same!((event.input_bytes, event.output_records), (done.input_bytes, done.output_records));
+                same!((event.output_bytes, event.fetched_after_ms), (bytes, done.fetched_after_ms));
+                same!((event.spilled_bytes > 0, given), (done.spilled_bytes > 0, event.given_ms > 0));
+            }
+            (Kind::Failed, _, Some(failure)) => {
+                let is_its_message = failure.message.starts_with(&event.detail[..event.detail.len().min(100)]);
+                same!((is_its_message, event.detail.is_empty(), given), (true, false, event.given_ms > 0));
+            }
+            (Kind::Lost | Kind::Moved | Kind::Epoch, Some(_), _) | (Kind::Given | Kind::Gone | Kind::Stopped, ..) => {}
+            _ => return Err(format!("the attempt has ended as {:?}", attempt.end)),
+        }
+        Ok(())
+    }
+
+    /// Checks that the history has an attempt that has failed, or that a rival has overtaken.
+    fn has_end_of(&self, attempt: &Attempt) -> Result<(), String> {
+        let has = |kind| self.of_kind(kind).any(|event| event.attempt == attempt_name(attempt));
+        if attempt.failure().is_some() && attempt.accepted < NEVER && !has(Kind::Failed) {
+            return Err(format!("it lacks the failure of attempt {:?}", attempt.id));
+        }
+        let is_awaited =
+            |other: &Attempt| attempt.moved.saturating_add(SETTLED) < other.reported && other.accepted < NEVER;
+        let is_moved = attempt.void == NEVER && self.timeline.of_job(self.job).any(is_awaited);
+        if is_moved
+            && !self.run.cluster.causes.any(&[Cause::Master, Cause::Silence, Cause::Worker])
+            && !has(Kind::Moved)
+        {
+            return Err(format!("it does not say that the segments of attempt {:?} were moved", attempt.id));
+        }
+        let has_won = |rival: &Attempt| {
+            rival.done().is_some()
+                && (attempt.assigned..attempt.ran_until()).contains(&rival.reported)
+                && rival.accepted < NEVER
+        };
+        let was_overtaken = attempt.end.is_none() && self.timeline.of_task(attempt.task).any(has_won);
+        match was_overtaken && !self.run.cluster.causes.any(&OF_NODES) && !has(Kind::Stopped) && !has(Kind::Gone) {
+            true => Err(format!("it does not say that attempt {:?} was stopped", attempt.id)),
+            false => Ok(()),
+        }
+    }
+}

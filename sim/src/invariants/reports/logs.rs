@@ -1,0 +1,43 @@
+//! Invariant 25, continued: Each line in the logs of tasks names its attempt. A failed attempt has its error there, and no other has one.
+
+use std::collections::BTreeSet;
+
+use gristmill_cluster::control::commit;
+use gristmill_proto::internal::v1::{LogFile, failure};
+use gristmill_proto::v1::{LogLine, log_line};
+use prost::Message as _;
+
+use super::history::{attempt_name, task_name};
+use super::same;
+use crate::causes::Cause;
+use crate::cluster::CLUSTER;
+use crate::invariants::{FinishedRun, objects};
+use crate::timeline::{Attempt, Timeline};
+
+pub(super) fn check(run: &FinishedRun<'_>, timeline: &Timeline) -> Result<(), String> {
+    let owner =
+        |attempt: &Attempt| if attempt.assignment.parent == 0 { attempt.task.0 } else { attempt.assignment.parent };
+    for job in BTreeSet::from_iter(timeline.attempts.values().map(owner)) {
+        let files = objects(run.store(), &commit::logs(CLUSTER, job)).into_values();
+        let lines = Vec::from_iter(files.flat_map(|bytes| LogFile::decode(&bytes[..]).unwrap_or_default().lines));
+        for attempt in timeline.attempts.values().filter(|attempt| owner(attempt) == job) {
+            let own = Vec::from_iter(lines.iter().filter(|line| line.attempt == attempt_name(attempt)));
+            let may_lack = run.cluster.causes.any(&[Cause::Store]);
+            agree(attempt, &own, may_lack)
+                .map_err(|why| format!("the log of attempt {:?} is wrong: {why}", attempt.id))?;
+        }
+    }
+    Ok(())
+}
+
+fn agree(attempt: &Attempt, lines: &[&LogLine], may_lack: bool) -> Result<(), String> {
+    let is_named = |line: &&&LogLine| line.task == task_name(attempt) && !line.worker.is_empty() && line.time_ms > 0;
+    same!(lines.iter().find(|line| !is_named(line)), None);
+    let error = lines.iter().find(|line| line.kind() == log_line::Kind::Failure).map(|line| &line.line);
+    match attempt.failure().filter(|failure| failure.cause() != failure::Cause::Returned) {
+        Some(failure) => same!(error.map_or(may_lack, |line| line.contains(&failure.message)), true),
+        // A stopped attempt may have failed unseen, but never because it was stopped.
+        None => same!(error.filter(|line| attempt.end.is_some() || line.contains("stopped")), None),
+    }
+    Ok(())
+}

@@ -1,0 +1,30 @@
+//! Invariant 25: What the cluster reports has happened. The `status` of a job agrees with its output and its submission. Its
+//! `history`, its `logs` and the `notes` for operators, agree with the messages between the nodes.
+
+mod history;
+mod logs;
+mod notes;
+mod status;
+
+pub(crate) use status::is_plausible;
+
+use super::{FinishedRun, Violation, violation};
+use crate::timeline::Timeline;
+
+pub(super) fn check(run: &FinishedRun<'_>, timeline: &Timeline) -> Vec<Violation> {
+    let wrong = [history::check(run, timeline), logs::check(run, timeline), notes::check(run, timeline)]
+        .into_iter()
+        .filter_map(Result::err);
+    status::check(run).into_iter().chain(wrong.map(|what| violation(25, what))).collect()
+}
+
+/// Fails with a description unless a reported value is the right one.
+macro_rules! same {
+    ($reported:expr, $right:expr) => {{
+        let (reported, right) = (&$reported, &$right);
+        if reported != right {
+            return Err(format!("{} is {reported:?} instead of {right:?}", stringify!($reported)));
+        }
+    }};
+}
+pub(crate) use same;

@@ -1,0 +1,77 @@
+//! Invariant 25, continued: Notes for operators are true. Under a leader without faults, each job and worker has all of them once.
+
+use std::time::Duration;
+
+use gristmill_cluster::node::env::{AttemptEnd, Leaving, Note};
+use gristmill_proto::v1::JobState;
+
+use super::same;
+use crate::causes::OF_THE_LEADER;
+use crate::invariants::{FinishedRun, number_of};
+use crate::timeline::{NEVER, Timeline};
+use crate::workload::AcceptedJob;
+
+pub(super) fn check(run: &FinishedRun<'_>, timeline: &Timeline) -> Result<(), String> {
+    let (ledger, has_all) = (run.users.ledger(), !run.cluster.causes.any(&OF_THE_LEADER));
+    if ledger.busy > 0 {
+        return Ok(());
+    }
+    for (id, job) in ledger.jobs.iter().filter(|(_, job)| job.state >= JobState::Completed) {
+        of_job(timeline, id, job, has_all).map_err(|why| format!("the notes about job {id} are wrong: {why}"))?;
+    }
+    of_workers(timeline, run.cluster.ready(), has_all)
+        .map_err(|why| format!("the notes about workers are wrong: {why}"))
+}
+
+fn count(timeline: &Timeline, matches: impl Fn(&Note) -> bool) -> usize {
+    timeline.notes.iter().filter(|(.., note)| matches(note)).count()
+}
+
+fn of_job(timeline: &Timeline, id: &str, accepted: &AcceptedJob, has_all: bool) -> Result<(), String> {
+    let (status, mut seen) = (&accepted.status, [0; 4]);
+    for (.., note) in &timeline.notes {
+        match note {
+            Note::JobSubmitted { job, user, app } if job == id => {
+                same!((&**user, &**app), (&*accepted.user, accepted.submission.test.entry.name()));
+                seen[0] += 1;
+            }
+            Note::JobBegun { job, .. } if job == id => seen[1] += 1,
+            Note::JobEnded { job, state, reason, took } if job == id => {
+                same!((*state, *reason), (accepted.state, status.error.clone().unwrap_or_default().reason()));
+                same!(took.as_millis() as u64, status.ended_ms.saturating_sub(status.submitted_ms));
+                seen[2] += 1;
+            }
+            Note::AttemptFailed { job, stage, partition, attempt, cause, .. } if job == id => {
+                let failed = timeline.attempts.get(&(attempt.term, attempt.counter));
+                let right = failed.and_then(|failed| Some((failed.task.1, failed.task.2, failed.failure()?.cause())));
+                same!(Some((*stage, *partition, *cause)), right);
+                seen[3] += 1;
+            }
+            _ => {}
+        }
+    }
+    if has_all {
+        let number = number_of(id).unwrap_or_default();
+        let has_begun = timeline.attempts.values().any(|one| [one.task.0, one.assignment.parent].contains(&number));
+        let failures = timeline.of_job(number).filter(|one| one.failure().is_some() && one.accepted < NEVER).count();
+        let [submitted, begun, ended, failed] = seen;
+        same!((submitted, ended, begun <= 1), (1, 1, true));
+        same!((begun == 1 || !has_begun, failed > 0 || failures == 0), (true, true));
+    }
+    Ok(())
+}
+
+fn of_workers(timeline: &Timeline, ready: Duration, has_all: bool) -> Result<(), String> {
+    let reported = timeline.attempts.values().filter(|attempt| attempt.done().is_some()).count();
+    let done = count(timeline, |note| matches!(note, Note::AttemptEnded { end: AttemptEnd::Done, .. }));
+    same!(done >= reported, true);
+    if has_all {
+        let joined = count(timeline, |note| matches!(note, Note::WorkerJoined { .. }));
+        let drained = count(timeline, |note| matches!(note, Note::WorkerLeft { how: Leaving::Drained, .. }));
+        let later =
+            timeline.notes.iter().filter(|(at, _, note)| *at > ready && matches!(note, Note::Registered { .. }));
+        same!(joined >= later.count(), true);
+        same!(drained >= timeline.workers.values().filter(|worker| worker.drained.is_some()).count(), true);
+    }
+    Ok(())
+}

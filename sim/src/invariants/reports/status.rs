@@ -1,0 +1,123 @@
+//! Invariant 2, continued: The status of a completed job matches its output. Each task is done and counted once, no
+//! matter how many attempts it took. Invariant 25: Each status agrees with the job's submission, and with itself.
+
+use gristmill_proto::v1::job_error::Reason;
+use gristmill_proto::v1::{JobState, JobStatus, TaskCounts};
+
+use super::same;
+use crate::apps::{CHANGING, OUTAGE, count_without, killer};
+use crate::harness::Expected;
+use crate::invariants::no_loss::{CHANGED, UNPUBLISHED};
+use crate::invariants::{FinishedRun, Violation, is_one_of, violation};
+use crate::workload::{AcceptedJob, CANCELLED, Phases};
+
+/// The progress of tasks that are all done.
+const WHOLE_PPM: u64 = 1_000_000;
+
+/// Checks any answer about a job.
+pub(crate) fn is_plausible(id: &str, job: &AcceptedJob, status: &JobStatus) -> Result<(), String> {
+    let (spec, sent, state) = (status.spec.clone().unwrap_or_default(), job.submission.spec(), status.state());
+    same!((&*status.id, &status.principal, &*status.parent), (id, &job.user, ""));
+    same!((&spec.output, spec.priority, spec.then.is_some()), (&sent.output, sent.priority, sent.then.is_some()));
+    same!(status.retry_of, job.submission.retry_of);
+    same!((status.submitted_ms > 0, status.ended_ms > 0), (true, state >= JobState::Completed));
+    same!(status.next.is_empty(), state != JobState::Completed || sent.then.is_none());
+    same!(status.error.is_some(), matches!(state, JobState::Failed | JobState::Cancelled));
+    if let Some(error) = &status.error {
+        let reasons = [
+            (CANCELLED, Reason::Cancelled),
+            (UNPUBLISHED, Reason::Output),
+            (CHANGED, Reason::Input),
+            (killer::FAILURE, Reason::TaskFailed),
+            (count_without::REASON, Reason::BadRecord),
+        ];
+        let reason = reasons.iter().find(|(text, _)| error.message.contains(text)).map(|(_, reason)| *reason);
+        same!(error.reason(), reason.unwrap_or(error.reason()));
+        same!((error.message.is_empty(), reason == Some(Reason::Cancelled)), (false, state == JobState::Cancelled));
+        let attempts = if sent.max_attempts == 0 { 4 } else { sent.max_attempts };
+        let failures = status.maps.unwrap_or_default().failures + status.reduces.unwrap_or_default().failures;
+        same!(error.reason() == Reason::TaskFailed && error.message.contains(OUTAGE) && failures < attempts, false);
+    }
+    for tasks in status.maps.iter().chain(&status.reduces).filter(|tasks| tasks.total > 0) {
+        let share = |count: u32| u64::from(count) * WHOLE_PPM / u64::from(tasks.total);
+        let is_between = (share(tasks.done)..=share(tasks.done + tasks.running)).contains(&tasks.progress_ppm.into());
+        same!(
+            (tasks, is_between && tasks.done + tasks.running <= tasks.total && tasks.backups <= tasks.running),
+            (tasks, true)
+        );
+    }
+    same!(status.shuffle_ppm >= status.reduces.unwrap_or_default().progress_ppm, true);
+    let (submission, first) = (&job.submission, job.submission.first());
+    let reads_inputs = submission.phases != Phases::Reduce && std::ptr::eq(first, &*submission.test);
+    if state == JobState::Completed && reads_inputs && !first.inputs.contains_key(CHANGING) {
+        same!(status.input_bytes, first.bytes());
+    }
+    if state == JobState::Completed && submission.phases == Phases::Both && status.steps.is_empty() && sent.reducers > 0
+    {
+        let reduces = status.reduces.unwrap_or_default().total;
+        same!(reduces, if reduces == 0 { 0 } else { sent.reducers });
+    }
+    Ok(())
+}
+
+pub(super) fn check(run: &FinishedRun<'_>) -> Vec<Violation> {
+    let ledger = run.users.ledger();
+    let wrong = ledger.jobs.iter().filter(|(_, job)| job.state == JobState::Completed).filter_map(|(id, job)| {
+        let (status, submission) = (&job.status, &job.submission);
+        let why = is_one_of(&run.users.inputs.expected(submission), |expected| agrees(status, expected)).err()?;
+        Some(violation(2, format!("job {id} ({submission}) completed with a wrong status: {why}")))
+    });
+    wrong.collect()
+}
+
+fn agrees(status: &JobStatus, expected: &Expected) -> Result<(), String> {
+    let open = |tasks: &Option<TaskCounts>| tasks.as_ref().is_some_and(|tasks| tasks.done != tasks.total);
+    if open(&status.maps) || open(&status.reduces) {
+        return Err(format!("not all tasks are done: maps {:?}, reduces {:?}", status.maps, status.reduces));
+    }
+    same!(status.steps.iter().find(|step| !step.done || step.rounds == 0 || step.description.is_empty()), None);
+    for (name, lines) in &expected.steps {
+        let step = status.steps.iter().find(|step| step.name == *name);
+        same!(step.map(|step| (step.records, step.bytes > 0)), Some((lines.len() as u64, !lines.is_empty())));
+    }
+    same!(status.steps.iter().flat_map(|step| &step.sources).find(|source| source.bytes.is_none()), None);
+    same!(status.heaviest.is_sorted_by(|a, b| a.values >= b.values), true);
+    if expected.most_values.is_some() && expected.lines.is_some() {
+        same!(status.heaviest.first().map(|key| key.values), expected.most_values);
+    }
+    let (counted, records) = (status.all_counters(), status.output_records as i64);
+    let counters = expected.counters.iter().map(|(name, n)| (*name, counted.get(*name).copied().unwrap_or(0), *n));
+    let all = [
+        ("output records", records, expected.lines.as_ref().map_or(records, |lines| lines.len() as i64)),
+        ("bad records", status.bad_records as i64, expected.bad_records as i64),
+    ];
+    match all.into_iter().chain(counters).find(|(_, reported, expected)| reported != expected) {
+        Some((what, reported, expected)) => Err(format!("{reported} {what} instead of {expected}")),
+        None => Ok(()),
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn the_status_must_match_the_output() {
+        let counters = [("accepted".to_string(), 7)].into();
+        let status = JobStatus { output_records: 3, bad_records: 1, counters, ..JobStatus::default() };
+        let expected = |records: Option<usize>, bad_records, accepted| {
+            let (lines, counters) = (records.map(|n| vec![String::new(); n]), [("accepted", accepted)].into());
+            Expected { lines, bad_records, counters, ..Expected::default() }
+        };
+        assert_eq!(agrees(&status, &expected(Some(3), 1, 7)), Ok(()));
+        assert_eq!(agrees(&status, &expected(None, 1, 7)), Ok(()), "the reference cannot predict the records");
+        assert!(agrees(&status, &expected(Some(2), 1, 7)).unwrap_err().contains("3 output records instead of 2"));
+        assert!(agrees(&status, &expected(Some(3), 2, 7)).unwrap_err().contains("1 bad records"));
+        assert!(agrees(&status, &expected(Some(3), 1, 8)).unwrap_err().contains("7 accepted"));
+        let reduces = Some(TaskCounts { total: 3, done: 2, ..TaskCounts::default() });
+        assert!(
+            agrees(&JobStatus { reduces, ..status }, &expected(Some(3), 1, 7)).is_err(),
+            "a reduce task is not done"
+        );
+    }
+}

@@ -1,0 +1,131 @@
+//! Invariant 24: The leader assigns tasks as the manual says. It respects capabilities, slots and limits. While nothing fails,
+//! it also leaves no slot idle and keeps the order of users and jobs (`order`).
+
+mod order;
+
+use std::collections::BTreeSet;
+use std::time::Duration;
+
+use gristmill_proto::internal::v1::{Stage, failure};
+
+use super::{FinishedRun, Violation, violation};
+use crate::attempts::id;
+use crate::causes::{Cause, OF_MACHINES, OF_NODES};
+use crate::cluster::{Cluster, IDLE, leader_config};
+use crate::marks::sometimes;
+use crate::observation::Observation;
+use crate::timeline::{Attempt, NEVER, Timeline};
+
+/// The answers that one decision of the leader leads to are seen within this time.
+pub(super) const SAME_INSTANT: Duration = Duration::from_millis(20);
+/// No task gets a backup before it has run for 300 ms, by a clock that may drift.
+pub(super) const MIN_BEFORE_BACKUP: Duration = Duration::from_millis(260);
+/// Tasks of small jobs that a worker may get beyond its slots.
+const EXTRA_TASKS: usize = 2;
+/// Failed attempts of a task that fail a job without a limit of its own.
+const ATTEMPTS: usize = 4;
+
+/// Checks an answer against its poll.
+pub(super) fn observe(observation: &Observation, timeline: &Timeline) -> Option<Violation> {
+    let Observation::Answer(worker, answer) = observation else { return None };
+    let poll = &timeline.workers.get(worker).filter(|worker| worker.poll.sequence == answer.sequence)?.poll;
+    // The leader does not count an attempt that it has given up, although its slot is not free yet.
+    let given_up = poll.running.iter().filter_map(|running| running.task).filter(|task| {
+        let Some(attempt) = task.attempt else { return false };
+        let is_void = timeline.attempts.get(&id(attempt)).is_none_or(|known| known.void != NEVER);
+        is_void || answer.cancel.contains(&attempt) || answer.drop_jobs.contains(&task.job)
+    });
+    let (tasks, free) = (answer.assignments.len(), poll.free_slots as usize + given_up.count());
+    (tasks > free + EXTRA_TASKS).then(|| violation(24, format!("a worker with {free} free slots gets {tasks} tasks")))
+}
+
+pub(super) fn check(run: &FinishedRun<'_>, timeline: &Timeline) -> Option<Violation> {
+    let (causes, cores) = (&run.cluster.causes, run.users.ledger().cores);
+    let limits = |new: &Attempt| {
+        let quota = if new.assigned < causes.first(&[Cause::Removal]) { cores } else { 0 };
+        exceeds(timeline, new, new.spec.max_running_tasks, |other| other.task.0 == new.task.0)
+            .or_else(|| exceeds(timeline, new, quota, |other| other.assignment.principal == new.assignment.principal))
+    };
+    let failures = timeline.attempts.values().filter(|attempt| attempt.failure().is_some());
+    let calm = failures.map(|attempt| attempt.reported).fold(causes.first(&OF_MACHINES), Duration::min);
+    let wrong = timeline.attempts.values().find_map(|new| {
+        let why = match new {
+            _ if !suits(run.cluster, timeline, new.worker, new) => Some("its worker does not suit it".into()),
+            _ if new.assigned >= causes.first(&OF_NODES) => None,
+            _ if has_failed_too_often(timeline, new) => Some("its task has failed too often".into()),
+            _ => limits(new).or_else(|| is_too_early(run.cluster, timeline, new)),
+        };
+        let why = why.or_else(|| (cores == 0).then(|| order::check(run.cluster, timeline, new, calm))?)?;
+        Some(format!("attempt {:?} of {:?} was assigned at {:?}, but {why}", new.id, new.task, new.assigned))
+    });
+    wrong.or_else(|| leaves_too_early(run.cluster, timeline)).map(|what| violation(24, what))
+}
+
+/// Reducers begin before their maps are done only after the slow start, and on a share of the slots.
+fn is_too_early(cluster: &Cluster, timeline: &Timeline, new: &Attempt) -> Option<String> {
+    let maps_done = |reducer: &Attempt| {
+        let done = timeline.of_job(reducer.task.0).filter(|map| map.task.1 == Stage::Map && map.done().is_some());
+        BTreeSet::from_iter(done.filter(|map| map.reported <= reducer.assigned).map(|map| map.task)).len() as u32
+    };
+    let is_early = |one: &Attempt| one.task.1 == Stage::Reduce && maps_done(one) < one.assignment.maps;
+    if !is_early(new) {
+        return None;
+    }
+    sometimes("a reducer begins early");
+    let (config, slots) = (leader_config(), cluster.workers().count() as u64 * u64::from(cluster.slots));
+    if maps_done(new) * 100 < new.assignment.maps * config.slow_start_percent {
+        return Some("too few maps were done".into());
+    }
+    match (slots * config.early_percent / 100) as u32 {
+        0 => Some("no reducer may begin early".into()),
+        most => exceeds(timeline, new, most, is_early),
+    }
+}
+
+/// A pool that nobody disturbs drains a worker only after its idle time.
+fn leaves_too_early(cluster: &Cluster, timeline: &Timeline) -> Option<String> {
+    let disturbed = cluster.causes.first(&[Cause::Master, Cause::Silence, Cause::Worker, Cause::Drain]);
+    timeline.workers.iter().find_map(|(id, worker)| {
+        let drained = worker.drained.filter(|at| *at < disturbed)?;
+        let own = Vec::from_iter(timeline.attempts.values().filter(|attempt| attempt.worker == *id));
+        // It may get tasks while it is being chosen, so any pause of that length will do.
+        let mut pauses = own.iter().map(|attempt| attempt.ran_until()).chain([worker.first_poll()]);
+        let lasts = |from: Duration| {
+            let to = from.saturating_add(IDLE * 3 / 4);
+            to < drained && own.iter().all(|attempt| attempt.assigned >= to || attempt.ran_until() <= from)
+        };
+        (!pauses.any(lasts)).then(|| format!("incarnation {id} was drained at {drained:?} without being idle"))
+    })
+}
+
+/// Whether a worker may run the tasks of this attempt's job.
+fn suits(cluster: &Cluster, timeline: &Timeline, worker: u64, attempt: &Attempt) -> bool {
+    let (worker, app) = (&timeline.workers[&worker], attempt.spec.app.as_ref());
+    if !worker.apps.iter().any(|offer| app.is_some_and(|app| (&offer.name, &offer.build) == (&app.name, &app.build))) {
+        return false;
+    }
+    let Some(node) = worker.node else { return true };
+    let (has, needs) = (cluster.capabilities(node), &attempt.spec.requires);
+    needs.iter().all(|word| has.contains(word)) && !(needs.is_empty() && has.iter().any(|word| word == "reserved"))
+}
+
+fn has_failed_too_often(timeline: &Timeline, new: &Attempt) -> bool {
+    let is_charged = |old: &&Attempt| {
+        let is_same = (old.epoch, &old.assignment.spec) == (new.epoch, &new.assignment.spec);
+        is_same && old.accepted < NEVER && old.failure().is_some_and(|failure| failure.cause() == failure::Cause::App)
+    };
+    let most = if new.spec.max_attempts == 0 { ATTEMPTS } else { new.spec.max_attempts as usize };
+    timeline
+        .of_task(new.task)
+        .filter(is_charged)
+        .filter(|old| old.accepted <= new.assigned.saturating_add(SAME_INSTANT) && old.id < new.id)
+        .count()
+        >= most
+}
+
+/// Whether `most` attempts that share the limit ran already; 0 is no limit.
+fn exceeds(timeline: &Timeline, new: &Attempt, most: u32, shares: impl Fn(&Attempt) -> bool) -> Option<String> {
+    let runs = |(_, other): &(_, &Attempt)| shares(other) && other.ran_until() > new.assigned + SAME_INSTANT;
+    let is_full = most > 0 && timeline.attempts.range(..new.id).filter(runs).count() >= most as usize;
+    is_full.then(|| format!("{most} attempts ran, which is the limit"))
+}

@@ -1,0 +1,93 @@
+//! Invariant 24, continued: No map waits beside a free slot, or behind a job or a user that should come later. Reducers begin
+//! once the maps are done, and a straggler gets a backup. These rules hold until the first fault or failed attempt.
+
+use std::time::Duration;
+
+use gristmill_proto::internal::v1::Stage;
+
+use super::{SAME_INSTANT, suits};
+use crate::cluster::Cluster;
+use crate::marks::sometimes;
+use crate::timeline::{Attempt, NEVER, Timeline};
+
+/// Longest time for which a task waits beside a free slot: two ticks of the leader, with a margin.
+const PATIENCE: Duration = Duration::from_millis(250);
+/// Time after which a task may get a backup, with a margin for the drift of clocks.
+const BEFORE_BACKUP: Duration = Duration::from_millis(350);
+/// A stage may always have this many backups at once.
+const BACKUPS: usize = 4;
+/// The leader expects the same of all tasks with less progress than this.
+const NO_PROGRESS_PPM: u32 = 50_000;
+
+/// Says what is wrong with the first attempt of a task. Looks only at the time before `calm`.
+pub(super) fn check(cluster: &Cluster, timeline: &Timeline, new: &Attempt, calm: Duration) -> Option<String> {
+    if !is_first(timeline, new) || new.spec.max_running_tasks > 0 || new.assigned >= calm {
+        return None;
+    }
+    let idle = |from: Duration, except: u64| {
+        let mut others =
+            timeline.workers.iter().filter(|(id, _)| **id != except && suits(cluster, timeline, **id, new));
+        others.any(|(_, worker)| worker.was_free(from, from + PATIENCE))
+    };
+    let maps = || timeline.of_job(new.task.0).filter(|other| other.task.1 == Stage::Map);
+    let waits_since = match new.task.1 {
+        Stage::Map => maps().map(|map| map.assigned).min(),
+        Stage::Reduce => maps().filter(|map| map.accepted < NEVER).map(|map| map.accepted).max(),
+        _ => None,
+    }?;
+    // The answer with its first attempt may have been abandoned.
+    if new.assigned > waits_since + PATIENCE + SAME_INSTANT && idle(new.assigned - PATIENCE - SAME_INSTANT, 0) {
+        return Some("it had waited beside a free slot".into());
+    }
+    if new.task.1 != Stage::Map {
+        return None;
+    }
+    let due = backup_due(timeline, new).filter(|due| *due + PATIENCE < calm.min(new.ran_until()));
+    let lacks_backup =
+        |due| timeline.of_task(new.task).all(|other| other.id == new.id || other.assigned > due + PATIENCE);
+    if due
+        .inspect(|_| sometimes("a straggler needs a backup"))
+        .is_some_and(|due| lacks_backup(due) && idle(due, new.worker))
+    {
+        return Some("it got no backup, although it was slow and a slot was free".into());
+    }
+    let between =
+        |other: &&Attempt| other.assigned > waits_since + SAME_INSTANT && other.spec.requires == new.spec.requires;
+    let earlier = timeline.attempts.range(..new.id).map(|(_, other)| other);
+    earlier.filter(between).find_map(|other| has_overtaken(timeline, other, new))
+}
+
+/// Whether this is the only attempt of its task so far, and no answer before it can have had another.
+fn is_first(timeline: &Timeline, new: &Attempt) -> bool {
+    let first = timeline.of_job(new.task.0).map(|attempt| attempt.id).min().unwrap_or(new.id);
+    let sees_all = timeline.attempts.range(first..new.id).count() as u64 == new.id.1.saturating_sub(first.1);
+    sees_all && timeline.of_task(new.task).all(|other| other.id >= new.id)
+}
+
+/// When a map that is still running should get a backup: it has run for longer than each of the others, and no map waits.
+fn backup_due(timeline: &Timeline, slow: &Attempt) -> Option<Duration> {
+    let maps = Vec::from_iter(timeline.of_job(slow.task.0).filter(|other| other.task.1 == Stage::Map));
+    let done = || maps.iter().filter(|other| other.task != slow.task && other.accepted < slow.ran_until());
+    let longest = done().map(|other| other.accepted - other.assigned).max()?;
+    let last_assigned = maps.iter().filter(|other| other.task != slow.task).map(|other| other.assigned).max()?;
+    let first_done = done().map(|other| other.accepted).min()?;
+    let tasks = timeline.tasks.keys().filter(|task| (task.0, task.1) == (slow.task.0, Stage::Map)).count();
+    let is_eligible = !slow.spec.no_backups && slow.progress_ppm < NO_PROGRESS_PPM && maps.len() < tasks + BACKUPS;
+    let due = (slow.assigned + longest.max(BEFORE_BACKUP)).max(last_assigned).max(first_done);
+    (is_eligible && tasks == slow.assignment.maps as usize).then_some(due)
+}
+
+/// Says why `other` should not have been assigned while the task of `waiting` waited.
+fn has_overtaken(timeline: &Timeline, other: &Attempt, waiting: &Attempt) -> Option<String> {
+    let rank = |attempt: &Attempt| (-attempt.spec.priority, attempt.task.0);
+    if other.assignment.principal == waiting.assignment.principal {
+        return (rank(other) > rank(waiting)).then(|| format!("{:?} of a later job ran before it", other.task));
+    }
+    let earlier = |like: &'_ Attempt| {
+        let all = timeline.attempts.range(..other.id).map(|(_, attempt)| attempt);
+        Vec::from_iter(all.filter(|attempt| attempt.assignment.principal == like.assignment.principal))
+    };
+    let at_least = earlier(other).iter().filter(|one| one.ran_until() > other.assigned + SAME_INSTANT).count();
+    let at_most = earlier(waiting).iter().filter(|one| one.accepted.min(one.void) >= other.assigned).count();
+    (at_least > at_most).then(|| format!("{:?} ran before it, whose user had more running tasks", other.task))
+}

@@ -1,0 +1,217 @@
+//! The life of each attempt and of each worker, as their messages show it, and the notes of all nodes. Invariants compare
+//! the leader's decisions and reports with it at the end of a run.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::time::Duration;
+
+use gristmill_cluster::node::env::Note;
+use gristmill_proto::internal::v1::task_report::End;
+use gristmill_proto::internal::v1::{self as wire, Stage};
+use gristmill_proto::v1::JobSpec;
+use prost::Message as _;
+
+use crate::attempts::{AttemptId, id};
+use crate::cluster::Cluster;
+use crate::observation::Observation;
+use crate::runtime::{NodeId, now};
+
+/// The time of an event that has not happened.
+pub(crate) const NEVER: Duration = Duration::MAX;
+
+/// Job, stage and partition.
+pub(crate) type TaskId = (u64, Stage, u32);
+
+#[derive(Default)]
+pub(crate) struct Timeline {
+    pub(crate) attempts: BTreeMap<AttemptId, Attempt>,
+    /// The attempts of each task, in the order in which they were seen.
+    pub(crate) tasks: BTreeMap<TaskId, Vec<AttemptId>>,
+    /// By incarnation.
+    pub(crate) workers: BTreeMap<u64, Worker>,
+    pub(crate) notes: Vec<(Duration, NodeId, Note)>,
+}
+
+pub(crate) struct Attempt {
+    pub(crate) id: AttemptId,
+    pub(crate) task: TaskId,
+    pub(crate) epoch: u32,
+    pub(crate) assignment: wire::Assignment,
+    pub(crate) spec: JobSpec,
+    /// The incarnation of its worker.
+    pub(crate) worker: u64,
+    /// The number of the poll in whose answer it was assigned.
+    sequence: u64,
+    pub(crate) assigned: Duration,
+    /// When its worker first reported `end`.
+    pub(crate) reported: Duration,
+    pub(crate) end: Option<End>,
+    /// When the leader said that its end counts.
+    pub(crate) accepted: Duration,
+    /// When it was cancelled or discarded, its worker no longer had it, or its segments were missing.
+    pub(crate) void: Duration,
+    /// When its worker first reported that its segments are in the store.
+    pub(crate) moved: Duration,
+    /// The most that its worker has reported while it ran.
+    pub(crate) progress_ppm: u32,
+}
+
+impl Attempt {
+    pub(crate) fn done(&self) -> Option<&wire::Done> {
+        if let Some(End::Done(done)) = &self.end { Some(done) } else { None }
+    }
+
+    pub(crate) fn failure(&self) -> Option<&wire::Failure> {
+        if let Some(End::Failure(failure)) = &self.end { Some(failure) } else { None }
+    }
+
+    /// The time until which it has certainly run.
+    pub(crate) fn ran_until(&self) -> Duration {
+        self.reported.min(self.void)
+    }
+}
+
+#[derive(Default)]
+pub(crate) struct Worker {
+    /// `None` if it has never heard of its registration.
+    pub(crate) node: Option<NodeId>,
+    pub(crate) apps: Vec<wire::AppOffer>,
+    /// Its newest poll.
+    pub(crate) poll: wire::Poll,
+    /// The times from which it had a free slot, or none.
+    free: Vec<(Duration, bool)>,
+    /// Its attempts that the leader has not settled.
+    open: BTreeSet<AttemptId>,
+    /// When the leader said that its drain is complete.
+    pub(crate) drained: Option<Duration>,
+}
+
+impl Worker {
+    pub(crate) fn first_poll(&self) -> Duration {
+        self.free.first().map_or(Duration::ZERO, |(at, _)| *at)
+    }
+
+    /// Whether it has asked for a task all this time.
+    pub(crate) fn was_free(&self, from: Duration, to: Duration) -> bool {
+        let [first, after] = [from, to].map(|time| self.free.partition_point(|(at, _)| *at < time));
+        first > 0 && self.free[first - 1..after].iter().all(|(_, is_free)| *is_free)
+    }
+}
+
+impl Timeline {
+    pub(crate) fn observe(&mut self, observation: &Observation, cluster: &Cluster) {
+        match observation {
+            Observation::Registered(worker, apps) => self.workers.entry(*worker).or_default().apps.clone_from(apps),
+            Observation::Poll(poll) => self.polled(poll),
+            Observation::Answer(worker, answer) => self.answered(*worker, answer, cluster),
+            Observation::Note(node, note) => {
+                if let Note::Registered { incarnation } = note {
+                    self.workers.entry(*incarnation).or_default().node = Some(*node);
+                }
+                self.notes.push((now(), *node, note.clone()));
+            }
+            _ => {}
+        }
+    }
+
+    /// The attempts of a task.
+    pub(crate) fn of_task(&self, task: TaskId) -> impl Iterator<Item = &Attempt> {
+        self.tasks.get(&task).into_iter().flatten().map(|id| &self.attempts[id])
+    }
+
+    /// The attempts of a job.
+    pub(crate) fn of_job(&self, job: u64) -> impl Iterator<Item = &Attempt> {
+        let tasks = self.tasks.range((job, Stage::Unspecified, 0)..=(job, Stage::Reduce, u32::MAX));
+        tasks.flat_map(|(_, ids)| ids).map(|id| &self.attempts[id])
+    }
+
+    fn make_void(&mut self, ids: impl IntoIterator<Item = AttemptId>) {
+        for id in ids {
+            self.attempts.entry(id).and_modify(|attempt| attempt.void = attempt.void.min(now()));
+        }
+    }
+
+    fn polled(&mut self, poll: &wire::Poll) {
+        let attempt_of = |task: Option<wire::Task>| task.and_then(|task| task.attempt).map(id).unwrap_or_default();
+        for report in &poll.reports {
+            match self.attempts.get_mut(&attempt_of(report.task)) {
+                Some(attempt) if matches!(report.end, Some(End::Moved(_))) => attempt.moved = attempt.moved.min(now()),
+                Some(attempt) if attempt.end.is_none() => (attempt.reported, attempt.end) = (now(), report.end.clone()),
+                _ => {}
+            }
+        }
+        for running in &poll.running {
+            let attempt = self.attempts.entry(attempt_of(running.task));
+            attempt.and_modify(|attempt| attempt.progress_ppm = attempt.progress_ppm.max(running.progress_ppm));
+        }
+        self.make_void(poll.missing.iter().filter_map(|missing| missing.attempt).map(id));
+        let worker = self.workers.entry(poll.incarnation).or_default();
+        if poll.sequence <= worker.poll.sequence {
+            return;
+        }
+        worker.poll = poll.clone();
+        worker.free.push((now(), poll.free_slots > 0 && !poll.draining));
+        let named =
+            poll.running.iter().map(|running| running.task).chain(poll.reports.iter().map(|report| report.task));
+        let named = BTreeSet::from_iter(named.map(attempt_of));
+        let is_lost = |id: &AttemptId| self.attempts[id].sequence < poll.sequence && !named.contains(id);
+        let lost = Vec::from_iter(worker.open.extract_if(.., is_lost));
+        self.make_void(lost);
+    }
+
+    fn answered(&mut self, incarnation: u64, answer: &wire::PollAnswer, cluster: &Cluster) {
+        let worker = self.workers.entry(incarnation).or_default();
+        worker.drained = worker.drained.or(answer.drained.then(now));
+        if answer.drained || !answer.fenced.is_empty() || answer.assignments.len() >= worker.poll.free_slots as usize {
+            worker.free.push((now(), false));
+        }
+        for settled in &answer.settled {
+            worker.open.remove(&id(*settled));
+            if let Some(attempt) = self.attempts.get_mut(&id(*settled)).filter(|_| !answer.discard.contains(settled)) {
+                attempt.accepted = attempt.accepted.min(now());
+            }
+        }
+        let dropped = worker.open.iter().filter(|id| answer.drop_jobs.contains(&self.attempts[id].task.0)).copied();
+        let void = Vec::from_iter(dropped.chain(answer.cancel.iter().chain(&answer.discard).copied().map(id)));
+        self.make_void(void);
+        answer
+            .assignments
+            .iter()
+            .for_each(|assignment| _ = self.assigned(incarnation, answer.sequence, assignment, cluster));
+    }
+
+    fn assigned(&mut self, worker: u64, sequence: u64, assignment: &wire::Assignment, cluster: &Cluster) -> Option<()> {
+        let wire::Task { job, epoch, partition, attempt, .. } = assignment.task?;
+        let (id, task) = (id(attempt?), (job, assignment.task?.stage(), partition));
+        let spec = JobSpec::decode(assignment.spec.clone()).ok().filter(|_| !self.attempts.contains_key(&id))?;
+        let is_gone = |earlier: &&Attempt| !cluster.workers().any(|machine| machine.is_intact(earlier.worker));
+        let gone = Vec::from_iter(self.of_task(task).filter(is_gone).map(|earlier| earlier.id));
+        self.make_void(gone);
+        let own = self.workers.entry(worker).or_default();
+        own.open.insert(id);
+        // A worker ignores the answer to a poll that it has abandoned.
+        let void = if sequence < own.poll.sequence { now() } else { NEVER };
+        let (assignment, assigned, reported, accepted, moved) = (assignment.clone(), now(), NEVER, NEVER, NEVER);
+        let (end, progress_ppm) = Default::default();
+        self.tasks.entry(task).or_default().push(id);
+        self.attempts.insert(
+            id,
+            Attempt {
+                id,
+                task,
+                epoch,
+                assignment,
+                spec,
+                worker,
+                sequence,
+                assigned,
+                reported,
+                end,
+                accepted,
+                void,
+                moved,
+                progress_ppm,
+            },
+        );
+        Some(())
+    }
+}

@@ -1,0 +1,72 @@
+//! At the end of a run, compares what the leader says about the cluster with the machines. It must agree in bounded time
+//! (invariant 25).
+
+use gristmill_cluster::node::master::{ApiError, MasterNode};
+use gristmill_proto::v1 as api;
+
+use super::refusal::PATIENCE;
+use super::{Users, audit_log};
+use crate::cluster::Cluster;
+use crate::invariants::same;
+use crate::runtime::is_alive;
+use crate::world::World;
+
+struct Census {
+    status: api::ClusterStatus,
+    workers: Vec<api::Worker>,
+    pool: Option<api::Pool>,
+    audit: Vec<api::AuditEvent>,
+}
+
+impl Users {
+    /// Stores what is wrong in the leader's answers. Returns whether they are right. Call it once all jobs have ended.
+    pub(crate) async fn take_census(&self) -> bool {
+        let Some(leader) = self.cluster.leader() else { return false };
+        let answer = self.cluster.network.ask(leader, PATIENCE, |master: MasterNode<World>| async move {
+            let (status, workers) = (master.status().await?, master.workers().await?.workers);
+            let pool = master.pools().await.ok().and_then(|mut pools| pools.pop());
+            let audit = audit_log::read(&master).await?;
+            Ok::<_, ApiError>((Census { status, workers, pool, audit }, master.metrics().map(|(metrics, _)| metrics)))
+        });
+        let Some(Ok((census, Some(metrics)))) = answer.await else { return false };
+        let wrong = (|| {
+            same!((metrics.jobs.len(), metrics.running.len(), metrics.waiting), (0, 0, 0));
+            same!((metrics.slots, metrics.workers.draining), (u64::from(census.status.slots), 0));
+            same!(metrics.workers.ready + metrics.workers.set_aside, u64::from(census.status.workers));
+            self.check_audit(&census.audit)?;
+            census.is_right(&self.cluster, &self.cluster.machine(leader).address)
+        })();
+        self.ledger().wrong_census = wrong.clone().err();
+        wrong.is_ok()
+    }
+}
+
+impl Census {
+    fn is_right(&self, cluster: &Cluster, leader: &str) -> Result<(), String> {
+        let Self { status, workers, pool, .. } = self;
+        let alive = Vec::from_iter(cluster.workers().filter(|machine| is_alive(machine.node)));
+        same!((status.queued_jobs, status.running_jobs, status.busy_slots), (0, 0, 0));
+        same!((status.workers as usize, status.slots), (alive.len(), alive.len() as u32 * cluster.slots));
+        same!(status.feature_level, gristmill_cluster::control::limits::LEVEL);
+        let mut voters =
+            Vec::from_iter(status.masters.iter().filter(|one| one.voter).map(|one| (&*one.address, one.leader)));
+        voters.sort_unstable();
+        same!(voters, Vec::from_iter(cluster.masters().map(|machine| (&*machine.address, machine.address == leader))));
+        same!(status.masters.iter().all(|master| master.matched > 0) && status.term > 0 && status.applied > 0, true);
+        let own = status.masters.iter().find(|master| master.leader).cloned().unwrap_or_default();
+        same!((own.log_bytes > 0, own.log_entries < status.applied), (true, own.snapshot_bytes > 0));
+        same!(workers.len(), alive.len());
+        for (worker, machine) in workers.iter().zip(&alive) {
+            same!((&worker.name, &worker.address), (&machine.address, &machine.address));
+            same!((worker.slots, worker.busy_slots, worker.apps.is_empty()), (cluster.slots, 0, false));
+            same!(worker.capabilities, cluster.capabilities(machine.node));
+            same!(worker.state != "draining" && worker.silent_ms < 2_000, true);
+        }
+        if let Some(pool) = pool {
+            same!((pool.ready as usize, pool.pending, pool.draining), (alive.len(), 0, 0));
+            // Idle workers leave, down to the minimum.
+            same!((pool.ready, pool.wanted, pool.slots), (pool.min, pool.min, cluster.slots));
+        }
+        Ok(())
+    }
+}

@@ -1,0 +1,38 @@
+//! A user puts a file into the output of a job with several passes, so that the last one fails. Then it removes the file, and
+//! retries the job.
+
+use std::sync::Arc;
+
+use gristmill_cluster::store::{Name, Store as _};
+use gristmill_proto::v1::JobState;
+
+use super::{Submission, User, inputs};
+use crate::causes::OF_THE_LEADER;
+use crate::marks::sometimes;
+
+fn obstacle(submission: &Submission) -> String {
+    format!("{}/obstacle", submission.output)
+}
+
+impl User {
+    /// Chooses among the jobs that have the output `name` for themselves.
+    pub(super) fn may_obstruct(&mut self, submission: &Submission, name: &str) -> bool {
+        let is_alone = submission.output == format!("out/{name}") && !submission.overwrite && submission.then.is_none();
+        is_alone && submission.has_passes() && self.roll(2) == 0
+    }
+
+    pub(super) async fn obstruct(&self, submission: &Submission) {
+        let store = self.users.cluster.store.memory();
+        // After a lost answer, the job may be publishing already.
+        if submission.is_obstructed && !self.users.cluster.causes.any(&OF_THE_LEADER) {
+            inputs::write(store, &obstacle(submission), Arc::default()).await;
+        }
+    }
+
+    pub(super) async fn remove_obstacle(&self, submission: &Submission, state: JobState) {
+        let (store, Ok(name)) = (self.users.cluster.store.memory(), Name::new(obstacle(submission))) else { return };
+        if submission.is_obstructed && store.delete(&name, None).await.is_ok() && state == JobState::Failed {
+            sometimes("an output is obstructed in the last pass");
+        }
+    }
+}
