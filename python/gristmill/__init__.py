@@ -14,15 +14,17 @@ from gristmill._worker.context import counter, input_file, interpreter, params, 
 from gristmill._worker.steps import step, until
 from gristmill._worker.warned import GristmillWarning
 
+__version__ = "0.1.0"
 __all__ = ["GristmillWarning", "counter", "input_file", "interpreter", "params", "status", "step", "until"]
-__all__ += ["Dataset", "JobError", "Place", "Profile", "Result", "connect", "from_list", "in_process", "local"]
+__all__ += ["Dataset", "JobError", "Options", "Place", "Profile", "Result", "connect", "from_list", "in_process", "local"]
 __all__ += ["read_csv", "read_files", "read_json", "read_parquet", "read_skipped", "read_text", "result_of", "run"]
-__all__ += ["AccessError", "ClusterError", "DataError", "InputNotFoundError", "OutputExistsError", "TaskError", "UsageError"]
+__all__ += ["AccessError", "CheckError", "ClusterError", "DataError", "InputNotFoundError", "OutputExistsError", "TaskError", "UsageError"]
 
 if TYPE_CHECKING:
     from gristmill._client.dataset import Dataset
     from gristmill._client.errors import (
         AccessError,
+        CheckError,
         ClusterError,
         DataError,
         InputNotFoundError,
@@ -31,6 +33,7 @@ if TYPE_CHECKING:
         TaskError,
         UsageError,
     )
+    from gristmill._client.options import Options
     from gristmill._client.places import Place, connect, in_process, local
     from gristmill._client.profile import Profile
     from gristmill._client.sources import from_list, read_csv, read_files, read_json, read_parquet, read_skipped, read_text, run
@@ -46,4 +49,4 @@ else:
         raise AttributeError(f"module 'gristmill' has no attribute {name!r}")
 
     def __dir__():
-        return __all__
+        return [*__all__, "__version__"]

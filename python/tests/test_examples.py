@@ -2,14 +2,12 @@
 
 from __future__ import annotations
 
-import doctest
 import http.server
 import io
 import itertools
 import json
 import os
 import random
-import re
 import runpy
 import subprocess
 import sys
@@ -36,16 +34,6 @@ def example(name: str, *arguments: str) -> None:
 
 def write_json(path: str, values: list[object]) -> None:
     Path(path).write_text("".join(json.dumps(value) + "\n" for value in values))
-
-
-@pytest.mark.parametrize(
-    "page", ["README.md", "docs/python.md", pytest.param("docs/tables.md", marks=pytest.mark.one_version), "docs/functions.md"]
-)
-def test_the_manual_runs_as_printed(page: str) -> None:
-    os.symlink(EXAMPLES.parent, "examples")
-    blocks = re.findall(r"```pycon\n(.*?)```", (EXAMPLES.parents[1] / page).read_text(), re.DOTALL)
-    failed, attempted = doctest.DocTestRunner().run(doctest.DocTestParser().get_doctest("".join(blocks), {}, page, page, 0))
-    assert attempted and not failed
 
 
 @pytest.fixture

@@ -38,7 +38,7 @@ macro_rules! package {
 /// The program that interpreters run, and the Python package.
 const PROGRAMS: Programs = package!(
     "__init__"
-    "_client/__init__" "_client/actions" "_client/attached" "_client/captures" "_client/cluster" "_client/dataset"
+    "_client/__init__" "_client/actions" "_client/attached" "_client/captures" "_client/check" "_client/cluster" "_client/dataset"
     "_client/display" "_client/errors" "_client/graph" "_client/mappings" "_client/paths" "_client/places" "_client/planner"
     "_client/options" "_client/profile" "_client/progress" "_client/reading" "_client/results" "_client/routes" "_client/session" "_client/shipping"
     "_client/explain" "_client/sources" "_client/stored" "_client/writes"

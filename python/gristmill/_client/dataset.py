@@ -73,8 +73,20 @@ def at_least(least: int, given: int, name: str) -> int:
 class Dataset(Generic[T]):
     """Records that are computed when an action needs them. The `read_` functions and `from_list` make one.
 
-    Transformations keep the order of records, except those by key, the joins and `distinct`. Their order is the same in
-    each run over the same input, but no particular one.
+    Transformations return a new Dataset and run nothing. They keep the order of records, except those by key, the joins and `distinct`.
+    The order of these is the same in each run over the same input, but no particular one.
+
+    A pair is a tuple of a key and a value. After an action, `counters`, `bad_records` and `profile` describe that action.
+
+    Examples:
+        >>> def words(line):
+        ...     gm.counter("lines", "read")
+        ...     return line.split()
+        >>> counts = gm.from_list(["to be", "or not to be"]).flat_map(words).count_by_value()
+        >>> sorted(counts)
+        [('be', 2), ('not', 1), ('or', 1), ('to', 2)]
+        >>> counts.counters, counts.bad_records
+        ({'lines:read': 2}, 0)
     """
 
     def __init__(self, flow: Flow) -> None:
@@ -89,12 +101,53 @@ class Dataset(Generic[T]):
 
     @property
     def skipped(self) -> Dataset[dict[str, Any]]:
-        """The `bad_records` as dictionaries with the "record", its "file" if that is known, and the "error" as text."""
+        """The records that the last action has skipped, as dictionaries with the "record", its "file" if known, and the "error" as text.
+
+        Examples:
+            >>> numbers = gm.from_list(["1", "two"]).map(int, on_error="skip")
+            >>> numbers.collect()
+            [1]
+            >>> [one["record"] for one in numbers.skipped]
+            ['two']
+        """
         return skipped_in(self._skipped)
 
     def explain(self) -> None:
-        """Prints the steps that an action would run. The functions of one line run together, in the same tasks."""
+        """Prints the steps that an action would run. The functions of one line run together, in the same tasks.
+
+        Examples:
+            >>> gm.from_list(["a b", "b"]).flat_map(str.split).count_by_value().explain()
+            step 1-count_by_value
+              stored records -> flat_map split -> combine
+              shuffle -> count_by_value
+        """
         print(explain.explained(self._flow))
+
+    def check(self, limit: int = 1000, *, allow: Literal["splits"] | None = None) -> None:
+        """Looks for functions that give a right result for a small input and a wrong one for a large input.
+
+        It runs each function over a sample in several ways. This finds functions that are random, keep state or depend on their batch,
+        and a `reduce_by_key` or `aggregate_by_key` that is not associative. Side effects and paid calls happen in each run.
+
+        Args:
+            limit: The sample has the first `limit` records of each input. Only mistakes that show in it are found.
+            allow: "splits" lets the result depend on where tasks and batches begin.
+
+        Raises:
+            CheckError: Names the first function at fault, and a few records that prove it.
+
+        Examples:
+            >>> degrees = gm.from_list([("Oslo", 1), ("Lima", 19), ("Oslo", 2), ("Oslo", 6)])
+            >>> degrees.reduce_by_key(max).check()
+            >>> degrees.reduce_by_key(lambda a, b: (a + b) / 2).check()
+            Traceback (most recent call last):
+            CheckError: the function of reduce_by_key (...) is not associative
+        """
+        from gristmill._client.check import check
+
+        if allow not in ("splits", None):
+            raise ValueError(f"allow must be 'splits' or None, not {allow!r}")
+        check(self._flow, at_least(1, limit, "limit"), allow == "splits")
 
     def __repr__(self) -> str:
         source: object = self._flow
@@ -126,14 +179,35 @@ class Dataset(Generic[T]):
     def map(self, f: Any, **options: Unpack[Options]) -> Dataset[Any]:
         """The result of `f` for each record.
 
-        `f` may be async, or a class whose instances are called. Such a class is built once in each of its interpreters, with `args` and
-        `kwargs`, and its `close` is called at the end. The other options are `interpreters`, `concurrency`, `retries`, `timeout` and
-        `on_error="skip"`. `filter`, `flat_map`, `map_values` and `map_batches` take the same.
+        Args:
+            f: A function, an async function, or a class whose instances are called. Such a class is built once in each of its interpreters,
+                and its `close` is called at the end.
+            **options: For a slow, large or flaky function: see `Options`.
+
+        Examples:
+            >>> gm.from_list([1, 2, 3]).map(lambda n: n * n).collect()
+            [1, 4, 9]
+            >>> class Scale:
+            ...     def __init__(self, factor):
+            ...         self.factor = factor
+            ...     def __call__(self, n):
+            ...         return n * self.factor
+            >>> gm.from_list([1, 2, 3]).map(Scale, args=[10]).collect()
+            [10, 20, 30]
         """
         return self._apply("map", operators.mapped, f, options)
 
     def filter(self, f: Callable[[T], object] | type, **options: Unpack[Options]) -> Dataset[T]:
-        """The records for which `f` is true."""
+        """The records for which `f` is true.
+
+        Args:
+            f: A function or a class, as for `map`.
+            **options: See `Options`.
+
+        Examples:
+            >>> gm.from_list(range(6)).filter(lambda n: n % 2 == 0).collect()
+            [0, 2, 4]
+        """
         return self._apply("filter", operators.filtered, f, options)
 
     @overload
@@ -141,7 +215,16 @@ class Dataset(Generic[T]):
     @overload
     def flat_map(self, f: Other, **options: Unpack[Options]) -> Dataset[Any]: ...
     def flat_map(self, f: Any, **options: Unpack[Options]) -> Dataset[Any]:
-        """All that `f` returns or yields for each record."""
+        """All that `f` returns or yields for each record.
+
+        Args:
+            f: A function or a class, as for `map`. It returns a list or another iterable, or is a generator.
+            **options: See `Options`.
+
+        Examples:
+            >>> gm.from_list(["to be", "or"]).flat_map(str.split).collect()
+            ['to', 'be', 'or']
+        """
         return self._apply("flat_map", operators.flattened, f, options)
 
     @overload
@@ -153,7 +236,16 @@ class Dataset(Generic[T]):
     @overload
     def map_values(self: Dataset[tuple[K, V]], f: type, **options: Unpack[Options]) -> Dataset[tuple[K, Any]]: ...
     def map_values(self, f: Any, **options: Unpack[Options]) -> Dataset[Any]:
-        """Each pair with the result of `f` for its value."""
+        """Each pair with the result of `f` for its value.
+
+        Args:
+            f: A function or a class, as for `map`.
+            **options: See `Options`.
+
+        Examples:
+            >>> gm.from_list([("ann", "Oslo"), ("bo", "Lima")]).map_values(str.upper).collect()
+            [('ann', 'OSLO'), ('bo', 'LIMA')]
+        """
         return self._apply("map_values", operators.mapped_values, f, options)
 
     @overload
@@ -165,10 +257,20 @@ class Dataset(Generic[T]):
     @overload
     def map_batches(self, f: Other, *, size: int = ..., format: str = ..., **options: Unpack[Options]) -> Dataset[Any]: ...
     def map_batches(self, f: Any, *, size: int = 8192, format: str = "list", **options: Unpack[Options]) -> Dataset[Any]:
-        """The records that `f` returns for batches of `size` records. The last one of a task may have fewer.
+        """The records that `f` returns for batches of records. The columns of a table keep their types until a function asks for rows.
 
-        A batch is a list, a RecordBatch of pyarrow, a DataFrame of pandas or Polars, or for "numpy" a dictionary of arrays. `f` may
-        return any of these. The columns of a table keep their types until a function asks for rows.
+        Args:
+            f: A function or a class, as for `map`. It may return a batch of any format, and of another length.
+            size: The records in each batch. The last batch of a task may have fewer.
+            format: "list", "pyarrow" for a RecordBatch, "pandas" or "polars" for a DataFrame, or "numpy" for a dictionary of arrays.
+            **options: See `Options`.
+
+        Examples:
+            >>> gm.from_list([1, 2, 3], parts=1).map_batches(lambda batch: [sum(batch)], size=2).collect()
+            [3, 3]
+            >>> sales = gm.from_list([{"items": 2, "price": 5}])
+            >>> sales.map_batches(lambda frame: frame.assign(total=frame["items"] * frame["price"]), format="pandas").collect()
+            [{'items': 2, 'price': 5, 'total': 10}]
         """
         given, called = Given(f, "map_batches", True), called_of(f, batches.of_batches, options, known_format(format))
         sized = partial(batches.Batches, at_least(1, size, "size"), batches.AS_IT_IS if called and format != "list" else format)
@@ -176,22 +278,49 @@ class Dataset(Generic[T]):
         return Dataset(Flow(self._flow, (sized, *calls), given))
 
     def sample(self, fraction: float, seed: int | None = None) -> Dataset[T]:
-        """Each record with this probability. The same seed and input give the same records."""
+        """A random share of the records.
+
+        Args:
+            fraction: The probability of each record, from 0 to 1.
+            seed: The same seed and input give the same records.
+
+        Examples:
+            >>> 50 < gm.from_list(range(1000)).sample(0.1, seed=7).count() < 150
+            True
+        """
         if not 0 <= fraction <= 1:
             raise ValueError(f"fraction must be from 0 to 1, not {fraction}")
         return self._then(partial(operators.sampled, fraction, chosen(seed)))
 
     @hidden_from_dict
     def keys(self: Dataset[tuple[K, Any]]) -> Dataset[K]:
-        """The key of each pair."""
+        """The key of each pair.
+
+        Examples:
+            >>> gm.from_list([("ann", 5), ("bo", 2)]).keys().collect()
+            ['ann', 'bo']
+        """
         return self._then(each(operators.item_of, 0))
 
     def values(self: Dataset[tuple[Any, V]]) -> Dataset[V]:
-        """The value of each pair."""
+        """The value of each pair.
+
+        Examples:
+            >>> gm.from_list([("ann", 5), ("bo", 2)]).values().collect()
+            [5, 2]
+        """
         return self._then(each(operators.item_of, 1))
 
     def limit(self, n: int) -> Dataset[T]:
-        """The first n records. Input beyond them is not read, unless it is shuffled."""
+        """The first records, as a Dataset. Input beyond them is not read, unless it is shuffled.
+
+        Args:
+            n: The number of records.
+
+        Examples:
+            >>> gm.from_list(range(100)).limit(3).map(str).collect()
+            ['0', '1', '2']
+        """
         enough = Flow(self._flow, (partial(operators.Head, at_least(0, n, "n")),), take=n)
         return Dataset(enough).repartition(1)._then(partial(operators.Limit, n))
 
@@ -199,22 +328,59 @@ class Dataset(Generic[T]):
         return Dataset(Flow(Step(name, (Flow(self._flow, (before,), given),), reduce)))
 
     def group_by_key(self: Dataset[tuple[K, V]]) -> Dataset[tuple[K, list[V]]]:
-        """Each key with its values in their order. Above 4 MiB they stay on disk, and each loop over them gets new copies."""
+        """Each key with the list of its values, in their order.
+
+        Above 4 MiB the values stay on disk, and each loop over them gets new copies. For sums and the like, `sum_by_key` and
+        `reduce_by_key` shuffle less.
+
+        Examples:
+            >>> sorted(gm.from_list([("ann", 5), ("bo", 2), ("ann", 1)]).group_by_key())
+            [('ann', [5, 1]), ('bo', [2])]
+        """
         return self._by_key("group_by_key", PAIRED, operators.group)
 
     def reduce_by_key(self: Dataset[tuple[K, V]], f: Callable[[V, V], V]) -> Dataset[tuple[K, V]]:
-        """Each key with its values reduced by `f`, which must be associative."""
+        """Each key with its values reduced to one.
+
+        Args:
+            f: Makes one value of two. It must be associative, which `check` tests.
+
+        Examples:
+            >>> sorted(gm.from_list([("ann", 5), ("bo", 2), ("ann", 3)]).reduce_by_key(lambda a, b: a * b))
+            [('ann', 15), ('bo', 2)]
+        """
         return self._by_key("reduce_by_key", partial(operators.Combine, f), partial(operators.reduce_group, f), Given(f, "reduce_by_key"))
 
     def aggregate_by_key(self: Dataset[tuple[K, V]], zero: U, add: Callable[[U, V], U], merge: Callable[[U, U], U]) -> Dataset[tuple[K, U]]:
-        """Each key with its values added to copies of `zero`, and these merged. Both functions may change their first argument."""
+        """Each key with its values gathered in a result of another type. Both functions may change their first argument.
+
+        Args:
+            zero: The result without values. Each task begins with a copy of it for each key.
+            add: Returns a result with one more value.
+            merge: Returns one result for those of two tasks.
+
+        Examples:
+            >>> amounts = gm.from_list([("ann", 5), ("bo", 2), ("ann", 1)])
+            >>> sums = amounts.aggregate_by_key((0, 0), lambda own, n: (own[0] + n, own[1] + 1), lambda a, b: (a[0] + b[0], a[1] + b[1]))
+            >>> sorted(sums.map_values(lambda own: own[0] / own[1]))
+            [('ann', 3.0), ('bo', 2.0)]
+        """
         added = Flow(self._flow, (partial(operators.Aggregate, zero, add),), Given(add, "aggregate_by_key"))
         return Dataset(
             Flow(Step("aggregate_by_key", (added,), partial(operators.reduce_group, merge)), (), Given(merge, "aggregate_by_key"))
         )
 
     def top_by_key(self: Dataset[tuple[K, V]], n: int, key: Callable[[V], Any] | None = None) -> Dataset[tuple[K, list[V]]]:
-        """Each key with the list that `top` gives for its values."""
+        """Each key with a list of its greatest values, in descending order.
+
+        Args:
+            n: The most values of each key.
+            key: Gives what is compared for a value. By default that is the value itself.
+
+        Examples:
+            >>> sorted(gm.from_list([("ann", 5), ("bo", 2), ("ann", 1), ("ann", 7)]).top_by_key(2))
+            [('ann', [7, 5]), ('bo', [2])]
+        """
         add = partial(operators.Aggregate, [], partial(operators.with_value, at_least(0, n, "n"), key))
         best = self._by_key(
             "top_by_key", add, partial(operators.reduce_group, partial(operators.with_best, n)), optional(key, "top_by_key")
@@ -222,27 +388,66 @@ class Dataset(Generic[T]):
         return best._then(each(operators.mapped_values, partial(operators.best_values, n)))
 
     def sum_by_key(self: Dataset[tuple[K, V]]) -> Dataset[tuple[K, V]]:
-        """Each key with the sum of its values. A sum of floats is rounded only once, as by `math.fsum`."""
+        """Each key with the sum of its values.
+
+        A sum of floats is rounded only once, as by `math.fsum`. Tuples of numbers are added item by item. Numbers as text are refused.
+
+        Examples:
+            >>> sorted(gm.from_list([("ann", 5), ("bo", 2), ("ann", 1)]).sum_by_key())
+            [('ann', 6), ('bo', 2)]
+            >>> gm.from_list([("ann", (5, 1)), ("ann", (1, 1))]).sum_by_key().map_values(lambda sums: sums[0] / sums[1]).collect()
+            [('ann', 3.0)]
+        """
         return self._by_key("sum_by_key", partial(operators.Fold, "+"), operators.sum_group)
 
     def min_by_key(self: Dataset[tuple[K, V]]) -> Dataset[tuple[K, V]]:
-        """Each key with the least of its values."""
+        """Each key with the least of its values. A NaN wins.
+
+        Examples:
+            >>> sorted(gm.from_list([("ann", 5), ("bo", 2), ("ann", 1)]).min_by_key())
+            [('ann', 1), ('bo', 2)]
+        """
         return self._by_key("min_by_key", partial(operators.Fold, "<"), partial(operators.reduce_group, ordering.least))
 
     def max_by_key(self: Dataset[tuple[K, V]]) -> Dataset[tuple[K, V]]:
-        """Each key with the greatest of its values."""
+        """Each key with the greatest of its values. A NaN wins.
+
+        Examples:
+            >>> sorted(gm.from_list([("ann", 5), ("bo", 2), ("ann", 1)]).max_by_key())
+            [('ann', 5), ('bo', 2)]
+        """
         return self._by_key("max_by_key", partial(operators.Fold, ">"), partial(operators.reduce_group, ordering.greatest))
 
     def count_by_key(self: Dataset[tuple[K, Any]]) -> Dataset[tuple[K, int]]:
-        """Each key with the number of its pairs."""
+        """Each key with the number of its pairs.
+
+        Examples:
+            >>> sorted(gm.from_list([("ann", 5), ("bo", 2), ("ann", 1)]).count_by_key())
+            [('ann', 2), ('bo', 1)]
+        """
         return self._then(each(operators.mapped_values, operators.one)).sum_by_key()
 
     def count_by_value(self) -> Dataset[tuple[T, int]]:
-        """Each distinct record with its number."""
+        """Pairs of each distinct record and how often it occurs.
+
+        Examples:
+            >>> sorted(gm.from_list(["b", "a", "b"]).count_by_value())
+            [('a', 1), ('b', 2)]
+        """
         return self._then(each(operators.with_one))._by_key("count_by_value", partial(operators.Fold, "+"), operators.sum_group)
 
     def distinct(self, key: Callable[[T], Any] | Names = None) -> Dataset[T]:
-        """The first of all records that are equal, or have the same `key`. That is a function, or the names of columns."""
+        """The records without their duplicates. Of equal records, the first is kept.
+
+        Args:
+            key: What must be equal: the result of a function, a column, or a list of columns. By default the whole record.
+
+        Examples:
+            >>> sorted(gm.from_list([3, 1, 3]).distinct())
+            [1, 3]
+            >>> gm.from_list([{"id": 1, "text": "first"}, {"id": 1, "text": "second"}]).distinct("id").collect()
+            [{'id': 1, 'text': 'first'}]
+        """
         if not (key is None or callable(key)):
             keyed_ = Flow(self._flow, (by_columns(key),))
             return Dataset(Flow(Step("distinct", (keyed_,), descends=False, keeps_first=True), (VALUES,)))
@@ -250,7 +455,18 @@ class Dataset(Generic[T]):
         return keyed._by_key("distinct", partial(operators.Combine, operators.first), operators.first_of_group)._then(VALUES)
 
     def sort_by(self, key: Callable[[T], Any] | Names = None, *, reverse: bool = False) -> Dataset[T]:
-        """The records in the order of a function's results, or of some columns. Those with equal keys keep their order."""
+        """The records in order. Those with equal keys keep their order, and NaN is the greatest number.
+
+        Args:
+            key: A function, a column, or a list of columns. By default the whole record. Columns are faster than a function.
+            reverse: Whether the greatest comes first.
+
+        Examples:
+            >>> gm.from_list(["rye", "barley", "oats"]).sort_by(len).collect()
+            ['rye', 'oats', 'barley']
+            >>> gm.from_list([{"sold": 9}, {"sold": 12}]).sort_by("sold", reverse=True).collect()
+            [{'sold': 12}, {'sold': 9}]
+        """
         if key is None or callable(key):
             return self._sorted(each(operators.sort_keyed, key or operators.same), bool(reverse), optional(key, "sort_by"))
         return self._sorted(by_columns(key), bool(reverse))
@@ -260,18 +476,43 @@ class Dataset(Generic[T]):
         return Dataset(Flow(step, (partial(operators.Sorted, descends),)))
 
     def shuffle(self, seed: int | None = None) -> Dataset[T]:
-        """All records in a random order. The same seed and input give the same order."""
+        """All records in a random order.
+
+        Args:
+            seed: The same seed and input give the same order.
+
+        Examples:
+            >>> mixed = gm.from_list(range(100)).shuffle(seed=7).collect()
+            >>> mixed == list(range(100)), sorted(mixed) == list(range(100))
+            (False, True)
+        """
         number = int.from_bytes(hashlib.blake2b(str(chosen(seed)).encode(), digest_size=8).digest(), "little")
         keyed = Flow(self._flow, (each(operators.stored, End({"shuffle": number})),))
         return Dataset(Flow(Step("shuffle", (keyed,), descends=False), (VALUES,)))
 
     def repartition(self, n: int) -> Dataset[T]:
-        """The same records in n parts of even size. Each is a task for the next functions, and a file if they are written."""
+        """The same records in parts of even size. Each part is a task for the next functions, and a file if it is written.
+
+        Args:
+            n: The number of parts.
+
+        Examples:
+            >>> gm.from_list(range(6), parts=1).repartition(2).map_batches(lambda batch: [batch]).collect()
+            [[0, 1, 2], [3, 4, 5]]
+        """
         rows = Flow(self._flow, (each(operators.stored, End("rows")),))
         return Dataset(Flow(Step("repartition", (rows,), parts=at_least(1, n, "the number of parts")), (VALUES,)))
 
     def union(self, other: Dataset[U]) -> Dataset[T | U]:
-        """The records of this Dataset, and then those of the other."""
+        """The records of this Dataset, and then those of another. Duplicates stay.
+
+        Args:
+            other: The second Dataset.
+
+        Examples:
+            >>> gm.from_list([1, 2]).union(gm.from_list([2, 3])).collect()
+            [1, 2, 2, 3]
+        """
         return Dataset(Flow(Step("union", (self._flow, dataset(other)._flow))))
 
     @functools.cached_property
@@ -283,23 +524,67 @@ class Dataset(Generic[T]):
         return Dataset(Flow(Step("join" if how == "inner" else f"{how}_join", (self._pairs, dataset(other)._pairs), how=how)))
 
     def join(self: Dataset[tuple[K, V]], other: Dataset[tuple[K, W]]) -> Dataset[tuple[K, tuple[V, W]]]:
-        """The inner join: (key, (left, right)) for each value of a key here and each of its values in the other Dataset."""
+        """The inner join of two Datasets of pairs: `(key, (left, right))` for each combination of values with the same key.
+
+        Unlike in SQL, `None` matches `None`. If one side has at most 64 MiB, it is held in memory and nothing is sorted.
+
+        Args:
+            other: The pairs of the right side.
+
+        Examples:
+            >>> cities = gm.from_list([("ann", "Oslo"), ("bo", "Lima")])
+            >>> amounts = gm.from_list([("ann", 5), ("ann", 1), ("cy", 7)])
+            >>> sorted(cities.join(amounts))
+            [('ann', ('Oslo', 1)), ('ann', ('Oslo', 5))]
+        """
         return self._join(other, "inner")
 
     def left_join(self: Dataset[tuple[K, V]], other: Dataset[tuple[K, W]]) -> Dataset[tuple[K, tuple[V, W | None]]]:
-        """Like `join`, and also the values of this Dataset without a match, with None."""
+        """Like `join`, and also the values of this Dataset without a match, with `None`.
+
+        Args:
+            other: The pairs of the right side.
+
+        Examples:
+            >>> sorted(gm.from_list([("ann", "Oslo"), ("bo", "Lima")]).left_join(gm.from_list([("ann", 5), ("cy", 7)])))
+            [('ann', ('Oslo', 5)), ('bo', ('Lima', None))]
+        """
         return self._join(other, "left")
 
     def right_join(self: Dataset[tuple[K, V]], other: Dataset[tuple[K, W]]) -> Dataset[tuple[K, tuple[V | None, W]]]:
-        """Like `join`, and also the values of the other Dataset without a match, with None."""
+        """Like `join`, and also the values of the other Dataset without a match, with `None`.
+
+        Args:
+            other: The pairs of the right side.
+
+        Examples:
+            >>> sorted(gm.from_list([("ann", "Oslo"), ("bo", "Lima")]).right_join(gm.from_list([("ann", 5), ("cy", 7)])))
+            [('ann', ('Oslo', 5)), ('cy', (None, 7))]
+        """
         return self._join(other, "right")
 
     def full_join(self: Dataset[tuple[K, V]], other: Dataset[tuple[K, W]]) -> Dataset[tuple[K, tuple[V | None, W | None]]]:
-        """Like `join`, and also the values of both Datasets without a match, with None."""
+        """Like `join`, and also the values of both Datasets without a match, with `None`.
+
+        Args:
+            other: The pairs of the right side.
+
+        Examples:
+            >>> sorted(gm.from_list([("ann", "Oslo"), ("bo", "Lima")]).full_join(gm.from_list([("ann", 5), ("cy", 7)])))
+            [('ann', ('Oslo', 5)), ('bo', ('Lima', None)), ('cy', (None, 7))]
+        """
         return self._join(other, "full")
 
     def cache(self) -> Dataset[T]:
-        """Marks this Dataset, and returns it. The first action that needs its records stores them, and later ones read them."""
+        """Marks this Dataset, and returns it. The first action that needs its records stores them, and later ones read them.
+
+        The records are files in `TMPDIR`, or in a cluster's store. They are deleted when no Dataset needs them any more.
+
+        Examples:
+            >>> squares = gm.from_list(range(4)).map(lambda n: n * n).cache()
+            >>> squares.sum(), squares.max()
+            (14, 9)
+        """
         self._flow.is_cached = not isinstance(self._flow.source, Stored)
         return self
 
@@ -319,27 +604,75 @@ class Dataset(Generic[T]):
         return self._results()
 
     def collect(self) -> list[T]:
-        """All records."""
+        """All records as a list. To read one after the other from disk instead, loop over the Dataset.
+
+        Examples:
+            >>> gm.from_list(range(3)).collect()
+            [0, 1, 2]
+        """
         return list(self._results())
 
     def take(self, n: int) -> list[T]:
-        """The first n records. Input beyond them is not read, unless it is shuffled."""
+        """The first records as a list. Input beyond them is not read, unless it is shuffled.
+
+        Args:
+            n: The number of records.
+
+        Examples:
+            >>> gm.from_list(range(100)).take(2)
+            [0, 1]
+        """
         return list(islice(self._results(partial(operators.Head, at_least(0, n, "n")), take=n), n))
 
     def first(self) -> T:
-        """The first record. Raises ValueError if there is none."""
+        """The first record.
+
+        Raises:
+            ValueError: There are no records.
+
+        Examples:
+            >>> gm.from_list(["rye", "oats"]).first()
+            'rye'
+        """
         return not_empty(self.take(1), "first")[0]
 
     def show(self, n: int = 20) -> None:
-        """Prints the first n records as a table, which Jupyter draws as HTML."""
+        """Prints the first records as a table, which Jupyter draws as HTML.
+
+        Args:
+            n: The number of records.
+
+        Examples:
+            >>> gm.from_list([{"item": "rye", "sold": 9}, {"item": "wheat", "sold": 12}]).show()
+            item   sold
+            -----  ----
+            rye    9
+            wheat  12
+        """
         display.show(self.take(at_least(0, n, "n") + 1), n)
 
     def count(self) -> int:
-        """The number of records."""
+        """The number of records.
+
+        Examples:
+            >>> gm.from_list(["rye", "oats"]).count()
+            2
+        """
         return sum(self._results(operators.Count))
 
     def reduce(self: Dataset[U], f: Callable[[U, U], U]) -> U:
-        """The records reduced by `f`, which must be associative. Raises ValueError if there are none."""
+        """The records reduced to one.
+
+        Args:
+            f: Makes one record of two. It must be associative.
+
+        Raises:
+            ValueError: There are no records.
+
+        Examples:
+            >>> gm.from_list([{1}, {2}, {1, 3}]).reduce(set.union)
+            {1, 2, 3}
+        """
         result: U = self._reduce("reduce", f, Given(f, "reduce"))
         return result
 
@@ -354,12 +687,34 @@ class Dataset(Generic[T]):
         return self._reduce(name, partial(operators.by_first, choose), Given(key, name), each(operators.keyed, key))[1]
 
     def min(self, key: Callable[[T], Any] | None = None) -> T:
-        """The first of the least records, or of those with the least keys. A NaN wins. Raises ValueError if there are none."""
+        """The least record, or the first of several. A NaN wins.
+
+        Args:
+            key: Gives what is compared for a record. By default that is the record itself.
+
+        Raises:
+            ValueError: There are no records.
+
+        Examples:
+            >>> gm.from_list(["barley", "rye"]).min(key=len)
+            'rye'
+        """
         least: T = self._extreme("min", ordering.least, key)
         return least
 
     def max(self, key: Callable[[T], Any] | None = None) -> T:
-        """Like `min`, for the greatest."""
+        """The greatest record, or the first of several. A NaN wins.
+
+        Args:
+            key: Gives what is compared for a record. By default that is the record itself.
+
+        Raises:
+            ValueError: There are no records.
+
+        Examples:
+            >>> gm.from_list(["barley", "rye"]).max(key=len)
+            'barley'
+        """
         greatest: T = self._extreme("max", ordering.greatest, key)
         return greatest
 
@@ -370,17 +725,39 @@ class Dataset(Generic[T]):
         return found
 
     def sum(self) -> T:
-        """The sum of the records, as `sum_by_key` adds them. It is 0 if there are none."""
+        """The sum of the records, as `sum_by_key` adds them. It is 0 if there are none.
+
+        Examples:
+            >>> gm.from_list([0.1] * 10).sum()
+            1.0
+        """
         total: T = self._sums(UNKEYED).get(None, 0)
         return total
 
     def mean(self) -> Any:
-        """The sum of the records, divided by their number. Raises ValueError if there are none."""
+        """The sum of the records, divided by their number.
+
+        Raises:
+            ValueError: There are no records.
+
+        Examples:
+            >>> gm.from_list([1, 2, 6]).mean()
+            3.0
+        """
         sums = not_empty(self._sums(each(operators.with_count)), "mean")
         return sums["sum"] / sums["count"]
 
     def top(self, n: int, key: Callable[[T], Any] | None = None) -> list[T]:
-        """The n greatest records, or those with the greatest keys, in descending order. NaN is the greatest number."""
+        """A list of the greatest records, in descending order. NaN is the greatest number.
+
+        Args:
+            n: The number of records.
+            key: Gives what is compared for a record. By default that is the record itself.
+
+        Examples:
+            >>> gm.from_list([("ann", 5), ("bo", 2), ("cy", 7)]).top(2, key=lambda pair: pair[1])
+            [('cy', 7), ('ann', 5)]
+        """
         largest = partial(ordering.largest, at_least(0, n, "n"), key)
         pairs = list(
             self._results(partial(operators.Summary, largest), each(operators.mapped, operator.itemgetter(1)), given=optional(key, "top"))
@@ -395,18 +772,45 @@ class Dataset(Generic[T]):
         return Results(self._run(Action(), each(operators.stored, End("stream", keeps_rows=False))), names)
 
     def to_arrow(self, columns: Sequence[str] | None = None) -> Any:
-        """All records as a table of pyarrow, with the columns of `write_parquet`."""
+        """All records as a table of pyarrow, in memory.
+
+        Args:
+            columns: As for `write_parquet`.
+
+        Examples:
+            >>> gm.from_list([("rye", 9), ("wheat", 12)]).to_arrow(["item", "sold"]).to_pydict()
+            {'item': ['rye', 'wheat'], 'sold': [9, 12]}
+        """
         return self._batches(columns).table()
 
     def to_pandas(self, columns: Sequence[str] | None = None) -> Any:
-        """All records as a data frame of pandas, with the columns of `write_parquet`. Integers beside None stay integers."""
+        """All records as a data frame of pandas, in memory. Integers beside `None` stay integers.
+
+        Args:
+            columns: As for `write_parquet`.
+
+        Examples:
+            >>> gm.from_list([("rye", 9), ("wheat", 12)]).to_pandas(["item", "sold"])
+                item  sold
+            0    rye     9
+            1  wheat    12
+        """
         if arrow.is_installed():
             return self._batches(columns).frame()
         names = column_names(columns)
         return tables.as_frame([operators.as_row(names, record) for record in self], names or None)
 
     def iter_batches(self, size: int = 8192, *, format: Tabular | Literal["list"] = "pyarrow") -> Iterator[Any]:
-        """The records in batches of `size`, as `map_batches` gives them. They are computed at once, and read from disk one by one."""
+        """The records in batches, as for a training loop. They are computed at once, and read from disk one batch after the other.
+
+        Args:
+            size: The records in each batch but the last.
+            format: As for `map_batches`.
+
+        Examples:
+            >>> [batch["n"].tolist() for batch in gm.from_list([{"n": 1}, {"n": 2}, {"n": 3}]).iter_batches(2, format="numpy")]
+            [[1, 2], [3]]
+        """
         size = at_least(1, size, "size")
         if known_format(format) != "list":
             return self._batches(None).batches(size, format)
@@ -459,9 +863,18 @@ class Dataset(Generic[T]):
         overwrite: bool = False,
         compress: Codec | None = None,
     ) -> Result:
-        """Writes a line for each record to a new folder: for a pair its key, a tab and its value.
+        r"""Writes a line for each record to a new folder: for a pair its key, a tab and its value.
 
-        With `partition_by="NAME"`, the records must be pairs, and the values of each key go to a folder `NAME=key`.
+        Args:
+            path: As for `write_parquet`.
+            parts: The number of files. By default each task writes one.
+            partition_by: A name. The records must then be pairs, and the values of each key go to a folder `NAME=key`.
+            overwrite: Whether to replace the output of an earlier job.
+            compress: The codec of the files.
+
+        Examples:
+            >>> gm.from_list([("ann", 5), ("bo", 2)]).write_text("amounts").output.collect()
+            ['ann\t5', 'bo\t2']
         """
         if not isinstance(partition_by, (str, type(None))):
             raise TypeError(f"partition_by of write_text must be one name for the keys of pairs, not {partition_by!r}")
@@ -478,7 +891,21 @@ class Dataset(Generic[T]):
         overwrite: bool = False,
         compress: Codec | None = None,
     ) -> Result:
-        """Like `write_parquet`, as JSON Lines."""
+        """Writes a line of JSON for each record to a new folder.
+
+        Args:
+            path: As for `write_parquet`.
+            columns: As for `write_parquet`.
+            schema: As for `write_parquet`.
+            parts: The number of files. By default each task writes one.
+            partition_by: As for `write_parquet`.
+            overwrite: Whether to replace the output of an earlier job.
+            compress: The codec of the files.
+
+        Examples:
+            >>> gm.from_list([("ann", 5)]).write_json("amounts", ["user", "amount"], compress="gzip").output.collect()
+            [{'user': 'ann', 'amount': 5}]
+        """
         return self._write(path, "jsonl", columns, parts, partition_by, schema, overwrite=overwrite, compress=compress)
 
     def write_csv(
@@ -493,7 +920,25 @@ class Dataset(Generic[T]):
         compress: Codec | None = None,
         escape_formulas: bool = False,
     ) -> Result:
-        """Like `write_parquet`, as CSV. `escape_formulas` puts ' before text that a spreadsheet would take for a formula."""
+        """Writes a row of CSV for each record to a new folder. Each file has a header.
+
+        Args:
+            path: As for `write_parquet`.
+            columns: As for `write_parquet`.
+            schema: As for `write_parquet`.
+            parts: The number of files. By default each task writes one.
+            partition_by: As for `write_parquet`.
+            overwrite: Whether to replace the output of an earlier job.
+            compress: The codec of the files.
+            escape_formulas: Whether to put ' before text that a spreadsheet would take for a formula.
+
+        Examples:
+            >>> result = gm.from_list([("ann", 5), ("bo", 2)]).write_csv("amounts", ["user", "amount"], parts=1)
+            >>> print(open("amounts/part-00000.csv").read(), end="")
+            user,amount
+            ann,5
+            bo,2
+        """
         flags = {"overwrite": overwrite, "compress": compress, "escape_formulas": escape_formulas}
         return self._write(path, "csv", columns, parts, partition_by, schema, **flags)
 
@@ -508,12 +953,23 @@ class Dataset(Generic[T]):
         overwrite: bool = False,
         compress: Codec | None = None,
     ) -> Result:
-        """Writes a row for each record to a new folder.
+        """Writes a row of Parquet for each record to a new folder. The folder appears when it is complete.
 
-        `columns` names the items of tuples, or chooses among the fields of dictionaries, dataclasses and named tuples.
-        Without it, a pair has the columns `key` and `value`, and a single value the latter. `parts` is the number of files.
-        `partition_by` names columns whose values become folders, as in `year=2026`; each has at most `parts` files.
-        A `schema` of pyarrow chooses the columns and their types.
+        Args:
+            path: The folder, also as the URL of a bucket.
+            columns: Names the items of tuples, or chooses among the fields of dictionaries, dataclasses and named tuples. Without it, a
+                pair has the columns `key` and `value`, and a single value the column `value`.
+            schema: A schema of pyarrow, which chooses the columns and their types. By default the values decide.
+            parts: The number of files, or the most in each folder of `partition_by`. By default each task writes one.
+            partition_by: Columns whose values become folders, as in `year=2026`.
+            overwrite: Whether to replace the output of an earlier job.
+            compress: "zstd" or "gzip" in place of Snappy.
+
+        Examples:
+            >>> sales = gm.from_list([{"item": "rye", "year": 2025}, {"item": "oats", "year": 2026}])
+            >>> result = sales.write_parquet("sales", partition_by="year")
+            >>> gm.read_parquet("sales/year=2026").collect()
+            [{'item': 'oats', 'year': 2026}]
         """
         return self._write(path, "parquet", columns, parts, partition_by, schema, overwrite=overwrite, compress=compress)
 

@@ -18,7 +18,19 @@ SILENT = (StopIteration, StopAsyncIteration, GeneratorExit, SystemExit)
 
 
 class JobError(Exception):
-    """A job has failed, and not by an ordinary exception of its functions."""
+    """A job has failed, and not by an ordinary exception of its functions. An action raises such an exception as it is.
+
+    Args:
+        message: What has failed, and what to do.
+        code: The exit code that the command line has for this failure.
+
+    Examples:
+        >>> try:
+        ...     gm.read_text("missing").count()
+        ... except gm.JobError as error:
+        ...     print(type(error).__name__, error.code)
+        InputNotFoundError 1
+    """
 
     def __init__(self, message: str, code: int = 1) -> None:
         super().__init__(message)
@@ -29,31 +41,89 @@ class JobError(Exception):
 
 
 class UsageError(JobError):
-    """The job has invalid arguments, or exceeds a limit."""
+    """The job has invalid arguments, or exceeds a limit.
+
+    Examples:
+        >>> gm.read_text("examples/books", encoding="morse").count()
+        Traceback (most recent call last):
+        UsageError: ...
+    """
 
 
 class InputNotFoundError(JobError, FileNotFoundError):
-    """An input does not exist, or the files of a cache are gone."""
+    """An input does not exist, or the files of a cache are gone.
+
+    Examples:
+        >>> gm.read_text("missing").count()
+        Traceback (most recent call last):
+        InputNotFoundError: ...
+    """
 
 
 class DataError(JobError):
-    """An input is damaged or has a bad record, or a row does not fit its output."""
+    """An input is damaged or has a bad record, or a row does not fit its output.
+
+    Examples:
+        >>> gm.read_csv("examples/shop/users.csv", types={"city": int}).collect()
+        Traceback (most recent call last):
+        DataError: ...
+    """
 
 
 class TaskError(JobError, RuntimeError):
-    """A function has crashed its interpreter, exceeded its memory, given an invalid value, or tried to end the program."""
+    """A function has crashed its interpreter, exceeded its memory or given an invalid value.
+
+    It is also raised for `StopIteration` and `sys.exit` in a function, which would end your loop or script in silence.
+
+    Examples:
+        >>> import sys
+        >>> gm.from_list([0]).map(sys.exit).collect()
+        Traceback (most recent call last):
+        TaskError: ...
+    """
 
 
 class AccessError(JobError, PermissionError):
-    """A file may not be read or written."""
+    """A file may not be read or written.
+
+    Examples:
+        >>> with gm.connect("production", python="python3"):
+        ...     gm.read_text("bo/private").count()
+        Traceback (most recent call last):
+        AccessError: ...
+    """
 
 
 class OutputExistsError(JobError, FileExistsError):
-    """The output exists."""
+    """The output exists. With `overwrite=True`, a writer replaces the output of an earlier job.
+
+    Examples:
+        >>> gm.from_list([1]).write_text("examples")
+        Traceback (most recent call last):
+        OutputExistsError: ...
+    """
 
 
 class ClusterError(JobError):
-    """The cluster cannot be reached, or has refused or cancelled the job."""
+    """The cluster cannot be reached, or has refused or cancelled the job.
+
+    Examples:
+        >>> with gm.connect("production", python="python3"):
+        ...     gm.result_of("999999")
+        Traceback (most recent call last):
+        ClusterError: ...
+    """
+
+
+class CheckError(JobError):
+    """`Dataset.check` has found a mistake. The message names the function, and a few records that prove it.
+
+    Examples:
+        >>> import random
+        >>> gm.from_list([1]).map(lambda n: n + random.random()).check()
+        Traceback (most recent call last):
+        CheckError: the function of map (...) gives different results for the same input
+    """
 
 
 # The kinds of `Failure::as_json` in src/cli/output/failure.rs, and then the reasons of a cluster's `JobError`.

@@ -18,6 +18,17 @@ MAX_TIMEOUT = 86_400
 
 
 class Options(TypedDict, total=False):
+    """The options of `map`, `filter`, `flat_map`, `map_values` and `map_batches`, for a function that is slow, large or flaky.
+
+    Pass them as keyword arguments. With any of them, the function runs in interpreters of its own, so its records must be picklable.
+
+    Examples:
+        >>> async def length(text):
+        ...     return len(text)
+        >>> gm.from_list(["rye", None, "oats"]).map(length, concurrency=50, retries=2, timeout=10, on_error="skip").collect()
+        [3, 4]
+    """
+
     args: Sequence[Any]
     """For a class: the arguments with which each of its interpreters builds it."""
     kwargs: Mapping[str, Any]

@@ -30,7 +30,15 @@ def flags(**values: object) -> list[str]:
 
 
 class Place:
-    """Where jobs run from its creation on. In a `with` statement, it holds only for that block, thread and task."""
+    """Where jobs run. `local`, `in_process` and `connect` return one.
+
+    It holds for all later jobs. In a `with` statement, it holds only within the block, and only for that thread or task of asyncio.
+
+    Examples:
+        >>> with gm.local(threads=1):
+        ...     gm.from_list([1, 2]).sum()
+        3
+    """
 
     def __init__(
         self, cluster: Cluster | None, flags_: list[str], progress: bool, is_attached: bool = False, checkpoint: Any = None
@@ -127,7 +135,21 @@ def local(
     skip_bad_records: int | None = None,
     progress: bool = True,
 ) -> Place:
-    """Run jobs on this machine, which is the default. The arguments are the flags of `gristmill run`."""
+    """Runs jobs on this machine, which is the default.
+
+    Args:
+        threads: The number of tasks and interpreters at a time. By default one for each CPU.
+        memory: The most data that the engine holds, such as "2GiB". More is spilled to disk. By default half of the machine's memory.
+        temp_dir: The folder for spilled data. By default `TMPDIR`.
+        checkpoint: A folder that keeps finished work, so that the next run repeats only what is missing or has changed.
+        skip_bad_records: How many records a job may skip: those that cannot be read, and those of `on_error="skip"`.
+        progress: Whether a terminal or Jupyter shows the progress.
+
+    Examples:
+        >>> with gm.local(threads=2, memory="1GiB", checkpoint="kept"):
+        ...     gm.read_text("examples/books").flat_map(str.split).filter(lambda word: word == "miller").count()
+        12
+    """
     own = flags(
         python=sys.executable, threads=threads, memory=memory, temp_dir=temp_dir and absolute(temp_dir), skip_bad_records=skip_bad_records
     )
@@ -135,7 +157,20 @@ def local(
 
 
 def in_process(*, memory: int | str | None = None, skip_bad_records: int | None = None) -> Place:
-    """Call the functions of jobs in this interpreter, for tests, coverage and debuggers. Results are the same."""
+    """Calls the functions of jobs in this interpreter, for tests, coverage and debuggers. Results are the same.
+
+    Args:
+        memory: As for `local`.
+        skip_bad_records: As for `local`.
+
+    Examples:
+        >>> seen = []
+        >>> with gm.in_process():
+        ...     gm.from_list([1, 2]).map(seen.append).count()
+        2
+        >>> seen
+        [1, 2]
+    """
     return chosen(Place(None, flags(python=sys.executable, memory=memory, skip_bad_records=skip_bad_records), False, True))
 
 
@@ -156,12 +191,28 @@ def connect(
     skip_bad_records: int | None = None,
     progress: bool = True,
 ) -> Place:
-    """Run jobs on the cluster of a context of the command line, or `at` an address whose certificate `tls_ca` verifies.
+    """Runs jobs on a cluster. Paths then name files in its store, or in its attached buckets.
 
-    Paths then name files in its store. Workers get the packages of this virtual environment, unless `python` names an interpreter of their own. Jobs run on workers with
-    the capabilities in `require`, and in `pool`. Each task may use `memory`, and has the variables of `env`, which are stored with
-    the job. With `network`, functions may use the network, on workers that allow it. `checkpoint` is a folder of the store. With
-    `detach`, a write returns once it is submitted, and `result_of` finds it again.
+    Args:
+        context: The name that `gristmill context add` has given to the cluster. By default the current one. Jobs use your login there.
+        at: The address of a master, instead of a context. A token may be in `GRISTMILL_TOKEN`.
+        tls_ca: The certificate of the authority that has signed that master's.
+        python: An interpreter of the workers, such as "python3.12". By default they get the packages of your virtual environment.
+        priority: From -100 to 100. Among your own jobs, the highest runs first.
+        require: Capabilities that the workers must have, such as "gpu".
+        pool: The pool of workers that runs the jobs.
+        memory: The memory of each task's functions, up to what the workers allow.
+        env: Environment variables. They are stored with the job, where users who may read it see them. Of your own, only `TZ` is sent.
+        detach: Whether a write returns once it is submitted. `result_of` finds it again.
+        network: Whether functions may use the network, on workers that allow it.
+        checkpoint: A folder of the store that keeps the results of calls, for classes and functions with options.
+        skip_bad_records: As for `local`.
+        progress: As for `local`.
+
+    Examples:
+        >>> with gm.connect("production", python="python3"):
+        ...     gm.from_list(range(1, 101)).sum()
+        5050
     """
     address = tuple(flags(context=context, at=at, tls_ca=tls_ca and absolute(tls_ca)))
     with LOCK:

@@ -16,7 +16,13 @@ def by_size(seconds: Mapping[str, float]) -> dict[str, float]:
 
 
 class Profile:
-    """The seconds of all interpreters, from 50 looks a second at what each is doing. Print it, or let Jupyter show it."""
+    """Where an action has spent its time, from 50 looks a second at each interpreter. Print it, or let Jupyter show it.
+
+    Examples:
+        >>> counts = gm.from_list(["a", "b", "a"]).count_by_value()
+        >>> counts.write_text("counts").profile.records
+        [('1-count_by_value', 2)]
+    """
 
     def __init__(self) -> None:
         self._times: dict[str, dict[str, float]] = defaultdict(lambda: defaultdict(float))
@@ -35,11 +41,32 @@ class Profile:
 
     @property
     def seconds(self) -> dict[str, float]:
-        """By each of your functions, and by "reading", "shuffle", "writing" and the like, from the longest on."""
+        """The seconds in each of your functions, and in "reading", "shuffle", "writing" and the like, from the longest on.
+
+        Examples:
+            >>> import time
+            >>> def nap(seconds):
+            ...     time.sleep(seconds)
+            >>> profile = gm.from_list([1]).map(nap).write_json("naps").profile
+            >>> any(name.startswith("nap") for name in profile.seconds)
+            True
+        """
         return by_size({function: sum(lines.values()) for function, lines in self._times.items()})
 
     def lines(self, function: str) -> dict[str, float]:
-        """The seconds of one of these functions by the innermost line of your code."""
+        """The seconds of one function, by the innermost line of your code.
+
+        Args:
+            function: One of the names in `seconds`.
+
+        Examples:
+            >>> import time
+            >>> def nap(seconds):
+            ...     time.sleep(seconds)
+            >>> profile = gm.from_list([1]).map(nap).write_json("naps").profile
+            >>> [line.split(", ")[-1] for name in profile.seconds if name.startswith("nap") for line in profile.lines(name)]
+            ['line 2']
+        """
         return by_size({line: seconds for line, seconds in self._times.get(function, {}).items() if line})
 
     def _tables(self) -> list[list[list[str]]]:

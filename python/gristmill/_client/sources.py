@@ -20,9 +20,16 @@ RANGE, MAX_RANGES = 1 << 20, 256
 
 
 def read_text(paths: Paths, *, format: str | None = None, encoding: str | None = None) -> Dataset[str]:
-    """The lines of files, folders or globs, without their ends. Compressed files are recognised.
+    """The lines of files, without their ends. Compressed files are recognised.
 
-    `format` chooses other records as `--input-format` does, such as "whole" for one record for each file.
+    Args:
+        paths: A file, a folder, a glob or the URL of a bucket, or a list of these. Names that begin with `_` or `.` are left out.
+        format: Other records than lines: "whole" for one in each file, "xml:NAME", "nul", "fixed:N" or "delimiter:STRING".
+        encoding: Such as "latin-1". UTF-8 and UTF-16 need none.
+
+    Examples:
+        >>> gm.read_text("examples/books/*.txt").count()
+        33
     """
     return files("text", paths, format or "lines", encoding=encoding)
 
@@ -30,21 +37,42 @@ def read_text(paths: Paths, *, format: str | None = None, encoding: str | None =
 def read_files(paths: Paths) -> Dataset[dict[str, Any]]:
     """A dictionary for each file, with its "path" and its "bytes" exactly as they are stored. A file may have up to 256 MiB.
 
-    As in a shell, folders and wildcards leave out only names that begin with a point.
+    Args:
+        paths: As for `read_text`, but only names that begin with a point are left out.
+
+    Examples:
+        >>> gm.read_files("examples/books").map(lambda file: (file["path"], len(file["bytes"]))).first()
+        ('examples/books/the-bakers.txt', 563)
     """
     # The program knows such an input by this name (`Hidden::of_input`).
     return files("raw-files", paths, "whole", is_raw=True)._then(each(operators.with_path))
 
 
 def read_skipped(output: Path) -> Dataset[dict[str, Any]]:
-    """What `Result.skipped` has, from the folder that a job has written. It unpickles the records, so the folder must be your own."""
+    """What `Result.skipped` has, from the folder that a job has written.
+
+    Args:
+        output: The folder. It must be your own, because its records are unpickled.
+
+    Examples:
+        >>> result = gm.from_list(["1", "two"]).map(int, on_error="skip").write_json("numbers")
+        >>> [one["record"] for one in gm.read_skipped("numbers")]
+        ['two']
+    """
     return skipped_in([(listed(output)[0], None)])
 
 
 def read_json(paths: Paths, columns: Sequence[str] | None = None, *, encoding: str | None = None) -> Dataset[Any]:
     """The values of JSON Lines, or the elements of a file's array.
 
-    With `columns`, each is a dictionary of only these fields, and has None for those that it lacks.
+    Args:
+        paths: As for `read_text`.
+        columns: Makes each record a dictionary of only these fields, with `None` for those that it lacks.
+        encoding: As for `read_text`.
+
+    Examples:
+        >>> gm.read_json("examples/shop/orders.jsonl", ["user", "amount"]).first()
+        {'user': 'ann', 'amount': 5}
     """
     return files("json", paths, "json", columns=column_names(columns), encoding=encoding)
 
@@ -76,10 +104,22 @@ def read_csv(
     options: str | None = None,
     encoding: str | None = None,
 ) -> Dataset[dict[str, Any]]:
-    """The rows of CSV files as dictionaries, with the names of each file's header, or only these `columns`.
+    """The rows of CSV files as dictionaries, with the names of each file's header. Cells are text, unless `types` names their column.
 
-    Cells are text, unless `types` names another type for their column, as in {"n": int, "day": (date, "%d.%m.%Y")}. `decimal` and
-    `thousands` are the signs within such numbers. `options` are those of `--input-format csv`, such as "header=3,quote=none".
+    Args:
+        paths: As for `read_text`.
+        columns: Reads only these columns.
+        types: `int`, `float`, `Decimal`, `bool`, `date`, `time` or `datetime` for some columns. A date or a time may have a format of
+            `strptime`, as in `{"day": (date, "%d.%m.%Y")}`. An empty cell is `None`.
+        decimal: The decimal mark of such numbers.
+        thousands: The mark between their groups of digits.
+        separator: By default a comma, a semicolon or a tab, whichever the header has.
+        options: Those of `--input-format csv`, such as "header=3,quote=none". With "header=none", rows are lists.
+        encoding: As for `read_text`.
+
+    Examples:
+        >>> gm.read_csv("examples/shop/users.csv", types={"age": int}).first()
+        {'name': 'ann', 'city': 'Oslo', 'age': 34}
     """
     if (columns or types) and "header=none" in (options or ""):
         raise ValueError("columns and types need the names of a header")
@@ -89,16 +129,33 @@ def read_csv(
 
 
 def read_parquet(paths: Paths, columns: Sequence[str] | None = None, *, filters: Filters = None) -> Dataset[dict[str, Any]]:
-    """The rows of Parquet files as dictionaries, with all columns or only these.
+    """The rows of Parquet files as dictionaries. A folder such as `year=2026` adds that column.
 
-    `filters` chooses rows as in pyarrow: those that meet all of [("day", ">=", 7), ("city", "in", ["Oslo"])], or all of one list
-    among several. Folders and row groups without such rows are not read.
+    Args:
+        paths: As for `read_text`.
+        columns: Reads only these columns.
+        filters: Chooses rows as in pyarrow: those that meet all of `[("day", ">=", 7), ("city", "in", ["Oslo"])]`, or all of one list among
+            several. Folders and row groups without such rows are not read.
+
+    Examples:
+        >>> result = gm.read_json("examples/shop/orders.jsonl").write_parquet("orders")
+        >>> gm.read_parquet("orders", ["user"], filters=[("amount", ">", 8)]).collect()
+        [{'user': 'dee'}]
     """
     return files("parquet", paths, None, columns=column_names(columns), filters=filters_of(filters))
 
 
 def from_list(records: Iterable[T], *, parts: int = 8) -> Dataset[T]:
-    """These records as they are now, or the rows of a table or of any object with Arrow's C stream. At least `parts` tasks share them."""
+    """A Dataset of records that your program has. They are copied at once.
+
+    Args:
+        records: Any iterable, or a table of pyarrow, pandas, Polars or DuckDB, whose rows become dictionaries.
+        parts: At least this many tasks share the records.
+
+    Examples:
+        >>> gm.from_list(range(1, 101)).sum()
+        5050
+    """
     places.refuse_nesting()
     parts, chain = at_least(1, parts, "parts"), [VALUES]
     if isinstance(records, range):
@@ -126,10 +183,19 @@ def run(
     env: Mapping[str, str] | None = None,
     **flags: object,
 ) -> Result:
-    """Runs a job file over its inputs, which a dictionary gives by their names.
+    """Runs a job file, which defines `map` and `reduce`, or `steps`.
 
-    Without a folder for `output`, the result has the job's pairs as the objects that they are. Further arguments are flags
-    of `gristmill run python`, as in `input_format="csv"` or `map_only=True`.
+    Args:
+        file: The path of the job file.
+        inputs: As for `read_text`, or a dictionary of such paths by the names of the job's inputs.
+        output: A new folder. Without it, the result's `output` has the job's pairs as the objects that they are.
+        params: The job finds these as text in `gristmill.params`.
+        env: Environment variables of its functions.
+        **flags: Flags of `gristmill run python`, as in `input_format="csv"` or `map_only=True`.
+
+    Examples:
+        >>> dict(gm.run("examples/python/wordcount.py", "examples/books").output)["miller"]
+        12
     """
     places.refuse_nesting()
     place, path = places.current(), places.absolute(file)

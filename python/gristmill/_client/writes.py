@@ -16,7 +16,13 @@ if TYPE_CHECKING:
 
 @dataclass(frozen=True)
 class Result:
-    """What a job has written and counted."""
+    """What a job has written and counted. The writers of a Dataset and `run` return one.
+
+    Examples:
+        >>> result = gm.from_list(["1", "two"]).map(int, on_error="skip").write_json("numbers")
+        >>> result.output.collect(), result.bad_records
+        ([{'value': 1}], 1)
+    """
 
     output: Dataset[Any]
     """Reads the job's output."""
@@ -32,7 +38,13 @@ class Result:
 
     @property
     def skipped(self) -> Dataset[dict[str, Any]]:
-        """See `Dataset.skipped`."""
+        """The records that the job has skipped, as in `Dataset.skipped`.
+
+        Examples:
+            >>> result = gm.from_list(["1", "two"]).map(int, on_error="skip").write_json("numbers")
+            >>> result.skipped.first()["record"]
+            'two'
+        """
         from gristmill._client.dataset import skipped_in
 
         return skipped_in(self._skipped)
@@ -57,7 +69,18 @@ class Detached(Result):
 
 
 def result_of(job: str) -> Result:
-    """Waits for a job on the cluster that is connected, and returns its result or raises its error. Ctrl-C leaves the job running."""
+    """Waits for a job on the connected cluster, and returns its result or raises its error. Ctrl-C leaves the job running.
+
+    Args:
+        job: The id in `Result.job`, also from another program.
+
+    Examples:
+        >>> with gm.connect("production", python="python3", detach=True):
+        ...     job = gm.from_list(["rye"]).write_text("ann/items").job
+        >>> with gm.connect("production", python="python3"):
+        ...     gm.result_of(job).output.collect()
+        ['rye']
+    """
     from gristmill._client.dataset import written
 
     place = places.current()

@@ -18,12 +18,20 @@ COUNTING = threading.RLock()
 
 
 class Params(Dict[str, str]):
+    r"""The parameters of a job file, as text: the values of `--param NAME=VALUE`, or of `params` in `run`.
+
+    Examples:
+        >>> from pathlib import Path
+        >>> _ = Path("job.py").write_text("from gristmill import params\ndef map(_, line): yield params['unit'], 1")
+        >>> gm.run("job.py", "examples/books", params={"unit": "line"}).output.first()
+        ('line', 1)
+    """
+
     def __missing__(self, name: str) -> str:
         raise KeyError(f"the job has no parameter {name}; add --param {name}=VALUE")
 
 
 params: dict[str, str] = Params()
-"""The parameters of a job file: the values of `--param NAME=VALUE`, by their names."""
 
 
 class Call(NamedTuple):
@@ -50,7 +58,14 @@ own = Interpreter(0, 1, os.cpu_count() or 1)
 
 
 def interpreter() -> Interpreter:
-    """Which of its interpreters runs a class or a function with options, so that it can choose a GPU and its number of threads."""
+    """Tells a class or a function with options which of its interpreters runs it, so that it can choose a GPU and its threads.
+
+    The result has its `number`, from 0 on each machine, the most `interpreters` there, and its share of `threads`.
+
+    Examples:
+        >>> gm.from_list([1]).map(lambda _: gm.interpreter().number, interpreters=1).collect()
+        [0]
+    """
     if state.is_supervised and state.task:
         raise RuntimeError("only a class or a function with options has interpreters of its own; add interpreters=... to its method")
     return own
@@ -62,13 +77,37 @@ def add(counts: dict[str, int], name: str, amount: int) -> None:
 
 
 def counter(group: object, name: object, amount: int = 1) -> None:
-    """Add to a counter. The sum counts only if the task succeeds."""
+    """Adds to a counter of the job. Only tasks that succeed count. The sums are in `counters`, by "GROUP:NAME".
+
+    Args:
+        group: The first part of its name.
+        name: The second part.
+        amount: The number to add.
+
+    Examples:
+        >>> def is_long(word):
+        ...     gm.counter("words", "long" if len(word) > 3 else "short")
+        ...     return len(word) > 3
+        >>> gm.from_list(["rye", "oats", "wheat"]).filter(is_long).write_text("long").counters
+        {'words:long': 2, 'words:short': 1}
+    """
     name = f"{group}:{name}".encode("utf-8", "backslashreplace").decode()
     add((CALL.get() or state).counts, name, int(amount))
 
 
 def status(text: object) -> None:
-    """Report the progress of the task, as text."""
+    """Reports what the task is doing, for the job's progress and its page.
+
+    Args:
+        text: One line, of up to 4,000 characters.
+
+    Examples:
+        >>> def load(name):
+        ...     gm.status(f"loading {name}")
+        ...     return name
+        >>> gm.from_list(["rye"]).map(load).count()
+        1
+    """
     line = " ".join(str(text).splitlines())[:MAX_STATUS]
     # The frames of a forked child would mix with those of its parent.
     if state.task and state.task.streams.owner == os.getpid():
@@ -78,7 +117,12 @@ def status(text: object) -> None:
 
 
 def input_file() -> str:
-    """The name of the file whose records are being mapped."""
+    """The name of the file that the current record comes from. It works only before a shuffle or a cache.
+
+    Examples:
+        >>> gm.read_text("examples/books").map(lambda line: gm.input_file()).first()
+        'examples/books/the-bakers.txt'
+    """
     call, task = CALL.get(), state.task
     if not (call or task):
         raise RuntimeError("input_file works only in a function that a job has called")

@@ -25,8 +25,24 @@ class Until(NamedTuple):
 
 
 def until(condition: Callable[[Any, Any], Any] | str, most: int) -> Until:
-    """Repeat a step for at most `most` rounds. They end when condition(before, after) is true for the values of all keys,
-    or when a round leaves the counter "GROUP:NAME" at zero."""
+    """Repeats a step of a job file until its result is stable. Pass it as `repeat` of `step`.
+
+    Args:
+        condition: A function of a key's values before and after a round, which must be true for all keys. Or a counter as "GROUP:NAME",
+            which a round must leave at 0.
+        most: The most rounds. If the condition is still not met, the job prints a note and goes on.
+
+    Examples:
+        >>> from pathlib import Path
+        >>> _ = Path("job.py").write_text('''
+        ... from gristmill import step, until
+        ... steps = [
+        ...     step(map=lambda _, line: [("n", 100)], reduce=lambda key, values: values[0]),
+        ...     step(reduce=lambda key, values: max(values[0] // 2, 1), repeat=until(lambda before, after: before == after, most=20)),
+        ... ]''')
+        >>> gm.run("job.py", "examples/books").output.collect()
+        [('n', 1)]
+    """
     if not callable(condition) and not (isinstance(condition, str) and ":" in condition):
         raise TypeError(f"until takes a function of two values, or a counter as 'GROUP:NAME', not {condition!r}")
     if callable(condition) and not takes(condition, 2):
@@ -58,8 +74,30 @@ def step(
     how: str = "inner",
     repeat: int | Until | None = None,
 ) -> Step:
-    """A step of a job. It reads the step before it, or all inputs of the job if it is the first, unless `inputs` names
-    others."""
+    """A step in the list `steps` of a job file.
+
+    Args:
+        name: The name by which later steps and messages refer to it. By default its number, from 1.
+        inputs: Names of the job's inputs and of earlier steps. By default the step before it, or all inputs for the first step.
+        map: A function, or a dictionary with one for each input. Without it, the pairs of an earlier step pass unchanged.
+        map_batch: An alternative to `map` that gets lists of records, for a step that reads only inputs of the job.
+        combine: Shrinks a key's values before the shuffle. A join cannot have one.
+        reduce: Gets the key, and a list of its values from each input. A step with neither `reduce` nor `join` only maps.
+        join: An alternative to `reduce`, for two inputs: gets the key and one value from each.
+        how: The kind of `join`: "inner", "left" or "right".
+        repeat: A number of rounds, or the result of `until`.
+
+    Examples:
+        >>> from pathlib import Path
+        >>> _ = Path("job.py").write_text('''
+        ... from gristmill import step
+        ... steps = [
+        ...     step(map=lambda _, line: [(word, 1) for word in line.split()], reduce=lambda word, ones: sum(ones)),
+        ...     step(map=lambda word, n: [("most", (n, word))], reduce=lambda key, counts: max(counts)[1]),
+        ... ]''')
+        >>> gm.run("job.py", "examples/books").output.collect()
+        [('most', 'the')]
+    """
     for function in (*(map.values() if isinstance(map, dict) else [map]), map_batch, combine, reduce, join):
         if function is not None and not callable(function):
             raise TypeError(f"step takes functions, not {function!r}")

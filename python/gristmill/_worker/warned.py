@@ -16,7 +16,16 @@ unsent: list[bytes] = []
 
 
 class GristmillWarning(UserWarning):
-    """A job probably does not do what its author means."""
+    """A job probably does not do what its author means. The message has the line to write instead.
+
+    Examples:
+        >>> import warnings
+        >>> with warnings.catch_warnings():
+        ...     warnings.simplefilter("error", gm.GristmillWarning)
+        ...     gm.from_list([("ann", [1]), ("ann", [2])]).sum_by_key().collect()
+        Traceback (most recent call last):
+        GristmillWarning: sum_by_key joins values of type list; if you mean that, write reduce_by_key(operator.add)
+    """
 
     __module__ = "gristmill"
 

@@ -60,4 +60,4 @@ macro_rules! files {
     )*};
 }
 
-files!(batches calls chains checkpoints datasets edits errors examples files job_files meaning parts profiles reading sessions sharing table tables tags teams);
+files!(batches calls chains check checkpoints datasets edits errors examples files job_files manual meaning parts profiles reading sessions sharing table tables tags teams);

@@ -1,0 +1,183 @@
+"""`Dataset.check`: runs each function over a sample in two ways that must agree, as `gristmill check` does for a job file."""
+
+from __future__ import annotations
+
+import contextlib
+import io
+import math
+import sys
+from dataclasses import dataclass, replace
+from typing import Any, Callable, Iterator, Mapping
+
+from gristmill._client.dataset import Dataset
+from gristmill._client.errors import CheckError, UsageError
+from gristmill._client.graph import Flow, Step, flows_of
+from gristmill._client.sources import from_list
+from gristmill._worker.values import shown
+
+Records = Any
+# Most smaller inputs that are tried, and most records that a report lists.
+MAX_SHRINKS, MAX_SHOWN = 200, 10
+# Up to this many records, each is a split.
+FEW = 8
+TOLERANCE = 1e-9
+PER_RECORD = ("map", "filter", "flat_map", "map_values", "map_batches")
+BY_KEY = ("reduce_by_key", "aggregate_by_key")
+
+
+@dataclass
+class Function:
+    """A function of the user, between two flows."""
+
+    name: str
+    method: str
+    before: Flow
+    after: Flow
+
+    def of(self, data: Dataset[Any]) -> Records:
+        return rebuilt(self.after, {self.before: data._flow}).collect()
+
+    def whole(self, records: Records) -> Records:
+        return self.of(from_list(records, parts=1))
+
+    def in_splits(self, records: Records) -> Records:
+        """Each split gets a new copy of the function. They double in length, so that a few give both short and long ones."""
+        starts = range(len(records) + 1) if len(records) <= FEW else [2**n - 1 for n in range(len(records).bit_length() + 1)]
+        return [made for start, end in zip(starts, starts[1:]) for made in self.whole(records[start:end])]
+
+    def first_apart(self, pairs: Records) -> Records:
+        """The first value of each key is in one task, and the others are in a second."""
+        firsts = {repr(key): n for n, (key, _) in reversed(list(enumerate(pairs)))}
+        own, others = ([pair for n, pair in enumerate(pairs) if (firsts[repr(pair[0])] == n) == is_first] for is_first in (True, False))
+        return self.of(from_list(own, parts=1).union(from_list(others, parts=1)))
+
+
+@dataclass
+class Probe:
+    """A way to run some kinds of functions that must give what one task gives."""
+
+    methods: tuple[str, ...]
+    run: Callable[[Function, Records], Records]
+    mistake: str
+    titles: tuple[str, str]
+    advice: str
+
+
+AGAIN = Probe(
+    PER_RECORD + BY_KEY,
+    Function.whole,
+    "gives different results for the same input",
+    ("of one run", "of another run"),
+    "A task may run more than once, so its output must not depend on chance, on the time or on earlier calls.",
+)
+SPLITS = Probe(
+    PER_RECORD,
+    Function.in_splits,
+    "depends on other records",
+    ("of one task", "of several tasks"),
+    'A large input is split among tasks and batches, at any record. If that may change the result, pass allow="splits".',
+)
+APART = Probe(
+    BY_KEY,
+    Function.first_apart,
+    "is not associative",
+    ("with all values of a key in one task", "with the first value of a key in another task"),
+    "Each task combines its own values, and their results are combined again. That must give the same as one task.",
+)
+
+
+def check(last: Flow, limit: int, allows_splits: bool) -> None:
+    # Counters, and what the functions print, would be repeated in each run.
+    with contextlib.redirect_stdout(io.StringIO()), contextlib.redirect_stderr(io.StringIO()):
+        taken: dict[Flow, Records] = {flow: Dataset(flow).take(limit) for flow in flows_of(last) if not flow.parents()}
+        if not any(taken.values()):
+            raise UsageError("the input has no records to check the Dataset with", 2)
+        sample = rebuilt(last, {flow: from_list(records, parts=1)._flow for flow, records in taken.items()})._flow
+        inputs: list[tuple[Function, Records]] = [(function, Dataset(function.before).collect()) for function in functions(sample)]
+        # A random function would also fail the later probes of other functions.
+        for probe in (AGAIN, APART, *([] if allows_splits else [SPLITS])):
+            for function, records in inputs:
+                if function.method in probe.methods:
+                    compare(function, probe, records, sample)
+        is_empty = not Dataset(sample).take(1)
+    found = f"found no mistake in {counted(len(inputs), 'function')} over {counted(sum(map(len, taken.values())), 'record')}"
+    print(f"gristmill: {found}{'; the result is empty, so this shows little' * is_empty}", file=sys.stderr)
+
+
+def functions(last: Flow) -> Iterator[Function]:
+    for flow in flows_of(last):
+        first = flow.source.parents[0] if isinstance(flow.source, Step) and flow.source.name in BY_KEY else flow
+        method = first.given.label.split()[0] if first.given else ""
+        if first.given and isinstance(first.source, Flow) and method in (PER_RECORD if first is flow else BY_KEY):
+            yield Function(first.given.name, method, first.source, flow)
+
+
+def rebuilt(last: Flow, replaced: Mapping[Flow, Flow]) -> Dataset[Any]:
+    """A copy of a graph, without its caches and with other flows in place of some."""
+    copies = dict(replaced)
+    for flow in (flow for flow in flows_of(last) if flow not in replaced):
+        parents = tuple(copies[parent] for parent in flow.parents())
+        source = replace(flow.source, parents=parents) if isinstance(flow.source, Step) else next(iter(parents), flow.source)
+        copies[flow] = replace(flow, source=source, is_cached=False)
+    return Dataset(copies[last])
+
+
+def compare(function: Function, probe: Probe, records: Records, last: Flow) -> None:
+    def final(made: Records) -> Records:
+        return sorted(rebuilt(last, {function.after: from_list(made, parts=1)._flow}), key=repr)
+
+    def differences(some: Records) -> tuple[Records, Records] | None:
+        one, other = function.whole(some), probe.run(function, some)
+        if function.method in BY_KEY:
+            one, other = (sorted(pairs, key=lambda pair: repr(pair[0])) for pairs in (one, other))
+        # A function over batches may give partial results, which a later step adds up.
+        is_right = are_same(one, other) or (probe is not AGAIN and are_same(final(one), final(other)))
+        return None if is_right else (one, other)
+
+    two = differences(records)
+    if two is None:
+        return
+    size, at = len(records) // 2, 0
+    for _ in range(MAX_SHRINKS):
+        if at >= len(records):
+            size, at = size // 2, 0
+        if not size:
+            break
+        fewer, found = records[:at] + records[at + size :], None
+        # A function that fails only on the smaller input shows another problem.
+        with contextlib.suppress(Exception):
+            found = differences(fewer) if fewer else None
+        records, two, at = (fewer, found, at) if found else (records, two, at + size)
+    sections = [(f"its input, {counted(len(records), 'record')}", records), *zip((f"result {title}" for title in probe.titles), two)]
+    raise CheckError("\n".join([f"{function.name} {probe.mistake}", *(section(*one) for one in sections), probe.advice]), 6)
+
+
+def section(title: str, records: Records) -> str:
+    more = [f"(and {len(records) - MAX_SHOWN} more)"] * (len(records) > MAX_SHOWN)
+    return "\n  ".join([f"{title}:", *([*map(shown, records[:MAX_SHOWN]), *more] or ["(nothing)"])])
+
+
+def counted(n: int, noun: str) -> str:
+    return f"{n:,} {noun}{'s' * (n != 1)}"
+
+
+def are_same(one: Any, other: Any) -> bool:
+    """Equality, except for the last digits of floats. NaN equals NaN, and arrays and plain objects are compared by their content."""
+    one, other = content(one), content(other)
+    if isinstance(one, float) and isinstance(other, float):
+        return math.isclose(one, other, rel_tol=TOLERANCE, abs_tol=TOLERANCE) or (math.isnan(one) and math.isnan(other))
+    if isinstance(one, dict) and isinstance(other, dict):
+        return one.keys() == other.keys() and all(are_same(value, other[key]) for key, value in one.items())
+    if isinstance(one, (list, tuple)) and isinstance(other, (list, tuple)):
+        return len(one) == len(other) and all(map(are_same, one, other))
+    return bool(one is other or one == other)
+
+
+def content(value: Any) -> Any:
+    if type(value) in (str, bytes, int, float, bool, type(None)) or isinstance(value, (dict, list, tuple, set, frozenset, type)):
+        return value
+    if hasattr(value, "__array__"):
+        return value.__array__().tolist()
+    # What pickle would store. An object without `__eq__` equals only itself.
+    made = value.__reduce_ex__(2)
+    return made if isinstance(made, str) else [list(part) if isinstance(part, Iterator) else part for part in made[1:]]

@@ -1,0 +1,80 @@
+"""`Dataset.check` names the function at fault with a few records, and passes right jobs."""
+
+from __future__ import annotations
+
+import operator
+import random
+from collections import Counter
+from datetime import date
+from decimal import Decimal
+from pathlib import Path
+from typing import Any, Callable
+
+import gristmill as gm
+import numpy
+import pytest
+
+pytestmark = pytest.mark.one_version
+Job = Callable[["gm.Dataset[Any]"], "gm.Dataset[Any]"]
+
+
+def amounts() -> gm.Dataset[Any]:
+    Path("amounts.csv").write_text("user,amount\n" + "".join(f"u{n % 49},{n * n % 97}\n" for n in range(3000)))
+    return gm.read_csv("amounts.csv", types={"amount": int}).map(lambda row: (row["user"], row["amount"]))
+
+
+def without_repeats(pairs: gm.Dataset[Any]) -> gm.Dataset[Any]:
+    seen: set[str] = set()
+    return pairs.filter(lambda pair: pair[0] not in seen and not seen.add(pair[0]))
+
+
+class Plain:
+    def __init__(self, n: int) -> None:
+        self.values = [n, Decimal(n), date(2026, 1, 1), float("nan")]
+
+
+WRONG: dict[str, tuple[Job, str, int]] = {
+    "mean of means": (lambda pairs: pairs.reduce_by_key(lambda a, b: (a + b) / 2), "reduce_by_key .* not associative", 3),
+    "zero is not neutral": (lambda pairs: pairs.aggregate_by_key(1, operator.add, operator.add), "aggregate_by_key .* not associative", 2),
+    "merge counts": (lambda pairs: pairs.aggregate_by_key(0, lambda n, _: n + 1, lambda n, _: n + 1), "aggregate_by_key .* not assoc", 3),
+    "random": (lambda pairs: pairs.map_values(lambda n: n + random.random()).reduce_by_key(max), "map_values .* different results", 1),
+    "state": (without_repeats, "filter .* other records", 2),
+    "batch": (lambda pairs: pairs.values().map_batches(lambda batch: [n - min(batch) for n in batch]), "map_batches .* other records", 2),
+}
+RIGHT: dict[str, Job] = {
+    "floats": lambda pairs: pairs.map_values(lambda n: n / 7).reduce_by_key(operator.add),
+    "order": lambda pairs: pairs.map_values(str).reduce_by_key(operator.add),
+    "arrays": lambda pairs: pairs.map_values(lambda n: numpy.array([n / 7, 1])).reduce_by_key(operator.add),
+    "objects": lambda pairs: pairs.map_values(Plain),
+    "partial sums": lambda pairs: pairs.keys().map_batches(lambda batch: Counter(batch).items()).sum_by_key(),
+    "frames": lambda pairs: pairs.map(lambda pair: {"n": pair[1]}).map_batches(lambda frame: frame * 2, format="pandas"),
+    "graph": lambda pairs: pairs.count_by_key().cache().join(pairs).sample(0.5).map(str).distinct().sort_by(len).limit(50).map(len),
+}
+
+
+@pytest.mark.parametrize("name", WRONG)
+def test_a_mistake_is_named_and_shrunk(name: str) -> None:
+    job, mistake, records = WRONG[name]
+    with pytest.raises(gm.CheckError, match=f"^the function of {mistake}.*\nits input, {records} records?:\n"):
+        job(amounts()).check()
+
+
+@pytest.mark.parametrize("name", RIGHT)
+def test_a_right_job_passes(name: str, capsys: pytest.CaptureFixture[str]) -> None:
+    RIGHT[name](amounts()).check(limit=200)
+    assert capsys.readouterr().err.endswith(" functions over 200 records\n")
+
+
+def test_splits_can_be_allowed(capsys: pytest.CaptureFixture[str]) -> None:
+    without_repeats(amounts()).check(allow="splits")
+    assert "found no mistake in 2 functions over 1,000 records" in capsys.readouterr().err
+
+
+def test_an_empty_input_is_refused() -> None:
+    with pytest.raises(gm.UsageError, match="no records"):
+        gm.from_list([]).map(str).check()
+
+
+def test_state_is_found_in_each_place(place: str) -> None:
+    with pytest.raises(gm.CheckError, match="the function of filter"):
+        without_repeats(gm.from_list([("a", 1), ("b", 2), ("a", 3)])).check()
