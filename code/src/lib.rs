@@ -17,6 +17,8 @@ pub mod python;
 pub mod sandbox;
 #[cfg(feature = "scripts")]
 pub mod streaming;
+#[cfg(feature = "scripts")]
+mod trial;
 #[cfg(feature = "wasm")]
 pub mod wasm;
 

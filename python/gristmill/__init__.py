@@ -12,7 +12,7 @@ from typing import TYPE_CHECKING
 
 from gristmill._worker.context import counter, input_file, interpreter, params, status
 from gristmill._worker.steps import step, until
-from gristmill._worker.warned import GristmillWarning
+from gristmill._worker.user_warnings import GristmillWarning
 
 __version__ = "0.1.0"
 __all__ = ["GristmillWarning", "counter", "input_file", "interpreter", "params", "status", "step", "until"]
@@ -36,13 +36,13 @@ if TYPE_CHECKING:
     from gristmill._client.options import Options
     from gristmill._client.places import Place, connect, in_process, local
     from gristmill._client.profile import Profile
+    from gristmill._client.result import Result, result_of
     from gristmill._client.sources import from_list, read_csv, read_files, read_json, read_parquet, read_skipped, read_text, run
-    from gristmill._client.writes import Result, result_of
 else:
 
     def __getattr__(name):
         """Imports the client at its first use: it would slow the start of each interpreter of a job."""
-        for module in ("dataset", "errors", "places", "sources", "writes") if name in __all__ else ():
+        for module in ("dataset", "errors", "places", "sources", "result") if name in __all__ else ():
             found = getattr(importlib.import_module(f"gristmill._client.{module}"), name, None)
             if found:
                 return found

@@ -64,11 +64,20 @@ const LAYERS: &str = "sync sizes shrink knob exec mem value scratch error codec 
 
 #[test]
 fn imports_of_the_engine_point_one_way() {
-    let layer = |module: &str| LAYERS.split(' ').position(|layer| layer == module);
+    imports_point_one_way("engine/src", LAYERS);
+}
+
+#[test]
+fn imports_of_user_code_point_one_way() {
+    imports_point_one_way("code/src", "sandbox process trial python streaming check wasm fuzz lib");
+}
+
+fn imports_point_one_way(folder: &str, layers: &str) {
+    let layer = |module: &str| layers.split(' ').position(|layer| layer == module);
     let path_from_root = Regex::new(r"\bcrate::(\{[^}]*|\w+)").unwrap();
-    for (path, text) in sources("engine/src") {
-        let own = path.strip_prefix(root().join("engine/src")).unwrap().iter().next().unwrap().to_str().unwrap();
-        let own = layer(own.trim_end_matches(".rs")).unwrap_or_else(|| panic!("add {own} to LAYERS"));
+    for (path, text) in sources(folder) {
+        let own = path.strip_prefix(root().join(folder)).unwrap().iter().next().unwrap().to_str().unwrap();
+        let own = layer(own.trim_end_matches(".rs")).unwrap_or_else(|| panic!("add {own} to the layers of {folder}"));
         let code: String = text.split_inclusive('\n').filter(|line| !line.trim_start().starts_with("//")).collect();
         for found in path_from_root.captures_iter(&code) {
             for used in found[1].split(|c: char| !c.is_alphanumeric() && c != '_') {

@@ -1,16 +1,13 @@
 //! `check`: finds mistakes in a job of Python functions or scripts that make its result depend on how it is run.
 //!
-//! The engine runs the whole job over a `sample` of its input, many times. Each of the `probes` compares two runs that differ
+//! The engine runs the whole job over a sample of its input, many times. Each of the `probes` compares two runs that differ
 //! in how one function is called, so a difference names that function. Only final `results` are compared: a mapper may
 //! aggregate, and a step may pass on lists in any order. The sample is then shrunk, and `report` shows the rest.
 //!
-//! The job is built once. Its runner is wrapped by `varied`, which reads the current run from the shared `trial`.
+//! The job is built once. Its runner reads the current run from a shared `Trial`.
 
 mod probes;
 mod report;
-mod sample;
-mod trial;
-mod varied;
 
 use std::io::{self, Write};
 use std::sync::atomic::{AtomicBool, Ordering};
@@ -25,12 +22,10 @@ use gristmill_engine::registry::Entry;
 use gristmill_engine::shrink;
 use gristmill_engine::sync::lock;
 
+use crate::trial::sample::{MAX_TASKS, Record, Sample};
+use crate::trial::{Function, FunctionId, Run, Trial, Variation};
 use crate::{python, streaming};
 use probes::{AGAIN, PROBES, Probe};
-use sample::{MAX_TASKS, Record, Sample};
-pub(crate) use trial::{Function, FunctionId, Kind, Trial};
-use trial::{Run, Variation};
-pub(crate) use varied::vary;
 
 /// Default number of records of each input in the sample.
 pub const DEFAULT_LIMIT: u64 = 1000;
@@ -202,7 +197,7 @@ impl Search<'_> {
     /// Runs the job over some records, with new processes.
     fn run(&self, variation: Variation, records: &[&Record]) -> Result<Outcome, Error> {
         let tasks = self.sample.tasks(records, self.inputs);
-        // The engine starts a map task for each empty input, and `varied` gives it its records.
+        // The engine starts a map task for each empty input, and the trial's runner gives it its records.
         let empty =
             Input { path: "/dev/null".into(), len: 0, compression: None, source: Source::Memory(Arc::default()) };
         let inputs = tasks.iter().map(|tasks| vec![empty.clone(); tasks.len().max(1)]).collect();

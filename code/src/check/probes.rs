@@ -2,7 +2,7 @@
 //! the message for when they do not.
 
 use super::Allowed;
-use super::trial::{Combining, Kind, Order, Tasks, Variation};
+use crate::trial::{Combining, Kind, Order, Tasks, Variation};
 
 pub(super) struct Probe {
     /// The kind of function that it varies.

@@ -4,7 +4,7 @@ use gristmill_engine::sizes::counted;
 
 use super::Outcome;
 use super::probes::Probe;
-use super::sample::{Record, Sample, cuts};
+use crate::trial::sample::{Record, Sample, cuts};
 use gristmill_engine::job::results::only_in;
 
 /// Maximum lines of the input and of each result, and maximum characters of a line.

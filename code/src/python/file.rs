@@ -16,10 +16,10 @@ use super::flags::Flags;
 use super::installation::{self, Installation, Launcher, Programs};
 use super::session::{Channel, Defined, Interpreter, Notes, Pool};
 use super::warm;
-use crate::check::{Kind, Trial};
 use crate::process::folder::Folder;
 use crate::process::session::Process;
 use crate::process::{Command, Place, python_path};
+use crate::trial::{Kind, Trial};
 
 /// Processes that `multiprocessing` spawns import this file again, under another name.
 const HARNESS: &str =
@@ -37,18 +37,18 @@ macro_rules! package {
 
 /// The program that interpreters run, and the Python package.
 const PROGRAMS: Programs = package!(
-    "__init__"
-    "_client/__init__" "_client/actions" "_client/attached" "_client/captures" "_client/check" "_client/cluster" "_client/dataset"
-    "_client/display" "_client/errors" "_client/graph" "_client/mappings" "_client/paths" "_client/places" "_client/planner"
-    "_client/options" "_client/profile" "_client/progress" "_client/reading" "_client/results" "_client/routes" "_client/session" "_client/shipping"
-    "_client/explain" "_client/sources" "_client/stored" "_client/writes"
-    "_worker/__init__" "_worker/actor" "_worker/attempts" "_worker/calls" "_worker/journal" "_worker/logs" "_worker/skipped" "_worker/profile"
-    "_worker/arrow" "_worker/batches" "_worker/chains" "_worker/check" "_worker/classes" "_worker/columns"
-    "_worker/context" "_worker/errors" "_worker/file_fingerprints" "_worker/fingerprints" "_worker/frames" "_worker/generators"
-    "_worker/hidden" "_worker/job" "_worker/keys" "_worker/large_group" "_worker/main" "_worker/modules" "_worker/operators"
-    "_worker/ordering" "_worker/output" "_worker/plan" "_worker/raised" "_worker/serve" "_worker/settings" "_worker/sharing"
-    "_worker/shuffle" "_worker/sources" "_worker/steps" "_worker/tables" "_worker/tags" "_worker/task" "_worker/types"
-    "_worker/values" "_worker/variables" "_worker/warned"
+    "__init__" "_client/__init__" "_client/actions" "_client/arrow_results" "_client/attached" "_client/captures"
+    "_client/check" "_client/cluster" "_client/dataset" "_client/display" "_client/errors" "_client/explain"
+    "_client/graph" "_client/keys_method" "_client/options" "_client/paths" "_client/places" "_client/planner"
+    "_client/profile" "_client/progress" "_client/reading" "_client/result" "_client/routes" "_client/session"
+    "_client/shipping" "_client/sources" "_client/stored" "_worker/__init__" "_worker/actor" "_worker/arrow"
+    "_worker/attempts" "_worker/batches" "_worker/calls" "_worker/chains" "_worker/check" "_worker/classes"
+    "_worker/columns" "_worker/context" "_worker/file_fingerprints" "_worker/fingerprints" "_worker/frames"
+    "_worker/generators" "_worker/job" "_worker/journal" "_worker/keys" "_worker/large_group" "_worker/logs"
+    "_worker/main" "_worker/modules" "_worker/operators" "_worker/ordering" "_worker/output" "_worker/plan"
+    "_worker/profile" "_worker/raised" "_worker/serve" "_worker/settings" "_worker/shadowed_builtins" "_worker/sharing"
+    "_worker/shuffle" "_worker/skipped" "_worker/source_files" "_worker/steps" "_worker/tables" "_worker/tags"
+    "_worker/task" "_worker/tracebacks" "_worker/types" "_worker/user_warnings" "_worker/values" "_worker/variables"
 );
 
 /// The interpreters of `--resident`.

@@ -51,9 +51,9 @@ use gristmill_engine::runner::{
 };
 use gristmill_engine::steps::{Join, Load, LookupJob, Pass, Steps, Work, Writes};
 
-use crate::check::{self, FunctionId, Kind, Trial};
 pub use crate::process::python_path::MODULES;
 use crate::sandbox::flags::Policy;
+use crate::trial::{self, FunctionId, Kind, RowCodec, Trial};
 use feeder::value::Values;
 use feeder::{Feeder, Settings};
 use file::File;
@@ -64,7 +64,6 @@ use pairs::Unmapped;
 use plan::{End, Plan, Route, Takes};
 use probe::{Probe, Table};
 use rows::Outlet;
-pub(crate) use rows::{frame_of_rows, pickle_each_row};
 use session::journal::{Entries, LocalJournal};
 use session::{Actors, Limit, Limited, Task};
 
@@ -136,7 +135,8 @@ fn job_with(file: Arc<File>, mut rows: Rows, pass: Option<Pass>, table: Option<B
     planned.iter().for_each(|(plan, pass)| plan.set_up(&mut job, pass));
     if let Some(trial) = &file.trial {
         let (mapper, input) = mapper(&file, pass.as_ref());
-        job = check::vary(job, trial, mapper, input);
+        let codec = RowCodec { encode: rows::pickle_each_row, frame: rows::frame_of_rows };
+        job = trial::vary(job, trial, mapper, input, Some(codec));
     }
     job.checkpoint = file.checkpoint.as_ref().map(|all| pass.map_or_else(|| all.clone(), |pass| all.of_pass(&pass)));
     Box::new(job)

@@ -26,9 +26,9 @@ use gristmill_engine::job::Job;
 use gristmill_engine::registry::{Entry, Files};
 use gristmill_engine::runner::{RunnerJob, Stage};
 
-use crate::check::{self, Function, FunctionId, Kind, Trial};
 use crate::process::folder;
 use crate::sandbox::flags::{Policy, SandboxFlags};
+use crate::trial::{self, Function, FunctionId, Kind, Trial};
 use scripts::{Code, Kit, Setup};
 use settings::{Classes, Settings, class};
 
@@ -223,7 +223,7 @@ fn checked(job: RunnerJob, flags: &Flags, trial: &Arc<Trial>) -> RunnerJob {
         Some(Function { id: id(kind), name, reads_splits: kind == Kind::Map && job.division.lines.is_none() })
     });
     trial.define(functions.collect());
-    check::vary(job, trial, id(Kind::Map), Some(0))
+    trial::vary(job, trial, id(Kind::Map), Some(0), None)
 }
 
 #[cfg(test)]

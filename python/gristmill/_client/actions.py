@@ -21,7 +21,7 @@ from gristmill._client.planner import Planner
 from gristmill._client.profile import Profile
 from gristmill._client.session import LOCK, discard, shared
 from gristmill._client.stored import Report, Stored, meeting_classes
-from gristmill._worker import fingerprints, logs, plan, settings, warned
+from gristmill._worker import fingerprints, logs, plan, settings, user_warnings
 from gristmill._worker.calls import Called
 
 # The records that a job may skip by `on_error`, unless its place has `skip_bad_records`.
@@ -115,7 +115,9 @@ class Action:
             advice = (
                 "call cache() on that Dataset" if self.shares else "let it return values that can be pickled, and call input_file in it"
             )
-            warned.warn(f"{given.name} runs twice for each record, because its Dataset is used twice and {why}; to run it once, {advice}")
+            user_warnings.warn(
+                f"{given.name} runs twice for each record, because its Dataset is used twice and {why}; to run it once, {advice}"
+            )
         if detaches:
             return Stored(met)
         self.profile._add(report)
@@ -163,7 +165,7 @@ class Action:
             # They may hold secrets, so a cluster gets them only if it needs them.
             argv = sys.argv if process or "argv" in references.names else [""]
             limit = sys.getrecursionlimit()
-            caller = plan.Caller(process, argv, settings.changed(), warned.filters(), limit, references.checksums(), logs.levels())
+            caller = plan.Caller(process, argv, settings.changed(), user_warnings.filters(), limit, references.checksums(), logs.levels())
             large = shipping.write(path, caller, own, needed)
             if not place._cluster:
                 # The caller has run the same code without a sandbox already.

@@ -15,9 +15,9 @@ from gristmill._worker import generators, profile
 from gristmill._worker.fingerprints import all_code, cells_of, is_imported, operands
 from gristmill._worker.modules import is_installed
 from gristmill._worker.operators import AWAIT
+from gristmill._worker.user_warnings import warn
 from gristmill._worker.values import PLAIN
 from gristmill._worker.variables import COLLECTIONS, checksum, outline
-from gristmill._worker.warned import warn
 
 # Most items of a collection, and attributes of an object, that are searched for functions.
 MAX_ITEMS = 50

@@ -28,17 +28,17 @@ from typing import (
 
 from gristmill._client import display, explain, places
 from gristmill._client.actions import Action
+from gristmill._client.arrow_results import Results
 from gristmill._client.captures import Given
 from gristmill._client.errors import Calling
 from gristmill._client.graph import PAIRED, UNKEYED, VALUES, Files, Flow, Operator, Step, each
-from gristmill._client.mappings import hidden_from_dict
+from gristmill._client.keys_method import hidden_from_dict
 from gristmill._client.options import Options, called_of
 from gristmill._client.paths import Path, Paths, listed, located
 from gristmill._client.profile import Profile
-from gristmill._client.results import Results
+from gristmill._client.result import Detached, Result
 from gristmill._client.session import LOCK
 from gristmill._client.stored import Stored, of_values
-from gristmill._client.writes import Detached, Result
 from gristmill._worker import arrow, batches, operators, ordering, skipped, tables
 from gristmill._worker.calls import Calls
 from gristmill._worker.operators import End

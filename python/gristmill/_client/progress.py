@@ -8,7 +8,7 @@ import sys
 import time
 from typing import Any
 
-from gristmill._worker import logs, warned
+from gristmill._worker import logs, user_warnings
 
 # A job that ends sooner shows nothing, in seconds.
 PATIENCE = 0.5
@@ -54,7 +54,7 @@ class Progress:
         if "page" in told and type(told) is dict:
             return self.note(f"job {told['job']}: {told['page']}") if self.is_wanted else None
         self.show("")
-        logs.issue(told) if type(told) is dict else warned.issue(data)
+        logs.issue(told) if type(told) is dict else user_warnings.issue(data)
 
     def show(self, line: str) -> None:
         if line == self.line:

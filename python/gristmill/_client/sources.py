@@ -9,8 +9,8 @@ from gristmill._client.dataset import Dataset, at_least, column_names, files, sk
 from gristmill._client.graph import VALUES, Flow, each
 from gristmill._client.paths import Path, Paths, listed, located
 from gristmill._client.reading import Filters, Types, filters_of, spellings_of
+from gristmill._client.result import Detached, Result
 from gristmill._client.session import LOCK, shared
-from gristmill._client.writes import Detached, Result
 from gristmill._worker import arrow, operators
 from gristmill._worker.tables import is_table, records_of, settled
 

@@ -111,8 +111,8 @@ class Actor:
 
 def serve(streams: Streams, load: Callable[[], Any], told: dict[str, Any]) -> None:
     """Runs this interpreter as an actor, until its function is closed."""
-    from gristmill._worker.errors import told as described
     from gristmill._worker.serve import flush
+    from gristmill._worker.tracebacks import told as described
 
     def send(ticket: bytes, done: Future[Result]) -> None:
         if done.cancelled():

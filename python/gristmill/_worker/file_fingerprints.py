@@ -8,7 +8,7 @@ import sys
 import types
 from typing import Any, Iterable, Iterator
 
-from gristmill._worker import sources
+from gristmill._worker import source_files
 from gristmill._worker.fingerprints import Function, Main, of_functions
 from gristmill._worker.modules import own_modules
 from gristmill._worker.values import state
@@ -74,13 +74,13 @@ def functions_of(job: Any) -> Iterator[tuple[str, Function]]:
 def of_file(job: Any, path: str) -> dict[str, dict[str, str]]:
     """See `of_functions`. The file is in the folder of the shipped files."""
     folder, namespace = os.path.dirname(path), vars(job.module)
-    shipped = [file for file in sources.files_below(folder) if file != path and "/.harness/" not in file and os.path.isfile(file)]
+    shipped = [file for file in source_files.files_below(folder) if file != path and "/.harness/" not in file and os.path.isfile(file)]
     # Importing a module may change others.
     imported = [file for name, file in sorted(own_modules()) if sys.modules[name] is not job.module] if state.is_supervised else []
     common = {
         "the top-level statements": (effects_of(job, path), namespace.get("setup"), job.batch_format),
-        "the shipped files": [(os.path.relpath(file, folder), sources.source_of(file).digest) for file in shipped],
-        "the imported modules": [sources.source_of(file).digest for file in imported],
+        "the shipped files": [(os.path.relpath(file, folder), source_files.source_of(file).digest) for file in shipped],
+        "the imported modules": [source_files.source_of(file).digest for file in imported],
     }
     temporary = os.path.basename(os.path.dirname(folder)), os.path.basename(os.getcwd())
     return of_functions(dict(functions_of(job)), common, Main(path, namespace, folder, temporary))

@@ -21,7 +21,7 @@ import types
 from itertools import islice
 from typing import Any, Callable, Iterator, Mapping, NamedTuple, Sequence
 
-from gristmill._worker import generators, settings, sources
+from gristmill._worker import generators, settings, source_files
 from gristmill._worker.context import params
 from gristmill._worker.modules import is_installed, is_own
 
@@ -160,24 +160,24 @@ class Walk:
         """If the walk is opaque, adds all that the values might depend on."""
         size = -1
         while (self.is_opaque or self.reflects) and size < len(self.parts):
-            size, words = len(self.parts), set(sources.WORD.findall(" ".join(self.strings)))
+            size, words = len(self.parts), set(source_files.WORD.findall(" ".join(self.strings)))
             self.reflects |= len(self.strings) >= MAX_STRINGS
             for name, value in namespace.items():
                 if not name.startswith("__") and (self.reflects or name in words or not (is_function(value) or name == "steps")):
                     self.add_global({name: value}, name)
             if self.reflects and self.main.path:
-                self.depend(f"the file {os.path.basename(self.main.path)}", sources.source_of(self.main.path).digest)
-            for name, value in sources.variables(words).items():
+                self.depend(f"the file {os.path.basename(self.main.path)}", source_files.source_of(self.main.path).digest)
+            for name, value in source_files.variables(words).items():
                 self.depend(f"the variable {name}", value)
             self.depend("the parameters", dict(params))
             self.depend("the installed packages", installed())
-            files = list(islice(sources.importable(words), sources.MAX_FILES + 1))
-            if len(files) > sources.MAX_FILES:
-                self.depend(f"more than {sources.MAX_FILES} source files, which are not examined", os.urandom(16))
+            files = list(islice(source_files.importable(words), source_files.MAX_FILES + 1))
+            if len(files) > source_files.MAX_FILES:
+                self.depend(f"more than {source_files.MAX_FILES} source files, which are not examined", os.urandom(16))
                 files = []
             for name, path in files:
                 if not (self.main.path and os.path.realpath(path) == os.path.realpath(self.main.path)):
-                    self.depend(f"the file {name}", sources.source_of(path).digest)
+                    self.depend(f"the file {name}", source_files.source_of(path).digest)
                     # A module that is imported by its name may have read a file.
                     if self.reflects and (top := name.partition(os.sep)[0].rpartition(".py")[0] or name.partition(os.sep)[0]) in words:
                         self.add_module(top)
@@ -337,11 +337,11 @@ class Walk:
         self.reflects |= not spec and top in sys.modules
         for path in [path for path in paths if is_own(path + os.sep)]:
             self.own.add(top)
-            for file in [file for file in sources.files_below(path) if file.endswith((".py", ".pyc", ".so"))]:
+            for file in [file for file in source_files.files_below(path) if file.endswith((".py", ".pyc", ".so"))]:
                 self.add_source(os.path.relpath(file, os.path.dirname(path)), file, is_loaded=top in sys.modules)
 
     def add_source(self, name: str, path: str, is_loaded: bool) -> None:
-        source = sources.source_of(path)
+        source = source_files.source_of(path)
         self.depend(f"the file {name}", source.digest)
         self.is_opaque |= not path.endswith(".py") or not REFLECTION.isdisjoint(source.names)
         self.strings |= source.words
@@ -352,7 +352,7 @@ class Walk:
             # Its variables cannot be examined, so the files count that it may read them from.
             for text in sorted(source.paths):
                 for file in filter(os.path.isfile, (text, os.path.join(os.path.dirname(path), text))):
-                    self.depend(f"the file {text}", sources.source_of(file).digest)
+                    self.depend(f"the file {text}", source_files.source_of(file).digest)
         for imported in sorted(source.imports):
             self.add_module(imported)
 
@@ -380,18 +380,18 @@ def of_functions(functions: Mapping[str, Function], common: Mapping[str, Any], m
             walk.depend(name, value)
         walk.run()
     named = {name: value for walk in walks.values() for name, value in walk.globals.items()}
-    installed = functools.lru_cache(maxsize=1)(lambda: sources.installed(main.shipped))
+    installed = functools.lru_cache(maxsize=1)(lambda: source_files.installed(main.shipped))
     digests: dict[str, str] = {}
     # For each function, the digests of the code that its records may bring to later ones.
     brought: dict[str, set[str]] = {}
     for key, walk in walks.items():
         walk.widen(named if main.namespace is None else main.namespace, installed)
         earlier = set().union(*(brought[source] for source in functions[key].sources)) if key else set()
-        digests[key] = sources.digest(ascii((sorted(walk.parts.items()), walk.order, sorted(earlier))).encode())
+        digests[key] = source_files.digest(ascii((sorted(walk.parts.items()), walk.order, sorted(earlier))).encode())
         brought[key] = {digests[key]} if walk.has_definitions or walk.is_opaque or walk.reflects else earlier
     # These are stored, and some are digests of secrets. So they are too short to tell much.
     dependencies = {name: digest[:4] for walk in walks.values() for name, digest in walk.parts.items()}
     return {
-        "fingerprints": {key: sources.digest((digests[""] + digests[key]).encode()) for key in functions},
+        "fingerprints": {key: source_files.digest((digests[""] + digests[key]).encode()) for key in functions},
         "dependencies": {name.encode("utf-8", "backslashreplace").decode(): digest for name, digest in dependencies.items()},
     }

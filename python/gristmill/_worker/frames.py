@@ -37,7 +37,7 @@ import time
 from collections import deque
 from typing import Any, Callable
 
-from gristmill._worker import tags, warned
+from gristmill._worker import tags, user_warnings
 from gristmill._worker.keys import restored
 from gristmill._worker.values import state
 
@@ -148,8 +148,8 @@ class Streams:
 
     def write_warnings(self) -> None:
         with self.lock:
-            while warned.unsent:
-                self.write("G", warned.unsent.pop(0))
+            while user_warnings.unsent:
+                self.write("G", user_warnings.unsent.pop(0))
 
     def live(self) -> None:
         """Sends a heartbeat whenever the task has made progress."""

@@ -8,7 +8,7 @@ import pickle
 import sys
 from typing import Any, Iterable, Iterator, Mapping
 
-from gristmill._worker.warned import warn
+from gristmill._worker.user_warnings import warn
 
 # The generators behind the functions of these modules: the module and the name of each.
 SHARED = {"random": ("random", "_inst"), "numpy.random": ("numpy.random.mtrand", "_rand")}

@@ -12,7 +12,7 @@ import types
 import warnings
 from typing import Any, Callable, Iterator
 
-from gristmill._worker import hidden, steps
+from gristmill._worker import shadowed_builtins, steps
 from gristmill._worker.values import Wrong
 
 
@@ -50,7 +50,7 @@ class Job:
         else:
             self.find_functions(module, name)
             self.notes += [f"{name} {mistake}" for mistake in reduce_mistakes(source, self.reduce)]
-        hidden.reveal(vars(module))
+        shadowed_builtins.reveal(vars(module))
         setup = self.find(module, "setup")
         if setup:
             setup()

@@ -7,7 +7,7 @@ import logging
 import os
 from typing import Any, Mapping
 
-from gristmill._worker import warned
+from gristmill._worker import user_warnings
 
 # Most records that an interpreter sends for one job, and most characters of each.
 MAX_RECORDS, MAX_TEXT = 10_000, 16_000
@@ -38,7 +38,7 @@ class Forwarder(logging.Handler):
             return logging.StreamHandler().emit(record)
         self.sent += 1
         if self.sent == MAX_RECORDS + 1:
-            warned.warn(f"an interpreter has logged more than {MAX_RECORDS:,} records; the others are left out")
+            user_warnings.warn(f"an interpreter has logged more than {MAX_RECORDS:,} records; the others are left out")
         if self.sent > MAX_RECORDS:
             return
         try:
@@ -48,7 +48,7 @@ class Forwarder(logging.Handler):
         fields = {name: value for name, value in vars(record).items() if name not in ("args", "exc_info", "msg", "message")}
         fields = {name: value if type(value) in (int, float, bool, type(None)) else str(value)[:MAX_TEXT] for name, value in fields.items()}
         data = json.dumps({"log": {**fields, "msg": record.message[:MAX_TEXT]}, "n": self.sent, "is_handled": is_handled(record.name)})
-        warned.unsent.append(f"{record.levelname}: {' '.join(record.message[:MAX_TEXT].split())}\n{data}".encode("utf-8", "replace"))
+        user_warnings.unsent.append(f"{record.levelname}: {' '.join(record.message[:MAX_TEXT].split())}\n{data}".encode("utf-8", "replace"))
 
 
 def forward(given: Mapping[str, int]) -> None:

@@ -13,12 +13,12 @@ import os
 import sys
 from typing import Any
 
-from gristmill._worker import profile, warned
+from gristmill._worker import profile, user_warnings
 from gristmill._worker.context import params
-from gristmill._worker.errors import told
 from gristmill._worker.frames import Again, Closed, Streams, as_json, standard_streams
 from gristmill._worker.job import Job
 from gristmill._worker.serve import flush, serve
+from gristmill._worker.tracebacks import told
 from gristmill._worker.values import Wrong, state
 
 
@@ -50,7 +50,7 @@ def run(path: str, streams: Streams) -> None:
     streams.live()
     streams.write("I", as_json(defined))
     if os.environ.get("GRISTMILL_RAISES"):
-        warned.forward()
+        user_warnings.forward()
     serve(streams, job_of)
 
 

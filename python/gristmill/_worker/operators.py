@@ -25,8 +25,8 @@ from gristmill._worker.shuffle import Shuffle
 from gristmill._worker.steps import copies
 from gristmill._worker.tags import IMMUTABLE
 from gristmill._worker.types import is_record, simpler
+from gristmill._worker.user_warnings import warn
 from gristmill._worker.values import PLAIN, shown, state
-from gristmill._worker.warned import warn
 
 Function = Callable[..., Any]
 Records = Iterable[Any]

@@ -15,7 +15,7 @@ import sys
 import time
 from typing import IO, Any, Callable, Mapping, NamedTuple, Sequence
 
-from gristmill._worker import classes, generators, logs, settings, variables, warned
+from gristmill._worker import classes, generators, logs, settings, user_warnings, variables
 from gristmill._worker.modules import own_modules
 from gristmill._worker.steps import Functions, nested_loops
 from gristmill._worker.values import Wrong, state
@@ -132,7 +132,7 @@ def load(path: str) -> Plan:
         sys.setrecursionlimit(max(caller.recursion_limit, 1000))
         plan, brought, copies = Unpickler(file, os.path.dirname(path)).load()
     classes.register(brought)
-    warned.use_filters(caller.filters)
+    user_warnings.use_filters(caller.filters)
     generators.watch([*copies.values(), *variables.compare(caller.variables)])
     return Plan._make(plan)
 

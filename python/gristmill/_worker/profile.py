@@ -11,7 +11,7 @@ import time
 from types import FrameType
 from typing import Any, Iterable, Sequence
 
-from gristmill._worker import warned
+from gristmill._worker import user_warnings
 from gristmill._worker.modules import is_own
 from gristmill._worker.values import state
 
@@ -25,7 +25,7 @@ PASSING = "passing records to other interpreters"
 WORK = {"plan": STARTING, "receive": READING, "send": WRITING, **dict.fromkeys(("serve", "task", "columns"), READING)}
 WORK.update(dict.fromkeys(("output", "shuffle", "frames"), WRITING))
 # The modules whose time belongs to the one that has called them.
-HELPERS = {"context", "warned", "logs", "tags", "values", "keys", "types", "classes", "tables", "arrow"}
+HELPERS = {"context", "user_warnings", "logs", "tags", "values", "keys", "types", "classes", "tables", "arrow"}
 
 # Seconds by function and line.
 times: dict[tuple[str, str], float] = {}
@@ -55,7 +55,7 @@ def report(task: str) -> None:
     if taken := sorted(take(), key=lambda one: -one[2]):
         merge((function, line if n < MAX_LINES else "", seconds) for n, (function, line, seconds) in enumerate(taken))
         text = f"{task} spent most of its time in {taken[0][0]}"
-        warned.unsent.append(f"{text}\n{json.dumps({'task': task, 'times': take()})}".encode("utf-8", "backslashreplace"))
+        user_warnings.unsent.append(f"{text}\n{json.dumps({'task': task, 'times': take()})}".encode("utf-8", "backslashreplace"))
 
 
 @functools.lru_cache(maxsize=None)

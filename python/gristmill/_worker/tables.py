@@ -8,7 +8,7 @@ from itertools import chain
 from typing import Any, Iterable, NamedTuple, Sequence
 
 from gristmill._worker.types import is_missing
-from gristmill._worker.warned import warn
+from gristmill._worker.user_warnings import warn
 
 INT64, UINT64, EXACT_FLOATS = range(-(2**63), 2**63), range(2**64), range(-(2**53), 2**53 + 1)
 # A table has `columns`, and one of these: it is of pyarrow, pandas, Polars, or any library that exports to Arrow.

@@ -15,8 +15,8 @@ from typing import Any, Iterator, Mapping
 
 from gristmill._worker import generators
 from gristmill._worker.modules import is_installed
+from gristmill._worker.user_warnings import warn
 from gristmill._worker.values import PLAIN
-from gristmill._worker.warned import warn
 
 COLLECTIONS = (dict, list, tuple, set, frozenset)
 # An outline has this many items of each collection, and as many levels.

@@ -1,13 +1,29 @@
 //! The state that a check shares with its job: the job's functions, and how the current run calls them.
+//!
+//! `runner` wraps the job's own runner, and gives it records of the `sample`.
+
+mod runner;
+pub(crate) mod sample;
 
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, Mutex, OnceLock};
 
 use gristmill_engine::mem::digest::Digest;
+use gristmill_engine::row::Batch;
 use gristmill_engine::sync::lock;
 use serde::{Deserialize, Serialize};
 
-use super::sample::{Sample, Task};
+pub(crate) use runner::vary;
+use sample::{Sample, Task};
+
+/// How an interpreter gets any subset of the rows of Parquet.
+#[derive(Clone, Copy)]
+pub(crate) struct RowCodec {
+    /// Appends each row of a batch after its length.
+    pub(crate) encode: fn(&Batch, &mut Vec<u8>) -> Result<(), String>,
+    /// Makes a mapper's input of such rows.
+    pub(crate) frame: fn(&[u8]) -> Vec<u8>,
+}
 
 /// The role of a function. A join function counts as `Reduce`.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
@@ -41,16 +57,16 @@ pub(crate) struct Function {
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize)]
 pub(crate) struct Variation {
     /// The varied function. `combining` and `order` apply to its step, or without one to all steps.
-    pub(super) function: Option<FunctionId>,
-    pub(super) combining: Combining,
-    pub(super) order: Order,
-    pub(super) tasks: Tasks,
+    pub(crate) function: Option<FunctionId>,
+    pub(crate) combining: Combining,
+    pub(crate) order: Order,
+    pub(crate) tasks: Tasks,
 }
 
 /// How the values of a key go through `combine` in a map task.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize)]
 #[serde(rename_all = "lowercase")]
-pub(super) enum Combining {
+pub(crate) enum Combining {
     Never,
     Once,
     /// The first value in one call, and the others in a second.
@@ -62,7 +78,7 @@ pub(super) enum Combining {
 /// The order in which `combine` and `reduce` get the values of a key.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize)]
 #[serde(rename_all = "lowercase")]
-pub(super) enum Order {
+pub(crate) enum Order {
     Input,
     Reversed,
     /// The first value comes last.
@@ -71,7 +87,7 @@ pub(super) enum Order {
 
 /// How the tasks of the varied function run.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize)]
-pub(super) enum Tasks {
+pub(crate) enum Tasks {
     Once,
     /// Each runs twice, in the same interpreter. The second output counts.
     Repeated,
@@ -80,27 +96,27 @@ pub(super) enum Tasks {
 }
 
 impl Variation {
-    pub(super) const PLAIN: Self =
+    pub(crate) const PLAIN: Self =
         Self { function: None, combining: Combining::Once, order: Order::Input, tasks: Tasks::Once };
 }
 
 /// One run of the job over records of the sample.
-pub(super) struct Run {
-    pub(super) variation: Variation,
+pub(crate) struct Run {
+    pub(crate) variation: Variation,
     /// The map tasks of each named input.
-    pub(super) tasks: Vec<Vec<Task>>,
+    pub(crate) tasks: Vec<Vec<Task>>,
     /// A digest of the output of each finished task, in order.
-    pub(super) outputs: Mutex<Vec<(FunctionId, Digest)>>,
+    pub(crate) outputs: Mutex<Vec<(FunctionId, Digest)>>,
 }
 
 /// Shared by a check, the runner of its job, and the Python file.
 pub(crate) struct Trial {
-    pub(super) stop: &'static AtomicBool,
-    pub(super) functions: OnceLock<Vec<Function>>,
-    pub(super) sample: Mutex<Sample>,
+    pub(crate) stop: &'static AtomicBool,
+    pub(crate) functions: OnceLock<Vec<Function>>,
+    pub(crate) sample: Mutex<Sample>,
     /// `None` while the job only fills the sample.
-    pub(super) run: Mutex<Option<Arc<Run>>>,
-    pub(super) needs_new_interpreter: AtomicBool,
+    pub(crate) run: Mutex<Option<Arc<Run>>>,
+    pub(crate) needs_new_interpreter: AtomicBool,
 }
 
 impl Trial {

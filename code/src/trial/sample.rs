@@ -7,23 +7,22 @@ use gristmill_engine::app::{Chunk, Format};
 use gristmill_engine::format::chunk::Table;
 use gristmill_engine::runner::{Attempt, BATCHES};
 
-use super::trial::FunctionId;
-use crate::python;
+use super::{FunctionId, RowCodec};
 
 /// Maximum number of map tasks of an input in the sample. Each takes a process in each run of scripts.
-pub(super) const MAX_TASKS: usize = 20;
+pub(crate) const MAX_TASKS: usize = 20;
 /// Bytes of an input after which the sample takes no further record.
 const MAX_BYTES: usize = 4 << 20;
 
 /// The records that were taken so far.
 #[derive(Default)]
-pub(super) struct Sample {
+pub(crate) struct Sample {
     /// Maximum number of records of an input.
     limit: usize,
     /// By their numbers among the job's named inputs.
     inputs: BTreeMap<usize, Taken>,
     tasks: Vec<Origin>,
-    pub(super) records: Vec<Record>,
+    pub(crate) records: Vec<Record>,
 }
 
 /// How much of an input is in the sample.
@@ -54,10 +53,10 @@ enum Form {
     /// Rows of CSV. Holds the record with their header.
     Csv(Vec<u8>),
     /// Rows of Parquet, each pickled and after its length.
-    Parquet,
+    Parquet(RowCodec),
 }
 
-pub(super) struct Record {
+pub(crate) struct Record {
     /// Index into [`Sample::tasks`].
     task: usize,
     /// Its number in its file, from 1.
@@ -69,23 +68,23 @@ pub(super) struct Record {
 }
 
 /// A map task over records of the sample.
-pub(super) struct Task {
-    pub(super) name: String,
-    pub(super) start: u64,
-    pub(super) format: Format,
+pub(crate) struct Task {
+    pub(crate) name: String,
+    pub(crate) start: u64,
+    pub(crate) format: Format,
     /// The input of the mapper of each split.
-    pub(super) splits: Vec<Vec<u8>>,
+    pub(crate) splits: Vec<Vec<u8>>,
     /// The input of a single mapper.
-    pub(super) whole: Vec<u8>,
+    pub(crate) whole: Vec<u8>,
 }
 
 impl Sample {
-    pub(super) fn new(limit: usize) -> Self {
+    pub(crate) fn new(limit: usize) -> Self {
         Self { limit, ..Self::default() }
     }
 
     /// Bytes that the sample takes from the next task with which `reader` reads an input.
-    pub(super) fn room(&self, input: usize, reader: FunctionId) -> usize {
+    pub(crate) fn room(&self, input: usize, reader: FunctionId) -> usize {
         match self.inputs.get(&input) {
             None => MAX_BYTES,
             Some(taken) if taken.reader != reader || taken.tasks >= MAX_TASKS || taken.records >= self.limit => 0,
@@ -93,10 +92,16 @@ impl Sample {
         }
     }
 
-    /// Adds the first records of a map task. `is_text`: `bytes` were meant for a script.
-    pub(super) fn add(&mut self, (input, reader): (usize, FunctionId), of: &Attempt<'_>, is_text: bool, bytes: &[u8]) {
+    /// Adds the first records of a map task. Without a `codec`, `bytes` were meant for a script.
+    pub(crate) fn add(
+        &mut self,
+        (input, reader): (usize, FunctionId),
+        of: &Attempt<'_>,
+        codec: Option<RowCodec>,
+        bytes: &[u8],
+    ) {
         let Some(split) = of.split.filter(|_| !bytes.is_empty()) else { return };
-        let (form, records) = records(bytes, of.format, is_text);
+        let (form, records) = records(bytes, of.format, codec);
         let is_same_file = |last: &&Record| split.start > 0 && self.tasks[last.task].name == split.name;
         let before = self.records.last().filter(is_same_file).map_or(0, |last| last.number);
         let taken = self.inputs.entry(input).or_insert(Taken { reader, tasks: 0, records: 0, bytes: 0 });
@@ -113,7 +118,7 @@ impl Sample {
     }
 
     /// The map tasks over some records, for each of the job's `inputs` named inputs.
-    pub(super) fn tasks(&self, records: &[&Record], inputs: usize) -> Vec<Vec<Task>> {
+    pub(crate) fn tasks(&self, records: &[&Record], inputs: usize) -> Vec<Vec<Task>> {
         let mut all = Vec::from_iter((0..inputs).map(|_| Vec::new()));
         for records in records.chunk_by(|a, b| a.task == b.task) {
             let Origin { input, name, start, format, form } = &self.tasks[records[0].task];
@@ -125,23 +130,23 @@ impl Sample {
     }
 
     /// The file and the number of a record, as in `a.txt:3`.
-    pub(super) fn place(&self, record: &Record) -> String {
+    pub(crate) fn place(&self, record: &Record) -> String {
         format!("{}:{}", self.tasks[record.task].name, record.number)
     }
 
     /// The place and the content of a record.
-    pub(super) fn shown(&self, record: &Record) -> String {
+    pub(crate) fn shown(&self, record: &Record) -> String {
         let content = match self.tasks[record.task].form {
             Form::Lines | Form::Csv(_) => &record.bytes,
             Form::Sized => &record.bytes[4..],
-            Form::Parquet => return self.place(record),
+            Form::Parquet(_) => return self.place(record),
         };
         format!("{}: {}", self.place(record), String::from_utf8_lossy(content).trim_end_matches(['\r', '\n']))
     }
 }
 
 /// The records at which a split begins within a task.
-pub(super) fn cuts<'r>(records: &[&'r Record]) -> Vec<&'r Record> {
+pub(crate) fn cuts<'r>(records: &[&'r Record]) -> Vec<&'r Record> {
     records
         .windows(2)
         .filter(|two| two[0].task == two[1].task && two[0].split != two[1].split)
@@ -156,15 +161,19 @@ impl Form {
         match self {
             Self::Lines | Self::Sized => bytes,
             Self::Csv(header) => [header, &(bytes.len() as u32).to_le_bytes()[..], &bytes].concat(),
-            Self::Parquet => python::frame_of_rows(&bytes),
+            Self::Parquet(codec) => (codec.frame)(&bytes),
         }
     }
 }
 
 /// Cuts the input of a mapper into its records.
-fn records<'b>(bytes: &'b [u8], format: Format, is_text: bool) -> (Form, Box<dyn Iterator<Item = &'b [u8]> + 'b>) {
+fn records<'b>(
+    bytes: &'b [u8],
+    format: Format,
+    codec: Option<RowCodec>,
+) -> (Form, Box<dyn Iterator<Item = &'b [u8]> + 'b>) {
     match format {
-        _ if is_text || matches!(format, Format::Lines | Format::Json) => {
+        _ if codec.is_none() || matches!(format, Format::Lines | Format::Json) => {
             // A script reads a line feed after each record, which may have several lines itself.
             let ends = Chunk::new(bytes, format, 0, "").records().map(|record| {
                 let end = record.as_ptr().addr() - bytes.as_ptr().addr() + record.len();
@@ -179,7 +188,7 @@ fn records<'b>(bytes: &'b [u8], format: Format, is_text: bool) -> (Form, Box<dyn
             let rows = move |block: &'b [u8]| cut_at(&block[4..], table.rows(&block[4..]).skip(1).map(|row| row.0));
             (Form::Csv(header.into()), Box::new(blocks.flat_map(rows)))
         }
-        _ => (if format == BATCHES { Form::Parquet } else { Form::Sized }, Box::new(sized(bytes))),
+        _ => (codec.filter(|_| format == BATCHES).map_or(Form::Sized, Form::Parquet), Box::new(sized(bytes))),
     }
 }
 

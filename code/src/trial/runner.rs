@@ -21,17 +21,22 @@ use gristmill_engine::steps::Steps;
 use gristmill_engine::sync::lock;
 
 use super::sample::Task;
-use super::trial::{Combining, FunctionId, Kind, Order, Run, Tasks, Trial};
-use crate::python;
+use super::{Combining, FunctionId, Kind, Order, RowCodec, Run, Tasks, Trial};
 
 /// Maximum bytes of a task's output, which is held in memory.
 const MAX_OUTPUT: usize = 256 << 20;
 
 /// Changes a job or a pass into that of a check. `mapper` is the function that its map tasks call, and `input` the number
 /// of the named input that they read, unless they read the result of a step.
-pub(crate) fn vary(mut job: RunnerJob, trial: &Arc<Trial>, mapper: FunctionId, input: Option<usize>) -> RunnerJob {
+pub(crate) fn vary(
+    mut job: RunnerJob,
+    trial: &Arc<Trial>,
+    mapper: FunctionId,
+    input: Option<usize>,
+    codec: Option<RowCodec>,
+) -> RunnerJob {
     let text = if let Shape::Text(text) = &job.shape { Some(text.clone()) } else { None };
-    job.runner = Box::new(Varied { own: job.runner, trial: trial.clone(), mapper, input, text });
+    job.runner = Box::new(Varied { own: job.runner, trial: trial.clone(), mapper, input, text, codec });
     // Hadoop's order of values changes with the splits, which would vary two things at once.
     job.is_stable = true;
     (job.division.combines, job.splits_by_key, job.compression) = (false, false, None);
@@ -45,6 +50,8 @@ struct Varied {
     input: Option<usize>,
     /// `None` for Python.
     text: Option<Arc<Text>>,
+    /// `None` for scripts.
+    codec: Option<RowCodec>,
 }
 
 impl Runner for Varied {
@@ -69,7 +76,7 @@ impl Runner for Varied {
     }
 
     fn batches(&self) -> Option<&dyn EncodeBatch> {
-        self.own.batches().map(|_| self as _)
+        self.own.batches().map(|own| self.codec.as_ref().map_or(own, |codec| codec))
     }
 
     fn meaning(&self) -> Meaning {
@@ -91,9 +98,9 @@ impl Runner for Varied {
     }
 }
 
-impl EncodeBatch for Varied {
+impl EncodeBatch for RowCodec {
     fn encode(&self, batch: &Batch, _: &dyn Observer, out: &mut Vec<u8>) -> Result<(), String> {
-        python::pickle_each_row(batch, out)
+        (self.encode)(batch, out)
     }
 }
 
@@ -123,7 +130,7 @@ impl Session for Buffered<'_> {
         let Self { runner, attempt, bytes, .. } = self;
         let Some(run) = &self.run else {
             if let Some(input) = self.input {
-                lock(&runner.trial.sample).add((input, runner.mapper), attempt, runner.text.is_some(), bytes);
+                lock(&runner.trial.sample).add((input, runner.mapper), attempt, runner.codec, bytes);
             }
             return Ok(Some(Counters::new()));
         };
