@@ -318,7 +318,7 @@ mod tests {
     fn copies_are_complete_after_retries_even_with_two_callers() {
         Simulation::new(1).block_on(async {
             let weather = StoreWeather { pending: 1000, late_ms: 50, ..StoreWeather::default() };
-            let store = SharedStore::new(Publish::Copy, weather, Points::default(), |_, _| {});
+            let store = SharedStore::new(Publish::Copy, weather, Points::new(Default::default()), |_, _| {});
             let name = |name: &str| Name::new(name).unwrap();
             store.put(&name("a"), Arc::new(vec![1_u8, 2, 3])).await.unwrap();
             for n in 0..40 {

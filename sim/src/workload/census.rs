@@ -1,15 +1,19 @@
 //! At the end of a run, compares what the leader says about the cluster with the machines. It must agree in bounded time
 //! (invariant 25).
 
+use std::time::Duration;
+
 use gristmill_cluster::node::master::{ApiError, MasterNode};
 use gristmill_proto::v1 as api;
 
-use super::refusal::PATIENCE;
 use super::{Users, audit_log};
 use crate::cluster::Cluster;
 use crate::invariants::same;
 use crate::runtime::is_alive;
 use crate::world::World;
+
+/// Reading the whole audit log may take hundreds of calls of the store.
+const PATIENCE: Duration = Duration::from_secs(30);
 
 struct Census {
     status: api::ClusterStatus,
@@ -28,8 +32,10 @@ impl Users {
             let audit = audit_log::read(&master).await?;
             Ok::<_, ApiError>((Census { status, workers, pool, audit }, master.metrics().map(|(metrics, _)| metrics)))
         });
-        let Some(Ok((census, Some(metrics)))) = answer.await else { return false };
+        let answer = answer.await;
         let wrong = (|| {
+            let (census, metrics) = answer.ok_or("the leader does not answer")?.map_err(|e| e.to_string())?;
+            let metrics = metrics.ok_or("the leader has no metrics")?;
             same!((metrics.jobs.len(), metrics.running.len(), metrics.waiting), (0, 0, 0));
             same!((metrics.slots, metrics.workers.draining), (u64::from(census.status.slots), 0));
             same!(metrics.workers.ready + metrics.workers.set_aside, u64::from(census.status.workers));
@@ -63,9 +69,10 @@ impl Census {
             same!(worker.state != "draining" && worker.silent_ms < 2_000, true);
         }
         if let Some(pool) = pool {
-            same!((pool.ready as usize, pool.pending, pool.draining), (alive.len(), 0, 0));
-            // Idle workers leave, down to the minimum.
-            same!((pool.ready, pool.wanted, pool.slots), (pool.min, pool.min, cluster.slots));
+            // Idle workers leave, down to the minimum. The auditor may have raised that above the number of machines.
+            let placed = pool.min.min(cluster.workers().count() as u32);
+            same!((pool.ready as usize, pool.pending > pool.min - placed, pool.draining), (alive.len(), false, 0));
+            same!((pool.ready, pool.wanted, pool.slots), (placed, pool.min, cluster.slots));
         }
         Ok(())
     }

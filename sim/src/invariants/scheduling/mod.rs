@@ -6,6 +6,7 @@ mod order;
 use std::collections::BTreeSet;
 use std::time::Duration;
 
+use gristmill_cluster::node::env::Note;
 use gristmill_proto::internal::v1::{Stage, failure};
 
 use super::{FinishedRun, Violation, violation};
@@ -85,6 +86,9 @@ fn is_too_early(cluster: &Cluster, timeline: &Timeline, new: &Attempt) -> Option
 /// A pool that nobody disturbs drains a worker only after its idle time.
 fn leaves_too_early(cluster: &Cluster, timeline: &Timeline) -> Option<String> {
     let disturbed = cluster.causes.first(&[Cause::Master, Cause::Silence, Cause::Worker, Cause::Drain]);
+    // With a small bound, the state forgets that a worker has drained. That worker is fenced, and registers again in a pod that is ending.
+    let fenced = timeline.notes.iter().filter(|(_, _, note)| matches!(note, Note::Fenced { .. }));
+    let disturbed = fenced.map(|(at, ..)| *at).fold(disturbed, Duration::min);
     timeline.workers.iter().find_map(|(id, worker)| {
         let drained = worker.drained.filter(|at| *at < disturbed)?;
         let own = Vec::from_iter(timeline.attempts.values().filter(|attempt| attempt.worker == *id));

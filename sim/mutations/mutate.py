@@ -1,0 +1,215 @@
+#!/usr/bin/env python3
+"""Measures how many random mistakes the simulator finds: mutate.py FOLDER [--count 100] [--runs 400] [--seed N]
+
+cargo-mutants lists the mutations. A random sample of them goes into a copy of the sources in FOLDER, which is built once: a function
+with a mutation has both bodies, and a variable chooses one. FOLDER/survivors.txt then shows the mutations that no run has found.
+"""
+
+from __future__ import annotations
+
+import argparse
+import json
+import os
+import random
+import re
+import resource
+import shutil
+import subprocess
+import sys
+from concurrent.futures import ThreadPoolExecutor
+from dataclasses import dataclass
+from pathlib import Path
+from typing import Any, Iterator
+
+ROOT = Path(__file__).resolve().parents[2]
+CARGO = os.environ.get("CARGO", "cargo")
+MUTATED = ["cluster/src/control", "cluster/src/node", "cluster/src/publish", "raft/src", "engine/src/graph"]
+# Code for tests, and the disks and tools of real nodes, which the simulator replaces.
+SPARED = ["tests.rs", "**/tests/**", "fuzz.rs", "suite.rs", "raft/src/model/**", "switchboard.rs", "promise.rs", "verify.rs", "report.rs"]
+SPARED += [f"raft/src/disk/{name}.rs" for name in ("folder", "generation", "sled_kv", "worker")]
+# About half of all mutations do not compile, so more are drawn.
+SURPLUS = 2.5
+# A run that needs more has found its mutation too.
+MAX_SECONDS, MAX_BYTES = 60, 4 << 30
+
+
+@dataclass(frozen=True)
+class Mutation:
+    number: int
+    name: str
+    file: str
+    # Offsets in the file: of the braces around its function's body, and of the text that it replaces.
+    body: tuple[int, int]
+    span: tuple[int, int]
+    replacement: str
+
+    def applied(self, text: str, start: int, end: int) -> str:
+        return f"{text[start : self.span[0]]} {self.replacement} {text[self.span[1] : end]}"
+
+
+def output(*words: str | Path, cwd: Path = ROOT) -> str:
+    return subprocess.run(words, cwd=cwd, check=True, stdout=subprocess.PIPE, text=True).stdout
+
+
+def drawn(count: int, seed: int) -> list[Any]:
+    """A random sample of the mutations in functions, as cargo-mutants describes them."""
+    if not shutil.which("cargo-mutants"):
+        sys.exit("cargo-mutants is missing; install it with: cargo install --locked cargo-mutants@27.1.0")
+    words = ["cargo-mutants", "mutants", "--workspace", "--list", "--no-shuffle", *(f"--file={folder}/**/*.rs" for folder in MUTATED)]
+    words += [f"--exclude={glob}" for glob in SPARED]
+    every = sorted(set(output(*words).splitlines()))
+    print(f"seed {seed}: drawing from {len(every)} mutations", flush=True)
+    names = random.Random(seed).sample(every, count)
+    # The description of all would take minutes.
+    places = [f"--re=^{re.escape(name.split(' ')[0])}" for name in names]
+    described = {one["name"]: one for one in json.loads(output(*words, "--json", *places))}
+    return [described[name] for name in names if described[name]["function"]]
+
+
+def located(number: int, one: Any) -> Mutation:
+    """Finds the body of the function: rustfmt ends a line with its opening brace."""
+    text = (ROOT / one["file"]).read_text()
+    lines = text.split("\n")
+
+    def offsets(span: Any) -> tuple[int, int]:
+        start, end = (sum(len(line) + 1 for line in lines[: at["line"] - 1]) + at["column"] - 1 for at in (span["start"], span["end"]))
+        return start, end
+
+    start, end = offsets(one["function"]["span"])
+    head = re.compile(r"^ *(pub(\(.*?\))? )?(const |async |unsafe )*fn .*?\{\n", re.S | re.M).search(text, text.rfind("\n", 0, start) + 1)
+    assert head, one["name"]
+    return Mutation(number, one["name"], one["file"], (head.end() - 2, end), offsets(one["span"]), one["replacement"])
+
+
+def switched(text: str, mutations: list[Mutation]) -> tuple[str, dict[int, list[Mutation]]]:
+    """A file with these mutations, and those to blame for an error in each of its lines."""
+    made, blamed, done = "", {}, 0
+
+    def add(more: str, suspects: list[Mutation]) -> None:
+        nonlocal made
+        first = made.count("\n") + 1
+        made += more
+        blamed.update({line: suspects for line in range(first, made.count("\n") + 2)})
+
+    for start, end in sorted({mutation.body for mutation in mutations}):
+        own = [mutation for mutation in mutations if mutation.body == (start, end)]
+        if start < done:
+            raise ValueError(f"{own[0].name} is inside another mutated function; choose another seed")
+        signature = text.rfind("fn ", 0, start)
+        add(text[done:signature], [])
+        add(text[signature:start] + "{\n", own)
+        for mutation in own:
+            add(f"if gristmill_mutation::is!({mutation.number}) {mutation.applied(text, start, end)} else\n", [mutation])
+        add(text[start:end] + "\n}", own)
+        done = end
+    return made + text[done:], blamed
+
+
+def write(path: Path, content: bytes) -> None:
+    """Leaves an equal file alone, so that cargo does not compile it again."""
+    if not path.exists() or path.read_bytes() != content:
+        path.parent.mkdir(parents=True, exist_ok=True)
+        path.write_bytes(content)
+
+
+def copy_sources(folder: Path, mutations: list[Mutation]) -> dict[str, dict[int, list[Mutation]]]:
+    """Returns the mutations to blame for each line of each file."""
+    blamed = {}
+    for name in output("git", "ls-files", "--cached", "--others", "--exclude-standard").splitlines():
+        if not (ROOT / name).is_file():
+            continue
+        content = (ROOT / name).read_bytes()
+        if own := [mutation for mutation in mutations if mutation.file == name]:
+            text, blamed[name] = switched(content.decode(), own)
+            content = text.encode()
+        elif name in {f"{path.split('/')[0]}/Cargo.toml" for path in MUTATED}:
+            content += b'\n[dependencies.gristmill-mutation]\npath = "../sim/mutations"\n'
+        write(folder / name, content)
+    crate = '[package]\nname = "gristmill-mutation"\nedition = "2024"\n[lib]\npath = "switch.rs"\n'
+    write(folder / "sim/mutations/Cargo.toml", crate.encode())
+    return blamed
+
+
+def lines_of(message: Any) -> Iterator[tuple[str, int]]:
+    """The places of a compiler's message, the primary one first, and outside of macros."""
+    for span in sorted(message["spans"], key=lambda span: not span["is_primary"]):
+        while span["expansion"]:
+            span = span["expansion"]["span"]
+        yield span["file_name"], span["line_start"]
+    for child in message["children"]:
+        yield from lines_of(child)
+
+
+def build(folder: Path, mutations: list[Mutation]) -> tuple[str, list[Mutation]]:
+    """Drops mutations until the copy compiles. Returns the simulator, and the mutations that it has."""
+    while True:
+        blamed = copy_sources(folder, mutations)
+        words = [CARGO, "build", "--release", "-p", "gristmill-sim", "--keep-going", "--message-format=json"]
+        built = subprocess.run(words, cwd=folder, stdout=subprocess.PIPE, text=True)
+        messages = [json.loads(line) for line in built.stdout.splitlines()]
+        if built.returncode == 0:
+            return next(one["executable"] for one in messages if one.get("executable")), mutations
+        errors = [one["message"] for one in messages if one.get("message", {}).get("level") == "error"]
+        suspects = ((blamed.get(file, {}).get(line) for file, line in lines_of(error)) for error in errors)
+        broken = {mutation for some in suspects for mutation in next(filter(None, some), [])}
+        if not broken:
+            sys.exit("".join(error["rendered"] for error in errors) + "the copy does not compile")
+        mutations = [mutation for mutation in mutations if mutation not in broken]
+
+
+def simulate(program: str, seed: int, mutation: Mutation | None = None) -> tuple[bool, str]:
+    """Whether the run passes, and what it prints."""
+    variables = {**os.environ, "GRISTMILL_MUTATION": str(mutation.number) if mutation else ""}
+    words = [program, "run", "--swarm", f"--seed={seed}"]
+    try:
+        done = subprocess.run(words, env=variables, capture_output=True, text=True, timeout=MAX_SECONDS)
+    except subprocess.TimeoutExpired:
+        return False, "the run does not end"
+    return done.returncode == 0, done.stdout + done.stderr
+
+
+def verdict(program: str, mutation: Mutation, usual: dict[int, str]) -> tuple[bool, str]:
+    """Whether a run finds a mutation, and how. A run that never calls its function would be as usual, and is left out."""
+    seeds, changed = [seed for seed, printed in usual.items() if f"calls {mutation.number}\n" in printed], 0
+    for seed in seeds:
+        passes, printed = simulate(program, seed, mutation)
+        if not passes:
+            return True, f"found in run {list(usual).index(seed) + 1} ({printed.strip().splitlines()[-1:]!s:.100})"
+        changed += printed not in usual[seed]
+    return False, f"SURVIVES ({len(seeds)} runs call its function, {changed} have another trace)"
+
+
+def excerpt(mutation: Mutation) -> str:
+    text = (ROOT / mutation.file).read_text()
+    start, end = text.rfind("\n", 0, mutation.span[0]) + 1, text.find("\n", mutation.span[1])
+    return f"- {text[start:end].strip()}\n+ {mutation.applied(text, start, end).strip()}\n"
+
+
+def main() -> None:
+    parser = argparse.ArgumentParser(description=__doc__)
+    parser.add_argument("folder", type=Path)
+    parser.add_argument("--count", type=int, default=100, help="number of mutations")
+    parser.add_argument("--runs", type=int, default=400, help="most runs for each")
+    parser.add_argument("--seed", type=int, default=random.randrange(1 << 20), help="chooses the mutations and the runs")
+    parser.add_argument("--only", type=int, nargs="+", metavar="N", help="run only these mutations of the seed's sample")
+    options = parser.parse_args()
+    folder, sample = options.folder.resolve(), drawn(round(options.count * SURPLUS), options.seed)
+    program, mutations = build(folder, [located(number, one) for number, one in enumerate(sample)])
+    program, mutations = shutil.copy(program, folder / "mutated-sim"), mutations[: options.count]
+    mutations = [mutation for mutation in mutations if not options.only or mutation.number in options.only]
+    resource.setrlimit(resource.RLIMIT_AS, (MAX_BYTES, MAX_BYTES))
+    seeds, survivors = range(options.seed * 1000, options.seed * 1000 + options.runs), []
+    with ThreadPoolExecutor(os.cpu_count()) as pool:
+        usual = dict(zip(seeds, pool.map(lambda seed: simulate(program, seed), seeds)))
+        for seed in (seed for seed, (passes, _) in usual.items() if not passes):
+            print(f"seed {seed} fails without a mutation, and is left out", flush=True)
+        printed = {seed: text for seed, (passes, text) in usual.items() if passes}
+        for mutation, (is_found, how) in zip(mutations, pool.map(lambda one: verdict(program, one, printed), mutations)):
+            print(f"{mutation.number} {mutation.name}: {how}", flush=True)
+            survivors += [] if is_found else [f"{mutation.number} {mutation.name}: {how}\n{excerpt(mutation)}"]
+            (folder / "survivors.txt").write_text("\n".join(survivors))
+    print(f"{len(mutations) - len(survivors)} of {len(mutations)} mutations were found")
+
+
+if __name__ == "__main__":
+    main()
