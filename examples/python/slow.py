@@ -1,4 +1,4 @@
-"""A word count that takes half a second for each line: long enough to watch it, or to kill a node meanwhile (docs/cluster.md)."""
+"""A word count that takes half a second for each line: long enough to watch it, or to kill a node meanwhile (docs/guides/cluster.md)."""
 
 import time
 

@@ -1,4 +1,4 @@
-/* What an app in C needs: the functions of docs/wasm.md as the canonical ABI has them, for one file that is compiled with
+/* What an app in C needs: the functions of docs/guides/wasm.md as the canonical ABI has them, for one file that is compiled with
  *
  *   clang --target=wasm32 -O3 -nostdlib -Wl,--no-entry -o app.wasm app.c
  *

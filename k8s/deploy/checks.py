@@ -573,7 +573,7 @@ def alerts(tools):
     """promtool accepts all alerts, and each has a test, a description and an action"""
     rules = document((tools.chart / "alerts.yaml").read_text())
     tests = (HERE / "alerts.test.yaml").read_text()
-    metrics = (HERE.parents[1] / "docs/metrics.md").read_text()
+    metrics = (HERE.parents[1] / "docs/reference/metrics.md").read_text()
     for rule in (rule for group in rules["groups"] for rule in group["rules"]):
         name = rule["alert"]
         if f'alertname="{name}"' not in tests:
@@ -583,7 +583,7 @@ def alerts(tools):
                 yield f"{name} has no {annotation}"
         for metric in set(re.findall(r"gristmill_[a-z_]+", rule["expr"])):
             if f"`{re.sub('_(bucket|count|sum)$', '', metric)}`" not in metrics:
-                yield f"{name}: docs/metrics.md lacks {metric}"
+                yield f"{name}: docs/reference/metrics.md lacks {metric}"
     for one in (one for _, one in tools.objects() if one["kind"] == "PrometheusRule"):
         if one["spec"] != rules:
             yield "the PrometheusRule differs from alerts.yaml"

@@ -36,7 +36,7 @@ def weight_of(pair: tuple) -> int:
 
 
 def rank(key: Any) -> Any:
-    """The order of keys as docs/python.md has it."""
+    """The order of keys as docs/reference/job-files.md has it."""
     if isinstance(key, tuple):
         return 4, [rank(item) for item in key]
     if isinstance(key, frozenset):

@@ -11,7 +11,7 @@
 
     WitWorld = app(map, reduce)
 
-componentize-py builds a component from it (docs/wasm.md). The world is gristmill:app/app.
+componentize-py builds a component from it (docs/guides/wasm.md). The world is gristmill:app/app.
 """
 
 import struct

@@ -23,11 +23,11 @@ const HEADING: &str = "Only with run";
 /// The file defines map(key, value), which yields pairs, and optionally reduce(key, values), combine(key, values),
 /// partition(key, parts) and setup(). map gets the input's name as key and a line as value. For Parquet files and with
 /// --input-format csv, the value is a row as a dictionary; with json, it is parsed. With --output-format, the last
-/// function may yield dictionaries. See docs/python.md for all details.
+/// function may yield dictionaries. See docs/reference/job-files.md for all details.
 ///
 /// A job of several steps defines steps = [step(map=f, reduce=g), ...] instead. To join two inputs, define
 /// inputs = ["a", "b"] and steps = [step(map=f, join=g)], and run it with --input a=INPUT --input b=INPUT. g(key, a, b)
-/// gets each two values with the same key; how="left" also keeps those of a without a match. See docs/steps.md.
+/// gets each two values with the same key; how="left" also keeps those of a without a match. See docs/guides/steps.md.
 #[derive(clap::Args)]
 #[command(mut_arg("cmdenv", |arg| arg.visible_alias("env")))]
 pub(super) struct Flags {

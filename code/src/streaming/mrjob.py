@@ -59,7 +59,7 @@ DEFERRED = {
 PR_SET_PDEATHSIG = 1
 DRIVER = (
     "it starts its jobs itself, by make_runner; name the file of the job's class instead, "
-    "or run it with python and -r hadoop (docs/hadoop.md)"
+    "or run it with python and -r hadoop (docs/guides/hadoop.md)"
 )
 
 

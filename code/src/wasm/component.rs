@@ -145,7 +145,7 @@ impl App {
         }
         let has = |name: &str| component.get_export_index(None, name).is_some();
         if !has(NEEDED) {
-            return Err(format!("it exports no function {NEEDED}; see docs/wasm.md"));
+            return Err(format!("it exports no function {NEEDED}; see docs/guides/wasm.md"));
         }
         let [_, has_combine, has_reduce, _] = OPTIONAL.map(has);
         let instance = linker.instantiate_pre(&component).map_err(failed)?;
@@ -215,7 +215,7 @@ fn of_module(module: &[u8]) -> Result<Vec<u8>, String> {
     let failed = |e: &dyn std::fmt::Display| one_line(&e.to_string());
     let exports = exported(module).map_err(|e| failed(&e))?;
     if !exports.iter().any(|name| name == NEEDED) {
-        return Err(format!("it exports no function {NEEDED}; see docs/wasm.md"));
+        return Err(format!("it exports no function {NEEDED}; see docs/guides/wasm.md"));
     }
     // The app's interface, limited to what the module exports.
     let mut wit = String::new();

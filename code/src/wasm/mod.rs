@@ -40,7 +40,7 @@ const MAX_MEMORY: u64 = 4 << 30;
 
 /// Run an app that is a WebAssembly component
 ///
-/// The component exports functions that map and reduce batches of records (see docs/wasm.md). It has no access to
+/// The component exports functions that map and reduce batches of records (see docs/guides/wasm.md). It has no access to
 /// files, the network or a clock. A plain module with these functions works too.
 #[derive(clap::Args)]
 struct Flags {

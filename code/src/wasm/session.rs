@@ -90,7 +90,7 @@ impl<'t> Task<'t> {
     fn optional(&mut self, name: &str) -> Result<(), Failed> {
         match self.instance.get_func(&mut self.store, name) {
             None => Ok(()),
-            Some(_) => Err(failed(format!("the signature of its function {name} differs from docs/wasm.md"))),
+            Some(_) => Err(failed(format!("the signature of its function {name} differs from docs/guides/wasm.md"))),
         }
     }
 

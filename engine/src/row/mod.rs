@@ -3,7 +3,7 @@
 //! A row is a [`Value::Struct`]. `stored` is its form between passes, `text` writes it as JSON or CSV, and `parquet` reads
 //! and writes Parquet files, and has batches of Arrow. `schema` and `columns` find the one type of each column. `filter` chooses
 //! rows, and `display` shows them in a terminal.
-//! `docs/formats.md` has the table of conversions.
+//! `docs/reference/formats.md` has the table of conversions.
 
 #![warn(missing_docs)]
 

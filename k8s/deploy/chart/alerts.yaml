@@ -82,7 +82,7 @@ groups:
           summary: The certificate of {{ $labels.instance }} expires in {{ $value | humanizeDuration }}
           description: After that, connections to and from this node fail. A new certificate is used without a restart.
           action: >-
-            Issue one with `gristmill certs issue` (docs/tls.md). On Kubernetes see k8s/operations.md, "Renew certificates".
+            Issue one with `gristmill certs issue` (docs/guides/tls.md). On Kubernetes see k8s/operations.md, "Renew certificates".
   - name: gristmill-jobs
     rules:
       - alert: GristmillJobsFail

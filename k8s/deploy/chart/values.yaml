@@ -150,7 +150,7 @@ pools:
 store:
   # s3://BUCKET/PREFIX, az://CONTAINER/PREFIX or gs://BUCKET/PREFIX. Default: none, the store is a shared volume.
   url: ""
-  # With a URL: a Secret whose keys are variables from docs/stores.md, such as AWS_ACCESS_KEY_ID. Default: none; the service accounts
+  # With a URL: a Secret whose keys are variables from docs/guides/stores.md, such as AWS_ACCESS_KEY_ID. Default: none; the service accounts
   # then need a cloud identity.
   existingSecret: ""
   # With a URL: variables that are not secret, such as AWS_REGION: eu-central-1. Default: none.
@@ -164,14 +164,14 @@ store:
     # Size. Default: 100Gi.
     size: 100Gi
 
-# Further buckets that jobs may name by their URLs (docs/stores.md). Each has a name of lower-case letters and digits, a `url`, the roles
+# Further buckets that jobs may name by their URLs (docs/guides/stores.md). Each has a name of lower-case letters and digits, a `url`, the roles
 # that may `read` and `write` it, and `existingSecret` and `env` like the store. Default: none.
 attached: {}
 
 tls:
   # false: connections are not encrypted, and nodes authenticate with nodeSecret. Only for networks that encrypt all traffic. Default: true.
   enabled: true
-  # Secrets with ca.crt, tls.crt and tls.key, such as those of cert-manager (docs/tls.md).
+  # Secrets with ca.crt, tls.crt and tls.key, such as those of cert-manager (docs/guides/tls.md).
   existingSecret:
     # Certificate with the URI gristmill://master and the names of masters and of the Service. Default: the init job creates it.
     master: ""

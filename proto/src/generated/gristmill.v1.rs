@@ -57,7 +57,7 @@ pub struct WhoAmIResponse {
     /// Empty: none.
     #[prost(string, tag = "2")]
     pub role: ::prost::alloc::string::String,
-    /// Names of rights, as in docs/rights.md.
+    /// Names of rights, as in docs/reference/rights.md.
     #[prost(string, repeated, tag = "3")]
     pub rights: ::prost::alloc::vec::Vec<::prost::alloc::string::String>,
     /// Id of the session or machine token. Empty for service accounts, and where no login is needed.
@@ -343,7 +343,7 @@ pub struct Role {
     /// The same rules apply as for names of users.
     #[prost(string, tag = "1")]
     pub name: ::prost::alloc::string::String,
-    /// Names of rights, as in docs/rights.md. Only a caller who has all of them can create the role.
+    /// Names of rights, as in docs/reference/rights.md. Only a caller who has all of them can create the role.
     #[prost(string, repeated, tag = "2")]
     pub rights: ::prost::alloc::vec::Vec<::prost::alloc::string::String>,
     #[prost(bool, tag = "3")]

@@ -1,4 +1,4 @@
-"""Values of types that JSON and Parquet lack: what each of them stands for. docs/formats.md has the table."""
+"""Values of types that JSON and Parquet lack: what each of them stands for. docs/reference/formats.md has the table."""
 
 from __future__ import annotations
 

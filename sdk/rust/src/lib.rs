@@ -6,7 +6,7 @@
 //! ```
 //!
 //! The export is a plain module whose functions follow the canonical ABI of the world `gristmill:app/app`
-//! (`docs/wasm.md`). Gristmill converts it to a component by itself. `abi` implements that ABI, `pairs` the format of
+//! (`docs/guides/wasm.md`). Gristmill converts it to a component by itself. `abi` implements that ABI, `pairs` the format of
 //! pairs, and `sums` a table for apps that count.
 //! If a function returns an error, its task fails with that text. A panic fails the task without a text.
 

@@ -182,7 +182,7 @@ fn of_denial(denial: Denial, shown: &PeerIdentity) -> ApiError {
         Denial::Unknown => (Code::Unauthenticated, "log in with `gristmill login`"),
         Denial::Password => (Code::Denied, "change it with `gristmill passwd`"),
         Denial::Right(..) => (Code::Denied, "ask an administrator for another role"),
-        Denial::Nodes { .. } if shown.tls => (Code::Denied, "use a certificate with that role: see docs/tls.md"),
+        Denial::Nodes { .. } if shown.tls => (Code::Denied, "use a certificate with that role: see docs/guides/tls.md"),
         Denial::Nodes { .. } => (Code::Denied, "give all nodes the same --node-secret"),
     };
     ApiError::Refused { code, message, next_step: next_step.into() }

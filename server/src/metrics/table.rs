@@ -187,7 +187,7 @@ mod tests {
             format!("| `{}` | {kind} | {} | {of} | {} |\n", metric.name, labels.join(", "), metric.help)
         };
         let table: String = METRICS.iter().map(row).collect();
-        let path = concat!(env!("CARGO_MANIFEST_DIR"), "/../docs/metrics.md");
+        let path = concat!(env!("CARGO_MANIFEST_DIR"), "/../docs/reference/metrics.md");
         let kept = std::fs::read_to_string(path).unwrap();
         let (before, rest) = kept.split_once(BEGIN).unwrap();
         let (_, after) = rest.split_once(END).unwrap();
@@ -198,7 +198,7 @@ mod tests {
         }
         assert!(
             kept == wanted,
-            "metrics have changed: run this test with GRISTMILL_UPDATE_DOCS=1 and look at docs/metrics.md"
+            "metrics have changed: run this test with GRISTMILL_UPDATE_DOCS=1 and look at docs/reference/metrics.md"
         );
     }
 

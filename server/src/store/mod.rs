@@ -5,7 +5,7 @@
 //! read and write buckets for jobs that run without a cluster; `read_ahead` downloads inputs in advance, and `outage`
 //! waits for a bucket that is down. `aws` finds credentials for S3, and `silence` times out uploads. `identity` checks that
 //! a worker has the masters' store.
-//! `docs/stores.md` lists the environment variables for addresses and credentials.
+//! `docs/guides/stores.md` lists the environment variables for addresses and credentials.
 
 #[cfg(feature = "objects")]
 mod answers;

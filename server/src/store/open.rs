@@ -50,7 +50,7 @@ pub(super) fn client(location: &Location, variables: &[(String, String)], limits
         })
     };
     open().map_err(|e| {
-        let text = format!("cannot use {location}: {e}; see docs/stores.md for the variables that configure it");
+        let text = format!("cannot use {location}: {e}; see docs/guides/stores.md for the variables that configure it");
         Error::new(Kind::Denied, text)
     })
 }

@@ -172,7 +172,7 @@ impl<S: Store> Output<S> {
 
 impl<S: Store> Drop for Output<S> {
     fn drop(&mut self) {
-        // Ignore errors: objects left below `.gristmill/run/` are not part of the output (see `docs/stores.md`).
+        // Ignore errors: objects left below `.gristmill/run/` are not part of the output (see `docs/guides/stores.md`).
         let _ = self.runtime.block_on(publish::clear(&*self.store, CLUSTER, &self.job));
     }
 }

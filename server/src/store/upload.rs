@@ -4,7 +4,7 @@
 //! S3 checks the name when it completes an upload. Azure and Google check it only when they copy, so the parts first become
 //! an object with a random name, which is copied to its target and then deleted. If the process is killed before the
 //! deletion, this object remains, but no listing shows it. A lifecycle rule of the bucket should delete such objects after
-//! a day (`docs/stores.md`).
+//! a day (`docs/guides/stores.md`).
 
 use std::ops::Range;
 

@@ -24,7 +24,7 @@ use gristmill_engine::sizes::Size;
 #[derive(Clone, Debug, Default)]
 pub(crate) struct Visitor {
     pub(crate) name: String,
-    /// Rights, named as in docs/rights.md.
+    /// Rights, named as in docs/reference/rights.md.
     pub(crate) rights: Vec<String>,
     /// Prefix of the user's own files.
     pub(crate) prefix: String,

@@ -3,13 +3,14 @@
 //!
 //! `driver` controls the browser. `visits` follows a user through the pages, `guarded` sends forged requests and
 //! hostile names, `many` measures pages about many tasks and jobs, and `pictures` checks the layout and takes the
-//! screenshots in docs/screenshots. `html` needs no browser.
+//! screenshots in docs/screenshots. `html` needs no browser. `site` searches the manual.
 
 mod driver;
 mod guarded;
 mod html;
 mod many;
 mod pictures;
+mod site;
 mod visits;
 
 use crate::cluster::nodes::Node;

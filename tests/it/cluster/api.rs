@@ -142,14 +142,14 @@ fn the_openapi_document_in_docs_is_up_to_date() {
     let (code, served) = http(&node.address, "GET", "/v1/openapi.json", "", "");
     let served: Value = serde_json::from_str(&served).unwrap();
     assert_eq!((code, &served["openapi"]), (200, &json!("3.1.0")));
-    let path = concat!(env!("CARGO_MANIFEST_DIR"), "/docs/openapi.json");
+    let path = concat!(env!("CARGO_MANIFEST_DIR"), "/docs/reference/openapi.json");
     if std::env::var_os("GRISTMILL_UPDATE_DOCS").is_some() {
         std::fs::write(path, serde_json::to_string_pretty(&served).unwrap() + "\n").unwrap();
     }
     let kept: Value = serde_json::from_slice(&std::fs::read(path).unwrap()).unwrap();
     assert!(
         kept == served,
-        "the API has changed: run this test with GRISTMILL_UPDATE_DOCS=1 and look at docs/openapi.json"
+        "the API has changed: run this test with GRISTMILL_UPDATE_DOCS=1 and look at docs/reference/openapi.json"
     );
     // Every reference resolves, and every placeholder in a path is a parameter.
     let text = served.to_string();

@@ -37,9 +37,9 @@ fn has_promtool() -> bool {
     has
 }
 
-/// The table in docs/metrics.md: the names of metrics, and the role that exports each.
+/// The table in docs/reference/metrics.md: the names of metrics, and the role that exports each.
 fn documented() -> BTreeMap<String, String> {
-    let text = std::fs::read_to_string(concat!(env!("CARGO_MANIFEST_DIR"), "/docs/metrics.md")).unwrap();
+    let text = std::fs::read_to_string(concat!(env!("CARGO_MANIFEST_DIR"), "/docs/reference/metrics.md")).unwrap();
     let rows = text.lines().filter_map(|line| line.strip_prefix("| `")?.split_once("` | "));
     let named = rows.filter(|(name, _)| name.starts_with("gristmill_") || name.starts_with("process_"));
     named.map(|(name, rest)| (name.to_string(), rest.split(" | ").nth(2).unwrap().to_string())).collect()
@@ -86,8 +86,11 @@ fn metrics_of_every_role_are_valid_and_documented() {
         let names: BTreeSet<&str> =
             text.lines().filter_map(|line| line.strip_prefix("# TYPE ")?.split(' ').next()).collect();
         for name in &names {
-            let of = known.get(*name).unwrap_or_else(|| panic!("docs/metrics.md does not list {name}"));
-            assert!(roles.contains(&of.as_str()), "{roles:?} export {name}, but docs/metrics.md lists it for {of}");
+            let of = known.get(*name).unwrap_or_else(|| panic!("docs/reference/metrics.md does not list {name}"));
+            assert!(
+                roles.contains(&of.as_str()),
+                "{roles:?} export {name}, but docs/reference/metrics.md lists it for {of}"
+            );
         }
         // This cluster has no pools and no certificates, and perhaps had no failures and errors.
         let may_lack = |name: &str| ["_pool_", "_tls_", "failures", "errors"].iter().any(|part| name.contains(part));

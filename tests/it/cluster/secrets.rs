@@ -1,4 +1,4 @@
-//! Checks that docs/rights.md is up to date, and what `RUST_LOG` adds to a log: never a secret.
+//! Checks that docs/reference/rights.md is up to date, and what `RUST_LOG` adds to a log: never a secret.
 
 use gristmill::engine::control::rights::{BUILT_IN, CALLS, Needs, RIGHTS, Right};
 use serde_json::json;
@@ -43,12 +43,15 @@ fn the_list_of_rights_in_docs_is_up_to_date() {
              change their password.\n\n## Calls\n\n[openapi.json](openapi.json) lists the JSON routes of these calls.\n\n\
              | call | requires |\n|---|---|\n";
     CALLS.iter().for_each(|(call, needs)| text += &format!("| {call} | {} |\n", told(*needs)));
-    let path = std::path::Path::new(env!("CARGO_MANIFEST_DIR")).join("docs/rights.md");
+    let path = std::path::Path::new(env!("CARGO_MANIFEST_DIR")).join("docs/reference/rights.md");
     if std::env::var_os("GRISTMILL_UPDATE_DOCS").is_some() {
         std::fs::write(&path, &text).unwrap();
     }
     let kept = std::fs::read_to_string(&path).unwrap_or_default();
-    assert!(kept == text, "rights have changed: run this test with GRISTMILL_UPDATE_DOCS=1 and look at docs/rights.md");
+    assert!(
+        kept == text,
+        "rights have changed: run this test with GRISTMILL_UPDATE_DOCS=1 and look at docs/reference/rights.md"
+    );
 }
 
 /// Runs the program with the logs of all its libraries, at the highest level of detail.

@@ -113,7 +113,7 @@ fn the_examples_of_mrjob_give_the_results_of_its_own_runners() {
 #[test]
 fn the_example_of_the_manual_runs_as_printed() {
     let Some(s) = Scripts::new() else { return };
-    let page = include_str!("../../../docs/mrjob.md");
+    let page = include_str!("../../../docs/guides/mrjob.md");
     let block = |start: &str| page.split_once(start).unwrap().1.split("```").next().unwrap();
     s.f.file("job.py", block("```python\n"));
     let (command, printed) = block("```console\n$ ").split_once('\n').unwrap();

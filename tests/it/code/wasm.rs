@@ -207,8 +207,8 @@ fn invalid_apps_are_refused() {
     let cases: [(Vec<u8>, &str); 7] = [
         (b"\x7fELF".to_vec(), "it is not a WebAssembly component or module"),
         (Vec::new(), "it is not a WebAssembly component or module"),
-        (core("(module)"), "it exports no function map; see docs/wasm.md"),
-        (core("(component)"), "it exports no function map; see docs/wasm.md"),
+        (core("(module)"), "it exports no function map; see docs/guides/wasm.md"),
+        (core("(component)"), "it exports no function map; see docs/guides/wasm.md"),
         (core(r#"(module (memory (export "memory") 1) (func (export "map")))"#), "app.wasm is not an app"),
         (
             core(r#"(component (import "wasi:cli/environment@0.2.0" (instance)))"#),
@@ -312,7 +312,7 @@ fn the_example_in_c_counts_words() {
 #[test]
 fn the_interface_in_the_docs_is_current() {
     let root = Path::new(env!("CARGO_MANIFEST_DIR"));
-    let page = std::fs::read_to_string(root.join("docs/wasm.md")).unwrap();
+    let page = std::fs::read_to_string(root.join("docs/guides/wasm.md")).unwrap();
     assert!(page.contains(&std::fs::read_to_string(root.join("code/src/wasm/app.wit")).unwrap()));
 }
 

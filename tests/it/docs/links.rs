@@ -25,7 +25,8 @@ fn links_lead_to_files_and_headings() {
             let (path, anchor) = found[1].split_once('#').unwrap_or((&found[1], ""));
             let target = if path.is_empty() { here.clone() } else { here.parent().unwrap().join(path) };
             let exists = match anchor {
-                "" => target.exists(),
+                // The site checks the anchors that it makes from docstrings.
+                _ if anchor.is_empty() || anchor.starts_with("gristmill.") => target.exists(),
                 _ => fs::read_to_string(&target).is_ok_and(|text| has_heading(&text, anchor)),
             };
             if !exists {
@@ -37,12 +38,10 @@ fn links_lead_to_files_and_headings() {
 }
 
 #[test]
-fn every_page_is_listed_in_a_readme() {
-    for page in pages().iter().filter(|page| *page != "README.md") {
-        let (readme, link) = match page.strip_prefix("k8s/") {
-            Some(name) if name != "README.md" => ("k8s/README.md", name),
-            _ => ("README.md", page.as_str()),
-        };
-        assert!(read(readme).contains(&format!("| [{link}]({link}) |")), "the table in {readme} lacks {link}");
+fn every_page_is_in_the_contents() {
+    let contents = read("docs/README.md");
+    for page in pages().iter().filter(|page| !["README.md", "docs/README.md"].contains(&page.as_str())) {
+        let link = page.strip_prefix("docs/").map_or_else(|| format!("../{page}"), Into::into);
+        assert!(contents.contains(&format!("]({link})")), "docs/README.md lacks {link}");
     }
 }

@@ -1,4 +1,4 @@
-//! Runs the examples of the manual as printed: `README.md` and `docs/*.md`, each page in one shell, from top
+//! Runs the examples of the manual as printed: `README.md` and the pages in `docs`, each page in one shell, from top
 //! to bottom, in a new folder with a copy of `examples`. The module `kubernetes` runs those of `k8s/*.md`.
 //!
 //! `page` reads the blocks of a page and explains how to mark them, `shell` runs commands, and `compare` compares their
@@ -17,9 +17,11 @@ use page::Step;
 pub(crate) use shell::Shell;
 
 /// The page that kills nodes, and so waits until a lease ends.
-const CLUSTER: &str = "docs/cluster.md";
+const CLUSTER: &str = "docs/guides/cluster.md";
 /// Timeouts of its nodes: the lease that it names, and elections that a busy machine rarely causes.
 const CLUSTER_TIMES: &str = "election=1000,lease=10000";
+/// The page that installs the package.
+const TUTORIAL: &str = "docs/tutorial.md";
 
 fn root() -> &'static Path {
     Path::new(env!("CARGO_MANIFEST_DIR"))
@@ -28,7 +30,7 @@ fn root() -> &'static Path {
 /// The paths of all pages, from the repository's root.
 fn pages() -> Vec<String> {
     let mut pages = vec!["README.md".to_string()];
-    for folder in ["docs", "k8s"] {
+    for folder in ["docs", "docs/concepts", "docs/guides", "docs/reference", "k8s"] {
         let names = fs::read_dir(root().join(folder)).unwrap().map(|entry| entry.unwrap().file_name());
         pages.extend(names.map(|name| format!("{folder}/{}", name.display())).filter(|path| path.ends_with(".md")));
     }
@@ -81,7 +83,16 @@ fn the_page_on_clusters_leads_to_jobs_that_survive_kills() {
 
 #[test]
 fn examples_of_the_other_pages_run_as_printed() {
-    follow_all(|page| page != CLUSTER && !page.starts_with("k8s/"), PATIENT);
+    follow_all(|page| ![CLUSTER, TUTORIAL].contains(&page) && !page.starts_with("k8s/"), PATIENT);
+}
+
+/// The wheel takes the place of the clone, which pip would compile.
+#[test]
+#[ignore = "needs a wheel from packaging/build: set GRISTMILL_WHEEL"]
+fn the_tutorial_runs_as_printed() {
+    let wheel = fs::canonicalize(std::env::var_os("GRISTMILL_WHEEL").unwrap()).unwrap();
+    let text = read(TUTORIAL).replace("pip install .\n", &format!("pip install {wheel:?}\n"));
+    follow(&text, PATIENT).unwrap_or_else(|why| panic!("{TUTORIAL}:{why}"));
 }
 
 #[test]

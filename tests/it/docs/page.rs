@@ -1,8 +1,8 @@
 //! Reads the examples of a page from its fenced blocks.
 //!
 //! A block `sh` has commands, which must succeed. A block `console` has commands after `$ `, each followed by its
-//! output. A command continues after a line that ends in `\` or `|`. Any other block needs one of the first two marks.
-//! A mark is an HTML comment in the line before the block:
+//! output. A command continues after a line that ends in `\` or `|`. `python/tests/test_manual.py` runs the blocks
+//! `pycon`. Any other block needs one of the first two marks. A mark is an HTML comment in the line before the block:
 //!
 //! | mark | effect |
 //! |---|---|
@@ -44,6 +44,7 @@ pub(super) fn steps(page: &str) -> Result<Vec<(usize, Step)>, String> {
         let mark = previous.strip_prefix("<!-- ").and_then(|rest| rest.strip_suffix(" -->"));
         let mut code = 0;
         match mark.map(|mark| mark.split_once(": ").unwrap_or_default()) {
+            None if language == "pycon" => continue,
             None => {}
             Some(("not run", _)) => continue,
             Some(("file", name)) => {

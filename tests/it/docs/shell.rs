@@ -82,7 +82,10 @@ impl Shell {
         assert!(copied.unwrap().success());
         let path = format!("{}:{}", bin.display(), std::env::var("PATH").unwrap());
         let mut bash = Command::new("bash");
-        bash.env_clear().envs(NO_BUCKETS).envs(std::env::vars_os().filter(|(name, _)| name == "LD_LIBRARY_PATH"));
+        let is_kept = |name: &str| name == "LD_LIBRARY_PATH" || name.starts_with("PIP_");
+        bash.env_clear()
+            .envs(NO_BUCKETS)
+            .envs(std::env::vars_os().filter(|(name, _)| name.to_str().is_some_and(is_kept)));
         bash.env("PATH", path).env("HOME", home).env("TMPDIR", temporary).env("USER", "reader");
         bash.env("GRISTMILL_TIMES", times).env("GRISTMILL_WAIT", "60").current_dir(clone).process_group(0);
         let bash = bash.stdin(Stdio::piped()).stdout(Stdio::null()).stderr(Stdio::null()).spawn().unwrap();

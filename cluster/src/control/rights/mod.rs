@@ -2,7 +2,7 @@
 //!
 //! A right is a verb on a kind of resource, such as `jobs.cancel`. It applies to the user's own resources; with the
 //! suffix `.any`, to the resources of all users. [`CALLS`] lists every call of every service; calls that are not listed
-//! are denied to everybody. `docs/rights.md` is generated from this code.
+//! are denied to everybody. `docs/reference/rights.md` is generated from this code.
 
 mod calls;
 

@@ -27,7 +27,7 @@ const HIDDEN: &str = "output overwrite compress sync threads chunk-size keep-ste
 const ABOUT: &str = "Find mistakes that make a job's result depend on how it is run";
 const DETAILS: &str = "Takes the arguments of run, and writes no output. Runs the job over the first records of its input \
     with other splits, other orders of values, repeated tasks and other calls of combine. If two results differ, prints the \
-    function at fault and the smallest input that shows it, and exits with 6. See docs/python.md for all details.";
+    function at fault and the smallest input that shows it, and exits with 6. See docs/guides/checking.md for all details.";
 
 pub(crate) fn command(program: &str) -> Result<Command, Failure> {
     let mut check = Command::new("check").about(ABOUT).long_about(format!("{ABOUT}\n\n{DETAILS}"));

@@ -69,7 +69,7 @@ def table(seed: int) -> list[dict[str, Any]]:
 
 
 def as_json(value: Any) -> Any:
-    """The table of docs/formats.md."""
+    """The table of docs/reference/formats.md."""
     if isinstance(value, dict):
         return {name: as_json(item) for name, item in value.items()}
     if isinstance(value, list):

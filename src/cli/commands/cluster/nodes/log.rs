@@ -295,17 +295,17 @@ mod tests {
 
     #[test]
     fn docs_list_every_log_line() {
-        let path = concat!(env!("CARGO_MANIFEST_DIR"), "/docs/metrics.md");
+        let path = concat!(env!("CARGO_MANIFEST_DIR"), "/docs/reference/metrics.md");
         let kept = std::fs::read_to_string(path).unwrap();
         for note in notes() {
             let line = line_of("gristmill", &note).unwrap();
             let fields: Vec<String> = line.fields.iter().map(|(name, _)| format!("`{name}`")).collect();
             let row = format!("| {} | {} | {} |", line.message, fields.join(", "), line.level).to_lowercase();
-            assert!(kept.to_lowercase().contains(&row), "docs/metrics.md must list the line: {row}");
+            assert!(kept.to_lowercase().contains(&row), "docs/reference/metrics.md must list the line: {row}");
         }
         let example = line_of("gristmill", &notes()[2]).unwrap();
         let example = json(&example, 0, Duration::from_millis(1_797_586_201_204));
-        assert!(kept.contains(&example), "docs/metrics.md must contain the example {example}");
+        assert!(kept.contains(&example), "docs/reference/metrics.md must contain the example {example}");
     }
 
     #[test]
