@@ -14,7 +14,6 @@ import gristmill as gm
 import numpy
 import pytest
 
-pytestmark = pytest.mark.one_version
 Job = Callable[["gm.Dataset[Any]"], "gm.Dataset[Any]"]
 
 
@@ -53,6 +52,7 @@ RIGHT: dict[str, Job] = {
 
 
 @pytest.mark.parametrize("name", WRONG)
+@pytest.mark.one_version
 def test_a_mistake_is_named_and_shrunk(name: str) -> None:
     job, mistake, records = WRONG[name]
     with pytest.raises(gm.CheckError, match=f"^the function of {mistake}.*\nits input, {records} records?:\n"):
@@ -60,16 +60,29 @@ def test_a_mistake_is_named_and_shrunk(name: str) -> None:
 
 
 @pytest.mark.parametrize("name", RIGHT)
+@pytest.mark.one_version
 def test_a_right_job_passes(name: str, capsys: pytest.CaptureFixture[str]) -> None:
     RIGHT[name](amounts()).check(limit=200)
     assert capsys.readouterr().err.endswith(" functions over 200 records\n")
 
 
+@pytest.mark.one_version
 def test_splits_can_be_allowed(capsys: pytest.CaptureFixture[str]) -> None:
     without_repeats(amounts()).check(allow="splits")
     assert "found no mistake in 2 functions over 1,000 records" in capsys.readouterr().err
 
 
+@pytest.mark.one_version
+def test_state_in_a_module_is_found_before_a_later_function_has_filled_it(monkeypatch: pytest.MonkeyPatch, tmp_path: Path) -> None:
+    Path("repeats.py").write_text("seen = set()\ndef is_new(pair):\n    return pair not in seen and not seen.add(pair)\n")
+    monkeypatch.syspath_prepend(tmp_path)
+    import repeats
+
+    with gm.in_process(), pytest.raises(gm.CheckError, match="the function of filter"):
+        amounts().filter(repeats.is_new).map(str).check()
+
+
+@pytest.mark.one_version
 def test_an_empty_input_is_refused() -> None:
     with pytest.raises(gm.UsageError, match="no records"):
         gm.from_list([]).map(str).check()

@@ -13,7 +13,6 @@ import gristmill as gm
 import pytest
 from conftest import serving, succeeds
 
-pytestmark = pytest.mark.one_version
 ROOT = Path(__file__).parents[2]
 PAGES = [path for path in (ROOT / "README.md", *sorted((ROOT / "docs").rglob("*.md"))) if "```pycon" in path.read_text()]
 
@@ -47,11 +46,13 @@ def follow(examples: str, name: str, variables: dict[str, Any], request: pytest.
 
 
 @pytest.mark.parametrize("page", PAGES, ids=lambda path: str(path.relative_to(ROOT)))
+@pytest.mark.one_version
 def test_a_page_runs_as_printed(page: Path, request: pytest.FixtureRequest) -> None:
     follow("\n".join(re.findall(r"```pycon\n(.*?)```", page.read_text(), re.DOTALL)), page.name, {}, request)
 
 
 @pytest.mark.parametrize("name", PUBLIC)
+@pytest.mark.one_version
 def test_a_docstring_has_its_arguments_and_an_example_that_runs(name: str, request: pytest.FixtureRequest) -> None:
     value = PUBLIC[name]
     text = inspect.cleandoc(value.__doc__)

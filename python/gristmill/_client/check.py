@@ -93,9 +93,12 @@ def check(last: Flow, limit: int, allows_splits: bool) -> None:
         if not any(taken.values()):
             raise UsageError("the input has no records to check the Dataset with", 2)
         sample = rebuilt(last, {flow: from_list(records, parts=1)._flow for flow, records in taken.items()})._flow
-        inputs: list[tuple[Function, Records]] = [(function, Dataset(function.before).collect()) for function in functions(sample)]
-        # A random function would also fail the later probes of other functions.
-        for probe in (AGAIN, APART, *([] if allows_splits else [SPLITS])):
+        inputs: list[tuple[Function, Records]] = []
+        # This comes first: a random function would fail the probes of others too, and state in a module shows only in the first runs.
+        for function in functions(sample):
+            inputs.append((function, Dataset(function.before).collect()))
+            compare(function, AGAIN, inputs[-1][1], sample)
+        for probe in [APART] if allows_splits else [APART, SPLITS]:
             for function, records in inputs:
                 if function.method in probe.methods:
                     compare(function, probe, records, sample)

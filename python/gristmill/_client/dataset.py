@@ -131,7 +131,7 @@ class Dataset(Generic[T]):
 
         Args:
             limit: The sample has the first `limit` records of each input. Only mistakes that show in it are found.
-            allow: "splits" lets the result depend on where tasks and batches begin.
+            allow: With "splits", it does not report functions whose result depends on where tasks and batches begin.
 
         Raises:
             CheckError: Names the first function at fault, and a few records that prove it.

@@ -12,6 +12,7 @@ from gristmill._worker.values import shown, state
 
 # Flags that messages of the program name, and that are arguments here.
 FLAGS = re.compile(r"--(overwrite|network|skip-bad-records|memory|temp-dir|encoding|columns)\b( [A-Z]+\b)?")
+CSV_OPTION = re.compile(r"--input-format csv,(\w+=\w+)")
 FRAME = re.compile(r'^  File "(.*)", line (\d+), in .*$(?!\n    )', re.MULTILINE)
 # Exceptions that end a loop or a program in silence. An action never raises them for its functions.
 SILENT = (StopIteration, StopAsyncIteration, GeneratorExit, SystemExit)
@@ -155,7 +156,7 @@ def with_source(frame: re.Match[str]) -> str:
 def failure(told: Mapping[str, Any]) -> BaseException:
     """The exception for a failure that the program has reported: its message, code and kind, and the exception of a function."""
     message, exception = told["error"], json.loads(told.get("exception") or "{}")
-    own = KINDS.get(told["kind"], JobError)(FLAGS.sub(as_argument, message), told["code"])
+    own = KINDS.get(told["kind"], JobError)(FLAGS.sub(as_argument, CSV_OPTION.sub(r'options="\1"', message)), told["code"])
     own._caused_by = exception.get("caused_by", "")
     if "traceback" not in exception:
         return own

@@ -195,7 +195,7 @@ def connect(
 
     Args:
         context: The name that `gristmill context add` has given to the cluster. By default the current one. Jobs use your login there.
-        at: The address of a master, instead of a context. A token may be in `GRISTMILL_TOKEN`.
+        at: The address of a master, instead of a context. Jobs use your login there, or a token in `GRISTMILL_TOKEN`.
         tls_ca: The certificate of the authority that has signed that master's.
         python: An interpreter of the workers, such as "python3.12". By default they get the packages of your virtual environment.
         priority: From -100 to 100. Among your own jobs, the highest runs first.
