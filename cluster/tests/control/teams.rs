@@ -1,12 +1,14 @@
 //! What lets several users share a cluster: tasks that kill workers, small jobs behind long ones, and limits of jobs.
 
+use gristmill_cluster::control::history;
 use gristmill_cluster::control::ids::Stage;
 use gristmill_cluster::control::job::JobState;
 use gristmill_cluster::control::limits::LEVEL;
-use gristmill_cluster::control::master::Input;
 use gristmill_cluster::control::master::pool::News;
+use gristmill_cluster::control::master::{Input, Proposed};
 use gristmill_proto::internal::v1 as wire;
 use gristmill_proto::v1::JobSpec;
+use gristmill_proto::v1::job_event::Kind;
 use wire::command::Action;
 
 use super::rules::{pass, settle, tasks};
@@ -43,6 +45,22 @@ fn a_task_that_kills_its_workers_runs_alone_and_fails_only_its_own_job() {
     assert_eq!(neighbours, [1, 1, 0, 0, 0]);
     assert_eq!(world.state_of(jobs[1]), JobState::Mapping);
     world.heal();
+}
+
+#[test]
+fn the_history_of_a_killing_task_has_its_last_death() {
+    let mut world = upgraded(1, 1);
+    let job = world.job("killer", "maps=1 parts=1");
+    pass(&mut world, 200, &[0]);
+    (0..4).for_each(|_| end_pod(&mut world, true));
+    let incarnation = world.workers[0].incarnation.unwrap();
+    world.handle(Input::Pools(News::Gone { incarnation, why: "exit code 137".into(), out_of_memory: true }));
+    while !world.proposals.is_empty() {
+        world.propose(Proposed::Applied, true);
+    }
+    let events = history::events(0, world.state().job(job).unwrap(), 0);
+    let deaths = events.iter().filter(|event| event.kind() == Kind::Gone).count();
+    assert_eq!((world.state_of(job), deaths), (JobState::Failed, 5));
 }
 
 #[test]

@@ -99,25 +99,32 @@ impl Master {
         let Some(departure) = self.departures.get_mut(&id) else { return };
         let mut killers = Vec::new();
         for (attempt, before) in departure.attempts.iter_mut().filter(|(_, before)| *before < blame) {
-            let Some((task, ..)) = TaskId::read(attempt) else { continue };
+            let Some((task, attempt, _)) = TaskId::read(attempt) else { continue };
             let Some(job) = self.scheduler.job_mut(task.job) else { continue };
             let deaths = job.deaths.entry((task.stage, task.partition)).or_default();
             deaths.count += u32::from(*before == 0);
             deaths.blame += if departure.was_alone { blame - *before } else { 0 };
             (deaths.last, *before) = (self.now.mono, blame);
             if deaths.blame >= MAX_BLAME || deaths.count as usize >= FAILURES {
-                killers.push((task, deaths.count));
+                killers.push((task, attempt, deaths.count));
             }
             if deaths.is_suspect() {
                 self.scheduler.suspects.insert(task);
             }
         }
         let worker = departure.name.clone();
-        for (task, count) in killers {
+        for (task, attempt, count) in killers {
             let name = task_name(task.stage, task.partition);
             let message = format!("{name} keeps killing its workers: {count} have died under it, last {worker}: {why}");
             let next_step = "give the workers more memory or disk, or fewer slots, or the job smaller tasks".into();
-            self.fail(task.job, JobError { reason: Reason::TaskFailed.into(), message, next_step }, false);
+            self.killers
+                .insert(attempt, (task.job, JobError { reason: Reason::TaskFailed.into(), message, next_step }));
         }
+    }
+
+    /// Fails the jobs of killing tasks once their last deaths are in the log. The history of a failed job takes no more events.
+    pub(super) fn fail_killers(&mut self) {
+        let recorded = Vec::from_iter(self.killers.extract_if(.., |attempt, _| !self.outbox.has_gone(*attempt)));
+        recorded.into_iter().for_each(|(_, (job, error))| self.fail(job, error, false));
     }
 }

@@ -37,7 +37,7 @@ use gristmill_proto::v1::JobError;
 
 use super::apply::Change;
 use super::commit::Publication;
-use super::ids::Digest;
+use super::ids::{AttemptId, Digest};
 use super::job::Job;
 use super::state::State;
 use fleet::Fleet;
@@ -220,6 +220,8 @@ pub struct Master {
     missing_segments: MissingSegments,
     /// Workers that have just left attempts, by incarnation.
     departures: BTreeMap<u64, deaths::Departure>,
+    /// The last attempts of tasks that keep killing their workers, each with its job and the error with which that must fail.
+    killers: BTreeMap<AttemptId, (u64, JobError)>,
     /// Current problems of the pools of workers.
     pool_notices: Vec<pool::Notices>,
     /// When the store was last swept.
@@ -243,6 +245,7 @@ impl Master {
             lifecycles: BTreeMap::new(),
             missing_segments: MissingSegments::default(),
             departures: BTreeMap::new(),
+            killers: BTreeMap::new(),
             pool_notices: Vec::new(),
             swept_at: None,
             outbox: Outbox::default(),
@@ -287,6 +290,7 @@ impl Master {
 
     /// Assigns tasks and sends what the last input led to.
     fn finish(&mut self) -> Vec<Effect> {
+        self.fail_killers();
         self.assign_tasks();
         self.outbox.propose_changes(self.now, || self.scheduler.has_backlog(self.fleet.slots(), self.now.mono));
         self.send_answers();

@@ -89,6 +89,11 @@ impl Outbox {
         self.known.len()
     }
 
+    /// Whether the change that gives up this attempt waits or is in flight.
+    pub(super) fn has_gone(&self, attempt: AttemptId) -> bool {
+        self.known.contains(&(attempt, ChangeKind::Gone))
+    }
+
     /// Adds a task change to the next batch, unless it is already waiting or in flight.
     pub(super) fn add_change(&mut self, change: wire::TaskChange) {
         if key(&change).is_some_and(|key| self.known.insert(key)) {
