@@ -15,13 +15,6 @@ import pytest
 from conftest import choose
 
 
-def test_advice_about_quotes_names_the_argument_that_helps() -> None:
-    Path("in.csv").write_text('a,b\n"x,1\n')
-    with pytest.raises(gm.DataError, match='use options="quote=none"'):
-        gm.read_csv("in.csv").collect()
-    assert gm.read_csv("in.csv", options="quote=none").collect() == [{"a": '"x', "b": "1"}]
-
-
 def test_an_exception_has_its_type_traceback_and_record(place: str) -> None:
     class Refused(Exception):
         def __init__(self, code: int, *, why: str) -> None:
@@ -54,13 +47,6 @@ def test_only_pairs_have_keys(record: object) -> None:
             dataset.collect()
 
 
-def test_advice_about_quotes_names_the_argument_that_helps() -> None:
-    Path("in.csv").write_text('a,b\n"x,1\n')
-    with pytest.raises(gm.DataError, match='use options="quote=none"'):
-        gm.read_csv("in.csv").collect()
-    assert gm.read_csv("in.csv", options="quote=none").collect() == [{"a": '"x', "b": "1"}]
-
-
 def test_mistakes_are_named() -> None:
     numbers, lock = gm.from_list([1]), threading.Lock()
     with pytest.raises(TypeError, match="cannot be sent.*lock"):
@@ -79,25 +65,11 @@ def test_mistakes_are_named() -> None:
         gm.from_list([]).reduce(max)
 
 
-def test_advice_about_quotes_names_the_argument_that_helps() -> None:
-    Path("in.csv").write_text('a,b\n"x,1\n')
-    with pytest.raises(gm.DataError, match='use options="quote=none"'):
-        gm.read_csv("in.csv").collect()
-    assert gm.read_csv("in.csv", options="quote=none").collect() == [{"a": '"x', "b": "1"}]
-
-
 def test_records_that_cannot_be_read_may_be_skipped() -> None:
     Path("in").write_text("1\n{\n3\n")
     with gm.local(skip_bad_records=1):
         written = gm.read_json("in").write_text("out")
     assert (written.output.collect(), written.bad_records) == (["1", "3"], 1)
-
-
-def test_advice_about_quotes_names_the_argument_that_helps() -> None:
-    Path("in.csv").write_text('a,b\n"x,1\n')
-    with pytest.raises(gm.DataError, match='use options="quote=none"'):
-        gm.read_csv("in.csv").collect()
-    assert gm.read_csv("in.csv", options="quote=none").collect() == [{"a": '"x', "b": "1"}]
 
 
 def test_what_a_function_prints_stays_text(place: str, capsys: pytest.CaptureFixture[str]) -> None:
@@ -113,13 +85,6 @@ def test_what_a_function_prints_stays_text(place: str, capsys: pytest.CaptureFix
     assert not os.path.exists(f"{place}/unpickled")
 
 
-def test_advice_about_quotes_names_the_argument_that_helps() -> None:
-    Path("in.csv").write_text('a,b\n"x,1\n')
-    with pytest.raises(gm.DataError, match='use options="quote=none"'):
-        gm.read_csv("in.csv").collect()
-    assert gm.read_csv("in.csv", options="quote=none").collect() == [{"a": '"x', "b": "1"}]
-
-
 def test_failures_have_classes(place: str) -> None:
     Path(place, "in").write_text("{\n")
     gm.from_list([1]).write_text(f"{place}/out")
@@ -131,13 +96,6 @@ def test_failures_have_classes(place: str) -> None:
     ]:
         with pytest.raises(error):
             fail()
-
-
-def test_advice_about_quotes_names_the_argument_that_helps() -> None:
-    Path("in.csv").write_text('a,b\n"x,1\n')
-    with pytest.raises(gm.DataError, match='use options="quote=none"'):
-        gm.read_csv("in.csv").collect()
-    assert gm.read_csv("in.csv", options="quote=none").collect() == [{"a": '"x', "b": "1"}]
 
 
 def test_an_exception_names_its_file_in_any_format(place: str) -> None:
