@@ -1,5 +1,6 @@
 //! Lets a test run a dataset with the paths that it ships with. On a cluster, each path is an input with a name made from it.
 
+use std::collections::btree_map::Entry;
 use std::path::Path;
 
 use gristmill_engine::dataset::input_name;
@@ -14,9 +15,9 @@ impl Test {
     /// Adds the files of this machine for each path of its dataset that has no [`Test::input`].
     pub(super) fn with_files_of_paths(mut self) -> Result<Self, String> {
         for path in self.entry.paths() {
-            if !self.inputs.contains_key(&input_name(path)) {
+            if let Entry::Vacant(input) = self.inputs.entry(input_name(path)) {
                 let advice = |why| format!("{why}; or give the test a sample with .input({path:?}, CONTENT)");
-                self.inputs.insert(input_name(path), read(path).map_err(advice)?.into_iter().map(Into::into).collect());
+                input.insert(read(path).map_err(advice)?.into_iter().map(Into::into).collect());
             }
         }
         Ok(self)

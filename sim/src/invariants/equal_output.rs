@@ -70,7 +70,8 @@ fn describes(manifest: &Manifest, status: &JobStatus, extension: String) -> Resu
         same!(manifest.counters, status.all_counters());
     }
     let is_misnamed = |(n, part): &(usize, &ManifestPart)| {
-        !manifest.segments && !(part.name.starts_with(&format!("part-{n:05}")) && part.name.ends_with(&extension))
+        let is_named = part.name.starts_with(&format!("part-{n:05}")) && part.name.ends_with(&extension);
+        !manifest.segments && !is_named
     };
     same!(manifest.parts.iter().enumerate().find(is_misnamed), None);
     Ok(())
