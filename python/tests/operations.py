@@ -133,6 +133,8 @@ TRANSFORMATIONS = {
     "sum of integers": Operation(lambda d, _: d.map_values(weight).sum_by_key(), by_key(sum, weight), LOSES),
     "min_by_key": Operation(lambda d, _: d.map_values(weight).min_by_key(), by_key(min, weight), LOSES),
     "max_by_key": Operation(lambda d, _: d.map_values(shown).max_by_key(), by_key(max, shown), LOSES),
+    "min_by_key with a key": Operation(lambda d, _: d.min_by_key(ninth), lambda x, _: grouped(x, lambda v: min(v, key=ninth)), LOSES, True),
+    "max_by_key with a key": Operation(lambda d, _: d.max_by_key(ninth), lambda x, _: grouped(x, lambda v: max(v, key=ninth)), LOSES, True),
     "count_by_key": Operation(lambda d, _: d.count_by_key(), lambda x, _: grouped(x, len), LOSES),
     "count_by_value": Operation(
         lambda d, _: d.map(operator.itemgetter(0)).count_by_value(), lambda x, _: list(Counter(k for k, _ in x).items()), LOSES

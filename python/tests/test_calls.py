@@ -291,7 +291,7 @@ print(gm.from_list(range(800), parts=1).map_batches(paid, size=10, %s).write_jso
 @pytest.mark.parametrize("where", ["local", "cluster"])
 @pytest.mark.parametrize("options", [{}, {"concurrency": 4}], ids=str)
 def test_a_failed_job_does_not_repeat_its_calls(
-    where: str, options: dict[str, int], request: pytest.FixtureRequest, tmp_path: Path
+    where: str, options: dict[str, int], request: pytest.FixtureRequest, tmp_path: Path, capsys: pytest.CaptureFixture[str]
 ) -> None:
     def stamps(last: int | None) -> list[float]:
         with choose(where, request, checkpoint=f"ann/{tmp_path.name}"):
@@ -300,7 +300,10 @@ def test_a_failed_job_does_not_repeat_its_calls(
     with pytest.raises(TypeError):
         stamps(None)
     between = time.time()
+    # A cluster has tried the task again.
+    assert ("reusing" in capsys.readouterr().err) == (where == "cluster")
     assert 90 <= sum(stamp < between for stamp in stamps(99)) <= 99
+    assert capsys.readouterr().err.count("reusing the results of calls from the checkpoint") == 1
 
 
 @pytest.mark.parametrize("where", ["local", "cluster"])

@@ -400,23 +400,38 @@ class Dataset(Generic[T]):
         """
         return self._by_key("sum_by_key", partial(operators.Fold, "+"), operators.sum_group)
 
-    def min_by_key(self: Dataset[tuple[K, V]]) -> Dataset[tuple[K, V]]:
-        """Each key with the least of its values. A NaN wins.
+    def _extreme_by_key(self, name: str, sign: str, choose: Callable[[Any, Any], Any], key: Callable[[Any], Any] | None) -> Dataset[Any]:
+        if key is None:
+            return self._by_key(name, partial(operators.Fold, sign), partial(operators.reduce_group, choose))
+        ranked, choose = self._then(each(operators.keyed_values, key), Given(key, name)), partial(operators.by_first, choose)
+        chosen = ranked._by_key(name, partial(operators.Combine, choose), partial(operators.reduce_group, choose))
+        return chosen._then(each(operators.mapped_values, operator.itemgetter(1)))
+
+    def min_by_key(self: Dataset[tuple[K, V]], key: Callable[[V], Any] | None = None) -> Dataset[tuple[K, V]]:
+        """Each key with the least of its values, or the first of several. A NaN wins.
+
+        Args:
+            key: Gives what is compared for a value. By default that is the value itself.
 
         Examples:
             >>> sorted(gm.from_list([("ann", 5), ("bo", 2), ("ann", 1)]).min_by_key())
             [('ann', 1), ('bo', 2)]
         """
-        return self._by_key("min_by_key", partial(operators.Fold, "<"), partial(operators.reduce_group, ordering.least))
+        return self._extreme_by_key("min_by_key", "<", ordering.least, key)
 
-    def max_by_key(self: Dataset[tuple[K, V]]) -> Dataset[tuple[K, V]]:
-        """Each key with the greatest of its values. A NaN wins.
+    def max_by_key(self: Dataset[tuple[K, V]], key: Callable[[V], Any] | None = None) -> Dataset[tuple[K, V]]:
+        """Each key with the greatest of its values, or the first of several. A NaN wins.
+
+        Args:
+            key: Gives what is compared for a value. By default that is the value itself.
 
         Examples:
             >>> sorted(gm.from_list([("ann", 5), ("bo", 2), ("ann", 1)]).max_by_key())
             [('ann', 5), ('bo', 2)]
+            >>> gm.from_list([("ann", "rye"), ("ann", "barley")]).max_by_key(key=len).collect()
+            [('ann', 'barley')]
         """
-        return self._by_key("max_by_key", partial(operators.Fold, ">"), partial(operators.reduce_group, ordering.greatest))
+        return self._extreme_by_key("max_by_key", ">", ordering.greatest, key)
 
     def count_by_key(self: Dataset[tuple[K, Any]]) -> Dataset[tuple[K, int]]:
         """Each key with the number of its pairs.

@@ -33,7 +33,7 @@ class Result:
     profile: Profile = field(default_factory=Profile, repr=False, compare=False)
     """Where the job of a Dataset has spent its time."""
     _skipped: Sequence[tuple[str, object]] = field(default=(), repr=False, compare=False)
-    job: str | None = field(default=None, repr=False, compare=False)
+    job: str | None = field(default=None, compare=False)
     """The id of the job, if it ran on a cluster."""
 
     @property

@@ -23,6 +23,7 @@ class Journal:
 
     def __init__(self, streams: Streams, function: str) -> None:
         self.streams, self.function = streams, hashlib.blake2b(function.encode(), digest_size=8).digest()
+        self.has_told = False
 
     @functools.cached_property
     def unused(self) -> dict[bytes, list[bytes]]:
@@ -42,6 +43,9 @@ class Journal:
         """The value of an unused entry, or None."""
         if not (positions := self.unused.get(key)):
             return None
+        if not self.has_told:
+            self.has_told = True
+            self.streams.write("N", b"reusing the results of calls from the checkpoint")
         position = positions.pop()
         if not positions:
             del self.unused[key]

@@ -144,6 +144,11 @@ def mapped_values(function: Function, records: Records) -> Iterator[Any]:
         yield key, function(value)
 
 
+def keyed_values(function: Function, records: Records) -> Iterator[Any]:
+    for key, value in paired(None, records):
+        yield key, (function(value), value)
+
+
 def paired(_: None, records: Records) -> Iterator[Any]:
     for record in records:
         yield record if type(record) is tuple and len(record) == 2 else as_pair(record)

@@ -173,9 +173,9 @@ impl Data {
 
     /// Denies access to a file, and records the denial in the audit log.
     fn refuse(&self, who: &Principal, action: &str, name: &str) -> Status {
-        let what = if Name::scheme(name).is_empty() { "is another user's" } else { "is not open to you for this" };
         let next_step = self.node.advice(who, name);
-        let why = ApiError::Refused { code: Code::Denied, message: format!("{name} {what}"), next_step };
+        let why =
+            ApiError::Refused { code: Code::Denied, message: format!("{name} is not open to you for this"), next_step };
         self.node.denied(who, action, name, &why);
         of_api(why)
     }
