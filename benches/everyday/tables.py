@@ -1,7 +1,8 @@
-"""Jobs over one table in Gristmill and in its peers: tables.py TOOL DATA [JOB...]. Prints seconds without the tool's start.
+"""Jobs over one table in Gristmill and in its peers: tables.py TOOL DATA [JOB...]. Prints the seconds of the tool's start, and of each job.
 
 DATA has events.jsonl of make.py, and events.parquet, which DuckDB has made of it. Each tool is used in its own manner: a function of
-Daft gets one column, and those of the others a whole row. Daft and Ray report their use, so run them without a network.
+Daft or PySpark gets one column, those of Gristmill and Ray a whole row, and DuckDB has SQL in its place.
+Daft and Ray report their use, so run them without a network.
 """
 
 from __future__ import annotations
@@ -55,7 +56,8 @@ def of_daft(parquet: str, json: str) -> Jobs:
     import daft
 
     daft.from_pydict({"a": [1]}).collect()
-    sections = daft.func(return_dtype=daft.DataType.string())(section)(daft.col("path"))
+    # Without use_process, Daft's threads compete for one interpreter, and take twice as long.
+    sections = daft.func(return_dtype=daft.DataType.string(), use_process=True)(section)(daft.col("path"))
     twice = daft.func.batch(return_dtype=daft.DataType.int64())(lambda amount: pc.multiply(amount.to_arrow(), 2))
     return {
         "batches": lambda out: daft.read_parquet(parquet).with_column("twice", twice(daft.col("amount"))).write_parquet(out),
@@ -84,11 +86,41 @@ def of_ray(parquet: str, json: str) -> Jobs:
     }
 
 
+def of_spark(parquet: str, json: str) -> Jobs:
+    from pyspark.sql import SparkSession, functions
+
+    settings = {
+        "spark.ui.enabled": "false",
+        "spark.driver.host": "127.0.0.1",
+        "spark.driver.memory": "4g",
+        "spark.sql.shuffle.partitions": "2",
+    }
+    spark = SparkSession.builder.master("local[2]").config(map=settings).getOrCreate()
+    spark.range(4).select(functions.udf(str)("id")).collect()
+    sections = functions.udf(section, useArrow=True)("path")
+    twice = functions.arrow_udf(lambda amount: pc.multiply(amount, 2), "long")("amount")
+    fields = "time long, user string, path string, status long, amount long, agent string"
+    return {
+        "batches": lambda out: spark.read.parquet(parquet).withColumn("twice", twice).write.parquet(out),
+        "column": lambda out: spark.read.parquet(parquet).withColumn("section", sections).write.parquet(out),
+        "sort": lambda out: spark.read.parquet(parquet).sort("amount").write.parquet(out),
+        "group": lambda out: spark.read.json(json, fields).groupby(sections.alias("section")).sum("amount").write.parquet(out),
+    }
+
+
 def of_duckdb(parquet: str, json: str) -> Jobs:
     import duckdb
 
     duckdb.sql("select 1").fetchall()
-    return {"copy": lambda out: duckdb.read_parquet(parquet).to_parquet(out), "json": lambda out: duckdb.read_json(json).to_parquet(out)}
+    sections = f"upper(regexp_extract(path, '^{SECTION.pattern}', 1))"
+    return {
+        "batches": lambda out: duckdb.read_parquet(parquet).select("*, amount * 2 as twice").to_parquet(out),
+        "column": lambda out: duckdb.read_parquet(parquet).select(f"*, {sections} as section").to_parquet(out),
+        "copy": lambda out: duckdb.read_parquet(parquet).to_parquet(out),
+        "sort": lambda out: duckdb.read_parquet(parquet).order("amount").to_parquet(out),
+        "group": lambda out: duckdb.read_json(json).aggregate(f"{sections} as section, sum(amount)").to_parquet(out),
+        "json": lambda out: duckdb.read_json(json).to_parquet(out),
+    }
 
 
 def of_pyarrow(parquet: str, _: str) -> Jobs:
@@ -96,7 +128,9 @@ def of_pyarrow(parquet: str, _: str) -> Jobs:
 
 
 def main(tool: str, data: str, *names: str) -> None:
+    start = time.perf_counter()
     jobs = globals()[f"of_{tool}"](f"{data}/events.parquet", f"{data}/events.jsonl")
+    print(f"{tool} start {time.perf_counter() - start:.2f} s", flush=True)
     for name in names or jobs:
         with tempfile.TemporaryDirectory() as folder:
             start = time.perf_counter()
