@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import operator
 import random
+import re
 from collections import Counter
 from datetime import date
 from decimal import Decimal
@@ -12,6 +13,8 @@ from typing import Any, Callable
 
 import gristmill as gm
 import numpy
+import pyarrow.compute
+import pyarrow.parquet
 import pytest
 
 Job = Callable[["gm.Dataset[Any]"], "gm.Dataset[Any]"]
@@ -44,6 +47,8 @@ RIGHT: dict[str, Job] = {
     "floats": lambda pairs: pairs.map_values(lambda n: n / 7).reduce_by_key(operator.add),
     "order": lambda pairs: pairs.map_values(str).reduce_by_key(operator.add),
     "arrays": lambda pairs: pairs.map_values(lambda n: numpy.array([n / 7, 1])).reduce_by_key(operator.add),
+    "float32": lambda pairs: pairs.map_values(lambda n: numpy.array([n / 7], "float32")).reduce_by_key(operator.add),
+    "patterns": lambda pairs: pairs.map_values(lambda n: (re.compile(str(n)), abs)),
     "objects": lambda pairs: pairs.map_values(Plain),
     "partial sums": lambda pairs: pairs.keys().map_batches(lambda batch: Counter(batch).items()).sum_by_key(),
     "frames": lambda pairs: pairs.map(lambda pair: {"n": pair[1]}).map_batches(lambda frame: frame * 2, format="pandas"),
@@ -80,6 +85,45 @@ def test_state_in_a_module_is_found_before_a_later_function_has_filled_it(monkey
 
     with gm.in_process(), pytest.raises(gm.CheckError, match="the function of filter"):
         amounts().filter(repeats.is_new).map(str).check()
+
+
+@pytest.mark.one_version
+def test_functions_that_cannot_run_alone_are_left_out_and_the_others_are_checked(capsys: pytest.CaptureFixture[str]) -> None:
+    Path("a.txt").write_text("u1\nu1\nu2\n")
+    lines = gm.read_text("a.txt")
+    named = lines.map(lambda line: (line, gm.input_file()))
+    matched = lines.map(re.compile(r"u(\d)").match).filter(bool).map(lambda found: (found[1], 1))
+    for pairs, left_out in [(named, "1 function,"), (matched, "3 functions,")]:
+        pairs.map(str).check()
+        assert f"found no mistake in 1 function over 3 records; left out {left_out}" in capsys.readouterr().err
+        with pytest.raises(gm.CheckError, match="the function of filter"):
+            without_repeats(pairs).check()
+    gm.read_files("a.txt").map(lambda file: {"a.txt": 1}[file["path"]]).check()
+
+
+@pytest.mark.one_version
+def test_a_function_over_tables_gets_the_types_of_the_columns() -> None:
+    pyarrow.parquet.write_table(pyarrow.table({"name": [None, *"abc" * 20], "n": pyarrow.array(range(61), "int32")}), "in.parquet")
+
+    def upper(batch: Any) -> Any:
+        assert batch.schema.field("n").type == "int32"
+        return batch.set_column(0, "name", pyarrow.compute.utf8_upper(batch["name"]))
+
+    twice = gm.read_parquet("in.parquet").map_batches(upper, format="pyarrow").map_batches(upper, format="pyarrow")
+    twice.check()
+    with pytest.raises(gm.CheckError, match=r"depends on other records\nits input, 2 records:\n  {'name'"):
+        twice.map_batches(lambda frame: frame.assign(n=frame.n - frame.n.min()), format="pandas").check()
+
+
+@pytest.mark.one_version
+def test_a_check_leaves_the_checkpoint_to_the_actions(capsys: pytest.CaptureFixture[str]) -> None:
+    users = amounts().keys()
+    with gm.local(checkpoint="kept"):
+        users.collect()
+    with gm.local(checkpoint="kept"):
+        users.check()
+        users.collect()
+    assert "reused 1 of 1 map task" in capsys.readouterr().err
 
 
 @pytest.mark.one_version

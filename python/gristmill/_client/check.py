@@ -3,24 +3,34 @@
 from __future__ import annotations
 
 import contextlib
+import copy
 import io
 import math
 import sys
 from dataclasses import dataclass, replace
+from functools import partial
 from typing import Any, Callable, Iterator, Mapping
 
+from gristmill._client import places
+from gristmill._client.captures import References
 from gristmill._client.dataset import Dataset
-from gristmill._client.errors import CheckError, UsageError
+from gristmill._client.errors import CheckError, JobError, UsageError
 from gristmill._client.graph import Flow, Step, flows_of
+from gristmill._client.routes import kind_of, takes_tables
 from gristmill._client.sources import from_list
-from gristmill._worker.values import shown
+from gristmill._worker import batches, operators
+from gristmill._worker.values import Unstorable, shown
 
+# A list, or a batch of Arrow.
 Records = Any
 # Most smaller inputs that are tried, and most records that a report lists.
 MAX_SHRINKS, MAX_SHOWN = 200, 10
+# Most rows of a table that a function is tested with.
+MAX_ROWS = 1 << 20
 # Up to this many records, each is a split.
 FEW = 8
-TOLERANCE = 1e-9
+# The differences that rounding may cause, by the bytes of a float.
+TOLERANCES = {2: 3e-2, 4: 3e-4, 8: 1e-9}
 PER_RECORD = ("map", "filter", "flat_map", "map_values", "map_batches")
 BY_KEY = ("reduce_by_key", "aggregate_by_key")
 
@@ -87,24 +97,65 @@ APART = Probe(
 
 
 def check(last: Flow, limit: int, allows_splits: bool) -> None:
+    # These jobs would take the checkpoint's folders from the script's actions.
+    place = copy.copy(places.current())
+    place._checkpoint = None
     # Counters, and what the functions print, would be repeated in each run.
-    with contextlib.redirect_stdout(io.StringIO()), contextlib.redirect_stderr(io.StringIO()):
-        taken: dict[Flow, Records] = {flow: Dataset(flow).take(limit) for flow in flows_of(last) if not flow.parents()}
-        if not any(taken.values()):
+    with place, contextlib.redirect_stdout(io.StringIO()), contextlib.redirect_stderr(io.StringIO()):
+        taken = samples(last, limit)
+        if not any(map(len, taken.values())):
             raise UsageError("the input has no records to check the Dataset with", 2)
         sample = rebuilt(last, {flow: from_list(records, parts=1)._flow for flow, records in taken.items()})._flow
         inputs: list[tuple[Function, Records]] = []
         # This comes first: a random function would fail the probes of others too, and state in a module shows only in the first runs.
         for function in functions(sample):
-            inputs.append((function, Dataset(function.before).collect()))
-            compare(function, AGAIN, inputs[-1][1], sample)
+            try:
+                own: Records = first_batch(function.before, MAX_ROWS) if has_tables(function.after) else Dataset(function.before).collect()
+                compare(function, AGAIN, own, sample)
+                inputs.append((function, own))
+            except JobError as error:
+                if error._caused_by != Unstorable.caused_by:
+                    raise
         for probe in [APART] if allows_splits else [APART, SPLITS]:
             for function, records in inputs:
                 if function.method in probe.methods:
                     compare(function, probe, records, sample)
-        is_empty = not Dataset(sample).take(1)
-    found = f"found no mistake in {counted(len(inputs), 'function')} over {counted(sum(map(len, taken.values())), 'record')}"
-    print(f"gristmill: {found}{'; the result is empty, so this shows little' * is_empty}", file=sys.stderr)
+        is_empty = not Dataset(sample).count()
+    found = [f"found no mistake in {counted(len(inputs), 'function')} over {counted(sum(map(len, taken.values())), 'record')}"]
+    if untested := len(list(functions(last))) - len(inputs):
+        found.append(f"left out {counted(untested, 'function')}, because of input_file or of records that cannot be pickled")
+    if is_empty:
+        found.append("the result is empty, so this shows little")
+    print(f"gristmill: {'; '.join(found)}", file=sys.stderr)
+
+
+def samples(last: Flow, limit: int) -> dict[Flow, Records]:
+    """The first records of each input. A sample has no file, so it is taken after all that needs the name of one."""
+    needed = {last}
+    as_tables: set[Flow] = set()
+    taken: dict[Flow, Records] = {}
+    for flow in (flow for flow in reversed(list(flows_of(last))) if flow in needed):
+        if flow.parents() and not needs_file(flow):
+            needed.update(flow.parents())
+            as_tables.update(flow.parents() if has_tables(flow) else ())
+        else:
+            taken[flow] = first_batch(flow, limit) if flow in as_tables else Dataset(flow).take(limit)
+    return taken
+
+
+def needs_file(flow: Flow) -> bool:
+    names = References([flow.given.function]).names if flow.given else ()
+    return "input_file" in names or operators.with_path in map(kind_of, flow.operators)
+
+
+def has_tables(flow: Flow) -> bool:
+    return any(map(takes_tables, flow.operators[:1]))
+
+
+def first_batch(flow: Flow, size: int) -> Records:
+    """The records as a function over tables would get them, with the types of their columns."""
+    found: Records = Dataset(Flow(flow, (partial(batches.Batches, size, batches.AS_IT_IS),))).take(1)
+    return found[0] if found else []
 
 
 def functions(last: Flow) -> Iterator[Function]:
@@ -146,16 +197,22 @@ def compare(function: Function, probe: Probe, records: Records, last: Flow) -> N
             size, at = size // 2, 0
         if not size:
             break
-        fewer, found = records[:at] + records[at + size :], None
+        fewer, found = without(records, at, size), None
         # A function that fails only on the smaller input shows another problem.
         with contextlib.suppress(Exception):
-            found = differences(fewer) if fewer else None
+            found = differences(fewer) if len(fewer) else None
         records, two, at = (fewer, found, at) if found else (records, two, at + size)
     sections = [(f"its input, {counted(len(records), 'record')}", records), *zip((f"result {title}" for title in probe.titles), two)]
     raise CheckError("\n".join([f"{function.name} {probe.mistake}", *(section(*one) for one in sections), probe.advice]), 6)
 
 
+def without(records: Records, at: int, size: int) -> Records:
+    kept = [n for n in range(len(records)) if not at <= n < at + size]
+    return records.take(kept) if kept and not isinstance(records, list) else [records[n] for n in kept]
+
+
 def section(title: str, records: Records) -> str:
+    records = batches.formatted(records, "list")
     more = [f"(and {len(records) - MAX_SHOWN} more)"] * (len(records) > MAX_SHOWN)
     return "\n  ".join([f"{title}:", *([*map(shown, records[:MAX_SHOWN]), *more] or ["(nothing)"])])
 
@@ -164,15 +221,17 @@ def counted(n: int, noun: str) -> str:
     return f"{n:,} {noun}{'s' * (n != 1)}"
 
 
-def are_same(one: Any, other: Any) -> bool:
+def are_same(one: Any, other: Any, tolerance: float = TOLERANCES[8]) -> bool:
     """Equality, except for the last digits of floats. NaN equals NaN, and arrays and plain objects are compared by their content."""
+    if hasattr(one, "__array__") and not isinstance(one, type):
+        tolerance = TOLERANCES.get(one.__array__().itemsize, tolerance)
     one, other = content(one), content(other)
     if isinstance(one, float) and isinstance(other, float):
-        return math.isclose(one, other, rel_tol=TOLERANCE, abs_tol=TOLERANCE) or (math.isnan(one) and math.isnan(other))
+        return math.isclose(one, other, rel_tol=tolerance, abs_tol=tolerance) or (math.isnan(one) and math.isnan(other))
     if isinstance(one, dict) and isinstance(other, dict):
-        return one.keys() == other.keys() and all(are_same(value, other[key]) for key, value in one.items())
+        return one.keys() == other.keys() and all(are_same(value, other[key], tolerance) for key, value in one.items())
     if isinstance(one, (list, tuple)) and isinstance(other, (list, tuple)):
-        return len(one) == len(other) and all(map(are_same, one, other))
+        return len(one) == len(other) and all(are_same(a, b, tolerance) for a, b in zip(one, other))
     return bool(one is other or one == other)
 
 
@@ -181,6 +240,10 @@ def content(value: Any) -> Any:
         return value
     if hasattr(value, "__array__"):
         return value.__array__().tolist()
-    # What pickle would store. An object without `__eq__` equals only itself.
-    made = value.__reduce_ex__(2)
+    try:
+        # What pickle would store. An object without `__eq__` equals only itself.
+        made = value.__reduce_ex__(2)
+    except TypeError:
+        # Pickle has its own way for functions and patterns.
+        return value
     return made if isinstance(made, str) else [list(part) if isinstance(part, Iterator) else part for part in made[1:]]

@@ -12,7 +12,8 @@ from gristmill._worker.values import shown, state
 
 # Flags that messages of the program name, and that are arguments here.
 FLAGS = re.compile(r"--(overwrite|network|skip-bad-records|memory|temp-dir|encoding|columns)\b( [A-Z]+\b)?")
-CSV_OPTION = re.compile(r"--input-format csv,(\w+=\w+)")
+CSV_OPTION = re.compile(r"(?:--input-format )?\bcsv,(quote=none|escape=backslash)")
+AS_OPTION = r'options="\1" (for run: input_format="csv,\1")'
 FRAME = re.compile(r'^  File "(.*)", line (\d+), in .*$(?!\n    )', re.MULTILINE)
 # Exceptions that end a loop or a program in silence. An action never raises them for its functions.
 SILENT = (StopIteration, StopAsyncIteration, GeneratorExit, SystemExit)
@@ -156,7 +157,7 @@ def with_source(frame: re.Match[str]) -> str:
 def failure(told: Mapping[str, Any]) -> BaseException:
     """The exception for a failure that the program has reported: its message, code and kind, and the exception of a function."""
     message, exception = told["error"], json.loads(told.get("exception") or "{}")
-    own = KINDS.get(told["kind"], JobError)(FLAGS.sub(as_argument, CSV_OPTION.sub(r'options="\1"', message)), told["code"])
+    own = KINDS.get(told["kind"], JobError)(FLAGS.sub(as_argument, CSV_OPTION.sub(AS_OPTION, message)), told["code"])
     own._caused_by = exception.get("caused_by", "")
     if "traceback" not in exception:
         return own

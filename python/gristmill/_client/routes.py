@@ -19,6 +19,10 @@ def kind_of(operator: Any) -> Any:
     return operator.args[0] if kind is Each else kind
 
 
+def takes_tables(operator: Any) -> bool:
+    return kind_of(operator) is Cast or (kind_of(operator) is Batches and operator.args[1] != "list")
+
+
 def end_of(chain: Sequence[Any]) -> End | None:
     return next((argument for one in chain[-1:] for argument in getattr(one, "args", ()) if type(argument) is End), None)
 
@@ -34,7 +38,7 @@ def route_of(chain: Sequence[Any], maps: bool) -> dict[str, Any]:
         return {"takes": "nothing", "end": "count", "batch_rows": 16 * ROWS}
     if end and len(kinds) == 1:
         return {**route, "takes": "nothing", "batch_rows": ROWS, "keeps_empty": True}
-    if kinds[:1] == [Cast] or (kinds[:1] == [Batches] and chain[1].args[1] != "list"):
+    if kinds and takes_tables(chain[1]):
         size = ROWS if kinds[0] is Cast else chain[1].args[0]
         return {**route, "takes": "tables", "batch_rows": size * max(1, ROWS // size), "keeps_empty": bool(end)}
     return route

@@ -20,7 +20,7 @@ from gristmill._worker.modules import own_modules
 from gristmill._worker.steps import Functions, nested_loops
 from gristmill._worker.values import Wrong, state
 
-# Changes with the operators, and with the layout of the file.
+# Changes when an older plan would no longer run as it did: with an operator's meaning, or the layout of the file.
 VERSION = 5
 # Variables that keep the value which the program has given them.
 OWN_VARIABLES = ("OMP_NUM_THREADS", "PYTHONHASHSEED")

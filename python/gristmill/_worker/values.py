@@ -45,7 +45,7 @@ class Joined(Wrong):
 
 
 class Forwarded(Exception):
-    """A failure in an actor. Its argument is what `errors.told` has returned there, or that as JSON."""
+    """A failure in an actor. Its argument is what `tracebacks.told` has returned there, or that as JSON."""
 
 
 class State:
