@@ -1,4 +1,4 @@
-//! Tests of rows in their stored form, as text and as Parquet. `tests/it/code/tables.rs` has outside readers.
+//! Tests of rows in their stored form, as text and as Parquet. `tests/it/code/tables` has outside readers.
 
 use proptest::collection::vec;
 use proptest::prelude::*;
