@@ -10,7 +10,13 @@ use super::namespace::{IMAGE, uid, until};
 /// Waits until a job's history has an event of this kind about this worker, with this text.
 fn told(cluster: &mut Installation, job: &str, kind: &str, worker: &str, text: &str) {
     let is_wanted = |event: &Value| event["worker"] == worker && event["detail"].to_string().contains(text);
-    until(&format!("{text} in the job's history"), || cluster.events(job, kind).iter().any(is_wanted));
+    let mut seen = Vec::new();
+    until(&format!("{text} in the job's history"), || {
+        let events = cluster.events(job, kind);
+        events.iter().filter(|event| !seen.contains(*event)).for_each(|event| println!("{event}"));
+        seen = events;
+        seen.iter().any(is_wanted)
+    });
 }
 
 #[test]

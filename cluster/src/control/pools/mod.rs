@@ -95,6 +95,12 @@ pub enum Phase {
 }
 
 impl Pod {
+    /// Whether its status names nothing but an exit code. That is so after an eviction for its own disk: for good if the worker
+    /// has exited with 0 (<https://github.com/kubernetes/kubernetes/issues/120182>), and it can be so at first if it was killed.
+    pub(crate) fn has_only_exited(&self) -> bool {
+        !self.leaving && self.reason.as_ref().is_some_and(|reason| matches!(&*reason.word, "Completed" | "Error"))
+    }
+
     /// Whether its tasks may have ended it. Runtimes differ in their words for a crash, so this lists the other causes.
     pub(crate) fn has_crashed(&self) -> bool {
         match self.reason.as_ref().map_or("", |reason| &reason.word) {

@@ -71,6 +71,18 @@ struct Observation {
     now: Duration,
 }
 
+impl Observation {
+    /// Why a pod has ended, and whether its tasks may be the cause.
+    fn end_of(&self, pod: &Pod, why: &Reason) -> (String, bool) {
+        let was_signalled = self.unexplained.get(&pod.uid).is_some_and(|(_, was_signalled)| *was_signalled);
+        let text = "stopped but not deleted, which the kubelet does when a volume is too full";
+        match was_signalled && pod.has_only_exited() {
+            true => (ended(&pod.name, &Reason { word: "Evicted".into(), text: text.into() }), true),
+            false => (ended(&pod.name, why), pod.has_crashed()),
+        }
+    }
+}
+
 /// A round of the leader.
 pub(super) struct Round<'r, E: MasterEnv> {
     pub(super) node: &'r Arc<Inner<E>>,
@@ -119,18 +131,10 @@ impl<E: MasterEnv> Round<'_, E> {
     fn explain(&self, observed: &Observation) {
         let has_left = |pod: &&Pod| observed.workers.iter().all(|worker| worker.uid != pod.uid);
         for pod in observed.pods.iter().filter(|pod| pod.phase == Phase::Ended).filter(has_left) {
-            let Some((&(incarnation, was_signalled), why)) =
-                observed.unexplained.get(&pod.uid).zip(pod.reason.as_ref())
-            else {
+            let Some((&(incarnation, _), why)) = observed.unexplained.get(&pod.uid).zip(pod.reason.as_ref()) else {
                 continue;
             };
-            // A pod that exits with 0 when it is evicted for its own disk gets no reason:
-            // https://github.com/kubernetes/kubernetes/issues/120182
-            let is_evicted = was_signalled && !pod.leaving && why.word == "Completed";
-            let text = "stopped but not deleted, which the kubelet does when a volume is too full";
-            let evicted = Reason { word: "Evicted".into(), text: text.into() };
-            let (why, has_crashed) =
-                (ended(&pod.name, if is_evicted { &evicted } else { why }), is_evicted || pod.has_crashed());
+            let (why, has_crashed) = observed.end_of(pod, why);
             self.node.handle_input(Input::Pools(News::Gone { incarnation, why, out_of_memory: has_crashed }));
         }
     }
@@ -175,8 +179,8 @@ impl<E: MasterEnv> Round<'_, E> {
                     }
                 }
                 Action::Gone { incarnation, why, pod } => {
-                    let has_crashed = observed.pods.iter().any(|other| other.uid == pod.1 && other.has_crashed());
-                    let why = ended(&pod.0, &why);
+                    let Some(own) = observed.pods.iter().find(|own| own.uid == pod.1) else { continue };
+                    let (why, has_crashed) = observed.end_of(own, &why);
                     // Record the worker's jobs first, because the leader removes the worker after this news. When the
                     // pod is deleted, its output is stored with the logs of these jobs.
                     kept.lost.insert(pod.1, (jobs_on(node, incarnation), why.clone()));
