@@ -10,6 +10,7 @@ use gristmill_proto::internal::v1 as wire;
 use gristmill_proto::v1::JobSpec;
 use gristmill_proto::v1::job_event::Kind;
 use wire::command::Action;
+use wire::reply::Outcome;
 
 use super::rules::{pass, settle, tasks};
 use super::world::{World, spec};
@@ -61,6 +62,22 @@ fn the_history_of_a_killing_task_has_its_last_death() {
     let events = history::events(0, world.state().job(job).unwrap(), 0);
     let deaths = events.iter().filter(|event| event.kind() == Kind::Gone).count();
     assert_eq!((world.state_of(job), deaths), (JobState::Failed, 5));
+}
+
+/// The leader answers from its own copy of the state, which it renews only for a change that counts.
+#[test]
+fn a_later_reason_for_the_loss_of_an_attempt_counts_as_a_change() {
+    let mut world = upgraded(1, 1);
+    world.job("out", "maps=1 parts=1");
+    pass(&mut world, 200, &[0]);
+    let task = world.workers[0].tasks.values().next().map(|running| running.task);
+    let counts = ["its worker is ending", "Evicted", "Evicted"].map(|why| {
+        let what = Some(wire::task_change::What::Gone(wire::Gone { why: why.into(), worker: "w".into() }));
+        let changes = vec![wire::TaskChange { task, what, ..Default::default() }];
+        let counted = wire::ChangesCounted { verdicts: vec![wire::Verdict::Counted.into()] };
+        world.commit("system", Action::TaskChanges(wire::TaskChanges { changes })) == Outcome::Changes(counted)
+    });
+    assert_eq!(counts, [true, true, false]);
 }
 
 #[test]

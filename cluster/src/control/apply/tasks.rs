@@ -273,10 +273,12 @@ impl Job {
         let same = |seen: &Arc<wire::Incident>| seen.attempt == Some(attempt.into());
         if let Some(at) = self.incidents.iter().rposition(same) {
             // The cause of a worker's end may be known only later.
-            if cx.level >= limits::TEAMS_LEVEL && self.incidents[at].kind() == Incident::Gone {
-                Arc::make_mut(&mut self.incidents[at]).detail = task::cut(gone.why, limits::INCIDENT_BYTES);
+            let (known, why) = (&mut self.incidents[at], task::cut(gone.why, limits::INCIDENT_BYTES));
+            if cx.level < limits::TEAMS_LEVEL || known.kind() != Incident::Gone || known.detail == why {
+                return Verdict::Repeated;
             }
-            return Verdict::Repeated;
+            Arc::make_mut(known).detail = why;
+            return Verdict::Counted;
         }
         if info.worker.is_empty() {
             info.worker = task::cut(gone.worker, limits::LONG_NAME_BYTES).into();
