@@ -7,6 +7,7 @@ Daft and Ray report their use, so run them without a network.
 
 from __future__ import annotations
 
+import os
 import re
 import sys
 import tempfile
@@ -89,6 +90,8 @@ def of_ray(parquet: str, json: str) -> Jobs:
 def of_spark(parquet: str, json: str) -> Jobs:
     from pyspark.sql import SparkSession, functions
 
+    # Otherwise Spark's workers run the python3 in PATH.
+    os.environ["PYSPARK_PYTHON"] = sys.executable
     settings = {
         "spark.ui.enabled": "false",
         "spark.driver.host": "127.0.0.1",
