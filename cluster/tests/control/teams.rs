@@ -64,7 +64,7 @@ fn the_history_of_a_killing_task_has_its_last_death() {
     assert_eq!((world.state_of(job), deaths), (JobState::Failed, 5));
 }
 
-/// The leader answers from its own copy of the state, which it renews only for a change that counts.
+/// The leader updates its copy of a job only if the verdict is `Counted`. Otherwise `job events` would show the old reason.
 #[test]
 fn a_later_reason_for_the_loss_of_an_attempt_counts_as_a_change() {
     let mut world = upgraded(1, 1);
