@@ -1,50 +1,60 @@
-"""The places that tests run their jobs in. `tests/it/code/package.rs` starts these tests, with GRISTMILL_PROGRAM set."""
+"""The places that tests run their jobs in. `run` starts these tests."""
 
 from __future__ import annotations
 
 import contextlib
 import os
+import random
 import re
 import subprocess
 import sys
 import time
-import zlib
 from pathlib import Path
 from typing import Any, Callable, Iterator
 
 import gristmill as gm
 import pytest
+from gristmill._client import places
 from gristmill._client.places import CLUSTERS
 
 PROGRAM = os.environ["GRISTMILL_PROGRAM"]
 # Longest wait for anything that must happen, in seconds.
 PATIENCE = 120
 PLACES = ["local", "in_process", "cluster"]
-# The environments of the machine's Python, and of the oldest and the newest version.
-SHARES = ["tables", "python3.8", "python3.14"]
+# Chooses the shares of tests and cases that a run has. CI draws a new one each time.
+SEED = int(os.environ.get("GRISTMILL_SEED", 0))
+
+
+def chance_for(purpose: object) -> random.Random:
+    """A generator that differs with the seed and the version of Python."""
+    return random.Random(f"{SEED} {sys.version_info[1]} {purpose}")
 
 
 def pytest_configure(config: pytest.Config) -> None:
     config.addinivalue_line("markers", "one_version: a slow test of the engine's behaviour, which runs with only one version of Python")
+    config.addinivalue_line("markers", "each_version: a test of something that differs among the versions of Python")
 
 
 def pytest_addoption(parser: pytest.Parser) -> None:
-    parser.addoption("--share", choices=SHARES, help="run only the tests of this version of Python")
+    parser.addoption("--share", type=float, help="for a further version of Python: run those of `each_version`, and this share of others")
 
 
-def shares_of(test: pytest.Function) -> list[str]:
-    """The versions of Python that run a test. One that takes `place` runs in another place with each."""
-    if test.get_closest_marker("one_version"):
-        return SHARES[:1]
-    if "place" in test.fixturenames:
-        return [SHARES[(zlib.crc32(test.originalname.encode()) + PLACES.index(test.callspec.params["place"])) % len(SHARES)]]
-    return SHARES if test.path.name == "test_table.py" else SHARES[1:]
+def pytest_terminal_summary(terminalreporter: Any) -> None:
+    terminalreporter.write_line(f"Python {sys.version.split()[0]}, GRISTMILL_SEED={SEED}")
+
+
+def is_in_share(test: pytest.Function, share: float) -> bool:
+    """A test that takes `place` runs in only one of them."""
+    chance = chance_for(test.originalname)
+    if test.get_closest_marker("one_version") or ("place" in test.fixturenames and test.callspec.params["place"] != chance.choice(PLACES)):
+        return False
+    return bool(test.get_closest_marker("each_version")) or chance_for(test.nodeid).random() < share
 
 
 def pytest_collection_modifyitems(config: pytest.Config, items: list[pytest.Function]) -> None:
-    if share := config.getoption("share"):
-        config.hook.pytest_deselected(items=[test for test in items if share not in shares_of(test)])
-        items[:] = [test for test in items if share in shares_of(test)]
+    if (share := config.getoption("share")) is not None:
+        config.hook.pytest_deselected(items=[test for test in items if not is_in_share(test, share)])
+        items[:] = [test for test in items if is_in_share(test, share)]
 
 
 def command(*arguments: str, input: str = "") -> subprocess.CompletedProcess[str]:
@@ -78,6 +88,8 @@ def wait_until(condition: Callable[[], Any]) -> Any:
 @pytest.fixture(autouse=True)
 def folder(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.chdir(tmp_path)
+    # A test may choose a place without a `with` statement.
+    monkeypatch.setattr(places, "PLACES", [])
 
 
 @contextlib.contextmanager

@@ -3,7 +3,6 @@
 from __future__ import annotations
 
 import os
-import random
 import re
 import subprocess
 import sys
@@ -11,7 +10,7 @@ import zipfile
 from pathlib import Path
 
 import pytest
-from conftest import PROGRAM
+from conftest import PROGRAM, chance_for
 
 # Each <name> is a number that an edit changes, and that shows in the result.
 SHARED = {
@@ -94,12 +93,13 @@ def write(files: dict[str, str], numbers: dict[str, int], comments: int) -> None
             path.write_text(text)
 
 
+@pytest.mark.each_version
 @pytest.mark.parametrize("is_script", [False, True], ids=["job_file", "script"])
 def test_random_edits_leave_nothing_stale(is_script: bool) -> None:
     """GRISTMILL_LONG=1 makes 150 edits of each project."""
     files = {**SHARED, "main.py": FUNCTIONS + (SCRIPT if is_script else JOB)}
     numbers = dict.fromkeys([*re.findall(r"<(\w+)>", "".join(files.values())), "variable", "zone"], 1)
-    chance, comments, before = random.Random(sys.version_info[1] + is_script), 0, ""
+    chance, comments, before = chance_for(is_script), 0, ""
     edits = [name for _ in range(7) for name in chance.sample([*numbers, "comment"], len(numbers) + 1)]
     Path("in").write_text("1\n2\n3\n")
     folders = [os.path.abspath(f"project/{name}") for name in ("", "site-packages", "archive.zip")]

@@ -14,6 +14,8 @@ import gristmill as gm
 import pytest
 from conftest import choose
 
+pytestmark = pytest.mark.each_version
+
 
 def test_an_exception_has_its_type_traceback_and_record(place: str) -> None:
     class Refused(Exception):

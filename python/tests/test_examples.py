@@ -71,7 +71,12 @@ def test_thumbnails(request: pytest.FixtureRequest, places: list[str]) -> None:
 @pytest.mark.one_version
 def test_embeddings(request: pytest.FixtureRequest, places: list[str]) -> None:
     import numpy
+    from huggingface_hub import hf_hub_download
 
+    try:
+        hf_hub_download("Xenova/all-MiniLM-L6-v2", "tokenizer.json")
+    except OSError:
+        pytest.skip("needs a model from Hugging Face, which cannot be reached")
     texts = ["A cat sleeps on the sofa.", "The kitten is napping on a couch.", "Interest rates rose again."]
     Path(places[0]).with_name("in").joinpath("texts").write_text("\n".join(texts * 30))
     cat, kitten, rates = (numpy.array(row["vector"]) for row in gm.read_parquet(everywhere(request, places, "embed.py")).take(3))

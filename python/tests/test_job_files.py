@@ -11,6 +11,8 @@ import gristmill as gm
 import pytest
 from conftest import command, script, succeeds
 
+pytestmark = pytest.mark.each_version
+
 JOB = """\
 import os
 import gristmill as gm

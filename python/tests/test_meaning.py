@@ -25,7 +25,7 @@ import gristmill as gm
 import numpy as np
 import pytest
 
-pytestmark = pytest.mark.filterwarnings("error::gristmill.GristmillWarning")
+pytestmark = [pytest.mark.each_version, pytest.mark.filterwarnings("error::gristmill.GristmillWarning")]
 
 
 def module(name: str, code: str, monkeypatch: pytest.MonkeyPatch) -> Any:

@@ -1,20 +1,18 @@
 """Each operation, over each kind of records, at three sizes and in three places, gives what plain Python gives.
 
-A run has a seeded share of these cells. GRISTMILL_LONG=1 runs all.
+GRISTMILL_SEED chooses a share of these cells. GRISTMILL_LONG=1 runs all.
 """
 
 from __future__ import annotations
 
 import itertools
 import os
-import random
-import sys
 import warnings
 from typing import Any
 
 import gristmill as gm
 import pytest
-from conftest import choose
+from conftest import chance_for, choose
 from kinds import KINDS, observed, pairs
 from operations import ACTIONS, LOSES, TRANSFORMATIONS, shown
 
@@ -24,13 +22,14 @@ SHARES = {"local": {3: 8, 300: 22, 30_000: 1}, "in_process": {3: 5, 300: 15, 30_
 
 
 def cells() -> list[tuple[str, int, str, str]]:
-    chance, found = random.Random(sys.version_info[1]), []
+    chance, found = chance_for("cells"), []
     for place, size in itertools.product(SHARES, (3, 300, 30_000)):
         both = list(itertools.product(KINDS, OPERATIONS))
         found += [(place, size, *cell) for cell in (both if os.environ.get("GRISTMILL_LONG") else chance.sample(both, SHARES[place][size]))]
     return found
 
 
+@pytest.mark.each_version
 @pytest.mark.parametrize("where, size, kind, name", cells())
 def test_a_cell_equals_plain_python(where: str, size: int, kind: str, name: str, request: Any) -> None:
     (left, right), operation = pairs(kind, size), OPERATIONS[name]

@@ -16,6 +16,9 @@ import gristmill as gm
 import pytest
 from conftest import CONNECT, PYTHON, acting_as, add_user, choose, command, node, script, serving, succeeds, wait_until
 
+MINIO = f"{os.environ['GRISTMILL_TOOLS']}/minio/bin/minio"
+needs_minio = pytest.mark.skipif(not os.path.exists(MINIO), reason="needs MinIO, which .ci/tools installs")
+
 
 def in_store(store: Path, pattern: str) -> list[Path]:
     return [path for path in store.glob(pattern) if path.is_file()]
@@ -172,7 +175,7 @@ def minio(folder: Path, buckets: list[str]) -> Iterator[dict[str, str]]:
             return urllib.request.urlopen(f"http://{address}/minio/health/cluster").close() or True
 
     own = {"MINIO_ROOT_USER": "miller", "MINIO_ROOT_PASSWORD": "only-for-tests", "MINIO_UPDATE": "off", "MINIO_BROWSER": "off"}
-    words = [f"{os.environ['GRISTMILL_EMULATORS']}/minio/bin/minio", "server", "--quiet", "--address", address, str(folder)]
+    words = [MINIO, "server", "--quiet", "--address", address, str(folder)]
     with subprocess.Popen(words, env={**os.environ, **own}, stdout=subprocess.DEVNULL) as server:
         try:
             wait_until(is_ready)
@@ -183,6 +186,7 @@ def minio(folder: Path, buckets: list[str]) -> Iterator[dict[str, str]]:
 
 
 @pytest.mark.one_version
+@needs_minio
 @pytest.mark.parametrize("own", ["files", "s3://own/store"])
 def test_attached_buckets_have_the_same_urls_and_rights_by_role(own: str, tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
     def refusal(user: str, *arguments: str) -> str:

@@ -1,7 +1,7 @@
 //! Runs the program as its users do, and checks its output and the files that it writes.
 //!
-//! `program` runs it to its end, `process` runs it in the background, and `http` has parts for test servers. The other
-//! modules are named after their subject: `boot` tests how nodes start and stop, and `kubernetes` real pods. The engine has
+//! `program` runs it to its end, `process` runs it in the background, `tools` has other programs, and `http` parts for
+//! test servers. The other modules are named after their subject: `boot` tests how nodes start and stop, and `kubernetes` real pods. The engine has
 //! its own tests in its crate.
 
 #[cfg(feature = "cluster")]
@@ -43,4 +43,5 @@ mod stores;
 mod tidy;
 #[cfg(feature = "cluster")]
 mod tls;
+mod tools;
 mod wording;

@@ -11,6 +11,8 @@ use std::time::{Duration, Instant};
 
 use rustix::process::{Pid, Signal, kill_process};
 
+use crate::tools;
+
 /// A small text as input.
 pub(crate) const TEXT: &str = "the cat and the dog\nthe end\n";
 /// The output of `wordcount` for [`TEXT`].
@@ -104,7 +106,7 @@ impl Folder {
         let mut command = Command::new(program);
         command.current_dir(self.path()).stdin(Stdio::null()).env("NO_COLOR", "1").env_remove("RUST_BACKTRACE");
         command.env_remove("RUST_LOG");
-        command.envs(NO_BUCKETS);
+        command.envs(NO_BUCKETS).env("XDG_CACHE_HOME", tools::folder().join("cache"));
         // The user who runs the tests may be logged in to a cluster.
         command.env("GRISTMILL_CREDENTIALS", self.path().join("credentials.json")).env_remove("GRISTMILL_TOKEN");
         command.env("GRISTMILL_CLOCK", self.path().join(CLOCK)).env("GRISTMILL_TIMES", self.times);
@@ -304,11 +306,4 @@ pub(crate) fn gzip(bytes: &[u8]) -> Vec<u8> {
     let mut encoder = flate2::write::GzEncoder::new(Vec::new(), flate2::Compression::fast());
     encoder.write_all(bytes).unwrap();
     encoder.finish().unwrap()
-}
-
-/// Says that a test is skipped because it lacks a tool. Under CI, which installs all tools, it fails instead.
-#[cfg(any(feature = "cluster", feature = "scripts", feature = "wasm"))]
-pub(crate) fn skip_without(tool: &str) {
-    assert!(std::env::var_os("CI").is_none(), "{tool} is missing; .ci/run must install it");
-    eprintln!("skipped: {tool} is missing");
 }

@@ -118,10 +118,6 @@ impl Drop for Node {
 #[test]
 fn a_cluster_gives_the_bytes_of_one_machine() {
     let folder = Folder::with(&[LOGS[0], LOGS[1], ("in/links", &links().1)]);
-    // The program has a cluster's commands with its feature `cluster`, and when it is built with the whole workspace.
-    if folder.run("serve --help").is_err() && std::env::var_os("CI").is_none() {
-        return;
-    }
     let mut serve = folder.command("serve --no-login --data node --store . --listen 127.0.0.1:0");
     let mut node = Node(serve.stderr(Stdio::piped()).spawn().unwrap());
     let mut log = BufReader::new(node.0.stderr.take().unwrap()).lines().map_while(Result::ok);

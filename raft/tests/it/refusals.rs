@@ -66,19 +66,10 @@ fn have(folder: &Path) -> BTreeSet<u64> {
 struct Mount(PathBuf);
 
 impl Mount {
-    fn new(at: &Path, words: &[&str]) -> Option<Self> {
-        let mounted = Command::new("mount").args(words).arg(at).output();
-        match mounted {
-            Ok(output) if output.status.success() => Some(Self(at.to_owned())),
-            Ok(output) => {
-                eprintln!("skipped: {}", String::from_utf8_lossy(&output.stderr).trim());
-                None
-            }
-            Err(error) => {
-                eprintln!("skipped: {error}");
-                None
-            }
-        }
+    fn new(at: &Path, words: &[&str]) -> Self {
+        let mounted = Command::new("mount").args(words).arg(at).output().unwrap();
+        assert!(mounted.status.success(), "{}", String::from_utf8_lossy(&mounted.stderr));
+        Self(at.to_owned())
     }
 
     fn remount(&self, options: &str) {
@@ -95,9 +86,10 @@ impl Drop for Mount {
 }
 
 #[test]
+#[ignore = "needs root, to mount a file system"]
 fn a_full_disk_ends_the_process_and_loses_nothing() {
     let dir = tempfile::tempdir().unwrap();
-    let Some(mount) = Mount::new(dir.path(), &["-t", "tmpfs", "-o", "size=1400k", "tmpfs"]) else { return };
+    let mount = Mount::new(dir.path(), &["-t", "tmpfs", "-o", "size=1400k", "tmpfs"]);
     let folder = dir.path().join("node");
     let end = ended(&mut writer(&folder));
     assert!(!end.status.success() && end.acknowledged.len() > 10, "{} acknowledged", end.acknowledged.len());
@@ -121,9 +113,10 @@ fn a_partial_write_ends_the_process_and_loses_nothing() {
 }
 
 #[test]
+#[ignore = "needs root, to mount a file system"]
 fn a_read_only_folder_is_refused_and_loses_nothing() {
     let dir = tempfile::tempdir().unwrap();
-    let Some(mount) = Mount::new(dir.path(), &["-t", "tmpfs", "-o", "size=64m", "tmpfs"]) else { return };
+    let mount = Mount::new(dir.path(), &["-t", "tmpfs", "-o", "size=64m", "tmpfs"]);
     let folder = dir.path().join("node");
     let status = Command::new(program("raftlog")).arg("fill").arg(&folder).arg("50").status().unwrap();
     assert!(status.success());

@@ -65,21 +65,14 @@ impl Drop for Driver {
 }
 
 impl Driver {
-    /// Starts chromedriver at a free port, and returns its address too; `None` if it is not installed.
-    fn start() -> Option<(Self, String)> {
+    /// Starts chromedriver at a free port, and returns its address too.
+    fn start() -> (Self, String) {
         let folder = Folder::new();
         let mut command = folder.command("chromedriver");
         command.arg("--port=0").env("TMPDIR", folder.path()).env("HOME", folder.path());
         // The browser is in the same process group, and is killed with it.
         command.process_group(0).stdout(Stdio::piped()).stderr(Stdio::null());
-        let mut process = match command.spawn() {
-            Ok(process) => process,
-            Err(e) if std::env::var_os("CI").is_none() => {
-                eprintln!("skipped: this test needs a browser, and chromedriver cannot be started: {e}");
-                return None;
-            }
-            Err(e) => panic!("CI tests pages in a browser, but chromedriver cannot be started: {e}"),
-        };
+        let mut process = command.spawn().expect("chromedriver is installed");
         let said = BufReader::new(process.stdout.take().unwrap()).lines().map_while(Result::ok);
         let driver = Self { process, folder };
         let (tell, port) = mpsc::channel();
@@ -92,7 +85,7 @@ impl Driver {
             }
         });
         let port = port.recv_timeout(PATIENCE).expect("chromedriver prints its port");
-        Some((driver, format!("http://127.0.0.1:{port}")))
+        (driver, format!("http://127.0.0.1:{port}"))
     }
 }
 
@@ -111,10 +104,9 @@ impl WebDriverCompatibleCommand for Own {
 }
 
 impl Browser {
-    /// Starts a browser for the pages of the node at this address. If none is installed, prints that and returns
-    /// `None`.
-    pub(super) fn at(address: &str) -> Option<Self> {
-        let (driver, webdriver) = Driver::start()?;
+    /// Starts a browser for the pages of the node at this address.
+    pub(super) fn at(address: &str) -> Self {
+        let (driver, webdriver) = Driver::start();
         let mut flags: Vec<String> = FLAGS.map(String::from).to_vec();
         flags.push(format!("--user-data-dir={}", driver.folder.path().join("profile").display()));
         // Chromium's sandbox does not work for root.
@@ -140,7 +132,7 @@ impl Browser {
         browser.log("performance");
         browser
             .devtools("Browser.setDownloadBehavior", json!({"behavior": "allow", "downloadPath": browser.downloads()}));
-        Some(browser)
+        browser
     }
 
     fn wait<T>(&self, what: impl Future<Output = T>) -> T {

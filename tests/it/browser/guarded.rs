@@ -173,11 +173,12 @@ const MADE: &str =
     "return document.querySelectorAll('main img, main script, [onerror], [onload], [onmouseover]').length";
 
 #[test]
+#[ignore = "needs Chromium and chromedriver"]
 fn names_from_users_are_escaped_on_every_page() {
     let folder = Folder::new();
     let node = Node::start(&folder, "serve", "data", "--processes isolated");
     has_joined(&node);
-    let Some(mut page) = Browser::at(&node.address) else { return };
+    let mut page = Browser::at(&node.address);
     let code =
         format!("NAMES = {HOSTILE:?}\n{NAMES}").replace("\\u{202e}", "\u{202e}").replace("\\u{2066}", "\u{2066}");
     let inputs = |text: &str| HOSTILE.map(|name| (name, text.to_string()));

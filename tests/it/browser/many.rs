@@ -115,6 +115,7 @@ fn submit(at: &str, jobs: usize) {
 }
 
 #[test]
+#[ignore = "needs Chromium and chromedriver"]
 fn pages_show_many_tasks_and_many_jobs() {
     let folder = Folder::new();
     let (tasks, jobs) = numbers();
@@ -127,7 +128,7 @@ fn pages_show_many_tasks_and_many_jobs() {
     let at = master.address.as_str();
     let worker = Node::start(&folder, "worker", "w", &format!("--masters {at} --slots 4 --processes isolated"));
     has_joined(&worker);
-    let Some(mut page) = Browser::at(at) else { return };
+    let mut page = Browser::at(at);
     let job = folder.out(&format!("submit python calm.py in/ -o out/calm --reducers 4 --detach --at {at}"));
     let job = format!("/ui/jobs/{}", job.trim());
     let done = format!("{} of {} done", grouped(tasks - 1), grouped(tasks));

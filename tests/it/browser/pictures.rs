@@ -115,12 +115,13 @@ const FAULTS: &str = "const root = document.documentElement;
     }).filter(([, found]) => found).map(([fault]) => fault)";
 
 #[test]
+#[ignore = "needs Chromium and chromedriver"]
 fn pages_fit_on_phones_and_wide_screens() {
     let folder = Folder::new();
     books(&folder);
     let node = Node::start(&folder, "serve", "data", "");
     has_joined(&node);
-    let Some(mut page) = Browser::at(&node.address) else { return };
+    let mut page = Browser::at(&node.address);
     let job = folder.out(&format!("submit wordcount books/ -o out/words --reducers 4 --detach --at {}", node.address));
     let job = format!("/ui/jobs/{}", job.trim());
     page.visit(&job);
@@ -154,12 +155,13 @@ fn pages_fit_on_phones_and_wide_screens() {
 }
 
 #[test]
+#[ignore = "makes the manual's screenshots: name their folder in GRISTMILL_SCREENSHOTS"]
 fn pages_can_be_captured_in_screenshots() {
-    let Some(into) = std::env::var_os("GRISTMILL_SCREENSHOTS").map(PathBuf::from) else { return };
+    let into = PathBuf::from(std::env::var_os("GRISTMILL_SCREENSHOTS").expect("GRISTMILL_SCREENSHOTS is set"));
     fs::create_dir_all(&into).unwrap();
     let mill = Mill::with_users(&["stone-1", "stone-2", "stone-3"]);
     books(&mill.folder);
-    let Some(page) = Browser::at(&mill.master.address) else { return };
+    let page = Browser::at(&mill.master.address);
     page.devtools("Emulation.setTimezoneOverride", json!({"timezoneId": "UTC"}));
     page.devtools("Emulation.setLocaleOverride", json!({"locale": "en-GB"}));
     page.visit("/ui/login");

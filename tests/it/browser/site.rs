@@ -1,13 +1,14 @@
 //! Builds the manual's site, which fails at a broken link, and searches it as a reader does.
 
 use std::io::{BufRead as _, BufReader};
-use std::path::{Path, PathBuf};
+use std::path::Path;
 use std::process::{Child, Stdio};
 
 use serde_json::json;
 
 use super::driver::Browser;
-use crate::program::{Folder, ended, program, skip_without};
+use crate::program::{Folder, ended, program};
+use crate::tools;
 
 /// The dialog of the search is in a shadow tree, which selectors do not enter.
 const DIALOG: &str = "[...document.querySelectorAll('body > div')].find(one => one.shadowRoot)?.shadowRoot";
@@ -33,16 +34,14 @@ fn serve(folder: &Folder, python: &Path) -> (Server, String) {
 }
 
 #[test]
+#[ignore = "needs Chromium and chromedriver"]
 fn a_search_for_join_leads_to_the_reference() {
-    let python = std::env::var_os("GRISTMILL_EMULATORS").map(|tools| PathBuf::from(tools).join("site/bin/python"));
-    let Some(python) = python.filter(|python| python.exists()) else {
-        return skip_without("the environment `site` with Zensical (in GRISTMILL_EMULATORS)");
-    };
+    let python = tools::python("site");
     let (folder, script) = (Folder::new(), concat!(env!("CARGO_MANIFEST_DIR"), "/docs/site/build.py"));
     let built = ended(folder.command(&python).args(["-B", script, "site"]).arg(program()).output().unwrap());
     assert_eq!(built.code, Some(0), "{}{}", built.out, built.err);
     let (_server, address) = serve(&folder, &python);
-    let Some(browser) = Browser::at(&address) else { return };
+    let browser = Browser::at(&address);
     browser.devtools(
         "Emulation.setDeviceMetricsOverride",
         json!({"width": 1400, "height": 900, "deviceScaleFactor": 1, "mobile": false}),

@@ -129,9 +129,10 @@ const WATCH: &str = "window.widths = [];
     new MutationObserver(look).observe(document.getElementById('bars'), { childList: true });";
 
 #[test]
+#[ignore = "needs Chromium and chromedriver"]
 fn users_can_submit_watch_cancel_and_retry_jobs_in_the_browser() {
     let mut mill = Mill::with_users(&["ann", "bob"]);
-    let Some(mut page) = Browser::at(&mill.master.address) else { return };
+    let mut page = Browser::at(&mill.master.address);
     enters(&page);
     let gated = GATED.replace("GATE", &mill.folder.path().join("gate").display().to_string());
     let halves = ["first", "first", "first", "second", "second", "second"].into_iter().zip(texts());

@@ -1,18 +1,15 @@
-//! The example `examples/grpc/client.py`, with stubs that are generated from the .proto files. grpcio is installed in the
-//! folder that `GRISTMILL_EMULATORS` names. Without that variable the test is skipped.
+//! The example `examples/grpc/client.py`, with stubs that are generated from the .proto files.
 
-use std::path::{Path, PathBuf};
+use std::path::Path;
 
 use super::{PASSWORD, TLS, large_text};
 use crate::cluster::nodes::{Node, answered, files, logged_in, users};
-use crate::program::{Folder, Running, ended, skip_without};
+use crate::program::{Folder, Running, ended};
+use crate::tools;
 
 #[test]
 fn the_example_counts_words_with_and_without_tls() {
-    let Some(tools) = std::env::var_os("GRISTMILL_EMULATORS").map(PathBuf::from) else {
-        return skip_without("grpcio and grpcio-tools (in GRISTMILL_EMULATORS)");
-    };
-    let (python, root) = (tools.join("tables/bin/python"), Path::new(env!("CARGO_MANIFEST_DIR")));
+    let (python, root) = (tools::python("usual"), Path::new(env!("CARGO_MANIFEST_DIR")));
     for (of_node, of_client) in [("", ""), (TLS, "--tls-ca certs/ca.pem")] {
         let folder = Folder::new();
         let mut protoc = folder.command(&python);

@@ -27,16 +27,6 @@ fn open() -> (String, String) {
     (at.clone(), format!(" --metrics {at}"))
 }
 
-/// Whether promtool is installed. CI must have it.
-fn has_promtool() -> bool {
-    let has = Command::new("promtool").arg("--version").output().is_ok();
-    assert!(has || std::env::var_os("CI").is_none(), "promtool is not installed: .ci/run installs it");
-    if !has {
-        eprintln!("skipped: promtool is not installed; Debian's package prometheus contains it");
-    }
-    has
-}
-
 /// The table in docs/reference/metrics.md: the names of metrics, and the role that exports each.
 fn documented() -> BTreeMap<String, String> {
     let text = std::fs::read_to_string(concat!(env!("CARGO_MANIFEST_DIR"), "/docs/reference/metrics.md")).unwrap();
@@ -46,7 +36,26 @@ fn documented() -> BTreeMap<String, String> {
 }
 
 #[test]
-fn metrics_of_every_role_are_valid_and_documented() {
+fn metrics_of_every_role_are_documented() {
+    check_metrics_of_every_role(|_| ());
+}
+
+#[test]
+#[ignore = "needs promtool, from Debian's package prometheus"]
+fn metrics_of_every_role_are_valid() {
+    check_metrics_of_every_role(|text| {
+        let mut check = Command::new("promtool");
+        check.args(["check", "metrics"]).stdin(Stdio::piped()).stdout(Stdio::piped()).stderr(Stdio::piped());
+        let mut check = check.spawn().unwrap();
+        check.stdin.take().unwrap().write_all(text.as_bytes()).unwrap();
+        let done = check.wait_with_output().unwrap();
+        let said = [done.stdout, done.stderr].map(|said| String::from_utf8(said).unwrap()).concat();
+        assert!(done.status.success() && said.is_empty(), "{said}\n{text}");
+    });
+}
+
+/// Compares the metrics of a master, a worker and `serve` with the manual, and passes the text of each to `check`.
+fn check_metrics_of_every_role(check: impl Fn(&str)) {
     let folder = Folder::new();
     texts(&folder, 20);
     let [(master_at, of_master), (worker_at, of_worker), (serve_at, of_serve)] = [open(), open(), open()];
@@ -61,7 +70,6 @@ fn metrics_of_every_role_are_valid_and_documented() {
     }
     let known = documented();
     assert!(known.len() > 30, "{known:?}");
-    let promtool = has_promtool();
     for (at, roles) in [
         (&master_at, &["node", "master", "leader"][..]),
         (&worker_at, &["node", "worker"]),
@@ -74,15 +82,7 @@ fn metrics_of_every_role_are_valid_and_documented() {
             // A leader that was paused exports no metrics of the cluster until it leads again.
             (has("attempt") || has("jobs_ended")) && (has("gristmill_slots") || !roles.contains(&"leader"))
         });
-        if promtool {
-            let mut check = Command::new("promtool");
-            check.args(["check", "metrics"]).stdin(Stdio::piped()).stdout(Stdio::piped()).stderr(Stdio::piped());
-            let mut check = check.spawn().unwrap();
-            check.stdin.take().unwrap().write_all(text.as_bytes()).unwrap();
-            let done = check.wait_with_output().unwrap();
-            let said = [done.stdout, done.stderr].map(|said| String::from_utf8(said).unwrap()).concat();
-            assert!(done.status.success() && said.is_empty(), "{at}: {said}\n{text}");
-        }
+        check(&text);
         let names: BTreeSet<&str> =
             text.lines().filter_map(|line| line.strip_prefix("# TYPE ")?.split(' ').next()).collect();
         for name in &names {

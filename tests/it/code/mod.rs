@@ -12,8 +12,6 @@ mod hadoop;
 mod mrjob;
 #[cfg(feature = "scripts")]
 mod old_scripts;
-#[cfg(all(feature = "scripts", feature = "cluster", feature = "parquet"))]
-mod package;
 #[cfg(feature = "scripts")]
 mod python;
 #[cfg(feature = "scripts")]

@@ -1,7 +1,5 @@
 //! `run mrjob` and `submit mrjob`: results equal those of mrjob's own runners, for its examples and for scripts that use
 //! its other features.
-//!
-//! mrjob is installed in the folder that `GRISTMILL_EMULATORS` names. Without that variable these tests are skipped.
 
 use std::path::PathBuf;
 
@@ -16,16 +14,11 @@ struct Scripts {
 }
 
 impl Scripts {
-    fn new() -> Option<Self> {
-        let Some(tools) = std::env::var_os("GRISTMILL_EMULATORS") else {
-            crate::program::skip_without("mrjob (in GRISTMILL_EMULATORS)");
-            return None;
-        };
-        let python = PathBuf::from(tools).join("mrjob/bin/python");
+    fn new() -> Self {
         let f = Folder::new();
         f.file("in/a.txt", TEXT);
         f.file("in/b.txt", "the rye bread\nthe end\n");
-        Some(Self { f, python })
+        Self { f, python: crate::tools::python("mrjob") }
     }
 
     /// Saves a script with a class `Job` that has this body.
@@ -66,7 +59,7 @@ impl Scripts {
 
 #[test]
 fn the_examples_of_mrjob_give_the_results_of_its_own_runners() {
-    let Some(s) = Scripts::new() else { return };
+    let s = Scripts::new();
     let found = s.f.command(&s.python).args(["-c", "import mrjob.examples as e; print(e.__path__[0])"]).output();
     let examples = ended(found.unwrap()).out.trim().to_string();
     let input = s.f.path().join("in").display().to_string();
@@ -112,7 +105,7 @@ fn the_examples_of_mrjob_give_the_results_of_its_own_runners() {
 
 #[test]
 fn the_example_of_the_manual_runs_as_printed() {
-    let Some(s) = Scripts::new() else { return };
+    let s = Scripts::new();
     let page = include_str!("../../../docs/guides/mrjob.md");
     let block = |start: &str| page.split_once(start).unwrap().1.split("```").next().unwrap();
     s.f.file("job.py", block("```python\n"));
@@ -124,7 +117,7 @@ fn the_example_of_the_manual_runs_as_printed() {
 
 #[test]
 fn combiners_get_their_pairs_as_the_protocol_returns_them() {
-    let Some(s) = Scripts::new() else { return };
+    let s = Scripts::new();
     for (protocol, key, value) in [
         ("JSON", "word", "1"),
         ("JSON", "word", "(1, {2: 3}) if word == 'rye' else 0.5"),
@@ -153,7 +146,7 @@ def reducer(self, key, values): yield key, sorted(values)"
 
 #[test]
 fn json_is_read_and_written_as_mrjob_does_it() {
-    let Some(s) = Scripts::new() else { return };
+    let s = Scripts::new();
     s.f.file(
         "pairs",
         "\"a\"\t 1 \n\"\\u00e9\"\t[NaN, -0, 1e3]\n\"é\\t\"\ttrue\nnull\t123456789012345678901234567890\n",
@@ -173,7 +166,7 @@ def reducer(self, key, values): yield key, next(values)",
 
 #[test]
 fn files_options_settings_and_counters_reach_the_tasks() {
-    let Some(s) = Scripts::new() else { return };
+    let s = Scripts::new();
     for (name, text) in [("code/helper.py", "WORD = 'h'"), ("code/list.txt", "l"), ("other/given.txt", "g")] {
         s.f.file(name, text);
     }
@@ -208,7 +201,7 @@ def steps(self):
 
 #[test]
 fn values_come_in_input_order_or_sorted() {
-    let Some(s) = Scripts::new() else { return };
+    let s = Scripts::new();
     let numbers: Vec<String> = (0..60).map(|n| (n * 37 % 100).to_string()).collect();
     s.f.file("numbers", numbers.join("\n"));
     let body = "INTERNAL_PROTOCOL = OUTPUT_PROTOCOL = protocol.TextProtocol\n\
@@ -221,7 +214,7 @@ fn values_come_in_input_order_or_sorted() {
 
 #[test]
 fn commands_filters_and_whole_files_are_steps_too() {
-    let Some(s) = Scripts::new() else { return };
+    let s = Scripts::new();
     s.f.file("raw/one.bin", b"\xef\xbb\xbfa\r\n\0b\r");
     s.f.file("raw/two.txt.gz", crate::program::gzip(b"c"));
     s.f.file("raw/empty", "");
@@ -240,7 +233,7 @@ def steps(self):
 
 #[test]
 fn mistakes_are_named() {
-    let Some(s) = Scripts::new() else { return };
+    let s = Scripts::new();
     let mapper = "def mapper(self, _, line): yield open('secret').read(), 1";
     s.f.file("secret", "s");
     for (before, body, arguments, message) in [
@@ -273,7 +266,7 @@ const LENGTHS: &str = "def mapper(self, _, line): yield line, len(line)";
 
 #[test]
 fn scripts_find_what_they_find_with_the_inline_runner() {
-    let Some(s) = Scripts::new() else { return };
+    let s = Scripts::new();
     s.f.file("code/unit.txt", "kg");
     s.f.file("code/tables/size.txt", "9");
     s.f.file("code/grain/__init__.py", "");
@@ -296,7 +289,7 @@ def mapper(self, _, line):
 
 #[test]
 fn a_script_may_write_its_own_input() {
-    let Some(s) = Scripts::new() else { return };
+    let s = Scripts::new();
     s.save("with open('made', 'w') as file: file.write('new')\nos.symlink('/etc/passwd', 'link')", LENGTHS);
     assert_eq!(s.run("code/job.py made").out, "\"new\"\t3\n");
     assert!(s.run("code/job.py link").err.contains("link: no such file"));
@@ -309,7 +302,7 @@ fn a_script_may_write_its_own_input() {
 
 #[test]
 fn errors_at_the_start_of_a_script_name_the_way_out() {
-    let Some(s) = Scripts::new() else { return };
+    let s = Scripts::new();
     let outside = s.f.path().join("in/a.txt").canonicalize().unwrap().display().to_string();
     for (before, message) in [
         (format!("open('{outside}')"), format!("add --sandbox-read {outside}")),
@@ -324,7 +317,7 @@ fn errors_at_the_start_of_a_script_name_the_way_out() {
 
 #[test]
 fn tasks_start_without_the_slow_imports_of_mrjob() {
-    let Some(s) = Scripts::new() else { return };
+    let s = Scripts::new();
     let mapper = "def mapper_final(self): yield 'slow', sorted({'distutils', 'yaml', 'ssl'} & set(sys.modules))";
     s.save("import sys", &format!("{mapper}\ndef mapper(self, _, line): pass"));
     assert_eq!(s.run("code/job.py in/b.txt").out, "\"slow\"\t[]\n");
@@ -335,7 +328,7 @@ fn tasks_start_without_the_slow_imports_of_mrjob() {
 fn a_cluster_gets_the_environment_and_the_files_of_a_script() {
     use crate::cluster::nodes::Cluster;
 
-    let Some(s) = Scripts::new() else { return };
+    let s = Scripts::new();
     s.f.file("store/in/a.txt", TEXT);
     s.f.file("code/stop.txt", "the");
     s.f.file("code/other.txt", "and");
@@ -360,7 +353,7 @@ def steps(self):
 
 #[test]
 fn tasks_of_all_steps_are_forks_of_one_interpreter_and_share_nothing() {
-    let Some(s) = Scripts::new() else { return };
+    let s = Scripts::new();
     s.save(
         "import sys",
         "def seen(self, key, value):\n    \
@@ -380,7 +373,7 @@ fn tasks_of_all_steps_are_forks_of_one_interpreter_and_share_nothing() {
 
 #[test]
 fn the_end_of_a_forked_task_or_of_its_server_is_reported() {
-    let Some(s) = Scripts::new() else { return };
+    let s = Scripts::new();
     for (end, message) in [
         ("os._exit(7)", "exited with code 7"),
         ("os.kill(os.getpid(), 15)", "killed by signal 15"),

@@ -2,10 +2,10 @@
 //!
 //! The apps are modules in text form, which need no clang. The examples in C and Rust are compiled.
 
-use std::path::{Path, PathBuf};
+use std::path::Path;
 use std::process::Command;
 
-use crate::program::{COUNTS, Ended, Folder, TEXT, ended, program, skip_without};
+use crate::program::{COUNTS, Ended, Folder, TEXT, ended, program};
 
 /// A module with an allocator that never frees memory, and the functions that a test adds.
 fn module(functions: &str) -> Vec<u8> {
@@ -260,6 +260,7 @@ fn damaged_modules_do_not_crash_the_program() {
 }
 
 #[test]
+#[ignore = "needs clang and wasm-ld"]
 fn the_example_in_c_counts_words() {
     let f = folder(TEXT);
     let source = Path::new(env!("CARGO_MANIFEST_DIR")).join("examples/wasm/wordcount.c");
@@ -278,7 +279,7 @@ fn the_example_in_c_counts_words() {
         ])
         .arg(source)
         .output();
-    let Ok(made) = made else { return skip_without("clang") };
+    let made = made.expect("clang is installed");
     assert!(made.status.success(), "{}", String::from_utf8_lossy(&made.stderr));
     let app = std::fs::read(f.path().join("app.wasm")).unwrap();
     assert_eq!(f.wasm(&app, &[]).out, COUNTS);
@@ -316,22 +317,19 @@ fn the_interface_in_the_docs_is_current() {
     assert!(page.contains(&std::fs::read_to_string(root.join("code/src/wasm/app.wit")).unwrap()));
 }
 
-/// A command of the Rust in `GRISTMILL_EMULATORS`, which CI installs if rustup cannot add the target, or else of the usual one.
+/// A command of the Rust among the tools, which CI installs if rustup cannot add the target, or else of the usual one.
 fn rust(tool: &str) -> Command {
-    let own = std::env::var_os("GRISTMILL_EMULATORS").map(|tools| PathBuf::from(tools).join("rust/bin"));
+    let own = crate::tools::folder().join("rust/bin");
     let usual = std::env::var_os("PATH").unwrap_or_default();
-    let path = std::env::join_paths(own.into_iter().chain(std::env::split_paths(&usual))).unwrap();
+    let path = std::env::join_paths(std::iter::once(own).chain(std::env::split_paths(&usual))).unwrap();
     let mut command = Command::new(tool);
     command.env("PATH", path).current_dir(env!("CARGO_MANIFEST_DIR"));
     command
 }
 
 #[test]
+#[ignore = "needs Rust's target wasm32-unknown-unknown"]
 fn the_example_in_rust_counts_words() {
-    let library = rust("rustc").args(["--print", "target-libdir", "--target", "wasm32-unknown-unknown"]).output();
-    if !library.is_ok_and(|library| Path::new(String::from_utf8_lossy(&library.stdout).trim()).is_dir()) {
-        return skip_without("Rust's target wasm32-unknown-unknown");
-    }
     let f = folder(TEXT);
     let target = f.path().join("target");
     let made = rust("cargo")

@@ -56,8 +56,7 @@ pub(crate) fn follow_in(shell: &mut Shell, text: &str) -> Result<(), String> {
     for (line, step) in page::steps(text)? {
         match step {
             Step::Needs(tool) if is_installed(&tool) => {}
-            Step::Needs(tool) if std::env::var_os("CI").is_some() => return Err(format!("{line}: install {tool}")),
-            Step::Needs(_) => break,
+            Step::Needs(tool) => return Err(format!("{line}: install {tool}")),
             Step::File { name, text } => shell.save(&name, &text),
             Step::Run(example) => {
                 let checked = shell.run(&example.command).and_then(|ended| compare::check(&example, &ended));
@@ -83,7 +82,17 @@ fn the_page_on_clusters_leads_to_jobs_that_survive_kills() {
 
 #[test]
 fn examples_of_the_other_pages_run_as_printed() {
-    follow_all(|page| ![CLUSTER, TUTORIAL].contains(&page) && !page.starts_with("k8s/"), PATIENT);
+    follow_all(|page| ![CLUSTER, TUTORIAL].contains(&page) && !page.starts_with("k8s/") && !needs_tools(page), PATIENT);
+}
+
+#[test]
+#[ignore = "needs curl, clang and wasm-ld"]
+fn examples_that_use_other_programs_run_as_printed() {
+    follow_all(needs_tools, PATIENT);
+}
+
+fn needs_tools(page: &str) -> bool {
+    page::steps(&read(page)).unwrap().iter().any(|(_, step)| matches!(step, Step::Needs(_)))
 }
 
 /// The wheel takes the place of the clone, which pip would compile.

@@ -8,7 +8,7 @@
 //! |---|---|
 //! | `not run: REASON` | the block is skipped |
 //! | `file: NAME` | the block is saved as this file |
-//! | `needs: TOOL…` | without these programs the rest of the page is skipped; in CI the test fails |
+//! | `needs: TOOL…` | the page belongs to an ignored test, which needs these programs |
 //! | `fails with: CODE` | the commands must end with this exit code |
 
 /// What a reader of the page does next.

@@ -87,6 +87,7 @@ impl Shell {
             .envs(NO_BUCKETS)
             .envs(std::env::vars_os().filter(|(name, _)| name.to_str().is_some_and(is_kept)));
         bash.env("PATH", path).env("HOME", home).env("TMPDIR", temporary).env("USER", "reader");
+        bash.env("XDG_CACHE_HOME", crate::tools::folder().join("cache"));
         bash.env("GRISTMILL_TIMES", times).env("GRISTMILL_WAIT", "60").current_dir(clone).process_group(0);
         let bash = bash.stdin(Stdio::piped()).stdout(Stdio::null()).stderr(Stdio::null()).spawn().unwrap();
         let mut shell = Self { bash, folder, ports: BTreeMap::new(), nodes: Vec::new(), ready: 0, commands: 0 };

@@ -143,13 +143,11 @@ fn may_open(files: u64) -> bool {
 }
 
 #[test]
+#[ignore = "needs 12,000 open files (ulimit -Hn)"]
 fn ten_thousand_idle_connections_are_accepted_and_then_closed() {
     const MANY: usize = 10_000;
     // The node keeps some files in reserve.
-    if !may_open(MANY as u64 + 2000) {
-        eprintln!("skipped: the hard limit of open files (ulimit -Hn) is below {}", MANY + 2000);
-        return;
-    }
+    assert!(may_open(MANY as u64 + 2000), "the hard limit of open files is too low");
     // With this time limit, no connection is closed before all are open.
     let mut served = Served::new("head=600000");
     let used = served.status("VmRSS");

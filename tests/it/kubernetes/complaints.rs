@@ -119,7 +119,7 @@ fn busy_workers_finish_their_tasks_before_a_pool_shrinks() {
 #[test]
 #[ignore = "needs Kubernetes: run k8s/tests/cluster/test"]
 fn a_job_over_a_bucket_outlasts_a_minute_without_it() {
-    let Some(mut bucket) = Emulator::reachable_from(Namespace::new().node()) else { return };
+    let mut bucket = Emulator::reachable_from(Namespace::new().node());
     let variables = bucket
         .variables(bucket.address)
         .into_iter()

@@ -229,16 +229,14 @@ fn more_parts_than_the_limit_of_open_files_are_refused() {
 }
 
 #[test]
+#[ignore = "needs root, to mount a file system"]
 fn a_full_file_system_is_a_write_error_and_leaves_no_output() {
     let f = Folder::new();
     f.file("in.txt", (0..100_000).map(|n| format!("word{n}\n")).collect::<String>());
     let small = f.path().join("small");
     fs::create_dir(&small).unwrap();
     let mounted = Command::new("mount").args(["-t", "tmpfs", "-o", "size=256k", "tmpfs"]).arg(&small).output();
-    if !mounted.is_ok_and(|m| m.status.success()) {
-        eprintln!("skipped: this process may not mount file systems");
-        return;
-    }
+    assert!(mounted.unwrap().status.success(), "this process may not mount file systems");
     let ended = f.run("run wordcount in.txt -o small/out");
     let left = f.names("small");
     let unmounted = Command::new("umount").arg(&small).status().unwrap();

@@ -25,10 +25,6 @@ fn put_raw(emulator: &Emulator, key: &str, headers: &[(&str, &str)], body: &[u8]
     assert!(answer.starts_with("HTTP/1.1 200"), "{answer}");
 }
 
-fn google() -> &'static Emulator {
-    Emulator::all().iter().find(|emulator| emulator.kind == "gs").unwrap()
-}
-
 /// A store in a new fake of Azure, with a SAS token as credentials.
 fn store_in_azure() -> Objects {
     let endpoint = format!("http://{}/mill", azure::start());
@@ -51,26 +47,24 @@ async fn pending_copies_of_azure_are_awaited() {
     assert_eq!(list_all(&store, "").await.unwrap().len(), 2);
 }
 
-#[tokio::test(flavor = "multi_thread")]
-async fn retryable_conflicts_are_retried() {
-    for emulator in Emulator::all() {
-        let (through, _) = proxy::start(emulator.address, |request, before| {
-            (request.method == "PUT" && before == 0).then_some(Fault::Says(409, "ConditionalRequestConflict"))
-        });
-        let store = open(emulator, "conflict", through, limits());
-        let put = async || store.put(&name("x"), Arc::new(b"x".to_vec())).await;
-        // The library may have retried already.
-        if let Err(e) = put().await {
-            assert_eq!(e.kind, Kind::Retryable, "{}: {e}", emulator.kind);
-            put().await.unwrap();
-        }
-        assert_eq!(content(&store, "x").await, b"x", "{}", emulator.kind);
+async fn retryable_conflicts_are_retried(emulator: &'static Emulator) {
+    let (through, _) = proxy::start(emulator.address, |request, before| {
+        (request.method == "PUT" && before == 0).then_some(Fault::Says(409, "ConditionalRequestConflict"))
+    });
+    let store = open(emulator, "conflict", through, limits());
+    let put = async || store.put(&name("x"), Arc::new(b"x".to_vec())).await;
+    // The library may have retried already.
+    if let Err(e) = put().await {
+        assert_eq!(e.kind, Kind::Retryable, "{}: {e}", emulator.kind);
+        put().await.unwrap();
     }
+    assert_eq!(content(&store, "x").await, b"x", "{}", emulator.kind);
 }
+in_each_cloud!(retryable_conflicts_are_retried);
 
 #[tokio::test(flavor = "multi_thread")]
 async fn invalid_keys_are_listed_separately() {
-    let (store, direct) = (open(google(), "odd", google().address, limits()), google());
+    let (store, direct) = (open(Emulator::google(), "odd", Emulator::google().address, limits()), Emulator::google());
     store.put(&name("logs/a.txt"), Arc::new(b"a".to_vec())).await.unwrap();
     for (key, body) in
         [("odd/logs//c.txt", "c"), ("odd/logs/", ""), ("odd/", ""), ("odd/full/", "x"), ("odd/a/../b", "b")]
@@ -90,11 +84,11 @@ async fn invalid_keys_are_listed_separately() {
 #[test]
 fn jobs_over_folders_with_invalid_keys_fail_and_name_the_key() {
     let folder = Folder::new();
-    put_raw(google(), "keys/logs/a.txt", &[], b"corn and rye\n");
-    put_raw(google(), "keys/logs//c.txt", &[], b"corn\n");
-    let url = google().url("keys");
+    put_raw(Emulator::google(), "keys/logs/a.txt", &[], b"corn and rye\n");
+    put_raw(Emulator::google(), "keys/logs//c.txt", &[], b"corn\n");
+    let url = Emulator::google().url("keys");
     let mut serve = folder.gristmill(&format!("serve --data data --store {url} --listen 127.0.0.1:0 --no-login"));
-    serve.envs(google().variables(google().address));
+    serve.envs(Emulator::google().variables(Emulator::google().address));
     let mut node = Process::of(serve, folder.path().join("log"));
     let at = node.ready();
     // Until a worker is registered, jobs are refused.
@@ -111,10 +105,10 @@ fn jobs_over_folders_with_invalid_keys_fail_and_name_the_key() {
 /// Web consoles create an empty object `logs/` as a folder. As a file it could be neither read nor removed.
 #[tokio::test(flavor = "multi_thread")]
 async fn folders_of_web_consoles_are_not_listed_as_files() {
-    let store = open(google(), "console", google().address, limits());
+    let store = open(Emulator::google(), "console", Emulator::google().address, limits());
     store.put(&name("logs/a.txt"), Arc::new(b"a".to_vec())).await.unwrap();
     for key in ["console/", "console/empty/", "console/logs/"] {
-        put_raw(google(), key, &[], b"");
+        put_raw(Emulator::google(), key, &[], b"");
     }
     let page = list_whole(&store, "").await.unwrap();
     let names: Vec<_> = page.objects.iter().map(|(name, _)| name.as_str()).collect();
@@ -126,15 +120,16 @@ async fn objects_that_google_stores_compressed_are_read_as_stored() {
     let mut packed = flate2::write::GzEncoder::new(Vec::new(), flate2::Compression::default());
     packed.write_all(&b"one two\n".repeat(1000)).unwrap();
     let packed = packed.finish().unwrap();
-    put_raw(google(), "packed/a.gz", &[("content-encoding", "gzip")], &packed);
-    let store = open(google(), "packed", google().address, limits());
+    put_raw(Emulator::google(), "packed/a.gz", &[("content-encoding", "gzip")], &packed);
+    let store = open(Emulator::google(), "packed", Emulator::google().address, limits());
     assert_eq!(store.head(&name("a.gz")).await.unwrap().len, packed.len() as u64);
     assert!(content(&store, "a.gz").await == packed, "the stored bytes differ");
 }
 
 #[tokio::test(flavor = "multi_thread")]
+#[ignore = "needs MinIO"]
 async fn uploads_have_the_checksums_that_the_bucket_requires() {
-    let Some(s3) = Emulator::s3() else { return };
+    let s3 = Emulator::s3();
     let algorithm = ("AWS_CHECKSUM_ALGORITHM".to_string(), "SHA256".to_string());
     let variables = s3.variables(s3.address).into_iter().chain([algorithm]);
     let store = Objects::open(&s3.url("summed").parse().unwrap(), variables, limits()).unwrap();
@@ -147,46 +142,41 @@ async fn uploads_have_the_checksums_that_the_bucket_requires() {
 #[tokio::test(flavor = "multi_thread")]
 async fn services_that_ignore_conditions_are_refused() {
     // Requests to S3 and Azure have signed conditions, so the proxy cannot remove them.
-    for emulator in Emulator::all().iter().filter(|emulator| emulator.kind == "gs") {
-        let (through, _) = proxy::start(emulator.address, |_, _| Some(Fault::Unconditional));
-        let store = open(emulator, "ignored", through, limits());
-        let looked = store.check_access().await.map_err(|e| (e.kind, e.text.contains("ignores conditional writes")));
-        assert_eq!(looked, Err((Kind::Denied, true)), "{}", emulator.kind);
-        let direct = open(emulator, "ignored", emulator.address, limits());
-        direct.check_access().await.unwrap();
-    }
+    let emulator = Emulator::google();
+    let (through, _) = proxy::start(emulator.address, |_, _| Some(Fault::Unconditional));
+    let store = open(emulator, "ignored", through, limits());
+    let looked = store.check_access().await.map_err(|e| (e.kind, e.text.contains("ignores conditional writes")));
+    assert_eq!(looked, Err((Kind::Denied, true)), "{}", emulator.kind);
+    let direct = open(emulator, "ignored", emulator.address, limits());
+    direct.check_access().await.unwrap();
 }
 
-#[tokio::test(flavor = "multi_thread")]
-async fn permanent_errors_are_not_retried() {
-    for emulator in Emulator::all() {
-        let direct = open(emulator, "refused", emulator.address, limits());
-        direct.put(&name("x"), Arc::new(b"x".to_vec())).await.unwrap();
-        for fault in
-            [Fault::Says(403, "AccessDenied"), Fault::Says(409, "BlobArchived"), Fault::Status(301), Fault::Status(501)]
-        {
-            let (through, seen) = proxy::start(emulator.address, move |_, _| Some(fault));
-            let store = open(emulator, "refused", through, Limits { tries: 1, ..limits() });
-            assert_eq!(kind(store.get(&name("x"), 0..1).await), Some(Kind::Denied), "{}: {fault:?}", emulator.kind);
-            assert_eq!(kind(store.delete(&name("x"), None).await), Some(Kind::Denied), "{}: {fault:?}", emulator.kind);
-            assert!(!seen.lock().unwrap().is_empty());
-        }
+async fn permanent_errors_are_not_retried(emulator: &'static Emulator) {
+    let direct = open(emulator, "refused", emulator.address, limits());
+    direct.put(&name("x"), Arc::new(b"x".to_vec())).await.unwrap();
+    for fault in
+        [Fault::Says(403, "AccessDenied"), Fault::Says(409, "BlobArchived"), Fault::Status(301), Fault::Status(501)]
+    {
+        let (through, seen) = proxy::start(emulator.address, move |_, _| Some(fault));
+        let store = open(emulator, "refused", through, Limits { tries: 1, ..limits() });
+        assert_eq!(kind(store.get(&name("x"), 0..1).await), Some(Kind::Denied), "{}: {fault:?}", emulator.kind);
+        assert_eq!(kind(store.delete(&name("x"), None).await), Some(Kind::Denied), "{}: {fault:?}", emulator.kind);
+        assert!(!seen.lock().unwrap().is_empty());
     }
 }
+in_each_cloud!(permanent_errors_are_not_retried);
 
 /// Azure answers 409, with which it also reports that a blob exists.
-#[tokio::test(flavor = "multi_thread")]
-async fn reads_of_archived_objects_fail_with_that_reason() {
-    for emulator in Emulator::all() {
-        let (through, _) = proxy::start(emulator.address, |request, _| {
-            (request.method == "GET").then_some(Fault::Says(409, "BlobArchived"))
-        });
-        let store = open(emulator, "archived", through, limits());
-        store.put(&name("x"), Arc::new(b"x".to_vec())).await.unwrap();
-        let e = store.get(&name("x"), 0..1).await.unwrap_err();
-        assert!(e.kind == Kind::Denied && e.text.contains("it is archived"), "{}: {e}", emulator.kind);
-    }
+async fn reads_of_archived_objects_fail_with_that_reason(emulator: &'static Emulator) {
+    let (through, _) = proxy::start(emulator.address, |request, _| {
+        (request.method == "GET").then_some(Fault::Says(409, "BlobArchived"))
+    });
+    let store = open(emulator, "archived", through, limits());
+    store.put(&name("x"), Arc::new(b"x".to_vec())).await.unwrap();
+    let e = store.get(&name("x"), 0..1).await.unwrap_err();
+    assert!(e.kind == Kind::Denied && e.text.contains("it is archived"), "{}: {e}", emulator.kind);
 }
+in_each_cloud!(reads_of_archived_objects_fail_with_that_reason);
 
 /// Azure answers a batch of deletions with 202, even if it refuses each of them inside the answer.
 #[tokio::test(flavor = "multi_thread")]
@@ -249,12 +239,12 @@ fn a_permanent_error_of_the_store_fails_the_job_with_its_reason() {
     for (n, refuses) in all.into_iter().enumerate() {
         let folder = Folder::new();
         folder.file("a.txt", "corn and rye\n");
-        let (through, _) = proxy::start(google().address, move |request, before| {
+        let (through, _) = proxy::start(Emulator::google().address, move |request, before| {
             refuses(request, before).then_some(Fault::Says(403, "AccessDenied"))
         });
-        let url = google().url(&format!("reasons{n}"));
+        let url = Emulator::google().url(&format!("reasons{n}"));
         let mut serve = folder.gristmill(&format!("serve --data data --store {url} --listen 127.0.0.1:0 --no-login"));
-        serve.envs(google().variables(through));
+        serve.envs(Emulator::google().variables(through));
         let mut node = Process::of(serve, folder.path().join("log"));
         let at = node.ready();
         folder.out(&format!("data put a.txt in/a.txt --at {at}"));

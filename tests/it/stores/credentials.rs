@@ -5,8 +5,9 @@ use crate::http::{Answer, listen, serve};
 use crate::program::{Folder, TEXT, ended};
 
 #[test]
+#[ignore = "needs MinIO"]
 fn credentials_are_found_where_the_aws_command_line_finds_them() {
-    let Some(s3) = Emulator::s3() else { return };
+    let s3 = Emulator::s3();
     let (key, secret) = KEYS;
     let json =
         format!(r#""AccessKeyId": "{key}", "SecretAccessKey": "{secret}", "Expiration": "2099-01-01T00:00:00Z""#);

@@ -1,8 +1,7 @@
 //! Starts servers for S3 and Azure: MinIO and Azurite, from their package registries.
 //!
-//! They are in the folder that `GRISTMILL_EMULATORS` names (`.ci/run` creates it): `minio/bin/minio` and
-//! `node_modules/.bin/azurite-blob`. Without that variable their tests are skipped. The server for Google's protocol is
-//! in `google`.
+//! `.ci/tools` installs them among the [`tools`], so their tests are ignored by default. The server for Google's protocol
+//! is in `google`.
 
 use std::net::{IpAddr, Ipv4Addr, SocketAddr, TcpListener, TcpStream, UdpSocket};
 use std::path::{Path, PathBuf};
@@ -14,10 +13,9 @@ use gristmill::engine::scratch::TempFolder;
 
 use super::google;
 use crate::cluster::api::http_once;
-use crate::program::{skip_without, until};
+use crate::program::until;
+use crate::tools;
 
-/// Environment variable with the path of the folder.
-const VARIABLE: &str = "GRISTMILL_EMULATORS";
 /// The user and the password of MinIO.
 pub(super) const KEYS: (&str, &str) = ("miller", "only-for-tests");
 /// Azurite's account, which is fixed.
@@ -50,17 +48,9 @@ fn free_port() -> u16 {
     ports.find(|port| TcpListener::bind(("127.0.0.1", *port)).is_ok()).expect("a port from 9000 to 9999 is free")
 }
 
-fn programs() -> Option<PathBuf> {
-    let folder = std::env::var_os(VARIABLE).map(PathBuf::from);
-    if folder.is_none() {
-        skip_without(&format!("{VARIABLE}, the folder with MinIO and Azurite,"));
-    }
-    folder
-}
-
 /// Starts a program, which runs for as long as the returned shell's standard input is open.
 fn spawn(program: &Path, arguments: &str) -> Child {
-    assert!(program.exists(), "{} is missing: .ci/run installs it", program.display());
+    assert!(program.exists(), "{} is missing: .ci/tools installs it", program.display());
     let mut shell = Command::new("sh");
     shell.args(["-c", UNTIL_GONE, "sh"]).arg(program).args(arguments.split(' '));
     shell.envs([
@@ -82,37 +72,36 @@ pub(crate) struct Emulator {
 }
 
 impl Emulator {
-    /// One server for each cloud, except for those that are skipped. All tests of this process share them.
-    pub(super) fn all() -> &'static [Self] {
-        static ALL: OnceLock<Vec<Emulator>> = OnceLock::new();
-        ALL.get_or_init(|| {
-            let mut all = vec![Self { kind: "gs", address: google::start(), shell: None, minio: None }];
-            if let Some(folder) = programs() {
-                all.extend([Self::minio(&folder, Ipv4Addr::LOCALHOST.into()), Self::azurite(&folder)]);
-            }
-            all
-        })
+    /// The server for Google Cloud. All tests of this process share it, as they do the next two.
+    pub(super) fn google() -> &'static Self {
+        static SHARED: OnceLock<Emulator> = OnceLock::new();
+        SHARED.get_or_init(|| Self { kind: "gs", address: google::start(), shell: None, minio: None })
     }
 
-    /// The shared MinIO, unless it is skipped.
-    pub(super) fn s3() -> Option<&'static Self> {
-        Self::all().iter().find(|emulator| emulator.kind == "s3")
+    pub(super) fn s3() -> &'static Self {
+        static SHARED: OnceLock<Emulator> = OnceLock::new();
+        SHARED.get_or_init(|| Self::minio(Ipv4Addr::LOCALHOST.into()))
+    }
+
+    pub(super) fn azure() -> &'static Self {
+        static SHARED: OnceLock<Emulator> = OnceLock::new();
+        SHARED.get_or_init(Self::azurite)
     }
 
     /// A MinIO for one test, at this machine's address in the network of `node`.
-    pub(crate) fn reachable_from(node: IpAddr) -> Option<Self> {
+    pub(crate) fn reachable_from(node: IpAddr) -> Self {
         // This sends nothing.
         let route = UdpSocket::bind("0.0.0.0:0").and_then(|socket| socket.connect((node, 9)).and(socket.local_addr()));
-        Some(Self::minio(&programs()?, route.unwrap().ip()))
+        Self::minio(route.unwrap().ip())
     }
 
-    fn minio(programs: &Path, host: IpAddr) -> Self {
+    fn minio(host: IpAddr) -> Self {
         // A shared server is never dropped, so the next run removes its data.
         let parent = Path::new(env!("CARGO_TARGET_TMPDIR"));
         TempFolder::remove_abandoned(parent);
         let data = TempFolder::new(parent, "minio").unwrap();
         google::BUCKETS.iter().for_each(|bucket| std::fs::create_dir(data.path().join(bucket)).unwrap());
-        let minio = Some((programs.join("minio/bin/minio"), data));
+        let minio = Some((tools::folder().join("minio/bin/minio"), data));
         let mut emulator = Self { kind: "s3", address: SocketAddr::new(host, free_port()), shell: None, minio };
         emulator.restart();
         emulator
@@ -132,11 +121,13 @@ impl Emulator {
         until("MinIO", || matches!(http_once(&at, "GET", "/minio/health/cluster", "", ""), Ok((200, _))));
     }
 
-    fn azurite(programs: &Path) -> Self {
+    fn azurite() -> Self {
         let address = SocketAddr::from((Ipv4Addr::LOCALHOST, free_port()));
         let flags = "--blobHost 127.0.0.1 --inMemoryPersistence --skipApiVersionCheck --disableTelemetry --silent";
-        let shell =
-            spawn(&programs.join("node_modules/.bin/azurite-blob"), &format!("{flags} --blobPort {}", address.port()));
+        let shell = spawn(
+            &tools::folder().join("node_modules/.bin/azurite-blob"),
+            &format!("{flags} --blobPort {}", address.port()),
+        );
         until("Azurite", || TcpStream::connect(address).is_ok());
         for bucket in google::BUCKETS {
             let made = Command::new("python3").args(["-c", MAKE, &address.to_string(), bucket, ACCOUNT, KEY]).status();

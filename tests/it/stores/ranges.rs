@@ -15,8 +15,9 @@ fn fetched(seen: &proxy::Seen) -> (usize, usize, u64) {
 }
 
 #[test]
+#[ignore = "needs MinIO"]
 fn jobs_fetch_only_the_ranges_that_they_read() {
-    let Some(s3) = Emulator::s3() else { return };
+    let s3 = Emulator::s3();
     let (folder, url) = (Folder::new(), s3.url("ranges"));
     let rows = |row: &dyn Fn(u64) -> String| (0..40_000).map(|n| row(n * 7919 % 40_009)).collect::<String>();
     let lines = rows(&|n| format!("{n} {:x<200}\n", ""));

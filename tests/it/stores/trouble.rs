@@ -19,8 +19,9 @@ fn run(folder: &Folder, s3: &Emulator, through: SocketAddr, arguments: &str) -> 
 }
 
 #[test]
+#[ignore = "needs MinIO"]
 fn an_output_whose_publishing_failed_is_not_read_as_if_it_were_whole() {
-    let Some(s3) = Emulator::s3() else { return };
+    let s3 = Emulator::s3();
     let (folder, url) = (Folder::new(), s3.url("unfinished/out"));
     folder.file("in.txt", TEXT);
     let (failing, _) = proxy::start(s3.address, |request, _| {
@@ -40,8 +41,9 @@ fn an_output_whose_publishing_failed_is_not_read_as_if_it_were_whole() {
 }
 
 #[test]
+#[ignore = "needs MinIO"]
 fn a_finished_job_waits_for_its_bucket_and_says_so() {
-    let Some(s3) = Emulator::s3() else { return };
+    let s3 = Emulator::s3();
     let (folder, url, begun) = (Folder::new(), s3.url("outage/out"), OnceLock::new());
     folder.file("in.txt", TEXT);
     let (through, _) = proxy::start(s3.address, move |request, _| {
@@ -54,8 +56,9 @@ fn a_finished_job_waits_for_its_bucket_and_says_so() {
 }
 
 #[test]
+#[ignore = "needs MinIO"]
 fn the_inputs_that_a_worker_has_cached_take_no_memory() {
-    let Some(s3) = Emulator::s3() else { return };
+    let s3 = Emulator::s3();
     let folder = Folder::new();
     (0..300).for_each(|n| drop(folder.file(&format!("in/{n}"), "the mill\n".repeat(30_000))));
     let mut serve =
@@ -75,8 +78,9 @@ fn the_inputs_that_a_worker_has_cached_take_no_memory() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
+#[ignore = "needs MinIO"]
 async fn an_upload_times_out_only_without_progress() {
-    let Some(s3) = Emulator::s3() else { return };
+    let s3 = Emulator::s3();
     // About 3 MB a second.
     let slow = listen(|mut client| {
         let (mut server, mut bytes) = (TcpStream::connect(s3.address)?, vec![0; 64 << 10]);
@@ -97,8 +101,9 @@ async fn an_upload_times_out_only_without_progress() {
 
 /// The proxy also answers like SeaweedFS 4.18, which answers a conditional copy with 412 even if the entity tag matches.
 #[tokio::test(flavor = "multi_thread")]
+#[ignore = "needs MinIO"]
 async fn large_objects_are_uploaded_and_copied_through_the_proxy() {
-    let Some(s3) = Emulator::s3() else { return };
+    let s3 = Emulator::s3();
     let (proxy, _) = proxy::start(s3.address, |request, _| {
         request.header("x-amz-copy-source-if-match").map(|_| Fault::Says(412, "PreconditionFailed"))
     });

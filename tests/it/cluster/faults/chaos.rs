@@ -272,40 +272,47 @@ fn variable(name: &str) -> Option<u64> {
     std::env::var(name).ok().map(|text| text.parse().unwrap_or_else(|_| panic!("{name}={text} is not a number")))
 }
 
-/// A small separate disk for the first worker, if this process is allowed to mount one.
-struct Disk(Option<std::path::PathBuf>);
+/// A small separate disk for the first worker.
+struct Disk(std::path::PathBuf);
 
 impl Disk {
     fn of(folder: &Folder) -> Self {
         let place = folder.path().join("w1");
         fs::create_dir(&place).unwrap();
         let mounted = Command::new("mount").args(["-t", "tmpfs", "-o", DISK, "tmpfs"]).arg(&place).output();
-        Self(mounted.is_ok_and(|done| done.status.success()).then_some(place))
+        assert!(mounted.unwrap().status.success(), "this process may not mount file systems");
+        Self(place)
     }
 }
 
 impl Drop for Disk {
     fn drop(&mut self) {
-        if let Some(place) = &self.0 {
-            let _ = Command::new("umount").arg("-l").arg(place).status();
-        }
+        let _ = Command::new("umount").arg("-l").arg(&self.0).status();
     }
 }
 
 #[test]
 fn jobs_survive_chaos() {
+    chaos(false);
+}
+
+#[test]
+#[ignore = "needs root and ip, for networks and a disk of its own"]
+fn jobs_survive_chaos_with_cut_links_and_a_full_disk() {
+    chaos(true);
+}
+
+fn chaos(is_root: bool) {
     let seconds = variable("GRISTMILL_CHAOS_SECONDS").unwrap_or(20);
     let seed = variable("GRISTMILL_CHAOS_SEED").unwrap_or_else(|| {
         let now = std::time::SystemTime::UNIX_EPOCH.elapsed().unwrap();
         now.as_secs() % 1_000_000
     });
-    eprintln!(
-        "to repeat these faults: GRISTMILL_CHAOS_SEED={seed} GRISTMILL_CHAOS_SECONDS={seconds} cargo test --test it jobs_survive_chaos"
-    );
-    let net = Net::of(MASTERS + WORKERS).inspect_err(|e| eprintln!("running without network faults: {e}")).ok();
+    eprintln!("to repeat these faults: GRISTMILL_CHAOS_SEED={seed} GRISTMILL_CHAOS_SECONDS={seconds}");
+    let net = is_root.then(|| Net::of(MASTERS + WORKERS).unwrap());
     let folder = Folder::timed(TIMES);
     texts(&folder, 60_000);
-    let disk = Disk::of(&folder);
+    let disk = is_root.then(|| Disk::of(&folder));
     for (n, job) in JOBS.iter().enumerate() {
         run_local(&folder, &format!("run {job} -q -o ../ref/{n}"));
     }
@@ -314,7 +321,7 @@ fn jobs_survive_chaos() {
     let watch = Watch::of(path.join("store/out"));
     let (over, next): (Arc<AtomicBool>, Arc<AtomicUsize>) = Default::default();
     let (begun, active) = (Instant::now(), Vec::new());
-    let mut chaos = Chaos { cluster, dice: Dice(seed), has_disk: disk.0.is_some(), begun, active };
+    let mut chaos = Chaos { cluster, dice: Dice(seed), has_disk: disk.is_some(), begun, active };
     let streams: Vec<_> = (0..STREAMS)
         .map(|n| {
             let (client, path, over, next) = (chaos.cluster.client(), path.clone(), over.clone(), next.clone());

@@ -1,8 +1,5 @@
 //! Rows in and out of jobs: `inputs` of CSV and JSON, `parquet` inputs, `outputs` for other tools, the `values` and keys of
 //! Python functions, their `batches`, and `skipping` what is bad.
-//!
-//! pyarrow, DuckDB and NumPy are installed in the folder that `GRISTMILL_EMULATORS` names. Without that variable the tests
-//! that need them are skipped.
 
 mod batches;
 mod inputs;
@@ -21,12 +18,8 @@ use crate::program::{Ended, Folder, ended};
 const SAME: &str = "def map(_, row):\n    yield None, row\n";
 
 /// An interpreter with pyarrow, DuckDB, NumPy and pandas.
-fn outside() -> Option<PathBuf> {
-    let tools = std::env::var_os("GRISTMILL_EMULATORS");
-    if tools.is_none() {
-        crate::program::skip_without("pyarrow and DuckDB (in GRISTMILL_EMULATORS)");
-    }
-    Some(PathBuf::from(tools?).join("tables/bin/python"))
+fn outside() -> PathBuf {
+    crate::tools::python("usual")
 }
 
 impl Folder {

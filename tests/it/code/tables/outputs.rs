@@ -5,7 +5,7 @@ use crate::program::{Folder, program};
 
 #[test]
 fn random_records_are_read_back_equal_by_all_readers() {
-    let Some(python) = outside() else { return };
+    let python = outside();
     let f = Folder::new();
     f.file("judge.py", include_str!("judge.py"));
     let seeds = if crate::program::long() { "100" } else { "4" };
@@ -86,7 +86,7 @@ fn functions_may_give_records_or_pairs() {
 
 #[test]
 fn all_parts_have_one_schema_or_the_job_fails_with_the_row() {
-    let Some(python) = outside() else { return };
+    let python = outside();
     let f = Folder::new();
     for (name, text) in [
         ("a", "{\"n\": 1, \"tags\": []}"),

@@ -5,7 +5,7 @@ use crate::program::Folder;
 
 #[test]
 fn all_types_and_codecs_give_the_rows_of_pyarrow() {
-    let Some(python) = outside() else { return };
+    let python = outside();
     let f = Folder::new();
     let write = "
 from datetime import *; from decimal import Decimal; import uuid, pickle
@@ -30,7 +30,7 @@ pickle.dump(table.to_pylist(), open('want', 'wb'))
 
 #[test]
 fn row_groups_are_read_once_whatever_the_chunks() {
-    let Some(python) = outside() else { return };
+    let python = outside();
     let f = Folder::new();
     f.outside(&python, "duckdb.sql(\"copy (select i, md5(i::text) h, 'w' || i % 2 w from range(200000) t(i)) to 'in' (format parquet, row_group_size 9000)\")");
     let sum = "def map_batch(_, rows):\n    yield 'sum', sum(row['i'] for row in rows)\ndef reduce(key, values):\n    return sum(values)\n";
@@ -53,7 +53,7 @@ fn row_groups_are_read_once_whatever_the_chunks() {
 
 #[test]
 fn folders_give_their_columns() {
-    let Some(python) = outside() else { return };
+    let python = outside();
     let f = Folder::new();
     f.outside(&python, "pq.write_to_dataset(pa.table({'n': [1, 2], 'year': [2026, None], '_shop': ['a/b', '7']}), 'in', ['year', '_shop'])");
     let want = "{\"n\": 1, \"year\": 2026, \"_shop\": \"a/b\"}\n{\"n\": 2, \"year\": null, \"_shop\": \"7\"}\n";
@@ -67,7 +67,7 @@ fn folders_give_their_columns() {
 
 #[test]
 fn damage_fails_the_job_or_costs_its_row_group() {
-    let Some(python) = outside() else { return };
+    let python = outside();
     let f = Folder::new();
     let write = "pq.write_table(pa.table({'w': ['rye', 'oats']}), 'whole', row_group_size=1, compression='none', write_page_checksum=True)
 whole = open('whole', 'rb').read()

@@ -30,7 +30,7 @@ fn dictionaries_stay_json_whatever_they_hold() {
 
 #[test]
 fn arrays_are_written_whole_and_can_be_combined() {
-    let Some(python) = outside() else { return };
+    let python = outside();
     let code = "import numpy\ndef map(_, line):\n    yield from [(numpy.int8(0), (numpy.ones(2000), 1))] * 2\n\
                 def combine(key, values):\n    return sum(v for v, _ in values), len(values)\n\
                 def reduce(key, values):\n    yield values[0][0]\n    yield {'n': numpy.int64(values[0][1])}";
