@@ -23,6 +23,10 @@ struct Sample {
 const FORMAT_1: Sample = Sample { version: 1, made_ms: 1_797_721_000_000, address: "127.0.0.1:20101" };
 const FORMAT_2: Sample = Sample { version: 2, made_ms: 1_798_332_790_000, address: "127.0.0.1:20102" };
 const FORMAT_3: Sample = Sample { version: 3, made_ms: 1_798_547_947_000, address: "127.0.0.1:20103" };
+const FORMAT_4: Sample = Sample { version: 4, made_ms: 1_798_690_705_000, address: "127.0.0.1:20104" };
+/// Two tests start that node, at the same address.
+#[cfg(feature = "scripts")]
+static FORMAT_4_TURN: std::sync::Mutex<()> = std::sync::Mutex::new(());
 /// The password of `admin` in all samples.
 const PASSWORD: &str = "compat-admin-password-2";
 
@@ -182,6 +186,66 @@ fn a_checkpoint_of_format_3_gives_the_same_output() {
     assert_eq!(folder.read("again/part-00000.jsonl"), folder.read("local-totals/part-00000.jsonl"));
 }
 
+#[cfg(all(feature = "parquet", feature = "scripts"))]
+#[test]
+fn a_node_of_format_4_starts_with_its_unfinished_job() {
+    let (_turn, folder) = (gristmill::engine::sync::lock(&FORMAT_4_TURN), unpacked(&FORMAT_4));
+    let (_node, at) = started(&FORMAT_4, &folder);
+    let by_day = json(&folder, &format!("job show {} {at}", folder.read("by-day.job").trim()));
+    assert_eq!((&by_day["bad_records"], &by_day["counters"]["rows:read"]), (&1.into(), &3.into()));
+    assert_eq!(json(&folder, &format!("job show {} {at}", folder.read("waited.job").trim()))["state"], "running");
+    for output in ["store/out/by-day", "local-by-day"] {
+        let rows = folder.out(&format!("run sort {output} -q"));
+        assert_eq!(rows.lines().count(), 3, "{rows}");
+        assert!(rows.contains(r#"{"item":"barley","total":"2.10","day":"2026-03-02"}"#), "{rows}");
+    }
+}
+
+/// A command that finds Python 3.11 with cloudpickle, which the sample has no copy of.
+#[cfg(feature = "scripts")]
+fn with_python_3_11(mut command: Command) -> Command {
+    let path =
+        format!("{}:{}", crate::tools::folder().join("python3.11/bin").display(), std::env::var("PATH").unwrap());
+    command.env("PATH", path);
+    command
+}
+
+#[cfg(feature = "scripts")]
+#[test]
+#[ignore = "needs Python 3.11, which .ci/tools installs"]
+fn the_stored_functions_of_a_dataset_of_format_4_run() {
+    let (_turn, mut folder) = (gristmill::engine::sync::lock(&FORMAT_4_TURN), unpacked(&FORMAT_4));
+    // The job waits until its worker is lost.
+    folder.times = crate::program::BRIEF;
+    let _node = Node::start_at(&folder, FORMAT_4.address, "", "serve", "node", &flags(&FORMAT_4));
+    let at = format!("--at {}", FORMAT_4.address);
+    assert_eq!(login(&folder, "admin", PASSWORD, &at).code, Some(0));
+    let flags = "--data big --store store --listen 127.0.0.1:0 --processes isolated --capability pool:big";
+    let worker =
+        folder.gristmill(&format!("worker --masters {} --node-secret node/node-secret {flags}", FORMAT_4.address));
+    let _worker = crate::process::Process::of(with_python_3_11(worker), folder.path().join("big.log"));
+
+    // Unpacking has given its input another version.
+    let job = folder.read("waited.job");
+    let failed = answered(|| folder.run(&format!("job watch {} {at}", job.trim())));
+    assert!(failed.err.contains("has changed"), "{failed:?}");
+    let retry = out(&folder, &format!("job retry {} {at}", job.trim()));
+    out(&folder, &format!("job watch {} {at}", retry.trim()));
+    assert_eq!(folder.out("cat store/out/waited"), "2026-03-01\t3\n2026-03-02\t7\n");
+}
+
+/// A later release may make the calls again, but must not fail at the checkpoint or misread it.
+#[cfg(feature = "scripts")]
+#[test]
+fn saved_calls_of_format_4_give_the_same_result() {
+    let folder = unpacked(&FORMAT_4);
+    fs::rename(folder.path().join("store"), folder.path().join("files")).unwrap();
+    let mut script = folder.command(crate::tools::python("usual"));
+    script.arg("paid.py").env("GRISTMILL_PROGRAM", crate::program::program());
+    let done = ended(script.env("PYTHONPATH", concat!(env!("CARGO_MANIFEST_DIR"), "/python")).output().unwrap());
+    assert_eq!(done.out, "[('rye', 6), ('oats', 3), ('wheat', 12), ('barley', 9)]\n", "{}", done.err);
+}
+
 #[test]
 fn outputs_are_readable() {
     let folder = unpacked(&FORMAT_1);
@@ -199,7 +263,8 @@ fn outputs_are_readable() {
 
 #[test]
 fn backups_are_restored() {
-    for (sample, others) in [(FORMAT_1, &[("ann", "compat-ann-password-1")][..]), (FORMAT_2, &[]), (FORMAT_3, &[])] {
+    let ann = &[("ann", "compat-ann-password-1")][..];
+    for (sample, others) in [(FORMAT_1, ann), (FORMAT_2, &[]), (FORMAT_3, &[]), (FORMAT_4, &[])] {
         let folder = unpacked(&sample);
         let node = Node::start(&folder, "serve", "restored", &format!("{} --restore", flags(&sample)));
         let at = format!("--at {}", node.address);
