@@ -234,3 +234,28 @@ def test_attached_buckets_have_the_same_urls_and_rights_by_role(own: str, tmp_pa
             assert "for your role" in refusal("ann", "data", "ls", "s3://lake/open")
         assert gm.read_parquet("s3://results/even").collect() == rows[::2]
         assert gm.read_parquet("s3://results/large").map(lambda row: len(row["noise"])).collect() == [1 << 20] * 20
+
+
+@pytest.mark.one_version
+@needs_minio
+def test_a_folder_is_written_only_with_the_rights_of_all_prefixes_inside(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+    kept = {"s3://results/team/gold": "read=user", "s3://results/other/deep/theirs": "read=user,write=admin"}
+    attach = [
+        f"--attach={url},{roles}" for url, roles in {"s3://results": "write=user", "s3://results/te/own": "write=user", **kept}.items()
+    ]
+    with minio(tmp_path / "minio", ["results"]) as variables:
+        for name, value in variables.items():
+            monkeypatch.setenv(name, value)
+        for url in (*kept, "s3://results/te/own"):
+            gm.from_list(["gold"]).write_text(url)
+        with serving(tmp_path, "nested", *attach):
+            job = ["submit", "wordcount", "s3://results/te/own"]
+            for url, folder in zip(kept, ("s3://results/team", "s3://results/other/")):
+                for arguments in (["data", "rm", "-r", folder], [*job, "--overwrite", "-o", folder]):
+                    done = command(*arguments, "--context=nested")
+                    assert done.returncode != 0 and url in done.stderr, done.stderr
+                with gm.connect("nested", python=PYTHON), pytest.raises(gm.JobError, match=f"may not write {url}"):
+                    gm.from_list(["lead"]).write_text(folder, overwrite=True)
+            # Its name begins like that of `team`, and the prefix inside it is writable.
+            succeeds("data", "rm", "-r", "s3://results/te", "--context=nested")
+        assert gm.read_text("s3://results/*/**/part-*").collect() == ["gold"] * 2

@@ -578,6 +578,9 @@ impl api::data_server::Data for Data {
         if !self.node.may_write(&who, &request.name) {
             return Err(self.refuse(&who, "Data/Remove", &request.name));
         }
+        if let Some(inner) = self.node.locked_within(&who, &request.name).filter(|_| request.recursive) {
+            return Err(self.refuse(&who, "Data/Remove", inner));
+        }
         let files = Self::remove(self, &request).await?;
         self.node.done(&who, "Data/Remove", &request.name);
         Ok(Response::new(api::RemoveDataResponse { files }))

@@ -43,10 +43,16 @@ impl<E: MasterEnv> MasterNode<E> {
                 return Err(denied("read", input));
             }
         }
-        let may_write = |folder: &&str| {
-            self.may_write(who, &if *folder == spec.output { folder.to_string() } else { format!("{folder}/") })
-        };
-        folders(spec).find(|folder| !may_write(folder)).map_or(Ok(()), |output| Err(denied("write", output)))
+        for folder in folders(spec) {
+            if !self.may_write(who, &if folder == spec.output { folder.to_string() } else { format!("{folder}/") }) {
+                return Err(denied("write", folder));
+            }
+            if let Some(inner) = self.locked_within(who, folder) {
+                let message = format!("you may not write {inner}, which is inside {folder}");
+                return Err(refused(Code::Denied, message, "choose another folder"));
+            }
+        }
+        Ok(())
     }
 
     /// `Jobs.Submit`.

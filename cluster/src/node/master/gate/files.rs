@@ -17,7 +17,7 @@ impl<E: MasterEnv> MasterNode<E> {
         })
     }
 
-    /// Whether the caller may write or remove this file, or all files whose names begin with it.
+    /// Whether the caller may write or remove this file. For a folder, also check [`MasterNode::locked_within`].
     pub fn may_write(&self, who: &Principal, name: &str) -> bool {
         if let Some(own) = self.in_store(name) {
             // The URL of the whole store would include the cluster's objects.
@@ -28,6 +28,12 @@ impl<E: MasterEnv> MasterNode<E> {
             who.rights.has(Right::DataWriteAny)
                 || (who.rights.has(Right::DataWrite) && self.has_role(who, &bucket.writers))
         })
+    }
+
+    /// The URL of a prefix that is attached inside this folder, and that the caller may not write.
+    pub fn locked_within(&self, who: &Principal, folder: &str) -> Option<&str> {
+        let mut urls = self.inner.env.store().attached().iter().map(|bucket| &*bucket.url);
+        urls.find(|url| within(folder.trim_end_matches('/'), url).is_some() && !self.may_write(who, url))
     }
 
     /// What to do for a caller who may not use this name.
