@@ -114,6 +114,54 @@ def test_a_write_whose_last_pass_has_failed_can_be_retried(writer: str, reader: 
         assert reader(f"ann/{writer}").collect() == [{"text": "a"}, {"text": "b"}]
 
 
+@pytest.mark.one_version
+@pytest.mark.parametrize("change", ["token", "token_file", "credentials", "login"])
+def test_each_connection_has_the_user_of_its_time(change: str, store: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+    def become(user: str) -> None:
+        with acting_as(user):
+            monkeypatch.delenv("GRISTMILL_TOKEN", raising=False)
+            monkeypatch.delenv("GRISTMILL_TOKEN_FILE", raising=False)
+            token, credentials = succeeds("token", "create", "--context=test"), os.environ["GRISTMILL_CREDENTIALS"]
+        if change == "token":
+            monkeypatch.setenv("GRISTMILL_TOKEN", token)
+        elif change == "token_file":
+            Path("token").touch(0o600)
+            Path("token").write_text(token)
+            monkeypatch.setenv("GRISTMILL_TOKEN_FILE", os.path.abspath("token"))
+        elif change == "credentials":
+            monkeypatch.setenv("GRISTMILL_CREDENTIALS", credentials)
+        else:
+            monkeypatch.setenv("GRISTMILL_CREDENTIALS", os.path.abspath("logins"))
+            succeeds("login", "--context=test", "--password-stdin", user, input="a secret of their own\n")
+
+    first, second = f"{change}-1", f"{change}-2"
+    for user in (first, second):
+        add_user(user)
+    become(first)
+    with gm.connect("test", python=PYTHON) as earlier:
+        gm.from_list(["private"]).write_text(f"{first}/own")
+    become(second)
+    with gm.connect("test", python=PYTHON):
+        with pytest.raises(gm.JobError, match="may not read"):
+            gm.read_text(f"{first}/own").collect()
+        assert gm.from_list(["theirs"]).write_text(f"{second}/own").output.collect() == ["theirs"]
+    # A token file is read again, because Kubernetes replaces its content.
+    if change != "token_file":
+        with earlier:
+            assert gm.read_text(f"{first}/own").collect() == ["private"]
+
+
+@pytest.mark.one_version
+def test_each_connection_has_the_context_of_its_time(store: Path, tmp_path: Path) -> None:
+    with serving(tmp_path, "second", "--store=files"):
+        for context in ("test", "second"):
+            succeeds("context", "use", context)
+            with gm.connect(python=PYTHON):
+                gm.from_list([context]).write_text(f"ann/for-{context}")
+        succeeds("context", "use", "test")
+    assert (store / "ann/for-test").exists() and (tmp_path / "files/ann/for-second").exists()
+
+
 def test_variables_memory_and_capabilities_can_be_chosen(request: pytest.FixtureRequest) -> None:
     with choose("cluster", request, env={"SHADE": "a=b"}, memory="200MiB"):
         assert gm.from_list([0]).map(lambda _: os.environ["SHADE"]).collect() == ["a=b"]

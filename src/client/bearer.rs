@@ -101,7 +101,8 @@ impl Client {
             (Some(token), given_file().map(Source::File))
         } else if let Ok(store) = Store::new() {
             let address = masters::login_address(&store, address, &self).await?;
-            let mut source = Source::Saved { store, address };
+            let user = store.get(&address)?.map(|entry| entry.user.clone()).unwrap_or_default();
+            let mut source = Source::Saved { store, address, user };
             (source.token(&self.refresher(), MIN_VALIDITY).await?, Some(source))
         } else {
             // Without a home directory there are no stored credentials.
@@ -127,8 +128,8 @@ impl Client {
 pub(super) enum Source {
     /// A file with a token. Kubernetes replaces a token that is projected into a pod before it expires.
     File(PathBuf),
-    /// A session in the credentials file, which other processes share.
-    Saved { store: Store, address: String },
+    /// A session of this user in the credentials file, which other processes share. A login as another user ends it.
+    Saved { store: Store, address: String, user: String },
     /// A session that only this client has.
     Memory(Entry),
 }
@@ -138,11 +139,11 @@ impl Source {
     async fn token(&mut self, refresher: &Refresher, least: Duration) -> Result<Option<Zeroizing<String>>, Error> {
         let entry = match self {
             Self::File(path) => return in_file(path).map(Some),
-            Self::Saved { store, address } => match store.get(address)? {
+            Self::Saved { store, address, user } => match store.get(address)?.filter(|entry| entry.user == *user) {
                 Some(entry) if !entry.holds(least) => {
                     let held = store.lock().await?;
                     // Another process may have refreshed the session before this one got the lock.
-                    let Some(entry) = store.get(address)? else { return Ok(None) };
+                    let Some(entry) = store.get(address)?.filter(|entry| entry.user == *user) else { return Ok(None) };
                     let renewed = refresher.renewed(&entry, least).await;
                     if renewed.as_ref().is_none_or(|renewed| renewed.refresh_token != entry.refresh_token) {
                         store.put(&held, address, renewed.clone())?;

@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import os
 import re
+import weakref
 from typing import Any, Mapping, Sequence
 
 from gristmill._client.errors import ClusterError, failure
@@ -11,10 +12,15 @@ from gristmill._client.progress import Progress
 from gristmill._client.session import LOCK, Session, current_folder
 
 
+def choosing(variables: Mapping[str, str]) -> dict[str, str]:
+    """The environment variables that may choose a cluster or a user."""
+    return {name: value for name, value in variables.items() if name.startswith("GRISTMILL_") or name in ("HOME", "XDG_CONFIG_HOME")}
+
+
 class Cluster:
     def __init__(self, flags: tuple[str, ...]) -> None:
         """`flags` name the cluster."""
-        self.flags = flags
+        self.flags, self.variables = flags, dict(os.environ)
         # The notes about what is shipped. Each job has the same.
         self.told: set[str] = set()
         # What detached jobs read.
@@ -23,7 +29,7 @@ class Cluster:
 
     def begin(self) -> None:
         # The session's process removes the folder, also if this interpreter is killed.
-        session = Session()
+        session = Session(self.variables)
         try:
             self.folder: str = session.ask({"cluster": {"connect": self.flags}}, Progress(False))
         except BaseException:
@@ -32,6 +38,11 @@ class Cluster:
         self.session, self.folders = session, 0
         # Folders that are no longer needed.
         self.garbage: list[str] = []
+        weakref.finalize(self, session.close).atexit = False
+
+    def is_current(self) -> bool:
+        """Whether a new connection with the same flags would reach this cluster, as the same user."""
+        return choosing(os.environ) == choosing(self.variables) and self.ask("reconnect")
 
     def ask(self, request: object, progress: Progress | None = None) -> Any:
         with LOCK:

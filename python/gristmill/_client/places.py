@@ -106,6 +106,7 @@ def refuse_nesting() -> None:
 # The places that were chosen for the whole program, and within the `with` statements of this thread or task. The last one counts.
 PLACES: list[Place] = []
 WITHIN: contextvars.ContextVar[tuple[Place, ...]] = contextvars.ContextVar("places", default=())
+# The last connection for each address. Later places use it too, with its caches and warm interpreters.
 CLUSTERS: dict[tuple[str, ...], Cluster] = {}
 
 
@@ -193,6 +194,8 @@ def connect(
 ) -> Place:
     """Runs jobs on a cluster. Paths then name files in its store, or in its attached buckets.
 
+    Each call reads the contexts, logins and tokens anew. The place that it returns keeps that cluster and user.
+
     Args:
         context: The name that `gristmill context add` has given to the cluster. By default the current one. Jobs use your login there.
         at: The address of a master, instead of a context. Jobs use your login there, or a token in `GRISTMILL_TOKEN`.
@@ -216,7 +219,7 @@ def connect(
     """
     address = tuple(flags(context=context, at=at, tls_ca=tls_ca and absolute(tls_ca)))
     with LOCK:
-        if address not in CLUSTERS:
+        if address not in CLUSTERS or not CLUSTERS[address].is_current():
             CLUSTERS[address] = Cluster(address)
     words = [*([require] if isinstance(require, str) else require), *([f"pool:{pool}"] if pool else [])]
     own = flags(

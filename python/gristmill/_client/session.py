@@ -16,7 +16,7 @@ import sysconfig
 import tempfile
 import threading
 import time
-from typing import Any, Callable
+from typing import Any, Callable, Mapping
 
 from gristmill._client.errors import JobError, failure
 from gristmill._client.progress import Progress
@@ -70,10 +70,10 @@ def current_folder() -> object:
 
 
 class Session:
-    def __init__(self) -> None:
+    def __init__(self, variables: Mapping[str, str] | None = None) -> None:
         # In a session of its own, the process does not get the terminal's Ctrl-C, which cancels only the job.
         command = [program(), "__session", tempfile.gettempdir()]
-        self.process = subprocess.Popen(command, 0, stdin=subprocess.PIPE, stdout=subprocess.PIPE, start_new_session=True)
+        self.process = subprocess.Popen(command, 0, stdin=subprocess.PIPE, stdout=subprocess.PIPE, env=variables, start_new_session=True)
         assert self.process.stdin and self.process.stdout
         self.requests, self.answers = self.process.stdin, self.process.stdout
         self.owner, self.unread, self.numbers = os.getpid(), b"", itertools.count(1)

@@ -87,9 +87,7 @@ impl Connection {
             })
         };
         let status = match follow(&self.client) {
-            Err(Failure::Refused(ErrorKind::Unauthenticated, _)) => {
-                self.log_in_again().and_then(|()| follow(&self.client))
-            }
+            Err(Failure::Refused(ErrorKind::Unauthenticated, _)) => self.reconnect().and_then(|_| follow(&self.client)),
             status => status,
         };
         Ok(report(&status?, logs.failure.map(|(_, line)| line)))

@@ -43,6 +43,9 @@ const REFRESH: Duration = Duration::from_secs(6 * 60 * 60);
 pub(crate) enum Request {
     /// Connects to the cluster that these flags name. The answer is the session's folder.
     Connect(Vec<String>),
+    /// Connects again with the contexts and logins as they are now. The answer is whether they still name the same cluster and
+    /// user. If not, the connection stays as it was.
+    Reconnect,
     /// The workers and the pools, as far as the user may see them.
     Workers,
     /// The size of each file in a folder, by its name.
@@ -66,6 +69,8 @@ pub(crate) struct Connection {
     flags: ClusterArgs,
     address: String,
     client: Client,
+    /// The user who owns the folder.
+    user: String,
     folder: String,
     is_kept: bool,
     refreshing: JoinHandle<()>,
@@ -84,8 +89,7 @@ pub(crate) fn serve(
         (None, _) => return Err(Failure::Usage("the session has no cluster".into())),
     };
     match connection.carry_out((program, apps), request, watch) {
-        Err(Failure::Refused(ErrorKind::Unauthenticated, _)) => {
-            connection.log_in_again()?;
+        Err(Failure::Refused(ErrorKind::Unauthenticated, _)) if connection.reconnect()? => {
             connection.carry_out((program, apps), request, watch)
         }
         done => done,
@@ -96,21 +100,25 @@ impl Connection {
     fn open(flags: &[String]) -> Result<Self, Failure> {
         let flags = ClusterArgs::among(&Vec::from_iter(flags.iter().map(OsString::from)));
         let flags = flags.ok_or_else(|| Failure::Usage("name either a context or an address".into()))?;
-        let (address, client) = (flags.clone().page()?, flags.clone().channel()?);
-        let me = block_on(answered(AccessClient::new(client.clone()).who_am_i(request(api::WhoAmIRequest {}))))?;
+        let (address, client, me) = log_in(&flags)?;
         let (folder, runtime) = (format!("{}{SESSIONS}{}", me.prefix, jobs::key()), runtime()?);
         // Between two requests, this thread renews the token and answers the cluster's pings.
         let idle = std::thread::Builder::new().spawn(|| runtime.block_on(std::future::pending::<()>()));
         idle.map_err(|e| Failure::System("start threads", e))?;
         let refreshing = runtime.spawn(refresh(client.clone(), folder.clone()));
-        Ok(Self { flags, address, client, folder, is_kept: false, refreshing })
+        Ok(Self { flags, address, client, user: me.user, folder, is_kept: false, refreshing })
     }
 
-    fn log_in_again(&mut self) -> Result<(), Failure> {
-        self.client = self.flags.clone().channel()?;
+    /// See [`Request::Reconnect`].
+    fn reconnect(&mut self) -> Result<bool, Failure> {
+        let (address, client, me) = log_in(&self.flags)?;
+        if address != self.address || me.user != self.user {
+            return Ok(false);
+        }
+        self.client = client;
         self.refreshing.abort();
         self.refreshing = runtime()?.spawn(refresh(self.client.clone(), self.folder.clone()));
-        Ok(())
+        Ok(true)
     }
 
     fn carry_out(
@@ -122,6 +130,7 @@ impl Connection {
         let client = &self.client;
         match request {
             Request::Connect(_) => Ok(json!(self.folder)),
+            Request::Reconnect => self.reconnect().map(Value::Bool),
             Request::Workers => until_cancelled(async { Ok(workers(client).await) }),
             Request::Sizes(folder) => until_cancelled(async {
                 let (below, sizes) = (format!("{folder}/"), |file: api::FileInfo| (file.name, file.bytes));
@@ -160,6 +169,13 @@ impl Connection {
             runtime.block_on(remove(self.client, self.folder));
         }
     }
+}
+
+/// The address of the cluster that the flags name now, a client, and its user.
+fn log_in(flags: &ClusterArgs) -> Result<(String, Client, api::WhoAmIResponse), Failure> {
+    let (address, client) = (flags.clone().page()?, flags.clone().channel()?);
+    let me = block_on(answered(AccessClient::new(client.clone()).who_am_i(request(api::WhoAmIRequest {}))))?;
+    Ok((address, client, me))
 }
 
 /// Runs a request until it ends, or the program cancels it.
