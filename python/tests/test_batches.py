@@ -23,6 +23,27 @@ from hypothesis import strategies as st
 pytestmark = pytest.mark.filterwarnings("error::gristmill.GristmillWarning")
 
 
+@pytest.mark.one_version
+@pytest.mark.parametrize("index, n", [("int8", 100), ("int8", 128), ("uint8", 200), ("int16", 11_000)])
+def test_inputs_with_other_categories_give_a_readable_output(index: str, n: int) -> None:
+    def table(day: int) -> pa.Table:
+        texts = pa.DictionaryArray.from_arrays(pa.array([*range(n), None], index), [f"{day}-{i}" for i in range(n)])
+        numbers = pa.DictionaryArray.from_arrays(texts.indices, range(day * n, day * n + n))
+        nested = pa.StructArray.from_arrays([pa.ListArray.from_arrays(range(n + 2), texts)], ["tags"])
+        return pa.table({"text": texts, "number": numbers, "nested": nested, "kind": ["a"] * (n + 1)})
+
+    tables = list(map(table, range(3)))
+    rows, whole = [row for own in tables for row in own.to_pylist()], gm.from_list(pa.concat_tables(tables), parts=1)
+    with gm.local(threads=1):
+        whole.write_parquet("copy")
+        gm.read_parquet("copy").map_batches(lambda batch: batch, format="pyarrow").write_parquet("mapped", parts=1)
+        gm.read_parquet("copy").write_parquet("folders", partition_by="kind")
+    for folder in ("copy", "mapped", "folders"):
+        assert gm.read_parquet(folder).collect() == pq.read_table(folder).to_pylist() == rows
+    assert pq.read_table("copy")["text"].type == tables[0]["text"].type
+    assert list(pd.read_parquet("copy")["text"].dropna()) == [row["text"] for row in rows if row["text"]]
+
+
 def typed(n: int) -> pa.Table:
     """Columns whose types rows would lose."""
     return pa.table(

@@ -2,11 +2,13 @@
 
 use std::io::{self, Write};
 
+use arrow_array::RecordBatch;
 use parquet::arrow::ArrowWriter;
 use parquet::basic::Compression as Codec;
 use parquet::errors::ParquetError;
 use parquet::file::properties::WriterProperties;
 
+use super::categories::Categories;
 use super::{Batch, Layout};
 use crate::codec::Compression;
 use crate::row::Value;
@@ -28,6 +30,7 @@ pub(crate) struct Writer<W: Write + Send> {
     ends: Vec<usize>,
     /// Bytes of the rows in the open row group.
     group: usize,
+    categories: Categories,
 }
 
 impl<W: Write + Send> Writer<W> {
@@ -40,7 +43,7 @@ impl<W: Write + Send> Writer<W> {
         let properties =
             WriterProperties::builder().set_compression(codec).set_dictionary_page_size_limit(DICTIONARY_BYTES).build();
         let file = ArrowWriter::try_new(to, layout.schema.clone(), Some(properties)).map_err(failed)?;
-        Ok(Self { layout, file, rows: Vec::new(), ends: Vec::new(), group: 0 })
+        Ok(Self { layout, file, rows: Vec::new(), ends: Vec::new(), group: 0, categories: Categories::default() })
     }
 
     pub(crate) fn layout(&self) -> &Layout {
@@ -66,8 +69,23 @@ impl<W: Write + Send> Writer<W> {
     /// Adds a batch that [`Layout::fit`] has returned.
     pub(crate) fn write(&mut self, batch: &Batch) -> io::Result<()> {
         self.write_rows()?;
-        self.file.write(&batch.0).map_err(failed)?;
+        self.encode(&batch.0)?;
         if self.file.in_progress_size() >= ENCODED_BYTES { self.end_group() } else { Ok(()) }
+    }
+
+    /// Adds a batch to the open row group, or to new ones if it has too many other categories.
+    fn encode(&mut self, batch: &RecordBatch) -> io::Result<()> {
+        let Err(full) = self.categories.add(batch) else { return self.file.write(batch).map_err(failed) };
+        let (was_empty, half) = (self.file.in_progress_rows() == 0, batch.num_rows() / 2);
+        self.end_group()?;
+        match (was_empty, half) {
+            (false, _) => self.encode(batch),
+            (true, 0) => Err(io::Error::other(full)),
+            (true, _) => {
+                self.encode(&batch.slice(0, half))?;
+                self.encode(&batch.slice(half, batch.num_rows() - half))
+            }
+        }
     }
 
     fn write_rows(&mut self) -> io::Result<()> {
@@ -84,7 +102,7 @@ impl<W: Write + Send> Writer<W> {
     }
 
     fn end_group(&mut self) -> io::Result<()> {
-        self.group = 0;
+        (self.group, self.categories) = Default::default();
         self.file.flush().map_err(failed)
     }
 

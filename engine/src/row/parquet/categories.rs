@@ -1,0 +1,87 @@
+//! Counts the distinct values that dictionary columns have in a row group.
+//!
+//! A row group has one dictionary for each column, and readers number its values with the column's type of index. pandas
+//! gives a column of few categories indices of 8 bits, which cannot number the values of several such inputs together.
+
+use std::collections::BTreeSet;
+use std::ops::Range;
+
+use arrow_array::cast::AsArray as _;
+use arrow_array::{Array, RecordBatch};
+use arrow_buffer::ArrowNativeType;
+use arrow_schema::{DataType, Field};
+
+use super::values;
+
+/// The encoded values of each dictionary with a narrow index, in the order of the schema.
+#[derive(Default)]
+pub(super) struct Categories(Vec<BTreeSet<Vec<u8>>>);
+
+impl Categories {
+    /// Adds the values of a batch. Fails, naming the column, if there are now too many.
+    pub(super) fn add(&mut self, batch: &RecordBatch) -> Result<(), String> {
+        let mut count = 0;
+        for (column, array) in batch.schema_ref().fields().iter().zip(batch.columns()) {
+            narrow_dictionaries(column, array, &mut |field, array, limit| {
+                count += 1;
+                self.0.resize_with(self.0.len().max(count), BTreeSet::new);
+                let seen = &mut self.0[count - 1];
+                add_used(field, array, seen)?;
+                let full = || format!("column {} has more than {limit} categories in one row", column.name());
+                if seen.len() > limit { Err(full()) } else { Ok(()) }
+            })?;
+        }
+        Ok(())
+    }
+}
+
+/// Adds the values that the indices of a dictionary array point to.
+fn add_used(field: &Field, array: &dyn Array, seen: &mut BTreeSet<Vec<u8>>) -> Result<(), String> {
+    let dictionary = array.as_any_dictionary();
+    if dictionary.values().is_empty() {
+        return Ok(());
+    }
+    let mut is_new = vec![true; dictionary.values().len()];
+    for (row, index) in dictionary.normalized_keys().into_iter().enumerate() {
+        if array.is_valid(row) && std::mem::take(&mut is_new[index]) {
+            let mut encoded = Vec::new();
+            values::cell(field, &**dictionary.values(), index, 1)?.encode(&mut encoded);
+            seen.insert(encoded);
+        }
+    }
+    Ok(())
+}
+
+/// Gets a dictionary array and its maximum number of values.
+type Visit<'v> = dyn FnMut(&Field, &dyn Array, usize) -> Result<(), String> + 'v;
+
+/// Visits the dictionaries in an array whose indices have 8 or 16 bits.
+fn narrow_dictionaries(field: &Field, array: &dyn Array, visit: &mut Visit<'_>) -> Result<(), String> {
+    fn span<T: ArrowNativeType>(offsets: &[T]) -> Range<usize> {
+        offsets[0].as_usize()..offsets[offsets.len() - 1].as_usize()
+    }
+    let mut items = |item: &Field, all: &dyn Array, used: Range<usize>| {
+        narrow_dictionaries(item, &all.slice(used.start, used.len()), visit)
+    };
+    match array.data_type() {
+        // The crate `parquet` also needs the number of values to fit the index: `set_dict` in `byte_array_dictionary.rs`.
+        DataType::Dictionary(index, _) => match **index {
+            DataType::Int8 => visit(field, array, i8::MAX as usize),
+            DataType::UInt8 => visit(field, array, u8::MAX.into()),
+            DataType::Int16 => visit(field, array, i16::MAX as usize),
+            DataType::UInt16 => visit(field, array, u16::MAX.into()),
+            _ => Ok(()),
+        },
+        DataType::List(item) => items(item, array.as_list::<i32>().values(), span(array.as_list::<i32>().offsets())),
+        DataType::LargeList(item) => {
+            items(item, array.as_list::<i64>().values(), span(array.as_list::<i64>().offsets()))
+        }
+        DataType::Map(entry, _) => items(entry, array.as_map().entries(), span(array.as_map().offsets())),
+        DataType::FixedSizeList(item, _) => narrow_dictionaries(item, array.as_fixed_size_list().values(), visit),
+        DataType::Struct(fields) => fields
+            .iter()
+            .zip(array.as_struct().columns())
+            .try_for_each(|(field, column)| narrow_dictionaries(field, column, visit)),
+        _ => Ok(()),
+    }
+}
