@@ -37,6 +37,21 @@ def test_filters_and_count_leave_folders_and_row_groups_unread(place: str) -> No
     assert chosen.collect() == [{"text": "a"}] * 15 and chosen.count() == 15
 
 
+@pytest.mark.parametrize("storing", [["Bergen", "Oslo", "Rome"], ["Bergen"], ["Rome"]], ids="+".join)
+def test_filters_test_a_stored_column_and_not_its_folder(place: str, storing: list[str]) -> None:
+    for city in ("Bergen", "Oslo", "Rome"):
+        os.makedirs(folder := f"{place}/sales/city={city.lower()}")
+        pq.write_table(pa.table({"n": [1]}), f"{folder}/a.parquet")
+        pq.write_table(pa.table({"n": [2], **({"city": [city]} if city in storing else {})}), f"{folder}/b.parquet")
+    rows = gm.read_parquet(f"{place}/sales").collect()
+    for city in ("Bergen", "Rome", "rome"):
+        chosen = gm.read_parquet(f"{place}/sales", filters=[("city", "==", city)])
+        assert chosen.collect() == [row for row in rows if row["city"] == city]
+    # A file that its folder excludes need not have the columns.
+    pq.write_table(pa.table({"other": [1]}), f"{place}/sales/city=oslo/c.parquet")
+    assert gm.read_parquet(f"{place}/sales", ["n"], filters=[("city", "in", ["Rome", "rome"])]).count() == 2
+
+
 def test_filters_choose_the_rows_that_pyarrow_chooses() -> None:
     chance = random.Random(7)
     values: dict[str, list[Any]] = {

@@ -15,7 +15,7 @@ use crate::error::Error;
 use crate::format::Format;
 use crate::format::warnings::InputWarning;
 use crate::row::parquet::Reader;
-use crate::row::{Batch, Group, ReadAt, Value};
+use crate::row::{Batch, FolderColumn, Group, ReadAt};
 use crate::scratch::Mapping;
 use crate::sync::lock;
 use crate::value::Stable;
@@ -23,8 +23,13 @@ use crate::value::Stable;
 /// Maximum number of row groups of a file whose first rows are sampled.
 const SAMPLED_GROUPS: usize = 16;
 
-/// A Parquet input whose footer was read, or the reason why it is damaged.
-pub(crate) type Opened = Result<Reader, io::Error>;
+/// A Parquet input whose footer was read.
+pub(crate) enum Opened {
+    File(Box<Reader>),
+    /// A filter excludes it by its folders.
+    Excluded,
+    Damaged(io::Error),
+}
 
 /// An input that one thread opens while others wait for it.
 type Opening = Arc<Mutex<Option<Arc<Opened>>>>;
@@ -64,32 +69,36 @@ impl ReadOptions {
         self.format.is_lines() && (is_cut || (head.starts_with(b"PAR1") && detect(Path::new(""), head) == Err(PARQUET)))
     }
 
-    fn folders(&self, input: u32, names: &[String]) -> Vec<(String, Value<'static>, bool)> {
+    fn folders(&self, input: u32, names: &[String]) -> Vec<FolderColumn> {
         let texts = self.text_partitions.get_or_init(|| partitions::texts(names));
         self.named.as_ref().map(|named| partitions::columns(&names[input as usize], texts, named)).unwrap_or_default()
     }
 
-    /// Whether the filter excludes an input by its folders, so that it need not be opened. The first is opened for its columns.
-    pub(crate) fn excludes(&self, input: u32, names: &[String]) -> bool {
+    /// Whether the filter excludes the folders of an input. Whatever it contains, it is then opened as Parquet, because only the
+    /// footer tells whether it stores other values for their columns. The first input is always read, for its columns.
+    pub(crate) fn excludes_folders(&self, input: u32, names: &[String]) -> bool {
         input > 0 && !self.scan.filter.is_empty() && self.scan.excludes(&self.folders(input, names))
     }
 
     /// Reads the footer of input number `input`, and selects its columns. `names` are the names of all inputs.
     pub(crate) fn open_parquet(&self, input: u32, names: &[String], read: ReadAt, len: u64) -> Result<Opened, Error> {
-        let name = &names[input as usize];
+        let (name, folders) = (&names[input as usize], self.folders(input, names));
+        let is_outside = self.excludes_folders(input, names);
         match Reader::open(read, len) {
+            Ok(file) if is_outside && self.scan.excludes(&file.unstored(folders.clone())) => Ok(Opened::Excluded),
+            Err(e) if is_outside && is_damage(&e) => Ok(Opened::Excluded),
             Ok(mut file) => {
                 if let Some(column) = file.repeated(&self.rows.columns) {
                     self.warnings.raise_at(InputWarning::RepeatedColumn, input, column.as_bytes());
                 }
-                let selected = file.select((&self.rows.columns, &self.scan), self.folders(input, names));
+                let selected = file.select((&self.rows.columns, &self.scan), folders);
                 // A damaged row group is skipped whole.
                 if self.takes_batches && !self.skips {
                     file.slice(names.len());
                 }
-                selected.map(|()| Ok(file)).map_err(|e| Error::Usage(format!("{name} {e}")))
+                selected.map(|()| Opened::File(file.into())).map_err(|e| Error::Usage(format!("{name} {e}")))
             }
-            Err(e) if self.skips && is_damage(&e) => Ok(Err(e)),
+            Err(e) if self.skips && is_damage(&e) => Ok(Opened::Damaged(e)),
             Err(source) => Err(Error::Read { name: name.clone(), offset: len, source }),
         }
     }
@@ -103,9 +112,11 @@ impl ReadOptions {
         visit: &mut Visit<'_>,
     ) -> Result<u64, Error> {
         let file = match file {
-            Ok(file) => file,
-            Err(e) if range.start == 0 => return self.give_damage(named, 0, &e.to_string(), visit).map(|()| range.end),
-            Err(_) => return Ok(range.end - range.start),
+            Opened::File(file) => file,
+            Opened::Damaged(e) if range.start == 0 => {
+                return self.give_damage(named, 0, &e.to_string(), visit).map(|()| range.end);
+            }
+            Opened::Damaged(_) | Opened::Excluded => return Ok(range.end - range.start),
         };
         if let Some(batch) = (self.scan.keeps_empty && range.start == 0).then(|| file.only_columns()).flatten() {
             visit(&Loaded { chunk: self.chunk(named, &[]), stable: Stable::NONE, content: Content::Batch(&batch) })?;
@@ -164,7 +175,7 @@ impl ReadOptions {
 
     /// The first rows of some row groups that begin in a range, as lines.
     pub(crate) fn sample_parquet(&self, input: u32, file: &Opened, range: Range<u64>, of: Extent) -> Vec<Records> {
-        let Ok(file) = file else { return Vec::new() };
+        let Opened::File(file) = file else { return Vec::new() };
         let groups = file.groups(range);
         let groups = groups.iter().step_by(groups.len().div_ceil(SAMPLED_GROUPS.min(of.places)).max(1));
         let share = of.bytes.saturating_mul(of.places) / groups.len().max(1);
@@ -196,9 +207,11 @@ mod tests {
         for input in [0, 0, 1, 1, 1] {
             let open = || {
                 lock(&opened).push(input);
-                Ok(Err(io::Error::other(input.to_string())))
+                Ok(Opened::Damaged(io::Error::other(input.to_string())))
             };
-            assert!((*last.of(input, open).unwrap()).as_ref().is_err_and(|e| e.to_string() == input.to_string()));
+            assert!(
+                matches!(&*last.of(input, open).unwrap(), Opened::Damaged(e) if e.to_string() == input.to_string())
+            );
         }
         assert_eq!(*lock(&opened), [0, 1]);
     }

@@ -2,7 +2,7 @@
 
 use std::collections::BTreeSet;
 
-use crate::row::Value;
+use crate::row::{FolderColumn, Value};
 
 /// The value of a folder that holds the rows without one, as Hive and Spark name it.
 pub(crate) const NO_VALUE: &str = "__HIVE_DEFAULT_PARTITION__";
@@ -19,9 +19,8 @@ pub(super) fn texts(names: &[String]) -> BTreeSet<String> {
     })
 }
 
-/// The columns that the folders of an input give, from the outermost on: name, value, and whether it has numbers. `named`
-/// is how the user named the inputs.
-pub(super) fn columns(name: &str, texts: &BTreeSet<String>, named: &[String]) -> Vec<(String, Value<'static>, bool)> {
+/// The columns that the folders of an input give, from the outermost on. `named` is how the user named the inputs.
+pub(super) fn columns(name: &str, texts: &BTreeSet<String>, named: &[String]) -> Vec<FolderColumn> {
     let column = |(column, value): (&str, &str)| {
         let is_number = !texts.contains(column);
         let value = match number(column, value) {

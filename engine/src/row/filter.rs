@@ -6,6 +6,9 @@ use std::cmp::Ordering;
 use super::schema::Type;
 use super::{Value, start_of};
 
+/// A column from the name of a folder: its name, its value, and whether its values are numbers.
+pub(crate) type FolderColumn = (String, Value<'static>, bool);
+
 /// What a job of user code reads of its Parquet inputs, apart from the choice of columns.
 #[derive(Clone, Debug, Default)]
 pub struct Scan {
@@ -191,7 +194,7 @@ impl Scan {
     }
 
     /// Whether the values of these columns from folders fail the filter, whatever the other columns have.
-    pub(crate) fn excludes(&self, folders: &[(String, Value<'static>, bool)]) -> bool {
+    pub(crate) fn excludes(&self, folders: &[FolderColumn]) -> bool {
         let fails = |one: &Condition| {
             folders.iter().any(|(name, value, _)| *name == one.column && one.holds(value) == Ok(false))
         };

@@ -24,6 +24,7 @@ use std::sync::Arc;
 use jiff_core::civil::UnixEpochDay;
 
 pub use display::table;
+pub(crate) use filter::FolderColumn;
 pub use filter::{Condition, Operator, Scan};
 pub use parquet::{Batch, Unpacker};
 

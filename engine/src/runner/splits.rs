@@ -91,7 +91,7 @@ impl Splits for Local<'_> {
         self.0.load_split(range, loader, stop, visit)
     }
     fn is_parquet(&self, input: u32) -> bool {
-        self.0.reading.excludes(input, &self.0.names) || self.0.is_parquet(input)
+        self.0.reading.excludes_folders(input, &self.0.names) || self.0.is_parquet(input)
     }
     fn lasts(&self, n: u32) -> bool {
         // A pipe can be read only once.

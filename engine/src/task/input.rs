@@ -48,7 +48,7 @@ pub(crate) struct TaskInput<'t> {
 enum Partial {
     Records(Excerpt),
     Parquet,
-    /// The object is a stream, which the task with its start reads, or a filter excludes it.
+    /// The object is a stream, which the task with its start reads.
     Nothing,
 }
 
@@ -97,17 +97,16 @@ impl<'t> TaskInput<'t> {
     /// `None` if the task needs the whole object.
     fn partial_of(&self, Range { object, start, end }: Range, remote: &Remote) -> Result<Option<Partial>, Error> {
         let failed = |e| self.read_error(object, start, e);
-        if self.reading.excludes(object, &self.names) {
-            return Ok(Some(Partial::Nothing));
-        }
-        let head = remote.head().map_err(failed)?;
-        let (format, access) = (self.reading.format, self.reading.access(&self.names[object as usize], head.bytes())?);
+        let access = match self.reading.excludes_folders(object, &self.names) {
+            true => Access::Parquet,
+            false => self.reading.access(&self.names[object as usize], remote.head().map_err(failed)?.bytes())?,
+        };
+        let format = self.reading.format;
         Ok(Some(match access {
             Access::Parquet => {
-                self.parquet(object)?
-                    .iter()
-                    .try_for_each(|file| remote.row_groups(file, start..end))
-                    .map_err(failed)?;
+                if let Opened::File(file) = self.parquet(object)? {
+                    remote.row_groups(&file, start..end).map_err(failed)?;
+                }
                 Partial::Parquet
             }
             Access::Ranges if format != Format::Whole => {
@@ -161,7 +160,10 @@ impl<'t> TaskInput<'t> {
         };
         drop(all);
         self.check(object, &*mapping)?;
-        let access = self.reading.access(&self.names[object as usize], self.bytes(object, &*mapping))?;
+        let access = match self.reading.excludes_folders(object, &self.names) {
+            true => Access::Parquet,
+            false => self.reading.access(&self.names[object as usize], self.bytes(object, &*mapping))?,
+        };
         loader.object = Some((object, mapping.clone(), access));
         Ok((mapping, access))
     }
@@ -183,7 +185,7 @@ impl<'t> TaskInput<'t> {
     pub(crate) fn access(&self, object: u32) -> Option<Access> {
         match self.remote(object) {
             _ if object as usize >= self.names.len() => None,
-            _ if self.reading.excludes(object, &self.names) => Some(Access::Parquet),
+            _ if self.reading.excludes_folders(object, &self.names) => Some(Access::Parquet),
             Some(remote) => self.reading.access(self.named(object).1, remote.head().ok()?.bytes()).ok(),
             None => self.map(object, &mut Loader::default()).ok().map(|(_, access)| access),
         }
@@ -200,7 +202,6 @@ impl<'t> TaskInput<'t> {
             Some((_, Partial::Records(excerpt))) => return self.load_excerpt(range, excerpt, loader, visit),
             Some((_, Partial::Parquet)) => return load_parquet(loader, visit),
             Some((_, Partial::Nothing)) => return Ok(0),
-            None if self.reading.excludes(object, &self.names) => return Ok(0),
             None => {}
         }
         let (mapping, access) = self.map(object, loader)?;

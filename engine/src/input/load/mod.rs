@@ -334,7 +334,7 @@ impl Sources {
         let Split { input: i, start, end } = split;
         let input = &self.inputs[i as usize];
         match input.len {
-            _ if self.reading.excludes(i, &self.names) => Ok(end - start),
+            _ if self.reading.excludes_folders(i, &self.names) => self.load_parquet(i, start..end, loader, visit),
             _ if self.is_stream(i) => self.load_stream(i, stop, visit),
             // Not even a small file is read whole.
             _ if self.reading.scan.is_selective() && self.is_parquet(i) => {

@@ -9,7 +9,7 @@ use std::marker::PhantomData;
 use std::ops::Range;
 
 use super::columns::Columns;
-use super::{Group, ReadAt, Scan, Value};
+use super::{FolderColumn, Group, ReadAt, Scan, Value};
 use crate::codec::Compression;
 
 const ABSENT: &str = "this program was built without Parquet; build it with the feature parquet";
@@ -124,7 +124,8 @@ impl Reader {
 
     unreachable_methods! {
         pub(crate) fn repeated(self: &Self, &[String]) -> Option<&str>;
-        pub(crate) fn select(self: &mut Self, (&[String], &Scan), Vec<(String, Value<'static>, bool)>) -> Result<(), String>;
+        pub(crate) fn unstored(self: &Self, Vec<FolderColumn>) -> Vec<FolderColumn>;
+        pub(crate) fn select(self: &mut Self, (&[String], &Scan), Vec<FolderColumn>) -> Result<(), String>;
         pub(crate) fn only_columns(self: &Self) -> Option<Batch>;
         pub(crate) fn slice(self: &mut Self, usize) -> ();
         pub(crate) fn groups(self: &Self, Range<u64>) -> Vec<Group>;

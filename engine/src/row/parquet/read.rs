@@ -16,7 +16,7 @@ use parquet::file::metadata::{ColumnChunkMetaData, FileMetaData, ParquetMetaData
 use super::batch::assembled;
 use super::bytes::Windows;
 use super::{Batch, prune, types};
-use crate::row::{Group, ReadAt, Scan, Value};
+use crate::row::{FolderColumn, Group, ReadAt, Scan, Value};
 
 /// Target bytes of a batch, and its maximum number of rows.
 const BATCH_BYTES: u64 = 256 << 10;
@@ -90,15 +90,20 @@ impl Reader {
         selected.find(|name| !seen.insert(*name)).map(String::as_str)
     }
 
+    /// Those columns from the file's path that it does not store. A stored column of the same name takes precedence.
+    pub(crate) fn unstored(&self, mut folders: Vec<FolderColumn>) -> Vec<FolderColumn> {
+        folders.retain(|(name, ..)| self.metadata.schema().index_of(name).is_err());
+        folders
+    }
+
     /// Selects the columns with these names, or all, and the rows that pass the filter. `folders` are the columns from the
-    /// file's path; a stored column of the same name takes precedence.
+    /// file's path.
     pub(crate) fn select(
         &mut self,
         (names, scan): (&[String], &Scan),
-        mut folders: Vec<(String, Value<'static>, bool)>,
+        folders: Vec<FolderColumn>,
     ) -> Result<(), String> {
-        let schema = self.metadata.schema();
-        folders.retain(|(name, ..)| schema.index_of(name).is_err());
+        let (schema, folders) = (self.metadata.schema(), self.unstored(folders));
         let tested = || scan.filter.iter().flatten().map(|condition| &condition.column);
         let is_all = names.is_empty() && !scan.only_counts;
         let wanted =
@@ -106,9 +111,8 @@ impl Reader {
         let mut roots = Vec::from_iter(wanted.chain((0..schema.fields().len()).filter(|_| is_all)));
         roots.sort_unstable();
         roots.dedup();
-        let of_folder = |(name, value, is_number): &(String, Value<'static>, bool)| {
-            Column::Folder(name.clone(), value.clone(), *is_number)
-        };
+        let of_folder =
+            |(name, value, is_number): &FolderColumn| Column::Folder(name.clone(), value.clone(), *is_number);
         let column = |name: &String| match folders.iter().find(|(own, ..)| own == name) {
             Some(folder) => Ok(of_folder(folder)),
             None => {
