@@ -17,7 +17,7 @@ from gristmill._client.progress import Progress
 @pytest.mark.one_version
 @pytest.mark.parametrize("where", ["local", "cluster"])
 @pytest.mark.parametrize("options", [{}, {"retries": 1}, {"concurrency": 2}], ids=str)
-def test_the_profile_has_the_slow_function_among_five(where: str, options: dict[str, int], request: pytest.FixtureRequest) -> None:
+def test_the_profile_has_the_slow_function_first_of_five(where: str, options: dict[str, int], request: pytest.FixtureRequest) -> None:
     def planted(n: int) -> int:
         time.sleep(0.01)
         return n
@@ -26,7 +26,8 @@ def test_the_profile_has_the_slow_function_among_five(where: str, options: dict[
         numbers = gm.from_list(range(200), parts=2).map(abs).map(lambda n: n + 1).map(planted, **options).filter(lambda n: n > 0)
         groups = numbers.map(lambda n: ("<hot>" if n > 50 else n, n)).group_by_key()
         assert groups.count() == 51
-    (name,) = (name for name in groups.profile.seconds if name.startswith("planted (test_profiles.py, line"))
+    name, *_ = groups.profile.seconds
+    assert name.startswith("planted (test_profiles.py, line")
     line = f"test_profiles.py, line {planted.__code__.co_firstlineno + 1}"
     assert "concurrency" in options or line in groups.profile.lines(name)
     assert groups.profile.hottest_keys == [("<hot>", 150)] and groups.profile.records[-1][0] == "1-group_by_key"

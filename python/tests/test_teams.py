@@ -174,9 +174,11 @@ def test_variables_memory_and_capabilities_can_be_chosen(request: pytest.Fixture
 @pytest.mark.one_version
 def test_clean_exits_leave_nothing_in_the_store(store: Path) -> None:
     add_user("cid")
+    code = f"""import glob\n{CONNECT}\nkept = gm.from_list([1]).map(abs).cache()
+print(kept.count(), any(glob.glob({f"{store}/cid/**/part-*"!r}, recursive=True)))"""
     for _ in range(10):
-        with acting_as("cid"), script(f"{CONNECT}\nkept = gm.from_list([1]).map(abs).cache()\nprint(kept.count())") as caller:
-            assert caller.communicate()[0] == "1\n"
+        with acting_as("cid"), script(code) as caller:
+            assert caller.communicate()[0] == "1 True\n"
     assert in_store(store, "cid/**/*") == []
 
 

@@ -68,8 +68,24 @@ fn imports_of_the_engine_point_one_way() {
 }
 
 #[test]
-fn imports_of_user_code_point_one_way() {
-    imports_point_one_way("code/src", "sandbox process trial python streaming check wasm fuzz lib");
+fn imports_of_the_crate_code_point_one_way() {
+    imports_point_one_way("code/src", "cache sandbox process trial python streaming check wasm fuzz lib");
+}
+
+/// Interpreters of jobs import `_worker`, and may have nothing but the standard library.
+#[test]
+fn imports_of_the_python_package_point_one_way() {
+    let import = Regex::new(r"(?m)^\s*(?:from|import) gristmill\b(\S*)").unwrap();
+    for (path, text) in files("python/gristmill/_worker", "py") {
+        for found in import.captures_iter(&text) {
+            assert!(
+                found[1].starts_with("._worker"),
+                "{} has `{}`, which lies above it",
+                path.display(),
+                found[0].trim()
+            );
+        }
+    }
 }
 
 fn imports_point_one_way(folder: &str, layers: &str) {
