@@ -4,9 +4,11 @@
 //! Each kind is a [`Runner`](gristmill_engine::runner::Runner) behind an app that the command line offers like any
 //! other. [`check`] finds mistakes in scripts and Python functions.
 
-// Two modules may use unsafe code: `process::child` and `wasm::pages`.
+// Three modules may use unsafe code: `process::child`, `process::clock` and `wasm::pages`.
 #![deny(unsafe_code)]
 
+#[cfg(any(feature = "scripts", feature = "wasm"))]
+mod cache;
 #[cfg(feature = "scripts")]
 pub mod check;
 #[cfg(feature = "scripts")]

@@ -166,3 +166,19 @@ def test_with_chooses_a_place_for_its_own_thread_or_task() -> None:
         thread.start()
         thread.join()
     assert found == [False] and asyncio.run(both()) == [True, False]
+
+
+@pytest.mark.each_version
+def test_interpreters_load_the_package_as_bytecode_and_survive_a_damaged_cache(monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setenv("XDG_CACHE_HOME", os.path.abspath("cache"))
+    code = """def loaded(_):
+    import importlib.machinery, gristmill._worker.task as own
+    class Loader(importlib.machinery.SourceFileLoader):
+        source_to_code = None
+    return Loader(own.__name__, own.__file__).get_code(own.__name__).co_filename == own.__file__
+print(gm.from_list([0]).map(loaded).collect())"""
+    for _ in range(2):
+        with script(code) as caller:
+            assert caller.communicate()[0] == "[True]\n"
+        (kept,) = Path("cache/gristmill/python").iterdir()
+        kept.write_bytes(kept.read_bytes()[:100_000] + bytes(1000))

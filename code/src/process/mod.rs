@@ -31,6 +31,7 @@ pub(crate) mod words;
 use std::collections::BTreeMap;
 use std::ffi::OsString;
 use std::path::{Path, PathBuf};
+use std::sync::atomic::AtomicBool;
 use std::time::Duration;
 
 use gristmill_engine::error::Error;
@@ -95,8 +96,18 @@ impl Place {
         if let Some(note) = sandbox.check().map_err(Error::Usage)? {
             context.observer.note(&note);
         }
-        let limits = sandbox.limits(context.exec.threads());
-        let mut room = Room::new(limits.scratch, context.stop);
+        Self::with_files(sandbox, sandbox.limits(context.exec.threads()), shipped, parent, context.stop)
+    }
+
+    /// Like [`Place::new`], for a sandbox that has been checked.
+    pub(crate) fn with_files<'c>(
+        sandbox: &SandboxFlags,
+        limits: Limits,
+        shipped: &[Shipped],
+        parent: &Path,
+        stop: &'c AtomicBool,
+    ) -> Result<(Self, Room<'c>), Error> {
+        let mut room = Room::new(limits.scratch, stop);
         let files = Files::new(parent, shipped, &mut room, sandbox.sandbox != SandboxMode::Off)?;
         let python_path = python_path::install(&files.shipped())?;
         Ok((Self { files, limits, python_path }, room))

@@ -72,6 +72,12 @@ impl Unpacked {
     }
 }
 
+/// The file of a command: an absolute path, or a name in this process's `PATH`.
+pub(super) fn find_program(command: &str) -> Option<PathBuf> {
+    let folders = std::env::var_os("PATH").unwrap_or_default();
+    std::env::split_paths(&folders).map(|folder| folder.join(command)).find(|path| path.is_file())
+}
+
 /// The shipped file or folder in which the path `python` begins, and the path within the job's files.
 pub(super) fn shipped_with<'s>(python: &str, shipped: &'s [Shipped]) -> Option<(&'s Shipped, PathBuf)> {
     let path: PathBuf = Path::new(python).components().filter(|part| *part != Component::CurDir).collect();

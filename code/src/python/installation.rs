@@ -12,7 +12,7 @@ use gristmill_engine::registry::Files;
 use gristmill_engine::runner::{AttemptError, Failed};
 
 use super::environment::{self, Python, Source};
-use super::{PACKED, wheels};
+use super::{PACKED, bytecode, wheels};
 use crate::process::folder::{self, Shipped, TMP};
 use crate::process::session::Process;
 use crate::process::{self, Command, Place, archive, python_path};
@@ -199,8 +199,25 @@ impl Installation {
         };
         let python =
             self.source.prepare((&self.python, &self.user), (&files, folder), &mut room, &probe, context.observer)?;
+        // An interpreter that came with the job has another path each time.
+        if self.programs.iter().any(|(name, _)| name.starts_with("gristmill/"))
+            && !Path::new(&python.base).starts_with(folder)
+        {
+            let compile = || self.compile(&python.base, sandbox, folder, context.stop);
+            bytecode::install((self.programs, &files.join(OURS)), &python.base, compile);
+        }
         let program = files.join(OURS).join(self.programs.first().map_or("", |program| program.0));
         Ok((here, Launcher { python, program, script: files.join(&self.name) }))
+    }
+
+    /// Runs [`bytecode::COMPILE`], without the files and variables of the job.
+    fn compile(&self, python: &str, sandbox: &SandboxFlags, folder: &Path, stop: &AtomicBool) -> Option<Vec<u8>> {
+        let place = Place::with_files(sandbox, sandbox.limits(1), &[], folder, stop).ok()?.0;
+        let (ours, attempt) = (place.files.shipped().join(OURS), place.files.attempt().ok()?);
+        python_path::write(&ours, self.programs).ok()?;
+        let words = [python, "-I", "-S", "-c", bytecode::COMPILE, ours.to_str()?].map(String::from).into();
+        let command = place.command(sandbox, words, environment(attempt.path(), &[]), attempt.path());
+        output(&command, bytecode::MAX_BYTES, stop).ok()
     }
 }
 

@@ -9,10 +9,11 @@
 //! `tags` adds dates and Decimals to marshal's types.
 //!
 //! `installation` puts the file and its interpreter in place: `wheels` finds the packages that the file imports, `pack`
-//! packs a virtual environment for a cluster, and `environment` chooses the interpreter. The sandbox restricts the
-//! interpreters, and `process` runs them, unless they are `attached`. A worker keeps both `warm`.
+//! packs a virtual environment for a cluster, `environment` chooses the interpreter, and `bytecode` speeds up its start. The
+//! sandbox restricts the interpreters, and `process` runs them, unless they are `attached`. A worker keeps both `warm`.
 
 mod attached;
+mod bytecode;
 mod environment;
 mod feeder;
 mod file;

@@ -18,7 +18,7 @@ use gristmill_engine::sizes::Size;
 use gristmill_engine::sync::lock;
 use tempfile::NamedTempFile;
 
-use super::environment::{self, CONFIGURATION, FOLDERS};
+use super::environment::{self, CONFIGURATION, FOLDERS, find_program};
 use super::installation::ScriptFlags;
 use crate::process::folder::Bounded;
 use crate::process::python_path;
@@ -140,8 +140,7 @@ fn look_at(path: &Path, depth: usize, digester: &mut Digester) {
 
 /// The virtual environment of the program that this name finds in `PATH`.
 fn active(program: &str) -> Option<PathBuf> {
-    let folder = std::env::split_paths(&std::env::var_os("PATH")?).find(|folder| folder.join(program).is_file())?;
-    folder.parent().filter(|root| root.join(CONFIGURATION).is_file()).map(Path::to_path_buf)
+    find_program(program)?.ancestors().nth(2).filter(|root| root.join(CONFIGURATION).is_file()).map(Path::to_path_buf)
 }
 
 fn unshipped(name: &dyn Display, e: &io::Error, most_bytes: u64) -> String {

@@ -1,7 +1,6 @@
 //! Loads an app: compiles it, links the functions that it may import, and prepares it for instantiation. The limits of
 //! an instance (memory, tables, messages and time) are enforced here too.
 
-use std::path::PathBuf;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::thread::JoinHandle;
@@ -182,10 +181,8 @@ impl App {
 /// takes 16 s to compile. Entries are named by the digest of the app and of its compiler. wasmtime limits the cache to
 /// 512 MiB and removes the oldest entries first.
 fn cache() -> Option<Cache> {
-    let variable = |name| std::env::var_os(name).filter(|value| !value.is_empty()).map(PathBuf::from);
-    let folder = variable("XDG_CACHE_HOME").or_else(|| variable("HOME").map(|home| home.join(".cache")))?;
     let mut config = CacheConfig::new();
-    config.with_directory(folder.is_absolute().then(|| folder.join("gristmill/wasm"))?);
+    config.with_directory(crate::cache::folder("wasm")?);
     // Without a cache, apps are compiled each time.
     Cache::new(config).ok()
 }

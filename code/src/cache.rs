@@ -1,0 +1,10 @@
+//! The user's cache folder, which keeps compiled code between jobs. Anything in it may be deleted at any time.
+
+use std::path::PathBuf;
+
+/// The folder for one kind of entries, as the XDG Base Directory Specification places it. It may not exist yet.
+pub(crate) fn folder(kind: &str) -> Option<PathBuf> {
+    let variable = |name| std::env::var_os(name).filter(|value| !value.is_empty()).map(PathBuf::from);
+    let folder = variable("XDG_CACHE_HOME").or_else(|| variable("HOME").map(|home| home.join(".cache")))?;
+    folder.is_absolute().then(|| folder.join("gristmill").join(kind))
+}

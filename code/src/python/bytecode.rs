@@ -1,0 +1,102 @@
+//! Bytecode of our Python package, so that interpreters need not compile it at each start.
+//!
+//! Each job has its own copy of the package. The user's cache keeps the bytecode for each build and interpreter, as one
+//! file: a digest of the rest, the key, and an archive with the folders `__pycache__`. All jobs share these files, so nothing
+//! of a job but the interpreter's name may affect them. Without the cache, interpreters only start more slowly.
+
+use std::fs;
+use std::io::{self, Write as _};
+use std::os::unix::fs::MetadataExt as _;
+use std::path::Path;
+
+use gristmill_engine::mem::digest::Digest;
+
+use super::environment::find_program;
+
+/// Compiles the package in the folder of its argument, and prints the archive. The key covers the sources, so Python need not
+/// check them (PEP 552).
+pub(super) const COMPILE: &str = "
+import glob, importlib.util, io, marshal, os, sys, tarfile
+os.chdir(sys.argv[1])
+with tarfile.open(fileobj=sys.stdout.buffer, mode='w|') as archive:
+    for path in glob.glob('gristmill/**/*.py', recursive=True):
+        with open(path, 'rb') as file:
+            code = marshal.dumps(compile(file.read(), path, 'exec'))
+        entry = tarfile.TarInfo(importlib.util.cache_from_source(path))
+        entry.size = 16 + len(code)
+        archive.addfile(entry, io.BytesIO(importlib.util.MAGIC_NUMBER + b'\\1' + bytes(11) + code))
+";
+/// Maximum size of the archive.
+pub(super) const MAX_BYTES: usize = 8 << 20;
+/// Maximum number of files in the cache. The oldest go first.
+const MAX_FILES: usize = 16;
+
+/// Adds bytecode to the copy of `sources` in the folder `to`. If the cache has none for the command `python`, `compile`
+/// must return the output of [`COMPILE`].
+pub(super) fn install(
+    (sources, to): (&[(&str, &str)], &Path),
+    python: &str,
+    compile: impl FnOnce() -> Option<Vec<u8>>,
+) -> Option<()> {
+    let (folder, key) = (crate::cache::folder("python")?, key(sources, python)?);
+    let path = folder.join(Digest::of(key.as_bytes()).to_string());
+    let archive = match fs::read(&path).ok().and_then(|stored| archive_in(&stored, &key).map(Vec::from)) {
+        Some(archive) => archive,
+        None => {
+            // Compiling pays only if the result can be kept.
+            let file = fs::create_dir_all(&folder).and_then(|()| tempfile::NamedTempFile::new_in(&folder)).ok()?;
+            let archive = compile()?;
+            let content = [key.as_bytes(), &archive].concat();
+            file.as_file().write_all(&[&Digest::of(&content).0[..], &content].concat()).ok()?;
+            file.persist(&path).ok()?;
+            remove_oldest(&folder).ok()?;
+            archive
+        }
+    };
+    unpack(&archive, to).ok()
+}
+
+/// Changes with the sources, and when the interpreter is replaced.
+fn key(sources: &[(&str, &str)], python: &str) -> Option<String> {
+    let program = find_program(python)?;
+    let about = fs::metadata(&program).ok()?;
+    let digests = Vec::from_iter(
+        sources.iter().flat_map(|(name, text)| [name, text]).flat_map(|text| Digest::of(text.as_bytes()).0),
+    );
+    Some(format!("{} {} {} {program:?}\n", Digest::of(&digests), about.ino(), about.ctime()))
+}
+
+/// `None` if the file is damaged, or has another key with the same digest.
+fn archive_in<'s>(stored: &'s [u8], key: &str) -> Option<&'s [u8]> {
+    let (digest, content) = stored.split_first_chunk()?;
+    content.strip_prefix(key.as_bytes()).filter(|_| Digest::of(content).0 == *digest)
+}
+
+/// An interpreter has made the archive in the sandbox, so only plain files in the folders of our package are taken from it.
+fn unpack(archive: &[u8], to: &Path) -> io::Result<()> {
+    for entry in tar::Archive::new(archive).entries()? {
+        let mut entry = entry?;
+        let name = entry.path()?.into_owned();
+        let is_plain = name.components().all(|part| matches!(part, std::path::Component::Normal(_)));
+        let folder = name.parent().filter(|folder| is_plain && folder.ends_with("__pycache__"));
+        let folder = to.join(folder.ok_or(io::ErrorKind::InvalidData)?);
+        if !folder.exists() {
+            fs::create_dir(folder)?;
+        }
+        let mut bytes = Vec::new();
+        io::copy(&mut entry, &mut bytes)?;
+        // Python would fail at a cut file.
+        let path = to.join(name);
+        fs::write(&path, bytes).or_else(|e| fs::remove_file(&path).and(Err(e)))?;
+    }
+    Ok(())
+}
+
+fn remove_oldest(folder: &Path) -> io::Result<()> {
+    let dated = |entry: fs::DirEntry| Some((entry.metadata().ok()?.modified().ok()?, entry.path()));
+    let mut files = Vec::from_iter(fs::read_dir(folder)?.flatten().filter_map(dated));
+    files.sort();
+    // Another process may have removed them.
+    files.iter().rev().skip(MAX_FILES).for_each(|(_, path)| drop(fs::remove_file(path)));
+    Ok(())
+}
