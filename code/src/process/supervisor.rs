@@ -25,7 +25,7 @@ use rustix::process::{Pid, PidfdFlags, WaitOptions};
 use super::child::Program;
 use super::fork_server::ForkServer;
 use super::plan::{Bound, End, Plan, SupervisorReport};
-use super::{link, tree};
+use super::{clock, link, tree};
 use crate::sandbox::Identity;
 
 /// The command that runs this program as a supervisor.
@@ -59,8 +59,9 @@ fn supervise() -> io::Result<()> {
     rustix::process::set_child_subreaper(Some(rustix::process::getpid()))?;
     let starter = Starter::new(&plan);
     // Dropping `watch` ends all remaining processes, so none of them survives an error here.
-    let (child, server) = Default::default();
-    let mut watch = Watch { plan: &plan, child, server, is_forked: false, none_left: true, measured: Instant::now() };
+    let (child, server, times) = Default::default();
+    let mut watch =
+        Watch { plan: &plan, child, server, is_forked: false, none_left: true, measured: Instant::now(), times };
     loop {
         // SIGTERM interrupts this wait, and so ends an idle supervisor.
         rustix::event::poll(&mut [PollFd::new(&socket, PollFlags::IN)], None)?;
@@ -150,6 +151,8 @@ struct Watch<'p> {
     /// Whether all processes have ended.
     none_left: bool,
     measured: Instant,
+    /// The processes of the last check, with the processor times that they had before it.
+    times: Vec<(Pid, Option<Duration>)>,
 }
 
 impl Watch<'_> {
@@ -163,7 +166,7 @@ impl Watch<'_> {
         // Code may open its streams again by name, as `/dev/stderr`, so it must own them.
         starter.identity.give_streams(&streams);
         self.reap();
-        self.measured = Instant::now();
+        (self.measured, self.times) = (Instant::now(), Vec::new());
         if !self.plan.forks {
             return self.spawn(starter, environment, streams).map(drop);
         }
@@ -258,7 +261,16 @@ impl Watch<'_> {
     /// The first limit that is exceeded, with the amount that was used.
     fn over(&mut self) -> Option<(Bound, u64)> {
         let limits = &self.plan.limits;
+        let mut times = Vec::from_iter(self.times.iter().map(|(pid, _)| (*pid, clock::processor_time(*pid))));
+        // A process must run to grow or to start another. Interpreters may wait for hours, and reading `/proc` is costly.
+        if !times.is_empty() && times == self.times && self.measured.elapsed() <= MEASURE {
+            return None;
+        }
         let pids = tree::descendants();
+        if !times.iter().map(|(pid, _)| pid).eq(&pids) {
+            times = pids.iter().map(|pid| (*pid, None)).collect();
+        }
+        self.times = times;
         let used = tree::used(&pids);
         if used.threads > limits.processes {
             return Some((Bound::Processes, used.threads));
