@@ -6,6 +6,7 @@
 use std::path::Path;
 use std::time::Duration;
 
+use futures_util::future::BoxFuture;
 use kube::config::{KubeConfigOptions, Kubeconfig};
 use kube::{Client, Config};
 
@@ -41,20 +42,22 @@ pub enum Error {
 ///
 /// # Errors
 /// The configuration is missing or invalid.
-pub async fn connect() -> Result<Client, Error> {
-    let named = std::env::var_os("KUBECONFIG").is_some_and(|path| !path.is_empty());
-    let in_pod = std::env::var_os("KUBERNETES_SERVICE_HOST").is_some();
-    // kube reads this file itself; here only its existence matters.
-    let own = std::env::home_dir().is_some_and(|home| home.join(".kube").join("config").exists());
-    let config = match (named, in_pod) {
-        (false, true) => Config::incluster().map_err(|e| Error::Account(with_causes(&e)))?,
-        (false, false) if !own => return Err(Error::Nowhere),
-        _ => {
-            let options = KubeConfigOptions::default();
-            Config::from_kubeconfig(&options).await.map_err(|e| Error::Kubeconfig(with_causes(&e)))?
-        }
-    };
-    of_config(config)
+pub fn connect() -> BoxFuture<'static, Result<Client, Error>> {
+    Box::pin(async move {
+        let named = std::env::var_os("KUBECONFIG").is_some_and(|path| !path.is_empty());
+        let in_pod = std::env::var_os("KUBERNETES_SERVICE_HOST").is_some();
+        // kube reads this file itself; here only its existence matters.
+        let own = std::env::home_dir().is_some_and(|home| home.join(".kube").join("config").exists());
+        let config = match (named, in_pod) {
+            (false, true) => Config::incluster().map_err(|e| Error::Account(with_causes(&e)))?,
+            (false, false) if !own => return Err(Error::Nowhere),
+            _ => {
+                let options = KubeConfigOptions::default();
+                Config::from_kubeconfig(&options).await.map_err(|e| Error::Kubeconfig(with_causes(&e)))?
+            }
+        };
+        of_config(config)
+    })
 }
 
 /// Makes a client from this kubeconfig file and ignores the environment.

@@ -7,6 +7,7 @@
 use std::collections::BTreeMap;
 use std::fmt;
 
+use futures_util::future::BoxFuture;
 use k8s_openapi::ByteString;
 use k8s_openapi::api::core::v1::Secret;
 use kube::api::{ObjectMeta, PostParams};
@@ -110,20 +111,22 @@ pub fn names(name: &str) -> [String; 4] {
 ///
 /// # Errors
 /// [`Error::Api`]; [`Error::Lost`] or [`Error::Authority`] if a certificate must be signed and there is no usable authority.
-pub async fn found(client: &Client, namespace: &str, name: &str) -> Result<Found, Error> {
-    let api: Api<Secret> = Api::namespaced(client.clone(), namespace);
-    let all = names(name);
-    let mut there = Vec::new();
-    for name in &all {
-        there.push(api.get_opt(name).await.map_err(|e| failed("read", name, e))?);
-    }
-    let missing = missing(&all, [0, 1, 2, 3].map(|index| there[index].is_some()))?;
-    let is_signing = missing.iter().any(|name| *name != all[3]);
-    let authority = match &there[0] {
-        Some(secret) if is_signing => Some(pair(secret).ok_or_else(|| Error::Authority(all[0].clone()))?),
-        _ => None,
-    };
-    Ok(Found { missing, authority })
+pub fn found<'a>(client: &'a Client, namespace: &'a str, name: &'a str) -> BoxFuture<'a, Result<Found, Error>> {
+    Box::pin(async move {
+        let api: Api<Secret> = Api::namespaced(client.clone(), namespace);
+        let all = names(name);
+        let mut there = Vec::new();
+        for name in &all {
+            there.push(api.get_opt(name).await.map_err(|e| failed("read", name, e))?);
+        }
+        let missing = missing(&all, [0, 1, 2, 3].map(|index| there[index].is_some()))?;
+        let is_signing = missing.iter().any(|name| *name != all[3]);
+        let authority = match &there[0] {
+            Some(secret) if is_signing => Some(pair(secret).ok_or_else(|| Error::Authority(all[0].clone()))?),
+            _ => None,
+        };
+        Ok(Found { missing, authority })
+    })
 }
 
 /// Names of the Secrets that must be created, given which of the four exist.
@@ -152,31 +155,33 @@ fn pair(secret: &Secret) -> Option<(String, String)> {
 ///
 /// # Errors
 /// [`Error::Api`]. [`Error::Meanwhile`] if the missing authority was created meanwhile.
-pub async fn make(
-    client: &Client,
-    namespace: &str,
-    name: &str,
-    found: &Found,
-    parts: &Parts<'_>,
-) -> Result<Vec<String>, Error> {
-    let api: Api<Secret> = Api::namespaced(client.clone(), namespace);
-    let [authority, ..] = names(name);
-    let mut made = Vec::new();
-    for secret in secrets(name, parts) {
-        let called = secret.metadata.name.clone().unwrap_or_default();
-        if !found.missing.contains(&called) {
-            continue;
-        }
-        match api.create(&PostParams::default(), &secret).await {
-            Ok(_) => made.push(called),
-            Err(kube::Error::Api(status)) if status.code == 409 && called == authority => {
-                return Err(Error::Meanwhile(called));
+pub fn make<'a>(
+    client: &'a Client,
+    namespace: &'a str,
+    name: &'a str,
+    found: &'a Found,
+    parts: &'a Parts<'_>,
+) -> BoxFuture<'a, Result<Vec<String>, Error>> {
+    Box::pin(async move {
+        let api: Api<Secret> = Api::namespaced(client.clone(), namespace);
+        let [authority, ..] = names(name);
+        let mut made = Vec::new();
+        for secret in secrets(name, parts) {
+            let called = secret.metadata.name.clone().unwrap_or_default();
+            if !found.missing.contains(&called) {
+                continue;
             }
-            Err(kube::Error::Api(status)) if status.code == 409 => {}
-            Err(e) => return Err(failed("create", &called, e)),
+            match api.create(&PostParams::default(), &secret).await {
+                Ok(_) => made.push(called),
+                Err(kube::Error::Api(status)) if status.code == 409 && called == authority => {
+                    return Err(Error::Meanwhile(called));
+                }
+                Err(kube::Error::Api(status)) if status.code == 409 => {}
+                Err(e) => return Err(failed("create", &called, e)),
+            }
         }
-    }
-    Ok(made)
+        Ok(made)
+    })
 }
 
 /// The four Secrets, in the order of creation.

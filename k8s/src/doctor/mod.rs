@@ -9,6 +9,7 @@ use std::collections::BTreeMap;
 use std::future::Future;
 use std::time::Duration;
 
+use futures_util::future::BoxFuture;
 use k8s_openapi::api::apps::v1::StatefulSet;
 use k8s_openapi::api::authorization::v1::{
     LocalSubjectAccessReview, ResourceAttributes, SelfSubjectAccessReview, SelfSubjectAccessReviewSpec,
@@ -134,33 +135,35 @@ impl<T> Lookup<T> {
 }
 
 /// Runs all checks, prerequisites first. If the API server does not answer, that is the only finding.
-pub async fn examine(client: Client, options: &Options) -> Vec<Finding> {
-    let version = match ask(client.apiserver_version()).await {
-        Lookup::Found(version) => version,
-        Lookup::Unknown(why) => return vec![judge::unreachable(&why)],
-        Lookup::Missing | Lookup::Forbidden => return vec![judge::unreachable("it does not report its version")],
-    };
-    let reader = Reader { client, options };
-    let masters = reader.one::<StatefulSet>(&options.name).await;
-    let needs = judge::Needs::of(&masters, &options.name);
-    let mut found = vec![judge::version(&version)];
-    found.extend(reader.clock().await);
-    let operator = needs.operator;
-    found.push(judge::rights(&reader.rights(needs).await, &options.name));
-    if operator {
-        found.push(reader.definition().await);
-    }
-    found.push(judge::namespace(reader.one_of_all::<Namespace>(&options.namespace).await.map(|one| one.metadata)));
-    found.extend(reader.volumes().await);
-    found.extend(reader.services().await);
-    if options.in_pod {
-        found.push(reader.dns().await);
-    }
-    found.push(reader.network().await);
-    found.push(judge::masters(masters, &options.name));
-    found.extend(judge::pods(reader.some::<Pod>(&reader.of_installation()).await));
-    found.push(judge::quota(reader.some::<ResourceQuota>(&ListParams::default()).await));
-    found
+pub fn examine(client: Client, options: &Options) -> BoxFuture<'_, Vec<Finding>> {
+    Box::pin(async move {
+        let version = match ask(client.apiserver_version()).await {
+            Lookup::Found(version) => version,
+            Lookup::Unknown(why) => return vec![judge::unreachable(&why)],
+            Lookup::Missing | Lookup::Forbidden => return vec![judge::unreachable("it does not report its version")],
+        };
+        let reader = Reader { client, options };
+        let masters = reader.one::<StatefulSet>(&options.name).await;
+        let needs = judge::Needs::of(&masters, &options.name);
+        let mut found = vec![judge::version(&version)];
+        found.extend(reader.clock().await);
+        let operator = needs.operator;
+        found.push(judge::rights(&reader.rights(needs).await, &options.name));
+        if operator {
+            found.push(reader.definition().await);
+        }
+        found.push(judge::namespace(reader.one_of_all::<Namespace>(&options.namespace).await.map(|one| one.metadata)));
+        found.extend(reader.volumes().await);
+        found.extend(reader.services().await);
+        if options.in_pod {
+            found.push(reader.dns().await);
+        }
+        found.push(reader.network().await);
+        found.push(judge::masters(masters, &options.name));
+        found.extend(judge::pods(reader.some::<Pod>(&reader.of_installation()).await));
+        found.push(judge::quota(reader.some::<ResourceQuota>(&ListParams::default()).await));
+        found
+    })
 }
 
 struct Reader<'o> {

@@ -18,6 +18,7 @@ use std::pin::pin;
 use std::sync::Arc;
 use std::time::Duration;
 
+use futures_util::future::{BoxFuture, LocalBoxFuture};
 use gristmill_cluster::control::master::Config;
 use gristmill_cluster::node::env::{Apps, Note};
 use gristmill_cluster::node::master::Accounts;
@@ -240,33 +241,35 @@ impl Node {
     ///
     /// # Errors
     /// Why the node did not start.
-    pub async fn start_with(
+    pub fn start_with(
         common: Common,
         network: Network,
         master: Option<(MasterPart, Apps)>,
         worker: Option<(WorkerPart, Apps)>,
         notes: Notes,
-    ) -> Result<Self, Error> {
-        let (process, listener) = Process::open(common, network, master.is_some(), notes).await?;
-        let access = master.as_ref().map(|(part, _)| part.access.clone());
-        let (mut routes, mut started) = (Routes::default(), None);
-        if let Some((part, apps)) = master {
-            let (master, services) = Master::start(&process, &part, apps, &listener).await?;
-            process.page.is_master(&master.node);
-            (routes, started) = (services, Some(master));
-        }
-        let masters = worker.as_ref().map(|(part, _)| part.masters.clone()).unwrap_or_default();
-        let worker = worker.map(|(part, apps)| start_worker(&process, part, apps)).transpose()?;
-        if let Some(worker) = &worker {
-            routes = routes.add_service(SegmentService(worker.clone()).service());
-        }
-        let routes = guarded(&process, started.as_ref(), access, routes);
-        let (end, mut ended) = watch::channel(false);
-        let serving = tokio::spawn(listener.serve(routes, async move {
-            let _ = ended.wait_for(|over| *over).await;
-        }));
-        let tasks = started.as_mut().and_then(|master| master.operator.take()).into_iter().collect();
-        Ok(Self { master: started, worker, masters, working: None, tasks, serving, end, process })
+    ) -> LocalBoxFuture<'static, Result<Self, Error>> {
+        Box::pin(async move {
+            let (process, listener) = Process::open(common, network, master.is_some(), notes).await?;
+            let access = master.as_ref().map(|(part, _)| part.access.clone());
+            let (mut routes, mut started) = (Routes::default(), None);
+            if let Some((part, apps)) = master {
+                let (master, services) = Master::start(&process, &part, apps, &listener).await?;
+                process.page.is_master(&master.node);
+                (routes, started) = (services, Some(master));
+            }
+            let masters = worker.as_ref().map(|(part, _)| part.masters.clone()).unwrap_or_default();
+            let worker = worker.map(|(part, apps)| start_worker(&process, part, apps)).transpose()?;
+            if let Some(worker) = &worker {
+                routes = routes.add_service(SegmentService(worker.clone()).service());
+            }
+            let routes = guarded(&process, started.as_ref(), access, routes);
+            let (end, mut ended) = watch::channel(false);
+            let serving = tokio::spawn(listener.serve(routes, async move {
+                let _ = ended.wait_for(|over| *over).await;
+            }));
+            let tasks = started.as_mut().and_then(|master| master.operator.take()).into_iter().collect();
+            Ok(Self { master: started, worker, masters, working: None, tasks, serving, end, process })
+        })
     }
 
     /// Leads and works, until `stop` completes or the worker has drained. Calls `ready` with the node's address once the
@@ -276,8 +279,7 @@ impl Node {
     /// Why the node has ended. It must not be stopped then.
     pub async fn serve(&mut self, ready: impl FnOnce(&str), stop: impl Future<Output = ()>) -> Result<(), Error> {
         let mut stop = pin!(stop);
-        let node = self.master.as_ref().map(|master| master.node.clone());
-        let leading = node.map(|node| tokio::spawn(async move { node.run().await }));
+        let leading = self.lead();
         tokio::select! {
             settled = self.settle() => settled?,
             () = &mut stop => return Ok(()),
@@ -306,12 +308,20 @@ impl Node {
         Err(Error::Ended(why))
     }
 
+    /// Starts the master's task, which returns why it has ended.
+    fn lead(&self) -> Option<JoinHandle<String>> {
+        let node = self.master.as_ref()?.node.clone();
+        Some(tokio::spawn(async move { node.run().await }))
+    }
+
     /// Creates or joins the cluster.
-    async fn settle(&self) -> Result<(), Error> {
-        match &self.master {
-            Some(master) => master.membership.settle(&master.node, &self.process).await,
-            None => Ok(()),
-        }
+    fn settle(&self) -> BoxFuture<'_, Result<(), Error>> {
+        Box::pin(async move {
+            match &self.master {
+                Some(master) => master.membership.settle(&master.node, &self.process).await,
+                None => Ok(()),
+            }
+        })
     }
 
     /// Starts the tasks of a node that belongs to its cluster.
@@ -334,32 +344,34 @@ impl Node {
 
     /// Hands over the leadership, and the worker's segments if there is no master in the process. Then closes all
     /// connections.
-    pub async fn stop(mut self) {
-        let working = self.working.take().filter(|working| !working.is_finished());
-        if let (Some(worker), Some(working)) = (&self.worker, working) {
-            // The master in this process stops too, so there may be no cluster left to take the segments.
-            if self.master.is_some() {
-                worker.stop()
-            } else {
-                worker.drain()
-            }
-            let ended = async {
-                tokio::select! {
-                    _ = working => {}
-                    () = self.idle_and_alone(worker), if self.master.is_none() => worker.stop(),
+    pub fn stop(mut self) -> BoxFuture<'static, ()> {
+        Box::pin(async move {
+            let working = self.working.take().filter(|working| !working.is_finished());
+            if let (Some(worker), Some(working)) = (&self.worker, working) {
+                // The master in this process stops too, so there may be no cluster left to take the segments.
+                if self.master.is_some() {
+                    worker.stop()
+                } else {
+                    worker.drain()
                 }
-            };
-            if tokio::time::timeout(DRAIN_WITHIN, ended).await.is_err() {
-                let what = format!(
-                    "exiting with segments that were not stored within {DRAIN_WITHIN:?}; their map tasks will run again"
-                );
-                self.process.trouble(what);
+                let ended = async {
+                    tokio::select! {
+                        _ = working => {}
+                        () = self.idle_and_alone(worker), if self.master.is_none() => worker.stop(),
+                    }
+                };
+                if tokio::time::timeout(DRAIN_WITHIN, ended).await.is_err() {
+                    let what = format!(
+                        "exiting with segments that were not stored within {DRAIN_WITHIN:?}; their map tasks will run again"
+                    );
+                    self.process.trouble(what);
+                }
             }
-        }
-        if let Some(master) = &self.master {
-            master.node.stop().await;
-        }
-        self.close().await;
+            if let Some(master) = &self.master {
+                master.node.stop().await;
+            }
+            self.close().await;
+        })
     }
 
     /// Completes once a draining worker has nothing to hand over, and no leader to report its end to.
@@ -376,10 +388,12 @@ impl Node {
         Finder::of_node(self.process.channels.connector(), self.masters.clone(), wait)
     }
 
-    async fn close(&mut self) {
-        self.tasks.iter().for_each(JoinHandle::abort);
-        self.end.send_replace(true);
-        let _ = (&mut self.serving).await;
+    fn close(&mut self) -> BoxFuture<'_, ()> {
+        Box::pin(async move {
+            self.tasks.iter().for_each(JoinHandle::abort);
+            self.end.send_replace(true);
+            let _ = (&mut self.serving).await;
+        })
     }
 }
 
