@@ -38,13 +38,14 @@
 //!
 //! # Other calls
 //!
-//! A [`Client`] is also a channel for the generated clients in [`api`], with the same token and retries:
+//! A [`Client`] is also a channel for the generated clients in [`api`], with the same token and retries. Later
+//! releases add fields to the messages, so end each literal with `..Default::default()`:
 //!
 //! ```no_run
 //! use gristmill::client::api::{WorkersRequest, cluster_client::ClusterClient};
 //!
 //! # async fn workers(client: gristmill::client::Client) -> Result<(), gristmill::client::Error> {
-//! let workers = ClusterClient::new(client.clone()).workers(WorkersRequest {}).await?.into_inner().workers;
+//! let workers = ClusterClient::new(client.clone()).workers(WorkersRequest { ..Default::default() }).await?.into_inner().workers;
 //! # Ok(())
 //! # }
 //! ```

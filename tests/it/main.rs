@@ -28,6 +28,7 @@ mod hostile_clients;
 mod http;
 #[cfg(all(feature = "kubernetes", feature = "scripts", feature = "ui", feature = "wasm"))]
 mod kubernetes;
+mod literals;
 #[cfg(all(feature = "cluster", feature = "scripts"))]
 mod mistakes;
 #[cfg(feature = "cluster")]
