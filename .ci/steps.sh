@@ -1,17 +1,18 @@
 # Shared by the scripts of this folder: the environment of CI, and `step`, which measures a command.
 set -euo pipefail
 cd "$(dirname "${BASH_SOURCE[0]}")/.."
-target=$(realpath -m "${CARGO_TARGET_DIR:-target}")
+# Compiled dependencies and tools stay outside of the clone, for the next run.
+target=$(realpath -m "${CARGO_TARGET_DIR:-${XDG_CACHE_HOME:-$HOME/.cache}/gristmill-ci}")
+export CARGO_TARGET_DIR=$target
+tools=$target/tools
 logs=$target/ci
 mkdir -p "$logs"
 
-# CI=1 makes a missing tool an error. Debug info would only slow these builds. Two test threads per core, because many tests wait for
-# other processes.
-export CI=1 CARGO_TERM_COLOR=never CARGO_INCREMENTAL=0 CARGO_PROFILE_DEV_DEBUG=0 RUST_TEST_THREADS=$(($(nproc) * 2))
-# A crate in one unit needs no link-time optimisation among its units. Other crates keep the remaining cores busy.
-export CARGO_PROFILE_DEV_CODEGEN_UNITS=1
-export GRISTMILL_EMULATORS=$target/emulators GRISTMILL_K8S_TOOLS=$target/k8s-tools GRISTMILL_CHAOS_SECONDS=60
-PATH=$target/promtool/usr/bin:$PATH
+# Nothing here is debugged or compiled again. Dependencies have these settings in Cargo.toml too.
+export CARGO_INCREMENTAL=0 CARGO_PROFILE_DEV_DEBUG=0 CARGO_PROFILE_DEV_CODEGEN_UNITS=1
+# Two test threads per core, because many tests wait for other processes.
+export CI=1 CARGO_TERM_COLOR=never RUST_TEST_THREADS=$(($(nproc) * 2)) GRISTMILL_K8S_TOOLS=$tools/chart
+PATH=$tools/promtool/usr/bin:$PATH
 # Put the real python3 before a shim such as pyenv's, which starts several shells at each call.
 if command -v python3 >/dev/null; then PATH=$(dirname "$(python3 -c 'import sys; print(sys.executable)')"):$PATH; fi
 
