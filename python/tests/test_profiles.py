@@ -26,7 +26,8 @@ def test_the_profile_has_the_slow_function_first_of_five(where: str, options: di
         numbers = gm.from_list(range(200), parts=2).map(abs).map(lambda n: n + 1).map(planted, **options).filter(lambda n: n > 0)
         groups = numbers.map(lambda n: ("<hot>" if n > 50 else n, n)).group_by_key()
         assert groups.count() == 51
-    name, *_ = groups.profile.seconds
+    # On a busy machine, the start of the interpreters may take longer.
+    name, *_ = (name for name in groups.profile.seconds if name == "abs" or "(test_profiles.py" in name)
     assert name.startswith("planted (test_profiles.py, line")
     line = f"test_profiles.py, line {planted.__code__.co_firstlineno + 1}"
     assert "concurrency" in options or line in groups.profile.lines(name)
