@@ -1,4 +1,4 @@
-"""The places that tests run their jobs in. `run` starts these tests."""
+"""The places that tests run their jobs in. The script `python/tests/run` starts these tests."""
 
 from __future__ import annotations
 

@@ -72,7 +72,7 @@ fn imports_of_the_crate_code_point_one_way() {
     imports_point_one_way("code/src", "cache sandbox process trial python streaming check wasm fuzz lib");
 }
 
-/// Interpreters of jobs import `_worker`, and may have nothing but the standard library.
+/// `_worker` must not import `_client`: that would slow the start of each interpreter of a job.
 #[test]
 fn imports_of_the_python_package_point_one_way() {
     let import = Regex::new(r"(?m)^\s*(?:from|import) gristmill\b(\S*)").unwrap();

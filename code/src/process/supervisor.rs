@@ -262,7 +262,7 @@ impl Watch<'_> {
     fn over(&mut self) -> Option<(Bound, u64)> {
         let limits = &self.plan.limits;
         let mut times = Vec::from_iter(self.times.iter().map(|(pid, _)| (*pid, clock::processor_time(*pid))));
-        // A process must run to grow or to start another. Interpreters may wait for hours, and reading `/proc` is costly.
+        // Skip the costly reading of `/proc` if no process has run: none can have allocated memory or started a child.
         if !times.is_empty() && times == self.times && self.measured.elapsed() <= MEASURE {
             return None;
         }

@@ -56,7 +56,7 @@ pub(super) fn install(
     unpack(&archive, to).ok()
 }
 
-/// Changes with the sources, and when the interpreter is replaced.
+/// The cache key: a digest of the sources, and the interpreter's path, inode and time of change.
 fn key(sources: &[(&str, &str)], python: &str) -> Option<String> {
     let program = find_program(python)?;
     let about = fs::metadata(&program).ok()?;
@@ -66,13 +66,13 @@ fn key(sources: &[(&str, &str)], python: &str) -> Option<String> {
     Some(format!("{} {} {} {program:?}\n", Digest::of(&digests), about.ino(), about.ctime()))
 }
 
-/// `None` if the file is damaged, or has another key with the same digest.
+/// The archive in a file of the cache. `None` if the file is damaged, or was written for another key.
 fn archive_in<'s>(stored: &'s [u8], key: &str) -> Option<&'s [u8]> {
     let (digest, content) = stored.split_first_chunk()?;
     content.strip_prefix(key.as_bytes()).filter(|_| Digest::of(content).0 == *digest)
 }
 
-/// An interpreter has made the archive in the sandbox, so only plain files in the folders of our package are taken from it.
+/// Writes the entries of the archive below `to`. It comes from a sandbox, so an entry outside of a `__pycache__` is an error.
 fn unpack(archive: &[u8], to: &Path) -> io::Result<()> {
     for entry in tar::Archive::new(archive).entries()? {
         let mut entry = entry?;
@@ -85,7 +85,7 @@ fn unpack(archive: &[u8], to: &Path) -> io::Result<()> {
         }
         let mut bytes = Vec::new();
         io::copy(&mut entry, &mut bytes)?;
-        // Python would fail at a cut file.
+        // Remove a partly written file, because Python would fail to import it.
         let path = to.join(name);
         fs::write(&path, bytes).or_else(|e| fs::remove_file(&path).and(Err(e)))?;
     }

@@ -199,7 +199,7 @@ impl Installation {
         };
         let python =
             self.source.prepare((&self.python, &self.user), (&files, folder), &mut room, &probe, context.observer)?;
-        // An interpreter that came with the job has another path each time.
+        // Skip an interpreter that was shipped with the job: its path is temporary, so the cache would never match.
         if self.programs.iter().any(|(name, _)| name.starts_with("gristmill/"))
             && !Path::new(&python.base).starts_with(folder)
         {

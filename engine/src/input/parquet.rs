@@ -74,8 +74,8 @@ impl ReadOptions {
         self.named.as_ref().map(|named| partitions::columns(&names[input as usize], texts, named)).unwrap_or_default()
     }
 
-    /// Whether the filter excludes the folders of an input. Whatever it contains, it is then opened as Parquet, because only the
-    /// footer tells whether it stores other values for their columns. The first input is always read, for its columns.
+    /// Whether the values in an input's folder names fail the filter. Such an input is still opened as Parquet: it may store a
+    /// column of the same name, whose values take precedence. False for the first input, which supplies the schema.
     pub(crate) fn excludes_folders(&self, input: u32, names: &[String]) -> bool {
         input > 0 && !self.scan.filter.is_empty() && self.scan.excludes(&self.folders(input, names))
     }

@@ -1,5 +1,5 @@
-//! Tests the web pages in a browser, which Debian's `chromium-driver` controls. Without it these tests are skipped,
-//! unless the variable CI is set.
+//! Tests the web pages in a browser, which Debian's `chromium-driver` controls.
+//! The tests need Chromium and chromedriver, so they are ignored by default.
 //!
 //! `driver` controls the browser. `visits` follows a user through the pages, `guarded` sends forged requests and
 //! hostile names, `many` measures pages about many tasks and jobs, and `pictures` checks the layout and takes the

@@ -72,7 +72,7 @@ pub(crate) struct Emulator {
 }
 
 impl Emulator {
-    /// The server for Google Cloud. All tests of this process share it, as they do the next two.
+    /// The server for Google Cloud. `google`, `s3` and `azure` each start one server, which all tests of this process share.
     pub(super) fn google() -> &'static Self {
         static SHARED: OnceLock<Emulator> = OnceLock::new();
         SHARED.get_or_init(|| Self { kind: "gs", address: google::start(), shell: None, minio: None })

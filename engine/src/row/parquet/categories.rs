@@ -52,7 +52,7 @@ fn add_used(field: &Field, array: &dyn Array, seen: &mut BTreeSet<Vec<u8>>) -> R
     Ok(())
 }
 
-/// Gets a dictionary array and its maximum number of values.
+/// A callback with a field, its dictionary array, and the maximum number of values that its indices can number.
 type Visit<'v> = dyn FnMut(&Field, &dyn Array, usize) -> Result<(), String> + 'v;
 
 /// Visits the dictionaries in an array whose indices have 8 or 16 bits.

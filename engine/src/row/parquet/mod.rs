@@ -2,7 +2,8 @@
 //!
 //! `read` gives the row groups of a file as a `batch` each, fetched through `bytes` and with corrected `types`. `prune` leaves out what a filter
 //! excludes. `values` turns cells into values, and `build` values into arrays. `layout` gives batches the columns of an output,
-//! which `write` encodes, in row groups that `categories` may end. `packed` takes a batch apart into rows that can be sorted, and `moments` parses dates.
+//! which `write` encodes. `categories` ends a row group before a dictionary outgrows its indices.
+//! `packed` takes a batch apart into rows that can be sorted, and `moments` parses dates.
 
 mod batch;
 mod build;
