@@ -139,7 +139,9 @@ impl Progress {
 
     /// The pass to run; `None` after the last.
     pub fn next(&self, graph: &Graph) -> Option<Call> {
-        self.calls(graph).into_iter().nth(self.round.passes)
+        let mut call = self.calls(graph).into_iter().nth(self.round.passes)?;
+        call.pass.graph = Some(graph.checksum());
+        Some(call)
     }
 
     /// Rounds of a step that have ended.
@@ -247,10 +249,9 @@ impl Progress {
         // The round's own datasets stay until its end. Those that all rounds read are read by this one too.
         let of_round = self.calls(graph).into_iter().flat_map(|call| call.pass.reads.into_iter().chain([call.folder]));
         let later = graph.steps.iter().skip(self.step.saturating_add(1)).flat_map(|step| &step.sources);
-        let results = later.filter_map(|source| match self.source(graph, &source.name) {
-            Data::Dataset(name) => Some(name),
-            Data::Input(_) => None,
-        });
+        let mut ended =
+            BTreeMap::from_iter(self.steps.iter().enumerate().map(|(n, report)| (&report.name, (n, report.rounds))));
+        let results = later.filter_map(|source| ended.remove(&source.name)).map(|(n, rounds)| result(n, rounds));
         let mut needed = BTreeSet::new();
         needed.extend(of_round.chain(results));
         self.sizes.retain(|name, _| needed.contains(name));
@@ -258,7 +259,8 @@ impl Progress {
         self.stored.extract_if(.., |name| !needed.contains(name)).collect()
     }
 
-    /// The passes of the current round, or the one that writes a step's result as text.
+    /// The passes of the current round, or the one that writes a step's result as text. They lack the checksum, whose time
+    /// grows with the graph.
     fn calls(&self, graph: &Graph) -> Vec<Call> {
         let Some(step) = graph.steps.get(self.step) else { return Vec::new() };
         let is_last = self.step + 1 == graph.own_steps().len();
@@ -373,8 +375,7 @@ impl Calls<'_> {
                 Data::Dataset(name) => reads.push(name.clone()),
             }
         }
-        let pass =
-            Pass { step: self.progress.step, round, work, source, reads, writes, graph: Some(self.graph.checksum()) };
+        let pass = Pass { step: self.progress.step, round, work, source, reads, writes, graph: None };
         let has_rows = writes == Writes::Output && pass.step + 1 < self.graph.steps.len();
         let folder = if has_rows { ROWS.into() } else { folder };
         self.all.push(Call { pass, label, input, folder });
