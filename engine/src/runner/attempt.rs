@@ -168,10 +168,10 @@ impl<'w> Work<'w> {
 
 /// Retries a task until an attempt succeeds or `most` of them have failed. `once` runs one attempt, and on failure sets
 /// its second argument to the position in the input, for the message. `input` writes the attempt's input again, to save
-/// it.
+/// it. `most` is `None` if the input can be read only once.
 pub(crate) fn until_done<'r, T>(
     runner: &'r dyn Runner,
-    (mut attempt, most): (Attempt<'r>, u32),
+    (mut attempt, most): (Attempt<'r>, Option<u32>),
     mut once: impl FnMut(&Attempt<'r>, &mut String) -> Result<T, AttemptError>,
     mut input: Option<impl FnMut(&mut dyn Write) -> Result<(), Error>>,
 ) -> Result<T, Error> {
@@ -182,8 +182,14 @@ pub(crate) fn until_done<'r, T>(
             Err(AttemptError::Job(error)) => return Err(error),
             Err(AttemptError::Code(failed)) => failed,
         };
-        attempt.number += 1;
+        let precaution = most.and_then(|_| runner.precaution(&attempt));
         attempt.id = attempt.id.wrapping_add(1);
+        if let Some(precaution) = precaution {
+            attempt.observer.note(&format!("{attempt} repeats its calls {precaution}: {}", failed.what));
+            continue;
+        }
+        attempt.number += 1;
+        let most = most.unwrap_or(1);
         if attempt.number < most {
             let (what, words, number) = (&failed.what, last_words(&failed.what, &failed.words), attempt.number);
             attempt.observer.note(&format!("{attempt}: attempt {number} of {most} failed{place}: {what}{words}"));

@@ -42,6 +42,8 @@ pub struct Checkpoint {
     folder: PathBuf,
     /// Whether this is the job's last pass of user code, which reports the tally.
     is_last: bool,
+    /// Whether the size of tasks is that of the run before, even if the input has grown.
+    keeps_task_size: bool,
     tally: Arc<Mutex<Tally>>,
 }
 
@@ -61,14 +63,20 @@ struct Tally {
 impl Checkpoint {
     /// The checkpoint of a job. The folder is created when the job runs.
     pub fn new(folder: PathBuf) -> Self {
-        Self { folder, is_last: true, tally: Arc::default() }
+        Self { folder, is_last: true, keeps_task_size: true, tally: Arc::default() }
+    }
+
+    /// For a job whose result depends on the borders of its tasks: it divides its input as it would without a checkpoint.
+    #[must_use]
+    pub fn with_usual_tasks(self) -> Self {
+        Self { keeps_task_size: false, ..self }
     }
 
     /// The checkpoint of one of the job's passes.
     pub fn of_pass(&self, pass: &Pass) -> Self {
         let Pass { step, round, work, source, writes, .. } = pass;
         let name = format!("{step}-{round}-{work:?}-{source}-{writes:?}").to_lowercase();
-        Self { folder: self.folder.join(name), is_last: *writes == Writes::Output, tally: self.tally.clone() }
+        Self { folder: self.folder.join(name), is_last: *writes == Writes::Output, ..self.clone() }
     }
 
     /// Tells the user which dependencies of the job's code have changed since the last run. `now` has a digest for the
@@ -121,8 +129,11 @@ impl Kept<'_> {
     /// The bytes of input for each map task: those of the run before, so that a new file changes no other task.
     pub(super) fn task_bytes(&self, wanted: u64) -> Result<u64, Error> {
         let path = self.checkpoint.folder.join(TASK_BYTES);
-        let before = fs::read_to_string(&path).ok().and_then(|text| text.parse::<u64>().ok());
-        match before.filter(|before| (wanted / DRIFT..=wanted.saturating_mul(DRIFT)).contains(before)) {
+        let before = fs::read_to_string(&path).ok().filter(|_| self.checkpoint.keeps_task_size);
+        match before
+            .and_then(|text| text.parse().ok())
+            .filter(|before| (wanted / DRIFT..=wanted.saturating_mul(DRIFT)).contains(before))
+        {
             Some(before) => Ok(before),
             None => fs::write(&path, wanted.to_string()).map(|()| wanted).map_err(Error::write("write", path)),
         }
@@ -139,7 +150,7 @@ impl Kept<'_> {
 
     /// Removes the tasks that the job no longer has. After its last pass, reports what was reused.
     pub(super) fn finish(self, observer: &dyn Observer) {
-        let (Checkpoint { folder, is_last, tally }, used) = (self.checkpoint, lock(&self.used));
+        let (Checkpoint { folder, is_last, tally, .. }, used) = (self.checkpoint, lock(&self.used));
         for path in fs::read_dir(folder).into_iter().flatten().flatten().map(|entry| entry.path()) {
             if path.to_string_lossy().ends_with(TASK) && !used.contains(&path) {
                 // The next run tries again.

@@ -285,7 +285,7 @@ impl<'c> UserCodeRun<'c> {
             done
         };
         let again = |to: &mut dyn Write| input.blocks(|block| write_to(to, block));
-        let most = self.most(attempt.stage);
+        let most = Some(self.most(attempt.stage));
         let counters = until_done(&*self.job.runner, (attempt, most), once, self.which.keep.then_some(again))?;
         Ok((written, counters))
     }

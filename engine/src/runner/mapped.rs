@@ -76,14 +76,14 @@ impl<'m> Mapped<'m> {
 
     /// Maps the records that `input` gives, which begin at offset `start` of split `n`'s input, until an attempt succeeds.
     fn attempts(&self, n: u32, start: u64, input: &Give<'_>) -> Result<Mapping, Error> {
-        let of = self.split_of(n);
+        let of = SplitOf { start, ..self.split_of(n) };
         let code = self.code;
         let mut attempt = code.attempt(Stage::Map, n, Some(of));
         let first = self.input.split(n).input;
         attempt.format = self.format_of(first);
-        // A dataset is in another folder in each run, so only the end of its path names its task.
-        let name = of.name.rsplitn(if code.job.reads_records { 3 } else { 1 }, '/').take(2).collect::<Vec<_>>();
-        let kept = code.kept_task(&attempt, &format!("{name:?} {start}")).filter(|_| self.input.lasts(n));
+        // A dataset is in another folder in each run, so only its part names its task.
+        let name = of.name.rsplit_once('/').filter(|_| code.job.reads_records).map_or(of.name, |(_, part)| part);
+        let kept = code.kept_task(&attempt, &format!("{:?} {start}", [name])).filter(|_| self.input.lasts(n));
         if let Some(mapping) = kept.as_ref().map_or(Ok(None), |kept| self.reuse(n, kept, input))? {
             return Ok(mapping);
         }
@@ -157,8 +157,8 @@ impl<'m> Mapped<'m> {
         };
         // Input that can be read only once is neither retried nor kept.
         let (most, keep) = match self.input.lasts(n) {
-            true => (code.most(Stage::Map), code.which.keep),
-            false => (1, false),
+            true => (Some(code.most(Stage::Map)), code.which.keep),
+            false => (None, false),
         };
         let again = keep.then_some(|to: &mut dyn Write| {
             input(&mut Vec::new(), &mut |at, block| write_to(to, self.bytes(at, block, &mut Vec::new())?)).map(drop)

@@ -84,7 +84,7 @@ impl fmt::Display for Stage {
 pub struct SplitOf<'a> {
     /// The input's name.
     pub name: &'a str,
-    /// Offset of its first byte.
+    /// Offset of its first byte. For a slice of a compressed file, the offset of the slice in the decompressed text.
     pub start: u64,
     /// Its length in bytes; 0 if the input's size is unknown.
     pub len: u64,
@@ -166,6 +166,13 @@ pub trait Runner: Send + Sync {
 
     /// Maximum number of attempts per task; at least one.
     fn attempts(&self, stage: Stage) -> u32;
+
+    /// Called after an attempt has failed. If the runner now runs its tasks in a way that avoids this failure, it says how. The
+    /// task then starts again, and the attempt does not count.
+    fn precaution(&self, attempt: &Attempt<'_>) -> Option<&'static str> {
+        let _ = attempt;
+        None
+    }
 
     /// Bytes of input per map task on one machine, for `all` bytes in total and this many threads. A task should be
     /// large compared to its fixed cost, and small enough to repeat.
