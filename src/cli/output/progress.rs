@@ -183,7 +183,8 @@ impl ProgressObserver {
         let (phase, since) = *begun.last()?;
         let (total, done) = (self.total.load(Ordering::Relaxed), self.done.load(Ordering::Relaxed));
         let tasks = lock(&self.records);
-        let records = (tasks.values().map(|task| task.0).sum(), tasks.values().map(|task| task.1).sum());
+        let share = tasks.values().map(|task| task.1).sum::<Option<f64>>().filter(|_| !tasks.is_empty());
+        let records = (tasks.values().map(|task| task.0).sum(), share);
         Some(Now { phase, number, total, done, records, time: since.elapsed() })
     }
 }
@@ -210,7 +211,7 @@ impl Now {
         let rate = self.done as f64 / self.time.as_secs_f64().max(1e-9);
         let shown = Size(rate as u64);
         match self.phase {
-            Phase::Map if self.records.0 > 0 => {
+            Phase::Map if self.records != (0, None) => {
                 let (records, seconds) = (self.records.0, self.time.as_secs_f64().max(1e-9));
                 let rate = records as f64 / seconds;
                 let rate = if rate < 10.0 { format!("{rate:.2}") } else { grouped(rate as u64) };
@@ -453,6 +454,7 @@ mod tests {
         assert_eq!(text(100, (5000, Some(0.25))), "5,000 records, 1,250/s, 12 s left");
         assert_eq!(text(50, (2, None)), "2 records, 0.50/s, 4 s left");
         assert_eq!(text(100, (2, None)), "2 records, 0.50/s");
+        assert_eq!(text(25, (0, Some(0.0))), "0 records, 0.00/s");
     }
 
     #[test]
