@@ -10,9 +10,9 @@ from __future__ import annotations
 import importlib
 from typing import TYPE_CHECKING
 
-from gristmill._worker.context import counter, input_file, interpreter, params, status
-from gristmill._worker.steps import step, until
-from gristmill._worker.user_warnings import GristmillWarning
+from gristmill._job_file.steps import step, until
+from gristmill._program.context import counter, input_file, interpreter, params, status
+from gristmill._program.user_warnings import GristmillWarning
 
 __version__ = "0.1.0"
 __all__ = ["GristmillWarning", "counter", "input_file", "interpreter", "params", "status", "step", "until"]
@@ -21,7 +21,6 @@ __all__ += ["read_csv", "read_files", "read_json", "read_parquet", "read_skipped
 __all__ += ["AccessError", "CheckError", "ClusterError", "DataError", "InputNotFoundError", "OutputExistsError", "TaskError", "UsageError"]
 
 if TYPE_CHECKING:
-    from gristmill._client.dataset import Dataset
     from gristmill._client.errors import (
         AccessError,
         CheckError,
@@ -33,17 +32,20 @@ if TYPE_CHECKING:
         TaskError,
         UsageError,
     )
-    from gristmill._client.options import Options
     from gristmill._client.places import Place, connect, in_process, local
     from gristmill._client.profile import Profile
-    from gristmill._client.result import Result, result_of
-    from gristmill._client.sources import from_list, read_csv, read_files, read_json, read_parquet, read_skipped, read_text, run
+    from gristmill._dataset.dataset import Dataset
+    from gristmill._dataset.options import Options
+    from gristmill._dataset.result import Result, result_of
+    from gristmill._dataset.sources import from_list, read_csv, read_files, read_json, read_parquet, read_skipped, read_text, run
 else:
 
     def __getattr__(name):
         """Imports the client at its first use: it would slow the start of each interpreter of a job."""
-        for module in ("dataset", "errors", "places", "sources", "result") if name in __all__ else ():
-            found = getattr(importlib.import_module(f"gristmill._client.{module}"), name, None)
+        for module in (
+            ("_client.errors", "_client.places", "_dataset.dataset", "_dataset.sources", "_dataset.result") if name in __all__ else ()
+        ):
+            found = getattr(importlib.import_module(f"gristmill.{module}"), name, None)
             if found:
                 return found
         raise AttributeError(f"module 'gristmill' has no attribute {name!r}")

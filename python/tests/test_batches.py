@@ -91,14 +91,15 @@ def test_types_survive_each_operation_on_batches(where: str, request: pytest.Fix
 
 
 def test_what_no_function_touches_enters_no_interpreter(monkeypatch: pytest.MonkeyPatch) -> None:
-    from gristmill._worker.task import Task
+    from gristmill._task.frames import Down
+    from gristmill._worker.input import HANDLERS, Input
 
     pq.write_table(typed(3000), "in.parquet")
     Path("in.jsonl").write_text("".join(json.dumps({"id": n, "text": "é" * (n % 3)}) + "\n" for n in range(3000)))
     Path("in.csv").write_text("id,text\n" + "".join(f"{n},a\n" for n in range(3000)))
     seen: list[Any] = []
-    monkeypatch.setattr(Task, "map_values", lambda _, lists, length: seen.extend(lists))
-    monkeypatch.setattr(Task, "map_pairs", lambda _, frame: seen.append(frame))
+    monkeypatch.setattr(Input, "write", lambda _, lists: seen.extend(lists))
+    monkeypatch.setitem(HANDLERS, Down.PAIRS, lambda _, frame: seen.append(frame))
     batches = gm.read_parquet("in.parquet")
     mixed = batches.union(batches).shuffle(1).distinct("id").repartition(2)
     with gm.in_process():

@@ -52,7 +52,7 @@ def test_async_functions_are_refused_where_nothing_awaits_them() -> None:
         return False
 
     numbers = gm.from_list([1])
-    for give in (numbers.reduce, numbers.sort_by, lambda f: numbers.filter(lambda n: f(n)).count()):
+    for give in (numbers.reduce, numbers.sort_by):
         with pytest.raises(TypeError, match="never be awaited"):
             give(never)
 

@@ -2,18 +2,22 @@
 
 from __future__ import annotations
 
+import _thread
 import asyncio
 import importlib
 import json
 import os
+import queue
 import shutil
 import signal
 import threading
+from concurrent.futures import ThreadPoolExecutor
 from pathlib import Path
+from typing import Any
 
 import gristmill as gm
 import pytest
-from conftest import CONNECT, script, succeeds, wait_until
+from conftest import CONNECT, PATIENCE, script, succeeds, wait_until
 
 
 def is_running(pid: int) -> bool:
@@ -161,7 +165,7 @@ def test_with_chooses_a_place_for_its_own_thread_or_task() -> None:
         return list(await asyncio.gather(within(), beside()))
 
     found: list[bool] = []
-    with gm.in_process():
+    with gm.in_process(), pytest.warns(gm.GristmillWarning, match="this thread does not get the place"):
         thread = threading.Thread(target=lambda: found.append(is_here()))
         thread.start()
         thread.join()
@@ -172,7 +176,7 @@ def test_with_chooses_a_place_for_its_own_thread_or_task() -> None:
 def test_interpreters_load_the_package_as_bytecode_and_survive_a_damaged_cache(monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setenv("XDG_CACHE_HOME", os.path.abspath("cache"))
     code = """def loaded(_):
-    import importlib.machinery, gristmill._worker.task as own
+    import importlib.machinery, gristmill._worker.input as own
     class Loader(importlib.machinery.SourceFileLoader):
         source_to_code = None
     return Loader(own.__name__, own.__file__).get_code(own.__name__).co_filename == own.__file__
@@ -182,3 +186,28 @@ print(gm.from_list([0]).map(loaded).collect())"""
             assert caller.communicate()[0] == "[True]\n"
         (kept,) = Path("cache/gristmill/python").iterdir()
         kept.write_bytes(kept.read_bytes()[:100_000] + bytes(1000))
+
+
+def test_a_dataset_keeps_the_place_of_its_with_statement_in_any_thread() -> None:
+    def is_here() -> Any:
+        return gm.from_list([{"n": 0}]).map(lambda _: {"pid": os.getpid()})
+
+    earlier = is_here()
+    with gm.in_process(), ThreadPoolExecutor(1) as pool:
+        data = is_here()
+        assert pool.submit(data.collect).result() == [{"pid": os.getpid()}]
+        # Libraries call from threads that Python has not started.
+        found: queue.Queue[Any] = queue.Queue()
+        _thread.start_new_thread(lambda: found.put(earlier.collect()), ())
+        assert found.get(timeout=PATIENCE) == [{"pid": os.getpid()}]
+    assert data.collect() != [{"pid": os.getpid()}]
+
+
+def test_functions_have_the_limits_of_their_caller() -> None:
+    code = """import resource
+kinds = [getattr(resource, name) for name in dir(resource) if name.startswith("RLIMIT_")]
+resource.setrlimit(resource.RLIMIT_NOFILE, (1500, 1500))
+limits = lambda _: list(map(resource.getrlimit, kinds))
+print([own == limits(0) for options in ({}, {"interpreters": 1}) for own in gm.from_list([0]).map(limits, **options)])"""
+    with script(code) as caller:
+        assert caller.communicate()[0] == "[True, True]\n"

@@ -34,14 +34,14 @@ VALUES = st.recursive(
 @settings(max_examples=150, deadline=None, derandomize=True)
 @given(st.lists(VALUES, min_size=1, max_size=4), st.integers(1, 3))
 def test_tags_keep_values_exactly(values: list[Any], copies: int) -> None:
-    from gristmill._worker import tags
+    from gristmill._codec import tags
 
     tagged = tags.with_tags(values * copies)
     assert tagged is None or repr(tags.loads(marshal.dumps(tagged, 2))) == repr(values * copies)
 
 
 def test_common_values_are_not_pickled() -> None:
-    from gristmill._worker import tags
+    from gristmill._codec import tags
 
     moments = [date.max, time(1), datetime.min, datetime.now(timezone.utc), timedelta(-1)]
     assert all(tags.with_tags([{"a": (one, None)}, {"a": (None, [one])}]) for one in [*moments, Decimal("-1.10"), Decimal("0E-8")])

@@ -72,18 +72,78 @@ fn imports_of_the_crate_code_point_one_way() {
     imports_point_one_way("code/src", "cache sandbox process trial python streaming check wasm fuzz lib");
 }
 
-/// `_worker` must not import `_client`: that would slow the start of each interpreter of a job.
+/// The folders of the Python package. Each may import only from those before it. Interpreters of jobs load none after `_worker`.
+const ROOMS: &str =
+    "_program _codec _checkpoint _task _calls _operators _job_file _worker _client _dataset __init__.py";
+
 #[test]
-fn imports_of_the_python_package_point_one_way() {
-    let import = Regex::new(r"(?m)^\s*(?:from|import) gristmill\b(\S*)").unwrap();
-    for (path, text) in files("python/gristmill/_worker", "py") {
+fn the_python_package_has_small_folders_whose_imports_point_one_way() {
+    let (import, package) =
+        (Regex::new(r"(?m)^\s*(?:from|import) gristmill\b\.?(\w*)").unwrap(), root().join("python/gristmill"));
+    let embedded = fs::read_to_string(root().join("code/src/python/interpreter/package.rs")).unwrap();
+    let place =
+        |room: &str| ROOMS.split(' ').position(|own| own == room).unwrap_or_else(|| panic!("add {room} to the rooms"));
+    let mut counts = BTreeMap::<String, usize>::new();
+    for (path, text) in files("python/gristmill", "py") {
+        let room = path.strip_prefix(&package).unwrap().iter().next().unwrap().to_str().unwrap();
+        assert!(text.starts_with("\"\"\""), "{} does not begin with a docstring", path.display());
+        // Most of that file is the reference of the manual.
+        assert!(text.lines().count() <= 600 || path.ends_with("dataset.py"), "split {}", path.display());
         for found in import.captures_iter(&text) {
-            assert!(
-                found[1].starts_with("._worker"),
-                "{} has `{}`, which lies above it",
-                path.display(),
-                found[0].trim()
-            );
+            assert!(place(&found[1]) <= place(room), "{} imports {}, which lies above it", path.display(), &found[1]);
+        }
+        let listed = embedded.split(';').find(|list| list.contains(&format!("\"{room}/\":"))).unwrap_or("\"__init__\"");
+        assert!(listed.contains(&format!("{:?}", path.file_stem().unwrap())), "package.rs lacks {}", path.display());
+        *counts.entry(room.into()).or_default() += 1;
+    }
+    assert!(counts.values().all(|count| *count <= 15), "divide a folder: {counts:?}");
+}
+
+/// The modules of `code/src/python`, and those within each. Each may use only those before it.
+const PYTHON_MODULES: [(&str, &str); 9] = [
+    ("", "frame codec plan steps output input install interpreter calls task runner"),
+    ("codec", "marshal tags key cells pickle values pairs"),
+    ("plan", "route sort"),
+    ("output", "rows fold packer outlet"),
+    ("input", "columns rows router probe csv json dataset groups feeder"),
+    ("install", "warm wheels environment bytecode installation pack"),
+    ("interpreter", "package attached reports flags pool file"),
+    ("calls", "replies journal helpers actors"),
+    ("task", "limit precautions helper"),
+];
+
+#[test]
+fn the_modules_for_python_have_no_circle() {
+    let (package, used) = (
+        root().join("code/src/python"),
+        Regex::new(r"(crate::python|(?:super::)*super)::((?:\w+::)?(?:\{[^}]*|\w+))").unwrap(),
+    );
+    for (path, text) in sources("code/src/python") {
+        let own = path.strip_prefix(&package).unwrap().with_extension("");
+        let own = Vec::from_iter(own.iter().map(|part| part.to_str().unwrap()).filter(|part| *part != "mod"));
+        let code =
+            text.split("mod tests {").next().unwrap().lines().filter(|line| !line.trim_start().starts_with("//"));
+        for found in used.captures_iter(&code.collect::<String>()) {
+            let base = if &found[1] == "crate::python" { 0 } else { own.len() - found[1].matches("super").count() };
+            let (inner, names) =
+                found[2].rsplit_once("::").map_or((None, &found[2]), |(inner, names)| (Some(inner), names));
+            for name in names.split(|c: char| !c.is_alphanumeric() && c != '_') {
+                let other = Vec::from_iter(own[..base].iter().copied().chain(inner).chain([name]));
+                let Some(level) = (0..own.len().min(other.len()).min(2)).find(|n| own[*n] != other[*n]) else {
+                    continue;
+                };
+                let order = PYTHON_MODULES
+                    .iter()
+                    .find(|(parent, _)| *parent == ["", own[0]][level])
+                    .map_or("", |(_, order)| order);
+                let place = |module: &str| order.split(' ').position(|own| own == module);
+                assert!(
+                    place(other[level]) < place(own[level]),
+                    "{} uses {}, which lies above it",
+                    path.display(),
+                    other.join("::")
+                );
+            }
         }
     }
 }

@@ -26,7 +26,7 @@ use super::child::Program;
 use super::fork_server::ForkServer;
 use super::plan::{Bound, End, Plan, SupervisorReport};
 use super::{clock, link, tree};
-use crate::sandbox::Identity;
+use crate::sandbox::{Identity, Limits};
 
 /// The command that runs this program as a supervisor.
 pub(crate) const COMMAND: &str = "__supervise";
@@ -260,7 +260,7 @@ impl Watch<'_> {
 
     /// The first limit that is exceeded, with the amount that was used.
     fn over(&mut self) -> Option<(Bound, u64)> {
-        let limits = &self.plan.limits;
+        let limits = Some(&self.plan.limits).filter(|limits| **limits != Limits::INHERITED)?;
         let mut times = Vec::from_iter(self.times.iter().map(|(pid, _)| (*pid, clock::processor_time(*pid))));
         // Skip the costly reading of `/proc` if no process has run: none can have allocated memory or started a child.
         if !times.is_empty() && times == self.times && self.measured.elapsed() <= MEASURE {

@@ -1,4 +1,4 @@
-//! Jobs whose file has `steps`: recognises such a file, and sets up the job of each pass. `_worker/steps.py` has
+//! Jobs whose file has `steps`: recognises such a file, and sets up the job of each pass. `_job_file/steps.py` has
 //! the side of the interpreter, and the engine's `steps` runs the passes.
 
 use gristmill_engine::runner::{Division, Reduces, RunnerJob};

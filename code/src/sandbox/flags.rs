@@ -51,6 +51,9 @@ pub(crate) struct SandboxFlags {
     /// The job comes from another machine, so paths that its command and variables name do not become readable.
     #[arg(skip)]
     pub(crate) foreign: bool,
+    /// The code belongs to the program that has started the job, and has only that program's limits.
+    #[arg(skip)]
+    pub(crate) inherits_limits: bool,
 }
 
 /// Permissions and limits of user code from cluster jobs on a worker.
@@ -121,6 +124,9 @@ impl SandboxFlags {
 
     /// The limits of a task, if `threads` tasks run at a time.
     pub(crate) fn limits(&self, threads: usize) -> Limits {
+        if self.inherits_limits {
+            return Limits::INHERITED;
+        }
         let share = || (limit::whole() / threads.max(1) as u64).max(MIN_MEMORY);
         Limits {
             memory: self.task_memory.map_or_else(share, |size| size.0),

@@ -63,9 +63,15 @@ pub(crate) struct Limits {
 }
 
 impl Limits {
+    /// Only the limits that this process has itself.
+    pub(crate) const INHERITED: Self = Self { memory: u64::MAX, scratch: u64::MAX, processes: u64::MAX, cpu: None };
+
     /// The limits of a single process. `used` is the number of other processes and threads of the same user, which the
     /// kernel counts too.
     pub(crate) fn of_process(&self, used: u64) -> Vec<(Resource, Rlimit)> {
+        if *self == Self::INHERITED {
+            return Vec::new();
+        }
         let limits = [
             (Resource::Nofile, Some(OPEN_FILES)),
             // 1 MiB above the task's limit, so that the supervisor detects the excess first. Its message is clearer.

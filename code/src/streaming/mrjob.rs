@@ -21,7 +21,7 @@ use super::scripts::{self, Code, Kit, Prepared, Setup};
 use super::settings::{Classes, Settings};
 use crate::process::folder::{self, Folder, Shipped};
 use crate::process::{Place, python_path};
-use crate::python::installation::{self, Installation, Programs, ScriptFlags};
+use crate::python::install::installation::{self, Installation, Programs, ScriptFlags};
 use crate::sandbox::flags::{Policy, SandboxFlags};
 
 /// The app's name.

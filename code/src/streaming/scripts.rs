@@ -17,7 +17,7 @@ use super::{NAME, identity};
 use crate::process::folder::{OUTPUT, Shipped, TMP};
 use crate::process::script::{Idle, Running, Script};
 use crate::process::{self, Command, Place, words};
-use crate::python::installation::{Installation, Launcher};
+use crate::python::install::installation::{Installation, Launcher};
 use crate::sandbox::flags::SandboxFlags;
 
 /// Attempts per task, unless the job's settings say otherwise.

@@ -53,7 +53,7 @@ pub(crate) struct Function {
     pub(crate) reads_splits: bool,
 }
 
-/// How a run differs from an ordinary one. `_worker/check.py` reads it as JSON.
+/// How a run differs from an ordinary one. `_job_file/check.py` reads it as JSON.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize)]
 pub(crate) struct Variation {
     /// The varied function. `combining` and `order` apply to its step, or without one to all steps.

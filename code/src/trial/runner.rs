@@ -1,7 +1,7 @@
 //! The runner of a checked job, which wraps the job's own. In the first run it fills the sample and starts no code. In later
 //! runs it gives mappers records of the sample in place of their input, and applies the run's variation.
 //!
-//! Python's order of values and calls of `combine` are varied within the interpreter, by `_worker/check.py`.
+//! Python's order of values and calls of `combine` are varied within the interpreter, by `_job_file/check.py`.
 
 use std::path::Path;
 use std::sync::Arc;

@@ -1,1 +1,1 @@
-"""The part of the package that starts jobs: it plans the steps of a Dataset, and has the program run them."""
+"""Starts jobs through the program `gristmill`, on this machine or on a cluster, and reads what they report."""

@@ -8,13 +8,12 @@ from itertools import chain, groupby
 from typing import Any, Iterator, Sequence
 
 from gristmill._client.stored import Stored
-from gristmill._worker import arrow, tags
-from gristmill._worker.batches import Rebatcher, formatted
-from gristmill._worker.operators import as_row
-from gristmill._worker.tables import as_arrow, as_frame
-from gristmill._worker.values import unpickled
+from gristmill._codec import arrow, tags
+from gristmill._codec.batches import Rebatcher, formatted
+from gristmill._codec.tables import as_arrow, as_frame, as_row
+from gristmill._codec.values import unpickled
 
-# As in code/src/python/rows/outlet.rs: the length and the kind of a frame, and the bytes that its start is aligned to.
+# As in code/src/python/output/outlet.rs: the length and the kind of a frame, and the bytes that its start is aligned to.
 HEAD, ALIGNMENT = struct.Struct("<Qc"), 64
 
 

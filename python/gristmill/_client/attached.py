@@ -9,38 +9,48 @@ import socket
 import sys
 from typing import Any, Callable, Iterator, Mapping
 
-from gristmill._client.errors import Calling, TaskError
-from gristmill._worker import context, file_fingerprints, generators
-from gristmill._worker.frames import Closed, Streams, as_json
-from gristmill._worker.job import Job
+from gristmill._client.errors import TaskError, failure, raise_as_elsewhere
+from gristmill._job_file import fingerprints
+from gristmill._job_file.job import Job
+from gristmill._program import context, generators, process, user_warnings
+from gristmill._program.failures import Forwarded, Restart, Wrong
+from gristmill._task.frames import Up
+from gristmill._task.streams import Closed, Streams, as_json
 from gristmill._worker.plan import Plan
-from gristmill._worker.serve import serve
-from gristmill._worker.values import Wrong, state
+from gristmill._worker.serve import Server
 
 Serve = Callable[[socket.socket], None]
 NUMBERS = itertools.count(1)
 
 
 @contextlib.contextmanager
-def attached(connection: socket.socket) -> Iterator[tuple[Streams, str]]:
-    """The streams of a job that has connected, and its folder with the shipped files."""
-    folder = b"".join(iter(lambda: connection.recv(1) or b"\0", b"\0"))
-    state.temporary = os.path.join(os.fsdecode(folder), ".tmp")
-    state.counts.clear()
-    state.notes.clear()
+def attached(connection: socket.socket) -> Iterator[tuple[Server, str]]:
+    """The server for a job that has connected, and its folder with the shipped files."""
+    folder = os.fsdecode(b"".join(iter(lambda: connection.recv(1) or b"\0", b"\0")))
+    process.temporary, server = os.path.join(folder, ".tmp"), Server(Streams(connection.fileno(), connection.fileno()), True)
+    context.EARLY.take()
+    user_warnings.notes.clear()
     try:
-        with Calling():
-            yield Streams(connection.fileno(), connection.fileno()), os.fsdecode(folder)
-    except (Closed, ConnectionError) as error:
-        # The job has ended, unless the error comes from a connection that a function has opened.
-        if not isinstance(error, Closed) and is_open(connection):
-            raise
+        yield server, folder
+    except Closed:
+        pass
+    except Restart as restart:
+        # The program then connects again.
+        server.streams.write(Up.FAILED, as_json(server.describe(restart, "")))
+    except Forwarded as error:
+        forwarded = failure({"error": error.failure["what"], "kind": "task", "code": 3, "exception": error.failure["exception"]})
+        raise forwarded from forwarded.__cause__
     except Wrong as error:
         failed = TaskError(str(error), 3)
         failed._caused_by = error.caused_by
         raise failed from error.__cause__
-    finally:
-        state.task = state.at = state.left = None
+    except BaseException as error:
+        # The job has ended, unless the error comes from a connection that a function has opened.
+        if isinstance(error, ConnectionError) and not is_open(connection):
+            return
+        input_ = server.input
+        raise_as_elsewhere(error, input_ and input_.position.at, input_.task.scope.file if input_ and input_.told.reads_file else None)
+        raise
 
 
 def is_open(connection: socket.socket) -> bool:
@@ -54,27 +64,27 @@ def is_open(connection: socket.socket) -> bool:
 def of_plan(plan: Plan) -> Serve:
     def run(connection: socket.socket) -> None:
         # Tasks seed the generators of this interpreter.
-        with attached(connection) as (streams, _), generators.restored(plan.seeds):
-            streams.write("I", b"{}")
+        with attached(connection) as (server, _), generators.restored(plan.staff.seeds):
+            server.streams.write(Up.LOADED, b"{}")
             try:
-                serve(streams, lambda _: plan)
+                server.serve(lambda _: plan)
             finally:
-                while state.actors:
-                    state.actors.popitem()[1].close()
+                while plan.staff.here:
+                    plan.staff.here.popitem()[1].close()
 
     return run
 
 
 def of_file(path: str, params: Mapping[str, str], variables: Mapping[str, str], has_checkpoint: bool) -> Serve:
     def run(connection: socket.socket) -> None:
-        with attached(connection) as (streams, folder), surroundings(folder, os.path.dirname(path), params, variables):
+        with attached(connection) as (server, folder), surroundings(folder, os.path.dirname(path), params, variables):
             # The module stays, since the job's output may have its classes.
             job = Job(path, path, f"_gristmill_job_{next(NUMBERS)}")
             defined = job.describe()
             if has_checkpoint:
-                defined.update(file_fingerprints.of_file(job, os.path.join(folder, job.name)))
-            streams.write("I", as_json(defined))
-            serve(streams, lambda _: job)
+                defined.update(fingerprints.of_file(job, os.path.join(folder, job.name)))
+            server.streams.write(Up.LOADED, as_json(defined))
+            server.serve(lambda _: job)
 
     return run
 

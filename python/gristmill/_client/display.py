@@ -7,7 +7,7 @@ import sys
 import unicodedata
 from typing import Any, Sequence
 
-from gristmill._worker.operators import as_row
+from gristmill._codec.tables import as_row
 
 # Most characters of a cell.
 WIDTH = 40

@@ -2,14 +2,18 @@
 
 from __future__ import annotations
 
+import functools
 import json
 import linecache
 import re
-from typing import Any, Mapping
+from types import TracebackType
+from typing import Any, Callable, Mapping, TypeVar, cast
 
-from gristmill._worker import raised
-from gristmill._worker.values import shown, state
+from gristmill._program.values import shown
+from gristmill._task import raised
+from gristmill._task.tracebacks import is_ours
 
+F = TypeVar("F", bound=Callable[..., Any])
 # Flags that messages of the program name, and that are arguments here.
 FLAGS = re.compile(r"--(overwrite|network|skip-bad-records|memory|temp-dir|encoding|columns)\b( [A-Z]+\b)?")
 CSV_OPTION = re.compile(r"(?:--input-format )?\bcsv,(quote=none|escape=backslash)")
@@ -171,19 +175,52 @@ def as_argument(flag: re.Match[str]) -> str:
     return flag[1].replace("-", "_") + ("=True" if flag[1] in ("overwrite", "network") else "=...")
 
 
+def raise_as_elsewhere(error: BaseException, at: object = None, file: str | None = None) -> None:
+    """Makes an error of the user's functions in this interpreter what it would be in another. The caller raises it, unless this does."""
+    # Python turns a StopIteration that leaves a generator into a RuntimeError.
+    if type(error) is RuntimeError and isinstance(error.__cause__, StopIteration):
+        error = error.__cause__
+    if isinstance(error, SILENT) or type(error).__name__ == "CancelledError":
+        raise with_record(TaskError(f"a function has raised {error!r}", 3), raised.record_of(error, at)) from error
+    if isinstance(error, Exception):
+        with_record(error, raised.record_of(error, at))
+        if file:
+            vars(error).setdefault("__notes__", []).append(f"in {file}")
+
+
 class Calling:
-    """Surrounds calls of the user's functions in this interpreter, so that they fail as they would in another."""
+    """Surrounds calls of the user's functions in this interpreter."""
 
     def __enter__(self) -> None:
         pass
 
     def __exit__(self, _: object, error: BaseException | None, __: object) -> None:
-        # Python turns a StopIteration that leaves a generator into a RuntimeError.
-        if type(error) is RuntimeError and isinstance(error.__cause__, StopIteration):
-            error = error.__cause__
-        if isinstance(error, SILENT):
-            raise with_record(TaskError(f"a function has raised {error!r}", 3), raised.record_of(error)) from error
-        if isinstance(error, Exception):
-            with_record(error, raised.record_of(error))
-            if state.task and state.task.reads_file:
-                vars(error).setdefault("__notes__", []).append(f"in {state.task.name}")
+        if error is not None:
+            raise_as_elsewhere(error)
+
+
+def without_our_frames(function: F) -> F:
+    """For a function that runs jobs: the traceback of a failure has only the user's frames. That of a fault in this package stays whole."""
+
+    @functools.wraps(function)
+    def run(*arguments: Any, **named: Any) -> Any:
+        # IPython and pytest leave out a frame with this variable.
+        __tracebackhide__ = True
+        try:
+            return function(*arguments, **named)
+        except Exception as error:
+            if isinstance(error, JobError) or isinstance(error.__cause__, TaskTraceback) or hasattr(error, "record"):
+                error.__traceback__ = users_part(error.__traceback__)
+            raise
+
+    return cast(F, run)
+
+
+def users_part(traceback: TracebackType | None) -> TracebackType | None:
+    entries, own = [], None
+    while traceback:
+        entries.append(traceback)
+        traceback = traceback.tb_next
+    for entry in reversed(entries):
+        own = own if is_ours(entry.tb_frame.f_code.co_filename) else TracebackType(own, entry.tb_frame, entry.tb_lasti, entry.tb_lineno)
+    return own

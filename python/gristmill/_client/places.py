@@ -4,19 +4,20 @@ from __future__ import annotations
 
 import contextlib
 import contextvars
-import itertools
 import os
 import sys
-from typing import Any, Mapping, Sequence
+import threading
+from typing import Mapping, NamedTuple, Sequence
 
 from gristmill._client import attached
+from gristmill._client.checkpoints import Checkpoint
 from gristmill._client.cluster import Cluster
 from gristmill._client.paths import Path, check_text, located
 from gristmill._client.progress import Progress
 from gristmill._client.session import LOCK, Session, shared
 from gristmill._client.stored import Report
-from gristmill._worker.context import CALL
-from gristmill._worker.values import state
+from gristmill._program import context, process
+from gristmill._program.user_warnings import warn
 
 VERSION = "python{}.{}".format(*sys.version_info)
 NESTED = "a function of a job cannot start another job; collect that Dataset first, or join it"
@@ -32,7 +33,8 @@ def flags(**values: object) -> list[str]:
 class Place:
     """Where jobs run. `local`, `in_process` and `connect` return one.
 
-    It holds for all later jobs. In a `with` statement, it holds only within the block, and only for that thread or task of asyncio.
+    It holds for all later jobs. In a `with` statement, it holds only within the block: for that thread or task of asyncio, and for
+    the Datasets that are made there, whichever thread runs them.
 
     Examples:
         >>> with gm.local(threads=1):
@@ -41,11 +43,11 @@ class Place:
     """
 
     def __init__(
-        self, cluster: Cluster | None, flags_: list[str], progress: bool, is_attached: bool = False, checkpoint: Any = None
+        self, cluster: Cluster | None, flags_: list[str], progress: bool, is_attached: bool = False, checkpoint: Path | None = None
     ) -> None:
         self._cluster, self._flags, self._shows_progress, self._is_attached = cluster, flags_, progress, is_attached
-        self._checkpoint = checkpoint and (os.fsdecode(checkpoint) if cluster else absolute(checkpoint))
-        self._actions, self._was_entered = itertools.count(1), False
+        self._checkpoint = Checkpoint(os.fsdecode(checkpoint) if cluster else absolute(checkpoint), cluster) if checkpoint else None
+        self._was_entered = False
         # On a cluster: whether writes return at once, and the capabilities of workers whose Python is not checked yet.
         self._detaches = False
         self._unchecked: list[str] | None = None
@@ -57,9 +59,12 @@ class Place:
         within = WITHIN.get()
         WITHIN.set((*(within if self._was_entered else (place for place in within if place is not self)), self))
         self._was_entered = True
+        OPEN.append(Block(self, threading.current_thread(), set(threading.enumerate())))
         return self
 
     def __exit__(self, *_: object) -> None:
+        for block in [block for block in OPEN if block.place is self and block.thread is threading.current_thread()][-1:]:
+            OPEN.remove(block)
         within = WITHIN.get()
         WITHIN.set(within[: max((n for n, place in enumerate(within) if place is self), default=len(within))])
 
@@ -70,13 +75,10 @@ class Place:
             self._unchecked = None
         return self._cluster
 
-    def _next_checkpoint(self) -> str | None:
-        """The folder for the next job."""
-        return os.path.join(self._checkpoint, str(next(self._actions))) if self._checkpoint else None
-
-    def _run(self, arguments: Sequence[str], serve: attached.Serve | None = None, state: object = None) -> Report:
+    def _run(self, arguments: Sequence[str], serve: attached.Serve | None = None, state: object = None, is_serial: bool = False) -> Report:
         """Runs a job from the arguments of `run python` or `submit python`. Resident interpreters stay while `state` does."""
-        arguments = [*self._flags, "--raises", *arguments]
+        own = [*(flag for flag in self._flags if not flag.startswith("--threads=")), "--threads=1"] if is_serial else self._flags
+        arguments = [*own, "--raises", *arguments]
         check_text(arguments)
         with LOCK, Progress(self._shows_progress and not serve) as progress:
             if self._cluster:
@@ -93,16 +95,26 @@ class Place:
 
 
 def refuse_nesting() -> None:
-    if CALL.get():
+    if context.CALL.get():
         raise RuntimeError(NESTED)
-    if state.is_supervised and not state.task:
+    if process.is_supervised and not context.running:
         raise RuntimeError("a job file cannot start jobs; start a script that uses Datasets with python")
     # The job of another thread has the lock.
     with LOCK:
-        if state.task:
+        if context.running:
             raise RuntimeError(NESTED)
 
 
+class Block(NamedTuple):
+    """A `with` statement that has not ended."""
+
+    place: Place
+    thread: threading.Thread
+    # The threads that ran at its start.
+    earlier: set[threading.Thread]
+
+
+OPEN: list[Block] = []
 # The places that were chosen for the whole program, and within the `with` statements of this thread or task. The last one counts.
 PLACES: list[Place] = []
 WITHIN: contextvars.ContextVar[tuple[Place, ...]] = contextvars.ContextVar("places", default=())
@@ -110,9 +122,21 @@ WITHIN: contextvars.ContextVar[tuple[Place, ...]] = contextvars.ContextVar("plac
 CLUSTERS: dict[tuple[str, ...], Cluster] = {}
 
 
-def current() -> Place:
-    places = WITHIN.get() or PLACES[-1:]
+def current(made_within: Sequence[Place] = ()) -> Place:
+    """The place for an action of this thread. `made_within` has the places of the `with` statements in which its Dataset was made."""
+    thread, blocks = threading.current_thread(), list(OPEN)
+    places = WITHIN.get() or (made_within if any(block.place in made_within for block in blocks) else ())
+    if not places and isinstance(thread, threading._DummyThread) and len({block.thread for block in blocks}) == 1:
+        # The thread belongs to a library such as DuckDB, which works for the thread of the statement.
+        places = [blocks[-1].place]
+    if not places and any(thread not in block.earlier for block in blocks):
+        warn("this thread does not get the place of the `with` statement that it was started in; write `with place:` in the thread too")
+    places = places or PLACES[-1:]
     return places[-1] if places else Place(None, flags(python=sys.executable), True, os.environ.get("GRISTMILL_IN_PROCESS") == "1")
+
+
+def within() -> tuple[Place, ...]:
+    return WITHIN.get()
 
 
 def chosen(place: Place) -> Place:

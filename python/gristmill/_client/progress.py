@@ -8,7 +8,7 @@ import sys
 import time
 from typing import Any
 
-from gristmill._worker import logs, user_warnings
+from gristmill._program import logs, user_warnings
 
 # A job that ends sooner shows nothing, in seconds.
 PATIENCE = 0.5

@@ -20,8 +20,8 @@ from typing import Any, Callable, Mapping
 
 from gristmill._client.errors import JobError, failure
 from gristmill._client.progress import Progress
-from gristmill._worker.modules import own_modules
-from gristmill._worker.values import state
+from gristmill._program import context
+from gristmill._program.modules import own_modules
 
 
 class Lock:
@@ -35,7 +35,7 @@ class Lock:
         if self.lock.acquire(blocking=False):
             self.lock.release()
         else:
-            self.lock, state.task = threading.RLock(), None
+            self.lock, context.running = threading.RLock(), None
 
     def __enter__(self) -> None:
         self.lock.acquire()

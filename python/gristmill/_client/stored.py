@@ -7,14 +7,16 @@ import marshal
 import os
 import shutil
 import weakref
+import zlib
 from itertools import chain
 from typing import Any, Iterable, Iterator, Mapping, Sequence
 
 from gristmill._client.errors import InputNotFoundError
 from gristmill._client.session import shared
-from gristmill._worker import arrow, classes, tags
-from gristmill._worker.output import converted, has_got_tags
-from gristmill._worker.values import Wrong, marshalled, unpickled
+from gristmill._codec import arrow, classes, tags
+from gristmill._codec.values import marshalled, unpickled
+from gristmill._program.failures import Wrong
+from gristmill._task.output import converted, has_got_tags
 
 Report = Mapping[str, Any]
 END, ESCAPE = b"\xf5", b"\xf6"
@@ -47,6 +49,10 @@ class Stored:
         self.reports = {} if reports is None else reports
         # Whether all records are known to consist of Python's plain types.
         self.is_plain = False
+        # Tells it from other stored records, and is the same in the next run of the program.
+        self.origin = ""
+        # See `_operators/limits.py`.
+        self.has_events = False
         # The folder in each store; that of this machine has the key None.
         self.folders: dict[Any, str] = {}
         # The size of each part, by its name.
@@ -165,8 +171,12 @@ def filled(stored: Stored, parts: list[Iterator[bytes]]) -> Stored:
     folder = stored.folders[None] = shared().path("list")
     stored.is_plain = True
     os.mkdir(folder)
+    checksum = 0
     for number, records in enumerate(parts):
         with open(os.path.join(folder, f"part-{number:05}"), "wb") as file:
-            file.writelines(records)
+            for block in records:
+                file.write(block)
+                checksum = zlib.crc32(block, checksum)
     stored.add(None, folder)
+    stored.origin = f"list {checksum}"
     return stored

@@ -1,1 +1,1 @@
-"""The part of the package that runs a job's functions. It imports only the standard library."""
+"""The program of an interpreter: loads a job file or a plan, and runs tasks. It and all below it need only the standard library."""

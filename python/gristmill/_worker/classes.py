@@ -1,58 +1,6 @@
-"""Pickles values whose classes no other interpreter can import: those of a script, a notebook or a function.
+"""The names that stored pickles have for parts of this package."""
 
-A plan brings such classes along, each with a token. Values name their class by that token.
-"""
+from gristmill._codec.classes import class_of
+from gristmill._codec.tables import Whole
 
-from __future__ import annotations
-
-import io
-import pickle
-import sys
-from typing import Any
-
-by_token: dict[str, type] = {}
-tokens: dict[type, str] = {}
-# In the interpreter that starts jobs: the classes that were pickled since the last reset. None in others.
-met: dict[str, type] | None = None
-
-
-def is_importable(cls: type) -> bool:
-    found: Any = sys.modules.get(cls.__module__)
-    for name in cls.__qualname__.split("."):
-        found = getattr(found, name, None)
-    # Types such as that of None are not in their module.
-    return cls.__module__ == "builtins" or (found is cls and cls.__module__ != "__main__")
-
-
-def register(classes: dict[str, type]) -> None:
-    by_token.update(classes)
-    tokens.update((cls, token) for token, cls in classes.items())
-
-
-def token_of(cls: type) -> str | None:
-    """The token of a class, if it needs one. The same program gives the same tokens in each run, which checkpoints need."""
-    if met is not None:
-        if cls not in tokens and not is_importable(cls):
-            name = f"{cls.__module__}.{cls.__qualname__}#"
-            register({f"{name}{sum(token.startswith(name) for token in by_token)}": cls})
-        if cls in tokens:
-            met[tokens[cls]] = cls
-    return tokens.get(cls)
-
-
-def class_of(token: str) -> type:
-    return by_token[token]
-
-
-class Pickler(pickle.Pickler):
-    def reducer_override(self, value: object) -> Any:
-        token = isinstance(value, type) and token_of(value)
-        return (class_of, (token,)) if token else NotImplemented
-
-
-def dumps(value: object) -> bytes:
-    if not tokens and met is None:
-        return pickle.dumps(value, 5)
-    file = io.BytesIO()
-    Pickler(file, 5).dump(value)
-    return file.getvalue()
+__all__ = ["Whole", "class_of"]

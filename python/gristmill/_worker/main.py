@@ -11,47 +11,58 @@ import gc
 import json
 import os
 import sys
-from typing import Any
+from typing import Callable
 
-from gristmill._worker import profile, user_warnings
-from gristmill._worker.context import params
-from gristmill._worker.frames import Again, Closed, Streams, as_json, standard_streams
-from gristmill._worker.job import Job
-from gristmill._worker.serve import flush, serve
-from gristmill._worker.tracebacks import told
-from gristmill._worker.values import Wrong, state
+from gristmill._program import process, user_warnings
+from gristmill._program.context import params
+from gristmill._program.failures import Wrong
+from gristmill._task import profile
+from gristmill._task.frames import Up
+from gristmill._task.streams import Closed, Streams, as_json, standard_streams
+from gristmill._worker.input import Program
+from gristmill._worker.serve import Server
 
 
-def run(path: str, streams: Streams) -> None:
-    job_of: Any
+def of_file(path: str) -> tuple[Program, dict[str, object]]:
+    """A job's file, and what the program needs to know of it."""
+    from gristmill._job_file.job import Job
+
+    job = Job(path, os.path.basename(path))
+    defined = job.describe()
+    if os.environ.get("GRISTMILL_FINGERPRINTS"):
+        from gristmill._job_file import fingerprints
+
+        defined.update(fingerprints.of_file(job, path))
+    if os.environ.get("GRISTMILL_CHECK"):
+        from gristmill._job_file import check
+
+        defined["functions"] = list(check.functions(job))
+        check.vary(job, json.loads(os.environ["GRISTMILL_CHECK"]))
+    return job, defined
+
+
+def run(path: str, server: Server) -> None:
+    program_of: Callable[[str | None], Program]
+    defined: dict[str, object] = {}
     if path.endswith(".plan"):
         from gristmill._worker.plan import load
 
         profile.begin()
-        job_of, defined = lambda task: load(task["plan"] or path), {}
+        program_of = lambda own: load(own or path)  # noqa: E731
     else:
-        job = Job(path, os.path.basename(path))
-        job_of, defined = lambda _: job, job.describe()
-        if os.environ.get("GRISTMILL_FINGERPRINTS"):
-            from gristmill._worker.file_fingerprints import of_file
-
-            defined.update(of_file(job, path))
-        if os.environ.get("GRISTMILL_CHECK"):
-            from gristmill._worker import check
-
-            defined["functions"] = list(check.functions(job))
-            check.vary(job, json.loads(os.environ["GRISTMILL_CHECK"]))
+        job, defined = of_file(path)
+        program_of = lambda _: job  # noqa: E731
     # A batch has many small objects without cycles, so collect garbage rarely.
     gc.freeze()
     gc.set_threshold(100_000, 20, 100)
     # Once glibc has freed a mapped block, it keeps smaller ones for reuse (mallopt(3), M_MMAP_THRESHOLD). Otherwise each image or
     # batch would get fresh pages.
     bytes(16 << 20)
-    streams.live()
-    streams.write("I", as_json(defined))
-    if os.environ.get("GRISTMILL_RAISES"):
+    server.streams.live()
+    server.streams.write(Up.LOADED, as_json(defined))
+    if server.raises:
         user_warnings.forward()
-    serve(streams, job_of)
+    server.serve(program_of)
 
 
 def debug(error: BaseException) -> None:
@@ -71,23 +82,28 @@ def without_terminal(*_: object, **__: object) -> None:
 
 def main(path: str) -> None:
     socket = os.environ.pop("GRISTMILL_DEBUG", "")
-    state.is_supervised = not socket
+    process.is_supervised = not socket
     if not socket and "PYTHONBREAKPOINT" not in os.environ:
         sys.breakpointhook = without_terminal
     descriptors = (int(socket), int(socket)) if socket else standard_streams()
-    streams = (Again if os.environ.get("GRISTMILL_AGAIN") else Streams)(*descriptors)
+    streams_class = Streams
+    if os.environ.get("GRISTMILL_AGAIN"):
+        from gristmill._worker.again import Again
+
+        streams_class = Again
+    server = Server(streams := streams_class(*descriptors), bool(os.environ.get("GRISTMILL_RAISES")))
     params.update(json.loads(os.environ.get("GRISTMILL_PARAMS", "{}")))
     sys.path.insert(0, os.path.dirname(path))
     site = os.path.join(os.path.dirname(path), ".wheels")
     if os.path.isdir(site):
         sys.path.insert(1, site)
-    pid, raises = os.getpid(), bool(os.environ.get("GRISTMILL_RAISES"))
+    pid = os.getpid()
     try:
-        run(path, streams)
+        run(path, server)
     except Closed:
         os._exit(0)
     except BaseException as error:
-        flush()
+        process.flush_prints()
         if os.getpid() != pid:
             # This is a child process of the job's code: exit as Python normally does.
             code = error.code if isinstance(error, SystemExit) else 1
@@ -95,5 +111,5 @@ def main(path: str) -> None:
         if socket:
             debug(error)
         streams.write_warnings()
-        streams.write("X", as_json(told(error, os.path.basename(path), raises)))
+        streams.write(Up.FAILED, as_json(server.describe(error, os.path.basename(path))))
         os._exit(1)

@@ -1,8 +1,7 @@
-"""The steps of a Dataset, which take the place of a job's file.
+"""The plan of a Dataset, which takes the place of a job's file. It is data: operators by their `names`, and the user's functions.
 
-The file of a plan has three pickles: its `versions` in a pair, as all releases read them, its `Caller`, and the plan with its
-classes and generators.
-Large values that the functions have captured are files beside it, named by their digests.
+Its file has three pickles: its `versions` in a pair, as all releases read them, the fields of its `Caller`, and its own fields with
+its classes and generators. Large values that the functions have captured are files beside it, named by their digests.
 """
 
 from __future__ import annotations
@@ -11,31 +10,29 @@ import functools
 import importlib
 import os
 import pickle
+import re
 import sys
 import time
-from typing import IO, Any, Callable, Mapping, NamedTuple, Sequence
+from typing import IO, TYPE_CHECKING, Any, Mapping, NamedTuple, Sequence
 
-from gristmill._worker import classes, generators, logs, settings, user_warnings, variables
-from gristmill._worker.modules import own_modules
-from gristmill._worker.steps import Functions, nested_loops
-from gristmill._worker.values import Wrong, state
+from gristmill._calls.actors import Staff
+from gristmill._calls.function import Function
+from gristmill._codec import classes
+from gristmill._operators.base import Operator
+from gristmill._operators.chains import Chain, Work
+from gristmill._program import generators, logs, settings, user_warnings, variables
+from gristmill._program.failures import Wrong
+from gristmill._program.modules import own_modules
+from gristmill._task.task import Description
+from gristmill._worker.names import NAMES
 
-# Changes when an older plan would no longer run as it did: with an operator's meaning, or the layout of the file.
-VERSION = 5
+if TYPE_CHECKING:
+    from gristmill._calls.actor import Actor
+
+# Rises when a plan may have something that earlier releases do not know. The second is the oldest version that still runs.
+VERSION, OLDEST = 6, 5
 # Variables that keep the value which the program has given them.
 OWN_VARIABLES = ("OMP_NUM_THREADS", "PYTHONHASHSEED")
-
-Operators = Sequence[Callable[[Any], Any]]
-
-
-class Step(NamedTuple):
-    # The operators for each source; empty if its pairs are passed on as they are.
-    maps: Sequence[Operators]
-    reduce: Callable[..., Any] | None
-    # The kind of a join.
-    how: str | None
-    # The operators for the results of reduce or the join.
-    then: Operators
 
 
 class Caller(NamedTuple):
@@ -53,88 +50,89 @@ class Caller(NamedTuple):
     levels: dict[str, int]
 
 
-def matched(key: Any, left: Any, right: Any) -> tuple[Any, Any]:
-    return key, (left, right)
+class Plan:
+    name, file = "the job", ""
 
+    def __init__(
+        self,
+        chains: Mapping[str, Sequence[Operator]],
+        seeds: Mapping[str, int],
+        functions: list[Function],
+        keys: Mapping[str, Mapping[int, str]],
+        most_tasks: int,
+        here: dict[int, Actor] | None = None,
+    ) -> None:
+        """`chains` and their `keys` are by STEP/SOURCE for a map, and by STEP/reduce for the rest. `Staff` explains the others."""
+        self.chains, self.keys, self.staff = chains, keys, Staff(functions, seeds, most_tasks, here)
 
-class Plan(NamedTuple):
-    steps: Sequence[Step]
-    # A seed for each module whose random numbers must be the same in each run.
-    seeds: Mapping[str, int]
-    name: str = "the job"
-    file: str = ""
-    # The functions that run in actors (`calls.Called`).
-    actors: Sequence[Any] = ()
-    # With a checkpoint, the digests of the functions, by the keys of `Planner.tasks`.
-    fingerprints: Mapping[str, str] = {}
-    # Most tasks that a cluster runs at a time, if the `concurrency` of a function is divided among them.
-    most_tasks: int = 0
-
-    def shares(self) -> bool:
-        """Seeded random numbers follow the order of a task's records, so no other interpreter can draw them."""
-        return not self.seeds
-
-    def takes_arrow(self) -> bool:
-        return False
-
-    def of_pass(self, pass_: dict[str, Any], stage: str) -> tuple[Functions, None]:
-        step = self.steps[pass_["step"]]
-        generators.seed(self.seeds, f"{pass_['step']} {pass_['source']} {stage} {state.task.number}")
-        if pass_["work"] == "probe":
-            return Functions(join=matched, operators=step.then), None
-        if stage == "map":
-            return Functions(operators=step.maps[pass_["source"]]), None
-        reduce = nested_loops(matched, step.how) if step.how else step.reduce
-        return Functions(reduce=reduce, operators=step.then), None
+    def work_of(self, told: Description) -> Work:
+        assert told.pass_, "a plan has steps"
+        step, source = told.pass_["step"], told.pass_["source"]
+        generators.seed(self.staff.seeds, f"{step} {source} {told.stage} {told.number}")
+        name = f"{step}/{source if told.stage == 'map' and told.pass_['work'] != 'probe' else 'reduce'}"
+        return Work(Chain(self.chains[name], self.keys.get(name, {}), self.staff))
 
 
 def versions() -> str:
-    """What the writer and the reader of a plan must agree on: compiled functions work only in their version of Python."""
+    """What the reader of a plan must know first: compiled functions work only in their version of Python."""
     return f"Python {sys.version_info[0]}.{sys.version_info[1]} and plans of version {VERSION}"
 
 
-def empty_cache(parameters: dict[str, Any]) -> Any:
-    """An `lru_cache` of the function that `fill_cache` gives it."""
-    cache: Any = functools.lru_cache(**parameters)(lambda *arguments, **named: cache.__wrapped__(*arguments, **named))
-    return cache
-
-
-def fill_cache(cache: Any, function: Callable[..., Any]) -> None:
-    functools.update_wrapper(cache, function)
+def version_in(wanted: object) -> int:
+    """The version of a plan that this interpreter can run."""
+    found = re.fullmatch(r"Python (\S+) and plans of version (\d+)", str(wanted))
+    version = int(found[2]) if found else 0
+    if not found or version < OLDEST:
+        raise Wrong("the job comes from a package that is too old for this cluster; install the package of the cluster's release")
+    if version > VERSION:
+        raise Wrong(
+            "the job comes from a package that is newer than this worker; upgrade the cluster, or install the package of its release"
+        )
+    if not versions().startswith(f"Python {found[1]} "):
+        raise Wrong(f"the job needs {wanted}, but this worker has {versions()}")
+    return version
 
 
 class Unpickler(pickle.Unpickler):
-    def __init__(self, file: IO[bytes], folder: str) -> None:
+    def __init__(self, file: IO[bytes], folder: str, names: Mapping[str, object]) -> None:
         super().__init__(file)
-        self.folder = folder
-        self.large: dict[str, Any] = {}
+        self.folder, self.names = folder, names
+        self.large: dict[str, object] = {}
 
-    def persistent_load(self, name: str) -> Any:
+    def find_class(self, module: str, name: str) -> Any:
+        package = sys.modules["gristmill"]
+        if module.partition(".")[0] == "gristmill" and (name in self.names or name in package.__all__):
+            return self.names[name] if name in self.names else getattr(package, name)
+        return super().find_class(module, name)
+
+    def persistent_load(self, name: str) -> object:
         # Each plan gets its own objects: the functions of an earlier one may have changed theirs.
         if name not in self.large:
             with open(os.path.join(self.folder, name), "rb") as file:
-                self.large[name] = pickle.load(file)
+                self.large[name] = Unpickler(file, self.folder, self.names).load()
         return self.large[name]
 
 
 @functools.lru_cache(maxsize=1)
 def load(path: str) -> Plan:
     with open(path, "rb") as file:
-        wanted, _ = pickle.load(file)
-        if wanted != versions():
-            raise Wrong(f"the job needs {wanted}, but this worker has {versions()}")
-        caller = pickle.load(file)
+        names, converted = NAMES, dict
+        if version_in(pickle.load(file)[0]) == OLDEST:
+            from gristmill._worker import released
+
+            names, converted = {**NAMES, **released.NAMES}, released.converted  # type: ignore[assignment]
+        caller = Caller(*Unpickler(file, "", names).load())
         if caller.process:
             imitate(*caller.process)
         sys.argv[:] = caller.arguments
         settings.apply(caller.settings)
         logs.forward(caller.levels)
         sys.setrecursionlimit(max(caller.recursion_limit, 1000))
-        plan, brought, copies = Unpickler(file, os.path.dirname(path)).load()
+        fields, brought, copies = Unpickler(file, os.path.dirname(path), names).load()
     classes.register(brought)
     user_warnings.use_filters(caller.filters)
     generators.watch([*copies.values(), *variables.compare(caller.variables)])
-    return Plan._make(plan)
+    return Plan(**converted(fields))
 
 
 # No module of the user was imported before this time.

@@ -3,87 +3,63 @@
 from __future__ import annotations
 
 import json
-import marshal
-import sys
-from functools import partial
-from typing import Any, Callable
+from typing import Callable
 
-from gristmill._worker import profile, tags
-from gristmill._worker.frames import Streams, as_json
-from gristmill._worker.task import Task
-from gristmill._worker.values import state
+from gristmill._program import context, process
+from gristmill._program.failures import Failure
+from gristmill._task import profile
+from gristmill._task.frames import Down, Up
+from gristmill._task.streams import Streams, as_json
+from gristmill._task.task import Description
+from gristmill._task.tracebacks import described
+from gristmill._worker.input import Input, Program
 
-
-def flush() -> None:
-    for stream in (sys.stdout, sys.stderr):
-        try:
-            stream.flush()
-        except (AttributeError, OSError, ValueError):
-            # The job's code has closed it.
-            pass
+# The program counts these frames, to know how much of its input is processed.
+COUNTED = {Down.LINES, Down.RECORDS, Down.ROWS, Down.COLUMNS, Down.BATCH}
 
 
-def handle(task: Task, kind: str, payload: bytes) -> None:
-    if kind == "L":
-        task.map_lines(payload)
-    elif kind == "R":
-        task.map_records(payload)
-    elif kind in "CKZ":
-        task.map_rows(payload, kind)
-    elif kind == "Y":
-        task.output.write_stream(payload)
-    elif kind == "M":
-        task.map_pairs(payload)
-    elif kind == "J":
-        task.probe(tags.loads(payload, 3))
-    elif kind == "G":
-        task.reduce_groups(tags.loads(payload))
-    elif kind == "H":
-        task.reduce_pieces(tags.loads(payload))
-    elif kind == "B":
-        task.reduce_stream(*marshal.loads(payload))
-    elif kind == "I":
-        task.next_file(**json.loads(payload))
-    elif kind == "P":
-        task.help(*marshal.loads(payload))
-    elif kind == "F":
-        task.end()
+class Server:
+    def __init__(self, streams: Streams, raises: bool) -> None:
+        self.streams, self.raises = streams, raises
+        # The running task. It stays after an error, which it describes.
+        self.input: Input | None = None
 
+    def serve(self, program_of: Callable[[str | None], Program]) -> None:
+        """`program_of` gets the path of a task's plan, if it names one. Ends with the error of a function, or with `Closed`."""
+        own: dict[str, str] = {}
+        while True:
+            kind, payload = self.streams.read()
+            if kind is Down.PLAN:
+                own = {"plan": payload.decode()}
+            elif kind is Down.TASK:
+                profile.resume()
+                told, own = Description(**{**json.loads(payload), **own}), {}
+                self.run(Input(program_of(told.plan), self.streams, told, self.raises))
+                profile.pause()
+            elif kind is Down.ACTOR:
+                from gristmill._worker import actor
 
-def serve(streams: Streams, job_of: Callable[[dict[str, Any]], Any]) -> None:
-    """`job_of` gives the job file or the plan of a task. Ends with the error of a function, or with `Closed`."""
-    own: dict[str, str] = {}
-    while True:
-        kind, payload = streams.read()
-        if kind == "N":
-            own = {"plan": payload.decode()}
-            continue
-        if kind == "E":
-            from gristmill._worker import actor
+                actor.serve(self.streams, program_of, actor.Role(**json.loads(payload)))
+            else:
+                raise ValueError(f"a frame of the kind {kind.name} has come before its task")
 
-            told = json.loads(payload)
-            actor.serve(streams, partial(job_of, told), told)
-            continue
-        if kind == "T":
-            profile.resume()
-            told, own = {**json.loads(payload), **own}, {}
-            state.task = Task(job_of(told), streams, told)
-            continue
-        task = state.task
-        assert task, "a task comes before its input"
-        try:
-            handle(task, kind, payload)
-        except (Exception, SystemExit):
-            # A record that a helper has may fail too, and is earlier.
-            task.drain()
-            raise
-        if kind == "F":
-            flush()
-            streams.write("D", as_json(state.counts))
-            state.counts.clear()
-            state.task = None
-            profile.pause()
-            continue
-        task.send_notes()
-        if kind in "LRCKZ":
-            streams.write("A")
+    def run(self, input_: Input) -> None:
+        streams, self.input, kind, payload = self.streams, input_, Down.TASK, b""
+        streams.progress = input_.progress
+        profile.shuffling = profile.WRITING if input_.output.is_shuffled else profile.READING if input_.told.stage == "reduce" else ""
+        with context.using(input_.task.scope):
+            while kind is not Down.END:
+                input_.handle(kind, payload)
+                streams.write_notes(input_.program.name)
+                if kind in COUNTED:
+                    streams.write(Up.PROCESSED)
+                kind, payload = streams.read()
+            counts = input_.end()
+        streams.write_notes(input_.program.name)
+        process.flush_prints()
+        self.input = streams.progress = profile.shuffling = None
+        streams.write(Up.DONE, as_json(counts))
+
+    def describe(self, error: BaseException, name: str) -> Failure:
+        """`name` is that of the job's file."""
+        return self.input.describe(error) if self.input else described(error, None, name, self.raises)

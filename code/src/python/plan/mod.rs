@@ -1,10 +1,11 @@
 //! What this program knows of a Dataset of the Python package: its steps, and how their passes differ from those of a job's
-//! file. The functions are in the job's script, which only interpreters unpickle. `_client/planner.py` writes both.
+//! file. The functions are in the job's script, which only interpreters unpickle. `_dataset/planner.py` writes both.
 
 mod route;
 mod sort;
 
 use std::collections::BTreeMap;
+use std::path::PathBuf;
 
 use gristmill_engine::job::{AppJob, Job};
 use gristmill_engine::row::Scan;
@@ -12,15 +13,15 @@ use gristmill_engine::runner::{Division, Layout, RunnerJob, Stage};
 use gristmill_engine::steps::{Graph, Pass, Work, Writes};
 use serde::Deserialize;
 
-pub(super) use route::{End, Read, Route, Takes};
+pub(crate) use route::{End, Read, Route, Takes};
 
-/// Most actors of a function on one machine, as in `_client/options.py`.
+/// Most actors of a function on one machine, as in `_dataset/options.py`.
 const MAX_ACTORS: usize = 256;
 
 /// The value of `--plan`.
 #[derive(Clone, Debug, Deserialize)]
-pub(super) struct Plan {
-    pub(super) graph: Graph,
+pub(crate) struct Plan {
+    pub(crate) graph: Graph,
     /// How each of the graph's inputs is read.
     reads: Vec<Read>,
     /// The routes of tasks, by the names of their functions.
@@ -39,29 +40,34 @@ pub(super) struct Plan {
     joins_files: bool,
     /// The functions that run in actors.
     #[serde(default)]
-    pub(super) actors: Vec<Limits>,
+    pub(crate) actors: Vec<Limits>,
     /// Whether the job may skip only records that these functions fail at, and none that cannot be read.
     #[serde(default)]
-    pub(super) is_strict: bool,
-    /// Whether a checkpoint keeps its slow calls.
+    pub(crate) is_strict: bool,
+    /// With a checkpoint on this machine, the folder of its saved calls, unless they are saved by number.
+    pub(crate) calls: Option<PathBuf>,
+    /// Whether its calls are saved as in format 4, by the number of their task alone.
+    #[serde(default, rename = "has_journal")]
+    pub(crate) saves_by_number: bool,
+    /// Whether its result depends on the borders of its tasks.
     #[serde(default)]
-    pub(super) has_journal: bool,
-    /// The argument of `take`: maps may stop after this many records.
+    pub(crate) shows_tasks: bool,
+    /// The argument of `take`: tasks may stop after this many records.
     take: Option<u64>,
     /// Whether the Dataset has generators of random numbers that are seeded with the task's number, as that of `sample` is.
-    pub(super) samples: bool,
-    /// See [`Defined::fingerprints`](super::session::Defined::fingerprints).
-    pub(super) fingerprints: BTreeMap<String, String>,
-    pub(super) dependencies: BTreeMap<String, String>,
+    pub(crate) samples: bool,
+    /// See [`Defined::fingerprints`](super::interpreter::reports::Defined::fingerprints).
+    pub(crate) fingerprints: BTreeMap<String, String>,
+    pub(crate) dependencies: BTreeMap<String, String>,
 }
 
 /// The actors of a function.
 #[derive(Clone, Copy, Debug, Deserialize)]
-pub(super) struct Limits {
+pub(crate) struct Limits {
     /// Their number on each machine; by default that of its threads.
-    pub(super) interpreters: Option<usize>,
+    pub(crate) interpreters: Option<usize>,
     /// Whether each makes several calls at once.
-    pub(super) is_concurrent: bool,
+    pub(crate) is_concurrent: bool,
 }
 
 impl std::str::FromStr for Plan {
@@ -82,17 +88,17 @@ impl std::str::FromStr for Plan {
 
 impl Plan {
     /// How a pass reads, if it reads an input of the job.
-    pub(super) fn read(&self, pass: &Pass) -> Option<&Read> {
+    pub(crate) fn read(&self, pass: &Pass) -> Option<&Read> {
         let source = self.graph.steps.get(pass.step)?.sources.get(pass.source).filter(|_| pass.reads.is_empty())?;
         self.reads.get(self.graph.inputs.iter().position(|input| input.name == source.name)?)
     }
 
-    pub(super) fn route(&self, pass: &Pass, stage: Stage) -> Option<&Route> {
-        self.routes.get(&super::function_name(Some(pass), stage))
+    pub(crate) fn route(&self, pass: &Pass, stage: Stage) -> Option<&Route> {
+        self.routes.get(&function_name(Some(pass), stage))
     }
 
     /// The job of a pass that needs no interpreter.
-    pub(super) fn native_job(&self, pass: &Pass) -> Option<Box<dyn Job>> {
+    pub(crate) fn native_job(&self, pass: &Pass) -> Option<Box<dyn Job>> {
         let step = self.graph.steps.get(pass.step).filter(|_| pass.work == Work::Reduce)?;
         if step.concatenates() {
             return Some(Box::new(RunnerJob::concatenating(pass, self.parts.get(&pass.step).copied())));
@@ -110,13 +116,14 @@ impl Plan {
         pass.work.maps() && step.is_some_and(|step| self.parts.contains_key(&step))
     }
 
-    /// The number of records after which the maps of a pass may stop.
-    pub(super) fn limit(&self, pass: &Pass) -> Option<u64> {
-        self.take.filter(|_| pass.writes == Writes::Output && !pass.work.shuffles())
+    /// The number of records after which the last tasks of a pass may stop, and the stage of these.
+    pub(crate) fn limit(&self, pass: &Pass) -> Option<(u64, Stage)> {
+        let stage = if pass.work.shuffles() { Stage::Reduce } else { Stage::Map };
+        Some((self.take.filter(|_| pass.writes == Writes::Output)?, stage))
     }
 
     /// Sets the task size, the parts and the input settings of a pass.
-    pub(super) fn set_up(&self, job: &mut RunnerJob, pass: &Pass) {
+    pub(crate) fn set_up(&self, job: &mut RunnerJob, pass: &Pass) {
         (job.division, job.has_even_tasks, job.parts_by_size) = (Division::default(), true, true);
         job.division.least = self.maps_chosen_parts(pass).then_some(u64::MAX);
         if let Some(read) = self.read(pass) {
@@ -125,7 +132,7 @@ impl Plan {
             if self.joins_files && !read.is_stored {
                 job.layout = Layout::JoinsFiles;
             }
-            let Route { takes, end, batch_rows, keeps_empty } =
+            let Route { takes, end, batch_rows, keeps_empty, .. } =
                 self.route(pass, Stage::Map).cloned().unwrap_or_default();
             let (filter, only_counts) =
                 (read.filter().unwrap_or_default(), takes == Takes::Nothing && end == End::Count);
@@ -133,4 +140,10 @@ impl Plan {
             job.encoding = read.encoding.as_ref().and_then(|name| name.parse().ok());
         }
     }
+}
+
+/// How plans and checkpoints name the functions that a task runs: `STEP/SOURCE` or `STEP/reduce`.
+pub(crate) fn function_name(pass: Option<&Pass>, stage: Stage) -> String {
+    let (step, source, work) = pass.map_or((0, 0, Work::MapReduce), |pass| (pass.step, pass.source, pass.work));
+    if stage == Stage::Map && work != Work::Probe { format!("{step}/{source}") } else { format!("{step}/reduce") }
 }

@@ -5,23 +5,25 @@ use std::collections::BTreeMap;
 use gristmill_engine::row::{Condition, Operator, Value};
 use serde::Deserialize;
 
-use crate::python::rows::Spelling;
-use crate::python::tags;
+use crate::python::codec::cells::Spelling;
+use crate::python::codec::tags;
 
 #[derive(Clone, Debug, Default, Deserialize)]
 #[serde(default)]
-pub(in crate::python) struct Route {
-    pub(in crate::python) takes: Takes,
-    pub(in crate::python) end: End,
+pub(crate) struct Route {
+    pub(crate) takes: Takes,
+    pub(crate) end: End,
     /// See [`Scan`](gristmill_engine::row::Scan).
     pub(super) batch_rows: Option<u64>,
     pub(super) keeps_empty: bool,
+    /// Whether the task itself calls a function that is retried or skipped after a crash.
+    pub(crate) may_need_actors: bool,
 }
 
 /// What the first function of a task takes.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Deserialize)]
 #[serde(rename_all = "snake_case")]
-pub(in crate::python) enum Takes {
+pub(crate) enum Takes {
     #[default]
     Rows,
     Tables,
@@ -32,7 +34,7 @@ pub(in crate::python) enum Takes {
 /// What becomes of a task's records.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Deserialize)]
 #[serde(rename_all = "snake_case")]
-pub(in crate::python) enum End {
+pub(crate) enum End {
     /// A dataset, in which a batch is one record.
     #[default]
     Batches,
@@ -53,15 +55,15 @@ pub(in crate::python) enum End {
 /// How an input is read.
 #[derive(Clone, Debug, Default, Deserialize)]
 #[serde(default)]
-pub(in crate::python) struct Read {
+pub(crate) struct Read {
     /// Whether the input is a cache or a list, stored as a dataset.
-    pub(in crate::python) is_stored: bool,
+    pub(crate) is_stored: bool,
     /// Whether the input is the output of a job, whose folders add no columns.
-    pub(in crate::python) is_output: bool,
+    pub(crate) is_output: bool,
     /// Whether each file is a record with exactly its bytes.
-    pub(in crate::python) is_raw: bool,
-    pub(in crate::python) columns: Vec<String>,
-    pub(in crate::python) types: BTreeMap<String, Spelling>,
+    pub(crate) is_raw: bool,
+    pub(crate) columns: Vec<String>,
+    pub(crate) types: BTreeMap<String, Spelling>,
     pub(super) encoding: Option<String>,
     filters: Vec<Vec<(String, Operator, Vec<Literal>)>>,
 }

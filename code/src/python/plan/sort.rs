@@ -3,11 +3,11 @@
 use gristmill_engine::app::{App, Bytes, Chunk, Emit, Format, Output, Shuffle, Values};
 use gristmill_engine::format::records;
 
-use crate::python::feeder::DAMAGED;
-use crate::python::marshal::{begin, mark};
-use crate::python::{key, pairs};
+use crate::python::codec::key;
+use crate::python::codec::marshal::{begin, mark};
+use crate::python::codec::pairs::{self, DAMAGED};
 
-/// A sorted pair keeps its key only if that has a class, whose own order `Sorted` in `_worker/operators.py` checks.
+/// A sorted pair keeps its key only if that has a class, whose own order `Sorted` in `_operators/each.py` checks.
 pub(super) struct Sort {
     pub(super) descends: bool,
     /// Whether only the first pair of each key is written.

@@ -1,4 +1,4 @@
-//! Where the interpreters of a Dataset have spent their time. Each task logs its own as a note (`_worker/profile.py`).
+//! Where the interpreters of a Dataset have spent their time. Each task logs its own as a note (`_task/profile.py`).
 
 use std::collections::BTreeMap;
 

@@ -1,0 +1,96 @@
+//! The pieces that a task has offered to helpers. `task/helper.rs` is such a helper.
+
+use std::collections::{BTreeMap, VecDeque};
+use std::sync::Arc;
+
+use gristmill_engine::job::sharing::{Next, Offers};
+
+use super::journal::{self, Entries};
+use super::replies::Reply;
+use crate::python::frame::{self, Address, Answer, Down, Up};
+use crate::python::interpreter::reports::Reported;
+
+pub(super) struct AtHelpers<'h> {
+    offers: &'h Offers,
+    head: Vec<u8>,
+    entries: Option<Arc<Entries>>,
+    stages: BTreeMap<u32, Offered>,
+}
+
+/// The pieces of one stage.
+#[derive(Default)]
+struct Offered {
+    /// The ticket and the task's number of each piece that is not back, in the order of the input.
+    tickets: VecDeque<u64>,
+    numbers: VecDeque<u32>,
+    finished: VecDeque<(u32, Reply)>,
+}
+
+impl<'h> AtHelpers<'h> {
+    pub(super) fn new(offers: &'h Offers, head: Vec<u8>, entries: Option<Arc<Entries>>) -> Self {
+        Self { offers, head, entries, stages: BTreeMap::new() }
+    }
+
+    pub(super) fn offer(&mut self, address: Address, content: &[u8]) {
+        let (mut piece, stage) = (self.head.clone(), self.stages.entry(address.function).or_default());
+        frame::append(Down::Piece, &[&u64::from(address.function).to_le_bytes(), content], &mut piece);
+        self.offers.offer(piece.into(), &mut stage.tickets);
+        stage.numbers.push_back(address.piece);
+    }
+
+    /// With a journal, takes the results of all finished pieces at once, so that a stop cannot lose their calls.
+    pub(super) fn save_finished(&mut self, reported: &mut Reported) -> Result<(), String> {
+        for stage in self.stages.values_mut().filter(|_| self.entries.is_some()) {
+            for at in (0..stage.tickets.len()).rev() {
+                if let (Next::Result(result), ..) = self.offers.next(&mut [stage.tickets[at]].into(), usize::MAX) {
+                    let reply = unpacked(&result, self.entries.as_deref(), reported)?;
+                    stage.finished.extend(stage.tickets.remove(at).and(stage.numbers.remove(at)).zip(Some(reply)));
+                }
+            }
+        }
+        Ok(())
+    }
+
+    /// The numbers and the reply for an [`Answer`].
+    pub(super) fn answer(
+        &mut self,
+        stage: u32,
+        least: u32,
+        reported: &mut Reported,
+    ) -> Result<([u32; 3], Reply), String> {
+        let stage = self.stages.entry(stage).or_default();
+        let least = if stage.finished.is_empty() { least as usize } else { usize::MAX };
+        let (next, helpers, waiting) = self.offers.next(&mut stage.tickets, least);
+        let (at, reply) = match next {
+            Next::Nothing => (usize::MAX, Reply::empty(Answer::Nothing)),
+            Next::Own(at) => (at, Reply::empty(Answer::TakeBack)),
+            Next::Result(result) => (0, unpacked(&result, self.entries.as_deref(), reported)?),
+        };
+        stage.finished.extend(stage.numbers.remove(at).zip(Some(reply)));
+        let (number, reply) = stage.finished.pop_front().unwrap_or((0, Reply::empty(Answer::Nothing)));
+        Ok(([helpers as u32, waiting as u32, number], reply))
+    }
+}
+
+/// Saves the calls in a helper's result, and returns its outcomes. The result of a helper that has crashed is empty.
+fn unpacked(result: &[u8], entries: Option<&Entries>, reported: &mut Reported) -> Result<Reply, String> {
+    let (report, mut frames) = result.split_at(memchr::memchr(b'\n', result).map_or(0, |end| end + 1));
+    reported.add(serde_json::from_slice(report).unwrap_or_default());
+    while let Some(frame) = frame::first(frames)? {
+        match (frame.kind, frame.payload.split_first_chunk::<9>()) {
+            (Up::Save, _) => journal::save(entries, frame.payload)?,
+            (Up::Outcomes, Some((_, outcomes))) => {
+                return Ok(Reply { kind: Answer::Outcomes, payload: outcomes.into() });
+            }
+            _ => return Err(frame.unexpected()),
+        }
+        frames = &frames[frame.whole.len()..];
+    }
+    Ok(Reply::empty(Answer::Crash))
+}
+
+impl Drop for AtHelpers<'_> {
+    fn drop(&mut self) {
+        self.stages.values().for_each(|stage| self.offers.withdraw(&stage.tickets));
+    }
+}

@@ -1,0 +1,164 @@
+//! The format of a task's [`Journal`], and the answers to its interpreter's questions. `_calls/journal.py` says what it keeps.
+//!
+//! An entry is the length of its content (32 bits), the content's digest, and the content: a key and a value. Reading ends at
+//! the first damaged entry, so nothing needs to be synced.
+
+use std::fs::{self, File};
+use std::io::{self, BufReader, Read, Write as _};
+use std::os::unix::fs::FileExt as _;
+use std::path::{Path, PathBuf};
+use std::sync::{Arc, Mutex, OnceLock};
+
+use gristmill_engine::job::Journal;
+use gristmill_engine::mem::digest::Digest;
+use gristmill_engine::sync::lock;
+
+/// A key is this many bytes for the function, and then a digest of the call.
+const FUNCTION: usize = 8;
+const KEY: usize = FUNCTION + 16;
+const HEAD: usize = 4 + 16;
+/// Most entries of a task that a later run uses.
+const MAX_ENTRIES: usize = 4 << 20;
+
+/// An entry's key, and the offset and the length of its value.
+type Indexed = ([u8; KEY], u64, u32);
+
+/// The intact entries at the start of a journal, and their bytes.
+pub(crate) fn index(mut journal: impl Read) -> (Vec<Indexed>, u64) {
+    let (mut entries, mut end, mut content) = (Vec::new(), 0, Vec::new());
+    let mut next = |at: u64| {
+        let (mut len, mut digest) = ([0; 4], [0; 16]);
+        journal.read_exact(&mut len).and_then(|()| journal.read_exact(&mut digest)).ok()?;
+        content.clear();
+        let len = u32::from_le_bytes(len);
+        (&mut journal).take(len.into()).read_to_end(&mut content).ok().filter(|read| *read == len as usize)?;
+        let (key, value) = content.split_first_chunk().filter(|_| Digest::of(&content).0 == digest)?;
+        Some((*key, at + (HEAD + KEY) as u64, value.len() as u32))
+    };
+    while let Some(entry @ (_, offset, len)) = next(end).filter(|_| entries.len() < MAX_ENTRIES) {
+        entries.push(entry);
+        end = offset + u64::from(len);
+    }
+    (entries, end)
+}
+
+fn entry(content: &[u8]) -> Vec<u8> {
+    [&(content.len() as u32).to_le_bytes()[..], &Digest::of(content).0, content].concat()
+}
+
+/// The journal of a task on this machine: a file of the checkpoint, which is created by the first entry.
+pub(crate) struct LocalJournal {
+    path: PathBuf,
+    file: Mutex<Option<File>>,
+}
+
+impl LocalJournal {
+    pub(crate) fn new(path: PathBuf) -> Self {
+        Self { path, file: Mutex::default() }
+    }
+
+    /// Opens the file after its last intact entry.
+    fn open(&self) -> io::Result<File> {
+        self.path.parent().map(fs::create_dir_all).transpose()?;
+        let file = File::options().read(true).append(true).create(true).open(&self.path)?;
+        file.set_len(index(BufReader::new(&file)).1).map(|()| file)
+    }
+}
+
+impl Journal for LocalJournal {
+    fn earlier(&self) -> &Path {
+        &self.path
+    }
+
+    fn append(&self, entry: &[u8]) -> io::Result<()> {
+        let mut file = lock(&self.file);
+        match &mut *file {
+            Some(file) => file.write_all(entry),
+            None => file.insert(self.open()?).write_all(entry),
+        }
+    }
+}
+
+/// The entries of one attempt's journal. Its actors add some too.
+pub(crate) struct Entries {
+    journal: Arc<dyn Journal>,
+    earlier: OnceLock<Option<(File, Vec<Indexed>)>>,
+}
+
+impl Entries {
+    pub(crate) fn new(journal: Arc<dyn Journal>) -> Self {
+        Self { journal, earlier: OnceLock::new() }
+    }
+
+    /// Read before the first entry is added, so that no call is taken for an equal record of the same attempt.
+    fn earlier(&self) -> Option<&(File, Vec<Indexed>)> {
+        let read = |file: File| {
+            let entries = index(BufReader::new(&file)).0;
+            (file, entries)
+        };
+        self.earlier.get_or_init(|| File::open(self.journal.earlier()).ok().map(read)).as_ref()
+    }
+
+    /// Adds a key with its value.
+    fn add(&self, content: &[u8]) -> Result<(), String> {
+        self.earlier();
+        self.journal.append(&entry(content)).map_err(|e| format!("cannot write the checkpoint: {e}"))
+    }
+
+    /// For a function: a byte that says whether there are entries at all, and the digests of its calls, each with a position.
+    /// For such a position, the value.
+    pub(super) fn answer(&self, question: &[u8]) -> Result<Vec<u8>, String> {
+        let Some((file, entries)) = self.earlier() else { return Ok(Vec::new()) };
+        let position = |(_, offset, len): &Indexed| [&offset.to_le_bytes()[..], &len.to_le_bytes()].concat();
+        if question.len() == FUNCTION {
+            let own = entries.iter().filter(|(key, ..)| key.starts_with(question));
+            let calls = own.flat_map(|entry| [&entry.0[FUNCTION..], &position(entry)].concat());
+            return Ok([u8::from(!entries.is_empty())].into_iter().chain(calls).collect());
+        }
+        let offset = question.first_chunk().map(|offset| u64::from_le_bytes(*offset));
+        let found = entries.binary_search_by_key(&offset, |(_, offset, _)| Some(*offset));
+        let (_, offset, len) = entries[found.map_err(|_| "it has asked for an entry that the checkpoint lacks")?];
+        let mut value = vec![0; len as usize];
+        file.read_exact_at(&mut value, offset).map(|()| value).map_err(|e| format!("cannot read the checkpoint: {e}"))
+    }
+}
+
+/// Adds the entry in the payload of an [`Up::Save`](crate::python::frame::Up::Save), if the task has a journal.
+pub(super) fn save(entries: Option<&Entries>, payload: &[u8]) -> Result<(), String> {
+    let (_, entry) = payload.split_first_chunk::<8>().ok_or("its entry for the checkpoint is invalid")?;
+    entries.map_or(Ok(()), |entries| entries.add(entry))
+}
+
+#[cfg(test)]
+mod tests {
+    use proptest::prelude::*;
+    use proptest::test_runner::RngSeed;
+
+    use super::*;
+
+    proptest! {
+        #![proptest_config(ProptestConfig { cases: 1000, rng_seed: RngSeed::Fixed(1), ..ProptestConfig::default() })]
+        #[test]
+        fn entries_before_any_damage_stay_and_later_ones_follow_them(
+            values in prop::collection::vec(prop::collection::vec(any::<u8>(), 0..40), 1..8),
+            at: prop::sample::Index,
+            is_cut: bool,
+        ) {
+            let content = |value: &Vec<u8>| [&[7; KEY][..], value].concat();
+            let mut bytes: Vec<u8> = values.iter().flat_map(|value| entry(&content(value))).collect();
+            let at = at.index(bytes.len());
+            if is_cut { bytes.truncate(at) } else { bytes[at] ^= 1 }
+            let folder = tempfile::tempdir().unwrap();
+            let open = || Entries::new(Arc::new(LocalJournal::new(folder.path().join("journal"))));
+            fs::write(folder.path().join("journal"), bytes).unwrap();
+            open().add(&content(&vec![1, 2])).unwrap();
+
+            let ends = values.iter().scan(0, |end, value| Some(*end + HEAD + KEY + value.len()).inspect(|new| *end = *new));
+            let intact = &values[..ends.take_while(|end| *end <= at).count()];
+            let entries = open();
+            let listed = entries.answer(&[7; FUNCTION]).unwrap();
+            let found = Vec::from_iter(listed[1..].chunks(28).map(|item| entries.answer(&item[16..]).unwrap()));
+            prop_assert_eq!(found, [intact, &[vec![1, 2]]].concat());
+        }
+    }
+}

@@ -1,0 +1,88 @@
+//! Calls that other interpreters make for a task. The other side is `_calls/window.py`.
+//!
+//! A task offers pieces of its records, and asks for their outcomes. [`Calls`] passes them to idle `helpers`, or to `actors`,
+//! which hold one function. Whoever makes a call saves it in the task's `journal`.
+
+pub(crate) mod actors;
+mod helpers;
+pub(crate) mod journal;
+mod replies;
+
+use std::collections::VecDeque;
+use std::sync::Arc;
+
+use gristmill_engine::job::sharing::Offers;
+
+use super::frame::{self, Address, Down, Frame, Site, Up};
+use super::interpreter::reports::Reported;
+use actors::{Actors, AtActors};
+use helpers::AtHelpers;
+use journal::Entries;
+use replies::Reply;
+
+const INVALID: &str = "its frame about a piece is invalid";
+
+/// The pieces that a task has offered, and its questions about them.
+pub(crate) struct Calls<'c> {
+    helpers: AtHelpers<'c>,
+    actors: AtActors<'c>,
+    entries: Option<Arc<Entries>>,
+    /// The payload of an [`Up::Ask`] that has no answer yet.
+    question: Option<(Address, u32)>,
+    /// What is not sent yet of an answer.
+    pub(crate) answer: VecDeque<u8>,
+    /// Whether further frames of input are held back. The interpreter would have to keep all that precede an answer.
+    pub(crate) holds_input: bool,
+}
+
+impl<'c> Calls<'c> {
+    /// `head` is the frame that begins the task, and so each of its pieces for helpers.
+    pub(crate) fn new(offers: &'c Offers, actors: &'c Actors, entries: Option<Entries>, head: Vec<u8>) -> Self {
+        let entries = entries.map(Arc::new);
+        let (helpers, actors) = (AtHelpers::new(offers, head, entries.clone()), AtActors::new(actors, entries.clone()));
+        Self { helpers, actors, entries, question: None, answer: VecDeque::new(), holds_input: false }
+    }
+
+    pub(crate) fn handle(&mut self, frame: &Frame<'_>) -> Result<(), String> {
+        match frame.kind {
+            Up::Offer => match Address::split(frame.payload).ok_or(INVALID)? {
+                (address @ Address { site: Site::Helpers, .. }, piece) => self.helpers.offer(address, piece),
+                (address, piece) => self.actors.offer(address, piece)?,
+            },
+            Up::Ask => {
+                let (address, least) = Address::split(frame.payload).ok_or(INVALID)?;
+                self.question = Some((address, u32::from_le_bytes(*least.first_chunk().ok_or(INVALID)?)));
+            }
+            Up::Load => {
+                let loaded = self.entries.as_ref().map(|entries| entries.answer(frame.payload)).transpose()?;
+                self.send(&[&loaded.unwrap_or_default()]);
+            }
+            Up::Save => journal::save(self.entries.as_deref(), frame.payload)?,
+            Up::Resume => {}
+            _ => return Err(frame.unexpected()),
+        }
+        if !matches!(frame.kind, Up::Offer | Up::Save) {
+            self.holds_input = frame.kind != Up::Resume;
+        }
+        Ok(())
+    }
+
+    /// Answers the question, if there is one. Returns what helpers and actors have reported meanwhile.
+    pub(crate) fn advance(&mut self) -> Result<Reported, String> {
+        let mut reported = Reported::default();
+        self.helpers.save_finished(&mut reported)?;
+        let Some((address, least)) = self.question.take() else { return Ok(reported) };
+        let (numbers, Reply { kind, payload }) = match address.site {
+            Site::Helpers => self.helpers.answer(address.function, least, &mut reported)?,
+            Site::Actors | Site::LoneActor => self.actors.answer(address, least == 0, &mut reported)?,
+        };
+        self.send(&[&[kind as u8], numbers.map(u32::to_le_bytes).as_flattened(), &payload]);
+        Ok(reported)
+    }
+
+    fn send(&mut self, payload: &[&[u8]]) {
+        let mut answer = Vec::new();
+        frame::append(Down::Answer, payload, &mut answer);
+        self.answer = answer.into();
+    }
+}

@@ -1,0 +1,105 @@
+//! What helpers and actors return for a piece, until its task asks for it.
+
+use std::collections::VecDeque;
+use std::fs::File;
+use std::io;
+use std::os::unix::fs::FileExt as _;
+use std::path::Path;
+
+use gristmill_engine::sizes::Size;
+
+use crate::python::frame::Answer;
+
+/// Bytes of a piece's replies that stay in memory.
+const IN_MEMORY: usize = 8 << 20;
+
+#[derive(Clone)]
+pub(super) struct Reply {
+    pub(super) kind: Answer,
+    pub(super) payload: Vec<u8>,
+}
+
+impl Reply {
+    pub(super) fn empty(kind: Answer) -> Self {
+        Self { kind, payload: Vec::new() }
+    }
+}
+
+/// A queue of replies that overflows into a file. An actor never waits for a task, which may itself wait for that actor.
+#[derive(Default)]
+pub(super) struct Replies {
+    /// Each reply, with the offset and the length of its payload if that is in the file.
+    queue: VecDeque<(Reply, Option<(u64, usize)>)>,
+    in_memory: usize,
+    file: Option<File>,
+    end: u64,
+    /// Whether the last reply has arrived.
+    is_complete: bool,
+}
+
+impl Replies {
+    pub(super) fn is_empty(&self) -> bool {
+        self.queue.is_empty()
+    }
+
+    pub(super) fn is_exhausted(&self) -> bool {
+        self.is_complete && self.is_empty()
+    }
+
+    /// Adds the last reply.
+    pub(super) fn end_with(&mut self, reply: Reply) {
+        self.in_memory += reply.payload.len();
+        self.queue.push_back((reply, None));
+        self.is_complete = true;
+    }
+
+    /// Adds outcomes that others follow. The file is in `folder`, and has at most `most` bytes.
+    pub(super) fn push(&mut self, payload: &[u8], (folder, most): (&Path, u64)) -> io::Result<()> {
+        if self.is_empty() {
+            (self.file, self.end) = (None, 0);
+        }
+        if self.is_empty() || self.in_memory + payload.len() <= IN_MEMORY {
+            self.in_memory += payload.len();
+            self.queue.push_back((Reply { kind: Answer::Outcomes, payload: payload.into() }, None));
+            return Ok(());
+        }
+        if self.end + payload.len() as u64 > most {
+            return Err(io::Error::other(format!("they exceed {}, the limit of a task (--task-scratch)", Size(most))));
+        }
+        let file = match &mut self.file {
+            Some(file) => file,
+            none => none.insert(tempfile::tempfile_in(folder)?),
+        };
+        file.write_all_at(payload, self.end)?;
+        self.queue.push_back((Reply::empty(Answer::Outcomes), Some((self.end, payload.len()))));
+        self.end += payload.len() as u64;
+        Ok(())
+    }
+
+    pub(super) fn pop(&mut self) -> io::Result<Option<Reply>> {
+        let Some((mut reply, place)) = self.queue.pop_front() else { return Ok(None) };
+        self.in_memory -= reply.payload.len();
+        if let Some((file, (offset, len))) = self.file.as_ref().zip(place) {
+            reply.payload.resize(len, 0);
+            file.read_exact_at(&mut reply.payload, offset)?;
+        }
+        Ok(Some(reply))
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn replies_keep_their_order_in_memory_and_in_the_file() {
+        let (folder, mut replies) = (tempfile::tempdir().unwrap(), Replies::default());
+        let payloads = [vec![1; IN_MEMORY], vec![2; 9], vec![3; IN_MEMORY], vec![4]];
+        payloads[..3].iter().for_each(|payload| replies.push(payload, (folder.path(), 9 << 20)).unwrap());
+        assert!(replies.push(&payloads[0], (folder.path(), 9 << 20)).is_err());
+        replies.end_with(Reply { kind: Answer::Outcomes, payload: vec![4] });
+        assert_eq!(replies.in_memory, IN_MEMORY + 1);
+        let found = Vec::from_iter(std::iter::from_fn(|| Some(replies.pop().unwrap()?.payload)));
+        assert!(found == payloads && replies.is_exhausted());
+    }
+}

@@ -1,0 +1,360 @@
+//! Encodes keys of Python as bytes that sort in the order of the keys: None, numbers, bytes, str, tuples; within a type
+//! in Python's order.
+//!
+//! Numbers that Python considers equal (1, 1.0, True) are one key. The encoding does not preserve their type. If
+//! decoding would return another type, `encode` reports it, and the value carries the original key.
+//!
+//! A number is encoded as its integer part, truncated towards zero (two bytes for sign and length, then its bytes), and
+//! its fraction. Keys of other types are tuples that begin with `...` or `StopIteration`: `typed` makes them for values with a
+//! tag, and `_codec/keys.py` for all others.
+
+mod typed;
+
+use super::marshal::{Reader, mark, number};
+use super::tags::{self, TAGGED};
+
+const NONE: u8 = 0x10;
+const LESS: u8 = 0x1f;
+const NUMBER: u8 = 0x20;
+const MORE: u8 = 0x21;
+const NAN: u8 = 0x22;
+const BYTES: u8 = 0x30;
+const STR: u8 = 0x40;
+const TUPLE: u8 = 0x50;
+/// Begins the tuple of a key of another type, which so sorts after all others.
+const TYPED: u8 = 0x60;
+/// Follows a number, before the fraction of a Decimal that lies between it and the next number.
+const ABOVE: u8 = 0xf0;
+/// How a tuple begins whose second item is the key, and whose third is its pickled original or the fraction of a Decimal.
+const ANNOTATED: &[u8] = b"(\x03\0\0\0S";
+/// How a tuple begins whose second item names a type, and whose third orders its keys.
+const OF_TYPE: &[u8] = b"(\x03\0\0\0.";
+/// The end of a tuple. It sorts before anything that may follow in a longer tuple.
+const END: u8 = 0;
+
+/// Sign and length of zero.
+const ZERO: u16 = 0x8000;
+/// Maximum bytes of an integer part.
+const LONGEST: usize = 0x4000;
+/// Marks a number without a fraction.
+const WHOLE: u8 = 0x80;
+/// Deepest nesting of tuples.
+const DEEPEST: usize = 100;
+
+/// Appends the encoding of a key. Returns whether [`decode`] restores the same key; `None` if `key` is invalid.
+pub(crate) fn encode(key: &[u8], out: &mut Vec<u8>) -> Option<bool> {
+    let plain = without_original(key);
+    let mut reader = Reader(plain);
+    let same = one(&mut reader, out, 0)?;
+    reader.0.is_empty().then_some(same && plain.len() == key.len())
+}
+
+/// The part of a key that sorts.
+pub(crate) fn without_original(key: &[u8]) -> &[u8] {
+    let Some(mut items) = key.strip_prefix(ANNOTATED).map(Reader) else { return key };
+    items.value().filter(|_| items.0.starts_with(&[mark::BYTES])).unwrap_or(key)
+}
+
+/// The type of a key for a message, as in `tuple(str, number)`. `None` if it is or contains None, which any column may have.
+pub(crate) fn type_name(key: &[u8]) -> Option<String> {
+    fn of(key: &mut Reader<'_>, depth: usize) -> Option<String> {
+        let value = key.value().filter(|_| depth < DEEPEST)?;
+        Some(match value[0] {
+            mark::NONE => return None,
+            mark::STR => "str".into(),
+            mark::BYTES => "bytes".into(),
+            _ if value.starts_with(TAGGED) => {
+                typed::name(&tags::read(&mut Reader(value), 0, &mut "")?).unwrap_or("number").into()
+            }
+            _ if value.starts_with(OF_TYPE) => {
+                String::from_utf8_lossy(Reader(value.get(OF_TYPE.len() + 1..)?).sized()?).into()
+            }
+            mark::TUPLE if !value.starts_with(ANNOTATED) => {
+                let mut items = Reader(&value[1..]);
+                format!(
+                    "tuple({})",
+                    (0..items.len()?).map(|_| of(&mut items, depth + 1)).collect::<Option<Vec<_>>>()?.join(", ")
+                )
+            }
+            _ => "number".into(),
+        })
+    }
+    of(&mut Reader(without_original(key)), 0)
+}
+
+fn one(key: &mut Reader<'_>, out: &mut Vec<u8>, depth: usize) -> Option<bool> {
+    if let Some(rest @ [mark::INT | mark::LONG | mark::FLOAT, ..]) = key.0.strip_prefix(ANNOTATED) {
+        key.0 = rest;
+        one(key, out, depth)?;
+        out.push(ABOVE);
+        escaped(key.byte().and_then(|_| key.sized())?, out);
+        return Some(false);
+    }
+    if key.0.starts_with(TAGGED) {
+        return one(&mut Reader(&typed::plain(&tags::read(key, 0, &mut "")?)?), out, depth).map(|_| false);
+    }
+    let kind = key.byte()?;
+    let mut same = true;
+    match kind {
+        mark::NONE => out.push(NONE),
+        mark::ELLIPSIS => out.push(TYPED),
+        mark::TRUE | mark::FALSE => {
+            put_integer(false, if kind == mark::TRUE { &[1] } else { &[] }, out)?;
+            out.push(WHOLE);
+            same = false;
+        }
+        mark::INT => {
+            let n = key.number()?;
+            let bytes = n.unsigned_abs().to_be_bytes();
+            put_integer(n < 0, trimmed(&bytes), out)?;
+            out.push(WHOLE);
+        }
+        mark::LONG => {
+            let digits = key.number()?;
+            let bytes = from_digits(key.take((digits.unsigned_abs() as usize).checked_mul(2)?)?)?;
+            put_integer(digits < 0, trimmed(&bytes), out)?;
+            out.push(WHOLE);
+        }
+        mark::FLOAT => same = float(f64::from_le_bytes(*key.take(8)?.first_chunk()?), out)?,
+        mark::BYTES | mark::STR => {
+            let len = key.len()?;
+            let bytes = key.take(len)?;
+            out.push(if kind == mark::STR { STR } else { BYTES });
+            // A key outside of a tuple needs no end mark.
+            if depth == 0 { out.extend_from_slice(bytes) } else { escaped(bytes, out) }
+        }
+        mark::TUPLE => {
+            if depth == DEEPEST {
+                return None;
+            }
+            out.push(TUPLE);
+            for _ in 0..key.len()? {
+                same &= one(key, out, depth + 1)?;
+            }
+            out.push(END);
+        }
+        _ => return None,
+    }
+    Some(same)
+}
+
+/// Appends the encoding of an integer part with this sign and magnitude.
+fn put_integer(negative: bool, magnitude: &[u8], out: &mut Vec<u8>) -> Option<()> {
+    let len = u16::try_from(magnitude.len()).ok().filter(|len| usize::from(*len) <= LONGEST)?;
+    out.push(NUMBER);
+    let head = if negative { ZERO - len } else { ZERO + len };
+    out.extend_from_slice(&head.to_be_bytes());
+    out.extend(magnitude.iter().map(|byte| if negative { !byte } else { *byte }));
+    Some(())
+}
+
+fn trimmed(bytes: &[u8]) -> &[u8] {
+    &bytes[bytes.iter().take_while(|byte| **byte == 0).count()..]
+}
+
+/// Converts digits of 15 bits, the least significant first, into the bytes of a magnitude.
+fn from_digits(digits: &[u8]) -> Option<Vec<u8>> {
+    if digits.len() > LONGEST {
+        return None;
+    }
+    let (mut bytes, mut held, mut bits) = (Vec::new(), 0u32, 0);
+    for digit in digits.chunks_exact(2) {
+        held |= u32::from(u16::from_le_bytes([digit[0], digit[1]])) << bits;
+        bits += 15;
+        while bits >= 8 {
+            bytes.push(held as u8);
+            held >>= 8;
+            bits -= 8;
+        }
+    }
+    bytes.push(held as u8);
+    bytes.reverse();
+    Some(bytes)
+}
+
+fn float(x: f64, out: &mut Vec<u8>) -> Option<bool> {
+    if x.is_nan() {
+        out.push(NAN);
+    } else if x.is_infinite() {
+        out.push(if x > 0.0 { MORE } else { LESS });
+    } else {
+        let (bits, fraction) = (x.trunc().to_bits(), x.fract());
+        let exponent = ((bits >> 52) & 0x7ff) as i32 - 1075;
+        let mantissa = if exponent == -1075 { 0 } else { bits & ((1 << 52) - 1) | 1 << 52 };
+        let magnitude = match exponent {
+            ..=0 => mantissa.checked_shr(exponent.unsigned_abs()).unwrap_or(0).to_be_bytes().to_vec(),
+            up => {
+                // Split the shift into whole bytes and remaining bits.
+                let mut bytes = (u128::from(mantissa) << (up % 8)).to_be_bytes().to_vec();
+                bytes.extend(std::iter::repeat_n(0, up as usize / 8));
+                bytes
+            }
+        };
+        put_integer(x < 0.0, trimmed(&magnitude), out)?;
+        if fraction == 0.0 {
+            out.push(WHOLE);
+            return Some(false);
+        }
+        let bytes = fraction.abs().to_be_bytes();
+        if fraction > 0.0 {
+            out.push(WHOLE + 1);
+            out.extend_from_slice(&bytes);
+        } else {
+            out.push(WHOLE - 1);
+            out.extend(bytes.map(|byte| !byte));
+        }
+    }
+    Some(true)
+}
+
+/// Escapes bytes so that a string sorts before longer strings that start with it: 0 becomes 0 255, and 0 0 marks the
+/// end.
+fn escaped(bytes: &[u8], out: &mut Vec<u8>) {
+    for byte in bytes {
+        out.push(*byte);
+        if *byte == 0 {
+            out.push(255);
+        }
+    }
+    out.extend_from_slice(&[0, 0]);
+}
+
+/// Decodes a key and appends it in marshal's format. `None` if the bytes are not an encoded key.
+pub(crate) fn decode(bytes: &[u8], out: &mut Vec<u8>) -> Option<()> {
+    let mut reader = Reader(bytes);
+    again(&mut reader, out, 0)?;
+    reader.0.is_empty().then_some(())
+}
+
+/// The key in the form that a line of the output has: text unchanged, tuples as JSON.
+pub(crate) fn written(bytes: &[u8]) -> Vec<u8> {
+    let (mut marshalled, mut out) = (Vec::new(), Vec::new());
+    let text = decode(bytes, &mut marshalled).and_then(|()| write(&mut Reader(&marshalled), &mut out, 0));
+    text.map_or_else(|| bytes.to_vec(), |()| out)
+}
+
+fn write(key: &mut Reader<'_>, out: &mut Vec<u8>, depth: usize) -> Option<()> {
+    if let Some(rest) = key.0.strip_prefix(OF_TYPE) {
+        key.0 = rest;
+        return key.value().and_then(|_| write(key, out, depth));
+    }
+    if let Some(rest) = key.0.strip_prefix(ANNOTATED) {
+        key.0 = rest;
+        return write(key, out, depth).and_then(|()| key.value().map(drop));
+    }
+    match key.byte()? {
+        mark::INT => out.extend_from_slice(key.number()?.to_string().as_bytes()),
+        mark::LONG => {
+            let digits = key.number()?;
+            let magnitude = from_digits(key.take((digits.unsigned_abs() as usize).checked_mul(2)?)?)?;
+            let magnitude = trimmed(&magnitude);
+            out.extend_from_slice(if digits < 0 { b"-" } else { b"" });
+            // Integers of more than 16 bytes are written in hexadecimal, which needs no arithmetic on large numbers.
+            let text = match magnitude.len() {
+                ..=16 => magnitude.iter().fold(0u128, |n, byte| n << 8 | u128::from(*byte)).to_string(),
+                _ => magnitude.iter().fold("0x".to_string(), |text, byte| text + &format!("{byte:02x}")),
+            };
+            out.extend_from_slice(text.as_bytes());
+        }
+        mark::FLOAT => {
+            let x = f64::from_le_bytes(*key.take(8)?.first_chunk()?);
+            out.extend_from_slice(format!("{x:?}").as_bytes());
+        }
+        mark::BYTES | mark::STR => {
+            let len = key.len()?;
+            let text = key.take(len)?;
+            match depth {
+                0 => out.extend_from_slice(text),
+                _ => out.extend_from_slice(&serde_json::to_vec(&String::from_utf8_lossy(text)).ok()?),
+            }
+        }
+        mark::TUPLE => {
+            out.push(b'[');
+            for n in 0..key.len()? {
+                out.extend_from_slice(if n > 0 { b", " } else { b"" });
+                write(key, out, depth + 1)?;
+            }
+            out.push(b']');
+        }
+        // `null` in JSON, `None` outside of it.
+        _ => out.extend_from_slice(if depth > 0 { b"null" } else { b"None" }),
+    }
+    Some(())
+}
+
+fn again(bytes: &mut Reader<'_>, out: &mut Vec<u8>, depth: usize) -> Option<()> {
+    let float = |x: f64, out: &mut Vec<u8>| {
+        out.push(mark::FLOAT);
+        out.extend_from_slice(&x.to_le_bytes());
+    };
+    let start = out.len();
+    match bytes.byte()? {
+        NONE => out.push(mark::NONE),
+        TYPED => out.push(mark::ELLIPSIS),
+        LESS => float(f64::NEG_INFINITY, out),
+        MORE => float(f64::INFINITY, out),
+        NAN => float(f64::NAN, out),
+        NUMBER => {
+            let head = u16::from_be_bytes(*bytes.take(2)?.first_chunk()?);
+            let negative = head < ZERO;
+            let magnitude = bytes.take(usize::from(head.abs_diff(ZERO)))?;
+            let magnitude: Vec<u8> = magnitude.iter().map(|byte| if negative { !byte } else { *byte }).collect();
+            let kind = bytes.byte()?;
+            if kind == WHOLE {
+                number(negative, &magnitude, out);
+            } else {
+                let fraction: [u8; 8] = *bytes.take(8)?.first_chunk()?;
+                let minus = kind < WHOLE;
+                let fraction = f64::from_be_bytes(if minus { fraction.map(|byte| !byte) } else { fraction });
+                // A number with a fraction has at most 53 bits before it.
+                let of = magnitude.iter().fold(0u64, |n, byte| n << 8 | u64::from(*byte)) as f64 + fraction;
+                float(if minus { -of } else { of }, out);
+            }
+        }
+        kind @ (BYTES | STR) => {
+            let text = if depth == 0 { std::mem::take(&mut bytes.0).to_vec() } else { unescaped(bytes)? };
+            super::marshal::begin(if kind == STR { mark::STR } else { mark::BYTES }, text.len(), out);
+            out.extend_from_slice(&text);
+        }
+        TUPLE => {
+            let at = out.len();
+            super::marshal::begin(mark::TUPLE, 0, out);
+            let mut n = 0u32;
+            while *bytes.0.first()? != END {
+                again(bytes, out, depth + 1)?;
+                n += 1;
+            }
+            bytes.byte()?;
+            out[at + 1..at + 5].copy_from_slice(&n.to_le_bytes());
+        }
+        _ => return None,
+    }
+    if let Some(rest) = bytes.0.strip_prefix(&[ABOVE]) {
+        bytes.0 = rest;
+        let fraction = unescaped(bytes)?;
+        out.splice(start..start, ANNOTATED.iter().copied());
+        super::marshal::begin(mark::STR, fraction.len(), out);
+        out.extend_from_slice(&fraction);
+    }
+    Some(())
+}
+
+fn unescaped(bytes: &mut Reader<'_>) -> Option<Vec<u8>> {
+    let mut text = Vec::new();
+    loop {
+        match (bytes.byte()?, bytes.0.first()) {
+            (0, Some(0)) => {
+                bytes.byte()?;
+                return Some(text);
+            }
+            (0, _) => {
+                bytes.byte()?;
+                text.push(0);
+            }
+            (byte, _) => text.push(byte),
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests;

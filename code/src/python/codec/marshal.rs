@@ -1,0 +1,209 @@
+//! Reads Python's `marshal` format, version 2, but only the parts that jobs need: where values end, the content of
+//! dictionaries and numbers, and how lists and tuples begin.
+//!
+//! Source: `Python/marshal.c` of CPython. Version 2 has no references and has not changed since Python 2.5; every
+//! Python 3 can write it.
+
+/// The bytes that mark types.
+pub(crate) mod mark {
+    pub(crate) const NULL: u8 = b'0';
+    pub(crate) const NONE: u8 = b'N';
+    pub(crate) const ELLIPSIS: u8 = b'.';
+    pub(crate) const STOP_ITERATION: u8 = b'S';
+    pub(crate) const TRUE: u8 = b'T';
+    pub(crate) const FALSE: u8 = b'F';
+    pub(crate) const INT: u8 = b'i';
+    pub(crate) const LONG: u8 = b'l';
+    pub(crate) const FLOAT: u8 = b'g';
+    pub(crate) const COMPLEX: u8 = b'y';
+    pub(crate) const BYTES: u8 = b's';
+    pub(crate) const STR: u8 = b'u';
+    pub(crate) const TUPLE: u8 = b'(';
+    pub(crate) const LIST: u8 = b'[';
+    pub(crate) const DICT: u8 = b'{';
+    /// Not of marshal: like bytes, with a packed row of a batch. No interpreter gets it.
+    pub(crate) const PACKED: u8 = b'K';
+}
+
+/// The rest of a value that was not read yet.
+#[derive(Clone, Copy, Debug)]
+pub(crate) struct Reader<'m>(pub(crate) &'m [u8]);
+
+/// Deepest nesting of dictionaries. Anything deeper is treated as damaged.
+const DEEPEST: usize = 2000;
+
+impl<'m> Reader<'m> {
+    pub(crate) fn take(&mut self, n: usize) -> Option<&'m [u8]> {
+        let (taken, rest) = self.0.split_at_checked(n)?;
+        self.0 = rest;
+        Some(taken)
+    }
+
+    pub(crate) fn byte(&mut self) -> Option<u8> {
+        Some(self.take(1)?[0])
+    }
+
+    /// A number of 32 bits.
+    pub(crate) fn number(&mut self) -> Option<i32> {
+        let (bytes, rest) = self.0.split_first_chunk()?;
+        self.0 = rest;
+        Some(i32::from_le_bytes(*bytes))
+    }
+
+    /// A length.
+    pub(crate) fn len(&mut self) -> Option<usize> {
+        usize::try_from(self.number()?).ok()
+    }
+
+    /// Bytes after their length.
+    pub(crate) fn sized(&mut self) -> Option<&'m [u8]> {
+        let len = self.len()?;
+        self.take(len)
+    }
+
+    /// The bytes of the next value.
+    pub(crate) fn value(&mut self) -> Option<&'m [u8]> {
+        let before = self.0;
+        self.skip()?;
+        Some(&before[..before.len() - self.0.len()])
+    }
+
+    fn skip(&mut self) -> Option<()> {
+        // Number of values still to read: within the innermost dictionary, and around each open one. A dictionary has
+        // no length, but a mark at its end.
+        let (mut left, mut around) = (1usize, Vec::new());
+        while left > 0 || !around.is_empty() {
+            let kind = self.byte()?;
+            if left == 0 && kind == mark::NULL {
+                left = around.pop()?;
+                continue;
+            }
+            left = left.saturating_sub(1);
+            match kind {
+                mark::NONE | mark::TRUE | mark::FALSE | mark::ELLIPSIS | mark::STOP_ITERATION => {}
+                mark::INT => drop(self.take(4)?),
+                mark::FLOAT => drop(self.take(8)?),
+                mark::COMPLEX => drop(self.take(16)?),
+                mark::LONG => {
+                    let digits = self.number()?.unsigned_abs() as usize;
+                    self.take(digits.checked_mul(2)?)?;
+                }
+                mark::BYTES | mark::STR | mark::PACKED => drop(self.sized()?),
+                mark::TUPLE | mark::LIST => left = left.checked_add(self.len()?)?,
+                mark::DICT if around.len() < DEEPEST => around.push(std::mem::take(&mut left)),
+                _ => return None,
+            }
+        }
+        Some(())
+    }
+
+    /// Calls `f` with each key of a dictionary, the number of its values, and the bytes of these. `f` returns `None` to
+    /// stop.
+    pub(crate) fn groups(&mut self, mut f: impl FnMut(&'m [u8], usize, &'m [u8]) -> Option<()>) -> Option<()> {
+        if self.byte()? != mark::DICT {
+            return None;
+        }
+        while *self.0.first()? != mark::NULL {
+            let key = self.value()?;
+            let list = self.value()?;
+            match list.split_first()? {
+                (&mark::LIST, rest) => {
+                    let mut rest = Reader(rest);
+                    let n = rest.len()?;
+                    f(key, n, rest.0)?;
+                }
+                // A pickled list.
+                (&mark::BYTES, _) => f(key, 1, list)?,
+                _ => return None,
+            }
+        }
+        Some(())
+    }
+}
+
+/// Appends the beginning of a list or tuple.
+pub(crate) fn begin(kind: u8, n: usize, out: &mut Vec<u8>) {
+    out.push(kind);
+    out.extend_from_slice(&(n as u32).to_le_bytes());
+}
+
+/// Reads an integer after its mark; `None` if it has more than 127 bits.
+pub(crate) fn long(from: &mut Reader<'_>) -> Option<i128> {
+    let digits = from.number()?;
+    let mut magnitude = from.take((digits.unsigned_abs() as usize).checked_mul(2)?)?.as_chunks().0.iter().rev();
+    let n = magnitude.try_fold(0i128, |n, digit| {
+        (n < 1 << 112).then(|| n << 15 | i128::from(u16::from_le_bytes(*digit) & 0x7fff))
+    })?;
+    Some(if digits < 0 { -n } else { n })
+}
+
+/// Appends an integer in marshal's format.
+pub(crate) fn number(negative: bool, magnitude: &[u8], out: &mut Vec<u8>) {
+    let small = magnitude.len() <= 4;
+    let n = magnitude.iter().fold(0i64, |n, byte| if small { n << 8 | i64::from(*byte) } else { 0 });
+    match i32::try_from(if negative { -n } else { n }) {
+        Ok(n) if small => {
+            out.push(mark::INT);
+            out.extend_from_slice(&n.to_le_bytes());
+        }
+        _ => {
+            let digits = to_digits(magnitude);
+            let n = digits.len() as i32;
+            out.push(mark::LONG);
+            out.extend_from_slice(&if negative { -n } else { n }.to_le_bytes());
+            digits.iter().for_each(|digit| out.extend_from_slice(&digit.to_le_bytes()));
+        }
+    }
+}
+
+fn to_digits(magnitude: &[u8]) -> Vec<u16> {
+    let (mut digits, mut held, mut bits) = (Vec::new(), 0u32, 0);
+    for byte in magnitude.iter().rev() {
+        held |= u32::from(*byte) << bits;
+        bits += 8;
+        if bits >= 15 {
+            digits.push((held & 0x7fff) as u16);
+            held >>= 15;
+            bits -= 15;
+        }
+    }
+    digits.push(held as u16);
+    while digits.last() == Some(&0) {
+        digits.pop();
+    }
+    digits
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    /// As `marshal.dumps({"a": [1, -2.5, (None, b"x")], 7: [{True: [2**40]}]}, 2)` writes it.
+    const DICT: &[u8] = b"{u\x01\0\0\0a[\x03\0\0\0i\x01\0\0\0g\0\0\0\0\0\0\x04\xc0(\x02\0\0\0Ns\x01\0\0\0x\
+        i\x07\0\0\0[\x01\0\0\0{T[\x01\0\0\0l\x03\0\0\0\0\0\0\0\0\x0400";
+
+    #[test]
+    fn groups_of_a_dictionary_are_found() {
+        let mut got = Vec::new();
+        let mut reader = Reader(DICT);
+        let group = |key, n, values: &[u8]| {
+            got.push((key, n, values.len()));
+            Some(())
+        };
+        reader.groups(group).unwrap();
+        assert_eq!(got, [(&b"u\x01\0\0\0a"[..], 3, 5 + 9 + 12), (&b"i\x07\0\0\0"[..], 1, 19)]);
+    }
+
+    #[test]
+    fn truncated_and_unknown_values_are_rejected() {
+        assert_eq!(Reader(DICT).value(), Some(DICT));
+        for n in 0..DICT.len() {
+            assert_eq!(Reader(&DICT[..n]).value(), None, "{n} bytes");
+            assert!(n == DICT.len() - 1 || Reader(&DICT[..n]).groups(|_, _, _| Some(())).is_none(), "{n} bytes");
+        }
+        assert_eq!(Reader(b"z\x01a").value(), None);
+        assert_eq!(Reader(b"(\xff\xff\xff\xff").value(), None);
+        assert_eq!(Reader(b"0").value(), None);
+        assert_eq!(Reader(&b"[\x01\0\0\0".repeat(3000)).value(), None);
+    }
+}

@@ -1,0 +1,38 @@
+//! The pairs between the steps of a job. Each is a record of a dataset: its key and its value in marshal's format. A
+//! value of type bytes stands for a pickled list of the real value.
+
+use gristmill_engine::format::records;
+
+use super::marshal::{Reader, mark};
+
+/// Error for pairs that are not accepted.
+pub(crate) const TOO_LARGE: &str =
+    "its pairs exceed a limit: 16 KiB for integers in keys, 100 levels of tuples, 1 GiB for a key with its values";
+/// Error for invalid records. Only this program writes them, so they were damaged.
+pub(crate) const DAMAGED: &str = "the stored copy of its input is damaged";
+
+/// Calls `f` with each pair of a list in which keys and values alternate, and the length of its key. `None` if it is no
+/// such list.
+pub(crate) fn each(list: &[u8], mut f: impl FnMut(&[u8], usize) -> Option<()>) -> Option<()> {
+    let mut reader = Reader(list.strip_prefix(&[mark::LIST])?);
+    for _ in 0..reader.len()? / 2 {
+        let (start, key) = (reader.0, reader.value()?.len());
+        f(&start[..key + reader.value()?.len()], key)?;
+    }
+    reader.0.is_empty().then_some(())
+}
+
+/// Appends the records of a list of pairs.
+pub(crate) fn write(list: &[u8], out: &mut Vec<u8>) -> Option<()> {
+    each(list, |pair, _| {
+        records::write(pair, out);
+        Some(())
+    })
+}
+
+/// The key and the value of a record; `None` if it has anything else.
+pub(crate) fn split(record: &[u8]) -> Option<(&[u8], &[u8])> {
+    let mut reader = Reader(record);
+    let pair = (reader.value()?, reader.value()?);
+    reader.0.is_empty().then_some(pair)
+}

@@ -1,0 +1,289 @@
+//! Writes rows in Python's `pickle` format, protocol 4. Unlike `marshal`, it has dates and Decimals, and all rows of a batch
+//! share the names of their fields.
+//!
+//! Source: `Lib/pickletools.py` of CPython, which documents each opcode.
+
+use std::borrow::Cow;
+use std::collections::HashMap;
+
+use gristmill_engine::row::{Value, calendar, start_of};
+
+use crate::python::frame::CACHED;
+
+/// Objects that values need, by module and name. Each is imported at its first use.
+const DATE: &str = "datetime\ndate";
+const TIME: &str = "datetime\ntime";
+const DATETIME: &str = "datetime\ndatetime";
+const TIMEDELTA: &str = "datetime\ntimedelta";
+const UTC: &str = "datetime\ntimezone.utc";
+const DECIMAL: &str = "decimal\nDecimal";
+const UUID: &str = "uuid\nUUID";
+
+/// Fewest rows in a list but the last, so that wide rows share their names too.
+const MIN_ROWS: usize = 32;
+
+/// Appends lists of rows, each after its length in 32 bits.
+pub(crate) struct Pickler<'o> {
+    out: &'o mut Vec<u8>,
+    /// Where the current list begins, and its number of rows.
+    start: usize,
+    rows: usize,
+    /// The names and the paths of objects in the unpickler's memo, in its order.
+    memo: Vec<Memoized>,
+    names: HashMap<Vec<u8>, usize>,
+    objects: HashMap<&'static str, usize>,
+    /// Memo index of the field name that was written last.
+    last: usize,
+    /// Whether a time had digits beyond the microseconds of Python.
+    pub(crate) has_lost_nanos: bool,
+}
+
+struct Memoized {
+    /// `None` for an object.
+    name: Option<Vec<u8>>,
+    /// Memo index of the name that followed this one last time. Rows mostly repeat that order, which spares hashing.
+    next: usize,
+}
+
+/// Text in UTF-8 whose other bytes have become surrogates, as with the error handler `surrogateescape`.
+pub(crate) fn with_surrogates(text: &[u8]) -> Cow<'_, [u8]> {
+    if text.is_ascii() || str::from_utf8(text).is_ok() {
+        return text.into();
+    }
+    let mut escaped = Vec::new();
+    for chunk in text.utf8_chunks() {
+        escaped.extend_from_slice(chunk.valid().as_bytes());
+        escaped.extend(chunk.invalid().iter().flat_map(|byte| [0xed, 0xb0 | byte >> 6, 0x80 | byte & 0x3f]));
+    }
+    escaped.into()
+}
+
+impl<'o> Pickler<'o> {
+    /// Begins the first list.
+    pub(crate) fn new(out: &'o mut Vec<u8>) -> Self {
+        let (memo, names, objects) = Default::default();
+        let mut to = Self { out, start: 0, rows: 0, memo, names, objects, last: 0, has_lost_nanos: false };
+        to.begin();
+        to
+    }
+
+    fn begin(&mut self) {
+        (self.start, self.rows) = (self.out.len(), 0);
+        self.return_to((self.start, 0));
+        self.out.extend_from_slice(b"\0\0\0\0\x80\x04(");
+    }
+
+    /// Announces a row, which begins another list if this one is full.
+    pub(crate) fn next_row(&mut self) {
+        if self.rows >= MIN_ROWS && self.out.len() - self.start >= CACHED {
+            self.finish();
+            self.begin();
+        }
+        self.rows += 1;
+    }
+
+    /// Ends the list.
+    pub(crate) fn finish(&mut self) {
+        self.out.extend_from_slice(b"l.");
+        let len = self.out.len() - self.start - 4;
+        self.out[self.start..][..4].copy_from_slice(&(len as u32).to_le_bytes());
+    }
+
+    /// The place between two items of the list.
+    pub(crate) fn mark(&self) -> (usize, usize) {
+        (self.out.len(), self.memo.len())
+    }
+
+    /// Removes all that was appended after a mark.
+    pub(crate) fn return_to(&mut self, (len, memoized): (usize, usize)) {
+        self.out.truncate(len);
+        self.objects.retain(|_, number| *number < memoized);
+        for name in self.memo.drain(memoized..).filter_map(|one| one.name) {
+            self.names.remove(&name);
+        }
+    }
+
+    /// Begins a dictionary. Its keys and values follow in turn.
+    pub(crate) fn begin_dict(&mut self) {
+        self.out.extend_from_slice(b"}(");
+    }
+
+    pub(crate) fn end_dict(&mut self) {
+        self.out.push(b'u');
+    }
+
+    /// Adds the last two values to the dictionary before them, as a key and its value.
+    pub(crate) fn set_item(&mut self) {
+        self.out.push(b's');
+    }
+
+    pub(crate) fn begin_list(&mut self) {
+        self.out.push(b'(');
+    }
+
+    pub(crate) fn end_list(&mut self) {
+        self.out.push(b'l');
+    }
+
+    fn tuple<T>(&mut self, items: impl FnOnce(&mut Self) -> T) -> T {
+        self.out.push(b'(');
+        let done = items(self);
+        self.out.push(b't');
+        done
+    }
+
+    pub(crate) fn none(&mut self) {
+        self.out.push(b'N');
+    }
+
+    pub(crate) fn bool(&mut self, is: bool) {
+        self.out.push(if is { 0x88 } else { 0x89 });
+    }
+
+    pub(crate) fn float(&mut self, x: f64) {
+        self.out.push(b'G');
+        self.out.extend_from_slice(&x.to_be_bytes());
+    }
+
+    /// Appends an integer from its sign and decimal digits.
+    pub(crate) fn digits(&mut self, digits: &[u8]) {
+        self.out.push(b'L');
+        self.out.extend_from_slice(digits);
+        self.out.push(b'\n');
+    }
+
+    pub(crate) fn bytes(&mut self, bytes: &[u8]) {
+        self.sized(b'B', bytes);
+    }
+
+    /// Appends a string of any bytes.
+    pub(crate) fn text(&mut self, text: &[u8]) {
+        self.unicode(&with_surrogates(text));
+    }
+
+    /// Appends a string that is UTF-8, apart from surrogates.
+    pub(crate) fn unicode(&mut self, text: &[u8]) {
+        self.sized(b'X', text);
+    }
+
+    /// Like `text`, for a string that many rows have.
+    pub(crate) fn name(&mut self, name: &[u8]) {
+        self.unicode_name(&with_surrogates(name));
+    }
+
+    /// Like `unicode`, for a string that many rows have.
+    pub(crate) fn unicode_name(&mut self, name: &[u8]) {
+        let is_name = |number: &usize| self.memo.get(*number).is_some_and(|one| one.name.as_deref() == Some(name));
+        let expected = self.memo.get(self.last).map(|last| last.next).filter(is_name);
+        let number = match expected.or_else(|| self.names.get(name).copied()) {
+            Some(number) => {
+                self.numbered(b'j', number as u32);
+                number
+            }
+            None => {
+                self.unicode(name);
+                self.names.insert(name.into(), self.memo.len());
+                self.memorize(Some(name.into()))
+            }
+        };
+        if let Some(last) = self.memo.get_mut(self.last) {
+            last.next = number;
+        }
+        self.last = number;
+    }
+
+    fn object(&mut self, path: &'static str) {
+        if let Some(number) = self.objects.get(path) {
+            return self.numbered(b'j', *number as u32);
+        }
+        self.out.extend_from_slice(format!("c{path}\n").as_bytes());
+        let number = self.memorize(None);
+        self.objects.insert(path, number);
+    }
+
+    fn memorize(&mut self, name: Option<Vec<u8>>) -> usize {
+        self.out.push(0x94);
+        self.memo.push(Memoized { name, next: 0 });
+        self.memo.len() - 1
+    }
+
+    fn numbered(&mut self, opcode: u8, n: u32) {
+        let [a, b, c, d] = n.to_le_bytes();
+        self.out.extend_from_slice(&[opcode, a, b, c, d]);
+    }
+
+    fn sized(&mut self, opcode: u8, bytes: &[u8]) {
+        self.numbered(opcode, bytes.len() as u32);
+        self.out.extend_from_slice(bytes);
+    }
+
+    pub(crate) fn int(&mut self, n: i128) {
+        match i32::try_from(n) {
+            Ok(small) => self.numbered(b'J', small as u32),
+            Err(_) => self.sized(0x8b, &n.to_le_bytes()),
+        }
+    }
+
+    fn call(&mut self, class: &'static str, arguments: impl FnOnce(&mut Self)) {
+        self.object(class);
+        self.tuple(arguments);
+        self.out.push(b'R');
+    }
+
+    /// Appends a date or a time, from a range of the fields of [`calendar`].
+    fn moment(
+        &mut self,
+        class: &'static str,
+        nanos: i128,
+        fields: std::ops::Range<usize>,
+        is_utc: bool,
+    ) -> Result<(), String> {
+        let mut all = calendar(nanos)?;
+        self.has_lost_nanos |= all[6] % 1000 != 0;
+        all[6] /= 1000;
+        self.call(class, |to| {
+            all[fields].iter().for_each(|field| to.int((*field).into()));
+            if is_utc {
+                to.object(UTC);
+            }
+        });
+        Ok(())
+    }
+
+    /// Appends a value, or says why Python has no such one.
+    pub(crate) fn value(&mut self, value: &Value<'_>) -> Result<(), String> {
+        match value {
+            Value::Null => self.none(),
+            Value::Bool(is) => self.bool(*is),
+            Value::Int(n) => self.int(*n),
+            Value::Float(x) => self.float(*x),
+            Value::Decimal(digits) => self.call(DECIMAL, |to| to.text(digits.as_bytes())),
+            Value::Text(text) => self.text(text),
+            Value::Bytes(bytes) => self.bytes(bytes),
+            Value::Uuid(n) => self.call(UUID, |to| to.text(format!("{n:032x}").as_bytes())),
+            Value::Date(days) => self.moment(DATE, start_of(*days), 0..3, false)?,
+            Value::Time(nanos) => self.moment(TIME, (*nanos).into(), 3..7, false)?,
+            Value::DateTime(nanos) => self.moment(DATETIME, *nanos, 0..7, false)?,
+            Value::Instant(nanos) => self.moment(DATETIME, *nanos, 0..7, true)?,
+            Value::Duration(nanos) => {
+                self.has_lost_nanos |= nanos % 1000 != 0;
+                self.call(TIMEDELTA, |to| [0, 0, nanos.div_euclid(1000)].into_iter().for_each(|n| to.int(n)));
+            }
+            Value::List(items) => {
+                self.begin_list();
+                items.iter().try_for_each(|item| self.value(item))?;
+                self.end_list();
+            }
+            Value::Tuple(items) => self.tuple(|to| items.iter().try_for_each(|item| to.value(item)))?,
+            Value::Struct(fields) => {
+                self.begin_dict();
+                for (name, value) in fields {
+                    self.name(name);
+                    self.value(value)?;
+                }
+                self.end_dict();
+            }
+        }
+        Ok(())
+    }
+}

@@ -1,0 +1,105 @@
+//! Typed values in marshal's format, which lacks dates, times, Decimals and UUIDs. Each of these is a tuple of `...`, a letter as
+//! bytes, and a number or a text. The other side is `_codec/tags.py`.
+
+use gristmill_engine::row::{MAX_DEPTH, Value};
+
+use super::marshal::{Reader, begin, long, mark, number};
+
+/// How such a tuple begins, up to its letter.
+pub(crate) const TAGGED: &[u8] = b"(\x03\0\0\0.s\x01\0\0\0";
+
+/// Reads a value. `None` also for one that no row can have; `why` may then get a reason.
+pub(crate) fn read<'m>(from: &mut Reader<'m>, depth: usize, why: &mut &'static str) -> Option<Value<'m>> {
+    if depth > MAX_DEPTH {
+        *why = "--output-format cannot write a record of more than 64 levels";
+        return None;
+    }
+    Some(match from.byte()? {
+        mark::NONE => Value::Null,
+        kind @ (mark::TRUE | mark::FALSE) => Value::Bool(kind == mark::TRUE),
+        mark::INT => Value::Int(from.number()?.into()),
+        mark::LONG => {
+            *why = "--output-format cannot write an integer of more than 38 digits; write it as text";
+            Value::Int(long(from)?)
+        }
+        mark::FLOAT => Value::Float(f64::from_le_bytes(*from.take(8)?.first_chunk()?)),
+        mark::STR => Value::text(from.sized()?),
+        mark::BYTES => Value::Bytes(from.sized()?.into()),
+        mark::DICT => {
+            let mut fields = Vec::with_capacity(if depth == 0 { 8 } else { 0 });
+            while let mark::STR = from.byte().filter(|kind| matches!(*kind, mark::STR | mark::NULL))? {
+                fields.push((from.sized()?.into(), read(from, depth + 1, why)?));
+            }
+            Value::Struct(fields)
+        }
+        mark::TUPLE if let Some(rest) = from.0.strip_prefix(&TAGGED[1..]) => {
+            from.0 = rest;
+            let tag = from.byte().filter(|_| !from.0.starts_with(&[mark::TUPLE]))?;
+            tagged(tag, read(from, depth, why)?)?
+        }
+        kind @ (mark::LIST | mark::TUPLE) => {
+            let items = (0..from.len()?).map(|_| read(from, depth + 1, why)).collect::<Option<_>>()?;
+            if kind == mark::LIST { Value::List(items) } else { Value::Tuple(items) }
+        }
+        _ => return None,
+    })
+}
+
+/// The value for a letter and a content.
+pub(crate) fn tagged(tag: u8, content: Value<'_>) -> Option<Value<'_>> {
+    Some(match (tag, content) {
+        (b'm', Value::Text(digits)) => Value::Decimal(String::from_utf8(digits.into()).ok()?.into()),
+        (b'u', Value::Bytes(bytes)) => Value::Uuid(u128::from_be_bytes((*bytes).try_into().ok()?)),
+        (b'd', Value::Int(days)) => Value::Date(days.try_into().ok()?),
+        (b't', Value::Int(nanos)) => Value::Time(nanos.try_into().ok()?),
+        (b'l', Value::Int(nanos)) => Value::DateTime(nanos),
+        (b'z', Value::Int(nanos)) => Value::Instant(nanos),
+        (b'p', Value::Int(nanos)) => Value::Duration(nanos),
+        _ => return None,
+    })
+}
+
+/// Appends a value. `lists` is the mark of its lists: in a key they are tuples, and so is a struct, of its sorted items.
+pub(crate) fn write(value: &Value<'_>, lists: u8, out: &mut Vec<u8>) {
+    let sized = |kind, bytes: &[u8], out: &mut Vec<u8>| {
+        begin(kind, bytes.len(), out);
+        out.extend_from_slice(bytes);
+    };
+    let (tag, content) = match value {
+        Value::Null => return out.push(mark::NONE),
+        Value::Bool(is) => return out.push(if *is { mark::TRUE } else { mark::FALSE }),
+        Value::Int(n) if let Ok(small) = i32::try_from(*n) => return begin(mark::INT, small as usize, out),
+        Value::Int(n) => return number(*n < 0, &n.unsigned_abs().to_be_bytes(), out),
+        Value::Float(x) => return out.extend([mark::FLOAT].into_iter().chain(x.to_le_bytes())),
+        Value::Text(text) => return sized(mark::STR, text, out),
+        Value::Bytes(bytes) => return sized(mark::BYTES, bytes, out),
+        Value::List(items) | Value::Tuple(items) => {
+            begin(if let Value::List(_) = value { lists } else { mark::TUPLE }, items.len(), out);
+            return items.iter().for_each(|item| write(item, lists, out));
+        }
+        Value::Struct(fields) if lists == mark::TUPLE => {
+            let mut sorted = Vec::from_iter(fields);
+            sorted.sort_by_key(|(name, _)| name);
+            let pairs = sorted.into_iter().map(|(name, field)| Value::Tuple(vec![Value::text(name), field.clone()]));
+            return write(&Value::Tuple(pairs.collect()), lists, out);
+        }
+        Value::Struct(fields) => {
+            out.push(mark::DICT);
+            for (name, field) in fields {
+                sized(mark::STR, name, out);
+                write(field, lists, out);
+            }
+            return out.push(mark::NULL);
+        }
+        Value::Decimal(digits) => (b'm', Value::text(digits.as_bytes())),
+        Value::Uuid(n) => (b'u', Value::Bytes(n.to_be_bytes().to_vec().into())),
+        Value::Date(days) => (b'd', Value::Int((*days).into())),
+        Value::Time(nanos) => (b't', Value::Int((*nanos).into())),
+        Value::DateTime(nanos) => (b'l', Value::Int(*nanos)),
+        Value::Instant(nanos) => (b'z', Value::Int(*nanos)),
+        Value::Duration(nanos) => (b'p', Value::Int(*nanos)),
+    };
+    out.extend_from_slice(TAGGED);
+    out.push(tag);
+    write(&content, lists, out);
+}

@@ -1,0 +1,55 @@
+//! The value of a shuffle's record: how to read it, the original key if the record's key does not restore it, the number of
+//! values, and the values.
+
+use super::marshal::Reader;
+
+const KEY: u8 = 1;
+const PICKLED: u8 = 2;
+/// Position of the side in the same byte, in bits.
+const SIDE: u8 = 2;
+
+/// Values of one key that were mapped together.
+pub(crate) struct Values<'v> {
+    /// The original key, if the record's key does not restore it.
+    pub(crate) key: Option<&'v [u8]>,
+    /// Which source of a join they come from, below 64.
+    pub(crate) side: usize,
+    /// Whether the values are one pickled list.
+    pub(crate) pickled: bool,
+    /// Number of values.
+    pub(crate) n: usize,
+    /// The values in marshal's format.
+    pub(crate) bytes: &'v [u8],
+}
+
+impl<'v> Values<'v> {
+    pub(crate) fn write(&self, out: &mut Vec<u8>) {
+        let key = if self.key.is_some() { KEY } else { 0 };
+        out.push(key | (self.side as u8) << SIDE | if self.pickled { PICKLED } else { 0 });
+        if let Some(key) = self.key {
+            out.extend_from_slice(&(key.len() as u32).to_le_bytes());
+            out.extend_from_slice(key);
+        }
+        out.extend_from_slice(&(self.n as u32).to_le_bytes());
+        out.extend_from_slice(self.bytes);
+    }
+
+    pub(crate) fn read(bytes: &'v [u8]) -> Option<Self> {
+        let mut reader = Reader(bytes);
+        let how = reader.byte()?;
+        let key = match how & KEY {
+            0 => None,
+            _ => {
+                let len = reader.len()?;
+                Some(reader.take(len)?)
+            }
+        };
+        Some(Self {
+            key,
+            side: usize::from(how >> SIDE),
+            pickled: how & PICKLED != 0,
+            n: reader.len()?,
+            bytes: reader.0,
+        })
+    }
+}

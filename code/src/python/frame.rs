@@ -1,0 +1,241 @@
+//! The frames between this program and an interpreter. The other side is `_task/frames.py`, which a test compares with this file.
+//!
+//! A frame is the length of its payload (32 bits, little-endian), a byte for its kind, and the payload. Structured payloads are
+//! JSON where that is said, and otherwise in the format of Python's module `marshal`, version 2, with the additions of `tags`.
+
+/// Bytes of input that a frame of lines or records should have.
+pub(crate) const BATCH: usize = 256 << 10;
+/// Bytes that an interpreter turns into objects at a time, so that these stay in the processor's cache.
+pub(crate) const CACHED: usize = 16 << 10;
+/// Bytes before the payload.
+pub(crate) const HEAD: usize = 5;
+/// Longest payload that is accepted from an interpreter, in bytes.
+const LONGEST: usize = 1 << 30;
+
+/// Declares an enum whose variants are numbered from 0, and `of`, which finds a variant by its number.
+macro_rules! numbered {
+    ($(#[$about:meta])* enum $name:ident { $($(#[$doc:meta])* $variant:ident,)* }) => {
+        $(#[$about])*
+        #[derive(Clone, Copy, Debug, PartialEq, Eq)]
+        #[repr(u8)]
+        pub(crate) enum $name { $($(#[$doc])* $variant,)* }
+
+        impl $name {
+            pub(crate) fn of(number: u8) -> Option<Self> {
+                [$(Self::$variant),*].get(usize::from(number)).copied()
+            }
+        }
+    };
+}
+
+/// The kinds of frames that an interpreter gets.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+#[repr(u8)]
+pub(crate) enum Down {
+    /// Begins a task, which JSON describes.
+    Task,
+    /// The path of the next task's plan, if its description has that of another machine.
+    Plan,
+    /// Makes the interpreter an actor, which JSON describes.
+    Actor,
+    /// The name and the format of the task's next file, as JSON.
+    NextFile,
+    /// Lines of text.
+    Lines,
+    /// Records, each after its length.
+    Records,
+    /// Pickled lists of rows, each after its length. Before them are the bytes of input that they stand for, the number of
+    /// offsets, and the offset of each row. All these numbers have 32 bits.
+    Rows,
+    /// Like `Rows`, with pickled columns.
+    Columns,
+    /// Like `Rows`, with a stream in Arrow's IPC format.
+    Batch,
+    /// Such a stream, which the interpreter sends back after its own output.
+    Echo,
+    /// Pairs of an earlier step: a list in which keys and values alternate. A value of type bytes is a pickled list of the real one.
+    Pairs,
+    /// Like `Pairs`, with a list of matches after each pair.
+    Matches,
+    /// A list of keys, each with the list of its values. In a join, each has a tuple with such a list for each source.
+    Groups,
+    /// Like `Groups`, but the values come in runs: lists, and bytes that are pickled lists.
+    GroupsInRuns,
+    /// The key of a group that needs several frames, with its first runs.
+    LargeGroup,
+    /// Further runs of that group.
+    MoreValues,
+    /// Ends that group.
+    GroupEnd,
+    /// Records that a helper or an actor calls its function for, after a ticket of 64 bits.
+    Piece,
+    /// The answer to `Ask` or `Load`.
+    Answer,
+    /// Ends the task or the actor.
+    End,
+}
+
+numbered! {
+    /// The kinds of frames that an interpreter sends.
+    enum Up {
+        /// It has loaded the job. JSON describes the job's file.
+        Loaded,
+        /// An actor has built its function.
+        Built,
+        /// For the shuffle: a part (32 bits), and a dictionary from keys to lists of values.
+        Groups,
+        /// Like `Groups`, with each list pickled.
+        PickledGroups,
+        /// For the shuffle: pairs, as in [`Down::Pairs`].
+        Shuffled,
+        /// Such pairs for a later step.
+        Pairs,
+        /// Such pairs with numbers to fold. Before them are `+`, `<` or `>`, and the kind `Shuffled` or `Pairs`.
+        Numbers,
+        /// Lines of the output.
+        Lines,
+        /// Runs of rows of the output.
+        Rows,
+        /// A stream in Arrow's IPC format.
+        Batch,
+        /// A bad record: its offset (64 bits), the length of the reason (32 bits), the reason, and the record.
+        Bad,
+        /// A note for the user.
+        Note,
+        /// A warning, a record of `logging` or the times of a task: a line of text, and then JSON.
+        Warning,
+        /// The text of `gristmill.status`.
+        Status,
+        /// It has made progress. A Dataset's task adds its records and its share of the input, as JSON.
+        Heartbeat,
+        /// It has processed a frame of lines, records or rows.
+        Processed,
+        /// The number of records that a limited task still needs (64 bits).
+        Room,
+        /// Offers a piece to helpers or actors: an [`Address`], and the piece.
+        Offer,
+        /// Asks for the outcomes of a piece: an [`Address`], and how many pieces must wait before it takes one back (32 bits).
+        /// With 0, the program waits briefly for an outcome. The program then holds back all input until `Resume`.
+        Ask,
+        /// Asks for entries of the journal. The program then holds back all input until `Resume`.
+        Load,
+        /// It is ready for further input.
+        Resume,
+        /// An entry for the journal, after the ticket of its piece.
+        Save,
+        /// Outcomes of a piece, after its ticket and a byte that says whether they are its last.
+        Outcomes,
+        /// The task or the actor has ended. JSON has its counters.
+        Done,
+        /// The job's code has failed. JSON describes how.
+        Failed,
+    }
+}
+
+numbered! {
+    /// Who calls the function for a piece.
+    enum Site {
+        Helpers,
+        Actors,
+        /// An actor that has no other piece meanwhile, so that this one is to blame for a crash.
+        LoneActor,
+    }
+}
+
+/// The first byte of the answer to [`Up::Ask`]. Three numbers of 32 bits follow: the helpers or actors that there are, the pieces
+/// that wait for one, and the piece that the answer is about.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+#[repr(u8)]
+pub(crate) enum Answer {
+    Nothing,
+    /// No helper has taken the piece, so the task computes it.
+    TakeBack,
+    /// Its next outcomes follow.
+    Outcomes,
+    /// The interpreter that had it has ended. The reason follows.
+    Crash,
+    /// The job fails. JSON follows, as in [`Up::Failed`].
+    Failure,
+}
+
+/// Names a piece of a task: a byte for the site, and two numbers of 32 bits.
+#[derive(Clone, Copy, Debug)]
+pub(crate) struct Address {
+    pub(crate) site: Site,
+    /// For helpers, the number of a stage in the task. For actors, that of their function in the plan.
+    pub(crate) function: u32,
+    pub(crate) piece: u32,
+}
+
+impl Address {
+    /// The address at the start of a payload, and the rest.
+    pub(crate) fn split(payload: &[u8]) -> Option<(Self, &[u8])> {
+        let (site, rest) = payload.split_first()?;
+        let (function, rest) = rest.split_first_chunk()?;
+        let (piece, rest) = rest.split_first_chunk()?;
+        let (function, piece) = (u32::from_le_bytes(*function), u32::from_le_bytes(*piece));
+        Some((Self { site: Site::of(*site)?, function, piece }, rest))
+    }
+}
+
+/// Appends a frame.
+pub(crate) fn append(kind: Down, payload: &[&[u8]], out: &mut Vec<u8>) {
+    let len: usize = payload.iter().map(|part| part.len()).sum();
+    out.extend_from_slice(&(len as u32).to_le_bytes());
+    out.push(kind as u8);
+    payload.iter().for_each(|part| out.extend_from_slice(part));
+}
+
+/// A frame from an interpreter.
+pub(crate) struct Frame<'f> {
+    pub(crate) kind: Up,
+    pub(crate) payload: &'f [u8],
+    /// The payload with its head.
+    pub(crate) whole: &'f [u8],
+}
+
+impl Frame<'_> {
+    /// The error for a frame that its reader has no use for.
+    pub(crate) fn unexpected(&self) -> String {
+        format!("it has sent an unexpected frame, {:?}", self.kind)
+    }
+}
+
+/// The first frame; `Ok(None)` if it is incomplete.
+pub(crate) fn first(bytes: &[u8]) -> Result<Option<Frame<'_>>, &'static str> {
+    let Some(([a, b, c, d, kind], rest)) = bytes.split_first_chunk::<HEAD>() else { return Ok(None) };
+    let len = u32::from_le_bytes([*a, *b, *c, *d]) as usize;
+    if len > LONGEST {
+        return Err("it returned more than 1 GiB in one piece");
+    }
+    let kind = Up::of(*kind).ok_or("it has sent a frame of an unknown kind")?;
+    Ok(rest.get(..len).map(|payload| Frame { kind, payload, whole: &bytes[..HEAD + len] }))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    /// The names below the line `head`, up to the line `end`, in lower case and without underscores.
+    fn names(source: &str, head: &str, end: &str) -> Vec<String> {
+        let lines = source.lines().map(str::trim).skip_while(|line| !line.ends_with(head)).skip(1);
+        let name = |line: &str| line.split([',', ' ']).next().unwrap().replace('_', "").to_lowercase();
+        lines.take_while(|line| *line != end).filter(|line| line.starts_with(char::is_uppercase)).map(name).collect()
+    }
+
+    #[test]
+    fn python_has_the_same_kinds_in_the_same_order() {
+        let python = include_str!("../../../python/gristmill/_task/frames.py");
+        for name in ["Down", "Up", "Site", "Answer"] {
+            let ours = names(include_str!("frame.rs"), &format!("enum {name} {{"), "}");
+            assert!(ours.len() > 2, "{name}");
+            assert_eq!(ours, names(python, &format!("class {name}(Numbered):"), ""));
+        }
+    }
+
+    #[test]
+    fn an_unknown_kind_is_an_error() {
+        assert_eq!(first(&[0, 0, 0, 0, Up::Failed as u8]).unwrap().unwrap().kind, Up::Failed);
+        assert!(first(&[0, 0, 0, 0, Up::Failed as u8 + 1]).is_err());
+    }
+}

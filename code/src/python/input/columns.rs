@@ -1,0 +1,82 @@
+//! The frame with the rows of a batch as columns, from which an interpreter makes dictionaries faster than from a pickle of rows.
+//!
+//! It is a pickled list with a tuple for each column: its name, its form, its cells, and the rows in which it has none.
+//! `_codec/columns.py` lists the forms.
+
+use gristmill_engine::row::{Batch, Value, calendar};
+
+use crate::python::codec::pickle::Pickler;
+
+/// Appends the columns of a batch. Returns whether a time has lost its nanoseconds.
+pub(super) fn write(batch: &Batch, out: &mut Vec<u8>) -> Result<bool, String> {
+    out.extend_from_slice(&(batch.len() as u32).to_le_bytes());
+    let (mut to, mut bytes) = (Pickler::new(out), Vec::new());
+    for (n, name) in batch.names().into_iter().enumerate() {
+        let (cells, places) = batch
+            .unscaled(n)
+            .map_or_else(|| batch.cells(n).map(|cells| (cells, None)), |(cells, places)| Ok((cells, Some(places))))?;
+        to.begin_list();
+        to.text(name.as_bytes());
+        bytes.clear();
+        let form = compact(&cells, &mut bytes);
+        to.text(&form.and(places).map_or_else(|| Vec::from_iter(form), |places| places.to_string().into()));
+        if form.is_some() {
+            to.bytes(&bytes);
+        } else {
+            to.begin_list();
+            let advice = |e| format!("{e}; leave its column out with --columns, or use batch_format = \"pyarrow\"");
+            cells.iter().try_for_each(|cell| to.value(cell)).map_err(advice)?;
+            to.end_list();
+        }
+        to.begin_list();
+        (0..)
+            .zip(&cells)
+            .filter(|(_, cell)| form.is_some() && matches!(cell, Value::Null))
+            .for_each(|(row, _)| to.int(row));
+        to.end_list();
+        to.end_list();
+    }
+    to.finish();
+    Ok(to.has_lost_nanos)
+}
+
+/// Appends cells of one common type as numbers of 64 bits, or as texts that each end with a NUL. A missing cell repeats the first
+/// that has a value. Returns the letter of this form.
+fn compact(cells: &[Value<'_>], out: &mut Vec<u8>) -> Option<u8> {
+    let first = cells.iter().find(|cell| !matches!(cell, Value::Null))?;
+    let mut all = cells.iter().map(|cell| if matches!(cell, Value::Null) { first } else { cell });
+    let micros = |nanos: &i128| (nanos % 1000 == 0 && calendar(*nanos).is_ok()).then_some((nanos / 1000) as i64);
+    macro_rules! numbers {
+        ($form:literal, $pattern:pat => $number:expr) => {
+            all.try_for_each(|cell| {
+                let $pattern = cell else { return None };
+                out.extend_from_slice(&$number.to_ne_bytes());
+                Some(())
+            })
+            .map(|()| $form)
+        };
+    }
+    match first {
+        Value::Int(_) => numbers!(b'q', Value::Int(n) => i64::try_from(*n).ok()?),
+        Value::Float(_) => numbers!(b'f', Value::Float(x) => x),
+        Value::DateTime(_) => numbers!(b'l', Value::DateTime(nanos) => micros(nanos)?),
+        Value::Instant(_) => numbers!(b'z', Value::Instant(nanos) => micros(nanos)?),
+        Value::Date(_) => numbers!(b'd', Value::Date(days) => ordinal(*days)?),
+        Value::Text(_) => {
+            for cell in all {
+                let Value::Text(text) = cell else { return None };
+                out.extend_from_slice(text);
+                out.push(0);
+            }
+            (memchr::memchr_iter(0, out).count() == cells.len()).then_some(b's')
+        }
+        _ => None,
+    }
+}
+
+/// What `date.toordinal` returns, if Python has the date.
+fn ordinal(days: i32) -> Option<i64> {
+    const EPOCH: i64 = 719_163;
+    const LAST: i64 = 3_652_059;
+    Some(i64::from(days) + EPOCH).filter(|ordinal| (1..=LAST).contains(ordinal))
+}

@@ -1,0 +1,91 @@
+//! Reads the records of a dataset for a mapper: pairs, batches, and the packed rows of batches.
+
+use gristmill_engine::format::records;
+use gristmill_engine::row::{Batch, Unpacker};
+
+use super::probe::Probe;
+use super::router::Router;
+use crate::python::codec::marshal::{Reader, begin, mark};
+use crate::python::codec::pairs::{self, DAMAGED};
+use crate::python::frame::{self, BATCH, CACHED, Down};
+
+#[derive(Default)]
+pub(crate) struct DatasetRows {
+    reader: records::Reader,
+    /// The lookup of a broadcast join.
+    pub(crate) probe: Option<Probe>,
+    /// The pairs of the next frame, and their number.
+    pairs: Vec<u8>,
+    n: usize,
+    packed: Unpacker,
+}
+
+impl DatasetRows {
+    pub(crate) fn new(probe: Option<Probe>) -> Self {
+        Self { probe, ..Self::default() }
+    }
+
+    /// Returns how many bytes were taken: a join stops after a batch, because a pair may have many matches.
+    pub(crate) fn push(&mut self, bytes: &[u8], to: &mut Router, out: &mut Vec<u8>) -> Result<usize, String> {
+        let (mut taken, mut prepared, before) = (0, 0, to.frames.len());
+        let (mut reader, mut failed) = (std::mem::take(&mut self.reader), None);
+        while taken < bytes.len() && to.frames.len() < before + BATCH {
+            if let Some(probe) = self.probe.as_mut().filter(|_| taken >= prepared) {
+                prepared += probe.look_ahead(&bytes[taken..]);
+            }
+            let block = if self.probe.is_some() { records::first(&bytes[taken..]) } else { bytes };
+            let read = reader.push(block, |record| self.add(record, to, out).map_err(|e| failed = Some(e)).ok());
+            read.ok_or_else(|| failed.take().unwrap_or_else(|| DAMAGED.into()))?;
+            taken += block.len();
+        }
+        self.reader = reader;
+        Ok(taken)
+    }
+
+    #[inline]
+    fn add(&mut self, record: &[u8], to: &mut Router, out: &mut Vec<u8>) -> Result<(), String> {
+        if Batch::is_stored(record) {
+            self.give_pairs(to, out).and_then(|()| self.give_packed(to, out))?;
+            return to.batch(&Batch::of_stored(record)?, out);
+        }
+        let (key, value) = pairs::split(record).ok_or(DAMAGED)?;
+        if let Some(row) = value.strip_prefix(&[mark::PACKED]) {
+            self.give_pairs(to, out)?;
+            Reader(row).sized().and_then(|row| self.packed.push(row)).ok_or(DAMAGED)?;
+            return if self.packed.is_full() { self.give_packed(to, out) } else { Ok(()) };
+        }
+        if !self.packed.is_empty() {
+            self.give_packed(to, out)?;
+        }
+        match &mut self.probe {
+            Some(probe) => self.n += usize::from(probe.join(key, value, &mut self.pairs)),
+            None => {
+                self.pairs.extend_from_slice(record);
+                self.n += 1;
+            }
+        }
+        if self.pairs.len() >= if to.is_direct() { BATCH } else { CACHED } { self.give_pairs(to, out) } else { Ok(()) }
+    }
+
+    fn give_pairs(&mut self, to: &mut Router, out: &mut Vec<u8>) -> Result<(), String> {
+        if self.n > 0 && !(to.is_direct() && to.outlet.take_pairs(&self.pairs, out)?) {
+            let (mut head, (kind, items)) =
+                (Vec::new(), if self.probe.is_some() { (Down::Matches, 3) } else { (Down::Pairs, 2) });
+            begin(mark::LIST, items * self.n, &mut head);
+            frame::append(kind, &[&head, &self.pairs], to.for_code());
+        }
+        self.pairs.clear();
+        self.n = 0;
+        Ok(())
+    }
+
+    fn give_packed(&mut self, to: &mut Router, out: &mut Vec<u8>) -> Result<(), String> {
+        self.packed.take(to.merges())?.iter().try_for_each(|batch| to.batch(batch, out))
+    }
+
+    /// Passes on the last records. Fails if the dataset ends within one.
+    pub(crate) fn finish(&mut self, to: &mut Router, out: &mut Vec<u8>) -> Result<(), String> {
+        self.reader.is_complete().then_some(()).ok_or(DAMAGED)?;
+        self.give_pairs(to, out).and_then(|()| self.give_packed(to, out))
+    }
+}

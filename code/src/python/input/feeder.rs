@@ -1,0 +1,246 @@
+//! Packs the input of a task into frames for the interpreter: lines, records or pairs in batches for a mapper.
+//! `groups` packs those for a reducer.
+
+use std::collections::VecDeque;
+
+use gristmill_engine::app::Format;
+use gristmill_engine::runner::{Attempt, BATCHES, Bad, Stage};
+use gristmill_engine::steps::Pass;
+use serde_json::json;
+
+use super::csv::CsvRows;
+use super::dataset::DatasetRows;
+use super::groups::Groups;
+use super::json::JsonRows;
+use super::probe::Probe;
+use super::router::Router;
+use crate::python::codec::pairs::DAMAGED;
+use crate::python::frame::{self, BATCH, Down};
+use crate::python::output::outlet::Outlet;
+use crate::python::plan::{Read, Takes};
+
+/// Longest record in bytes.
+const LONGEST: usize = 256 << 20;
+/// Error for a record that is too long.
+const TOO_LONG: &str = "a record of its input exceeds 256 MiB";
+
+/// The job's settings for a task. Most are sent to the interpreter in the task's first frame.
+#[derive(Clone, Copy)]
+pub(crate) struct Settings<'s> {
+    pub(crate) pass: Option<&'s Pass>,
+    /// Whether the task reads the pairs of a dataset, and not records of the user's files.
+    pub(crate) reads_pairs: bool,
+    /// Whether the job's output is rows, or the pairs of a dataset.
+    pub(crate) rows: bool,
+    pub(crate) pairs: bool,
+    /// Path of the Dataset's plan; set for resident interpreters, which may still hold an earlier plan.
+    pub(crate) plan: Option<&'s str>,
+    /// Maximum records that the task needs, with `--limit` or `take`.
+    pub(crate) room: Option<u64>,
+    /// Whether all of these are needed, whatever other tasks give.
+    pub(crate) is_exact: bool,
+    /// Whether it may offer pieces to helpers.
+    pub(crate) shares: bool,
+    /// Whether all functions with options run in actors.
+    pub(crate) isolates: bool,
+    /// How a Dataset reads the task's input, and what its first function takes.
+    pub(crate) read: Option<&'s Read>,
+    pub(crate) takes: Takes,
+    /// Whether only functions may skip records, and not the parsers.
+    pub(crate) is_strict: bool,
+}
+
+/// Packs the input of a task into frames.
+pub(crate) struct Feeder {
+    kind: Kind,
+    /// Input that does not fill a frame yet.
+    batch: Vec<u8>,
+    /// Has the finished frames.
+    pub(crate) router: Router,
+    /// Bytes of input in each frame that the interpreter has not finished.
+    pub(crate) given: VecDeque<usize>,
+    /// See [`Settings::is_strict`].
+    pub(crate) is_strict: bool,
+}
+
+enum Kind {
+    Lines,
+    Json(JsonRows),
+    /// Length-prefixed records. Holds the offset of the first record in the batch that was not parsed yet.
+    Records(usize),
+    /// Length-prefixed blocks of CSV.
+    Csv(CsvRows),
+    /// Whole frames, with the rows of a Parquet file.
+    Frames,
+    Dataset(DatasetRows),
+    Groups(Groups),
+}
+
+impl Feeder {
+    /// Starts the input of an attempt, with a frame that describes the task.
+    pub(crate) fn new(attempt: &Attempt<'_>, settings: &Settings<'_>, probe: Option<Probe>, outlet: Outlet) -> Self {
+        let Settings { pass, reads_pairs, rows, pairs, plan, room, is_exact, shares, isolates, read, takes, is_strict } =
+            *settings;
+        let (read, skip) = (read.cloned().unwrap_or_default(), if is_strict { 0 } else { attempt.skip_bad_records });
+        let is_raw = read.is_raw;
+        let datasets = pass.map_or(0, |pass| pass.reads.len());
+        let kind = match (attempt.stage, attempt.format) {
+            (Stage::Reduce, _) => Kind::Groups(Groups::new(datasets.max(1))),
+            _ if reads_pairs => Kind::Dataset(DatasetRows::new(probe)),
+            (_, Format::Lines) => Kind::Lines,
+            (_, Format::Json) => Kind::Json(JsonRows::new(skip, read.columns)),
+            (_, Format::Csv(csv)) => Kind::Csv(CsvRows::new(csv, read, skip)),
+            (_, BATCHES) => Kind::Frames,
+            _ => Kind::Records(0),
+        };
+        let name = attempt.split.map_or("", |split| split.name);
+        let task = json!({
+            "parsed": parsed(attempt.format), "shares": shares, "rows": rows, "skip": attempt.skip_bad_records,
+            "name": name, "parts": attempt.reduces, "map_only": attempt.reduces == 0,
+            "stage": attempt.stage.to_string(), "number": attempt.task, "pass_": pass, "is_exact": is_exact,
+            "pairs": pairs, "plan": plan, "room": room, "reads_file": attempt.stage == Stage::Map && !reads_pairs,
+            "is_raw": is_raw, "maps": attempt.maps, "size": attempt.split.map_or(0, |split| split.len), "isolates": isolates,
+        });
+        let mut feeder =
+            Self { kind, batch: Vec::new(), router: Router::new(takes, outlet), given: VecDeque::new(), is_strict };
+        frame::append(Down::Task, &[task.to_string().as_bytes()], &mut feeder.router.frames);
+        feeder
+    }
+
+    /// The input of a task that consists of these frames.
+    pub(crate) fn of_frames(frames: &[u8]) -> Self {
+        let mut router = Router::new(Takes::Rows, Outlet::default());
+        router.frames = frames.into();
+        Self { kind: Kind::Frames, batch: Vec::new(), router, given: VecDeque::new(), is_strict: false }
+    }
+
+    /// Ends a file, and names the next. The interpreter refuses one whose format is another than that of the first.
+    pub(crate) fn next_input(&mut self, name: &str, format: Format, out: &mut Vec<u8>) -> Result<(), String> {
+        match &mut self.kind {
+            Kind::Csv(rows) => rows.next_input(),
+            Kind::Records(at) => *at = 0,
+            _ => {}
+        }
+        self.give(0, self.batch.len(), out)?;
+        self.batch.clear();
+        frame::append(
+            Down::NextFile,
+            &[json!({"name": name, "parsed": parsed(format)}).to_string().as_bytes()],
+            &mut self.router.frames,
+        );
+        Ok(())
+    }
+
+    /// Adds input, and returns how many bytes were taken. What needs no interpreter is appended to `out`.
+    ///
+    /// # Errors
+    /// Fails if a record is too long or invalid.
+    pub(crate) fn push(&mut self, bytes: &[u8], out: &mut Vec<u8>) -> Result<usize, String> {
+        match &mut self.kind {
+            Kind::Groups(groups) => {
+                return groups.push(bytes, &mut self.router.frames).map(|()| bytes.len()).ok_or_else(|| DAMAGED.into());
+            }
+            Kind::Dataset(rows) => return rows.push(bytes, &mut self.router, out),
+            Kind::Frames => {
+                self.router.frames.extend_from_slice(bytes);
+                return Ok(bytes.len());
+            }
+            Kind::Lines | Kind::Json(_) | Kind::Records(_) | Kind::Csv(_) => {}
+        }
+        self.batch.extend_from_slice(bytes);
+        let mut from = 0;
+        while let Some(whole) = self.complete_batch(from) {
+            self.give(from, from + whole, out)?;
+            from += whole;
+        }
+        self.batch.drain(..from);
+        if self.batch.len() > LONGEST { Err(TOO_LONG.into()) } else { Ok(bytes.len()) }
+    }
+
+    /// Length of the next batch after `from`, if it is complete. A batch ends with the first record that ends at or
+    /// after the batch's size, however the input arrives. So each attempt maps the same batches.
+    fn complete_batch(&mut self, from: usize) -> Option<usize> {
+        let rest = &self.batch[from..];
+        match &mut self.kind {
+            Kind::Lines | Kind::Json(_) => Some(BATCH + memchr::memchr(b'\n', rest.get(BATCH - 1..)?)?),
+            Kind::Records(at) => {
+                // The offset of the next record is known from the last call.
+                while *at < BATCH {
+                    *at += 4 + u32::from_le_bytes(*rest.get(*at..)?.first_chunk()?) as usize;
+                }
+                let whole = (*at <= rest.len()).then_some(*at)?;
+                *at = 0;
+                Some(whole)
+            }
+            Kind::Csv(_) => {
+                Some(4 + u32::from_le_bytes(*rest.first_chunk()?) as usize).filter(|len| *len <= rest.len())
+            }
+            Kind::Dataset(_) | Kind::Groups(_) | Kind::Frames => None,
+        }
+    }
+
+    /// Adds a frame with a range of the batch.
+    fn give(&mut self, from: usize, to: usize, out: &mut Vec<u8>) -> Result<(), String> {
+        if from < to {
+            match &mut self.kind {
+                Kind::Csv(rows) => rows.push(&self.batch[from + 4..to], &mut self.router, out)?,
+                Kind::Json(rows) => rows.push(&self.batch[from..to], &mut self.router, out)?,
+                Kind::Lines => frame::append(Down::Lines, &[&self.batch[from..to]], &mut self.router.frames),
+                _ => frame::append(Down::Records, &[&self.batch[from..to]], &mut self.router.frames),
+            }
+            self.given.push_back(to - from);
+        }
+        Ok(())
+    }
+
+    /// Adds frames with the rest of the input, and the end.
+    ///
+    /// # Errors
+    /// Fails if a dataset ends within a record.
+    pub(crate) fn finish(&mut self, out: &mut Vec<u8>) -> Result<(), String> {
+        match &mut self.kind {
+            Kind::Groups(groups) => groups.finish(&mut self.router.frames),
+            Kind::Dataset(rows) => rows.finish(&mut self.router, out)?,
+            Kind::Lines | Kind::Json(_) | Kind::Records(_) => self.give(0, self.batch.len(), out)?,
+            Kind::Csv(_) | Kind::Frames => {}
+        }
+        self.end();
+        Ok(())
+    }
+
+    /// Appends the frame that ends the task. Buffered input is not sent.
+    pub(crate) fn end(&mut self) {
+        frame::append(Down::End, &[], &mut self.router.frames);
+    }
+
+    /// Takes the records that could not be parsed.
+    pub(crate) fn bad_records(&mut self) -> Vec<Bad> {
+        match &mut self.kind {
+            Kind::Json(rows) => std::mem::take(&mut rows.bad),
+            Kind::Csv(rows) => std::mem::take(&mut rows.bad),
+            _ => Vec::new(),
+        }
+    }
+
+    /// A note for the user about the whole input.
+    pub(crate) fn note(&self) -> Option<String> {
+        match &self.kind {
+            Kind::Csv(rows) => rows.note.map(Into::into),
+            Kind::Groups(groups) => groups.types.note(),
+            Kind::Dataset(rows) => {
+                rows.probe.as_ref().map_or(self.router.note.map(Into::into), |probe| probe.types.note())
+            }
+            Kind::Lines | Kind::Json(_) | Kind::Records(_) | Kind::Frames => None,
+        }
+    }
+}
+
+/// How an interpreter names the format of records that this program has parsed.
+fn parsed(format: Format) -> &'static str {
+    match format {
+        Format::Csv(_) => "csv",
+        Format::Json => "json",
+        BATCHES => "parquet",
+        _ => "",
+    }
+}

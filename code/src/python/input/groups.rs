@@ -1,0 +1,176 @@
+//! Packs the input of a reducer into frames for the interpreter: joins the sorted records of a key to a group, and
+//! divides a large group among several frames.
+//!
+//! A group of a join has a side for each source. Where others have a list of values, it has a tuple of such lists.
+
+use gristmill_engine::runner::packed::Records;
+
+use super::probe::KeyTypes;
+use crate::python::codec::key;
+use crate::python::codec::marshal::{begin, mark};
+use crate::python::codec::values::Values;
+use crate::python::frame::{self, CACHED, Down};
+
+/// Bytes of values beyond which a group is divided into several frames.
+const LARGE: usize = 4 << 20;
+
+/// Joins records into groups.
+#[derive(Default)]
+pub(super) struct Groups {
+    records: Records,
+    /// The encoded key of the current group.
+    key: Option<Vec<u8>>,
+    /// The same key in marshal's format.
+    marshalled: Vec<u8>,
+    /// The values of the current group that were not sent yet.
+    sides: Vec<Side>,
+    /// Whether the beginning of the current group was sent already.
+    large: bool,
+    /// Complete groups for the next frame, and their number `n`.
+    batch: Vec<u8>,
+    n: usize,
+    /// Whether the values of these groups come in runs.
+    in_runs: bool,
+    /// The source of the current group's first value.
+    first_side: usize,
+    pub(super) types: KeyTypes,
+}
+
+/// The values of a key from one source.
+#[derive(Clone, Default)]
+struct Side {
+    values: Vec<u8>,
+    runs: Vec<Run>,
+}
+
+/// Consecutive values: where their bytes end, their number, and whether they are one pickled list.
+#[derive(Clone, Copy)]
+struct Run {
+    end: usize,
+    n: usize,
+    pickled: bool,
+}
+
+impl Side {
+    fn add(&mut self, Values { n, pickled, bytes, .. }: Values<'_>) {
+        self.values.extend_from_slice(bytes);
+        let before = self.runs.pop_if(|last| !last.pickled && !pickled).map_or(0, |last| last.n);
+        self.runs.push(Run { end: self.values.len(), n: before + n, pickled });
+    }
+
+    /// Moves the values into `out`, as a list of runs or as one list. The latter is only for values that are not
+    /// pickled.
+    fn take(&mut self, in_runs: bool, out: &mut Vec<u8>) {
+        if in_runs || self.runs.is_empty() {
+            begin(mark::LIST, self.runs.len(), out);
+        }
+        let mut start = 0;
+        for run in self.runs.drain(..) {
+            if !run.pickled {
+                begin(mark::LIST, run.n, out);
+            }
+            out.extend_from_slice(&self.values[start..run.end]);
+            start = run.end;
+        }
+        self.values.clear();
+    }
+}
+
+/// Moves the values of all sides into `out`.
+fn take(sides: &mut [Side], in_runs: bool, out: &mut Vec<u8>) {
+    if sides.len() > 1 {
+        begin(mark::TUPLE, sides.len(), out);
+    }
+    sides.iter_mut().for_each(|side| side.take(in_runs, out));
+}
+
+impl Groups {
+    /// Groups with this many sides.
+    pub(super) fn new(sides: usize) -> Self {
+        Self { sides: vec![Side::default(); sides], ..Self::default() }
+    }
+
+    /// Adds packed records, and appends the frames that are complete. `None` if the records are damaged.
+    pub(super) fn push(&mut self, bytes: &[u8], frames: &mut Vec<u8>) -> Option<()> {
+        let mut records = std::mem::take(&mut self.records);
+        let done = records.push_each(bytes, |key, value| self.add(key, value, frames).ok_or(()));
+        self.records = records;
+        done.ok()
+    }
+
+    /// Appends the last frames.
+    pub(super) fn finish(&mut self, frames: &mut Vec<u8>) {
+        self.close(frames);
+        self.give(frames);
+    }
+
+    fn add(&mut self, key: &[u8], value: &[u8], frames: &mut Vec<u8>) -> Option<()> {
+        let value = Values::read(value)?;
+        if self.key.as_deref() != Some(key) {
+            self.close(frames);
+            let own = self.key.get_or_insert_default();
+            own.clear();
+            own.extend_from_slice(key);
+            self.marshalled.clear();
+            self.first_side = value.side;
+            match value.key {
+                Some(key) => self.marshalled.extend_from_slice(key),
+                None => key::decode(key, &mut self.marshalled)?,
+            }
+        }
+        if self.sides.len() > 1 {
+            self.types.add(value.side, &self.marshalled, value.side != self.first_side);
+        }
+        self.sides.get_mut(value.side)?.add(value);
+        if self.sides.iter().map(|side| side.values.len()).sum::<usize>() > LARGE {
+            self.give(frames);
+            self.give_large(frames);
+        }
+        Some(())
+    }
+
+    /// Appends a frame with the values of a large group so far. Its first frame also has the key.
+    fn give_large(&mut self, frames: &mut Vec<u8>) {
+        let mut payload = Vec::new();
+        if !self.large {
+            begin(mark::TUPLE, 2, &mut payload);
+            payload.extend_from_slice(&self.marshalled);
+        }
+        take(&mut self.sides, true, &mut payload);
+        frame::append(if self.large { Down::MoreValues } else { Down::LargeGroup }, &[&payload], frames);
+        self.large = true;
+    }
+
+    /// Ends the current group.
+    fn close(&mut self, frames: &mut Vec<u8>) {
+        if self.key.is_none() {
+            return;
+        }
+        if self.large {
+            self.give_large(frames);
+            frame::append(Down::GroupEnd, &[], frames);
+            self.large = false;
+            return;
+        }
+        let in_runs = self.sides.iter().flat_map(|side| &side.runs).any(|run| run.pickled);
+        if in_runs != self.in_runs || self.batch.len() > CACHED {
+            self.give(frames);
+        }
+        self.in_runs = in_runs;
+        begin(mark::TUPLE, 2, &mut self.batch);
+        self.batch.extend_from_slice(&self.marshalled);
+        take(&mut self.sides, in_runs, &mut self.batch);
+        self.n += 1;
+    }
+
+    /// Appends a frame with the complete groups.
+    fn give(&mut self, frames: &mut Vec<u8>) {
+        if self.n > 0 {
+            let mut head = Vec::new();
+            begin(mark::LIST, self.n, &mut head);
+            frame::append(if self.in_runs { Down::GroupsInRuns } else { Down::Groups }, &[&head, &self.batch], frames);
+            self.batch.clear();
+            self.n = 0;
+        }
+    }
+}

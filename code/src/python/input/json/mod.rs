@@ -1,0 +1,364 @@
+//! Parses JSON Lines for a mapper, straight into the `pickle` format, which an interpreter loads faster than JSON, or
+//! into typed rows (`sinks`).
+//!
+//! The values are those of Python's `json.loads`. That also reads `NaN`, `Infinity`, very long integers and halves of
+//! surrogate pairs, which the JSON crates refuse or round. Source: `Lib/json/decoder.py` and `scanner.py` of CPython.
+
+mod sinks;
+
+use std::borrow::Cow;
+
+use gristmill_engine::row::Value;
+use gristmill_engine::runner::Bad;
+
+use super::router::Router;
+use super::rows;
+use crate::python::codec::pickle::{Pickler, with_surrogates};
+use crate::python::frame::Down;
+use sinks::{Rows, Sink};
+
+/// Deepest nesting of a value: the default limit of Python's own recursion.
+const MAX_DEPTH: usize = 1000;
+/// Most digits of an integer: the default of `sys.get_int_max_str_digits`.
+const MAX_DIGITS: usize = 4300;
+
+/// Turns the blocks of a task's lines into frames.
+#[derive(Default)]
+pub(crate) struct JsonRows {
+    /// Number of bad lines that may be skipped. After one more the job fails, and no further line is read.
+    skip: u64,
+    /// Bytes of the blocks so far.
+    before: usize,
+    pub(crate) bad: Vec<Bad>,
+    content: Vec<u8>,
+    /// The only fields of each object that are read, if there are any.
+    columns: Vec<String>,
+}
+
+impl JsonRows {
+    pub(crate) fn new(skip: u64, columns: Vec<String>) -> Self {
+        Self { skip, columns, ..Self::default() }
+    }
+
+    /// Passes on a block of whole lines.
+    pub(crate) fn push(&mut self, block: &[u8], to: &mut Router, out: &mut Vec<u8>) -> Result<(), String> {
+        let (is_utf8, earlier) = (str::from_utf8(block).is_ok(), self.bad.len());
+        let columns = std::mem::take(&mut self.columns);
+        let rows = (is_utf8 && to.takes_values()).then(|| self.rows(block, &columns)).flatten();
+        if !rows.map_or(Ok(false), |rows| to.rows(&rows, block.len(), out))? {
+            self.bad.truncate(earlier);
+            self.pickle(block, (is_utf8, &columns), to.for_code());
+        }
+        (self.before, self.columns) = (self.before + block.len(), columns);
+        Ok(())
+    }
+
+    /// Calls `parse` with each line and its offset, and collects the bad ones.
+    fn each_line<'b>(&mut self, block: &'b [u8], mut parse: impl FnMut(&'b [u8], usize) -> Result<(), String>) {
+        let mut start = 0;
+        for end in memchr::memchr2_iter(b'\n', b'\r', block).chain([block.len()]) {
+            if self.bad.len() as u64 > self.skip {
+                break;
+            }
+            if let Err(reason) = parse(&block[start..end], start) {
+                self.bad.push(Bad { at: self.before + start, reason, record: block[start..end].into() });
+            }
+            start = end + 1;
+        }
+    }
+
+    fn rows<'b>(&mut self, block: &'b [u8], columns: &'b [String]) -> Option<Vec<Value<'b>>> {
+        let mut rows = Rows::default();
+        self.each_line(block, |text, _| {
+            let mark = rows.mark();
+            Parser { text, at: 0 }.line(columns, &mut rows).map(drop).inspect_err(|_| rows.return_to(mark))
+        });
+        rows.finish()
+    }
+
+    fn pickle(&mut self, block: &[u8], (is_utf8, columns): (bool, &[String]), out: &mut Vec<u8>) {
+        let (mut content, mut offsets) = (std::mem::take(&mut self.content), Vec::new());
+        content.clear();
+        let mut to = Pickler::new(&mut content);
+        self.each_line(block, |line, start| {
+            to.next_row();
+            let (mark, escaped) = (to.mark(), (!is_utf8).then(|| with_surrogates(line)));
+            let parsed = Parser { text: escaped.as_deref().unwrap_or(line), at: 0 }.line(columns, &mut to);
+            parsed.map(|n| offsets.extend(std::iter::repeat_n(start as u32, n))).inspect_err(|_| to.return_to(mark))
+        });
+        to.finish();
+        rows::frame(Down::Rows, Some(block.len()), &offsets, out, |out| out.extend_from_slice(&content));
+        self.content = content;
+    }
+}
+
+type Parsed<T = ()> = Result<T, &'static str>;
+
+/// Parses one line. After an error, `at` is its place.
+struct Parser<'t> {
+    text: &'t [u8],
+    at: usize,
+}
+
+impl<'t> Parser<'t> {
+    /// Appends the values of the line, and returns their number: none if it is blank, several for objects in a row.
+    fn line(&mut self, columns: &'t [String], to: &mut impl Sink<'t>) -> Result<usize, String> {
+        let is_object = self.peek() == Some(b'{');
+        if !is_object && str::from_utf8(self.text).is_ok_and(|line| line.trim().is_empty()) {
+            return Ok(0);
+        }
+        let mut n = 0;
+        let what = loop {
+            let parsed = match columns {
+                [] => self.value(0, to),
+                _ if is_object => self.select(columns, to),
+                _ => return Err("the line is no JSON object, so it has no columns".into()),
+            };
+            n += 1;
+            match parsed.map(|()| self.peek()) {
+                Ok(None) => return Ok(n),
+                Ok(Some(b'{')) if is_object => {}
+                Ok(Some(_)) => break "text follows the value",
+                Err(what) => break what,
+            }
+        };
+        let column = self.text.iter().take(self.at).filter(|byte| **byte & 0xc0 != 0x80).count() + 1;
+        Err(format!("the line is no JSON value: {what} at column {column}"))
+    }
+
+    /// Appends an object with these fields of the next. One that it lacks is null.
+    fn select(&mut self, columns: &'t [String], to: &mut impl Sink<'t>) -> Parsed {
+        let mut starts = vec![None; columns.len()];
+        self.members(|parser, name| {
+            columns
+                .iter()
+                .position(|own| own.as_bytes() == &*name)
+                .into_iter()
+                .for_each(|n| starts[n] = Some(parser.at));
+            parser.value(1, &mut ())
+        })?;
+        to.begin(true);
+        for (name, start) in columns.iter().zip(starts) {
+            to.name(name.as_bytes().into());
+            match start {
+                Some(at) => Self { text: self.text, at }.value(1, to)?,
+                None => to.scalar(Value::Null),
+            }
+        }
+        to.end(true);
+        Ok(())
+    }
+
+    /// Skips white space, and returns the byte after it.
+    fn peek(&mut self) -> Option<u8> {
+        while let b' ' | b'\t' = self.text.get(self.at)? {
+            self.at += 1;
+        }
+        Some(self.text[self.at])
+    }
+
+    /// Skips white space and this byte, if it follows.
+    fn takes(&mut self, byte: u8) -> bool {
+        let is_next = self.peek() == Some(byte);
+        self.at += usize::from(is_next);
+        is_next
+    }
+
+    fn value(&mut self, depth: usize, to: &mut impl Sink<'t>) -> Parsed {
+        match self.peek() {
+            Some(b'"') => self.string().map(|text| to.text(text)),
+            Some(b'{' | b'[') if depth == MAX_DEPTH => Err("it has more than 1,000 levels"),
+            Some(b'{') => {
+                to.begin(true);
+                let member = |parser: &mut Self, name| {
+                    to.name(name);
+                    parser.value(depth + 1, to)
+                };
+                self.members(member).map(|()| to.end(true))
+            }
+            Some(b'[') => self.array(depth + 1, to),
+            _ => self.number(to).or_else(|e| self.word().map(|word| to.scalar(word)).ok_or(e)),
+        }
+    }
+
+    /// Calls `member` with each name of an object. It must read the value.
+    #[inline(always)]
+    fn members(&mut self, mut member: impl FnMut(&mut Self, Cow<'t, [u8]>) -> Parsed) -> Parsed {
+        self.at += 1;
+        let mut goes_on = self.peek() != Some(b'}');
+        while goes_on {
+            if self.peek() != Some(b'"') {
+                return Err("expected a name in double quotes");
+            }
+            let name = self.string()?;
+            if !self.takes(b':') {
+                return Err("expected ':'");
+            }
+            member(self, name)?;
+            goes_on = self.takes(b',');
+        }
+        self.takes(b'}').then_some(()).ok_or("expected ',' or '}'")
+    }
+
+    fn array(&mut self, depth: usize, to: &mut impl Sink<'t>) -> Parsed {
+        self.at += 1;
+        to.begin(false);
+        let mut goes_on = self.peek() != Some(b']');
+        while goes_on {
+            self.value(depth, to)?;
+            goes_on = self.takes(b',');
+        }
+        to.end(false);
+        self.takes(b']').then_some(()).ok_or("expected ',' or ']'")
+    }
+
+    fn word(&mut self) -> Option<Value<'static>> {
+        const WORDS: [&str; 6] = ["null", "true", "false", "NaN", "Infinity", "-Infinity"];
+        let word = WORDS.into_iter().find(|word| self.text[self.at..].starts_with(word.as_bytes()))?;
+        self.at += word.len();
+        Some(match word {
+            "null" => Value::Null,
+            "true" | "false" => Value::Bool(word == "true"),
+            _ => Value::Float(word.parse().ok()?),
+        })
+    }
+
+    fn number(&mut self, to: &mut impl Sink<'t>) -> Parsed {
+        const NONE: &str = "expected a value";
+        let rest = &self.text[self.at..];
+        let digits = |from: usize| rest.iter().skip(from).take_while(|byte| byte.is_ascii_digit()).count();
+        let sign = usize::from(rest.first() == Some(&b'-'));
+        let whole = match rest.get(sign) {
+            Some(b'0') => 1,
+            Some(b'1'..=b'9') => digits(sign),
+            _ => return Err(NONE),
+        };
+        // Length of a fraction or exponent at `from`: a prefix of `head` bytes (`.`, `e+`), then digits. 0 if no digit follows.
+        let part = |from: usize, head: usize| Some(digits(from + head)).filter(|n| *n > 0).map_or(0, |n| head + n);
+        let mut len = sign + whole;
+        if rest.get(len) == Some(&b'.') {
+            len += part(len, 1);
+        }
+        if let [b'e' | b'E', after @ ..] = &rest[len..] {
+            len += part(len, 1 + usize::from(matches!(after, [b'+' | b'-', ..])));
+        }
+        let number = &rest[..len];
+        match whole {
+            _ if len > sign + whole => {
+                to.scalar(Value::Float(str::from_utf8(number).ok().and_then(|x| x.parse().ok()).ok_or(NONE)?));
+            }
+            ..=18 => {
+                let n = number[sign..].iter().fold(0, |n, digit| n * 10 + i64::from(digit - b'0'));
+                to.scalar(Value::Int((if sign == 1 { -n } else { n }).into()));
+            }
+            19..=MAX_DIGITS => to.digits(number),
+            _ => return Err("an integer has more than 4,300 digits"),
+        }
+        self.at += len;
+        Ok(())
+    }
+}
+
+/// Strings.
+impl<'t> Parser<'t> {
+    /// The content of a string.
+    #[inline(always)]
+    fn string(&mut self) -> Parsed<Cow<'t, [u8]>> {
+        self.at += 1;
+        let rest = &self.text[self.at..];
+        let len = plain_len(rest);
+        if rest.get(len) != Some(&b'"') {
+            return self.unescaped().map(Cow::Owned);
+        }
+        self.at += len + 1;
+        Ok(rest[..len].into())
+    }
+
+    /// The rest of a string that may have escapes.
+    fn unescaped(&mut self) -> Parsed<Vec<u8>> {
+        let mut unescaped = Vec::new();
+        loop {
+            let rest = &self.text[self.at..];
+            let plain = &rest[..plain_len(rest)];
+            self.at += plain.len();
+            unescaped.extend_from_slice(plain);
+            match rest.get(plain.len()) {
+                Some(b'"') => {
+                    self.at += 1;
+                    return Ok(unescaped);
+                }
+                Some(b'\\') => self.escape(&mut unescaped).ok_or("a string has an invalid escape")?,
+                Some(_) => return Err("a string has a control character"),
+                None => return Err("a string has no end"),
+            }
+        }
+    }
+
+    /// Appends the character of an escape, in UTF-8 that may have surrogates.
+    fn escape(&mut self, out: &mut Vec<u8>) -> Option<()> {
+        let rest = &self.text[self.at..];
+        if let Some(n) = b"\"\\/bfnrt".iter().position(|letter| rest.get(1) == Some(letter)) {
+            out.push(b"\"\\/\x08\x0c\n\r\t"[n]);
+            self.at += 2;
+            return Some(());
+        }
+        let (code, len) = match (code_unit(rest)?, code_unit(&rest[6..])) {
+            (high @ 0xd800..0xdc00, Some(low @ 0xdc00..0xe000)) => (0x10000 + ((high & 0x3ff) << 10 | low & 0x3ff), 12),
+            (code, _) => (code, 6),
+        };
+        match char::from_u32(code) {
+            Some(c) => out.extend_from_slice(c.encode_utf8(&mut [0; 4]).as_bytes()),
+            None => out.extend([0xed, 0x80 | (code >> 6 & 0x3f) as u8, 0x80 | (code & 0x3f) as u8]),
+        }
+        self.at += len;
+        Some(())
+    }
+}
+
+/// Parses an escape such as `\u00e9` into its UTF-16 code unit.
+fn code_unit(text: &[u8]) -> Option<u32> {
+    let digits = text.strip_prefix(b"\\u")?.get(..4)?;
+    digits.iter().try_fold(0, |code, digit| Some(code << 4 | char::from(*digit).to_digit(16)?))
+}
+
+/// Number of bytes before the first quote, backslash or control character. It tests eight bytes at once.
+fn plain_len(text: &[u8]) -> usize {
+    const ONES: u64 = u64::MAX / 255;
+    let (words, rest) = text.as_chunks::<8>();
+    for (n, word) in words.iter().map(|word| u64::from_le_bytes(*word)).enumerate() {
+        // Marks bytes below `limit` by their top bit. A borrow can mark later bytes too, so only the first mark is exact.
+        let below = |word: u64, limit: u64| word.wrapping_sub(ONES * limit) & !word & (ONES << 7);
+        let found = below(word ^ (ONES * 0x22), 1) | below(word ^ (ONES * 0x5c), 1) | below(word, 0x20);
+        if found != 0 {
+            return 8 * n + found.trailing_zeros() as usize / 8;
+        }
+    }
+    8 * words.len() + rest.iter().take_while(|byte| !matches!(byte, b'"' | b'\\' | ..0x20)).count()
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn reasons(lines: &str, skip: u64) -> Vec<(usize, String)> {
+        let mut rows = JsonRows::new(skip, Vec::new());
+        let mut to = Router::new(Default::default(), Default::default());
+        lines.split_inclusive('\n').for_each(|line| rows.push(line.as_bytes(), &mut to, &mut Vec::new()).unwrap());
+        rows.bad.into_iter().map(|bad| (bad.at, bad.reason.replace("the line is no JSON value: ", ""))).collect()
+    }
+
+    #[test]
+    fn bad_lines_have_their_place_and_end_the_input_beyond_the_limit() {
+        let lines = "1\r\n{\"\u{e9}\" 1}\n\n[1,]\n\"a\n";
+        let want = [(3, "expected ':' at column 6".into()), (13, "expected a value at column 4".into())];
+        assert_eq!(reasons(lines, 1), want);
+        assert_eq!(reasons(lines, 9)[2], (18, "a string has no end at column 3".into()));
+    }
+
+    #[test]
+    fn levels_and_digits_are_bounded() {
+        let nested = |n: usize| "[".repeat(n) + &"]".repeat(n);
+        assert_eq!(reasons(&format!("{}\n{}", nested(MAX_DEPTH), "9".repeat(MAX_DIGITS)), 0), []);
+        assert_eq!(reasons(&format!("{}\n{}", nested(MAX_DEPTH + 1), "9".repeat(MAX_DIGITS + 1)), 9).len(), 2);
+    }
+}

@@ -1,0 +1,141 @@
+//! What the parser of JSON writes to: a pickle, typed rows, or nothing.
+
+use std::borrow::Cow;
+
+use gristmill_engine::row::{MAX_DEPTH, Text, Value};
+
+use crate::python::codec::pickle::Pickler;
+
+/// Takes the parts of values in the order of their text. By default it drops them.
+pub(super) trait Sink<'t> {
+    /// `Null`, a truth value, an integer of 64 bits, or a float.
+    fn scalar(&mut self, _: Value<'static>) {}
+    /// A longer integer.
+    fn digits(&mut self, _: &[u8]) {}
+    fn text(&mut self, _: Cow<'t, [u8]>) {}
+    fn name(&mut self, _: Cow<'t, [u8]>) {}
+    fn begin(&mut self, _is_object: bool) {}
+    fn end(&mut self, _is_object: bool) {}
+}
+
+impl Sink<'_> for () {}
+
+impl<'t> Sink<'t> for Pickler<'_> {
+    #[inline(always)]
+    fn scalar(&mut self, value: Value<'static>) {
+        match value {
+            Value::Bool(is) => self.bool(is),
+            Value::Int(n) => self.int(n),
+            Value::Float(x) => self.float(x),
+            _ => self.none(),
+        }
+    }
+    fn digits(&mut self, digits: &[u8]) {
+        Pickler::digits(self, digits);
+    }
+    #[inline(always)]
+    fn text(&mut self, text: Cow<'t, [u8]>) {
+        self.unicode(&text);
+    }
+    #[inline(always)]
+    fn name(&mut self, name: Cow<'t, [u8]>) {
+        self.unicode_name(&name);
+    }
+    fn begin(&mut self, is_object: bool) {
+        if is_object { self.begin_dict() } else { self.begin_list() }
+    }
+    fn end(&mut self, is_object: bool) {
+        if is_object { self.end_dict() } else { self.end_list() }
+    }
+}
+
+type Items<'t> = Vec<(Text<'t>, Value<'t>)>;
+
+/// Builds typed rows.
+#[derive(Default)]
+pub(super) struct Rows<'t> {
+    /// The items of the innermost open value, or else the rows, and the name of the next.
+    items: Items<'t>,
+    name: Text<'t>,
+    /// The same of the values around it.
+    around: Vec<(Text<'t>, Items<'t>)>,
+    /// The number of fields that the last row had.
+    width: usize,
+    /// Whether a value has no typed form that equals Python's.
+    is_odd: bool,
+}
+
+impl<'t> Rows<'t> {
+    #[inline(always)]
+    fn push(&mut self, value: Value<'t>) {
+        self.items.push((std::mem::take(&mut self.name), value));
+    }
+
+    /// The place between two rows.
+    pub(super) fn mark(&self) -> usize {
+        self.items.len()
+    }
+
+    /// Removes all that was added after a mark.
+    pub(super) fn return_to(&mut self, mark: usize) {
+        self.around.truncate(1);
+        self.around.pop().into_iter().for_each(|(_, rows)| self.items = rows);
+        self.items.truncate(mark);
+    }
+
+    /// The rows, unless a value is odd or no object.
+    pub(super) fn finish(self) -> Option<Vec<Value<'t>>> {
+        let are_rows = !self.is_odd && self.items.iter().all(|(_, row)| matches!(row, Value::Struct(_)));
+        are_rows.then(|| self.items.into_iter().map(|(_, row)| row).collect())
+    }
+}
+
+fn repeats_name(fields: &Items<'_>) -> bool {
+    if fields.len() <= 16 {
+        let is_same = |a: &[u8], b: &[u8]| a.len() == b.len() && a.first() == b.first() && a == b;
+        return fields
+            .iter()
+            .enumerate()
+            .any(|(n, (name, _))| fields[..n].iter().any(|(other, _)| is_same(name, other)));
+    }
+    let mut names = Vec::from_iter(fields.iter().map(|(name, _)| &**name));
+    names.sort_unstable();
+    names.windows(2).any(|pair| pair[0] == pair[1])
+}
+
+impl<'t> Sink<'t> for Rows<'t> {
+    #[inline(always)]
+    fn scalar(&mut self, value: Value<'static>) {
+        self.push(value);
+    }
+    fn digits(&mut self, digits: &[u8]) {
+        let number = str::from_utf8(digits).ok().and_then(|digits| digits.parse().ok());
+        self.is_odd |= number.is_none();
+        self.push(number.map_or(Value::Null, Value::Int));
+    }
+    #[inline(always)]
+    fn text(&mut self, text: Cow<'t, [u8]>) {
+        self.push(Value::Text(text));
+    }
+    #[inline(always)]
+    fn name(&mut self, name: Cow<'t, [u8]>) {
+        self.name = name;
+    }
+    fn begin(&mut self, _: bool) {
+        let items = Vec::with_capacity(if self.around.is_empty() { self.width } else { 0 });
+        self.around.push((std::mem::take(&mut self.name), std::mem::replace(&mut self.items, items)));
+        self.is_odd |= self.around.len() >= MAX_DEPTH;
+    }
+    fn end(&mut self, is_object: bool) {
+        let Some((name, outer)) = self.around.pop() else { return };
+        let items = std::mem::replace(&mut self.items, outer);
+        self.is_odd |= is_object && repeats_name(&items);
+        self.width = if self.around.is_empty() { items.len() } else { self.width };
+        let value = if is_object {
+            Value::Struct(items)
+        } else {
+            Value::List(items.into_iter().map(|(_, item)| item).collect())
+        };
+        self.items.push((name, value));
+    }
+}

@@ -1,0 +1,122 @@
+//! A join whose small side is in memory. Keys are looked up here, so all interpreters share one table, and get only the
+//! pairs that the join keeps.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::sync::Arc;
+
+use gristmill_engine::format::records;
+use gristmill_engine::mem::multimap::{Builder, Multimap};
+
+use crate::python::codec::marshal::{Reader, begin, mark};
+use crate::python::codec::{key, pairs};
+
+/// Number of keys whose lookups are prepared together.
+const AHEAD: usize = 128;
+
+/// The small side of a join.
+pub(crate) struct Table {
+    values: Multimap,
+    types: KeyTypes,
+}
+
+/// Notices a join that finds nothing because its sources have keys of different types.
+#[derive(Clone, Default)]
+pub(crate) struct KeyTypes {
+    /// The type of the first key of each source, by the source's number.
+    first: BTreeMap<usize, String>,
+    has_match: bool,
+}
+
+impl KeyTypes {
+    /// Records a key of a source, in marshal's format, and whether another source has it too.
+    pub(crate) fn add(&mut self, source: usize, key: &[u8], is_matched: bool) {
+        if self.has_match || (!is_matched && self.first.contains_key(&source)) {
+            return;
+        }
+        if let Some(name) = key::type_name(key) {
+            self.has_match = is_matched;
+            self.first.insert(source, name);
+        }
+    }
+
+    pub(crate) fn note(&self) -> Option<String> {
+        let types = Vec::from_iter(BTreeSet::from_iter(self.first.values().map(String::as_str)));
+        (!self.has_match && types.len() > 1).then(|| {
+            let types = types.join(" and ");
+            format!(
+                "a join finds no match between keys of the types {types}; convert them in map, as in int(row[\"id\"])"
+            )
+        })
+    }
+}
+
+/// The values in these parts of a dataset, by their keys. `None` if they are damaged.
+pub(crate) fn table(parts: &[&[u8]]) -> Option<Table> {
+    let pairs = parts.iter().map(|part| records::count(part) as usize).sum();
+    let mut table = Builder::with_capacity(pairs, parts.iter().map(|part| part.len()).sum());
+    let (mut encoded, mut types) = (Vec::new(), KeyTypes::default());
+    for part in parts {
+        let mut reader = records::Reader::default();
+        reader.push(part, |record| {
+            let (key, value) = pairs::split(record)?;
+            types.add(0, key, false);
+            table.push(comparable(key, &mut encoded), value)
+        })?;
+        reader.is_complete().then_some(())?;
+    }
+    Some(Table { values: table.finish(), types })
+}
+
+/// Encodes a key as the shuffle does, so that 1 and 1.0 match.
+fn comparable<'e>(key: &[u8], encoded: &'e mut Vec<u8>) -> &'e [u8] {
+    encoded.clear();
+    if key::encode(key, encoded).is_none() {
+        // The key is too large or too deep to encode, so compare its raw bytes. No encoded key begins with 0xff.
+        *encoded = [&[u8::MAX], key].concat();
+    }
+    encoded
+}
+
+/// Looks up the keys of a task's pairs.
+pub(crate) struct Probe {
+    table: Arc<Table>,
+    pub(crate) types: KeyTypes,
+    keeps_unmatched: bool,
+    encoded: Vec<u8>,
+}
+
+impl Probe {
+    pub(crate) fn new(table: Arc<Table>, keeps_unmatched: bool) -> Self {
+        Self { types: table.types.clone(), table, keeps_unmatched, encoded: Vec::new() }
+    }
+
+    /// Prepares the lookups of the first records of a dataset's bytes, and returns their length. A key that is cut or has
+    /// an escape is only looked up more slowly.
+    pub(crate) fn look_ahead(&mut self, bytes: &[u8]) -> usize {
+        let (mut len, mut ends) = (0, [0; AHEAD + 1]);
+        self.encoded.clear();
+        for end in &mut ends[1..] {
+            let record = records::first(&bytes[len..]);
+            len += record.len();
+            Reader(record).value().and_then(|key| key::encode(key, &mut self.encoded));
+            *end = self.encoded.len();
+        }
+        self.table.values.prefetch(ends.windows(2).map(|key| &self.encoded[key[0]..key[1]]));
+        len
+    }
+
+    /// Appends a key, its value, and the list of its matches. Returns whether the join keeps the pair.
+    pub(crate) fn join(&mut self, key: &[u8], value: &[u8], out: &mut Vec<u8>) -> bool {
+        let encoded = comparable(key, &mut self.encoded);
+        let matches = self.table.values.all(encoded).count();
+        self.types.add(1, key, matches > 0);
+        if matches == 0 && !self.keeps_unmatched {
+            return false;
+        }
+        out.extend_from_slice(key);
+        out.extend_from_slice(value);
+        begin(mark::LIST, matches, out);
+        self.table.values.all(encoded).for_each(|value| out.extend_from_slice(value));
+        true
+    }
+}

@@ -1,0 +1,54 @@
+//! The frames of rows and batches for an interpreter.
+
+use gristmill_engine::row::Batch;
+
+use super::columns;
+use crate::python::codec::pickle::Pickler;
+use crate::python::frame::Down;
+
+const LOST_NANOS: &str = "a Parquet input has times with nanoseconds, which Python's own types cut to microseconds; \
+                          to keep them, use map_batch with batch_format = \"pyarrow\"";
+
+/// Appends a frame of rows. It stands for `len` bytes of input, or else for its own. `content` appends the rows.
+pub(crate) fn frame<T>(
+    kind: Down,
+    len: Option<usize>,
+    offsets: &[u32],
+    out: &mut Vec<u8>,
+    content: impl FnOnce(&mut Vec<u8>) -> T,
+) -> T {
+    let start = out.len();
+    out.extend_from_slice(&[0, 0, 0, 0, kind as u8, 0, 0, 0, 0]);
+    out.extend([offsets.len() as u32].iter().chain(offsets).flat_map(|n| n.to_le_bytes()));
+    let done = content(out);
+    let whole = out.len() - start;
+    out[start..][..4].copy_from_slice(&(whole as u32 - 5).to_le_bytes());
+    out[start + 5..][..4].copy_from_slice(&(len.unwrap_or(whole) as u32).to_le_bytes());
+    done
+}
+
+/// Appends a frame with the rows of a batch. Returns a note for the user, if there is one.
+pub(crate) fn of_batch(batch: &Batch, as_arrow: bool, out: &mut Vec<u8>) -> Result<Option<&'static str>, String> {
+    if as_arrow {
+        return frame(Down::Batch, None, &[], out, |out| batch.write_arrow(out)).map(|()| None);
+    }
+    frame(Down::Columns, None, &[], out, |out| columns::write(batch, out))
+        .map(|has_lost| has_lost.then_some(LOST_NANOS))
+}
+
+/// Appends each row of a batch as a list of its own, so that any of them can be put into [`frame_of_rows`].
+pub(crate) fn pickle_each_row(batch: &Batch, out: &mut Vec<u8>) -> Result<(), String> {
+    for row in batch.rows() {
+        let mut list = Pickler::new(out);
+        list.value(&row?).map_err(|e| format!("{e}; leave its column out with --columns"))?;
+        list.finish();
+    }
+    Ok(())
+}
+
+/// The frame with these pickled lists of rows.
+pub(crate) fn frame_of_rows(lists: &[u8]) -> Vec<u8> {
+    let mut out = Vec::new();
+    frame(Down::Rows, None, &[], &mut out, |out| out.extend_from_slice(lists));
+    out
+}

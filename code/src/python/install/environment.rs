@@ -1,0 +1,210 @@
+//! Chooses the interpreter of a job: one of this machine, or one of an environment that was shipped with the job.
+//!
+//! A virtual environment (PEP 405) has packages, but only a link to the interpreter that made it. So a shipped one gets
+//! a new folder, with links to its packages and to an interpreter of the same version on this machine. The shipped
+//! files are untrusted: nothing is written among them, and interpreters are tried in the sandbox.
+
+use std::fs;
+use std::io::{self, Read as _};
+use std::os::unix::fs::symlink;
+use std::path::{Component, Path, PathBuf};
+use std::sync::{Arc, Mutex};
+use std::time::Duration;
+
+use gristmill_engine::error::Error;
+use gristmill_engine::job::Observer;
+use gristmill_engine::sync::lock;
+
+use super::warm::Cache;
+use crate::process::archive::{self, Room};
+use crate::process::folder::{Files, Shipped};
+
+/// Name of the shipped file that holds the packed virtual environment of `--python`.
+pub const PACKED: &str = ".python-environment.tar.zst";
+/// The environments that a worker keeps. They stay longer than the interpreters that use them.
+static WARM: Cache<Unpacked> = Cache::new(Duration::from_secs(30 * 60), |_, _| true);
+/// The file that makes a folder a virtual environment.
+pub(super) const CONFIGURATION: &str = "pyvenv.cfg";
+/// Maximum bytes that are read of it.
+const CONFIGURATION_BYTES: u64 = 64 << 10;
+/// The folders of a virtual environment that hold packages and their data.
+pub(super) const FOLDERS: [&str; 3] = ["lib", "lib64", "share"];
+/// Folders within the job's files: the content of [`PACKED`], and the new environment.
+const UNPACKED: &str = ".harness/unpacked-environment";
+const LINKED: &str = ".harness/linked-environment";
+
+/// A program that prints the version of its interpreter, whether that is in a virtual environment, and its real path.
+pub(super) const PROBE: &str = "import os, sys; print('%d.%d' % sys.version_info[:2], sys.prefix != sys.base_prefix, \
+    os.path.realpath(getattr(sys, '_base_executable', sys.executable)))";
+
+/// Runs [`PROBE`] with an interpreter. Returns its output, or nothing if it fails.
+pub(super) type Probe<'p> = dyn Fn(&str) -> Result<String, Error> + 'p;
+
+/// Where the interpreter of `--python` is.
+#[derive(Debug)]
+pub(super) enum Source {
+    /// On this machine.
+    Machine,
+    /// In an archive, at this path within the job's files.
+    Archive(PathBuf),
+    /// In a virtual environment that `pack` made an archive of: its first piece, and the further ones.
+    Packed(PathBuf, Vec<PathBuf>),
+}
+
+/// The interpreter that runs a job.
+pub(super) struct Python {
+    pub(super) program: String,
+    /// The command whose files the sandbox must open: `program`, or the interpreter that it links to.
+    pub(super) base: String,
+    /// The folder with its packages, if that is not among the job's files, and what keeps it.
+    pub(super) packages: Option<(PathBuf, Arc<Unpacked>)>,
+}
+
+/// The files of a packed environment, once they are unpacked.
+#[derive(Default)]
+pub(super) struct Unpacked(Mutex<Option<Files>>);
+
+impl Unpacked {
+    /// The folder with the files. The first call unpacks them, below `parent`.
+    fn folder(&self, pieces: (&Path, &[PathBuf]), parent: &Path, room: &mut Room<'_>) -> Result<PathBuf, Error> {
+        let mut unpacked = lock(&self.0);
+        if let Some(files) = &*unpacked {
+            return Ok(files.shipped());
+        }
+        let files = Files::new(parent, &[], room, true)?;
+        archive::unpack_pieces(PACKED, pieces, &files.shipped(), room)?;
+        Ok(unpacked.insert(files).shipped())
+    }
+}
+
+/// The file of a command: an absolute path, or a name in this process's `PATH`.
+pub(super) fn find_program(command: &str) -> Option<PathBuf> {
+    let folders = std::env::var_os("PATH").unwrap_or_default();
+    std::env::split_paths(&folders).map(|folder| folder.join(command)).find(|path| path.is_file())
+}
+
+/// The shipped file or folder in which the path `python` begins, and the path within the job's files.
+pub(super) fn shipped_with<'s>(python: &str, shipped: &'s [Shipped]) -> Option<(&'s Shipped, PathBuf)> {
+    let path: PathBuf = Path::new(python).components().filter(|part| *part != Component::CurDir).collect();
+    let is_plain = python.contains('/') && path.components().all(|part| matches!(part, Component::Normal(_)));
+    Some((shipped.iter().find(|file| is_plain && path.starts_with(&file.name))?, path))
+}
+
+impl Source {
+    /// Prepares the interpreter `python` among the job's `files`. A worker keeps the environment of a `user` below `parent`.
+    pub(super) fn prepare(
+        &self,
+        (python, user): (&str, &str),
+        (files, parent): (&Path, &Path),
+        room: &mut Room<'_>,
+        probe: &Probe<'_>,
+        observer: &dyn Observer,
+    ) -> Result<Python, Error> {
+        let plain = |program: String| Ok(Python { base: program.clone(), program, packages: None });
+        let mut packages = None;
+        let folder = match self {
+            Self::Machine => return plain(python.into()),
+            // An absolute path names the worker's own environment, if it has one there.
+            Self::Packed(..) if python.starts_with('/') && probe(python)?.split(' ').nth(1) == Some("True") => {
+                return plain(python.into());
+            }
+            Self::Packed(first, further) => {
+                let unpacked = if user.is_empty() { Arc::default() } else { WARM.get(user, self, Unpacked::default) };
+                let (real, path) = (unpacked.folder((first, further), parent, room)?, files.join(UNPACKED));
+                symlink(&real, &path).map_err(|source| Error::Write { action: "create", path, source })?;
+                packages = Some((real, unpacked));
+                Path::new(UNPACKED)
+            }
+            Self::Archive(path) => match path.ancestors().nth(2) {
+                Some(folder) if files.join(folder).join(CONFIGURATION).is_file() => folder,
+                _ if files.join(path).is_file() => return plain(files.join(path).to_string_lossy().into_owned()),
+                _ => return Err(Error::Usage(format!("--python {python}: the archive has no such program"))),
+            },
+        };
+        let wrong = |e: String| Error::Usage(format!("cannot use the environment of {python}: {e}"));
+        // Links of an archive may lead to the system's files, which must not be read outside of the sandbox.
+        let real = files.join(folder).join(CONFIGURATION).canonicalize();
+        let root = packages.as_ref().map_or(files, |(root, _)| root).canonicalize();
+        if !real.is_ok_and(|real| root.is_ok_and(|root| real.starts_with(root))) {
+            return Err(wrong(format!("it has no {CONFIGURATION} of its own")));
+        }
+        let configuration = Configuration::read(&files.join(folder)).map_err(wrong)?;
+        let (base, real) = match configuration.interpreter(probe)? {
+            // The user has only activated the environment. The job may not need it.
+            Err(e) if !python.contains('/') => {
+                observer.note(&format!("a worker runs its own {python} instead of your virtual environment: {e}"));
+                return plain(python.into());
+            }
+            found => found.map_err(wrong)?,
+        };
+        let path = files.join(LINKED);
+        match configuration.link(&path, folder, &real) {
+            Ok(program) => Ok(Python { program: program.to_string_lossy().into_owned(), base, packages }),
+            Err(source) => Err(Error::Write { action: "create", path, source }),
+        }
+    }
+}
+
+/// The content of a `pyvenv.cfg`.
+pub(super) struct Configuration {
+    /// Major and minor version of Python, such as `3.11`.
+    version: String,
+    /// Folder of the interpreter that made the environment.
+    home: PathBuf,
+    /// Whether that interpreter's packages can be imported too.
+    system_packages: bool,
+}
+
+impl Configuration {
+    pub(super) fn read(folder: &Path) -> Result<Self, String> {
+        let mut text = String::new();
+        let file = fs::File::open(folder.join(CONFIGURATION));
+        let read = file.and_then(|file| file.take(CONFIGURATION_BYTES).read_to_string(&mut text));
+        read.map_err(|e| format!("cannot read its {CONFIGURATION}: {e}"))?;
+        let pairs = || text.lines().filter_map(|line| line.split_once('='));
+        let get = |name: &str| pairs().find(|pair| pair.0.trim() == name).map(|pair| pair.1.trim());
+        // virtualenv and uv write `version_info`.
+        let version = get("version").or(get("version_info")).unwrap_or_default();
+        let mut numbers = version.split('.').map(|number| number.parse::<u8>().ok());
+        let (Some(Some(major)), Some(Some(minor))) = (numbers.next(), numbers.next()) else {
+            return Err(format!("its {CONFIGURATION} names no version of Python"));
+        };
+        Ok(Self {
+            version: format!("{major}.{minor}"),
+            home: get("home").unwrap_or_default().into(),
+            system_packages: get("include-system-site-packages").is_some_and(|text| text.eq_ignore_ascii_case("true")),
+        })
+    }
+
+    /// The command and the real path of an interpreter of this version, or the reason why there is none.
+    fn interpreter(&self, probe: &Probe<'_>) -> Result<Result<(String, PathBuf), String>, Error> {
+        let name = format!("python{}", self.version);
+        let mut other = "none".to_string();
+        for command in [&self.home.join(&name).to_string_lossy(), name.as_str(), "python3"] {
+            match probe(command)?.trim_end().splitn(3, ' ').collect::<Vec<_>>()[..] {
+                [version, _, real] if version == self.version => return Ok(Ok((command.into(), real.into()))),
+                [version, _, _] => other = format!("only {version}"),
+                _ => {}
+            }
+        }
+        Ok(Err(format!(
+            "it needs Python {}, and this machine has {other}; put {name} into PATH there, or ship an environment that \
+             contains its interpreter with --archives",
+            self.version
+        )))
+    }
+
+    /// Creates an environment in `to`, with the packages of `folder` within the job's files. Returns its interpreter.
+    fn link(&self, to: &Path, folder: &Path, interpreter: &Path) -> io::Result<PathBuf> {
+        let program = to.join("bin/python");
+        fs::create_dir_all(to.join("bin"))?;
+        symlink(interpreter, &program)?;
+        for name in FOLDERS {
+            // Relative, so that it also works among the saved files of a failed attempt.
+            symlink(Path::new("../..").join(folder).join(name), to.join(name))?;
+        }
+        let home = interpreter.parent().unwrap_or(interpreter).display();
+        let text = format!("home = {home}\ninclude-system-site-packages = {}\n", self.system_packages);
+        fs::write(to.join(CONFIGURATION), text).map(|()| program)
+    }
+}

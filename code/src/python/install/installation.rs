@@ -1,0 +1,278 @@
+//! A job's Python file with its interpreter, packages and shipped files: the flags that name them, their copies on
+//! this machine, and commands that run the interpreter in the sandbox. `run python` and `run mrjob` share it.
+
+use std::collections::BTreeMap;
+use std::ffi::OsString;
+use std::path::{Path, PathBuf};
+use std::sync::atomic::{AtomicBool, Ordering};
+
+use gristmill_engine::error::Error;
+use gristmill_engine::job::Context;
+use gristmill_engine::registry::Files;
+use gristmill_engine::runner::{AttemptError, Failed};
+
+use super::environment::{self, PACKED, Python, Source};
+use super::{bytecode, wheels};
+use crate::process::folder::{self, Shipped, TMP};
+use crate::process::session::Process;
+use crate::process::{self, Command, Place, archive, python_path};
+use crate::sandbox::flags::SandboxFlags;
+
+/// The folder for packages from wheels, within the job's files.
+const WHEELS: &str = ".wheels";
+/// The folder for our own Python files. They are not beside the job's, since Python prefers files beside a program to
+/// installed modules of the same name.
+const OURS: &str = ".harness";
+/// Maximum bytes that an interpreter may print when it is asked for its version.
+const PROBE_BYTES: usize = 8 << 10;
+/// Variables of every interpreter. With a fixed hash seed, sets have the same order on every machine, and jobs the same
+/// result.
+const VARIABLES: [(&str, &str); 3] = [("PYTHONHASHSEED", "0"), ("PYTHONDONTWRITEBYTECODE", "1"), ("PYTHONUTF8", "1")];
+/// The variable for the threads of numerical libraries. Its default is 1 here, since each core has an interpreter.
+pub(crate) const THREADS: &str = "OMP_NUM_THREADS";
+/// Variables of every interpreter, unless this process has its own value. From version 2.35 on, glibc then asks for huge pages for
+/// `malloc`, which spares decoders and models most of their page faults.
+const DEFAULTS: [(&str, &str); 2] = [(THREADS, "1"), ("GLIBC_TUNABLES", "glibc.malloc.hugetlb=1")];
+
+// A documentation comment here would replace the help of the app.
+#[derive(Clone, Debug, clap::Args)]
+pub(crate) struct ScriptFlags {
+    /// Python file of the job
+    #[arg(id = "python.script", value_name = "SCRIPT.py")]
+    pub(crate) script: PathBuf,
+    /// Python interpreter, version 3.8 or newer; submit ships its virtual environment, by default the active one
+    #[arg(long, value_name = "COMMAND", default_value = "python3")]
+    pub(crate) python: String,
+    /// Folder with wheels of the packages that the file imports; nothing is downloaded
+    #[arg(long, value_name = "DIR")]
+    requirements: Option<PathBuf>,
+    /// File to ship, which the code can import or read from its folder; may be given several times
+    #[arg(long, value_name = "FILE")]
+    file: Vec<PathBuf>,
+    /// Files to ship, separated by commas; FILE#NAME renames a file
+    #[arg(long, value_name = "FILES", value_delimiter = ',')]
+    pub(crate) files: Vec<String>,
+    /// Archives (zip, tar, tar.gz) to unpack beside the file, separated by commas; each becomes a folder with the
+    /// archive's name, or NAME with FILE#NAME. --python may name an interpreter in one
+    #[arg(long, value_name = "FILES", value_delimiter = ',')]
+    pub(crate) archives: Vec<String>,
+    /// Environment variable of the code; may be given several times
+    #[arg(long, value_name = "NAME=VALUE")]
+    pub(crate) cmdenv: Vec<String>,
+}
+
+impl ScriptFlags {
+    /// The name of the job's file, without its folder.
+    pub(crate) fn name(&self) -> String {
+        self.script.file_name().map(|name| name.to_string_lossy().into_owned()).unwrap_or_default()
+    }
+
+    /// The job's file, and the files that are shipped with it.
+    pub(crate) fn shipped(&self) -> Result<Vec<Shipped>, String> {
+        let mut shipped = folder::shipped(&self.file, &self.files, &self.archives)?;
+        if !shipped.iter().any(|file| file.name == self.name()) {
+            shipped.push(Shipped::new(self.name(), self.script.clone()));
+        }
+        Ok(shipped)
+    }
+
+    /// Notes about variables of this process that the job's file reads, but does not get.
+    fn notes(&self, variables: &[(String, String)]) -> Vec<String> {
+        let text = std::fs::read_to_string(&self.script).unwrap_or_default();
+        let lines: Vec<&str> =
+            text.lines().filter(|line| line.contains("environ") || line.contains("getenv")).collect();
+        let passed = environment(Path::new(""), variables);
+        let note = |name: String| {
+            let is_read = |line: &&str| line.split(['"', '\'']).any(|quoted| quoted == name);
+            (lines.iter().any(is_read) && passed.iter().all(|(other, _)| *other != *name)).then(|| {
+                format!("{} does not get {name} from your environment; add --cmdenv {name}=\"${name}\"", self.name())
+            })
+        };
+        std::env::vars_os().filter_map(|(name, _)| note(name.into_string().ok()?)).collect()
+    }
+
+    /// The paths of all files and folders that tasks need.
+    pub(crate) fn paths(&self) -> Result<Vec<String>, String> {
+        let shipped = self.shipped()?;
+        let paths = shipped.iter().map(|file| &file.path).chain(&self.requirements);
+        Ok(paths.map(|path| path.to_string_lossy().into_owned()).collect())
+    }
+}
+
+/// Our own Python files, by their names. The first is the program that interpreters run.
+pub(crate) type Programs = &'static [(&'static str, &'static str)];
+
+/// Where the parts of a job's Python code are, before it runs.
+pub(crate) struct Installation {
+    /// Name of the job's file.
+    pub(crate) name: String,
+    programs: Programs,
+    shipped: Vec<Shipped>,
+    /// The files that belong only to this job, if its interpreters serve others too.
+    pub(crate) own: Vec<Shipped>,
+    /// The job's user on a worker, if that is known.
+    pub(crate) user: String,
+    /// Wheels with packages that it imports.
+    wheels: Vec<PathBuf>,
+    /// The value of `--python`, and where that interpreter is.
+    python: String,
+    source: Source,
+    /// Variables that replace the inherited ones.
+    pub(crate) variables: Vec<(String, String)>,
+    /// Notes for the user.
+    pub(crate) notes: Vec<String>,
+}
+
+impl Installation {
+    /// Finds the files that the flags name.
+    pub(crate) fn new(flags: &ScriptFlags, programs: Programs, files: Files<'_>) -> Result<Self, String> {
+        let (mut shipped, mut python) = (flags.shipped()?, flags.python.clone());
+        let source = match (environment::shipped_with(&python, &shipped), files) {
+            (Some((file, path)), _) if file.unpack => Source::Archive(path),
+            (_, Files::Copies(all)) => {
+                let mut pieces = folder::copies_of(PACKED.as_ref(), all).into_iter().flatten().map(|(_, copy)| copy);
+                pieces.next().map_or(Source::Machine, |first| Source::Packed(first, pieces.collect()))
+            }
+            _ => Source::Machine,
+        };
+        shipped.retain(|file| file.name != PACKED);
+        if let Files::Here = files {
+            // Interpreters work in other folders, so the path must be absolute.
+            if matches!(source, Source::Machine)
+                && python.contains('/')
+                && let Ok(whole) = std::path::absolute(&python)
+            {
+                python = whole.to_string_lossy().into_owned();
+            }
+            let script = flags.script.display();
+            if !std::fs::metadata(&flags.script).map_err(|e| format!("cannot read {script}: {e}"))?.is_file() {
+                return Err(format!("{script} is not a Python file"));
+            }
+        }
+        folder::find(&mut shipped, files)?;
+        let wheels = match (&flags.requirements, files) {
+            (None, _) | (_, Files::Elsewhere) => Vec::new(),
+            (Some(folder), Files::Here) => wheels::below(folder)?,
+            (Some(folder), Files::Copies(all)) => wheels::among(folder, folder::copies_of(folder, all)?)?,
+        };
+        let defaults =
+            DEFAULTS.map(|(name, value)| (name.into(), std::env::var(name).unwrap_or_else(|_| value.into())));
+        let own = VARIABLES.into_iter().map(|(name, value)| (name.into(), value.into())).chain(defaults);
+        let variables: Vec<_> = own.chain(process::variables(&flags.cmdenv)?).collect();
+        let notes = if let Files::Here = files { flags.notes(&variables) } else { Vec::new() };
+        let (own, user) = Default::default();
+        Ok(Self { name: flags.name(), programs, shipped, own, user, wheels, python, source, variables, notes })
+    }
+
+    /// Leaves only the user's modules among the files with which interpreters start. Returns all that they then depend on.
+    pub(crate) fn set_own_apart(&mut self) -> String {
+        self.own = self.shipped.extract_if(.., |file| file.name != python_path::MODULES).collect();
+        format!("{:?}", (&self.shipped, &self.wheels, &self.python, &self.source, &self.variables))
+    }
+
+    /// The environment of an interpreter that works in `folder`.
+    pub(crate) fn environment(&self, folder: &Path) -> Vec<(OsString, OsString)> {
+        environment(folder, &self.variables)
+    }
+
+    /// Copies everything into a new folder below `folder`, and chooses the interpreter.
+    pub(crate) fn prepare(
+        &self,
+        sandbox: &SandboxFlags,
+        folder: &Path,
+        context: &Context<'_>,
+    ) -> Result<(Place, Launcher), Error> {
+        let (here, mut room) = Place::new(sandbox, &self.shipped, folder, context)?;
+        let files = here.files.shipped();
+        python_path::write(&files.join(OURS), self.programs)?;
+        for wheel in &self.wheels {
+            archive::unpack("wheel.whl", wheel, &files.join(WHEELS), &mut room)?;
+        }
+        let probe = |python: &str| {
+            let folder = here.files.attempt()?;
+            let words = [python, "-I", "-c", environment::PROBE].map(String::from).into();
+            let command = here.command(sandbox, words, self.environment(folder.path()), folder.path());
+            match output(&command, PROBE_BYTES, context.stop) {
+                Err(AttemptError::Job(error)) => Err(error),
+                out => Ok(String::from_utf8_lossy(&out.unwrap_or_default()).into_owned()),
+            }
+        };
+        let python =
+            self.source.prepare((&self.python, &self.user), (&files, folder), &mut room, &probe, context.observer)?;
+        // Skip an interpreter that was shipped with the job: its path is temporary, so the cache would never match.
+        if self.programs.iter().any(|(name, _)| name.starts_with("gristmill/"))
+            && !Path::new(&python.base).starts_with(folder)
+        {
+            let compile = || self.compile(&python.base, sandbox, folder, context.stop);
+            bytecode::install((self.programs, &files.join(OURS)), &python.base, compile);
+        }
+        let program = files.join(OURS).join(self.programs.first().map_or("", |program| program.0));
+        Ok((here, Launcher { python, program, script: files.join(&self.name) }))
+    }
+
+    /// Runs [`bytecode::COMPILE`], without the files and variables of the job.
+    fn compile(&self, python: &str, sandbox: &SandboxFlags, folder: &Path, stop: &AtomicBool) -> Option<Vec<u8>> {
+        let place = Place::with_files(sandbox, sandbox.limits(1), &[], folder, stop).ok()?.0;
+        let (ours, attempt) = (place.files.shipped().join(OURS), place.files.attempt().ok()?);
+        python_path::write(&ours, self.programs).ok()?;
+        let words = [python, "-I", "-S", "-c", bytecode::COMPILE, ours.to_str()?].map(String::from).into();
+        let command = place.command(sandbox, words, environment(attempt.path(), &[]), attempt.path());
+        output(&command, bytecode::MAX_BYTES, stop).ok()
+    }
+}
+
+/// Starts our program with the job's interpreter.
+pub(crate) struct Launcher {
+    python: Python,
+    program: PathBuf,
+    /// The copy of the job's file.
+    script: PathBuf,
+}
+
+impl Launcher {
+    /// The command that `build` makes of the words that run our program. Its first argument is the job's file.
+    pub(crate) fn command(&self, arguments: &[String], build: impl FnOnce(Vec<String>) -> Command) -> Command {
+        let [program, script] = [&self.program, &self.script].map(|path| path.display().to_string());
+        let mut command = build([&[self.python.base.clone(), program, script], arguments].concat());
+        command.words[0].clone_from(&self.python.program);
+        if let Some((sandbox, (folder, _))) = command.sandbox.as_mut().zip(self.python.packages.as_ref()) {
+            sandbox.readable.push(folder.clone());
+        }
+        command
+    }
+}
+
+/// The environment of an interpreter that works in `folder`, with these variables.
+fn environment(folder: &Path, variables: &[(String, String)]) -> Vec<(OsString, OsString)> {
+    let mut all: BTreeMap<OsString, OsString> = process::inherited();
+    all.insert("TMPDIR".into(), folder.join(TMP).into());
+    all.extend(variables.iter().map(|(name, value)| (name.into(), value.into())));
+    process::with_path(folder, all)
+}
+
+/// Runs a command without input to its end, and returns its output of at most `most` bytes.
+pub(crate) fn output(command: &Command, most: usize, stop: &AtomicBool) -> Result<Vec<u8>, AttemptError> {
+    let (mut process, mut out) = (Process::begin(command)?, Vec::new());
+    while !stop.load(Ordering::Relaxed) {
+        let has_ended = process.finish(&mut out)?.is_some();
+        if out.len() > most {
+            return Err(Failed { what: format!("it printed more than {most} bytes"), words: Vec::new() }.into());
+        }
+        if has_ended {
+            return Ok(out);
+        }
+    }
+    Err(Error::Interrupted.into())
+}
+
+/// The error for a job's file that cannot be loaded. Logs the last lines that its interpreter printed.
+pub(crate) fn unloaded(name: &str, error: AttemptError, context: &Context<'_>) -> Error {
+    match error {
+        _ if context.stop.load(Ordering::Relaxed) => Error::Interrupted,
+        AttemptError::Job(error) => error,
+        AttemptError::Code(Failed { what, words }) => {
+            words.iter().for_each(|line| context.observer.log(name, line));
+            Error::Usage(format!("{name} cannot be loaded: {what}"))
+        }
+    }
+}

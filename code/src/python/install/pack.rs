@@ -1,0 +1,257 @@
+//! Packs the virtual environment of `--python` for a cluster: its packages and its `pyvenv.cfg`, but not its programs,
+//! which work only on this machine. The same files give the same bytes, so a cluster stores them once. `environment`
+//! unpacks them on a worker. The modules of `PYTHONPATH` are packed in the same way.
+
+use std::ffi::OsString;
+use std::fmt::Display;
+use std::fs::{self, File};
+use std::io::{self, Read as _};
+use std::os::unix::fs::{MetadataExt as _, PermissionsExt as _};
+use std::path::{Path, PathBuf};
+use std::sync::Mutex;
+
+use clap::parser::ValueSource;
+use clap::{ArgMatches, FromArgMatches as _};
+use gristmill_engine::codec::{Compression, Encoder};
+use gristmill_engine::mem::digest::{Digest, Digester};
+use gristmill_engine::sizes::Size;
+use gristmill_engine::sync::lock;
+use tempfile::NamedTempFile;
+
+use super::environment::{self, CONFIGURATION, FOLDERS, find_program};
+use super::installation::ScriptFlags;
+use crate::process::folder::Bounded;
+use crate::process::python_path;
+
+/// Maximum depth of folders. Links can form a cycle.
+const DEPTH: usize = 32;
+/// The depth of a package below `lib`.
+const PACKAGES_DEPTH: usize = 3;
+/// Endings of modules, and of the folders that `pip install --target` puts beside packages.
+const IMPORTED: [&str; 5] = [".py", ".so", ".dist-info", ".egg-info", ".libs"];
+
+/// The virtual environment of a job, ready to be uploaded.
+#[derive(Default)]
+pub struct Packed {
+    /// The archive, to be shipped as [`PACKED`](crate::python::PACKED); `None` if the workers' own interpreter runs the job.
+    pub archive: Option<NamedTempFile>,
+    /// Notes for the user about packages that are left behind.
+    pub notes: Vec<String>,
+}
+
+/// Packs the virtual environment that the flags of `python` or `mrjob` name, into at most `most_bytes`.
+///
+/// # Errors
+/// Fails if the interpreter has a relative path, which no worker can have, and cannot be shipped.
+pub fn pack(of: &ArgMatches, most_bytes: u64) -> Result<Packed, String> {
+    let flags = ScriptFlags::from_arg_matches(of).map_err(|e| e.to_string())?;
+    let (python, path) = (&flags.python, Path::new(&flags.python));
+    if let Some(root) = active(python).filter(|_| of.value_source("python") == Some(ValueSource::DefaultValue)) {
+        let shown = root.display();
+        let mut packed = environment_in(&root, most_bytes).unwrap_or_else(|e| left_behind(&shown, &e, most_bytes));
+        let note = format!("shipping the virtual environment {shown}; with --python {python}, workers use their own");
+        packed.notes.extend(packed.archive.is_some().then_some(note));
+        return Ok(packed);
+    }
+    if !python.contains('/') || environment::shipped_with(python, &flags.shipped()?).is_some() {
+        return Ok(Packed::default());
+    }
+    let whole = std::path::absolute(path).map_err(|e| format!("--python {python}: {e}"))?;
+    let Some(root) = whole.ancestors().nth(2).filter(|root| root.join(CONFIGURATION).is_file()) else {
+        let advice = "name one that the workers have, or ship a packed environment with --archives";
+        return match path.is_absolute() {
+            true => Ok(Packed::default()),
+            false => Err(format!("--python {python} is not in a virtual environment; {advice}")),
+        };
+    };
+    let name = format!("the environment of {python}");
+    environment_in(root, most_bytes).or_else(|e| match path.is_absolute() {
+        true => Ok(left_behind(&name, &e, most_bytes)),
+        false => {
+            Err(format!("{}; install it on the workers, and name its absolute path", unshipped(&name, &e, most_bytes)))
+        }
+    })
+}
+
+/// Packs the modules and packages of this process's `PYTHONPATH` into at most `most_bytes`. The archive is to be shipped
+/// as [`super::MODULES`], and unpacked.
+pub fn modules(most_bytes: u64) -> Packed {
+    modules_in(python_path::inherited(), most_bytes)
+}
+
+/// Like [`modules`], for these entries of a `PYTHONPATH`.
+pub fn modules_in(entries: Vec<PathBuf>, most_bytes: u64) -> Packed {
+    // Only those that `run` lets code read.
+    let readable = crate::sandbox::needed(&[], |name| match name {
+        python_path::NAME => python_path::joined(&entries).into_string().ok(),
+        "HOME" => std::env::var(name).ok(),
+        _ => None,
+    });
+    let entries = entries.into_iter().filter_map(|entry| entry.canonicalize().ok());
+    let entries: Vec<PathBuf> = entries.filter(|entry| readable.contains(entry)).collect();
+    if entries.is_empty() {
+        return Packed::default();
+    }
+    let name = format!("the modules of PYTHONPATH ({})", python_path::joined(&entries).display());
+    let add = |packer: &mut Packer| {
+        packer.notes.push(format!("shipping {name}"));
+        entries.iter().enumerate().try_for_each(|(n, entry)| {
+            let name = PathBuf::from(n.to_string());
+            if entry.is_file() {
+                return packer.add(entry, &name);
+            }
+            packer.folder(&name).and_then(|()| packer.add_modules(entry, &name))
+        })
+    };
+    packed(None, most_bytes, add).unwrap_or_else(|e| left_behind(&name, &e, most_bytes))
+}
+
+/// A text that changes with all that [`pack`] would put into its archive; `None` if it would pack nothing.
+///
+/// That takes a look at every file. So later calls of a process look only whether packages were installed or removed.
+pub fn stamp(of: &ArgMatches) -> Option<String> {
+    static LAST: Mutex<Option<(Digest, Digest)>> = Mutex::new(None);
+    let python = ScriptFlags::from_arg_matches(of).ok()?.python;
+    let is_default = of.value_source("python") == Some(ValueSource::DefaultValue);
+    let named = || Some(std::path::absolute(&python).ok()?.ancestors().nth(2)?.into());
+    let root: PathBuf = if is_default { active(&python)? } else { python.contains('/').then(named)?? };
+    let digest = |depth| {
+        let mut digester = Digester::default();
+        digester.update(format!("{python:?} {root:?} {is_default}").as_bytes());
+        FOLDERS.into_iter().chain([CONFIGURATION]).for_each(|name| look_at(&root.join(name), depth, &mut digester));
+        digester.finish()
+    };
+    let (packages, mut last) = (root.join(CONFIGURATION).is_file().then(|| digest(PACKAGES_DEPTH))?, lock(&LAST));
+    let whole = last.filter(|last| last.0 == packages).map_or_else(|| digest(DEPTH), |last| last.1);
+    Some(last.insert((packages, whole)).1.to_string())
+}
+
+fn look_at(path: &Path, depth: usize, digester: &mut Digester) {
+    let Some(meta) = fs::metadata(path).ok().filter(|_| !path.ends_with("__pycache__")) else { return };
+    digester.update(path.as_os_str().as_encoded_bytes());
+    // An import changes the time of its package's folder, but not that of the folder which describes the package.
+    if meta.is_file() || path.extension().is_some_and(|end| end == "dist-info") {
+        digester.update(&[meta.size().cast_signed(), meta.ctime(), meta.ctime_nsec()].map(i64::to_le_bytes).concat());
+    }
+    for name in (meta.is_dir() && depth > 0).then(|| names_in(path).ok()).flatten().unwrap_or_default() {
+        look_at(&path.join(name), depth - 1, digester);
+    }
+}
+
+/// The virtual environment of the program that this name finds in `PATH`.
+fn active(program: &str) -> Option<PathBuf> {
+    find_program(program)?.ancestors().nth(2).filter(|root| root.join(CONFIGURATION).is_file()).map(Path::to_path_buf)
+}
+
+fn unshipped(name: &dyn Display, e: &io::Error, most_bytes: u64) -> String {
+    match e.kind() {
+        io::ErrorKind::FileTooLarge => format!("cannot ship {name}: it exceeds {} when compressed", Size(most_bytes)),
+        _ => format!("cannot ship {name}: {e}"),
+    }
+}
+
+fn left_behind(name: &dyn Display, e: &io::Error, most_bytes: u64) -> Packed {
+    Packed { archive: None, notes: vec![format!("{}; the workers must have it", unshipped(name, e, most_bytes))] }
+}
+
+fn environment_in(root: &Path, most_bytes: u64) -> io::Result<Packed> {
+    let root = root.canonicalize()?;
+    environment::Configuration::read(&root).map_err(io::Error::other)?;
+    packed(Some(&root), most_bytes, |packer| {
+        FOLDERS.into_iter().chain([CONFIGURATION]).try_for_each(|name| packer.add(&root.join(name), Path::new(name)))
+    })
+}
+
+fn packed(root: Option<&Path>, most_bytes: u64, add: impl Fn(&mut Packer) -> io::Result<()>) -> io::Result<Packed> {
+    let archive = NamedTempFile::new()?;
+    let to = Encoder::new(Compression::Zstd, Bounded { file: archive.reopen()?, left: most_bytes })?;
+    let inside = root.into_iter().flat_map(|root| FOLDERS.map(|name| root.join(name))).collect();
+    let mut packer = Packer { inside, tar: tar::Builder::new(to), notes: Vec::new() };
+    add(&mut packer)?;
+    packer.tar.into_inner()?.finish()?;
+    Ok(Packed { archive: Some(archive), notes: packer.notes })
+}
+
+struct Packer {
+    /// Relative links into these folders stay links. Others are followed.
+    inside: Vec<PathBuf>,
+    tar: tar::Builder<Encoder<Bounded>>,
+    notes: Vec<String>,
+}
+
+impl Packer {
+    /// Adds a file or folder under this name, if it exists.
+    fn add(&mut self, path: &Path, name: &Path) -> io::Result<()> {
+        let failed = |e: io::Error| io::Error::new(e.kind(), format!("{}: {e}", path.display()));
+        let meta = match fs::metadata(path) {
+            Err(e) if e.kind() == io::ErrorKind::NotFound => return Ok(()),
+            meta => meta.map_err(failed)?,
+        };
+        let mut header = tar::Header::new_gnu();
+        header.set_size(0);
+        header.set_mode(if meta.permissions().mode() & 0o111 == 0 { 0o644 } else { 0o755 });
+        let is_inside =
+            || path.canonicalize().is_ok_and(|real| self.inside.iter().any(|folder| real.starts_with(folder)));
+        if let Some(target) = fs::read_link(path).ok().filter(|target| target.is_relative() && is_inside()) {
+            header.set_entry_type(tar::EntryType::Symlink);
+            return self.tar.append_link(&mut header, name, target);
+        }
+        if meta.is_file() {
+            self.notes.extend(note_if_editable(path));
+            header.set_size(meta.len());
+            return self.tar.append_data(&mut header, name, File::open(path).map_err(failed)?.take(meta.len()));
+        }
+        // Compiled modules are only valid with the modification times of their sources, which are not kept.
+        if !meta.is_dir() || name.ends_with("__pycache__") {
+            return Ok(());
+        }
+        if name.components().count() > DEPTH {
+            return Err(failed(io::Error::other(format!("it is more than {DEPTH} folders deep"))));
+        }
+        self.folder(name)?;
+        names_in(path).map_err(failed)?.iter().try_for_each(|below| self.add(&path.join(below), &name.join(below)))
+    }
+
+    fn folder(&mut self, name: &Path) -> io::Result<()> {
+        let mut header = tar::Header::new_gnu();
+        header.set_size(0);
+        header.set_mode(0o755);
+        header.set_entry_type(tar::EntryType::Directory);
+        self.tar.append_data(&mut header, name, io::empty())
+    }
+
+    /// Adds what Python can import from a folder, and not the data of a project beside it.
+    fn add_modules(&mut self, folder: &Path, name: &Path) -> io::Result<()> {
+        // Python skips a folder that it cannot read.
+        for below in names_in(folder).unwrap_or_default() {
+            let (path, name, text) = (folder.join(&below), name.join(&below), below.to_string_lossy());
+            let is_identifier = text.chars().all(|c| c.is_alphanumeric() || c == '_');
+            if IMPORTED.iter().any(|end| text.ends_with(end)) || (is_identifier && path.join("__init__.py").is_file()) {
+                self.add(&path, &name)?;
+            } else if is_identifier && is_namespace(&path) && name.components().count() < DEPTH {
+                self.add_modules(&path, &name)?;
+            }
+        }
+        Ok(())
+    }
+}
+
+/// Whether a path may be a package without `__init__.py` (PEP 420). Links are left out, since they may form a cycle.
+fn is_namespace(path: &Path) -> bool {
+    fs::symlink_metadata(path).is_ok_and(|meta| meta.is_dir()) && !path.join(CONFIGURATION).exists()
+}
+
+/// The sorted names in a folder.
+fn names_in(folder: &Path) -> io::Result<Vec<OsString>> {
+    let mut names = fs::read_dir(folder)?.map(|entry| Ok(entry?.file_name())).collect::<io::Result<Vec<_>>>()?;
+    names.sort();
+    Ok(names)
+}
+
+/// A note if this file makes Python import from a folder outside of the environment, as `pip install -e` does.
+fn note_if_editable(path: &Path) -> Option<String> {
+    let name = path.file_name()?.to_str().filter(|name| name.ends_with(".pth"))?;
+    let names_folder = || fs::read_to_string(path).is_ok_and(|text| text.lines().any(|line| line.starts_with('/')));
+    (name.starts_with("__editable__") || names_folder())
+        .then(|| format!("{name} names code outside of the environment, which is not shipped; install it without -e"))
+}

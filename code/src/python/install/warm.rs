@@ -1,0 +1,76 @@
+//! What a worker keeps for a user's next job: unpacked environments, and interpreters that have imported their packages.
+//! The key of each begins with that user's name, so nothing serves another user.
+
+use std::sync::{Arc, Mutex, Once};
+use std::time::{Duration, Instant};
+
+use gristmill_engine::sync::lock;
+
+/// Maximum number of unused values in a cache.
+const MAX_UNUSED: usize = 4;
+const INTERVAL: Duration = Duration::from_secs(1);
+
+pub(crate) struct Cache<T> {
+    /// Values with their keys and their last use, from the most recent on.
+    values: Mutex<Vec<(String, Arc<T>, Instant)>>,
+    /// How long a value stays unused.
+    stay: Duration,
+    /// Adds the memory of an unused value to that of the more recent ones, and says whether it may stay.
+    fits: fn(&T, &mut u64) -> bool,
+    tidies: Once,
+}
+
+impl<T: Send + Sync> Cache<T> {
+    pub(crate) const fn new(stay: Duration, fits: fn(&T, &mut u64) -> bool) -> Self {
+        Self { values: Mutex::new(Vec::new()), stay, fits, tidies: Once::new() }
+    }
+
+    /// The value for a user and all else that it depends on.
+    pub(crate) fn get(&'static self, user: &str, depends_on: &dyn std::fmt::Debug, new: impl FnOnce() -> T) -> Arc<T> {
+        let tidy = || {
+            loop {
+                std::thread::sleep(INTERVAL);
+                self.evict();
+            }
+        };
+        // Without the thread, values stay until the worker ends.
+        self.tidies.call_once(|| drop(std::thread::Builder::new().name("warm".into()).spawn(tidy)));
+        let (key, mut all) = (format!("{user:?} {depends_on:?}"), lock(&self.values));
+        let found = all.iter().position(|(other, ..)| *other == key).map(|at| all.remove(at).1);
+        let value = found.unwrap_or_else(|| Arc::new(new()));
+        all.insert(0, (key, value.clone(), Instant::now()));
+        value
+    }
+
+    /// Drops unused values that are old, too many, or do not fit beside the more recent ones.
+    fn evict(&self) {
+        let (mut unused, mut memory) = (0, 0);
+        let is_evicted = |(_, value, used): &mut (String, Arc<T>, Instant)| {
+            if Arc::strong_count(value) > 1 {
+                *used = Instant::now();
+                return false;
+            }
+            unused += 1;
+            used.elapsed() > self.stay || unused > MAX_UNUSED || !(self.fits)(value, &mut memory)
+        };
+        let evicted = Vec::from_iter(lock(&self.values).extract_if(.., is_evicted));
+        // Outside of the lock, because it ends processes and removes files.
+        drop(evicted);
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_value_serves_only_its_user_and_stays_while_it_is_used() {
+        static CACHE: Cache<char> = Cache::new(Duration::MAX, |_, _| false);
+        let cache = &CACHE;
+        let used = cache.get("ann", &1, || 'a');
+        let [same, of_bob, other] = [("ann", 1), ("bob", 1), ("ann", 2)].map(|(user, n)| *cache.get(user, &n, || 'b'));
+        assert_eq!([same, of_bob, other], ['a', 'b', 'b']);
+        cache.evict();
+        assert_eq!([*cache.get("ann", &1, || 'c'), *cache.get("bob", &1, || 'c')], [*used, 'c']);
+    }
+}

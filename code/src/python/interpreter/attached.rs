@@ -1,0 +1,70 @@
+//! An interpreter without a supervisor, which exchanges its frames over a socket: that of `--debug`, which has the terminal,
+//! or the one that has started the job through the Python package.
+
+use std::io::{self, Read as _, Write as _};
+use std::os::fd::AsRawFd as _;
+use std::os::unix::ffi::OsStrExt as _;
+use std::os::unix::net::UnixStream;
+use std::path::Path;
+use std::process::Child;
+
+use rustix::event::{PollFd, PollFlags, Timespec};
+use rustix::io::{Errno, FdFlags};
+
+use crate::process::Command;
+
+/// Longest wait before checking whether the job was stopped.
+const LOOK: Timespec = Timespec { tv_sec: 0, tv_nsec: 100_000_000 };
+
+/// The connection to such an interpreter. Dropping it ends one that was started here.
+pub(crate) struct Attached {
+    socket: UnixStream,
+    child: Option<Child>,
+    pub(crate) has_ended: bool,
+}
+
+impl Attached {
+    /// Connects to an interpreter that listens at `path`, and sends it the folder to work in, ended by a NUL.
+    pub(crate) fn connect(path: &Path, folder: &Path) -> io::Result<Self> {
+        let mut socket = UnixStream::connect(path)?;
+        socket.write_all(&[folder.as_os_str().as_bytes(), b"\0"].concat())?;
+        Self::over(socket, None)
+    }
+
+    /// Starts an interpreter with the standard streams of this process.
+    pub(crate) fn start(command: &Command) -> io::Result<Self> {
+        let (ours, theirs) = UnixStream::pair()?;
+        rustix::io::fcntl_setfd(&theirs, FdFlags::empty())?;
+        let mut python = std::process::Command::new(&command.words[0]);
+        python.args(&command.words[1..]).current_dir(&command.folder);
+        python.env_clear().envs(command.environment.iter().cloned());
+        python.envs(std::env::var_os("TERM").map(|name| ("TERM", name)));
+        Self::over(ours, Some(python.env("GRISTMILL_DEBUG", theirs.as_raw_fd().to_string()).spawn()?))
+    }
+
+    fn over(socket: UnixStream, child: Option<Child>) -> io::Result<Self> {
+        let attached = Self { socket, child, has_ended: false };
+        attached.socket.set_nonblocking(true).map(|()| attached)
+    }
+
+    /// Sends input and reads the output that is available. Returns how many bytes were sent.
+    pub(crate) fn exchange(&mut self, input: &[u8], out: &mut Vec<u8>) -> usize {
+        let wanted = if input.is_empty() { PollFlags::IN } else { PollFlags::IN | PollFlags::OUT };
+        let polled = rustix::event::poll(&mut [PollFd::new(&self.socket, wanted)], Some(&LOOK));
+        // A closed socket fails the read too.
+        let sent = self.socket.write(input).unwrap_or(0);
+        let is_open = self.socket.read_to_end(out).is_err_and(|e| e.kind() == io::ErrorKind::WouldBlock);
+        self.has_ended = !is_open || polled.is_err_and(|e| e != Errno::INTR);
+        sent
+    }
+}
+
+impl Drop for Attached {
+    fn drop(&mut self) {
+        if let Some(child) = &mut self.child {
+            // It may have ended already.
+            let _ = child.kill();
+            let _ = child.wait();
+        }
+    }
+}

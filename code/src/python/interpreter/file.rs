@@ -1,0 +1,189 @@
+//! A job's Python file and its interpreters. All passes of the job on this machine share them.
+
+use std::path::Path;
+use std::sync::{Arc, Mutex, OnceLock};
+use std::time::Duration;
+
+use gristmill_engine::error::Error;
+use gristmill_engine::job::Context;
+use gristmill_engine::job::sharing::Offers;
+use gristmill_engine::registry::Files;
+use gristmill_engine::runner::{AttemptError, Checkpoint};
+use gristmill_engine::sync::lock;
+
+use super::attached::Attached;
+use super::flags::Flags;
+use super::package::PROGRAMS;
+use super::pool::{Channel, Interpreter, Pool};
+use super::reports::{Defined, Notes};
+use crate::process::folder::Folder;
+use crate::process::session::Process;
+use crate::process::{Command, Place};
+use crate::python::install::installation::{self, Installation, Launcher};
+use crate::python::install::warm::Cache;
+use crate::trial::{Kind, Trial};
+
+/// The interpreters of `--resident`.
+static RESIDENT: Mutex<Option<Arc<Interpreters>>> = Mutex::new(None);
+
+/// The interpreters that a worker keeps. Together, the unused ones may have the memory of one task.
+static WARM: Cache<Interpreters> = Cache::new(Duration::from_secs(10 * 60), |set, memory| {
+    set.loaded.get().is_some_and(|loaded| set.pool.shrink(memory, loaded.place.limits.memory))
+});
+
+/// Ends the interpreters that have stayed between the jobs of a Python program, and removes their files.
+pub fn end_resident() {
+    lock(&RESIDENT).take();
+}
+
+pub(crate) struct File {
+    pub(crate) installation: Installation,
+    pub(crate) flags: Flags,
+    /// Whether the job has started on this machine, and not on a cluster.
+    pub(crate) is_here: bool,
+    pub(crate) notes: Notes,
+    pub(crate) offers: Offers,
+    pub(crate) checkpoint: Option<Checkpoint>,
+    pub(crate) interpreters: Arc<Interpreters>,
+    /// Set for the job of a check.
+    pub(crate) trial: Option<Arc<Trial>>,
+    /// A Dataset's steps and fingerprints, from `--plan`. For a job file, the first interpreter reports them.
+    planned: Option<Defined>,
+    /// With warm interpreters, the folder among their files that has the plan of this job, and the plan's path.
+    own: OnceLock<(Folder, String)>,
+}
+
+#[derive(Default)]
+pub(crate) struct Interpreters {
+    /// Declared before `loaded`, so that interpreters end before their files are removed.
+    pub(crate) pool: Pool,
+    pub(crate) loaded: OnceLock<Loaded>,
+    /// Held while the file is loaded. Helpers ask for that at the same time, and only the files of one load stay.
+    loading: Mutex<()>,
+}
+
+/// A file that an interpreter has loaded.
+pub(crate) struct Loaded {
+    pub(crate) place: Place,
+    launcher: Launcher,
+    defined: Defined,
+}
+
+impl File {
+    pub(crate) fn new(flags: Flags, files: Files<'_>, trial: Option<Arc<Trial>>) -> Result<Self, String> {
+        let mut installation = Installation::new(&flags.script, PROGRAMS, files)?;
+        installation.user.clone_from(&flags.user);
+        let checkpoint = flags.checkpoint.as_ref().map(|folder| checkpoint_in(folder, &flags));
+        let resident = || Interpreters { pool: Pool::resident(), ..Interpreters::default() };
+        let interpreters = match (&flags.warm, flags.user.as_str()) {
+            _ if flags.resident => lock(&RESIDENT).get_or_insert_with(|| resident().into()).clone(),
+            (None, _) | (_, "") => Arc::default(),
+            (Some(state), user) => {
+                let settings = (state, flags.params(), flags.raises, flags.timeout, &flags.sandbox);
+                WARM.get(user, &(installation.set_own_apart(), settings), resident)
+            }
+        };
+        let planned = flags.plan.clone().map(Defined::of_plan);
+        Ok(Self {
+            installation,
+            flags,
+            is_here: matches!(files, Files::Here),
+            notes: Notes::default(),
+            offers: Offers::default(),
+            checkpoint,
+            interpreters,
+            trial,
+            planned,
+            own: OnceLock::new(),
+        })
+    }
+
+    /// The path of the plan, if its interpreters may have begun with another one.
+    pub(crate) fn plan_path(&self) -> Option<&str> {
+        let here = self.flags.script.script.to_str().filter(|_| self.flags.resident);
+        here.or(self.own.get().map(|(_, path)| path.as_str()))
+    }
+
+    /// The job's steps and fingerprints; `None` until an interpreter has loaded the job file.
+    pub(crate) fn defined(&self) -> Option<&Defined> {
+        self.planned.as_ref().or(self.interpreters.loaded.get().map(|loaded| &loaded.defined))
+    }
+
+    /// Whether its interpreters may help each other. A check and a debugger follow one task at a time.
+    pub(crate) fn shares(&self) -> bool {
+        self.trial.is_none() && !self.flags.debug && self.flags.attach.is_none()
+    }
+
+    /// The command of an interpreter that runs the functions in `folder`.
+    pub(crate) fn command(&self, loaded: &Loaded, folder: &Path) -> Command {
+        let (place, mut environment) = (&loaded.place, self.installation.environment(folder));
+        environment.push(("GRISTMILL_PARAMS".into(), self.flags.params().into()));
+        if let Some(trial) = &self.trial {
+            environment.push(("GRISTMILL_CHECK".into(), serde_json::json!(trial.variation()).to_string().into()));
+        }
+        let is_first = self.interpreters.loaded.get().is_none();
+        let switches = [("RAISES", self.flags.raises), ("FINGERPRINTS", is_first && self.checkpoint.is_some())];
+        let set = switches.into_iter().filter(|(_, is_set)| *is_set);
+        environment.extend(set.map(|(name, _)| (format!("GRISTMILL_{name}").into(), "1".into())));
+        let command =
+            loaded.launcher.command(&[], |words| place.command(&self.flags.sandbox, words, environment, folder));
+        let patience = (self.flags.timeout > 0).then(|| Duration::from_secs(self.flags.timeout));
+        // A job file may report counters as scripts do. What a Dataset's function prints is only text.
+        Command { patience, prefix: command.prefix.filter(|_| self.flags.plan.is_none()), ..command }
+    }
+
+    /// Starts an interpreter.
+    pub(crate) fn interpreter(&self, loaded: &Loaded) -> Result<Interpreter, AttemptError> {
+        let folder = loaded.place.files.attempt()?;
+        let command = self.command(loaded, folder.path());
+        let attached = match &self.flags.attach {
+            Some(socket) => Attached::connect(socket, folder.path()),
+            None if self.flags.debug => Attached::start(&command),
+            None => return Ok(Interpreter::new(Channel::Supervised(Box::new(Process::begin(&command)?)), folder)),
+        };
+        let unstarted = |source| Error::Write { action: "start", path: command.words[0].clone().into(), source };
+        Ok(Interpreter::new(Channel::Attached(attached.map_err(unstarted)?), folder))
+    }
+
+    /// Loads the file once before the first task, so that an error in it is not retried for each task.
+    pub(crate) fn load(&self, folder: &Path, context: &Context<'_>) -> Result<&Defined, Error> {
+        let Interpreters { pool, loaded: once, loading } = &*self.interpreters;
+        let _turn = lock(loading);
+        let loaded = match once.get() {
+            Some(loaded) => loaded,
+            None => {
+                let (place, launcher) = self.installation.prepare(&self.flags.sandbox, folder, context)?;
+                let mut loaded = Loaded { place, launcher, defined: Defined::default() };
+                let first = self.interpreter(&loaded).and_then(|mut interpreter| {
+                    loaded.defined = interpreter.loaded(context.observer, context.stop)?;
+                    Ok(interpreter)
+                });
+                pool.put(first.map_err(|error| installation::unloaded(&self.installation.name, error, context))?);
+                if let Some(trial) = &self.trial {
+                    let mut functions = std::mem::take(&mut loaded.defined.functions);
+                    functions.retain(|function| !self.flags.map_only || function.id.kind == Kind::Map);
+                    trial.define(functions);
+                }
+                once.get_or_init(|| loaded)
+            }
+        };
+        if !self.installation.own.is_empty() && self.own.get().is_none() {
+            let folder = loaded.place.files.add(&self.installation.own, context.stop)?;
+            let path = folder.path().join(&self.installation.name).to_string_lossy().into_owned();
+            self.own.get_or_init(|| (folder, path));
+        }
+        Ok(self.planned.as_ref().unwrap_or(&loaded.defined))
+    }
+}
+
+/// The checkpoint of a job, below the folder that the user has named.
+fn checkpoint_in(folder: &Path, flags: &Flags) -> Checkpoint {
+    // Plan files are numbered, so a checkpoint under their name would not be found again.
+    let name = if flags.plan.is_some() { "dataset".into() } else { flags.script.name() };
+    // Jobs skip a folder whose name begins with '_' and has no '=', so a checkpoint may lie among their inputs.
+    let hidden = folder.join(format!("_{}", name.replace('=', "-")));
+    // Checkpoints of format 3 lack the '_'. The job says which of their tasks are out of date, and replaces them.
+    let is_earlier = flags.plan.is_none() && !hidden.exists() && folder.join(&name).is_dir();
+    let checkpoint = Checkpoint::new(if is_earlier { folder.join(name) } else { hidden });
+    if flags.plan.as_ref().is_some_and(|plan| plan.shows_tasks) { checkpoint.with_usual_tasks() } else { checkpoint }
+}

@@ -1,0 +1,42 @@
+//! The Python package, which this program carries for its interpreters.
+
+use crate::process::python_path;
+use crate::python::install::installation::Programs;
+
+/// Processes that `multiprocessing` spawns import this file again, under another name.
+const HARNESS: &str =
+    "import sys\nfrom gristmill._worker.main import main\nif __name__ == '__main__': main(sys.argv[1])\n";
+
+macro_rules! package {
+    ($($folder:literal: $($name:literal)*;)*) => {
+        &[
+            ("harness.py", HARNESS),
+            python_path::SITE,
+            $($((
+                concat!("gristmill/", $folder, $name, ".py"),
+                include_str!(concat!("../../../../python/gristmill/", $folder, $name, ".py")),
+            ),)*)*
+        ]
+    };
+}
+
+/// The program that interpreters run, and the package.
+pub(super) const PROGRAMS: Programs = package!(
+    "": "__init__";
+    "_calls/": "__init__" "actor" "actors" "attempts" "awaiting" "concurrent" "copies" "function" "helpers" "journal"
+        "outcomes" "window";
+    "_checkpoint/": "__init__" "fingerprints" "source_files";
+    "_client/": "__init__" "arrow_results" "attached" "checkpoints" "cluster" "display" "errors" "paths" "places"
+        "profile" "progress" "session" "stored";
+    "_codec/": "__init__" "arrow" "batches" "classes" "columns" "keys" "large_group" "ordering" "tables" "tags"
+        "types" "values";
+    "_dataset/": "__init__" "actions" "captures" "check" "dataset" "explain" "graph" "keys_method" "options" "planner"
+        "reading" "result" "saving" "shipping" "sources";
+    "_job_file/": "__init__" "check" "fingerprints" "job" "operators" "shadowed_builtins" "steps";
+    "_operators/": "__init__" "base" "batches" "chains" "combine" "each" "ends" "groups" "limits" "skipped" "sums";
+    "_program/": "__init__" "bytecode" "context" "failures" "generators" "logs" "modules" "process" "settings" "state"
+        "user_warnings" "values" "variables";
+    "_task/": "__init__" "frames" "output" "pairs" "position" "profile" "raised" "shuffle" "streams" "task"
+        "tracebacks" "writer";
+    "_worker/": "__init__" "actor" "again" "classes" "input" "main" "names" "plan" "raised" "released" "serve";
+);

@@ -1,0 +1,122 @@
+//! What interpreters report beside their output: the functions of a file, notes, warnings and failures.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::sync::Mutex;
+
+use gristmill_engine::job::Observer;
+use gristmill_engine::runner::{Counters, Failed};
+use gristmill_engine::stats::counters;
+use gristmill_engine::steps::Graph;
+use gristmill_engine::sync::lock;
+use serde::{Deserialize, Serialize};
+
+use crate::python::plan::Plan;
+use crate::trial::Function;
+
+/// The message that the functions are loaded.
+#[derive(Default, Deserialize)]
+#[serde(default)]
+pub(crate) struct Defined {
+    /// Likely mistakes in the file.
+    pub(crate) notes: Vec<String>,
+    /// Its steps, which are not checked yet.
+    pub(crate) graph: Option<Graph>,
+    /// Whether it takes batches of Arrow.
+    pub(crate) arrow: bool,
+    /// For a checkpoint, the digests of its functions: `STEP/SOURCE` for the map of a source, and `STEP/reduce`.
+    pub(crate) fingerprints: BTreeMap<String, String>,
+    /// For a checkpoint, a digest of each thing that the functions depend on, by its name for the user.
+    pub(crate) dependencies: BTreeMap<String, String>,
+    /// For a check, its functions.
+    pub(crate) functions: Vec<Function>,
+}
+
+impl Defined {
+    pub(crate) fn of_plan(Plan { graph, fingerprints, dependencies, .. }: Plan) -> Self {
+        Self { graph: Some(graph), fingerprints, dependencies, ..Self::default() }
+    }
+}
+
+/// The notes that a job's tasks have given on this machine.
+#[derive(Default)]
+pub(crate) struct Notes(Mutex<BTreeSet<String>>);
+
+impl Notes {
+    /// Passes a note on, unless it was given before.
+    pub(crate) fn add(&self, note: &str, observer: &dyn Observer) {
+        if lock(&self.0).insert(note.into()) {
+            observer.note(note);
+        }
+    }
+
+    /// Like [`Notes::add`] for a warning: a line of text, and after it the data.
+    pub(crate) fn add_warning(&self, warning: &str, observer: &dyn Observer) {
+        if let Some((text, data)) = warning.split_once('\n')
+            && lock(&self.0).insert(warning.into())
+        {
+            observer.warning(text, data);
+        }
+    }
+}
+
+/// A way to run a task that costs time, and that few jobs need.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Deserialize)]
+#[serde(rename_all = "snake_case")]
+pub(crate) enum Precaution {
+    /// A function gives other results in a helper.
+    NoHelpers,
+    /// A function with options needs actors, which survive a crash and hold back the results of a call until it has succeeded.
+    Actors,
+}
+
+/// A failure that the code reported.
+#[derive(Default, Deserialize)]
+pub(crate) struct ReportedFailure {
+    pub(crate) what: String,
+    /// The lines of the traceback.
+    pub(crate) words: Vec<String>,
+    /// Bytes of input that were processed before.
+    pub(crate) done: u64,
+    /// The exception for the Python program that has started the job.
+    pub(crate) exception: Option<String>,
+    /// What would have avoided the failure.
+    pub(crate) precaution: Option<Precaution>,
+}
+
+impl ReportedFailure {
+    pub(crate) fn of(payload: &[u8]) -> Self {
+        serde_json::from_slice(payload).unwrap_or_else(|e| Self {
+            what: format!("it failed, and its error message is invalid: {e}"),
+            ..Self::default()
+        })
+    }
+}
+
+pub(crate) fn failed(what: impl Into<String>) -> Failed {
+    Failed { what: what.into(), words: Vec::new() }
+}
+
+/// What the interpreter of a helper or an actor has reported, for the task that it helps.
+#[derive(Default, Serialize, Deserialize)]
+pub(crate) struct Reported {
+    pub(crate) counters: Counters,
+    pub(crate) notes: Vec<String>,
+    pub(crate) warnings: Vec<String>,
+    pub(crate) lines: Vec<String>,
+}
+
+impl Reported {
+    pub(crate) fn add(&mut self, other: Self) {
+        other.counters.into_iter().for_each(|(name, n)| counters::add(&mut self.counters, name, n));
+        self.notes.extend(other.notes);
+        self.warnings.extend(other.warnings);
+        self.lines.extend(other.lines);
+    }
+
+    /// Passes on all but the counters: notes to the job's observer, and lines to that of a task with this name.
+    pub(crate) fn tell(&self, (notes, of_job): (&Notes, &dyn Observer), (of_task, name): (&dyn Observer, &str)) {
+        self.notes.iter().for_each(|note| notes.add(note, of_job));
+        self.warnings.iter().for_each(|warning| notes.add_warning(warning, of_job));
+        self.lines.iter().for_each(|line| of_task.log(name, line));
+    }
+}

@@ -1,0 +1,248 @@
+//! Folds the numbers of each key within a task: the sums, minima and maxima of Datasets. A reducer then gets few values.
+//!
+//! Sums are exact: an integer that would overflow the sum, and the rounding error of floats, are emitted as extra values
+//! of the key. The reducer adds them. Tuples of numbers are added item by item.
+
+use std::hash::BuildHasher as _;
+use std::ops::Range;
+
+use gristmill_engine::row::Value;
+use hashbrown::{DefaultHashBuilder, HashMap, HashTable};
+
+use crate::python::codec::marshal::{self, Reader, begin, mark};
+use crate::python::codec::{pairs, tags};
+
+/// Bytes of keys and entries at which the table is emptied.
+const MAX_BYTES: usize = 16 << 20;
+
+/// Receives a pair in marshal's format, and the length of its key.
+pub(crate) type Emit<'e> = dyn FnMut(&[u8], usize) -> Option<()> + 'e;
+
+#[derive(Clone, Copy, Debug, PartialEq)]
+enum Number {
+    Int(i64),
+    /// A rounded sum and its rounding error.
+    Float(f64, f64),
+}
+
+/// The numbers of each key so far, in the order of the keys' first appearance. Integers and floats have separate entries.
+#[derive(Default)]
+pub(crate) struct Fold {
+    keys: Vec<u8>,
+    entries: Vec<(Range<usize>, Number)>,
+    /// The hash and the index of each entry.
+    table: HashTable<(u32, u32)>,
+    hasher: DefaultHashBuilder,
+    pair: Vec<u8>,
+    tuples: Tuples,
+}
+
+impl Fold {
+    /// Adds a list of pairs by the operation `+`, `<` or `>`. `None` if it is invalid, or `emit` fails.
+    pub(crate) fn push(&mut self, operation: u8, list: &[u8], emit: &mut Emit<'_>) -> Option<()> {
+        pairs::each(list, |pair, len| {
+            let Some(number) = Number::read(&pair[len..]) else { return self.tuples.add(pair.split_at(len), emit) };
+            match self.add(operation, &pair[..len], number) {
+                Some(rest) => emit_pair(&pair[..len], rest, &mut self.pair, emit),
+                None => Some(()),
+            }
+        })?;
+        if self.keys.len() + size_of_val(&self.entries[..]) + self.tuples.bytes > MAX_BYTES {
+            self.flush(emit)
+        } else {
+            Some(())
+        }
+    }
+
+    /// Folds a number into its key's entry. Returns a remainder that must be emitted separately.
+    fn add(&mut self, operation: u8, key: &[u8], number: Number) -> Option<Number> {
+        let Self { keys, entries, table, hasher, .. } = self;
+        let (hash, spread) = (hasher.hash_one(key) as u32, |hash: u32| u64::from(hash) << 32 | u64::from(hash));
+        let is_same = |(other, n): &(u32, u32)| {
+            *other == hash && {
+                let (range, held) = &entries[*n as usize];
+                keys[range.clone()] == *key && std::mem::discriminant(held) == std::mem::discriminant(&number)
+            }
+        };
+        if let Some((_, n)) = table.find(spread(hash), is_same) {
+            return entries[*n as usize].1.fold(operation, number);
+        }
+        table.insert_unique(spread(hash), (hash, entries.len() as u32), |(hash, _)| spread(*hash));
+        entries.push((keys.len()..keys.len() + key.len(), number));
+        keys.extend_from_slice(key);
+        None
+    }
+
+    /// Emits all pairs, and forgets them.
+    pub(crate) fn flush(&mut self, emit: &mut Emit<'_>) -> Option<()> {
+        for (range, number) in self.entries.drain(..) {
+            emit_pair(&self.keys[range], number, &mut self.pair, emit)?;
+        }
+        self.keys.clear();
+        self.table.clear();
+        self.tuples.flush(emit)
+    }
+}
+
+/// The sums of tuples so far, in the order of their keys' first appearance.
+#[derive(Default)]
+struct Tuples {
+    /// The number of each entry, by its key and the types of its items.
+    numbers: HashMap<Vec<u8>, usize>,
+    entries: Vec<(Vec<u8>, Vec<Number>)>,
+    bytes: usize,
+    name: Vec<u8>,
+    items: Vec<Number>,
+}
+
+impl Tuples {
+    /// Adds a tuple of numbers. Emits any other value as it is.
+    #[inline(never)]
+    fn add(&mut self, (key, value): (&[u8], &[u8]), emit: &mut Emit<'_>) -> Option<()> {
+        if self.read(value).is_none() {
+            return emit(&[key, value].concat(), key.len());
+        }
+        self.name.clear();
+        self.name.extend_from_slice(key);
+        self.name.extend(self.items.iter().map(|item| u8::from(matches!(item, Number::Int(_)))));
+        let Some(n) = self.numbers.get(&self.name) else {
+            self.bytes += 2 * self.name.len() + size_of_val(&self.items[..]) + 4 * size_of::<Vec<u8>>();
+            self.numbers.insert(self.name.clone(), self.entries.len());
+            self.entries.push((key.into(), self.items.clone()));
+            return Some(());
+        };
+        for (held, item) in self.entries[*n].1.iter_mut().zip(&mut self.items) {
+            *item = held.fold(b'+', *item).unwrap_or(Number::Int(0));
+        }
+        emit_rests(key, &self.items, emit)
+    }
+
+    fn read(&mut self, value: &[u8]) -> Option<()> {
+        let mut reader = Reader(value.strip_prefix(&[mark::TUPLE])?);
+        self.items.clear();
+        (0..reader.len()?).try_for_each(|_| Number::read(reader.value()?).map(|item| self.items.push(item)))
+    }
+
+    fn flush(&mut self, emit: &mut Emit<'_>) -> Option<()> {
+        let error = |sum: &Number| match sum {
+            Number::Float(_, error) if *error != 0.0 => Number::of(*error),
+            _ => Number::Int(0),
+        };
+        std::mem::take(self).entries.iter().try_for_each(|(key, sums)| {
+            emit_tuple(key, sums, emit)?;
+            emit_rests(key, &Vec::from_iter(sums.iter().map(error)), emit)
+        })
+    }
+}
+
+/// Emits what could not be added, if there is anything.
+fn emit_rests(key: &[u8], rests: &[Number], emit: &mut Emit<'_>) -> Option<()> {
+    if rests.iter().all(|rest| *rest == Number::Int(0)) { Some(()) } else { emit_tuple(key, rests, emit) }
+}
+
+fn emit_tuple(key: &[u8], items: &[Number], emit: &mut Emit<'_>) -> Option<()> {
+    let mut pair = key.to_vec();
+    begin(mark::TUPLE, items.len(), &mut pair);
+    items.iter().for_each(|item| item.write(&mut pair));
+    emit(&pair, key.len())
+}
+
+fn emit_pair(key: &[u8], number: Number, pair: &mut Vec<u8>, emit: &mut Emit<'_>) -> Option<()> {
+    pair.clear();
+    pair.extend_from_slice(key);
+    number.write(pair);
+    emit(pair, key.len())?;
+    match number {
+        Number::Float(_, error) if error != 0.0 => emit_pair(key, Number::Float(error, 0.0), pair, emit),
+        _ => Some(()),
+    }
+}
+
+impl Number {
+    /// `None` for other types, huge integers, infinities and NaN.
+    fn read(value: &[u8]) -> Option<Self> {
+        let mut reader = Reader(value);
+        match reader.byte()? {
+            mark::INT => Some(Self::Int(reader.number()?.into())),
+            mark::LONG => Some(Self::Int(marshal::long(&mut reader)?.try_into().ok()?)),
+            mark::FLOAT => Some(f64::from_le_bytes(*reader.0.first_chunk()?)).filter(|x| x.is_finite()).map(Self::of),
+            _ => None,
+        }
+    }
+
+    /// Appends it without its rounding error.
+    fn write(self, out: &mut Vec<u8>) {
+        let value = match self {
+            Self::Int(n) => Value::Int(n.into()),
+            Self::Float(x, _) => Value::Float(x),
+        };
+        tags::write(&value, mark::TUPLE, out);
+    }
+
+    fn of(x: f64) -> Self {
+        Self::Float(x, 0.0)
+    }
+
+    /// Folds `other` into this number. Returns `other` after an overflow, or a rounding error that is too small to keep.
+    fn fold(&mut self, operation: u8, other: Self) -> Option<Self> {
+        match (operation, &mut *self, other) {
+            (b'<', Self::Int(held), Self::Int(n)) => *held = n.min(*held),
+            (b'>', Self::Int(held), Self::Int(n)) => *held = n.max(*held),
+            (b'<', Self::Float(held, _), Self::Float(x, _)) => *held = if x < *held { x } else { *held },
+            (b'>', Self::Float(held, _), Self::Float(x, _)) => *held = if x > *held { x } else { *held },
+            (b'+', Self::Int(held), Self::Int(n)) if let Some(sum) = held.checked_add(n) => *held = sum,
+            (b'+', Self::Float(held, error), Self::Float(x, _)) => {
+                let (sum, rounded) = two_sum(*held, x);
+                let (errors, rest) = two_sum(*error, rounded);
+                if !rest.is_finite() {
+                    return Some(other);
+                }
+                (*held, *error) = (sum, errors);
+                return (rest != 0.0).then_some(Self::of(rest));
+            }
+            _ => return Some(other),
+        }
+        None
+    }
+}
+
+/// The rounded sum and its exact error (Knuth's TwoSum). The error is not finite after an overflow.
+fn two_sum(a: f64, b: f64) -> (f64, f64) {
+    let sum = a + b;
+    let of_b = sum - a;
+    (sum, (a - (sum - of_b)) + (b - of_b))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::Number::Int;
+    use super::*;
+
+    /// Folds the numbers under one key, and returns the emitted values.
+    fn folded(operation: u8, numbers: &[Number]) -> Vec<Number> {
+        let (mut list, mut all) = (Vec::new(), Vec::new());
+        begin(mark::LIST, 2 * numbers.len(), &mut list);
+        for number in numbers {
+            let mut append = |pair: &[u8], _| {
+                list.extend_from_slice(pair);
+                Some(())
+            };
+            emit_pair(&[mark::NONE], *number, &mut Vec::new(), &mut append).unwrap();
+        }
+        let mut emit = |pair: &[u8], len| Number::read(&pair[len..]).map(|number| all.push(number));
+        let mut fold = Fold::default();
+        fold.push(operation, &list, &mut emit).and_then(|()| fold.flush(&mut emit)).unwrap();
+        all
+    }
+
+    #[test]
+    fn nothing_is_lost_to_overflow_or_rounding() {
+        let of = Number::of;
+        assert_eq!(folded(b'+', &[Int(i64::MAX), Int(1), Int(-3)]), [Int(1), Int(i64::MAX - 3)]);
+        assert_eq!(folded(b'+', &[Int(i64::MIN), of(0.5), of(0.25)]), [Int(i64::MIN), of(0.75)]);
+        assert_eq!(folded(b'+', &[of(1e100), of(1.0), of(1e-100)]), [of(1e-100), of(1e100), of(1.0)]);
+        assert_eq!(folded(b'+', &[of(f64::MAX), of(f64::MAX)]), [of(f64::MAX); 2]);
+        assert_eq!(folded(b'<', &[Int(2), of(1.5), Int(-7), of(2.5)]), [Int(-7), of(1.5)]);
+        assert_eq!(folded(b'>', &[Int(2), of(1.5), Int(-7), of(2.5)]), [Int(2), of(2.5)]);
+    }
+}

@@ -1,0 +1,9 @@
+//! Turns what an interpreter returns into the output of its task.
+//!
+//! `packer` makes the records of a shuffle, and `fold` adds up numbers before that. All else goes to the `outlet`, the `rows` of
+//! an output format too.
+
+pub(crate) mod fold;
+pub(crate) mod outlet;
+pub(crate) mod packer;
+pub(crate) mod rows;

@@ -1,0 +1,129 @@
+//! Makes the packed records of a shuffle. [`Unmapped`] does so for the pairs of a step, without an interpreter.
+
+use gristmill_engine::format::records;
+use gristmill_engine::runner::packed::{self, pack};
+use gristmill_engine::runner::{Counters, Failed, Session};
+
+use crate::python::codec::key;
+use crate::python::codec::marshal::mark;
+use crate::python::codec::pairs::{DAMAGED, TOO_LARGE, each, split};
+use crate::python::codec::values::Values;
+
+/// Turns keys with their values into the packed records of a mapper.
+#[derive(Default)]
+pub(crate) struct Packer {
+    sorted: Vec<u8>,
+    key: Vec<u8>,
+    value: Vec<u8>,
+}
+
+/// Maximum bytes of a key and its values in one record.
+const LONGEST: usize = 1 << 30;
+
+impl Packer {
+    /// Appends a record for one of `parts` parts: `part`, or else the one that the key's hash chooses. `None` if the key
+    /// or the record is too large.
+    pub(crate) fn pack(
+        &mut self,
+        (part, parts): (Option<u32>, u32),
+        key: &[u8],
+        values: Values<'_>,
+        out: &mut Vec<u8>,
+    ) -> Option<()> {
+        [&mut self.sorted, &mut self.key, &mut self.value].into_iter().for_each(Vec::clear);
+        let same = key::encode(key, &mut self.sorted)?;
+        packed::number(part.unwrap_or_else(|| packed::part_of(&self.sorted, parts)), parts, &mut self.key);
+        self.key.extend_from_slice(&self.sorted);
+        Values { key: (!same).then_some(key), ..values }.write(&mut self.value);
+        (self.key.len() + self.value.len() <= LONGEST).then(|| pack(&self.key, &self.value, out))
+    }
+
+    /// Appends the record of one pair, which comes from this source of a join.
+    pub(crate) fn pack_pair(
+        &mut self,
+        (key, bytes): (&[u8], &[u8]),
+        side: usize,
+        parts: u32,
+        out: &mut Vec<u8>,
+    ) -> Option<()> {
+        let values = Values { key: None, side, pickled: bytes.starts_with(&[mark::BYTES]), n: 1, bytes };
+        self.pack((None, parts), key, values, out)
+    }
+
+    /// Appends the records of a list of pairs.
+    pub(crate) fn pack_list(&mut self, list: &[u8], parts: u32, out: &mut Vec<u8>) -> Option<()> {
+        each(list, |pair, key| self.pack_pair(pair.split_at(key), 0, parts, out))
+    }
+}
+
+/// The map task of a pass without a map function.
+pub(crate) struct Unmapped {
+    /// Which of the pass's datasets it reads.
+    side: usize,
+    parts: u32,
+    reader: records::Reader,
+    packer: Packer,
+}
+
+impl Unmapped {
+    pub(crate) fn new(side: usize, parts: u32) -> Self {
+        Self { side, parts, reader: records::Reader::default(), packer: Packer::default() }
+    }
+}
+
+impl Session for Unmapped {
+    fn exchange(&mut self, input: &[u8], out: &mut Vec<u8>) -> Result<usize, Failed> {
+        let mut what = DAMAGED;
+        let read = self.reader.push(input, |record| {
+            let packed = self.packer.pack_pair(split(record)?, self.side, self.parts, out);
+            if packed.is_none() {
+                what = TOO_LARGE;
+            }
+            packed
+        });
+        read.map(|()| input.len()).ok_or_else(|| Failed { what: what.into(), words: Vec::new() })
+    }
+
+    fn finish(&mut self, _: &mut Vec<u8>) -> Result<Option<Counters>, Failed> {
+        match self.reader.is_complete() {
+            true => Ok(Some(Counters::new())),
+            false => Err(Failed { what: DAMAGED.into(), words: Vec::new() }),
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::python::codec::pairs::write;
+
+    /// As `marshal.dumps(["a", 245, None, b"x"], 2)` writes it.
+    const LIST: &[u8] = b"[\x04\0\0\0u\x01\0\0\0ai\xf5\0\0\0Ns\x01\0\0\0x";
+
+    #[test]
+    fn pairs_reach_the_shuffle_with_their_side() {
+        let (mut dataset, mut out, mut got) = (Vec::new(), Vec::new(), Vec::new());
+        write(LIST, &mut dataset).unwrap();
+        let mut task = Unmapped::new(3, 1);
+        for byte in dataset.chunks(1) {
+            assert_eq!(task.exchange(byte, &mut out), Ok(1));
+        }
+        assert!(task.finish(&mut out).is_ok());
+        packed::each(&out, |key, value| {
+            let values = Values::read(value).unwrap();
+            got.push((key::written(key), values.side, values.pickled, values.bytes));
+        });
+        let want = [(b"a".to_vec(), 3, false, &b"i\xf5\0\0\0"[..]), (b"None".to_vec(), 3, true, b"s\x01\0\0\0x")];
+        assert_eq!(got, want);
+    }
+
+    #[test]
+    fn damaged_pairs_fail_the_task() {
+        assert!((0..LIST.len()).all(|n| write(&LIST[..n], &mut Vec::new()).is_none()));
+        for dataset in [&b"N\xf5"[..], b"NNN\xf5", b"NN"] {
+            let mut task = Unmapped::new(0, 1);
+            let done = task.exchange(dataset, &mut Vec::new()).and_then(|_| task.finish(&mut Vec::new()));
+            assert_eq!(done.unwrap_err().what, DAMAGED);
+        }
+    }
+}

@@ -1,0 +1,335 @@
+//! The functions of a job or of a pass, as the engine's [`Runner`].
+
+use std::path::Path;
+use std::sync::Arc;
+
+use gristmill_engine::error::Error;
+use gristmill_engine::job::sharing::Sharing;
+use gristmill_engine::job::{Context, Job, Observer};
+use gristmill_engine::mem::digest::Digest;
+use gristmill_engine::row::{Batch, Rows};
+use gristmill_engine::runner::packed::Meaning;
+use gristmill_engine::runner::{Attempt, AttemptError, EncodeBatch, Input, Runner, Session, Stage};
+use gristmill_engine::steps::{Join, Pass, Steps, Writes};
+
+use super::calls::Calls;
+use super::calls::actors::Actors;
+use super::calls::journal::{Entries, LocalJournal};
+use super::codec::key;
+use super::codec::values::Values;
+use super::input::feeder::{Feeder, Settings};
+use super::input::probe::{Probe, Table};
+use super::input::rows;
+use super::interpreter::file::File;
+use super::interpreter::reports::{Precaution, failed};
+use super::output::outlet::Outlet;
+use super::output::packer::Unmapped;
+use super::plan::{self, End, Plan, Route, Takes, function_name};
+use super::steps;
+use super::task::Task;
+use super::task::limit::{Limit, Limited};
+use super::task::precautions::{Guard, Precautions};
+
+/// The small side of a join, and for a checkpoint the digests of its parts.
+pub(super) type Broadcast = (Arc<Table>, Vec<Digest>);
+
+pub(super) struct Functions {
+    file: Arc<File>,
+    rows: Rows,
+    pass: Option<Pass>,
+    /// Whether it writes the job's output as the pairs of a dataset.
+    pairs: bool,
+    table: Option<Broadcast>,
+    limit: Option<Limit>,
+    actors: Actors,
+    precautions: Precautions,
+    job_of: JobOf,
+}
+
+/// Builds the job of a file, or of one of its passes.
+type JobOf = fn(Arc<File>, Rows, Option<Pass>) -> Box<dyn Job>;
+
+impl EncodeBatch for Functions {
+    fn encode(&self, batch: &Batch, observer: &dyn Observer, out: &mut Vec<u8>) -> Result<(), String> {
+        let is_arrow =
+            self.route(Stage::Map).takes == Takes::Tables || self.file.defined().is_some_and(|file| file.arrow);
+        rows::of_batch(batch, is_arrow, out)?.iter().for_each(|note| self.file.notes.add(note, observer));
+        Ok(())
+    }
+}
+
+impl Functions {
+    pub(super) fn new(
+        file: Arc<File>,
+        rows: Rows,
+        pass: Option<Pass>,
+        pairs: bool,
+        table: Option<Broadcast>,
+        job_of: JobOf,
+    ) -> Self {
+        let reads_files = pass.as_ref().is_none_or(|pass| pass.reads.is_empty());
+        let limit = match file.flags.plan.as_ref().zip(pass.as_ref()) {
+            Some((plan, pass)) => plan.limit(pass),
+            None => file.flags.limit.filter(|_| reads_files).map(|most| (most, Stage::Map)),
+        };
+        let (limit, actors) = (limit.map(|(most, stage)| Limit::new(most, stage)), Actors::new(&file));
+        Self { file, rows, pass, pairs, table, limit, actors, precautions: Precautions::default(), job_of }
+    }
+
+    fn plan(&self) -> Option<(&Plan, &Pass)> {
+        self.file.flags.plan.as_ref().zip(self.pass.as_ref())
+    }
+
+    /// How a Dataset reads the input of this pass.
+    fn read(&self) -> Option<&plan::Read> {
+        self.plan().and_then(|(plan, pass)| plan.read(pass))
+    }
+
+    fn route(&self, stage: Stage) -> Route {
+        self.plan().and_then(|(plan, pass)| plan.route(pass, stage)).cloned().unwrap_or_default()
+    }
+
+    fn reads_pairs(&self) -> bool {
+        self.pass.as_ref().is_some_and(|pass| !pass.reads.is_empty()) || self.read().is_some_and(|read| read.is_stored)
+    }
+
+    fn samples(&self) -> bool {
+        self.plan().is_some_and(|(plan, _)| plan.samples)
+    }
+
+    fn is_limited(&self, stage: Stage) -> bool {
+        self.limit.as_ref().is_some_and(|limit| limit.stage == stage)
+    }
+
+    fn limited(&self, attempt: &Attempt<'_>) -> Option<Limited<'_>> {
+        self.limit.as_ref()?.of(attempt)
+    }
+
+    /// Without a `guard`, the input is for an interpreter that runs on its own.
+    fn feeder(&self, attempt: &Attempt<'_>, limited: Option<Limited<'_>>, guard: Option<&Guard<'_>>) -> Feeder {
+        let (room, is_exact) = (limited.map(|limited| limited.room), limited.is_some_and(|limited| limited.is_exact));
+        let shares = self.file.shares() && guard.is_some_and(|guard| !guard.has(Precaution::NoHelpers));
+        let isolates = guard.is_some_and(|guard| guard.has(Precaution::Actors));
+        let (flags, pass) = (&self.file.flags, self.pass.as_ref());
+        let graph = self.file.defined().and_then(|defined| defined.graph.as_ref());
+        let step = graph.zip(pass).and_then(|(graph, pass)| graph.steps.get(pass.step));
+        let keeps_unmatched = step.is_some_and(|step| step.join != Some(Join::Inner));
+        let plan = self.file.plan_path();
+        let (reads_pairs, rows, pairs) = (self.reads_pairs(), self.rows.writes, self.pairs);
+        let probe = self.table.as_ref().map(|(table, _)| Probe::new(table.clone(), keeps_unmatched));
+        let (Route { takes, end, .. }, read) = (self.route(attempt.stage), self.read());
+        let compress = if let End::Table { compress: Some(name), .. } = &end { name.parse().ok() } else { None };
+        let is_last = attempt.stage == Stage::Reduce || attempt.reduces == 0;
+        let outlet = Outlet::new(end, flags.rows.encoder(compress).filter(|_| rows && is_last), attempt.task);
+        let is_strict = self.plan().is_some_and(|(plan, _)| plan.is_strict);
+        Feeder::new(
+            attempt,
+            &Settings {
+                pass,
+                reads_pairs,
+                rows,
+                pairs,
+                plan,
+                room,
+                is_exact,
+                shares,
+                isolates,
+                read,
+                takes,
+                is_strict,
+            },
+            probe,
+            outlet,
+        )
+    }
+
+    /// The calls of an attempt that a Dataset's checkpoint keeps.
+    fn entries(&self, attempt: &Attempt<'_>) -> Option<Entries> {
+        let here = self.file.flags.checkpoint.as_ref().zip(self.plan()).map(|(checkpoint, (plan, pass))| {
+            let task = format!("{}/{}", function_name(Some(pass), attempt.stage), attempt.task);
+            // The slices of a compressed file share the number of their task.
+            let path = match &plan.calls {
+                Some(folder) => folder.join(format!("{task}-{}", attempt.split.map_or(0, |split| split.start))),
+                None => checkpoint.join("_calls").join(task),
+            };
+            Arc::new(LocalJournal::new(path)) as _
+        });
+        here.or_else(|| attempt.observer.journal()).map(Entries::new)
+    }
+
+    /// Whether an attempt needs no interpreter, because it only passes the pairs of a dataset to the shuffle.
+    fn is_unmapped(&self, attempt: &Attempt<'_>) -> bool {
+        attempt.stage == Stage::Map && self.pass.as_ref().is_some_and(|pass| !pass.work.maps())
+    }
+}
+
+impl Runner for Functions {
+    fn prepare(&self, folder: &Path, context: &Context<'_>) -> Result<(), Error> {
+        let name = &self.file.installation.name;
+        let defined = self.file.load(folder, context)?;
+        self.actors.set_threads(context.exec.threads());
+        self.file.checkpoint.iter().for_each(|checkpoint| checkpoint.compare(&defined.dependencies, context.observer));
+        match (&defined.graph, &self.pass) {
+            (Some(_), None) => Err(Error::Usage(format!(
+                "{name} has steps that were not found when it was submitted or pushed; write them as steps = \
+                 [step(…), …] in that file itself, and use `submit` or `app push`"
+            ))),
+            (Some(graph), Some(pass)) if pass.graph.is_some_and(|sum| sum != graph.checksum()) => Err(Error::Usage(
+                format!("{name} has other steps here than where it was submitted or pushed; make them the same"),
+            )),
+            (None, Some(_)) => Err(Error::Usage(format!("{name} has no steps"))),
+            _ => Ok(()),
+        }
+    }
+
+    fn steps(&self, folder: &Path, context: &Context<'_>) -> Result<Option<Steps>, Error> {
+        let file = self.file.clone();
+        // An error shows when the file is shipped.
+        let text =
+            || String::from_utf8_lossy(&std::fs::read(&file.flags.script.script).unwrap_or_default()).into_owned();
+        let graph = match &file.flags.plan {
+            _ if self.pass.is_some() => None,
+            Some(plan) => Some(plan.graph.clone()),
+            None if steps::may_be_in(&text()) => file.load(folder, context)?.graph.clone(),
+            None => None,
+        };
+        let Some(graph) = graph else { return Ok(None) };
+        let checked =
+            graph.check().and_then(|()| if file.flags.plan.is_some() { Ok(()) } else { graph.refuse_concatenation() });
+        checked.map_err(|e| Error::Usage(format!("{}: {e}", file.installation.name)))?;
+        if file.flags.map_only {
+            return Err(Error::Usage("--map-only does not apply to steps; leave reduce out of a step instead".into()));
+        }
+        let (rows, job_of) = (self.rows.clone(), self.job_of);
+        let job = Box::new(move |pass: &Pass| Ok(job_of(file.clone(), rows.clone(), Some(pass.clone()))));
+        Ok(Some(Steps { graph, job, flags: Vec::new() }))
+    }
+
+    fn has(&self, stage: Stage) -> bool {
+        // The interpreter combines its own output.
+        stage != Stage::Combine
+    }
+
+    fn attempts(&self, _: Stage) -> u32 {
+        self.file.flags.attempts
+    }
+
+    fn parses(&self) -> bool {
+        true
+    }
+
+    fn reads_partitions(&self) -> bool {
+        !self.read().is_some_and(|read| read.is_output)
+    }
+
+    fn divides_streams(&self) -> bool {
+        // Limits and samples go by task number, which all slices of a compressed file share.
+        !self.is_limited(Stage::Map) && !self.samples() && !self.plan().is_some_and(|(plan, _)| plan.saves_by_number)
+    }
+
+    fn sharing(&self) -> Option<&dyn Sharing> {
+        self.file.shares().then_some(&*self.file)
+    }
+
+    fn batches(&self) -> Option<&dyn EncodeBatch> {
+        Some(self)
+    }
+
+    fn meaning(&self) -> Meaning {
+        Meaning { key: key::written, values: |value| Values::read(value).map_or(1, |values| values.n as u64) }
+    }
+
+    fn fingerprint(&self, attempt: &Attempt<'_>) -> Option<Digest> {
+        let route = self.route(attempt.stage);
+        if self.is_unmapped(attempt) || self.is_limited(attempt.stage) || route.takes == Takes::Nothing {
+            return None;
+        }
+        let (flags, pass) = (&self.file.flags, self.pass.as_ref());
+        let name = function_name(pass, attempt.stage);
+        let code = (env!("CARGO_PKG_VERSION"), self.file.defined()?.fingerprints.get(&name)?, &flags.script.cmdenv);
+        let has_fixed_parts = flags.plan.is_none() && pass.is_none_or(|pass| pass.writes != Writes::Dataset);
+        let place = (has_fixed_parts.then_some(attempt.reduces), self.samples().then_some(attempt.task));
+        let input = (attempt.format.to_string(), attempt.skip_bad_records, self.table.as_ref().map(|table| &table.1));
+        // How rows are stored depends on the output's format, and how they are parsed on the plan.
+        let output = (
+            self.rows.writes,
+            self.pairs,
+            format!("{:?}", (self.rows.writes.then_some(&flags.rows), route, self.read())),
+        );
+        Some(Digest::of(serde_json::json!([code, place, input, output]).to_string().as_bytes()))
+    }
+
+    fn begin<'r>(&'r self, attempt: &Attempt<'r>) -> Result<Box<dyn Session + 'r>, AttemptError> {
+        let (file, pass) = (&*self.file, self.pass.as_ref());
+        if self.is_unmapped(attempt) {
+            let side = pass.zip(attempt.split).and_then(|(pass, split)| pass.dataset_of(split.name));
+            let side = side.ok_or_else(|| failed("its input is not the result of a step"))?;
+            return Ok(Box::new(Unmapped::new(side, attempt.reduces)));
+        }
+        let (pool, limited, route) = (&file.interpreters.pool, self.limited(attempt), self.route(attempt.stage));
+        let loaded = file.interpreters.loaded.get().ok_or_else(|| failed("the files of its job are missing"))?;
+        if file.trial.as_ref().is_some_and(|trial| trial.take_restart()) {
+            while pool.take().is_some() {}
+        }
+        let interpreter = match pool.take() {
+            Some(interpreter) => interpreter,
+            None => file.interpreter(loaded)?,
+        };
+        if self.plan().is_some() && attempt.stage == Stage::Map && route.takes != Takes::Nothing {
+            // Progress then goes by records. The bytes that were read say little, as a range has only a few.
+            attempt.observer.records(&attempt.to_string(), 0, Some(0.0));
+        }
+        let guard = self.precautions.guard(attempt, route.may_need_actors && file.shares());
+        let feeder = self.feeder(attempt, limited, Some(&guard));
+        let calls = Calls::new(&file.offers, &self.actors, self.entries(attempt), feeder.router.frames.clone());
+        let task = Task::new((pool, &file.notes), interpreter, attempt.observer, feeder);
+        Ok(Box::new(task.of_attempt(attempt, calls, guard, limited)))
+    }
+
+    fn precaution(&self, attempt: &Attempt<'_>) -> Option<&'static str> {
+        self.precautions.after(attempt)
+    }
+
+    fn end(&self, context: &Context<'_>) -> Result<(), Error> {
+        self.actors.end(context)
+    }
+
+    fn keep(&self, attempt: &Attempt<'_>, input: &mut Input<'_>) -> Option<String> {
+        let is_seen = self.file.flags.raises || self.file.flags.debug;
+        let loaded = self.file.interpreters.loaded.get().filter(|_| !is_seen && !self.is_unmapped(attempt))?;
+        let folder = loaded.place.files.attempt().ok()?;
+        let mut command = self.file.command(loaded, folder.path());
+        command.environment.push(("GRISTMILL_AGAIN".into(), "1".into()));
+        // The input is kept as frames, as an interpreter reads it.
+        let mut frames = |to: &mut dyn std::io::Write| {
+            let mut feeder = self.feeder(attempt, self.limited(attempt), None);
+            input(&mut Framed { feeder: &mut feeder, to })?;
+            let written = feeder
+                .finish(&mut Vec::new())
+                .map_err(std::io::Error::other)
+                .and_then(|()| to.write_all(&feeder.router.frames));
+            written.map_err(|source| Error::Write { action: "keep", path: "input".into(), source })
+        };
+        let kept = loaded.place.files.keep(&command, &mut frames).ok()?;
+        Some(format!("sh {}", kept.display()))
+    }
+}
+
+/// A writer that packs its bytes into frames.
+struct Framed<'f> {
+    feeder: &'f mut Feeder,
+    to: &'f mut dyn std::io::Write,
+}
+
+impl std::io::Write for Framed<'_> {
+    fn write(&mut self, bytes: &[u8]) -> std::io::Result<usize> {
+        let taken = self.feeder.push(bytes, &mut Vec::new()).map_err(std::io::Error::other)?;
+        self.to.write_all(&self.feeder.router.frames)?;
+        self.feeder.router.frames.clear();
+        Ok(taken)
+    }
+
+    fn flush(&mut self) -> std::io::Result<()> {
+        self.to.flush()
+    }
+}

@@ -1,0 +1,76 @@
+//! A helper: an idle interpreter that computes a piece of another task. `calls/helpers.rs` is the side of that task.
+//!
+//! A piece is the frames of a small task. Its result is a line of JSON with all that this task has reported, and then its frames
+//! of the kinds `Save` and `Outcomes`.
+
+use std::path::Path;
+use std::sync::Mutex;
+use std::sync::atomic::Ordering;
+
+use gristmill_engine::job::sharing::{Offers, Sharing};
+use gristmill_engine::job::{Context, Observer};
+use gristmill_engine::runner::Session as _;
+use gristmill_engine::sync::lock;
+
+use super::Task;
+use crate::python::frame::{self, Down};
+use crate::python::input::feeder::Feeder;
+use crate::python::interpreter::file::File;
+use crate::python::interpreter::reports::{Notes, Reported};
+
+#[derive(Default)]
+struct Recorder(Mutex<Reported>);
+
+impl Observer for Recorder {
+    fn note(&self, message: &str) {
+        lock(&self.0).notes.push(message.into());
+    }
+
+    fn warning(&self, text: &str, data: &str) {
+        lock(&self.0).warnings.push(format!("{text}\n{data}"));
+    }
+
+    fn log(&self, _: &str, line: &str) {
+        lock(&self.0).lines.push(line.into());
+    }
+}
+
+impl Sharing for File {
+    fn offers(&self) -> &Offers {
+        &self.offers
+    }
+
+    fn prepare_helper(&self, folder: &Path, context: &Context<'_>) -> bool {
+        let (pool, context) = (&self.interpreters.pool, &Context { observer: &(), ..*context });
+        let start = || {
+            let mut interpreter = self.interpreter(self.interpreters.loaded.get()?).ok()?;
+            interpreter.loaded(&(), context.stop).ok().map(|_| interpreter)
+        };
+        self.load(folder, context)
+            .ok()
+            .and_then(|_| pool.take().or_else(start))
+            .map(|interpreter| pool.keep(interpreter))
+            .is_some()
+    }
+
+    fn compute(&self, piece: &[u8], context: &Context<'_>) -> Vec<u8> {
+        let (pool, notes, recorder) = (&self.interpreters.pool, Notes::default(), Recorder::default());
+        // The piece names the plan by its path on the owner's machine.
+        let mut frames = Vec::new();
+        self.plan_path().iter().for_each(|path| frame::append(Down::Plan, &[path.as_bytes()], &mut frames));
+        frames.extend_from_slice(piece);
+        let run = || {
+            let interpreter = pool.take().or_else(|| self.interpreter(self.interpreters.loaded.get()?).ok())?;
+            let mut task = Task::new((pool, &notes), interpreter, &recorder, Feeder::of_frames(&frames));
+            let mut out = Vec::new();
+            while !context.stop.load(Ordering::Relaxed) {
+                if let Some(counters) = task.finish(&mut out).ok()? {
+                    let reported = Reported { counters, ..std::mem::take(&mut lock(&recorder.0)) };
+                    return Some([&serde_json::to_vec(&reported).ok()?[..], b"\n", &out].concat());
+                }
+            }
+            None
+        };
+        run().unwrap_or_default()
+    }
+}

@@ -1,0 +1,46 @@
+//! The record limit of `--limit` or `take`. Counts the records that each task took, so that later tasks can stop early.
+
+use std::collections::BTreeMap;
+use std::sync::Mutex;
+
+use gristmill_engine::runner::{Attempt, Stage};
+use gristmill_engine::sync::lock;
+
+pub(crate) struct Limit {
+    most: u64,
+    /// The stage whose tasks count their records.
+    pub(crate) stage: Stage,
+    /// For each task, by its number: its records so far, and whether it has ended.
+    taken: Mutex<BTreeMap<u32, (u64, bool)>>,
+}
+
+/// One task's share of a [`Limit`].
+#[derive(Clone, Copy)]
+pub(crate) struct Limited<'l> {
+    limit: &'l Limit,
+    task: u32,
+    /// Number of records that it needed at its start, and that it still needs.
+    pub(crate) room: u64,
+    pub(super) left: u64,
+    /// Whether all earlier tasks had ended at its start. Otherwise fewer of its records may be needed.
+    pub(crate) is_exact: bool,
+}
+
+impl Limit {
+    pub(crate) fn new(most: u64, stage: Stage) -> Self {
+        Self { most, stage, taken: Mutex::default() }
+    }
+
+    pub(crate) fn of(&self, attempt: &Attempt<'_>) -> Option<Limited<'_>> {
+        let (task, taken) = (attempt.task, lock(&self.taken));
+        let room = taken.range(..task).fold(self.most, |room, (_, (taken, _))| room.saturating_sub(*taken));
+        let is_exact = taken.range(..task).filter(|(_, (_, has_ended))| *has_ended).count() == task as usize;
+        (attempt.stage == self.stage).then_some(Limited { limit: self, task, room, left: room, is_exact })
+    }
+}
+
+impl Limited<'_> {
+    pub(super) fn report(&self, has_ended: bool) {
+        lock(&self.limit.taken).insert(self.task, (self.room.saturating_sub(self.left), has_ended));
+    }
+}

@@ -1,0 +1,426 @@
+//! Runs a task in an interpreter: sends frames of input, and handles the frames that it returns.
+//!
+//! A task may have a `limit` of records, and start again with `precautions`. The piece of a `helper` is a small task too.
+
+mod helper;
+pub(crate) mod limit;
+pub(crate) mod precautions;
+
+use gristmill_engine::app::Format;
+use gristmill_engine::format::records;
+use gristmill_engine::job::Observer;
+use gristmill_engine::row::Batch;
+use gristmill_engine::runner::{Attempt, Bad, Counters, Failed, Session};
+use gristmill_engine::stats::counters;
+
+use super::calls::Calls;
+use super::codec::marshal::Reader;
+use super::codec::pairs::TOO_LARGE;
+use super::codec::values::Values;
+use super::frame::{self, Frame, HEAD, Up};
+use super::input::feeder::Feeder;
+use super::interpreter::pool::{Channel, Interpreter, Pool};
+use super::interpreter::reports::{Notes, ReportedFailure, failed};
+use super::output::fold::{Emit, Fold};
+use super::output::packer::Packer;
+use crate::process::session::Process;
+use limit::Limited;
+use precautions::Guard;
+
+/// Maximum bytes of frames that wait for the interpreter to read them.
+const WAITING: usize = 2 << 20;
+/// Bytes of frames after which no further one is begun in the same write.
+const SENT_AT_ONCE: usize = 1 << 20;
+/// Part number which means that the key's hash chooses the part.
+const BY_HASH: u32 = u32::MAX;
+
+/// A running task.
+pub(crate) struct Task<'t> {
+    pool: &'t Pool,
+    /// The job's notes, and the observer of all its attempts.
+    notes: (&'t Notes, &'t dyn Observer),
+    /// Returned to the pool if the task succeeds, else ended.
+    interpreter: Option<Interpreter>,
+    feeder: Feeder,
+    /// Number of bytes of the feeder's frames that were sent, and of the bytes that then remain of a frame.
+    sent: usize,
+    unsent: usize,
+    /// The files that have begun since the last input.
+    next_inputs: Vec<(String, Format)>,
+    /// `None` for the task of a helper.
+    calls: Option<Calls<'t>>,
+    guard: Option<Guard<'t>>,
+    /// The counters of its helpers.
+    helped: Counters,
+    name: String,
+    /// Number of earlier attempts on this machine.
+    earlier: u32,
+    observer: &'t dyn Observer,
+    /// Whether a traceback is logged too: the error of a cluster's task keeps only its last line.
+    logs_traceback: bool,
+    /// Number of parts in the job.
+    parts: u32,
+    taken: u64,
+    /// Bytes of input that were processed.
+    done: u64,
+    finished: bool,
+    counters: Option<Counters>,
+    bad: Vec<Bad>,
+    packer: Packer,
+    fold: Fold,
+    /// Whether folded pairs go to the shuffle, and not to a dataset.
+    shuffles_folds: bool,
+    limited: Option<Limited<'t>>,
+}
+
+impl<'t> Task<'t> {
+    /// A task that belongs to no attempt, as that of a helper.
+    pub(crate) fn new(
+        (pool, notes): (&'t Pool, &'t Notes),
+        mut interpreter: Interpreter,
+        observer: &'t dyn Observer,
+        feeder: Feeder,
+    ) -> Self {
+        interpreter.process().into_iter().for_each(Process::begin_attempt);
+        Self {
+            pool,
+            notes: (notes, observer),
+            interpreter: Some(interpreter),
+            feeder,
+            sent: 0,
+            unsent: 0,
+            next_inputs: Vec::new(),
+            calls: None,
+            guard: None,
+            helped: Counters::new(),
+            name: String::new(),
+            earlier: 0,
+            observer,
+            logs_traceback: false,
+            parts: 0,
+            taken: 0,
+            done: 0,
+            finished: false,
+            counters: None,
+            bad: Vec::new(),
+            packer: Packer::default(),
+            fold: Fold::default(),
+            shuffles_folds: true,
+            limited: None,
+        }
+    }
+
+    pub(crate) fn of_attempt(
+        self,
+        attempt: &Attempt<'t>,
+        calls: Calls<'t>,
+        guard: Guard<'t>,
+        limited: Option<Limited<'t>>,
+    ) -> Self {
+        Self {
+            calls: Some(calls),
+            guard: Some(guard),
+            name: attempt.to_string(),
+            earlier: attempt.number,
+            // Log only the first attempt's messages: later attempts mostly repeat them, and the error holds those of the
+            // last attempt.
+            observer: if attempt.number == 0 { attempt.observer } else { &() },
+            logs_traceback: !attempt.job.is_empty(),
+            parts: attempt.reduces,
+            limited,
+            ..self
+        }
+    }
+
+    /// Answers the interpreter's question about its pieces, and passes on what helpers and actors have reported.
+    fn answer(&mut self) -> Result<(), Failed> {
+        let Some(reported) = self.calls.as_mut().map(Calls::advance).transpose().map_err(failed)? else {
+            return Ok(());
+        };
+        reported.tell(self.notes, (self.observer, &self.name));
+        reported.counters.into_iter().for_each(|(name, n)| counters::add(&mut self.helped, name, n));
+        Ok(())
+    }
+
+    /// Sends frames of input, or between two of them an answer.
+    fn send(&mut self) -> Result<(), Failed> {
+        let (Some(interpreter), frames) = (&mut self.interpreter, &mut self.feeder.router.frames) else {
+            return Ok(());
+        };
+        let mut input = &frames[self.sent..];
+        if let Some(calls) = self.calls.as_mut().filter(|calls| calls.holds_input) {
+            if self.unsent == 0 {
+                let given = interpreter.exchange(calls.answer.as_slices().0)?;
+                calls.answer.drain(..given);
+                return Ok(());
+            }
+            input = &input[..input.len().min(self.unsent)];
+        }
+        // No frame is begun before its length is known.
+        let (mut end, mut known) = (self.unsent, input.len());
+        while end < known {
+            match input[end..].first_chunk() {
+                Some(len) => end += HEAD + u32::from_le_bytes(*len) as usize,
+                None => known = end,
+            }
+            if end > SENT_AT_ONCE {
+                known = known.min(end);
+            }
+        }
+        let given = interpreter.exchange(&input[..known])?;
+        while self.unsent < given {
+            self.unsent += HEAD + input[self.unsent..].first_chunk().map_or(0, |len| u32::from_le_bytes(*len) as usize);
+        }
+        (self.sent, self.unsent) = (self.sent + given, self.unsent - given);
+        // With a slow interpreter some frames always wait. Moving them costs no more than sending the others did.
+        if 2 * self.sent >= frames.len() {
+            frames.drain(..std::mem::take(&mut self.sent));
+        }
+        Ok(())
+    }
+
+    fn begin_input(&mut self, out: &mut Vec<u8>) -> Result<(), Failed> {
+        self.next_inputs
+            .drain(..)
+            .try_for_each(|(name, format)| self.feeder.next_input(&name, format, out))
+            .map_err(failed)
+    }
+
+    /// Fails at a record that cannot be parsed, if the job may skip only those that its functions fail at.
+    fn refuse_unreadable(&mut self) -> Result<(), Failed> {
+        let bad = if self.feeder.is_strict { self.feeder.bad_records() } else { Vec::new() };
+        let Some(Bad { at, reason, .. }) = bad.first() else { return Ok(()) };
+        self.done = *at as u64;
+        Err(failed(format!("a record cannot be read: {reason}; --skip-bad-records N allows skipping it")))
+    }
+
+    /// Sends and receives frames.
+    fn step(&mut self, out: &mut Vec<u8>) -> Result<(), Failed> {
+        self.answer()?;
+        let stepped = self.send();
+        let Some(interpreter) = &mut self.interpreter else { return Ok(()) };
+        interpreter.log(self.observer, &self.name);
+        let mut inbox = std::mem::take(&mut interpreter.inbox);
+        let mut at = 0;
+        let heard = loop {
+            match frame::first(&inbox[at..]) {
+                Ok(None) => break stepped.inspect_err(|_| self.guard.iter().for_each(Guard::after_crash)),
+                Err(what) => break Err(failed(what)),
+                Ok(Some(frame)) => {
+                    if let Err(failed) = self.handle_frame(&frame, out) {
+                        break Err(failed);
+                    }
+                    at += frame.whole.len();
+                }
+            }
+        };
+        inbox.drain(..at);
+        if let Some(interpreter) = &mut self.interpreter {
+            interpreter.inbox = inbox;
+        }
+        heard
+    }
+
+    fn handle_frame(&mut self, frame: &Frame<'_>, out: &mut Vec<u8>) -> Result<(), Failed> {
+        let Frame { kind, payload, whole } = *frame;
+        match kind {
+            Up::Groups | Up::PickledGroups => {
+                self.groups(payload, kind == Up::PickledGroups, out).ok_or_else(|| failed(TOO_LARGE))
+            }
+            Up::Shuffled => self.packer.pack_list(payload, self.parts, out).ok_or_else(|| failed(TOO_LARGE)),
+            Up::Pairs => self.feeder.router.outlet.pairs(payload, out).ok_or_else(|| failed("its pairs are invalid")),
+            Up::Numbers => {
+                let ([operation, kind], list) = payload.split_first_chunk().ok_or_else(|| failed(TOO_LARGE))?;
+                self.shuffles_folds = *kind == Up::Shuffled as u8;
+                self.fold(out, |fold, emit| fold.push(*operation, list, emit))
+            }
+            Up::Room => {
+                if let Some((limited, left)) = self.limited.as_mut().zip(payload.first_chunk()) {
+                    limited.left = u64::from_le_bytes(*left);
+                    limited.report(false);
+                }
+                Ok(())
+            }
+            Up::Offer | Up::Ask | Up::Load | Up::Resume | Up::Save | Up::Outcomes => match &mut self.calls {
+                Some(calls) => calls.handle(frame).map_err(failed),
+                None => {
+                    out.extend_from_slice(whole);
+                    Ok(())
+                }
+            },
+            Up::Heartbeat => {
+                if let Ok((records, share)) = serde_json::from_slice(payload) {
+                    self.notes.1.records(&self.name, records, share);
+                }
+                Ok(())
+            }
+            Up::Rows => self.feeder.router.outlet.rows(payload, out).map_err(failed),
+            Up::Batch => Batch::read_arrow(payload)
+                .and_then(|batch| self.feeder.router.outlet.batch(&batch, out))
+                .map_err(failed),
+            Up::Note => {
+                self.notes.0.add(&String::from_utf8_lossy(payload), self.notes.1);
+                Ok(())
+            }
+            Up::Warning => {
+                self.notes.0.add_warning(&String::from_utf8_lossy(payload), self.notes.1);
+                Ok(())
+            }
+            Up::Status => {
+                let process = self.interpreter.as_mut().and_then(Interpreter::process);
+                process.into_iter().for_each(|process| process.set_status(&String::from_utf8_lossy(payload)));
+                Ok(())
+            }
+            Up::Lines => {
+                out.extend_from_slice(payload);
+                Ok(())
+            }
+            Up::Bad => {
+                self.bad.push(bad_record(payload).ok_or_else(|| failed("its report of a bad record is invalid"))?);
+                Ok(())
+            }
+            Up::Processed => {
+                self.done += self.feeder.given.pop_front().unwrap_or(0) as u64;
+                Ok(())
+            }
+            Up::Done => {
+                let counters = serde_json::from_slice(payload);
+                self.counters = Some(counters.map_err(|e| failed(format!("its counters are invalid: {e}")))?);
+                self.fold(out, Fold::flush)?;
+                self.feeder.router.outlet.finish(out).map_err(failed)
+            }
+            Up::Failed => {
+                let Some(interpreter) = &mut self.interpreter else { return Ok(()) };
+                let ReportedFailure { what, words, done, exception, precaution } = ReportedFailure::of(payload);
+                if self.guard.as_ref().zip(precaution).is_some_and(|(guard, precaution)| guard.take(precaution)) {
+                    return Err(failed(what));
+                }
+                let traceback = if self.logs_traceback { words.clone() } else { Vec::new() };
+                let failed = interpreter.failed(what, words);
+                interpreter.log(self.observer, &self.name);
+                exception.iter().for_each(|data| self.notes.1.exception(&self.name, self.earlier, data));
+                traceback.iter().for_each(|line| self.observer.log(&self.name, line));
+                self.done = done;
+                Err(failed)
+            }
+            Up::Loaded => Ok(()),
+            Up::Built => Err(failed(frame.unexpected())),
+        }
+    }
+
+    /// Calls `step` with the fold, and with the function that converts its pairs into records.
+    fn fold(
+        &mut self,
+        out: &mut Vec<u8>,
+        step: impl FnOnce(&mut Fold, &mut Emit<'_>) -> Option<()>,
+    ) -> Result<(), Failed> {
+        let mut emit = |pair: &[u8], key| {
+            if self.shuffles_folds {
+                return self.packer.pack_pair(pair.split_at(key), 0, self.parts, out);
+            }
+            records::write(pair, out);
+            Some(())
+        };
+        step(&mut self.fold, &mut emit).ok_or_else(|| failed(TOO_LARGE))
+    }
+
+    /// Converts groups into records; `None` if they are invalid.
+    fn groups(&mut self, payload: &[u8], pickled: bool, out: &mut Vec<u8>) -> Option<()> {
+        let (part, dict) = payload.split_first_chunk()?;
+        let part = u32::from_le_bytes(*part);
+        if part != BY_HASH && part >= self.parts {
+            return None;
+        }
+        let part = ((part != BY_HASH).then_some(part), self.parts);
+        Reader(dict)
+            .groups(|key, n, bytes| self.packer.pack(part, key, Values { key: None, side: 0, pickled, n, bytes }, out))
+    }
+}
+
+impl Session for Task<'_> {
+    fn exchange(&mut self, input: &[u8], out: &mut Vec<u8>) -> Result<usize, Failed> {
+        if self.has_enough() {
+            return Ok(input.len());
+        }
+        self.begin_input(out)?;
+        let room = WAITING.saturating_sub(self.feeder.router.frames.len() - self.sent);
+        let taken = self.feeder.push(&input[..input.len().min(room)], out).map_err(failed)?;
+        self.taken += taken as u64;
+        self.refuse_unreadable()?;
+        // Without a full frame to send, there is no reason to wait for the interpreter.
+        if !self.feeder.router.frames.is_empty() {
+            self.step(out)?;
+        }
+        Ok(taken)
+    }
+
+    fn finish(&mut self, out: &mut Vec<u8>) -> Result<Option<Counters>, Failed> {
+        if !self.finished {
+            self.begin_input(out)?;
+            if self.has_enough() {
+                self.feeder.end()
+            } else {
+                self.feeder.finish(out).map_err(failed)?
+            }
+            self.feeder.note().iter().for_each(|note| self.notes.0.add(note, self.notes.1));
+            self.finished = true;
+            self.refuse_unreadable()?;
+        }
+        self.step(out)?;
+        let Some(mut counters) = self.counters.take() else { return Ok(None) };
+        self.limited.iter().for_each(|limited| limited.report(true));
+        if let Some(mut interpreter) = self.interpreter.take() {
+            if let Some(process) = interpreter.process() {
+                process.settle();
+                process.counters().into_iter().for_each(|(name, n)| counters::add(&mut counters, name, n));
+            }
+            interpreter.log(self.observer, &self.name);
+            if self.calls.is_some() { self.pool.put(interpreter) } else { self.pool.keep(interpreter) }
+        }
+        std::mem::take(&mut self.helped).into_iter().for_each(|(name, n)| counters::add(&mut counters, name, n));
+        Ok(Some(counters))
+    }
+
+    fn next_input(&mut self, name: &str, format: Format) {
+        self.next_inputs.push((name.into(), format));
+    }
+
+    fn take_batch(&mut self, batch: &Batch, out: &mut Vec<u8>) -> Result<bool, Failed> {
+        self.feeder.router.take_batch(batch, out).map_err(failed)
+    }
+
+    fn has_enough(&self) -> bool {
+        self.limited.as_ref().is_some_and(|limited| limited.left == 0)
+    }
+
+    fn so_far(&self) -> Option<(&Counters, Option<&str>)> {
+        if let Channel::Supervised(process) = &self.interpreter.as_ref()?.channel {
+            Some(process.so_far())
+        } else {
+            None
+        }
+    }
+
+    fn bad_records(&mut self) -> Vec<Bad> {
+        // The feeder is ahead of the interpreter, so its bad records may lie beyond the limit.
+        if !self.has_enough() {
+            self.bad.append(&mut self.feeder.bad_records());
+        }
+        self.bad.sort_by_key(|bad| bad.at);
+        std::mem::take(&mut self.bad)
+    }
+
+    fn unread(&self) -> u64 {
+        self.taken - self.done.min(self.taken)
+    }
+}
+
+/// A bad record as an interpreter reports it: its offset in the input (64 bits), the length of the reason (32 bits),
+/// the reason, and the record.
+fn bad_record(payload: &[u8]) -> Option<Bad> {
+    let (at, rest) = payload.split_first_chunk()?;
+    let (len, rest) = rest.split_first_chunk()?;
+    let (reason, record) = rest.split_at_checked(u32::from_le_bytes(*len) as usize)?;
+    let at = usize::try_from(u64::from_le_bytes(*at)).ok()?;
+    Some(Bad { at, reason: String::from_utf8_lossy(reason).into_owned(), record: record.to_vec() })
+}

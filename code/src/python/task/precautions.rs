@@ -1,0 +1,67 @@
+//! Precautions that the tasks of a pass take only once one of them has needed them, because they cost time.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::sync::Mutex;
+
+use gristmill_engine::runner::{Attempt, Stage};
+use gristmill_engine::sync::lock;
+
+use crate::python::interpreter::reports::Precaution;
+
+/// The stage and the number of a task, and the start of its input.
+type TaskKey = (Stage, u32, u64);
+
+fn key_of(attempt: &Attempt<'_>) -> TaskKey {
+    (attempt.stage, attempt.task, attempt.split.map_or(0, |split| split.start))
+}
+
+#[derive(Default)]
+pub(crate) struct Precautions {
+    taken: Mutex<BTreeSet<Precaution>>,
+    /// The attempts that have just failed for lack of one.
+    lacked: Mutex<BTreeMap<TaskKey, Precaution>>,
+}
+
+impl Precautions {
+    /// The precautions of an attempt that begins now.
+    pub(crate) fn guard(&self, attempt: &Attempt<'_>, may_need_actors: bool) -> Guard<'_> {
+        Guard { all: self, task: key_of(attempt), taken: lock(&self.taken).clone(), may_need_actors }
+    }
+
+    /// See [`Runner::precaution`](gristmill_engine::runner::Runner::precaution).
+    pub(crate) fn after(&self, attempt: &Attempt<'_>) -> Option<&'static str> {
+        Some(match lock(&self.lacked).remove(&key_of(attempt))? {
+            Precaution::NoHelpers => "without helpers",
+            Precaution::Actors => "in interpreters of their own",
+        })
+    }
+}
+
+/// The precautions of one attempt.
+pub(crate) struct Guard<'g> {
+    all: &'g Precautions,
+    task: TaskKey,
+    taken: BTreeSet<Precaution>,
+    may_need_actors: bool,
+}
+
+impl Guard<'_> {
+    pub(crate) fn has(&self, precaution: Precaution) -> bool {
+        self.taken.contains(&precaution)
+    }
+
+    /// Lets the task start again with a precaution, unless it has had that one. Returns whether it does.
+    pub(super) fn take(&self, precaution: Precaution) -> bool {
+        if !self.has(precaution) {
+            lock(&self.all.taken).insert(precaution);
+            lock(&self.all.lacked).insert(self.task, precaution);
+        }
+        !self.has(precaution)
+    }
+
+    pub(super) fn after_crash(&self) {
+        if self.may_need_actors {
+            self.take(Precaution::Actors);
+        }
+    }
+}

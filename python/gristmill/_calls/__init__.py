@@ -1,0 +1,1 @@
+"""Calls the functions of users: with retries, in other interpreters, and from the journal of a checkpoint."""

@@ -1,0 +1,128 @@
+"""An actor builds one function, calls it for the pieces of all tasks, and closes it."""
+
+from __future__ import annotations
+
+import threading
+from time import perf_counter
+from typing import TYPE_CHECKING, Callable, Iterable, Iterator, Mapping
+
+from gristmill._calls.attempts import Attempts
+from gristmill._calls.awaiting import awaited
+from gristmill._calls.copies import Changes, packed, unpacked
+from gristmill._calls.function import Function
+from gristmill._calls.outcomes import MAX_RESULT_BYTES, REPLY_BYTES, Item, Outcome, Piece, Reply, gather
+from gristmill._calls.window import SHARED
+from gristmill._program import context, generators, process
+from gristmill._program.context import Scope
+from gristmill._program.user_warnings import note
+from gristmill._task import profile
+from gristmill._task.tracebacks import described
+from gristmill._task.writer import Record, UserFunction
+
+if TYPE_CHECKING:
+    from gristmill._calls.concurrent import Concurrent, Ended
+
+# Keeps an outcome in the journal, by its key.
+Save = Callable[[bytes, Outcome], None]
+
+
+class Actor:
+    def __init__(self, function: Function, seeds: Mapping[str, int], number: int, count: int) -> None:
+        """It is actor `number` of the `count` that the function has on this machine."""
+        self.function, self.seeds = function, seeds
+        # The number of calls that have ended, and whether one has changed an object that other records have too.
+        self.ended, self.has_changed = 0, False
+        self.concurrent: Concurrent | None = None
+        if function.is_concurrent:
+            from gristmill._calls import concurrent
+
+            self.concurrent = concurrent.Concurrent(function, number, count)
+        self.call: UserFunction = self.run(self.build)
+
+    def run(self, work: Callable[[], Record]) -> Record:
+        """Clients of asyncio must be created and closed in their event loop."""
+        return self.concurrent.run(work) if self.concurrent and self.function.is_async else awaited(work())
+
+    def build(self) -> Record:
+        arguments = self.function.arguments
+        return self.function.call(*arguments[0], **arguments[1]) if arguments else self.function.call
+
+    def close(self) -> None:
+        names = ("aclose", "close") if self.function.is_async else ("close",)
+        close = next(filter(None, (getattr(self.call, name, None) for name in names)), None) if self.function.arguments else None
+        try:
+            if self.concurrent:
+                self.concurrent.cancel()
+            if close:
+                self.run(close)
+        finally:
+            if self.concurrent:
+                self.concurrent.stop()
+
+    def begin(self, piece: Piece, save: Save, done: Callable[[Iterator[tuple[Reply, bool]]], None]) -> None:
+        """Calls `done` with the replies for a piece, each with whether it is the last. Serial calls are made as these are taken."""
+        if not self.concurrent:
+            return done(self.replies(len(piece.items), (outcome for item in piece.items for outcome in self.serially(item, save))))
+
+        def ended(item: Item, call: Ended) -> Iterable[Outcome]:
+            self.ended, self.has_changed = self.ended + 1, self.has_changed or call.has_changed
+            if type(call.results) is not list:
+                return self.outcomes(item, call.scope, iter(call.results), lambda data: bytes(data), save)
+            save(item.key, outcome := Outcome(call.results, (call.scope.counts, call.scope.skips)))
+            return (outcome,)
+
+        self.concurrent.begin(self.call, piece, ended, lambda all_: done(self.replies(len(all_), (one for own in all_ for one in own))))
+
+    def begin_here(self, piece: Piece, save: Save) -> Callable[[bool], Reply | None]:
+        """For a task in the same interpreter. Returns a function that gives the next reply, and waits for it if asked to."""
+        found: list[Iterator[tuple[Reply, bool]]] = []
+        is_done = threading.Event()
+        self.begin(piece, save, lambda replies: found.append(replies) or is_done.set())  # type: ignore[func-returns-value]
+        return lambda waits: next(found[0])[0] if is_done.wait(None if waits else 0) else None
+
+    def serially(self, item: Item, save: Save) -> Iterator[Outcome]:
+        scope, record = Scope(item.file), unpacked(item.data)
+        changes, results = Changes(record, item.shared), Attempts(self.function, self.call, scope, False).results((record,), None)
+        outcomes = self.outcomes(item, scope, results, packed, save)
+        if self.seeds:
+            with generators.restored(self.seeds):
+                generators.seed(self.seeds, item.position)
+                outcomes = iter(list(outcomes))
+        for outcome in outcomes:
+            self.ended, self.has_changed = self.ended + 1, self.has_changed or (outcome.is_last and bool(changes))
+            yield outcome
+
+    def outcomes(
+        self, item: Item, scope: Scope, results: Iterator[Record], pack: Callable[[Record], bytes], save: Save
+    ) -> Iterator[Outcome]:
+        """The results of a call in outcomes of bounded size. The journal gets them as one."""
+        whole: list[bytes] = []
+        total, room, is_last = Scope(None), MAX_RESULT_BYTES if item.key else -1, False
+        while not is_last:
+            part: list[bytes] = []
+            failure = None
+            try:
+                with context.using(scope):
+                    is_last = gather(results, pack, REPLY_BYTES, part) is None
+            except BaseException as error:
+                failure, is_last = described(error) if process.is_supervised else error, True
+            outcome, room = Outcome(part, scope.take(), failure, is_last), room - sum(map(len, part))
+            whole = whole + part if room >= 0 else []
+            total.add(outcome.tally)
+            if is_last and room >= 0:
+                save(item.key, Outcome(whole, total.take(), failure))
+            elif is_last and item.key:
+                note(f"does not save a call in the checkpoint, because its results exceed {MAX_RESULT_BYTES >> 20} MiB")
+            yield outcome
+
+    def replies(self, calls: int, outcomes: Iterator[Outcome]) -> Iterator[tuple[Reply, bool]]:
+        """Groups the outcomes of some calls. None follows one that has failed."""
+        group, size, started = [], 0, perf_counter()
+        for outcome in outcomes:
+            group.append(outcome)
+            calls, size = 0 if outcome.failure is not None else calls - outcome.is_last, size + sum(map(len, outcome.results))
+            if not calls or size > REPLY_BYTES:
+                yield Reply(group, perf_counter() - started, profile.take(), SHARED if self.has_changed else None), not calls
+                group, size, started = [], 0, perf_counter()
+            if not calls:
+                return

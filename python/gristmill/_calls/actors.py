@@ -1,0 +1,196 @@
+"""The window of a function that runs in actors. It is bounded, so a slow function holds back all before it.
+
+After a crash it offers each record alone, to find the one that is to blame.
+"""
+
+from __future__ import annotations
+
+import functools
+import json
+from collections import deque
+from time import perf_counter
+from typing import TYPE_CHECKING, Callable, Iterator, Mapping, NamedTuple
+
+from gristmill._calls import journal
+from gristmill._calls.attempts import skip_of
+from gristmill._calls.copies import packed, unpacked
+from gristmill._calls.function import Function, halves
+from gristmill._calls.outcomes import Item, Outcome, Piece, Reply, reply_of
+from gristmill._calls.window import PIECE, PIECE_BYTES, SHARED, Pending, Window
+from gristmill._codec.batches import Empty
+from gristmill._program.failures import Forwarded, Wrong
+from gristmill._program.user_warnings import note, warn
+from gristmill._task import profile
+from gristmill._task.frames import Answer, Site
+from gristmill._task.task import Task
+from gristmill._task.writer import Record, Records, Writer
+
+if TYPE_CHECKING:
+    from gristmill._calls.actor import Actor
+
+# A window has at most this many pieces for each actor, or records for each call in flight. While one record is retried, the others
+# go on within it.
+PIECES, RECORDS = 4, 64
+# Most bytes of the window's records and their expected results, unless it has only one piece.
+MAX_BYTES = 64 << 20
+
+
+class Staff(NamedTuple):
+    """What all tasks of a plan know about its actors."""
+
+    functions: list[Function]
+    seeds: Mapping[str, int]
+    # Most tasks that a cluster runs at a time, if the `concurrency` of a function is divided among them.
+    most_tasks: int
+    # In the interpreter that has started the job: the only actor of each function that has had a record. Otherwise None.
+    here: dict[int, Actor] | None
+
+
+class Crash(Exception):
+    """The actor of a piece has ended."""
+
+
+class Actors(Window):
+    def __init__(self, task: Task, out: Writer, function: Function, staff: Staff, kept: journal.Journal | None, is_fresh: bool) -> None:
+        super().__init__(task, out, next(n for n, one in enumerate(staff.functions) if one is function), kept, is_fresh)
+        self.called, self.staff, told = function, staff, task.told
+        self.label = f"{told.pass_ and (told.pass_['step'], told.pass_['source'])} {told.number}" if staff.seeds else ""
+        # The tasks of a cluster cannot know of each other, so each has its share.
+        tasks = min(max(told.maps, 1), staff.most_tasks) if function.is_bounded else 0
+        self.lane, self.limit = told.number if tasks else 0, (function.concurrency or 0) // (tasks or 1) * function.is_concurrent
+        # The number of all records so far, of those in the window, and of the actors.
+        self.added, self.records, self.actors = 0, 0, 1
+        # For each record: recent seconds, and bytes of results. None until the first piece is back.
+        self.seconds, self.begun = PIECE, 0.0
+        self.result_bytes: float | None = None
+        # For an actor in this interpreter: gives the next reply for each piece, and waits for it if asked to.
+        self.begun_here: dict[int, Callable[[bool], Reply | None]] = {}
+        # The numbers of the pieces whose actors have ended.
+        self.crashed: set[int] = set()
+
+    def write(self, records: Records) -> None:
+        for record in records:
+            if type(record) is Empty:
+                continue
+            self.begun = self.begun if self.current.items else perf_counter()
+            self.add(record, packed(record, self.called.is_batched), self.label and f"{self.label} {self.added}")
+            self.added, self.records = self.added + 1, self.records + 1
+            if saved := self.current.saved.get(len(self.current.items) - 1):
+                self.measure([saved])
+            n = len(self.current.items)
+            is_long = n >= min(self.limit // 8, RECORDS) if self.limit else n * self.seconds >= PIECE
+            is_large = self.current.bytes + n * (self.result_bytes or 0) >= PIECE_BYTES
+            if is_long or is_large or self.has_enough() or perf_counter() - self.begun > PIECE:
+                self.end_piece()
+                while self.pending and (self.advance_if_ready(self.is_full()) or self.is_full()):
+                    pass
+
+    def has_enough(self) -> bool:
+        return self.task.limit is not None and self.records >= self.task.limit.left
+
+    def is_full(self) -> bool:
+        size = sum(pending.bytes for pending in self.pending) + self.records * (self.result_bytes or 0)
+        if self.has_enough() or (len(self.pending) > 1 and size > MAX_BYTES):
+            return True
+        if self.limit:
+            return self.records >= self.limit * (PIECES if self.result_bytes is None else RECORDS)
+        return len(self.pending) >= self.actors * (1 if self.result_bytes is None else PIECES)
+
+    def offer(self, pending: Pending, site: Site = Site.ACTORS) -> None:
+        piece, here = Piece(pending.unsaved(), lane=self.lane, limit=self.limit), self.staff.here
+        if here is None:
+            return self.send(site, pending.number, piece)
+        if self.function not in here:
+            from gristmill._calls.actor import Actor
+
+            here[self.function] = Actor(self.called, self.staff.seeds, 0, 1)
+        self.begun_here[pending.number] = here[self.function].begin_here(piece, functools.partial(journal.save, self.task.streams, 0))
+
+    def receive(self, pending: Pending, waits: bool) -> bool:
+        """Adds the next outcomes of a piece to it, and returns whether there were any."""
+        if self.staff.here is not None:
+            reply = self.begun_here[pending.number](waits)
+        else:
+            answer = self.ask(Site.ACTORS, pending.number, int(not waits))
+            self.actors = answer.interpreters
+            if answer.kind is Answer.CRASH:
+                raise Crash(bytes(answer.payload).decode())
+            if answer.kind is Answer.FAILURE:
+                self.abandon()
+                raise Forwarded(json.loads(bytes(answer.payload)))
+            reply = reply_of(answer.payload) if answer.kind is Answer.OUTCOMES else None
+        if reply:
+            profile.merge(reply.times)
+            self.measure(reply.outcomes)
+            self.seconds = max(reply.seconds / len(reply.outcomes), self.seconds / 4)
+            pending.outcomes = deque(reply.outcomes)
+            if reply.doubt:
+                warn(f"{profile.name_of(self.called.call)} {SHARED}, but gets a copy of each record; let it return a new object instead")
+        return bool(reply)
+
+    def measure(self, outcomes: list[Outcome]) -> None:
+        size = sum(sum(map(len, outcome.results)) for outcome in outcomes) / len(outcomes)
+        self.result_bytes = max(size, 0.75 * (self.result_bytes or 0))
+
+    def advance(self) -> None:
+        self.advance_if_ready(True)
+
+    def advance_if_ready(self, waits: bool) -> bool:
+        pending = self.pending[0]
+        try:
+            if pending.outcomes is None and not self.receive(pending, waits):
+                return False
+        except Crash as crash:
+            self.after(crash, pending)
+        self.records -= len(pending.items)
+        self.pass_on()
+        self.begun_here.pop(pending.number, None)
+        return True
+
+    def after(self, crash: Crash, pending: Pending) -> None:
+        self.crashed.add(pending.number)
+        note(f"repeats calls of {profile.name_of(self.called.call)} one by one, because their interpreter has ended: {crash}")
+
+    def computed(self, pending: Pending, item: Item) -> Iterator[Record]:
+        if pending.number not in self.crashed:
+            try:
+                outcome = self.next_outcome(pending)
+            except Crash as crash:
+                self.after(crash, pending)
+            else:
+                yield from self.streamed(pending, outcome)
+                return
+        yield from self.alone(item)
+
+    def next_outcome(self, pending: Pending) -> Outcome:
+        while not pending.outcomes:
+            self.receive(pending, True)
+        return pending.outcomes.popleft()
+
+    def streamed(self, pending: Pending, outcome: Outcome) -> Iterator[Record]:
+        """The results of a call, from its first outcome on."""
+        yield from self.results(outcome)
+        while not outcome.is_last:
+            try:
+                outcome = self.next_outcome(pending)
+            except Crash as crash:
+                raise Wrong(f"the function has crashed its interpreter after its first results were passed on: {crash}") from None
+            yield from self.results(outcome)
+
+    def alone(self, item: Item) -> Records:
+        """The results of a call that no other shares its actor with."""
+        for _ in range(self.called.retries + 1):
+            pending = Pending(next(self.numbers))
+            pending.items.append(item)
+            self.offer(pending, Site.LONE_ACTOR)
+            try:
+                return self.streamed(pending, self.next_outcome(pending))
+            except Crash as crash:
+                reason = f"the function has crashed its interpreter{', or exceeded its time' * bool(self.called.timeout)}: {crash}"
+        record = self.task.position.at = unpacked(item.data)
+        if not self.called.skips:
+            raise Wrong(reason)
+        if self.called.is_batched and len(record) > 1:
+            return (result for half, _ in halves(record) for result in self.alone(Item(packed(half, True), item.file, b"")))
+        self.task.scope.skip(skip_of(self.called, reason, item.file, record))
+        return ()

@@ -1,0 +1,178 @@
+"""Calls a function with its retries, its time limit and its skipping, for one record after the other.
+
+A task does so itself, and an actor in the same way. A variable `record` here has the record for the message of an error.
+"""
+
+from __future__ import annotations
+
+import base64
+import contextlib
+import faulthandler
+import os
+import random
+import signal
+import threading
+import time
+import zlib
+from itertools import chain
+from typing import Iterator
+
+from gristmill._calls.awaiting import READY, awaited
+from gristmill._calls.copies import Held, restored, snapshot
+from gristmill._calls.function import FLAT, METHODS, Function, halves
+from gristmill._codec.batches import formatted
+from gristmill._codec.classes import dumps
+from gristmill._program import process
+from gristmill._program.context import Scope, Skip
+from gristmill._program.failures import Restart, Wrong
+from gristmill._program.values import IMMUTABLE, shown
+from gristmill._task.position import Position
+from gristmill._task.tracebacks import reason_of
+from gristmill._task.writer import Record, Records, UserFunction
+
+# Seconds before the first retry. Each further one waits twice as long, up to the second number. Up to half of that is left out at random.
+BACKOFF, MAX_BACKOFF = 0.1, 30.0
+JITTER = random.Random()
+# Seconds after the time limit at which an interpreter ends, if the call still has not.
+GRACE = 2.0
+# Most bytes of a skipped record that is kept, after compression.
+MAX_SKIPPED = 256 << 10
+# How the reason of a record begins that a function has failed at. No reason of a parser does.
+BY_FUNCTION = "a function failed: "
+
+
+class Expired(BaseException):
+    """Interrupts a call at its time limit. The function's own `except Exception` does not catch it."""
+
+
+def is_of_record(error: BaseException) -> bool:
+    """Whether an error fails only the call, so that its record may be tried again or skipped."""
+    return (isinstance(error, Exception) and not isinstance(error, Wrong)) or type(error).__name__ == "CancelledError"
+
+
+def backoff(retry: int) -> float:
+    return min(BACKOFF * 2.0**retry, MAX_BACKOFF) * JITTER.uniform(0.5, 1)
+
+
+def timed_out(function: Function) -> TimeoutError:
+    return TimeoutError(f"the call has taken more than {function.timeout:g} s")
+
+
+def skip_of(function: Function, reason: str, file: str | None, record: Record) -> Skip:
+    """A record, or a batch of one, as text for people, and after a NUL as a pickle for `_operators/skipped.py`."""
+    record, kept = formatted(record, "list")[0] if function.is_batched else record, b""
+    with contextlib.suppress(Exception):
+        kept = zlib.compress(dumps((file or None, record)), 1)
+    if not 0 < len(kept) <= MAX_SKIPPED:
+        why = f"exceeds {MAX_SKIPPED >> 10} KiB" if kept else "cannot be pickled"
+        reason, kept = f"{reason}; the record is not kept, as it {why}", zlib.compress(dumps((file, None)))
+    return BY_FUNCTION + reason, f"{shown(record)}\0{base64.b64encode(kept).decode()}", None
+
+
+class Attempts:
+    def __init__(self, function: Function, call: UserFunction, scope: Scope, may_restart: bool) -> None:
+        """`call` is the function, or the instance of its class. `may_restart`: whether large results go on before their call has ended."""
+        self.function, self.call, self.scope, self.may_restart = function, call, scope, may_restart
+        self.results_of, self.is_flat = METHODS[function.method], function.method in FLAT
+        self.may_fail = bool(function.retries or function.skips)
+
+    def apply(self, records: Records, position: Position | None = None) -> Iterator[Record]:
+        """The results for the records. Only the counters of a successful attempt count.
+
+        A `position` says that no function has had the records. Those of its frame then need no snapshot before their call.
+        """
+        records = iter(records)
+        for first in records:
+            return self.results(chain((first,), records), position if position and position.can_restore(first) else None)
+        return iter(())
+
+    def results(self, records: Records, position: Position | None) -> Iterator[Record]:
+        function, counts, may_fail = self.call, self.scope.counts, self.may_fail
+        is_simple = self.function.method == "map" and not self.function.timeout
+        needs_snapshot = may_fail and not position
+        for record in records:
+            original = snapshot(record) if needs_snapshot and type(record) not in IMMUTABLE else record
+            before = counts.copy() if counts else None
+            try:
+                made = function(record) if is_simple else self.attempt(record)
+                made = awaited(made) if is_simple and type(made) not in READY else made
+            except BaseException as error:
+                if not (may_fail and is_of_record(error)):
+                    raise
+                self.scope.reset(before)
+                record = restored(original := snapshot(position.original()) if position else original)
+                made = self.recovered(error, original)
+            else:
+                if is_simple:
+                    yield made
+                    continue
+            yield from made
+
+    def attempt(self, record: Record) -> Records:
+        if not self.function.timeout:
+            return self.called(record)
+        try:
+            with alarm(self.function.timeout):
+                return self.called(record)
+        except Expired as expired:
+            raise timed_out(self.function).with_traceback(expired.__traceback__) from None
+
+    def called(self, record: Record) -> Records:
+        function = self.call
+        made = function(self.function.argument_of(record))
+        results = self.results_of(record, made if type(made) in READY else awaited(made, self.is_flat))
+        if type(results) in (list, tuple) or not (self.may_fail or self.function.timeout):
+            return results
+        held = Held()
+        for result in results:
+            held.add(result)
+            if held.room < 0 and self.may_restart:
+                return chain(held, self.rest(results))
+        return held
+
+    def rest(self, results: Records) -> Iterator[Record]:
+        """Results that cannot be taken back, because the next function has had the first ones."""
+        try:
+            yield from results
+        except BaseException as error:
+            if not is_of_record(error):
+                raise
+            raise Restart("actors", f"a call has failed after its first results were passed on: {reason_of(error)}") from None
+
+    def recovered(self, error: BaseException, original: Record) -> Records:
+        """The results for a record whose first attempt has failed."""
+        for retry in range(self.function.retries):
+            time.sleep(backoff(retry))
+            before = self.scope.counts.copy()
+            try:
+                return self.attempt(restored(original))
+            except BaseException as again:
+                if not is_of_record(again):
+                    raise
+                self.scope.reset(before)
+                error = again
+        record = restored(original)
+        if not self.function.skips:
+            raise error
+        if self.function.is_batched and len(record) > 1:
+            return self.apply(half for half, _ in halves(record))
+        self.scope.skip(skip_of(self.function, reason_of(error), self.scope.file, record))
+        return ()
+
+
+def expire(*_: object) -> None:
+    raise Expired
+
+
+@contextlib.contextmanager
+def alarm(seconds: float) -> Iterator[None]:
+    """Only the main thread can be interrupted."""
+    with contextlib.ExitStack() as stack:
+        if threading.current_thread() is threading.main_thread():
+            if process.is_supervised:
+                faulthandler.dump_traceback_later(seconds + GRACE, exit=True, file=stack.enter_context(open(os.devnull, "w")))
+                stack.callback(faulthandler.cancel_dump_traceback_later)
+            stack.callback(signal.signal, signal.SIGALRM, signal.signal(signal.SIGALRM, expire))
+            stack.callback(signal.setitimer, signal.ITIMER_REAL, 0)
+            signal.setitimer(signal.ITIMER_REAL, seconds)
+        yield

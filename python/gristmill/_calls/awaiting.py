@@ -1,0 +1,69 @@
+"""Awaits what a function returns, although the function is not `async` itself."""
+
+from __future__ import annotations
+
+import functools
+from types import AsyncGeneratorType
+from typing import TYPE_CHECKING, Any, AsyncIterator, Awaitable, Iterator
+
+from gristmill._program.values import IMMUTABLE
+
+if TYPE_CHECKING:
+    import asyncio
+
+# Types that are known not to be awaitable. Loops test this before they call `awaited`.
+READY: set[type] = {*IMMUTABLE, dict, list, tuple}
+MAX_READY = 1000
+
+
+def is_awaitable(made: object) -> bool:
+    return hasattr(type(made), "__await__")
+
+
+def awaited(made: Any, is_flat: bool = False) -> Any:
+    """An async generator becomes an iterator if `is_flat`, and else a list."""
+    while is_awaitable(made):
+        made = result_of(made)
+    if type(made) is AsyncGeneratorType:
+        return items_of(made) if is_flat else list(items_of(made))
+    if len(READY) < MAX_READY:
+        READY.add(type(made))
+    return made
+
+
+def items_of(generator: AsyncIterator[Any]) -> Iterator[Any]:
+    while True:
+        try:
+            item = result_of(generator.__anext__())
+        except StopAsyncIteration:
+            return
+        yield item
+
+
+@functools.lru_cache(maxsize=1)
+def event_loop() -> asyncio.AbstractEventLoop:
+    """One for all calls, because clients keep their connections in it. Importing asyncio would slow each other job."""
+    import asyncio
+    import atexit
+
+    loop = asyncio.new_event_loop()
+    atexit.register(loop.close)
+    return loop
+
+
+def result_of(awaitable: Awaitable[Any]) -> Any:
+    import asyncio
+    from concurrent.futures import ThreadPoolExecutor
+
+    async def wait() -> Any:
+        return await awaitable
+
+    task = event_loop().create_task(wait())
+    try:
+        if not asyncio._get_running_loop():
+            return event_loop().run_until_complete(task)
+        # Jupyter's own loop runs in this thread.
+        with ThreadPoolExecutor(1) as thread:
+            return thread.submit(event_loop().run_until_complete, task).result()
+    finally:
+        task.cancel()

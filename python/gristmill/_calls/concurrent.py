@@ -1,0 +1,297 @@
+"""Calls a function for many records at once, from an event loop in a thread of its own. A plain function runs in further threads.
+
+Retries and skipping are as in `attempts.py`. A variable `record` here has the record for the message of an error.
+"""
+
+from __future__ import annotations
+
+import asyncio
+import contextlib
+import contextvars
+import faulthandler
+import functools
+import itertools
+import os
+import threading
+from collections import deque
+from concurrent.futures import ThreadPoolExecutor
+from time import perf_counter
+from types import AsyncGeneratorType
+from typing import Any, Callable, Generic, Iterable, Iterator, NamedTuple, TypeVar
+
+from gristmill._calls.attempts import GRACE, backoff, is_of_record, skip_of, timed_out
+from gristmill._calls.awaiting import READY, is_awaitable
+from gristmill._calls.copies import HELD_BYTES, Changes, Held, packed, unpacked
+from gristmill._calls.function import FLAT, METHODS, Function, halves
+from gristmill._calls.outcomes import REPLY_BYTES, Item, Piece
+from gristmill._program import process
+from gristmill._program.context import CALL, Scope
+from gristmill._task import profile
+from gristmill._task.tracebacks import reason_of
+from gristmill._task.writer import Record, Records, UserFunction
+
+T = TypeVar("T")
+# Most threads whose calls have exceeded their time and still run.
+MAX_ABANDONED = 500
+# Seconds between two looks at whether a call blocks the event loop.
+TICK = 0.1
+
+
+class Ended(NamedTuple):
+    """A call with all of its attempts."""
+
+    # Packed results. They are a list if they are small, and no error follows them.
+    results: Iterable[bytes]
+    scope: Scope
+    has_changed: bool = False
+
+
+class Lane:
+    """Bounds the calls in flight. A retry goes first, so that it does not wait behind all later records."""
+
+    def __init__(self, free: int) -> None:
+        self.free = free
+        self.waiting: deque[Callable[[], object]] = deque()
+
+    def advance(self, freed: int = 0) -> None:
+        self.free += freed
+        while self.free > 0 and self.waiting:
+            self.free -= 1
+            self.waiting.popleft()()
+
+    async def pause(self, seconds: float) -> None:
+        self.advance(1)
+        await asyncio.sleep(seconds)
+        turn = asyncio.get_running_loop().create_future()
+        self.waiting.appendleft(lambda: turn.done() or turn.set_result(None))  # type: ignore[func-returns-value]
+        self.advance()
+        await turn
+
+
+class Deadline:
+    """Cancels a task at its time limit. Time in which calls block the event loop does not count, up to a limit for each call."""
+
+    def __init__(self, owner: Concurrent, seconds: float, calls: int) -> None:
+        self.owner, self.task, self.blocked = owner, asyncio.current_task(), owner.blocked
+        self.spare, self.cancels = seconds * calls, 0
+        self.timer = owner.loop.call_later(seconds, self.expire)
+
+    def expire(self) -> None:
+        blocked = self.owner.blocked_by_now()
+        more, self.blocked = min(blocked - self.blocked, self.spare), blocked
+        self.spare -= more
+        if self.task and more < TICK / 2:
+            if self.cancels > 1 and process.is_supervised:
+                # The function ignores its cancellation.
+                os._exit(1)
+            self.task.cancel()
+            self.cancels, more = self.cancels + 1, GRACE
+        self.timer = self.owner.loop.call_later(more, self.expire)
+
+
+class Calls(Generic[T]):
+    """The calls for one piece."""
+
+    def __init__(self, size: int, ended: Callable[[Item, Ended], T], done: Callable[[list[T]], None]) -> None:
+        self.size, self.ended, self.done = size, ended, done
+        self.finished: dict[int, T] = {}
+
+    def add(self, n: int, item: Item, call: Ended) -> bool:
+        """Returns whether that was the last."""
+        self.finished[n] = self.ended(item, call)
+        return len(self.finished) == self.size
+
+
+def failing(error: BaseException) -> Iterator[bytes]:
+    raise error
+    yield
+
+
+class Concurrent:
+    def __init__(self, function: Function, number: int, count: int) -> None:
+        self.function, self.number, self.count = function, number, count
+        self.results_of, self.is_flat = METHODS[function.method], function.method in FLAT
+        self.threads = ThreadPoolExecutor((function.concurrency or 0) + MAX_ABANDONED)
+        self.lanes: dict[int, Lane] = {}
+        self.tasks: set[asyncio.Task[Ended]] = set()
+        # The number of pieces in the event loop, and the time up to which the profile has their waiting.
+        self.pieces, self.since = 0, 0.0
+        # The seconds for which the event loop has been blocked, and the time of the last look.
+        self.blocked, self.looked = 0.0, perf_counter()
+        self.is_ticking = self.is_cancelled = self.is_stopped = False
+        self.loop, self.nowhere = asyncio.new_event_loop(), open(os.devnull, "w")
+        self.thread = threading.Thread(target=self.serve, daemon=True)
+        self.thread.start()
+
+    def serve(self) -> None:
+        while not self.is_stopped:
+            # A function may stop the loop, or call sys.exit in a task of its own. The call that awaits that task then fails.
+            with contextlib.suppress(SystemExit, KeyboardInterrupt):
+                self.loop.run_forever()
+
+    def run(self, work: Callable[[], Record]) -> Record:
+        """Calls a function in the event loop, and awaits its result."""
+
+        async def caught() -> tuple[Record, BaseException | None]:
+            try:
+                return await made if is_awaitable(made := work()) else made, None
+            except BaseException as error:
+                return None, error
+
+        made, error = asyncio.run_coroutine_threadsafe(caught(), self.loop).result()
+        if error:
+            raise error
+        return made
+
+    def cancel(self) -> None:
+        """Ends the calls of a job that has failed."""
+
+        async def wait() -> None:
+            self.is_cancelled = True
+            for task in self.tasks:
+                task.cancel()
+            if self.tasks:
+                await asyncio.wait(self.tasks, timeout=GRACE)
+
+        self.run(wait)
+        self.threads.shutdown(wait=False)
+
+    def stop(self) -> None:
+        self.is_stopped = True
+        self.loop.call_soon_threadsafe(self.loop.stop)
+        self.thread.join()
+        self.loop.close()
+        self.nowhere.close()
+
+    def blocked_by_now(self) -> float:
+        now = perf_counter()
+        self.blocked, self.looked = self.blocked + (now - self.looked) * (now - self.looked > 1.5 * TICK), now
+        return self.blocked
+
+    def tick(self, timeout: float) -> None:
+        """Runs while there are pieces. If a call blocks the loop far beyond its time limit, the interpreter ends."""
+        self.blocked_by_now()
+        if process.is_supervised and self.pieces:
+            # Several calls may block in the same turn of the loop.
+            faulthandler.dump_traceback_later(timeout * (1 + 3 * (len(self.tasks) > 1)) + GRACE, exit=True, file=self.nowhere)
+        elif process.is_supervised:
+            faulthandler.cancel_dump_traceback_later()
+        self.is_ticking = bool(self.pieces)
+        if self.is_ticking:
+            self.loop.call_later(TICK, self.tick, timeout)
+
+    def begin(self, call: UserFunction, piece: Piece, ended: Callable[[Item, Ended], T], done: Callable[[list[T]], None]) -> None:
+        """Calls `ended` for each record as its call ends, and then `done` with all that it has returned, in order."""
+        self.loop.call_soon_threadsafe(self.queue, call, piece, Calls(len(piece.items), ended, done))
+
+    def queue(self, call: UserFunction, piece: Piece, calls: Calls[T]) -> None:
+        if piece.lane not in self.lanes:
+            self.lanes[piece.lane] = Lane(piece.limit // self.count + (self.number < piece.limit % self.count))
+        lane = self.lanes[piece.lane]
+
+        def start(n: int, item: Item) -> None:
+            self.tasks.add(task := self.loop.create_task(self.attempts(call, lane, item)))
+            task.add_done_callback(functools.partial(finish, n, item))
+
+        def finish(n: int, item: Item, task: asyncio.Task[Ended]) -> None:
+            self.tasks.discard(task)
+            if self.is_cancelled:
+                return
+            lane.advance(1)
+            # A function may cancel all tasks, also those that have not begun.
+            if calls.add(n, item, Ended(failing(asyncio.CancelledError()), Scope(None)) if task.cancelled() else task.result()):
+                before, self.since, self.pieces = self.since, perf_counter(), self.pieces - 1
+                profile.add(profile.name_of(call), "", self.since - before)
+                calls.done([calls.finished[n] for n in range(calls.size)])
+
+        self.since, self.pieces = self.since if self.pieces else perf_counter(), self.pieces + 1
+        lane.waiting.extend(functools.partial(start, n, item) for n, item in enumerate(piece.items))
+        lane.advance()
+        if self.function.timeout and not self.is_ticking:
+            self.looked = perf_counter()
+            self.tick(self.function.timeout)
+
+    async def attempts(self, call: UserFunction, lane: Lane, item: Item) -> Ended:
+        function = self.function
+        try:
+            for retry in itertools.count():
+                CALL.set(scope := Scope(item.file))
+                record = unpacked(item.data)
+                changes = Changes(record, item.shared) if item.shared else None
+                try:
+                    results = await (self.in_time(call, record, function.timeout) if function.timeout else self.attempt(call, record))
+                    return Ended(results, scope, bool(changes))
+                except BaseException as error:
+                    if self.is_cancelled or not is_of_record(error) or (retry == function.retries and not function.skips):
+                        raise
+                    reason = reason_of(error) if retry == function.retries else ""
+                if reason:
+                    break
+                await lane.pause(backoff(retry))
+            scope, record, parts = Scope(item.file), unpacked(item.data), []
+            for half, _ in halves(record) if function.is_batched else ():
+                parts.append(await self.attempts(call, lane, Item(packed(half, True), item.file, b"")))
+                scope.add(parts[-1].scope.take())
+            if not parts:
+                scope.skip(skip_of(function, reason, item.file, record))
+            return Ended(itertools.chain.from_iterable(part.results for part in parts), scope)
+        except BaseException as error:
+            return Ended(failing(error), Scope(None))
+
+    async def in_time(self, call: UserFunction, record: Record, seconds: float) -> Iterable[bytes]:
+        deadline = Deadline(self, seconds, self.function.concurrency or 1)
+        try:
+            return await self.attempt(call, record)
+        except asyncio.CancelledError:
+            if not deadline.cancels or self.is_cancelled:
+                raise
+            raise timed_out(self.function) from None
+        finally:
+            deadline.timer.cancel()
+            for _ in range(deadline.cancels):
+                # From Python 3.11 on, the function's own `asyncio.timeout` counts the cancellations of its task.
+                getattr(deadline.task, "uncancel", int)()
+
+    async def attempt(self, function: UserFunction, record: Record) -> Iterable[bytes]:
+        if self.function.is_async:
+            made = function(self.function.argument_of(record))
+        else:
+            made, results, error = await self.loop.run_in_executor(
+                self.threads, contextvars.copy_context().run, self.in_thread, function, record
+            )
+            if error is not None:
+                raise error
+            if results is not None:
+                return results
+        while type(made) not in READY and is_awaitable(made):
+            made = await made
+        if type(made) is not AsyncGeneratorType:
+            return held(self.results_of(record, made))
+        if not self.is_flat:
+            return held(self.results_of(record, [item async for item in made]))
+        results = Held()
+        async for item in made:
+            results.add(packed(item))
+        return listed(results)
+
+    def in_thread(self, function: UserFunction, record: Record) -> tuple[Any, Iterable[bytes] | None, BaseException | None]:
+        """What must be awaited, the results, or the exception. A future cannot hold a StopIteration."""
+        try:
+            made = function(self.function.argument_of(record))
+            is_ready = not is_awaitable(made) and type(made) is not AsyncGeneratorType
+            return made, held(self.results_of(record, made)) if is_ready else None, None
+        except BaseException as error:
+            return None, None, error
+
+
+def held(results: Records) -> Iterable[bytes]:
+    if type(results) is tuple and len(results) == 1 and len(data := packed(results[0])) < REPLY_BYTES:
+        return [data]
+    kept = Held()
+    for result in results:
+        kept.add(packed(result))
+    return listed(kept)
+
+
+def listed(kept: Held) -> Iterable[bytes]:
+    return kept if kept.file or HELD_BYTES - kept.room > REPLY_BYTES else kept.results

@@ -1,0 +1,192 @@
+"""Copies of records and results: for other interpreters, for the journal, and for a second attempt."""
+
+from __future__ import annotations
+
+import contextlib
+import copy
+import enum
+import functools
+import io
+import math
+import pickle
+import struct
+import sys
+import tempfile
+from itertools import islice
+from typing import IO, Any, Iterator, Sequence
+
+from gristmill._codec import arrow, classes
+from gristmill._codec.large_group import LargeGroup
+from gristmill._program import process
+from gristmill._program.failures import Wrong
+from gristmill._program.modules import is_installed
+from gristmill._program.values import IMMUTABLE
+from gristmill._task.writer import Record
+
+# The first byte of a stream of Arrow, and of a pickle that names constants. No pickle begins so.
+ARROW, WITH_NAMES = b"A", b"N"
+PICKLED_NAN = b"G" + struct.pack(">d", math.nan)
+# Bytes of results that are held in memory, and the bytes that a small value is taken to have.
+HELD_BYTES, SMALL = 4 << 20, 200
+# Two records are searched for common objects among this many of their items.
+MAX_PARTS = 64
+
+
+@functools.lru_cache(maxsize=1024)
+def equals_only_itself(cls: Any) -> bool:
+    is_users = cls is object or not is_installed(cls.__module__)
+    return is_users and cls.__eq__ is object.__eq__ and not issubclass(cls, (enum.Enum, type))
+
+
+class Pickler(classes.Pickler):
+    # Whether another function has the value too, and so could tell a copy from the original.
+    is_strict = False
+
+    def reducer_override(self, value: Any) -> Any:
+        if type(value) is LargeGroup or (self.is_strict and equals_only_itself(value.__class__)):
+            raise ValueError
+        return super().reducer_override(value)
+
+
+class NamingPickler(Pickler):
+    """NaN differs from itself, so code tests for it with `is`. Its constants therefore go by the names of their modules."""
+
+    def persistent_id(self, value: Any) -> str | None:
+        names = ("math", "numpy") if type(value) is float else ()
+        return next((name for name in names if value is getattr(sys.modules.get(name), "nan", None)), None)
+
+
+class NamingUnpickler(pickle.Unpickler):
+    def persistent_load(self, name: str) -> Any:
+        return __import__(name).nan
+
+
+def pickled(value: object, pickler_class: type[Pickler], is_strict: bool = False) -> bytes:
+    pickler = pickler_class(file := io.BytesIO(), 5)
+    pickler.is_strict = is_strict
+    pickler.dump(value)
+    return file.getvalue()
+
+
+def packed(value: Record, is_batch: bool = False) -> bytes:
+    """Raises `Wrong` for a value that cannot be pickled."""
+    try:
+        if is_batch and type(value) is not list:
+            # The pickle of a slice would have all of its batch.
+            return ARROW + bytes(arrow.serialised(arrow.compact(value)))
+        data = classes.dumps(value)
+    except Exception as error:
+        raise Wrong(f"a record or a result of a function with interpreters of its own cannot be pickled: {error}") from error
+    return with_names(value, data)
+
+
+def with_names(value: Record, data: bytes) -> bytes:
+    with contextlib.suppress(ValueError):
+        return WITH_NAMES + pickled(value, NamingPickler) if PICKLED_NAN in data else data
+    return data
+
+
+def packed_if_exact(value: Record, is_strict: bool, is_batch: bool = False) -> bytes | None:
+    """None if a copy could not take the place of the value."""
+    try:
+        if is_batch and type(value) is not list:
+            return packed(value, True)
+        pickle.loads(data := pickled(value, Pickler, is_strict))
+    except Exception:
+        return None
+    return with_names(value, data)
+
+
+def unpacked(data: bytes) -> Record:
+    if data.startswith(ARROW):
+        import pyarrow
+
+        return pyarrow.ipc.open_stream(data[1:]).read_next_batch()
+    return NamingUnpickler(io.BytesIO(data[1:])).load() if data.startswith(WITH_NAMES) else pickle.loads(data)
+
+
+class Packed(bytes):
+    """A snapshot that is no plain copy."""
+
+
+def snapshot(value: Record, is_strict: bool = False) -> Record:
+    """What `restored` makes the value of again, however the value is changed meanwhile. One that cannot be pickled stays itself."""
+    kind = type(value)
+    if kind is dict and IMMUTABLE.issuperset(map(type, value.values())):
+        return value.copy()
+    if kind in IMMUTABLE or (kind is tuple and IMMUTABLE.issuperset(map(type, value))) or kind.__name__ == "RecordBatch":
+        return value
+    try:
+        return Packed(with_names(value, pickled(value, Pickler, is_strict)))
+    except Exception:
+        return value
+
+
+def restored(kept: Record) -> Record:
+    return unpacked(kept) if type(kept) is Packed else copy.copy(kept) if type(kept) is dict else kept
+
+
+class Held:
+    """The results of a call, until it has succeeded. Those beyond `HELD_BYTES` wait in a file."""
+
+    def __init__(self) -> None:
+        self.results: list[Record] = []
+        self.room = HELD_BYTES
+        # Has lists of results, with these sizes.
+        self.file: IO[bytes] | None = None
+        self.sizes: list[int] = []
+
+    def add(self, result: Record) -> None:
+        if self.room < 0:
+            self.file = self.file or tempfile.TemporaryFile(dir=process.temporary)
+            self.sizes.append(self.file.write(packed(self.results)))
+            self.results, self.room = [], HELD_BYTES
+        # The function may change it for its next result.
+        self.results.append(kept := snapshot(result, True))
+        self.room -= SMALL + sum(len(part) for part in (kept.values() if type(kept) is dict else (kept,)) if isinstance(part, (str, bytes)))
+
+    def __iter__(self) -> Iterator[Record]:
+        if self.file:
+            with self.file as file:
+                file.seek(0)
+                for size in self.sizes:
+                    yield from map(restored, unpacked(file.read(size)))
+        yield from map(restored, self.results)
+
+
+def parts_of(record: Record) -> list[object]:
+    """The record and its items, as far as a function could change them."""
+    items = record.values() if isinstance(record, dict) else record if isinstance(record, (list, tuple)) else ()
+    return [part for part in (record, *islice(items, MAX_PARTS)) if type(part) not in IMMUTABLE and type(part) is not tuple]
+
+
+class Aliases:
+    """Finds the objects that a record shares with recent ones. If a function changes one, it matters whether it got a copy."""
+
+    def __init__(self) -> None:
+        # The objects are kept, so that no others get their identities.
+        self.recent: dict[int, object] = {}
+        self.room = HELD_BYTES
+
+    def shared(self, record: Record, size: int) -> list[int]:
+        """Their positions in `parts_of`."""
+        parts, found = parts_of(record), []
+        for n, part in enumerate(parts):
+            found += [n] * (id(part) in self.recent)
+            self.recent[id(part)] = part
+        self.room -= size + SMALL
+        if self.room < 0:
+            self.recent, self.room = {id(part): part for part in parts}, HELD_BYTES
+        return found
+
+
+class Changes:
+    """Tells whether some parts of a record have changed since."""
+
+    def __init__(self, record: Record, positions: Sequence[int]) -> None:
+        parts = parts_of(record) if positions else []
+        self.parts = [parts[n] for n in positions if n < len(parts)]
+        self.before = self.parts and packed_if_exact(self.parts, False)
+
+    def __bool__(self) -> bool:
+        return bool(self.parts) and packed_if_exact(self.parts, False) != self.before

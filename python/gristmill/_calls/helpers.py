@@ -1,0 +1,345 @@
+"""The window of functions that run in their task. If they are slow, it shares their records with idle interpreters, the helpers.
+
+A helper gives up at the first record whose results cannot be sent, or that a plain function fails at. The task then makes that call
+itself. With a checkpoint, slow calls are saved wherever they are made.
+"""
+
+from __future__ import annotations
+
+import functools
+from collections import deque
+from itertools import chain, islice
+from time import perf_counter, process_time
+from typing import Callable, Iterator, NamedTuple, Sequence
+
+from gristmill._calls import journal
+from gristmill._calls.copies import MAX_PARTS, Changes, packed_if_exact, unpacked
+from gristmill._calls.outcomes import MAX_RESULT_BYTES, REPLY_BYTES, Item, Outcome, Piece, Reply, gather, piece_of, reply_of
+from gristmill._calls.window import PIECE, PIECE_BYTES, SHARED, Pending, Window
+from gristmill._program import process
+from gristmill._program.failures import Restart
+from gristmill._program.state import Summary, Watch, changed
+from gristmill._program.user_warnings import note, warn
+from gristmill._program.values import IMMUTABLE
+from gristmill._task import profile
+from gristmill._task.frames import TICKET, Answer, Site, Up
+from gristmill._task.task import Task
+from gristmill._task.writer import Record, Records, UserFunction, Writer
+
+# Sharing pays if a function takes more seconds than these: for each record, for each result, and for each byte of both.
+PER_RECORD, PER_RESULT, PER_BYTE = 1e-4, 5e-6, 2e-9
+# It must also take this many times as long as packing them. After it has packed a sample, a task pauses this many times as long.
+PER_PACKING, PAUSE_PER_PACKING = 4, 50
+# Records pass in stretches of about this many seconds, and at most this many records. Between two, the task may change its mind.
+STRETCH, MAX_STRETCH = 0.005, 2048
+# A trial times up to this many records and results. Trials are at most this many seconds apart.
+TRIAL_RECORDS, TRIAL_RESULTS, MAX_PAUSE = 64, 1000, 0.25
+# A first call may load modules, so it shows a slow function only if it takes this many seconds.
+CERTAIN = 0.5
+# Most pieces for each helper, and most bytes of their records, that wait to be passed on.
+MAX_PIECES, MAX_BYTES = 16, 32 << 20
+# After this many pieces that came back without a result, a task stops sharing: for these seconds, and then each time twice as long.
+MAX_REFUSALS, REST = 3, 2.0
+# A journal keeps the call of a plain function if it takes more seconds than these: in all, and for each byte of its record and results.
+KEPT, KEPT_PER_BYTE = 1e-3, 2e-8
+
+
+class Stage(NamedTuple):
+    """Neighbouring operators that keep nothing from one record to the next."""
+
+    apply: Callable[[Records], Records]
+    # Their functions, and those of the whole task.
+    functions: Sequence[UserFunction]
+    all_functions: Sequence[UserFunction]
+    # Whether its function has options, so that each call may cost money, and whether any function of the task has.
+    is_paid: bool
+    is_task_paid: bool
+    is_batched: bool
+    # Whether no other function has had its records, and whether none gets its results. Copies of these cannot be told from them.
+    is_first: bool
+    is_last: bool
+
+
+class Helpers(Window):
+    def __init__(self, task: Task, out: Writer, stage: Stage, may_share: bool, kept: journal.Journal | None, is_fresh: bool) -> None:
+        super().__init__(task, out, len(task.windows), kept if may_share or stage.is_paid else None, is_fresh)
+        self.stage, self.may_share, self.has_doubted = stage, may_share, False
+        self.stretch, self.pause, self.next_trial, self.refusals, self.rest = 1, STRETCH, 0.0, 0, REST
+        # The seconds for which trials in a row have found the stage slow, and their number.
+        self.slow_seconds, self.slow_trials = 0.0, 0
+        # For each record: recent seconds and bytes, and the seconds of packing it and its results.
+        self.seconds = self.bytes = self.packing = 0.0
+        # The last record and the last result of a trial, and the number of results for each record.
+        self.sample: tuple[Record, Record, float] | None = None
+        # The task shares while it has helpers. Those of its offered pieces that none of them has taken are waiting.
+        self.helpers = self.waiting = 0
+        # The seconds from which the last call would have been worth keeping.
+        self.worth = 0.0 if stage.is_paid else KEPT
+        # The state of the functions when they were first watched.
+        self.state: Summary | None = None
+
+    @functools.cached_property
+    def watch(self) -> Watch:
+        return Watch(self.stage.functions, self.stage.all_functions)
+
+    def write(self, records: Records) -> None:
+        records = iter(records)
+        for first in records:
+            if self.helpers:
+                self.share(first)
+            elif not (self.may_share or self.journal):
+                return self.out.write(self.stage.apply(chain((first,), records)))
+            elif not (self.journal and self.journal.unused and self.replay(self.journal, first)):
+                started = perf_counter()
+                if started < self.next_trial or not self.may_share:
+                    self.out.write(self.here(chain((first,), islice(records, self.stretch - 1))))
+                else:
+                    self.out.write(self.trial(chain((first,), islice(records, min(self.stretch, TRIAL_RECORDS) - 1))))
+                    self.begin()
+                self.stretch = min(int(self.stretch * min(4, STRETCH / (perf_counter() - started + 1e-9))) + 1, MAX_STRETCH)
+
+    # Calling.
+
+    def here(self, records: Records) -> Records:
+        """The results of the stage, which the journal keeps unless a trial has found them quick."""
+        if not self.journal or (self.seconds and self.seconds < self.worth):
+            return self.stage.apply(records)
+        return chain.from_iterable(map(self.saved, records))
+
+    def saved(self, record: Record) -> Records:
+        data = self.journal and packed_if_exact(record, False, self.stage.is_batched)
+        if not data:
+            return self.stage.apply((record,))
+        outcome, doubt = self.call(record, Item(data, self.task.scope.file, self.key(data)))
+        if doubt:
+            self.journal, self.may_share = None, False
+        return self.results(outcome)
+
+    def replay(self, own: journal.Journal, record: Record) -> bool:
+        """Passes on the results of an earlier run, if there are any. The next record may have some too, so it comes alone."""
+        self.stretch, data = 1, packed_if_exact(record, False, self.stage.is_batched)
+        if outcome := data and own.take(self.key(data)):
+            self.out.write(self.results(outcome))
+        return bool(outcome)
+
+    def call(self, record: Record, item: Item) -> tuple[Outcome, str | None]:
+        """Makes a call, and saves it. Also returns a reason to doubt that a call elsewhere or in the past could replace it."""
+        # A saved call is not made again, so that of a plain function must have changed nothing.
+        is_checked = bool(item.key) and not self.stage.is_paid
+        shared, any_part = Changes(record, item.shared), Changes(record, range(MAX_PARTS + 1) if is_checked and self.aliases else ())
+        self.state = self.watch.summary() if self.state is None and is_checked else self.state
+        started = perf_counter()
+        outcome = self.outcome_of(record, item.file)
+        self.worth = self.worth and KEPT + KEPT_PER_BYTE * (len(item.data) + sum(map(len, outcome.results)))
+        doubt, is_saved = SHARED if shared else None, bool(item.key) and not outcome.rest and perf_counter() - started > self.worth
+        if is_saved and is_checked:
+            before = self.state or {}
+            self.state = self.watch.learn(before, record)
+            doubt = doubt or remembers(changed(before, self.state))
+            is_saved = not (doubt or any_part) and all(before.get(path, text) == text for path, text in self.state.items())
+        if is_saved:
+            journal.save(self.task.streams, 0, item.key, outcome)
+        return outcome, doubt
+
+    def outcome_of(self, record: Record, file: str | None) -> Outcome:
+        """Calls the stage apart from what the task has counted."""
+        scope, is_strict, rest, failure = self.task.scope, not self.stage.is_last, None, None
+        results: list[bytes] = []
+        # The results that a later function could change, each with its number, by their identities.
+        seen: dict[int, tuple[Record, int]] = {}
+        kept: list[Record] = []
+
+        def pack(result: Record) -> bytes | None:
+            data, (_, first) = packed_if_exact(result, is_strict), seen.get(id(result), (None, None))
+            if first is not None and results[first] == data:
+                # The copies of an object that is given twice would be two objects.
+                kept[:], results[first:] = [result, *map(unpacked, results[first + 1 :])], []
+                return None
+            if is_strict and type(result) not in IMMUTABLE and type(result) is not tuple:
+                seen[id(result)] = result, len(results)
+            return data
+
+        before = scope.take(), scope.report, scope.file
+        scope.report, scope.file = None, file
+        try:
+            rest = gather(iter(self.stage.apply((record,))), pack, MAX_RESULT_BYTES, results)
+        except (KeyboardInterrupt, Restart):
+            raise
+        except BaseException as error:
+            failure = self.task.describe(error) if process.is_supervised else error
+        finally:
+            tally = scope.take()
+            scope.add(before[0])
+            scope.report, scope.file = before[1:]
+        return Outcome(results, tally, failure, rest=rest and chain(kept, rest))
+
+    def compute(self, piece: Piece) -> Reply:
+        """The outcomes of the first records of a piece."""
+        outcomes: list[Outcome] = []
+        doubt, size, before, at, started = None, 0, self.watch.summary(), self.task.position.at, perf_counter()
+        for item in piece.items:
+            outcome, doubt = self.call(record := unpacked(item.data), item)
+            doubt = doubt or (None if outcomes else remembers(changed(piece.state, self.watch.learn(before, record))))
+            outcomes.append(outcome)
+            if doubt or outcome.failure is not None or outcome.rest or (size := size + sum(map(len, outcome.results))) > REPLY_BYTES:
+                break
+        seconds, self.task.position.at = perf_counter() - started, at
+        return Reply(outcomes, seconds, profile.take(), doubt or remembers(changed(piece.state, self.watch.summary())))
+
+    def help(self, piece: bytes) -> None:
+        try:
+            reply = self.compute(piece_of(piece))
+        except Restart:
+            reply = Reply([], 0.0, [])
+        # The failure of a plain function may come from the helper, as that of a second model on one GPU does.
+        if reply.outcomes and (reply.outcomes[-1].rest or (reply.outcomes[-1].failure and not self.stage.is_paid)):
+            reply.outcomes.pop()
+            note("repeats a call in its task: it has failed in a helper, or its results are too large or cannot be copied")
+        self.task.streams.write(Up.OUTCOMES, TICKET.pack(0), b"\1", reply.packed())
+
+    # Deciding.
+
+    def trial(self, records: Records) -> Iterator[Record]:
+        """The results of the stage, whose own time is measured."""
+        seconds, n, results, result = 0.0, 0, 0, None
+        for record in records:
+            n, started = n + 1, perf_counter()
+            for result in (made := iter(self.here((record,)))):
+                seconds, results = seconds + perf_counter() - started, results + 1
+                yield result
+                if results > TRIAL_RESULTS:
+                    yield from made
+                started = perf_counter()
+            seconds += perf_counter() - started
+        seconds -= PER_RESULT * results
+        self.seconds, self.sample = seconds / n, (record, result, results / n)
+        is_slow = self.seconds > PER_RECORD
+        self.slow_seconds, self.slow_trials = (self.slow_seconds + seconds, self.slow_trials + 1) if is_slow else (0.0, 0)
+
+    def begin(self) -> None:
+        """After a trial, begins to share, or chooses the time of the next."""
+        sample, self.sample, started = self.sample, None, perf_counter()
+        if sample and self.slow_seconds > (2 * STRETCH if self.slow_trials > 1 else CERTAIN):
+            helpers = self.ask(Site.HELPERS, 0, 1).interpreters
+            started = perf_counter()
+            self.helpers = helpers if helpers and self.can_pack(*sample) and self.pays() and self.is_stateless() else 0
+        elif self.slow_trials:
+            self.state = self.watch.summary() if self.state is None and self.slow_seconds > STRETCH / 5 else self.state
+            return
+        self.pause = min(2 * self.pause, MAX_PAUSE)
+        self.next_trial = started + max(self.pause, PAUSE_PER_PACKING * (perf_counter() - started))
+
+    def is_stateless(self) -> bool:
+        before, self.state = self.state, self.watch.summary()
+        if doubt := before and remembers(changed(before, self.state)):
+            self.may_share = False
+            note(f"gives {self.name()} no helpers, because it {doubt}")
+        return not doubt
+
+    def name(self) -> str:
+        return " or ".join(map(profile.name_of, self.stage.functions))
+
+    def can_pack(self, record: Record, result: Record, results: float) -> bool:
+        self.bytes = self.packing = 0.0
+        stage = self.stage
+        for value, is_strict, is_batch, n in (
+            (record, not stage.is_first, stage.is_batched, 1),
+            (result, not stage.is_last, False, results),
+        ):
+            started = process_time()
+            if (data := packed_if_exact(value, is_strict, is_batch)) is None:
+                return False
+            self.bytes, self.packing = self.bytes + n * len(data), self.packing + n * (process_time() - started)
+        return True
+
+    def pays(self) -> bool:
+        is_slow = self.seconds > PER_RECORD + PER_BYTE * self.bytes + PER_PACKING * self.packing
+        return self.may_share and is_slow and self.refusals < MAX_REFUSALS
+
+    def end(self) -> None:
+        self.drain()
+        if self.refusals >= MAX_REFUSALS:
+            self.next_trial, self.refusals, self.rest = perf_counter() + self.rest, 0, 2 * self.rest
+        self.helpers = self.slow_trials = 0
+        self.slow_seconds, self.next_trial = 0.0, max(self.next_trial, perf_counter() + self.pause)
+
+    def doubt(self, doubt: str) -> None:
+        """The results so far may be wrong. The task starts again, unless that would repeat calls that cost money."""
+        self.may_share, self.has_doubted = False, True
+        if not self.stage.is_task_paid:
+            self.abandon()
+            raise Restart("no_helpers", f"{self.name()} {doubt}")
+        warn(f"{self.name()} {doubt}, but other interpreters have made some of its calls; if that matters, run it with gm.local(threads=1)")
+
+    # Sharing.
+
+    def share(self, record: Record) -> None:
+        if (data := packed_if_exact(record, not self.stage.is_first, self.stage.is_batched)) is None:
+            self.end()
+            return self.out.write(self.stage.apply((record,)))
+        self.add(record, data)
+        # The task handles each piece, so more helpers need longer ones.
+        n, seconds = len(self.current.items), PIECE * max(1, self.helpers / 16)
+        if n * self.seconds < seconds and max(self.current.bytes, n * self.bytes) < PIECE_BYTES:
+            return
+        self.end_piece()
+        while self.waiting > 2 * self.helpers and self.take(2 * self.helpers + 1):
+            pass
+        while len(self.pending) > MAX_PIECES * (self.helpers + 1) or sum(pending.bytes for pending in self.pending) > MAX_BYTES:
+            self.advance()
+        if not (self.helpers and self.pays()):
+            self.end()
+
+    def offer(self, pending: Pending) -> None:
+        self.waiting += 1
+        self.send(Site.HELPERS, pending.number, Piece(pending.unsaved(), self.state or {}))
+
+    def advance(self) -> None:
+        if self.pending[0].outcomes is None:
+            self.take(0)
+        else:
+            self.pass_on()
+
+    def take(self, least: int) -> bool:
+        """Takes the outcomes of a piece, or else computes a piece if `least` of them wait. Returns whether it did either."""
+        answer = self.ask(Site.HELPERS, 0, least)
+        self.helpers, self.waiting = answer.interpreters, answer.waiting
+        pending = next((pending for pending in self.pending if pending.number == answer.piece), None)
+        if answer.kind is Answer.NOTHING or not pending:
+            return False
+        if answer.kind is Answer.TAKE_BACK:
+            pending.outcomes = deque()
+            if pending is not self.pending[0]:
+                self.receive(pending, self.compute(Piece(pending.unsaved(), self.state or {})))
+        elif answer.kind is Answer.OUTCOMES:
+            self.receive(pending, reply_of(answer.payload))
+        else:
+            note("repeats calls in their task, because a helper has ended")
+            self.receive(pending, Reply([], 0.0, []))
+        while self.pending and self.pending[0].outcomes is not None:
+            self.pass_on()
+        return True
+
+    def receive(self, pending: Pending, reply: Reply) -> None:
+        profile.merge(reply.times)
+        pending.outcomes, self.refusals = deque(reply.outcomes), self.refusals + (not reply.outcomes)
+        if reply.doubt and not self.has_doubted:
+            self.doubt(reply.doubt)
+        if calls := len(reply.outcomes):
+            size = sum(sum(map(len, outcome.results)) for outcome in reply.outcomes) / calls + pending.bytes / len(pending.items)
+            self.seconds, self.bytes = self.seconds + (reply.seconds / calls - self.seconds) / 4, self.bytes + (size - self.bytes) / 4
+
+    def computed(self, pending: Pending, item: Item) -> Records:
+        return self.results(pending.outcomes.popleft()) if pending.outcomes else self.in_order(item, item is pending.items[-1])
+
+    def in_order(self, item: Item, is_last: bool) -> Iterator[Record]:
+        """The results for a record that no helper has made the call for. Later records may be with helpers."""
+        changes = Changes(record := unpacked(item.data), item.shared)
+        yield from self.here((record,))
+        doubt = SHARED if changes else is_last and remembers(changed(self.state or {}, self.watch.summary()))
+        if doubt and not self.has_doubted:
+            self.doubt(doubt)
+
+
+def remembers(variable: str | None) -> str | None:
+    return variable and f"remembers {variable} from one call to the next"

@@ -1,0 +1,73 @@
+"""Keeps the outcomes of calls in a checkpoint, so that a stop loses only the calls that were running.
+
+The program holds the entries of each task (code/src/python/calls/journal.rs). Their keys are digests of the function and the
+record, so an entry is never used for another call. Equal records have an entry each. Keys and values are a stored format.
+"""
+
+from __future__ import annotations
+
+import functools
+import hashlib
+import marshal
+import struct
+
+from gristmill._calls.copies import packed, unpacked
+from gristmill._calls.outcomes import Outcome
+from gristmill._codec.tables import Whole
+from gristmill._task.frames import TICKET, Up
+from gristmill._task.streams import Streams
+
+# An item of a function's index: the digest of a call, and the position of its entry.
+INDEXED = struct.Struct("16s12s")
+# A value begins with its version. In version 0, the result for a batch was not a `Whole`.
+VERSION = 1
+REUSING = "reusing the results of calls from the checkpoint"
+UNUSED = (
+    "the checkpoint has saved calls, but none of {} as it is now; to keep its calls whatever else changes, such as code, "
+    'variables or packages, add version="1" to its method'
+)
+
+
+class Journal:
+    """The calls of one function in a task."""
+
+    def __init__(self, streams: Streams, function: str, is_batched: bool, name: str | None) -> None:
+        """`function` is its fingerprint. With a `name`, the user is told if there are only the calls of others."""
+        self.streams, self.function = streams, hashlib.blake2b(function.encode(), digest_size=8).digest()
+        self.is_batched, self.name, self.has_told = is_batched, name, False
+
+    @functools.cached_property
+    def unused(self) -> dict[bytes, list[bytes]]:
+        """The positions of the entries of earlier runs, by their keys."""
+        found: dict[bytes, list[bytes]] = {}
+        answer = self.streams.ask(Up.LOAD, self.function)
+        for call, position in reversed(list(INDEXED.iter_unpack(answer[1:]))):
+            found.setdefault(self.function + call, []).append(position)
+        if self.name and answer == b"\1":
+            self.streams.write(Up.NOTE, UNUSED.format(self.name).encode("utf-8", "replace"))
+        return found
+
+    def key(self, known: str | None, record: bytes) -> bytes:
+        """`known` is all that the function can know beside its record."""
+        digest = hashlib.blake2b(marshal.dumps(known, 2), digest_size=16)
+        digest.update(record)
+        return self.function + digest.digest()
+
+    def take(self, key: bytes) -> Outcome | None:
+        """The outcome in an unused entry."""
+        if not (positions := self.unused.get(key)):
+            return None
+        if not self.has_told:
+            self.has_told = True
+            self.streams.write(Up.NOTE, REUSING.encode())
+        position = positions.pop()
+        if not positions:
+            del self.unused[key]
+        version, results, counts = marshal.loads(self.streams.ask(Up.LOAD, position))
+        return Outcome([packed(Whole(unpacked(one))) for one in results] if self.is_batched and not version else results, (counts, []))
+
+
+def save(streams: Streams, ticket: int, key: bytes, outcome: Outcome) -> None:
+    """Keeps the outcome of a call that has succeeded. `ticket` is that of an actor's piece."""
+    if key and outcome.failure is None and not outcome.tally[1]:
+        streams.write(Up.SAVE, TICKET.pack(ticket), key, marshal.dumps((VERSION, outcome.results, outcome.tally[0])))

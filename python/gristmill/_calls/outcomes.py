@@ -1,0 +1,97 @@
+"""What goes to another interpreter for a call, and what comes back. The journal keeps the same outcome.
+
+Each record has a pickle of its own within its piece: each attempt needs a new copy of it, and each saved call a key.
+"""
+
+from __future__ import annotations
+
+import marshal
+from itertools import chain
+from typing import Callable, Iterator, NamedTuple, Sequence
+
+from gristmill._program.context import Tally
+from gristmill._program.failures import Failure
+from gristmill._program.state import Summary
+from gristmill._task.writer import Record
+
+# Bytes of results after which an actor sends what it has, and a helper returns the rest of its piece.
+REPLY_BYTES = 2 << 20
+# Most bytes of one call's results that a helper returns, or that the journal keeps.
+MAX_RESULT_BYTES = 32 << 20
+
+
+class Item(NamedTuple):
+    """A record for a call."""
+
+    data: bytes
+    file: str | None
+    # Its key in the journal, or empty.
+    key: bytes
+    # The positions of its parts that other records have too (`copies.Aliases`).
+    shared: Sequence[int] = ()
+    # What seeded random numbers follow.
+    position: str = ""
+
+
+class Outcome(NamedTuple):
+    """What a call has given. An actor sends large results in several outcomes."""
+
+    results: list[bytes]
+    tally: Tally
+    # How the call has ended, if it has failed. An exception stays in its interpreter.
+    failure: Failure | BaseException | None = None
+    is_last: bool = True
+    # Further results, which only the same interpreter can use.
+    rest: Iterator[Record] | None = None
+
+
+class Reply(NamedTuple):
+    """The next outcomes of a piece."""
+
+    outcomes: list[Outcome]
+    # The seconds that their calls took, and the times for the profile.
+    seconds: float
+    times: list[tuple[str, str, float]]
+    # Why the results might differ from those of a plain loop.
+    doubt: str | None = None
+
+    def packed(self) -> bytes:
+        return marshal.dumps((list(map(tuple, self.outcomes)), *self[1:]))
+
+
+def reply_of(data: bytes | memoryview) -> Reply:
+    outcomes, *others = marshal.loads(data)
+    return Reply(list(map(Outcome._make, outcomes)), *others)
+
+
+class Piece(NamedTuple):
+    """Consecutive records of a task."""
+
+    items: list[Item]
+    # For helpers, the state of the function in the task.
+    state: Summary = {}
+    # For actors: all pieces of a lane together have at most `limit` calls in flight.
+    lane: int = 0
+    limit: int = 0
+
+    def packed(self) -> bytes:
+        return marshal.dumps((list(map(tuple, self.items)), *self[1:]))
+
+
+def piece_of(data: bytes | memoryview) -> Piece:
+    items, *others = marshal.loads(data)
+    return Piece(list(map(Item._make, items)), *others)
+
+
+def gather(results: Iterator[Record], pack: Callable[[Record], bytes | None], most: int, into: list[bytes]) -> Iterator[Record] | None:
+    """Packs each result at once, because the function may change it for the next.
+
+    Returns the remaining results, if one cannot be packed or they exceed `most` bytes.
+    """
+    for result in results:
+        if (data := pack(result)) is None:
+            return chain((result,), results)
+        into.append(data)
+        if (most := most - len(data)) < 0:
+            return results
+    return None

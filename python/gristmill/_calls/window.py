@@ -1,0 +1,174 @@
+"""The records of a task that other interpreters call a function for.
+
+The task offers them in pieces, and passes their results on in the order of the input. Batches, combining and the output stay with
+the task, so timing decides only who makes a call. `helpers` and `actors` say when a piece is offered, and what follows a failure.
+"""
+
+from __future__ import annotations
+
+import functools
+import itertools
+import struct
+from collections import deque
+from typing import Callable, Iterator, NamedTuple
+
+from gristmill._calls.copies import Aliases, unpacked
+from gristmill._calls.journal import Journal
+from gristmill._calls.outcomes import Item, Outcome, Piece
+from gristmill._program.failures import Forwarded
+from gristmill._task.frames import ADDRESS, ANSWER, Answer, Site, Up
+from gristmill._task.position import Progress
+from gristmill._task.task import Task
+from gristmill._task.writer import Record, Records, Writer
+
+# Target seconds and bytes of a piece.
+PIECE, PIECE_BYTES = 0.02, 256 << 10
+SHARED = "changes an object that several of its records share"
+
+
+class Pending:
+    """A piece, until its results are passed on."""
+
+    def __init__(self, number: int) -> None:
+        self.number, self.bytes = number, 0
+        self.items: list[Item] = []
+        # The offset of each record in the task's input, and the progress at the first.
+        self.offsets: list[int] = []
+        self.progress: Progress = 0, 0.0
+        # What must happen between its records, each with the number of records before it.
+        self.events: list[tuple[int, Callable[[], None]]] = []
+        # The outcomes that the journal has, by the numbers of their records. Those of the other records, once some are back.
+        self.saved: dict[int, Outcome] = {}
+        self.outcomes: deque[Outcome] | None = None
+
+    def unsaved(self) -> list[Item]:
+        return [item for n, item in enumerate(self.items) if n not in self.saved] if self.saved else self.items
+
+
+class Answered(NamedTuple):
+    kind: Answer
+    # The helpers or actors that there are, the pieces that wait for one, and the piece that the answer is about.
+    interpreters: int
+    waiting: int
+    piece: int
+    payload: memoryview
+
+
+class Window(Writer):
+    def __init__(self, task: Task, out: Writer, function: int, journal: Journal | None, is_fresh: bool) -> None:
+        """`function` is its number at its site. `is_fresh`: whether no two of its records have an object in common."""
+        self.task, self.out, self.function, self.journal = task, out, function, journal
+        self.aliases, self.numbers = None if is_fresh else Aliases(), itertools.count()
+        self.current = Pending(next(self.numbers))
+        self.pending: deque[Pending] = deque()
+        task.windows.append(self)
+
+    def advance(self) -> None:
+        """Waits briefly for the oldest piece, and passes its results on if it has them."""
+        raise NotImplementedError
+
+    def offer(self, pending: Pending) -> None:
+        """Hands over the records that the journal has no outcomes for."""
+        raise NotImplementedError
+
+    def computed(self, pending: Pending, item: Item) -> Records:
+        """The results of the next of those records."""
+        raise NotImplementedError
+
+    def help(self, piece: bytes) -> None:
+        raise NotImplementedError
+
+    # Records on their way out.
+
+    def add(self, record: Record, data: bytes, position: str = "") -> None:
+        """Adds a record to the current piece. `data` is its copy."""
+        task, current = self.task, self.current
+        self.defer_tally()
+        key = self.key(data, position)
+        if self.journal and (saved := self.journal.take(key)):
+            current.saved[len(current.items)] = saved
+        current.progress = current.progress if current.items else task.position.progress()
+        current.items.append(Item(data, task.scope.file, key, self.aliases.shared(record, len(data)) if self.aliases else (), position))
+        current.offsets.append(task.position.offset())
+        current.bytes += len(data)
+
+    def key(self, data: bytes, position: str = "") -> bytes:
+        file = self.task.scope.file
+        return self.journal.key(f"{position} {file}" if position else file, data) if self.journal else b""
+
+    def defer_tally(self) -> None:
+        """What earlier functions have counted and skipped must not overtake the records, of which a limit may need only some."""
+        scope = self.task.scope
+        if self.task.limit and (scope.counts or scope.skips):
+            self.current.events.append((len(self.current.items), functools.partial(scope.add, scope.take())))
+
+    def end_piece(self) -> None:
+        pending, self.current = self.current, Pending(next(self.numbers))
+        if len(pending.saved) < len(pending.items):
+            self.offer(pending)
+        else:
+            pending.outcomes = deque()
+        self.pending.append(pending)
+
+    def send(self, site: Site, number: int, piece: Piece) -> None:
+        self.task.streams.write(Up.OFFER, ADDRESS.pack(site, self.function, number), piece.packed())
+
+    def ask(self, site: Site, number: int, least: int) -> Answered:
+        answer = self.task.streams.ask(Up.ASK, ADDRESS.pack(site, self.function, number), struct.pack("<I", least))
+        kind, interpreters, waiting, number = ANSWER.unpack_from(answer)
+        return Answered(Answer(kind), interpreters, waiting, number, memoryview(answer)[ANSWER.size :])
+
+    # Results on their way on.
+
+    def hold(self, length: int) -> None:
+        if self.pending or self.current.items or self.current.events:
+            self.current.events.append((len(self.current.items), functools.partial(self.out.hold, length)))
+        else:
+            self.out.hold(length)
+
+    def drain(self) -> None:
+        self.defer_tally()
+        if self.current.items or self.current.events:
+            self.end_piece()
+        while self.pending:
+            self.advance()
+
+    def flush(self) -> None:
+        self.drain()
+        self.out.flush()
+
+    def oldest(self) -> Progress | None:
+        return next((pending.progress for pending in list(self.pending) if pending.items), None)
+
+    def results(self, outcome: Outcome) -> Iterator[Record]:
+        self.task.scope.add(outcome.tally)
+        yield from map(unpacked, outcome.results)
+        yield from outcome.rest or ()
+        if outcome.failure is not None:
+            raise outcome.failure if isinstance(outcome.failure, BaseException) else Forwarded(outcome.failure)
+
+    def pass_on(self) -> None:
+        """Writes the results of the oldest piece."""
+        pending, position, scope, start = self.pending.popleft(), self.task.position, self.task.scope, 0
+        before = scope.file, position.of_piece, position.at
+
+        def results(start: int, end: int) -> Iterator[Record]:
+            for n in range(start, end):
+                scope.file, position.of_piece, position.at = pending.items[n].file, (pending.offsets[n], pending.progress), None
+                yield from self.results(pending.saved[n]) if n in pending.saved else self.computed(pending, pending.items[n])
+
+        try:
+            for end, event in pending.events:
+                self.out.write(results(start, end))
+                event()
+                start = end
+            self.out.write(results(start, len(pending.items)))
+        except BaseException:
+            self.abandon()
+            raise
+        scope.file, position.of_piece, position.at = before
+
+    def abandon(self) -> None:
+        """After an error, which later records must not hide."""
+        self.pending.clear()
+        self.current = Pending(next(self.numbers))

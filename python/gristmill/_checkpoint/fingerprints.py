@@ -1,0 +1,383 @@
+"""Digests of a job's functions, by which a checkpoint tells whether a kept task is stale.
+
+A walk follows a function's code, without line numbers, to all that it refers to. The burden of proof is on the walk:
+
+- Code of a library outside of `TRANSPARENT` makes it *opaque*. The function then also depends on the environment, on all
+  installed packages, on all source files that it could import, and on the data and classes of the job's main module.
+- A name of `REFLECTION`, or an object that cannot be examined, makes it depend on the functions of that module too.
+"""
+
+from __future__ import annotations
+
+import copyreg
+import dis
+import enum
+import functools
+import hashlib
+import importlib.util
+import os
+import sys
+import types
+from itertools import islice
+from typing import Any, Callable, Mapping, NamedTuple, Sequence
+
+from gristmill._checkpoint import source_files
+from gristmill._program import generators, settings
+from gristmill._program.bytecode import all_code, cells_of, is_imported, operands
+from gristmill._program.context import params
+from gristmill._program.modules import is_installed, is_own
+
+# Modules whose functions depend only on their arguments, on `settings`, and on what no checkpoint notices: the time and files.
+TRANSPARENT = set(
+    """abc array base64 binascii bisect builtins bz2 calendar cmath codecs collections contextlib copy copyreg csv dataclasses
+    datetime decimal difflib enum fractions functools future__ gristmill gzip hashlib heapq hmac html io ipaddress itertools json
+    lzma math numbers operator random re reprlib statistics string struct textwrap thread time types typing
+    unicodedata urllib.parse uuid warnings zlib""".split()
+)
+# Names by which code can reach globals or modules without naming them.
+REFLECTION = set(
+    """__builtins__ __dict__ __doc__ __globals__ __import__ __main__ __subclasses__ _getframe currentframe eval exec f_globals
+    get_type_hints getmembers globals import_module modules vars""".split()
+)
+# Attributes of classes that do not shape their behaviour.
+IGNORED = {"__dict__", "__doc__", "__firstlineno__", "__weakref__", "__slotnames__", "_abc_impl"}
+DESCRIPTORS = (types.MemberDescriptorType, types.GetSetDescriptorType, types.WrapperDescriptorType, types.MethodDescriptorType)
+# The flag of classes that were made at run time.
+HEAP_TYPE = 1 << 9
+SCALARS = (float, bool, complex, type(None), type(...))
+# Most strings of a walk whose words are searched for the names of globals and folders.
+MAX_STRINGS = 100_000
+
+
+class Main(NamedTuple):
+    """The job's file, or the script of a Dataset."""
+
+    path: str | None
+    # The globals that the job's functions can reach; None for those that any of them names.
+    namespace: dict[str, Any] | None
+    # The folder of the shipped files.
+    shipped: str | None = None
+    # The names of the job's temporary folders, which are in paths such as `__file__`, and differ in each run.
+    temporary: Sequence[str] = ()
+    # The bytes that stand for an object without `__reduce__`.
+    pickled: Callable[[Any], bytes] = lambda _: b""
+
+
+def is_function(value: Any) -> bool:
+    """Also true for a module, which only gives access to others."""
+    return isinstance(getattr(value, "__wrapped__", value), (types.FunctionType, types.ModuleType))
+
+
+class Walk:
+    """Finds the dependencies of values. Each is a part: a name for the user, and a digest."""
+
+    def __init__(self, main: Main) -> None:
+        self.main = main
+        self.parts: dict[str, str] = {}
+        self.waiting: dict[str, Any] = {}
+        # The globals of the main module that were reached.
+        self.globals: dict[str, Any] = {}
+        # All names in the code so far, its strings, and the top-level names of the modules that it has reached.
+        self.names: set[str] = set()
+        self.strings: set[str] = set()
+        self.modules: set[str] = set()
+        # The top-level names of those modules that are the user's.
+        self.own: set[str] = set()
+        self.is_opaque = self.reflects = False
+        # Whether it has met code that a later step may call: a record may be an instance of a class, or hold a function.
+        self.has_definitions = False
+        self.hash = hashlib.blake2b(digest_size=16)
+        # The number of each object by its identity: within the current part, and within all. Objects are kept, so that no
+        # others get their identities.
+        self.seen: dict[int, int] = {}
+        self.objects: dict[int, tuple[int, object]] = {}
+        # These numbers in the order of the walk, which show whether two variables are one object.
+        self.order: list[int] | None = []
+
+    def depend(self, name: str, value: Any) -> None:
+        if name not in self.parts:
+            self.waiting[name] = value
+
+    def run(self) -> None:
+        """Examines all parts that wait, and those that they lead to."""
+        while self.waiting:
+            for name in sorted(self.waiting):
+                self.hash, self.seen, self.parts[name] = hashlib.blake2b(digest_size=16), {}, ""
+                try:
+                    self.add(self.waiting.pop(name))
+                except RecursionError:
+                    self.text("unknown", os.urandom(16))
+                self.parts[name] = self.hash.hexdigest()
+            self.add_attributes()
+
+    def add_attributes(self) -> None:
+        """Adds the variables of the user's modules that the code may read."""
+        reads_any = self.reflects or not self.names.isdisjoint(("getattr", "attrgetter"))
+        for name, module in list(sys.modules.items()):
+            if name.partition(".")[0] in self.own and module is not None:
+                for attribute in [one for one in vars(module) if one in self.names or reads_any]:
+                    self.add_global(vars(module), attribute)
+
+    def add_global(self, namespace: dict[str, Any], name: str) -> None:
+        value = namespace[name]
+        if name.startswith("__") and name.endswith("__") and not isinstance(value, (str, types.FunctionType)):
+            return
+        self.has_definitions |= callable(value) and not is_installed(getattr(value, "__module__", None))
+        if is_imported(namespace):
+            name = f"{namespace['__name__']}.{name}"
+        else:
+            # Functions that `exec` has made have globals of their own.
+            while self.globals.setdefault(name, value) is not value:
+                name += "'"
+        self.depend(name, value)
+
+    def widen(self, namespace: Mapping[str, Any], installed: Callable[[], str]) -> None:
+        """If the walk is opaque, adds all that the values might depend on."""
+        size = -1
+        while (self.is_opaque or self.reflects) and size < len(self.parts):
+            size, words = len(self.parts), set(source_files.WORD.findall(" ".join(self.strings)))
+            self.reflects |= len(self.strings) >= MAX_STRINGS
+            for name, value in namespace.items():
+                if not name.startswith("__") and (self.reflects or name in words or not (is_function(value) or name == "steps")):
+                    self.add_global({name: value}, name)
+            if self.reflects and self.main.path:
+                self.depend(f"the file {os.path.basename(self.main.path)}", source_files.source_of(self.main.path).digest)
+            for name, value in source_files.variables(words).items():
+                self.depend(f"the variable {name}", value)
+            self.depend("the parameters", dict(params))
+            self.depend("the installed packages", installed())
+            files = list(islice(source_files.importable(words), source_files.MAX_FILES + 1))
+            if len(files) > source_files.MAX_FILES:
+                self.depend(f"more than {source_files.MAX_FILES} source files, which are not examined", os.urandom(16))
+                files = []
+            for name, path in files:
+                if not (self.main.path and os.path.realpath(path) == os.path.realpath(self.main.path)):
+                    self.depend(f"the file {name}", source_files.source_of(path).digest)
+                    # A module that is imported by its name may have read a file.
+                    if self.reflects and (top := name.partition(os.sep)[0].rpartition(".py")[0] or name.partition(os.sep)[0]) in words:
+                        self.add_module(top)
+            self.run()
+
+    def text(self, kind: str, data: bytes = b"") -> None:
+        self.hash.update(f"{kind} {len(data)} ".encode())
+        self.hash.update(data)
+
+    def add(self, *values: Any) -> None:
+        for value in values:
+            kind = type(value)
+            if kind is bytes:
+                self.text("bytes", value)
+            elif kind is str:
+                if len(self.strings) < MAX_STRINGS:
+                    self.strings.add(value[:10_000])
+                for name in self.main.temporary:
+                    value = value.replace(name, "")
+                self.text("str", value.encode("utf-8", "surrogatepass"))
+            elif kind is int or kind in SCALARS:
+                self.text(hex(value) if kind is int else repr(value))
+            elif kind is tuple:
+                self.text(f"tuple {len(value)}")
+                self.add(*value)
+            elif kind is set or kind is frozenset:
+                self.text(kind.__name__, b"".join(sorted(map(self.apart, value))))
+            elif id(value) in self.seen:
+                self.text(f"object {self.seen[id(value)]}")
+            else:
+                self.seen[id(value)] = len(self.seen)
+                if self.order is not None:
+                    self.order.append(self.objects.setdefault(id(value), (len(self.objects), value))[0])
+                self.add_object(value)
+
+    def apart(self, item: Any) -> bytes:
+        """The digest of an item of a set, which does not depend on the items before it."""
+        before = self.hash, self.seen, self.order
+        self.hash, self.order = hashlib.blake2b(digest_size=16), None
+        self.seen = self.seen if type(item) in (str, bytes, int) else dict(self.seen)
+        try:
+            self.add(item)
+            return self.hash.digest()
+        finally:
+            self.hash, self.seen, self.order = before
+
+    def add_object(self, value: Any) -> None:
+        if type(value) is list:
+            self.add("list", tuple(value))
+        elif type(value) in (dict, types.MappingProxyType):
+            self.add("dict", tuple(value.items()))
+        elif isinstance(value, (type, types.FunctionType)) and str(value.__module__).startswith("gristmill._"):
+            # Our own code goes by its name, so that saved calls outlive an upgrade.
+            self.add("gristmill", value.__qualname__)
+        elif isinstance(value, types.FunctionType):
+            self.add_function(value)
+        elif isinstance(value, types.CodeType):
+            self.add_code(value)
+        elif isinstance(value, types.ModuleType):
+            self.add(value.__name__)
+            self.add_module(value.__name__)
+        elif isinstance(value, type):
+            self.add_class(value)
+        elif isinstance(value, (types.MethodType, staticmethod, classmethod)):
+            self.add(type(value).__name__, value.__func__, getattr(value, "__self__", None))
+        elif isinstance(value, property):
+            self.add(value.fget, value.fset, value.fdel)
+        elif isinstance(value, functools.cached_property):
+            self.add(value.func)
+        elif isinstance(value, DESCRIPTORS):
+            self.add(value.__qualname__)
+        elif value is os.environ or generators.name_of(value):
+            # The job has its own.
+            self.add(type(value))
+        else:
+            self.add_instance(value)
+
+    def add_code(self, code: types.CodeType) -> None:
+        names = code.co_names, code.co_varnames, code.co_freevars, code.co_cellvars
+        self.text(repr((names, code.co_argcount, code.co_posonlyargcount, code.co_kwonlyargcount, code.co_flags)))
+        if "__firstlineno__" not in code.co_names:
+            return self.add(code.co_code, code.co_consts, getattr(code, "co_exceptiontable", b""))
+        # From Python 3.13 on, the body of a class stores the number of its line.
+        ops = [op for op in dis.get_instructions(code) if op.opname != "EXTENDED_ARG"]
+        self.add(*((op.opname, op.argval) for op, next_ in zip(ops, ops[1:] + ops[-1:]) if next_.argval != "__firstlineno__"))
+
+    def add_class(self, cls: type) -> None:
+        self.add(cls.__qualname__, str(cls.__module__))
+        is_listed = not cls.__flags__ & HEAP_TYPE or getattr(sys.modules.get(cls.__module__), cls.__name__, None) is cls
+        if is_listed and is_installed(cls.__module__):
+            return self.add_module(cls.__module__)
+        self.has_definitions = True
+        attributes = [item for item in vars(cls).items() if item[0] not in IGNORED]
+        if is_imported(getattr(sys.modules.get(cls.__module__), "__dict__", {})):
+            self.add_module(cls.__module__)
+            # What libraries derive from the class's source may hold addresses.
+            attributes = [(name, value) for name, value in attributes if not name.startswith("__") or is_function(value)]
+        self.add(type(cls), cls.__bases__, tuple(attributes))
+
+    def add_instance(self, value: Any) -> None:
+        try:
+            reduce = copyreg.dispatch_table.get(type(value))
+            parts: Any = reduce(value) if reduce else value.__reduce_ex__(4)
+        except Exception:
+            self.reflects = True
+            return self.add(type(value).__qualname__, self.main.pickled(value))
+        if isinstance(parts, str):
+            # A global of some module, such as a function with a cache.
+            self.add(parts, type(value), getattr(value, "__wrapped__", None))
+            if is_installed(module := getattr(value, "__module__", None)):
+                self.add_module(module or "builtins")
+        else:
+            self.add(*parts[:3], *(tuple(items or ()) for items in parts[3:5]))
+        if isinstance(value, enum.Enum) or not is_installed(type(value).__module__):
+            # A pickle need not have all attributes.
+            self.add(type(value), getattr(value, "__dict__", None))
+
+    def add_function(self, function: types.FunctionType) -> None:
+        namespace, code = function.__globals__, function.__code__
+        # From Python 3.14 on, a function computes the annotations, and may fail.
+        annotations = getattr(function, "__annotate__", None) if sys.version_info >= (3, 14) else function.__annotations__
+        cells = tuple(cell.cell_contents for name, cell in cells_of(function) if name != "__classdict__")
+        self.add(function.__name__, code, cells, function.__defaults__, function.__kwdefaults__, vars(function))
+        if is_imported(namespace):
+            self.add_module(namespace["__name__"])
+            if is_installed(namespace["__name__"]):
+                return
+        else:
+            self.add(annotations)
+        names = {name for inner in all_code(code) for name in inner.co_names}
+        self.add_names(names)
+        self.reflects |= not REFLECTION.isdisjoint(names)
+        for name in sorted(names.intersection(namespace)):
+            self.add_global(namespace, name)
+        for name in filter(None, operands(code, "IMPORT_NAME")):
+            self.add_module(name)
+
+    def add_names(self, names: set[str] | frozenset[str]) -> None:
+        self.names |= names
+        if "argv" in names:
+            self.depend("the arguments of the program", sys.argv[1:])
+        if "params" in names:
+            self.depend("the parameters", dict(params))
+
+    def add_module(self, name: str) -> None:
+        """A module of the user counts with all files of its package, and with all that these import."""
+        top = name.partition(".")[0]
+        if top in self.modules or (
+            (name in TRANSPARENT or top.lstrip("_") in TRANSPARENT) and (top not in sys.modules or is_installed(top))
+        ):
+            return
+        self.modules.add(top)
+        try:
+            spec = None if top == "__main__" else importlib.util.find_spec(top)
+        except (ImportError, ValueError):
+            spec = None
+        paths = list(spec.submodule_search_locations or [spec.origin or "built-in"]) if spec else ["missing"]
+        # A library, a module in an archive, or one that is missing and might be installed later.
+        self.is_opaque |= not all(is_own(path + os.sep) and os.path.exists(path) for path in paths)
+        self.reflects |= not spec and top in sys.modules
+        for path in [path for path in paths if is_own(path + os.sep)]:
+            self.own.add(top)
+            for file in [file for file in source_files.files_below(path) if file.endswith((".py", ".pyc", ".so"))]:
+                self.add_source(os.path.relpath(file, os.path.dirname(path)), file, is_loaded=top in sys.modules)
+
+    def add_source(self, name: str, path: str, is_loaded: bool) -> None:
+        source = source_files.source_of(path)
+        self.depend(f"the file {name}", source.digest)
+        self.is_opaque |= not path.endswith(".py") or not REFLECTION.isdisjoint(source.names)
+        self.strings |= source.words
+        self.add_names(source.names & {"argv", "params"} if is_loaded else source.names)
+        if not is_loaded:
+            self.has_definitions = True
+            self.reflects |= not REFLECTION.isdisjoint(source.names)
+            # Its variables cannot be examined, so the files count that it may read them from.
+            for text in sorted(source.paths):
+                for file in filter(os.path.isfile, (text, os.path.join(os.path.dirname(path), text))):
+                    self.depend(f"the file {text}", source_files.source_of(file).digest)
+        for imported in sorted(source.imports):
+            self.add_module(imported)
+
+
+class Function(NamedTuple):
+    """What a kind of task runs."""
+
+    # Its name for the user.
+    name: str
+    code: Any
+    # The functions whose records it gets. They come earlier in the job.
+    sources: Sequence[str] = ()
+    # Whether its records may be of classes that the job does not name.
+    is_opaque: bool = False
+
+
+def of_values(*values: object) -> str:
+    """A digest of values and of what they refer to, without all that a library might read."""
+    walk = Walk(Main(None, {}))
+    walk.depend("", values)
+    walk.run()
+    return source_files.digest(ascii(sorted(walk.parts.items())).encode())
+
+
+def of_functions(functions: Mapping[str, Function], common: Mapping[str, Any], main: Main) -> dict[str, dict[str, str]]:
+    """The fields `fingerprints` and `dependencies` of `Defined` in reports.rs. All functions depend on the `common` values."""
+    zone = [os.environ.get(name) for name in ("TZ", "LANG", "LC_ALL", "LC_CTYPE")]
+    common = {"the version of Python": sys.version, "the time zone and language": zone, **settings.changed(), **common}
+    walks = {key: Walk(main) for key in (*functions, "")}
+    for key, walk in walks.items():
+        walk.is_opaque = bool(key) and functions[key].is_opaque
+        for name, value in ({functions[key].name: functions[key].code} if key else common).items():
+            walk.depend(name, value)
+        walk.run()
+    named = {name: value for walk in walks.values() for name, value in walk.globals.items()}
+    installed = functools.lru_cache(maxsize=1)(lambda: source_files.installed(main.shipped))
+    digests: dict[str, str] = {}
+    # For each function, the digests of the code that its records may bring to later ones.
+    brought: dict[str, set[str]] = {}
+    for key, walk in walks.items():
+        walk.widen(named if main.namespace is None else main.namespace, installed)
+        earlier = set().union(*(brought[source] for source in functions[key].sources)) if key else set()
+        digests[key] = source_files.digest(ascii((sorted(walk.parts.items()), walk.order, sorted(earlier))).encode())
+        brought[key] = {digests[key]} if walk.has_definitions or walk.is_opaque or walk.reflects else earlier
+    # These are stored, and some are digests of secrets. So they are too short to tell much.
+    dependencies = {name: digest[:4] for walk in walks.values() for name, digest in walk.parts.items()}
+    return {
+        "fingerprints": {key: source_files.digest((digests[""] + digests[key]).encode()) for key in functions},
+        "dependencies": {name.encode("utf-8", "backslashreplace").decode(): digest for name, digest in dependencies.items()},
+    }

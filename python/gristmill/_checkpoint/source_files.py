@@ -1,0 +1,132 @@
+"""What code may depend on outside of the objects that it refers to: source files, installed packages and the environment."""
+
+from __future__ import annotations
+
+import ast
+import functools
+import hashlib
+import os
+import re
+import sys
+import warnings
+from typing import Container, Iterable, Iterator, NamedTuple
+
+from gristmill._program.modules import STANDARD, is_own
+
+# Most source files that are examined in the folders of `sys.path`.
+MAX_FILES = 10_000
+# Variables of terminals, logins, schedulers, pods and CI, which differ from one run to the next. They count only if the code names
+# them. Those that give a job its share of the work, such as SLURM_ARRAY_TASK_ID, always count.
+SESSION = re.compile(
+    r"_|(OLD)?PWD|SHLVL|COLUMNS|LINES|DISPLAY|STY|WINDOW(ID)?|INVOCATION_ID|JOURNAL_STREAM|GPG_TTY|SYSTEMD_EXEC_PID"
+    r"|(SSH|TMUX|TERM_SESSION|XDG_SESSION|DBUS|VSCODE|JPY|ITERM|KITTY|GNOME_TERMINAL|WT)(_.*)?"
+    r"|HOSTNAME|HOST|(SLURMD?|SRUN|SBATCH|PBS|LSB|SGE)_(?!ARRAY_TASK_ID|ARRAY_?I|JOBINDEX|TASK_ID|PROCID|NTASKS).*"
+    r"|(KUBERNETES|POD|GITHUB|RUNNER|CI)_(?!NODE_).*|.*_SERVICE_(HOST|PORT.*)|.*_PORT_\d+_(TCP|UDP).*|GRISTMILL_PROGRAM"
+)
+# The folders of this package among the installed ones.
+OURS = re.compile(r"gristmill(-[^-]*\.dist-info)?")
+WORD = re.compile(r"[^\W\d]\w*")
+
+
+def digest(data: bytes) -> str:
+    return hashlib.blake2b(data, digest_size=16).hexdigest()
+
+
+class Source(NamedTuple):
+    """A Python file without its comments and its layout."""
+
+    digest: str
+    # The names of its variables and attributes, the words in its strings, and the modules that it imports.
+    names: frozenset[str] = frozenset()
+    words: frozenset[str] = frozenset()
+    imports: frozenset[str] = frozenset()
+    # The strings that may name a file which it reads when it is imported.
+    paths: frozenset[str] = frozenset()
+
+
+def source_of(path: str) -> Source:
+    try:
+        with open(path, "rb") as file:
+            if path.endswith(".py"):
+                return parsed(file.read())
+            hash_ = hashlib.blake2b(digest_size=16)
+            while block := file.read(1 << 20):
+                hash_.update(block)
+            return Source(hash_.hexdigest())
+    except OSError as error:
+        return Source(type(error).__name__)
+
+
+@functools.lru_cache(maxsize=MAX_FILES)
+def parsed(text: bytes) -> Source:
+    try:
+        with warnings.catch_warnings():
+            warnings.simplefilter("ignore")
+            tree = ast.parse(text)
+        dumped = ast.dump(tree)
+    except (SyntaxError, ValueError, RecursionError):
+        return Source(digest(text), frozenset({"exec"}))
+    nodes = list(ast.walk(tree))
+    imports = {alias.name for node in nodes if isinstance(node, ast.Import) for alias in node.names}
+    imports.update(node.module for node in nodes if isinstance(node, ast.ImportFrom) and node.module and not node.level)
+    top = [node for statement in tree.body if not isinstance(statement, ast.FunctionDef) for node in ast.walk(statement)]
+    paths = frozenset(strings_in(top) if any(isinstance(node, ast.Call) for node in top) else ())
+    names = frozenset(filter(None, (getattr(node, "id", None) or getattr(node, "attr", None) for node in nodes)))
+    words = frozenset(WORD.findall(" ".join(strings_in(nodes))))
+    return Source(digest(dumped.encode("utf-8", "backslashreplace")), names, words, frozenset(imports), paths)
+
+
+def strings_in(nodes: Iterable[ast.AST]) -> Iterator[str]:
+    return (node.value for node in nodes if isinstance(node, ast.Constant) and isinstance(node.value, str))
+
+
+def files_below(path: str) -> list[str]:
+    walk = os.walk(path, followlinks=True) if os.path.isdir(path) else [("", [], [path])]
+    return sorted(os.path.join(folder, name) for folder, _, names in walk if not folder.endswith("__pycache__") for name in names)
+
+
+def entries_of(folder: str) -> list[os.DirEntry[str]]:
+    try:
+        return sorted(os.scandir(folder), key=lambda entry: entry.name)
+    except OSError:
+        return []
+
+
+def importable(words: Container[str]) -> Iterator[tuple[str, str]]:
+    """The name and the path of each of the user's files that an import by name could load.
+
+    A folder without `__init__.py` may be a package too, or hold data. It counts if it was imported, or is one of the words.
+    """
+    # The finders of `pip install -e`.
+    editable = [getattr(module, "MAPPING", {}) for name, module in list(sys.modules.items()) if name.startswith("__editable__")]
+    for root in [*map(os.path.abspath, sys.path), *(path for paths in editable for path in paths.values())]:
+        if os.path.isfile(root) and is_own(root):
+            yield os.path.basename(root), root
+        folders = [root] if is_own(root + os.sep) else []
+        while folders:
+            folder = folders.pop()
+            for entry in entries_of(folder):
+                if entry.name.endswith((".py", ".pyc", ".so")):
+                    yield os.path.relpath(entry.path, root), entry.path
+                elif entry.name.isidentifier() and entry.name != "__pycache__" and is_own(entry.path + os.sep):
+                    is_named = folder != root or entry.name in words or entry.name in sys.modules
+                    folders += [entry.path] if is_named or os.path.exists(os.path.join(entry.path, "__init__.py")) else []
+
+
+def installed(shipped: str | None) -> str:
+    """A digest of the sizes and times of all installed modules, except for ours and those below the folder of `shipped` files."""
+    roots = [root for root in map(os.path.abspath, sys.path) if not is_own(root + os.sep) and "/.harness" not in root]
+    roots = [root for root in roots if root.endswith("-packages") or not (root + os.sep).startswith(STANDARD)]
+    found, folders = [], [root for root in dict.fromkeys(roots) if not (shipped and root.startswith(shipped))]
+    while folders:
+        for entry in entries_of(folders.pop()):
+            if entry.is_dir(follow_symlinks=False):
+                folders += [] if entry.name in ("__pycache__", "tests") or OURS.fullmatch(entry.name) else [entry.path]
+            elif entry.name.endswith((".py", ".so", ".pth", ".egg", "RECORD")):
+                status = entry.stat(follow_symlinks=False)
+                found.append((entry.path, status.st_size, status.st_mtime_ns))
+    return digest(ascii(found).encode())
+
+
+def variables(words: Container[str]) -> dict[str, str]:
+    return {name: value for name, value in os.environ.items() if name in words or not SESSION.fullmatch(name)}

@@ -1,0 +1,62 @@
+"""Batches of records: lists or batches of Arrow on their way, and one of the `FORMATS` for a function."""
+
+from __future__ import annotations
+
+from typing import Any, Iterator, NamedTuple
+
+from gristmill._codec import arrow
+from gristmill._codec.tables import as_arrow, as_dicts, as_frame
+
+FORMATS = ("list", "pyarrow", "pandas", "polars", "numpy")
+# Bytes of columns from which a batch is full, whatever its size.
+MAX_BYTES = 128 << 20
+
+
+class Rebatcher:
+    """Turns batches of Arrow into such of `size` rows."""
+
+    def __init__(self, size: int) -> None:
+        self.size, self.rows, self.bytes = size, 0, 0
+        self.pieces: list[Any] = []
+
+    def add(self, batch: Any, may_widen: bool) -> Iterator[Any]:
+        """The batches that are complete. Unless they `may_widen`, one ends where the columns change."""
+        if self.pieces and not may_widen and not batch.schema.equals(self.pieces[0].schema):
+            yield from self.take()
+        while len(batch):
+            piece, batch = batch.slice(0, self.size - self.rows), batch.slice(min(len(batch), self.size - self.rows))
+            self.pieces.append(piece)
+            self.rows += len(piece)
+            self.bytes += piece.get_total_buffer_size() if self.rows < self.size else 0
+            if self.rows == self.size or self.bytes > MAX_BYTES:
+                yield from self.take()
+
+    def take(self) -> list[Any]:
+        pieces, self.pieces, self.rows, self.bytes = self.pieces, [], 0, 0
+        table = arrow.concatenated(pieces) if len(pieces) > 1 else None
+        try:
+            return pieces if table is None else list(table.combine_chunks().to_batches())
+        except ValueError:
+            # The indices of a dictionary cannot number the values of all pieces.
+            return pieces
+
+
+def formatted(batch: Any, format_: str) -> Any:
+    """A list of records or a batch of Arrow in one of the `FORMATS`."""
+    is_list = type(batch) is list
+    if format_ == "list":
+        return batch if is_list else batch.to_pylist()
+    if format_ == "pandas":
+        return as_frame(as_dicts(batch), None) if is_list else arrow.as_pandas(batch)
+    batch = as_arrow(batch) if is_list else batch
+    if format_ == "polars":
+        import polars
+
+        return polars.from_arrow(batch)
+    return arrow.as_arrays(batch) if format_ == "numpy" else batch
+
+
+class Empty(NamedTuple):
+    """A batch without rows. A function gets it only to show the columns of its result."""
+
+    batch: Any

@@ -1,0 +1,65 @@
+"""Makes the rows of a Parquet file from a frame with its columns, which `input/columns.rs` writes."""
+
+from __future__ import annotations
+
+import functools
+import pickle
+import struct
+from array import array
+from datetime import date
+from decimal import MAX_EMAX, MIN_EMIN, Context, Decimal
+from itertools import islice, repeat
+from operator import add
+from typing import Any, Callable, Iterable, Iterator
+
+from gristmill._codec.tags import spans_of
+from gristmill._codec.types import EPOCH, UTC_EPOCH
+
+# Cells that are made at a time, so that they stay in the processor's cache.
+CELLS = 1024
+# Most columns of rows that a compiled function makes.
+MAX_COMPILED = 64
+# Rounds no integer of 64 bits, whatever the script has made the default.
+EXACT = Context(prec=19, Emin=MIN_EMIN, Emax=MAX_EMAX, clamp=0)
+
+
+def decimals(numbers: Any, places: int) -> Iterable[Decimal]:
+    """Each is made once, if the first ones repeat."""
+    unit, distinct = Decimal((0, (1,), -places)), len(set(numbers[:256])) > 128
+    own = numbers if distinct else list(set(numbers))
+    made = map(EXACT.multiply, own, repeat(unit))
+    return made if distinct else map(dict(zip(own, made)).__getitem__, numbers)
+
+
+def cells_of(form: str, data: Any) -> Any:
+    """The forms are a list, texts, floats, integers, ordinals of dates, microseconds without a zone or in UTC, and the digits of
+    Decimals, for which the form is their number of places."""
+    if form in ("", "s"):
+        return data.decode("utf-8", "surrogateescape").split("\0")[:-1] if form else data
+    numbers: Any = array("d" if form == "f" else "q", data)
+    if form in ("l", "z"):
+        return map(add, repeat(UTC_EPOCH if form == "z" else EPOCH), spans_of(numbers))
+    return map(date.fromordinal, numbers) if form == "d" else decimals(numbers, int(form)) if form.isdigit() else numbers
+
+
+@functools.lru_cache(maxsize=MAX_COMPILED)
+def maker(width: int) -> Callable[..., list[dict[str, Any]]]:
+    """A function of tuples of cells and of each name. A display of a dictionary is three times as fast as `dict(zip(...))`."""
+    if not 0 < width <= MAX_COMPILED:
+        return lambda rows, *names: [dict(zip(names, row)) for row in rows]
+    names, cells = ([f"{letter}{n}" for n in range(width)] for letter in "nc")
+    fields = ", ".join(map("{}: {}".format, names, cells))
+    return eval(f"lambda rows, {', '.join(names)}: [{{{fields}}} for {', '.join(cells)}, in rows]")  # type: ignore[no-any-return]
+
+
+def lists_of_rows(content: memoryview) -> Iterator[list[dict[str, Any]]]:
+    (n,), names, columns = struct.unpack_from("<I", content), [], []
+    for name, form, data, missing in pickle.loads(content[8:]):
+        cells: Any = list(cells_of(form, data)) if missing else cells_of(form, data)
+        for row in missing:
+            cells[row] = None
+        names.append(name)
+        columns.append(cells)
+    rows, make, most = zip(*columns) if columns else repeat((), n), maker(len(names)), CELLS // (len(names) + 1) + 1
+    while made := make(islice(rows, most), *names):
+        yield made

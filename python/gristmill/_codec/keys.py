@@ -1,0 +1,218 @@
+"""Keys of other types than str, bytes, numbers, None and tuples: a plain key that sorts like each, and the way back.
+
+Such a key is sent as (StopIteration, the plain key, the pickled original). Within a plain key, (..., type, content) stands
+for a value of another type, and (StopIteration, number, digits) for a Decimal just above that number. key/mod.rs reads them.
+"""
+
+from __future__ import annotations
+
+import dataclasses
+import enum
+import functools
+import math
+import pickle
+import struct
+import types
+from datetime import date, datetime, time, timedelta
+from decimal import Decimal
+from typing import Any
+
+from gristmill._codec.classes import dumps
+from gristmill._codec.types import Unknown, is_missing, is_named, is_uuid, simpler, tagged
+from gristmill._program.failures import Wrong
+from gristmill._program.modules import is_installed
+from gristmill._program.values import PLAIN, shown
+
+TYPES = "str, bytes, numbers, None, dates, times, Decimals, UUIDs, enums, frozensets, frozen dataclasses or tuples of these"
+BASES = (tuple, str, bytes, int, float, frozenset, enum.Enum, date, time, timedelta, Decimal)
+# Maximum digits of a Decimal on either side of its point.
+MAX_DIGITS = 4000
+
+
+def sent(key: Any, sorts: bool = False) -> Any:
+    """The key in a form that can be sorted and sent. Unless it only `sorts`, its classes must have no equality of their own."""
+    if type(key) in PLAIN:
+        return key
+    changed: list[object] = []
+    classes: set[type] = set()
+    plain = sortable(key, changed, classes)
+    for cls in () if sorts else classes:
+        refuse_own_equality(cls)
+    if not changed:
+        return plain
+    try:
+        return StopIteration, plain, dumps(key)
+    except Exception as error:
+        # A subclass that a function has defined still works as its base.
+        if all(isinstance(one, (tuple, str, bytes, int, float)) for one in changed):
+            return plain
+        raise Wrong(f"a key cannot be pickled: {error}") from error
+
+
+def restored(key: Any) -> Any:
+    return pickle.loads(key[2]) if key.__class__ is tuple and key and key[0] is StopIteration else key
+
+
+def sortable(key: Any, changed: list[object], classes: set[type]) -> Any:
+    """A plain key with the order and the equality of this one.
+
+    Adds the values whose types are lost to `changed`, and the classes that may compare in their own way to `classes`.
+    """
+    if type(key) in PLAIN:
+        return key
+    cls: Any = type(key)
+    if cls is not tuple and (isinstance(key, BASES) or hasattr(cls, "__dataclass_fields__")):
+        classes.add(cls)
+    if isinstance(key, tuple):
+        changed += [key] if cls is not tuple and (is_named(key) or keeps_class(cls)) else []
+        return tuple(sortable(item, changed, classes) for item in key)
+    if isinstance(key, (str, bytes, int, float)):
+        changed += [key] if keeps_class(cls) else []
+        if isinstance(key, (str, int)):
+            return str.__str__(key) if isinstance(key, str) else int.__index__(key)
+        return bytes(key) if isinstance(key, bytes) else float(key)
+    if is_missing(key):
+        return None
+    if hasattr(key, "dtype") and hasattr(key, "item"):
+        return sortable(simpler(key), changed, classes)
+    if hasattr(key, "__index__"):
+        return key.__index__()
+    changed.append(key)
+    return of_decimal(key) if isinstance(key, Decimal) else (..., *typed(key, changed, classes))
+
+
+@functools.lru_cache(maxsize=1024)
+def keeps_class(cls: Any) -> bool:
+    """Whether a subclass of a plain type comes back as it was. The strings of some parsers would bring their documents."""
+    return issubclass(cls, enum.Enum) or not is_installed(cls.__module__)
+
+
+@functools.lru_cache(maxsize=1024)
+def has_own(cls: Any, method: str) -> bool:
+    """Whether somebody has written a comparison for a class, which may then disagree with that of its fields."""
+    function = getattr(cls, method)
+    if not isinstance(function, types.FunctionType) or function.__module__ in ("uuid", "datetime", "decimal"):
+        return False
+    # As `dataclasses` generates it.
+    return not (function.__code__.co_filename == "<string>" and {"__class__", "NotImplemented"} <= set(function.__code__.co_names))
+
+
+def refuse_own_equality(cls: type) -> None:
+    if has_own(cls, "__eq__"):
+        raise Wrong(
+            f"the class {cls.__qualname__} has its own __eq__, but keys are compared by their fields; use what that method "
+            "compares as the key, as in distinct(key=lambda name: name.lower())"
+        )
+
+
+def with_own_order(key: Any) -> type | None:
+    """The first class within a key that has its own `__lt__`."""
+    cls: type = type(key)
+    if has_own(cls, "__lt__"):
+        return cls
+    parts = key if isinstance(key, tuple) else compared_fields(key) if dataclasses.is_dataclass(key) else ()
+    return next(filter(None, map(with_own_order, parts)), None)
+
+
+def check_order(last: Any, key: Any, descends: bool) -> None:
+    """Refuses a sort in which two neighbouring keys are out of order by their own `__lt__`."""
+    cls = with_own_order(key)
+    if cls and not (key < last if descends else last < key) and fields_of(last) != fields_of(key):
+        raise Wrong(
+            f"the class {cls.__qualname__} has its own __lt__, which orders {shown(last)} and {shown(key)} in "
+            "another way than their fields do; give sort_by a function that returns what that method compares"
+        )
+
+
+def fields_of(key: Any) -> Any:
+    """What sorts a key, without the comparisons of its classes."""
+    if isinstance(key, tuple) or dataclasses.is_dataclass(key):
+        return [fields_of(part) for part in (key if isinstance(key, tuple) else compared_fields(key))]
+    return next((base.__repr__(key) for base in (str, bytes, int, float) if isinstance(key, base)), key)
+
+
+def compared_fields(record: Any) -> list[Any]:
+    return [getattr(record, field.name) for field in dataclasses.fields(record) if field.compare]
+
+
+def typed(key: Any, changed: list[object], classes: set[type]) -> tuple[Any, ...]:
+    """The name of a key's type, and what orders the keys of that type."""
+    if isinstance(key, enum.Enum):
+        members = list(type(key))
+        return type(key).__qualname__, members.index(key) if key in members else (sortable(key.value, changed, classes),)
+    if isinstance(key, frozenset):
+        return "frozenset", tuple(sorted((sortable(item, changed, classes) for item in key), key=rank))
+    if hasattr(type(key), "__dataclass_fields__"):
+        return type(key).__qualname__, tuple(sortable(value, changed, classes) for value in compared_fields(key))
+    if isinstance(key, date) and not isinstance(key, datetime):
+        return "date", key.isoformat()
+    try:
+        found = tagged(key) if isinstance(key, (datetime, time, timedelta)) or is_uuid(key) else None
+    except Unknown:
+        found = None
+    if not found:
+        raise Wrong(f"keys must be {TYPES}, not {type(key).__name__}: {shown(key)}")
+    return {b"l": "datetime", b"z": "datetime with a zone", b"t": "time", b"p": "timedelta", b"u": "UUID"}[found[0]], found[1]
+
+
+def rank(plain: Any) -> tuple[Any, ...]:
+    """Orders plain keys of different types."""
+    if isinstance(plain, tuple):
+        return 4, [rank(item) for item in plain]
+    if isinstance(plain, (int, float)):
+        return (1, plain) if plain == plain else (1.5,)
+    return (2, plain) if isinstance(plain, bytes) else (3, plain) if isinstance(plain, str) else (0, repr(plain))
+
+
+def of_decimal(key: Decimal) -> Any:
+    """An equal integer or float if there is one. Otherwise the greatest of these below it, with the Decimal's fraction."""
+    if not key.is_finite():
+        return math.nan if key.is_nan() else float(key)
+    places = -int(key.as_tuple().exponent)
+    if max(places, key.adjusted()) > MAX_DIGITS:
+        raise Wrong(f"a Decimal in a key may have {MAX_DIGITS} digits on each side of its point, unlike {shown(key)}")
+    numerator, denominator = key.as_integer_ratio()
+    whole, rest = divmod(numerator, denominator)
+    if not rest:
+        return whole
+    below: float = whole
+    if abs(whole) < 2**53:
+        below = float(key)
+        # A comparison of a Decimal with a float may be trapped.
+        if Decimal.from_float(below) == key:
+            return below
+        if Decimal.from_float(below) > key:
+            below = next_below(below)
+    return StopIteration, below, str(rest * 10**places // denominator).zfill(places).rstrip("0")
+
+
+def next_below(x: float) -> float:
+    if x == 0:
+        return -5e-324
+    (bits,) = struct.unpack("<q", struct.pack("<d", x))
+    return float(struct.unpack("<d", struct.pack("<q", bits - 1 if x > 0 else bits + 1))[0])
+
+
+def frozen(record: Any) -> Any:
+    """A key that is equal for equal records, also if these have dictionaries, lists or sets."""
+    if type(record) in PLAIN:
+        return record
+    is_taken_apart = isinstance(record, (dict, list, tuple, set)) or hasattr(type(record), "__dataclass_fields__")
+    if is_taken_apart and type(record).__module__ not in ("builtins", "collections"):
+        refuse_own_equality(type(record))
+    if isinstance(record, dict):
+        return b"\0dict", frozenset((name, frozen(value)) for name, value in record.items())
+    if isinstance(record, (list, tuple)):
+        items = tuple(map(frozen, record))
+        return (b"\0list", items) if isinstance(record, list) else items
+    if hasattr(type(record), "__dataclass_fields__"):
+        return b"\0" + type(record).__qualname__.encode(), tuple(map(frozen, compared_fields(record)))
+    return frozenset(record) if isinstance(record, set) else bytes(record) if isinstance(record, bytearray) else record
+
+
+def is_hashable(value: Any) -> bool:
+    try:
+        hash(value)
+    except TypeError:
+        return False
+    return True

@@ -1,0 +1,172 @@
+"""The values of a key that do not fit in memory, as a sequence."""
+
+from __future__ import annotations
+
+import marshal
+import operator
+import os
+import resource
+import weakref
+from itertools import chain
+from typing import IO, Any, Callable, Iterator, Sequence
+
+from gristmill._codec import tags
+from gristmill._codec.classes import dumps
+from gristmill._codec.values import unpacked
+from gristmill._program import process
+from gristmill._program.failures import Wrong
+from gristmill._program.user_warnings import warn
+from gristmill._program.values import IMMUTABLE
+
+# Maximum bytes of a file with values: 1 GiB, or the process's limit if lower.
+MAX_FILE = min(limit for limit in (1 << 30, resource.getrlimit(resource.RLIMIT_FSIZE)[0]) if limit > 0)
+# Bytes of a side of a join from which it is no list.
+LARGE = 1 << 20
+LOST = (
+    "a function has changed a value of a group above 4 MiB after its loop had moved on, and the next loop over the group does not see "
+    "that; begin with values = list(values)"
+)
+
+
+def pickle_of(values: list[Any]) -> bytes | None:
+    try:
+        return dumps(values)
+    except Exception:
+        return None
+
+
+def are_immutable(values: list[Any]) -> bool:
+    kinds = set(map(type, values))
+    return IMMUTABLE.issuperset(map(type, chain.from_iterable(values)) if kinds == {tuple} else kinds)
+
+
+class LargeGroup(Sequence[Any]):
+    """The values of a group that may be too large for memory. They are in files, one frame of input after the other, and one
+    frame at a time is in memory. Only the methods and operators that it takes from lists, such as sort and +, bring all of
+    them into memory. A frame whose values a function has changed is stored again when it leaves memory."""
+
+    # Number of frames that were read back, which shows that a task makes progress.
+    read = 0
+
+    def __init__(self, may_change: bool) -> None:
+        self.may_change = may_change
+        # The hash of the frame in memory as a pickle, if its values can change.
+        self.hash: int | None = None
+        # For each frame that has left memory, its first value with a hash of that. The function may still have it.
+        self.samples: dict[int, tuple[list[Any], int]] = {}
+        self.files: list[IO[bytes]] = []
+        # The file, offset and length of each frame; the number of its values, once they were read.
+        self.frames: list[tuple[IO[bytes], int, int]] = []
+        self.counts: list[int | None] = []
+        self.room = 0
+        # The number of the frame in memory, and its values.
+        self.last: int | None = None
+        self.values: list[Any] = []
+        self.whole: list[Any] | None = None
+
+    def add(self, frame: bytes) -> None:
+        self.frames.append(self.stored(frame))
+        self.counts.append(None)
+
+    def stored(self, frame: bytes) -> tuple[IO[bytes], int, int]:
+        if len(frame) > self.room:
+            # Without a name, the file is deleted when it is closed, even if this process is killed.
+            path = os.path.join(process.temporary, ".gristmill-group")
+            self.files.append(open(path, "x+b", buffering=0))
+            os.unlink(path)
+            weakref.finalize(self, self.files[-1].close)
+            self.room = MAX_FILE
+        file, left = self.files[-1], memoryview(frame)
+        place, self.room = (file, file.tell(), len(frame)), self.room - len(frame)
+        while left:
+            left = left[file.write(left) :]
+        return place
+
+    def keep_changes(self) -> None:
+        """Called before the frame in memory leaves it."""
+        if self.last is None or self.hash is None:
+            return
+        data = pickle_of(self.values)
+        if data is None:
+            warn(LOST)
+        elif hash(data) != self.hash:
+            self.frames[self.last] = self.stored(marshal.dumps([data], 2))
+        self.samples[self.last] = self.values[:1], hash(pickle_of(self.values[:1]))
+
+    def is_large(self) -> bool:
+        return sum(length for _, _, length in self.frames) > LARGE
+
+    def watched(self, n: int) -> list[Any]:
+        """The values of frame n, for a function that may change them."""
+        values = self.load(n)
+        if self.may_change and self.hash is None and not are_immutable(values):
+            self.hash = hash(pickle_of(values))
+        return values
+
+    def load(self, n: int) -> list[Any]:
+        """The values of frame n."""
+        if self.last != n:
+            self.keep_changes()
+            if n in self.samples and hash(pickle_of(self.samples[n][0])) != self.samples[n][1]:
+                warn(LOST)
+            file, at, length = self.frames[n]
+            frame = b""
+            while len(frame) < length:
+                more = os.pread(file.fileno(), length - len(frame), at + len(frame))
+                if not more:
+                    raise Wrong("the stored values of a large group were cut short")
+                frame += more
+            self.last, self.values, self.hash = None, [], None
+            self.values = list(unpacked(tags.loads(frame)))
+            self.last, self.counts[n] = n, len(self.values)
+            LargeGroup.read += 1
+        return self.values
+
+    def __iter__(self) -> Iterator[Any]:
+        if self.whole is not None:
+            yield from self.whole
+            return
+        for n in range(len(self.frames)):
+            yield from self.watched(n)
+
+    def __len__(self) -> int:
+        if self.whole is not None:
+            return len(self.whole)
+        return sum(len(self.load(n)) if count is None else count for n, count in enumerate(self.counts))
+
+    def __getitem__(self, index: Any) -> Any:
+        if self.whole is not None:
+            return self.whole[index]
+        if isinstance(index, slice):
+            return [self[at] for at in range(*index.indices(len(self)))]
+        at = operator.index(index)
+        at += len(self) if at < 0 else 0
+        for n, count in enumerate(self.counts) if at >= 0 else ():
+            count = len(self.load(n)) if count is None else count
+            if at < count:
+                return self.watched(n)[at]
+            at -= count
+        raise IndexError("list index out of range")
+
+    def __reduce__(self) -> tuple[Any, ...]:
+        return list, ([value for value in self],)
+
+    def __radd__(self, other: Any) -> Any:
+        return other + list(self)
+
+    def __getattr__(self, name: str) -> Any:
+        if not hasattr(list, name):
+            raise AttributeError(f"'list' object has no attribute '{name}'")
+        if self.whole is None:
+            # Not list(self): it calls len() first, which reads all values too.
+            self.whole = [value for value in self]
+        return getattr(self.whole, name)
+
+
+def of_list(name: str) -> Callable[..., Any]:
+    """An operator of lists. Python looks for operators only in the class, not with __getattr__."""
+    return lambda self, *others: self.__getattr__(name)(*others)
+
+
+for operation in ("repr", "eq", "lt", "le", "gt", "ge", "add", "iadd", "mul", "rmul", "imul", "setitem", "delitem"):
+    setattr(LargeGroup, f"__{operation}__", of_list(f"__{operation}__"))

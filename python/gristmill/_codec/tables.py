@@ -1,0 +1,172 @@
+"""Tables of other libraries as rows, and rows as tables."""
+
+from __future__ import annotations
+
+from collections import Counter
+from datetime import date, datetime
+from itertools import chain
+from typing import Any, Iterable, NamedTuple, Sequence
+
+from gristmill._codec.types import is_missing, is_record, simpler
+from gristmill._program.user_warnings import warn
+
+INT64, UINT64, EXACT_FLOATS = range(-(2**63), 2**63), range(2**64), range(-(2**53), 2**53 + 1)
+# A table has `columns`, and one of these: it is of pyarrow, pandas, Polars, or any library that exports to Arrow.
+METHODS = ("to_pylist", "iloc", "to_dicts", "sink_parquet", "__arrow_c_stream__", "fetchall")
+
+
+class Whole(NamedTuple):
+    """A table or a list among records, which stands for its rows or items."""
+
+    table: Any
+
+
+# Saved calls know it by this name.
+Whole.__module__ = "gristmill._worker.classes"
+
+
+def is_table(made: object) -> bool:
+    # The class is asked, because a table may have an attribute for each of its columns.
+    cls = type(made)
+    if hasattr(cls, "columns"):
+        return any(hasattr(cls, name) for name in METHODS)
+    # A single column exports to Arrow too.
+    is_column = hasattr(cls, "dtype") or hasattr(cls, "type")
+    return hasattr(cls, "read_next_batch") or (hasattr(cls, "__arrow_c_stream__") and not is_column)
+
+
+def distinct_names(names: Iterable[Any]) -> list[Any]:
+    counts = Counter(names)
+    for name, count in counts.items():
+        if count > 1:
+            raise ValueError(f"the column {name!r} is repeated, but a row can have each name only once; rename one of them")
+    return list(counts)
+
+
+def settled(table: Any) -> Any:
+    """A table with the same rows that is not lazy, and has no index."""
+    if hasattr(type(table), "iloc"):
+        return without_index(table)
+    return table.collect() if hasattr(type(table), "sink_parquet") and not hasattr(type(table), "to_dicts") else table
+
+
+def rows_of(table: Any) -> list[dict[Any, Any]]:
+    table = settled(table)
+    cls = type(table)
+    if hasattr(cls, "iloc"):
+        return rows_of_frame(table)
+    if hasattr(cls, "to_dicts"):
+        return list(table.to_dicts())
+    if hasattr(cls, "fetchall"):
+        names = distinct_names(table.columns)
+        return [dict(zip(names, row)) for row in table.fetchall()]
+    if not hasattr(cls, "to_pylist"):
+        import pyarrow
+
+        table = table.read_all() if hasattr(cls, "read_all") else pyarrow.table(table)
+    distinct_names(table.schema.names)
+    return list(table.to_pylist())
+
+
+def without_index(frame: Any) -> Any:
+    """As with pyarrow's `Table.from_pandas`, a named index becomes a column."""
+    index, names = frame.index, distinct_names(frame.columns)
+    is_copy = {name: index.get_level_values(name).tolist() == frame[name].tolist() for name in index.names if name in names}
+    levels = [name for name in index.names if name is not None and not is_copy.get(name)]
+    distinct_names([*levels, *names])
+    if any(name is None and index.get_level_values(n).dtype.kind not in "iu" for n, name in enumerate(index.names)) and len(frame):
+        warn("the index of a data frame has no name, so it was left out; to keep it, write frame.rename_axis('name')")
+    return (frame.reset_index(levels) if levels else frame).reset_index(drop=True)
+
+
+def rows_of_frame(frame: Any) -> list[dict[Any, Any]]:
+    """All that pandas takes for missing is None."""
+    rows: list[dict[Any, Any]] = frame.to_dict("records")
+    for row, column in zip(*frame.isna().to_numpy().nonzero()):
+        rows[row][frame.columns[column]] = None
+    return rows
+
+
+def records_of(given: Any) -> Any:
+    """The rows of a table, or the same value if it is none."""
+    if is_table(given):
+        return rows_of(given)
+    if hasattr(type(given), "iloc") and any(name is not None for name in given.index.names):
+        warn("the index of a Series was left out; to get rows with it, write series.reset_index()")
+    return given
+
+
+def columns_of(rows: Sequence[dict[Any, Any]], names: Sequence[Any] | None = None) -> dict[Any, list[Any]]:
+    return {name: [row.get(name) for row in rows] for name in names or dict.fromkeys(chain.from_iterable(rows))}
+
+
+def as_dicts(records: list[Any]) -> list[dict[Any, Any]]:
+    """Records that are no dictionaries are the column `value`."""
+    return [record if isinstance(record, dict) else {"value": record} for record in records]
+
+
+def as_arrow(rows: list[Any]) -> Any:
+    """A batch of pyarrow with all columns of these rows."""
+    import pyarrow
+
+    columns = columns_of(as_dicts(rows))
+    return pyarrow.RecordBatch.from_pydict({name: arrow_column(name, values) for name, values in columns.items()})
+
+
+def arrow_column(name: str, values: list[Any]) -> Any:
+    """Prevents what pyarrow does in silence: it converts all times to the type of the first, and drops nanoseconds."""
+    import pyarrow
+
+    kinds = set(map(type, values)) - {type(None)}
+    if any(kind.__module__.startswith("pandas") for kind in kinds):
+        values = [None if is_missing(value) else value for value in values]
+    is_plain = kinds <= {str} or kinds <= {float, bool}
+    present = [] if is_plain else [value for value in values if value is not None]
+    if kinds == {int} and not (min(present) in INT64 and max(present) in INT64):
+        return pyarrow.array(values, pyarrow.decimal128(38))
+    if any(issubclass(kind, (date, bytes)) for kind in kinds) and len(found := set(map(kind_of, present))) > 1:
+        raise TypeError(f"the column {name!r} mixes {' and '.join(sorted(found))}; convert its values to one type")
+    column = pyarrow.array(values)
+    if pyarrow.types.is_timestamp(column.type) and any(getattr(value, "nanosecond", 0) for value in present):
+        return pyarrow.array(values, pyarrow.timestamp("ns", column.type.tz))
+    if pyarrow.types.is_duration(column.type) and any(getattr(value, "nanoseconds", 0) for value in present):
+        return pyarrow.array(values, pyarrow.duration("ns"))
+    return column
+
+
+def kind_of(value: Any) -> str:
+    if isinstance(value, datetime):
+        return "times without a zone" if value.utcoffset() is None else "times with a zone"
+    return "dates" if isinstance(value, date) else "bytes" if isinstance(value, (bytes, bytearray)) else type(value).__name__
+
+
+def as_frame(rows: list[dict[Any, Any]], names: Sequence[str] | None) -> Any:
+    import pandas
+
+    columns = {name: pandas_column(values) for name, values in columns_of(rows, names).items()}
+    return pandas.DataFrame(columns) if rows and columns else pandas.DataFrame(rows, columns=names)
+
+
+def pandas_column(values: list[Any]) -> Any:
+    """Prevents pandas from turning integers into floats, which it does beside a missing value or a float."""
+    import pandas
+
+    kinds, integers = set(map(type, values)), [value for value in values if type(value) is int]
+    ends = (min(integers), max(integers)) if integers else ()
+    if kinds == {int, type(None)}:
+        fitting = [dtype for dtype, range_ in (("Int64", INT64), ("UInt64", UINT64)) if all(end in range_ for end in ends)]
+        if fitting:
+            # Through a list, older versions of pandas convert to floats first.
+            return pandas.array(pandas.Series(values, dtype=object), dtype=fitting[0])
+    return values if len(kinds) == 1 or all(end in EXACT_FLOATS for end in ends) else pandas.Series(values, dtype=object)
+
+
+def as_row(columns: Sequence[str] | None, record: Any) -> Any:
+    if type(record) is dict or is_record(record):
+        fields = record if type(record) is dict else simpler(record)
+        return {name: fields[name] for name in columns} if columns else fields
+    cells = record if isinstance(record, tuple) or (isinstance(record, list) and len(columns or ()) > 1) else (record,)
+    names = columns or (("key", "value") if len(cells) == 2 else ("value",))
+    if len(cells) != len(names):
+        raise ValueError(f"a record has {len(cells)} fields for the columns {list(names)}; name each of them in columns=[...]")
+    return dict(zip(names, cells))

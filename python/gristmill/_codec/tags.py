@@ -1,0 +1,167 @@
+"""Dates, times and Decimals in marshal's format, which lacks them. Each is (..., a letter, a number or a text), as tags.rs reads it.
+
+All functions take many values at once, and go through their containers column by column, so that Python's own loops do the work.
+"""
+
+from __future__ import annotations
+
+import marshal
+from collections import defaultdict
+from datetime import date, datetime, time, timedelta, timezone
+from decimal import Decimal
+from itertools import chain, islice, repeat
+from operator import add, attrgetter, floordiv, itemgetter, length_hint, mul, sub
+from typing import Any, Callable, Iterable, Iterator
+
+from gristmill._codec.types import EPOCH, UTC_EPOCH, tagged
+from gristmill._program.values import PLAIN
+
+CONTAINERS: set[type] = {tuple, list, dict}
+# How a tagged value begins.
+TAGGED = b"(\x03\0\0\0.s\x01\0\0\0"
+# Values with more levels, or with more items for each of them, get no tags. Frames put up to 4 levels around values.
+MAX_DEPTH, MAX_ITEMS = 6, 64
+# Most characters and bytes of all values. marshal repeats a text that many of them share.
+MAX_TEXT = 32 << 20
+# Most characters of a Decimal, so that it has at most 38 places.
+MAX_DIGITS = 39
+MICROSECOND, FIRST_DAY = timedelta(microseconds=1), EPOCH.toordinal()
+
+Values = Any
+
+
+class Untaggable(Exception):
+    """A value needs to be pickled."""
+
+
+def with_tags(values: list[Any], containers: set[type] = CONTAINERS, room: int = 0) -> list[Any] | None:
+    """The values in types that marshal preserves; the same list if they have only such. None if they have others, or are large.
+
+    They may have `room` items on each level, by default `MAX_ITEMS` for each value.
+    """
+
+    def of_type(values: Values, depth: int) -> Values:
+        kinds = set(map(type, values))
+        if kinds <= PLAIN:
+            text[0] += sum(map(length_hint, values)) if str in kinds or bytes in kinds else 0
+            if text[0] > MAX_TEXT:
+                raise Untaggable
+            return values
+        if len(kinds) > 1:
+            return by_label(values, list(map(type, values)), lambda own: of_type(own, depth))
+        kind = kinds.pop()
+        if kind not in containers:
+            tag, contents = contents_of(kind, values)
+            return list(zip(repeat(...), repeat(tag), contents))
+        if depth == MAX_DEPTH or sum(map(len, values)) > most:
+            raise Untaggable
+        if kind is dict and not PLAIN.issuperset(map(type, chain.from_iterable(values))):
+            raise Untaggable
+        return by_column(values, lambda own: of_type(own, depth + 1))
+
+    most, text = room or MAX_ITEMS * len(values), [0]
+    try:
+        return of_type(values, 0)  # type: ignore[no-any-return]
+    except Untaggable:
+        return None
+
+
+def contents_of(kind: type, values: list[Any]) -> tuple[bytes, Iterable[Any]]:
+    """The letter and the contents of values that come back just as they are."""
+    if kind is Decimal:
+        return b"m", digits_of(values)
+    if kind is date:
+        return b"d", map(sub, map(date.toordinal, values), repeat(FIRST_DAY))
+    if kind is timedelta:
+        return b"p", nanoseconds(values)
+    if kind in (datetime, time) and not any(map(attrgetter("fold"), values)):
+        zones = set(map(id, map(attrgetter("tzinfo"), values)))
+        if zones == {id(None)} and kind is time:
+            return b"t", map(itemgetter(1), filter(None, map(tagged, values)))
+        for tag, epoch, zone in ((b"l", EPOCH, None), (b"z", UTC_EPOCH, timezone.utc)):
+            if zones == {id(zone)} and kind is datetime:
+                return tag, nanoseconds(map(sub, values, repeat(epoch)))
+    raise Untaggable
+
+
+def digits_of(values: list[Decimal]) -> list[str]:
+    texts = list(map(str, values))
+    letters = "".join(texts).encode().translate(None, b"-.0123456789")
+    # A negative exponent comes back from the places of a number.
+    if letters and not letters.strip(b"Ee") and min(map(Decimal.adjusted, values)) > -MAX_DIGITS:
+        texts, letters = list(map(format, values, repeat("f"))), b""
+    if letters or max(map(len, texts)) >= MAX_DIGITS:
+        raise Untaggable
+    return texts
+
+
+def nanoseconds(spans: Iterable[timedelta]) -> Iterator[int]:
+    return map(mul, map(floordiv, spans, repeat(MICROSECOND)), repeat(1000))
+
+
+def spans_of(microseconds: Iterable[int]) -> Iterator[timedelta]:
+    return map(mul, microseconds, repeat(MICROSECOND))
+
+
+def values_of(tag: bytes, contents: Iterable[Any]) -> Iterator[Any]:
+    if tag == b"m":
+        return map(Decimal, contents)
+    if tag == b"d":
+        return map(date.fromordinal, map(add, contents, repeat(FIRST_DAY)))
+    spans = spans_of(map(floordiv, contents, repeat(1000)))
+    if tag == b"p":
+        return spans
+    moments = map(add, repeat(UTC_EPOCH if tag == b"z" else EPOCH), spans)
+    return map(datetime.time, moments) if tag == b"t" else moments
+
+
+def without_tags(values: Values, depth: int = 0) -> Values:
+    kinds = set(map(type, values))
+    if kinds.isdisjoint(CONTAINERS) or depth > MAX_DEPTH + 4:
+        return values
+    if len(kinds) > 1:
+        return by_label(values, list(map(type, values)), lambda own: without_tags(own, depth))
+    if tuple in kinds and 3 in map(len, values):
+        tags = [value[1] if value and value[0] is ... and type(value[1]) is bytes else None for value in values]
+        if len(set(tags)) > 1:
+            return by_label(values, tags, lambda own: without_tags(own, depth))
+        if tags[0]:
+            return list(values_of(tags[0], map(itemgetter(2), values)))
+    return by_column(values, lambda own: without_tags(own, depth + 1))
+
+
+def loads(payload: bytes, width: int = 1) -> list[Any]:
+    """The list in a frame. It may have records of `width` items, one after the other."""
+    items: list[Any] = marshal.loads(payload)
+    for n in range(width) if TAGGED in payload else ():
+        items[n::width] = without_tags(items[n::width])
+    return items
+
+
+def by_label(values: Values, labels: list[Any], convert: Callable[[Values], Values]) -> Values:
+    """Converts the values of each label together."""
+    groups: dict[Any, list[Any]] = defaultdict(list)
+    for label, value in zip(labels, values):
+        groups[label].append(value)
+    made = {label: convert(own) for label, own in groups.items()}
+    if all(made[label] is own for label, own in groups.items()):
+        return values
+    return list(map(next, map({label: iter(own) for label, own in made.items()}.__getitem__, labels)))
+
+
+def by_column(containers: Values, convert: Callable[[Values], Values]) -> Values:
+    """Converts the items of containers of one type: those at each position together, if they look like records."""
+    kind, lengths = type(containers[0]), set(map(len, containers))
+    items = list(chain.from_iterable(map(dict.values, containers) if kind is dict else containers))
+    width = len(containers[0]) if len(lengths) == 1 and kind is not list and len(containers) > 2 else 1
+    has_changed = False
+    for n in range(width):
+        column = items[n::width] if width > 1 else items
+        if (made := convert(column)) is not column:
+            items[n::width], has_changed = made, True
+    if not has_changed:
+        return containers
+    rest = iter(items)
+    if kind is dict:
+        return list(map(dict, map(zip, containers, repeat(rest))))
+    return list(zip(*[rest] * width) if width > 1 else map(kind, map(islice, repeat(rest), map(len, containers))))

@@ -1,0 +1,1 @@
+"""`Dataset`, and its way to a plan."""

@@ -1,0 +1,267 @@
+"""Runs the jobs of one action: those that fill the caches which it reads, and then its own."""
+
+from __future__ import annotations
+
+import hashlib
+import json
+import os
+import shutil
+import sys
+from collections import Counter
+from dataclasses import dataclass, field
+from typing import Any, Iterable
+
+from gristmill._calls.function import Function
+from gristmill._client import attached, checkpoints
+from gristmill._client.cluster import Cluster
+from gristmill._client.errors import DataError, JobError, TaskError, UsageError
+from gristmill._client.paths import located
+from gristmill._client.places import Place, flags, refuse_nesting
+from gristmill._client.profile import Profile
+from gristmill._client.session import LOCK, discard, shared
+from gristmill._client.stored import Report, Stored, meeting_classes
+from gristmill._dataset.captures import Given, References
+from gristmill._dataset.graph import STORED, VALUES, Files, Flow, Step, jobs_before
+from gristmill._dataset.planner import Planner
+from gristmill._dataset.saving import saving_of
+from gristmill._operators import ends, limits
+from gristmill._operators.base import Operator
+from gristmill._program import logs, settings, user_warnings
+from gristmill._worker import plan
+
+# The records that a job may skip by `on_error`, unless its place has `skip_bad_records`.
+SKIPPED = 1000
+# The slots that a cluster is expected to grow to.
+MIN_SLOTS = 4
+# Most threads for calls in an interpreter of a cluster. Its sandbox allows 512 processes and threads in all.
+MAX_THREADS = 480
+
+
+@dataclass
+class Action:
+    place: Place
+    # The function that the action itself was given.
+    given: Given | None = None
+    # The reports of all jobs behind the last result that have counted or skipped something, by their identities.
+    reports: dict[int, Report] = field(default_factory=dict)
+    # Whether a flow that several others read is stored, and whether one was.
+    shares: bool = True
+    has_shared: bool = False
+    # Whether small files share tasks.
+    joins_files: bool = True
+    # Whether jobs that need only some records run one task after the other.
+    is_serial: bool = False
+    # The reports of a job that only a second one completes.
+    untold: list[Report] = field(default_factory=list)
+    profile: Profile = field(default_factory=Profile)
+    # The id of its last job on a cluster.
+    job: str | None = None
+
+    def counters(self) -> dict[str, int]:
+        return sums_of(self.reports.values())
+
+    def bad_records(self) -> int:
+        return sum(report["bad_records"] for report in self.reports.values())
+
+    def skipped(self) -> list[tuple[str, object]]:
+        """The folders with lists of bad records, each with what must stay for it."""
+        return [report["folder"] for report in self.reports.values() if report["bad_records"]]
+
+    def run(self, last: Flow, sink: tuple[Operator, ...], output: list[str] | None = None, take: int | None = None) -> Stored:
+        """Passes the records of a flow through `sink`, which gives pairs: to the flags of an `output`, or else into the result."""
+        refuse_nesting()
+        with LOCK:
+            while True:
+                try:
+                    return self.run_all(last, sink, output, take)
+                except JobError as error:
+                    if error._caused_by == "shares" and self.shares and self.has_shared:
+                        self.shares = False
+                    elif error._caused_by == "joins_files" and self.joins_files:
+                        self.joins_files = False
+                    else:
+                        raise
+
+    def run_all(self, last: Flow, sink: tuple[Operator, ...], output: list[str] | None, take: int | None) -> Stored:
+        # The flows that are stored only for this action, each with what it was before.
+        borrowed: list[tuple[Flow, dict[str, Any]]] = []
+        waiting = jobs_before(last, self.shares)[::-1]
+        try:
+            while waiting:
+                flow = waiting.pop()
+                if not flow.is_cached:
+                    self.has_shared |= flow.take is None
+                    borrowed.append((flow, dict(vars(flow))))
+                flow.replace_by(self.run_job(flow, (STORED,), None, None) if flow.take is None else self.first(flow, (STORED,), flow.take))
+            return self.run_job(last, sink, output, None) if take is None else self.first(last, sink, take)
+        finally:
+            for flow, before in borrowed:
+                vars(flow).update(before)
+
+    def first(self, flow: Flow, sink: tuple[Operator, ...], take: int) -> Stored:
+        """Runs a job that needs only its first records. Nothing beyond them fails it, counts or is skipped."""
+        is_here = not (self.place._cluster or self.place._is_attached or "--threads=1" in self.place._flags)
+        # Only the program knows of records that cannot be read, and of crashes. It reports those of any task that has begun.
+        self.is_serial |= is_here and any(word.startswith("--skip-bad-records=") for word in self.place._flags)
+        try:
+            stored = self.run_job(flow, sink, None, take)
+        except (DataError, TaskError) as error:
+            if self.is_serial or not is_here or error._caused_by or error.__cause__:
+                raise
+            print(f"gristmill: repeats the job with one thread, because its error may lie beyond {take} records: {error}", file=sys.stderr)
+            self.is_serial = True
+            stored = self.run_job(flow, sink, None, take)
+        if not stored.has_events:
+            return stored
+        parts = Flow(stored, (VALUES, ends.Store("rows")))
+        return self.run_job(
+            Flow(Step("repartition", (parts,), parts=1), (VALUES, limits.Replay(), limits.Head(take))), sink[-1:], None, take
+        )
+
+    def run_job(self, flow: Flow, sink: tuple[Operator, ...], output: list[str] | None, take: int | None) -> Stored:
+        cluster = self.place._checked()
+        planner = Planner(flow, sink, self.shares)
+        self.has_shared |= planner.has_shared
+        folder = None if output else (cluster or shared()).path("result")
+        arguments, self.reports = output or ["--pairs", f"--output={folder}"], {}
+        with meeting_classes() as met:
+            for name, source in planner.inputs.items():
+                if isinstance(source, Files):
+                    paths = source.paths if cluster else [located(path, source.folder) for path in source.paths]
+                else:
+                    paths = [source.on(cluster) + "/"]
+                    met.update(source.classes)
+                    self.reports.update(source.reports)
+                arguments = [*arguments, *(f"--input={name}={path}" for path in paths)]
+            detaches = bool(output) and self.place._detaches
+            if cluster and detaches:
+                cluster.keep([source for source in planner.inputs.values() if isinstance(source, Stored)])
+            shows_parts = bool(output) or sink[-1] is STORED
+            report = self.run_plan(planner, take, shows_parts, met, [*arguments, *flags(detach=detaches)])
+        self.job = report.get("job")
+        for given in planner.repeated:
+            why = "a sample reads its records" if self.shares else "its records cannot be stored"
+            advice = (
+                "call cache() on that Dataset" if self.shares else "let it return values that can be pickled, and call input_file in it"
+            )
+            user_warnings.warn(
+                f"{given.name} runs twice for each record, because its Dataset is used twice and {why}; to run it once, {advice}"
+            )
+        if detaches:
+            return Stored(met)
+        self.profile._add(report)
+        stored = Stored(met, self.reports)
+        stored.origin, stored.has_events = report["identity"], bool(report["counters"].pop(limits.HAS_EVENTS, 0))
+        self.untold.append(report)
+        if report["counters"] or report["bad_records"]:
+            written = next(word for word in arguments if word.startswith("--output="))[len("--output=") :]
+            kept = (written if cluster or "://" in written else os.path.abspath(written), stored) if report["bad_records"] else None
+            report = {"counters": report["counters"], "bad_records": report["bad_records"], "folder": kept}
+            self.reports[id(report)] = report
+        if folder:
+            stored.add(cluster, folder)
+        if not stored.has_events:
+            tell(self.untold, bool(folder))
+            self.untold = []
+        return stored
+
+    def run_plan(self, planner: Planner, take: int | None, shows_parts: bool, needed: dict[str, type], arguments: list[str]) -> Report:
+        place, paid = self.place, planner.paid()
+        for given in planner.functions:
+            given.check()
+        references = References(given.function for given in [*planner.functions, *filter(None, [self.given])])
+        seeds, tasks = references.seeds(), most_tasks(paid, place._cluster) if place._cluster else 0
+        saving = place._checkpoint and saving_of(planner, place._checkpoint, seeds, place._is_attached)
+        fields = dict(chains=planner.chains, seeds=seeds, functions=paid, keys=saving.keys if saving else {}, most_tasks=tasks)
+        here, shows_tasks = None if place._cluster else saving, bool(seeds) or planner.shows_tasks(shows_parts)
+        is_strict = any(one.skips for one in planner.operators()) and not any(
+            word.startswith("--skip-bad-records=") for word in place._flags
+        )
+        description = {
+            **planner.description(),
+            # This machine also keeps whole tasks. So each file has its own, unless the result would show that, or calls are saved.
+            "joins_files": self.joins_files and (not here or bool(paid) or shows_tasks),
+            "shows_tasks": shows_tasks,
+            "is_strict": is_strict,
+            "take": take,
+            "samples": bool(seeds) or any(one.draws for one in planner.operators()),
+            "calls": here and here.calls,
+            "has_journal": bool(saving and saving.is_numbered),
+            **(here.tasks if here else {"fingerprints": {}, "dependencies": {}}),
+        }
+        own = flags(
+            plan=json.dumps(description, separators=(",", ":")),
+            checkpoint=saving and saving.folder,
+            skip_bad_records=SKIPPED if is_strict else None,
+            # A backup attempt would repeat paid calls.
+            no_backups=bool(place._cluster and paid),
+            max_running_tasks=tasks or None,
+        )
+        try:
+            report = self.ship(fields, references, needed, [*own, *arguments], self.is_serial and take is not None)
+        finally:
+            # In this interpreter, the functions may have changed their own variables.
+            for given in planner.functions if place._is_attached else ():
+                given.remember()
+        checkpoints.completed.update([saving.folder] if saving else [])
+        return {**report, "identity": saving.identity if saving else ""}
+
+    def ship(
+        self, fields: dict[str, Any], references: References, needed: dict[str, type], arguments: list[str], is_serial: bool
+    ) -> Report:
+        """Brings the fields of a plan to the interpreters of its place, and runs its job."""
+        # An interpreter of a job may import this module, and lacks cloudpickle.
+        from gristmill._dataset import shipping
+
+        place, path = self.place, shared().path("job") + ".plan"
+        try:
+            if place._is_attached:
+                open(path, "wb").close()
+                return place._run([*arguments, path], attached.of_plan(plan.Plan(**fields, here={})))
+            process = None if place._cluster else (os.getcwd(), list(map(os.path.abspath, sys.path)), dict(os.environ))
+            # They may hold secrets, so a cluster gets them only if it needs them.
+            argv = sys.argv if process or "argv" in references.names else [""]
+            limit = sys.getrecursionlimit()
+            caller = plan.Caller(process, argv, settings.changed(), user_warnings.filters(), limit, references.checksums(), logs.levels())
+            large = shipping.write(path, caller, fields, needed)
+            if not place._cluster:
+                # The caller has run the same code without a sandbox already.
+                own = flags(sandbox="off", attempts=1, timeout=0, resident=True)
+                return place._run([*own, *arguments, path], state=(process, caller.settings), is_serial=is_serial)
+            modules = shared().path("modules")
+            try:
+                shipping.link_modules(modules)
+                state = hashlib.sha1(shipping.pickled((place._cluster.folder, caller.settings))).hexdigest()
+                return place._run([*flags(file=large, modules=modules, warm=state), *arguments, path])
+            finally:
+                shutil.rmtree(modules, ignore_errors=True)
+        finally:
+            discard(path)
+
+
+def most_tasks(functions: list[Function], cluster: Cluster) -> int:
+    """How many tasks may run at a time, so that each has a share of every `concurrency`. 0 if none was chosen."""
+    if any(not one.is_async and (one.concurrency or 0) > MAX_THREADS * (one.interpreters or 1) for one in functions):
+        raise UsageError(
+            f"on a cluster, an interpreter has at most {MAX_THREADS} threads; make the function async, or add interpreters=...", 2
+        )
+    bounds = [one.concurrency // (one.interpreters or 1) for one in functions if one.is_bounded and one.concurrency]
+    return min(*bounds, max(cluster.slots(), MIN_SLOTS)) if bounds else 0
+
+
+def sums_of(reports: Iterable[Report]) -> dict[str, int]:
+    sums: Counter[str] = Counter()
+    for report in reports:
+        sums.update(report["counters"])
+    return dict(sorted(sums.items()))
+
+
+def tell(reports: list[Report], has_no_result: bool) -> None:
+    """Prints what a job has skipped, and what it has counted if no `Result` has that."""
+    if skipped := sum(report["bad_records"] for report in reports):
+        print(
+            f"gristmill: skipped {skipped} bad record{'s' * (skipped > 1)}; .skipped of the {'Dataset' if has_no_result else 'Result'} has them",
+            file=sys.stderr,
+        )
+    if (counters := sums_of(reports)) and has_no_result:
+        print("gristmill: " + ", ".join(f"{name} {n}" for name, n in counters.items()), file=sys.stderr)

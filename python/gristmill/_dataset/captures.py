@@ -1,0 +1,182 @@
+"""What the user's functions refer to: captured variables, variables of the user's modules, and generators."""
+
+from __future__ import annotations
+
+import contextlib
+import functools
+import os
+import re
+import sys
+import types
+from typing import Any, Callable, Iterable, Iterator
+
+from gristmill._dataset.options import is_async
+from gristmill._program import generators
+from gristmill._program.bytecode import all_code, cells_of, is_imported, operands
+from gristmill._program.modules import is_installed
+from gristmill._program.user_warnings import warn
+from gristmill._program.values import PLAIN
+from gristmill._program.variables import COLLECTIONS, checksum, outline
+from gristmill._task import profile
+
+# Most items of a collection, and attributes of an object, that are searched for functions.
+MAX_ITEMS = 50
+AWAIT = "its result would never be awaited; give the async function itself to map, filter, flat_map, map_values or map_batches"
+# The names of calls such as `random.seed`, `set_seed` and `seed_everything`.
+SEEDS = re.compile(r"(\w+_)?seed|seed_\w+")
+
+
+def is_imported_anew(module: types.ModuleType) -> bool:
+    cloudpickle: Any = sys.modules.get("cloudpickle")
+    copied = cloudpickle.list_registry_pickle_by_value() if cloudpickle else ()
+    return is_imported(vars(module)) and not any(f"{module.__name__}.".startswith(f"{name}.") for name in copied)
+
+
+def is_by_name(value: Any) -> bool:
+    """Whether other interpreters import a function or a class, and do not get a copy of it."""
+    found: Any = sys.modules.get(getattr(value, "__module__", None) or "")
+    if not found or not is_imported_anew(found):
+        return False
+    for name in getattr(value, "__qualname__", "<none>").split("."):
+        found = getattr(found, name, None)
+    return found is value
+
+
+class References:
+    def __init__(self, functions: Iterable[Any]) -> None:
+        # The variables that are copied with the functions: the name of each, and a function that reads it.
+        self.captured: list[tuple[str, Callable[[], Any]]] = []
+        # The variables of the user's modules that the functions read, and those that they assign.
+        self.read: dict[tuple[str, str], types.ModuleType] = {}
+        self.assigned: set[tuple[str, str]] = set()
+        # The modules whose shared generators are used.
+        self.generators: set[str] = set()
+        # All names in the code of the functions.
+        self.names: set[str] = set()
+        # Each value is listed with whether other interpreters import it.
+        self.waiting = [(function, False) for function in functions]
+        seen: dict[int, Any] = {}
+        while self.waiting:
+            value, is_named = self.waiting.pop()
+            if type(value) not in PLAIN and id(value) not in seen:
+                seen[id(value)] = value
+                # A proxy may fail at any question.
+                with contextlib.suppress(Exception):
+                    self.add(value, is_named or (callable(value) and is_by_name(value)))
+
+    def add(self, value: Any, is_named: bool) -> None:
+        parts: Iterable[Any] = ()
+        if isinstance(value, types.FunctionType):
+            self.add_function(value, is_named)
+        elif isinstance(value, (types.MethodType, types.BuiltinMethodType, staticmethod, classmethod)):
+            parts = getattr(value, "__func__", None), getattr(value, "__self__", None)
+        elif isinstance(value, functools.partial):
+            parts = value.func, *value.args, *value.keywords.values()
+        elif isinstance(value, property):
+            parts = (value.fget,)
+        elif isinstance(value, types.ModuleType):
+            self.generators.update({value.__name__}.intersection(generators.SHARED))
+        elif isinstance(value, COLLECTIONS):
+            parts = () if len(value) > MAX_ITEMS else value.values() if isinstance(value, dict) else value
+        elif name := generators.name_of(value):
+            self.generators.add(name)
+        elif not is_installed((value if isinstance(value, type) else type(value)).__module__):
+            attributes = list(getattr(value, "__dict__", {}).values())
+            parts = (*value.__bases__, *attributes) if isinstance(value, type) else (type(value), *attributes[:MAX_ITEMS])
+        elif callable(value):
+            parts = (getattr(value, "__wrapped__", None),)
+        self.waiting += [(part, is_named) for part in parts]
+
+    def add_function(self, function: types.FunctionType, is_named: bool) -> None:
+        code, namespace, module = function.__code__, function.__globals__, function.__globals__.get("__name__", "")
+        cells = list(cells_of(function))
+        values = [cell.cell_contents for _, cell in cells]
+        if not is_installed(module):
+            names = [name for name in operands(code, "LOAD_GLOBAL", "LOAD_NAME") if name in namespace]
+            self.assigned.update((module, name) for name in operands(code, "STORE_GLOBAL"))
+            if is_named and module in sys.modules:
+                self.read.update(((module, name), sys.modules[module]) for name in names)
+            else:
+                self.captured += [(name, functools.partial(getattr, cell, "cell_contents", None)) for name, cell in cells]
+                self.captured += [(name, functools.partial(namespace.get, name)) for name in names]
+            values += [*(namespace[name] for name in names), *map(sys.modules.get, operands(code, "IMPORT_NAME"))]
+            self.names |= (own := {name for inner in all_code(code) for name in inner.co_names})
+            values += self.attributes(values, own)
+        self.waiting += [(value, is_named) for value in (*values, *(function.__defaults__ or ()))]
+
+    def attributes(self, values: list[Any], names: set[str]) -> Iterator[Any]:
+        """The modules below those among the values that have one of the names. Adds variables of the user's modules."""
+        modules = {value for value in values if isinstance(value, types.ModuleType)}
+        waiting = list(modules)
+        while waiting:
+            module = waiting.pop()
+            is_users = not is_installed(module.__name__) and is_imported_anew(module)
+            for name in names.intersection(vars(module)):
+                value = vars(module)[name]
+                if isinstance(value, types.ModuleType):
+                    waiting += {value} - modules
+                    modules.add(value)
+                elif is_users:
+                    self.read[module.__name__, name] = module
+                    self.waiting.append((value, True))
+        return iter(modules)
+
+    def checksums(self) -> dict[tuple[str, str], int]:
+        """Of the variables that are read. Those that the functions assign, such as a model that they load, are left out."""
+        keys = [key for key in self.read if key not in self.assigned and not key[1].startswith("__")]
+        has_code = (types.FunctionType, types.ModuleType)
+        return {key: checksum(self.read[key], key[1]) for key in keys if type(vars(self.read[key]).get(key[1])) not in has_code}
+
+    def seeds(self) -> dict[str, int]:
+        """Draws a seed from each shared generator that the functions use, if the program may have seeded it."""
+        if not (self.generators and may_have_seeded()):
+            return {}
+        return {name: int(generators.shared(name).random() * 2**53) for name in sorted(self.generators)}
+
+
+def may_have_seeded() -> bool:
+    """A generator does not tell whether it was seeded. So this looks for such a call in the running code, and in a notebook's cells."""
+    cells = getattr(sys.modules.get("__main__"), "In", None)
+    names = set(re.findall(r"(\w+)\(", " ".join(map(str, cells)))) if isinstance(cells, list) else set()
+    frame: Any = sys._getframe()
+    while frame:
+        if not is_installed(frame.f_globals.get("__name__")):
+            names.update(name for code in all_code(frame.f_code) for name in code.co_names)
+        frame = frame.f_back
+    return any(map(SEEDS.fullmatch, names))
+
+
+class Given:
+    """A function that was given to a method of a Dataset, with the values that its captured variables had then."""
+
+    def __init__(self, function: Any, method: str, may_await: bool = False) -> None:
+        if not callable(function):
+            raise TypeError(f"expected a function, not {function!r}")
+        if is_async(function) and not may_await:
+            raise TypeError(f"{method} cannot take an async function: {AWAIT}")
+        self.method, self.label = method, f"{method} {function.__name__ if isinstance(function, type) else profile.name_of(function)}"
+        frame: Any = sys._getframe()
+        while frame.f_back and frame.f_globals.get("__name__", "").startswith("gristmill."):
+            frame = frame.f_back
+        self.function, self.name = (
+            function,
+            f"the function of {method} ({os.path.basename(frame.f_code.co_filename)}, line {frame.f_lineno})",
+        )
+        self.remember()
+
+    def remember(self) -> None:
+        self.values = [(name, read, identity(read()), outline(read())) for name, read in References([self.function]).captured]
+
+    def check(self) -> None:
+        """Warns if a variable has changed since, as that of a loop does."""
+        for name, read, before, outlined in self.values:
+            if identity(read()) is not before or outline(read()) != outlined:
+                return warn(
+                    f"{name} has changed since {self.name} captured it, and the function gets its latest value; to keep the value "
+                    f"of that moment, as in a loop, write lambda record, {name}={name}: ..., with a copy if you change it in place"
+                )
+
+
+def identity(value: Any) -> Any:
+    """The value, unless its outline tells enough."""
+    return None if type(value) in PLAIN or type(value) in COLLECTIONS else value

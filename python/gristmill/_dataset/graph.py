@@ -1,0 +1,113 @@
+"""What a Dataset consists of: flows of records from files, from shuffles and from other flows. All compare by identity."""
+
+from __future__ import annotations
+
+from dataclasses import dataclass, field
+from typing import Any, Iterator
+
+from gristmill._client.stored import Stored
+from gristmill._dataset.captures import Given
+from gristmill._operators import each, ends
+from gristmill._operators.base import Operator
+
+# A step or a stored dataset has pairs. Other records are the values of the key None.
+UNKEYED, VALUES, PAIRED = each.Unkeyed(), each.Values(), each.Paired()
+# Like UNKEYED, but batches stay batches.
+STORED = ends.Store("batches")
+
+
+@dataclass(eq=False)
+class Files:
+    name: str
+    paths: list[str]
+    # The current folder at the time when the paths were given.
+    folder: str
+    format: str | None
+    # As `Read` in code/src/python/plan/mod.rs has them.
+    settings: dict[str, Any] = field(default_factory=dict)
+    # What must stay for the files to stay.
+    owner: object = None
+
+
+@dataclass(eq=False)
+class Step:
+    """Shuffles the pairs of its parents. Without `reduce` or an order, it concatenates them."""
+
+    name: str
+    parents: tuple[Flow, ...]
+    # Takes the groups, or the two sides of a join.
+    reduce: Operator | None = None
+    # The kind of a join.
+    how: str | None = None
+    # For a sort, whether it is in reverse.
+    descends: bool | None = None
+    # Whether that sort keeps only the first record of each key.
+    keeps_first: bool = False
+    # For a concatenation, the number of its parts, if that is chosen.
+    parts: int | None = None
+
+    def reduces(self) -> bool:
+        return bool(self.reduce) or self.descends is not None
+
+
+@dataclass(eq=False, repr=False)
+class Flow:
+    """The records of a source after some operators."""
+
+    source: Files | Stored | Step | Flow
+    operators: tuple[Operator, ...] = ()
+    # The user's function that the operators call.
+    given: Given | None = None
+    # Whether the next action that needs the records stores them.
+    is_cached: bool = False
+    # If set, it is a job of its own that may stop after this many records.
+    take: int | None = None
+
+    def parents(self) -> tuple[Flow, ...]:
+        return (self.source,) if isinstance(self.source, Flow) else getattr(self.source, "parents", ())
+
+    def replace_by(self, stored: Stored) -> None:
+        """Its parents are freed with their files, unless the user still has them."""
+        self.source, self.operators, self.given, self.is_cached, self.take = stored, (VALUES,), None, False, None
+
+
+def flows_of(last: Flow) -> Iterator[Flow]:
+    """Each flow that `last` needs, once and after those that it needs itself. A loop may have made thousands."""
+    seen: set[Flow] = set()
+    stack = [(last, False)]
+    while stack:
+        flow, is_ready = stack.pop()
+        if is_ready:
+            yield flow
+        elif flow not in seen:
+            seen.add(flow)
+            stack += [(flow, True), *((parent, False) for parent in reversed(flow.parents()))]
+
+
+def sampled_from(flows: list[Flow]) -> set[Flow]:
+    """The flows that a sample reads without a shuffle between. Storing one would change the sample, which goes by tasks."""
+    found: set[Flow] = set()
+    for flow in reversed(flows):
+        if (
+            isinstance(flow.source, Flow)
+            and not flow.source.is_cached
+            and (flow in found or any(one.draws and not one.end for one in flow.operators))
+        ):
+            found.add(flow.source)
+    return found
+
+
+def jobs_before(last: Flow, shares: bool) -> list[Flow]:
+    """The flows that must be stored before `last` runs: the cached ones, and with `shares` those that several jobs need."""
+    flows = list(flows_of(last))
+    sampled, jobs = sampled_from(flows), []
+    readers: dict[Flow, set[Flow | None]] = {last: {None}}
+    for flow in reversed(flows):
+        own = readers.pop(flow)
+        is_computed = flow.given or isinstance(flow.source, Step)
+        if flow.is_cached or flow.take is not None or (shares and len(own) > 1 and is_computed and flow not in sampled):
+            jobs.append(flow)
+            own = {flow}
+        for parent in flow.parents():
+            readers.setdefault(parent, set()).update(own)
+    return jobs[::-1]

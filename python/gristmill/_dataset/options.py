@@ -1,0 +1,109 @@
+"""The options of a function that is slow, large or flaky."""
+
+from __future__ import annotations
+
+import inspect
+import operator
+from typing import Any, Literal, Mapping, Sequence, TypedDict
+
+from gristmill._calls.function import Function
+
+# Calls of an async function that are in flight on each machine by default.
+CONCURRENCY = 16
+# The least and the highest value of each option.
+BOUNDS = {"concurrency": (1, 10_000), "interpreters": (1, 256), "retries": (0, 100)}
+# Most calls in flight of a function that is not async. Each has a thread.
+MAX_THREADS = 1000
+MAX_TIMEOUT = 86_400
+
+
+class Options(TypedDict, total=False):
+    """The options of `map`, `filter`, `flat_map`, `map_values` and `map_batches`, for a function that is slow, large or flaky.
+
+    Pass them as keyword arguments. A class, an async function, and a function with `interpreters`, `concurrency` or `timeout` run in
+    interpreters of their own, so their records must be picklable.
+
+    Examples:
+        >>> async def length(text):
+        ...     return len(text)
+        >>> gm.from_list(["rye", None, "oats"]).map(length, concurrency=50, retries=2, timeout=10, on_error="skip").collect()
+        [3, 4]
+    """
+
+    args: Sequence[Any]
+    """For a class: the arguments with which each of its interpreters builds it."""
+    kwargs: Mapping[str, Any]
+    """The same by name."""
+    interpreters: int | None
+    """Most interpreters that hold the function, on each machine. By default one for each thread, or with `concurrency` one."""
+    concurrency: int | None
+    """Most calls in flight in the whole job. They run in threads, unless the function is async."""
+    retries: int
+    """How often a record is tried again after an exception, a timeout or a crash."""
+    timeout: float | None
+    """Seconds after which a call fails with a TimeoutError."""
+    on_error: Literal["raise", "skip"]
+    """What happens to a record that has failed for the last time."""
+    version: str | None
+    """Vouches for the function: a checkpoint reuses its calls as long as its name, its arguments and this text stay the same."""
+
+
+def is_async(function: Any) -> bool:
+    forms = (function, type(function).__call__)
+    return any(inspect.iscoroutinefunction(form) or inspect.isasyncgenfunction(form) for form in forms)
+
+
+def is_built(function: Any, options: Options) -> bool:
+    """Whether a class stands for its instance. Others, such as `int` or `itemgetter`, make something of each record."""
+    is_class = isinstance(function, type) and any("__call__" in vars(base) for base in function.__mro__)
+    has_arguments = "args" in options or "kwargs" in options
+    if has_arguments and not is_class:
+        raise TypeError("args and kwargs are for a class with a method __call__; for a function, use functools.partial")
+    try:
+        return is_class and bool(inspect.signature(function).bind(*options.get("args", ()), **options.get("kwargs", {})))
+    except (TypeError, ValueError) as error:
+        if has_arguments and isinstance(error, TypeError):
+            raise TypeError(f"{function.__name__} does not take these args and kwargs: {error}") from None
+        return has_arguments
+
+
+def checked(options: Mapping[str, Any]) -> None:
+    for name, value in options.items():
+        if name not in Options.__annotations__:
+            raise TypeError(f"there is no option {name!r}, but {', '.join(Options.__annotations__)}")
+        if name in BOUNDS and value is not None and not BOUNDS[name][0] <= operator.index(value) <= BOUNDS[name][1]:
+            raise ValueError(f"{name} must be from {BOUNDS[name][0]} to {BOUNDS[name][1]}, not {value}")
+    if options.get("timeout") is not None and not 0 < options["timeout"] <= MAX_TIMEOUT:
+        raise ValueError(f"timeout must be above 0 and at most {MAX_TIMEOUT} seconds, not {options['timeout']}")
+    if options.get("on_error", "raise") not in ("raise", "skip"):
+        raise ValueError(f"on_error must be 'raise' or 'skip', not {options['on_error']!r}")
+    if not isinstance(options.get("version"), (str, type(None))):
+        raise TypeError(f"version must be text, as in version={str(options['version'])!r}")
+    if isinstance(options.get("args"), (str, bytes)):
+        raise TypeError(f"args must be a tuple, as in args=({options['args']!r},)")
+
+
+def function_of(method: str, function: Any, options: Options, format_: str = "list") -> Function | None:
+    """None for a plain function without options."""
+    checked(options)
+    arguments = (tuple(options.get("args", ())), dict(options.get("kwargs", {}))) if is_built(function, options) else None
+    awaits = is_async(function.__call__ if arguments else function)
+    if not (options or arguments or awaits):
+        return None
+    given, interpreters = options.get("concurrency"), options.get("interpreters")
+    concurrency = given or (max(CONCURRENCY, interpreters or 1) if awaits else None)
+    if concurrency and concurrency < (interpreters or 1):
+        raise ValueError(f"concurrency={concurrency} leaves some of interpreters={interpreters} without a call")
+    if concurrency and not awaits and concurrency > MAX_THREADS * (interpreters or 1):
+        raise ValueError(f"an interpreter has at most {MAX_THREADS} threads; make the function async, or add interpreters=...")
+    return Function(
+        *(method, function, format_, arguments, awaits),
+        needs_actors=bool(arguments or concurrency or interpreters or options.get("timeout")),
+        concurrency=concurrency,
+        is_bounded=bool(given),
+        interpreters=interpreters or (1 if concurrency else None),
+        retries=options.get("retries") or 0,
+        timeout=options.get("timeout"),
+        skips=options.get("on_error") == "skip",
+        version=options.get("version"),
+    )

@@ -1,0 +1,238 @@
+"""Turns the graph of a Dataset into the steps of a job, with neighbouring functions fused.
+
+Operators after a shuffle run in its reducers, unless several flows begin there. A flow that several others read is
+computed once, and stored between steps. Operators after a union run in each of its branches, so its records are stored
+only if something needs them together.
+"""
+
+from __future__ import annotations
+
+from collections import Counter
+from typing import Any, Iterator, NamedTuple, Sequence
+
+from gristmill._calls.function import Function
+from gristmill._client.errors import UsageError
+from gristmill._client.stored import Stored
+from gristmill._dataset.captures import Given
+from gristmill._dataset.graph import PAIRED, STORED, UNKEYED, VALUES, Files, Flow, Step, flows_of, sampled_from
+from gristmill._operators.base import Operator
+
+# As in engine/src/graph/mod.rs.
+MAX_STEPS, MAX_SOURCES = 256, 16
+# Maximum number of operators in a row. Each takes two frames of Python's stack.
+MAX_OPERATORS = 100
+# Rows that are read at a time, unless a function takes rows.
+ROWS = 8192
+
+
+class Source(NamedTuple):
+    """The records of a flow, while no step reads them yet."""
+
+    # An input, or the name of a step.
+    origin: Files | Stored | str
+    # The operators that the records still have to pass, and the last of the user's functions among them.
+    chain: tuple[Operator, ...] = ()
+    given: Given | None = None
+    # Whether the origin is a shuffle that nothing else reads.
+    is_alone: bool = False
+
+
+def followed(sources: list[Source], chain: tuple[Operator, ...]) -> list[Source]:
+    return [source._replace(chain=(*source.chain, *chain)) for source in sources]
+
+
+def is_union(flow: Flow) -> bool:
+    return isinstance(flow.source, Step) and not (flow.source.reduces() or flow.source.parts or flow.operators)
+
+
+def draws(chain: Sequence[Operator]) -> bool:
+    return any(operator.draws for operator in chain)
+
+
+def route_of(chain: Sequence[Operator]) -> dict[str, object]:
+    """As `Route` in code/src/python/plan/route.rs."""
+    route: dict[str, object] = {"end": chain[-1].end} if chain and chain[-1].end else {}
+    if any(one.paid and not one.paid.needs_actors for one in chain):
+        route["may_need_actors"] = True
+    if len(chain) < 2 or not (chain[0].is_beginning and chain[1].takes_tables):
+        return route
+    if rows := chain[1].batch_rows:
+        return {**route, "takes": "tables", "batch_rows": rows * max(1, ROWS // rows), "keeps_empty": "end" in route}
+    if chain[1].end == "count":
+        return {"takes": "nothing", "end": "count", "batch_rows": 16 * ROWS}
+    return {**route, "takes": "nothing", "batch_rows": ROWS, "keeps_empty": True}
+
+
+class Planner:
+    def __init__(self, last: Flow, sink: tuple[Operator, ...], shares: bool) -> None:
+        """Plans the job that passes the records of a flow through `sink` to its output.
+
+        Without `shares`, the functions of a flow run once for each of its readers.
+        """
+        flows = list(flows_of(last))
+        readers, sampled = Counter(parent for flow in flows for parent in flow.parents()), sampled_from(flows)
+        self.functions = [flow.given for flow in flows if flow.given]
+        # The functions that run more than once for a record.
+        self.repeated: list[Given] = []
+        # Whether records are stored only because several flows read them.
+        self.has_shared = False
+        self.inputs: dict[str, Files | Stored] = {}
+        self.reads: list[dict[str, Any]] = []
+        # The operators of each kind of task: STEP/SOURCE for a map, and STEP/reduce for the rest.
+        self.chains: dict[str, tuple[Operator, ...]] = {}
+        self.described: list[dict[str, Any]] = []
+        self.numbers: dict[str, int] = {}
+        # The steps that the program runs without an interpreter: whether a sort descends or keeps only the first
+        # record of each key, and the parts of a concatenation.
+        self.sorts: dict[int, bool] = {}
+        self.firsts: list[int] = []
+        self.parts: dict[int, int] = {}
+        # The branches of each flow. Only a union has several.
+        self.sources: dict[Flow, list[Source]] = {}
+        # The unions that only another union reads. All branches of such a tree are gathered at once.
+        self.inner = {parent for flow in flows if is_union(flow) for parent in flow.parents() if is_union(parent) and readers[parent] == 1}
+        for flow in (flow for flow in flows if flow not in self.inner):
+            sources = self.sources_of(flow)
+            self.sources[flow] = self.shared(sources, shares and flow not in sampled) if readers[flow] > 1 else sources
+        if len(self.sources[last]) > 1 and sink[-1] in (UNKEYED, STORED):
+            self.concatenated(followed(self.sources[last], sink))
+        else:
+            name, chain = self.read(self.single(self.sources[last]))
+            if chain:
+                self.add_step("map", [(name, (*chain, *sink))])
+            else:
+                self.fuse(name, sink)
+        if len(self.described) > MAX_STEPS:
+            raise UsageError(f"a job may have {MAX_STEPS} steps, not {len(self.described)}; divide it, as in data = data.cache()", 2)
+
+    def sources_of(self, flow: Flow) -> list[Source]:
+        step = flow.source
+        if isinstance(step, Flow):
+            sources = self.sources[step]
+        elif not isinstance(step, Step):
+            sources = [Source(step)]
+        elif step.reduces() or step.parts:
+            sources = [Source(self.add_shuffle(step), is_alone=bool(step.reduce))]
+        else:
+            sources = list(self.branches(flow))
+            while len(sources) > MAX_SOURCES:
+                sources = [self.single(sources[at : at + MAX_SOURCES]) for at in range(0, len(sources), MAX_SOURCES)]
+        if draws(flow.operators):
+            # Each branch numbers its tasks from 0.
+            sources = [self.single(sources)]
+        sources = [self.stored(source) if len(source.chain) >= MAX_OPERATORS else source for source in sources]
+        return [source._replace(given=flow.given or source.given) for source in followed(sources, flow.operators)]
+
+    def branches(self, union: Flow) -> Iterator[Source]:
+        waiting = list(union.parents()[::-1])
+        while waiting:
+            if (flow := waiting.pop()) in self.inner:
+                waiting += flow.parents()[::-1]
+            else:
+                yield from self.sources[flow]
+
+    def shared(self, sources: list[Source], may_store: bool) -> list[Source]:
+        """The same records, for several readers."""
+        if sources[0].chain[-1:] == (PAIRED,):
+            # Only joins read them, and these take the pairs of a step as they are.
+            return [Source(self.written(self.of_pairs(sources)))]
+        givens = [source.given for source in sources if source.given]
+        if givens and may_store:
+            self.has_shared = True
+            return [self.stored(source) if source.given else source._replace(is_alone=False) for source in sources]
+        self.repeated += givens
+        return [source._replace(is_alone=False) for source in sources]
+
+    def stored(self, source: Source) -> Source:
+        return Source(self.written(*followed([source], (STORED,))), (VALUES,))
+
+    def single(self, sources: list[Source]) -> Source:
+        return sources[0] if len(sources) == 1 else Source(self.concatenated(followed(sources, (STORED,))), (VALUES,))
+
+    def of_pairs(self, sources: list[Source]) -> Source:
+        """Like `single`, for branches whose records are pairs."""
+        return sources[0] if len(sources) == 1 else Source(self.concatenated(sources))
+
+    def concatenated(self, sources: list[Source]) -> str:
+        return self.add_step("union", self.distinct(sources), Step("union", ()))
+
+    def written(self, source: Source) -> str:
+        """The name of a step whose result has these pairs."""
+        name, chain = self.read(source)
+        return self.add_step("map", [(name, chain)]) if chain else name
+
+    def read(self, source: Source) -> tuple[str, tuple[Operator, ...]]:
+        """The name of an input or a step, and the operators that its reader has to run."""
+        origin, chain = source.origin, source.chain
+        if not isinstance(origin, str):
+            return self.add_input(origin), chain or (PAIRED,)
+        # A sample must see the same tasks, whatever else reads the step. Only a map task can skip records.
+        if not source.is_alone or draws(chain) or any(operator.paid for operator in chain):
+            return origin, chain
+        self.fuse(origin, chain)
+        return origin, ()
+
+    def fuse(self, name: str, chain: tuple[Operator, ...]) -> None:
+        self.chains[f"{self.numbers[name]}/reduce"] += chain
+
+    def add_input(self, origin: Files | Stored) -> str:
+        name = f"{origin.name if isinstance(origin, Files) else 'cached'}-{len(self.inputs) + 1}"
+        self.inputs[name] = origin
+        self.reads.append({"is_stored": True} if isinstance(origin, Stored) else origin.settings)
+        return name
+
+    def distinct(self, sources: list[Source]) -> list[tuple[str, tuple[Operator, ...]]]:
+        """What a step reads. It cannot read a source twice."""
+        found: dict[str, tuple[Operator, ...]] = {}
+        for name, chain in map(self.read, sources):
+            found.update({self.add_step("map", [(name, chain or (PAIRED,))]): ()} if name in found else {name: chain})
+        return list(found.items())
+
+    def add_shuffle(self, step: Step) -> str:
+        sources = [self.sources[parent] for parent in step.parents]
+        own = sources[0] if step.parts else [self.of_pairs(branches) for branches in sources]
+        # The program sorts or divides the result of a step.
+        is_native = step.descends is not None or (step.parts and len(own) == 1)
+        return self.add_step(step.name, [(self.written(own[0]), ())] if is_native else self.distinct(own), step)
+
+    def add_step(self, kind: str, sources: list[tuple[str, tuple[Operator, ...]]], step: Step | None = None) -> str:
+        """Without a `step`, it only maps."""
+        step, number = step or Step(kind, ()), len(self.described)
+        name = f"{number + 1}-{kind}"
+        self.numbers[name] = number
+        self.chains.update((f"{number}/{source}", chain) for source, (_, chain) in enumerate(sources))
+        self.chains[f"{number}/reduce"] = (step.reduce,) if step.reduce else ()
+        self.sorts.update({} if step.descends is None else {number: step.descends})
+        self.firsts += [number] * step.keeps_first
+        self.parts.update({number: step.parts} if step.parts else {})
+        described = [{"name": source, "maps": bool(chain)} for source, chain in sources]
+        join = None if step.how == "full" else step.how
+        self.described.append({"name": name, "sources": described, "reduces": step.reduces(), "repeat": None, "join": join})
+        return name
+
+    def operators(self) -> Iterator[Operator]:
+        return (operator for chain in self.chains.values() for operator in chain)
+
+    def paid(self) -> list[Function]:
+        """The functions with options."""
+        return list({id(operator.paid): operator.paid for operator in self.operators() if operator.paid}.values())
+
+    def shows_tasks(self, shows_parts: bool) -> bool:
+        """Whether the result depends on how its files are divided into tasks. `shows_parts`: whether its own parts stay."""
+        of_files = [step for step in self.described if any(isinstance(self.inputs.get(one["name"]), Files) for one in step["sources"])]
+        # A step that only maps makes a part of each task.
+        has_parts = shows_parts and any(len(step["sources"]) > 1 or not step["reduces"] for step in of_files)
+        return has_parts or any(operator.shows_tasks for operator in self.operators())
+
+    def description(self) -> dict[str, object]:
+        """What the program must know of the steps, as `Plan` in code/src/python/plan/mod.rs."""
+        inputs = [{"name": name, "format": getattr(source, "format", None)} for name, source in self.inputs.items()]
+        return {
+            "graph": {"inputs": inputs, "steps": self.described},
+            "reads": self.reads,
+            "routes": {name: route for name, chain in self.chains.items() if (route := route_of(chain))},
+            "sorts": self.sorts,
+            "firsts": self.firsts,
+            "parts": self.parts,
+            "actors": [{"interpreters": one.interpreters, "is_concurrent": one.is_concurrent} for one in self.paid()],
+        }

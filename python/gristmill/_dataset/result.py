@@ -1,0 +1,97 @@
+"""What a write returns: its `Result`, which for a detached job is known only later."""
+
+from __future__ import annotations
+
+import functools
+from dataclasses import dataclass, field
+from typing import TYPE_CHECKING, Any, Mapping, Sequence
+
+from gristmill._client import places
+from gristmill._client.errors import without_our_frames
+from gristmill._client.profile import Profile
+from gristmill._client.progress import Progress
+
+if TYPE_CHECKING:
+    from gristmill._dataset.dataset import Dataset
+
+
+@dataclass(frozen=True)
+class Result:
+    """What a job has written and counted. The writers of a Dataset and `run` return one.
+
+    Examples:
+        >>> result = gm.from_list(["1", "two"]).map(int, on_error="skip").write_json("numbers")
+        >>> result.output.collect(), result.bad_records
+        ([{'value': 1}], 1)
+    """
+
+    output: Dataset[Any]
+    """Reads the job's output."""
+    counters: Mapping[str, int]
+    """The sums of `counter`, by "GROUP:NAME"."""
+    bad_records: int
+    """The number of records that were skipped."""
+    profile: Profile = field(default_factory=Profile, repr=False, compare=False)
+    """Where the job of a Dataset has spent its time."""
+    _skipped: Sequence[tuple[str, object]] = field(default=(), repr=False, compare=False)
+    job: str | None = field(default=None, compare=False)
+    """The id of the job, if it ran on a cluster."""
+
+    @property
+    def skipped(self) -> Dataset[dict[str, Any]]:
+        """The records that the job has skipped, as in `Dataset.skipped`.
+
+        Examples:
+            >>> result = gm.from_list(["1", "two"]).map(int, on_error="skip").write_json("numbers")
+            >>> result.skipped.first()["record"]
+            'two'
+        """
+        from gristmill._dataset.dataset import skipped_in
+
+        return skipped_in(self._skipped)
+
+
+class Detached(Result):
+    """The result of a job that may still run. All but `job` waits for its end."""
+
+    def __init__(self, place: places.Place, job: str) -> None:
+        vars(self).update(job=job, _place=place)
+
+    def __getattribute__(self, name: str) -> Any:
+        return getattr(self._ended, name) if name != "job" and name in Result.__annotations__ else super().__getattribute__(name)
+
+    def __repr__(self) -> str:
+        return f"Result(job={self.job!r})"
+
+    @functools.cached_property
+    def _ended(self) -> Result:
+        with vars(self)["_place"]:
+            return result_of(str(self.job))
+
+
+@without_our_frames
+def result_of(job: str) -> Result:
+    """Waits for a job on the connected cluster, and returns its result or raises its error. Ctrl-C leaves the job running.
+
+    Args:
+        job: The id in `Result.job`, also from another program.
+
+    Examples:
+        >>> with gm.connect("production", python="python3", detach=True):
+        ...     job = gm.from_list(["rye"]).write_text("ann/items").job
+        >>> with gm.connect("production", python="python3"):
+        ...     gm.result_of(job).output.collect()
+        ['rye']
+    """
+    from gristmill._dataset.dataset import written
+
+    place = places.current()
+    if not place._cluster:
+        raise RuntimeError("only a job on a cluster can be found again; call connect first")
+    with Progress(place._shows_progress) as progress:
+        report = place._cluster.follow(job, progress)
+    (profile := Profile())._add({**report, "times": progress.times})
+    flags = dict(flag.partition("=")[::2] for flag in report["arguments"])
+    output = written(report["output"], flags.get("--output-format"), "--partition-by" in flags or "--split-by-key" in flags)
+    skipped = [(report["output"], None)] if report["bad_records"] else []
+    return Result(output, report["counters"], report["bad_records"], profile, skipped, report["job"])

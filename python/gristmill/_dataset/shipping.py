@@ -1,0 +1,168 @@
+"""Writes the file of a plan (`_worker/plan.py`), and gathers the modules that a cluster needs for it."""
+
+from __future__ import annotations
+
+import functools
+import hashlib
+import importlib
+import io
+import marshal
+import os
+import pickle
+import sys
+import types
+from typing import IO, Any
+
+import cloudpickle
+
+from gristmill._codec import classes
+from gristmill._dataset.captures import is_by_name
+from gristmill._program import generators
+from gristmill._program.modules import own_modules
+from gristmill._worker import names, plan
+
+# A collection with this many items, or a text or an array with this many bytes, is pickled to a file of its own.
+LARGE_ITEMS, LARGE_BYTES = 10_000, 256 << 10
+# Maximum number of such files for a plan. Further values stay in the plan's file.
+MAX_LARGE = 64
+# Most generators of random numbers that interpreters watch.
+MAX_GENERATORS = 16
+CACHED = type(functools.lru_cache(len))
+
+
+class Pickler(cloudpickle.Pickler):  # type: ignore[misc, unused-ignore]
+    def reducer_override(self, value: Any) -> Any:
+        if isinstance(value, type):
+            classes.token_of(value)
+        if value is os.environ:
+            # A copy would bring all secrets to the store of a cluster.
+            return getattr, (os, "environ")
+        if name := generators.name_of(value):
+            return generators.shared, (name,)
+        if isinstance(value, types.CodeType):
+            # cloudpickle's own `_code_reduce` drops the name of the file, which tracebacks need.
+            return marshal.loads, (marshal.dumps(value),)
+        if type(value) is CACHED and (value.__module__ == "__main__" or "<locals>" in value.__qualname__):
+            # It would be pickled by its name, which no other interpreter has. It may call itself, so it must exist first.
+            settings = value.cache_parameters() if hasattr(value, "cache_parameters") else {"maxsize": value.cache_info().maxsize}
+            return names.empty_cache, (settings,), value.__wrapped__, None, None, names.fill_cache
+        if sys.version_info >= (3, 14) and isinstance(value, types.FunctionType) and value.__annotate__:
+            return super().reducer_override(value if is_by_name(value) else with_annotations(value))
+        return super().reducer_override(value)
+
+
+def with_annotations(function: Any) -> Any:
+    """From Python 3.14 on, annotations are evaluated when cloudpickle asks for them. If that fails, they become text."""
+    try:
+        function.__annotations__  # noqa: B018
+    except Exception:
+        annotationlib = importlib.import_module("annotationlib")
+        function.__annotations__ = annotationlib.get_annotations(function, format=annotationlib.Format.STRING)
+    return function
+
+
+def pickled(value: Any) -> bytes:
+    """Empty if the value cannot be pickled."""
+    file = io.BytesIO()
+    try:
+        Pickler(file).dump(value)
+    except Exception:
+        return b""
+    return file.getvalue()
+
+
+class HasIdentity(Exception):
+    """A value holds objects that compare by identity. Pickled apart, they would not equal those of other values."""
+
+
+class LargePickler(Pickler):
+    def reducer_override(self, value: Any) -> Any:
+        hashes: Any = type(value).__hash__
+        if hashes is object.__hash__ and not callable(value):
+            raise HasIdentity
+        return super().reducer_override(value)
+
+
+class PlanPickler(Pickler):
+    """Pickles large values apart, so that a worker that has one does not get it again."""
+
+    def __init__(self, file: IO[bytes], folder: str) -> None:
+        super().__init__(file)
+        self.folder = folder
+        # Each large value with the name of its file, by its identity. One without a name stays in the plan.
+        self.large: dict[int, tuple[str, object]] = {}
+        # The generators of random numbers that are copied.
+        self.generators: dict[int, Any] = {}
+
+    def reducer_override(self, value: Any) -> Any:
+        if len(self.generators) < MAX_GENERATORS and generators.is_generator(value) and not generators.name_of(value):
+            self.generators[id(value)] = value
+        return super().reducer_override(value)
+
+    def persistent_id(self, value: Any) -> str | None:
+        if id(value) not in self.large:
+            if not is_large(value) or len(self.large) == MAX_LARGE:
+                return None
+            file = io.BytesIO()
+            try:
+                LargePickler(file).dump(value)
+            except HasIdentity:
+                self.large[id(value)] = "", value
+                return None
+            # Equal values that are different objects must stay so.
+            name = f"value-{hashlib.sha1(file.getbuffer()).hexdigest()}"
+            name += f"-{sum(other.startswith(name) for other, _ in self.large.values())}"
+            if not os.path.exists(os.path.join(self.folder, name)):
+                with open(os.path.join(self.folder, "unfinished"), "wb") as out:
+                    out.write(file.getbuffer())
+                os.rename(out.name, os.path.join(self.folder, name))
+            self.large[id(value)] = name, value
+        return self.large[id(value)][0] or None
+
+
+def is_large(value: Any) -> bool:
+    if isinstance(value, (dict, list, set, frozenset, tuple)):
+        return len(value) >= LARGE_ITEMS
+    if isinstance(value, (str, bytes)):
+        return len(value) >= LARGE_BYTES
+    return type(value).__module__ == "numpy" and getattr(value, "nbytes", 0) >= LARGE_BYTES
+
+
+def write(path: str, caller: plan.Caller, fields: dict[str, object], needed: dict[str, type]) -> list[str]:
+    """Writes a plan, and adds its classes to `needed`. Returns the paths of its large values, and removes others."""
+    folder = os.path.dirname(path)
+    with open(path, "wb") as file:
+        pickle.dump((plan.versions(), None), file)
+        pickle.dump(tuple(caller), file)
+        pickler = PlanPickler(file, folder)
+        try:
+            # Both dictionaries have grown by the time that they are pickled.
+            pickler.dump((fields, Copy(needed), Copy(pickler.generators)))
+        except (TypeError, pickle.PicklingError) as error:
+            advice = "create it within the function, or in a module that the function imports"
+            raise TypeError(f"a function refers to a value that cannot be sent to other interpreters: {error}; {advice}") from error
+    files = {name for name, _ in pickler.large.values() if name}
+    for name in os.listdir(folder):
+        if name.startswith("value-") and name not in files:
+            os.unlink(os.path.join(folder, name))
+    return [os.path.join(folder, name) for name in sorted(files)]
+
+
+class Copy:
+    """Pickles a dictionary with the content that it has when the pickler reaches it."""
+
+    def __init__(self, items: dict[Any, Any]) -> None:
+        self.items = items
+
+    def __reduce__(self) -> tuple[Any, ...]:
+        return dict, (list(self.items.items()),)
+
+
+def link_modules(folder: str) -> None:
+    """Creates a folder with links to cloudpickle, and to the user's own modules and packages that are imported."""
+    os.mkdir(folder)
+    tops = {name.partition(".")[0] for name, _ in own_modules()} | {"cloudpickle"}
+    for module in filter(None, map(sys.modules.get, tops)):
+        path = next(iter(getattr(module, "__path__", ())), None) or module.__file__
+        if path and not os.path.lexists(link := os.path.join(folder, os.path.basename(path))):
+            os.symlink(path, link)

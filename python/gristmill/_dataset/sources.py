@@ -1,0 +1,234 @@
+"""The functions that make a Dataset: of files, of a list, and of the output of a job file."""
+
+from __future__ import annotations
+
+import os
+from typing import Any, Iterable, Mapping, Sequence, TypeVar, overload
+
+from gristmill._client import attached, checkpoints, places, stored
+from gristmill._client.errors import without_our_frames
+from gristmill._client.paths import Path, Paths, listed, located
+from gristmill._client.session import LOCK, shared
+from gristmill._codec import arrow
+from gristmill._codec.tables import is_table, records_of, settled
+from gristmill._dataset.dataset import Dataset, at_least, column_names, files, skipped_in, written
+from gristmill._dataset.graph import VALUES, Flow
+from gristmill._dataset.reading import Filters, Types, filters_of, spellings_of
+from gristmill._dataset.result import Detached, Result
+from gristmill._operators import each
+from gristmill._operators.base import Operator
+
+T = TypeVar("T")
+# Most numbers of a range for each task, unless that would give more than this many tasks.
+RANGE, MAX_RANGES = 1 << 20, 256
+
+
+def read_text(paths: Paths, *, format: str | None = None, encoding: str | None = None) -> Dataset[str]:
+    """The lines of files, without their ends. Compressed files are recognised.
+
+    Args:
+        paths: A file, a folder, a glob or the URL of a bucket, or a list of these. Names that begin with `_` or `.` are left out.
+        format: Other records than lines: "whole" for one in each file, "xml:NAME", "nul", "fixed:N" or "delimiter:STRING".
+        encoding: Such as "latin-1". UTF-8 and UTF-16 need none.
+
+    Examples:
+        >>> gm.read_text("examples/books/*.txt").count()
+        33
+    """
+    return files("text", paths, format or "lines", encoding=encoding)
+
+
+def read_files(paths: Paths) -> Dataset[dict[str, Any]]:
+    """A dictionary for each file, with its "path" and its "bytes" exactly as they are stored. A file may have up to 256 MiB.
+
+    Args:
+        paths: As for `read_text`, but only names that begin with a point are left out.
+
+    Examples:
+        >>> gm.read_files("examples/books").map(lambda file: (file["path"], len(file["bytes"]))).first()
+        ('examples/books/the-bakers.txt', 563)
+    """
+    # The program knows such an input by this name (`Hidden::of_input`).
+    return files("raw-files", paths, "whole", is_raw=True)._then(each.WithPath())
+
+
+def read_skipped(output: Path) -> Dataset[dict[str, Any]]:
+    """What `Result.skipped` has, from the folder that a job has written.
+
+    Args:
+        output: The folder. It must be your own, because its records are unpickled.
+
+    Examples:
+        >>> result = gm.from_list(["1", "two"]).map(int, on_error="skip").write_json("numbers")
+        >>> [one["record"] for one in gm.read_skipped("numbers")]
+        ['two']
+    """
+    return skipped_in([(listed(output)[0], None)])
+
+
+def read_json(paths: Paths, columns: Sequence[str] | None = None, *, encoding: str | None = None) -> Dataset[Any]:
+    """The values of JSON Lines, or the elements of a file's array.
+
+    Args:
+        paths: As for `read_text`.
+        columns: Makes each record a dictionary of only these fields, with `None` for those that it lacks.
+        encoding: As for `read_text`.
+
+    Examples:
+        >>> gm.read_json("examples/shop/orders.jsonl", ["user", "amount"]).first()
+        {'user': 'ann', 'amount': 5}
+    """
+    return files("json", paths, "json", columns=column_names(columns), encoding=encoding)
+
+
+@overload
+def read_csv(
+    paths: Paths, columns: Sequence[str] | None = ..., *, separator: str | None = ..., options: str | None = ..., encoding: str | None = ...
+) -> Dataset[dict[str, str]]: ...
+@overload
+def read_csv(
+    paths: Paths,
+    columns: Sequence[str] | None = ...,
+    *,
+    types: Types,
+    decimal: str = ...,
+    thousands: str | None = ...,
+    separator: str | None = ...,
+    options: str | None = ...,
+    encoding: str | None = ...,
+) -> Dataset[dict[str, Any]]: ...
+def read_csv(
+    paths: Paths,
+    columns: Sequence[str] | None = None,
+    *,
+    types: Types = None,
+    decimal: str = ".",
+    thousands: str | None = None,
+    separator: str | None = None,
+    options: str | None = None,
+    encoding: str | None = None,
+) -> Dataset[dict[str, Any]]:
+    """The rows of CSV files as dictionaries, with the names of each file's header. Cells are text, unless `types` names their column.
+
+    Args:
+        paths: As for `read_text`.
+        columns: Reads only these columns.
+        types: `int`, `float`, `Decimal`, `bool`, `date`, `time` or `datetime` for some columns. A date or a time may have a format of
+            `strptime`, as in `{"day": (date, "%d.%m.%Y")}`. An empty cell is `None`.
+        decimal: The decimal mark of such numbers.
+        thousands: The mark between their groups of digits.
+        separator: By default a comma, a semicolon or a tab, whichever the header has.
+        options: Those of `--input-format csv`, such as "header=3,quote=none". With "header=none", rows are lists.
+        encoding: As for `read_text`.
+
+    Examples:
+        >>> gm.read_csv("examples/shop/users.csv", types={"age": int}).first()
+        {'name': 'ann', 'city': 'Oslo', 'age': 34}
+    """
+    if (columns or types) and "header=none" in (options or ""):
+        raise ValueError("columns and types need the names of a header")
+    own = "csv" if separator is None else "csv:" + separator.replace("\\", "\\\\").replace("\t", "\\t")
+    format_, spellings = ",".join(filter(None, (own, options))), spellings_of(types, decimal, thousands)
+    return files("csv", paths, format_, columns=column_names(columns), types=spellings, encoding=encoding)
+
+
+def read_parquet(paths: Paths, columns: Sequence[str] | None = None, *, filters: Filters = None) -> Dataset[dict[str, Any]]:
+    """The rows of Parquet files as dictionaries. A folder such as `year=2026` adds that column.
+
+    Args:
+        paths: As for `read_text`.
+        columns: Reads only these columns.
+        filters: Chooses rows as in pyarrow: those that meet all of `[("day", ">=", 7), ("city", "in", ["Oslo"])]`, or all of one list among
+            several. Folders and row groups without such rows are not read.
+
+    Examples:
+        >>> result = gm.read_json("examples/shop/orders.jsonl").write_parquet("orders")
+        >>> gm.read_parquet("orders", ["user"], filters=[("amount", ">", 8)]).collect()
+        [{'user': 'dee'}]
+    """
+    return files("parquet", paths, None, columns=column_names(columns), filters=filters_of(filters))
+
+
+def from_list(records: Iterable[T], *, parts: int = 8) -> Dataset[T]:
+    """A Dataset of records that your program has. They are copied at once.
+
+    Args:
+        records: Any iterable, or a table of pyarrow, pandas, Polars or DuckDB, whose rows become dictionaries.
+        parts: At least this many tasks share the records.
+
+    Examples:
+        >>> gm.from_list(range(1, 101)).sum()
+        5050
+    """
+    places.refuse_nesting()
+    parts = at_least(1, parts, "parts")
+    chain: list[Operator] = [VALUES]
+    if isinstance(records, range):
+        n = len(records)
+        parts = max(1, min(max(parts, min(n // RANGE, MAX_RANGES)), n))
+        values: list[Any] = [records[n * part // parts : n * (part + 1) // parts] for part in range(parts)]
+        values, chain = [(one.start, one.stop, one.step) for one in values], [VALUES, each.Ranges()]
+    elif isinstance(records, Dataset):
+        values = records.collect()
+    else:
+        records = settled(records) if is_table(records) else records
+        if batches := is_table(records) and arrow.batches_of(records, True):
+            return Dataset(Flow(stored.of_batches(batches, parts), (VALUES,)))
+        values = list(records_of(records))
+    with LOCK:
+        return Dataset(Flow(stored.of_values(values, parts), tuple(chain)))
+
+
+@without_our_frames
+def run(
+    file: Path,
+    inputs: Paths | Mapping[str, Paths],
+    output: Path | None = None,
+    *,
+    params: Mapping[str, object] | None = None,
+    env: Mapping[str, str] | None = None,
+    **flags: object,
+) -> Result:
+    """Runs a job file, which defines `map` and `reduce`, or `steps`.
+
+    Args:
+        file: The path of the job file.
+        inputs: As for `read_text`, or a dictionary of such paths by the names of the job's inputs.
+        output: A new folder. Without it, the result's `output` has the job's pairs as the objects that they are.
+        params: The job finds these as text in `gristmill.params`.
+        env: Environment variables of its functions.
+        **flags: Flags of `gristmill run python`, as in `input_format="csv"` or `map_only=True`.
+
+    Examples:
+        >>> dict(gm.run("examples/python/wordcount.py", "examples/books").output)["miller"]
+        12
+    """
+    places.refuse_nesting()
+    place, path = places.current(), places.absolute(file)
+
+    def own_paths(paths: Paths) -> list[str]:
+        return [one if place._cluster else located(one) for one in listed(paths)]
+
+    texts, variables = {name: str(value) for name, value in (params or {}).items()}, env or {}
+    named = [f"{name}={one}" for name, paths in inputs.items() for one in own_paths(paths)] if isinstance(inputs, Mapping) else []
+    unnamed = [] if isinstance(inputs, Mapping) else own_paths(inputs)
+    pairs = {flag: [f"{name}={value}" for name, value in given.items()] for flag, given in (("param", texts), ("env", variables))}
+    has_checkpoint = bool(place._checkpoint or flags.get("checkpoint"))
+    serve = attached.of_file(path, texts, variables, has_checkpoint) if place._is_attached else None
+    with LOCK, stored.meeting_classes() as met:
+        folder = (place._cluster or shared()).path("result") if output is None else own_paths(output)[0]
+        kept = place._checkpoint and place._checkpoint.next_numbered()
+        if place._checkpoint and not kept:
+            job = checkpoints.Identity(checkpoints.digest(os.path.basename(path)), checkpoints.digest(path, named, unnamed, pairs, flags))
+            kept = place._checkpoint.calls(path) if place._cluster else place._checkpoint.tasks(job)
+        own = places.flags(checkpoint=kept) + places.flags(input=named, output=folder, pairs=output is None, **pairs, **flags)
+        report = place._run([*own, *places.flags(detach=place._detaches and output is not None), "--", path, *unnamed], serve)
+        checkpoints.completed.update([kept] if kept else [])
+    if output is not None and place._detaches:
+        return Detached(place, report["job"])
+    if output is not None:
+        read = written(output, flags.get("output_format"), bool(flags.get("partition_by")))
+        return Result(read, report["counters"], report["bad_records"], job=report.get("job"))
+    result = stored.Stored(met)
+    result.add(place._cluster, folder)
+    return Result(Dataset(Flow(result)), report["counters"], report["bad_records"])

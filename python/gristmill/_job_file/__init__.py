@@ -1,0 +1,1 @@
+"""Loads a job file, and turns its functions into operators."""

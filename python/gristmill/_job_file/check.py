@@ -1,0 +1,79 @@
+"""The interpreter's part of `gristmill check`: names the functions of a job's file, and varies how its combine and reduce
+functions are called. `code/src/check` chooses the variation and compares the results."""
+
+from __future__ import annotations
+
+import inspect
+import os
+from typing import Any, Callable, Iterator
+
+from gristmill._job_file.job import Job
+from gristmill._job_file.steps import mapper
+from gristmill._task.pairs import combined_values
+
+ORDERS: dict[str, Callable[[list[Any]], list[Any]]] = {
+    "input": lambda values: values,
+    "reversed": lambda values: values[::-1],
+    "rotated": lambda values: values[1:] + values[:1],
+}
+
+
+def functions(job: Job) -> Iterator[dict[str, Any]]:
+    """The job's functions, in the order of their steps."""
+    if not job.graph:
+        for kind, function in job.as_written.items():
+            if function:
+                yield described(function, (kind, 0, 0), "", kind == "map")
+        return
+    for number, step in enumerate(job.graph.steps):
+        sources, where = step.inputs or [], f" of step {step.name}"
+        for index, source in enumerate(sources):
+            function = step.map_batch or mapper(step, source)
+            if function:
+                of_source = f"{where}, for {source}," if len(sources) > 1 else where
+                yield described(function, ("map", number, index), of_source, source in job.graph.inputs)
+        if step.combine:
+            yield described(step.combine, ("combine", number, 0), where)
+        if step.reduce or step.join:
+            yield described(step.reduce or step.join, ("reduce", number, 0), where, role="join" if step.join else "")
+
+
+def described(function: Any, id_: tuple[str, int, int], where: str, reads_splits: bool = False, role: str = "") -> dict[str, Any]:
+    role, function = role or id_[0], inspect.unwrap(getattr(function, "func", function))
+    own, code = getattr(function, "__name__", type(function).__name__), getattr(function, "__code__", None)
+    name = own if own in (role, f"{role}_batch") else f"{role} function {own}"
+    place = f" ({os.path.basename(code.co_filename)}, line {code.co_firstlineno})" if code else ""
+    return {"id": dict(zip(("kind", "step", "source"), id_)), "name": name + place + where, "reads_splits": reads_splits}
+
+
+def vary(job: Job, variation: dict[str, Any]) -> None:
+    """Replaces the combine and reduce functions of the varied step, or of all steps if it names no function."""
+    combining, order = variation["combining"], variation["order"]
+    if not job.graph:
+        job.combine, job.reduce = varied_combine(job.combine, combining, order), varied_reduce(job.reduce, order)
+        return
+    for number, step in enumerate(job.graph.steps):
+        if not variation["function"] or variation["function"]["step"] == number:
+            combine = varied_combine(step.combine, combining, order)
+            job.graph.steps[number] = step._replace(combine=combine, reduce=varied_reduce(step.reduce, order))
+
+
+def varied_reduce(reduce: Any, order: str) -> Any:
+    if not reduce or order == "input":
+        return reduce
+    return lambda key, *sides: reduce(key, *(ORDERS[order](list(values)) for values in sides))
+
+
+def varied_combine(combine: Any, combining: str, order: str) -> Any:
+    def apart(key: Any, values: list[Any]) -> Iterator[Any]:
+        for some in filter(None, (values[:1], values[1:])):
+            made = combine(key, some)
+            if made is not None:
+                yield from made if hasattr(made, "__next__") else (made,)
+
+    def twice(key: Any, values: list[Any]) -> Any:
+        combined = list(combined_values(key, values, combine(key, list(values))))
+        return combine(key, combined) if combined else None
+
+    ways = {"never": None, "once": lambda key, values: combine(key, ORDERS[order](values)), "apart": apart, "twice": twice}
+    return ways[combining] if combine else None

@@ -1,0 +1,87 @@
+"""The fingerprints of a job file's functions. All of them also depend on what the file does when it is loaded."""
+
+from __future__ import annotations
+
+import ast
+import os
+import sys
+import types
+from typing import Any, Iterable, Iterator
+
+from gristmill._checkpoint import source_files
+from gristmill._checkpoint.fingerprints import Function, Main, of_functions
+from gristmill._job_file.job import Job
+from gristmill._program import process
+from gristmill._program.modules import own_modules
+
+
+def names_in(trees: Iterable[ast.AST]) -> set[str]:
+    return {node.id for tree in trees for node in ast.walk(tree) if isinstance(node, ast.Name)}
+
+
+def has_effects(statement: ast.stmt, used: set[str], own: set[str]) -> bool:
+    """Whether a statement of a file may do more than define names, as `random.seed(1)` does.
+
+    `used` has the names that the file reads, and `own` those of the user's functions, classes and modules.
+    """
+    if isinstance(statement, (ast.Assign, ast.AnnAssign)):
+        targets = statement.targets if isinstance(statement, ast.Assign) else [statement.target]
+        if any(isinstance(node, (ast.Attribute, ast.Subscript)) for target in targets for node in ast.walk(target)):
+            return True
+        called = names_in(node.func for node in ast.walk(statement) if isinstance(node, ast.Call))
+        return bool(called) and "steps" not in names_in(targets) and bool(called & own or not names_in(targets) & used)
+    if isinstance(statement, ast.If):
+        return bool(statement.orelse) or ast.dump(statement.test) != ast.dump(ast.parse("__name__ == '__main__'", mode="eval").body)
+    is_text = isinstance(statement, ast.Expr) and isinstance(statement.value, ast.Constant)
+    return not is_text and not isinstance(statement, (ast.FunctionDef, ast.ClassDef, ast.Import, ast.ImportFrom))
+
+
+def module_of(value: Any) -> str | None:
+    """The name of a module, or of the module that defines a function or a class."""
+    return value.__name__ if isinstance(value, types.ModuleType) else getattr(value, "__module__", None)
+
+
+def effects_of(job: Job, path: str) -> types.FunctionType:
+    """The statements of a file that have effects, as a function."""
+    with open(path, "rb") as file:
+        tree, namespace = ast.parse(file.read()), vars(job.module)
+    used = {node.id for node in ast.walk(tree) if isinstance(node, ast.Name) and isinstance(node.ctx, ast.Load)}
+    modules = {job.module.__name__, *dict(own_modules())}
+    own = {name for name, value in namespace.items() if module_of(value) in modules}
+    tree.body = [statement for statement in tree.body if has_effects(statement, used, own)]
+    return types.FunctionType(compile(tree, path, "exec", dont_inherit=True), namespace)
+
+
+def functions_of(job: Job) -> Iterator[tuple[str, Function]]:
+    """The key STEP/SOURCE is for the map of a source, and STEP/reduce for the rest of the step."""
+    if not job.graph:
+        yield "0/0", Function("the map function", (job.map, job.map_batch, job.combine, job.partition, job.shuffle, bool(job.reduce)))
+        yield "0/reduce", Function("the reduce function", job.reduce, ["0/0"])
+        return
+    results: dict[str, list[str]] = {}
+    for n, step in enumerate(job.graph.steps):
+        maps = [f"{n}/{number}" for number in range(len(step.inputs or ()))]
+        # A later round gets the records of the step's own functions.
+        rounds = step.repeat and (step.map, step.reduce, step.join)
+        for key, name in zip(maps, step.inputs or ()):
+            map_ = step.map.get(name) if isinstance(step.map, dict) else step.map
+            code = map_, step.map_batch, step.combine, bool(step.reduce), name, job.graph.is_named, rounds
+            yield key, Function(f"the map of {name} in step {step.name}", code, results.get(name, ()))
+        results[str(step.name)] = [f"{n}/reduce"]
+        rest = step.reduce, step.join, step.how, step.repeat and step.repeat.condition
+        yield f"{n}/reduce", Function(f"the reduce of step {step.name}", rest, maps)
+
+
+def of_file(job: Job, path: str) -> dict[str, dict[str, str]]:
+    """See `of_functions`. The file is in the folder of the shipped files."""
+    folder, namespace = os.path.dirname(path), vars(job.module)
+    shipped = [file for file in source_files.files_below(folder) if file != path and "/.harness/" not in file and os.path.isfile(file)]
+    # Importing a module may change others.
+    imported = [file for name, file in sorted(own_modules()) if sys.modules[name] is not job.module] if process.is_supervised else []
+    common = {
+        "the top-level statements": (effects_of(job, path), namespace.get("setup"), job.batch_format),
+        "the shipped files": [(os.path.relpath(file, folder), source_files.source_of(file).digest) for file in shipped],
+        "the imported modules": [source_files.source_of(file).digest for file in imported],
+    }
+    temporary = os.path.basename(os.path.dirname(folder)), os.path.basename(os.getcwd())
+    return of_functions(dict(functions_of(job)), common, Main(path, namespace, folder, temporary))

@@ -1,0 +1,174 @@
+"""The functions of a job file as operators."""
+
+from __future__ import annotations
+
+import traceback
+from itertools import chain, repeat
+from types import GeneratorType
+from typing import Any, Iterator, NamedTuple
+
+from gristmill._calls.copies import restored, snapshot
+from gristmill._calls.function import halves
+from gristmill._codec.tables import as_arrow, is_table
+from gristmill._codec.types import is_record
+from gristmill._operators.base import Each, Operator
+from gristmill._operators.groups import joined
+from gristmill._task.output import field
+from gristmill._task.pairs import SCALARS, pairs_of, records_or_pairs, with_key
+from gristmill._task.writer import Record, Records, UserFunction
+
+
+class Setting(NamedTuple):
+    # The name of the job's file for the user, and in tracebacks.
+    name: str
+    file: str
+    # Whether the function may give records in place of pairs, and whether tables then stay whole.
+    takes_records: bool
+    keeps_tables: bool
+
+    def pairs(self, made: Any, what: str) -> Records:
+        return () if made is None else records_or_pairs(made, what, self.keeps_tables) if self.takes_records else pairs_of(made, what)
+
+    def skip(self, operator: Operator, error: Exception, record: Record, offset: int | None = None) -> None:
+        """Reports a record as bad, with the line of its exception."""
+        what = traceback.format_exception_only(type(error), error)[0].strip().splitlines()[0][:500]
+        lines = [line for frame, line in traceback.walk_tb(error.__traceback__) if frame.f_code.co_filename == self.file]
+        operator.task.scope.skip((f"{what} ({self.name}, line {lines[-1]})" if lines else what, field(record), offset))
+
+
+class Calling(Each):
+    resizes = True
+
+    def __init__(self, function: UserFunction, setting: Setting) -> None:
+        self.function, self.functions, self.setting = function, (function,), setting
+
+
+class Map(Calling):
+    def apply(self, pairs: Records) -> Records:
+        return chain.from_iterable(self.results(pairs))
+
+    def results(self, pairs: Records) -> Iterator[Records]:
+        function, position, takes_records = (
+            self.whole if self.task.told.skip else self.function,
+            self.task.position,
+            self.setting.takes_records,
+        )
+        for key, value in pairs:
+            position.at = value
+            made = function(key, value)
+            if type(made) is GeneratorType and not takes_records:
+                yield made
+            elif made is not None:
+                yield self.setting.pairs(made, "map") if takes_records else pairs_of(made, "map")
+
+    def whole(self, key: Any, value: Record) -> Any:
+        """All pairs of a record, or none if it is skipped."""
+        function = self.function
+        try:
+            made = function(key, value)
+            return list(made) if hasattr(made, "__next__") else made
+        except MemoryError:
+            raise
+        except Exception as error:
+            return self.setting.skip(self, error, value)
+
+
+class MapAndShuffle(Map):
+    """For older files, which group all pairs of a frame with their own shuffle_function."""
+
+    takes = "frames"
+
+    def __init__(self, function: UserFunction, setting: Setting, shuffle: UserFunction) -> None:
+        super().__init__(function, setting)
+        self.shuffle, self.functions = shuffle, ()
+
+    def apply(self, frames: Records) -> Iterator[Record]:
+        for values in frames:
+            self.task.position.count = 0
+            pairs = list(super().apply(zip(repeat(self.task.told.name), self.task.position.through(values))))
+            for key, of_key in pairs_of(self.shuffle(pairs) or (), "shuffle_function"):
+                yield from zip(repeat(key), of_key if isinstance(of_key, (list, tuple)) else [of_key])
+
+
+class MapBatch(Calling):
+    takes, takes_tables, is_batched = "frames", True, True
+
+    def __init__(self, function: UserFunction, setting: Setting, key: str, takes_arrow: bool, skips: bool) -> None:
+        super().__init__(function, setting)
+        self.key, self.takes_arrow, self.skips = key, takes_arrow, skips
+        # Only the task knows the offsets of bad records.
+        self.functions = () if skips else self.functions
+
+    def apply(self, frames: Records) -> Records:
+        return chain.from_iterable(
+            self.halving(values, 0) if self.skips else self.setting.pairs(self.call(values), "map_batch") for values in frames
+        )
+
+    def call(self, values: Record) -> Any:
+        function = self.function
+        return function(self.key, as_arrow(values) if self.takes_arrow and type(values) is list else values)
+
+    def halving(self, values: Record, first: int) -> Records:
+        """Maps records, from number `first` of the frame on."""
+        counts = dict(self.task.scope.counts)
+        try:
+            made = self.call(restored(snapshot(values)))
+            made = list(made) if hasattr(made, "__next__") else made
+        except MemoryError:
+            raise
+        except Exception as error:
+            self.task.scope.reset(counts)
+            if len(values) == 1:
+                self.setting.skip(
+                    self, error, (values if type(values) is list else values.to_pylist())[0], self.task.position.offset_of(first)
+                )
+            return chain.from_iterable(self.halving(*half) for half in halves(values, first))
+        return self.setting.pairs(made, "map_batch")
+
+
+class Flush(Operator):
+    """Sends the output after each frame, because the function may use the same objects for its next."""
+
+    def write(self, pairs: Records) -> None:
+        self.out.write(pairs)
+
+    def hold(self, length: int) -> None:
+        self.out.flush()
+        self.out.hold(length)
+
+
+class Reduce(Calling):
+    """Each record has the arguments of a call. They begin with the key, which a value without one gets."""
+
+    def apply(self, calls: Records) -> Iterator[Record]:
+        function, position, takes_records = self.function, self.task.position, self.setting.takes_records
+        for arguments in calls:
+            position.at = key = arguments[0]
+            made = function(*arguments)
+            if type(made) in SCALARS:
+                yield key, made
+            elif made is not None:
+                for one in made if type(made) is GeneratorType or hasattr(made, "__next__") else (made,):
+                    if type(one) is tuple and len(one) == 2:
+                        yield one
+                    elif takes_records and (is_record(one) or is_table(one)):
+                        yield from self.setting.pairs([one], "reduce")
+                    else:
+                        yield with_key(key, one)
+
+
+class Combinations(Each):
+    """Gives the arguments of a join's calls."""
+
+    resizes = True
+
+    def __init__(self, how: str) -> None:
+        self.how = how
+
+    def apply(self, records: Records) -> Records:
+        return joined(records, self.how, self.task)
+
+
+def unreduced(key: Any, values: Records) -> Iterator[tuple[Any, Any]]:
+    """The reduce function of a job without one."""
+    return zip(repeat(key), values)

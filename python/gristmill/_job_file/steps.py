@@ -1,0 +1,244 @@
+"""The steps of a job's file: `step` and `until`, with which the file defines them, and the functions of each pass.
+
+This file checks what only Python can see, such as the parameters of functions. The program that runs the passes checks
+names and limits.
+"""
+
+from __future__ import annotations
+
+import inspect
+import sys
+from typing import Any, Callable, NamedTuple, Optional, Sequence
+
+from gristmill._task.task import Pass
+
+Function = Optional[Callable[..., Any]]
+
+
+class Until(NamedTuple):
+    condition: Callable[[Any, Any], Any] | str | None
+    most: int
+
+
+def until(condition: Callable[[Any, Any], Any] | str, most: int) -> Until:
+    """Repeats a step of a job file until its result is stable. Pass it as `repeat` of `step`.
+
+    Args:
+        condition: A function of a key's values before and after a round, which must be true for all keys. Or a counter as "GROUP:NAME",
+            which a round must leave at 0.
+        most: The most rounds. If the condition is still not met, the job prints a note and goes on.
+
+    Examples:
+        >>> from pathlib import Path
+        >>> _ = Path("job.py").write_text('''
+        ... from gristmill import step, until
+        ... steps = [
+        ...     step(map=lambda _, line: [("n", 100)], reduce=lambda key, values: values[0]),
+        ...     step(reduce=lambda key, values: max(values[0] // 2, 1), repeat=until(lambda before, after: before == after, most=20)),
+        ... ]''')
+        >>> gm.run("job.py", "examples/books").output.collect()
+        [('n', 1)]
+    """
+    if not callable(condition) and not (isinstance(condition, str) and ":" in condition):
+        raise TypeError(f"until takes a function of two values, or a counter as 'GROUP:NAME', not {condition!r}")
+    if callable(condition) and not takes(condition, 2):
+        raise TypeError("the function of until must take two values: those of a key before and after a round")
+    return Until(condition, most)
+
+
+class Step(NamedTuple):
+    name: str | None
+    inputs: list[str] | None
+    map: Function | dict[str, Function]
+    map_batch: Function
+    combine: Function
+    reduce: Function
+    join: Function
+    how: str
+    repeat: Until | None
+
+
+def step(
+    *,
+    name: str | None = None,
+    inputs: str | Sequence[str] | None = None,
+    map: Function | dict[str, Function] = None,
+    map_batch: Function = None,
+    combine: Function = None,
+    reduce: Function = None,
+    join: Function = None,
+    how: str = "inner",
+    repeat: int | Until | None = None,
+) -> Step:
+    """A step in the list `steps` of a job file.
+
+    Args:
+        name: The name by which later steps and messages refer to it. By default its number, from 1.
+        inputs: Names of the job's inputs and of earlier steps. By default the step before it, or all inputs for the first step.
+        map: A function, or a dictionary with one for each input. Without it, the pairs of an earlier step pass unchanged.
+        map_batch: An alternative to `map` that gets lists of records, for a step that reads only inputs of the job.
+        combine: Shrinks a key's values before the shuffle. A join cannot have one.
+        reduce: Gets the key, and a list of its values from each input. A step with neither `reduce` nor `join` only maps.
+        join: An alternative to `reduce`, for two inputs: gets the key and one value from each.
+        how: The kind of `join`: "inner", "left" or "right".
+        repeat: A number of rounds, or the result of `until`.
+
+    Examples:
+        >>> from pathlib import Path
+        >>> _ = Path("job.py").write_text('''
+        ... from gristmill import step
+        ... steps = [
+        ...     step(map=lambda _, line: [(word, 1) for word in line.split()], reduce=lambda word, ones: sum(ones)),
+        ...     step(map=lambda word, n: [("most", (n, word))], reduce=lambda key, counts: max(counts)[1]),
+        ... ]''')
+        >>> gm.run("job.py", "examples/books").output.collect()
+        [('most', 'the')]
+    """
+    for function in (*(map.values() if isinstance(map, dict) else [map]), map_batch, combine, reduce, join):
+        if function is not None and not callable(function):
+            raise TypeError(f"step takes functions, not {function!r}")
+    if map and map_batch:
+        raise TypeError("step takes map or map_batch, not both")
+    if join and (combine or reduce):
+        raise TypeError("a step with join has no combine or reduce; add another step for them")
+    if how not in ("inner", "left", "right"):
+        raise TypeError(f"how must be 'inner', 'left' or 'right', not {how!r}; for a full join use reduce")
+    if how != "inner" and not join:
+        raise TypeError("a step with how needs join too")
+    if combine and not reduce:
+        raise TypeError("a step with combine needs reduce too")
+    if repeat is not None and not isinstance(repeat, Until):
+        repeat = Until(None, repeat)
+    if repeat and not (isinstance(repeat.most, int) and repeat.most > 0):
+        raise TypeError(f"a repeated step needs a number of rounds from 1, not {repeat.most!r}")
+    sources = None if inputs is None else names(inputs)
+    return Step(None if name is None else names(name)[0], sources, map, map_batch, combine, reduce, join, how, repeat)
+
+
+def names(given: Any) -> list[str]:
+    listed = list(given) if isinstance(given, (list, tuple, dict)) else [given]
+    if not listed or not all(isinstance(name, str) for name in listed):
+        raise TypeError(f"names of inputs and steps must be strings, not {given!r}")
+    return listed
+
+
+def signature_of(function: Callable[..., Any]) -> inspect.Signature:
+    """From Python 3.14 on, annotations are evaluated when they are asked for, and may have names that do not exist."""
+    if sys.version_info >= (3, 14):
+        import annotationlib
+
+        return inspect.signature(function, annotation_format=annotationlib.Format.STRING)
+    return inspect.signature(function)
+
+
+def takes(function: Callable[..., Any], count: int) -> bool:
+    """Whether a function can be called with this many arguments, as far as that is known."""
+    try:
+        signature = signature_of(function)
+    except (TypeError, ValueError):
+        return True
+    try:
+        signature.bind(*range(count))
+    except TypeError:
+        return False
+    return True
+
+
+class Functions(NamedTuple):
+    """The functions of a job without steps, or of a pass."""
+
+    map: Function = None
+    map_batch: Function = None
+    combine: Function = None
+    reduce: Function = None
+    partition: Function = None
+    shuffle: Function = None
+    join: Function = None
+    how: str = "inner"
+
+
+def has_steps(file: dict[str, Any]) -> bool:
+    steps = file.get("steps")
+    return isinstance(steps, Step) or isinstance(steps, (list, tuple)) and any(isinstance(one, Step) for one in steps)
+
+
+class Graph:
+    """The inputs and steps of a file. Raises TypeError for a mistake in them."""
+
+    def __init__(self, file: dict[str, Any]) -> None:
+        declared = file.get("inputs")
+        self.is_named = declared is not None
+        self.inputs = names(declared) if self.is_named else ["input"]
+        self.formats = declared if isinstance(declared, dict) else {}
+        if not all(isinstance(format_, (str, type(None))) for format_ in self.formats.values()):
+            raise TypeError("the formats in inputs must be strings, such as 'csv'")
+        if not all(isinstance(one, Step) for one in file["steps"]):
+            raise TypeError("steps must be a list of calls of step")
+        self.steps: list[Step] = []
+        sources = self.inputs
+        for number, one in enumerate(file["steps"], 1):
+            name = one.name or str(number)
+            self.steps.append(one._replace(name=name, inputs=one.inputs or sources))
+            self.check(self.steps[-1])
+            sources = [name]
+
+    def check(self, one: Step) -> None:
+        sources = one.inputs or []
+        unknown = [name for name in one.map if name not in sources] if isinstance(one.map, dict) else []
+        if unknown:
+            raise TypeError(f"step {one.name} has a map function for {unknown[0]!r}, but reads {', '.join(sources)}")
+        if one.map_batch and not set(sources) <= set(self.inputs):
+            raise TypeError(f"step {one.name} reads the pairs of a step, so it needs map instead of map_batch")
+        if one.combine and len(sources) > 1:
+            raise TypeError(f"step {one.name} is a join, which has no combine; combine in a step before it")
+        if one.join and len(sources) == 2 and not takes(one.join, 3):
+            raise TypeError(f"the join function of step {one.name} must take a key, and a value of each of {', '.join(sources)}")
+        if one.reduce and not takes(one.reduce, 1 + len(sources)):
+            values = ", ".join(sources) if len(sources) > 1 else "values"
+            raise TypeError(f"the reduce function of step {one.name} must take (key, {values})")
+
+    def describe(self) -> dict[str, Any]:
+        """The graph, as the program that runs the passes reads it."""
+
+        def repeat(given: Until) -> dict[str, Any]:
+            if isinstance(given.condition, str):
+                return {"most": min(int(given.most), 2**63), "until": {"counter": given.condition}}
+            return {"most": min(int(given.most), 2**63), "until": given.condition and "converged"}
+
+        def described(one: Step) -> dict[str, Any]:
+            sources = [{"name": name, "maps": bool(mapper(one, name) or one.map_batch)} for name in one.inputs or []]
+            rounds, join = one.repeat and repeat(one.repeat), one.how if one.join else None
+            return {"name": one.name, "sources": sources, "reduces": bool(one.reduce or join), "repeat": rounds, "join": join}
+
+        inputs = [{"name": name, "format": self.formats.get(name)} for name in self.inputs]
+        return {"inputs": inputs, "steps": [described(one) for one in self.steps]}
+
+    def of_pass(self, pass_: Pass) -> tuple[Functions, str | None]:
+        """The functions of a pass, and the key with which records of the job's inputs are mapped, unless that is the name
+        of their file. The reduce function of a join takes the key and a sequence with the values of each source."""
+        one, work = self.steps[pass_["step"]], pass_["work"]
+        if work == "write":
+            return Functions(), None
+        if work == "compare":
+            return Functions(reduce=comparison(one.repeat)), None
+        if one.join and work in ("probe", "reduce"):
+            return Functions(join=one.join, how=one.how), None
+        source, reduce = (one.inputs or [])[pass_["source"]], one.reduce
+        if reduce and len(pass_["reads"]) > 1:
+            return Functions(reduce=lambda key, sides: reduce(key, *sides)), None
+        return Functions(mapper(one, source), one.map_batch, one.combine, reduce), source if self.is_named else None
+
+
+def mapper(one: Step, source: str) -> Function:
+    return one.map.get(source) if isinstance(one.map, dict) else one.map
+
+
+def comparison(repeat: Any) -> Function:
+    """The reduce function that writes a record for each key that a round has changed."""
+
+    def compare(key: Any, sides: Sequence[Sequence[Any]]) -> tuple[None, None] | None:
+        before, after = sides
+        is_same = len(before) == len(after) and all(map(repeat.condition, before, after))
+        return None if is_same else (None, None)
+
+    return compare

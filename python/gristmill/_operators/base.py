@@ -1,0 +1,90 @@
+"""What all operators have. In a plan, an operator is its name and its arguments; each task starts a copy of its own."""
+
+from __future__ import annotations
+
+from typing import Any, Sequence, TypeVar
+
+from gristmill._calls.function import Function
+from gristmill._task.task import Task
+from gristmill._task.writer import Records, Table, UserFunction, Writer
+
+T = TypeVar("T", bound="Operator")
+
+
+class Operator(Writer):
+    """Writes what it makes of its records to the next. The planner and the chain know it only by these declarations."""
+
+    # What it takes if it begins a chain: the "records" of files, "pairs", or the records of each of the input's "frames" as one.
+    takes = "pairs"
+    # Whether it only begins a chain, and leaves the records of files, the values of pairs, and tables as they are.
+    is_beginning = False
+    # The number of rows that it takes best at a time, if it takes tables.
+    batch_rows: int | None = None
+    # If it ends a chain: `End` of code/src/python/plan/route.rs.
+    end: object = None
+    # Whether it draws random numbers that follow its task, and whether its results depend on the borders of tasks at all.
+    draws = shows_tasks = False
+    # Whether it may report skipped records, and whether it gives keys that only sort.
+    skips = sorts = False
+    # Whether it needs the name of each record's file.
+    needs_file = False
+    # Its function with options, each call of which may cost money.
+    paid: Function | None = None
+    # Its name in `explain`, unless it calls a function that the user has given.
+    label = ""
+
+    arguments: tuple[Any, ...]
+    task: Task
+    out: Writer
+
+    def __new__(cls: type[T], *arguments: Any) -> T:
+        operator = super().__new__(cls)
+        operator.arguments = arguments
+        return operator
+
+    def __reduce__(self) -> tuple[type[Operator], tuple[Any, ...]]:
+        return type(self), self.arguments
+
+    def started(self: T, task: Task, out: Writer) -> T:
+        operator = type(self)(*self.arguments)
+        operator.task, operator.out = task, out
+        operator.begin()
+        return operator
+
+    def begin(self) -> None:
+        """Sets up the state for a task."""
+
+    def hold(self, length: int) -> None:
+        self.out.hold(length)
+
+    def flush(self) -> None:
+        self.out.flush()
+
+
+class Each(Operator):
+    """Keeps nothing from one record to the next, so another interpreter may run it."""
+
+    # The functions that it calls, which may be slow.
+    functions: Sequence[UserFunction] = ()
+    # Whether it changes the number of records, and whether its results may have objects in common although its records have none.
+    resizes = aliases = False
+    # Whether its records are batches.
+    is_batched = False
+
+    def apply(self, records: Records) -> Records:
+        raise NotImplementedError
+
+    def write(self, records: Records) -> None:
+        self.out.write(self.apply(records))
+
+
+class Beginning(Each):
+    """Passes tables on as they are."""
+
+    is_beginning = True
+
+    def begin(self) -> None:
+        self.takes_tables, self.keeps_rows, self.keeps_tables = self.out.takes_tables, self.out.keeps_rows, self.out.keeps_tables
+
+    def write_table(self, batch: Table, is_borrowed: bool = False) -> None:
+        self.out.write_table(batch, is_borrowed)

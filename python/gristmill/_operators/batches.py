@@ -1,0 +1,180 @@
+"""The operators of `map_batches`, and that which gives rows the schema of a writer."""
+
+from __future__ import annotations
+
+from itertools import groupby, islice
+from typing import Any, Iterable, Iterator, Sequence
+
+from gristmill._calls.awaiting import awaited
+from gristmill._calls.function import of_batch
+from gristmill._codec import arrow
+from gristmill._codec.batches import Empty, Rebatcher, formatted
+from gristmill._codec.tables import Whole, arrow_column, as_row, records_of
+from gristmill._operators.base import Each, Operator
+from gristmill._program.context import Scope
+from gristmill._task.writer import Record, Records, Table, UserFunction
+
+
+class Batches(Operator):
+    """Writes batches of `size` records, each as one record: a list, or with `takes_tables` also a batch of Arrow."""
+
+    shows_tasks = True
+
+    def __init__(self, size: int, takes_tables: bool) -> None:
+        self.size, self.takes_tables, self.batch_rows = size, takes_tables, size
+        self.batch: list[Record] = []
+        self.tables = Rebatcher(size)
+        # A batch without rows, as long as there have been no others.
+        self.empty: Table = None
+        self.has_called = False
+
+    def begin(self) -> None:
+        # A chain is built from its end, so the first of these operators counts the progress.
+        self.task.position.batcher = self
+
+    def write(self, records: Records) -> None:
+        records = iter(records)
+        while True:
+            self.batch.extend(islice(records, self.size - len(self.batch)))
+            if self.batch and self.tables.pieces:
+                self.call_each(self.tables.take())
+            if len(self.batch) < self.size:
+                return
+            self.send()
+
+    def write_table(self, batch: Table, is_borrowed: bool = False) -> None:
+        if not len(batch):
+            self.empty = batch if self.empty is None else self.empty
+            return
+        if self.batch:
+            self.send()
+        self.call_each(self.tables.add(batch, self.task.position.parsed in ("csv", "json")))
+        if is_borrowed and self.tables.pieces:
+            self.tables.pieces[-1] = arrow.parsed(arrow.serialised(self.tables.pieces[-1]))
+
+    def send(self) -> None:
+        batch, self.batch = self.batch, []
+        self.call_each([batch])
+
+    def call_each(self, batches: Iterable[Record]) -> None:
+        scope, position = self.task.scope, self.task.position
+        for batch in batches:
+            file, scope.file, self.has_called, size = scope.file, "" if position.has_files else scope.file, True, len(batch)
+            self.call(batch)
+            position.batched += size * (position.batcher is self)
+            # The function may use the same objects for its next batch.
+            self.out.hold(0)
+            scope.file = file
+
+    def call(self, batch: Record) -> None:
+        self.out.write([batch])
+
+    def flush(self) -> None:
+        self.call_each(self.tables.take())
+        if self.batch:
+            self.send()
+        if not self.has_called:
+            self.call_empty()
+        self.out.flush()
+
+    def call_empty(self) -> None:
+        if self.empty is not None and self.out.keeps_tables:
+            self.out.write([Empty(self.empty)])
+
+
+class MapBatches(Each):
+    """A table or a list that the function returns stays `Whole`, for `Unpack`."""
+
+    resizes = aliases = is_batched = True
+
+    def __init__(self, function: UserFunction, format_: str) -> None:
+        self.function, self.functions, self.format = function, (function,), format_
+
+    def begin(self) -> None:
+        self.keeps_tables = self.out.keeps_tables
+
+    def apply(self, batches: Records) -> Iterator[Record]:
+        function = self.function
+        for batch in batches:
+            if type(batch) is Empty:
+                yield from columns_for(function, formatted(batch.batch, self.format), self.task.scope)
+            else:
+                yield from of_batch(None, awaited(function(record := formatted(batch, self.format)), True))  # noqa: F841
+
+
+def columns_for(function: UserFunction, empty: Record, scope: Scope) -> list[Whole]:
+    """The table without rows that a function makes of a batch without rows, unless it fails or gives something else."""
+    counts = dict(scope.counts)
+    try:
+        (made,) = of_batch(None, awaited(function(empty), True))
+        return [Whole(next(arrow.batches_of(made.table, False) or iter(())).slice(0, 0))]
+    except Exception:
+        return []
+    finally:
+        scope.reset(counts)
+
+
+class Unpack(Operator):
+    """Passes on what each `Whole` stands for."""
+
+    def begin(self) -> None:
+        self.keeps_tables = self.out.keeps_tables
+
+    def write(self, results: Records) -> None:
+        for kind, run in groupby(results, type):
+            if kind is not Whole:
+                self.out.write(run)
+            for (table,) in run if kind is Whole else ():
+                batches = arrow.batches_of(table, self.out.keeps_rows) if self.out.takes_tables and type(table) is not list else None
+                if batches is None:
+                    self.out.write(records_of(table))
+                for batch in batches or ():
+                    self.out.write_table(batch, True)
+
+
+class Cast(Batches):
+    """Gives records a schema. `columns` names the items of tuples."""
+
+    def __init__(self, schema: Any, columns: Sequence[str]) -> None:
+        super().__init__(8192, True)
+        self.schema, self.columns = schema, columns or schema.names
+
+    def call(self, batch: Any) -> None:
+        import pyarrow
+
+        if type(batch) is list:
+            rows = [record if type(record) is dict else as_row(self.columns, record) for record in batch]
+            arrays = [of_values(field, [row.get(field.name) for row in rows]) for field in self.schema]
+        else:
+            own = dict(zip(batch.schema.names, batch.columns))
+            arrays = [cast(field, own[field.name] if field.name in own else pyarrow.nulls(len(batch))) for field in self.schema]
+        self.out.write_table(pyarrow.RecordBatch.from_arrays(arrays, schema=self.schema))
+
+    def call_empty(self) -> None:
+        self.out.write_table(arrow.empty_batch(self.schema))
+
+
+def of_values(field: Any, values: list[Any]) -> Any:
+    """Given a type, pyarrow cuts off the fractions of floats. So it first finds their own type, if they have one."""
+    try:
+        array = arrow_column(field.name, values)
+    except (TypeError, ValueError):
+        return cast(field, values)
+    return cast(field, values if any(arrow.name_of(one) == "map" for one in arrow.types_in(field.type)) else array)
+
+
+def cast(field: Any, cells: Any) -> Any:
+    import pyarrow
+
+    try:
+        if type(cells) is list:
+            array = pyarrow.array(cells, field.type)
+        elif cells.null_count == len(cells):
+            array = pyarrow.nulls(len(cells), field.type)
+        else:
+            array = cells.cast(field.type)
+    except (pyarrow.ArrowException, TypeError, ValueError, OverflowError) as error:
+        raise ValueError(f"the column {field.name!r} does not fit the type {field.type} of the schema: {error}") from None
+    if array.null_count and not field.nullable:
+        raise ValueError(f"the column {field.name!r} has a missing value, but the schema allows none")
+    return array

@@ -1,0 +1,118 @@
+"""Joins the operators of a task to a chain. Those that call functions get a window, through which other interpreters take part."""
+
+from __future__ import annotations
+
+import functools
+from typing import Iterator, Mapping, NamedTuple, Sequence
+
+from gristmill._calls.actors import Actors, Staff
+from gristmill._calls.attempts import Attempts
+from gristmill._calls.function import Function
+from gristmill._calls.helpers import Helpers, Stage
+from gristmill._calls.journal import Journal
+from gristmill._codec.batches import Empty, formatted
+from gristmill._operators.base import Each, Operator
+from gristmill._operators.batches import columns_for
+from gristmill._task import profile
+from gristmill._task.shuffle import Grouping
+from gristmill._task.task import Task
+from gristmill._task.writer import Record, Records, Writer
+
+
+class Call(Each):
+    """Calls a function with options."""
+
+    resizes = True
+    # Whether it gets the records of the task's frames.
+    is_first = False
+
+    def __init__(self, function: Function) -> None:
+        self.function, self.functions, self.is_batched, self.skips = function, (function.call,), function.is_batched, function.skips
+        self.aliases, self.paid = function.method != "filter", function
+
+    def begin(self) -> None:
+        self.attempts = Attempts(self.function, self.function.call, self.task.scope, True)
+        self.keeps_tables = self.is_batched and self.out.keeps_tables
+
+    def apply(self, records: Records) -> Records:
+        return self.of_batches(records) if self.is_batched else self.attempts.apply(records, self.task.position if self.is_first else None)
+
+    def of_batches(self, batches: Records) -> Iterator[Record]:
+        for batch in batches:
+            if type(batch) is Empty:
+                yield from columns_for(self.function.call, formatted(batch.batch, self.function.format), self.task.scope)
+            else:
+                yield from self.attempts.apply((batch,))
+
+
+class Chain(NamedTuple):
+    operators: Sequence[Operator]
+    # With a checkpoint, the fingerprints of those that call functions, by their positions.
+    keys: Mapping[int, str] = {}
+    # For a Dataset.
+    staff: Staff | None = None
+
+
+class Work(NamedTuple):
+    """All that a job file or a plan says about a task."""
+
+    chain: Chain
+    grouping: Grouping = Grouping()
+    # The key with which the records of files enter a chain that takes pairs.
+    key: str | None = None
+
+
+def stages(operators: Sequence[Operator]) -> list[list[int]]:
+    """The positions of neighbours that run together: up to one that changes the number of records. A function with options is alone."""
+    found: list[list[int]] = []
+    for n, (before, one) in enumerate(zip([Operator(), *operators], operators)):
+        if isinstance(before, Each) and isinstance(one, Each) and not (before.resizes or before.is_beginning or one.paid):
+            found[-1].append(n)
+        else:
+            found.append([n])
+    return found
+
+
+def fused(operators: Sequence[Each], records: Records) -> Records:
+    for operator in operators:
+        records = operator.apply(records)
+    return records
+
+
+def chained(chain: Chain, task: Task, out: Writer) -> Writer:
+    """The first link of the chain that ends with `out`."""
+    operators, staff = chain.operators, chain.staff
+    each = {n: one for n, one in enumerate(operators) if isinstance(one, Each)}
+    calling = [n for n, one in each.items() if one.functions]
+    for positions in reversed(stages(operators)):
+        first, next_, paid = positions[0], out, operators[positions[0]].paid
+        is_fresh = not any(one.aliases for n, one in each.items() if n < first)
+        started: list[Each] = []
+        for n in reversed(positions):
+            out = operators[n].started(task, out)
+            started[:0] = [out] if isinstance(out, Each) else []
+        if not any(one.functions for one in started):
+            continue
+        keys = [chain.keys.get(n) if n in calling else f"{type(each[n]).__name__}{each[n].arguments}" for n in positions]
+        name = paid and paid.version is None and profile.name_of(paid.call)
+        journal = Journal(task.streams, " ".join(map(str, keys)), started[0].is_batched, name or None) if all(keys) else None
+        # Seeded random numbers follow the order of a task's records, unless actors seed each call.
+        if paid and staff and (paid.needs_actors or task.told.isolates or staff.seeds):
+            out = Actors(task, next_, paid, staff, journal, is_fresh)
+            continue
+        if isinstance(started[0], Call):
+            task.scope.may_need_actors, started[0].is_first = True, first == 1 and operators[0].is_beginning
+        stage = Stage(
+            functools.partial(fused, started),
+            [function for one in started for function in one.functions],
+            [function for n in calling for function in each[n].functions],
+            is_paid=bool(paid),
+            is_task_paid=any(one.paid for one in operators),
+            is_batched=started[0].is_batched,
+            is_first=first <= calling[0],
+            is_last=positions[-1] + 1 == len(operators),
+        )
+        # A task that needs only some records would call the function for too many.
+        out = Helpers(task, next_, stage, task.told.shares and not (task.limit or (staff and staff.seeds)), journal, is_fresh)
+        out.keeps_tables = started[0].keeps_tables
+    return out

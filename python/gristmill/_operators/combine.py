@@ -1,0 +1,155 @@
+"""Combines records within a task, two at a time. A variable `record` here has the record for the message of an error."""
+
+from __future__ import annotations
+
+import copy
+from typing import Any
+
+from gristmill._calls.function import as_pair
+from gristmill._codec.ordering import first_of
+from gristmill._codec.values import copies
+from gristmill._operators.base import Operator
+from gristmill._program.values import IMMUTABLE
+from gristmill._task.writer import Records, Table, UserFunction
+
+# Maximum number of keys whose values are combined in memory, before they are passed on.
+MAX_KEYS = 200_000
+MISSING = object()
+
+
+def own(value: Any) -> Any:
+    """A copy for a function that may change its first argument, as `a += b` does. Other records may share the value."""
+    is_fixed = type(value) in IMMUTABLE or (type(value) is tuple and IMMUTABLE.issuperset(map(type, value)))
+    return value if is_fixed else next(copies(value, 2))
+
+
+class Combine(Operator):
+    """Reduces the values of each key within a task, before the shuffle."""
+
+    shows_tasks, label = True, "combine"
+
+    def __init__(self, function: UserFunction) -> None:
+        self.function = function
+        # The values of the keys that have had one, and the results of those with more.
+        self.firsts: dict[Any, Any] = {}
+        self.values: dict[Any, Any] = {}
+
+    def write(self, records: Records) -> None:
+        function, firsts, values = self.function, self.firsts, self.values
+        for record in records:
+            key, value = record if type(record) is tuple and len(record) == 2 else as_pair(record)
+            before = values.get(key, MISSING)
+            if before is not MISSING:
+                values[key] = function(before, value)
+            elif key in firsts:
+                values[key] = function(own(firsts.pop(key)), value)
+            else:
+                firsts[key] = value
+                if len(firsts) + len(values) > MAX_KEYS:
+                    self.send()
+
+    def send(self) -> None:
+        for pairs in (self.values, self.firsts):
+            self.out.write(pairs.items())
+            pairs.clear()
+
+    def flush(self) -> None:
+        self.send()
+        self.out.flush()
+
+
+class Aggregate(Combine):
+    """Adds the values of each key to a copy of `zero` within a task, before the shuffle."""
+
+    def __init__(self, zero: Any, function: UserFunction) -> None:
+        super().__init__(function)
+        self.zero = zero
+
+    def write(self, records: Records) -> None:
+        function, values = self.function, self.values
+        for record in records:
+            key, value = record if type(record) is tuple and len(record) == 2 else as_pair(record)
+            before = values.get(key, MISSING)
+            values[key] = function(copy.deepcopy(self.zero) if before is MISSING else before, value)
+            if len(values) > MAX_KEYS:
+                self.send()
+
+
+def with_value(n: int, key: UserFunction | None, best: list[Any], value: Any) -> list[Any]:
+    return with_best(n, best, [(key(value) if key else value, value)])
+
+
+def with_best(n: int, best: list[Any], more: list[Any]) -> list[Any]:
+    """Pairs of a key and a value, among which are the n best of both lists."""
+    best += more
+    return first_of(n, best) if len(best) > 2 * n + 8 else best
+
+
+def best_values(n: int, best: list[Any]) -> list[Any]:
+    return [value for _, value in first_of(n, best)]
+
+
+class Summary(Operator):
+    """Writes one record for a task with records: the state that `step(state, records)` has left, from an empty list."""
+
+    shows_tasks = True
+
+    def __init__(self, step: UserFunction) -> None:
+        self.step = step
+        self.state: list[Any] = []
+
+    def write(self, records: Records) -> None:
+        self.state = self.step(self.state, records)
+
+    def flush(self) -> None:
+        self.out.write(self.state)
+        self.out.flush()
+
+
+class Count(Operator):
+    """Writes the number of a task's records."""
+
+    takes_tables, end = True, "count"
+    count = 0
+
+    def write(self, records: Records) -> None:
+        self.count += sum(1 for _ in records)
+
+    def write_table(self, batch: Table, is_borrowed: bool = False) -> None:
+        self.count += len(batch)
+
+    def flush(self) -> None:
+        self.out.write([self.count])
+        self.out.flush()
+
+
+def reduced(function: UserFunction, before: list[Any], records: Records) -> list[Any]:
+    value = before[0] if before else MISSING
+    for record in records:
+        value = own(record) if value is MISSING else function(value, record)
+    return [] if value is MISSING else [value]
+
+
+def by_first(choose: UserFunction, a: tuple[Any, Any], b: tuple[Any, Any]) -> tuple[Any, Any]:
+    return a if choose(a[0], b[0]) is a[0] else b
+
+
+def same(record: Any) -> Any:
+    return record
+
+
+def first(one: Any, other: Any) -> Any:
+    return one
+
+
+def one(_: Any) -> int:
+    return 1
+
+
+class First(Combine):
+    """Keeps the first value of each key."""
+
+    shows_tasks = False
+
+    def __init__(self) -> None:
+        super().__init__(first)

@@ -1,0 +1,219 @@
+"""The operators of Datasets that make something of each record. A variable `record` here has the record for the message of an error.
+
+Unlike Python's map and filter, a generator does not take a StopIteration of the function for the end of the records.
+"""
+
+from __future__ import annotations
+
+import operator
+import random
+from itertools import chain, starmap
+from typing import Any, Iterator
+
+from gristmill._calls.awaiting import READY, awaited
+from gristmill._calls.function import as_pair
+from gristmill._codec.keys import check_order, is_hashable
+from gristmill._operators.base import Beginning, Each, Operator
+from gristmill._program.values import PLAIN
+from gristmill._task.output import field
+from gristmill._task.writer import Record, Records, UserFunction
+
+
+class Read(Beginning):
+    """Takes the records of files, which must be Parquet or must not be."""
+
+    takes = "records"
+
+    def __init__(self, is_parquet: bool) -> None:
+        self.is_parquet = is_parquet
+
+    def apply(self, records: Records) -> Records:
+        return records
+
+
+class Values(Beginning):
+    def apply(self, pairs: Records) -> Records:
+        return map(operator.itemgetter(1), pairs)
+
+
+class Sorted(Beginning):
+    """Passes on the values of sorted pairs. These have kept their keys only if such a key may have an order of its own."""
+
+    def __init__(self, descends: bool) -> None:
+        self.descends, self.last = descends, None
+
+    def apply(self, pairs: Records) -> Iterator[Record]:
+        for key, value in pairs:
+            if key is not None:
+                if self.last is not None:
+                    check_order(self.last, key, self.descends)
+                self.last = key
+            yield value
+
+
+class Calling(Each):
+    aliases = True
+
+    def __init__(self, function: UserFunction) -> None:
+        self.function, self.functions = function, (function,)
+
+
+class Map(Calling):
+    def apply(self, records: Records) -> Iterator[Record]:
+        function, ready = self.function, READY
+        for record in records:
+            made = function(record)
+            yield made if type(made) in ready else awaited(made)
+
+
+class Filter(Calling):
+    resizes, aliases = True, False
+
+    def apply(self, records: Records) -> Iterator[Record]:
+        function = self.function
+        for record in records:
+            if (is_kept := function(record)) and (is_kept is True or awaited(is_kept)):
+                yield record
+
+
+class FlatMap(Calling):
+    resizes = True
+
+    def apply(self, records: Records) -> Iterator[Record]:
+        function, ready = self.function, READY
+        for record in records:
+            made = function(record)
+            yield from made if type(made) in ready else awaited(made, True)
+
+
+class MapValues(Calling):
+    def apply(self, records: Records) -> Iterator[Record]:
+        function, ready = self.function, READY
+        for record in records:
+            key, value = record if type(record) is tuple and len(record) == 2 else as_pair(record)
+            made = function(value)
+            yield key, made if type(made) in ready else awaited(made)
+
+
+class Keyed(Calling):
+    def apply(self, records: Records) -> Iterator[Record]:
+        function = self.function
+        for record in records:
+            yield function(record), record
+
+
+class SortKeyed(Calling):
+    sorts = True
+
+    def apply(self, records: Records) -> Iterator[Record]:
+        function = self.function
+        for record in records:
+            key = function(record)
+            yield key if type(key) in PLAIN or is_hashable(key) else without_lists(key), record
+
+
+def without_lists(key: Any) -> Any:
+    return tuple(map(without_lists, key)) if isinstance(key, (list, tuple)) else key
+
+
+class KeyedValues(Calling):
+    def apply(self, records: Records) -> Iterator[Record]:
+        function = self.function
+        for record in records:
+            key, value = as_pair(record)
+            yield key, (function(value), value)
+
+
+class Ranges(Each):
+    """Gives the numbers of ranges. They are the records of the task's progress."""
+
+    resizes = True
+
+    def apply(self, bounds: Records) -> Records:
+        return chain.from_iterable(map(self.numbers, starmap(range, bounds)))
+
+    def numbers(self, numbers: range) -> Records:
+        self.task.position.count, self.task.position.originals = 0, None
+        return self.task.position.through(numbers)
+
+
+class Paired(Each):
+    def apply(self, records: Records) -> Iterator[Record]:
+        for record in records:
+            yield record if type(record) is tuple and len(record) == 2 else as_pair(record)
+
+
+class Item(Paired):
+    def __init__(self, index: int) -> None:
+        self.index = index
+
+    def apply(self, records: Records) -> Iterator[Record]:
+        return map(operator.itemgetter(self.index), super().apply(records))
+
+
+class WithCount(Each):
+    def apply(self, records: Records) -> Iterator[Record]:
+        for record in records:
+            yield "sum", record
+            yield "count", 1
+
+
+class WithOne(Each):
+    def apply(self, records: Records) -> Iterator[Record]:
+        for record in records:
+            yield record, 1
+
+
+class WithPath(Each):
+    needs_file = True
+
+    def apply(self, contents: Records) -> Iterator[Record]:
+        for content in contents:
+            yield {"path": self.task.scope.file, "bytes": content}
+
+
+class Unkeyed(Each):
+    def apply(self, records: Records) -> Iterator[Record]:
+        for record in records:
+            yield None, record
+
+
+class AsLines(Each):
+    """Gives pairs that become the lines of a text: with a tab for a pair."""
+
+    def apply(self, records: Records) -> Iterator[Record]:
+        for record in records:
+            is_pair = type(record) is tuple and len(record) == 2
+            # A line of a job leaves None out, with its tab.
+            yield tuple("" if field is None else field for field in record) if is_pair else (None, record)
+
+
+class AsFolders(Each):
+    """Gives pairs whose keys name the folders of their lines."""
+
+    def __init__(self, column: str) -> None:
+        self.column = column
+
+    def apply(self, records: Records) -> Iterator[Record]:
+        for record in map(as_pair, records):
+            key, line = "__HIVE_DEFAULT_PARTITION__" if record[0] is None else field(record[0]), field(record[1])
+            if not {"/", "\t", "\n", "\r"}.isdisjoint(key) or "\n" in line:
+                raise ValueError(
+                    "with partition_by, a key cannot have slashes, tabs or line ends, and a value no line feed; use write_json"
+                )
+            yield f"{self.column}={key}", line
+
+
+class Sample(Operator):
+    draws = shows_tasks = True
+    label = "sample"
+
+    def __init__(self, fraction: float, seed: int) -> None:
+        self.fraction, self.seed = fraction, seed
+
+    def begin(self) -> None:
+        self.draw = random.Random(f"{self.seed} {self.task.told.number}").random
+
+    def write(self, records: Records) -> None:
+        draw, fraction = self.draw, self.fraction
+        self.out.write(record for record in records if draw() < fraction)

@@ -1,0 +1,74 @@
+"""The operators that begin the chain of a Dataset after a shuffle: they reduce groups, or join the values of two sources."""
+
+from __future__ import annotations
+
+import functools
+from typing import Any, Iterable, Iterator, Sequence
+
+from gristmill._codec.values import copies, unpickled
+from gristmill._operators.base import Each
+from gristmill._operators.each import Calling
+from gristmill._task.task import Task
+from gristmill._task.writer import Record, Records, UserFunction
+
+
+class Reduce(Calling):
+    """Its function makes a pair of a key and its values."""
+
+    resizes, aliases = True, False
+
+    def apply(self, groups: Records) -> Iterator[Record]:
+        function, position = self.function, self.task.position
+        for position.at, values in groups:
+            yield function(position.at, values)
+
+
+def group(key: Any, values: Sequence[Any]) -> tuple[Any, Any]:
+    return key, values
+
+
+def first_of_group(key: Any, values: Sequence[Any]) -> tuple[None, Any]:
+    return None, values[0]
+
+
+def reduce_group(function: UserFunction, key: Any, values: Sequence[Any]) -> tuple[Any, Any]:
+    return key, functools.reduce(function, values)
+
+
+class Join(Each):
+    resizes = True
+
+    def __init__(self, how: str) -> None:
+        self.how = how
+
+    def apply(self, records: Records) -> Iterator[Record]:
+        position = self.task.position
+        for position.at, left, right in joined(records, self.how, self.task):
+            yield position.at, (left, right)
+
+
+def joined(records: Records, how: str, task: Task) -> Iterator[tuple[Any, Any, Any]]:
+    """The key, a left and a right value for each result of a join. Each has values of its own, which a function may change."""
+    pass_ = task.told.pass_
+    return probes(records, pass_["source"]) if pass_ and pass_["work"] == "probe" else nested_loops(records, how)
+
+
+def nested_loops(groups: Records, how: str) -> Iterator[tuple[Any, Any, Any]]:
+    """For a join whose sources are sorted."""
+    for key, (lefts, rights) in groups:
+        rights = rights or ([None] if how in ("left", "full") else [])
+        is_shared = len(lefts) > 1
+        for left in lefts or ([None] if how in ("right", "full") else []):
+            for own, right in zip(copies(left, len(rights)), rights):
+                yield key, own, next(copies(right, 2)) if is_shared else right
+
+
+def probes(found: Iterable[tuple[Any, Any, list[Any]]], source: int) -> Iterator[tuple[Any, Any, Any]]:
+    """For a join that reads this source, from each key and value with its matches in the other one."""
+    for key, value, matches in found:
+        if len(matches) == 1 and type(matches[0]) is not bytes:
+            yield (key, matches[0], value) if source else (key, value, matches[0])
+            continue
+        matches = unpickled(matches) or [None]
+        for own, match in zip(copies(value, len(matches)), matches):
+            yield (key, match, own) if source else (key, own, match)

@@ -1,0 +1,103 @@
+"""The operators of `take` and `limit`. What lies beyond their records must not fail, count or be skipped.
+
+Tasks run side by side, so most cannot know how many of their records are needed. Such a task writes what has happened among its
+records, as `Event`s. A second job then goes through all of them in order, up to the last record that is needed.
+"""
+
+from __future__ import annotations
+
+from itertools import islice
+from typing import Iterator, NamedTuple
+
+from gristmill._operators.base import Operator
+from gristmill._program.context import Tally
+from gristmill._program.failures import Failure, Forwarded
+from gristmill._task.task import Enough
+from gristmill._task.writer import Record, Records
+
+# The counter by which a job says that its records have events among them.
+HAS_EVENTS = "gristmill:events among records"
+
+
+class Event(NamedTuple):
+    tally: Tally
+    failure: Failure | None
+
+
+class Head(Operator):
+    """Passes on the first n records of a task, or fewer if earlier tasks have had some. Without `may_defer` it writes no events."""
+
+    label = "limit"
+
+    def __init__(self, n: int, may_defer: bool = True) -> None:
+        self.left, self.may_defer = n, may_defer
+
+    def begin(self) -> None:
+        told, self.task.limit = self.task.told, self
+        self.left, self.defers = self.left if told.room is None else told.room, self.may_defer and not told.is_exact
+
+    def write(self, records: Records) -> None:
+        self.out.write(self.taken(records))
+        self.task.write_room(self.left)
+        if not self.left:
+            raise Enough
+
+    def taken(self, records: Records) -> Iterator[Record]:
+        scope = self.task.scope
+        for record in islice(records, self.left):
+            if scope.counts or scope.skips:
+                yield from self.settled(None)
+            self.left -= 1
+            yield record
+
+    def settled(self, failure: Failure | None) -> list[Event]:
+        """Makes all count that has happened so far, or returns its event."""
+        tally = self.task.scope.take()
+        if not self.defers:
+            self.task.commit(tally)
+        elif any(tally) or failure:
+            self.task.counts[HAS_EVENTS], self.task.skipped = 1, self.task.skipped + len(tally[1])
+            return [Event(tally, failure)]
+        return []
+
+    def stop(self, failure: Failure | None = None) -> bool:
+        if failure and not self.defers:
+            return False
+        self.out.write(self.settled(failure) if self.left else ())
+        self.task.write_room(0)
+        self.out.flush()
+        return True
+
+    def flush(self) -> None:
+        self.out.write(self.settled(None))
+        self.out.flush()
+
+
+class Replay(Operator):
+    """Lets the events among its records happen."""
+
+    skips = True
+
+    def write(self, records: Records) -> None:
+        self.out.write(self.replayed(records))
+
+    def replayed(self, values: Records) -> Iterator[Record]:
+        for value in values:
+            if type(value) is not Event:
+                yield value
+                continue
+            self.task.scope.add((value.tally[0], [(reason, text, None) for reason, text, _ in value.tally[1]]))
+            if value.failure:
+                raise Forwarded(value.failure)
+
+
+class Limit(Operator):
+    """Passes on the first n records of the only task."""
+
+    def __init__(self, n: int) -> None:
+        self.left = n
+
+    def write(self, records: Records) -> None:
+        taken = list(islice(records, self.left))
+        self.left -= len(taken)
+        self.out.write(taken)

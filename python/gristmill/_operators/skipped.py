@@ -1,0 +1,32 @@
+"""Reads the list of a job's bad records (`engine/src/pipeline/bad.rs`)."""
+
+from __future__ import annotations
+
+import base64
+import codecs
+import pickle
+import zlib
+from typing import Any, Iterator
+
+from gristmill._calls.attempts import BY_FUNCTION
+from gristmill._operators.base import Each
+from gristmill._task.writer import Records
+
+LIST = "_bad/records.jsonl"
+# What the list names as the input of a record that does not come from a file.
+NO_FILE = "the result of a step"
+
+
+class Skipped(Each):
+    takes = "records"
+
+    def apply(self, lines: Records) -> Iterator[dict[str, Any]]:
+        for line in lines:
+            text = codecs.decode(line["record"], "unicode_escape").encode("latin-1")
+            # A record that cannot be read is whatever the input had, and must never be unpickled.
+            if line["reason"].startswith(BY_FUNCTION):
+                file, record = pickle.loads(zlib.decompress(base64.b64decode(text.rpartition(b"\0")[2])))
+                yield {"record": record, "file": file, "error": line["reason"][len(BY_FUNCTION) :]}
+            else:
+                file = None if line["input"] == NO_FILE else line["input"]
+                yield {"record": text.decode("utf-8", "surrogateescape"), "file": file, "error": line["reason"]}

@@ -1,0 +1,35 @@
+"""What the code of a function refers to."""
+
+from __future__ import annotations
+
+import dis
+import functools
+import types
+from typing import Any, Iterator, Mapping
+
+
+def all_code(code: types.CodeType) -> Iterator[types.CodeType]:
+    yield code
+    for constant in code.co_consts:
+        if isinstance(constant, types.CodeType):
+            yield from all_code(constant)
+
+
+@functools.lru_cache(maxsize=4096)
+def operands(code: types.CodeType, *operations: str) -> list[str]:
+    """The names that these operations have in a function, and in the functions within it."""
+    return sorted({op.argval for inner in all_code(code) for op in dis.get_instructions(inner) if op.opname in operations})
+
+
+def cells_of(function: types.FunctionType) -> Iterator[tuple[str, Any]]:
+    """The name and the cell of each variable of a closure that has a value."""
+    for name, cell in zip(function.__code__.co_freevars, function.__closure__ or ()):
+        try:
+            cell.cell_contents  # noqa: B018
+        except ValueError:
+            continue
+        yield name, cell
+
+
+def is_imported(namespace: Mapping[str, object]) -> bool:
+    return namespace.get("__name__") != "__main__" and namespace.get("__spec__") is not None

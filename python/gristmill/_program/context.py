@@ -1,0 +1,184 @@
+"""What a job's functions can ask about their job, and report to it."""
+
+from __future__ import annotations
+
+import contextlib
+import os
+import sys
+import threading
+from contextvars import ContextVar
+from typing import Callable, Dict, Iterator, List, NamedTuple, Optional, Tuple
+
+from gristmill._program import process
+from gristmill._program.failures import Joined, Restart, Unstorable
+
+# Highest value of a counter: it has 64 bits.
+MAX_COUNT = 2**63 - 1
+# Most characters of a status.
+MAX_STATUS = 4000
+COUNTING = threading.RLock()
+
+
+class Params(Dict[str, str]):
+    r"""The parameters of a job file, as text: the values of `--param NAME=VALUE`, or of `params` in `run`.
+
+    Examples:
+        >>> from pathlib import Path
+        >>> _ = Path("job.py").write_text("from gristmill import params\ndef map(_, line): yield params['unit'], 1")
+        >>> gm.run("job.py", "examples/books", params={"unit": "line"}).output.first()
+        ('line', 1)
+    """
+
+    def __missing__(self, name: str) -> str:
+        raise KeyError(f"the job has no parameter {name}; add --param {name}=VALUE")
+
+
+params: dict[str, str] = Params()
+
+
+# A skipped record: the reason, its text, and its offset in the task's input, unless it is the current record.
+Skip = Tuple[str, str, Optional[int]]
+# Counters and skipped records.
+Tally = Tuple[Dict[str, int], List[Skip]]
+
+
+class Scope:
+    """What the functions of this module act on: a task, or one call in an actor."""
+
+    # Set for a task: takes its status, and takes a skipped record in place of `skips`.
+    show: Callable[[str], None] | None = None
+    report: Callable[[Skip], None] | None = None
+    # Whether the task itself calls a function with options.
+    may_need_actors = False
+
+    def __init__(self, file: str | None) -> None:
+        # The file of the current record: None if there is none, and empty for a batch from several files.
+        self.file = file
+        self.counts: dict[str, int] = {}
+        self.skips: list[Skip] = []
+
+    def skip(self, skip: Skip) -> None:
+        (self.report or self.skips.append)(skip)
+
+    def take(self) -> Tally:
+        """Removes what has been counted and skipped so far."""
+        with COUNTING:
+            counts, skips, self.skips = self.counts.copy(), self.skips, []
+            self.counts.clear()
+        return counts, skips
+
+    def add(self, tally: Tally) -> None:
+        for name, amount in tally[0].items():
+            add(self.counts, name, amount)
+        for skip in tally[1]:
+            self.skip(skip)
+
+    def reset(self, counts: dict[str, int] | None) -> None:
+        self.counts.clear()
+        self.counts.update(counts or ())
+
+
+# The scope of this interpreter, which also holds for threads that a function starts. Concurrent calls each have their own.
+running: Scope | None = None
+CALL: ContextVar[Scope | None] = ContextVar("call", default=None)
+# Has the counters of a job file's top-level statements, which count in the first task.
+EARLY = Scope(None)
+
+
+@contextlib.contextmanager
+def using(scope: Scope) -> Iterator[None]:
+    global running
+    before, running = running, scope
+    try:
+        yield
+    finally:
+        running = before
+
+
+class Interpreter(NamedTuple):
+    number: int
+    """From 0, among the interpreters that hold the same function on this machine."""
+    interpreters: int
+    """How many of these there may be."""
+    threads: int
+    """Its share of the job's threads on this machine."""
+
+
+own = Interpreter(0, 1, os.cpu_count() or 1)
+
+
+def interpreter() -> Interpreter:
+    """Tells a class or a function with options which of its interpreters runs it, so that it can choose a GPU and its threads.
+
+    The result has its `number`, from 0 on each machine, the most `interpreters` there, and its share of `threads`.
+
+    Examples:
+        >>> gm.from_list([1]).map(lambda _: gm.interpreter().number, interpreters=1).collect()
+        [0]
+    """
+    if process.is_supervised and running and running.show:
+        if running.may_need_actors:
+            raise Restart("actors", "a function has called interpreter(); add interpreters=... to its method")
+        raise RuntimeError("only a class or a function with options has interpreters of its own; add interpreters=... to its method")
+    return own
+
+
+def add(counts: dict[str, int], name: str, amount: int) -> None:
+    with COUNTING:
+        counts[name] = max(-MAX_COUNT, min(MAX_COUNT, counts.get(name, 0) + amount))
+
+
+def counter(group: object, name: object, amount: int = 1) -> None:
+    """Adds to a counter of the job. Only tasks that succeed count. The sums are in `counters`, by "GROUP:NAME".
+
+    Args:
+        group: The first part of its name.
+        name: The second part.
+        amount: The number to add.
+
+    Examples:
+        >>> def is_long(word):
+        ...     gm.counter("words", "long" if len(word) > 3 else "short")
+        ...     return len(word) > 3
+        >>> gm.from_list(["rye", "oats", "wheat"]).filter(is_long).write_text("long").counters
+        {'words:long': 2, 'words:short': 1}
+    """
+    name = f"{group}:{name}".encode("utf-8", "backslashreplace").decode()
+    add((CALL.get() or running or EARLY).counts, name, int(amount))
+
+
+def status(text: object) -> None:
+    """Reports what the task is doing, for the job's progress and its page.
+
+    Args:
+        text: One line, of up to 4,000 characters.
+
+    Examples:
+        >>> def load(name):
+        ...     gm.status(f"loading {name}")
+        ...     return name
+        >>> gm.from_list(["rye"]).map(load).count()
+        1
+    """
+    line = " ".join(str(text).splitlines())[:MAX_STATUS]
+    scope = CALL.get() or running
+    if scope and scope.show:
+        scope.show(line)
+    elif process.is_supervised and not scope:
+        print(f"reporter:status:{line}", file=sys.stderr, flush=True)
+
+
+def input_file() -> str:
+    """The name of the file that the current record comes from. It works only before a shuffle or a cache.
+
+    Examples:
+        >>> gm.read_text("examples/books").map(lambda line: gm.input_file()).first()
+        'examples/books/the-bakers.txt'
+    """
+    if not (scope := CALL.get() or running):
+        raise RuntimeError("input_file works only in a function that a job has called")
+    if scope.file is None:
+        raise Unstorable("input_file works only before a shuffle or a cache; there, write .map(lambda record: (input_file(), record))")
+    if not scope.file:
+        raise Joined("input_file is unknown for a batch with the records of several files")
+    return scope.file

@@ -1,0 +1,64 @@
+"""Generators of random numbers. Copies of one state would draw the same numbers in each interpreter."""
+
+from __future__ import annotations
+
+import contextlib
+import importlib
+import pickle
+import sys
+from typing import Any, Iterable, Iterator, Mapping
+
+from gristmill._program.user_warnings import warn
+
+# The generators behind the functions of these modules: the module and the name of each.
+SHARED = {"random": ("random", "_inst"), "numpy.random": ("numpy.random.mtrand", "_rand")}
+# The copies that the current job has, each with its state at the start.
+copies: list[tuple[Any, bytes]] = []
+
+
+def shared(name: str) -> Any:
+    return getattr(importlib.import_module(SHARED[name][0]), SHARED[name][1])
+
+
+def name_of(value: object) -> str | None:
+    """The module whose shared generator this is, if it is one."""
+    return next((name for name, (module, own) in SHARED.items() if value is getattr(sys.modules.get(module), own, name)), None)
+
+
+def is_generator(value: object) -> bool:
+    random, numpy = sys.modules.get("random"), sys.modules.get("numpy.random")
+    if isinstance(value, getattr(random, "Random", ())):
+        return not isinstance(value, getattr(random, "SystemRandom", ()))
+    return isinstance(value, (getattr(numpy, "Generator", ()), getattr(numpy, "RandomState", ())))
+
+
+def seed(seeds: Mapping[str, int], task: str) -> None:
+    """Seeds the shared generators of these modules for a task."""
+    for name, number in seeds.items():
+        text = f"{number} {task}".encode()
+        shared(name).seed(text if name == "random" else list(text))
+
+
+@contextlib.contextmanager
+def restored(names: Iterable[str]) -> Iterator[None]:
+    """At its end, the shared generators of these modules have the states that they had at its start."""
+    with contextlib.ExitStack() as stack:
+        for own in map(shared, names):
+            get, set_ = (own.getstate, own.setstate) if hasattr(own, "getstate") else (own.get_state, own.set_state)
+            stack.callback(set_, get())
+        yield
+
+
+def watch(generators: Iterable[Any]) -> None:
+    copies[:] = ((generator, pickle.dumps(generator)) for generator in generators)
+
+
+def check() -> None:
+    """Warns if a function has drawn from a copy."""
+    drawn = [generator for generator, before in copies if pickle.dumps(generator) != before]
+    if drawn:
+        copies.clear()
+        warn(
+            f"each interpreter has a copy of the {type(drawn[0]).__name__} that a function draws from, so random numbers repeat; "
+            "call the functions of the module, as in random.random(), or create the generator within the function"
+        )

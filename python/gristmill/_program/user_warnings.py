@@ -1,0 +1,109 @@
+"""Python's warnings in jobs. An interpreter applies the filters of the program that started the job, and sends it the rest."""
+
+from __future__ import annotations
+
+import json
+import os
+import sys
+import warnings
+from typing import Any, Sequence
+
+# Most warnings that an interpreter sends for one job, and most characters of each.
+MAX_WARNINGS, MAX_TEXT = 100, 4000
+# The data of the job's warnings so far, and the frames that are not sent yet. A finalizer may warn while another is written.
+seen: set[str] = set()
+unsent: list[bytes] = []
+# The notes of this interpreter's job, each with whether it was sent.
+notes: dict[str, bool] = {}
+
+
+class GristmillWarning(UserWarning):
+    """A job probably does not do what its author means. The message has the line to write instead.
+
+    Examples:
+        >>> import warnings
+        >>> with warnings.catch_warnings():
+        ...     warnings.simplefilter("error", gm.GristmillWarning)
+        ...     gm.from_list([("ann", [1]), ("ann", [2])]).sum_by_key().collect()
+        Traceback (most recent call last):
+        GristmillWarning: sum_by_key joins values of type list; if you mean that, write reduce_by_key(operator.add)
+    """
+
+    __module__ = "gristmill"
+
+
+def warn(text: str) -> None:
+    """Warns at the innermost line of the user's code, if there is one."""
+    frame: Any = sys._getframe()
+    level = 1
+    while frame and frame.f_globals.get("__name__", "").partition(".")[0] in ("gristmill", "contextlib"):
+        frame, level = frame.f_back, level + 1
+    is_users = frame and not frame.f_code.co_filename.endswith("/harness.py")
+    warnings.warn(text, GristmillWarning, stacklevel=level if is_users else 2)
+
+
+def note(text: str) -> None:
+    """Tells the user of a likely mistake or a cost, once. The text follows the name of the job's file."""
+    notes.setdefault(text, False)
+
+
+def name_of(category: type) -> str:
+    return f"{category.__module__}:{category.__qualname__}"
+
+
+class ByName(type):
+    """A filter's category that matches by its name, so that its module need not be imported."""
+
+    def __subclasscheck__(cls, other: type) -> bool:
+        return cls.__name__ in map(name_of, other.__mro__)
+
+
+def filters() -> list[tuple[Any, ...]]:
+    """The filters of this interpreter, for `use_filters` in another."""
+    own: Any = warnings.filters
+    return [(action, text, name_of(category), *where) for action, text, category, *where in own if isinstance(category, type)]
+
+
+def use_filters(given: Sequence[tuple[Any, ...]]) -> None:
+    warnings.resetwarnings()
+    seen.clear()
+    notes.clear()
+    own: Any = warnings.filters
+    for action, text, name, *where in given:
+        own.append((action if action in ("error", "ignore") else "default", text, ByName(name, (Warning,), {}), *where))
+
+
+def forward() -> None:
+    """From now on, adds warnings to `unsent` instead of printing them: a line for people, and then JSON for `issue`."""
+    usual, owner = warnings.showwarning, os.getpid()
+
+    def show(message: object, category: Any, filename: str, lineno: int, *_: object, **__: object) -> None:
+        if os.getpid() != owner:
+            return usual(str(message), category, filename, lineno)
+        frame: Any = sys._getframe()
+        while frame and frame.f_code.co_filename != filename:
+            frame = frame.f_back
+        text, module = str(message)[:MAX_TEXT], frame and frame.f_globals.get("__name__")
+        data = json.dumps([text, list(map(name_of, category.__mro__)), filename, lineno, module or filename])
+        if data not in seen and len(seen) < MAX_WARNINGS:
+            seen.add(data)
+            unsent.append(f"{category.__name__}: {' '.join(text.split())}\n{data}".encode("utf-8", "backslashreplace"))
+
+    warnings.showwarning = show
+
+
+# The warnings that `issue` has shown, by their modules.
+registries: dict[str, Any] = {}
+
+
+def issue(data: str) -> None:
+    """Issues a warning that another interpreter has sent, with its own class or the nearest base that is imported here."""
+    text, names, filename, lineno, module = json.loads(data)
+    for name in names:
+        category: Any = sys.modules.get(name.partition(":")[0])
+        for attribute in name.partition(":")[2].split("."):
+            category = getattr(category, attribute, None)
+        if isinstance(category, type) and issubclass(category, Warning):
+            warning = category.__new__(category)
+            warning.args = (text,)
+            return warnings.warn_explicit(warning, category, filename, lineno, module, registries.setdefault(module, {}))

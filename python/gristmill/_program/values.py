@@ -1,0 +1,18 @@
+"""Sets of Python's types, and the text of a value for messages."""
+
+from __future__ import annotations
+
+from datetime import date, datetime, time, timedelta
+from decimal import Decimal
+
+# Types that marshal preserves. It silently turns some other types into bytes.
+PLAIN: set[type] = {int, str, float, bool, bytes, type(None)}
+IMMUTABLE: set[type] = PLAIN | {Decimal, date, datetime, time, timedelta}
+
+
+def shown(value: object, most: int = 200) -> str:
+    try:
+        text = repr(value)
+    except Exception:  # Raised by a class of the job.
+        text = object.__repr__(value)
+    return text if len(text) <= most else text[:most] + "..."

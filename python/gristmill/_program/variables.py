@@ -1,0 +1,81 @@
+"""Notices variables that differ from what a function's author has seen: later in the program, or in another interpreter."""
+
+from __future__ import annotations
+
+import enum
+import importlib
+import os
+import sys
+import weakref
+import zlib
+from datetime import date, time, timedelta
+from decimal import Decimal
+from itertools import islice
+from typing import Any, Iterator, Mapping
+
+from gristmill._program import generators
+from gristmill._program.modules import is_installed
+from gristmill._program.user_warnings import warn
+from gristmill._program.values import PLAIN
+
+COLLECTIONS = (dict, list, tuple, set, frozenset)
+# An outline has this many items of each collection, and as many levels.
+ITEMS, LEVELS = 50, 2
+
+
+def outline(value: Any, levels: int = LEVELS) -> Any:
+    """Plain values that differ if a setting or a small collection does. Its cost does not grow with the value's size."""
+    try:
+        return outline_of(value, levels)
+    except Exception:
+        # A proxy may fail at any question.
+        return type(value).__name__
+
+
+def outline_of(value: Any, levels: int) -> Any:
+    if type(value) in PLAIN:
+        return (len(value), value[:1000]) if isinstance(value, (str, bytes)) else hex(value) if type(value) is int else repr(value)
+    if isinstance(value, (date, time, timedelta, Decimal, enum.Enum)):
+        return str(value)
+    if not levels:
+        return type(value).__name__
+    if isinstance(value, (set, frozenset)):
+        return len(value), len(value) <= ITEMS and sorted(repr(outline(item, levels - 1)) for item in value)
+    if isinstance(value, dict):
+        # A dictionary that was filled from a set has another order in each interpreter.
+        items = ([outline(part, levels - 1) for part in item] for item in list(islice(value.items(), ITEMS)))
+        return len(value), len(value) <= ITEMS and sorted(map(repr, items))
+    if isinstance(value, (list, tuple)):
+        return len(value), [outline(item, levels - 1) for item in value[:ITEMS]]
+    cls = value if isinstance(value, type) else type(value)
+    if cls.__module__ in ("argparse", "types") or not is_installed(cls.__module__):
+        return outline({name: item for name, item in getattr(value, "__dict__", {}).items() if not name.startswith("__")}, levels)
+    return cls.__name__
+
+
+def checksum(module: Any, name: str) -> int:
+    """Of a variable of a module. On a cluster, the module is in another folder."""
+    text = repr(outline(vars(module).get(name)))
+    is_path = (os.path.dirname(getattr(module, "__file__", None) or "") or "\0") in text
+    return 0 if is_path else zlib.crc32(text.encode("utf-8", "backslashreplace")) & 0xFFFF
+
+
+# For each module, the checksums that its variables had before a function ran.
+first: weakref.WeakKeyDictionary[Any, dict[str, int]] = weakref.WeakKeyDictionary()
+
+
+def compare(callers: Mapping[tuple[str, str], int]) -> Iterator[Any]:
+    """Warns of variables of modules whose checksums differ from the caller's. Gives those that are generators."""
+    for (module_name, name), wanted in callers.items():
+        try:
+            module = sys.modules.get(module_name) or importlib.import_module(module_name)
+        except ImportError:
+            # The function that imports it gets the error, if it is called.
+            continue
+        if generators.is_generator(vars(module).get(name)):
+            yield vars(module)[name]
+        if first.setdefault(module, {}).setdefault(name, checksum(module, name)) != wanted:
+            warn(
+                f"{module_name}.{name} has another value in the job than in your program, because the job imports {module_name} "
+                f"anew; to send your program's values, call cloudpickle.register_pickle_by_value({module_name})"
+            )

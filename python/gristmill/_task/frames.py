@@ -1,0 +1,86 @@
+"""The kinds of frames between an interpreter and the program. `code/src/python/frame.rs` says what each holds."""
+
+from __future__ import annotations
+
+import struct
+from enum import IntEnum, auto
+from typing import Sequence
+
+# The length of the payload, and the kind.
+HEAD = struct.Struct("<IB")
+# The site, and the numbers of the function and of the piece.
+ADDRESS = struct.Struct("<BII")
+# The kind of an answer, the helpers or actors that there are, the pieces that wait for one, and the piece that it is about.
+ANSWER = struct.Struct("<BIII")
+TICKET = struct.Struct("<Q")
+
+
+class Numbered(IntEnum):
+    @staticmethod
+    def _generate_next_value_(name: str, start: int, count: int, last_values: Sequence[int]) -> int:
+        return count
+
+
+class Down(Numbered):
+    TASK = auto()
+    PLAN = auto()
+    ACTOR = auto()
+    NEXT_FILE = auto()
+    LINES = auto()
+    RECORDS = auto()
+    ROWS = auto()
+    COLUMNS = auto()
+    BATCH = auto()
+    ECHO = auto()
+    PAIRS = auto()
+    MATCHES = auto()
+    GROUPS = auto()
+    GROUPS_IN_RUNS = auto()
+    LARGE_GROUP = auto()
+    MORE_VALUES = auto()
+    GROUP_END = auto()
+    PIECE = auto()
+    ANSWER = auto()
+    END = auto()
+
+
+class Up(Numbered):
+    LOADED = auto()
+    BUILT = auto()
+    GROUPS = auto()
+    PICKLED_GROUPS = auto()
+    SHUFFLED = auto()
+    PAIRS = auto()
+    NUMBERS = auto()
+    LINES = auto()
+    ROWS = auto()
+    BATCH = auto()
+    BAD = auto()
+    NOTE = auto()
+    WARNING = auto()
+    STATUS = auto()
+    HEARTBEAT = auto()
+    PROCESSED = auto()
+    ROOM = auto()
+    OFFER = auto()
+    ASK = auto()
+    LOAD = auto()
+    RESUME = auto()
+    SAVE = auto()
+    OUTCOMES = auto()
+    DONE = auto()
+    FAILED = auto()
+
+
+class Site(Numbered):
+    HELPERS = auto()
+    ACTORS = auto()
+    LONE_ACTOR = auto()
+
+
+class Answer(Numbered):
+    NOTHING = auto()
+    TAKE_BACK = auto()
+    OUTCOMES = auto()
+    CRASH = auto()
+    FAILURE = auto()

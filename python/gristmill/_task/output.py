@@ -1,0 +1,326 @@
+"""Three destinations of a task's pairs: lines of the output, rows for --output-format, and pairs for a later step."""
+
+from __future__ import annotations
+
+import json
+import marshal
+import re
+from datetime import date
+from decimal import Decimal
+from typing import Any, Iterable
+
+from gristmill._codec import arrow
+from gristmill._codec.keys import is_hashable, sent
+from gristmill._codec.large_group import LargeGroup
+from gristmill._codec.tables import Whole, rows_of
+from gristmill._codec.tags import FIRST_DAY, with_tags
+from gristmill._codec.types import Unknown, as_json, is_record, simpler, tagged
+from gristmill._codec.values import marshalled, pickled
+from gristmill._program.failures import Wrong
+from gristmill._program.user_warnings import note
+from gristmill._program.values import IMMUTABLE, PLAIN, shown
+from gristmill._task.frames import Up
+from gristmill._task.pairs import checked
+from gristmill._task.streams import Bytes, Streams
+from gristmill._task.writer import Table, Writer
+
+# Target bytes of a frame, and maximum keys and values in one, which stay in the processor's cache.
+BYTES, ITEMS = 256 << 10, 4_000
+# Most rows that are packed together. They may be large.
+RUN = 32
+# Types that a frame holds without conversion.
+UNCHANGED = PLAIN - {bytes}
+JSON = json.JSONEncoder(ensure_ascii=False, default=as_json).encode
+# Halves of surrogate pairs. Those in between stand for bytes that were not UTF-8.
+HALF = re.compile("[\ud800-\udc7f\udd00-\udfff]")
+# Types that are written as Python shows them.
+SHOWN = PLAIN - {bytes, type(None)}
+AS_TABLE = "for output that can be read back, add --output-format jsonl, csv or parquet"
+
+
+class Output(Writer):
+    """The end of a chain. It takes pairs."""
+
+    # Grows with the output, which shows that the task makes progress.
+    n = 0
+    # Whether its keys only sort, and are never tested for equality.
+    sorts = False
+
+    def __init__(self, streams: Streams) -> None:
+        self.streams = streams
+
+    def write_table(self, batch: Table, is_borrowed: bool = False) -> None:
+        for stream in arrow.streams_of(batch):
+            self.write_stream(stream)
+
+    def write_stream(self, stream: Bytes) -> None:
+        """Sends a batch in Arrow's IPC format, after all that was written."""
+        self.flush()
+        self.streams.write(Up.BATCH, stream)
+
+
+class Lines(Output):
+    """Each pair is a line: key, tab, value. If one of them is None, the line has only the other."""
+
+    def __init__(self, streams: Streams) -> None:
+        super().__init__(streams)
+        self.lines: list[str] = []
+        self.bytes = 0
+        # Numbers of lines that have only a value, and of those with both.
+        self.keyless = self.whole = 0
+
+    def write(self, pairs: Iterable[Any]) -> None:
+        for pair in pairs:
+            key, value = pair if type(pair) is tuple else checked(pair)
+            if type(key) in SHOWN and type(value) in SHOWN:
+                line, self.whole = f"{key}\t{value}\n", self.whole + 1
+            elif value is None:
+                line = ("" if key is None else key_field(key)) + "\n"
+            elif key is None:
+                line, self.keyless = field(value) + "\n", self.keyless + 1
+            else:
+                line, self.whole = f"{key_field(key)}\t{field(value)}\n", self.whole + 1
+            self.lines.append(line)
+            self.bytes += len(line)
+            self.n += 1
+            if self.bytes > BYTES:
+                self.flush()
+
+    def flush(self) -> None:
+        if not self.lines:
+            return
+        text = "".join(self.lines)
+        if text.count("\n") > len(self.lines):
+            note(f"writes text with line feeds, so that one pair takes several lines; {AS_TABLE}")
+        if self.keyless and self.whole:
+            note(f"has the key None beside others, and its lines have only a value; give it a name, or {AS_TABLE}")
+        self.streams.write(Up.LINES, text.encode("utf-8", "gristmill"))
+        self.lines, self.bytes = [], 0
+
+
+def key_field(key: Any) -> str:
+    """An enum that is a number is written as that number, which is the same key."""
+    return field(simpler(key) if isinstance(key, (int, float)) and type(key) not in PLAIN and not hasattr(key, "dtype") else key)
+
+
+def field(value: Any) -> str:
+    if isinstance(value, str):
+        return str.__str__(value)
+    if type(value) in SHOWN:
+        return str(value)
+    if isinstance(value, bytes):
+        return value.decode("utf-8", "surrogateescape")
+    if not isinstance(value, (tuple, list, dict, LargeGroup)):
+        text = str(value)
+        if text.startswith("<") and " at 0x" in text:
+            note(f"writes a {type(value).__name__}, which has no text of its own; convert it, as in list(value)")
+        # Arrays and data frames shorten their text, and wrap it.
+        if not getattr(value, "shape", None) and not (is_record(value) and ("..." in text or "\n" in text)):
+            return text
+    try:
+        text = dumped(value)
+    except (TypeError, ValueError) as error:
+        note(f"writes the text of Python in place of JSON, which cannot hold a value ({error}); convert that value")
+        return repr(value)
+    return text if text.isascii() else HALF.sub(lambda half: f"\\u{ord(half[0]):04x}", text)
+
+
+def dumped(value: Any) -> str:
+    try:
+        return JSON(value)
+    except Unknown:
+        raise
+    except TypeError:
+        return JSON(with_names(value))
+
+
+def with_names(value: Any) -> Any:
+    """The value with text for those keys of its dictionaries that the module json rejects."""
+    if isinstance(value, dict):
+        return {name_of(key): with_names(item) for key, item in value.items()}
+    if isinstance(value, (list, tuple)):
+        return [with_names(item) for item in value]
+    return value if isinstance(value, (str, int, float, type(None))) else with_names(as_json(value))
+
+
+def name_of(key: Any) -> str:
+    """The key of a dictionary as the name of a field."""
+    text = JSON(key)
+    return str(json.loads(text)) if text.startswith('"') else text
+
+
+class Rows(Output):
+    """Each pair is a row. Its cells are taken at once, because a function may change a record after it has yielded it."""
+
+    def __init__(self, streams: Streams) -> None:
+        super().__init__(streams)
+        self.packed = bytearray()
+        # The names of the last rows, their cells, and the number of these from which they are packed.
+        self.names: tuple[str, ...] | None = None
+        self.cells: list[Any] = []
+        self.most = 0
+
+    def write(self, pairs: Iterable[Any]) -> None:
+        cells, are_plain = self.cells, PLAIN.issuperset
+        for pair in pairs:
+            key, row = pair if type(pair) is tuple else checked(pair)
+            if key is None and type(row) is dict and tuple(row) == self.names and are_plain(map(type, row.values())):
+                cells += row.values()
+            else:
+                self.add(key, row)
+            if len(cells) >= self.most:
+                self.pack()
+
+    def add(self, key: Any, value: Any) -> None:
+        if type(value) is Whole:
+            return self.add_table(value.table)
+        try:
+            row = row_of(key, value)
+        except (Unknown, RecursionError) as error:
+            what = error if isinstance(error, Unknown) else "a value that contains itself"
+            raise Wrong(f"--output-format cannot write {what}, in {shown(value if key is None else (key, value))}") from None
+        if tuple(row) != self.names:
+            self.pack()
+            self.names = tuple(row) or None
+        self.cells += row.values()
+        if not row:
+            self.append((), 1)
+        elif not IMMUTABLE.issuperset(map(type, (key, *(value.values() if type(value) is dict else [value])))):
+            self.pack()
+
+    def add_table(self, table: Table) -> None:
+        batches = arrow.batches_of(table, True)
+        if batches is None:
+            self.write((None, row) for row in rows_of(table))
+        for batch in batches or ():
+            self.write_table(batch)
+
+    def pack(self) -> None:
+        if self.cells and self.names:
+            self.append(self.names, len(self.cells) // len(self.names))
+
+    def append(self, names: tuple[str, ...], rows: int) -> None:
+        run = marshal.dumps((names, rows, self.cells), 2)
+        self.packed += run
+        self.most, self.n = min(RUN, rows * BYTES // len(run)) * len(names), self.n + 1
+        self.cells.clear()
+        if len(self.packed) > BYTES:
+            self.flush()
+
+    def flush(self) -> None:
+        self.pack()
+        if self.packed:
+            self.streams.write(Up.ROWS, self.packed)
+            self.packed.clear()
+
+
+def row_of(key: Any, value: Any) -> Any:
+    """The fields of a record, after the key if there is one. Any other value and its key are two columns."""
+    if type(value) is not dict and not is_record(value):
+        return {"key": packable(key), "value": packable(value)}
+    row = packable(value)
+    if key is None:
+        return row
+    key = packable(key)
+    if row.get("key", key) != key:
+        raise Unknown("a key beside a record with another field 'key'; yield the record alone")
+    return {"key": key, **row}
+
+
+def packable(value: Any) -> Any:
+    """The value in types that marshal preserves. A date, a time, a Decimal or a UUID gets a tag."""
+    kind = type(value)
+    if kind in PLAIN:
+        return value
+    if kind is dict:
+        if set(map(type, value)) <= {str}:
+            if set(map(type, value.values())) <= PLAIN:
+                return value
+            return {name: item if type(item) in PLAIN else packable(item) for name, item in value.items()}
+        if None in value:
+            raise Unknown("a field with the name None, as a row of CSV has for cells beyond its header")
+        named = {name_of(name): packable(item) for name, item in value.items()}
+        if len(named) < len(value):
+            raise Unknown("two keys of a dictionary that have the same text")
+        return named
+    if kind is date:
+        return ..., b"d", value.toordinal() - FIRST_DAY
+    if kind is list or kind is tuple:
+        return value if set(map(type, value)) <= PLAIN else kind(map(packable, value))
+    found = tagged(value)
+    if found:
+        return (..., *found)
+    return float(value) if isinstance(value, Decimal) else packable(simpler(value))
+
+
+class Pairs(Output):
+    """Keys and values for a later step, or for the shuffle."""
+
+    def __init__(self, streams: Streams, is_shuffled: bool = False) -> None:
+        super().__init__(streams)
+        self.is_shuffled = is_shuffled
+        # Whether `write` checks that keys can be hashed.
+        self.are_hashed = is_shuffled
+        # The number of keys and values at which they are sent is small until their size is known.
+        self.items: list[Any] = []
+        self.most = 16
+
+    def write(self, pairs: Iterable[Any]) -> None:
+        items, most, is_shuffled = self.items, self.most, self.is_shuffled
+        for pair in pairs:
+            key, value = pair if type(pair) is tuple else checked(pair)
+            if is_shuffled:
+                # A key that cannot be grouped fails at its record.
+                hash(key)
+            items.append(key)
+            items.append(value)
+            if len(items) > most:
+                self.send()
+                most = self.most
+
+    def hold(self, length: int) -> None:
+        # Serialise the pairs now, before a later call can change their objects.
+        self.send()
+
+    def flush(self) -> None:
+        self.send()
+
+    def send(self) -> None:
+        items = self.items
+        if not items:
+            return
+        kinds = set(map(type, items))
+        payload = marshal.dumps(items, 2) if kinds <= UNCHANGED or has_got_tags(items) else None
+        if not payload and bytes not in kinds and (self.are_hashed or is_hashable(tuple(items[::2]))):
+            payload = marshalled(items)
+        payload = payload or marshal.dumps(converted(items, self.sorts), 2)
+        self.most, self.n = min(ITEMS, len(items) * BYTES // len(payload)), self.n + len(items)
+        items.clear()
+        self.emit(payload)
+
+    def emit(self, payload: bytes) -> None:
+        self.streams.write(Up.SHUFFLED if self.is_shuffled else Up.PAIRS, payload)
+
+
+def has_got_tags(items: list[Any]) -> bool:
+    """Converts alternating keys and values to types that marshal preserves, if none of them needs to be pickled."""
+    keys, values = with_tags(items[::2], {tuple}), items[1::2]
+    tagged_values = None if keys is None or bytes in map(type, values) else with_tags(values)
+    if keys is not None and tagged_values is not None:
+        items[::2], items[1::2] = keys, tagged_values
+    return tagged_values is not None
+
+
+def converted(items: list[Any], sorts: bool = False) -> list[Any]:
+    """Alternating keys and values, in types that marshal preserves."""
+
+    def is_plain(value: Any) -> bool:
+        return type(value) in UNCHANGED or (type(value) in (tuple, list, dict) and bool(marshalled(value)))
+
+    try:
+        items[::2] = (sent(key, sorts) for key in items[::2])
+        items[1::2] = (value if is_plain(value) else pickled([value]) for value in items[1::2])
+    except Wrong as error:
+        error.has_record = False
+        raise
+    return items

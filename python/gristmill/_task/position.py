@@ -1,0 +1,83 @@
+"""How far a task is in its input: for its progress, and for the place of an error or a skipped record."""
+
+from __future__ import annotations
+
+import re
+from operator import length_hint
+from typing import Callable, Iterator, Sequence, Tuple
+
+from gristmill._task.writer import Record
+
+# Each of these ends a line, as in Hadoop.
+LINE_END = re.compile(rb"\r\n?|\n")
+# Numbers of records and of bytes.
+Progress = Tuple[int, float]
+
+
+class Position:
+    def __init__(self, parsed: str) -> None:
+        # The format that the program has parsed: "csv", "json", "parquet" or "". Whether the task has had several files.
+        self.parsed, self.has_files = parsed, False
+        # For errors: the current key or record.
+        self.at: Record = None
+        # The records of the current frame after the current one, and the number of its records through the end of these.
+        self.left: Iterator[Record] | None = None
+        self.count = 0
+        # The bytes of that frame, and the offsets of its records. If those are None, the frame is `lines`.
+        self.length, self.lines = 0, b""
+        self.offsets: Sequence[int] | None = None
+        # The list that `left` goes through, and a function that decodes all records of the frame anew, once.
+        self.records: Sequence[Record] = ()
+        self.originals: Callable[[], Sequence[Record]] | None = None
+        # The records and the bytes of earlier frames.
+        self.records_before = self.bytes_before = 0
+        # The first operator that makes batches, and the records of its finished ones.
+        self.batcher: object = None
+        self.batched = 0
+        # While the results of a piece are passed on: the offset of its current record, and the progress at its first.
+        self.of_piece: tuple[int, Progress] | None = None
+
+    def begin_frame(self, length: int, offsets: Sequence[int] | None, lines: bytes = b"") -> None:
+        self.length, self.offsets, self.lines, self.count = length, offsets, lines, 0
+
+    def through(self, records: Sequence[Record]) -> Iterator[Record]:
+        """The next records of the frame. The position follows the iterator."""
+        self.records, self.left, self.count = records, iter(records), self.count + len(records)
+        return self.left
+
+    def end_frame(self) -> None:
+        self.records_before, self.bytes_before = self.records_before + self.count, self.bytes_before + self.length
+        self.left = self.at = self.originals = None
+        self.records = ()
+        self.count = self.length = 0
+
+    def index(self) -> int:
+        """The number of the current record in its frame."""
+        left = self.left
+        return max(self.count - length_hint(left) - 1, 0) if left else 0
+
+    def can_restore(self, record: Record) -> bool:
+        """Whether a record is the current one of the frame, so that `original` gives it as it was before any function had it."""
+        return bool(self.originals and self.left and self.records) and self.records[self.index() - self.count] is record
+
+    def original(self) -> Record:
+        assert self.originals, "`can_restore` has said so"
+        return self.originals()[self.index()]
+
+    def offset_of(self, index: int) -> int:
+        """The offset of one of the frame's records in the input."""
+        if self.offsets is None:
+            self.offsets = [0, *(end.end() for end in LINE_END.finditer(self.lines))]
+        return self.bytes_before + (self.offsets[index] if index < len(self.offsets) else 0)
+
+    def offset(self) -> int:
+        """That of the current record."""
+        return self.of_piece[0] if self.of_piece else self.offset_of(self.index()) if self.left else self.bytes_before
+
+    def progress(self) -> Progress:
+        """What lies before the current record."""
+        if of_piece := self.of_piece:
+            return of_piece[1]
+        index = self.index()
+        records = self.batched if self.batcher else self.records_before + index
+        return records, self.bytes_before + self.length * index / max(self.count, 1)

@@ -1,0 +1,126 @@
+"""Finds where an interpreter spends its time, by looking at the stack of its main thread now and then."""
+
+from __future__ import annotations
+
+import functools
+import json
+import os
+import sys
+import threading
+import time
+from types import CodeType, FrameType
+from typing import Any, Iterable, Sequence
+
+from gristmill._program import user_warnings
+from gristmill._program.modules import is_own
+
+# Seconds between two looks.
+PERIOD = 0.02
+# Most places of a task that are reported with their lines.
+MAX_LINES = 50
+# What the time in the package's own modules counts as.
+READING, SHUFFLE, WRITING, STARTING, OTHER = "reading", "shuffle", "writing", "starting", "operators and built-in functions"
+PASSING = "passing records to other interpreters"
+WORK = {
+    **dict.fromkeys(("_worker.plan", "_worker.released"), STARTING),
+    **dict.fromkeys(("receive", "_worker.serve", "_worker.input", "_codec.columns"), READING),
+    **dict.fromkeys(("send", "_task.output", "_task.shuffle", "_task.streams"), WRITING),
+}
+PASSERS = tuple(f"_calls.{name}" for name in ("actors", "copies", "journal", "outcomes", "window"))
+# The modules whose time belongs to the one that has called them.
+HELPERS = ("_program.", "_task.pairs", *(f"_codec.{name}" for name in ("arrow", "classes", "keys", "tables", "tags", "types", "values")))
+# While a task runs: which of READING and WRITING is part of a shuffle, or "".
+shuffling: str | None = None
+
+# Seconds by function and line.
+times: dict[tuple[str, str], float] = {}
+LOCK, RUNS = threading.Lock(), threading.Event()
+resume, pause = RUNS.set, RUNS.clear
+
+
+def add(function: str, line: str, seconds: float) -> None:
+    with LOCK:
+        times[function, line] = times.get((function, line), 0.0) + seconds
+
+
+def merge(more: Iterable[tuple[str, str, float]]) -> None:
+    for one in more:
+        add(*one)
+
+
+def take() -> list[tuple[str, str, float]]:
+    with LOCK:
+        taken = [(*place, seconds) for place, seconds in times.items()]
+        times.clear()
+    return taken
+
+
+def report(task: str) -> None:
+    """Queues the times of a task for the program that has started the job."""
+    if taken := sorted(take(), key=lambda one: -one[2]):
+        merge((function, line if n < MAX_LINES else "", seconds) for n, (function, line, seconds) in enumerate(taken))
+        text = f"{task} spent most of its time in {taken[0][0]}"
+        user_warnings.unsent.append(f"{text}\n{json.dumps({'task': task, 'times': take()})}".encode("utf-8", "backslashreplace"))
+
+
+@functools.lru_cache(maxsize=None)
+def is_users(file: str) -> bool:
+    return not file.startswith("<frozen") and is_own(os.path.join(os.sep, file))
+
+
+def place_of(stack: Sequence[tuple[FrameType, int]]) -> str:
+    """The innermost line of the user's code, among frames from the outermost on."""
+    own = [(frame.f_code.co_filename, line) for frame, line in stack if is_users(frame.f_code.co_filename)]
+    return f"{os.path.basename(own[-1][0])}, line {own[-1][1]}" if own else ""
+
+
+def name_of(function: Any) -> str:
+    function = getattr(function, "func", function)
+    code = getattr(function, "__code__", None) or getattr(type(function).__call__, "__code__", None)
+    return name_of_code(code) if code else getattr(function, "__name__", OTHER)
+
+
+def name_of_code(code: CodeType) -> str:
+    name = getattr(code, "co_qualname", code.co_name).rpartition("<locals>.")[2]
+    return f"{name} ({os.path.basename(code.co_filename)}, line {code.co_firstlineno})"
+
+
+def module_of(frame: FrameType) -> str:
+    """The name of a frame's module within this package, or "" if it is not ours."""
+    package, _, module = str(frame.f_globals.get("__name__")).partition(".")
+    return module if package == "gristmill" else ""
+
+
+def found_in(frame: FrameType | None) -> tuple[str, str] | None:
+    """The function and the line of a stack. None if it waits for other interpreters, which report that time."""
+    inner: list[tuple[FrameType, int]] = []
+    while frame and (not module_of(frame) or module_of(frame).startswith(HELPERS)):
+        inner.insert(0, (frame, frame.f_lineno))
+        frame = frame.f_back
+    if not frame:
+        return None
+    module, caller = module_of(frame), frame
+    while caller.f_back and caller.f_globals is frame.f_globals:
+        caller = caller.f_back
+    if module in PASSERS or (module == "_task.streams" and module_of(caller).startswith("_calls.")):
+        return None if frame.f_code.co_name in ("ask", "receive") else (PASSING, "")
+    work = WORK.get(frame.f_code.co_name) or WORK.get(module, OTHER)
+    if inner and work != STARTING and not module_of(inner[0][0]):
+        if is_users(inner[0][0].f_code.co_filename) or "function" in frame.f_code.co_varnames:
+            return name_of_code(inner[0][0].f_code), place_of(inner)
+    if shuffling is None and work == READING:
+        return None
+    return SHUFFLE if work == shuffling else work, ""
+
+
+def begin() -> None:
+    main = threading.get_ident()
+
+    def look() -> None:
+        while RUNS.wait():
+            before = time.perf_counter()
+            time.sleep(PERIOD)
+            if RUNS.is_set() and (found := found_in(sys._current_frames().get(main))):
+                add(*found, time.perf_counter() - before)
+
+    threading.Thread(target=look, daemon=True).start()

@@ -1,0 +1,81 @@
+"""Carries an exception from an interpreter to the program that has started the job."""
+
+from __future__ import annotations
+
+import base64
+import json
+import pickle
+import traceback
+import zlib
+from typing import Any, Iterator
+
+from gristmill._codec.classes import dumps
+from gristmill._program.failures import Wrong
+
+# Most bytes of the exception, and of its record, after compression. A cluster keeps 256 KiB for both and the traceback.
+MAX_BYTES = 64 << 10
+# Most characters of the traceback.
+MAX_TRACEBACK = 8000
+# The modules that call functions, with the record in a variable `record`.
+CALLERS = tuple(f"gristmill.{name}" for name in ("_operators.", "_calls.attempts", "_calls.concurrent", "_codec.ordering"))
+
+
+def record_of(error: BaseException, at: object) -> Any:
+    """The record that the failed function was given, or else `at`."""
+    found = at
+    for frame, _ in traceback.walk_tb(error.__traceback__):
+        if str(frame.f_globals.get("__name__")).startswith(CALLERS):
+            found = frame.f_locals.get("record", found)
+    return found
+
+
+def rebuilt(cls: type[BaseException], arguments: tuple[Any, ...], attributes: dict[str, Any]) -> BaseException:
+    error = cls.__new__(cls)
+    error.args = arguments
+    vars(error).update(attributes)
+    return error
+
+
+# The packages of all releases know it by this name.
+rebuilt.__module__ = "gristmill._worker.raised"
+
+
+class Rebuilt:
+    """Pickles an exception without a call of its `__init__`, which may take other arguments than those that it keeps."""
+
+    def __init__(self, *parts: Any) -> None:
+        self.parts = parts
+
+    def __reduce__(self) -> tuple[Any, ...]:
+        return rebuilt, self.parts
+
+
+def packed(value: object) -> str | None:
+    try:
+        data = zlib.compress(dumps(value))
+    except Exception:
+        return None
+    return base64.b64encode(data).decode() if len(data) <= MAX_BYTES else None
+
+
+def unpacked(data: str | None) -> Any:
+    try:
+        return data and pickle.loads(zlib.decompress(base64.b64decode(data)))
+    except Exception:
+        return None
+
+
+def forms(error: BaseException) -> Iterator[str | None]:
+    """The exception as pickles, from the most faithful on."""
+    for form in (error, Rebuilt(type(error), error.args, vars(error))):
+        data = packed(form)
+        yield data if str(unpacked(data)) == str(error) else None
+    yield packed(Rebuilt(type(error), (str(error)[:2000],), {}))
+
+
+def described(error: BaseException, lines: list[str], at: object) -> str:
+    """An exception as JSON, for `_client/errors.py`. `lines` are its traceback."""
+    if isinstance(error, Wrong):
+        return json.dumps({"caused_by": error.caused_by})
+    form = next(filter(None, forms(error)), None)
+    return json.dumps({"error": form, "record": packed(record_of(error, at)), "traceback": "\n".join(lines)[-MAX_TRACEBACK:]})

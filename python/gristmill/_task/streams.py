@@ -1,0 +1,159 @@
+"""The streams of frames between an interpreter and the program that sends it tasks."""
+
+from __future__ import annotations
+
+import codecs
+import json
+import os
+import sys
+import threading
+import time
+from collections import deque
+from typing import Callable, Union
+
+from gristmill._program import user_warnings
+from gristmill._task.frames import HEAD, Down, Up
+
+Bytes = Union[bytes, bytearray, memoryview]
+DOWN = list(Down)
+PAIRS = {Up.GROUPS, Up.PICKLED_GROUPS, Up.SHUFFLED, Up.NUMBERS, Up.PAIRS}
+# Bytes of frames with pairs that are sent together. Each write wakes the reader.
+BUFFERED = 256 << 10
+# Seconds between two heartbeats.
+ALIVE = 1.0
+
+
+def as_bytes(error: UnicodeError) -> tuple[bytes, int]:
+    """Error handler of a codec: restores bytes that were not valid UTF-8, and encodes lone surrogates."""
+    if not isinstance(error, UnicodeEncodeError):
+        raise error
+    text = error.object[error.start : error.end]
+    parts = (bytes([ord(c) & 0xFF]) if 0xDC80 <= ord(c) <= 0xDCFF else c.encode("utf-8", "surrogatepass") for c in text)
+    return b"".join(parts), error.end
+
+
+def as_escapes(error: UnicodeError) -> tuple[str, int]:
+    """Error handler of a codec: escapes lone surrogates, for JSON."""
+    if not isinstance(error, UnicodeEncodeError):
+        raise error
+    text = error.object[error.start : error.end]
+    return "".join(f"\\\\u{ord(c):04x}" for c in text), error.end
+
+
+codecs.register_error("gristmill", as_bytes)
+codecs.register_error("gristmill-json", as_escapes)
+
+
+def as_json(value: object) -> bytes:
+    return json.dumps(value, ensure_ascii=False).encode("utf-8", "gristmill-json")
+
+
+def standard_streams() -> tuple[int, int]:
+    """Takes standard input and output for frames. The job's code gets others, so that it cannot disturb them."""
+    taken = os.dup(0), os.dup(1)
+    nothing = os.open(os.devnull, os.O_RDONLY)
+    os.dup2(nothing, 0)
+    os.close(nothing)
+    # Output that the code prints goes to the log.
+    os.dup2(2, 1)
+    sys.stdout.reconfigure(line_buffering=True)  # type: ignore[union-attr]
+    return taken
+
+
+class Closed(BaseException):
+    """The program sends no more tasks."""
+
+
+class Streams:
+    """The streams of frames, over two descriptors."""
+
+    def __init__(self, input_: int, output: int) -> None:
+        self.input = os.fdopen(input_, "rb", 1 << 20, closefd=False)
+        self.output, self.lock = output, threading.RLock()
+        self.unsent, self.owner = bytearray(), os.getpid()
+        # The frames that came before the answer to a question, and whether further ones are held back.
+        self.early: deque[tuple[Down, bytes]] = deque()
+        self.is_held = False
+        # The number of answers and of frames with pairs so far.
+        self.exchanged = 0
+        # While there is work: gives a value that changes with its progress, and the payload of a heartbeat.
+        self.progress: Callable[[], tuple[object, bytes]] | None = None
+
+    def read(self) -> tuple[Down, bytes]:
+        if self.early:
+            return self.early.popleft()
+        if self.is_held:
+            self.is_held = False
+            self.write(Up.RESUME)
+        return self.receive()
+
+    def ask(self, kind: Up, *question: Bytes) -> bytes:
+        self.is_held = True
+        self.write(kind, *question)
+        while (frame := self.receive())[0] is not Down.ANSWER:
+            self.early.append(frame)
+        self.exchanged += 1
+        return frame[1]
+
+    def receive(self) -> tuple[Down, bytes]:
+        head = self.input.read(HEAD.size)
+        if len(head) < HEAD.size:
+            raise Closed
+        length, kind = HEAD.unpack(head)
+        if kind >= len(DOWN):
+            raise ValueError(f"the program has sent a frame of the unknown kind {kind}; it must be of this package's release")
+        payload = self.input.read(length)
+        if len(payload) < length:
+            raise Closed
+        return DOWN[kind], payload
+
+    def write(self, kind: Up, *payload: Bytes) -> None:
+        with self.lock:
+            for part in (HEAD.pack(sum(map(len, payload)), kind), *payload):
+                if len(part) > BUFFERED:
+                    self.send(part)
+                else:
+                    self.unsent += part
+            self.exchanged += kind in PAIRS
+            if kind not in PAIRS or len(self.unsent) > BUFFERED:
+                self.send(b"")
+
+    def send(self, large: Bytes) -> None:
+        """Sends all that waits, and then a part that is not worth copying."""
+        while self.unsent:
+            del self.unsent[: os.write(self.output, self.unsent)]
+        sent = 0
+        while sent < len(large):
+            sent += os.write(self.output, memoryview(large)[sent:])
+
+    def write_warnings(self) -> None:
+        with self.lock:
+            while user_warnings.unsent:
+                self.write(Up.WARNING, user_warnings.unsent.pop(0))
+
+    def write_notes(self, job: str) -> None:
+        self.write_warnings()
+        for text in [text for text, is_sent in user_warnings.notes.items() if not is_sent]:
+            self.write(Up.NOTE, f"{job} {text}".encode("utf-8", "replace"))
+            user_warnings.notes[text] = True
+
+    def write_status(self, line: str) -> None:
+        # The frames of a forked child would mix with those of its parent.
+        if self.owner == os.getpid():
+            self.write(Up.STATUS, line.encode("utf-8", "backslashreplace"))
+        else:
+            print(f"reporter:status:{line}", file=sys.stderr, flush=True)
+
+    def live(self) -> None:
+        """Sends a heartbeat whenever the work has made progress."""
+
+        def tell() -> None:
+            before = None
+            while True:
+                time.sleep(ALIVE)
+                if (progress := self.progress) and (now := progress())[0] != before:
+                    before = now[0]
+                    self.write(Up.HEARTBEAT, now[1])
+                    self.write_warnings()
+
+        threading.Thread(target=tell, daemon=True).start()

@@ -1,0 +1,82 @@
+"""Describes errors in a job's code, without the frames of the harness."""
+
+from __future__ import annotations
+
+import importlib
+import traceback
+
+from gristmill._program import process
+from gristmill._program.failures import Failure, Forwarded, Restart, Wrong
+from gristmill._program.modules import OURS
+from gristmill._program.values import shown
+from gristmill._task import raised
+from gristmill._task.profile import place_of
+
+
+def is_ours(path: str) -> bool:
+    # Only the name of the folder is compared: Python resolves links in the paths of modules, but not in that of the program.
+    return "/.harness/" in path or path.startswith(OURS)
+
+
+def denied_folders(error: BaseException) -> list[str]:
+    """Lines about the folders of `sys.path` that the sandbox hides."""
+    return list(importlib.import_module("gristmill_site").denied_folders(error)) if process.is_supervised else []
+
+
+def unwrapped(error: BaseException) -> BaseException:
+    """Python turns a StopIteration that leaves a generator or a coroutine into a RuntimeError. This gives the original."""
+    is_raised_by_us = all(is_ours(frame.filename) for frame in traceback.extract_tb(error.__traceback__)[-1:])
+    return error.__cause__ if isinstance(error, RuntimeError) and isinstance(error.__cause__, StopIteration) and is_raised_by_us else error
+
+
+def reason_of(error: BaseException) -> str:
+    """An exception in one line, with its place in the user's code."""
+    error = unwrapped(error)
+    what = traceback.format_exception_only(type(error), error)[0].strip().splitlines()[0][:500]
+    place = place_of(list(traceback.walk_tb(error.__traceback__)))
+    return f"{what} ({place})" if place else what
+
+
+def without_ours(told: traceback.TracebackException | None) -> None:
+    """Removes the frames of our files from a traceback and from those of its causes."""
+    seen: set[int] = set()
+    while told is not None and id(told) not in seen:
+        seen.add(id(told))
+        told.stack = traceback.StackSummary.from_list([frame for frame in told.stack if not is_ours(frame.filename)])
+        told = told.__cause__ or told.__context__
+
+
+def advice(error: BaseException) -> str:
+    """What to do about an error that comes from the way in which jobs run, or "" for any other."""
+    if isinstance(error, ModuleNotFoundError) and not denied_folders(error):
+        return "; ship a module of your own with --file, and packages with --requirements"
+    return "; a job has only the files that you ship with --file" if isinstance(error, FileNotFoundError) else ""
+
+
+def described(error: BaseException, at: object = None, name: str = "", raises: bool = True, input_: str | None = None) -> Failure:
+    """An error of the job's code at a record of `input_`. `name` is that of its file. `raises`: a Python program raises it again."""
+    if isinstance(error, Forwarded):
+        return error.failure.copy()
+    if isinstance(error, Restart):
+        return Failure(what=str(error), words=[], done=0, precaution=error.precaution)
+    error = unwrapped(error)
+    whole = traceback.TracebackException.from_exception(error)
+    without_ours(whole)
+    frames, words = whole.stack, []
+    what = str(error)
+    if not isinstance(error, Wrong):
+        last = list(whole.format_exception_only())
+        lines = (last[-1] if isinstance(error, SyntaxError) else last[0]).strip().splitlines()
+        what = lines[0] if lines else type(error).__name__
+        if not frames and isinstance(error, (TypeError, ValueError)) and ("unpack" in what or "unhashable" in what):
+            # The code has returned an invalid value, which failed in this file.
+            what = f"expected a pair of a hashable key and a value: {error}"
+        else:
+            words = denied_folders(error) + "".join(whole.format()).splitlines()[-40:]
+    ours = [frame for frame in frames if frame.filename == name]
+    if ours:
+        what += f" ({name}, line {ours[-1].lineno}, in {ours[-1].name})"
+    words += [f"in {input_}"] if input_ else []
+    if at is not None and getattr(error, "has_record", True):
+        what += f", at {shown(at)}"
+    return Failure(what=what + advice(error), words=words, done=0, exception=raised.described(error, words, at) if raises else None)

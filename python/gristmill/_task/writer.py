@@ -1,0 +1,34 @@
+"""The interface between the links of a task's chain. Each writes its records to the next, and the last to the program."""
+
+from __future__ import annotations
+
+from typing import Any, Callable, Iterable
+
+# Values of the user: a record, several of them, a batch of pyarrow, and a function.
+Record = Any
+Records = Iterable[Record]
+Table = Any
+UserFunction = Callable[..., Any]
+
+
+class Writer:
+    # Whether it takes a batch of Arrow in place of its rows, and whether these rows may be asked for later.
+    takes_tables = keeps_rows = False
+    # Whether tables reach the output whole, so that even one without rows matters.
+    keeps_tables = False
+    # Whether it is an output that goes to the shuffle.
+    is_shuffled = False
+
+    def write(self, records: Records) -> None:
+        raise NotImplementedError
+
+    def write_table(self, batch: Table, is_borrowed: bool = False) -> None:
+        """A function may later change the memory of a batch that `is_borrowed` from it."""
+        raise NotImplementedError
+
+    def hold(self, length: int) -> None:
+        """Ends a frame of `length` bytes of input. Functions may then change the objects that they have given."""
+
+    def flush(self) -> None:
+        """Ends the task."""
+        raise NotImplementedError

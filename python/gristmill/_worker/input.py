@@ -1,0 +1,316 @@
+"""Runs one task: turns its frames into records, and writes these to its chain."""
+
+from __future__ import annotations
+
+import functools
+import json
+import marshal
+import pickle
+import re
+import struct
+from itertools import chain, repeat
+from operator import itemgetter, length_hint
+from typing import Any, Callable, Iterable, Iterator, Protocol
+
+from gristmill._codec import arrow, tags
+from gristmill._codec.keys import restored
+from gristmill._codec.large_group import LargeGroup
+from gristmill._codec.values import unpacked, unpickled
+from gristmill._operators.base import Operator
+from gristmill._operators.chains import Work, chained
+from gristmill._operators.each import Read
+from gristmill._program import context, generators
+from gristmill._program.failures import Failure, Restart, Wrong
+from gristmill._task import profile
+from gristmill._task.frames import TICKET, Down, Up
+from gristmill._task.output import Lines, Output, Pairs, Rows
+from gristmill._task.shuffle import Shuffle
+from gristmill._task.streams import Closed, Streams
+from gristmill._task.task import Description, Enough, Task, TooManySkipped
+from gristmill._task.tracebacks import described
+from gristmill._task.writer import Record
+
+# The names of compressed files.
+PACKED = re.compile(r"\.(gz|zst|bz2|xz|lz4|snappy|deflate|Z)$")
+
+
+class Program(Protocol):
+    """A job's file, or the plan of a Dataset."""
+
+    # Its name for the user, and that of its file in tracebacks.
+    name: str
+    file: str
+
+    def work_of(self, told: Description) -> Work: ...
+
+
+class Input:
+    def __init__(self, program: Program, streams: Streams, told: Description, raises: bool) -> None:
+        """`raises`: a Python program has started the job, and raises its errors again."""
+        self.program, self.streams, self.told, self.raises = program, streams, told, raises
+        work = program.work_of(told)
+        self.is_dataset, self.key = work.chain.staff is not None, work.key
+        self.beginning = next(iter(work.chain.operators), Operator())
+        self.task = Task(told, streams, told.name if told.reads_file or not self.is_dataset else None, self.describe)
+        self.position, self.sides = self.task.position, max(len(told.pass_["reads"]), 1) if told.pass_ else 1
+        self.output: Output = (Rows if told.rows else Pairs if told.pairs else Lines)(streams)
+        if told.stage == "map" and not told.map_only:
+            self.output = Shuffle(streams, self.position, work.grouping, told.parts)
+        elif told.pass_ and told.pass_["writes"] == "dataset":
+            self.output = Pairs(streams)
+        self.output.sorts = any(operator.sorts for operator in work.chain.operators)
+        self.first = chained(work.chain, self.task, self.output)
+        # The records of the input that a job file still needs, with --limit.
+        self.room = None if self.is_dataset else told.room
+        # Whether further input is ignored, and whether the task is only the piece of a helper.
+        self.is_over = self.has_helped = False
+        self.task.scope.add(context.EARLY.take())
+
+    def handle(self, kind: Down, payload: bytes) -> None:
+        if kind not in HANDLERS:
+            raise ValueError(f"a task cannot take a frame of the kind {kind.name}")
+        if self.is_over:
+            return
+        try:
+            self.draining(kind, payload)
+        except (Enough, TooManySkipped):
+            self.is_over = True
+            (self.task.limit.stop if self.task.limit else self.output.flush)()
+        except (Closed, KeyboardInterrupt, Restart):
+            raise
+        except BaseException as error:
+            self.is_over = bool(self.task.limit and self.task.limit.stop(self.describe(error, True)))
+            if not self.is_over:
+                raise
+
+    def draining(self, kind: Down, payload: bytes) -> None:
+        try:
+            if self.task.limit and not self.task.limit.left:
+                raise Enough
+            HANDLERS[kind](self, payload)
+        except (Closed, Enough, KeyboardInterrupt, Restart):
+            raise
+        except BaseException:
+            # The records that other interpreters have are earlier, and may fail too.
+            for window in reversed(self.task.windows):
+                window.drain()
+            raise
+
+    def next_file(self, payload: bytes) -> None:
+        told = json.loads(payload)
+        self.task.scope.file, self.position.parsed, self.position.has_files = told["name"], told["parsed"], True
+        self.check_format(b"")
+
+    def check_format(self, _: bytes) -> None:
+        """The program recognises Parquet by its content, whichever format was asked for."""
+        if isinstance(self.beginning, Read) and self.beginning.is_parquet != (self.position.parsed == "parquet"):
+            mistake = "is not a Parquet file" if self.beginning.is_parquet else "is a Parquet file; use read_parquet"
+            raise Wrong(f"{self.task.scope.file} {mistake}")
+
+    def help(self, payload: bytes) -> None:
+        self.has_helped = True
+        self.task.windows[TICKET.unpack_from(payload)[0]].help(payload[TICKET.size :])
+        self.is_over = True
+
+    # Mapping.
+
+    def lines(self, data: bytes) -> None:
+        text = data.decode("utf-8", "surrogateescape")
+        if "\r" in text:
+            text = text.replace("\r\n", "\n").replace("\r", "\n")
+        values = text.split("\n")
+        if not values[-1]:
+            values.pop()
+        self.position.begin_frame(len(data), None, data)
+        self.write([values])
+
+    def records(self, data: bytes) -> None:
+        spans = list(spans_in(data))
+        values = [data[start : start + length] for start, length in spans]
+        self.position.begin_frame(len(data), [start - 4 for start, _ in spans])
+        self.write([values if self.told.is_raw else [value.decode("utf-8", "surrogateescape") for value in values]])
+
+    def content_of(self, data: bytes) -> memoryview:
+        """Begins a frame of rows."""
+        length, n = struct.unpack_from("<II", data)
+        self.position.begin_frame(length, memoryview(data)[8 : 8 + 4 * n].cast("I") if n else range(2**32))
+        return memoryview(data)[8 + 4 * n :]
+
+    def rows(self, data: bytes) -> None:
+        content = self.content_of(data)
+        self.write_decoded(lambda: (pickle.loads(content[start : start + size]) for start, size in spans_in(content)))
+
+    def columns(self, data: bytes) -> None:
+        from gristmill._codec.columns import lists_of_rows
+
+        self.write_decoded(functools.partial(lists_of_rows, self.content_of(data)))
+
+    def batch(self, data: bytes) -> None:
+        batch = arrow.parsed(self.content_of(data))
+        self.write([batch if self.first.takes_tables or self.beginning.takes_tables else batch.to_pylist()])
+
+    def write_decoded(self, decode: Callable[[], Iterable[list[Record]]]) -> None:
+        self.position.originals = functools.lru_cache(maxsize=1)(lambda: joined(decode()))
+        self.write(decode())
+
+    def write(self, lists: Iterable[Record]) -> None:
+        """Writes the records of a frame. Each of the `lists` may be a batch of Arrow instead."""
+        takes, position = self.beginning.takes, self.position
+        if self.room is not None:
+            lists = [values := joined(lists)[: self.room]]
+            self.room -= len(values)
+            self.task.write_room(self.room)
+        for values in [joined(lists)] if takes == "frames" else lists:
+            if takes == "frames":
+                position.count += len(values)
+                # A frame may have only a header, or empty lines.
+                self.first.write([values] if len(values) else [])
+            elif type(values) is list:
+                self.first.write(position.through(values) if takes == "records" else zip(repeat(self.key), position.through(values)))
+            else:
+                position.left, position.count = None, position.count + len(values)
+                self.first.write_table(values)
+        self.end_frame()
+
+    def pairs(self, data: bytes) -> None:
+        items = tags.loads(data, 2)
+        self.position.begin_frame(len(data), ())
+        self.position.originals = functools.lru_cache(maxsize=1)(lambda: unpickled(tags.loads(data, 2)[1::2]))
+        self.first.write(zip(all_restored(items[::2]), self.position.through(unpickled(items[1::2]))))
+        self.end_frame()
+
+    def matches(self, data: bytes) -> None:
+        items = tags.loads(data, 3)
+        self.first.write(zip(all_restored(items[::3]), unpickled(items[1::3]), items[2::3]))
+        self.end_frame()
+
+    def end_frame(self) -> None:
+        length = self.position.length
+        self.position.end_frame()
+        self.first.hold(length)
+
+    # Reducing.
+
+    def groups(self, data: bytes) -> None:
+        self.write_groups(tags.loads(data))
+
+    def groups_in_runs(self, data: bytes) -> None:
+        def whole(key: Any, runs: Any) -> tuple[Any, Any]:
+            return key, [list(unpacked(side)) for side in runs] if self.sides > 1 else list(unpacked(runs))
+
+        self.write_groups([whole(*group) for group in tags.loads(data)])
+
+    def large_group(self, data: bytes) -> None:
+        """Reads the further frames of the group too."""
+        (key, runs), kind, payload = marshal.loads(data), Down.LARGE_GROUP, b""
+        sides = [LargeGroup(may_change=bool(getattr(self.beginning, "functions", ()))) for _ in range(self.sides)]
+        while kind is not Down.GROUP_END:
+            if payload and self.sides == 1:
+                sides[0].add(payload)
+            else:
+                for side, own in zip(sides, marshal.loads(payload) if payload else runs if self.sides > 1 else [runs]):
+                    if own:
+                        side.add(marshal.dumps(own, 2))
+            kind, payload = self.streams.read()
+        # A side with few values is a list, as in any other group.
+        values = [side if side.is_large() or self.sides == 1 else list(side) for side in sides]
+        self.write_groups([(tags.without_tags([key])[0], values if self.sides > 1 else values[0])])
+
+    def write_groups(self, groups: list[tuple[Any, Any]]) -> None:
+        if tuple in map(type, map(itemgetter(0), groups)):
+            groups = [(restored(key), values) for key, values in groups]
+        self.first.write(groups)
+        self.end_frame()
+
+    # Reporting.
+
+    def end(self) -> dict[str, int]:
+        """Sends all that is held, and returns the counters."""
+        self.handle(Down.END, b"")
+        if not self.task.limit:
+            self.task.commit(self.task.scope.take())
+        generators.check()
+        if self.told.pass_ and self.is_dataset and not self.has_helped:
+            profile.report(f"{self.told.stage} task {self.told.number} of step {self.told.pass_['step'] + 1}")
+            self.streams.write(Up.HEARTBEAT, self.reached(True))
+        return self.task.counts
+
+    def progress(self) -> tuple[object, bytes]:
+        """A value that changes with every processed record or group, and the payload of a heartbeat."""
+        position, left = self.position, self.position.left
+        marks = position.bytes_before, position.count, id(position.at), left and length_hint(left)
+        return (*marks, self.output.n, LargeGroup.read, self.streams.exchanged), self.reached()
+
+    def reached(self, has_ended: bool = False) -> bytes:
+        """The records that a Dataset's functions are through with, and their share of all input."""
+        told = self.told
+        if told.stage == "reduce" or not self.is_dataset:
+            return b""
+        records, done = min([self.position.progress(), *filter(None, (window.oldest() for window in self.task.windows))])
+        # The bytes of the frames tell the share only if they are those of the input.
+        size = 0 if told.parsed == "parquet" or (PACKED.search(told.name) and not told.is_raw) else told.size
+        share = 1.0 if has_ended else min(done / size, 1.0) if size else None
+        return json.dumps([records, share and share / max(told.maps, 1)]).encode()
+
+    def describe(self, error: BaseException, names_file: bool = False) -> Failure:
+        """With `names_file`, it is for a later job, whose own input would mislead."""
+        file = self.task.scope.file
+        failure = described(error, self.position.at, self.program.file, self.raises, file if names_file else None)
+        failure["what"], failure["done"] = failure["what"] + self.advice(str(error)), self.position.offset()
+        return failure
+
+    def advice(self, message: str) -> str:
+        """For a function that has taken its records for those of another format."""
+        parsed, name = self.position.parsed, (self.task.scope.file or "").lower()
+        if not parsed and message.startswith(("string indices", "'str' object has no attribute")):
+            return next(
+                (f"; map gets lines of text unless you add --input-format {own}" for own in ("csv", "json") if f".{own}" in name), ""
+            )
+        if (
+            parsed == "parquet"
+            and self.beginning.takes == "frames"
+            and message.startswith(("list indices", "'list' object has no attribute"))
+        ):
+            return '; map_batch gets a list of rows unless the file has batch_format = "pyarrow"'
+        return ""
+
+
+HANDLERS: dict[Down, Callable[[Input, bytes], None]] = {
+    Down.TASK: Input.check_format,
+    Down.NEXT_FILE: Input.next_file,
+    Down.LINES: Input.lines,
+    Down.RECORDS: Input.records,
+    Down.ROWS: Input.rows,
+    Down.COLUMNS: Input.columns,
+    Down.BATCH: Input.batch,
+    Down.ECHO: lambda input_, stream: input_.output.write_stream(stream),
+    Down.PAIRS: Input.pairs,
+    Down.MATCHES: Input.matches,
+    Down.GROUPS: Input.groups,
+    Down.GROUPS_IN_RUNS: Input.groups_in_runs,
+    Down.LARGE_GROUP: Input.large_group,
+    # Only a task that is over leaves these unread.
+    Down.MORE_VALUES: Input.check_format,
+    Down.GROUP_END: Input.check_format,
+    Down.PIECE: Input.help,
+    Down.END: lambda input_, _: input_.first.flush(),
+}
+
+
+def joined(lists: Iterable[Record]) -> Record:
+    """The records of a frame as one list, or one batch of pyarrow."""
+    first, *others = [*lists] or [[]]
+    return list(chain(first, *others)) if others else first
+
+
+def all_restored(keys: list[Any]) -> list[Any]:
+    return list(map(restored, keys)) if tuple in map(type, keys) else keys
+
+
+def spans_in(data: bytes | memoryview) -> Iterator[tuple[int, int]]:
+    """Start and length of each record in a frame."""
+    at = 0
+    while at < len(data):
+        (length,) = struct.unpack_from("<I", data, at)
+        yield at + 4, length
+        at += 4 + length

@@ -1,0 +1,43 @@
+"""The names that a plan may have for parts of this package. A plan goes by these alone, and never by a module.
+
+Clusters run the plans of all released packages. So no name is removed, and a new argument comes last and has a default.
+"""
+
+from __future__ import annotations
+
+import functools
+from typing import Any
+
+from gristmill._calls.function import Function
+from gristmill._codec import classes, keys, ordering
+from gristmill._operators import batches, chains, combine, each, ends, groups, limits, skipped, sums
+from gristmill._program import context, generators
+from gristmill._task.writer import UserFunction
+
+
+def empty_cache(parameters: dict[str, Any]) -> UserFunction:
+    """An `lru_cache` of the function that `fill_cache` gives it."""
+    cache: Any = functools.lru_cache(**parameters)(lambda *arguments, **named: cache.__wrapped__(*arguments, **named))
+    return cache  # type: ignore[no-any-return]
+
+
+def fill_cache(cache: UserFunction, function: UserFunction) -> None:
+    functools.update_wrapper(cache, function)
+
+
+OPERATORS = (
+    *(each.Read, each.Values, each.Sorted, each.Map, each.Filter, each.FlatMap, each.MapValues, each.Keyed, each.SortKeyed),
+    *(each.KeyedValues, each.Ranges, each.Paired, each.Item, each.WithCount, each.WithOne, each.WithPath, each.Unkeyed, each.AsLines),
+    *(each.AsFolders, each.Sample, ends.Store, ends.ByColumns, ends.AsRows, groups.Reduce, groups.Join, skipped.Skipped, sums.Fold),
+    *(combine.Combine, combine.Aggregate, combine.First, combine.Summary, combine.Count, limits.Head, limits.Replay, limits.Limit),
+    *(batches.Batches, batches.MapBatches, batches.Unpack, batches.Cast, chains.Call),
+)
+# Functions that operators get as arguments.
+ARGUMENTS = (
+    *(combine.with_value, combine.with_best, combine.best_values, combine.reduced, combine.by_first, combine.same, combine.first),
+    *(combine.one, groups.group, groups.first_of_group, groups.reduce_group, sums.sum_group, keys.frozen),
+    *(ordering.least, ordering.greatest, ordering.largest, Function),
+)
+# What the pickles of users' functions need, beside the public names of the package.
+OF_FUNCTIONS = (classes.class_of, generators.shared, empty_cache, fill_cache, context.Params, context.Interpreter)
+NAMES: dict[str, object] = {getattr(value, "__name__"): value for value in (*OPERATORS, *ARGUMENTS, *OF_FUNCTIONS)}  # noqa: B009

@@ -1,0 +1,115 @@
+"""Reads the plans of version 5, which have pickled operators, and finds the calls that their package has saved."""
+
+from __future__ import annotations
+
+import functools
+from typing import Any, Iterator, Mapping, NamedTuple, Sequence
+
+from gristmill._calls.function import Function
+from gristmill._operators import batches, chains, combine, each, ends, groups, limits, skipped, sums
+from gristmill._operators.base import Operator
+
+VERSION = 5
+
+
+class Called(NamedTuple):
+    function: Any
+    generator: type[Operator]
+    format: str
+    arguments: tuple[tuple[Any, ...], dict[str, Any]] | None
+    is_async: bool
+    concurrency: int | None
+    is_bounded: bool
+    interpreters: int | None
+    retries: int
+    timeout: float | None
+    skips: bool
+
+
+class Fields(tuple):  # type: ignore[type-arg]
+    """Stands for the other named tuples."""
+
+    def __new__(cls, *fields: object) -> Fields:
+        return super().__new__(cls, fields)
+
+
+# What the names of such a plan mean today, unless they mean the same.
+NAMES: dict[str, object] = {
+    **dict(mapped=each.Map, filtered=each.Filter, flattened=each.FlatMap, mapped_values=each.MapValues, of_batches=batches.MapBatches),
+    **dict(keyed=each.Keyed, sort_keyed=each.SortKeyed, keyed_values=each.KeyedValues, of_ranges=each.Ranges, item_of=each.Item),
+    **dict(with_count=each.WithCount, with_one=each.WithOne, paired=each.Paired, values_of=each.Values, unkeyed=each.Unkeyed),
+    **dict(as_lines=each.AsLines, as_folders=each.AsFolders, with_path=each.WithPath, checked_format=each.Read, sampled=each.Sample),
+    **dict(stored=ends.Store, by_columns=ends.ByColumns, as_rows=ends.AsRows, entries=skipped.Skipped, Fold=sums.Fold),
+    **dict(Calls=chains.Call, Each=functools.partial, Called=Called, End=Fields, Step=Fields, Plan=Fields, Caller=Fields),
+}
+METHODS = {
+    each.Map: "map",
+    each.Filter: "filter",
+    each.FlatMap: "flat_map",
+    each.MapValues: "map_values",
+    batches.MapBatches: "map_batches",
+}
+
+
+def converted(plan: Sequence[Any]) -> dict[str, Any]:
+    """The fields of today's `Plan`."""
+    steps, seeds, _, _, actors, fingerprints, most_tasks = plan
+    functions = {id(one): Function._make((METHODS[one.generator], one.function, *one[2:5], True, *one[5:], None)) for one in actors}
+    keys = {id(function): fingerprints.get(f"actor/{n}") for n, function in enumerate(functions.values())}
+    found: dict[str, list[Operator]] = {}
+    for n, (maps, reduce, how, then) in enumerate(steps):
+        found.update((f"{n}/{source}", list(operators(chain, functions))) for source, chain in enumerate(maps))
+        found[f"{n}/reduce"] = [*([groups.Join(how)] if how else [groups.Reduce(reduce)] if reduce else []), *operators(then, functions)]
+    saved = {name: {n: keys[id(one.paid)] for n, one in enumerate(chain) if keys.get(id(one.paid))} for name, chain in found.items()}
+    return dict(chains=found, seeds=seeds, functions=list(functions.values()), keys=saved, most_tasks=most_tasks)
+
+
+def operators(chain: Sequence[Any], functions: Mapping[int, Function]) -> Iterator[Operator]:
+    format_ = "list"
+    for one in chain:
+        kind: Any = getattr(one, "func", one)
+        arguments: Any = getattr(one, "args", ())
+        if kind is functools.partial:
+            kind, argument = arguments
+            arguments = argument if type(argument) is Fields else () if argument is None else (argument,)
+        if kind is batches.Batches:
+            format_ = arguments[1]
+            yield kind(arguments[0], format_ != "list")
+        elif kind is batches.MapBatches:
+            yield from [] if arguments[0] is combine.same else [kind(arguments[0], format_)]
+            yield batches.Unpack()
+        else:
+            yield kind(functions[id(arguments[0])]) if kind is chains.Call else kind(*arguments, *[False] * (kind is limits.Head))
+
+
+# The fingerprint of a function with options had the code of one of these generators. They must stay as they are, and never run.
+GENERATORS = """
+def mapped(function, records):
+    for record in records:
+        yield function(record)
+def filtered(function, records):
+    for record in records:
+        if is_kept := function(record):
+            if type(is_kept) is CoroutineType:
+                is_kept.close()
+                raise TypeError(AWAIT)
+            yield record
+def flattened(function, records):
+    for record in records:
+        yield from function(record)
+def mapped_values(function, records):
+    for record in records:
+        key, value = record if type(record) is tuple and len(record) == 2 else as_pair(record)
+        yield key, function(value)
+def of_batches(function, batches):
+    for record in batches:
+        yield from records_of(result_of(function, record))
+"""
+
+
+def identity_of(function: Function) -> tuple[object, ...]:
+    """What the fingerprint of a function's saved calls was made of."""
+    namespace = {"__name__": "gristmill", "__spec__": __spec__}
+    exec(compile(GENERATORS, __file__, "exec"), namespace)
+    name = next(name for name, kind in NAMES.items() if isinstance(kind, type) and METHODS.get(kind) == function.method)
+    return function.call, namespace[name], function.format, function.arguments
