@@ -1,6 +1,6 @@
 """The table of all operations, each beside plain Python. Workers import this module, so it needs no package.
 
-A transformation takes pairs and gives pairs, so that test_chains.py can chain them. Each new operation needs a row here.
+A transformation takes pairs and gives pairs, so that programs.py can chain them. Each new operation needs a row here.
 """
 
 from __future__ import annotations
@@ -23,7 +23,7 @@ def shown(value: Any) -> str:
     if isinstance(value, (list, tuple, dict)):
         return f"{type(value).__name__}({', '.join(map(shown, value.items() if isinstance(value, dict) else value))})"
     if dataclasses.is_dataclass(value):
-        return type(value).__name__ + shown(vars(value))
+        return type(value).__name__ + shown({field.name: getattr(value, field.name) for field in dataclasses.fields(value)})
     return repr(value)
 
 

@@ -1,0 +1,123 @@
+"""Random programs give what plain Python gives, and the same in all places.
+
+GRISTMILL_PROGRAMS is the number of programs, and GRISTMILL_SEED chooses them. A difference is shrunk to a few lines.
+"""
+
+from __future__ import annotations
+
+import contextlib
+import itertools
+import multiprocessing
+import os
+import random
+import warnings
+from pathlib import Path
+from typing import Callable, Iterator
+
+import gristmill as gm
+import pytest
+from conftest import CONNECT, SEED, chance_for
+from operations import LOSES, TRANSFORMATIONS, shown
+from programs import Program, Seen, differences, drawn, run, smaller, write_sources
+
+# Programs that run one after the other in each place, whose interpreters then stay.
+GROUP = 10
+PROGRAMS = int(os.environ.get("GRISTMILL_PROGRAMS", 40))
+NUMBERS = itertools.count()
+# Each gets the folder of its checkpoint. The others are compared with the first.
+PLACES: dict[str, Callable[[str], gm.Place]] = {
+    "1 thread": lambda _: gm.local(threads=1),
+    "2 threads": lambda _: gm.local(threads=2, memory="16MiB"),
+    "8 threads": lambda _: gm.local(threads=8),
+    "checkpoint": lambda kept: gm.local(threads=2, checkpoint=kept),
+    "checkpoint again": lambda kept: gm.local(threads=2, checkpoint=kept),
+    "killed": lambda kept: gm.local(threads=2, checkpoint=f"{kept}-killed"),
+    "in_process": lambda _: gm.in_process(),
+    "cluster": lambda _: eval(CONNECT),
+}
+
+
+def results(place: str, program: Program, folder: str) -> list[Seen]:
+    def once() -> list[Seen]:
+        with PLACES[place](f"{folder}/kept"), warnings.catch_warnings():
+            warnings.filterwarnings("ignore", ".* runs twice")
+            return run(program, folder, f"{folder}/out-{os.getpid()}-{next(NUMBERS)}")
+
+    if place == "killed":
+        (child := multiprocessing.get_context("fork").Process(target=once)).start()
+        child.join(random.uniform(0.3, 1.5))
+        child.kill()
+        child.join()
+    while True:
+        try:
+            return once()
+        except gm.UsageError as error:
+            # The job of the killed program ends a moment later.
+            if place != "killed" or "another job uses the checkpoint" not in str(error):
+                raise
+
+
+def prepared(program: Program) -> str:
+    folder = f"ann/programs/{os.getpid()}-{next(NUMBERS)}"
+    write_sources(program, folder)
+    return folder
+
+
+def difference(program: Program, place: str) -> str | None:
+    """Runs a program anew, in the first place and in one other."""
+    folder = prepared(program)
+    try:
+        found = [results(own, program, folder) for own in ("1 thread", *["checkpoint"] * (place == "checkpoint again"), place)]
+    except gm.JobError as error:
+        return repr(error)
+    return next(differences(program, found[0], found[-1]), None)
+
+
+def shrunk(program: Program, place: str, found: str) -> str:
+    while smallest := next(((own, other) for own in smaller(program) if (other := difference(own, place))), None):
+        program, found = smallest
+    return f"with {place}:\n{program}\n{found[:2000]}"
+
+
+@contextlib.contextmanager
+def naming(program: Program, place: str) -> Iterator[None]:
+    try:
+        yield
+    except Exception as error:
+        raise AssertionError(f"with {place}:\n{program}") from error
+
+
+@pytest.mark.one_version
+@pytest.mark.parametrize("start", range(0, PROGRAMS, GROUP))
+def test_random_programs_give_the_same_everywhere(start: int, store: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.chdir(store)
+    programs = [drawn(f"{SEED} {n}") for n in range(start, min(start + GROUP, PROGRAMS))]
+    folders, first = list(map(prepared, programs)), {}
+    for n, place in enumerate(PLACES):
+        # Each program runs in the first place and in half of the others, and one of each group is killed.
+        chosen = range(len(programs))[start // GROUP % 2 if place.startswith("check") else n % 2 :: 2]
+        for number in range(len(programs)) if not n else [0] if place == "killed" else chosen:
+            with naming(program := programs[number], place):
+                found = results(place, program, folders[number])
+            if own := next(differences(program, first.setdefault(number, found), found), None):
+                pytest.fail(f"program {start + number} of seed {SEED}, {shrunk(program, place, own)}", pytrace=False)
+
+
+@pytest.mark.parametrize("name", sorted(TRANSFORMATIONS))
+def test_each_operation_equals_lists(name: str) -> None:
+    """Both inputs have repeated keys, and keys that the other lacks. Random programs seldom end in such a join."""
+    compare([name], [(n % 5 + 4, -n % 6) for n in range(36)], [(n % 7, n) for n in range(20)])
+
+
+@pytest.mark.one_version
+def test_an_operation_that_spills_equals_lists() -> None:
+    large = [(f"{n * 7919 % 50_021:0300}", n) for n in range(80_000)]
+    with gm.local(memory="16MiB"):
+        compare(["sort_by", chance_for("spills").choice(sorted(TRANSFORMATIONS))], large, large[:9])
+
+
+def compare(names: list[str], pairs: list, others: list) -> None:
+    data = gm.from_list(pairs, parts=3)
+    for operation in map(TRANSFORMATIONS.__getitem__, names):
+        data, pairs = operation.on_dataset(data, gm.from_list(others, parts=3)), operation.on_list(pairs, others)
+    assert sorted(map(shown, data)) == sorted(map(shown, pairs)) if operation.order == LOSES else data.collect() == pairs
