@@ -3,14 +3,16 @@
 from __future__ import annotations
 
 import asyncio
+import contextlib
 import ctypes
 import operator
 import os
 import random
 import re
+import threading
 import time
 from pathlib import Path
-from typing import Any, AsyncIterator, Callable
+from typing import Any, AsyncIterator, Callable, Iterator
 
 import gristmill as gm
 import pyarrow as pa
@@ -329,3 +331,126 @@ def test_options_are_checked_at_once() -> None:
     for function, options in [*refused, (Model, {"args": (1,)}), (abs, {"concurrency": 2, "interpreters": 3})]:
         with pytest.raises((TypeError, ValueError), match=next(iter(options))):
             gm.from_list([1]).map(function, **options)
+
+
+@pytest.mark.parametrize("is_async", [False, True])
+def test_a_cancelled_call_fails_its_record(place: str, is_async: bool) -> None:
+    async def ask(n: int) -> int:
+        request = asyncio.ensure_future(asyncio.sleep(0, n))
+        return await request if n != 3 or request.cancel() else 0
+
+    numbers, function = gm.from_list(range(6), parts=1), ask if is_async else lambda n: ask(n)
+    assert numbers.map(function, on_error="skip").collect() == [0, 1, 2, 4, 5]
+    with pytest.raises(gm.TaskError, match="CancelledError"):
+        numbers.map(function).collect()
+
+
+def test_whatever_can_be_awaited_is(place: str) -> None:
+    class Later:
+        def __init__(self, value: Any) -> None:
+            self.value = value
+
+        def __await__(self) -> Any:
+            return asyncio.sleep(0, self.value).__await__()
+
+    async def each(n: int) -> AsyncIterator[tuple[int, int]]:
+        yield n, n
+
+    numbers = gm.from_list(range(6), parts=1).map(lambda n: Later(Later(n)) if n % 2 else n).filter(lambda n: Later(n > 1))
+    pairs = numbers.flat_map(lambda n: each(n)).map_values(Later).map_batches(Later).map(lambda pair: Later(pair), retries=1)
+    assert pairs.collect() == [(n, n) for n in range(2, 6)]
+
+
+@pytest.mark.one_version
+def test_no_call_stops_the_others_or_the_job(capsys: pytest.CaptureFixture[str]) -> None:
+    async def unruly(n: int) -> int:
+        await asyncio.sleep(0.2)
+        time.sleep(4 * (n == 0))
+        if n == 1:
+            asyncio.get_running_loop().stop()
+        for _ in range(3):
+            await asyncio.sleep(0.1)
+        return n
+
+    async def stubborn(n: int) -> int:
+        while n == 1:
+            with contextlib.suppress(asyncio.CancelledError):
+                await asyncio.sleep(60)
+        return n
+
+    assert gm.from_list(range(16), parts=1).map(unruly, timeout=3, on_error="skip").collect() == list(range(16))
+    assert gm.from_list([1], parts=1).map(stubborn, timeout=0.1, on_error="skip").collect() == []
+    assert "repeats calls of stubborn" in capsys.readouterr().err
+
+
+@pytest.mark.one_version
+def test_many_threads_make_each_call_once_or_are_refused(request: pytest.FixtureRequest) -> None:
+    note = notes()
+
+    class Meeting:
+        def __init__(self) -> None:
+            self.barrier = threading.Barrier(600, timeout=PATIENCE)
+
+        def __call__(self, n: int) -> None:
+            note(n)
+            self.barrier.wait()
+            # The supervisor looks at the threads now and then.
+            time.sleep(0.5)
+
+    numbers = gm.from_list(range(600), parts=1).map(Meeting, concurrency=600)
+    assert numbers.count() == len(noted()) == 600
+    with choose("cluster", request), pytest.raises(gm.UsageError, match="480 threads"):
+        numbers.count()
+
+
+def test_one_call_at_a_time_is_made_by_the_thread_that_has_built_the_instance(place: str) -> None:
+    class Owned:
+        def __init__(self) -> None:
+            self.thread = threading.get_ident()
+
+        def __call__(self, _: int) -> bool:
+            return self.thread == threading.get_ident()
+
+    assert all(gm.from_list(range(3)).map(Owned, concurrency=1))
+
+
+def test_retries_and_skipping_need_no_other_interpreter() -> None:
+    processes = (
+        gm.from_list([0]).map(lambda _: (os.getpid(), lambda: None)).map(lambda pair: pair[0] == os.getpid(), retries=1, on_error="skip")
+    )
+    assert processes.collect() == [True]
+    assert gm.from_list([0]).map(lambda _: gm.interpreter().number, retries=1).collect() == [0]
+
+
+@pytest.mark.one_version
+def test_large_results_stream_and_still_count_only_whole(place: str) -> None:
+    def pages(n: int) -> Iterator[bytes]:
+        yield from (bytes([n]) * 100_000 for _ in range(150))
+        1 / n
+
+    class Pages:
+        __call__ = staticmethod(pages)
+
+    for function in (pages, Pages):
+        firsts = gm.from_list([1, 0, 2], parts=1).flat_map(function, on_error="skip").map(lambda page: page[0])
+        assert firsts.collect() == [1] * 150 + [2] * 150 and firsts.bad_records == 1
+    long = gm.from_list([0]).flat_map(lambda _: (bytes(5000 + 0 // n) for n in range(20_000, -1, -1)), retries=1)
+    assert long.map(len).first() == 5000
+
+
+@pytest.mark.parametrize("options", [{}, {"concurrency": 4}], ids=str)
+def test_nothing_beyond_a_limit_fails_counts_or_is_skipped(options: dict[str, int], place: str, request: pytest.FixtureRequest) -> None:
+    def counted(n: int) -> int:
+        time.sleep(0.5 * (n == 0))
+        gm.counter("records", "read")
+        return [n][n >= 60]
+
+    with gm.local(threads=4) if "local" in request.node.name else contextlib.nullcontext():
+        numbers = gm.from_list(range(100), parts=4).map(counted).map(lambda n: n + 0 // (n % 7), on_error="skip", **options)
+        limited = numbers.limit(30)
+        assert limited.collect() == [n for n in range(35) if n % 7] and limited.counters == {"records:read": 35}
+        assert sorted(one["record"] for one in limited.skipped) == [0, 7, 14, 21, 28]
+        assert len(numbers.take(51)) == 51
+        with pytest.raises(IndexError) as raised:
+            numbers.take(52)
+    assert raised.value.record == 60

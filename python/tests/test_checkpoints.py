@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import functools
 import gzip
 import itertools
 import os
@@ -12,7 +13,9 @@ import subprocess
 import sys
 import time
 from pathlib import Path
+from typing import Any
 
+import gristmill as gm
 import pytest
 from conftest import PROGRAM, command, script, succeeds
 
@@ -213,3 +216,69 @@ def test_a_job_that_is_killed_again_and_again_repeats_no_finished_task() -> None
             path.read_bytes() for path in sorted(Path("plain").iterdir())
         ]
         assert len(finished) >= 23
+
+
+def noting(path: str) -> Any:
+    def paid(n: int) -> int:
+        with open(path, "a") as file:
+            file.write("x")
+        return n
+
+    return paid
+
+
+def test_an_action_is_known_by_what_it_computes(capsys: pytest.CaptureFixture[str]) -> None:
+    def double(data: Any) -> int:
+        return data.map(lambda n: 2 * n).sum()
+
+    paid = gm.from_list(range(40)).map(noting(os.path.abspath("calls")), retries=1)
+    with gm.local(checkpoint="kept"):
+        assert (paid.count(), paid.count(), paid.map(abs).sum(), double(gm.from_list([1])), double(gm.from_list([2]))) == (
+            40,
+            40,
+            780,
+            2,
+            4,
+        )
+    capsys.readouterr()
+    with gm.local(checkpoint="kept"):
+        assert (double(gm.from_list([2])), double(gm.from_list([1])), paid.count()) == (4, 2, 40)
+    assert os.path.getsize("calls") == 40 and len(re.findall(r"reused (\d) of \1 map", capsys.readouterr().err)) == 3
+
+
+def test_calls_outlive_a_new_host_and_with_a_version_an_edit(capfd: pytest.CaptureFixture[str], monkeypatch: pytest.MonkeyPatch) -> None:
+    def calls(options: str, edit: str = "", **variables: str) -> int:
+        code = f"import os\ndef paid(n):\n    {edit or 'pass'}\n    os.system('echo >> calls')\ngm.local(checkpoint='kept')\n"
+        Path("calls").write_text("")
+        with monkeypatch.context() as patch:
+            [patch.setenv(*variable) for variable in variables.items()]
+            with script(f"{code}gm.from_list([1, 2], parts=1).map(paid, {options}).count()") as caller:
+                assert caller.wait() == 0
+        return os.path.getsize("calls")
+
+    assert [calls("retries=1", HOSTNAME=name, SLURM_JOB_ID=name) for name in "ab"] == [2, 0]
+    assert calls("retries=1", SLURM_ARRAY_TASK_ID="2") == 2 and 'add version="1"' in capfd.readouterr().err
+    assert [calls("version='1'"), calls("version='1', retries=2", "print(n)", MODEL="new"), calls("version='2'")] == [2, 0, 2]
+
+
+def test_a_version_does_not_mix_up_functions() -> None:
+    def times(factor: int) -> Any:
+        def scaled(n: int) -> int:
+            return n * factor
+
+        return scaled
+
+    functions = [times(2), times(3), lambda n: n + 3, lambda n: n + 4, functools.partial(max, 8), functools.partial(max, 9), (10).__add__]
+    with gm.local(checkpoint="kept"):
+        assert [gm.from_list([1]).map(function, version="1").sum() for function in functions] == [2, 3, 4, 5, 8, 9, 11]
+
+
+def test_a_checkpoint_changes_no_part() -> None:
+    write_inputs("abcdef")
+
+    def parts(name: str, **arguments: Any) -> list[bytes]:
+        with gm.local(**arguments):
+            gm.read_text("in").cache().sample(0.5, seed=1).write_text(name)
+        return [path.read_bytes() for path in sorted(Path(name).glob("part-*"))]
+
+    assert parts("plain") == parts("saved", checkpoint="kept")

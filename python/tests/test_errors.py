@@ -129,3 +129,11 @@ def test_notes_skipped_records_and_counters_are_told(
     assert "skipped 1 bad record" in told and "numbers:seen 2" in told and "shipping" not in told
     written = numbers.cache().map(str).cache().write_text(f"{place}/out")
     assert (written.bad_records, written.counters) == (1, {"numbers:seen": 2})
+
+
+def test_a_traceback_has_only_the_frames_of_the_user(place: str) -> None:
+    for failing in (gm.from_list([0]).map(lambda n: 1 / n).collect, gm.read_text(f"{place}/missing").count):
+        with pytest.raises((ZeroDivisionError, gm.InputNotFoundError)) as raised:
+            failing()
+        assert {frame.filename for frame in traceback.extract_tb(raised.tb)} <= {__file__, gm._client.errors.__file__}
+        assert len(traceback.extract_tb(raised.tb)) <= 3

@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import gzip
 import json
+import math
 import os
 import time
 from pathlib import Path
@@ -204,3 +205,60 @@ def test_job_files_share_maps_and_reduces_and_skip_the_same_records() -> None:
     assert succeeds("cat", "out1") == succeeds("cat", "out3")
     bad = [[json.loads(line) for path in Path(f"out{threads}/_bad").iterdir() for line in path.open()] for threads in (1, 3)]
     assert bad[0] == bad[1] and len(bad[0]) == 3
+
+
+STATEFUL = {
+    "a global": ("heading = None", "global heading\n    heading = line if line[0] == '#' else heading", "heading"),
+    "an item": ("seen = {'heading': None}", "seen.update({'heading': line} if line[0] == '#' else {})", "seen['heading']"),
+    "a header": ("header = None", "global header\n    header = header or line", "header"),
+    "a counter": ("n = 0", "global n\n    n += 1", "n"),
+    "an attribute": ("class Own: pass\nown = Own()", "vars(own).update({'heading': line} if line[0] == '#' else {})", "own.heading"),
+}
+
+
+@pytest.mark.one_version
+@pytest.mark.parametrize("kind", STATEFUL)
+def test_a_function_that_remembers_gives_the_results_of_a_plain_loop(kind: str) -> None:
+    start, step, result = STATEFUL[kind]
+    code = f"import time\n{start}\ndef f(line):\n    {step}\n    time.sleep(0.004)\n    return {result}\n"
+    given = [line for n in range(4) for line in (f"#{n}", *"x" * 150)]
+    plain, own = {"__name__": "__main__"}, {"__name__": "__main__"}
+    for namespace in (plain, own):
+        exec(code.replace("time.sleep(0.004)", "pass") if namespace is plain else code, namespace)
+    with gm.local(threads=3, checkpoint="kept"):
+        data, wanted = gm.from_list(given, parts=1).map(own["f"]), list(map(plain["f"], given))
+        # The second action must not use saved calls that would leave the state unset.
+        assert data.collect() == wanted == data.filter(bool).collect()
+
+
+@pytest.mark.one_version
+def test_a_cache_and_a_model_get_helpers() -> None:
+    os.mkdir("seen")
+    process, cache, model, is_loaded = until_helped("seen", 3), {}, None, False
+
+    def cached(n: int) -> int:
+        nonlocal model, is_loaded
+        if not is_loaded:
+            model, is_loaded = {"weights": [1, 2], "process": os.getpid()}, True
+        cache.setdefault(n % 50, -n % 50)
+        return process(n)
+
+    with gm.local(threads=3):
+        processes = gm.from_list(range(N), parts=1).map(cached).collect()
+    assert len(set(processes)) == 3
+
+
+@pytest.mark.one_version
+@pytest.mark.parametrize("place", [{"threads": 3}, {"threads": 1, "checkpoint": "kept"}], ids=str)
+def test_copies_change_no_result(place: dict[str, Any]) -> None:
+    def visit(page: dict[str, int]) -> int:
+        page["visits"] += nap(1)
+        return page["visits"]
+
+    nap = napping(0.004)
+    with gm.local(**place):
+        pages = gm.from_list([{"visits": 0}] * N, parts=1).flat_map(lambda page: [page, page])
+        assert pages.map(visit).sum() == pages.map(visit).filter(bool).sum() == 3 * N
+        assert gm.from_list(range(N), parts=1).map(lambda _: nap(math.nan)).filter(bool).filter(lambda x: x is math.nan).count() == N
+        with pytest.warns(gm.GristmillWarning, match="gets a copy of each record"):
+            pages.limit(1).flat_map(lambda page: [page, page]).map(visit, interpreters=1).sum()
