@@ -268,9 +268,41 @@ def test_a_version_does_not_mix_up_functions() -> None:
 
         return scaled
 
-    functions = [times(2), times(3), lambda n: n + 3, lambda n: n + 4, functools.partial(max, 8), functools.partial(max, 9), (10).__add__]
+    def logged(function: Any) -> Any:
+        return functools.wraps(function)(lambda n: function(n))
+
+    class Length:
+        def __init__(self, of: object) -> None:
+            self.of = of
+
+        def __call__(self, _: int) -> int:
+            return len(str(self.of))
+
+    functions = [times(2), times(3), logged(times(4)), logged(times(5)), lambda n: n + 5, lambda n: n + 6]
+    functions += [
+        functools.partial(max, 8),
+        functools.partial(max, 9),
+        (9).__add__,
+        (10).__add__,
+        Length(Path("a" * 12)),
+        Length(Path("a" * 13)),
+    ]
     with gm.local(checkpoint="kept"):
-        assert [gm.from_list([1]).map(function, version="1").sum() for function in functions] == [2, 3, 4, 5, 8, 9, 11]
+        assert [gm.from_list([1]).map(function, version="1").sum() for function in functions] == list(range(2, 14))
+
+
+def test_what_may_give_another_result_is_not_reused() -> None:
+    def scores(factor: int) -> list[int]:
+        code = f"class R(int):\n    def score(self): return self * {factor}\ndef ask(n): return R(n)\ngm.local(checkpoint='kept')\n"
+        with script(f"{code}print(*gm.from_list([1]).map(ask, version='1').map(lambda r: r.score()))") as caller:
+            return list(map(int, caller.communicate()[0].split()))
+
+    assert scores(2) + scores(3) == [2, 3]
+    with gm.local(checkpoint="kept"):
+        draws = gm.from_list([0]).map(lambda _: random.random())
+        assert draws.collect() != draws.collect()
+        naps = [gm.from_list([0.3]).map(time.sleep, timeout=seconds, on_error="skip").count() for seconds in (0.01, 100)]
+    assert naps == [0, 1]
 
 
 def test_a_checkpoint_changes_no_part() -> None:

@@ -62,4 +62,4 @@ def price(_: object) -> None:
 
 @pytest.mark.each_version
 def test_the_key_of_a_function_with_a_version_never_changes() -> None:
-    assert saving.identity_of(Function("map", price, version="1")) == "5616a5892d526e5d31bc7afcde4cd0c5"
+    assert saving.versioned_key(Function("map", price, version="1"), {}) == "99fe03bf614156a64d658f349a7c9900"

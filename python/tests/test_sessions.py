@@ -195,7 +195,7 @@ def test_a_dataset_keeps_the_place_of_its_with_statement_in_any_thread() -> None
     earlier = is_here()
     with gm.in_process(), ThreadPoolExecutor(1) as pool:
         data = is_here()
-        assert pool.submit(data.collect).result() == [{"pid": os.getpid()}]
+        assert pool.submit(lambda: data.map(dict).collect()).result() == [{"pid": os.getpid()}]
         # Libraries call from threads that Python has not started.
         found: queue.Queue[Any] = queue.Queue()
         _thread.start_new_thread(lambda: found.put(earlier.collect()), ())

@@ -143,7 +143,8 @@ class Held:
             self.results, self.room = [], HELD_BYTES
         # The function may change it for its next result.
         self.results.append(kept := snapshot(result, True))
-        self.room -= SMALL + sum(len(part) for part in (kept.values() if type(kept) is dict else (kept,)) if isinstance(part, (str, bytes)))
+        parts = kept.values() if type(kept) is dict else kept if type(kept) is tuple else (kept,)
+        self.room -= SMALL + sum(len(part) if isinstance(part, (str, bytes)) else getattr(part, "nbytes", 0) for part in parts)
 
     def __iter__(self) -> Iterator[Record]:
         if self.file:

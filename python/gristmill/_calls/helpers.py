@@ -77,6 +77,8 @@ class Helpers(Window):
         self.worth = 0.0 if stage.is_paid else KEPT
         # The state of the functions when they were first watched.
         self.state: Summary | None = None
+        # Whether a call has been made here since the last one from the journal.
+        self.has_called = False
 
     @functools.cached_property
     def watch(self) -> Watch:
@@ -102,7 +104,8 @@ class Helpers(Window):
 
     def here(self, records: Records) -> Records:
         """The results of the stage, which the journal keeps unless a trial has found them quick."""
-        if not self.journal or (self.seconds and self.seconds < self.worth):
+        self.has_called = True
+        if not self.journal or (self.worth and self.seconds and self.seconds < self.worth):
             return self.stage.apply(records)
         return chain.from_iterable(map(self.saved, records))
 
@@ -110,7 +113,7 @@ class Helpers(Window):
         data = self.journal and packed_if_exact(record, False, self.stage.is_batched)
         if not data:
             return self.stage.apply((record,))
-        outcome, doubt = self.call(record, Item(data, self.task.scope.file, self.key(data)))
+        outcome, doubt = self.call(record, Item(data, self.task.scope.file, self.key(data)), {})
         if doubt:
             self.journal, self.may_share = None, False
         return self.results(outcome)
@@ -118,12 +121,21 @@ class Helpers(Window):
     def replay(self, own: journal.Journal, record: Record) -> bool:
         """Passes on the results of an earlier run, if there are any. The next record may have some too, so it comes alone."""
         self.stretch, data = 1, packed_if_exact(record, False, self.stage.is_batched)
-        if outcome := data and own.take(self.key(data)):
+        key = data and self.key(data)
+        if key in own.unused and self.has_called and not self.stage.is_paid:
+            self.has_called = False
+            if changed(self.state or {}, self.watch.summary()):
+                self.journal, self.may_share = None, False
+                return False
+        if outcome := key and own.take(key):
             self.out.write(self.results(outcome))
         return bool(outcome)
 
-    def call(self, record: Record, item: Item) -> tuple[Outcome, str | None]:
-        """Makes a call, and saves it. Also returns a reason to doubt that a call elsewhere or in the past could replace it."""
+    def call(self, record: Record, item: Item, state: Summary) -> tuple[Outcome, str | None]:
+        """Makes a call, and saves it. Also returns a reason to doubt that a call elsewhere or in the past could replace it.
+
+        `state` is that of the functions in the task that has the record.
+        """
         # A saved call is not made again, so that of a plain function must have changed nothing.
         is_checked = bool(item.key) and not self.stage.is_paid
         shared, any_part = Changes(record, item.shared), Changes(record, range(MAX_PARTS + 1) if is_checked and self.aliases else ())
@@ -135,7 +147,7 @@ class Helpers(Window):
         if is_saved and is_checked:
             before = self.state or {}
             self.state = self.watch.learn(before, record)
-            doubt = doubt or remembers(changed(before, self.state))
+            doubt = doubt or remembers(changed(before, self.state) or changed(state, self.state))
             is_saved = not (doubt or any_part) and all(before.get(path, text) == text for path, text in self.state.items())
         if is_saved:
             journal.save(self.task.streams, 0, item.key, outcome)
@@ -178,7 +190,7 @@ class Helpers(Window):
         outcomes: list[Outcome] = []
         doubt, size, before, at, started = None, 0, self.watch.summary(), self.task.position.at, perf_counter()
         for item in piece.items:
-            outcome, doubt = self.call(record := unpacked(item.data), item)
+            outcome, doubt = self.call(record := unpacked(item.data), item, piece.state)
             doubt = doubt or (None if outcomes else remembers(changed(piece.state, self.watch.learn(before, record))))
             outcomes.append(outcome)
             if doubt or outcome.failure is not None or outcome.rest or (size := size + sum(map(len, outcome.results))) > REPLY_BYTES:

@@ -63,11 +63,11 @@ class Journal:
         position = positions.pop()
         if not positions:
             del self.unused[key]
-        version, results, counts = marshal.loads(self.streams.ask(Up.LOAD, position))
-        return Outcome([packed(Whole(unpacked(one))) for one in results] if self.is_batched and not version else results, (counts, []))
+        version, results, counts, *skips = marshal.loads(self.streams.ask(Up.LOAD, position))
+        return Outcome([packed(Whole(unpacked(one))) for one in results] if self.is_batched and not version else results, (counts, skips))
 
 
 def save(streams: Streams, ticket: int, key: bytes, outcome: Outcome) -> None:
-    """Keeps the outcome of a call that has succeeded. `ticket` is that of an actor's piece."""
-    if key and outcome.failure is None and not outcome.tally[1]:
-        streams.write(Up.SAVE, TICKET.pack(ticket), key, marshal.dumps((VERSION, outcome.results, outcome.tally[0])))
+    """Keeps the outcome of a call that has succeeded, for a batch also in part. `ticket` is that of an actor's piece."""
+    if key and outcome.failure is None and (outcome.results or not outcome.tally[1]):
+        streams.write(Up.SAVE, TICKET.pack(ticket), key, marshal.dumps((VERSION, outcome.results, outcome.tally[0], *outcome.tally[1])))

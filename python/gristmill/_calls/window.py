@@ -83,7 +83,7 @@ class Window(Writer):
     def add(self, record: Record, data: bytes, position: str = "") -> None:
         """Adds a record to the current piece. `data` is its copy."""
         task, current = self.task, self.current
-        self.defer_tally()
+        current.events += self.tally(len(current.items))
         key = self.key(data, position)
         if self.journal and (saved := self.journal.take(key)):
             current.saved[len(current.items)] = saved
@@ -96,11 +96,10 @@ class Window(Writer):
         file = self.task.scope.file
         return self.journal.key(f"{position} {file}" if position else file, data) if self.journal else b""
 
-    def defer_tally(self) -> None:
-        """What earlier functions have counted and skipped must not overtake the records, of which a limit may need only some."""
+    def tally(self, at: int) -> list[tuple[int, Callable[[], None]]]:
+        """What has been counted and skipped, as an event before record `at`. It keeps its place, since a limit may come first."""
         scope = self.task.scope
-        if self.task.limit and (scope.counts or scope.skips):
-            self.current.events.append((len(self.current.items), functools.partial(scope.add, scope.take())))
+        return [(at, functools.partial(scope.add, scope.take()))] if self.task.limit and (scope.counts or scope.skips) else []
 
     def end_piece(self) -> None:
         pending, self.current = self.current, Pending(next(self.numbers))
@@ -127,7 +126,7 @@ class Window(Writer):
             self.out.hold(length)
 
     def drain(self) -> None:
-        self.defer_tally()
+        self.current.events += self.tally(len(self.current.items))
         if self.current.items or self.current.events:
             self.end_piece()
         while self.pending:
@@ -167,6 +166,8 @@ class Window(Writer):
             self.abandon()
             raise
         scope.file, position.of_piece, position.at = before
+        if self.pending or self.current.items:
+            (self.pending[0] if self.pending else self.current).events[:0] = self.tally(0)
 
     def abandon(self) -> None:
         """After an error, which later records must not hide."""

@@ -10,6 +10,7 @@ import contextlib
 import hashlib
 import itertools
 import os
+from collections import Counter
 from typing import NamedTuple
 
 from gristmill._client.cluster import Cluster
@@ -19,6 +20,8 @@ from gristmill._client.errors import JobError
 JOB = "job"
 # The folders of tasks whose jobs this program has completed. Another job does not take them.
 completed: set[str] = set()
+# How often it has completed the job of each Dataset.
+completed_jobs: Counter[str] = Counter()
 
 
 class Identity(NamedTuple):

@@ -210,7 +210,7 @@ def without_our_frames(function: F) -> F:
             return function(*arguments, **named)
         except Exception as error:
             if isinstance(error, JobError) or isinstance(error.__cause__, TaskTraceback) or hasattr(error, "record"):
-                error.__traceback__ = users_part(error.__traceback__)
+                raise error.with_traceback(users_part(error.__traceback__))  # noqa: B904
             raise
 
     return cast(F, run)

@@ -7,7 +7,7 @@ import contextvars
 import os
 import sys
 import threading
-from typing import Mapping, NamedTuple, Sequence
+from typing import Iterable, Mapping, NamedTuple, Sequence
 
 from gristmill._client import attached
 from gristmill._client.checkpoints import Checkpoint
@@ -63,7 +63,8 @@ class Place:
         return self
 
     def __exit__(self, *_: object) -> None:
-        for block in [block for block in OPEN if block.place is self and block.thread is threading.current_thread()][-1:]:
+        own = [block for block in OPEN if block.place is self]
+        for block in ([block for block in own if block.thread is threading.current_thread()] or own)[-1:]:
             OPEN.remove(block)
         within = WITHIN.get()
         WITHIN.set(within[: max((n for n, place in enumerate(within) if place is self), default=len(within))])
@@ -122,10 +123,12 @@ WITHIN: contextvars.ContextVar[tuple[Place, ...]] = contextvars.ContextVar("plac
 CLUSTERS: dict[tuple[str, ...], Cluster] = {}
 
 
-def current(made_within: Sequence[Place] = ()) -> Place:
-    """The place for an action of this thread. `made_within` has the places of the `with` statements in which its Dataset was made."""
+def current(made_within: Iterable[Sequence[Place]] = ()) -> Place:
+    """The place for an action of this thread. `made_within` has the result of `within` for each part of its Dataset, the last first."""
     thread, blocks = threading.current_thread(), list(OPEN)
-    places = WITHIN.get() or (made_within if any(block.place in made_within for block in blocks) else ())
+    places: Sequence[Place] = WITHIN.get()
+    if blocks and not places:
+        places = next((own for own in made_within if any(block.place in own for block in blocks)), ())
     if not places and isinstance(thread, threading._DummyThread) and len({block.thread for block in blocks}) == 1:
         # The thread belongs to a library such as DuckDB, which works for the thread of the statement.
         places = [blocks[-1].place]

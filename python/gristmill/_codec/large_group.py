@@ -149,7 +149,7 @@ class LargeGroup(Sequence[Any]):
         raise IndexError("list index out of range")
 
     def __reduce__(self) -> tuple[Any, ...]:
-        return list, ([value for value in self],)
+        return list, ([value for n in range(len(self.frames)) for value in self.load(n)] if self.whole is None else self.whole,)
 
     def __radd__(self, other: Any) -> Any:
         return other + list(self)

@@ -171,7 +171,7 @@ class Action:
             given.check()
         references = References(given.function for given in [*planner.functions, *filter(None, [self.given])])
         seeds, tasks = references.seeds(), most_tasks(paid, place._cluster) if place._cluster else 0
-        saving = place._checkpoint and saving_of(planner, place._checkpoint, seeds, place._is_attached)
+        saving = place._checkpoint and saving_of(planner, place._checkpoint, seeds, bool(references.generators), place._is_attached)
         fields = dict(chains=planner.chains, seeds=seeds, functions=paid, keys=saving.keys if saving else {}, most_tasks=tasks)
         here, shows_tasks = None if place._cluster else saving, bool(seeds) or planner.shows_tasks(shows_parts)
         is_strict = any(one.skips for one in planner.operators()) and not any(
@@ -203,7 +203,9 @@ class Action:
             # In this interpreter, the functions may have changed their own variables.
             for given in planner.functions if place._is_attached else ():
                 given.remember()
-        checkpoints.completed.update([saving.folder] if saving else [])
+        if saving:
+            checkpoints.completed.add(saving.folder)
+            checkpoints.completed_jobs[saving.identity] += 1
         return {**report, "identity": saving.identity if saving else ""}
 
     def ship(

@@ -38,7 +38,7 @@ from gristmill._codec.batches import FORMATS
 from gristmill._dataset import explain
 from gristmill._dataset.actions import Action
 from gristmill._dataset.captures import Given
-from gristmill._dataset.graph import PAIRED, UNKEYED, VALUES, Files, Flow, Step
+from gristmill._dataset.graph import PAIRED, UNKEYED, VALUES, Files, Flow, Step, flows_of
 from gristmill._dataset.keys_method import hidden_from_dict
 from gristmill._dataset.options import Options, function_of
 from gristmill._dataset.result import Detached, Result
@@ -93,7 +93,7 @@ class Dataset(Generic[T]):
     """
 
     def __init__(self, flow: Flow) -> None:
-        self._flow, self._made_within = flow, places.within()
+        self._flow = flow
         self.counters: Mapping[str, int] = {}
         """The sums of `counter` in the last action, by "GROUP:NAME". Those of the caches that it has read are included."""
         self.bad_records = 0
@@ -333,7 +333,7 @@ class Dataset(Generic[T]):
     def group_by_key(self: Dataset[tuple[K, V]]) -> Dataset[tuple[K, list[V]]]:
         """Each key with the list of its values, in their order.
 
-        Above 4 MiB the values stay on disk, and each loop over them gets new copies. For sums and the like, `sum_by_key` and
+        Above 4 MiB the values stay on disk, and each loop over them gets new copies with the changes so far. For sums and the like, `sum_by_key` and
         `reduce_by_key` shuffle less.
 
         Examples:
@@ -609,7 +609,7 @@ class Dataset(Generic[T]):
     # Actions.
 
     def _action(self, given: Given | None = None) -> Action:
-        return Action(places.current(self._made_within), given)
+        return Action(places.current(flow.made_within for flow in reversed(list(flows_of(self._flow)))), given)
 
     def _run(self, action: Action, *sink: Operator, output: list[str] | None = None, take: int | None = None) -> Stored:
         stored = action.run(self._flow, sink, output, take)
@@ -750,7 +750,6 @@ class Dataset(Generic[T]):
 
     def _sums(self, keyed: Operator) -> dict[Any, Any]:
         totals = self._then(keyed).sum_by_key()
-        totals._made_within = self._made_within
         found = dict(totals._results())
         self._reports_of(totals)
         return found

@@ -5,6 +5,7 @@ from __future__ import annotations
 from dataclasses import dataclass, field
 from typing import Any, Iterator
 
+from gristmill._client import places
 from gristmill._client.stored import Stored
 from gristmill._dataset.captures import Given
 from gristmill._operators import each, ends
@@ -62,6 +63,8 @@ class Flow:
     is_cached: bool = False
     # If set, it is a job of its own that may stop after this many records.
     take: int | None = None
+    # The places of the `with` statements in which it was made.
+    made_within: tuple[places.Place, ...] = field(default_factory=places.within)
 
     def parents(self) -> tuple[Flow, ...]:
         return (self.source,) if isinstance(self.source, Flow) else getattr(self.source, "parents", ())

@@ -9,14 +9,15 @@ from typing import Iterator, Mapping, NamedTuple
 
 from gristmill._calls.function import Function
 from gristmill._checkpoint import fingerprints
-from gristmill._client.checkpoints import Checkpoint, Identity, digest
+from gristmill._client.checkpoints import Checkpoint, Identity, completed_jobs, digest
 from gristmill._client.stored import Stored
 from gristmill._dataset.planner import Planner
 from gristmill._operators.base import Each
 from gristmill._program.bytecode import cells_of, operands
 from gristmill._program.modules import is_installed
-from gristmill._program.values import IMMUTABLE
 from gristmill._worker import plan, released
+
+METHODS = (types.MethodType, types.BuiltinMethodType, types.MethodWrapperType)
 
 
 class Saving(NamedTuple):
@@ -32,38 +33,41 @@ class Saving(NamedTuple):
     is_numbered: bool
 
 
-def is_data(value: object) -> bool:
-    if isinstance(value, (dict, list, tuple, set, frozenset)):
-        return all(map(is_data, value.items() if isinstance(value, dict) else value))
-    return type(value) in IMMUTABLE
+def name_of(value: object) -> str:
+    return f"{getattr(value, '__module__', '')}.{getattr(value, '__qualname__', '')}"
 
 
-def vouched(function: object) -> object:
-    """What tells a function with a version from others: its name, and the plain values that it was made with."""
-    if isinstance(function, functools.partial):
-        return vouched(function.func), function.args, function.keywords
-    if isinstance(function, (types.MethodType, types.BuiltinMethodType)) and not isinstance(function.__self__, types.ModuleType):
-        return function.__name__, vouched(function.__self__)
-    if not isinstance(function, types.FunctionType):
-        named = function if hasattr(function, "__qualname__") else type(function)
-        values = getattr(function, "__dict__", {}) if named is not function else {}
-        is_opaque = named is not function and is_installed(named.__module__) and not values
-        return getattr(named, "__qualname__", ""), function if is_opaque else [item for item in sorted(values.items()) if is_data(item)]
-    code, values = function.__code__, {name: cell.cell_contents for name, cell in cells_of(function)}
-    inner = [vouched(value) for value in values.values() if callable(value) and not hasattr(value, "__closure__")]
-    # A lambda has no name but its code.
-    if function.__name__ == "<lambda>":
-        values.update((name, function.__globals__.get(name)) for name in operands(code, "LOAD_GLOBAL"))
-    name = code if function.__name__ == "<lambda>" else function.__qualname__
-    names = [(name, getattr(value, "__qualname__", None)) for name, value in sorted(values.items()) if hasattr(value, "__closure__")]
-    return name, inner, names, [item for item in (*sorted(values.items()), *(function.__defaults__ or ())) if is_data(item)]
+def vouched(value: object, outer: tuple[int, ...] = ()) -> object:
+    """What tells a function with a version from others: its name, and the values that it was made with. Its code is left out."""
+
+    def inner(*values: object) -> list[object]:
+        return [vouched(one, (*outer, id(value))) for one in values]
+
+    if id(value) in outer or isinstance(value, (type, types.ModuleType)):
+        return name_of(value)
+    if isinstance(value, functools.partial):
+        return inner(value.func, *value.args), value.keywords
+    if isinstance(value, METHODS):
+        return value.__name__, inner(value.__self__)
+    if not isinstance(value, types.FunctionType):
+        # An instance of the user's class is known by its attributes, unless a base has further content.
+        is_plain = hasattr(value, "__dict__") and not any(is_installed(base.__module__) for base in type(value).__mro__[:-1])
+        return (name_of(type(value)), list(vars(value)), inner(*vars(value).values())) if is_plain else value
+    code, values = value.__code__, {name: cell.cell_contents for name, cell in cells_of(value)}
+    values.update({**(value.__kwdefaults__ or {}), "": value.__defaults__})
+    # A lambda has no name but its code, and the variables of its loop.
+    is_lambda = code.co_name == "<lambda>"
+    values.update((name, value.__globals__.get(name)) for name in operands(code, "LOAD_GLOBAL") if is_lambda)
+    return code if is_lambda else name_of(value), inner(*(own for _, own in sorted(values.items())))
 
 
-def identity_of(function: Function) -> object:
-    """What the results of its calls depend on. Its options do not count."""
-    if function.version is None:
-        return function.method, function.call, function.format, function.arguments
-    return fingerprints.of_values(function.method, vouched(function.call), function.format, function.arguments, function.version)
+def identity_of(function: Function) -> tuple[object, ...]:
+    """What the results of its calls depend on."""
+    return function.method, function.call, function.format, function.arguments, function.version
+
+
+def versioned_key(function: Function, seeds: Mapping[str, int]) -> str:
+    return fingerprints.of_values(function.method, vouched(function.call), *identity_of(function)[2:], sorted(seeds.items()))
 
 
 def functions_of(planner: Planner, is_numbered: bool) -> Iterator[tuple[str, fingerprints.Function]]:
@@ -76,7 +80,8 @@ def functions_of(planner: Planner, is_numbered: bool) -> Iterator[tuple[str, fin
             earlier = maps if not source else [] if input_ else [f"{planner.numbers[source]}/reduce"]
             classes = sorted(input_.classes.items()) if isinstance(input_, Stored) else ()
             is_opaque = isinstance(input_, Stored) and not input_.is_plain
-            code = [(identity_of(one.paid), one.skips) if one.paid else one for one in chain]
+            # Options matter only if they decide which records are skipped.
+            code = [(identity_of(one.paid), one.skips and (one.paid.retries, one.paid.timeout)) if one.paid else one for one in chain]
             name = f"the functions {'before' if source else 'of'} step {step['name']}"
             yield key, fingerprints.Function(name, (plan.VERSION, code, classes), earlier, is_opaque)
             for at, one in enumerate(chain):
@@ -91,22 +96,26 @@ def functions_of(planner: Planner, is_numbered: bool) -> Iterator[tuple[str, fin
                 earlier = [*earlier, f"{key}/{at}"] if isinstance(one, Each) and one.functions else earlier
 
 
-def saving_of(planner: Planner, checkpoint: Checkpoint, seeds: Mapping[str, int], is_attached: bool) -> Saving:
+def saving_of(planner: Planner, checkpoint: Checkpoint, seeds: Mapping[str, int], draws: bool, is_attached: bool) -> Saving:
+    """If its functions draw random numbers, a job that the program has completed is another job the next time."""
     from gristmill._dataset import shipping
 
     script, numbered = vars(sys.modules["__main__"]), checkpoint.next_numbered()
     main = fingerprints.Main(script.get("__file__"), script if is_attached else None, pickled=shipping.pickled)
     common = {**({"the release": released.VERSION} if numbered else {}), **{f"the seed of {name}": seed for name, seed in seeds.items()}}
     found = fingerprints.of_functions(dict(functions_of(planner, bool(numbered))), common, main)
+    inputs = [one.origin if isinstance(one, Stored) else (one.paths, one.settings) for one in planner.inputs.values()]
+    identity = digest({name: found["fingerprints"][name] for name in planner.chains}, inputs)
+    if before := completed_jobs[identity] * draws:
+        found["fingerprints"] = {name: digest(own, before) for name, own in found["fingerprints"].items()}
     keys: dict[str, dict[int, str]] = {name: {} for name in planner.chains}
     for name, chain in planner.chains.items():
         for at, one in enumerate(chain):
             if key := found["fingerprints"].pop(f"{name}/{at}", None):
-                keys[name][at] = digest(identity_of(one.paid), seeds) if one.paid and one.paid.version is not None else key
+                keys[name][at] = versioned_key(one.paid, seeds) if one.paid and one.paid.version is not None else key
     found["dependencies"] = {name: own for name, own in found["dependencies"].items() if not name.startswith("a function")}
-    inputs = [one.origin if isinstance(one, Stored) else (one.paths, one.settings) for one in planner.inputs.values()]
     job = Identity(digest([type(one).__name__ for one in planner.chains["0/0"]]), digest(found["fingerprints"], inputs))
     functions = [*(one.call for one in planner.paid()), *(given.function for given in planner.functions), ""]
     calls = checkpoint.calls(getattr(functions[0], "__name__", type(functions[0]).__name__))
     folder = numbered or (calls if checkpoint.cluster else checkpoint.tasks(job))
-    return Saving(folder, None if numbered else calls, keys, found, job.whole, bool(numbered))
+    return Saving(folder, None if numbered else calls, keys, found, identity, bool(numbered))

@@ -70,9 +70,9 @@ class Filter(Calling):
     resizes, aliases = True, False
 
     def apply(self, records: Records) -> Iterator[Record]:
-        function = self.function
+        function, ready = self.function, READY
         for record in records:
-            if (is_kept := function(record)) and (is_kept is True or awaited(is_kept)):
+            if (is_kept := function(record)) and (type(is_kept) in ready or awaited(is_kept)):
                 yield record
 
 

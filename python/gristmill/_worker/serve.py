@@ -58,6 +58,8 @@ class Server:
         streams.write_notes(input_.program.name)
         process.flush_prints()
         self.input = streams.progress = profile.shuffling = None
+        # The program holds nothing back from the next task.
+        streams.is_held = False
         streams.write(Up.DONE, as_json(counts))
 
     def describe(self, error: BaseException, name: str) -> Failure:
