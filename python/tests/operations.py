@@ -149,7 +149,7 @@ ACTIONS = {
     "iter_batches": Operation(lambda d, _: [pair for batch in d.iter_batches(7, format="list") for pair in batch], lambda x, _: x),
     "take": Operation(lambda d, _: d.take(50), lambda x, _: x[:50]),
     "first": Operation(lambda d, _: [d.first()], lambda x, _: x[:1]),
-    "sum": Operation(lambda d, _: [d.values().map(tenths).sum()], lambda x, _: [math.fsum(tenths(v) for _, v in x)]),
+    "sum": Operation(lambda d, _: [d.values().map(tenths).sum()], lambda x, _: [math.fsum(tenths(v) for _, v in x) if x else 0]),
     "mean": Operation(lambda d, _: [d.map(weight_of).mean()], lambda x, _: [sum(map(weight_of, x)) / len(x)]),
     "min": Operation(lambda d, _: [d.min(ninth)], lambda x, _: [min(x, key=ninth)]),
     "max": Operation(lambda d, _: [d.map(shown).max()], lambda x, _: [max(map(shown, x))]),

@@ -60,7 +60,12 @@ def converted(plan: Sequence[Any]) -> dict[str, Any]:
     for n, (maps, reduce, how, then) in enumerate(steps):
         found.update((f"{n}/{source}", list(operators(chain, functions))) for source, chain in enumerate(maps))
         found[f"{n}/reduce"] = [*([groups.Join(how)] if how else [groups.Reduce(reduce)] if reduce else []), *operators(then, functions)]
-    saved = {name: {n: keys[id(one.paid)] for n, one in enumerate(chain) if keys.get(id(one.paid))} for name, chain in found.items()}
+    # The calls of a plain function go by the fingerprint of its task.
+    saved = {
+        name: {n: keys[id(one.paid)] if one.paid else f"{fingerprints[name]} {n}" for n, one in enumerate(chain)}
+        for name, chain in found.items()
+        if fingerprints
+    }
     return dict(chains=found, seeds=seeds, functions=list(functions.values()), keys=saved, most_tasks=most_tasks)
 
 
