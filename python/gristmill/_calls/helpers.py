@@ -124,7 +124,7 @@ class Helpers(Window):
         key = data and self.key(data)
         if key in own.unused and self.has_called and not self.stage.is_paid:
             self.has_called = False
-            if changed(self.state or {}, self.watch.summary()):
+            if self.change_since(self.state):
                 self.journal, self.may_share = None, False
                 return False
         if outcome := key and own.take(key):
@@ -136,6 +136,8 @@ class Helpers(Window):
 
         `state` is that of the functions in the task that has the record.
         """
+        if not (item.key or item.shared):
+            return self.outcome_of(record, item.file), None
         # A saved call is not made again, so that of a plain function must have changed nothing.
         is_checked = bool(item.key) and not self.stage.is_paid
         shared, any_part = Changes(record, item.shared), Changes(record, range(MAX_PARTS + 1) if is_checked and self.aliases else ())
@@ -188,15 +190,21 @@ class Helpers(Window):
     def compute(self, piece: Piece) -> Reply:
         """The outcomes of the first records of a piece."""
         outcomes: list[Outcome] = []
-        doubt, size, before, at, started = None, 0, self.watch.summary(), self.task.position.at, perf_counter()
+        # Most functions have no state to watch.
+        before = self.watch.summary() if piece.state else None
+        doubt, size, at, started = None, 0, self.task.position.at, perf_counter()
         for item in piece.items:
             outcome, doubt = self.call(record := unpacked(item.data), item, piece.state)
-            doubt = doubt or (None if outcomes else remembers(changed(piece.state, self.watch.learn(before, record))))
+            if before is not None and not outcomes:
+                doubt = doubt or remembers(changed(piece.state, self.watch.learn(before, record)))
             outcomes.append(outcome)
             if doubt or outcome.failure is not None or outcome.rest or (size := size + sum(map(len, outcome.results))) > REPLY_BYTES:
                 break
         seconds, self.task.position.at = perf_counter() - started, at
-        return Reply(outcomes, seconds, profile.take(), doubt or remembers(changed(piece.state, self.watch.summary())))
+        return Reply(outcomes, seconds, profile.take(), doubt or self.change_since(piece.state))
+
+    def change_since(self, state: Summary | None) -> str | None:
+        return remembers(changed(state, self.watch.summary())) if state else None
 
     def help(self, piece: bytes) -> None:
         try:
@@ -348,7 +356,7 @@ class Helpers(Window):
         """The results for a record that no helper has made the call for. Later records may be with helpers."""
         changes = Changes(record := unpacked(item.data), item.shared)
         yield from self.here((record,))
-        doubt = SHARED if changes else is_last and remembers(changed(self.state or {}, self.watch.summary()))
+        doubt = SHARED if changes else is_last and self.change_since(self.state)
         if doubt and not self.has_doubted:
             self.doubt(doubt)
 
