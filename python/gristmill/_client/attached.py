@@ -7,9 +7,10 @@ import itertools
 import os
 import socket
 import sys
-from typing import Any, Callable, Iterator, Mapping
+from typing import Any, Iterator, Mapping
 
 from gristmill._client.errors import TaskError, failure, raise_as_elsewhere
+from gristmill._client.session import Serve
 from gristmill._job_file import fingerprints
 from gristmill._job_file.job import Job
 from gristmill._program import context, generators, process, user_warnings
@@ -19,7 +20,6 @@ from gristmill._task.streams import Closed, Streams, as_json
 from gristmill._worker.plan import Plan
 from gristmill._worker.serve import Server
 
-Serve = Callable[[socket.socket], None]
 NUMBERS = itertools.count(1)
 
 

@@ -9,7 +9,7 @@ from typing import Any, Mapping, Sequence
 
 from gristmill._client.errors import ClusterError, failure
 from gristmill._client.progress import Progress
-from gristmill._client.session import LOCK, Session, current_folder
+from gristmill._client.session import LOCK, Report, Session, current_folder
 
 
 def choosing(variables: Mapping[str, str]) -> dict[str, str]:
@@ -95,7 +95,7 @@ class Cluster:
             theirs = ", ".join(sorted(set().union(*versions)))
             raise ClusterError(f"this program runs in {wanted}, but the workers have {theirs}; use that version, or give them this one")
 
-    def run(self, arguments: list[str], progress: Progress) -> dict[str, Any]:
+    def run(self, arguments: list[str], progress: Progress) -> Report:
         """Runs a job from the arguments of `submit python`, and returns its report. That of a detached job has only its id."""
         report = self.ask({"submit": [current_folder(), ["python", *arguments]]}, progress)
         for note in report["shipping"]:
@@ -104,11 +104,11 @@ class Cluster:
         self.told.update(report["shipping"])
         return completed(report, progress)
 
-    def follow(self, job: str, progress: Progress) -> dict[str, Any]:
+    def follow(self, job: str, progress: Progress) -> Report:
         return completed(self.ask({"follow": job}, progress), progress)
 
 
-def completed(report: Mapping[str, Any], progress: Progress) -> dict[str, Any]:
+def completed(report: Report, progress: Progress) -> Report:
     for note in filter(None, (step["note"] for step in report.get("steps", ()))):
         progress.note(note)
     if not (error := report.get("error")):

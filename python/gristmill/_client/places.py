@@ -9,13 +9,11 @@ import sys
 import threading
 from typing import Iterable, Mapping, NamedTuple, Sequence
 
-from gristmill._client import attached
 from gristmill._client.checkpoints import Checkpoint
 from gristmill._client.cluster import Cluster
 from gristmill._client.paths import Path, check_text, located
 from gristmill._client.progress import Progress
-from gristmill._client.session import LOCK, Session, shared
-from gristmill._client.stored import Report
+from gristmill._client.session import LOCK, Report, Serve, Session, shared
 from gristmill._program import context, process
 from gristmill._program.user_warnings import warn
 
@@ -76,7 +74,7 @@ class Place:
             self._unchecked = None
         return self._cluster
 
-    def _run(self, arguments: Sequence[str], serve: attached.Serve | None = None, state: object = None, is_serial: bool = False) -> Report:
+    def _run(self, arguments: Sequence[str], serve: Serve | None = None, state: object = None, is_serial: bool = False) -> Report:
         """Runs a job from the arguments of `run python` or `submit python`. Resident interpreters stay while `state` does."""
         own = [*(flag for flag in self._flags if not flag.startswith("--threads=")), "--threads=1"] if is_serial else self._flags
         arguments = [*own, "--raises", *arguments]

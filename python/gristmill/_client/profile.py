@@ -3,9 +3,10 @@
 from __future__ import annotations
 
 from collections import defaultdict
-from typing import Any, Mapping
+from typing import Mapping
 
 from gristmill._client import display
+from gristmill._client.session import Report
 
 # Most rows of each table that is shown.
 ROWS = 10
@@ -31,7 +32,7 @@ class Profile:
         self.hottest_keys: list[tuple[str, int]] = []
         """The keys with the most values in the last step, after combining, as text with that number."""
 
-    def _add(self, report: Mapping[str, Any]) -> None:
+    def _add(self, report: Report) -> None:
         for function, line, seconds in report["times"]:
             self._times[function][line] += seconds
         self.records += [(step["name"], step["records"]) for step in report["steps"]]

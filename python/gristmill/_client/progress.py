@@ -28,7 +28,7 @@ class Progress:
         self.line = ""
         self.display: Any = None
         # For the profile: functions, lines and seconds.
-        self.times: list[Any] = []
+        self.times: list[tuple[str, str, float]] = []
 
     def __enter__(self) -> Progress:
         return self

@@ -23,6 +23,10 @@ from gristmill._client.progress import Progress
 from gristmill._program import context
 from gristmill._program.modules import own_modules
 
+# The report of a job, as JSON, and what runs its tasks in this interpreter.
+Report = Mapping[str, Any]
+Serve = Callable[[socket.socket], None]
+
 
 class Lock:
     """A reentrant lock that a forked child can take, although the thread that held it exists only in its parent."""
@@ -112,7 +116,7 @@ class Session:
             self.imported, self.specs = len(sys.modules), {name: sys.modules[name].__spec__ for name, _ in own_modules()}
         self.prepared = given
 
-    def send(self, request: Any) -> None:
+    def send(self, request: object) -> None:
         data = json.dumps(request).encode() + b"\n"
         try:
             while data:
@@ -137,10 +141,10 @@ class Session:
         line, self.unread = self.unread.split(b"\n", 1)
         return line
 
-    def run(self, arguments: list[str], progress: Progress, serve: Callable[[socket.socket], None] | None = None) -> dict[str, Any]:
+    def run(self, arguments: list[str], progress: Progress, serve: Serve | None = None) -> Report:
         """Runs a Python job from the arguments of `run python`, and returns its report. With `serve`, its tasks run here."""
 
-        def run(*first: str, listener: Any = None) -> dict[str, Any]:
+        def run(*first: str, listener: socket.socket | None = None) -> Report:
             report = self.ask({"run": [current_folder(), ["python", *first, *arguments]]}, progress, listener, serve)
             for note in report["notes"]:
                 progress.note(note)
@@ -160,7 +164,7 @@ class Session:
             os.close(folder)
             discard(os.path.join(self.folder, name))
 
-    def ask(self, request: object, progress: Progress, listener: Any = None, serve: Any = None) -> Any:
+    def ask(self, request: object, progress: Progress, listener: socket.socket | None = None, serve: Serve | None = None) -> Any:
         """Sends a request, and returns its report. An exception meanwhile cancels it."""
         self.cancel()
         try:
@@ -168,7 +172,7 @@ class Session:
             self.send(request)
             while self.may_run:
                 line = self.receive(listener)
-                if not line:
+                if listener and serve and not line:
                     with listener.accept()[0] as connection:
                         serve(connection)
                     continue

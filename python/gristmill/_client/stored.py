@@ -9,16 +9,16 @@ import shutil
 import weakref
 import zlib
 from itertools import chain
-from typing import Any, Iterable, Iterator, Mapping, Sequence
+from typing import Any, Iterable, Iterator, Sequence
 
+from gristmill._client.cluster import Cluster
 from gristmill._client.errors import InputNotFoundError
-from gristmill._client.session import shared
+from gristmill._client.session import Report, shared
 from gristmill._codec import arrow, classes, tags
 from gristmill._codec.values import marshalled, unpickled
 from gristmill._program.failures import Wrong
 from gristmill._task.output import converted, has_got_tags
 
-Report = Mapping[str, Any]
 END, ESCAPE = b"\xf5", b"\xf6"
 # Records that are encoded at a time, and bytes that are decoded at a time.
 BATCH, BLOCK = 1000, 1 << 20
@@ -54,22 +54,22 @@ class Stored:
         # See `_operators/limits.py`.
         self.has_events = False
         # The folder in each store; that of this machine has the key None.
-        self.folders: dict[Any, str] = {}
+        self.folders: dict[Cluster | None, str] = {}
         # The size of each part, by its name.
         self.sizes: dict[str, int] = {}
         weakref.finalize(self, remove, self.folders, len(FORKS)).atexit = False
 
-    def add(self, store: Any, folder: str) -> None:
+    def add(self, store: Cluster | None, folder: str) -> None:
         """Takes the folder that the pairs were written to."""
         self.folders[store], self.sizes = folder, sizes_in(store, folder)
 
-    def on(self, store: Any) -> str:
+    def on(self, store: Cluster | None) -> str:
         """The folder in a store, or on this machine for None. The pairs are copied there if they are elsewhere."""
         if store not in self.folders:
             if store:
                 self.folders[store] = store.put(self.on(None))
                 return self.folders[store]
-            source, folder = next(iter(self.folders.items()))
+            source, folder = next((source, folder) for source, folder in self.folders.items() if source)
             self.folders[None] = source.get(folder, list(self.sizes), shared().path("result"))
         if sizes_in(store, self.folders[store]) != self.sizes:
             raise InputNotFoundError(
@@ -95,7 +95,7 @@ class Stored:
             yield from unpickled(items[1::2])
 
 
-def sizes_in(store: Any, folder: str) -> dict[str, int]:
+def sizes_in(store: Cluster | None, folder: str) -> dict[str, int]:
     if store:
         sizes = store.sizes(folder)
     else:
@@ -103,7 +103,7 @@ def sizes_in(store: Any, folder: str) -> dict[str, int]:
     return {name: size for name, size in sizes.items() if name.startswith("part-")}
 
 
-def remove(folders: dict[Any, str], forks: int) -> None:
+def remove(folders: dict[Cluster | None, str], forks: int) -> None:
     """After a fork, the other process may still need the folders. They then go with the session."""
     for store, folder in folders.items() if len(FORKS) == forks else ():
         if store:

@@ -18,8 +18,8 @@ from gristmill._client.errors import DataError, JobError, TaskError, UsageError
 from gristmill._client.paths import located
 from gristmill._client.places import Place, flags, refuse_nesting
 from gristmill._client.profile import Profile
-from gristmill._client.session import LOCK, discard, shared
-from gristmill._client.stored import Report, Stored, meeting_classes
+from gristmill._client.session import LOCK, Report, discard, shared
+from gristmill._client.stored import Stored, meeting_classes
 from gristmill._dataset.captures import Given, References
 from gristmill._dataset.graph import STORED, VALUES, Files, Flow, Step, jobs_before
 from gristmill._dataset.planner import Planner

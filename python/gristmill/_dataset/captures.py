@@ -138,7 +138,7 @@ def may_have_seeded() -> bool:
     """A generator does not tell whether it was seeded. So this looks for such a call in the running code, and in a notebook's cells."""
     cells = getattr(sys.modules.get("__main__"), "In", None)
     names = set(re.findall(r"(\w+)\(", " ".join(map(str, cells)))) if isinstance(cells, list) else set()
-    frame: Any = sys._getframe()
+    frame: types.FrameType | None = sys._getframe()
     while frame:
         if not is_installed(frame.f_globals.get("__name__")):
             names.update(name for code in all_code(frame.f_code) for name in code.co_names)
@@ -155,7 +155,7 @@ class Given:
         if is_async(function) and not may_await:
             raise TypeError(f"{method} cannot take an async function: {AWAIT}")
         self.method, self.label = method, f"{method} {function.__name__ if isinstance(function, type) else profile.name_of(function)}"
-        frame: Any = sys._getframe()
+        frame = sys._getframe()
         while frame.f_back and frame.f_globals.get("__name__", "").startswith("gristmill."):
             frame = frame.f_back
         self.function, self.name = (

@@ -21,7 +21,7 @@ def levels() -> dict[str, int]:
 
 def is_handled(name: str) -> bool:
     """Whether a logger below the root has a handler. Its module has added the same one in the other interpreter."""
-    logger: Any = logging.getLogger(name)
+    logger = logging.getLogger(name)
     while logger.parent and all(type(handler) is logging.NullHandler for handler in logger.handlers):
         logger = logger.parent
     return bool(logger.parent)

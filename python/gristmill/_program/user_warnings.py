@@ -6,6 +6,7 @@ import json
 import os
 import sys
 import warnings
+from types import FrameType
 from typing import Any, Sequence
 
 # Most warnings that an interpreter sends for one job, and most characters of each.
@@ -34,7 +35,7 @@ class GristmillWarning(UserWarning):
 
 def warn(text: str) -> None:
     """Warns at the innermost line of the user's code, if there is one."""
-    frame: Any = sys._getframe()
+    frame: FrameType | None = sys._getframe()
     level = 1
     while frame and frame.f_globals.get("__name__", "").partition(".")[0] in ("gristmill", "contextlib"):
         frame, level = frame.f_back, level + 1
@@ -80,7 +81,7 @@ def forward() -> None:
     def show(message: object, category: Any, filename: str, lineno: int, *_: object, **__: object) -> None:
         if os.getpid() != owner:
             return usual(str(message), category, filename, lineno)
-        frame: Any = sys._getframe()
+        frame: FrameType | None = sys._getframe()
         while frame and frame.f_code.co_filename != filename:
             frame = frame.f_back
         text, module = str(message)[:MAX_TEXT], frame and frame.f_globals.get("__name__")
