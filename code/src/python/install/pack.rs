@@ -74,7 +74,7 @@ pub fn pack(of: &ArgMatches, most_bytes: u64) -> Result<Packed, String> {
 }
 
 /// Packs the modules and packages of this process's `PYTHONPATH` into at most `most_bytes`. The archive is to be shipped
-/// as [`super::MODULES`], and unpacked.
+/// as [`MODULES`](crate::python::MODULES), and unpacked.
 pub fn modules(most_bytes: u64) -> Packed {
     modules_in(python_path::inherited(), most_bytes)
 }
