@@ -104,7 +104,7 @@ numbered! {
         Note,
         /// A warning, a record of `logging` or the times of a task: a line of text, and then JSON.
         Warning,
-        /// The text of `gristmill.status`.
+        /// The text that a function has passed to `gristmill.status`.
         Status,
         /// It has made progress. A Dataset's task adds its records and its share of the input, as JSON.
         Heartbeat,

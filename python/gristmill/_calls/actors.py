@@ -1,4 +1,4 @@
-"""The window of a function that runs in actors. It is bounded, so a slow function holds back all before it.
+"""Sends a task's records to the actors of a function. Only a bounded number wait, so a slow function also slows the reading.
 
 After a crash it offers each record alone, to find the one that is to blame.
 """

@@ -138,7 +138,7 @@ class Helpers(Window):
         """
         if not (item.key or item.shared):
             return self.outcome_of(record, item.file), None
-        # A saved call is not made again, so that of a plain function must have changed nothing.
+        # A later run skips a saved call. So the call of a function without options is saved only if it has changed no state.
         is_checked = bool(item.key) and not self.stage.is_paid
         shared, any_part = Changes(record, item.shared), Changes(record, range(MAX_PARTS + 1) if is_checked and self.aliases else ())
         self.state = self.watch.summary() if self.state is None and is_checked else self.state

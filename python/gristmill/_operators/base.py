@@ -12,7 +12,7 @@ T = TypeVar("T", bound="Operator")
 
 
 class Operator(Writer):
-    """Writes what it makes of its records to the next. The planner and the chain know it only by these declarations."""
+    """One step of a chain: takes records, and writes its results to the next step. The planner reads only the attributes below."""
 
     # What it takes if it begins a chain: the "records" of files, "pairs", or the records of each of the input's "frames" as one.
     takes = "pairs"
@@ -20,7 +20,7 @@ class Operator(Writer):
     is_beginning = False
     # The number of rows that it takes best at a time, if it takes tables.
     batch_rows: int | None = None
-    # If it ends a chain: `End` of code/src/python/plan/route.rs.
+    # For the last step of a chain: where its results go, as the JSON of `End` in code/src/python/plan/route.rs.
     end: object = None
     # Whether it draws random numbers that follow its task, and whether its results depend on the borders of tasks at all.
     draws = shows_tasks = False

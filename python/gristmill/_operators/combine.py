@@ -80,7 +80,7 @@ def with_value(n: int, key: UserFunction | None, best: list[Any], value: Any) ->
 
 
 def with_best(n: int, best: list[Any], more: list[Any]) -> list[Any]:
-    """Pairs of a key and a value, among which are the n best of both lists."""
+    """Joins two lists of (sort key, value). Cuts the result to its n best only when it has grown long, to sort less often."""
     best += more
     return first_of(n, best) if len(best) > 2 * n + 8 else best
 

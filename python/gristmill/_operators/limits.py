@@ -15,7 +15,7 @@ from gristmill._program.failures import Failure, Forwarded
 from gristmill._task.task import Enough
 from gristmill._task.writer import Record, Records
 
-# The counter by which a job says that its records have events among them.
+# A job raises this counter if it has written an `Event` between its records.
 HAS_EVENTS = "gristmill:events among records"
 
 

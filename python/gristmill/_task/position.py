@@ -20,7 +20,7 @@ class Position:
         self.parsed, self.has_files = parsed, False
         # For errors: the current key or record.
         self.at: Record = None
-        # The records of the current frame after the current one, and the number of its records through the end of these.
+        # The records that are still to come. Once they are used up, `count` records of the current frame have been read.
         self.left: Iterator[Record] | None = None
         self.count = 0
         # The bytes of that frame, and the offsets of its records. If those are None, the frame is `lines`.
