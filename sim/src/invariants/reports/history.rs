@@ -126,16 +126,19 @@ impl History<'_> {
             same!(causes.any(&[Cause::Clock]) || event.time_ms >= given_ms, true);
         }
         let given = self.of_kind(Kind::Given).any(|other| other.attempt == event.attempt);
+        // The late end of an abandoned attempt has no start time, but the event that abandoned it has.
+        let abandoned = self.of_kind(Kind::Gone).filter(|other| other.attempt == event.attempt);
+        let has_start = abandoned.chain([event]).any(|event| event.given_ms > 0);
         match (event.kind(), attempt.done(), attempt.failure()) {
             (Kind::Done, Some(done), _) => {
                 let bytes = if attempt.task.1 == Stage::Reduce { done.output_bytes } else { done.length };
                 same!((event.input_bytes, event.output_records), (done.input_bytes, done.output_records));
                 same!((event.output_bytes, event.fetched_after_ms), (bytes, done.fetched_after_ms));
-                same!((event.spilled_bytes > 0, given), (done.spilled_bytes > 0, event.given_ms > 0));
+                same!((event.spilled_bytes > 0, given), (done.spilled_bytes > 0, has_start));
             }
             (Kind::Failed, _, Some(failure)) => {
                 let is_its_message = failure.message.starts_with(&event.detail[..event.detail.len().min(100)]);
-                same!((is_its_message, event.detail.is_empty(), given), (true, false, event.given_ms > 0));
+                same!((is_its_message, event.detail.is_empty(), given), (true, false, has_start));
             }
             (Kind::Lost | Kind::Moved | Kind::Epoch, Some(_), _) | (Kind::Given | Kind::Gone | Kind::Stopped, ..) => {}
             _ => return Err(format!("the attempt has ended as {:?}", attempt.end)),
