@@ -298,8 +298,8 @@ class Helpers(Window):
             self.end()
             return self.out.write(self.stage.apply((record,)))
         self.add(record, data)
-        # The task handles each piece, so more helpers need longer ones.
-        n, seconds = len(self.current.items), PIECE * max(1, self.helpers / 16)
+        # Each piece costs the task some time, so pieces grow with the number of helpers.
+        n, seconds = len(self.current.items), PIECE * max(1, self.helpers / 8)
         if n * self.seconds < seconds and max(self.current.bytes, n * self.bytes) < PIECE_BYTES:
             return
         self.end_piece()
