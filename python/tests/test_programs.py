@@ -20,9 +20,9 @@ from conftest import CONNECT, SEED, chance_for
 from operations import LOSES, TRANSFORMATIONS, shown
 from programs import Program, Seen, differences, drawn, run, smaller, write_sources
 
-# Programs that run one after the other in each place, whose interpreters then stay.
-GROUP = 10
 PROGRAMS = int(os.environ.get("GRISTMILL_PROGRAMS", 40))
+# This many programs run one after the other in each place, so that they can reuse its interpreters.
+GROUP = min(max(PROGRAMS // 4, 10), 50)
 NUMBERS = itertools.count()
 # Each gets the folder of its checkpoint. The others are compared with the first.
 PLACES: dict[str, Callable[[str], gm.Place]] = {
@@ -94,9 +94,9 @@ def test_random_programs_give_the_same_everywhere(start: int, store: Path, monke
     programs = [drawn(f"{SEED} {n}") for n in range(start, min(start + GROUP, PROGRAMS))]
     folders, first = list(map(prepared, programs)), {}
     for n, place in enumerate(PLACES):
-        # Each program runs in the first place and in half of the others, and one of each group is killed.
+        # Each program runs in the first place and in half of the others, and every tenth is killed.
         chosen = range(len(programs))[start // GROUP % 2 if place.startswith("check") else n % 2 :: 2]
-        for number in range(len(programs)) if not n else [0] if place == "killed" else chosen:
+        for number in range(len(programs)) if not n else range(0, len(programs), 10) if place == "killed" else chosen:
             with naming(program := programs[number], place):
                 found = results(place, program, folders[number])
             if own := next(differences(program, first.setdefault(number, found), found), None):
