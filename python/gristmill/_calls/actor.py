@@ -22,7 +22,7 @@ from gristmill._task.writer import Record, UserFunction
 if TYPE_CHECKING:
     from gristmill._calls.concurrent import Concurrent, Ended
 
-# Keeps an outcome in the journal, by its key.
+# Saves an outcome in the journal under a key.
 Save = Callable[[bytes, Outcome], None]
 
 
@@ -30,7 +30,7 @@ class Actor:
     def __init__(self, function: Function, seeds: Mapping[str, int], number: int, count: int) -> None:
         """It is actor `number` of the `count` that the function has on this machine."""
         self.function, self.seeds = function, seeds
-        # The number of calls that have ended, and whether one has changed an object that other records have too.
+        # The number of finished calls, and whether one has changed an object that several records share.
         self.ended, self.has_changed = 0, False
         self.concurrent: Concurrent | None = None
         if function.is_concurrent:
@@ -60,7 +60,7 @@ class Actor:
                 self.concurrent.stop()
 
     def begin(self, piece: Piece, save: Save, done: Callable[[Iterator[tuple[Reply, bool]]], None]) -> None:
-        """Calls `done` with the replies for a piece, each with whether it is the last. Serial calls are made as these are taken."""
+        """Passes `done` an iterator of (reply, is_last) for a piece. Without concurrency, iterating makes the calls."""
         if not self.concurrent:
             return done(self.replies(len(piece.items), (outcome for item in piece.items for outcome in self.serially(item, save))))
 
@@ -116,7 +116,7 @@ class Actor:
             yield outcome
 
     def replies(self, calls: int, outcomes: Iterator[Outcome]) -> Iterator[tuple[Reply, bool]]:
-        """Groups the outcomes of some calls. None follows one that has failed."""
+        """Groups the outcomes of this many calls into replies. Stops after a failure."""
         group, size, started = [], 0, perf_counter()
         for outcome in outcomes:
             group.append(outcome)

@@ -28,10 +28,10 @@ from gristmill._task.writer import Record, Records, Writer
 if TYPE_CHECKING:
     from gristmill._calls.actor import Actor
 
-# A window has at most this many pieces for each actor, or records for each call in flight. While one record is retried, the others
-# go on within it.
+# The size of the window: pieces per actor, or with `concurrency` records per call in flight. Later calls go on during a retry, until
+# the window is full.
 PIECES, RECORDS = 4, 64
-# Most bytes of the window's records and their expected results, unless it has only one piece.
+# Maximum bytes of the window's records and expected results. A single piece may exceed it.
 MAX_BYTES = 64 << 20
 
 
@@ -40,9 +40,9 @@ class Staff(NamedTuple):
 
     functions: list[Function]
     seeds: Mapping[str, int]
-    # Most tasks that a cluster runs at a time, if the `concurrency` of a function is divided among them.
+    # Maximum running tasks on a cluster. They divide the `concurrency` of each function among them.
     most_tasks: int
-    # In the interpreter that has started the job: the only actor of each function that has had a record. Otherwise None.
+    # With `in_process`: the one actor of each function, built at its first record. Otherwise None.
     here: dict[int, Actor] | None
 
 
@@ -58,12 +58,12 @@ class Actors(Window):
         # The tasks of a cluster cannot know of each other, so each has its share.
         tasks = min(max(told.maps, 1), staff.most_tasks) if function.is_bounded else 0
         self.lane, self.limit = told.number if tasks else 0, (function.concurrency or 0) // (tasks or 1) * function.is_concurrent
-        # The number of all records so far, of those in the window, and of the actors.
+        # Numbers of records so far, of records in the window, and of actors.
         self.added, self.records, self.actors = 0, 0, 1
-        # For each record: recent seconds, and bytes of results. None until the first piece is back.
+        # Recent seconds and result bytes per record. The bytes are None until the first reply.
         self.seconds, self.begun = PIECE, 0.0
         self.result_bytes: float | None = None
-        # For an actor in this interpreter: gives the next reply for each piece, and waits for it if asked to.
+        # With `in_process`: the results of `Actor.begin_here`, by the numbers of their pieces.
         self.begun_here: dict[int, Callable[[bool], Reply | None]] = {}
         # The numbers of the pieces whose actors have ended.
         self.crashed: set[int] = set()
@@ -178,7 +178,7 @@ class Actors(Window):
             yield from self.results(outcome)
 
     def alone(self, item: Item) -> Records:
-        """The results of a call that no other shares its actor with."""
+        """Makes a call in an actor that runs no other, so that a crash can be blamed on this record."""
         for _ in range(self.called.retries + 1):
             pending = Pending(next(self.numbers))
             pending.items.append(item)

@@ -1,6 +1,6 @@
 """Calls a function with its retries, its time limit and its skipping, for one record after the other.
 
-A task does so itself, and an actor in the same way. A variable `record` here has the record for the message of an error.
+Tasks and actors both use it. Messages of errors take their record from the local variable `record`, so keep that name.
 """
 
 from __future__ import annotations
@@ -30,14 +30,14 @@ from gristmill._task.position import Position
 from gristmill._task.tracebacks import reason_of
 from gristmill._task.writer import Record, Records, UserFunction
 
-# Seconds before the first retry. Each further one waits twice as long, up to the second number. Up to half of that is left out at random.
+# Seconds before the first retry, and their maximum. They double with each retry, and jitter takes off up to half.
 BACKOFF, MAX_BACKOFF = 0.1, 30.0
 JITTER = random.Random()
-# Seconds after the time limit at which an interpreter ends, if the call still has not.
+# Seconds that a call may run beyond its time limit before its interpreter exits.
 GRACE = 2.0
-# Most bytes of a skipped record that is kept, after compression.
+# Maximum compressed bytes of a skipped record. A larger one is listed without its content.
 MAX_SKIPPED = 256 << 10
-# How the reason of a record begins that a function has failed at. No reason of a parser does.
+# Prefix of the reason for a record that a function has skipped. No parser's reason has it.
 BY_FUNCTION = "a function failed: "
 
 
@@ -59,7 +59,7 @@ def timed_out(function: Function) -> TimeoutError:
 
 
 def skip_of(function: Function, reason: str, file: str | None, record: Record) -> Skip:
-    """A record, or a batch of one, as text for people, and after a NUL as a pickle for `_operators/skipped.py`."""
+    """The entry of a skipped record, or of a batch of one: its text, a NUL, and a pickle for `_operators/skipped.py`."""
     record, kept = formatted(record, "list")[0] if function.is_batched else record, b""
     with contextlib.suppress(Exception):
         kept = zlib.compress(dumps((file or None, record)), 1)
@@ -71,7 +71,7 @@ def skip_of(function: Function, reason: str, file: str | None, record: Record) -
 
 class Attempts:
     def __init__(self, function: Function, call: UserFunction, scope: Scope, may_restart: bool) -> None:
-        """`call` is the function, or the instance of its class. `may_restart`: whether large results go on before their call has ended."""
+        """`call` is the function, or its instance. With `may_restart`, large results stream on, and a late error restarts the task."""
         self.function, self.call, self.scope, self.may_restart = function, call, scope, may_restart
         self.results_of, self.is_flat = METHODS[function.method], function.method in FLAT
         self.may_fail = bool(function.retries or function.skips)
@@ -79,7 +79,7 @@ class Attempts:
     def apply(self, records: Records, position: Position | None = None) -> Iterator[Record]:
         """The results for the records. Only the counters of a successful attempt count.
 
-        A `position` says that no function has had the records. Those of its frame then need no snapshot before their call.
+        Give a `position` if no function has seen the records. A retry then decodes its record again, and needs no snapshot.
         """
         records = iter(records)
         for first in records:
@@ -131,7 +131,7 @@ class Attempts:
         return held
 
     def rest(self, results: Records) -> Iterator[Record]:
-        """Results that cannot be taken back, because the next function has had the first ones."""
+        """The remaining results of a call that can no longer be retried here, because its first results were passed on."""
         try:
             yield from results
         except BaseException as error:

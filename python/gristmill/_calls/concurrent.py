@@ -1,6 +1,6 @@
 """Calls a function for many records at once, from an event loop in a thread of its own. A plain function runs in further threads.
 
-Retries and skipping are as in `attempts.py`. A variable `record` here has the record for the message of an error.
+Retries and skipping are as in `attempts.py`. Messages of errors take their record from the local variable `record`.
 """
 
 from __future__ import annotations
@@ -31,9 +31,9 @@ from gristmill._task.tracebacks import reason_of
 from gristmill._task.writer import Record, Records, UserFunction
 
 T = TypeVar("T")
-# Most threads whose calls have exceeded their time and still run.
+# Maximum threads that still run a call after its timeout.
 MAX_ABANDONED = 500
-# Seconds between two looks at whether a call blocks the event loop.
+# Seconds between checks for a blocked event loop.
 TICK = 0.1
 
 
@@ -69,7 +69,7 @@ class Lane:
 
 
 class Deadline:
-    """Cancels a task at its time limit. Time in which calls block the event loop does not count, up to a limit for each call."""
+    """Cancels a task at its time limit. The limit grows while the event loop is blocked, by at most one timeout per call in flight."""
 
     def __init__(self, owner: Concurrent, seconds: float, calls: int) -> None:
         self.owner, self.task, self.blocked = owner, asyncio.current_task(), owner.blocked
@@ -114,9 +114,9 @@ class Concurrent:
         self.threads = ThreadPoolExecutor((function.concurrency or 0) + MAX_ABANDONED)
         self.lanes: dict[int, Lane] = {}
         self.tasks: set[asyncio.Task[Ended]] = set()
-        # The number of pieces in the event loop, and the time up to which the profile has their waiting.
+        # The number of pieces in the event loop, and the time up to which they were added to the profile.
         self.pieces, self.since = 0, 0.0
-        # The seconds for which the event loop has been blocked, and the time of the last look.
+        # Total seconds for which the event loop was blocked, and the time of the last check.
         self.blocked, self.looked = 0.0, perf_counter()
         self.is_ticking = self.is_cancelled = self.is_stopped = False
         self.loop, self.nowhere = asyncio.new_event_loop(), open(os.devnull, "w")
@@ -181,7 +181,7 @@ class Concurrent:
             self.loop.call_later(TICK, self.tick, timeout)
 
     def begin(self, call: UserFunction, piece: Piece, ended: Callable[[Item, Ended], T], done: Callable[[list[T]], None]) -> None:
-        """Calls `ended` for each record as its call ends, and then `done` with all that it has returned, in order."""
+        """Calls `ended` as each call ends, and finally `done` with the values of `ended`, in the order of the records."""
         self.loop.call_soon_threadsafe(self.queue, call, piece, Calls(len(piece.items), ended, done))
 
     def queue(self, call: UserFunction, piece: Piece, calls: Calls[T]) -> None:
@@ -275,7 +275,7 @@ class Concurrent:
         return listed(results)
 
     def in_thread(self, function: UserFunction, record: Record) -> tuple[Any, Iterable[bytes] | None, BaseException | None]:
-        """What must be awaited, the results, or the exception. A future cannot hold a StopIteration."""
+        """Returns an awaitable, the results, or the exception. It never raises, because a future cannot hold a StopIteration."""
         try:
             made = function(self.function.argument_of(record))
             is_ready = not is_awaitable(made) and type(made) is not AsyncGeneratorType

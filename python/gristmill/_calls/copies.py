@@ -23,12 +23,12 @@ from gristmill._program.modules import is_installed
 from gristmill._program.values import IMMUTABLE
 from gristmill._task.writer import Record
 
-# The first byte of a stream of Arrow, and of a pickle that names constants. No pickle begins so.
+# Prefixes of a stream of Arrow, and of a pickle from `NamingPickler`. No plain pickle begins with either.
 ARROW, WITH_NAMES = b"A", b"N"
 PICKLED_NAN = b"G" + struct.pack(">d", math.nan)
-# Bytes of results that are held in memory, and the bytes that a small value is taken to have.
+# Maximum bytes of results in memory, and the estimated bytes of a small value.
 HELD_BYTES, SMALL = 4 << 20, 200
-# Two records are searched for common objects among this many of their items.
+# Maximum items of a record that are searched for shared objects.
 MAX_PARTS = 64
 
 
@@ -39,7 +39,7 @@ def equals_only_itself(cls: Any) -> bool:
 
 
 class Pickler(classes.Pickler):
-    # Whether another function has the value too, and so could tell a copy from the original.
+    # Whether to refuse objects that compare by identity, because another function would notice the copy.
     is_strict = False
 
     def reducer_override(self, value: Any) -> Any:
@@ -49,7 +49,7 @@ class Pickler(classes.Pickler):
 
 
 class NamingPickler(Pickler):
-    """NaN differs from itself, so code tests for it with `is`. Its constants therefore go by the names of their modules."""
+    """Pickles `math.nan` and `numpy.nan` by name, because code compares them with `is`."""
 
     def persistent_id(self, value: Any) -> str | None:
         names = ("math", "numpy") if type(value) is float else ()
@@ -87,7 +87,7 @@ def with_names(value: Record, data: bytes) -> bytes:
 
 
 def packed_if_exact(value: Record, is_strict: bool, is_batch: bool = False) -> bytes | None:
-    """None if a copy could not take the place of the value."""
+    """None if the value cannot be pickled, or if a function could tell the copy from it."""
     try:
         if is_batch and type(value) is not list:
             return packed(value, True)
@@ -106,11 +106,11 @@ def unpacked(data: bytes) -> Record:
 
 
 class Packed(bytes):
-    """A snapshot that is no plain copy."""
+    """A snapshot in the form of a pickle."""
 
 
 def snapshot(value: Record, is_strict: bool = False) -> Record:
-    """What `restored` makes the value of again, however the value is changed meanwhile. One that cannot be pickled stays itself."""
+    """A copy for `restored`, which later changes do not reach. A value that cannot be pickled is returned as it is."""
     kind = type(value)
     if kind is dict and IMMUTABLE.issuperset(map(type, value.values())):
         return value.copy()
@@ -127,12 +127,12 @@ def restored(kept: Record) -> Record:
 
 
 class Held:
-    """The results of a call, until it has succeeded. Those beyond `HELD_BYTES` wait in a file."""
+    """Buffers the results of a call until it has succeeded. Spills to a file beyond `HELD_BYTES`."""
 
     def __init__(self) -> None:
         self.results: list[Record] = []
         self.room = HELD_BYTES
-        # Has lists of results, with these sizes.
+        # Pickled lists of results, and the bytes of each.
         self.file: IO[bytes] | None = None
         self.sizes: list[int] = []
 
@@ -156,7 +156,7 @@ class Held:
 
 
 def parts_of(record: Record) -> list[object]:
-    """The record and its items, as far as a function could change them."""
+    """The mutable objects among a record and its items."""
     items = record.values() if isinstance(record, dict) else record if isinstance(record, (list, tuple)) else ()
     return [part for part in (record, *islice(items, MAX_PARTS)) if type(part) not in IMMUTABLE and type(part) is not tuple]
 
@@ -165,12 +165,12 @@ class Aliases:
     """Finds the objects that a record shares with recent ones. If a function changes one, it matters whether it got a copy."""
 
     def __init__(self) -> None:
-        # The objects are kept, so that no others get their identities.
+        # The references keep Python from reusing these ids.
         self.recent: dict[int, object] = {}
         self.room = HELD_BYTES
 
     def shared(self, record: Record, size: int) -> list[int]:
-        """Their positions in `parts_of`."""
+        """The positions of the shared objects in `parts_of(record)`."""
         parts, found = parts_of(record), []
         for n, part in enumerate(parts):
             found += [n] * (id(part) in self.recent)
@@ -182,7 +182,7 @@ class Aliases:
 
 
 class Changes:
-    """Tells whether some parts of a record have changed since."""
+    """Is true if these parts of the record have changed since it was created."""
 
     def __init__(self, record: Record, positions: Sequence[int]) -> None:
         parts = parts_of(record) if positions else []

@@ -58,7 +58,7 @@ def of_batch(_: Record, made: Any) -> Records:
     return (Whole(made),) if type(made) is list else (Whole(settled(made)),) if is_table(made) else iter(records_of(made))
 
 
-# The results for a record, from what the function has returned. They are a tuple or a list if computing them cannot fail.
+# Turns a record and the function's return value into results. A tuple or a list is complete; an iterator may still raise.
 METHODS: dict[str, Callable[[Record, Any], Records]] = {
     "map": lambda _, made: (made,),
     "filter": lambda record, made: (record,) if made else (),

@@ -1,7 +1,7 @@
-"""The window of functions that run in their task. If they are slow, it shares their records with idle interpreters, the helpers.
+"""Calls functions in their task, and shares the records of slow ones with idle interpreters, the helpers.
 
-A helper gives up at the first record whose results cannot be sent, or that a plain function fails at. The task then makes that call
-itself. With a checkpoint, slow calls are saved wherever they are made.
+A helper stops at the first record whose results cannot be pickled, or at which a function without options raises. The task then
+repeats that call. With a checkpoint, both tasks and helpers save slow calls in the journal.
 """
 
 from __future__ import annotations
@@ -26,36 +26,36 @@ from gristmill._task.frames import TICKET, Answer, Site, Up
 from gristmill._task.task import Task
 from gristmill._task.writer import Record, Records, UserFunction, Writer
 
-# Sharing pays if a function takes more seconds than these: for each record, for each result, and for each byte of both.
+# The cost of sharing in seconds: per record, per result, and per byte of both. Only slower functions are shared.
 PER_RECORD, PER_RESULT, PER_BYTE = 1e-4, 5e-6, 2e-9
-# It must also take this many times as long as packing them. After it has packed a sample, a task pauses this many times as long.
+# Multiples of the time to pickle a sample: the minimum time of a shared call, and the pause before the next sample.
 PER_PACKING, PAUSE_PER_PACKING = 4, 50
-# Records pass in stretches of about this many seconds, and at most this many records. Between two, the task may change its mind.
+# Target seconds and maximum records of a stretch. The task decides between stretches whether to share.
 STRETCH, MAX_STRETCH = 0.005, 2048
-# A trial times up to this many records and results. Trials are at most this many seconds apart.
+# A trial measures the functions. Its maximum records and results, and the maximum seconds between trials.
 TRIAL_RECORDS, TRIAL_RESULTS, MAX_PAUSE = 64, 1000, 0.25
-# A first call may load modules, so it shows a slow function only if it takes this many seconds.
+# Seconds from which a single trial proves a function slow. A shorter first call may only have imported modules.
 CERTAIN = 0.5
-# Most pieces for each helper, and most bytes of their records, that wait to be passed on.
+# Maximum pending pieces per helper, and maximum bytes of all their records.
 MAX_PIECES, MAX_BYTES = 16, 32 << 20
-# After this many pieces that came back without a result, a task stops sharing: for these seconds, and then each time twice as long.
+# After this many pieces without any result, sharing pauses for this many seconds. Each further pause is twice as long.
 MAX_REFUSALS, REST = 3, 2.0
-# A journal keeps the call of a plain function if it takes more seconds than these: in all, and for each byte of its record and results.
+# The cost of saving a call in seconds: fixed, and per byte. A call of a function without options is saved only if it is slower.
 KEPT, KEPT_PER_BYTE = 1e-3, 2e-8
 
 
 class Stage(NamedTuple):
-    """Neighbouring operators that keep nothing from one record to the next."""
+    """Adjacent stateless operators, which a helper runs together."""
 
     apply: Callable[[Records], Records]
-    # Their functions, and those of the whole task.
+    # The functions of the stage, and of the whole task.
     functions: Sequence[UserFunction]
     all_functions: Sequence[UserFunction]
     # Whether its function has options, so that each call may cost money, and whether any function of the task has.
     is_paid: bool
     is_task_paid: bool
     is_batched: bool
-    # Whether no other function has had its records, and whether none gets its results. Copies of these cannot be told from them.
+    # Whether no function runs before the stage, and whether none runs after it. Only such a function could notice a copy.
     is_first: bool
     is_last: bool
 
@@ -65,19 +65,19 @@ class Helpers(Window):
         super().__init__(task, out, len(task.windows), kept if may_share or stage.is_paid else None, is_fresh)
         self.stage, self.may_share, self.has_doubted = stage, may_share, False
         self.stretch, self.pause, self.next_trial, self.refusals, self.rest = 1, STRETCH, 0.0, 0, REST
-        # The seconds for which trials in a row have found the stage slow, and their number.
+        # Total seconds and number of the consecutive trials that have found the stage slow.
         self.slow_seconds, self.slow_trials = 0.0, 0
-        # For each record: recent seconds and bytes, and the seconds of packing it and its results.
+        # Recent averages per record: seconds of the call, pickled bytes, and seconds of pickling.
         self.seconds = self.bytes = self.packing = 0.0
-        # The last record and the last result of a trial, and the number of results for each record.
+        # The last record and the last result of a trial, and its results per record.
         self.sample: tuple[Record, Record, float] | None = None
-        # The task shares while it has helpers. Those of its offered pieces that none of them has taken are waiting.
+        # The number of helpers, which is 0 unless the task shares, and of offered pieces that no helper has taken.
         self.helpers = self.waiting = 0
-        # The seconds from which the last call would have been worth keeping.
+        # Minimum seconds of a call that is saved, for the size of the last call.
         self.worth = 0.0 if stage.is_paid else KEPT
         # The state of the functions when they were first watched.
         self.state: Summary | None = None
-        # Whether a call has been made here since the last one from the journal.
+        # Whether the task has made a call since it last reused one from the journal.
         self.has_called = False
 
     @functools.cached_property
@@ -103,7 +103,7 @@ class Helpers(Window):
     # Calling.
 
     def here(self, records: Records) -> Records:
-        """The results of the stage, which the journal keeps unless a trial has found them quick."""
+        """Runs the stage in this task. Saves its calls in the journal, unless a trial has found them quick."""
         self.has_called = True
         if not self.journal or (self.worth and self.seconds and self.seconds < self.worth):
             return self.stage.apply(records)
@@ -119,7 +119,7 @@ class Helpers(Window):
         return self.results(outcome)
 
     def replay(self, own: journal.Journal, record: Record) -> bool:
-        """Passes on the results of an earlier run, if there are any. The next record may have some too, so it comes alone."""
+        """Writes a record's results from the journal, and returns whether it had any. The next record is looked up too."""
         self.stretch, data = 1, packed_if_exact(record, False, self.stage.is_batched)
         key = data and self.key(data)
         if key in own.unused and self.has_called and not self.stage.is_paid:
@@ -132,9 +132,9 @@ class Helpers(Window):
         return bool(outcome)
 
     def call(self, record: Record, item: Item, state: Summary) -> tuple[Outcome, str | None]:
-        """Makes a call, and saves it. Also returns a reason to doubt that a call elsewhere or in the past could replace it.
+        """Makes a call, and saves it. If it changes state or shared objects, also returns that as text for a message.
 
-        `state` is that of the functions in the task that has the record.
+        `state` is the state of the functions in the task that owns the record.
         """
         if not (item.key or item.shared):
             return self.outcome_of(record, item.file), None
@@ -156,17 +156,17 @@ class Helpers(Window):
         return outcome, doubt
 
     def outcome_of(self, record: Record, file: str | None) -> Outcome:
-        """Calls the stage apart from what the task has counted."""
+        """Runs the stage for one record. Its counters and skipped records go into the outcome, not to the task."""
         scope, is_strict, rest, failure = self.task.scope, not self.stage.is_last, None, None
         results: list[bytes] = []
-        # The results that a later function could change, each with its number, by their identities.
+        # Mutable results and their positions, by identity.
         seen: dict[int, tuple[Record, int]] = {}
         kept: list[Record] = []
 
         def pack(result: Record) -> bytes | None:
             data, (_, first) = packed_if_exact(result, is_strict), seen.get(id(result), (None, None))
             if first is not None and results[first] == data:
-                # The copies of an object that is given twice would be two objects.
+                # The function has yielded one object twice. Pickles would turn it into two.
                 kept[:], results[first:] = [result, *map(unpacked, results[first + 1 :])], []
                 return None
             if is_strict and type(result) not in IMMUTABLE and type(result) is not tuple:
@@ -188,7 +188,7 @@ class Helpers(Window):
         return Outcome(results, tally, failure, rest=rest and chain(kept, rest))
 
     def compute(self, piece: Piece) -> Reply:
-        """The outcomes of the first records of a piece."""
+        """Makes the calls of a piece, until one fails or the reply is full."""
         outcomes: list[Outcome] = []
         # Most functions have no state to watch.
         before = self.watch.summary() if piece.state else None
@@ -211,7 +211,7 @@ class Helpers(Window):
             reply = self.compute(piece_of(piece))
         except Restart:
             reply = Reply([], 0.0, [])
-        # The failure of a plain function may come from the helper, as that of a second model on one GPU does.
+        # A function may fail only in the helper, for example if it loads a second model onto one GPU.
         if reply.outcomes and (reply.outcomes[-1].rest or (reply.outcomes[-1].failure and not self.stage.is_paid)):
             reply.outcomes.pop()
             note("repeats a call in its task: it has failed in a helper, or its results are too large or cannot be copied")
@@ -220,7 +220,7 @@ class Helpers(Window):
     # Deciding.
 
     def trial(self, records: Records) -> Iterator[Record]:
-        """The results of the stage, whose own time is measured."""
+        """Runs the stage, and measures its time without that of later operators."""
         seconds, n, results, result = 0.0, 0, 0, None
         for record in records:
             n, started = n + 1, perf_counter()
@@ -321,7 +321,7 @@ class Helpers(Window):
             self.pass_on()
 
     def take(self, least: int) -> bool:
-        """Takes the outcomes of a piece, or else computes a piece if `least` of them wait. Returns whether it did either."""
+        """Receives a helper's reply, or else takes a piece back if at least `least` pieces wait. Returns whether it did either."""
         answer = self.ask(Site.HELPERS, 0, least)
         self.helpers, self.waiting = answer.interpreters, answer.waiting
         pending = next((pending for pending in self.pending if pending.number == answer.piece), None)
@@ -353,7 +353,7 @@ class Helpers(Window):
         return self.results(pending.outcomes.popleft()) if pending.outcomes else self.in_order(item, item is pending.items[-1])
 
     def in_order(self, item: Item, is_last: bool) -> Iterator[Record]:
-        """The results for a record that no helper has made the call for. Later records may be with helpers."""
+        """Makes a call that no helper has made. Helpers may already have made later calls."""
         changes = Changes(record := unpacked(item.data), item.shared)
         yield from self.here((record,))
         doubt = SHARED if changes else is_last and self.change_since(self.state)

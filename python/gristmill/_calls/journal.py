@@ -32,7 +32,7 @@ class Journal:
     """The calls of one function in a task."""
 
     def __init__(self, streams: Streams, function: str, is_batched: bool, name: str | None) -> None:
-        """`function` is its fingerprint. With a `name`, the user is told if there are only the calls of others."""
+        """`function` is the fingerprint. With a `name`, a note tells the user if the journal has only calls of other functions."""
         self.streams, self.function = streams, hashlib.blake2b(function.encode(), digest_size=8).digest()
         self.is_batched, self.name, self.has_told = is_batched, name, False
 
@@ -48,13 +48,13 @@ class Journal:
         return found
 
     def key(self, known: str | None, record: bytes) -> bytes:
-        """`known` is all that the function can know beside its record."""
+        """`known` is the call's input beside the record: the name of its file, and the seed of its random numbers."""
         digest = hashlib.blake2b(marshal.dumps(known, 2), digest_size=16)
         digest.update(record)
         return self.function + digest.digest()
 
     def take(self, key: bytes) -> Outcome | None:
-        """The outcome in an unused entry."""
+        """A saved outcome for this key. Each entry is used once."""
         if not (positions := self.unused.get(key)):
             return None
         if not self.has_told:
@@ -68,6 +68,6 @@ class Journal:
 
 
 def save(streams: Streams, ticket: int, key: bytes, outcome: Outcome) -> None:
-    """Keeps the outcome of a call that has succeeded, for a batch also in part. `ticket` is that of an actor's piece."""
+    """Saves an outcome, unless its call has failed or all of its records were skipped. `ticket` identifies an actor's piece."""
     if key and outcome.failure is None and (outcome.results or not outcome.tally[1]):
         streams.write(Up.SAVE, TICKET.pack(ticket), key, marshal.dumps((VERSION, outcome.results, outcome.tally[0], *outcome.tally[1])))

@@ -1,4 +1,4 @@
-"""What goes to another interpreter for a call, and what comes back. The journal keeps the same outcome.
+"""The messages of calls in other interpreters: pieces of records, and replies with outcomes. The journal stores outcomes too.
 
 Each record has a pickle of its own within its piece: each attempt needs a new copy of it, and each saved call a key.
 """
@@ -14,9 +14,9 @@ from gristmill._program.failures import Failure
 from gristmill._program.state import Summary
 from gristmill._task.writer import Record
 
-# Bytes of results after which an actor sends what it has, and a helper returns the rest of its piece.
+# Bytes of results at which a reply is full. An actor then starts another, and a helper leaves the remaining records to the task.
 REPLY_BYTES = 2 << 20
-# Most bytes of one call's results that a helper returns, or that the journal keeps.
+# Maximum bytes of one call's results, for a helper and for the journal.
 MAX_RESULT_BYTES = 32 << 20
 
 
@@ -27,21 +27,21 @@ class Item(NamedTuple):
     file: str | None
     # Its key in the journal, or empty.
     key: bytes
-    # The positions of its parts that other records have too (`copies.Aliases`).
+    # The positions of the objects that it shares with other records (`copies.Aliases`).
     shared: Sequence[int] = ()
-    # What seeded random numbers follow.
+    # Its task and its index, which seed the random numbers of its call.
     position: str = ""
 
 
 class Outcome(NamedTuple):
-    """What a call has given. An actor sends large results in several outcomes."""
+    """The results, counters and skipped records of a call. An actor sends large results in several outcomes."""
 
     results: list[bytes]
     tally: Tally
-    # How the call has ended, if it has failed. An exception stays in its interpreter.
+    # The error of a failed call. Only a `Failure` is sent to another interpreter.
     failure: Failure | BaseException | None = None
     is_last: bool = True
-    # Further results, which only the same interpreter can use.
+    # The results that were not packed. They are never sent.
     rest: Iterator[Record] | None = None
 
 

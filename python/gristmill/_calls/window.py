@@ -1,4 +1,4 @@
-"""The records of a task that other interpreters call a function for.
+"""A window holds the records of a task while other interpreters call a function for them.
 
 The task offers them in pieces, and passes their results on in the order of the input. Batches, combining and the output stay with
 the task, so timing decides only who makes a call. `helpers` and `actors` say when a piece is offered, and what follows a failure.
@@ -27,7 +27,7 @@ SHARED = "changes an object that several of its records share"
 
 
 class Pending:
-    """A piece, until its results are passed on."""
+    """A piece whose results have not been written yet."""
 
     def __init__(self, number: int) -> None:
         self.number, self.bytes = number, 0
@@ -35,9 +35,9 @@ class Pending:
         # The offset of each record in the task's input, and the progress at the first.
         self.offsets: list[int] = []
         self.progress: Progress = 0, 0.0
-        # What must happen between its records, each with the number of records before it.
+        # Actions between its records, such as the end of a frame, each with the index of the record that follows.
         self.events: list[tuple[int, Callable[[], None]]] = []
-        # The outcomes that the journal has, by the numbers of their records. Those of the other records, once some are back.
+        # Outcomes from the journal, by the index of their record, and the received outcomes of the other records.
         self.saved: dict[int, Outcome] = {}
         self.outcomes: deque[Outcome] | None = None
 
@@ -47,7 +47,7 @@ class Pending:
 
 class Answered(NamedTuple):
     kind: Answer
-    # The helpers or actors that there are, the pieces that wait for one, and the piece that the answer is about.
+    # The number of helpers or actors, the number of waiting pieces, and the number of the piece that the answer is about.
     interpreters: int
     waiting: int
     piece: int
@@ -56,7 +56,7 @@ class Answered(NamedTuple):
 
 class Window(Writer):
     def __init__(self, task: Task, out: Writer, function: int, journal: Journal | None, is_fresh: bool) -> None:
-        """`function` is its number at its site. `is_fresh`: whether no two of its records have an object in common."""
+        """`function` is the number by which frames address it. `is_fresh` says that no two records share an object."""
         self.task, self.out, self.function, self.journal = task, out, function, journal
         self.aliases, self.numbers = None if is_fresh else Aliases(), itertools.count()
         self.current = Pending(next(self.numbers))
@@ -68,20 +68,20 @@ class Window(Writer):
         raise NotImplementedError
 
     def offer(self, pending: Pending) -> None:
-        """Hands over the records that the journal has no outcomes for."""
+        """Sends the records whose outcomes are not in the journal."""
         raise NotImplementedError
 
     def computed(self, pending: Pending, item: Item) -> Records:
-        """The results of the next of those records."""
+        """The results of the next record that was sent."""
         raise NotImplementedError
 
     def help(self, piece: bytes) -> None:
         raise NotImplementedError
 
-    # Records on their way out.
+    # Sending records.
 
     def add(self, record: Record, data: bytes, position: str = "") -> None:
-        """Adds a record to the current piece. `data` is its copy."""
+        """Adds a record to the current piece. `data` is the packed record."""
         task, current = self.task, self.current
         current.events += self.tally(len(current.items))
         key = self.key(data, position)
@@ -97,7 +97,7 @@ class Window(Writer):
         return self.journal.key(f"{position} {file}" if position else file, data) if self.journal else b""
 
     def tally(self, at: int) -> list[tuple[int, Callable[[], None]]]:
-        """What has been counted and skipped, as an event before record `at`. It keeps its place, since a limit may come first."""
+        """With a limit, defers the counters and skipped records so far to record `at`. The task may end before that record."""
         scope = self.task.scope
         return [(at, functools.partial(scope.add, scope.take()))] if self.task.limit and (scope.counts or scope.skips) else []
 
@@ -117,7 +117,7 @@ class Window(Writer):
         kind, interpreters, waiting, number = ANSWER.unpack_from(answer)
         return Answered(Answer(kind), interpreters, waiting, number, memoryview(answer)[ANSWER.size :])
 
-    # Results on their way on.
+    # Writing results.
 
     def hold(self, length: int) -> None:
         if self.pending or self.current.items or self.current.events:
@@ -170,6 +170,6 @@ class Window(Writer):
             (self.pending[0] if self.pending else self.current).events[:0] = self.tally(0)
 
     def abandon(self) -> None:
-        """After an error, which later records must not hide."""
+        """Drops all pieces after an error, so that the error of a later record cannot replace it."""
         self.pending.clear()
         self.current = Pending(next(self.numbers))

@@ -33,7 +33,7 @@ from gristmill._worker import plan
 SKIPPED = 1000
 # The slots that a cluster is expected to grow to.
 MIN_SLOTS = 4
-# Most threads for calls in an interpreter of a cluster. Its sandbox allows 512 processes and threads in all.
+# Maximum threads for calls in an interpreter on a cluster. Its sandbox allows 512 processes and threads in all.
 MAX_THREADS = 480
 
 
@@ -51,7 +51,7 @@ class Action:
     joins_files: bool = True
     # Whether jobs that need only some records run one task after the other.
     is_serial: bool = False
-    # The reports of a job that only a second one completes.
+    # Reports that are not printed yet, because a second job still has to replay their events.
     untold: list[Report] = field(default_factory=list)
     profile: Profile = field(default_factory=Profile)
     # The id of its last job on a cluster.
@@ -64,7 +64,7 @@ class Action:
         return sum(report["bad_records"] for report in self.reports.values())
 
     def skipped(self) -> list[tuple[str, object]]:
-        """The folders with lists of bad records, each with what must stay for it."""
+        """The folders with lists of bad records, each with the object that keeps it from being deleted."""
         return [report["folder"] for report in self.reports.values() if report["bad_records"]]
 
     def run(self, last: Flow, sink: tuple[Operator, ...], output: list[str] | None = None, take: int | None = None) -> Stored:
@@ -83,7 +83,7 @@ class Action:
                         raise
 
     def run_all(self, last: Flow, sink: tuple[Operator, ...], output: list[str] | None, take: int | None) -> Stored:
-        # The flows that are stored only for this action, each with what it was before.
+        # The flows that are stored only for this action, each with its earlier attributes.
         borrowed: list[tuple[Flow, dict[str, Any]]] = []
         waiting = jobs_before(last, self.shares)[::-1]
         try:

@@ -26,7 +26,7 @@ class Files:
     format: str | None
     # As `Read` in code/src/python/plan/mod.rs has them.
     settings: dict[str, Any] = field(default_factory=dict)
-    # What must stay for the files to stay.
+    # The files are deleted when this object is freed.
     owner: object = None
 
 

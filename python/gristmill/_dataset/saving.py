@@ -38,7 +38,7 @@ def name_of(value: object) -> str:
 
 
 def vouched(value: object, outer: tuple[int, ...] = ()) -> object:
-    """What tells a function with a version from others: its name, and the values that it was made with. Its code is left out."""
+    """The identity of a function with a version: its name and its captured values, without its code."""
 
     def inner(*values: object) -> list[object]:
         return [vouched(one, (*outer, id(value))) for one in values]
@@ -97,7 +97,7 @@ def functions_of(planner: Planner, is_numbered: bool) -> Iterator[tuple[str, fin
 
 
 def saving_of(planner: Planner, checkpoint: Checkpoint, seeds: Mapping[str, int], draws: bool, is_attached: bool) -> Saving:
-    """If its functions draw random numbers, a job that the program has completed is another job the next time."""
+    """With `draws`, the functions draw random numbers. Repeating a completed job then reuses nothing."""
     from gristmill._dataset import shipping
 
     script, numbered = vars(sys.modules["__main__"]), checkpoint.next_numbered()

@@ -14,17 +14,17 @@ T = TypeVar("T", bound="Operator")
 class Operator(Writer):
     """One step of a chain: takes records, and writes its results to the next step. The planner reads only the attributes below."""
 
-    # What it takes if it begins a chain: the "records" of files, "pairs", or the records of each of the input's "frames" as one.
+    # The input of a chain that begins with it: the "records" of files, "pairs", or "frames" for one list of records per frame.
     takes = "pairs"
-    # Whether it only begins a chain, and leaves the records of files, the values of pairs, and tables as they are.
+    # Whether it is a `Beginning`.
     is_beginning = False
-    # The number of rows that it takes best at a time, if it takes tables.
+    # The preferred number of rows in a table, if it takes tables.
     batch_rows: int | None = None
     # For the last step of a chain: where its results go, as the JSON of `End` in code/src/python/plan/route.rs.
     end: object = None
-    # Whether it draws random numbers that follow its task, and whether its results depend on the borders of tasks at all.
+    # Whether it draws random numbers that are seeded by its task, and whether its results depend on the borders of tasks.
     draws = shows_tasks = False
-    # Whether it may report skipped records, and whether it gives keys that only sort.
+    # Whether it may skip records, and whether its keys are only sorted, never compared for equality.
     skips = sorts = False
     # Whether it needs the name of each record's file.
     needs_file = False
@@ -62,11 +62,11 @@ class Operator(Writer):
 
 
 class Each(Operator):
-    """Keeps nothing from one record to the next, so another interpreter may run it."""
+    """A stateless operator, which another interpreter may run."""
 
     # The functions that it calls, which may be slow.
     functions: Sequence[UserFunction] = ()
-    # Whether it changes the number of records, and whether its results may have objects in common although its records have none.
+    # Whether it changes the number of records, and whether it can make its results share objects.
     resizes = aliases = False
     # Whether its records are batches.
     is_batched = False
@@ -79,7 +79,7 @@ class Each(Operator):
 
 
 class Beginning(Each):
-    """Passes tables on as they are."""
+    """The first operator of a chain. It passes records, the values of pairs, or tables on unchanged."""
 
     is_beginning = True
 

@@ -20,10 +20,10 @@ from gristmill._task.writer import Record, Records, Writer
 
 
 class Call(Each):
-    """Calls a function with options."""
+    """Calls a function that has options."""
 
     resizes = True
-    # Whether it gets the records of the task's frames.
+    # Whether its records come straight from the task's frames.
     is_first = False
 
     def __init__(self, function: Function) -> None:
@@ -47,7 +47,7 @@ class Call(Each):
 
 class Chain(NamedTuple):
     operators: Sequence[Operator]
-    # With a checkpoint, the fingerprints of those that call functions, by their positions.
+    # With a checkpoint: the fingerprints of the operators that call functions, by position.
     keys: Mapping[int, str] = {}
     # For a Dataset.
     staff: Staff | None = None
@@ -63,7 +63,7 @@ class Work(NamedTuple):
 
 
 def stages(operators: Sequence[Operator]) -> list[list[int]]:
-    """The positions of neighbours that run together: up to one that changes the number of records. A function with options is alone."""
+    """The operators' positions, by stage. A stage ends with an operator that resizes. A function with options begins a new one."""
     found: list[list[int]] = []
     for n, (before, one) in enumerate(zip([Operator(), *operators], operators)):
         if isinstance(before, Each) and isinstance(one, Each) and not (before.resizes or before.is_beginning or one.paid):

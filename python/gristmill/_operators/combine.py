@@ -1,4 +1,4 @@
-"""Combines records within a task, two at a time. A variable `record` here has the record for the message of an error."""
+"""Combines records within a task, two at a time. Messages of errors take their record from the local variable `record`."""
 
 from __future__ import annotations
 
@@ -30,7 +30,7 @@ class Combine(Operator):
 
     def __init__(self, function: UserFunction) -> None:
         self.function = function
-        # The values of the keys that have had one, and the results of those with more.
+        # The value of each key that has occurred once, and the combined value of each other key.
         self.firsts: dict[Any, Any] = {}
         self.values: dict[Any, Any] = {}
 

@@ -1,4 +1,4 @@
-"""The operators of Datasets that make something of each record. A variable `record` here has the record for the message of an error.
+"""The operators of Datasets that work on one record at a time. Messages of errors take their record from the local variable `record`.
 
 Unlike Python's map and filter, a generator does not take a StopIteration of the function for the end of the records.
 """
@@ -37,7 +37,7 @@ class Values(Beginning):
 
 
 class Sorted(Beginning):
-    """Passes on the values of sorted pairs. These have kept their keys only if such a key may have an order of its own."""
+    """Passes on the values of sorted pairs. A pair still has its key if the key's class may define another order, which is checked."""
 
     def __init__(self, descends: bool) -> None:
         self.descends, self.last = descends, None
@@ -125,7 +125,7 @@ class KeyedValues(Calling):
 
 
 class Ranges(Each):
-    """Gives the numbers of ranges. They are the records of the task's progress."""
+    """Expands ranges into their numbers. The task's progress counts the numbers."""
 
     resizes = True
 

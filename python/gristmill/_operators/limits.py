@@ -1,7 +1,7 @@
 """The operators of `take` and `limit`. What lies beyond their records must not fail, count or be skipped.
 
-Tasks run side by side, so most cannot know how many of their records are needed. Such a task writes what has happened among its
-records, as `Event`s. A second job then goes through all of them in order, up to the last record that is needed.
+Tasks run side by side, so most cannot know how many of their records are needed. Such a task writes its counters, skipped records and
+failure as `Event`s between its records. A second job then replays these in order, up to the last record that is needed.
 """
 
 from __future__ import annotations
@@ -51,7 +51,7 @@ class Head(Operator):
             yield record
 
     def settled(self, failure: Failure | None) -> list[Event]:
-        """Makes all count that has happened so far, or returns its event."""
+        """Commits the counters and skipped records so far, or returns them as an event if the task defers."""
         tally = self.task.scope.take()
         if not self.defers:
             self.task.commit(tally)
@@ -74,7 +74,7 @@ class Head(Operator):
 
 
 class Replay(Operator):
-    """Lets the events among its records happen."""
+    """Counts, skips or fails at each `Event`, and passes the other records on."""
 
     skips = True
 

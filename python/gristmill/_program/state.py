@@ -17,9 +17,9 @@ from gristmill._program.bytecode import all_code, cells_of, operands
 from gristmill._program.modules import is_installed
 from gristmill._program.values import IMMUTABLE, shown
 
-# The text of each value, by its path: the function that reaches it, a space, and an expression.
+# The text of each value, by its path. A path is the function that refers to the value, a space, and an expression.
 Summary = Dict[str, str]
-# A summary covers this many values, and this many items of each collection.
+# Maximum values of a summary, and maximum items of each collection in it.
 MAX_VALUES, MAX_ITEMS = 400, 32
 # How variables look before a function has loaded something into them.
 UNSET = ("None", "False", "0 items")
@@ -97,7 +97,7 @@ class Watch:
         return {path: text for path, text in walk.values.items() if path not in constants}
 
     def learn(self, before: Summary, record: object) -> Summary:
-        """Remembers what the call for a record has loaded, and returns the summary. Text from the record, such as a header, is state."""
+        """Returns the summary after a call, and adds newly set values to `loaded`. Text from the record, such as a header, stays state."""
         now = self.summary()
         new = {path: text for path, text in now.items() if before.get(path, "None") in UNSET and text != before.get(path)}
         whole = shown(record, 10_000) if new else ""

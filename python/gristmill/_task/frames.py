@@ -10,7 +10,7 @@ from typing import Sequence
 HEAD = struct.Struct("<IB")
 # The site, and the numbers of the function and of the piece.
 ADDRESS = struct.Struct("<BII")
-# The kind of an answer, the helpers or actors that there are, the pieces that wait for one, and the piece that it is about.
+# The first four fields of `Answered` in _calls/window.py.
 ANSWER = struct.Struct("<BIII")
 TICKET = struct.Struct("<Q")
 

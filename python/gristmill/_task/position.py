@@ -20,18 +20,18 @@ class Position:
         self.parsed, self.has_files = parsed, False
         # For errors: the current key or record.
         self.at: Record = None
-        # The records that are still to come. Once they are used up, `count` records of the current frame have been read.
+        # The iterator over the current list of records, and the number of the frame's records up to the end of that list.
         self.left: Iterator[Record] | None = None
         self.count = 0
         # The bytes of that frame, and the offsets of its records. If those are None, the frame is `lines`.
         self.length, self.lines = 0, b""
         self.offsets: Sequence[int] | None = None
-        # The list that `left` goes through, and a function that decodes all records of the frame anew, once.
+        # The current list, and a cached function that decodes the frame's records again.
         self.records: Sequence[Record] = ()
         self.originals: Callable[[], Sequence[Record]] | None = None
         # The records and the bytes of earlier frames.
         self.records_before = self.bytes_before = 0
-        # The first operator that makes batches, and the records of its finished ones.
+        # The first operator that makes batches, and the number of records in its finished batches.
         self.batcher: object = None
         self.batched = 0
         # While the results of a piece are passed on: the offset of its current record, and the progress at its first.
@@ -57,7 +57,7 @@ class Position:
         return max(self.count - length_hint(left) - 1, 0) if left else 0
 
     def can_restore(self, record: Record) -> bool:
-        """Whether a record is the current one of the frame, so that `original` gives it as it was before any function had it."""
+        """Whether this is the frame's current record, of which `original` can give an unchanged copy."""
         return bool(self.originals and self.left and self.records) and self.records[self.index() - self.count] is record
 
     def original(self) -> Record:
@@ -71,11 +71,11 @@ class Position:
         return self.bytes_before + (self.offsets[index] if index < len(self.offsets) else 0)
 
     def offset(self) -> int:
-        """That of the current record."""
+        """The offset of the current record in the input."""
         return self.of_piece[0] if self.of_piece else self.offset_of(self.index()) if self.left else self.bytes_before
 
     def progress(self) -> Progress:
-        """What lies before the current record."""
+        """The records and bytes before the current record."""
         if of_piece := self.of_piece:
             return of_piece[1]
         index = self.index()

@@ -14,11 +14,11 @@ from typing import Any, Iterable, Sequence
 from gristmill._program import user_warnings
 from gristmill._program.modules import is_own
 
-# Seconds between two looks.
+# Seconds between samples.
 PERIOD = 0.02
-# Most places of a task that are reported with their lines.
+# Maximum lines that a task reports. Further ones count only for their functions.
 MAX_LINES = 50
-# What the time in the package's own modules counts as.
+# Labels for time in the package's own modules.
 READING, SHUFFLE, WRITING, STARTING, OTHER = "reading", "shuffle", "writing", "starting", "operators and built-in functions"
 PASSING = "passing records to other interpreters"
 WORK = {
@@ -27,7 +27,7 @@ WORK = {
     **dict.fromkeys(("send", "_task.output", "_task.shuffle", "_task.streams"), WRITING),
 }
 PASSERS = tuple(f"_calls.{name}" for name in ("actors", "copies", "journal", "outcomes", "window"))
-# The modules whose time belongs to the one that has called them.
+# Time in these modules counts for their caller.
 HELPERS = ("_program.", "_task.pairs", *(f"_codec.{name}" for name in ("arrow", "classes", "keys", "tables", "tags", "types", "values")))
 # While a task runs: which of READING and WRITING is part of a shuffle, or "".
 shuffling: str | None = None

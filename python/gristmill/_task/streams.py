@@ -71,12 +71,12 @@ class Streams:
         self.input = os.fdopen(input_, "rb", 1 << 20, closefd=False)
         self.output, self.lock = output, threading.RLock()
         self.unsent, self.owner = bytearray(), os.getpid()
-        # The frames that came before the answer to a question, and whether further ones are held back.
+        # Frames that arrived while `ask` waited, and whether the program now holds further input back.
         self.early: deque[tuple[Down, bytes]] = deque()
         self.is_held = False
         # The number of answers and of frames with pairs so far.
         self.exchanged = 0
-        # While there is work: gives a value that changes with its progress, and the payload of a heartbeat.
+        # During a task: returns a value that changes with its progress, and the payload of a heartbeat.
         self.progress: Callable[[], tuple[object, bytes]] | None = None
 
     def read(self) -> tuple[Down, bytes]:
@@ -119,7 +119,7 @@ class Streams:
                 self.send(b"")
 
     def send(self, large: Bytes) -> None:
-        """Sends all that waits, and then a part that is not worth copying."""
+        """Sends the buffer, and then `large` without copying it."""
         while self.unsent:
             del self.unsent[: os.write(self.output, self.unsent)]
         sent = 0

@@ -1,4 +1,4 @@
-"""What the operators of a task get beside their records."""
+"""The state that the operators of a task share: its description, position, counters and limit."""
 
 from __future__ import annotations
 
@@ -45,7 +45,7 @@ class Description(NamedTuple):
     pairs: bool
     # The number of records that it may skip.
     skip: int
-    # The most records that are needed of it, and whether that holds whatever other tasks give.
+    # With a limit: the maximum records that it must write, and whether all of them are needed, whatever other tasks write.
     room: int | None
     is_exact: bool
     # Whether helpers may take part, and whether all functions with options run in actors.
@@ -62,7 +62,7 @@ class TooManySkipped(BaseException):
 
 
 class Deferring(Protocol):
-    """An operator that other interpreters owe results."""
+    """An operator that waits for results from other interpreters."""
 
     def drain(self) -> None:
         """Passes on the results of all records so far."""
@@ -80,7 +80,7 @@ class Limit(Protocol):
     left: int
 
     def stop(self, failure: Failure | None = None) -> bool:
-        """Ends the output. With a failure, it does so only if it can defer that, and returns whether it has."""
+        """Ends the output, and returns True. Returns False instead if there is a failure that it cannot defer."""
 
 
 class Task:
@@ -88,15 +88,15 @@ class Task:
         self.told, self.streams, self.describe = told, streams, describe
         self.position, self.scope = Position(told.parsed), Scope(file)
         self.scope.show, self.scope.report = streams.write_status, self.skip
-        # What has been counted for certain, and the number of skipped records.
+        # The committed counters, and the number of committed skipped records.
         self.counts: dict[str, int] = {}
         self.skipped = 0
-        # From the last to the first.
+        # In the reverse order of the chain.
         self.windows: list[Deferring] = []
         self.limit: Limit | None = None
 
     def skip(self, skip: Skip) -> None:
-        """With a limit, a skipped record waits until a later one shows that the task had to get past it."""
+        """With a limit, a skipped record is committed only when the task writes a later record."""
         skip = skip[0], skip[1], self.position.offset() if skip[2] is None else skip[2]
         self.scope.skips.append(skip)
         if not self.limit:
@@ -113,5 +113,5 @@ class Task:
         self.skipped += len(tally[1])
 
     def write_room(self, left: int) -> None:
-        """The program stops reading when none is left."""
+        """Tells the program how many records are still needed. At 0 it stops reading."""
         self.streams.write(Up.ROOM, struct.pack("<Q", left))

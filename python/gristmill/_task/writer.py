@@ -14,7 +14,7 @@ UserFunction = Callable[..., Any]
 class Writer:
     # Whether it takes a batch of Arrow in place of its rows, and whether these rows may be asked for later.
     takes_tables = keeps_rows = False
-    # Whether tables reach the output whole, so that even one without rows matters.
+    # Whether tables reach the output as tables. A table without rows then still gives the output its columns.
     keeps_tables = False
     # Whether it is an output that goes to the shuffle.
     is_shuffled = False
@@ -23,11 +23,11 @@ class Writer:
         raise NotImplementedError
 
     def write_table(self, batch: Table, is_borrowed: bool = False) -> None:
-        """A function may later change the memory of a batch that `is_borrowed` from it."""
+        """`is_borrowed` says that a function has returned the batch, and may change its memory in a later call."""
         raise NotImplementedError
 
     def hold(self, length: int) -> None:
-        """Ends a frame of `length` bytes of input. Functions may then change the objects that they have given."""
+        """Ends a frame of `length` bytes of input. Functions may then change the objects that they have returned."""
 
     def flush(self) -> None:
         """Ends the task."""

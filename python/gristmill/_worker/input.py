@@ -62,7 +62,7 @@ class Input:
         self.first = chained(work.chain, self.task, self.output)
         # The records of the input that a job file still needs, with --limit.
         self.room = None if self.is_dataset else told.room
-        # Whether further input is ignored, and whether the task is only the piece of a helper.
+        # Whether further input is ignored, and whether this task has only computed a piece as a helper.
         self.is_over = self.has_helped = False
         self.task.scope.add(context.EARLY.take())
 
@@ -91,7 +91,7 @@ class Input:
         except (Closed, Enough, KeyboardInterrupt, Restart):
             raise
         except BaseException:
-            # The records that other interpreters have are earlier, and may fail too.
+            # Other interpreters have earlier records. If one of these fails too, its error comes first.
             for window in reversed(self.task.windows):
                 window.drain()
             raise
@@ -242,7 +242,7 @@ class Input:
         return (*marks, self.output.n, LargeGroup.read, self.streams.exchanged), self.reached()
 
     def reached(self, has_ended: bool = False) -> bytes:
-        """The records that a Dataset's functions are through with, and their share of all input."""
+        """The number of records that a Dataset's functions have finished, and their share of the job's input."""
         told = self.told
         if told.stage == "reduce" or not self.is_dataset:
             return b""
@@ -253,14 +253,14 @@ class Input:
         return json.dumps([records, share and share / max(told.maps, 1)]).encode()
 
     def describe(self, error: BaseException, names_file: bool = False) -> Failure:
-        """With `names_file`, it is for a later job, whose own input would mislead."""
+        """`names_file` adds the file to a failure that a later job reports, since that job has another input."""
         file = self.task.scope.file
         failure = described(error, self.position.at, self.program.file, self.raises, file if names_file else None)
         failure["what"], failure["done"] = failure["what"] + self.advice(str(error)), self.position.offset()
         return failure
 
     def advice(self, message: str) -> str:
-        """For a function that has taken its records for those of another format."""
+        """Advice for a function that expects records of another format."""
         parsed, name = self.position.parsed, (self.task.scope.file or "").lower()
         if not parsed and message.startswith(("string indices", "'str' object has no attribute")):
             return next(
