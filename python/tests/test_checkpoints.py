@@ -314,3 +314,25 @@ def test_a_checkpoint_changes_no_part() -> None:
         return [path.read_bytes() for path in sorted(Path(name).glob("part-*"))]
 
     assert parts("plain") == parts("saved", checkpoint="kept")
+
+
+@pytest.mark.one_version
+def test_a_checkpoint_changes_no_counter_of_a_call_that_a_limit_cuts() -> None:
+    def of_batch(batch: list[int]) -> list[int]:
+        gm.counter("calls", "batch")
+        return [6 // (n - 5) for n in batch]
+
+    def twice(n: int) -> Any:
+        yield n
+        gm.counter("calls", "generator")
+        yield n
+
+    numbers = gm.from_list(list(range(8)), parts=1)
+    for data, counters in (
+        (numbers.map_batches(of_batch, on_error="skip"), {"calls:batch": 3}),
+        (numbers.flat_map(twice, version="1"), {"calls:generator": 1}),
+    ):
+        for checkpoint in (None, "kept"):
+            with gm.local(threads=1, checkpoint=checkpoint):
+                data.first()
+            assert data.counters == counters

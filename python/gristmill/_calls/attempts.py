@@ -121,13 +121,15 @@ class Attempts:
         function = self.call
         made = function(self.function.argument_of(record))
         results = self.results_of(record, made if type(made) in READY else awaited(made, self.is_flat))
-        if type(results) in (list, tuple) or not (self.may_fail or self.function.timeout):
-            return results
+        return results if type(results) in (list, tuple) else self.held(iter(results), self.may_fail or bool(self.function.timeout))
+
+    def held(self, results: Iterator[Record], must_end: bool) -> Records:
+        """Ends a call before its results go on, as one from the journal has ended. Only large results may stream on."""
         held = Held()
         for result in results:
             held.add(result)
-            if held.room < 0 and self.may_restart:
-                return chain(held, self.rest(results))
+            if held.room < 0 and (self.may_restart or not must_end):
+                return chain(held, self.rest(results) if must_end else results)
         return held
 
     def rest(self, results: Records) -> Iterator[Record]:
@@ -155,7 +157,7 @@ class Attempts:
         if not self.function.skips:
             raise error
         if self.function.is_batched and len(record) > 1:
-            return self.apply(half for half, _ in halves(record))
+            return self.held(self.apply(half for half, _ in halves(record)), False)
         self.scope.skip(skip_of(self.function, reason_of(error), self.scope.file, record))
         return ()
 
