@@ -121,7 +121,11 @@ impl ReadOptions {
         if let Some(batch) = (self.scan.keeps_empty && range.start == 0).then(|| file.only_columns()).flatten() {
             visit(&Loaded { chunk: self.chunk(named, &[]), stable: Stable::NONE, content: Content::Batch(&batch) })?;
         }
-        for group in file.groups(range.clone()) {
+        // Each slice decompresses its first pages again, and DuckDB writes a whole column of a group as one page. The ranges of user
+        // code are its tasks, so joining their slices gives the same batches everywhere.
+        let mut groups = file.groups(range.clone());
+        groups.dedup_by(|next, last| self.is_for_code && last.absorb(next));
+        for group in groups {
             // A row group is skipped whole or not at all.
             match self.skips.then(|| file.batches(&group).find_map(Result::err)).flatten().filter(is_damage) {
                 None => self.load_group(named, file, &group, visit)?,

@@ -158,6 +158,15 @@ pub(crate) struct Group {
     pub(crate) rows: u64,
 }
 
+impl Group {
+    /// Extends a slice by the next one, if that is of the same row group. Returns whether it is.
+    pub(crate) fn absorb(&mut self, next: &Self) -> bool {
+        let is_same = self.number == next.number;
+        self.rows += if is_same { next.rows } else { 0 };
+        is_same
+    }
+}
+
 /// How a job reads and writes rows.
 #[derive(Clone, Debug, Default)]
 pub struct Rows {
