@@ -27,12 +27,12 @@ use crate::python::plan::Limits;
 
 /// Longest wait of a task for a result, after which it checks whether it was stopped.
 const LOOK: Duration = Duration::from_millis(100);
-/// Time that an actor has for closing its function, and that time if it is still busy with the pieces of a failed job.
+/// Time limits for closing an actor's function: normally, and while it still runs the pieces of a failed job.
 const CLOSING: Duration = Duration::from_secs(60);
 const ABORTING: Duration = Duration::from_secs(2);
 /// On a worker, an actor without pieces ends after this time. The worker does not know when a pass is over.
 const IDLE: Duration = Duration::from_secs(30);
-/// What messages call the task of an actor.
+/// The name of an actor's task in messages.
 const NAME: &str = "an actor";
 
 /// The actors of a pass, by the numbers of their functions. Dropping it ends them in the background.
@@ -58,7 +58,7 @@ struct State {
     is_busy: BTreeMap<usize, bool>,
     is_ending: bool,
     reported: Reported,
-    /// A failure that no piece has got.
+    /// A failure that was not reported as the reply for a piece.
     failure: Option<ReportedFailure>,
 }
 
@@ -122,7 +122,7 @@ impl Group {
         self.changed.wait_timeout_while(lock(&self.state), most, waits).unwrap_or_else(PoisonError::into_inner).0
     }
 
-    /// The most actors.
+    /// The maximum number of actors.
     fn count(&self) -> usize {
         self.limits.interpreters.unwrap_or(self.threads.load(Ordering::Relaxed)).max(1)
     }
@@ -191,7 +191,7 @@ impl State {
     }
 }
 
-/// One life of an actor's interpreter.
+/// An actor's interpreter, from its start to its end.
 struct Actor<'a> {
     group: &'a Group,
     number: usize,

@@ -20,7 +20,7 @@ pub(super) struct AtHelpers<'h> {
 /// The pieces of one stage.
 #[derive(Default)]
 struct Offered {
-    /// The ticket and the task's number of each piece that is not back, in the order of the input.
+    /// The ticket and the number of each piece without a result, in the order of the input.
     tickets: VecDeque<u64>,
     numbers: VecDeque<u32>,
     finished: VecDeque<(u32, Reply)>,

@@ -17,7 +17,7 @@ use gristmill_engine::sync::lock;
 const FUNCTION: usize = 8;
 const KEY: usize = FUNCTION + 16;
 const HEAD: usize = 4 + 16;
-/// Most entries of a task that a later run uses.
+/// Maximum entries of a task that a later run uses.
 const MAX_ENTRIES: usize = 4 << 20;
 
 /// An entry's key, and the offset and the length of its value.

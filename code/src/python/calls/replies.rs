@@ -53,7 +53,7 @@ impl Replies {
         self.is_complete = true;
     }
 
-    /// Adds outcomes that others follow. The file is in `folder`, and has at most `most` bytes.
+    /// Adds a reply that is not the last. The file is in `folder`, and has at most `most` bytes.
     pub(super) fn push(&mut self, payload: &[u8], (folder, most): (&Path, u64)) -> io::Result<()> {
         if self.is_empty() {
             (self.file, self.end) = (None, 0);

@@ -18,7 +18,7 @@ fn key_of(attempt: &Attempt<'_>) -> TaskKey {
 #[derive(Default)]
 pub(crate) struct Precautions {
     taken: Mutex<BTreeSet<Precaution>>,
-    /// The attempts that have just failed for lack of one.
+    /// The attempts that have just failed because they lacked a precaution.
     lacked: Mutex<BTreeMap<TaskKey, Precaution>>,
 }
 
