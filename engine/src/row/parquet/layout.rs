@@ -49,6 +49,8 @@ impl Declared {
 }
 
 /// The same field with the names that Parquet's standard gives the levels of lists and maps. Libraries differ in these.
+///
+/// A dictionary is not marked as ordered, because the writer numbers its values as they first occur.
 fn with_usual_names(field: &FieldRef) -> FieldRef {
     let named = |field: &FieldRef, name| FieldRef::from(Field::clone(&with_usual_names(field)).with_name(name));
     let of = match field.data_type() {
@@ -60,6 +62,7 @@ fn with_usual_names(field: &FieldRef) -> FieldRef {
             let pair = pair.iter().zip(["key", "value"]).map(|(field, name)| named(field, name));
             DataType::Map(Field::new_struct("key_value", Vec::from_iter(pair), false).into(), *is_sorted)
         }
+        DataType::Dictionary(..) => return Field::clone(field).with_dict_is_ordered(false).into(),
         _ => return field.clone(),
     };
     Field::clone(field).with_data_type(of).into()
