@@ -9,9 +9,12 @@ import dataclasses
 import enum
 import math
 import operator
+import time
 import zlib
 from collections import Counter
 from typing import Any, Callable, NamedTuple
+
+import gristmill as gm
 
 Pairs = list
 
@@ -143,6 +146,55 @@ TRANSFORMATIONS = {
     "left_join": Operation(lambda d, e: d.left_join(e), lambda x, y: joined(x, y, True, False), LOSES),
     "right_join": Operation(lambda d, e: d.right_join(e), lambda x, y: joined(x, y, False, True), LOSES),
     "full_join": Operation(lambda d, e: d.full_join(e), lambda x, y: joined(x, y, True, True), LOSES),
+}
+
+
+def slow_third(row: dict) -> int:
+    gm.counter("calls", "row")
+    time.sleep(0.003)
+    return row["v"] % 3
+
+
+def checked_third(row: dict) -> int:
+    return row["v"] % 3 + 0 // (row["v"] % 11)
+
+
+def raises_value(row: dict) -> bool:
+    row["v"] += 1
+    return True
+
+
+def thirds(x: Pairs, _: Pairs) -> Pairs:
+    return [(k, v) for k, v in x if v % 3]
+
+
+def by_value(x: Pairs, _: Pairs) -> Pairs:
+    return sorted(x, key=lambda pair: pair[1] % 10)
+
+
+# These take and give rows with the columns `k` and `v`, which plain Python has as pairs. They get the way to give a function to a
+# method: as it is, or within another one, so that nothing is proven about it.
+OF_ROWS = {
+    "filter": Operation(lambda d, f: d.filter(f(lambda row: row["v"] % 3)), thirds),
+    "slow filter": Operation(lambda d, f: d.filter(f(slow_third)), thirds),
+    "filter in actors": Operation(lambda d, f: d.filter(f(slow_third), concurrency=3), thirds),
+    "changing filter": Operation(lambda d, f: d.filter(f(raises_value)), lambda x, _: [(k, v + 1) for k, v in x]),
+    "with_column": Operation(lambda d, f: d.with_column("v", f(slow_third)), lambda x, _: [(k, v % 3) for k, v in x]),
+    "skipping with_column": Operation(
+        lambda d, f: d.with_column("v", f(checked_third), on_error="skip"), lambda x, _: [(k, v % 3) for k, v in x if v % 11]
+    ),
+    "drop": Operation(lambda d, f: d.with_column("w", f(lambda row: [row["v"] % 3])).filter(f(lambda row: row["w"][0])).drop("w"), thirds),
+    "rename": Operation(lambda d, _: d.rename({"k": "v", "v": "k"}).select("k", "v"), lambda x, _: [(v, k) for k, v in x]),
+    "sample": Operation(lambda d, _: d.sample(1), lambda x, _: x),
+    "limit": Operation(lambda d, _: d.limit(25), lambda x, _: x[:25]),
+    "sort_by": Operation(lambda d, f: d.sort_by(f(lambda row: row["v"] % 10)), by_value),
+    "directions": Operation(
+        lambda d, _: d.sort_by(["k", "v"], reverse=[True, False]), lambda x, _: sorted(x, key=lambda pair: (-pair[0], pair[1]))
+    ),
+    "distinct": Operation(
+        lambda d, f: d.distinct(f(lambda row: row["v"] % 10)).sort_by(f(lambda row: row["v"] % 10)),
+        lambda x, y: by_value(list({v % 10: (k, v) for k, v in reversed(x)}.values()), y),
+    ),
 }
 # Each transformation ends in `collect`. These are the other actions, and they give lists too.
 ACTIONS = {

@@ -17,7 +17,7 @@ import gristmill as gm
 import pyarrow as pa
 import pyarrow.parquet as pq
 from functions import METHODS, Function
-from operations import ACTIONS, KEEPS, SETS, TRANSFORMATIONS, Operation, Pairs, shown, tenths, weight_of
+from operations import ACTIONS, KEEPS, OF_ROWS, SETS, TRANSFORMATIONS, Operation, Pairs, shown, tenths, weight_of
 
 # Their results depend on the borders of tasks, so only the places are compared with each other.
 UNPREDICTED = {
@@ -30,7 +30,8 @@ OPERATIONS = {**TRANSFORMATIONS, **UNPREDICTED, "few": Operation(lambda d, _: d.
 # They need only this many records.
 LIMITS = {"limit": 200, "few": 9, "take": 50, "first": 1, "take 7": 7}
 BINARY = {name for name in OPERATIONS if "join" in name} | {"union"}
-SOURCES = ["list", "list", "range", "text", "gzip", "json", "csv", "parquet"]
+SOURCES = ["list", "list", "range", "text", "gzip", "json", "csv", "parquet", "parquet"]
+TABLES = ("json", "csv", "parquet")
 WRITES = ["write_text", "write_json", "write_csv", "write_parquet", "partition_by", "to_arrow"]
 IN_TASK = [{"retries": 1}, {"on_error": "skip"}, {"on_error": "skip"}, {"on_error": "skip", "version": "1"}]
 IN_ACTORS = [{"concurrency": 3}, {"concurrency": 1}, {"interpreters": 2}, {"timeout": 600}]
@@ -42,6 +43,8 @@ class Step(NamedTuple):
     what: str | Function
     inputs: tuple[int, ...] = ()
     size: int = 0
+    # For a source of rows: names from `OF_ROWS`, each with whether its functions are hidden from the proof of their columns.
+    of_rows: tuple[tuple[str, bool], ...] = ()
 
 
 class Program(NamedTuple):
@@ -51,7 +54,8 @@ class Program(NamedTuple):
 
     def __str__(self) -> str:
         lines = [
-            f"d{n} = {what!r} of {', '.join(f'd{own}' for own in inputs) or size}" for n, (what, inputs, size) in enumerate(self.steps)
+            f"d{n} = {what!r} of {', '.join(f'd{own}' for own in inputs) or size} {of_rows or ''}"
+            for n, (what, inputs, size, of_rows) in enumerate(self.steps)
         ]
         return "\n".join([*lines, *(f"{name} of d{step}" for name, step in self.actions)])
 
@@ -77,9 +81,15 @@ def function_of(chance: random.Random) -> Function:
     return Function(method, style, tuple(options.items()), chance.random() < 0.3, fails)
 
 
+def source_of(chance: random.Random) -> Step:
+    what, size = chance.choice(SOURCES), chance.choice([0, 3, 40, 40, 120, 120])
+    names = chance.choices(list(OF_ROWS), k=chance.randint(0, 4 if what == "parquet" else 1) * (what in TABLES))
+    return Step(what, (), size, tuple((name, chance.random() < 0.4) for name in names))
+
+
 def drawn(seed: object) -> Program:
     chance = random.Random(str(seed))
-    steps = [Step(chance.choice(SOURCES), (), chance.choice([0, 3, 40, 40, 120, 120])) for _ in range(chance.choice([1, 1, 2]))]
+    steps = [source_of(chance) for _ in range(chance.choice([1, 1, 2]))]
     for _ in range(chance.randint(2, 7)):
         what = function_of(chance) if chance.random() < 0.45 else chance.choice([*OPERATIONS, "cache", "cache", "union", "few"])
         first = len(steps) - 1 if chance.random() < 0.85 else chance.randrange(len(steps))
@@ -99,13 +109,14 @@ def smaller(program: Program) -> Iterator[Program]:
     steps, actions = program
     for n in range(len(actions)) if len(actions) > 1 else ():
         yield Program(steps, actions[:n] + actions[n + 1 :])
-    for n, (what, inputs, size) in enumerate(steps):
+    for n, (what, inputs, size, of_rows) in enumerate(steps):
         if inputs or not any(n in step.inputs for step in steps) and n not in dict(actions).values():
             moved = [own - (own > n) if own != n else (*inputs, 0)[0] for own in range(len(steps))]
             rest = [step._replace(inputs=tuple(moved[own] for own in step.inputs)) for step in steps[:n] + steps[n + 1 :]]
             yield Program(tuple(rest), tuple((name, moved[step]) for name, step in actions))
         simpler = [what._replace(**{name: own}) for name, own in Function._field_defaults.items()] if isinstance(what, Function) else []
-        for step in [*(Step(own, inputs) for own in simpler), Step(what, inputs, size // 2)]:
+        fewer = [Step(what, inputs, size, of_rows[:at] + of_rows[at + 1 :]) for at in range(len(of_rows))]
+        for step in [*(Step(own, inputs) for own in simpler), *fewer, Step(what, inputs, size // 2, of_rows)]:
             if step != steps[n]:
                 yield Program((*steps[:n], step, *steps[n + 1 :]), actions)
 
@@ -126,7 +137,7 @@ class Plain:
         # Whether the order of each step's records is known, and whether the records are.
         self.is_ordered: list[bool] = []
         self.is_known: list[bool] = []
-        for what, inputs, _ in self.steps:
+        for what, inputs, *_ in self.steps:
             operation = OPERATIONS[what] if inputs and isinstance(what, str) else Operation(print, print)
             keeps = operation.order == KEEPS and (operation.needs_order or all(self.is_ordered[own] for own in inputs))
             self.is_ordered.append(keeps or operation.order == SETS)
@@ -153,6 +164,7 @@ class Plain:
         is_counted &= "used twice" not in (self.steps[n].what for n in self.needed(step)) or "sample" not in (
             own.what for own in self.steps
         )
+        is_counted &= not any(self.steps[n].of_rows for n in self.needed(step))
         try:
             pairs = self.input(step, name not in ("collect", "count", *WRITES), LIMITS.get(name))
         except ValueError:
@@ -173,7 +185,7 @@ class Plain:
 
     def lazily(self, step: int) -> Iterator[tuple]:
         """Functions for single records are called only as far as their results are needed."""
-        what, inputs, _ = self.steps[step]
+        what, inputs, *_ = self.steps[step]
         if isinstance(what, Function) and what.method != "map_batches" and self.readers[step] <= 1:
             return self.called(step, what, self.lazily(inputs[0]))
         self.is_exact &= not inputs or not any(isinstance(self.steps[n].what, Function) for n in self.needed(step))
@@ -181,7 +193,7 @@ class Plain:
 
     def whole(self, step: int) -> Pairs:
         if step not in self.lists:
-            what, inputs, _ = self.steps[step]
+            what, inputs, _, of_rows = self.steps[step]
             if isinstance(what, Function):
                 self.lists[step] = list(self.called(step, what, iter(self.whole(inputs[0]))))
             elif inputs:
@@ -189,6 +201,8 @@ class Plain:
                 self.lists[step] = OPERATIONS[what].on_list(first, self.whole(inputs[-1]) if what in BINARY else [])
             else:
                 self.lists[step] = pairs_of(self.steps[step], step)
+                for name, _ in of_rows:
+                    self.lists[step] = OF_ROWS[name].on_list(self.lists[step], [])
             if len(self.lists[step]) > 3000:
                 raise OverflowError
         return self.lists[step]
@@ -230,7 +244,14 @@ def source(step: Step, number: int, folder: str) -> Any:
     if step.what in ("text", "gzip"):
         return gm.read_text(path).map(lambda line: tuple(map(int, line.split(","))))
     rows = gm.read_csv(path, types={"k": int, "v": int}) if step.what == "csv" else getattr(gm, f"read_{step.what}")(path)
-    return rows.map(lambda row: (row["k"], row["v"]))
+    for name, is_hidden in step.of_rows:
+        rows = OF_ROWS[name].on_dataset(rows, hidden if is_hidden else lambda function: function)
+    # Rows stay in Arrow only on their way to something that takes tables.
+    return (rows.repartition(2) if step.of_rows else rows).map(lambda row: (row["k"], row["v"]))
+
+
+def hidden(function: Callable[[Any], Any]) -> Callable[[Any], Any]:
+    return lambda row: function(row)
 
 
 def run(program: Program, folder: str, output: str) -> list[Seen]:
@@ -241,7 +262,7 @@ def run(program: Program, folder: str, output: str) -> list[Seen]:
         return datasets[step].sort_by(shown) if plain.is_sorted_first(step, needs_order) else datasets[step]
 
     for number, step in enumerate(program.steps):
-        what, inputs, _ = step
+        what, inputs, *_ = step
         if isinstance(what, Function):
             changes = what.method == "map" and what.fails == 5 and "on_error" in dict(what.options)
             data = datasets[inputs[0]].map(copy.deepcopy) if changes else datasets[inputs[0]]

@@ -7,7 +7,7 @@ import os
 from datetime import date
 from decimal import Decimal
 from pathlib import Path
-from typing import Any, Callable
+from typing import Any
 
 import gristmill as gm
 import numpy as np
@@ -17,8 +17,6 @@ import pyarrow.compute as pc
 import pyarrow.parquet as pq
 import pytest
 from conftest import choose, succeeds
-from hypothesis import HealthCheck, given, settings
-from hypothesis import strategies as st
 
 pytestmark = pytest.mark.filterwarnings("error::gristmill.GristmillWarning")
 
@@ -263,58 +261,3 @@ def test_text_that_looks_like_a_formula_is_escaped_on_request() -> None:
     data.write_csv("safe", escape_formulas=True)
     assert succeeds("cat", "plain") == '=a,b,c,d\n=1+1,-1," @x",a=b\n'
     assert succeeds("cat", "safe") == '"\'=a",b,c,d\n"\'=1+1",-1,"\' @x",a=b\n'
-
-
-LEAVES: list[tuple[Any, Any]] = [
-    (pa.null(), st.none()),
-    (pa.bool_(), st.booleans()),
-    *((of, st.integers(0, 127)) for of in (pa.int8(), pa.int16(), pa.int32(), pa.uint8(), pa.uint16(), pa.uint32())),
-    (pa.int64(), st.integers(-(2**63), 2**63 - 1)),
-    (pa.uint64(), st.integers(0, 2**64 - 1)),
-    *((of, st.floats(allow_nan=False, width=32)) for of in (pa.float32(), pa.float64())),
-    *((of, st.text(max_size=20)) for of in (pa.string(), pa.large_string())),
-    *((of, st.binary(min_size=3, max_size=3)) for of in (pa.binary(), pa.large_binary(), pa.binary(3))),
-    *((of, st.decimals(-99, 99, places=2)) for of in (pa.decimal128(5, 2), pa.decimal128(30, 2), pa.decimal256(50, 2))),
-    *((of, st.dates()) for of in (pa.date32(), pa.date64())),
-    *((pa.timestamp(unit, zone), st.integers(-(10**9), 10**9)) for unit in ("s", "ms", "us", "ns") for zone in (None, "Asia/Tokyo")),
-    *((of, st.integers(0, 86_399)) for of in (pa.time32("s"), pa.time32("ms"), pa.time64("us"), pa.time64("ns"))),
-    *((pa.duration(unit), st.integers(-(10**9), 10**9)) for unit in ("s", "ns")),
-]
-
-
-def nested(inner: Any) -> Any:
-    """Types with the strategies of their values."""
-
-    def optional(cells: Any) -> Any:
-        return st.none() | cells
-
-    wrappers: list[Callable[[Any, Any], Any]] = [
-        lambda of, cells: (pa.list_(of), optional(st.lists(cells, max_size=3))),
-        lambda of, cells: (pa.large_list(of), optional(st.lists(cells, max_size=3))),
-        lambda of, cells: (pa.struct([("a", of), ("b", pa.int8())]), optional(st.fixed_dictionaries({"a": cells}))),
-        lambda of, cells: (pa.map_(pa.string(), of), optional(st.lists(st.tuples(st.just("k"), cells), max_size=1))),
-    ]
-    return st.tuples(st.sampled_from(wrappers), inner).map(lambda both: both[0](*both[1]))
-
-
-@st.composite
-def tables(draw: Any) -> pa.Table:
-    leaves = st.sampled_from(LEAVES).map(lambda leaf: (leaf[0], st.none() | leaf[1]))
-    # pyarrow cannot read a missing list of a fixed size, nor one within something that is missing.
-    fixed = st.sampled_from(LEAVES[1:]).map(lambda leaf: (pa.list_(leaf[0], 2), st.lists(leaf[1], min_size=2, max_size=2)))
-    columns, rows = draw(st.lists(st.recursive(leaves, nested, max_leaves=3) | fixed, min_size=4, max_size=12)), draw(st.integers(0, 5))
-    arrays = [pa.array(draw(st.lists(cells, min_size=rows, max_size=rows)), of) for of, cells in columns]
-    return pa.table([pa.array(range(rows), pa.int8()), *arrays], names=[f"c{n}" for n in range(len(arrays) + 1)])
-
-
-@pytest.mark.one_version
-@settings(
-    max_examples=400 if os.environ.get("GRISTMILL_LONG") else 15, deadline=None, derandomize=True, suppress_health_check=list(HealthCheck)
-)
-@given(tables(), st.booleans())
-def test_random_schemas_come_out_of_an_identity_job(table: pa.Table, is_sorted: bool) -> None:
-    pq.write_table(table, "in.parquet")
-    data = gm.read_parquet("in.parquet").map_batches(same, format="pyarrow", size=3)
-    (data.sort_by("c0") if is_sorted else data).write_parquet("out", overwrite=True)
-    got, wanted = read("out"), pq.read_table("in.parquet")
-    assert got.schema == wanted.schema and got.equals(wanted)

@@ -51,7 +51,9 @@ pub(crate) enum Down {
     Columns,
     /// Like `Rows`, with a stream in Arrow's IPC format.
     Batch,
-    /// Such a stream, which the interpreter sends back after its own output.
+    /// Like `Rows`, for a batch that stays in the program: see `input/views.rs`.
+    View,
+    /// A stream of Arrow, which the interpreter sends back after its own output.
     Echo,
     /// Pairs of an earlier step: a list in which keys and values alternate. A value of type bytes is a pickled list of the real one.
     Pairs,
@@ -69,7 +71,7 @@ pub(crate) enum Down {
     GroupEnd,
     /// Records that a helper or an actor calls its function for, after a ticket of 64 bits.
     Piece,
-    /// The answer to `Ask` or `Load`.
+    /// The answer to `Ask`, `Load` or `Fetch`.
     Answer,
     /// Ends the task or the actor.
     End,
@@ -98,6 +100,10 @@ numbered! {
         Rows,
         /// A stream in Arrow's IPC format.
         Batch,
+        /// Rows of the output as a view of a batch: see `output/views.rs`.
+        View,
+        /// Asks for the content of a view, after a byte that says whether as Arrow. The program then holds back all input until `Resume`.
+        Fetch,
         /// A bad record: its offset (64 bits), the length of the reason (32 bits), the reason, and the record.
         Bad,
         /// A note for the user.
@@ -108,7 +114,8 @@ numbered! {
         Status,
         /// It has made progress. A Dataset's task adds its records and its share of the input, as JSON.
         Heartbeat,
-        /// It has processed a frame of lines, records or rows.
+        /// It has processed a frame of lines, records or rows. Two numbers of 64 bits follow: that of the first held batch which it
+        /// still needs, and that of the next one.
         Processed,
         /// The number of records that a limited task still needs (64 bits).
         Room,
@@ -142,8 +149,8 @@ numbered! {
     }
 }
 
-/// The first byte of the answer to [`Up::Ask`]. Three numbers of 32 bits follow: the helpers or actors that there are, the pieces
-/// that wait for one, and the piece that the answer is about.
+/// The first byte of the answer to [`Up::Ask`]. Three numbers of 32 bits follow: how many helpers or actors there are, how many
+/// pieces wait for one, and which piece the answer is about.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 #[repr(u8)]
 pub(crate) enum Answer {

@@ -19,7 +19,7 @@ use super::codec::key;
 use super::codec::values::Values;
 use super::input::feeder::{Feeder, Settings};
 use super::input::probe::{Probe, Table};
-use super::input::rows;
+use super::input::{rows, views};
 use super::interpreter::file::File;
 use super::interpreter::reports::{Precaution, failed};
 use super::output::outlet::Outlet;
@@ -51,9 +51,16 @@ type JobOf = fn(Arc<File>, Rows, Option<Pass>) -> Box<dyn Job>;
 
 impl EncodeBatch for Functions {
     fn encode(&self, batch: &Batch, observer: &dyn Observer, out: &mut Vec<u8>) -> Result<(), String> {
-        let is_arrow =
-            self.route(Stage::Map).takes == Takes::Tables || self.file.defined().is_some_and(|file| file.arrow);
-        rows::of_batch(batch, is_arrow, out)?.iter().for_each(|note| self.file.notes.add(note, observer));
+        let Route { takes, reads, .. } = self.route(Stage::Map);
+        let note = match takes {
+            Takes::Views => views::frame(batch, reads.as_deref(), out)?,
+            _ => rows::of_batch(
+                batch,
+                takes == Takes::Tables || self.file.defined().is_some_and(|file| file.arrow),
+                out,
+            )?,
+        };
+        note.iter().for_each(|note| self.file.notes.add(note, observer));
         Ok(())
     }
 }
@@ -117,12 +124,12 @@ impl Functions {
         let plan = self.file.plan_path();
         let (reads_pairs, rows, pairs) = (self.reads_pairs(), self.rows.writes, self.pairs);
         let probe = self.table.as_ref().map(|(table, _)| Probe::new(table.clone(), keeps_unmatched));
-        let (Route { takes, end, .. }, read) = (self.route(attempt.stage), self.read());
+        let (Route { takes, reads, end, .. }, read) = (self.route(attempt.stage), self.read());
         let compress = if let End::Table { compress: Some(name), .. } = &end { name.parse().ok() } else { None };
         let is_last = attempt.stage == Stage::Reduce || attempt.reduces == 0;
         let outlet = Outlet::new(end, flags.rows.encoder(compress).filter(|_| rows && is_last), attempt.task);
         let is_strict = self.plan().is_some_and(|(plan, _)| plan.is_strict);
-        Feeder::new(
+        let mut feeder = Feeder::new(
             attempt,
             &Settings {
                 pass,
@@ -140,7 +147,9 @@ impl Functions {
             },
             probe,
             outlet,
-        )
+        );
+        feeder.router.reads = reads;
+        feeder
     }
 
     /// The calls of an attempt that a Dataset's checkpoint keeps.

@@ -91,6 +91,16 @@ impl<'v> Value<'v> {
     }
 }
 
+/// A level of the lists in a column, for [`Batch::of_numbers`].
+#[derive(Clone, Debug)]
+#[non_exhaustive]
+pub enum Level {
+    /// All lists have this length.
+    Fixed(usize),
+    /// The length of each list.
+    Lengths(Vec<u32>),
+}
+
 /// The year, month, day, hour, minute, second and nanosecond that lie `nanos` after the start of 1970.
 ///
 /// # Errors

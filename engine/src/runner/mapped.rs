@@ -107,7 +107,10 @@ impl<'m> Mapped<'m> {
                 if work.has_enough() {
                     return Err(Error::Interrupted);
                 }
-                if let (Block::Batch(batch), None) = (block, &kept)
+                if kept.is_some() {
+                    self.digest(&mut digester, position, block)?;
+                }
+                if let Block::Batch(batch) = block
                     && work
                         .give_batch(batch, &mut |bytes| Ok(written.write(bytes)?))
                         .map_err(|e| aside(e, &mut failed))?
@@ -115,9 +118,6 @@ impl<'m> Mapped<'m> {
                     return Ok(());
                 }
                 let bytes = self.bytes(position, block, &mut made)?;
-                if kept.is_some() {
-                    self.digest(&mut digester, position, bytes);
-                }
                 if position.0 != std::mem::replace(&mut base, (position, work.given())).0.0 {
                     work.next_input(&self.input.names()[position.0 as usize], self.format_of(position.0));
                     return Ok(());
@@ -180,15 +180,15 @@ impl<'m> Mapped<'m> {
             Block::Bytes(bytes) => return Ok(bytes),
             Block::Batch(batch) => batch,
         };
-        let unreadable = |e| Error::Read {
-            name: self.input.names()[input as usize].clone(),
-            offset: 0,
-            source: io::Error::new(io::ErrorKind::InvalidData, e),
-        };
         made.clear();
         let encode = |encoder: &dyn EncodeBatch| encoder.encode(batch, self.code.context.observer, made);
-        self.code.job.runner.batches().map_or(Ok(()), encode).map_err(unreadable)?;
+        self.code.job.runner.batches().map_or(Ok(()), encode).map_err(|e| self.unreadable(input, e))?;
         Ok(made)
+    }
+
+    fn unreadable(&self, input: InputId, why: String) -> Error {
+        let source = io::Error::new(io::ErrorKind::InvalidData, why);
+        Error::Read { name: self.input.names()[input as usize].clone(), offset: 0, source }
     }
 
     /// The format in which a mapper gets the records of an input.
@@ -201,11 +201,24 @@ impl<'m> Mapped<'m> {
     }
 
     /// Adds a block to a digest, after the name of its input if that is another than the last.
-    fn digest(&self, (digester, last): &mut (Digester, InputId), (input, _): At, bytes: &[u8]) {
+    fn digest(
+        &self,
+        (digester, last): &mut (Digester, InputId),
+        (input, _): At,
+        block: Block<'_>,
+    ) -> Result<(), Error> {
         if std::mem::replace(last, input) != input {
             digester.update(format!("\0{}\0", self.input.names()[input as usize]).as_bytes());
         }
-        digester.update(bytes);
+        match block {
+            Block::Bytes(bytes) => digester.update(bytes),
+            Block::Batch(batch) => {
+                let mut bytes = Vec::new();
+                batch.write_arrow(&mut bytes).map_err(|e| self.unreadable(input, e))?;
+                digester.update(&bytes);
+            }
+        }
+        Ok(())
     }
 
     /// The mapping that a checkpoint has kept of `input`, unless it is stale.
@@ -214,10 +227,7 @@ impl<'m> Mapped<'m> {
         let first = self.input.split(n).input;
         let (mut written, mut digester, mut read) = (code.spool(code.share()), (Digester::default(), first), 0);
         let outcome = kept.load(&mut written, || {
-            read = input(&mut Vec::new(), &mut |position, block| {
-                self.digest(&mut digester, position, self.bytes(position, block, &mut Vec::new())?);
-                Ok(())
-            })?;
+            read = input(&mut Vec::new(), &mut |position, block| self.digest(&mut digester, position, block))?;
             Ok(digester.0.finish())
         })?;
         let Some(Outcome { counters, bad, parts }) = outcome else { return Ok(None) };

@@ -280,7 +280,7 @@ pub trait Session {
     fn finish(&mut self, out: &mut Vec<u8>) -> Result<Option<Counters>, Failed>;
 
     /// Appends the output for a batch of a Parquet input, if that needs no code. Returns whether it did; otherwise the batch
-    /// is [encoded](EncodeBatch) for `exchange`.
+    /// is [encoded](EncodeBatch) for `exchange`. The session may keep the batch, so that its encoding need not have all columns.
     ///
     /// # Errors
     /// Fails if the batch cannot be written.

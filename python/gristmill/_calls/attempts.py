@@ -19,7 +19,7 @@ from typing import Iterator
 
 from gristmill._calls.awaiting import READY, awaited
 from gristmill._calls.copies import Held, restored, snapshot
-from gristmill._calls.function import FLAT, METHODS, Function, halves
+from gristmill._calls.function import FLAT, Function, halves
 from gristmill._codec.batches import formatted
 from gristmill._codec.classes import dumps
 from gristmill._program import process
@@ -73,7 +73,7 @@ class Attempts:
     def __init__(self, function: Function, call: UserFunction, scope: Scope, may_restart: bool) -> None:
         """`call` is the function, or its instance. With `may_restart`, large results stream on, and a late error restarts the task."""
         self.function, self.call, self.scope, self.may_restart = function, call, scope, may_restart
-        self.results_of, self.is_flat = METHODS[function.method], function.method in FLAT
+        self.results_of, self.is_flat = function.results_of, function.method in FLAT
         self.may_fail = bool(function.retries or function.skips)
 
     def apply(self, records: Records, position: Position | None = None) -> Iterator[Record]:

@@ -22,7 +22,7 @@ from typing import Any, Callable, Generic, Iterable, Iterator, NamedTuple, TypeV
 from gristmill._calls.attempts import GRACE, backoff, is_of_record, skip_of, timed_out
 from gristmill._calls.awaiting import READY, is_awaitable
 from gristmill._calls.copies import HELD_BYTES, Changes, Held, packed, unpacked
-from gristmill._calls.function import FLAT, METHODS, Function, halves
+from gristmill._calls.function import FLAT, Function, halves
 from gristmill._calls.outcomes import REPLY_BYTES, Item, Piece
 from gristmill._program import process
 from gristmill._program.context import CALL, Scope
@@ -110,7 +110,7 @@ def failing(error: BaseException) -> Iterator[bytes]:
 class Concurrent:
     def __init__(self, function: Function, number: int, count: int) -> None:
         self.function, self.number, self.count = function, number, count
-        self.results_of, self.is_flat = METHODS[function.method], function.method in FLAT
+        self.results_of, self.is_flat = function.results_of, function.method in FLAT
         self.threads = ThreadPoolExecutor((function.concurrency or 0) + MAX_ABANDONED)
         self.lanes: dict[int, Lane] = {}
         self.tasks: set[asyncio.Task[Ended]] = set()
@@ -271,7 +271,8 @@ class Concurrent:
             return held(self.results_of(record, [item async for item in made]))
         results = Held()
         async for item in made:
-            results.add(packed(item))
+            for result in self.results_of(record, iter((item,))):
+                results.add(packed(result))
         return listed(results)
 
     def in_thread(self, function: UserFunction, record: Record) -> tuple[Any, Iterable[bytes] | None, BaseException | None]:

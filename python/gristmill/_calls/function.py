@@ -2,19 +2,23 @@
 
 from __future__ import annotations
 
+import functools
 from typing import Any, Callable, Iterator, NamedTuple
 
-from gristmill._codec import arrow
 from gristmill._codec.batches import formatted
-from gristmill._codec.tables import Whole, is_table, records_of, settled
+from gristmill._codec.results import of_batch
+from gristmill._codec.tables import fields_of, items_of
 from gristmill._program.values import shown
 from gristmill._task.writer import Record, Records, UserFunction
+
+# Turns a record and the function's return value into results. A tuple or a list is complete; an iterator may still raise.
+ResultsOf = Callable[[Record, Any], Records]
 
 
 class Function(NamedTuple):
     """Plans store it, so a new field comes last, and has a default."""
 
-    # One of `METHODS`, and for `map_batches` the format.
+    # The method of the Dataset, and for `map_batches` the format.
     method: str
     call: UserFunction
     format: str = "list"
@@ -31,6 +35,8 @@ class Function(NamedTuple):
     timeout: float | None = None
     skips: bool = False
     version: str | None = None
+    # The name of its results, if they are a column.
+    column: str | None = None
 
     @property
     def is_batched(self) -> bool:
@@ -40,6 +46,12 @@ class Function(NamedTuple):
     def is_concurrent(self) -> bool:
         """Whether an actor calls it from an event loop. Otherwise the thread that has built it makes one call after the other."""
         return self.is_async or (self.concurrency or 0) > (self.interpreters or 1)
+
+    @property
+    def results_of(self) -> ResultsOf:
+        if self.is_batched:
+            return functools.partial(of_batch, self.format, self.column)
+        return METHODS[self.method] if self.column is None else lambda record, made: ({**fields_of(record), self.column: made},)
 
     def argument_of(self, record: Record) -> Any:
         return formatted(record, self.format) if self.is_batched else as_pair(record)[1] if self.method == "map_values" else record
@@ -51,20 +63,11 @@ def as_pair(record: Record) -> tuple[Any, Any]:
     return record[0], record[1]
 
 
-def of_batch(_: Record, made: Any) -> Records:
-    made = arrow.of_arrays(made) if arrow.is_arrays(made) else made
-    if isinstance(made, (dict, str, bytes)):
-        raise TypeError(f"the function of map_batches must return a list of records or a table, not {shown(made)}")
-    return (Whole(made),) if type(made) is list else (Whole(settled(made)),) if is_table(made) else iter(records_of(made))
-
-
-# Turns a record and the function's return value into results. A tuple or a list is complete; an iterator may still raise.
-METHODS: dict[str, Callable[[Record, Any], Records]] = {
+METHODS: dict[str, ResultsOf] = {
     "map": lambda _, made: (made,),
     "filter": lambda record, made: (record,) if made else (),
-    "flat_map": lambda _, made: made if type(made) in (list, tuple) else iter(made),
+    "flat_map": lambda _, made: made if type(made) in (list, tuple) else iter(items_of(made)),
     "map_values": lambda record, made: ((record[0], made),),
-    "map_batches": of_batch,
 }
 # The methods whose functions may be generators.
 FLAT = ("flat_map", "map_batches")

@@ -10,7 +10,7 @@ import functools
 from collections import deque
 from itertools import chain, islice
 from time import perf_counter, process_time
-from typing import Callable, Iterator, NamedTuple, Sequence
+from typing import Callable, Iterator, Mapping, NamedTuple, Sequence
 
 from gristmill._calls import journal
 from gristmill._calls.copies import MAX_PARTS, Changes, packed_if_exact, unpacked
@@ -23,6 +23,7 @@ from gristmill._program.user_warnings import note, warn
 from gristmill._program.values import IMMUTABLE
 from gristmill._task import profile
 from gristmill._task.frames import TICKET, Answer, Site, Up
+from gristmill._task.position import Place
 from gristmill._task.task import Task
 from gristmill._task.writer import Record, Records, UserFunction, Writer
 
@@ -187,14 +188,16 @@ class Helpers(Window):
             scope.report, scope.file = before[1:]
         return Outcome(results, tally, failure, rest=rest and chain(kept, rest))
 
-    def compute(self, piece: Piece) -> Reply:
+    def compute(self, piece: Piece, places: Mapping[int, Place]) -> Reply:
         """Makes the calls of a piece, until one fails or the reply is full."""
         outcomes: list[Outcome] = []
         # Most functions have no state to watch.
         before = self.watch.summary() if piece.state else None
         doubt, size, at, started = None, 0, self.task.position.at, perf_counter()
         for item in piece.items:
+            place = self.move_cursor(places.get(id(item)))
             outcome, doubt = self.call(record := unpacked(item.data), item, piece.state)
+            self.move_cursor(place)
             if before is not None and not outcomes:
                 doubt = doubt or remembers(changed(piece.state, self.watch.learn(before, record)))
             outcomes.append(outcome)
@@ -208,7 +211,7 @@ class Helpers(Window):
 
     def help(self, piece: bytes) -> None:
         try:
-            reply = self.compute(piece_of(piece))
+            reply = self.compute(piece_of(piece), {})
         except Restart:
             reply = Reply([], 0.0, [])
         # A function may fail only in the helper, for example if it loads a second model onto one GPU.
@@ -330,7 +333,7 @@ class Helpers(Window):
         if answer.kind is Answer.TAKE_BACK:
             pending.outcomes = deque()
             if pending is not self.pending[0]:
-                self.receive(pending, self.compute(Piece(pending.unsaved(), self.state or {})))
+                self.receive(pending, self.compute(Piece(pending.unsaved(), self.state or {}), pending.places))
         elif answer.kind is Answer.OUTCOMES:
             self.receive(pending, reply_of(answer.payload))
         else:

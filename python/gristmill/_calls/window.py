@@ -17,7 +17,7 @@ from gristmill._calls.journal import Journal
 from gristmill._calls.outcomes import Item, Outcome, Piece
 from gristmill._program.failures import Forwarded
 from gristmill._task.frames import ADDRESS, ANSWER, Answer, Site, Up
-from gristmill._task.position import Progress
+from gristmill._task.position import Place, Progress
 from gristmill._task.task import Task
 from gristmill._task.writer import Record, Records, Writer
 
@@ -35,6 +35,8 @@ class Pending:
         # The offset of each record in the task's input, and the progress at the first.
         self.offsets: list[int] = []
         self.progress: Progress = 0, 0.0
+        # With a cursor, the place of each record, by the identity of its item.
+        self.places: dict[int, Place] = {}
         # Actions between its records, such as the end of a frame, each with the index of the record that follows.
         self.events: list[tuple[int, Callable[[], None]]] = []
         # Outcomes from the journal, by the index of their record, and the received outcomes of the other records.
@@ -62,6 +64,9 @@ class Window(Writer):
         self.current = Pending(next(self.numbers))
         self.pending: deque[Pending] = deque()
         task.windows.append(self)
+        self.cursor = task.cursor
+        if self.cursor:
+            self.cursor.windows.insert(0, self)
 
     def advance(self) -> None:
         """Waits briefly for the oldest piece, and passes its results on if it has them."""
@@ -90,6 +95,8 @@ class Window(Writer):
         current.progress = current.progress if current.items else task.position.progress()
         current.items.append(Item(data, task.scope.file, key, self.aliases.shared(record, len(data)) if self.aliases else (), position))
         current.offsets.append(task.position.offset())
+        if self.cursor:
+            current.places[id(current.items[-1])] = self.cursor.place()
         current.bytes += len(data)
 
     def key(self, data: bytes, position: str = "") -> bytes:
@@ -132,6 +139,15 @@ class Window(Writer):
         while self.pending:
             self.advance()
 
+    def is_idle(self) -> bool:
+        return not (self.pending or self.current.items)
+
+    def move_cursor(self, place: Place | None) -> Place | None:
+        """Returns the place that the cursor has had."""
+        if self.cursor:
+            place, self.cursor.of_piece = self.cursor.of_piece, place
+        return place
+
     def flush(self) -> None:
         self.drain()
         self.out.flush()
@@ -149,11 +165,13 @@ class Window(Writer):
     def pass_on(self) -> None:
         """Writes the results of the oldest piece."""
         pending, position, scope, start = self.pending.popleft(), self.task.position, self.task.scope, 0
-        before = scope.file, position.of_piece, position.at
+        before, place = (scope.file, position.of_piece, position.at), self.move_cursor(None)
 
         def results(start: int, end: int) -> Iterator[Record]:
             for n in range(start, end):
                 scope.file, position.of_piece, position.at = pending.items[n].file, (pending.offsets[n], pending.progress), None
+                if self.cursor:
+                    self.cursor.of_piece = pending.places[id(pending.items[n])]
                 yield from self.results(pending.saved[n]) if n in pending.saved else self.computed(pending, pending.items[n])
 
         try:
@@ -166,6 +184,7 @@ class Window(Writer):
             self.abandon()
             raise
         scope.file, position.of_piece, position.at = before
+        self.move_cursor(place)
         if self.pending or self.current.items:
             (self.pending[0] if self.pending else self.current).events[:0] = self.tally(0)
 

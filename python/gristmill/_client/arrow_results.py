@@ -59,12 +59,12 @@ class Results:
         whole = self.whole()
         return as_frame(whole, self.columns or None) if type(whole) is list else arrow.as_pandas(whole)
 
-    def reader(self) -> Any:
+    def reader(self, stacks: bool = False) -> Any:
         """All batches with one schema. Finding it takes a pass over them, which reads only the rows that are no batches yet."""
         import pyarrow
 
         def batches() -> Iterator[Any]:
-            return (formatted(piece, "pyarrow") for piece in self.pieces())
+            return (as_arrow(piece, stacks) if type(piece) is list else piece for piece in self.pieces())
 
         schemas = {batch.schema.serialize().to_pybytes(): batch.schema for batch in batches() if len(batch)}
         empty = [*map(arrow.empty_batch, schemas.values())] or [next(batches(), pyarrow.record_batch({name: [] for name in self.columns}))]
@@ -81,6 +81,6 @@ class Results:
 
     def batches(self, size: int, format_: str) -> Iterator[Any]:
         sized = Rebatcher(size)
-        for batch in self.reader():
+        for batch in self.reader(format_ == "numpy"):
             yield from (formatted(own, format_) for own in sized.add(batch, False))
         yield from (formatted(own, format_) for own in sized.take())

@@ -48,11 +48,9 @@ def formatted(batch: Any, format_: str) -> Any:
         return batch if is_list else batch.to_pylist()
     if format_ == "pandas":
         return as_frame(as_dicts(batch), None) if is_list else arrow.as_pandas(batch)
-    batch = as_arrow(batch) if is_list else batch
+    batch = as_arrow(batch, format_ == "numpy") if is_list else batch
     if format_ == "polars":
-        import polars
-
-        return polars.from_arrow(batch)
+        return arrow.as_polars(batch)
     return arrow.as_arrays(batch) if format_ == "numpy" else batch
 
 

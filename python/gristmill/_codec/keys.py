@@ -114,8 +114,11 @@ def with_own_order(key: Any) -> type | None:
     return next(filter(None, map(with_own_order, parts)), None)
 
 
-def check_order(last: Any, key: Any, descends: bool) -> None:
-    """Refuses a sort in which two neighbouring keys are out of order by their own `__lt__`."""
+def check_order(last: Any, key: Any, descends: bool | list[bool]) -> None:
+    """Refuses a sort in which two neighbouring keys are out of order by their own `__lt__`. Each item may have its direction."""
+    if isinstance(descends, list):
+        differing = (items for items in zip(last, key, descends) if fields_of(items[0]) != fields_of(items[1]))
+        return check_order(*next(differing, (0, 0, False)))
     cls = with_own_order(key)
     if cls and not (key < last if descends else last < key) and fields_of(last) != fields_of(key):
         raise Wrong(

@@ -5,12 +5,17 @@ from __future__ import annotations
 from collections import Counter
 from datetime import date, datetime
 from itertools import chain
+from types import GeneratorType
 from typing import Any, Iterable, NamedTuple, Sequence
 
+from gristmill._codec.cells import INT64, as_numbers, is_array
 from gristmill._codec.types import is_missing, is_record, simpler
 from gristmill._program.user_warnings import warn
+from gristmill._program.values import shown
 
-INT64, UINT64, EXACT_FLOATS = range(-(2**63), 2**63), range(2**64), range(-(2**53), 2**53 + 1)
+UINT64, EXACT_FLOATS = range(2**64), range(-(2**53), 2**53 + 1)
+# Common results of `flat_map` that are known to be no tables.
+ITERABLES = {list, tuple, set, str, range, map, zip, GeneratorType}
 # A table has `columns`, and one of these: it is of pyarrow, pandas, Polars, or any library that exports to Arrow.
 METHODS = ("to_pylist", "iloc", "to_dicts", "sink_parquet", "__arrow_c_stream__", "fetchall")
 
@@ -19,6 +24,8 @@ class Whole(NamedTuple):
     """A table or a list among records, which stands for its rows or items."""
 
     table: Any
+    # The schema of the batch that a function has made it of, if its library lacks some of those types.
+    like: Any = None
 
 
 # Saved calls know it by this name.
@@ -96,6 +103,22 @@ def records_of(given: Any) -> Any:
     return given
 
 
+def items_of(made: Any) -> Any:
+    """What `flat_map` goes through. A table would give its columns, or their names."""
+    return made if type(made) in ITERABLES or not is_table(made) else rows_of(made)
+
+
+def fields_of(record: Any) -> Any:
+    if type(record) is not dict and not is_record(record):
+        raise TypeError(f"expected a row with columns, such as a dictionary, not {shown(record)}")
+    return record if type(record) is dict else simpler(record)
+
+
+def missing_column(name: object, names: Iterable[object], advice: str = "") -> KeyError:
+    advice = advice or "in JSON, read_json(columns=[...]) gives None for a missing field"
+    return KeyError(f"a record has no column {name!r}, but {', '.join(map(repr, names))}; {advice}")
+
+
 def columns_of(rows: Sequence[dict[Any, Any]], names: Sequence[Any] | None = None) -> dict[Any, list[Any]]:
     return {name: [row.get(name) for row in rows] for name in names or dict.fromkeys(chain.from_iterable(rows))}
 
@@ -105,15 +128,15 @@ def as_dicts(records: list[Any]) -> list[dict[Any, Any]]:
     return [record if isinstance(record, dict) else {"value": record} for record in records]
 
 
-def as_arrow(rows: list[Any]) -> Any:
-    """A batch of pyarrow with all columns of these rows."""
+def as_arrow(rows: list[Any], stacks: bool = False) -> Any:
+    """A batch of pyarrow with all columns of these rows. `as_numbers` explains `stacks`."""
     import pyarrow
 
     columns = columns_of(as_dicts(rows))
-    return pyarrow.RecordBatch.from_pydict({name: arrow_column(name, values) for name, values in columns.items()})
+    return pyarrow.RecordBatch.from_pydict({name: arrow_column(name, values, stacks) for name, values in columns.items()})
 
 
-def arrow_column(name: str, values: list[Any]) -> Any:
+def arrow_column(name: str, values: list[Any], stacks: bool = False) -> Any:
     """Prevents what pyarrow does in silence: it converts all times to the type of the first, and drops nanoseconds."""
     import pyarrow
 
@@ -122,11 +145,17 @@ def arrow_column(name: str, values: list[Any]) -> Any:
         values = [None if is_missing(value) else value for value in values]
     is_plain = kinds <= {str} or kinds <= {float, bool}
     present = [] if is_plain else [value for value in values if value is not None]
+    if present and is_array(present[0]) and (numbers := as_numbers(values, stacks)) and numbers.levels:
+        return numbers.to_arrow()
     if kinds == {int} and not (min(present) in INT64 and max(present) in INT64):
         return pyarrow.array(values, pyarrow.decimal128(38))
     if any(issubclass(kind, (date, bytes)) for kind in kinds) and len(found := set(map(kind_of, present))) > 1:
         raise TypeError(f"the column {name!r} mixes {' and '.join(sorted(found))}; convert its values to one type")
-    column = pyarrow.array(values)
+    try:
+        column = pyarrow.array(values)
+    except (pyarrow.ArrowException, TypeError, OverflowError) as error:
+        kind = TypeError if isinstance(error, TypeError) else ValueError
+        raise kind(f"the column {name!r} has values that no one type of Arrow holds: {error}") from None
     if pyarrow.types.is_timestamp(column.type) and any(getattr(value, "nanosecond", 0) for value in present):
         return pyarrow.array(values, pyarrow.timestamp("ns", column.type.tz))
     if pyarrow.types.is_duration(column.type) and any(getattr(value, "nanoseconds", 0) for value in present):

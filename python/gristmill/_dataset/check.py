@@ -31,7 +31,7 @@ MAX_ROWS = 1 << 20
 FEW = 8
 # The differences that rounding may cause, by the bytes of a float.
 TOLERANCES = {2: 3e-2, 4: 3e-4, 8: 1e-9}
-PER_RECORD = ("map", "filter", "flat_map", "map_values", "map_batches")
+PER_RECORD = ("map", "filter", "flat_map", "map_values", "map_batches", "with_column")
 BY_KEY = ("reduce_by_key", "aggregate_by_key")
 
 

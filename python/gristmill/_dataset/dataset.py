@@ -7,6 +7,7 @@ import hashlib
 import operator
 import os
 import random
+from dataclasses import replace
 from functools import partial
 from itertools import islice
 from typing import (
@@ -42,7 +43,7 @@ from gristmill._dataset.graph import PAIRED, UNKEYED, VALUES, Files, Flow, Step,
 from gristmill._dataset.keys_method import hidden_from_dict
 from gristmill._dataset.options import Options, function_of
 from gristmill._dataset.result import Detached, Result
-from gristmill._operators import batches, combine, each, ends, groups, limits, skipped, sums
+from gristmill._operators import batches, columns, combine, each, ends, groups, limits, skipped, sums
 from gristmill._operators.base import Operator
 from gristmill._operators.chains import Call
 
@@ -276,9 +277,89 @@ class Dataset(Generic[T]):
             >>> sales.map_batches(lambda frame: frame.assign(total=frame["items"] * frame["price"]), format="pandas").collect()
             [{'items': 2, 'price': 5, 'total': 10}]
         """
-        given, paid = Given(f, "map_batches", True), function_of("map_batches", f, options, known_format(format))
-        sized = batches.Batches(at_least(1, size, "size"), format != "list")
-        return Dataset(Flow(self._flow, (sized, Call(paid) if paid else batches.MapBatches(f, format), batches.Unpack()), given))
+        return self._in_batches(Given(f, "map_batches", True), size, format, options)
+
+    def _in_batches(self, given: Given, size: int, format_: str, options: Options, column: str | None = None) -> Dataset[Any]:
+        paid = function_of("map_batches", given.function, options, known_format(format_), column)
+        sized = batches.Batches(at_least(1, size, "size"), format_ != "list" or column is not None, format_ == "numpy")
+        call = Call(paid) if paid else batches.MapBatches(given.function, format_, column)
+        return Dataset(Flow(self._flow, (sized, call, batches.Unpack()), given))
+
+    def with_column(
+        self,
+        name: str,
+        f: Callable[[Any], Any] | type,
+        *,
+        format: Tabular | Literal["list"] | None = None,
+        size: int | None = None,
+        **options: Unpack[Options],
+    ) -> Dataset[dict[str, Any]]:
+        """The rows with a column that `f` computes. It comes last, or replaces the column of that name. The others keep their types.
+
+        Args:
+            name: The name of the column.
+            f: A function or a class, as for `map`. It gets a row, and returns its cell.
+            format: With a format of `map_batches`, `f` gets a batch instead. It returns a list, an array or a Series of that length.
+            size: The rows in each such batch, by default 8192.
+            **options: See `Options`.
+
+        Examples:
+            >>> sales = gm.from_list([{"items": 2, "price": 5}])
+            >>> sales.with_column("total", lambda row: row["items"] * row["price"]).collect()
+            [{'items': 2, 'price': 5, 'total': 10}]
+            >>> sales.with_column("price", lambda batch: batch["price"] * 1.5, format="numpy").collect()
+            [{'items': 2, 'price': 7.5}]
+        """
+        (name,), given = names_in([name], "with_column"), Given(f, "with_column", True)
+        if format is not None:
+            return self._in_batches(given, 8192 if size is None else size, format, options, name)
+        if size is not None:
+            raise TypeError('size is for a function over batches; add a format, as in format="numpy"')
+        paid = function_of("with_column", f, options, column=name)
+        return self._then(Call(paid) if paid else columns.WithColumn(f, name), given)
+
+    def select(self, *names: str | Sequence[str]) -> Dataset[dict[str, Any]]:
+        """The rows with only these columns, in this order. Of Parquet files that it follows directly, no others are read.
+
+        Args:
+            *names: The columns, or a list of them.
+
+        Examples:
+            >>> gm.from_list([{"item": "rye", "sold": 9, "price": 5}]).select("sold", "item").collect()
+            [{'sold': 9, 'item': 'rye'}]
+        """
+        own, flow = names_in(names, "select"), self._flow
+        if isinstance(source := flow.source, Files) and flow.is_table and not (flow.is_cached or source.settings.get("columns")):
+            return Dataset(replace(flow, source=replace(source, settings={**source.settings, "columns": own})))
+        return self._then(columns.Select(own))
+
+    def drop(self, *names: str | Sequence[str], strict: bool = True) -> Dataset[dict[str, Any]]:
+        """The rows without these columns.
+
+        Args:
+            *names: The columns, or a list of them.
+            strict: Whether a row that lacks one of them fails the job.
+
+        Examples:
+            >>> gm.from_list([{"item": "rye", "sold": 9, "price": 5}]).drop("price").collect()
+            [{'item': 'rye', 'sold': 9}]
+        """
+        return self._then(columns.Drop(names_in(names, "drop"), strict))
+
+    def rename(self, names: Mapping[str, str], *, strict: bool = True) -> Dataset[dict[str, Any]]:
+        """The rows with other names for some columns. These keep their positions.
+
+        Args:
+            names: The new names by the old ones.
+            strict: Whether a row that lacks one of the old names fails the job.
+
+        Examples:
+            >>> gm.from_list([{"item": "rye", "sold": 9}]).rename({"item": "grain"}).collect()
+            [{'grain': 'rye', 'sold': 9}]
+        """
+        if not isinstance(names, Mapping):
+            raise TypeError(f"rename takes a dictionary such as {{'old': 'new'}}, not {names!r}")
+        return self._then(columns.Rename(dict(zip(names_in(list(names), "rename"), names_in(list(names.values()), "rename"))), strict))
 
     def sample(self, fraction: float, seed: int | None = None) -> Dataset[T]:
         """A random share of the records.
@@ -468,16 +549,19 @@ class Dataset(Generic[T]):
         """
         if not (key is None or callable(key)):
             keyed_ = Flow(self._flow, (by_columns(key),))
-            return Dataset(Flow(Step("distinct", (keyed_,), descends=False, keeps_first=True), (VALUES,)))
-        keyed = self._then(each.Keyed(key or keys.frozen), optional(key, "distinct"))
-        return keyed._by_key("distinct", combine.First(), groups.first_of_group)._then(VALUES)
+        else:
+            keyed = self._then(each.Keyed(key or keys.frozen), optional(key, "distinct"))
+            if not self._flow.is_table:
+                return keyed._by_key("distinct", combine.First(), groups.first_of_group)._then(VALUES)
+            keyed_ = keyed._then(each.Unseen())._flow
+        return Dataset(Flow(Step("distinct", (keyed_,), descends=False, keeps_first=True), (VALUES,)))
 
-    def sort_by(self, key: Callable[[T], Any] | Names = None, *, reverse: bool = False) -> Dataset[T]:
+    def sort_by(self, key: Callable[[T], Any] | Names = None, *, reverse: bool | Sequence[bool] = False) -> Dataset[T]:
         """The records in order. Those with equal keys keep their order, and NaN is the greatest number.
 
         Args:
             key: A function, a column, or a list of columns. By default the whole record. Columns are faster than a function.
-            reverse: Whether the greatest comes first.
+            reverse: Whether the greatest comes first. With a list of columns, it may be a list with a direction for each.
 
         Examples:
             >>> gm.from_list(["rye", "barley", "oats"]).sort_by(len).collect()
@@ -485,11 +569,15 @@ class Dataset(Generic[T]):
             >>> gm.from_list([{"sold": 9}, {"sold": 12}]).sort_by("sold", reverse=True).collect()
             [{'sold': 12}, {'sold': 9}]
         """
+        if isinstance(reverse, (list, tuple)):
+            if not isinstance(key, (list, tuple)) or len(key) != len(reverse):
+                raise ValueError(f"reverse={reverse!r} needs a list with a column for each direction, not {key!r}")
+            return self._sorted(by_columns(key), list(map(bool, reverse)))
         if key is None or callable(key):
             return self._sorted(each.SortKeyed(key or combine.same), bool(reverse), optional(key, "sort_by"))
         return self._sorted(by_columns(key), bool(reverse))
 
-    def _sorted(self, keyed: Operator, descends: bool = False, given: Given | None = None) -> Dataset[T]:
+    def _sorted(self, keyed: Operator, descends: bool | list[bool] = False, given: Given | None = None) -> Dataset[T]:
         step = Step("sort_by", (Flow(self._flow, (keyed,), given),), descends=descends)
         return Dataset(Flow(step, (each.Sorted(descends),)))
 
@@ -518,7 +606,10 @@ class Dataset(Generic[T]):
             >>> gm.from_list(range(6), parts=1).repartition(2).map_batches(lambda batch: [batch]).collect()
             [[0, 1, 2], [3, 4, 5]]
         """
-        rows = Flow(self._flow, (ends.Store("rows"),))
+        return self._in_parts(n, True)
+
+    def _in_parts(self, n: int, keeps_rows: bool) -> Dataset[T]:
+        rows = Flow(self._flow, (ends.Store("rows", (), (), True, keeps_rows),))
         return Dataset(Flow(Step("repartition", (rows,), parts=at_least(1, n, "the number of parts")), (VALUES,)))
 
     def union(self, other: Dataset[U]) -> Dataset[T | U]:
@@ -709,17 +800,18 @@ class Dataset(Generic[T]):
         with Calling():
             return functools.reduce(f, results)
 
-    def _extreme(self, name: str, choose: Callable[[Any, Any], Any], key: Callable[[Any], Any] | None) -> Any:
+    def _extreme(self, name: str, choose: Callable[[Any, Any], Any], key: Callable[[Any], Any] | Names) -> Any:
         if key is None:
             return self._reduce(name, choose, None)
-        return self._reduce(name, partial(combine.by_first, choose), Given(key, name), each.Keyed(key))[1]
+        function, before = ranking(key)
+        return self._reduce(name, partial(combine.by_first, choose), Given(function, name), *before, each.Keyed(function))[1]
 
     @without_our_frames
-    def min(self, key: Callable[[T], Any] | None = None) -> T:
+    def min(self, key: Callable[[T], Any] | Names = None) -> T:
         """The least record, or the first of several. A NaN wins.
 
         Args:
-            key: Gives what is compared for a record. By default that is the record itself.
+            key: As for `top`.
 
         Raises:
             ValueError: There are no records.
@@ -732,11 +824,11 @@ class Dataset(Generic[T]):
         return least
 
     @without_our_frames
-    def max(self, key: Callable[[T], Any] | None = None) -> T:
+    def max(self, key: Callable[[T], Any] | Names = None) -> T:
         """The greatest record, or the first of several. A NaN wins.
 
         Args:
-            key: Gives what is compared for a record. By default that is the record itself.
+            key: As for `top`.
 
         Raises:
             ValueError: There are no records.
@@ -780,27 +872,29 @@ class Dataset(Generic[T]):
         return totals["sum"] / totals["count"]
 
     @without_our_frames
-    def top(self, n: int, key: Callable[[T], Any] | None = None) -> list[T]:
+    def top(self, n: int, key: Callable[[T], Any] | Names = None) -> list[T]:
         """A list of the greatest records, in descending order. NaN is the greatest number.
 
         Args:
             n: The number of records.
-            key: Gives what is compared for a record. By default that is the record itself.
+            key: What is compared: the result of a function, a column, or a list of columns. By default the record itself. Rows with `None`
+                in such a column are left out.
 
         Examples:
             >>> gm.from_list([("ann", 5), ("bo", 2), ("cy", 7)]).top(2, key=lambda pair: pair[1])
             [('cy', 7), ('ann', 5)]
         """
-        largest = partial(ordering.largest, at_least(0, n, "n"), key)
-        pairs = list(self._results(combine.Summary(largest), each.Map(operator.itemgetter(1)), given=optional(key, "top")))
+        function, before = (None, []) if key is None else ranking(key)
+        largest = partial(ordering.largest, at_least(0, n, "n"), function)
+        pairs = list(self._results(*before, combine.Summary(largest), each.Map(operator.itemgetter(1)), given=optional(function, "top")))
         with Calling():
             return [record for _, record in largest([], pairs)]
 
-    def _batches(self, columns: Sequence[str] | None) -> Results:
+    def _batches(self, columns: Sequence[str] | None, stacks: bool = False) -> Results:
         if not arrow.is_installed():
             raise ModuleNotFoundError("batches of Arrow need pyarrow; install it", name="pyarrow")
         names = column_names(columns)
-        return Results(self._run(self._action(), ends.Store("stream", (), (), True, False)), names)
+        return Results(self._run(self._action(), ends.Store("stream", (), (), True, False, stacks)), names)
 
     @without_our_frames
     def to_arrow(self, columns: Sequence[str] | None = None) -> Any:
@@ -847,7 +941,7 @@ class Dataset(Generic[T]):
         """
         size = at_least(1, size, "size")
         if known_format(format) != "list":
-            return self._batches(None).batches(size, format)
+            return self._batches(None, format == "numpy").batches(size, format)
         records = iter(self)
         return iter(lambda: list(islice(records, size)), [])
 
@@ -868,12 +962,13 @@ class Dataset(Generic[T]):
     ) -> Result:
         names, action, folder = column_names(columns), self._action(), listed(path)[0]
         by, data = column_names([partition_by] if isinstance(partition_by, str) else partition_by), self
+        keeps_rows = format_ != "parquet" or schema is not None
         # With the records of a folder together, each folder gets few files.
         if by and format_:
-            data, flags["partition_by"] = data._sorted(by_columns(by, names or getattr(schema, "names", ()), False)), by
+            data, flags["partition_by"] = data._sorted(by_columns(by, names or getattr(schema, "names", ()), False, keeps_rows)), by
         elif by:
             data, flags["split_by_key"] = data._then(each.AsFolders(*by)).sort_by(operator.itemgetter(0)), True
-        data = data if parts is None else data.repartition(parts)
+        data = data if parts is None else data._in_parts(parts, keeps_rows)
         if schema is not None:
             data, names = data._then(batches.Cast(storable(schema), names)), []
         route = {"table": {"columns": names, "compress": flags["compress"]}}
@@ -1019,11 +1114,28 @@ def known_format(format_: str) -> str:
     return format_
 
 
-def by_columns(given: Names, columns: Sequence[str] = (), needs_keys: bool = True) -> Operator:
+def names_in(given: Sequence[Any], method: str) -> list[str]:
+    """The names of columns, also from a list that is the only argument."""
+    names = given[0] if len(given) == 1 and isinstance(given[0], (list, tuple)) and method != "with_column" else given
+    if not (names and all(isinstance(name, str) for name in names)):
+        raise TypeError(f"{method} takes the names of columns, not {list(names)!r}")
+    return column_names(names)
+
+
+def key_names(given: Names) -> list[str]:
     names = [given] if isinstance(given, str) else given
     if not (isinstance(names, (list, tuple)) and names and all(isinstance(name, str) for name in names)):
         raise TypeError(f"a key must be a function, the name of a column, or a list of names, not {given!r}")
-    return ends.ByColumns({"keys": names}, columns, column_names(names), needs_keys)
+    return column_names(names)
+
+
+def by_columns(given: Names, columns: Sequence[str] = (), needs_keys: bool = True, keeps_rows: bool = True) -> Operator:
+    return ends.ByColumns({"keys": key_names(given)}, columns, key_names(given), needs_keys, keeps_rows)
+
+
+def ranking(key: Callable[[Any], Any] | Names) -> tuple[Callable[[Any], Any], list[Operator]]:
+    """The function for a key, and the operators that must come before it."""
+    return (key, []) if callable(key) else (operator.itemgetter(*key_names(key)), [each.Complete(key_names(key))])
 
 
 def storable(schema: Any) -> Any:
@@ -1050,7 +1162,9 @@ def optional(function: Any, method: str) -> Given | None:
 
 
 def files(kind: str, paths: Paths, format_: str | None, **settings: Any) -> Dataset[Any]:
-    return Dataset(Flow(Files(kind, listed(paths), os.getcwd(), format_, settings), (each.Read(kind == "parquet"),)))
+    return Dataset(
+        Flow(Files(kind, listed(paths), os.getcwd(), format_, settings), (each.Read(kind == "parquet"),), is_table=kind == "parquet")
+    )
 
 
 def written(folder: Path, output_format: object, is_partitioned: bool = False) -> Dataset[Any]:

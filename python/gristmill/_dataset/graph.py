@@ -40,8 +40,8 @@ class Step:
     reduce: Operator | None = None
     # The kind of a join.
     how: str | None = None
-    # For a sort, whether it is in reverse.
-    descends: bool | None = None
+    # For a sort, whether it is in reverse: as a whole, or by each item of its keys.
+    descends: bool | list[bool] | None = None
     # Whether that sort keeps only the first record of each key.
     keeps_first: bool = False
     # For a concatenation, the number of its parts, if that is chosen.
@@ -65,6 +65,14 @@ class Flow:
     take: int | None = None
     # The places of the `with` statements in which it was made.
     made_within: tuple[places.Place, ...] = field(default_factory=places.within)
+
+    # Whether its records may be the rows of tables. It stays the same when they are stored.
+    is_table: bool = False
+
+    def __post_init__(self) -> None:
+        if self.parents() and not (isinstance(self.source, Step) and self.source.reduce):
+            are_kept = all(one.takes_views or one.is_beginning or one.end for one in self.operators)
+            self.is_table = any(parent.is_table for parent in self.parents()) if are_kept else self.operators[0].takes_tables
 
     def parents(self) -> tuple[Flow, ...]:
         return (self.source,) if isinstance(self.source, Flow) else getattr(self.source, "parents", ())

@@ -18,7 +18,7 @@ MAX_TIMEOUT = 86_400
 
 
 class Options(TypedDict, total=False):
-    """The options of `map`, `filter`, `flat_map`, `map_values` and `map_batches`, for a function that is slow, large or flaky.
+    """The options of `map`, `filter`, `flat_map`, `map_values`, `map_batches` and `with_column`, for a slow, large or flaky function.
 
     Pass them as keyword arguments. A class, an async function, and a function with `interpreters`, `concurrency` or `timeout` run in
     interpreters of their own, so their records must be picklable.
@@ -83,7 +83,7 @@ def checked(options: Mapping[str, Any]) -> None:
         raise TypeError(f"args must be a tuple, as in args=({options['args']!r},)")
 
 
-def function_of(method: str, function: Any, options: Options, format_: str = "list") -> Function | None:
+def function_of(method: str, function: Any, options: Options, format_: str = "list", column: str | None = None) -> Function | None:
     """None for a plain function without options."""
     checked(options)
     arguments = (tuple(options.get("args", ())), dict(options.get("kwargs", {}))) if is_built(function, options) else None
@@ -106,4 +106,5 @@ def function_of(method: str, function: Any, options: Options, format_: str = "li
         timeout=options.get("timeout"),
         skips=options.get("on_error") == "skip",
         version=options.get("version"),
+        column=column,
     )

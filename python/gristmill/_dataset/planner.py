@@ -16,6 +16,7 @@ from gristmill._client.stored import Stored
 from gristmill._dataset.captures import Given
 from gristmill._dataset.graph import PAIRED, STORED, UNKEYED, VALUES, Files, Flow, Step, flows_of, sampled_from
 from gristmill._operators.base import Operator
+from gristmill._operators.views import Open, with_views
 
 # As in engine/src/graph/mod.rs.
 MAX_STEPS, MAX_SOURCES = 256, 16
@@ -56,6 +57,8 @@ def route_of(chain: Sequence[Operator]) -> dict[str, object]:
         route["may_need_actors"] = True
     if len(chain) < 2 or not (chain[0].is_beginning and chain[1].takes_tables):
         return route
+    if isinstance(chain[1], Open):
+        return {**route, "takes": "views", "reads": chain[1].reads, "batch_rows": ROWS, "keeps_empty": True}
     if rows := chain[1].batch_rows:
         return {**route, "takes": "tables", "batch_rows": rows * max(1, ROWS // rows), "keeps_empty": "end" in route}
     if chain[1].end == "count":
@@ -84,7 +87,7 @@ class Planner:
         self.numbers: dict[str, int] = {}
         # The steps that the program runs without an interpreter: whether a sort descends or keeps only the first
         # record of each key, and the parts of a concatenation.
-        self.sorts: dict[int, bool] = {}
+        self.sorts: dict[int, bool | list[bool]] = {}
         self.firsts: list[int] = []
         self.parts: dict[int, int] = {}
         # The branches of each flow. Only a union has several.
@@ -102,6 +105,7 @@ class Planner:
                 self.add_step("map", [(name, (*chain, *sink))])
             else:
                 self.fuse(name, sink)
+        self.chains = {name: tuple(with_views(chain)) for name, chain in self.chains.items()}
         if len(self.described) > MAX_STEPS:
             raise UsageError(f"a job may have {MAX_STEPS} steps, not {len(self.described)}; divide it, as in data = data.cache()", 2)
 

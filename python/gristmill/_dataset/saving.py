@@ -63,7 +63,8 @@ def vouched(value: object, outer: tuple[int, ...] = ()) -> object:
 
 def identity_of(function: Function) -> tuple[object, ...]:
     """What the results of its calls depend on."""
-    return function.method, function.call, function.format, function.arguments, function.version
+    own = function.method, function.call, function.format, function.arguments, function.version
+    return own if function.column is None else (*own, function.column)
 
 
 def versioned_key(function: Function, seeds: Mapping[str, int]) -> str:

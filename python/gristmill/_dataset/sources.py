@@ -90,7 +90,8 @@ def read_csv(
     paths: Paths,
     columns: Sequence[str] | None = ...,
     *,
-    types: Types,
+    types: Types = ...,
+    null_values: str | Sequence[str] = ...,
     decimal: str = ...,
     thousands: str | None = ...,
     separator: str | None = ...,
@@ -102,6 +103,7 @@ def read_csv(
     columns: Sequence[str] | None = None,
     *,
     types: Types = None,
+    null_values: str | Sequence[str] = (),
     decimal: str = ".",
     thousands: str | None = None,
     separator: str | None = None,
@@ -115,7 +117,8 @@ def read_csv(
         columns: Reads only these columns.
         types: `int`, `float`, `Decimal`, `bool`, `date`, `time` or `datetime` for some columns. A date or a time may have a format of
             `strptime`, as in `{"day": (date, "%d.%m.%Y")}`. An empty cell is `None`.
-        decimal: The decimal mark of such numbers.
+        null_values: Cells that stand for `None` in any column, such as "NA".
+        decimal: The decimal mark of typed numbers.
         thousands: The mark between their groups of digits.
         separator: By default a comma, a semicolon or a tab, whichever the header has.
         options: Those of `--input-format csv`, such as "header=3,quote=none". With "header=none", rows are lists.
@@ -125,11 +128,14 @@ def read_csv(
         >>> gm.read_csv("examples/shop/users.csv", types={"age": int}).first()
         {'name': 'ann', 'city': 'Oslo', 'age': 34}
     """
-    if (columns or types) and "header=none" in (options or ""):
-        raise ValueError("columns and types need the names of a header")
+    if (columns or types or null_values) and "header=none" in (options or ""):
+        raise ValueError("columns, types and null_values need the names of a header")
+    nulls = [null_values] if isinstance(null_values, str) else list(null_values)
+    if not all(isinstance(null, str) for null in nulls):
+        raise TypeError(f"null_values must be the texts of cells, as in ['NA', '-999'], not {null_values!r}")
     own = "csv" if separator is None else "csv:" + separator.replace("\\", "\\\\").replace("\t", "\\t")
     format_, spellings = ",".join(filter(None, (own, options))), spellings_of(types, decimal, thousands)
-    return files("csv", paths, format_, columns=column_names(columns), types=spellings, encoding=encoding)
+    return files("csv", paths, format_, columns=column_names(columns), types=spellings, null_values=nulls, encoding=encoding)
 
 
 def read_parquet(paths: Paths, columns: Sequence[str] | None = None, *, filters: Filters = None) -> Dataset[dict[str, Any]]:
@@ -173,7 +179,7 @@ def from_list(records: Iterable[T], *, parts: int = 8) -> Dataset[T]:
     else:
         records = settled(records) if is_table(records) else records
         if batches := is_table(records) and arrow.batches_of(records, True):
-            return Dataset(Flow(stored.of_batches(batches, parts), (VALUES,)))
+            return Dataset(Flow(stored.of_batches(batches, parts), (VALUES,), is_table=True))
         values = list(records_of(records))
     with LOCK:
         return Dataset(Flow(stored.of_values(values, parts), tuple(chain)))

@@ -5,7 +5,9 @@ from __future__ import annotations
 from typing import Any, Sequence, TypeVar
 
 from gristmill._calls.function import Function
+from gristmill._task.position import Cursor
 from gristmill._task.task import Task
+from gristmill._task.views import View
 from gristmill._task.writer import Records, Table, UserFunction, Writer
 
 T = TypeVar("T", bound="Operator")
@@ -18,6 +20,10 @@ class Operator(Writer):
     takes = "pairs"
     # Whether it is a `Beginning`.
     is_beginning = False
+    # Whether it may give tables. Whether it only chooses rows or changes their columns, and so can follow an `Open`.
+    gives_tables = takes_views = False
+    # For those: whether it calls a function, and whether it ends its task after some rows.
+    calls = stops = False
     # The preferred number of rows in a table, if it takes tables.
     batch_rows: int | None = None
     # For the last step of a chain: where its results go, as the JSON of `End` in code/src/python/plan/route.rs.
@@ -36,6 +42,8 @@ class Operator(Writer):
     arguments: tuple[Any, ...]
     task: Task
     out: Writer
+    # Set between an `Open` and a `Close`.
+    cursor: Cursor | None
 
     def __new__(cls: type[T], *arguments: Any) -> T:
         operator = super().__new__(cls)
@@ -47,9 +55,19 @@ class Operator(Writer):
 
     def started(self: T, task: Task, out: Writer) -> T:
         operator = type(self)(*self.arguments)
-        operator.task, operator.out = task, out
+        operator.task, operator.out, operator.cursor = task, out, task.cursor
         operator.begin()
+        if task.cursor and self.takes_views:
+            task.cursor.operators.insert(0, operator)
         return operator
+
+    def needs(self, later: set[str] | None) -> set[str] | None:
+        """The columns that its rows must have, so that its results have the `later` ones. None stands for all."""
+        return later
+
+    def is_proven(self) -> bool:
+        """Whether it is certain that no function of its own changes or keeps a row."""
+        return True
 
     def begin(self) -> None:
         """Sets up the state for a task."""
@@ -88,3 +106,6 @@ class Beginning(Each):
 
     def write_table(self, batch: Table, is_borrowed: bool = False) -> None:
         self.out.write_table(batch, is_borrowed)
+
+    def write_view(self, view: View) -> None:
+        self.out.write_view(view)

@@ -6,12 +6,13 @@ from itertools import groupby, islice
 from typing import Any, Iterable, Iterator, Sequence
 
 from gristmill._calls.awaiting import awaited
-from gristmill._calls.function import of_batch
+from gristmill._calls.function import Function
 from gristmill._codec import arrow
 from gristmill._codec.batches import Empty, Rebatcher, formatted
 from gristmill._codec.tables import Whole, arrow_column, as_row, records_of
 from gristmill._operators.base import Each, Operator
 from gristmill._program.context import Scope
+from gristmill._task.views import View
 from gristmill._task.writer import Record, Records, Table, UserFunction
 
 
@@ -20,8 +21,9 @@ class Batches(Operator):
 
     shows_tasks = True
 
-    def __init__(self, size: int, takes_tables: bool) -> None:
-        self.size, self.takes_tables, self.batch_rows = size, takes_tables, size
+    def __init__(self, size: int, takes_tables: bool, stacks: bool = False) -> None:
+        """`as_numbers` explains `stacks`."""
+        self.size, self.takes_tables, self.batch_rows, self.stacks = size, takes_tables, size, stacks
         self.batch: list[Record] = []
         self.tables = Rebatcher(size)
         # A batch without rows, as long as there have been no others.
@@ -42,13 +44,23 @@ class Batches(Operator):
                 return
             self.send()
 
+    def write_view(self, view: View) -> None:
+        try:
+            batch = view.to_arrow(self.task.streams, self.stacks) if view.columns and arrow.is_installed() else None
+        except (TypeError, ValueError):
+            batch = None
+        self.write(view.records(self.task.streams)) if batch is None else self.add(batch, True, False)
+
     def write_table(self, batch: Table, is_borrowed: bool = False) -> None:
+        self.add(batch, self.task.position.parsed in ("csv", "json"), is_borrowed)
+
+    def add(self, batch: Table, may_widen: bool, is_borrowed: bool) -> None:
         if not len(batch):
             self.empty = batch if self.empty is None else self.empty
             return
         if self.batch:
             self.send()
-        self.call_each(self.tables.add(batch, self.task.position.parsed in ("csv", "json")))
+        self.call_each(self.tables.add(batch, may_widen))
         if is_borrowed and self.tables.pieces:
             self.tables.pieces[-1] = arrow.parsed(arrow.serialised(self.tables.pieces[-1]))
 
@@ -87,27 +99,27 @@ class MapBatches(Each):
 
     resizes = aliases = is_batched = True
 
-    def __init__(self, function: UserFunction, format_: str) -> None:
-        self.function, self.functions, self.format = function, (function,), format_
+    def __init__(self, function: UserFunction, format_: str, column: str | None = None) -> None:
+        self.function, self.functions = Function("map_batches", function, format_, column=column), (function,)
 
     def begin(self) -> None:
         self.keeps_tables = self.out.keeps_tables
 
     def apply(self, batches: Records) -> Iterator[Record]:
-        function = self.function
+        function, results_of = self.function.call, self.function.results_of
         for batch in batches:
             if type(batch) is Empty:
-                yield from columns_for(function, formatted(batch.batch, self.format), self.task.scope)
+                yield from columns_for(self.function, batch.batch, self.task.scope)
             else:
-                yield from of_batch(None, awaited(function(record := formatted(batch, self.format)), True))  # noqa: F841
+                yield from results_of(batch, awaited(function(record := formatted(batch, self.function.format)), True))  # noqa: F841
 
 
-def columns_for(function: UserFunction, empty: Record, scope: Scope) -> list[Whole]:
+def columns_for(function: Function, empty: Table, scope: Scope) -> list[Whole]:
     """The table without rows that a function makes of a batch without rows, unless it fails or gives something else."""
     counts = dict(scope.counts)
     try:
-        (made,) = of_batch(None, awaited(function(empty), True))
-        return [Whole(next(arrow.batches_of(made.table, False) or iter(())).slice(0, 0))]
+        (made,) = function.results_of(empty, awaited(function.call(function.argument_of(empty)), True))
+        return [Whole(next(arrow.batches_of(made.table, False, made.like) or iter(())).slice(0, 0))]
     except Exception:
         return []
     finally:
@@ -117,6 +129,8 @@ def columns_for(function: UserFunction, empty: Record, scope: Scope) -> list[Who
 class Unpack(Operator):
     """Passes on what each `Whole` stands for."""
 
+    gives_tables = True
+
     def begin(self) -> None:
         self.keeps_tables = self.out.keeps_tables
 
@@ -124,8 +138,8 @@ class Unpack(Operator):
         for kind, run in groupby(results, type):
             if kind is not Whole:
                 self.out.write(run)
-            for (table,) in run if kind is Whole else ():
-                batches = arrow.batches_of(table, self.out.keeps_rows) if self.out.takes_tables and type(table) is not list else None
+            for table, like in run if kind is Whole else ():
+                batches = arrow.batches_of(table, self.out.keeps_rows, like) if self.out.takes_tables and type(table) is not list else None
                 if batches is None:
                     self.out.write(records_of(table))
                 for batch in batches or ():

@@ -3,16 +3,17 @@
 from __future__ import annotations
 
 import functools
-from typing import Iterator, Mapping, NamedTuple, Sequence
+from typing import Any, Iterator, Mapping, NamedTuple, Sequence
 
 from gristmill._calls.actors import Actors, Staff
 from gristmill._calls.attempts import Attempts
 from gristmill._calls.function import Function
 from gristmill._calls.helpers import Helpers, Stage
 from gristmill._calls.journal import Journal
-from gristmill._codec.batches import Empty, formatted
+from gristmill._codec.batches import Empty
 from gristmill._operators.base import Each, Operator
 from gristmill._operators.batches import columns_for
+from gristmill._program.subscripts import fields_read
 from gristmill._task import profile
 from gristmill._task.shuffle import Grouping
 from gristmill._task.task import Task
@@ -29,6 +30,17 @@ class Call(Each):
     def __init__(self, function: Function) -> None:
         self.function, self.functions, self.is_batched, self.skips = function, (function.call,), function.is_batched, function.skips
         self.aliases, self.paid = function.method != "filter", function
+        self.takes_views = self.calls = function.method in ("filter", "with_column")
+
+    def arranged(self, columns: Mapping[str, Any], is_strict: bool) -> dict[str, Any]:
+        return dict(columns) if self.function.column is None else {**columns, self.function.column: []}
+
+    def needs(self, later: set[str] | None) -> set[str] | None:
+        """Skipped records and saved calls have whole rows."""
+        return None
+
+    def is_proven(self) -> bool:
+        return fields_read(self.function.call) is not None
 
     def begin(self) -> None:
         self.attempts = Attempts(self.function, self.function.call, self.task.scope, True)
@@ -40,7 +52,7 @@ class Call(Each):
     def of_batches(self, batches: Records) -> Iterator[Record]:
         for batch in batches:
             if type(batch) is Empty:
-                yield from columns_for(self.function.call, formatted(batch.batch, self.function.format), self.task.scope)
+                yield from columns_for(self.function, batch.batch, self.task.scope)
             else:
                 yield from self.attempts.apply((batch,))
 
@@ -101,7 +113,7 @@ def chained(chain: Chain, task: Task, out: Writer) -> Writer:
             out = Actors(task, next_, paid, staff, journal, is_fresh)
             continue
         if isinstance(started[0], Call):
-            task.scope.may_need_actors, started[0].is_first = True, first == 1 and operators[0].is_beginning
+            task.scope.may_need_actors, started[0].is_first = True, first > 0 and all(one.is_beginning for one in operators[:first])
         stage = Stage(
             functools.partial(fused, started),
             [function for one in started for function in one.functions],

@@ -10,6 +10,7 @@ from gristmill._codec.ordering import first_of
 from gristmill._codec.values import copies
 from gristmill._operators.base import Operator
 from gristmill._program.values import IMMUTABLE
+from gristmill._task.views import View
 from gristmill._task.writer import Records, Table, UserFunction
 
 # Maximum number of keys whose values are combined in memory, before they are passed on.
@@ -117,6 +118,9 @@ class Count(Operator):
 
     def write_table(self, batch: Table, is_borrowed: bool = False) -> None:
         self.count += len(batch)
+
+    def write_view(self, view: View) -> None:
+        self.count += len(view)
 
     def flush(self) -> None:
         self.out.write([self.count])

@@ -13,10 +13,16 @@ from typing import Any, Iterator
 from gristmill._calls.awaiting import READY, awaited
 from gristmill._calls.function import as_pair
 from gristmill._codec.keys import check_order, is_hashable
+from gristmill._codec.tables import ITERABLES, items_of
 from gristmill._operators.base import Beginning, Each, Operator
+from gristmill._program.subscripts import fields_read
 from gristmill._program.values import PLAIN
 from gristmill._task.output import field
+from gristmill._task.views import View
 from gristmill._task.writer import Record, Records, UserFunction
+
+# Maximum number of keys that `Unseen` remembers.
+MAX_SEEN = 200_000
 
 
 class Read(Beginning):
@@ -25,13 +31,15 @@ class Read(Beginning):
     takes = "records"
 
     def __init__(self, is_parquet: bool) -> None:
-        self.is_parquet = is_parquet
+        self.is_parquet = self.gives_tables = is_parquet
 
     def apply(self, records: Records) -> Records:
         return records
 
 
 class Values(Beginning):
+    gives_tables = True
+
     def apply(self, pairs: Records) -> Records:
         return map(operator.itemgetter(1), pairs)
 
@@ -39,7 +47,9 @@ class Values(Beginning):
 class Sorted(Beginning):
     """Passes on the values of sorted pairs. A pair still has its key if the key's class may define another order, which is checked."""
 
-    def __init__(self, descends: bool) -> None:
+    gives_tables = True
+
+    def __init__(self, descends: bool | list[bool]) -> None:
         self.descends, self.last = descends, None
 
     def apply(self, pairs: Records) -> Iterator[Record]:
@@ -58,6 +68,19 @@ class Calling(Each):
         self.function, self.functions = function, (function,)
 
 
+class OfRows(Calling):
+    """Its results are the records that it gets, perhaps with a key or a further column."""
+
+    takes_views = calls = True
+
+    def needs(self, later: set[str] | None) -> set[str] | None:
+        reads = fields_read(self.function)
+        return None if later is None or reads is None else later | reads
+
+    def is_proven(self) -> bool:
+        return fields_read(self.function) is not None
+
+
 class Map(Calling):
     def apply(self, records: Records) -> Iterator[Record]:
         function, ready = self.function, READY
@@ -66,7 +89,7 @@ class Map(Calling):
             yield made if type(made) in ready else awaited(made)
 
 
-class Filter(Calling):
+class Filter(OfRows):
     resizes, aliases = True, False
 
     def apply(self, records: Records) -> Iterator[Record]:
@@ -80,10 +103,10 @@ class FlatMap(Calling):
     resizes = True
 
     def apply(self, records: Records) -> Iterator[Record]:
-        function, ready = self.function, READY
+        function, iterables = self.function, ITERABLES
         for record in records:
             made = function(record)
-            yield from made if type(made) in ready else awaited(made, True)
+            yield from made if type(made) in iterables else items_of(made if type(made) in READY else awaited(made, True))
 
 
 class MapValues(Calling):
@@ -95,14 +118,49 @@ class MapValues(Calling):
             yield key, made if type(made) in ready else awaited(made)
 
 
-class Keyed(Calling):
+class Keyed(OfRows):
     def apply(self, records: Records) -> Iterator[Record]:
         function = self.function
         for record in records:
             yield function(record), record
 
 
-class SortKeyed(Calling):
+class Unseen(Operator):
+    """Leaves out the pairs whose keys the task has had. Puts each key into a tuple, because None is that of a batch without rows."""
+
+    takes_views = calls = True
+
+    def begin(self) -> None:
+        self.seen: set[Any] = set()
+
+    def write(self, pairs: Records) -> None:
+        self.out.write(self.apply(pairs))
+
+    def apply(self, pairs: Records) -> Iterator[Record]:
+        seen = self.seen
+        for key, record in pairs:
+            if key not in seen:
+                if len(seen) == MAX_SEEN:
+                    seen.clear()
+                seen.add(key)
+                yield (key,), record
+
+
+class Complete(Each):
+    """Leaves out the rows that lack a value in one of these columns."""
+
+    resizes = True
+
+    def __init__(self, names: list[str]) -> None:
+        self.names = names
+
+    def apply(self, records: Records) -> Iterator[Record]:
+        for record in records:
+            if None not in [record[name] for name in self.names]:
+                yield record
+
+
+class SortKeyed(OfRows):
     sorts = True
 
     def apply(self, records: Records) -> Iterator[Record]:
@@ -205,7 +263,7 @@ class AsFolders(Each):
 
 
 class Sample(Operator):
-    draws = shows_tasks = True
+    draws = shows_tasks = takes_views = True
     label = "sample"
 
     def __init__(self, fraction: float, seed: int) -> None:
@@ -217,3 +275,7 @@ class Sample(Operator):
     def write(self, records: Records) -> None:
         draw, fraction = self.draw, self.fraction
         self.out.write(record for record in records if draw() < fraction)
+
+    def write_view(self, view: View) -> None:
+        draw, fraction = self.draw, self.fraction
+        self.out.write_view(view.only([n for n in range(len(view)) if draw() < fraction]))

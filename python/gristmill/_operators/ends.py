@@ -1,12 +1,19 @@
-"""The operators that end the chain of a Dataset with pairs, and that tables pass as they are."""
+"""The operators that end the chain of a Dataset with pairs, and that tables and views pass as they are."""
 
 from __future__ import annotations
 
 from typing import Any, Iterator, Sequence
 
-from gristmill._codec.keys import is_hashable
-from gristmill._codec.tables import as_row
+from gristmill._codec.cells import are_read_back, as_numbers, packable
+from gristmill._codec.keys import is_hashable, sent, with_own_order
+from gristmill._codec.tables import as_row, missing_column
+from gristmill._codec.tags import with_tags
+from gristmill._codec.types import Unknown
 from gristmill._operators.base import Each
+from gristmill._program.user_warnings import note
+from gristmill._program.values import PLAIN
+from gristmill._task.frames import Up
+from gristmill._task.views import View
 from gristmill._task.writer import Record, Records, Table
 
 
@@ -20,8 +27,13 @@ class End(Each):
         keys: Sequence[str] = (),
         needs_keys: bool = True,
         keeps_rows: bool = True,
+        stacks: bool = False,
     ) -> None:
-        """`columns` are the names for `as_row`, and `keys` those of the columns that are the key. `needs_keys`: each record has them."""
+        """`columns` are the names for `as_row`, and `keys` those of the columns that are the key. `needs_keys`: each record has them.
+
+        `as_numbers` explains `stacks`.
+        """
+        self.stacks = stacks
         self.end, self.columns, self.keys, self.needs_keys, self.keeps_rows = end, columns, keys, needs_keys, keeps_rows
         self.draws = self.shows_tasks = "shuffle" in end
 
@@ -31,6 +43,44 @@ class End(Each):
         else:
             # Its rows report the missing column.
             self.write(batch.to_pylist())
+
+    def write_view(self, view: View) -> None:
+        columns = {name: one if isinstance(one, int) else self.column_of(name, one) for name, one in view.columns.items()}
+        keys = view.keys and self.keys_of(view.keys)
+        if None in columns.values() or not set(columns).issuperset([*self.columns, *self.keys]) or (view.keys and not keys):
+            return self.write(view.records(self.task.streams))
+        self.out.flush()
+        self.task.streams.write(Up.VIEW, view.encoded(columns, keys))
+
+    def column_of(self, name: str, cells: list[Any]) -> object:
+        """New cells for a view. None if they must stay Python's values, because a function or the caller will get them."""
+        if not self.keeps_rows and (numbers := as_numbers(cells, self.stacks)):
+            return tuple(numbers)
+        if (self.keeps_rows or self.end == "stream") and not are_read_back(cells):
+            if not (isinstance(self.end, dict) and "table" in self.end):
+                note(f"stores whole rows as Python's values, and so loses their types, because Arrow would change the column {name!r}")
+            return None
+        try:
+            return packable(cells)
+        except (Unknown, RecursionError):
+            return None
+
+    def keys_of(self, keys: list[Any]) -> list[Any] | None:
+        """None if the order of their class must be checked, which needs pairs."""
+        if PLAIN.issuperset(map(type, keys)):
+            return keys
+        return with_tags(keys, {tuple}) or (None if any(map(with_own_order, keys)) else [sent(key, self.sorts) for key in keys])
+
+
+class WithKeys(End):
+    """Takes pairs, and views with keys."""
+
+    def __init__(self, sorts: bool) -> None:
+        super().__init__("rows")
+        self.sorts = sorts
+
+    def apply(self, pairs: Records) -> Records:
+        return pairs
 
 
 class Store(End):
@@ -47,8 +97,7 @@ class ByColumns(End):
             try:
                 key = tuple(map(row.__getitem__ if needs_keys else row.get, keys))
             except KeyError as error:
-                advice = "in JSON, read_json(columns=[...]) gives None for a missing field"
-                raise KeyError(f"a record has no column {error}, but {', '.join(map(repr, row))}; {advice}") from None
+                raise missing_column(error.args[0], row) from None
             yield key if is_hashable(key) else as_tuples(key), record
 
 

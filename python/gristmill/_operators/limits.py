@@ -13,6 +13,7 @@ from gristmill._operators.base import Operator
 from gristmill._program.context import Tally
 from gristmill._program.failures import Failure, Forwarded
 from gristmill._task.task import Enough
+from gristmill._task.views import View
 from gristmill._task.writer import Record, Records
 
 # A job raises this counter if it has written an `Event` between its records.
@@ -27,7 +28,7 @@ class Event(NamedTuple):
 class Head(Operator):
     """Passes on the first n records of a task, or fewer if earlier tasks have had some. Without `may_defer` it writes no events."""
 
-    label = "limit"
+    label, takes_views, stops = "limit", True, True
 
     def __init__(self, n: int, may_defer: bool = True) -> None:
         self.left, self.may_defer = n, may_defer
@@ -38,6 +39,16 @@ class Head(Operator):
 
     def write(self, records: Records) -> None:
         self.out.write(self.taken(records))
+        self.report()
+
+    def write_view(self, view: View) -> None:
+        n = min(self.left, len(view))
+        self.left -= n
+        self.out.write(self.settled(None) if n else ())
+        self.out.write_view(view.only(range(n)))
+        self.report()
+
+    def report(self) -> None:
         self.task.write_room(self.left)
         if not self.left:
             raise Enough
@@ -76,10 +87,13 @@ class Head(Operator):
 class Replay(Operator):
     """Counts, skips or fails at each `Event`, and passes the other records on."""
 
-    skips = True
+    skips = takes_views = True
 
     def write(self, records: Records) -> None:
         self.out.write(self.replayed(records))
+
+    def write_view(self, view: View) -> None:
+        self.out.write_view(view)
 
     def replayed(self, values: Records) -> Iterator[Record]:
         for value in values:
@@ -94,10 +108,20 @@ class Replay(Operator):
 class Limit(Operator):
     """Passes on the first n records of the only task."""
 
+    takes_views = True
+
     def __init__(self, n: int) -> None:
         self.left = n
 
     def write(self, records: Records) -> None:
-        taken = list(islice(records, self.left))
-        self.left -= len(taken)
-        self.out.write(taken)
+        self.out.write(self.taken(records))
+
+    def taken(self, records: Records) -> Iterator[Record]:
+        for record in islice(records, self.left):
+            self.left -= 1
+            yield record
+
+    def write_view(self, view: View) -> None:
+        n = min(self.left, len(view))
+        self.left -= n
+        self.out.write_view(view.only(range(n)))

@@ -2,19 +2,17 @@
 
 from __future__ import annotations
 
-import json
 import marshal
 import re
-from datetime import date
-from decimal import Decimal
 from typing import Any, Iterable
 
 from gristmill._codec import arrow
+from gristmill._codec.cells import JSON, as_array, as_numbers, is_array, name_of, packable, weight
 from gristmill._codec.keys import is_hashable, sent
 from gristmill._codec.large_group import LargeGroup
 from gristmill._codec.tables import Whole, rows_of
-from gristmill._codec.tags import FIRST_DAY, with_tags
-from gristmill._codec.types import Unknown, as_json, is_record, simpler, tagged
+from gristmill._codec.tags import with_tags
+from gristmill._codec.types import Unknown, as_json, is_record, simpler
 from gristmill._codec.values import marshalled, pickled
 from gristmill._program.failures import Wrong
 from gristmill._program.user_warnings import note
@@ -22,6 +20,7 @@ from gristmill._program.values import IMMUTABLE, PLAIN, shown
 from gristmill._task.frames import Up
 from gristmill._task.pairs import checked
 from gristmill._task.streams import Bytes, Streams
+from gristmill._task.views import encoded
 from gristmill._task.writer import Table, Writer
 
 # Target bytes of a frame, and maximum keys and values in one, which stay in the processor's cache.
@@ -30,7 +29,7 @@ BYTES, ITEMS = 256 << 10, 4_000
 RUN = 32
 # Types that a frame holds without conversion.
 UNCHANGED = PLAIN - {bytes}
-JSON = json.JSONEncoder(ensure_ascii=False, default=as_json).encode
+NO_ARRAYS = IMMUTABLE | {list, tuple, dict}
 # Halves of surrogate pairs. Those in between stand for bytes that were not UTF-8.
 HALF = re.compile("[\ud800-\udc7f\udd00-\udfff]")
 # Types that are written as Python shows them.
@@ -143,18 +142,16 @@ def with_names(value: Any) -> Any:
     return value if isinstance(value, (str, int, float, type(None))) else with_names(as_json(value))
 
 
-def name_of(key: Any) -> str:
-    """The key of a dictionary as the name of a field."""
-    text = JSON(key)
-    return str(json.loads(text)) if text.startswith('"') else text
-
-
 class Rows(Output):
     """Each pair is a row. Its cells are taken at once, because a function may change a record after it has yielded it."""
 
-    def __init__(self, streams: Streams) -> None:
+    def __init__(self, streams: Streams, has_types: bool) -> None:
+        """If the output `has_types`, rows with arrays are sent as columns, so that their numbers keep theirs."""
         super().__init__(streams)
-        self.packed = bytearray()
+        self.packed, self.has_types = bytearray(), has_types
+        # These columns, and their estimated bytes.
+        self.columns: dict[str, list[Any]] = {}
+        self.bytes = 0
         # The names of the last rows, their cells, and the number of these from which they are packed.
         self.names: tuple[str, ...] | None = None
         self.cells: list[Any] = []
@@ -175,10 +172,14 @@ class Rows(Output):
         if type(value) is Whole:
             return self.add_table(value.table)
         try:
+            if self.has_types and key is None and type(value) is dict and self.belongs_to_columns(value):
+                return self.add_to_columns(value)
             row = row_of(key, value)
         except (Unknown, RecursionError) as error:
-            what = error if isinstance(error, Unknown) else "a value that contains itself"
+            what = error if isinstance(error, Unknown) else "a value that contains itself, or that has hundreds of levels"
             raise Wrong(f"--output-format cannot write {what}, in {shown(value if key is None else (key, value))}") from None
+        if self.columns:
+            self.flush()
         if tuple(row) != self.names:
             self.pack()
             self.names = tuple(row) or None
@@ -187,6 +188,23 @@ class Rows(Output):
             self.append((), 1)
         elif not IMMUTABLE.issuperset(map(type, (key, *(value.values() if type(value) is dict else [value])))):
             self.pack()
+
+    def belongs_to_columns(self, row: dict[Any, Any]) -> bool:
+        if self.columns and list(row) == list(self.columns):
+            return True
+        if NO_ARRAYS.issuperset(map(type, row.values())) or not (any(map(has_numbers, row.values())) and set(map(type, row)) == {str}):
+            return False
+        self.flush()
+        self.names, self.columns = None, {name: [] for name in row}
+        return True
+
+    def add_to_columns(self, row: dict[str, Any]) -> None:
+        cells = [as_array(cell).copy() if has_numbers(cell) else cell if type(cell) in PLAIN else copied(cell) for cell in row.values()]
+        for column, cell in zip(self.columns.values(), cells):
+            column.append(cell)
+        self.bytes, self.n = self.bytes + weight(row), self.n + 1
+        if self.bytes > 8 * BYTES:
+            self.flush()
 
     def add_table(self, table: Table) -> None:
         batches = arrow.batches_of(table, True)
@@ -212,6 +230,24 @@ class Rows(Output):
         if self.packed:
             self.streams.write(Up.ROWS, self.packed)
             self.packed.clear()
+        if self.columns:
+            columns, self.columns, self.bytes = self.columns, {}, 0
+            length = len(next(iter(columns.values())))
+            self.streams.write(Up.VIEW, encoded(length, {name: typed(cells) for name, cells in columns.items()}))
+
+
+def has_numbers(cell: Any) -> bool:
+    return type(cell) not in NO_ARRAYS and is_array(cell) and as_array(cell).dtype.kind in "iuf"
+
+
+def copied(cell: Any) -> Any:
+    return marshal.loads(marshal.dumps(packable(cell), 2))
+
+
+def typed(cells: list[Any]) -> object:
+    """A column of a view, from arrays and from cells that are packable."""
+    numbers = as_numbers(cells, False)
+    return tuple(numbers) if numbers else [packable(cell) if has_numbers(cell) else cell for cell in cells]
 
 
 def row_of(key: Any, value: Any) -> Any:
@@ -225,32 +261,6 @@ def row_of(key: Any, value: Any) -> Any:
     if row.get("key", key) != key:
         raise Unknown("a key beside a record with another field 'key'; yield the record alone")
     return {"key": key, **row}
-
-
-def packable(value: Any) -> Any:
-    """The value in types that marshal preserves. A date, a time, a Decimal or a UUID gets a tag."""
-    kind = type(value)
-    if kind in PLAIN:
-        return value
-    if kind is dict:
-        if set(map(type, value)) <= {str}:
-            if set(map(type, value.values())) <= PLAIN:
-                return value
-            return {name: item if type(item) in PLAIN else packable(item) for name, item in value.items()}
-        if None in value:
-            raise Unknown("a field with the name None, as a row of CSV has for cells beyond its header")
-        named = {name_of(name): packable(item) for name, item in value.items()}
-        if len(named) < len(value):
-            raise Unknown("two keys of a dictionary that have the same text")
-        return named
-    if kind is date:
-        return ..., b"d", value.toordinal() - FIRST_DAY
-    if kind is list or kind is tuple:
-        return value if set(map(type, value)) <= PLAIN else kind(map(packable, value))
-    found = tagged(value)
-    if found:
-        return (..., *found)
-    return float(value) if isinstance(value, Decimal) else packable(simpler(value))
 
 
 class Pairs(Output):

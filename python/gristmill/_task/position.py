@@ -4,14 +4,51 @@ from __future__ import annotations
 
 import re
 from operator import length_hint
-from typing import Callable, Iterator, Sequence, Tuple
+from typing import Callable, Iterator, Protocol, Sequence, Tuple
 
-from gristmill._task.writer import Record
+from gristmill._task.writer import Record, Writer
 
 # Each of these ends a line, as in Hadoop.
 LINE_END = re.compile(rb"\r\n?|\n")
 # Numbers of records and of bytes.
 Progress = Tuple[int, float]
+# The source of a view, and the number of a row in it. The source is None for a record that comes from no table.
+Place = Tuple[object, int]
+
+
+class Deferring(Protocol):
+    """An operator that waits for results from other interpreters."""
+
+    def drain(self) -> None:
+        """Passes on the results of all records so far."""
+
+    def is_idle(self) -> bool:
+        """Whether it has passed on the results of all records so far."""
+
+    def oldest(self) -> Progress | None:
+        """The progress at the oldest record without a result."""
+
+    def help(self, piece: bytes) -> None:
+        """Computes a piece of another task."""
+
+
+class Cursor:
+    """Tells the operators between an `Open` and a `Close` which row of a table they have. They pass on one row at a time."""
+
+    def __init__(self, close: Writer) -> None:
+        # These operators and their windows, in the order of the chain.
+        self.operators = [close]
+        self.windows: list[Deferring] = []
+        # Whether the rows have only the columns that functions read.
+        self.is_narrow = False
+        # As in `Position`, for the table that `Open` is writing.
+        self.source: object = None
+        self.left: Iterator[Record] = iter(())
+        self.count = 0
+        self.of_piece: Place | None = None
+
+    def place(self) -> Place:
+        return self.of_piece or (self.source, self.count - length_hint(self.left) - 1)
 
 
 class Position:

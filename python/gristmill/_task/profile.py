@@ -23,12 +23,13 @@ READING, SHUFFLE, WRITING, STARTING, OTHER = "reading", "shuffle", "writing", "s
 PASSING = "passing records to other interpreters"
 WORK = {
     **dict.fromkeys(("_worker.plan", "_worker.released"), STARTING),
-    **dict.fromkeys(("receive", "_worker.serve", "_worker.input", "_codec.columns"), READING),
+    **dict.fromkeys(("receive", "_worker.serve", "_worker.input", "_codec.columns", "_task.views"), READING),
     **dict.fromkeys(("send", "_task.output", "_task.shuffle", "_task.streams"), WRITING),
 }
 PASSERS = tuple(f"_calls.{name}" for name in ("actors", "copies", "journal", "outcomes", "window"))
 # Time in these modules counts for their caller.
-HELPERS = ("_program.", "_task.pairs", *(f"_codec.{name}" for name in ("arrow", "classes", "keys", "tables", "tags", "types", "values")))
+CODECS = ("arrow", "cells", "classes", "keys", "results", "tables", "tags", "types", "values")
+HELPERS = ("_program.", "_task.pairs", *(f"_codec.{name}" for name in CODECS))
 # While a task runs: which of READING and WRITING is part of a shuffle, or "".
 shuffling: str | None = None
 

@@ -9,7 +9,7 @@ from gristmill._program import context
 from gristmill._program.context import Scope, Skip, Tally
 from gristmill._program.failures import Failure
 from gristmill._task.frames import Up
-from gristmill._task.position import Position, Progress
+from gristmill._task.position import Cursor, Deferring, Position
 from gristmill._task.streams import Streams
 
 
@@ -61,17 +61,14 @@ class TooManySkipped(BaseException):
     """Ends the work of a task. The program counts the skipped records, and fails the job."""
 
 
-class Deferring(Protocol):
-    """An operator that waits for results from other interpreters."""
+class Opening(Protocol):
+    """An operator that gives functions the rows of views."""
 
-    def drain(self) -> None:
-        """Passes on the results of all records so far."""
+    def oldest(self) -> int | None:
+        """The number of the first batch that the program must still hold."""
 
-    def oldest(self) -> Progress | None:
-        """The progress at the oldest record without a result."""
-
-    def help(self, piece: bytes) -> None:
-        """Computes a piece of another task."""
+    def complete(self, error: BaseException) -> None:
+        """If one of the functions has failed at a narrow row, adds the other columns to that row."""
 
 
 class Limit(Protocol):
@@ -93,7 +90,10 @@ class Task:
         self.skipped = 0
         # In the reverse order of the chain.
         self.windows: list[Deferring] = []
+        self.openings: list[Opening] = []
         self.limit: Limit | None = None
+        # While the chain is built from its end: set between a `Close` and its `Open`.
+        self.cursor: Cursor | None = None
 
     def skip(self, skip: Skip) -> None:
         """With a limit, a skipped record is committed only when the task writes a later record."""

@@ -2,7 +2,10 @@
 
 from __future__ import annotations
 
-from typing import Any, Callable, Iterable
+from typing import TYPE_CHECKING, Any, Callable, Iterable, Mapping
+
+if TYPE_CHECKING:
+    from gristmill._task.views import View
 
 # Values of the user: a record, several of them, a batch of pyarrow, and a function.
 Record = Any
@@ -25,6 +28,13 @@ class Writer:
     def write_table(self, batch: Table, is_borrowed: bool = False) -> None:
         """`is_borrowed` says that a function has returned the batch, and may change its memory in a later call."""
         raise NotImplementedError
+
+    def write_view(self, view: View) -> None:
+        raise NotImplementedError
+
+    def arranged(self, columns: Mapping[str, Any], is_strict: bool) -> dict[str, Any]:
+        """The columns of its results, for rows with these. With `is_strict`, it fails if one is missing that it needs."""
+        return dict(columns)
 
     def hold(self, length: int) -> None:
         """Ends a frame of `length` bytes of input. Functions may then change the objects that they have returned."""

@@ -28,6 +28,7 @@ from gristmill._task.shuffle import Shuffle
 from gristmill._task.streams import Closed, Streams
 from gristmill._task.task import Description, Enough, Task, TooManySkipped
 from gristmill._task.tracebacks import described
+from gristmill._task.views import Source, View
 from gristmill._task.writer import Record
 
 # The names of compressed files.
@@ -53,7 +54,8 @@ class Input:
         self.beginning = next(iter(work.chain.operators), Operator())
         self.task = Task(told, streams, told.name if told.reads_file or not self.is_dataset else None, self.describe)
         self.position, self.sides = self.task.position, max(len(told.pass_["reads"]), 1) if told.pass_ else 1
-        self.output: Output = (Rows if told.rows else Pairs if told.pairs else Lines)(streams)
+        has_types = self.is_dataset and not any(last.keeps_rows for last in work.chain.operators[-1:])
+        self.output: Output = Rows(streams, has_types) if told.rows else Pairs(streams) if told.pairs else Lines(streams)
         if told.stage == "map" and not told.map_only:
             self.output = Shuffle(streams, self.position, work.grouping, told.parts)
         elif told.pass_ and told.pass_["writes"] == "dataset":
@@ -64,11 +66,14 @@ class Input:
         self.room = None if self.is_dataset else told.room
         # Whether further input is ignored, and whether this task has only computed a piece as a helper.
         self.is_over = self.has_helped = False
+        # The number of views so far.
+        self.views = 0
         self.task.scope.add(context.EARLY.take())
 
     def handle(self, kind: Down, payload: bytes) -> None:
         if kind not in HANDLERS:
             raise ValueError(f"a task cannot take a frame of the kind {kind.name}")
+        self.views += kind is Down.VIEW
         if self.is_over:
             return
         try:
@@ -79,6 +84,7 @@ class Input:
         except (Closed, KeyboardInterrupt, Restart):
             raise
         except BaseException as error:
+            self.complete(error)
             self.is_over = bool(self.task.limit and self.task.limit.stop(self.describe(error, True)))
             if not self.is_over:
                 raise
@@ -148,6 +154,17 @@ class Input:
     def batch(self, data: bytes) -> None:
         batch = arrow.parsed(self.content_of(data))
         self.write([batch if self.first.takes_tables or self.beginning.takes_tables else batch.to_pylist()])
+
+    def view(self, data: bytes) -> None:
+        source = Source.of_frame(self.views - 1, self.content_of(data))
+        self.first.write_view(View.of_all(source))
+        self.position.left, self.position.count = None, source.length
+        self.end_frame()
+
+    def needed(self) -> bytes:
+        """The payload of a frame `PROCESSED`."""
+        oldest = [] if self.is_over else [opening.oldest() for opening in self.task.openings]
+        return struct.pack("<QQ", min([self.views, *(number for number in oldest if number is not None)]), self.views)
 
     def write_decoded(self, decode: Callable[[], Iterable[list[Record]]]) -> None:
         self.position.originals = functools.lru_cache(maxsize=1)(lambda: joined(decode()))
@@ -252,9 +269,14 @@ class Input:
         share = 1.0 if has_ended else min(done / size, 1.0) if size else None
         return json.dumps([records, share and share / max(told.maps, 1)]).encode()
 
+    def complete(self, error: BaseException) -> None:
+        for opening in self.task.openings:
+            opening.complete(error)
+
     def describe(self, error: BaseException, names_file: bool = False) -> Failure:
         """`names_file` adds the file to a failure that a later job reports, since that job has another input."""
         file = self.task.scope.file
+        self.complete(error)
         failure = described(error, self.position.at, self.program.file, self.raises, file if names_file else None)
         failure["what"], failure["done"] = failure["what"] + self.advice(str(error)), self.position.offset()
         return failure
@@ -283,6 +305,7 @@ HANDLERS: dict[Down, Callable[[Input, bytes], None]] = {
     Down.ROWS: Input.rows,
     Down.COLUMNS: Input.columns,
     Down.BATCH: Input.batch,
+    Down.VIEW: Input.view,
     Down.ECHO: lambda input_, stream: input_.output.write_stream(stream),
     Down.PAIRS: Input.pairs,
     Down.MATCHES: Input.matches,

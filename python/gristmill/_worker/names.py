@@ -10,7 +10,7 @@ from typing import Any
 
 from gristmill._calls.function import Function
 from gristmill._codec import classes, keys, ordering
-from gristmill._operators import batches, chains, combine, each, ends, groups, limits, skipped, sums
+from gristmill._operators import batches, chains, columns, combine, each, ends, groups, limits, skipped, sums, views
 from gristmill._program import context, generators
 from gristmill._task.writer import UserFunction
 
@@ -30,7 +30,8 @@ OPERATORS = (
     *(each.KeyedValues, each.Ranges, each.Paired, each.Item, each.WithCount, each.WithOne, each.WithPath, each.Unkeyed, each.AsLines),
     *(each.AsFolders, each.Sample, ends.Store, ends.ByColumns, ends.AsRows, groups.Reduce, groups.Join, skipped.Skipped, sums.Fold),
     *(combine.Combine, combine.Aggregate, combine.First, combine.Summary, combine.Count, limits.Head, limits.Replay, limits.Limit),
-    *(batches.Batches, batches.MapBatches, batches.Unpack, batches.Cast, chains.Call),
+    *(batches.Batches, batches.MapBatches, batches.Unpack, batches.Cast, chains.Call, views.Open, views.Close, ends.WithKeys),
+    *(columns.WithColumn, columns.Select, columns.Drop, columns.Rename, each.Unseen, each.Complete),
 )
 # Functions that operators get as arguments.
 ARGUMENTS = (

@@ -15,7 +15,7 @@ from gristmill._task.tracebacks import described
 from gristmill._worker.input import Input, Program
 
 # The program counts these frames, to know how much of its input is processed.
-COUNTED = {Down.LINES, Down.RECORDS, Down.ROWS, Down.COLUMNS, Down.BATCH}
+COUNTED = {Down.LINES, Down.RECORDS, Down.ROWS, Down.COLUMNS, Down.BATCH, Down.VIEW}
 
 
 class Server:
@@ -52,7 +52,7 @@ class Server:
                 input_.handle(kind, payload)
                 streams.write_notes(input_.program.name)
                 if kind in COUNTED:
-                    streams.write(Up.PROCESSED)
+                    streams.write(Up.PROCESSED, input_.needed())
                 kind, payload = streams.read()
             counts = input_.end()
         streams.write_notes(input_.program.name)

@@ -29,7 +29,7 @@ pub(crate) struct Calls<'c> {
     entries: Option<Arc<Entries>>,
     /// The payload of an [`Up::Ask`] that has no answer yet.
     question: Option<(Address, u32)>,
-    /// What is not sent yet of an answer.
+    /// The unsent bytes of an answer.
     pub(crate) answer: VecDeque<u8>,
     /// Whether further frames of input are held back. The interpreter would have to keep all that precede an answer.
     pub(crate) holds_input: bool,
@@ -78,6 +78,12 @@ impl<'c> Calls<'c> {
         };
         self.send(&[&[kind as u8], numbers.map(u32::to_le_bytes).as_flattened(), &payload]);
         Ok(reported)
+    }
+
+    /// Answers a question that is not about calls.
+    pub(crate) fn reply(&mut self, payload: &[u8]) {
+        self.send(&[payload]);
+        self.holds_input = true;
     }
 
     fn send(&mut self, payload: &[&[u8]]) {

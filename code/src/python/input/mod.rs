@@ -2,7 +2,7 @@
 //!
 //! The `feeder` chooses the reader: `csv` and `json` parse rows, `dataset` reads what an earlier step has stored, `probe` joins
 //! that without sorting, and `groups` is for a reducer. The `router` sends `rows` to the interpreter, batches perhaps as
-//! `columns`, or past it if the task has no function.
+//! `columns`, or past it if the task has no function. For `views`, a batch stays here.
 
 mod columns;
 mod csv;
@@ -13,3 +13,4 @@ pub(crate) mod json;
 pub(crate) mod probe;
 pub(crate) mod router;
 pub(crate) mod rows;
+pub(crate) mod views;

@@ -7,12 +7,17 @@
 use gristmill_engine::row::{Batch, Value};
 
 use super::rows::{frame, of_batch};
+use super::views::{self, Held};
 use crate::python::frame::{Down, append};
 use crate::python::output::outlet::Outlet;
+use crate::python::output::views::View;
 use crate::python::plan::Takes;
 
 pub(crate) struct Router {
     takes: Takes,
+    /// See [`Route::reads`](crate::python::plan::Route::reads).
+    pub(crate) reads: Option<Vec<String>>,
+    pub(crate) held: Held,
     pub(crate) outlet: Outlet,
     /// The frames for the interpreter, and whether one has had records.
     pub(crate) frames: Vec<u8>,
@@ -23,7 +28,7 @@ pub(crate) struct Router {
 
 impl Router {
     pub(crate) fn new(takes: Takes, outlet: Outlet) -> Self {
-        Self { takes, outlet, frames: Vec::new(), has_fed: false, note: None }
+        Self { takes, reads: None, held: Held::default(), outlet, frames: Vec::new(), has_fed: false, note: None }
     }
 
     /// The frames, for appending one with records.
@@ -58,14 +63,28 @@ impl Router {
             self.skip(len);
             return Ok(true);
         }
-        let Some(batch) = (self.takes == Takes::Tables).then(|| Batch::of_rows(rows)).flatten() else {
-            return Ok(false);
-        };
-        frame(Down::Batch, Some(len), &[], self.for_code(), |out| batch.write_arrow(out)).map(|()| true)
+        let batch = (self.takes == Takes::Tables).then(|| Batch::of_rows(rows)).flatten();
+        batch.map_or(Ok(false), |batch| self.parsed(&batch, len, out))
     }
 
-    /// Passes a batch to the outlet, if it may go there straight.
+    /// Like [`Router::rows`] for a batch, if its types matter to the task.
+    pub(crate) fn parsed(&mut self, batch: &Batch, len: usize, out: &mut Vec<u8>) -> Result<bool, String> {
+        if self.takes == Takes::Tables {
+            return frame(Down::Batch, Some(len), &[], self.for_code(), |out| batch.write_arrow(out)).map(|()| true);
+        }
+        let is_taken = self.is_direct() && self.outlet.accepts(batch);
+        if is_taken {
+            self.outlet.batch(batch, out)?;
+            self.skip(len);
+        }
+        Ok(is_taken)
+    }
+
+    /// Passes a batch to the outlet, if it may go there straight. Holds it if the task takes views.
     pub(crate) fn take_batch(&mut self, batch: &Batch, out: &mut Vec<u8>) -> Result<bool, String> {
+        if self.takes == Takes::Views {
+            self.held.push(batch);
+        }
         let is_taken = self.is_direct() && self.outlet.accepts(batch);
         self.has_fed |= !is_taken;
         if is_taken { self.outlet.batch(batch, out).map(|()| true) } else { Ok(false) }
@@ -80,8 +99,25 @@ impl Router {
             let mut bytes = Vec::new();
             return batch.write_arrow(&mut bytes).map(|()| append(Down::Echo, &[&bytes], &mut self.frames));
         }
-        let note = of_batch(batch, self.takes == Takes::Tables || batch.has_own_rows(), &mut self.frames)?;
+        let note = match self.takes {
+            Takes::Views => views::frame(batch, self.reads.as_deref(), &mut self.frames)?,
+            takes => of_batch(batch, takes == Takes::Tables || batch.has_own_rows(), &mut self.frames)?,
+        };
         self.note = self.note.or(note);
         Ok(())
+    }
+
+    /// Passes the payload of an [`Up::View`](crate::python::frame::Up::View) to the outlet.
+    pub(crate) fn write_view(&mut self, payload: &[u8], out: &mut Vec<u8>) -> Result<(), String> {
+        self.outlet.view(&View::read(payload, |number| self.held.get(number))?, out)
+    }
+
+    /// The answer to an [`Up::Fetch`](crate::python::frame::Up::Fetch), and a note for the user.
+    pub(crate) fn fetch(&self, payload: &[u8]) -> Result<(Vec<u8>, Option<&'static str>), String> {
+        const INVALID: &str = "its question about a batch is invalid";
+        let (as_arrow, view) = payload.split_first().ok_or(INVALID)?;
+        let (batch, mut answer) =
+            (View::read(view, |number| self.held.get(number))?.batch().ok_or(INVALID)?, Vec::new());
+        views::describe(&batch, None, *as_arrow == 1, &mut answer).map(|note| (answer, note))
     }
 }

@@ -29,11 +29,15 @@ pub(crate) fn frame<T>(
 
 /// Appends a frame with the rows of a batch. Returns a note for the user, if there is one.
 pub(crate) fn of_batch(batch: &Batch, as_arrow: bool, out: &mut Vec<u8>) -> Result<Option<&'static str>, String> {
-    if as_arrow {
-        return frame(Down::Batch, None, &[], out, |out| batch.write_arrow(out)).map(|()| None);
+    frame(if as_arrow { Down::Batch } else { Down::Columns }, None, &[], out, |out| content(batch, as_arrow, out))
+}
+
+/// Like [`of_batch`], without the frame.
+pub(super) fn content(batch: &Batch, as_arrow: bool, out: &mut Vec<u8>) -> Result<Option<&'static str>, String> {
+    match as_arrow {
+        true => batch.write_arrow(out).map(|()| None),
+        false => columns::write(batch, out).map(|has_lost| has_lost.then_some(LOST_NANOS)),
     }
-    frame(Down::Columns, None, &[], out, |out| columns::write(batch, out))
-        .map(|has_lost| has_lost.then_some(LOST_NANOS))
 }
 
 /// Appends each row of a batch as a list of its own, so that any of them can be put into [`frame_of_rows`].

@@ -28,15 +28,16 @@ pub(super) const PROGRAMS: Programs = package!(
     "_checkpoint/": "__init__" "fingerprints" "source_files";
     "_client/": "__init__" "arrow_results" "attached" "checkpoints" "cluster" "display" "errors" "paths" "places"
         "profile" "progress" "session" "stored";
-    "_codec/": "__init__" "arrow" "batches" "classes" "columns" "keys" "large_group" "ordering" "tables" "tags"
-        "types" "values";
+    "_codec/": "__init__" "arrow" "batches" "cells" "classes" "columns" "keys" "large_group" "ordering" "results" "tables"
+        "tags" "types" "values";
     "_dataset/": "__init__" "actions" "captures" "check" "dataset" "explain" "graph" "keys_method" "options" "planner"
         "reading" "result" "saving" "shipping" "sources";
     "_job_file/": "__init__" "check" "fingerprints" "job" "operators" "shadowed_builtins" "steps";
-    "_operators/": "__init__" "base" "batches" "chains" "combine" "each" "ends" "groups" "limits" "skipped" "sums";
+    "_operators/": "__init__" "base" "batches" "chains" "columns" "combine" "each" "ends" "groups" "limits" "skipped"
+        "sums" "views";
     "_program/": "__init__" "bytecode" "context" "failures" "generators" "logs" "modules" "process" "settings" "state"
-        "user_warnings" "values" "variables";
+        "subscripts" "user_warnings" "values" "variables";
     "_task/": "__init__" "frames" "output" "pairs" "position" "profile" "raised" "shuffle" "streams" "task"
-        "tracebacks" "writer";
+        "tracebacks" "views" "writer";
     "_worker/": "__init__" "actor" "again" "classes" "input" "main" "names" "plan" "raised" "released" "serve";
 );

@@ -5,6 +5,7 @@ use gristmill_engine::format::records;
 use gristmill_engine::row::{Batch, Value};
 
 use super::rows::{INVALID, rows_of_frame};
+use super::views::View;
 use crate::python::codec::marshal::{Reader, begin, mark};
 use crate::python::codec::{pairs, tags};
 use crate::python::plan::End;
@@ -64,21 +65,45 @@ impl Outlet {
                 Ok(())
             }
             (_, End::Stream) => streamed(b'Z', out, |out| batch.write_arrow(out)),
-            (_, End::Rows | End::Keys(_) | End::Shuffle(_)) => self.pack(batch, needed.as_ref(), out),
+            (_, End::Rows | End::Keys(_) | End::Shuffle(_)) => {
+                let columns = needed.iter().flat_map(|keys| (0..keys.names().len()).map(|n| keys.cells(n)));
+                let columns = columns.collect::<Result<Vec<_>, _>>()?;
+                self.pack(batch, |outlet, row| outlet.begin_pair(columns.iter().map(|column| &column[row])), out)
+            }
             _ => batch.store(&mut self.record, out),
         }
     }
 
-    /// Appends a pair for each row of a batch. `keys` has the columns of their keys.
-    fn pack(&mut self, batch: &Batch, keys: Option<&Batch>, out: &mut Vec<u8>) -> Result<(), String> {
-        let columns = keys.iter().flat_map(|keys| (0..keys.names().len()).map(|n| keys.cells(n)));
-        let (columns, mut row) = (columns.collect::<Result<Vec<_>, _>>()?, 0);
+    /// Takes the rows of a view: as a batch, unless a column has no one type.
+    pub(crate) fn view(&mut self, view: &View<'_>, out: &mut Vec<u8>) -> Result<(), String> {
+        match (view.batch().filter(|batch| self.accepts(batch)), &view.keys) {
+            (Some(batch), None) => return self.batch(&batch, out),
+            (Some(batch), Some(keys)) => {
+                return self.pack(&batch, |outlet, row| keys[row].clone_into(&mut outlet.record), out);
+            }
+            (None, _) => {}
+        }
+        let (rows, mut list) = (view.rows()?, Vec::new());
+        if view.keys.is_none() && self.take_rows(&rows, out)? {
+            return Ok(());
+        }
+        begin(mark::LIST, 2 * rows.len(), &mut list);
+        for (n, row) in rows.iter().enumerate() {
+            list.extend_from_slice(view.keys.as_ref().map_or(&[mark::NONE], |keys| keys[n]));
+            tags::write(row, mark::LIST, &mut list);
+        }
+        Ok(self.pairs(&list, out).ok_or(INVALID)?)
+    }
+
+    /// Appends a pair for each row of a batch. `key` begins `record` with the key of a row.
+    fn pack(&mut self, batch: &Batch, key: impl Fn(&mut Self, usize), out: &mut Vec<u8>) -> Result<(), String> {
+        let mut row = 0;
         batch.pack(&mut |[head, cells]| {
             // The pair that stands for a batch without rows has no key.
             if batch.is_empty() {
                 self.record = vec![mark::NONE];
             } else {
-                self.begin_pair(columns.iter().map(|column| &column[row]));
+                key(self, row);
             }
             begin(mark::PACKED, head.len() + cells.len(), &mut self.record);
             self.record.extend_from_slice(head);

@@ -27,8 +27,8 @@ pub(crate) struct Plan {
     /// The routes of tasks, by the names of their functions.
     #[serde(default)]
     routes: BTreeMap<String, Route>,
-    /// The numbers of the steps that sort; `true` for descending order.
-    sorts: BTreeMap<usize, bool>,
+    /// The order of each step that sorts, by its number.
+    sorts: BTreeMap<usize, sort::Descends>,
     /// Those of them that keep only the first record of each key.
     #[serde(default)]
     firsts: Vec<usize>,
@@ -89,8 +89,13 @@ impl std::str::FromStr for Plan {
 impl Plan {
     /// How a pass reads, if it reads an input of the job.
     pub(crate) fn read(&self, pass: &Pass) -> Option<&Read> {
+        self.reads.get(self.input(pass)?)
+    }
+
+    /// The number of the job's input that a pass reads.
+    fn input(&self, pass: &Pass) -> Option<usize> {
         let source = self.graph.steps.get(pass.step)?.sources.get(pass.source).filter(|_| pass.reads.is_empty())?;
-        self.reads.get(self.graph.inputs.iter().position(|input| input.name == source.name)?)
+        self.graph.inputs.iter().position(|input| input.name == source.name)
     }
 
     pub(crate) fn route(&self, pass: &Pass, stage: Stage) -> Option<&Route> {
@@ -104,7 +109,7 @@ impl Plan {
             return Some(Box::new(RunnerJob::concatenating(pass, self.parts.get(&pass.step).copied())));
         }
         Some(Box::new(AppJob(sort::Sort {
-            descends: *self.sorts.get(&pass.step)?,
+            descends: self.sorts.get(&pass.step)?.clone(),
             keeps_first: self.firsts.contains(&pass.step),
         })))
     }
@@ -127,7 +132,10 @@ impl Plan {
         (job.division, job.has_even_tasks, job.parts_by_size) = (Division::default(), true, true);
         job.division.least = self.maps_chosen_parts(pass).then_some(u64::MAX);
         if let Some(read) = self.read(pass) {
-            (job.reads_records, job.columns) = (read.is_stored, read.columns.clone());
+            // Only Parquet is read without a format. The columns of others are chosen as they are parsed.
+            let is_parquet = self.input(pass).is_some_and(|n| self.graph.inputs[n].format.is_none());
+            (job.reads_records, job.columns) =
+                (read.is_stored, if is_parquet { read.columns.clone() } else { Vec::new() });
             (job.reads_raw, job.skips_damage) = (read.is_raw, !self.is_strict);
             if self.joins_files && !read.is_stored {
                 job.layout = Layout::JoinsFiles;

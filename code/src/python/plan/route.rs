@@ -12,6 +12,8 @@ use crate::python::codec::tags;
 #[serde(default)]
 pub(crate) struct Route {
     pub(crate) takes: Takes,
+    /// For [`Takes::Views`], the columns that its functions read, unless they may read any.
+    pub(crate) reads: Option<Vec<String>>,
     pub(crate) end: End,
     /// See [`Scan`](gristmill_engine::row::Scan).
     pub(super) batch_rows: Option<u64>,
@@ -27,6 +29,8 @@ pub(crate) enum Takes {
     #[default]
     Rows,
     Tables,
+    /// Views of batches, and other records as rows.
+    Views,
     /// The task has no function.
     Nothing,
 }
@@ -64,6 +68,8 @@ pub(crate) struct Read {
     pub(crate) is_raw: bool,
     pub(crate) columns: Vec<String>,
     pub(crate) types: BTreeMap<String, Spelling>,
+    /// The cells of CSV that stand for a missing value.
+    pub(crate) null_values: Vec<String>,
     pub(super) encoding: Option<String>,
     filters: Vec<Vec<(String, Operator, Vec<Literal>)>>,
 }

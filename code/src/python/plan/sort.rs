@@ -2,14 +2,47 @@
 
 use gristmill_engine::app::{App, Bytes, Chunk, Emit, Format, Output, Shuffle, Values};
 use gristmill_engine::format::records;
+use serde::Deserialize;
 
 use crate::python::codec::key;
-use crate::python::codec::marshal::{begin, mark};
+use crate::python::codec::marshal::{Reader, begin, mark};
 use crate::python::codec::pairs::{self, DAMAGED};
+
+/// Whether a sort is in descending order: for whole keys, or for each item of keys that are tuples.
+#[derive(Clone, Debug, Deserialize)]
+#[serde(untagged)]
+pub(super) enum Descends {
+    Whole(bool),
+    Items(Vec<bool>),
+}
+
+impl Descends {
+    /// Appends the bytes by which a key sorts. `tuple` is a buffer.
+    fn encode(&self, plain: &[u8], tuple: &mut Vec<u8>, out: &mut Vec<u8>) -> Option<()> {
+        // The encoding of a tuple has an end mark, so its complement sorts in reverse.
+        let mut alone = |item: &[u8], descends: bool| {
+            let start = out.len();
+            tuple.clear();
+            begin(mark::TUPLE, 1, tuple);
+            tuple.extend_from_slice(item);
+            key::encode(tuple, out)?;
+            out[start..].iter_mut().filter(|_| descends).for_each(|byte| *byte = !*byte);
+            Some(())
+        };
+        match (self, plain.strip_prefix(&[mark::TUPLE]).map(Reader)) {
+            (Self::Whole(true), _) => alone(plain, true),
+            (Self::Items(all), Some(mut items)) => {
+                items.len()?;
+                all.iter().try_for_each(|descends| alone(items.value()?, *descends))
+            }
+            _ => key::encode(plain, out).map(drop),
+        }
+    }
+}
 
 /// A sorted pair keeps its key only if that has a class, whose own order `Sorted` in `_operators/each.py` checks.
 pub(super) struct Sort {
-    pub(super) descends: bool,
+    pub(super) descends: Descends,
     /// Whether only the first pair of each key is written.
     pub(super) keeps_first: bool,
 }
@@ -24,17 +57,11 @@ impl App for Sort {
         let read = reader.push(chunk.bytes(), |record| {
             let (own, value) = pairs::split(record)?;
             let plain = key::without_original(own);
-            [&mut tuple, &mut sorted, &mut pair].into_iter().for_each(Vec::clear);
-            if self.descends {
-                // The encoding of a tuple has an end mark, so its complement sorts in reverse.
-                begin(mark::TUPLE, 1, &mut tuple);
-                tuple.extend_from_slice(plain);
-            }
-            if key::encode(if self.descends { &tuple } else { plain }, &mut sorted).is_none() {
+            [&mut sorted, &mut pair].into_iter().for_each(Vec::clear);
+            if self.descends.encode(plain, &mut tuple, &mut sorted).is_none() {
                 out.bad_record(&chunk.bytes()[..0], pairs::TOO_LARGE);
                 return Some(());
             }
-            sorted.iter_mut().filter(|_| self.descends).for_each(|byte| *byte = !*byte);
             pair.push(mark::NONE);
             pair.extend_from_slice(value);
             out.emit(&sorted, if plain.len() < own.len() { record } else { &pair });

@@ -258,6 +258,12 @@ impl<'t> Task<'t> {
             Up::Batch => Batch::read_arrow(payload)
                 .and_then(|batch| self.feeder.router.outlet.batch(&batch, out))
                 .map_err(failed),
+            Up::View => self.feeder.router.write_view(payload, out).map_err(failed),
+            Up::Fetch => {
+                let (answer, note) = self.feeder.router.fetch(payload).map_err(failed)?;
+                note.iter().for_each(|note| self.notes.0.add(note, self.notes.1));
+                self.calls.as_mut().map(|calls| calls.reply(&answer)).ok_or_else(|| failed(frame.unexpected()))
+            }
             Up::Note => {
                 self.notes.0.add(&String::from_utf8_lossy(payload), self.notes.1);
                 Ok(())
@@ -281,6 +287,7 @@ impl<'t> Task<'t> {
             }
             Up::Processed => {
                 self.done += self.feeder.given.pop_front().unwrap_or(0) as u64;
+                self.feeder.router.held.release(payload);
                 Ok(())
             }
             Up::Done => {
@@ -343,12 +350,13 @@ impl Session for Task<'_> {
             return Ok(input.len());
         }
         self.begin_input(out)?;
-        let room = WAITING.saturating_sub(self.feeder.router.frames.len() - self.sent);
+        let is_full = self.feeder.router.held.is_full();
+        let room = if is_full { 0 } else { WAITING.saturating_sub(self.feeder.router.frames.len() - self.sent) };
         let taken = self.feeder.push(&input[..input.len().min(room)], out).map_err(failed)?;
         self.taken += taken as u64;
         self.refuse_unreadable()?;
         // Without a full frame to send, there is no reason to wait for the interpreter.
-        if !self.feeder.router.frames.is_empty() {
+        if is_full || !self.feeder.router.frames.is_empty() {
             self.step(out)?;
         }
         Ok(taken)

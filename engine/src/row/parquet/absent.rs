@@ -9,7 +9,7 @@ use std::marker::PhantomData;
 use std::ops::Range;
 
 use super::columns::Columns;
-use super::{FolderColumn, Group, ReadAt, Scan, Value};
+use super::{FolderColumn, Group, Level, ReadAt, Scan, Value};
 use crate::codec::Compression;
 
 const ABSENT: &str = "this program was built without Parquet; build it with the feature parquet";
@@ -47,8 +47,18 @@ impl Batch {
         Err(ABSENT.into())
     }
 
+    pub fn of_columns(_: usize, _: &[(&str, &Self, usize)]) -> Result<Self, String> {
+        Err(ABSENT.into())
+    }
+
+    pub fn of_numbers(_: usize, _: &str, _: &[u8], _: &[Level], _: &[u32]) -> Result<Self, String> {
+        Err(ABSENT.into())
+    }
+
     unreachable_methods! {
         pub fn len(self: &Self) -> usize;
+        pub fn size(self: &Self) -> usize;
+        pub fn only(self: &Self, &[u32]) -> Result<Self, String>;
         pub fn is_empty(self: &Self) -> bool;
         pub fn names(self: &Self) -> Vec<&str>;
         pub fn cells(self: &Self, usize) -> Result<Vec<Value<'_>>, String>;

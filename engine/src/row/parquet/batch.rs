@@ -21,7 +21,7 @@ use crate::row::schema::{Fields, MAX_FIELDS};
 /// The key in a schema's metadata that marks [`Batch::has_own_rows`].
 pub(super) const OWN_ROWS: &str = "gristmill.own_rows";
 /// Most rows of a batch from outside. Columns of missing values can claim any number.
-const MAX_ROWS: usize = 1 << 20;
+pub(super) const MAX_ROWS: usize = 1 << 20;
 
 /// Consecutive rows in columns.
 #[derive(Clone, Debug)]

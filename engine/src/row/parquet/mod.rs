@@ -3,12 +3,13 @@
 //! `read` gives the row groups of a file as a `batch` each, fetched through `bytes` and with corrected `types`. `prune` leaves out what a filter
 //! excludes. `values` turns cells into values, and `build` values into arrays. `layout` gives batches the columns of an output,
 //! which `write` encodes. `categories` ends a row group before a dictionary outgrows its indices.
-//! `packed` takes a batch apart into rows that can be sorted, and `moments` parses dates.
+//! `packed` takes a batch apart into rows that can be sorted, `edit` makes batches of others, and `moments` parses dates.
 
 mod batch;
 mod build;
 mod bytes;
 mod categories;
+mod edit;
 mod layout;
 mod moments;
 mod packed;

@@ -1,0 +1,176 @@
+//! Reads a view: some rows and columns of a batch, with the columns that functions have added. `_task/views.py` writes it.
+//!
+//! ```text
+//! view:    (rows, number of columns, source, numbers of its rows) | (name, column)* | perhaps a list with a key for each row
+//! source:  the number of a batch that is held, a stream of Arrow, or None
+//! column:  its number in the source, a list of cells, or (kind, bytes, levels, missing rows) for `Batch::of_numbers`
+//! ```
+//!
+//! Each part is in marshal's format. Numbers of rows and lengths of lists are bytes, with 32 bits for each.
+
+use gristmill_engine::row::{Batch, Level, Value};
+
+use crate::python::codec::marshal::{Reader, mark};
+use crate::python::codec::tags;
+
+const INVALID: &str = "its view of a batch is invalid";
+
+pub(crate) struct View<'v> {
+    rows: usize,
+    columns: Vec<(&'v str, Column<'v>)>,
+    /// The key of each row in marshal's format, if the interpreter has chosen them.
+    pub(super) keys: Option<Vec<&'v [u8]>>,
+}
+
+enum Column<'v> {
+    /// The column of a batch with this number.
+    Of(Batch, usize),
+    /// Cells that no one type holds, each in a struct of its own.
+    Mixed(Vec<Value<'v>>),
+}
+
+fn count(value: &Value<'_>) -> Option<usize> {
+    if let Value::Int(n) = value { usize::try_from(*n).ok() } else { None }
+}
+
+fn numbers(value: &Value<'_>) -> Option<Vec<u32>> {
+    let Value::Bytes(bytes) = value else { return None };
+    Some(bytes.as_chunks().0.iter().map(|n| u32::from_ne_bytes(*n)).collect())
+}
+
+fn of_numbers(rows: usize, parts: &[Value<'_>]) -> Option<Batch> {
+    let [Value::Text(kind), Value::Bytes(bytes), Value::List(levels), missing] = parts else { return None };
+    let level = |one| count(one).map(Level::Fixed).or_else(|| numbers(one).map(Level::Lengths));
+    let levels = levels.iter().map(level).collect::<Option<Vec<_>>>()?;
+    Batch::of_numbers(rows, str::from_utf8(kind).ok()?, bytes, &levels, &numbers(missing)?).ok()
+}
+
+impl<'v> View<'v> {
+    /// `held` finds a batch by its number.
+    pub(crate) fn read<'h>(bytes: &'v [u8], held: impl Fn(u64) -> Option<&'h Batch>) -> Result<Self, &'static str> {
+        let mut why = INVALID;
+        Self::parse(Reader(bytes), held, &mut why).ok_or(why)
+    }
+
+    fn parse<'h>(
+        mut from: Reader<'v>,
+        held: impl Fn(u64) -> Option<&'h Batch>,
+        why: &mut &'static str,
+    ) -> Option<Self> {
+        let Value::Tuple(head) = tags::read(&mut from, 0, &mut "")? else { return None };
+        let [rows, width, source, chosen] = &head[..] else { return None };
+        let source = match source {
+            Value::Null => None,
+            Value::Bytes(stream) => Some(Batch::read_arrow(stream).ok()?),
+            number => Some(held(count(number)? as u64)?.clone()),
+        };
+        let (rows, mut given) = (count(rows)?, Vec::new());
+        for _ in 0..count(width)? {
+            from.byte().filter(|kind| *kind == mark::STR)?;
+            given.push((str::from_utf8(from.sized()?).ok()?, tags::read(&mut from, 0, why)?));
+        }
+        *why = INVALID;
+        // Rows are chosen only in the columns that stay.
+        let kept = given.iter().filter_map(|(name, column)| Some((*name, source.as_ref()?, count(column)?)));
+        let kept = Batch::of_columns(source.as_ref().map_or(rows, Batch::len), &Vec::from_iter(kept)).ok()?;
+        let kept = numbers(chosen).map_or(Ok(kept.clone()), |chosen| kept.only(&chosen)).ok()?;
+        let mut positions = 0..kept.names().len();
+        let column = |(name, column)| {
+            let column = match column {
+                Value::List(cells) if cells.len() == rows => Column::of_cells(cells),
+                Value::Tuple(parts) => Column::Of(of_numbers(rows, &parts)?, 0),
+                number => Column::Of(kept.clone(), count(&number).and(positions.next())?),
+            };
+            Some((name, column))
+        };
+        let columns = given.into_iter().map(column).collect::<Option<_>>()?;
+        let keys = match from.byte() {
+            None => None,
+            Some(mark::LIST) if from.len()? == rows => Some((0..rows).map(|_| from.value()).collect::<Option<_>>()?),
+            Some(_) => return None,
+        };
+        (kept.len() == rows).then_some(Self { rows, columns, keys })
+    }
+
+    /// `None` if a column has no one type.
+    pub(crate) fn batch(&self) -> Option<Batch> {
+        let columns = self.columns.iter().map(|(name, column)| match column {
+            Column::Of(batch, n) => Some((*name, batch, *n)),
+            Column::Mixed(_) => None,
+        });
+        Batch::of_columns(self.rows, &columns.collect::<Option<Vec<_>>>()?).ok()
+    }
+
+    pub(super) fn rows(&self) -> Result<Vec<Value<'_>>, String> {
+        let mut rows = vec![Vec::new(); self.rows];
+        for (name, column) in &self.columns {
+            let cells = match column {
+                Column::Of(batch, n) => batch.cells(*n)?,
+                Column::Mixed(structs) => {
+                    structs.iter().flat_map(Value::fields).map(|(_, cell)| cell.clone()).collect()
+                }
+            };
+            rows.iter_mut().zip(cells).for_each(|(row, cell)| row.push((name.as_bytes().into(), cell)));
+        }
+        Ok(rows.into_iter().map(Value::Struct).collect())
+    }
+}
+
+impl<'v> Column<'v> {
+    fn of_cells(cells: Vec<Value<'v>>) -> Self {
+        let alone = |cell| Value::Struct(vec![(b""[..].into(), cell)]);
+        let structs = Vec::from_iter(cells.into_iter().map(alone));
+        let batch = match structs.is_empty() {
+            true => Batch::of_rows(&[alone(Value::Null)]).and_then(|batch| batch.only(&[]).ok()),
+            false => Batch::of_rows(&structs),
+        };
+        batch.map_or(Self::Mixed(structs), |batch| Self::Of(batch, 0))
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    /// The rows 0 and 2 of batch 7, with its column, with new cells, with arrays of `f4`, and with keys.
+    fn view() -> Vec<u8> {
+        let bytes = |numbers: &[u32]| Value::Bytes(numbers.iter().flat_map(|n| n.to_ne_bytes()).collect());
+        let head = Value::Tuple(vec![Value::Int(2), Value::Int(3), Value::Int(7), bytes(&[0, 2])]);
+        let cells = Value::List(vec![Value::text(b"a"), Value::Null]);
+        let levels = Value::List(vec![bytes(&[0, 1]), Value::Int(1)]);
+        let arrays = Value::Tuple(vec![Value::text(b"f4"), bytes(&[0.5f32.to_bits()]), levels, bytes(&[0])]);
+        let [kept, new, vector] = [b"k", b"n", b"v"].map(|name| Value::text(name));
+        let mut out = Vec::new();
+        for part in [&head, &kept, &Value::Int(0), &new, &cells, &vector, &arrays, &cells] {
+            tags::write(part, mark::LIST, &mut out);
+        }
+        out
+    }
+
+    fn read(bytes: &[u8]) -> Result<String, String> {
+        let source = Batch::of_rows(&[1, 2, 3].map(|n| Value::Struct(vec![(b"s".into(), Value::Int(n))]))).unwrap();
+        let view = View::read(bytes, |number| (number == 7).then_some(&source))?;
+        let cells = |row: &Value<'_>| format!("{:?}", Vec::from_iter(row.fields().iter().map(|(_, cell)| cell)));
+        Ok(view.rows()?.iter().map(cells).collect())
+    }
+
+    #[test]
+    fn a_view_has_the_chosen_rows_with_their_new_cells() {
+        assert_eq!(read(&view()).unwrap(), "[Int(1), Text([97]), Null][Int(3), Null, List([List([Float(0.5)])])]");
+    }
+
+    #[test]
+    fn damaged_views_cause_no_panic() {
+        let whole = view();
+        assert_eq!(
+            (0..whole.len()).filter(|len| read(&whole[..*len]).is_ok()).count(),
+            1,
+            "only the keys may be absent"
+        );
+        for (at, byte) in (0..whole.len()).flat_map(|at| [0, 1, 3, 127, 255].map(|byte| (at, byte))) {
+            let mut damaged = whole.clone();
+            damaged[at] = byte;
+            let _ = read(&damaged);
+        }
+    }
+}

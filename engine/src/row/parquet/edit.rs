@@ -1,0 +1,120 @@
+//! Batches that are made of the rows and columns of others, and of arrays of numbers.
+
+use std::sync::Arc;
+
+use arrow_array::types::*;
+use arrow_array::{ArrayRef, ArrowPrimitiveType, BooleanArray, FixedSizeListArray, ListArray, PrimitiveArray};
+use arrow_buffer::{BooleanBuffer, BooleanBufferBuilder, Buffer, NullBuffer, OffsetBuffer};
+use arrow_schema::{ArrowError, Field};
+use arrow_select::filter::filter_record_batch;
+
+use super::Batch;
+use super::batch::{MAX_ROWS, assembled, guarded, marked};
+use crate::row::Level;
+
+fn invalid() -> ArrowError {
+    ArrowError::InvalidArgumentError("the parts of a column do not fit together".into())
+}
+
+/// `len` bits, of which those with these numbers are set.
+fn bits(len: usize, set: &[u32]) -> Result<BooleanBuffer, ArrowError> {
+    (len <= MAX_ROWS && set.is_sorted_by(|a, b| a < b) && set.last().is_none_or(|last| (*last as usize) < len))
+        .then_some(())
+        .ok_or_else(invalid)?;
+    let mut bits = BooleanBufferBuilder::new(len);
+    bits.append_n(len, false);
+    set.iter().for_each(|n| bits.set_bit(*n as usize, true));
+    Ok(bits.finish())
+}
+
+fn numbers<T: ArrowPrimitiveType>(bytes: &[u8], nulls: Option<NullBuffer>) -> Result<ArrayRef, ArrowError> {
+    bytes.len().is_multiple_of(size_of::<T::Native>()).then_some(()).ok_or_else(invalid)?;
+    Ok(Arc::new(PrimitiveArray::<T>::try_new(Buffer::from(bytes).into(), nulls)?))
+}
+
+fn nested(kind: &str, bytes: &[u8], levels: &[Level], nulls: Option<NullBuffer>) -> Result<ArrayRef, ArrowError> {
+    let Some((level, inner)) = levels.split_first() else {
+        let of_kind = match kind {
+            "i1" => numbers::<Int8Type>,
+            "i2" => numbers::<Int16Type>,
+            "i4" => numbers::<Int32Type>,
+            "i8" => numbers::<Int64Type>,
+            "u1" => numbers::<UInt8Type>,
+            "u2" => numbers::<UInt16Type>,
+            "u4" => numbers::<UInt32Type>,
+            "u8" => numbers::<UInt64Type>,
+            "f2" => numbers::<Float16Type>,
+            "f4" => numbers::<Float32Type>,
+            "f8" => numbers::<Float64Type>,
+            _ => return Err(invalid()),
+        };
+        return of_kind(bytes, nulls);
+    };
+    let items = nested(kind, bytes, inner, None)?;
+    let item = Arc::new(Field::new_list_field(items.data_type().clone(), true));
+    Ok(match level {
+        Level::Fixed(len) => {
+            Arc::new(FixedSizeListArray::try_new(item, (*len).try_into().unwrap_or(-1), items, nulls)?)
+        }
+        Level::Lengths(all) => {
+            (all.iter().map(|len| u64::from(*len)).sum::<u64>() == items.len() as u64)
+                .then_some(())
+                .ok_or_else(invalid)?;
+            let offsets = OffsetBuffer::from_lengths(all.iter().map(|len| *len as usize));
+            Arc::new(ListArray::try_new(item, offsets, items, nulls)?)
+        }
+    })
+}
+
+impl Batch {
+    /// The bytes of its cells.
+    pub fn size(&self) -> usize {
+        self.0.columns().iter().map(|array| array.to_data().get_slice_memory_size().unwrap_or(0)).sum()
+    }
+
+    /// The rows with these numbers.
+    ///
+    /// # Errors
+    /// Fails unless the numbers ascend, and it has such rows.
+    pub fn only(&self, rows: &[u32]) -> Result<Self, String> {
+        guarded(|| filter_record_batch(&self.0, &BooleanArray::new(bits(self.len(), rows)?, None)).map(Self))
+    }
+
+    /// A batch of `rows` rows. Each of its columns is given by its new name, a batch, and its number in that batch.
+    ///
+    /// # Errors
+    /// Fails if a column is missing, or has another number of rows.
+    pub fn of_columns(rows: usize, columns: &[(&str, &Self, usize)]) -> Result<Self, String> {
+        let column = |(name, from, n): &(&str, &Self, usize)| {
+            let field = from.0.schema_ref().fields().get(*n)?;
+            Some((Field::clone(field).with_name(*name), from.0.column(*n).clone()))
+        };
+        guarded(|| {
+            let all = columns.iter().map(column).collect::<Option<_>>().filter(|_| rows <= MAX_ROWS);
+            let (fields, arrays): (Vec<_>, Vec<_>) = all.ok_or_else(invalid)?;
+            let has_own_rows = columns.iter().any(|(_, from, _)| from.has_own_rows());
+            assembled(marked(fields, has_own_rows), arrays, rows).map(Self)
+        })
+    }
+
+    /// A batch of one column, whose cells are numbers in these `levels` of lists. The rows in `missing` have no value.
+    ///
+    /// `kind` names the type of the numbers as NumPy does, such as `f4`. `bytes` has all of them, in this machine's byte order.
+    ///
+    /// # Errors
+    /// Fails if the arguments do not fit together.
+    pub fn of_numbers(
+        rows: usize,
+        kind: &str,
+        bytes: &[u8],
+        levels: &[Level],
+        missing: &[u32],
+    ) -> Result<Self, String> {
+        guarded(|| {
+            (levels.len() < crate::row::MAX_DEPTH).then_some(()).ok_or_else(invalid)?;
+            let nulls = NullBuffer::new(!&bits(rows, missing)?);
+            let array = nested(kind, bytes, levels, Some(nulls).filter(|_| !missing.is_empty()))?;
+            assembled(marked(vec![Field::new("", array.data_type().clone(), true)], false), vec![array], rows).map(Self)
+        })
+    }
+}

@@ -1,0 +1,172 @@
+"""Python's values as the cells of a column that the program builds. docs/reference/formats.md has the table of types."""
+
+from __future__ import annotations
+
+import io
+import json
+import math
+import pickle
+from array import array
+from datetime import date, datetime, time, timedelta
+from decimal import Decimal
+from itertools import chain, repeat
+from typing import Any, NamedTuple, Sequence
+
+from gristmill._codec.tags import FIRST_DAY, MAX_DEPTH, with_tags
+from gristmill._codec.types import Unknown, as_json, simpler, tagged
+from gristmill._program.values import PLAIN
+
+JSON = json.JSONEncoder(ensure_ascii=False, default=as_json).encode
+INT64 = range(-(2**63), 2**63)
+# Equal values of these types cannot be told apart. That is not so for 0.0 and -0.0, or for Decimals and times.
+EXACT = {int, str, bool, bytes, date, type(None)}
+# The estimated bytes of a small value.
+SMALL = 32
+
+
+def name_of(key: Any) -> str:
+    """The key of a dictionary as the name of a field."""
+    text = JSON(key)
+    return str(json.loads(text)) if text.startswith('"') else text
+
+
+def packable(value: Any) -> Any:
+    """The value in types that marshal preserves. A date, a time, a Decimal or a UUID gets a tag."""
+    kind = type(value)
+    if kind in PLAIN:
+        return value
+    if kind is dict:
+        if set(map(type, value)) <= {str}:
+            if set(map(type, value.values())) <= PLAIN:
+                return value
+            return {name: item if type(item) in PLAIN else packable(item) for name, item in value.items()}
+        if None in value:
+            raise Unknown("a field with the name None, as a row of CSV has for cells beyond its header")
+        named = {name_of(name): packable(item) for name, item in value.items()}
+        if len(named) < len(value):
+            raise Unknown("two keys of a dictionary that have the same text")
+        return named
+    if kind is date:
+        return ..., b"d", value.toordinal() - FIRST_DAY
+    if kind is list or kind is tuple:
+        return value if set(map(type, value)) <= PLAIN else kind(map(packable, value))
+    found = tagged(value)
+    if found:
+        return (..., *found)
+    return float(value) if isinstance(value, Decimal) else packable(simpler(value))
+
+
+def are_read_back(cells: Sequence[Any], depth: int = 0) -> bool:
+    """Whether one column of Arrow holds these cells, and gives them back just as they are."""
+    present = [cell for cell in cells if cell is not None]
+    kind, *others = set(map(type, present)) or {str}
+    if others or depth > MAX_DEPTH:
+        return False
+    if kind is list:
+        return are_read_back(list(chain.from_iterable(present)), depth + 1)
+    if kind is dict:
+        names = list(present[0])
+        is_struct = set(map(type, names)) == {str} and all(list(cell) == names for cell in present)
+        return is_struct and all(are_read_back(column, depth + 1) for column in zip(*map(dict.values, present)))
+    if kind is Decimal and len({cell.as_tuple().exponent for cell in present}) > 1:
+        return False
+    if kind in (Decimal, datetime, time, timedelta):
+        return with_tags(present) is not None
+    return min(present) in INT64 and max(present) in INT64 if kind is int else kind in (str, float, bool, bytes, date)
+
+
+def are_same(cells: Sequence[Any], others: Sequence[Any]) -> bool:
+    """Whether two columns have equal values of the same types. NaN equals NaN."""
+    kinds = list(map(type, cells))
+    if kinds != list(map(type, others)):
+        return False
+    if EXACT.issuperset(kinds):
+        return list(cells) == list(others)
+    try:
+        return without_references(cells) == without_references(others)
+    except Exception:
+        return False
+
+
+def without_references(cells: Sequence[Any]) -> bytes:
+    """A pickle that does not show which of the values are one object."""
+    pickler = pickle.Pickler(file := io.BytesIO(), 4)
+    pickler.fast = True
+    pickler.dump(list(cells))
+    return file.getvalue()
+
+
+def weight(value: Any, depth: int = 0) -> int:
+    """An estimate of the bytes of a value. A list is judged by its first item."""
+    if isinstance(value, (str, bytes)):
+        return SMALL + len(value)
+    if isinstance(value, (list, tuple, dict)) and value and depth < MAX_DEPTH:
+        return (
+            sum(weight(item, depth + 1) for item in value.values()) if isinstance(value, dict) else len(value) * weight(value[0], depth + 1)
+        )
+    return SMALL + (getattr(value, "nbytes", 0) if is_array(value) else 0)
+
+
+def is_array(value: object) -> bool:
+    """Whether a value is an array or a scalar of NumPy, or a tensor."""
+    cls = type(value)
+    return hasattr(cls, "__array__") and hasattr(cls, "shape") and not (hasattr(cls, "mask") or hasattr(cls, "columns"))
+
+
+def as_array(value: Any) -> Any:
+    """An array of NumPy. It may share the memory of the value."""
+    import numpy
+
+    if hasattr(value, "detach"):
+        value = value.detach().cpu()
+        # NumPy lacks the short floats of PyTorch.
+        value = value.float() if "bfloat" in str(value.dtype) or "float8" in str(value.dtype) else value
+    return numpy.asarray(value)
+
+
+class Numbers(NamedTuple):
+    """A column of arrays or scalars, which keep their type. As the arguments of `Batch::of_numbers` in engine/src/row/parquet/edit.rs."""
+
+    kind: str
+    data: bytes
+    # For each dimension: its one length, or the length of each list.
+    levels: list[int | bytes]
+    missing: bytes
+
+    def to_arrow(self) -> Any:
+        import numpy
+        import pyarrow
+
+        column = pyarrow.array(numpy.frombuffer(self.data, self.kind))
+        for depth, level in reversed(list(enumerate(self.levels))):
+            if isinstance(level, int):
+                column = pyarrow.FixedSizeListArray.from_arrays(column, level)
+                continue
+            offsets = numpy.concatenate([[0], numpy.frombuffer(level, "u4").cumsum()]).astype("i4")
+            is_missing = numpy.zeros(len(offsets), bool)
+            is_missing[numpy.frombuffer(b"" if depth else self.missing, "u4")] = True
+            column = pyarrow.ListArray.from_arrays(pyarrow.array(offsets, mask=is_missing), column)
+        return column
+
+
+def as_numbers(cells: Sequence[Any], stacks: bool) -> Numbers | None:
+    """None unless the cells are arrays of numbers with one type and number of dimensions.
+
+    With `stacks`, arrays of one shape become lists of a fixed size, which the format "numpy" shows as one array.
+    """
+    if not all(cell is None or is_array(cell) for cell in cells):
+        return None
+    arrays = [None if cell is None else as_array(cell) for cell in cells]
+    forms = {(one.dtype, one.ndim) for one in arrays if one is not None}
+    if len(forms) != 1:
+        return None
+    ((dtype, dimensions),) = forms
+    if dtype.kind not in "iuf" or dtype.itemsize > 8 or not dtype.isnative:
+        return None
+    missing, nothing = array("I", [n for n, one in enumerate(arrays) if one is None]), bytes(0 if dimensions else dtype.itemsize)
+    shapes = [(0,) * dimensions if one is None else one.shape for one in arrays]
+    levels: list[int | bytes] = list(shapes[0])
+    if not (stacks and len(set(shapes)) == 1 and all(shapes[0])):
+        levels = [array("I", chain(*(repeat(shape[n], math.prod(shape[:n])) for shape in shapes))).tobytes() for n in range(dimensions)]
+    data = b"".join(nothing if one is None else one.tobytes() for one in arrays)
+    return Numbers(f"{dtype.kind}{dtype.itemsize}", data, levels, missing.tobytes())

@@ -1,0 +1,81 @@
+"""Turns what a function over batches returns into records. A table or a list stays `Whole`."""
+
+from __future__ import annotations
+
+from collections.abc import Mapping
+from typing import Any, Iterable, Iterator
+
+from gristmill._codec import arrow
+from gristmill._codec.cells import as_array, is_array
+from gristmill._codec.tables import Whole, fields_of, is_table, records_of, settled
+from gristmill._program.user_warnings import warn
+from gristmill._program.values import IMMUTABLE, shown
+
+RECORDS = IMMUTABLE | {dict, list, tuple}
+
+
+def of_batch(format_: str, column: str | None, given: Any, made: Any) -> Iterable[Any]:
+    """`given` is the list or the batch of Arrow that the function has got in this format. With a `column`, it has returned only that."""
+    like = None if type(given) is list or format_ in ("list", "pyarrow") else given
+    if column is not None:
+        return (Whole(with_column(given, column, made)),)
+    if isinstance(made, Mapping) and made:
+        return (Whole(of_columns(made, like if format_ == "numpy" else None)),)
+    if isinstance(made, (Mapping, str, bytes)):
+        raise TypeError(f"the function of map_batches must return a list of records or a table, not {shown(made)}")
+    schema = None if like is None else like.schema
+    if type(made) is list or is_table(made):
+        return (Whole(made) if type(made) is list else Whole(settled(made), schema),)
+    return yielded(made, format_, schema) if hasattr(made, "__next__") else iter(records_of(made))
+
+
+def yielded(results: Iterator[Any], format_: str, schema: Any) -> Iterator[Any]:
+    """A generator may yield records and tables."""
+    for one in results:
+        if type(one) not in RECORDS and is_table(one):
+            one = Whole(settled(one), schema)
+        elif format_ == "numpy" and type(one) is dict and one and all(getattr(value, "ndim", 0) for value in one.values()):
+            warn("a dictionary of arrays that map_batches yields is one record; for a batch, return it, or yield pyarrow.table(...)")
+        yield one
+
+
+def length_of(name: object, column: Any) -> int:
+    if isinstance(column, (str, bytes, Mapping, set)) or not hasattr(column, "__len__") or getattr(column, "ndim", 1) == 0:
+        raise TypeError(
+            f"the function must return a list of records or a table, but its column {name!r} is {shown(column)}; "
+            "a column is a list, an array or a Series with a value for each row"
+        )
+    return len(column)
+
+
+def of_columns(columns: Mapping[Any, Any], like: Any) -> Any:
+    """A table, or rows if Arrow cannot hold the columns. `like` is the batch whose arrays the function has got."""
+    lengths = {name: length_of(name, column) for name, column in columns.items()}
+    if len(set(lengths.values())) > 1:
+        raise ValueError(f"the columns that the function has returned differ in their lengths: {shown(lengths)}")
+    if arrow.is_installed() and all(type(name) is str for name in columns):
+        try:
+            return arrow.of_arrays(columns, like)
+        except (TypeError, ValueError):
+            pass
+    return [dict(zip(columns, row)) for row in zip(*map(values_of, columns.values()))]
+
+
+def values_of(column: Any) -> list[Any]:
+    """The rows of a matrix stay arrays."""
+    if is_array(column) and not hasattr(column, "to_list"):
+        return list(array) if (array := as_array(column)).ndim > 1 else list(array.tolist())
+    method = next((name for name in ("to_pylist", "to_list") if hasattr(column, name)), None)
+    return list(getattr(column, method)() if method else column)
+
+
+def with_column(given: Any, name: str, made: Any) -> Any:
+    if length_of(name, made) != len(given):
+        raise ValueError(f"the function has returned {len(made)} values for the column {name!r} of {len(given)} rows")
+    if type(given) is not list:
+        try:
+            column, at = arrow.of_array(name, made), given.schema.get_field_index(name)
+            return given.append_column(name, column) if at < 0 else given.set_column(at, name, column)
+        except (TypeError, ValueError):
+            given = given.to_pylist()
+    return [{**fields_of(row), name: value} for row, value in zip(given, values_of(made))]

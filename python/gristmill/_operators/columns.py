@@ -1,0 +1,96 @@
+"""The operators that add, choose and rename the columns of rows. Messages of errors take their record from the local variable `record`."""
+
+from __future__ import annotations
+
+from typing import Any, Iterable, Iterator, Mapping, Sequence
+
+from gristmill._calls.awaiting import READY, awaited
+from gristmill._codec.tables import fields_of, missing_column
+from gristmill._operators.base import Operator
+from gristmill._operators.each import OfRows
+from gristmill._task.views import View
+from gristmill._task.writer import Record, Records, UserFunction
+
+# A row, or the columns of a view.
+Named = Mapping[str, Any]
+
+
+class WithColumn(OfRows):
+    def __init__(self, function: UserFunction, name: str) -> None:
+        super().__init__(function)
+        self.name = name
+
+    def apply(self, records: Records) -> Iterator[Record]:
+        function, name, ready = self.function, self.name, READY
+        for record in records:
+            made = function(record)
+            yield {**(record if type(record) is dict else fields_of(record)), name: made if type(made) in ready else awaited(made)}
+
+    def arranged(self, columns: Named, is_strict: bool) -> dict[str, Any]:
+        return {**columns, self.name: []}
+
+    def needs(self, later: set[str] | None) -> set[str] | None:
+        return super().needs(later and later - {self.name})
+
+
+class Projection(Operator):
+    """Treats rows and the columns of views alike."""
+
+    takes_views = True
+
+    def write(self, records: Records) -> None:
+        self.out.write(self.apply(records))
+
+    def apply(self, records: Records) -> Iterator[Record]:
+        cursor = self.cursor if self.cursor and self.cursor.is_narrow else None
+        for record in records:
+            # A narrow row lacks the columns that no function reads. `Open` has checked those of its table.
+            yield self.arranged(record if type(record) is dict else fields_of(record), not (cursor and cursor.place()[0]))
+
+    def write_view(self, view: View) -> None:
+        self.out.write_view(View(view.source, view.numbers, self.arranged(view.columns, True)))
+
+
+def require(names: Iterable[str], columns: Named, advice: str = "") -> None:
+    for name in names:
+        if name not in columns:
+            raise missing_column(name, columns, advice)
+
+
+class Select(Projection):
+    def __init__(self, names: Sequence[str]) -> None:
+        self.names, self.label = names, f"select {', '.join(names)}"
+
+    def arranged(self, columns: Named, is_strict: bool) -> dict[str, Any]:
+        require(self.names if is_strict else (), columns)
+        return {name: columns[name] for name in self.names if name in columns}
+
+    def needs(self, later: set[str] | None) -> set[str] | None:
+        return set(self.names) if later is None else later.intersection(self.names)
+
+
+class Drop(Projection):
+    def __init__(self, names: Sequence[str], is_strict: bool) -> None:
+        self.names, self.is_strict, self.label = dict.fromkeys(names), is_strict, f"drop {', '.join(names)}"
+
+    def arranged(self, columns: Named, is_strict: bool) -> dict[str, Any]:
+        require(self.names if is_strict and self.is_strict else (), columns, "to allow that, add strict=False")
+        return {name: column for name, column in columns.items() if name not in self.names}
+
+
+class Rename(Projection):
+    label = "rename"
+
+    def __init__(self, names: dict[str, str], is_strict: bool) -> None:
+        self.names, self.is_strict = names, is_strict
+
+    def arranged(self, columns: Named, is_strict: bool) -> dict[str, Any]:
+        require(self.names if is_strict and self.is_strict else (), columns, "to allow that, add strict=False")
+        renamed = {self.names.get(name, name): column for name, column in columns.items()}
+        if len(renamed) < len(columns):
+            taken = next(new for old, new in self.names.items() if old in columns and new in columns and new not in self.names)
+            raise ValueError(f"rename would give a record two columns {taken!r}; drop or rename the other one")
+        return renamed
+
+    def needs(self, later: set[str] | None) -> set[str] | None:
+        return later and later | {old for old, new in self.names.items() if new in later}

@@ -1,0 +1,197 @@
+"""Lets operators that choose rows or change columns work on views, so that the other columns keep their types.
+
+`with_views` puts an `Open` before each run of such operators. If the run has functions, `Open` gives them rows, and a `Close` after
+them makes a view of the rows that arrive. Records that come from no table pass both unchanged.
+"""
+
+from __future__ import annotations
+
+import traceback
+from collections import deque
+from itertools import takewhile
+from typing import Any, Iterator, Sequence
+
+from gristmill._calls.copies import restored, snapshot
+from gristmill._codec import arrow
+from gristmill._codec.cells import are_same, weight
+from gristmill._operators.base import Beginning, Operator
+from gristmill._operators.ends import WithKeys
+from gristmill._program.values import IMMUTABLE
+from gristmill._task.position import Cursor
+from gristmill._task.views import Columns, Row, Source, View
+from gristmill._task.writer import Record, Records, Table
+
+# Maximum bytes of the batches whose rows wait for other interpreters.
+MAX_OPEN_BYTES = 64 << 20
+# Bytes of new cells at which a view is passed on.
+VIEW_BYTES = 2 << 20
+
+
+def with_views(chain: Sequence[Operator]) -> Iterator[Operator]:
+    """Adds an `Open` to each run that gets tables, and that leads to an operator which takes them."""
+    rest = deque(chain)
+    while rest:
+        yield (before := rest.popleft())
+        run = list(takewhile(lambda one: one.takes_views, rest)) if before.gives_tables else []
+        taker = rest[len(run)] if len(run) < len(rest) else WithKeys(any(one.sorts for one in run))
+        if not (run and taker.takes_tables):
+            continue
+        # A limit must stop the functions before it at the very row.
+        calling = [n + 1 for n, one in enumerate(run) if one.calls]
+        lazy = run[: max(calling + [n + 1 for n, one in enumerate(run) if one.stops])] if calling else []
+        reads: set[str] | None = set()
+        for one in reversed(lazy):
+            reads = one.needs(reads)
+        yield Open(None if reads is None else sorted(reads), bool(lazy) or taker.keeps_rows)
+        yield from (rest.popleft() for _ in lazy)
+        yield from [Close(all(one.is_proven() for one in lazy), len(lazy) == len(run) and isinstance(taker, WithKeys))] if lazy else []
+        yield from (rest.popleft() for _ in run[len(lazy) :])
+        rest.extend([taker] if isinstance(taker, WithKeys) else [])
+
+
+class Open(Beginning):
+    takes_tables = keeps_tables = True
+
+    def __init__(self, reads: list[str] | None, keeps_rows: bool) -> None:
+        """`reads` are the columns that the functions need, unless they may need any."""
+        self.reads, self.keeps_rows = reads, keeps_rows
+        self.label = f"columns {', '.join(reads)}" if reads else ""
+
+    def begin(self) -> None:
+        self.cursor, self.task.cursor = self.task.cursor, None
+        if self.cursor:
+            self.cursor.is_narrow = self.reads is not None
+            *self.operators, self.close = self.cursor.operators
+            self.task.openings.append(self)
+
+    def apply(self, records: Records) -> Records:
+        return records
+
+    def write_table(self, batch: Table, is_borrowed: bool = False) -> None:
+        for stream in arrow.streams_of(batch):
+            self.write_view(View.of_all(Source.of_stream(stream.to_pybytes())))
+
+    def write_view(self, view: View) -> None:
+        cursor, source = self.cursor, view.source
+        if not cursor:
+            return self.out.write_view(view)
+        assert isinstance(self.close, Close)
+        self.close.opened.append(View(source, (), self.columns_before(self.close, source)))
+        cursor.source, cursor.count = source, 0
+        for rows in source.lists(self.reads):
+            cursor.count += len(rows)
+            cursor.left = self.task.position.through(rows) if isinstance(source.reference, int) else iter(rows)
+            self.out.write(cursor.left)
+        cursor.source = None
+        if sum(one.source.size for one in self.close.opened) > MAX_OPEN_BYTES:
+            for window in cursor.windows:
+                window.drain()
+        if all(window.is_idle() for window in cursor.windows):
+            self.close.finish_before(None)
+
+    def columns_before(self, operator: object, source: Source) -> Columns:
+        """The columns of the rows that an operator gets. Those that functions make have no cells yet."""
+        columns = View.of_all(source).columns
+        for one in takewhile(lambda one: one is not operator, self.operators):
+            columns = one.arranged(columns, self.reads is not None)
+        return columns
+
+    def oldest(self) -> int | None:
+        assert isinstance(self.close, Close)
+        return next((view.source.reference for view in self.close.opened if isinstance(view.source.reference, int)), None)
+
+    def complete(self, error: BaseException) -> None:
+        assert self.cursor
+        source, number = self.cursor.place()
+        frames = [frame.f_locals for frame, _ in traceback.walk_tb(error.__traceback__) if "record" in frame.f_locals]
+        failed = next((own for own in reversed(frames) if any(own.get("self") is one for one in self.operators)), None)
+        if isinstance(source, Source) and failed and self.reads is not None and type(row := failed["record"]) is dict:
+            columns = self.columns_before(failed["self"], source)
+            columns = {name: [row[name]] if name in row else column for name, column in columns.items()}
+            (whole,) = View(source, [number], columns).records(self.task.streams)
+            row.clear()
+            row.update(whole)
+
+
+class Close(Operator):
+    def __init__(self, is_proven: bool, is_keyed: bool) -> None:
+        """`is_proven` says that the functions only read fields of their rows. With `is_keyed`, each row comes after its key."""
+        self.are_read_only, self.is_keyed = is_proven, is_keyed
+        # The tables whose rows may still arrive, each with the columns that these should have.
+        self.opened: deque[View] = deque()
+        # The records of the first of them that are not passed on yet, their numbers in it, and the bytes of their new cells.
+        self.records: list[Record] = []
+        self.numbers: list[int] = []
+        self.bytes = 0
+        self.has_sent = False
+
+    def begin(self) -> None:
+        self.cursor = self.task.cursor = Cursor(self)
+
+    def write(self, records: Records) -> None:
+        if not self.opened:
+            return self.out.write(records)
+        assert self.cursor
+        kind: Any = tuple if self.is_keyed else dict
+        place, current, made = self.cursor.place, None, []
+        for record in records:
+            source, number = place()
+            if source is None or type(record) is not kind:
+                self.send()
+                self.out.write((record,))
+                continue
+            if source is not current:
+                self.finish_before(current := source)
+                made = list(self.opened[0].made())
+            self.records.append(record)
+            self.numbers.append(number)
+            if made:
+                self.keep(record[1] if self.is_keyed else record, made)
+
+    def keep(self, row: Row, names: list[str]) -> None:
+        """Copies new cells, because a function may use the same object for its next result."""
+        for name in names:
+            if type(cell := row.get(name)) not in IMMUTABLE:
+                row[name] = restored(snapshot(cell))
+            self.bytes += weight(cell)
+        if self.bytes > VIEW_BYTES:
+            self.send()
+
+    def finish_before(self, source: object) -> None:
+        """No further row of earlier tables will arrive."""
+        while self.opened and self.opened[0].source is not source:
+            self.send()
+            view = self.opened.popleft()
+            if not self.has_sent:
+                # An output without rows still has columns.
+                self.has_sent = True
+                self.out.write_view(View(view.source, (), view.columns, [] if self.is_keyed else None))
+
+    def send(self) -> None:
+        if not self.records:
+            return
+        records, numbers, view = self.records, self.numbers, self.opened[0]
+        self.records, self.numbers, self.bytes, self.has_sent = [], [], 0, True
+        keys, rows = map(list, zip(*records)) if self.is_keyed else (None, records)
+        columns = self.columns_of(rows, numbers, view)
+        self.out.write(records) if columns is None else self.out.write_view(View(view.source, numbers, columns, keys))
+
+    def columns_of(self, rows: list[Row], numbers: list[int], view: View) -> Columns | None:
+        """A function may have changed its row. A column stays that of the source only if none of its cells has changed."""
+        names = list(rows[0])
+        if not self.are_read_only and not (set(map(type, names)) <= {str} and all(list(row) == names for row in rows)):
+            return None
+        columns: Columns = dict(view.columns) if self.are_read_only else {name: view.columns.get(name, []) for name in names}
+        for name, cells in zip(names, zip(*map(dict.values, rows))):
+            if not isinstance(column := columns[name], int) or self.has_changed(cells, view.source, column, numbers):
+                columns[name] = list(cells)
+        return columns
+
+    def has_changed(self, cells: Sequence[Any], source: Source, column: int, numbers: list[int]) -> bool:
+        if self.are_read_only and IMMUTABLE.issuperset(map(type, cells)):
+            return False
+        return not are_same(cells, list(map(source.originals[source.names[column]].__getitem__, numbers)))
+
+    def flush(self) -> None:
+        self.finish_before(None)
+        self.out.flush()

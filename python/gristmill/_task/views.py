@@ -1,0 +1,106 @@
+"""A view is a batch of Arrow that the program holds, with the changes that operators have made: fewer rows, and other columns.
+
+The columns that no function reads never enter the interpreter. The other sides are `input/views.rs` and `output/views.rs` in
+code/src/python.
+"""
+
+from __future__ import annotations
+
+import functools
+import marshal
+import struct
+from array import array
+from itertools import chain
+from typing import Any, Dict, Iterable, List, Mapping, Sequence, Union
+
+from gristmill._codec import arrow
+from gristmill._codec.tables import arrow_column
+from gristmill._task.frames import Up
+from gristmill._task.streams import Streams
+
+Row = Dict[str, Any]
+# By name: the number of a column in the source, or the cells that a function has made.
+Columns = Dict[str, Union[int, List[Any]]]
+
+
+class Source:
+    """The batch of a view."""
+
+    def __init__(self, reference: int | bytes, names: list[str], length: int, size: int, is_arrow: bool, content: Any) -> None:
+        """`reference` is its number in the program, or else its stream of Arrow. `content` has the columns that functions read."""
+        self.reference, self.names, self.length, self.size = reference, names, length, size
+        self.is_arrow, self.content = is_arrow, content
+
+    @classmethod
+    def of_frame(cls, number: int, frame: memoryview) -> Source:
+        end = 4 + struct.unpack_from("<I", frame)[0]
+        names, length, size, is_arrow = marshal.loads(frame[4:end])
+        return cls(number, names, length, size, is_arrow, frame[end:])
+
+    @classmethod
+    def of_stream(cls, stream: bytes) -> Source:
+        batch = arrow.parsed(stream)
+        return cls(stream, batch.schema.names, len(batch), len(stream), True, stream)
+
+    def lists(self, reads: Sequence[str] | None = None) -> Iterable[list[Row]]:
+        """Decodes the content into new rows. They have at least the columns in `reads`."""
+        if not self.is_arrow:
+            from gristmill._codec.columns import lists_of_rows
+
+            return lists_of_rows(self.content)
+        batch = arrow.parsed(self.content)
+        batch = batch if reads is None else batch.select([n for n, name in enumerate(batch.schema.names) if name in reads])
+        return [batch.to_pylist() if batch.num_columns else [{} for _ in range(self.length)]]
+
+    @functools.cached_property
+    def originals(self) -> dict[str, Sequence[Any]]:
+        """The cells of each column in the content, as no function has had them."""
+        rows = list(chain.from_iterable(self.lists()))
+        return dict(zip(rows[0], zip(*map(dict.values, rows))))
+
+
+def encoded(length: int, columns: Mapping[str, object], source: object = None, numbers: object = None, keys: object = None) -> bytes:
+    parts: list[Any] = [(length, len(columns), source, numbers), *chain.from_iterable(columns.items()), *([] if keys is None else [keys])]
+    return b"".join(marshal.dumps(part, 2) for part in parts)
+
+
+class View:
+    def __init__(self, source: Source, numbers: Sequence[int], columns: Columns, keys: list[Any] | None = None) -> None:
+        """`numbers` are those of its rows in the source, in ascending order. With `keys`, its records are pairs."""
+        self.source, self.numbers, self.columns, self.keys = source, numbers, columns, keys
+
+    @classmethod
+    def of_all(cls, source: Source) -> View:
+        return cls(source, range(source.length), {name: n for n, name in enumerate(source.names)})
+
+    def __len__(self) -> int:
+        return len(self.numbers)
+
+    def only(self, positions: Sequence[int]) -> View:
+        columns: Columns = {name: one if isinstance(one, int) else [one[n] for n in positions] for name, one in self.columns.items()}
+        return View(self.source, [self.numbers[n] for n in positions], columns)
+
+    def made(self) -> dict[str, list[Any]]:
+        """The columns that functions have made."""
+        return {name: column for name, column in self.columns.items() if not isinstance(column, int)}
+
+    def encoded(self, columns: Mapping[str, object], keys: object = None) -> bytes:
+        numbers = None if len(self) == self.source.length else array("I", self.numbers).tobytes()
+        return encoded(len(self), columns, self.source.reference, numbers, keys)
+
+    def fetched(self, streams: Streams, as_arrow: bool) -> Source:
+        """Asks the program for the columns that come from the source."""
+        kept = {name: column for name, column in self.columns.items() if isinstance(column, int)}
+        return Source.of_frame(0, memoryview(streams.ask(Up.FETCH, bytes([as_arrow]), self.encoded(kept))))
+
+    def records(self, streams: Streams) -> list[Any]:
+        made, rows = self.made(), list(chain.from_iterable(self.fetched(streams, False).lists(list(self.columns))))
+        if made:
+            rows = [{name: made[name][n] if name in made else row[name] for name in self.columns} for n, row in enumerate(rows)]
+        return rows if self.keys is None else list(zip(self.keys, rows))
+
+    def to_arrow(self, streams: Streams, stacks: bool) -> Any:
+        batch = arrow.parsed(self.fetched(streams, True).content)
+        for at, (name, column) in enumerate(self.columns.items()):
+            batch = batch if isinstance(column, int) else batch.add_column(at, name, arrow_column(name, column, stacks))
+        return batch
