@@ -19,7 +19,9 @@ OPERATORS = ("=", "==", "!=", "<", "<=", ">", ">=", "in", "not in")
 MAX_BYTES = 64 << 10
 KINDS = (str, int, float, Decimal, bool, date, time, datetime)
 # The letters that mean the same in the formats of `strptime` and of the crate chrono.
-LETTERS = "aAbBdfHIjmMpSyYz%"
+LETTERS = "aAbBdDeFGHIjmMpRSTuUVwWyY%"
+# What the others become. `FRACTION` and `ZONE_NAME` in code/src/python/codec/cells.rs explain the control characters.
+DIRECTIVES = {".%f": "%.f", "%f": "\1", "%Z": "\2", "%z": "%#z", "%c": "%a %b %d %T %Y", "%x": "%D", "%X": "%T"}
 
 
 def filters_of(given: Filters) -> list[list[Any]]:
@@ -70,6 +72,10 @@ def spelling(name: str, given: Any) -> dict[str, Any]:
     if kind not in (KINDS if format_ is None else (date, time, datetime)):
         kinds = ", ".join(kind.__name__ for kind in KINDS)
         raise TypeError(f"the type of {name!r} must be one of {kinds}, or a pair such as (date, '%d.%m.%Y'), not {given!r}")
-    if format_ is not None and (not set(re.findall("%(.?)", format_)) <= set(LETTERS) or re.search(r"(?<![.%])%f", format_)):
-        raise ValueError(f"the format of {name!r} may have %{', %'.join(LETTERS)}, and %f only after a point, unlike {format_!r}")
-    return {"kind": kind.__name__.lower(), "format": format_ and format_.replace(".%f", "%.f").replace("%z", "%#z")}
+
+    def translated(found: re.Match[str]) -> str:
+        if found[0] not in DIRECTIVES and not (found[1] and found[1] in LETTERS):
+            raise ValueError(f"the format of {name!r} has {found[0]!r}, which is no directive of strptime: {format_!r}")
+        return DIRECTIVES.get(found[0], found[0])
+
+    return {"kind": kind.__name__.lower(), "format": format_ and re.sub(r"\.%f|%(.?)", translated, format_)}

@@ -2,10 +2,16 @@
 
 use std::borrow::Cow;
 
-use chrono::format::{Parsed, StrftimeItems, parse};
+use chrono::format::{Parsed, StrftimeItems, parse_and_remainder};
 use chrono::{Datelike as _, NaiveDateTime, NaiveTime};
 use gristmill_engine::row::Value;
 use serde::Deserialize;
+
+/// What stands in a format for two directives that chrono reads otherwise than `strptime`: `%f` without a point, and `%Z`.
+const FRACTION: char = '\u{1}';
+const ZONE_NAME: char = '\u{2}';
+/// Highest exponent of a Decimal, and the negative of the lowest.
+const MAX_EXPONENT: i32 = 100;
 
 /// The type of a column, by its name in Python.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Deserialize)]
@@ -44,15 +50,36 @@ impl Spelling {
         parsed.ok_or_else(|| {
             let shown: String = String::from_utf8_lossy(&cell).chars().take(60).collect();
             let form = self.format.as_ref().map(|format| format!(" of the form {format}")).unwrap_or_default();
-            format!("{shown:?} is no {}{form}", format!("{:?}", self.kind).to_lowercase())
+            let form = form.replace(FRACTION, "%f").replace(ZONE_NAME, "%Z");
+            let is_mark = shown.len() <= 8 && !shown.contains(|c: char| c.is_ascii_digit());
+            let advice = is_mark.then(|| format!(" (if it stands for a missing value, add null_values=[{shown:?}])"));
+            format!("{shown:?} is no {}{form}{}", format!("{:?}", self.kind).to_lowercase(), advice.unwrap_or_default())
         })
+    }
+
+    /// A value of the column's type, for a batch in which it has none. Whether a datetime has a zone shows only in its cells.
+    pub(crate) fn example(&self) -> Value<'static> {
+        match self.kind {
+            Kind::Str => Value::text(b""),
+            Kind::Int => Value::Int(0),
+            Kind::Float => Value::Float(0.0),
+            Kind::Decimal => Value::Decimal("0".into()),
+            Kind::Bool => Value::Bool(false),
+            Kind::Date => Value::Date(0),
+            Kind::Time => Value::Time(0),
+            Kind::Datetime => match &self.format {
+                Some(format) if format.contains("%#z") => Value::Instant(0),
+                Some(_) => Value::DateTime(0),
+                None => Value::Null,
+            },
+        }
     }
 
     fn parse(&self, text: &str) -> Option<Value<'static>> {
         let is = |words: [&str; 2]| words.iter().any(|word| word.eq_ignore_ascii_case(text));
         Some(match self.kind {
             _ if text.is_empty() => Value::Null,
-            Kind::Int => Value::Int(self.plain(text)?.parse().ok()?),
+            Kind::Int => Value::Int(whole(&self.plain(text)?)?),
             Kind::Float => Value::Float(self.plain(text)?.parse().ok()?),
             Kind::Decimal => Value::Decimal(digits(&self.plain(text)?)?.into()),
             Kind::Bool if is(["true", "1"]) => Value::Bool(true),
@@ -94,8 +121,7 @@ impl Spelling {
     }
 
     fn moment(&self, text: &str, format: &str) -> Option<Value<'static>> {
-        let mut parsed = Parsed::new();
-        parse(&mut parsed, text, StrftimeItems::new(format)).ok()?;
+        let parsed = with_defaults(fields(text, format)?)?;
         // chrono reads `%Y` from fewer than four digits too, so that 26 would be the year 26.
         let is_whole = |year: i32| (1..=9999).contains(&year) && (year >= 1000 || text.contains(&format!("{year:04}")));
         let date = || parsed.to_naive_date().ok().filter(|date| is_whole(date.year()));
@@ -107,8 +133,7 @@ impl Spelling {
             Kind::Date => Value::Date(date()?.to_epoch_days()),
             Kind::Time => Value::Time((time()? - NaiveTime::MIN).num_nanoseconds()?),
             _ => {
-                let is_midnight = parsed.hour_mod_12().is_none() && parsed.minute().is_none();
-                let local = nanos(date()?.and_time(if is_midnight { NaiveTime::MIN } else { time()? }));
+                let local = nanos(date()?.and_time(time()?));
                 parsed
                     .offset()
                     .map_or(Value::DateTime(local), |offset| Value::Instant(local - i128::from(offset) * 1_000_000_000))
@@ -117,16 +142,68 @@ impl Spelling {
     }
 }
 
+/// The fields of a date or a time.
+fn fields(mut text: &str, format: &str) -> Option<Parsed> {
+    let mut parsed = Parsed::new();
+    for piece in format.split_inclusive([FRACTION, ZONE_NAME]) {
+        text =
+            parse_and_remainder(&mut parsed, text, StrftimeItems::new(piece.trim_end_matches([FRACTION, ZONE_NAME])))
+                .ok()?;
+        if piece.ends_with(FRACTION) {
+            let digits;
+            (digits, text) = text.split_at(text.bytes().take(9).take_while(u8::is_ascii_digit).count());
+            parsed.set_nanosecond(digits.parse::<i64>().ok()? * 10i64.pow(9 - digits.len() as u32)).ok()?;
+        } else if piece.ends_with(ZONE_NAME) {
+            text = text.strip_prefix("UTC").or_else(|| text.strip_prefix("GMT"))?;
+        }
+    }
+    text.is_empty().then_some(parsed)
+}
+
+/// Fills in what `strptime` assumes for the fields that a format lacks: the start of 1900. Its years of two digits begin with 1969.
+fn with_defaults(mut parsed: Parsed) -> Option<Parsed> {
+    match (parsed.year().or(parsed.isoyear()), parsed.year_mod_100()) {
+        (None, None) => parsed.set_year(1900).ok()?,
+        (None, Some(69)) => parsed.set_year_div_100(19).ok()?,
+        _ => {}
+    }
+    if [parsed.ordinal(), parsed.week_from_sun(), parsed.week_from_mon(), parsed.isoweek()] == [None; 4] {
+        parsed.set_month(parsed.month().unwrap_or(1).into()).ok()?;
+        parsed.set_day(parsed.day().unwrap_or(1).into()).ok()?;
+    }
+    parsed.set_ampm(parsed.hour_div_12() == Some(1)).ok()?;
+    parsed.set_hour12(parsed.hour_mod_12().filter(|hour| *hour > 0).unwrap_or(12).into()).ok()?;
+    parsed.set_minute(parsed.minute().unwrap_or(0).into()).ok()?;
+    parsed.set_second(parsed.second().unwrap_or(0).into()).ok()?;
+    Some(parsed)
+}
+
+/// An integer, also with zeros after a point, as pandas writes those of a column with gaps.
+fn whole(text: &str) -> Option<i128> {
+    let (digits, fraction) = text.split_once('.').unwrap_or((text, "0"));
+    digits.parse().ok().filter(|_| !fraction.is_empty() && fraction.bytes().all(|digit| digit == b'0'))
+}
+
 fn is_digits(text: &str) -> bool {
     text.bytes().all(|byte| byte.is_ascii_digit())
 }
 
-/// A number without an exponent, in the form of [`Value::Decimal`].
+/// A number in the form of [`Value::Decimal`].
 fn digits(text: &str) -> Option<String> {
+    let (text, exponent) = text.split_once(['e', 'E']).unwrap_or((text, "0"));
+    let exponent = exponent.parse().ok().filter(|n| (-MAX_EXPONENT..=MAX_EXPONENT).contains(n))?;
     let (sign, magnitude) =
         text.strip_prefix('-').map_or(("", text.strip_prefix('+').unwrap_or(text)), |rest| ("-", rest));
     let (whole, fraction) = magnitude.split_once('.').unwrap_or((magnitude, ""));
     (is_digits(whole) && is_digits(fraction) && whole.len() + fraction.len() > 0).then_some(())?;
+    let zeros = |n: i32| "0".repeat(n.max(0) as usize);
+    let moved;
+    let (whole, fraction) = if exponent == 0 {
+        (whole, fraction)
+    } else {
+        moved = [&zeros(-exponent), whole, fraction, &zeros(exponent - fraction.len() as i32)].concat();
+        moved.split_at(whole.len() + exponent.max(0) as usize)
+    };
     let point = if fraction.is_empty() { "" } else { "." };
     Some(format!("{sign}{:0>1}{point}{fraction}", whole.trim_start_matches('0')))
 }
@@ -135,6 +212,8 @@ fn digits(text: &str) -> Option<String> {
 #[cfg(feature = "fuzz")]
 pub(crate) fn fuzz(bytes: &[u8]) {
     for kind in [Kind::Int, Kind::Float, Kind::Decimal, Kind::Date, Kind::Time, Kind::Datetime] {
-        let _ = Spelling { kind, format: None, decimal: Some(','), thousands: Some('\u{a0}') }.value(bytes.into());
+        for format in [None, Some(format!("%y %j %I{FRACTION} {ZONE_NAME}"))] {
+            let _ = Spelling { kind, format, decimal: Some(','), thousands: Some('\u{a0}') }.value(bytes.into());
+        }
     }
 }

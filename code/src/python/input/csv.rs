@@ -3,7 +3,7 @@
 use std::borrow::Cow;
 
 use gristmill_engine::format::chunk::{Csv, Table};
-use gristmill_engine::row::{Value, calendar};
+use gristmill_engine::row::{Batch, Value, calendar};
 use gristmill_engine::runner::Bad;
 
 use super::router::Router;
@@ -66,13 +66,14 @@ impl Header {
     }
 
     /// A row as `csv.DictReader` gives it: missing cells are None. Without names, a list.
-    fn row<'b>(&'b self, cells: &mut [Cow<'b, [u8]>]) -> Result<Value<'b>, String> {
+    fn row<'b>(&'b self, cells: &mut [Cow<'b, [u8]>], nulls: &[String]) -> Result<Value<'b>, String> {
         if self.table.names().is_none() {
             return Ok(Value::List(cells.iter_mut().map(|cell| Value::Text(std::mem::take(cell))).collect()));
         }
         let mut fields = Vec::with_capacity(self.columns.len());
         for (name, n, spelling) in &self.columns {
-            let cell = cells.get_mut(*n).map_or(Ok(Value::Null), |cell| spelling.value(std::mem::take(cell)));
+            let cell = cells.get_mut(*n).filter(|cell| !nulls.iter().any(|null| null.as_bytes() == cell.trim_ascii()));
+            let cell = cell.map_or(Ok(Value::Null), |cell| spelling.value(std::mem::take(cell)));
             let cell =
                 cell.and_then(
                     |cell| if let Value::Instant(nanos) = cell { calendar(nanos).map(|_| cell) } else { Ok(cell) },
@@ -80,6 +81,18 @@ impl Header {
             fields.push((name.into(), cell.map_err(|why| format!("column {}: {why}", String::from_utf8_lossy(name)))?));
         }
         Ok(Value::Struct(fields))
+    }
+
+    /// The batch of some rows with the declared types, if one of the columns has no value in them.
+    fn with_empty_columns<'b>(&'b self, rows: &[Value<'b>]) -> Option<Batch> {
+        let is_empty =
+            |n: usize| rows.iter().all(|row| row.fields().get(n).is_none_or(|(_, cell)| *cell == Value::Null));
+        self.columns.iter().enumerate().any(|(n, (name, ..))| !name.is_empty() && is_empty(n)).then_some(())?;
+        let example = |(n, (name, _, spelling)): (usize, &'b (Vec<u8>, _, Spelling))| {
+            (name.into(), if is_empty(n) { spelling.example() } else { Value::Null })
+        };
+        let example = Value::Struct(self.columns.iter().enumerate().map(example).collect());
+        Batch::of_rows(&[rows, &[example]].concat())?.only(&Vec::from_iter(0..rows.len() as u32)).ok()
     }
 }
 
@@ -98,8 +111,12 @@ impl CsvRows {
         let (len, before) = (4 + record.len(), self.before);
         self.before += len;
         let Some(header) = &self.header else {
-            self.header = Some(Header::new(Table::new(self.csv, record), &self.read)?);
-            to.skip(len);
+            let header = self.header.insert(Header::new(Table::new(self.csv, record), &self.read)?);
+            // Its columns are those of the output, if no row follows.
+            let columns = (to.is_direct() && to.merges()).then(|| header.with_empty_columns(&[])).flatten();
+            if !columns.map_or(Ok(false), |batch| to.parsed(&batch, len, out))? {
+                to.skip(len);
+            }
             return Ok(());
         };
         // Rows are held, each with its cells beyond the header, only if they may not need the interpreter.
@@ -107,7 +124,8 @@ impl CsvRows {
         let (mut offsets, mut content) = (Vec::new(), Vec::new());
         let mut pickled = Pickler::new(&mut content);
         let width = header.table.names().map_or(usize::MAX, <[_]>::len);
-        let is_strict = !(self.read.columns.is_empty() && self.read.types.is_empty());
+        let is_strict =
+            !(self.read.columns.is_empty() && self.read.types.is_empty() && self.read.null_values.is_empty());
         let as_text = header.table.names().filter(|_| !is_strict && !to.takes_values());
         for (offset, row) in header.table.rows(record) {
             if self.bad.len() as u64 > self.skip {
@@ -128,7 +146,7 @@ impl CsvRows {
             // A separator without quotes around it moves all later cells to the wrong columns.
             let row = match is_strict && further.iter().any(|cell| !cell.is_empty()) {
                 true => Err(format!("it has {} cells, but the header has {width}", width + further.len())),
-                false => header.row(&mut cells),
+                false => header.row(&mut cells, &self.read.null_values),
             };
             match row {
                 Ok(row) => {
@@ -154,8 +172,11 @@ impl CsvRows {
         let are_plain = width < usize::MAX && header.twins.is_empty() && held_further.iter().all(Vec::is_empty);
         let is_text =
             || str::from_utf8(record).is_ok() && header.columns.iter().all(|(name, ..)| str::from_utf8(name).is_ok());
-        if to.takes_values() && are_plain && is_text() && to.rows(&rows, len, out)? {
-            return Ok(());
+        if to.takes_values() && are_plain && is_text() {
+            let typed = (to.merges() && !rows.is_empty()).then(|| header.with_empty_columns(&rows)).flatten();
+            if typed.map_or(Ok(false), |batch| to.parsed(&batch, len, out))? || to.rows(&rows, len, out)? {
+                return Ok(());
+            }
         }
         rows.iter().zip(&held_further).try_for_each(|(row, further)| pickle(row, further, &mut pickled))?;
         pickled.finish();
