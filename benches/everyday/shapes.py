@@ -1,0 +1,100 @@
+"""Tables that are wide or have vectors, in Gristmill and Daft. Each job reads and writes Parquet.
+
+python shapes.py make DATA                      writes the inputs, with DuckDB
+python shapes.py gristmill|daft DATA [JOB...]   prints the seconds of each job, without the start of its tool
+
+Daft reports its use, so run it without a network.
+"""
+
+from __future__ import annotations
+
+import hashlib
+import sys
+import tempfile
+import time
+from typing import Any, Callable
+
+import pyarrow
+import pyarrow.dataset
+import pyarrow.parquet
+
+# Each job gets the path of its output.
+Jobs = dict[str, Callable[[str], Any]]
+WIDE_ROWS, FACTS, USERS, VECTORS, DIMENSIONS = 500_000, 3_000_000, 300_000, 100_000, 384
+
+
+def is_wanted(tag: str) -> bool:
+    return tag[0] in "01234567"
+
+
+def label(tag: str) -> str:
+    return tag[:4].upper()
+
+
+def make(data: str) -> None:
+    import duckdb
+    import numpy
+
+    cells = ["(H % 1000)::int", "H % 100000 / 7", "'v' || (H % 500)", "date '2020-01-01' + (H % 900)::int"]
+    others = ", ".join(cells[n % 4].replace("H", f"hash(i + {n})") + f" c{n}" for n in range(48))
+    for name, rows, columns in (
+        ("wide", WIDE_ROWS, f"i id, md5(i::text) tag, {others}"),
+        ("facts", FACTS, f"i id, (hash(i) % {USERS})::bigint uid, hash(i + 1) % 10000 / 100 amount, 'item' || (i % 977) item"),
+        ("users", USERS, "i uid, 'city' || (i % 311) city, md5(i::text) as name"),
+    ):
+        duckdb.sql(f"select {columns} from range({rows}) t(i)").write_parquet(f"{data}/{name}.parquet")
+    floats = numpy.random.default_rng(1).random(VECTORS * DIMENSIONS, numpy.float32)
+    tags = [hashlib.md5(str(n).encode()).hexdigest() for n in range(VECTORS)]
+    table = pyarrow.table({"id": range(VECTORS), "tag": tags, "vector": pyarrow.FixedSizeListArray.from_arrays(floats, DIMENSIONS)})
+    pyarrow.parquet.write_table(table, f"{data}/vectors.parquet", row_group_size=10_000)
+
+
+def of_gristmill(paths: list[str]) -> Jobs:
+    import gristmill as gm
+
+    gm.from_list([1]).count()
+    wide, vectors, facts, users = map(gm.read_parquet, paths)
+    joined = facts.map(lambda row: (row["uid"], row)).join(users.map(lambda row: (row["uid"], row)))
+    return {
+        "filter": wide.filter(lambda row: is_wanted(row["tag"])).write_parquet,
+        "field": wide.with_column("label", lambda row: label(row["tag"])).write_parquet,
+        "sample": wide.sample(0.5, seed=1).write_parquet,
+        "vectors": vectors.filter(lambda row: is_wanted(row["tag"])).write_parquet,
+        "join": joined.map(lambda pair: {**pair[1][0], **pair[1][1]}).write_parquet,
+        "partition": lambda out: facts.write_parquet(out, partition_by="item"),
+    }
+
+
+def of_daft(paths: list[str]) -> Jobs:
+    import daft
+
+    daft.from_pydict({"a": [1]}).collect()
+    wide, vectors, facts, users = map(daft.read_parquet, paths)
+    # Without use_process, Daft's threads compete for one interpreter.
+    wanted = daft.func(return_dtype=daft.DataType.bool(), use_process=True)(is_wanted)(daft.col("tag"))
+    labels = daft.func(return_dtype=daft.DataType.string(), use_process=True)(label)(daft.col("tag"))
+    return {
+        "filter": wide.where(wanted).write_parquet,
+        "field": wide.with_column("label", labels).write_parquet,
+        "sample": wide.sample(0.5, seed=1).write_parquet,
+        "vectors": vectors.where(wanted).write_parquet,
+        "join": facts.join(users, on="uid").write_parquet,
+        "partition": lambda out: facts.write_parquet(out, partition_cols=["item"]),
+    }
+
+
+def main(tool: str, data: str, *names: str) -> None:
+    if tool == "make":
+        return make(data)
+    paths = [f"{data}/{name}.parquet" for name in ("wide", "vectors", "facts", "users")]
+    jobs = {"gristmill": of_gristmill, "daft": of_daft}[tool](paths)
+    for name in names or jobs:
+        with tempfile.TemporaryDirectory() as folder:
+            started = time.monotonic()
+            jobs[name](f"{folder}/out")
+            seconds = time.monotonic() - started
+            print(f"{tool} {name} {seconds:.2f} s, {pyarrow.dataset.dataset(f'{folder}/out').count_rows()} rows", flush=True)
+
+
+if __name__ == "__main__":
+    main(*sys.argv[1:])
