@@ -181,8 +181,8 @@ def layout_of(of: Any) -> object:
         return [(field.name, layout_of(field.type)) for field in of]
     if name == "map":
         return False, None, [("key", layout_of(of.key_type)), ("value", layout_of(of.item_type))]
-    if name in ("time", "decimal"):
-        return name, getattr(of, "scale", None)
+    if name == "time" or str(of).startswith("decimal256"):
+        return name if name == "time" else f"decimal128(38, {of.scale})"
     if "list" in name or name == "dictionary":
         return name == "dictionary", getattr(of, "list_size", None), layout_of(of.value_type)
     return next((plain for plain in ("string", "binary") if plain in name), str(of).replace("[s", "[ms"))
@@ -232,7 +232,7 @@ def of_array(name: str, values: Any, like: Any = None) -> Any:
     if like is not None and name_of(like.type) == "dictionary":
         return in_dictionary(of_array(name, values, like.dictionary_decode()), like)
     values = as_array(values) if is_array(values) else values
-    if not is_array(values) or (values.dtype == object and values.ndim == 1):
+    if not hasattr(values, "flat") or (values.dtype == object and values.ndim == 1):
         return of_objects(name, list(values), like)
     if values.ndim > 1:
         items = like.flatten() if like is not None and name_of(like.type) == "fixed_size_list" else None

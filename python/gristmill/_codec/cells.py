@@ -108,9 +108,9 @@ def weight(value: Any, depth: int = 0) -> int:
 
 
 def is_array(value: object) -> bool:
-    """Whether a value is an array or a scalar of NumPy, or a tensor."""
+    """Whether a value is an array or a scalar of NumPy, or a tensor. Masked arrays, tables and Series may have missing values."""
     cls = type(value)
-    return hasattr(cls, "__array__") and hasattr(cls, "shape") and not (hasattr(cls, "mask") or hasattr(cls, "columns"))
+    return hasattr(cls, "__array__") and hasattr(cls, "shape") and not any(hasattr(cls, name) for name in ("mask", "columns", "to_list"))
 
 
 def as_array(value: Any) -> Any:

@@ -63,9 +63,9 @@ def of_columns(columns: Mapping[Any, Any], like: Any) -> Any:
 
 def values_of(column: Any) -> list[Any]:
     """The rows of a matrix stay arrays."""
-    if is_array(column) and not hasattr(column, "to_list"):
+    if is_array(column):
         return list(array) if (array := as_array(column)).ndim > 1 else list(array.tolist())
-    method = next((name for name in ("to_pylist", "to_list") if hasattr(column, name)), None)
+    method = next((name for name in ("to_pylist", "to_list", "tolist") if hasattr(column, name)), None)
     return list(getattr(column, method)() if method else column)
 
 

@@ -16,15 +16,18 @@ use crate::python::codec::tags;
 const INVALID: &str = "its view of a batch is invalid";
 
 pub(crate) struct View<'v> {
-    rows: usize,
+    /// Its rows, with the columns that come from the source.
+    kept: Batch,
     columns: Vec<(&'v str, Column<'v>)>,
     /// The key of each row in marshal's format, if the interpreter has chosen them.
     pub(super) keys: Option<Vec<&'v [u8]>>,
 }
 
 enum Column<'v> {
-    /// The column of a batch with this number.
-    Of(Batch, usize),
+    /// Has this number in `kept`.
+    Kept(usize),
+    /// A batch of one column.
+    New(Batch),
     /// Cells that no one type holds, each in a struct of its own.
     Mixed(Vec<Value<'v>>),
 }
@@ -78,8 +81,8 @@ impl<'v> View<'v> {
         let column = |(name, column)| {
             let column = match column {
                 Value::List(cells) if cells.len() == rows => Column::of_cells(cells),
-                Value::Tuple(parts) => Column::Of(of_numbers(rows, &parts)?, 0),
-                number => Column::Of(kept.clone(), count(&number).and(positions.next())?),
+                Value::Tuple(parts) => Column::New(of_numbers(rows, &parts)?),
+                number => Column::Kept(count(&number).and(positions.next())?),
             };
             Some((name, column))
         };
@@ -89,23 +92,25 @@ impl<'v> View<'v> {
             Some(mark::LIST) if from.len()? == rows => Some((0..rows).map(|_| from.value()).collect::<Option<_>>()?),
             Some(_) => return None,
         };
-        (kept.len() == rows).then_some(Self { rows, columns, keys })
+        (kept.len() == rows).then_some(Self { kept, columns, keys })
     }
 
     /// `None` if a column has no one type.
     pub(crate) fn batch(&self) -> Option<Batch> {
         let columns = self.columns.iter().map(|(name, column)| match column {
-            Column::Of(batch, n) => Some((*name, batch, *n)),
+            Column::Kept(n) => Some((*name, &self.kept, *n)),
+            Column::New(batch) => Some((*name, batch, 0)),
             Column::Mixed(_) => None,
         });
-        Batch::of_columns(self.rows, &columns.collect::<Option<Vec<_>>>()?).ok()
+        Batch::of_columns(self.kept.len(), &columns.collect::<Option<Vec<_>>>()?).ok()
     }
 
     pub(super) fn rows(&self) -> Result<Vec<Value<'_>>, String> {
-        let mut rows = vec![Vec::new(); self.rows];
+        let mut rows = vec![Vec::new(); self.kept.len()];
         for (name, column) in &self.columns {
             let cells = match column {
-                Column::Of(batch, n) => batch.cells(*n)?,
+                Column::Kept(n) => self.kept.cells(*n)?,
+                Column::New(batch) => batch.cells(0)?,
                 Column::Mixed(structs) => {
                     structs.iter().flat_map(Value::fields).map(|(_, cell)| cell.clone()).collect()
                 }
@@ -124,7 +129,7 @@ impl<'v> Column<'v> {
             true => Batch::of_rows(&[alone(Value::Null)]).and_then(|batch| batch.only(&[]).ok()),
             false => Batch::of_rows(&structs),
         };
-        batch.map_or(Self::Mixed(structs), |batch| Self::Of(batch, 0))
+        batch.map_or(Self::Mixed(structs), Self::New)
     }
 }
 
