@@ -204,6 +204,8 @@ def test_a_schema_gives_the_types_or_says_why_not() -> None:
     ):
         gm.from_list(records).write_parquet(f"out{n}", schema=schema)
         assert read(f"out{n}").equals(pa.Table.from_pylist(rows, schema))
+    named = pa.schema([("who", pa.struct([("name", pa.string()), ("age", pa.int8())]))])
+    assert gm.from_list([{"who": ("ann", 5)}]).write_parquet("named", schema=named).output.first() == {"who": {"name": "ann", "age": 5}}
     for cell in (300, 1.5, None, "one"):
         with pytest.raises(ValueError, match="the column 'n'"):
             gm.from_list([{"n": cell}]).write_parquet("refused", schema=schema)

@@ -245,6 +245,17 @@ def test_what_a_function_returns_for_a_batch_becomes_rows() -> None:
         data.with_column("new", lambda _: [1], format="list").count()
 
 
+def test_to_arrow_gives_the_columns_that_a_writer_gives() -> None:
+    joined = gm.from_list([("ann", "Oslo"), ("bo", "Lima")]).left_join(gm.from_list([("ann", 5)])).sort_by(operator.itemgetter(0))
+    totals = gm.from_list([{"total": 0}, {"total": Decimal("1.5")}, {"total": Decimal("-10.25")}], parts=3)
+    for n, data in enumerate([joined, totals]):
+        data.write_parquet(f"out{n}")
+        assert data.to_arrow().to_pylist() == read(f"out{n}").to_pylist()
+        assert pa.Table.from_batches(data.iter_batches()).equals(read(f"out{n}"))
+    with pytest.raises((TypeError, ValueError), match="the column 'price'"):
+        gm.from_list([{"price": "n/a"}, {"price": 4.25}], parts=1).map_batches(same, format="pyarrow").count()
+
+
 def test_declared_columns_of_csv_have_their_types_without_values(capsys: pytest.CaptureFixture[str]) -> None:
     types, schema = {"n": int, "price": Decimal}, pa.schema([("n", pa.int64()), ("price", pa.decimal128(38, 0)), ("note", pa.string())])
     for n, text in enumerate(["", "NA,\\N,NA\n,,x\n"]):

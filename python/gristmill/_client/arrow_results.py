@@ -15,6 +15,7 @@ from gristmill._codec.values import unpickled
 
 # As in code/src/python/output/outlet.rs: the length and the kind of a frame, and the bytes that its start is aligned to.
 HEAD, ALIGNMENT = struct.Struct("<Qc"), 64
+UNFIT = "a column has types that do not fit together; convert its values to one type, or use collect"
 
 
 class Results:
@@ -70,10 +71,11 @@ class Results:
         empty = [*map(arrow.empty_batch, schemas.values())] or [next(batches(), pyarrow.record_batch({name: [] for name in self.columns}))]
         common = arrow.concatenated(empty)
         if common is None:
-            raise TypeError("a column has types that do not fit together; convert its values to one type, or use collect")
+            raise TypeError(UNFIT)
 
         def widened(batch: Any) -> Any:
-            both = pyarrow.concat_tables([common, pyarrow.Table.from_batches([batch])], promote_options="permissive")
+            if (both := arrow.concatenated([arrow.empty_batch(common.schema), batch])) is None:
+                raise TypeError(UNFIT)
             return filter(len, both.to_batches())
 
         same = ([batch] if batch.schema.equals(common.schema) else widened(batch) for batch in batches() if len(batch))

@@ -391,13 +391,31 @@ def concatenated(batches: Iterable[Any]) -> Any:
     try:
         if all(batch.schema.equals(own[0].schema) for batch in own):
             return pyarrow.Table.from_batches(own)
-        table = pyarrow.concat_tables([pyarrow.Table.from_batches([batch]) for batch in own], promote_options="permissive")
+        tables = with_common_decimals([pyarrow.Table.from_batches([batch]) for batch in own])
+        return pyarrow.concat_tables(tables, promote_options="permissive")
     except (pyarrow.ArrowException, TypeError):
         return None
-    # Decimals of 38 digits get 256 bits as soon as their places differ. Few other libraries have these.
-    was_wide = {field.name for batch in own for field in batch.schema if pyarrow.types.is_decimal256(field.type)}
-    for at, field in enumerate(table.schema):
-        if pyarrow.types.is_decimal256(field.type) and field.name not in was_wide:
-            with contextlib.suppress(pyarrow.ArrowException):
-                table = table.set_column(at, field.name, table.column(at).cast(pyarrow.decimal128(38, field.type.scale)))
-    return table
+
+
+def with_common_decimals(tables: list[Any]) -> list[Any]:
+    """As in a writer, decimals that differ in their types, or stand beside integers, get 38 digits and the most places.
+
+    pyarrow would give them 256 bits, which few other libraries have, or too few digits for the integers.
+    """
+    import pyarrow
+
+    types: dict[str, set[Any]] = {}
+    for field in (field for table in tables for field in table.schema if name_of(field.type) in ("decimal", "int", "uint")):
+        types.setdefault(field.name, set()).add(field.type)
+    places = {name: max(getattr(of, "scale", -1) for of in own) for name, own in types.items() if len(own) > 1}
+
+    def widened(table: Any) -> Any:
+        for at, field in enumerate(table.schema):
+            if places.get(field.name, -1) >= 0 and field.type in types[field.name] and "decimal256" not in str(types[field.name]):
+                table = table.set_column(at, field.name, table.column(at).cast(pyarrow.decimal128(38, places[field.name])))
+        return table
+
+    try:
+        return list(map(widened, tables))
+    except pyarrow.ArrowException:
+        return tables

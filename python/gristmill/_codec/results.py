@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import contextlib
 from collections.abc import Mapping
 from typing import Any, Iterable, Iterator
 
@@ -54,10 +55,8 @@ def of_columns(columns: Mapping[Any, Any], like: Any) -> Any:
     if len(set(lengths.values())) > 1:
         raise ValueError(f"the columns that the function has returned differ in their lengths: {shown(lengths)}")
     if arrow.is_installed() and all(type(name) is str for name in columns):
-        try:
+        with contextlib.suppress(TypeError, ValueError):
             return arrow.of_arrays(columns, like)
-        except (TypeError, ValueError):
-            pass
     return [dict(zip(columns, row)) for row in zip(*map(values_of, columns.values()))]
 
 

@@ -154,6 +154,8 @@ def arrow_column(name: str, values: list[Any], stacks: bool = False) -> Any:
     try:
         column = pyarrow.array(values)
     except (pyarrow.ArrowException, TypeError, OverflowError) as error:
+        if kinds == {tuple} and len(set(map(len, present))) == 1:
+            return struct_of_tuples(name, values)
         kind = TypeError if isinstance(error, TypeError) else ValueError
         raise kind(f"the column {name!r} has values that no one type of Arrow holds: {error}") from None
     if pyarrow.types.is_timestamp(column.type) and any(getattr(value, "nanosecond", 0) for value in present):
@@ -161,6 +163,15 @@ def arrow_column(name: str, values: list[Any], stacks: bool = False) -> Any:
     if pyarrow.types.is_duration(column.type) and any(getattr(value, "nanoseconds", 0) for value in present):
         return pyarrow.array(values, pyarrow.duration("ns"))
     return column
+
+
+def struct_of_tuples(name: str, values: list[Any]) -> Any:
+    """As in a writer, tuples whose items differ in type have the fields `_1`, `_2` and so on."""
+    import pyarrow
+
+    names = [f"_{n + 1}" for n in range(max(len(value or ()) for value in values))]
+    fields = [arrow_column(f"{name}.{field}", [value and value[n] for value in values]) for n, field in enumerate(names)]
+    return pyarrow.StructArray.from_arrays(fields, names, mask=pyarrow.array([value is None for value in values]))
 
 
 def kind_of(value: Any) -> str:

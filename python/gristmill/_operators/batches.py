@@ -174,7 +174,9 @@ def of_values(field: Any, values: list[Any]) -> Any:
         array = arrow_column(field.name, values)
     except (TypeError, ValueError):
         return cast(field, values)
-    return cast(field, values if any(arrow.name_of(one) == "map" for one in arrow.types_in(field.type)) else array)
+    # Maps, and structs that come from tuples, get their names only from the schema.
+    is_by_position = any(arrow.name_of(one) == "map" for one in arrow.types_in(field.type))
+    return cast(field, values if is_by_position or (arrow.name_of(field.type) == "struct" and tuple in map(type, values)) else array)
 
 
 def cast(field: Any, cells: Any) -> Any:
