@@ -8,7 +8,7 @@ from itertools import chain, groupby
 from typing import Any, Iterator, Sequence
 
 from gristmill._client.stored import Stored
-from gristmill._codec import arrow, tags
+from gristmill._codec import arrow, libraries, tags
 from gristmill._codec.batches import Rebatcher, formatted
 from gristmill._codec.tables import as_arrow, as_frame, as_row
 from gristmill._codec.values import unpickled
@@ -58,7 +58,7 @@ class Results:
 
     def frame(self) -> Any:
         whole = self.whole()
-        return as_frame(whole, self.columns or None) if type(whole) is list else arrow.as_pandas(whole)
+        return as_frame(whole, self.columns or None) if type(whole) is list else libraries.as_pandas(whole)
 
     def reader(self, stacks: bool = False) -> Any:
         """All batches with one schema. Finding it takes a pass over them, which reads only the rows that are no batches yet."""

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from typing import Any, Iterator, NamedTuple
 
-from gristmill._codec import arrow
+from gristmill._codec import arrow, libraries
 from gristmill._codec.tables import as_arrow, as_dicts, as_frame
 
 FORMATS = ("list", "pyarrow", "pandas", "polars", "numpy")
@@ -47,11 +47,11 @@ def formatted(batch: Any, format_: str) -> Any:
     if format_ == "list":
         return batch if is_list else batch.to_pylist()
     if format_ == "pandas":
-        return as_frame(as_dicts(batch), None) if is_list else arrow.as_pandas(batch)
+        return as_frame(as_dicts(batch), None) if is_list else libraries.as_pandas(batch)
     batch = as_arrow(batch, format_ == "numpy") if is_list else batch
     if format_ == "polars":
-        return arrow.as_polars(batch)
-    return arrow.as_arrays(batch) if format_ == "numpy" else batch
+        return libraries.as_polars(batch)
+    return libraries.as_arrays(batch) if format_ == "numpy" else batch
 
 
 class Empty(NamedTuple):

@@ -6,7 +6,7 @@ import contextlib
 from collections.abc import Mapping
 from typing import Any, Iterable, Iterator
 
-from gristmill._codec import arrow
+from gristmill._codec import arrow, libraries
 from gristmill._codec.cells import as_array, is_array
 from gristmill._codec.tables import Whole, fields_of, is_table, records_of, settled
 from gristmill._program.user_warnings import warn
@@ -56,7 +56,7 @@ def of_columns(columns: Mapping[Any, Any], like: Any) -> Any:
         raise ValueError(f"the columns that the function has returned differ in their lengths: {shown(lengths)}")
     if arrow.is_installed() and all(type(name) is str for name in columns):
         with contextlib.suppress(TypeError, ValueError):
-            return arrow.of_arrays(columns, like)
+            return libraries.of_arrays(columns, like)
     return [dict(zip(columns, row)) for row in zip(*map(values_of, columns.values()))]
 
 
@@ -73,7 +73,7 @@ def with_column(given: Any, name: str, made: Any) -> Any:
         raise ValueError(f"the function has returned {len(made)} values for the column {name!r} of {len(given)} rows")
     if type(given) is not list:
         try:
-            column, at = arrow.of_array(name, made), given.schema.get_field_index(name)
+            column, at = libraries.of_array(name, made), given.schema.get_field_index(name)
             return given.append_column(name, column) if at < 0 else given.set_column(at, name, column)
         except (TypeError, ValueError):
             given = given.to_pylist()

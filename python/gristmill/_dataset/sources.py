@@ -9,7 +9,7 @@ from gristmill._client import attached, checkpoints, places, stored
 from gristmill._client.errors import without_our_frames
 from gristmill._client.paths import Path, Paths, listed, located
 from gristmill._client.session import LOCK, shared
-from gristmill._codec import arrow
+from gristmill._codec import libraries
 from gristmill._codec.tables import is_table, records_of, settled
 from gristmill._dataset.dataset import Dataset, at_least, column_names, files, skipped_in, written
 from gristmill._dataset.graph import VALUES, Flow
@@ -178,7 +178,7 @@ def from_list(records: Iterable[T], *, parts: int = 8) -> Dataset[T]:
         values = records.collect()
     else:
         records = settled(records) if is_table(records) else records
-        if batches := is_table(records) and arrow.batches_of(records, True):
+        if batches := is_table(records) and libraries.batches_of(records, True):
             return Dataset(Flow(stored.of_batches(batches, parts), (VALUES,), is_table=True))
         values = list(records_of(records))
     with LOCK:

@@ -7,7 +7,7 @@ from typing import Any, Iterable, Iterator, Sequence
 
 from gristmill._calls.awaiting import awaited
 from gristmill._calls.function import Function
-from gristmill._codec import arrow
+from gristmill._codec import arrow, libraries
 from gristmill._codec.batches import Empty, Rebatcher, formatted
 from gristmill._codec.tables import Whole, arrow_column, as_row, records_of
 from gristmill._operators.base import Each, Operator
@@ -49,7 +49,9 @@ class Batches(Operator):
             batch = view.to_arrow(self.task.streams, self.stacks) if view.columns and arrow.is_installed() else None
         except (TypeError, ValueError):
             batch = None
-        self.write(view.records(self.task.streams)) if batch is None else self.add(batch, True, False)
+        if batch is None:
+            return self.write(view.records(self.task.streams))
+        self.add(batch, True, False)
 
     def write_table(self, batch: Table, is_borrowed: bool = False) -> None:
         self.add(batch, self.task.position.parsed in ("csv", "json"), is_borrowed)
@@ -119,7 +121,7 @@ def columns_for(function: Function, empty: Table, scope: Scope) -> list[Whole]:
     counts = dict(scope.counts)
     try:
         (made,) = function.results_of(empty, awaited(function.call(function.argument_of(empty)), True))
-        return [Whole(next(arrow.batches_of(made.table, False, made.like) or iter(())).slice(0, 0))]
+        return [Whole(next(libraries.batches_of(made.table, False, made.like) or iter(())).slice(0, 0))]
     except Exception:
         return []
     finally:
@@ -139,7 +141,9 @@ class Unpack(Operator):
             if kind is not Whole:
                 self.out.write(run)
             for table, like in run if kind is Whole else ():
-                batches = arrow.batches_of(table, self.out.keeps_rows, like) if self.out.takes_tables and type(table) is not list else None
+                batches = (
+                    libraries.batches_of(table, self.out.keeps_rows, like) if self.out.takes_tables and type(table) is not list else None
+                )
                 if batches is None:
                     self.out.write(records_of(table))
                 for batch in batches or ():

@@ -8,7 +8,7 @@ from __future__ import annotations
 
 import traceback
 from collections import deque
-from itertools import takewhile
+from itertools import islice, takewhile
 from typing import Any, Iterator, Sequence
 
 from gristmill._calls.copies import restored, snapshot
@@ -36,17 +36,18 @@ def with_views(chain: Sequence[Operator]) -> Iterator[Operator]:
         taker = rest[len(run)] if len(run) < len(rest) else WithKeys(any(one.sorts for one in run))
         if not (run and taker.takes_tables):
             continue
-        # A limit must stop the functions before it at the very row.
-        calling = [n + 1 for n, one in enumerate(run) if one.calls]
-        lazy = run[: max(calling + [n + 1 for n, one in enumerate(run) if one.stops])] if calling else []
+        # Rows go up to the last function, or to a limit after it, which must stop the function at the very row.
+        has_functions, is_keyed = any(one.calls for one in run), isinstance(taker, WithKeys)
+        of_rows = run[: max(n + 1 for n, one in enumerate(run) if one.calls or one.stops)] if has_functions else []
         reads: set[str] | None = set()
-        for one in reversed(lazy):
+        for one in reversed(of_rows):
             reads = one.needs(reads)
-        yield Open(None if reads is None else sorted(reads), bool(lazy) or taker.keeps_rows)
-        yield from (rest.popleft() for _ in lazy)
-        yield from [Close(all(one.is_proven() for one in lazy), len(lazy) == len(run) and isinstance(taker, WithKeys))] if lazy else []
-        yield from (rest.popleft() for _ in run[len(lazy) :])
-        rest.extend([taker] if isinstance(taker, WithKeys) else [])
+        yield Open(None if reads is None else sorted(reads), has_functions or taker.keeps_rows)
+        yield from of_rows
+        if has_functions:
+            yield Close(all(one.is_proven() for one in of_rows), is_keyed)
+        yield from run[len(of_rows) :]
+        rest = deque([taker] if is_keyed else islice(rest, len(run), None))
 
 
 class Open(Beginning):
@@ -61,7 +62,9 @@ class Open(Beginning):
         self.cursor, self.task.cursor = self.task.cursor, None
         if self.cursor:
             self.cursor.is_narrow = self.reads is not None
-            *self.operators, self.close = self.cursor.operators
+            *self.operators, close = self.cursor.operators
+            assert isinstance(close, Close), "it has made the cursor"
+            self.close = close
             self.task.openings.append(self)
 
     def apply(self, records: Records) -> Records:
@@ -75,7 +78,6 @@ class Open(Beginning):
         cursor, source = self.cursor, view.source
         if not cursor:
             return self.out.write_view(view)
-        assert isinstance(self.close, Close)
         self.close.opened.append(View(source, (), self.columns_before(self.close, source)))
         cursor.source, cursor.count = source, 0
         for rows in source.lists(self.reads):
@@ -97,7 +99,6 @@ class Open(Beginning):
         return columns
 
     def oldest(self) -> int | None:
-        assert isinstance(self.close, Close)
         return next((view.source.reference for view in self.close.opened if isinstance(view.source.reference, int)), None)
 
     def complete(self, error: BaseException) -> None:
@@ -114,9 +115,9 @@ class Open(Beginning):
 
 
 class Close(Operator):
-    def __init__(self, is_proven: bool, is_keyed: bool) -> None:
-        """`is_proven` says that the functions only read fields of their rows. With `is_keyed`, each row comes after its key."""
-        self.are_read_only, self.is_keyed = is_proven, is_keyed
+    def __init__(self, are_read_only: bool, is_keyed: bool) -> None:
+        """`are_read_only` says that the functions provably only read fields. With `is_keyed`, each row comes after its key."""
+        self.are_read_only, self.is_keyed = are_read_only, is_keyed
         # The tables whose rows may still arrive, each with the columns that these should have.
         self.opened: deque[View] = deque()
         # The records of the first of them that are not passed on yet, their numbers in it, and the bytes of their new cells.
@@ -174,7 +175,9 @@ class Close(Operator):
         self.records, self.numbers, self.bytes, self.has_sent = [], [], 0, True
         keys, rows = map(list, zip(*records)) if self.is_keyed else (None, records)
         columns = self.columns_of(rows, numbers, view)
-        self.out.write(records) if columns is None else self.out.write_view(View(view.source, numbers, columns, keys))
+        if columns is None:
+            return self.out.write(records)
+        self.out.write_view(View(view.source, numbers, columns, keys))
 
     def columns_of(self, rows: list[Row], numbers: list[int], view: View) -> Columns | None:
         """A function may have changed its row. A column stays that of the source only if none of its cells has changed."""

@@ -6,7 +6,7 @@ import marshal
 import re
 from typing import Any, Iterable
 
-from gristmill._codec import arrow
+from gristmill._codec import arrow, libraries
 from gristmill._codec.cells import JSON, as_array, as_numbers, is_array, name_of, packable, weight
 from gristmill._codec.keys import is_hashable, sent
 from gristmill._codec.large_group import LargeGroup
@@ -207,7 +207,7 @@ class Rows(Output):
             self.flush()
 
     def add_table(self, table: Table) -> None:
-        batches = arrow.batches_of(table, True)
+        batches = libraries.batches_of(table, True)
         if batches is None:
             self.write((None, row) for row in rows_of(table))
         for batch in batches or ():

@@ -28,7 +28,7 @@ WORK = {
 }
 PASSERS = tuple(f"_calls.{name}" for name in ("actors", "copies", "journal", "outcomes", "window"))
 # Time in these modules counts for their caller.
-CODECS = ("arrow", "cells", "classes", "keys", "results", "tables", "tags", "types", "values")
+CODECS = ("arrow", "cells", "classes", "keys", "libraries", "results", "tables", "tags", "types", "values")
 HELPERS = ("_program.", "_task.pairs", *(f"_codec.{name}" for name in CODECS))
 # While a task runs: which of READING and WRITING is part of a shuffle, or "".
 shuffling: str | None = None

@@ -1,0 +1,290 @@
+"""The tables and arrays of pandas, Polars, DuckDB and NumPy as batches of Arrow, and such batches in the forms of these libraries.
+
+Each library lacks some of Arrow's types. A column that comes back from one gets its type again, if that changes none of its values.
+"""
+
+from __future__ import annotations
+
+import contextlib
+import functools
+from datetime import date
+from decimal import Decimal
+from itertools import chain
+from typing import Any, Iterator, Mapping
+
+from gristmill._codec.arrow import all_types, empty_batch, is_installed, is_simple, is_storable, name_of, types_in
+from gristmill._codec.cells import are_same, as_array, is_array
+from gristmill._codec.tables import arrow_column, distinct_names
+
+
+def batches_of(table: Any, keeps_rows: bool, like: Any = None) -> Iterator[Any] | None:
+    """A table as batches; one without rows gives a batch too. None if it has to become rows.
+
+    With `keeps_rows`, the batches must give the same rows as `rows_of` gives for the table. `Whole` explains `like`.
+    """
+    if not is_installed():
+        return None
+    import pyarrow
+
+    cls = type(table)
+    is_foreign = any(hasattr(cls, name) for name in ("iloc", "to_dicts", "fetchall"))
+    if hasattr(cls, "iloc"):
+        table = of_frame(table, keeps_rows, like)
+    elif hasattr(cls, "to_dicts") and not hasattr(cls, "fetchall"):
+        table = None if "Object" in str(table.dtypes) or "128" in str(table.dtypes) else table.to_arrow()
+    elif not isinstance(table, (pyarrow.RecordBatch, pyarrow.Table, pyarrow.RecordBatchReader)):
+        table = pyarrow.RecordBatchReader.from_stream(table) if hasattr(cls, "__arrow_c_stream__") else None
+    if table is None or not distinct_names(table.schema.names) or not all_types(table.schema, is_storable):
+        return None
+    if is_foreign and keeps_rows and not all_types(table.schema, is_alike):
+        return None
+    own = [table] if isinstance(table, pyarrow.RecordBatch) else table.to_batches() if isinstance(table, pyarrow.Table) else table
+    batches = with_first(filter(len, own), table.schema)
+    batches = map(with_short_strings, batches) if is_foreign else batches
+    return map(functools.partial(with_fields_of, like), batches) if is_foreign and like is not None else batches
+
+
+@functools.lru_cache(maxsize=4096)
+def is_alike(of: Any) -> bool:
+    """Whether all libraries give the same values for a type. DuckDB has large integers as Decimals, and maps as dictionaries."""
+    return is_simple(of) and not any(name_of(one) in ("map", "fixed_size_list") or str(one).endswith("(38, 0)") for one in types_in(of))
+
+
+def with_first(batches: Iterator[Any], schema: Any) -> Iterator[Any]:
+    first = next(batches, None)
+    return chain([empty_batch(schema) if first is None else first], batches)
+
+
+def with_short_strings(batch: Any) -> Any:
+    """pandas and Polars give all text the type for more than 2 GiB."""
+    import pyarrow
+
+    is_long = [of == pyarrow.large_string() for of in batch.schema.types]
+    if not any(is_long) or batch.get_total_buffer_size() >= 1 << 31:
+        return batch
+    arrays = [array.cast(pyarrow.string()) if long else array for array, long in zip(batch.columns, is_long)]
+    return pyarrow.RecordBatch.from_arrays(arrays, schema=pyarrow.schema(f.with_type(a.type) for f, a in zip(batch.schema, arrays)))
+
+
+def of_frame(frame: Any, keeps_rows: bool, like: Any) -> Any:
+    """A table with the columns of a data frame, unless pyarrow would change their values or cannot hold them."""
+    import pyarrow
+
+    columns = {name: of_series(series, keeps_rows, type_in(like, name)) if type(name) is str else None for name, series in frame.items()}
+    return None if any(column is None for column in columns.values()) else pyarrow.table(columns)
+
+
+def of_series(series: Any, keeps_rows: bool, like: Any) -> Any:
+    import pyarrow
+
+    kind = getattr(series.dtype, "kind", "O")
+    if (keeps_rows and kind in "Mm") or hasattr(series.dtype, "freq") or hasattr(series.dtype, "subtype"):
+        return None
+    kinds = set(map(type, series.dropna())) if series.dtype == object else set()
+    if like is not None and not (kinds <= {str, bytes, bool} or (keeps_rows and any(hasattr(one, "__array__") for one in kinds))):
+        if (column := exactly(series.where(series.notna(), None).tolist(), like)) is not None:
+            return column
+    are_lists = not keeps_rows and {one.__name__ for one in kinds} <= {"list", "ndarray"}
+    if len(kinds) > 1 or not (kinds <= {str, bytes, bool, date} or are_lists or (kinds == {Decimal} and not keeps_rows)):
+        return None
+    try:
+        column = pyarrow.array(series, from_pandas=True)
+    except (pyarrow.ArrowException, TypeError, ValueError, OverflowError):
+        return None
+    names = set(map(name_of, types_in(column.type)))
+    if kinds and are_lists and not names <= {"list", "null", "bool", "int", "uint", "float", "double", "string"}:
+        return None
+    # Each batch may have other categories, and their file has to number all of them.
+    return (
+        column.cast(pyarrow.dictionary(pyarrow.int32(), column.type.value_type, column.type.ordered)) if hasattr(series, "cat") else column
+    )
+
+
+def type_in(schema: Any, name: str) -> Any:
+    return None if schema is None or (at := schema.get_field_index(name)) < 0 else schema.field(at).type
+
+
+def exactly(values: list[Any], of: Any) -> Any:
+    """An array of this type, or None if it would change one of the values."""
+    import pyarrow
+
+    try:
+        values = [value.tolist() if is_array(value) else value for value in values]
+        array = pyarrow.array(values, of)
+        return array if are_same(array.to_pylist(), values) else None
+    except (pyarrow.ArrowException, TypeError, ValueError, OverflowError):
+        return None
+
+
+def layout_of(of: Any) -> object:
+    """What remains of a type without the choices of a library: the names of items, widths that no value needs, and units."""
+    name = name_of(of)
+    if name == "struct":
+        return [(field.name, layout_of(field.type)) for field in of]
+    if name == "map":
+        return False, None, [("key", layout_of(of.key_type)), ("value", layout_of(of.item_type))]
+    if name == "time" or str(of).startswith("decimal256"):
+        return name if name == "time" else f"decimal128(38, {of.scale})"
+    if "list" in name or name == "dictionary":
+        return name == "dictionary", getattr(of, "list_size", None), layout_of(of.value_type)
+    return next((plain for plain in ("string", "binary") if plain in name), str(of).replace("[s", "[ms"))
+
+
+def with_fields_of(like: Any, batch: Any) -> Any:
+    """Gives columns back the type and the metadata that they had in the schema `like`, if only a library has changed these."""
+    import pyarrow
+
+    def restored(field: Any, array: Any) -> tuple[Any, Any]:
+        of = type_in(like, field.name)
+        is_null = name_of(field.type) == "null"
+        if of is None or not (is_null or of == field.type or layout_of(getattr(of, "storage_type", of)) == layout_of(field.type)):
+            return field, array
+        try:
+            # pyarrow casts no list to a map.
+            by_values = is_null or (of != field.type and "map" in map(name_of, types_in(of)))
+            array = pyarrow.array(array.to_pylist(), of) if by_values else array if of == field.type else array.cast(of)
+        except (pyarrow.ArrowException, TypeError, ValueError):
+            return field, array
+        return like.field(field.name).with_nullable(like.field(field.name).nullable or array.null_count > 0), array
+
+    fields, arrays = zip(*map(restored, batch.schema, batch.columns))
+    return pyarrow.RecordBatch.from_arrays(list(arrays), schema=pyarrow.schema(fields))
+
+
+def of_arrays(columns: Mapping[str, Any], like: Any) -> Any:
+    """A batch of these columns. `like` is the batch whose arrays a function has made them of, or None."""
+    import pyarrow
+
+    given = {} if like is None else dict(zip(like.schema.names, like.columns))
+    batch = pyarrow.RecordBatch.from_pydict({name: of_array(name, column, given.get(name)) for name, column in columns.items()})
+    return batch if like is None else with_fields_of(like.schema, batch)
+
+
+def of_array(name: str, values: Any, like: Any = None) -> Any:
+    """A column of a list, an array, a tensor or a Series. With the column `like`, it undoes what `as_arrays` has done to that."""
+    import pyarrow
+
+    if hasattr(values, "iloc") and not hasattr(values, "columns"):
+        column = of_series(values, False, None)
+        values = values.tolist() if column is None else column
+    values = values.to_arrow() if hasattr(values, "to_arrow") else values
+    if isinstance(values, (pyarrow.Array, pyarrow.ChunkedArray)):
+        column = values if isinstance(values, pyarrow.Array) else values.combine_chunks()
+        return with_short_strings(pyarrow.RecordBatch.from_arrays([column], [name])).column(0)
+    if like is not None and name_of(like.type) == "dictionary":
+        return in_dictionary(of_array(name, values, like.dictionary_decode()), like)
+    values = as_array(values) if is_array(values) else values
+    if not hasattr(values, "flat") or (values.dtype == object and values.ndim == 1):
+        return of_objects(name, list(values), like)
+    if values.ndim > 1:
+        items = like.flatten() if like is not None and name_of(like.type) == "fixed_size_list" else None
+        return pyarrow.FixedSizeListArray.from_arrays(of_array(name, values.reshape(-1, *values.shape[2:]), items), values.shape[1])
+    return pyarrow.array(values) if like is None else of_numbers(values, like)
+
+
+def of_objects(name: str, values: list[Any], like: Any) -> Any:
+    try:
+        column = arrow_column(name, values)
+    except (TypeError, ValueError):
+        if like is None or (column := exactly(values, like.type)) is None:
+            raise
+    if like is None or layout_of(column.type) == layout_of(like.type):
+        return column
+    return column if (exact := exactly(values, like.type)) is None else exact
+
+
+def of_numbers(array: Any, like: Any) -> Any:
+    """NumPy has no time zones, and NaN for missing floats."""
+    import numpy
+    import pyarrow
+
+    given = like.to_numpy(zero_copy_only=False) if array.dtype.kind in "fM" else None
+    if given is None or given.dtype != array.dtype:
+        return pyarrow.array(array)
+    if given.tobytes() == array.tobytes():
+        return like
+    if array.dtype.kind == "M":
+        return pyarrow.array(array).cast(like.type) if getattr(like.type, "tz", None) else pyarrow.array(array)
+    return pyarrow.array(array, from_pandas=0 < like.null_count == int(numpy.isnan(given).sum()))
+
+
+def in_dictionary(column: Any, like: Any) -> Any:
+    """The column with the categories of `like`, unless it has other values."""
+    import pyarrow
+    import pyarrow.compute
+
+    if layout_of(column.type) != layout_of(like.type.value_type):
+        return column
+    indices = pyarrow.compute.index_in(column.cast(like.type.value_type), like.dictionary, skip_nulls=True)
+    if indices.null_count > column.null_count:
+        return column
+    return pyarrow.DictionaryArray.from_arrays(indices.cast(like.type.index_type), like.dictionary, ordered=like.type.ordered)
+
+
+def as_arrays(batch: Any) -> dict[str, Any]:
+    """Lists of a fixed size are a further dimension. Values that NumPy would change stay objects, such as integers beside missing values."""
+    import numpy
+
+    def array(column: Any) -> Any:
+        name = name_of(column.type)
+        if name == "fixed_size_list" and not column.null_count:
+            inner = array(column.flatten())
+            return inner.reshape(len(column), column.type.list_size, *inner.shape[1:])
+        if name == "dictionary":
+            return array(column.dictionary_decode())
+        if (name in ("int", "uint") and column.null_count) or (column.type.num_fields and any(map(is_changed_by_numpy, parts_of(column)))):
+            objects = numpy.empty(len(column), object)
+            for n, value in enumerate(column.to_pylist()):
+                objects[n] = value
+            return objects
+        return column.to_numpy(zero_copy_only=False, writable=True)
+
+    return dict(zip(distinct_names(batch.schema.names), map(array, batch.columns)))
+
+
+def parts_of(column: Any) -> list[Any]:
+    """The arrays of a nested column's fields or items."""
+    name = name_of(column.type)
+    return [column.keys, column.items] if name == "map" else list(column.flatten()) if name == "struct" else [column.flatten()]
+
+
+def is_changed_by_numpy(part: Any) -> bool:
+    if part.type.num_fields:
+        return any(map(is_changed_by_numpy, parts_of(part)))
+    name = name_of(part.type)
+    return name in ("timestamp", "duration", "string_view", "binary_view", "fixed_size_binary") or (
+        part.null_count > 0 and name in ("int", "uint", "float", "double", "halffloat")
+    )
+
+
+def as_pandas(table: Any) -> Any:
+    """Integers beside missing values stay integers, and nested values are those of rows."""
+    import pandas
+
+    def series(column: Any) -> Any:
+        name = name_of(column.type)
+        if column.type.num_fields or name == "extension":
+            return pandas.Series(column.to_pylist(), dtype=object)
+        if name in ("int", "uint") and column.null_count:
+            dtype = pandas.api.types.pandas_dtype(str(column.type).replace("u", "U").replace("i", "I"))
+            return column.to_pandas(types_mapper=lambda _: dtype)
+        return column.to_pandas()
+
+    return pandas.DataFrame(dict(zip(distinct_names(table.schema.names), map(series, table.columns))))
+
+
+def as_polars(batch: Any) -> Any:
+    """Polars has no decimals of 256 bits, and panics at them."""
+    import polars
+    import pyarrow
+
+    def narrow(name: str, column: Any) -> Any:
+        if not any(map(pyarrow.types.is_decimal256, types_in(column.type))):
+            return column
+        with contextlib.suppress(pyarrow.ArrowException, AttributeError, ValueError):
+            return column.cast(pyarrow.decimal128(38, column.type.scale))
+        raise TypeError(f"Polars cannot hold the decimals of the column {name!r}; drop it, or use another format")
+
+    if "decimal256" in str(batch.schema.types):
+        batch = pyarrow.RecordBatch.from_arrays(list(map(narrow, batch.schema.names, batch.columns)), batch.schema.names)
+    return polars.from_arrow(batch)
