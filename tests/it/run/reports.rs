@@ -192,7 +192,7 @@ fn progress_is_shown_on_a_terminal_unless_disabled() {
     let run = |flags: &str| {
         let (person, program) = terminal();
         let mut command = f.faulty(&format!("run faulty --slow 800 in.txt -o out --overwrite {flags}"));
-        let child = command.stderr(program).stdout(Stdio::null()).spawn().unwrap();
+        let child = command.env("TERM", "xterm").stderr(program).stdout(Stdio::null()).spawn().unwrap();
         drop(command);
         let ended = Running::adopt(child).wait_unfed();
         assert_eq!(ended.code, Some(0));
@@ -206,7 +206,8 @@ fn progress_is_shown_on_a_terminal_unless_disabled() {
     // Let the job run until the bar has appeared, because it may be drawn late.
     let (mut person, program) = terminal();
     let mut command = f.faulty("run faulty --slow 600000 in.txt -o endless");
-    let child = command.stderr(program).stdout(Stdio::null()).spawn().unwrap();
+    // Without TERM, as in a service, the terminal is taken for one that cannot draw.
+    let child = command.env("TERM", "xterm").stderr(program).stdout(Stdio::null()).spawn().unwrap();
     drop(command);
     let running = Running::adopt(child);
     let bar = "] map     0 bytes of 28 bytes, 0 bytes/s";
