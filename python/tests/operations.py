@@ -185,6 +185,7 @@ OF_ROWS = {
     ),
     "drop": Operation(lambda d, f: d.with_column("w", f(lambda row: [row["v"] % 3])).filter(f(lambda row: row["w"][0])).drop("w"), thirds),
     "rename": Operation(lambda d, _: d.rename({"k": "v", "v": "k"}).select("k", "v"), lambda x, _: [(v, k) for k, v in x]),
+    "select": Operation(lambda d, f: d.with_column("w", f(lambda row: row["k"])).select("v", "k"), lambda x, _: x),
     "sample": Operation(lambda d, _: d.sample(1), lambda x, _: x),
     "limit": Operation(lambda d, _: d.limit(25), lambda x, _: x[:25]),
     "sort_by": Operation(lambda d, f: d.sort_by(f(lambda row: row["v"] % 10)), by_value),

@@ -336,3 +336,14 @@ def test_a_checkpoint_changes_no_counter_of_a_call_that_a_limit_cuts() -> None:
             with gm.local(threads=1, checkpoint=checkpoint):
                 data.first()
             assert data.counters == counters
+
+
+def test_folders_that_tools_have_made_are_no_sources(monkeypatch: pytest.MonkeyPatch) -> None:
+    from gristmill._checkpoint.source_files import files_below, importable, is_generated
+
+    for path in ("target/CACHEDIR.TAG", "target/a.py", "tools/env/pyvenv.cfg", "tools/env/b.py", "tools/own.py"):
+        Path(path).parent.mkdir(parents=True, exist_ok=True)
+        Path(path).touch()
+    monkeypatch.setattr("sys.path", [os.getcwd()])
+    found = [name for name, path in importable({"target", "tools"}) if path.startswith(os.getcwd())]
+    assert found == files_below("tools", is_generated) == ["tools/own.py"]

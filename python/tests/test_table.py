@@ -14,7 +14,7 @@ import gristmill as gm
 import pytest
 from conftest import chance_for, choose
 from kinds import KINDS, observed, pairs
-from operations import ACTIONS, LOSES, TRANSFORMATIONS, shown
+from operations import ACTIONS, LOSES, OF_ROWS, TRANSFORMATIONS, shown
 
 OPERATIONS = {**TRANSFORMATIONS, **ACTIONS}
 # For each place, the number of cells of each size that a run has. Each version of Python gets others.
@@ -48,4 +48,4 @@ def test_a_cell_equals_plain_python(where: str, size: int, kind: str, name: str,
 
 def test_the_table_has_every_method() -> None:
     methods = {name for name in vars(gm.Dataset) if not name.startswith(("_", "write_", "to_"))}
-    assert methods - set(OPERATIONS) == {"check", "collect", "explain", "show", "skipped"}
+    assert methods - set(OPERATIONS) - {*OF_ROWS} == {"check", "collect", "explain", "show", "skipped"}

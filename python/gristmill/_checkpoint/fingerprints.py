@@ -315,7 +315,8 @@ class Walk:
         self.reflects |= not spec and top in sys.modules
         for path in [path for path in paths if is_own(path + os.sep)]:
             self.own.add(top)
-            for file in [file for file in source_files.files_below(path) if file.endswith((".py", ".pyc", ".so"))]:
+            files = source_files.files_below(path, source_files.is_generated)
+            for file in [file for file in files if file.endswith((".py", ".pyc", ".so"))]:
                 self.add_source(os.path.relpath(file, os.path.dirname(path)), file, is_loaded=top in sys.modules)
 
     def add_source(self, name: str, path: str, is_loaded: bool) -> None:

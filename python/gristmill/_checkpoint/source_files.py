@@ -9,7 +9,7 @@ import os
 import re
 import sys
 import warnings
-from typing import Container, Iterable, Iterator, NamedTuple
+from typing import Callable, Container, Iterable, Iterator, NamedTuple
 
 from gristmill._program.modules import STANDARD, is_own
 
@@ -80,9 +80,17 @@ def strings_in(nodes: Iterable[ast.AST]) -> Iterator[str]:
     return (node.value for node in nodes if isinstance(node, ast.Constant) and isinstance(node.value, str))
 
 
-def files_below(path: str) -> list[str]:
-    walk = os.walk(path, followlinks=True) if os.path.isdir(path) else [("", [], [path])]
-    return sorted(os.path.join(folder, name) for folder, _, names in walk if not folder.endswith("__pycache__") for name in names)
+def is_generated(folder: str) -> bool:
+    """Whether a tool has made a folder, such as a virtual environment or a build's cache. It has none of the user's sources."""
+    return folder.endswith("__pycache__") or any(os.path.exists(os.path.join(folder, mark)) for mark in ("pyvenv.cfg", "CACHEDIR.TAG"))
+
+
+def files_below(path: str, is_left_out: Callable[[str], bool] = lambda folder: folder.endswith("__pycache__")) -> list[str]:
+    found = [] if os.path.isdir(path) else [path]
+    for folder, inner, names in os.walk(path, followlinks=True):
+        inner[:] = [name for name in inner if not is_left_out(os.path.join(folder, name))]
+        found += [os.path.join(folder, name) for name in names]
+    return sorted(found)
 
 
 def entries_of(folder: str) -> list[os.DirEntry[str]]:
@@ -108,7 +116,7 @@ def importable(words: Container[str]) -> Iterator[tuple[str, str]]:
             for entry in entries_of(folder):
                 if entry.name.endswith((".py", ".pyc", ".so")):
                     yield os.path.relpath(entry.path, root), entry.path
-                elif entry.name.isidentifier() and entry.name != "__pycache__" and is_own(entry.path + os.sep):
+                elif entry.name.isidentifier() and not is_generated(entry.path) and is_own(entry.path + os.sep):
                     is_named = folder != root or entry.name in words or entry.name in sys.modules
                     folders += [entry.path] if is_named or os.path.exists(os.path.join(entry.path, "__init__.py")) else []
 

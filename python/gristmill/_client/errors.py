@@ -83,9 +83,11 @@ class TaskError(JobError, RuntimeError):
 
     Examples:
         >>> import sys
-        >>> gm.from_list([0]).map(sys.exit).collect()
-        Traceback (most recent call last):
-        TaskError: ...
+        >>> try:
+        ...     gm.from_list([0]).map(sys.exit).collect()
+        ... except gm.TaskError as error:
+        ...     print("SystemExit" in str(error))
+        True
     """
 
 
