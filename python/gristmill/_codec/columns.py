@@ -52,14 +52,20 @@ def maker(width: int) -> Callable[..., list[dict[str, Any]]]:
     return eval(f"lambda rows, {', '.join(names)}: [{{{fields}}} for {', '.join(cells)}, in rows]")  # type: ignore[no-any-return]
 
 
-def lists_of_rows(content: memoryview) -> Iterator[list[dict[str, Any]]]:
-    (n,), names, columns = struct.unpack_from("<I", content), [], []
+def columns_in(content: memoryview) -> tuple[list[str], list[Iterable[Any]]]:
+    """The names of the columns, and the cells of each."""
+    names, columns = [], []
     for name, form, data, missing in pickle.loads(content[8:]):
         cells: Any = list(cells_of(form, data)) if missing else cells_of(form, data)
         for row in missing:
             cells[row] = None
         names.append(name)
         columns.append(cells)
+    return names, columns
+
+
+def lists_of_rows(content: memoryview) -> Iterator[list[dict[str, Any]]]:
+    (n,), (names, columns) = struct.unpack_from("<I", content), columns_in(content)
     rows, make, most = zip(*columns) if columns else repeat((), n), maker(len(names)), CELLS // (len(names) + 1) + 1
     while made := make(islice(rows, most), *names):
         yield made

@@ -182,7 +182,7 @@ class Close(Operator):
     def columns_of(self, rows: list[Row], numbers: list[int], view: View) -> Columns | None:
         """A function may have changed its row. A column stays that of the source only if none of its cells has changed."""
         names = list(rows[0])
-        if not self.are_read_only and not (set(map(type, names)) <= {str} and all(list(row) == names for row in rows)):
+        if not self.are_read_only and not (set(map(type, names)) <= {str} and set(map(tuple, rows)) == {tuple(names)}):
             return None
         columns: Columns = dict(view.columns) if self.are_read_only else {name: view.columns.get(name, []) for name in names}
         for name, cells in zip(names, zip(*map(dict.values, rows))):

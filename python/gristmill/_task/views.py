@@ -14,6 +14,7 @@ from itertools import chain
 from typing import Any, Dict, Iterable, List, Mapping, Sequence, Union
 
 from gristmill._codec import arrow
+from gristmill._codec.columns import columns_in, lists_of_rows
 from gristmill._codec.tables import arrow_column
 from gristmill._task.frames import Up
 from gristmill._task.streams import Streams
@@ -45,8 +46,6 @@ class Source:
     def lists(self, reads: Sequence[str] | None = None) -> Iterable[list[Row]]:
         """Decodes the content into new rows. They have at least the columns in `reads`."""
         if not self.is_arrow:
-            from gristmill._codec.columns import lists_of_rows
-
             return lists_of_rows(self.content)
         batch = arrow.parsed(self.content)
         batch = batch if reads is None else batch.select([n for n, name in enumerate(batch.schema.names) if name in reads])
@@ -55,8 +54,10 @@ class Source:
     @functools.cached_property
     def originals(self) -> dict[str, Sequence[Any]]:
         """The cells of each column in the content, as no function has had them."""
-        rows = list(chain.from_iterable(self.lists()))
-        return dict(zip(rows[0], zip(*map(dict.values, rows))))
+        if self.is_arrow:
+            return dict(arrow.parsed(self.content).to_pydict())
+        names, columns = columns_in(self.content)
+        return dict(zip(names, map(list, columns)))
 
 
 def encoded(length: int, columns: Mapping[str, object], source: object = None, numbers: object = None, keys: object = None) -> bytes:

@@ -13,6 +13,7 @@ from operator import itemgetter, length_hint
 from typing import Any, Callable, Iterable, Iterator, Protocol
 
 from gristmill._codec import arrow, tags
+from gristmill._codec.columns import lists_of_rows
 from gristmill._codec.keys import restored
 from gristmill._codec.large_group import LargeGroup
 from gristmill._codec.values import unpacked, unpickled
@@ -147,8 +148,6 @@ class Input:
         self.write_decoded(lambda: (pickle.loads(content[start : start + size]) for start, size in spans_in(content)))
 
     def columns(self, data: bytes) -> None:
-        from gristmill._codec.columns import lists_of_rows
-
         self.write_decoded(functools.partial(lists_of_rows, self.content_of(data)))
 
     def batch(self, data: bytes) -> None:
