@@ -22,7 +22,7 @@ class Batches(Operator):
     shows_tasks = True
 
     def __init__(self, size: int, takes_tables: bool, stacks: bool = False) -> None:
-        """`as_numbers` explains `stacks`."""
+        """With `stacks`, new arrays of one shape become lists of a fixed size."""
         self.size, self.takes_tables, self.batch_rows, self.stacks = size, takes_tables, size, stacks
         self.batch: list[Record] = []
         self.tables = Rebatcher(size)

@@ -29,9 +29,9 @@ class End(Each):
         keeps_rows: bool = True,
         stacks: bool = False,
     ) -> None:
-        """`columns` are the names for `as_row`, and `keys` those of the columns that are the key. `needs_keys`: each record has them.
+        """`columns` names the items of tuples. `keys` names the key columns; with `needs_keys`, a record that lacks one fails.
 
-        `as_numbers` explains `stacks`.
+        With `stacks`, arrays of one shape become lists of a fixed size.
         """
         self.stacks = stacks
         self.end, self.columns, self.keys, self.needs_keys, self.keeps_rows = end, columns, keys, needs_keys, keeps_rows
@@ -53,7 +53,7 @@ class End(Each):
         self.task.streams.write(Up.VIEW, view.encoded(columns, keys))
 
     def column_of(self, name: str, cells: list[Any]) -> object:
-        """New cells for a view. None if they must stay Python's values, because a function or the caller will get them."""
+        """Encodes a column that a function has made. Returns None if Arrow would change values that Python reads again."""
         if not self.keeps_rows and (numbers := as_numbers(cells, self.stacks)):
             return tuple(numbers)
         if (self.keeps_rows or self.end == "stream") and not are_read_back(cells):
@@ -66,7 +66,7 @@ class End(Each):
             return None
 
     def keys_of(self, keys: list[Any]) -> list[Any] | None:
-        """None if the order of their class must be checked, which needs pairs."""
+        """Encodes the keys of a view. Returns None if a key has its own `__lt__`, which `Sorted` can check only in pairs."""
         if PLAIN.issuperset(map(type, keys)):
             return keys
         return with_tags(keys, {tuple}) or (None if any(map(with_own_order, keys)) else [sent(key, self.sorts) for key in keys])

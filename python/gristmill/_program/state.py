@@ -97,7 +97,10 @@ class Watch:
         return {path: text for path, text in walk.values.items() if path not in constants}
 
     def learn(self, before: Summary, record: object) -> Summary:
-        """Returns the summary after a call, and adds newly set values to `loaded`. Text from the record, such as a header, stays state."""
+        """Returns the summary after a call. A variable that the call has set for the first time counts as loaded, like a model.
+
+        It counts as state instead if its text comes from the record, as a header does.
+        """
         now = self.summary()
         new = {path: text for path, text in now.items() if before.get(path, "None") in UNSET and text != before.get(path)}
         whole = shown(record, 10_000) if new else ""

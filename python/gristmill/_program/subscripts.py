@@ -20,7 +20,7 @@ IGNORED = {"EXTENDED_ARG", "NOP", "PRECALL", "MAKE_CELL"}
 
 
 def fields_read(function: object) -> set[str] | None:
-    """None if the function may do anything else with its argument."""
+    """The names of the fields that a function reads. None if it may use its argument in any other way."""
     if type(function) is operator.itemgetter:
         names = function.__reduce__()[1]
         return set(names) if all(type(name) is str for name in names) else None

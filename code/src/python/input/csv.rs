@@ -83,7 +83,7 @@ impl Header {
         Ok(Value::Struct(fields))
     }
 
-    /// The batch of some rows with the declared types, if one of the columns has no value in them.
+    /// Builds a batch in which a column without values has its declared type. `None` if every column has a value.
     fn with_empty_columns<'b>(&'b self, rows: &[Value<'b>]) -> Option<Batch> {
         let is_empty =
             |n: usize| rows.iter().all(|row| row.fields().get(n).is_none_or(|(_, cell)| *cell == Value::Null));

@@ -55,7 +55,7 @@ pub(crate) fn frame(batch: &Batch, read: Option<&[String]>, out: &mut Vec<u8>) -
     rows::frame(Down::View, None, &[], out, |out| describe(batch, read, false, out))
 }
 
-/// Appends the names, the rows and the bytes of a batch, and then those of the columns in `read` that it has, or all.
+/// Appends a header with a batch's column names, row count and size. The cells follow: of the columns in `read`, or else of all.
 pub(crate) fn describe(
     batch: &Batch,
     read: Option<&[String]>,
