@@ -26,14 +26,16 @@ pub struct Encoder {
     /// The first batch without rows, and whether there have been rows.
     empty: Option<Batch>,
     has_rows: bool,
+    /// The batches that have only metadata.
+    metadata: Vec<Batch>,
     buffer: Vec<u8>,
 }
 
 impl Encoder {
     pub(super) fn new(format: OutputFormat, compress: Option<Compression>, partition_by: Vec<String>) -> Self {
         let files_left = if format == OutputFormat::Parquet && partition_by.is_empty() { MAX_FILES } else { 0 };
-        let (file, columns, empty, has_rows, buffer) = Default::default();
-        Self { format, compress, partition_by, file, columns, files_left, empty, has_rows, buffer }
+        let (file, columns, empty, has_rows, metadata, buffer) = Default::default();
+        Self { format, compress, partition_by, file, columns, files_left, empty, has_rows, metadata, buffer }
     }
 
     /// Whether rows with different columns stay different in the output.
@@ -60,6 +62,10 @@ impl Encoder {
 
     /// Appends the records of a batch.
     pub fn batch(&mut self, batch: &Batch, out: &mut Vec<u8>) -> Result<(), String> {
+        if batch.is_only_metadata() {
+            self.metadata.extend((self.format == OutputFormat::Parquet).then(|| batch.clone()));
+            return Ok(());
+        }
         if batch.is_empty() {
             self.empty.get_or_insert_with(|| batch.clone());
             return Ok(());
@@ -78,8 +84,8 @@ impl Encoder {
     /// Appends the last records.
     pub fn finish(&mut self, out: &mut Vec<u8>) -> Result<(), String> {
         let empty = self.empty.take().filter(|_| !self.has_rows && self.format != OutputFormat::Jsonl);
-        empty.map_or(Ok(()), |empty| empty.store(&mut self.buffer, out))?;
-        self.close(out)
+        self.close(out)?;
+        empty.iter().chain(&self.metadata).try_for_each(|batch| batch.store(&mut self.buffer, out))
     }
 
     /// Adds a batch to a file, if one can hold it.

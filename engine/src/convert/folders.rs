@@ -14,7 +14,7 @@ use crate::row::{Batch, OutputFormat, Value};
 /// Longest name of a folder in bytes, as file systems allow it.
 const MAX_NAME: usize = 255;
 
-/// The byte ranges of a part's rows, by the path of their folder.
+/// The byte ranges of a part's rows, by the path of their folder. After its last slash comes what the name of their file adds.
 pub(super) type Folders = BTreeMap<String, Vec<Range<usize>>>;
 
 /// Finds the folders of the rows in a part, and of the batches that [`divide`] has given. A damaged row is left to the writer, in the folder "".
@@ -35,7 +35,7 @@ pub(super) fn of_part(part: &[u8], columns: &[String], format: OutputFormat) -> 
                 _ => return None,
             };
             let unfit = |why| Error::Unfit { format: format.name(), row: row.excerpt(), why };
-            done = columns.iter().try_for_each(|column| add_folder(row, column, &mut path)).map_err(unfit);
+            done = add_path(row, columns, &mut path).map_err(unfit);
             Some(())
         });
         done?;
@@ -58,16 +58,19 @@ pub(super) fn divide(batch: &Batch, columns: &[String]) -> Option<Vec<Batch>> {
     if columns.is_empty() {
         return Some(vec![batch.clone()]);
     }
-    let (keys, mut folders, mut path) = (batch.select(columns)?, BTreeMap::<String, Vec<u32>>::new(), String::new());
-    for (n, row) in (0..).zip(keys.rows()) {
-        path.clear();
-        row.and_then(|row| columns.iter().try_for_each(|column| add_folder(&row, column, &mut path))).ok()?;
-        match folders.get_mut(&path) {
-            Some(rows) => rows.push(n),
-            None => drop(folders.insert(path.clone(), vec![n])),
-        }
-    }
-    folders.into_values().map(|rows| batch.take(rows).ok()).collect()
+    let has_folder = |group: &Batch| {
+        let keys = group.select(columns);
+        keys.is_some_and(|keys| keys.row(0).and_then(|row| add_path(&row, columns, &mut String::new())).is_ok())
+    };
+    batch.groups(columns, usize::MAX).filter(|groups| groups.iter().all(has_folder))
+}
+
+/// Appends the folders of a row. Empty text shares the folder of missing values, so its file gets `-empty-N` for column number N.
+fn add_path(row: &Value<'_>, columns: &[String], path: &mut String) -> Result<(), String> {
+    columns.iter().try_for_each(|column| add_folder(row, column, path))?;
+    let empty = columns.iter().zip(1..).filter(|(column, _)| row.field(column) == Some(&Value::text(b"")));
+    path.extend(empty.map(|(_, n)| format!("-empty-{n}")));
+    Ok(())
 }
 
 /// Appends `column=value/`.
@@ -80,6 +83,8 @@ fn add_folder(row: &Value<'_>, column: &str, path: &mut String) -> Result<(), St
     path.push('=');
     match value {
         Value::Null => path.push_str(NO_VALUE),
+        // Spark refuses a folder without a value.
+        Value::Text(text) if text.is_empty() => path.push_str(NO_VALUE),
         Value::Bytes(_) | Value::List(_) | Value::Tuple(_) | Value::Struct(_) => {
             return Err(format!("{column} cannot name a folder; partition by text, numbers, dates or times"));
         }
@@ -95,11 +100,14 @@ fn add_folder(row: &Value<'_>, column: &str, path: &mut String) -> Result<(), St
     Ok(())
 }
 
-/// Writes `%XX` for what stores, globs or readers would take for something else. DuckDB reads `null` as no value.
+/// Writes `%XX` for what stores, globs or readers would take for something else. DuckDB reads `null` as no value. Spark takes each `%XX` for
+/// a character (`unescapePathName` in `ExternalCatalogUtils.scala`), so characters beyond ASCII stay as they are.
 fn escape(text: &str, path: &mut String) {
     let is_reserved = text.starts_with('.') || text == NO_VALUE || text.eq_ignore_ascii_case("null");
     for (at, c) in text.char_indices() {
-        match (c.is_alphanumeric() || "-_.".contains(c)) && !(at == 0 && is_reserved) {
+        match (c.is_ascii_alphanumeric() || "-_.".contains(c) || !(c.is_ascii() || c.is_control()))
+            && !(at == 0 && is_reserved)
+        {
             true => path.push(c),
             false => path.extend(c.encode_utf8(&mut [0; 4]).bytes().map(percent_encode_byte)),
         }

@@ -22,6 +22,7 @@ use crate::output::PartSummary;
 use crate::output::side_files::{OnScratch, SideFiles};
 use crate::pipeline::Finished;
 use crate::row::columns::Columns;
+use crate::row::parquet::Layout;
 use crate::row::{OutputFormat, Value};
 use crate::scratch::{Folder, Scratch};
 use crate::sync::lock;
@@ -59,7 +60,8 @@ impl Parts {
             columns.map(|columns| all.merge(&columns)).ok_or_else(|| io::Error::other(DAMAGED))
         });
         read.map_err(|e| e.downcast().unwrap_or_else(|source| Error::Open { name: COLUMNS.into(), source }))?;
-        let mut columns = if all.are_of_empty_batch() { all.clone() } else { all.without(left_out) };
+        let [of_folders, mut columns] = all.split(if all.are_of_empty_batch() { &[] } else { left_out });
+        let of_folders = (!of_folders.fields.all.is_empty()).then(|| Layout::of(&of_folders).ok()).flatten();
         if columns.fields.all.is_empty() {
             if !all.fields.all.is_empty() {
                 return Err(Error::Usage("a Parquet file needs a column besides those that partition it".into()));
@@ -71,7 +73,17 @@ impl Parts {
         }
         let (compress, escapes_formulas) = (options.compress, self.flags.escape_formulas);
         let is_empty = all.are_of_empty_batch();
-        Ok(Table { format: self.format, columns, is_empty, left_out, compress, escapes_formulas, scratch, context })
+        Ok(Table {
+            format: self.format,
+            columns,
+            is_empty,
+            left_out,
+            of_folders,
+            compress,
+            escapes_formulas,
+            scratch,
+            context,
+        })
     }
 
     /// Adds the files of part `number` to the output. `has_rows`: whether any part has some.
@@ -104,7 +116,8 @@ impl Parts {
         let codec = table.compress.filter(|_| self.format != OutputFormat::Parquet);
         let ending = codec.map(|codec| format!(".{}", codec.extension())).unwrap_or_default();
         let mut failed = None;
-        let added = files.add(&format!("{folder}part-{number:05}.{}{ending}", self.format.name()), &mut |file| {
+        let (folder, mark) = folder.split_at(folder.rfind('/').map_or(0, |slash| slash + 1));
+        let added = files.add(&format!("{folder}part-{number:05}{mark}.{}{ending}", self.format.name()), &mut |file| {
             let written = match codec {
                 None => table.write(rows, file),
                 Some(codec) => {

@@ -80,6 +80,7 @@ pub(super) struct Table<'t> {
     pub(super) is_empty: bool,
     /// The columns of rows that the files do not have.
     pub(super) left_out: &'t [String],
+    pub(super) of_folders: Option<Layout>,
     pub(super) compress: Option<Compression>,
     pub(super) escapes_formulas: bool,
     pub(super) scratch: &'t dyn Scratch,
@@ -121,6 +122,18 @@ impl Table<'_> {
         })
     }
 
+    /// The values that the folder of a record stands for, unless their columns mix types.
+    fn partition_of(&self, record: &Record<'_>, layout: &Layout) -> Option<Batch> {
+        match record {
+            Record::Batch(batch) => layout.fit(&batch.select(self.left_out)?.take(&[0]).ok()?).ok(),
+            Record::Row(row) => {
+                let cell = |name: &'_ String| Some((name.clone().into_bytes().into(), row.field(name)?.clone()));
+                layout.batch_of_row(&Value::Struct(self.left_out.iter().filter_map(cell).collect()))
+            }
+            _ => None,
+        }
+    }
+
     fn write_parquet(&self, rows: Rows<'_>, mut writer: Writer<impl Write + Send>) -> io::Result<u64> {
         let (mut records, mut encoded, mut earlier) = (0, Vec::new(), None::<(Box<dyn Temporary>, u64)>);
         let add = |batch: Batch, writer: &mut Writer<_>| {
@@ -133,7 +146,11 @@ impl Table<'_> {
             }
             Ok::<_, io::Error>(batch.len() as u64)
         };
+        let mut of_folders = self.of_folders.as_ref();
         each_record(rows, self.context, &mut |record, stored| {
+            if let Some(row) = of_folders.take().and_then(|layout| self.partition_of(&record, layout)) {
+                writer.set_partition(&row)?;
+            }
             match record {
                 Record::Row(mut row) => {
                     if let Value::Struct(fields) = &mut row

@@ -23,6 +23,9 @@ pub enum Join {
 }
 
 impl Join {
+    /// The counter of the bytes that a source would take in memory beyond those of its records, such as for the rows of a batch.
+    pub const MORE_BYTES: &str = "gristmill:bytes to look up";
+
     /// The source to broadcast, by the bytes that each would take in memory. `None` if both must be sorted.
     pub fn broadcast(self, bytes: [u64; 2]) -> Option<usize> {
         let side = self.only_broadcast().unwrap_or(usize::from(bytes[1] <= bytes[0]));

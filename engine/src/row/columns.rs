@@ -3,6 +3,8 @@
 //! A column keeps the type that batches declare for it, such as `int8`, if all batches with values in it agree, and no row has
 //! a value there. Otherwise it gets the [`Type`] that holds all values.
 
+use std::collections::BTreeMap;
+
 use super::Value;
 use super::parquet::Declared;
 use super::schema::{Fields, Type};
@@ -14,12 +16,14 @@ pub(crate) struct Columns {
     declared: Vec<Option<Declared>>,
     /// Batches without rows give columns only to an output without rows.
     has_rows: bool,
+    /// The metadata of all schemas. A key has no value if they differ in it.
+    metadata: BTreeMap<String, Option<String>>,
 }
 
 impl Columns {
     /// The columns of some rows.
     pub(crate) fn of_rows(fields: Fields) -> Self {
-        Self { has_rows: !fields.all.is_empty(), fields, declared: Vec::new() }
+        Self { has_rows: !fields.all.is_empty(), fields, ..Self::default() }
     }
 
     /// The columns of a batch: the name of each, an example of its values, and its type.
@@ -36,6 +40,17 @@ impl Columns {
         columns
     }
 
+    #[cfg(feature = "parquet")]
+    pub(crate) fn with_metadata(self, all: impl IntoIterator<Item = (String, String)>) -> Self {
+        Self { metadata: all.into_iter().map(|(key, value)| (key, Some(value))).collect(), ..self }
+    }
+
+    /// The entries in which the schemas agree.
+    #[cfg(feature = "parquet")]
+    pub(crate) fn metadata(&self) -> impl Iterator<Item = (&str, &str)> {
+        self.metadata.iter().filter_map(|(key, value)| Some((key.as_str(), value.as_deref()?)))
+    }
+
     /// Whether they come from a batch without rows.
     pub(crate) fn are_of_empty_batch(&self) -> bool {
         !self.has_rows && !self.fields.all.is_empty()
@@ -48,8 +63,15 @@ impl Columns {
 
     /// Adds the columns of later rows.
     pub(crate) fn merge(&mut self, later: &Self) {
+        for (key, value) in &later.metadata {
+            self.metadata
+                .entry(key.clone())
+                .or_insert_with(|| value.clone())
+                .take_if(|own| Some(&*own) != value.as_ref());
+        }
         if !self.has_rows && (later.has_rows || self.fields.all.is_empty()) {
-            return self.clone_from(later);
+            *self = Self { metadata: std::mem::take(&mut self.metadata), ..later.clone() };
+            return;
         }
         if !later.has_rows {
             return;
@@ -71,11 +93,14 @@ impl Columns {
         self.declared = self.fields.all.iter().enumerate().map(merged).collect();
     }
 
-    /// The same without the columns of these names.
-    pub(crate) fn without(&self, names: &[String]) -> Self {
-        let all = self.fields.all.iter().enumerate();
-        let kept = all.filter(|(_, (name, _))| !names.iter().any(|other| other.as_bytes() == name));
-        Self::of_batch(kept.map(|(n, (name, of))| (&name[..], of.example(), self.declared(n).cloned())), self.has_rows)
+    /// The columns with these names, and the others.
+    pub(crate) fn split(&self, names: &[String]) -> [Self; 2] {
+        [true, false].map(|is_named| {
+            let all = self.fields.all.iter().enumerate();
+            let kept = all.filter(|(_, (name, _))| names.iter().any(|other| other.as_bytes() == name) == is_named);
+            let kept = kept.map(|(n, (name, of))| (&name[..], of.example(), self.declared(n).cloned()));
+            Self { metadata: self.metadata.clone(), ..Self::of_batch(kept, self.has_rows) }
+        })
     }
 
     /// Whether a Parquet file of these columns gives their values back as they were.
@@ -85,13 +110,18 @@ impl Columns {
 
     /// The columns as a value. For those of rows, it is an example of a row.
     pub(crate) fn to_value(&self) -> Value<'static> {
-        if self.declared.iter().all(Option::is_none) && !self.are_of_empty_batch() {
+        if self.declared.iter().all(Option::is_none) && !self.are_of_empty_batch() && self.metadata.is_empty() {
             return self.fields.example();
         }
         let declared =
             |one: &Option<Declared>| one.as_ref().map_or(Value::Null, |one| Value::Bytes(one.encode().into()));
         let declared = Value::List(self.declared.iter().map(declared).collect());
-        Value::Tuple(vec![self.fields.example(), declared, Value::Bool(self.has_rows)])
+        let text = |text: &String| text.clone().into_bytes().into();
+        let entry = |(key, value): (_, &Option<_>)| {
+            (text(key), value.as_ref().map_or(Value::Null, |own| Value::Text(text(own))))
+        };
+        let metadata = Value::Struct(self.metadata.iter().map(entry).collect());
+        Value::Tuple(vec![self.fields.example(), declared, Value::Bool(self.has_rows), metadata])
     }
 
     /// Reverses [`Columns::to_value`].
@@ -102,7 +132,12 @@ impl Columns {
             fields
         };
         let Value::Tuple(items) = value else { return Some(Self::of_rows(fields(value))) };
-        let [example, Value::List(declared), Value::Bool(has_rows)] = &items[..] else { return None };
+        // Earlier releases have stored no metadata.
+        let [example, Value::List(declared), Value::Bool(has_rows), metadata @ ..] = &items[..] else { return None };
+        let text = |bytes: &[u8]| String::from_utf8_lossy(bytes).into_owned();
+        let entry = |(key, value): &(super::Text<'_>, _)| {
+            (text(key), if let Value::Text(own) = value { Some(text(own)) } else { None })
+        };
         let decoded = |one: &Value<'_>| {
             if let Value::Bytes(bytes) = one { Declared::decode(bytes).map(Some) } else { Some(None) }
         };
@@ -110,6 +145,7 @@ impl Columns {
             fields: fields(example),
             declared: declared.iter().map(decoded).collect::<Option<_>>()?,
             has_rows: *has_rows,
+            metadata: metadata.iter().flat_map(Value::fields).map(entry).collect(),
         })
     }
 }

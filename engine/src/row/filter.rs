@@ -16,7 +16,7 @@ pub struct Scan {
     pub filter: Vec<Vec<Condition>>,
     /// Whether only the number of rows is needed. Batches then have no columns.
     pub only_counts: bool,
-    /// The rows that a batch should have, if they are not too large. By default its bytes decide.
+    /// The rows that a batch should have, if they are not too large. By default its bytes decide. With 0, no rows are read.
     pub batch_rows: Option<u64>,
     /// Whether batches without rows are passed on, so that an empty input has columns.
     pub keeps_empty: bool,
@@ -190,11 +190,11 @@ fn compare_digits(a: &str, b: &str) -> Ordering {
 impl Scan {
     /// Whether most of a file may stay unread.
     pub(crate) fn is_selective(&self) -> bool {
-        self.only_counts || !self.filter.is_empty()
+        self.only_counts || self.batch_rows == Some(0) || !self.filter.is_empty()
     }
 
     /// Whether the values of these columns from folders fail the filter, whatever the other columns have.
-    pub(crate) fn excludes(&self, folders: &[FolderColumn]) -> bool {
+    pub(crate) fn excludes(&self, folders: &[(String, Value<'_>, bool)]) -> bool {
         let fails = |one: &Condition| {
             folders.iter().any(|(name, value, _)| *name == one.column && one.holds(value) == Ok(false))
         };

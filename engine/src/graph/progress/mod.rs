@@ -12,7 +12,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use serde::{Deserialize, Serialize};
 
 use super::conversion::{COLUMNS, ROWS};
-use super::{Graph, Pass, Repeat, Step, Until, Work, Writes};
+use super::{Graph, Join, Pass, Repeat, Step, Until, Work, Writes};
 use crate::mem::multimap::Multimap;
 use crate::row::OutputFormat;
 use crate::stats::Counters;
@@ -178,7 +178,7 @@ impl Progress {
         let calls = self.calls(graph);
         let Some(Call { pass, input, folder, .. }) = calls.get(self.round.passes) else { return };
         let (step, round) = (&graph.steps[pass.step], &mut self.round);
-        for (name, n) in &outcome.counters {
+        for (name, n) in outcome.counters.iter().filter(|(name, _)| *name != Join::MORE_BYTES) {
             let sum = self.counters.entry(name.clone()).or_default();
             *sum = sum.saturating_add(*n);
         }
@@ -186,7 +186,8 @@ impl Progress {
         if pass.writes == Writes::Dataset || folder == ROWS {
             self.stored.insert(folder.clone());
             if graph.steps.iter().any(|step| step.join.is_some()) {
-                self.sizes.insert(folder.clone(), Multimap::size(outcome.records, outcome.bytes));
+                let more = outcome.counters.get(Join::MORE_BYTES).map_or(0, |n| n.unsigned_abs());
+                self.sizes.insert(folder.clone(), Multimap::size(outcome.records, outcome.bytes).saturating_add(more));
             }
         }
         if let Some(side) = pass.broadcast() {

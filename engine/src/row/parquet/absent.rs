@@ -43,6 +43,18 @@ impl Batch {
         None
     }
 
+    pub fn of_exact_rows(_: &[Value<'_>]) -> Option<Self> {
+        None
+    }
+
+    pub fn concatenated(_: &[Self]) -> Option<Self> {
+        None
+    }
+
+    pub fn blank(_: &[Self], _: usize) -> Result<Self, String> {
+        Err(ABSENT.into())
+    }
+
     pub fn read_arrow(_: &[u8]) -> Result<Self, String> {
         Err(ABSENT.into())
     }
@@ -66,10 +78,23 @@ impl Batch {
         pub fn has_own_rows(self: &Self) -> bool;
         pub fn select(self: &Self, &[impl AsRef<str>]) -> Option<Self>;
         pub fn write_arrow(self: &Self, &mut Vec<u8>) -> Result<(), String>;
+        pub fn take(self: &Self, &[u32]) -> Result<Self, String>;
+        pub fn slice(self: &Self, usize, usize) -> Self;
+        pub fn decoded_size(self: &Self) -> usize;
+        pub fn column_with_own_order(self: &Self) -> Option<&str>;
+        pub fn has_types(self: &Self) -> bool;
+        pub fn nullable(self: &Self) -> Result<Self, String>;
+        pub fn only_metadata(self: &Self) -> Option<Self>;
+        pub fn is_only_metadata(self: &Self) -> bool;
+        pub fn without_metadata(self: &Self) -> Self;
+        pub fn is_like(self: &Self, &Self) -> bool;
+        pub fn groups(self: &Self, &[String], usize) -> Option<Vec<Self>>;
+        pub fn template(self: &Self) -> Result<Self, String>;
+        pub fn pack_cells(self: &Self, &mut dyn FnMut(&[u8])) -> Result<(), String>;
+        pub fn unpack(self: &Self, &[u8], &[usize]) -> Result<Self, String>;
         pub fn can_be_packed(self: &Self) -> bool;
         pub fn pack(self: &Self, &mut dyn FnMut([&[u8]; 2])) -> Result<(), String>;
         pub(crate) fn row(self: &Self, usize) -> Result<Value<'_>, String>;
-        pub(crate) fn take(self: &Self, Vec<u32>) -> Result<Self, String>;
         pub(crate) fn bytes(self: &Self) -> usize;
         pub(crate) fn columns(self: &Self) -> Columns;
     }
@@ -121,6 +146,7 @@ impl Layout {
 
     unreachable_methods! {
         pub(crate) fn check(self: &Self, &Value<'_>) -> Result<(), String>;
+        pub(crate) fn batch_of_row(self: &Self, &Value<'_>) -> Option<Batch>;
         pub(crate) fn fit(self: &Self, &Batch) -> Result<Batch, (usize, String)>;
     }
 }
@@ -154,6 +180,7 @@ impl<W: Write + Send> Writer<W> {
     unreachable_methods! {
         pub(crate) fn layout(self: &Self) -> &Layout;
         pub(crate) fn destination(self: &mut Self) -> &mut W;
+        pub(crate) fn set_partition(self: &mut Self, &Batch) -> io::Result<()>;
         pub(crate) fn push(self: &mut Self, &[u8]) -> io::Result<()>;
         pub(crate) fn write(self: &mut Self, &Batch) -> io::Result<()>;
         pub(crate) fn finish(self: Self) -> io::Result<W>;

@@ -9,17 +9,17 @@ use arrow_array::{Array, ArrayRef, RecordBatch, RecordBatchOptions, UInt32Array}
 use arrow_buffer::Buffer;
 use arrow_ipc::reader::StreamDecoder;
 use arrow_ipc::writer::StreamWriter;
-use arrow_schema::{ArrowError, DataType, Metadata, Schema};
+use arrow_schema::{ArrowError, DataType, FieldRef, Schema};
 use arrow_select::take::take_record_batch;
 
+use super::dictionary::trimmed;
 use super::layout::MAX_CELLS;
+use super::metadata::{OWN_ROWS, kept, marked};
 use super::{Declared, build, values};
 use crate::row::Value;
 use crate::row::columns::Columns;
 use crate::row::schema::{Fields, MAX_FIELDS};
 
-/// The key in a schema's metadata that marks [`Batch::has_own_rows`].
-pub(super) const OWN_ROWS: &str = "gristmill.own_rows";
 /// Most rows of a batch from outside. Columns of missing values can claim any number.
 pub(super) const MAX_ROWS: usize = 1 << 20;
 
@@ -80,11 +80,6 @@ impl Batch {
         Some((array.iter().map(|digits| digits.map_or(Value::Null, Value::Int)).collect(), places))
     }
 
-    /// Whether the code that has made it would turn it into other rows than [`Batch::rows`] does, such as with time zones.
-    pub fn has_own_rows(&self) -> bool {
-        self.0.schema_ref().metadata.contains_key(OWN_ROWS)
-    }
-
     /// The batch of some structs. `None` if a column mixes types, would change its values, or if most cells would be missing.
     pub fn of_rows(rows: &[Value<'_>]) -> Option<Self> {
         let mut fields = Fields::default();
@@ -101,6 +96,20 @@ impl Batch {
         assembled(Schema::new(own).into(), arrays, rows.len()).ok().map(Self)
     }
 
+    /// Like [`Batch::of_rows`], but only if [`Batch::rows`] then gives the very same rows.
+    pub fn of_exact_rows(rows: &[Value<'_>]) -> Option<Self> {
+        // Unlike values, their encodings are equal for NaN.
+        let encoded = |row: &Value<'_>| {
+            let mut bytes = Vec::new();
+            row.encode(&mut bytes);
+            bytes
+        };
+        let is_same = |(own, row): (Result<Value<'_>, String>, &Value<'_>)| {
+            own.is_ok_and(|own| own == *row || encoded(&own) == encoded(row))
+        };
+        Self::of_rows(rows).filter(|batch| batch.rows().zip(rows).all(is_same))
+    }
+
     /// The columns with these names. `None` if one is missing.
     pub fn select(&self, names: &[impl AsRef<str>]) -> Option<Self> {
         let own = self.names();
@@ -109,8 +118,17 @@ impl Batch {
     }
 
     /// The rows with these numbers.
-    pub(crate) fn take(&self, rows: Vec<u32>) -> Result<Self, String> {
-        take_record_batch(&self.0, &UInt32Array::from(rows)).map(Self).map_err(|e| e.to_string())
+    ///
+    /// # Errors
+    /// Fails if it has no such row.
+    pub fn take(&self, rows: &[u32]) -> Result<Self, String> {
+        guarded(|| take_record_batch(&self.0, &UInt32Array::from(rows.to_vec()))).map(Self)
+    }
+
+    /// `len` rows from row `start` on, or as many of these as it has.
+    pub fn slice(&self, start: usize, len: usize) -> Self {
+        let start = start.min(self.len());
+        Self(self.0.slice(start, len.min(self.len() - start)))
     }
 
     /// The bytes that it holds.
@@ -120,9 +138,10 @@ impl Batch {
 
     pub(crate) fn columns(&self) -> Columns {
         let all = self.0.schema_ref().fields().iter().zip(self.0.columns());
-        let all = all
-            .map(|(field, array)| (field.name().as_bytes(), values::example(field, &**array, 1), Declared::of(field)));
-        Columns::of_batch(all, !self.is_empty())
+        let all = all.map(|(field, array)| {
+            (field.name().as_bytes(), values::example(field, &**array, 1), Declared::of(field, array))
+        });
+        Columns::of_batch(all, !self.is_empty()).with_metadata(self.metadata())
     }
 
     /// Appends the rows as a stream in Arrow's IPC format.
@@ -131,22 +150,21 @@ impl Batch {
     /// Fails if that format cannot hold them.
     pub fn write_arrow(&self, out: &mut Vec<u8>) -> Result<(), String> {
         // A view refers to whole pages of its file, which would all be written.
-        let compact = |array: &ArrayRef| -> ArrayRef {
-            match array.data_type() {
-                DataType::Utf8View => Arc::new(array.as_string_view().gc()),
-                DataType::BinaryView => Arc::new(array.as_binary_view().gc()),
-                _ => array.clone(),
-            }
+        let compact = |(field, array): (&FieldRef, &ArrayRef)| match array.data_type() {
+            DataType::Utf8View => Ok(Arc::new(array.as_string_view().gc()) as ArrayRef),
+            DataType::BinaryView => Ok(Arc::new(array.as_binary_view().gc()) as ArrayRef),
+            _ => trimmed(field, array),
         };
         let mut write = || {
-            let batch = assembled(self.0.schema(), self.0.columns().iter().map(compact).collect(), self.len())?;
+            let arrays = self.0.schema_ref().fields().iter().zip(self.0.columns()).map(compact);
+            let batch = assembled(self.0.schema(), arrays.collect::<Result<_, _>>()?, self.len())?;
             let mut stream = StreamWriter::try_new(&mut *out, batch.schema_ref())?;
             stream.write(&batch).and_then(|()| stream.finish())
         };
         write().map_err(|e| e.to_string())
     }
 
-    /// The first batch of a stream in Arrow's IPC format. It keeps the metadata of its columns, but not that of its schema.
+    /// The first batch of a stream in Arrow's IPC format.
     ///
     /// # Errors
     /// Fails if the bytes are damaged.
@@ -154,16 +172,11 @@ impl Batch {
         guarded(|| {
             let batch =
                 StreamDecoder::new().decode(&mut Buffer::from(bytes))?.filter(|batch| batch.num_rows() <= MAX_ROWS);
-            let batch = batch.ok_or_else(|| ArrowError::IpcError("a batch is missing, or has too many rows".into()))?;
-            let schema =
-                marked(batch.schema_ref().fields().clone(), batch.schema_ref().metadata.contains_key(OWN_ROWS));
-            assembled(schema, batch.columns().into(), batch.num_rows()).map(Self)
+            let mut batch =
+                batch.ok_or_else(|| ArrowError::IpcError("a batch is missing, or has too many rows".into()))?;
+            let metadata = batch.schema_metadata_mut();
+            *metadata = marked(kept(metadata), metadata.contains_key(OWN_ROWS));
+            Ok(Self(batch))
         })
     }
-}
-
-/// The schema of a batch that [has its own rows](Batch::has_own_rows), or has not.
-pub(super) fn marked(fields: impl Into<arrow_schema::Fields>, has_own_rows: bool) -> Arc<Schema> {
-    let metadata = if has_own_rows { Metadata::new().with(OWN_ROWS, "") } else { Metadata::new() };
-    Schema::new_with_metadata(fields, metadata).into()
 }

@@ -11,6 +11,7 @@ use arrow_array::{Array, RecordBatch};
 use arrow_buffer::ArrowNativeType;
 use arrow_schema::{DataType, Field};
 
+use super::chunk::DictionaryChunk;
 use super::values;
 
 /// The encoded values of each dictionary with a narrow index, in the order of the schema.
@@ -26,7 +27,10 @@ impl Categories {
                 count += 1;
                 self.0.resize_with(self.0.len().max(count), BTreeSet::new);
                 let seen = &mut self.0[count - 1];
-                add_used(field, array, seen)?;
+                // A `DictionaryChunk` also has the values that no row uses, if they fit.
+                let is_whole =
+                    DictionaryChunk::takes(column.data_type()) && array.as_any_dictionary().values().len() <= limit;
+                add_values(field, array, is_whole, seen)?;
                 let full = || format!("column {} has more than {limit} categories in one row", column.name());
                 if seen.len() > limit { Err(full()) } else { Ok(()) }
             })?;
@@ -35,21 +39,35 @@ impl Categories {
     }
 }
 
-/// Adds the values that the indices of a dictionary array point to.
-fn add_used(field: &Field, array: &dyn Array, seen: &mut BTreeSet<Vec<u8>>) -> Result<(), String> {
+/// Adds all values of a dictionary array, or those that its indices point to.
+fn add_values(field: &Field, array: &dyn Array, is_whole: bool, seen: &mut BTreeSet<Vec<u8>>) -> Result<(), String> {
     let dictionary = array.as_any_dictionary();
     if dictionary.values().is_empty() {
         return Ok(());
     }
-    let mut is_new = vec![true; dictionary.values().len()];
-    for (row, index) in dictionary.normalized_keys().into_iter().enumerate() {
-        if array.is_valid(row) && std::mem::take(&mut is_new[index]) {
-            let mut encoded = Vec::new();
-            values::cell(field, &**dictionary.values(), index, 1)?.encode(&mut encoded);
-            seen.insert(encoded);
-        }
+    let mut is_added = vec![is_whole; dictionary.values().len()];
+    let used = dictionary.normalized_keys().into_iter().enumerate().filter(|(row, _)| array.is_valid(*row));
+    used.for_each(|(_, index)| is_added[index] = true);
+    for index in (0..is_added.len()).filter(|index| is_added[*index]) {
+        let mut encoded = Vec::new();
+        values::cell(field, &**dictionary.values(), index, 1)?.encode(&mut encoded);
+        seen.insert(encoded);
     }
     Ok(())
+}
+
+/// The number of values that the indices of a dictionary can number, if they have 8 or 16 bits.
+///
+/// The crate `parquet` also needs the number of values to fit the index: `set_dict` in `byte_array_dictionary.rs`.
+pub(super) fn narrow_limit(of: &DataType) -> Option<usize> {
+    let DataType::Dictionary(index, _) = of else { return None };
+    match **index {
+        DataType::Int8 => Some(i8::MAX as usize),
+        DataType::UInt8 => Some(u8::MAX.into()),
+        DataType::Int16 => Some(i16::MAX as usize),
+        DataType::UInt16 => Some(u16::MAX.into()),
+        _ => None,
+    }
 }
 
 /// A callback with a field, its dictionary array, and the maximum number of values that its indices can number.
@@ -64,14 +82,7 @@ fn narrow_dictionaries(field: &Field, array: &dyn Array, visit: &mut Visit<'_>) 
         narrow_dictionaries(item, &all.slice(used.start, used.len()), visit)
     };
     match array.data_type() {
-        // The crate `parquet` also needs the number of values to fit the index: `set_dict` in `byte_array_dictionary.rs`.
-        DataType::Dictionary(index, _) => match **index {
-            DataType::Int8 => visit(field, array, i8::MAX as usize),
-            DataType::UInt8 => visit(field, array, u8::MAX.into()),
-            DataType::Int16 => visit(field, array, i16::MAX as usize),
-            DataType::UInt16 => visit(field, array, u16::MAX.into()),
-            _ => Ok(()),
-        },
+        of if let Some(limit) = narrow_limit(of) => visit(field, array, limit),
         DataType::List(item) => items(item, array.as_list::<i32>().values(), span(array.as_list::<i32>().offsets())),
         DataType::LargeList(item) => {
             items(item, array.as_list::<i64>().values(), span(array.as_list::<i64>().offsets()))

@@ -2,14 +2,19 @@
 
 use std::sync::Arc;
 
+use arrow_array::cast::AsArray as _;
 use arrow_array::types::*;
-use arrow_array::{ArrayRef, ArrowPrimitiveType, BooleanArray, FixedSizeListArray, ListArray, PrimitiveArray};
+use arrow_array::{
+    Array, ArrayRef, ArrowPrimitiveType, BooleanArray, FixedSizeListArray, ListArray, PrimitiveArray, UInt32Array,
+    new_null_array,
+};
 use arrow_buffer::{BooleanBuffer, BooleanBufferBuilder, Buffer, NullBuffer, OffsetBuffer};
-use arrow_schema::{ArrowError, Field};
+use arrow_schema::{ArrowError, DataType, Field, FieldRef, Schema};
 use arrow_select::filter::filter_record_batch;
+use arrow_select::take::take;
 
 use super::Batch;
-use super::batch::{MAX_ROWS, assembled, guarded, marked};
+use super::batch::{MAX_ROWS, assembled, guarded};
 use crate::row::Level;
 
 fn invalid() -> ArrowError {
@@ -66,10 +71,62 @@ fn nested(kind: &str, bytes: &[u8], levels: &[Level], nulls: Option<NullBuffer>)
     })
 }
 
+fn size_of_cells(array: &dyn Array) -> usize {
+    array.to_data().get_slice_memory_size().unwrap_or(0)
+}
+
 impl Batch {
     /// The bytes of its cells.
     pub fn size(&self) -> usize {
-        self.0.columns().iter().map(|array| array.to_data().get_slice_memory_size().unwrap_or(0)).sum()
+        self.0.columns().iter().map(|array| size_of_cells(array)).sum()
+    }
+
+    /// An estimate of the bytes that its dictionaries add if each row has its own value.
+    pub fn decoded_size(&self) -> usize {
+        let values = self.0.columns().iter().filter_map(|array| Some(array.as_any_dictionary_opt()?.values()));
+        values.map(|all| size_of_cells(all) / all.len().max(1) * self.len()).sum()
+    }
+
+    /// Whether a column has a type, so that it can hold other values than missing ones.
+    pub fn has_types(&self) -> bool {
+        self.0.columns().iter().any(|array| *array.data_type() != DataType::Null)
+    }
+
+    /// The same rows, in columns that may have missing values.
+    ///
+    /// # Errors
+    /// Fails only if it is damaged.
+    pub fn nullable(&self) -> Result<Self, String> {
+        let Schema { fields, metadata } = &**self.0.schema_ref();
+        let fields = Vec::from_iter(fields.iter().map(|field| Field::clone(field).with_nullable(true)));
+        guarded(|| {
+            assembled(Schema::new_with_metadata(fields, metadata.clone()).into(), self.0.columns().into(), self.len())
+        })
+        .map(Self)
+    }
+
+    /// `rows` rows without values, with the columns of all these batches. A column has the first type that one of them gives it.
+    ///
+    /// # Errors
+    /// Fails if a type cannot have missing values.
+    pub fn blank(like: &[Self], rows: usize) -> Result<Self, String> {
+        let (mut columns, mut numbers) = (Vec::<(&FieldRef, &ArrayRef)>::new(), std::collections::BTreeMap::new());
+        for column in like.iter().flat_map(|batch| batch.0.schema_ref().fields().iter().zip(batch.0.columns())) {
+            let number = *numbers.entry(column.0.name()).or_insert(columns.len());
+            match columns.get_mut(number) {
+                None => columns.push(column),
+                Some(known) if *known.0.data_type() == DataType::Null => *known = column,
+                Some(_) => {}
+            }
+        }
+        let blank = |(field, array): &(&FieldRef, &ArrayRef)| match field.data_type() {
+            // It keeps its categories.
+            DataType::Dictionary(..) => take(array, &UInt32Array::new_null(rows), None),
+            of => Ok(new_null_array(of, rows)),
+        };
+        let fields = Vec::from_iter(columns.iter().map(|(field, _)| Field::clone(field).with_nullable(true)));
+        guarded(|| assembled(Schema::new(fields).into(), columns.iter().map(blank).collect::<Result<_, _>>()?, rows))
+            .map(Self)
     }
 
     /// The rows with these numbers.
@@ -80,7 +137,8 @@ impl Batch {
         guarded(|| filter_record_batch(&self.0, &BooleanArray::new(bits(self.len(), rows)?, None)).map(Self))
     }
 
-    /// A batch of `rows` rows. Each of its columns is given by its new name, a batch, and its number in that batch.
+    /// A batch of `rows` rows. Each of its columns is given by its new name, a batch, and its number in that batch. It has the metadata
+    /// of all these batches; where they differ, that of the first.
     ///
     /// # Errors
     /// Fails if a column is missing, or has another number of rows.
@@ -92,8 +150,10 @@ impl Batch {
         guarded(|| {
             let all = columns.iter().map(column).collect::<Option<_>>().filter(|_| rows <= MAX_ROWS);
             let (fields, arrays): (Vec<_>, Vec<_>) = all.ok_or_else(invalid)?;
-            let has_own_rows = columns.iter().any(|(_, from, _)| from.has_own_rows());
-            assembled(marked(fields, has_own_rows), arrays, rows).map(Self)
+            let sources = columns.chunk_by(|a, b| std::ptr::eq(a.1, b.1)).rev();
+            let metadata =
+                sources.flat_map(|run| run[0].1.0.schema_ref().metadata.clone()).collect::<arrow_schema::Metadata>();
+            assembled(Schema::new_with_metadata(fields, metadata).into(), arrays, rows).map(Self)
         })
     }
 
@@ -114,7 +174,8 @@ impl Batch {
             (levels.len() < crate::row::MAX_DEPTH).then_some(()).ok_or_else(invalid)?;
             let nulls = NullBuffer::new(!&bits(rows, missing)?);
             let array = nested(kind, bytes, levels, Some(nulls).filter(|_| !missing.is_empty()))?;
-            assembled(marked(vec![Field::new("", array.data_type().clone(), true)], false), vec![array], rows).map(Self)
+            assembled(Schema::new(vec![Field::new("", array.data_type().clone(), true)]).into(), vec![array], rows)
+                .map(Self)
         })
     }
 }

@@ -4,9 +4,12 @@ use std::sync::Arc;
 
 use arrow_array::cast::AsArray as _;
 use arrow_array::*;
-use arrow_schema::{ArrowError, DataType, Field, FieldRef, Schema, TimeUnit};
+use arrow_schema::{ArrowError, DataType, Field, FieldRef, Metadata, Schema, TimeUnit};
 
 use super::batch::assembled;
+use super::chunk::DictionaryChunk;
+use super::dictionary::{categories, encoded};
+use super::packed::empty_column;
 use super::{Batch, build, values};
 use crate::row::Value;
 use crate::row::columns::Columns;
@@ -15,42 +18,71 @@ use crate::row::schema::{Fields, MAX_FIELDS};
 /// Most cells of a batch that is built from rows, missing ones included.
 pub(super) const MAX_CELLS: usize = 256 << 10;
 
-/// The type that a batch declares for a column.
-#[derive(Clone, Debug, PartialEq)]
-pub(crate) struct Declared(FieldRef);
+/// The type that a batch declares for a column, and its categories if they are ordered.
+#[derive(Clone, Debug)]
+pub(crate) struct Declared(FieldRef, Option<ArrayRef>);
+
+impl PartialEq for Declared {
+    fn eq(&self, other: &Self) -> bool {
+        self.0 == other.0 && self.1 == other.1
+    }
+}
 
 impl Declared {
-    pub(super) fn of(field: &FieldRef) -> Option<Self> {
-        (*field.data_type() != DataType::Null && is_portable(field.data_type())).then(|| Self(with_usual_names(field)))
+    pub(super) fn of(field: &FieldRef, array: &dyn Array) -> Option<Self> {
+        let (of, categories) = (field.data_type(), categories(field, array));
+        let categories = categories.filter(|_| DictionaryChunk::takes(of)).cloned();
+        ((*of != DataType::Null || !field.metadata().is_empty()) && is_portable(of))
+            .then(|| Self(with_usual_names(field), categories))
+    }
+
+    fn field(&self) -> FieldRef {
+        if self.1.is_some() { Field::clone(&self.0).with_dict_is_ordered(true).into() } else { self.0.clone() }
     }
 
     pub(crate) fn nullable(&self) -> Self {
-        if self.0.is_nullable() { self.clone() } else { Self(Field::clone(&self.0).with_nullable(true).into()) }
+        if self.0.is_nullable() {
+            self.clone()
+        } else {
+            Self(Field::clone(&self.0).with_nullable(true).into(), self.1.clone())
+        }
     }
 
-    /// The type of a column that has both, unless they differ.
+    /// The type of a column that has both, unless they differ. It is ordered only if they have the same categories, or one has none.
     pub(crate) fn agreed(&self, other: &Self) -> Option<Self> {
         let (a, b) = (&self.0, &other.0);
+        if *a.data_type() == DataType::Null && a.data_type() != b.data_type() {
+            return Some(other.nullable());
+        }
         let is_same = a.data_type() == b.data_type() && a.extension_type_name() == b.extension_type_name();
-        (is_same && a.extension_type_metadata() == b.extension_type_metadata())
-            .then(|| if b.is_nullable() { self.nullable() } else { self.clone() })
+        (is_same && a.extension_type_metadata() == b.extension_type_metadata()).then_some(())?;
+        let categories = match self.1.as_ref().zip(other.1.as_ref()) {
+            Some((own, other)) if own.is_empty() => Some(other.clone()),
+            Some((own, other)) if other.is_empty() || own == other => Some(own.clone()),
+            _ => None,
+        };
+        let both = Self(a.clone(), categories);
+        Some(if b.is_nullable() { both.nullable() } else { both })
     }
 
     pub(crate) fn encode(&self) -> Vec<u8> {
-        let mut bytes = Vec::new();
+        let (schema, mut bytes) = (Schema::new([self.field()]), Vec::new());
+        let template =
+            empty_column(&self.0, self.1.as_ref()).and_then(|array| assembled(schema.into(), vec![array], 0));
         // Without bytes, it fails to decode.
-        let _ = Batch(RecordBatch::new_empty(Schema::new([self.0.clone()]).into())).write_arrow(&mut bytes);
+        let _ = template.map(|template| Batch(template).write_arrow(&mut bytes));
         bytes
     }
 
     pub(crate) fn decode(bytes: &[u8]) -> Option<Self> {
-        Self::of(Batch::read_arrow(bytes).ok()?.0.schema_ref().fields().first()?)
+        let Batch(template) = Batch::read_arrow(bytes).ok()?;
+        Self::of(template.schema_ref().fields().first()?, template.columns().first()?)
     }
 }
 
 /// The same field with the names that Parquet's standard gives the levels of lists and maps. Libraries differ in these.
 ///
-/// A dictionary is not marked as ordered, because the writer numbers its values as they first occur.
+/// A dictionary is not marked as ordered, because only a [`DictionaryChunk`] keeps its order.
 fn with_usual_names(field: &FieldRef) -> FieldRef {
     let named = |field: &FieldRef, name| FieldRef::from(Field::clone(&with_usual_names(field)).with_name(name));
     let of = match field.data_type() {
@@ -68,9 +100,9 @@ fn with_usual_names(field: &FieldRef) -> FieldRef {
     Field::clone(field).with_data_type(of).into()
 }
 
-/// The same array with a type that differs from its own only in names.
-fn renamed(array: &ArrayRef, to: &DataType) -> Result<ArrayRef, ArrowError> {
-    let inner = |field: &FieldRef, array| renamed(array, field.data_type());
+/// The same array with a type that differs from its own only in names, or in having dictionaries.
+pub(super) fn conformed(array: &ArrayRef, to: &DataType) -> Result<ArrayRef, ArrowError> {
+    let inner = |field: &FieldRef, array| conformed(array, field.data_type());
     let nulls = array.nulls().cloned();
     Ok(match to {
         _ if array.data_type() == to => array.clone(),
@@ -94,7 +126,7 @@ fn renamed(array: &ArrayRef, to: &DataType) -> Result<ArrayRef, ArrowError> {
         }
         DataType::Map(entry, is_sorted) => {
             let map = array.as_map();
-            let entries = renamed(&(Arc::new(map.entries().clone()) as ArrayRef), entry.data_type())?;
+            let entries = conformed(&(Arc::new(map.entries().clone()) as ArrayRef), entry.data_type())?;
             Arc::new(MapArray::try_new(
                 entry.clone(),
                 map.offsets().clone(),
@@ -103,6 +135,7 @@ fn renamed(array: &ArrayRef, to: &DataType) -> Result<ArrayRef, ArrowError> {
                 *is_sorted,
             )?)
         }
+        DataType::Dictionary(index, _) if array.as_any_dictionary_opt().is_none() => encoded(array, index, None)?,
         _ => array.clone(),
     })
 }
@@ -136,7 +169,9 @@ pub(crate) struct Layout {
 /// Files with equal layouts have the same schema.
 impl PartialEq for Layout {
     fn eq(&self, other: &Self) -> bool {
-        self.schema == other.schema
+        // Fields are equal whether or not they are ordered.
+        let are_alike = |(a, b): (&FieldRef, &FieldRef)| a.dict_is_ordered() == b.dict_is_ordered();
+        self.schema == other.schema && self.schema.fields().iter().zip(other.schema.fields()).all(are_alike)
     }
 }
 
@@ -148,11 +183,12 @@ impl Layout {
             true,
         );
         let field = |(n, (name, of)): (usize, &(Vec<u8>, _))| match columns.declared(n) {
-            Some(declared) => Ok(declared.0.clone()),
+            Some(declared) => Ok(declared.field()),
             None => build::column(&String::from_utf8_lossy(name), of, &[]).map(|(field, _)| field.into()),
         };
         let all: Result<Vec<FieldRef>, _> = fields.all.iter().enumerate().map(field).collect();
-        let schema = Schema::new(all.map_err(|e| e.to_string())?);
+        let schema =
+            Schema::new_with_metadata(all.map_err(|e| e.to_string())?, Metadata::from_iter(columns.metadata()));
         let most_rows = (MAX_CELLS / schema.flattened_fields().len().max(1)).max(1);
         Ok(Self { schema: schema.into(), fields, most_rows })
     }
@@ -160,6 +196,11 @@ impl Layout {
     /// Says why the columns cannot hold a row.
     pub(crate) fn check(&self, row: &Value<'_>) -> Result<(), String> {
         build::check_fields(&self.fields, row).map_err(|(path, why)| format!("column {path} {why}"))
+    }
+
+    /// The batch of a row, if the columns can hold it.
+    pub(crate) fn batch_of_row(&self, row: &Value<'_>) -> Option<Batch> {
+        self.check(row).ok().and_then(|()| self.batch(std::slice::from_ref(row)).ok()).map(Batch)
     }
 
     /// The batch of rows that have passed [`Layout::check`].
@@ -185,7 +226,7 @@ impl Layout {
             let too_many = || (0, format!("column {name} cannot be added: there are more than {MAX_FIELDS} columns"));
             let n = self.fields.find(name.as_bytes(), at).ok_or_else(too_many)?;
             if with_usual_names(field).data_type() == wanted[n].data_type() {
-                arrays[n] = Some(renamed(array, wanted[n].data_type()).map_err(|e| (0, e.to_string()))?);
+                arrays[n] = Some(conformed(array, wanted[n].data_type()).map_err(|e| (0, e.to_string()))?);
                 continue;
             }
             let cells = values::cells(field, &**array).map_err(|why| (0, why))?;

@@ -1,35 +1,88 @@
 //! The rows of a batch as separate records, which a shuffle can sort or divide, and the batches that such records give again.
 //!
-//! A reducer may get any of the rows, so each describes its columns. Its cells are in the format of the crate `arrow-row`, which
-//! keeps all types but dictionaries: those become the type of their values.
+//! Cells are in the format of the crate `arrow-row`. A *template* is a batch without rows that gives them their columns again.
+//! A reader may get any of the rows of a sort, so there each row describes its template.
 //!
 //! ```text
 //! row:         length of the description u32 | description | 1, cells  or  0 for a batch without rows
-//! description: 'r' or 'R' (Batch::has_own_rows) | (name, 0, type as text, 0 or 1 if nullable)*  or  'A' | an empty batch
+//! description: 'r' or 'R' (Batch::has_own_rows) | (name, 0, type as text, 0 or 1 if nullable)*  or  'A' | the template
+//!              or  'x' | length u32 | a list of (column, its metadata, its categories) as a `Value` | a description
 //! ```
 
-use arrow_array::{Array, RecordBatch};
+use arrow_array::{Array, ArrayRef, new_empty_array};
 use arrow_row::{RowConverter, SortField};
-use arrow_schema::{Field, Schema, SchemaRef};
+use arrow_schema::{ArrowError, DataType, Field, Metadata, Schema};
 use arrow_select::interleave::interleave_record_batch;
 
-use super::batch::{assembled, guarded, marked};
+use super::batch::{assembled, guarded};
+use super::dictionary::{categories, converter, encoded, rows_of};
+use super::layout::conformed;
+use super::metadata::marked;
 use super::{Batch, Layout};
+use crate::row::Value;
 use crate::row::columns::Columns;
 
 /// Rows and bytes from which an [`Unpacker`] is full.
 const FULL_ROWS: usize = 8192;
 const FULL_BYTES: usize = 1 << 20;
+/// Most bytes of a column's categories in a description. With more, the column is no longer ordered.
+const MAX_CATEGORIES: usize = 4 << 10;
 const DAMAGED: &str = "a stored row is damaged";
 
-fn sort_fields(schema: &Schema) -> Vec<SortField> {
-    schema.fields().iter().map(|field| SortField::new(field.data_type().clone())).collect()
+fn columns_of<'c>(types: &[&DataType], cells: impl Iterator<Item = &'c [u8]>) -> Result<Vec<ArrayRef>, ArrowError> {
+    let converter = converter(types.iter().copied())?;
+    let parser = converter.parser();
+    converter.convert_rows(cells.map(|row| parser.parse(row)))
 }
 
-fn schema_of(description: &[u8]) -> Option<SchemaRef> {
-    let (kind, mut rest) = description.split_first()?;
-    if *kind == b'A' {
-        return Some(Batch::read_arrow(rest).ok()?.0.schema());
+/// A column without rows that has these categories.
+pub(super) fn empty_column(field: &Field, categories: Option<&ArrayRef>) -> Result<ArrayRef, ArrowError> {
+    match field.data_type() {
+        DataType::Dictionary(index, of) if categories.is_some() => encoded(&new_empty_array(of), index, categories),
+        of => Ok(new_empty_array(of)),
+    }
+}
+
+/// What the text of a description lacks of column number `n`.
+fn extras_of(n: usize, field: &Field, array: &dyn Array) -> Option<Value<'static>> {
+    let owned = |bytes: &[u8]| Value::Bytes(bytes.to_vec().into());
+    let cells = categories(field, array).and_then(|values| rows_of(std::slice::from_ref(values)).ok());
+    let cells = cells.filter(|all| all.iter().map(|row| row.data().len()).sum::<usize>() <= MAX_CATEGORIES);
+    (cells.is_some() || !field.metadata().is_empty()).then_some(())?;
+    let metadata =
+        field.metadata().iter().map(|(key, value)| (key.clone().into_bytes().into(), owned(value.as_bytes())));
+    let cells = cells.map_or(Value::Null, |all| Value::List(all.iter().map(|row| owned(row.data())).collect()));
+    Some(Value::Tuple(vec![Value::Int(n as i128), Value::Struct(metadata.collect()), cells]))
+}
+
+fn add_extras(extras: &Value<'_>, fields: &mut [Field], arrays: &mut [ArrayRef]) -> Option<()> {
+    fn bytes<'v>(value: &'v Value<'_>) -> &'v [u8] {
+        if let Value::Bytes(own) = value { own } else { &[] }
+    }
+    let Value::Tuple(items) = extras else { return None };
+    let [Value::Int(n), metadata, cells] = &items[..] else { return None };
+    let (n, text) = (usize::try_from(*n).ok()?, |own: &[u8]| String::from_utf8_lossy(own).into_owned());
+    let field = fields.get_mut(n)?;
+    *field.metadata_mut() = metadata.fields().iter().map(|(key, value)| (text(key), text(bytes(value)))).collect();
+    if let (Value::List(cells), DataType::Dictionary(_, of)) = (cells, field.data_type()) {
+        arrays[n] = guarded(|| empty_column(field, columns_of(&[of], cells.iter().map(bytes))?.first())).ok()?;
+        *field = field.clone().with_dict_is_ordered(true);
+    }
+    Some(())
+}
+
+/// Reverses [`Batch::description`].
+fn described(description: &[u8]) -> Option<Batch> {
+    let (mut extras, mut rest) = (Vec::new(), description);
+    if let Some((len, after)) = rest.strip_prefix(b"x").and_then(<[u8]>::split_first_chunk) {
+        let list;
+        (list, rest) = after.split_at_checked(u32::from_le_bytes(*len) as usize)?;
+        let Value::List(all) = Value::decode(list)? else { return None };
+        extras = all;
+    }
+    let kind = *rest.split_off_first()?;
+    if kind == b'A' {
+        return Batch::read_arrow(rest).ok();
     }
     let mut fields = Vec::new();
     while !rest.is_empty() {
@@ -40,25 +93,81 @@ fn schema_of(description: &[u8]) -> Option<SchemaRef> {
         let ((name, _), (of, is_nullable)) = (word()?, word()?);
         fields.push(Field::new(name, of.parse().ok()?, is_nullable));
     }
-    Some(marked(fields, *kind == b'R'))
+    let mut arrays =
+        guarded(|| fields.iter().map(|field| empty_column(field, None)).collect::<Result<Vec<_>, _>>()).ok()?;
+    extras.iter().try_for_each(|one| add_extras(one, &mut fields, &mut arrays))?;
+    assembled(Schema::new_with_metadata(fields, marked(Metadata::new(), kind == b'R')).into(), arrays, 0)
+        .ok()
+        .map(Batch)
 }
 
 impl Batch {
     /// Whether [`Batch::pack`] takes its columns.
     pub fn can_be_packed(&self) -> bool {
-        self.0.num_columns() > 0 && RowConverter::supports_fields(&sort_fields(self.0.schema_ref()))
+        let fields = Vec::from_iter(self.0.columns().iter().map(|array| SortField::new(array.data_type().clone())));
+        !fields.is_empty() && RowConverter::supports_fields(&fields)
     }
 
+    /// The batch without rows that has its columns, with their categories.
+    ///
+    /// # Errors
+    /// Fails if the categories have a type that cannot be compared.
+    pub fn template(&self) -> Result<Self, String> {
+        let all = self.0.schema_ref().fields().iter().zip(self.0.columns());
+        let arrays = all.map(|(field, array)| empty_column(field, categories(field, array)));
+        guarded(|| assembled(self.0.schema(), arrays.collect::<Result<_, _>>()?, 0)).map(Self)
+    }
+
+    /// Calls `take` with the cells of each row.
+    ///
+    /// # Errors
+    /// Fails unless it [can be packed](Batch::can_be_packed).
+    pub fn pack_cells(&self, take: &mut dyn FnMut(&[u8])) -> Result<(), String> {
+        guarded(|| rows_of(self.0.columns())).map(|rows| rows.iter().for_each(|row| take(row.data())))
+    }
+
+    /// The rows of [`Batch::pack_cells`], with the columns of this template. Each row ends at one of the `ends` in `cells`.
+    ///
+    /// # Errors
+    /// Fails if a row is damaged.
+    pub fn unpack(&self, cells: &[u8], ends: &[usize]) -> Result<Self, String> {
+        let rows = std::iter::once(&0).chain(ends).zip(ends).map(|(start, end)| &cells[*start..*end]);
+        let schema = self.0.schema_ref();
+        // The crate gives plain arrays for dictionaries. They stay plain if their indices cannot number the values of several inputs.
+        let restored = |(n, plain): (usize, ArrayRef)| {
+            let (field, own) = (schema.field(n), self.0.column(n));
+            let array = match field.data_type() {
+                DataType::Dictionary(index, _) => encoded(&plain, index, categories(field, own)),
+                of => conformed(&plain, of),
+            };
+            let array = array.unwrap_or(plain);
+            (field.clone().with_data_type(array.data_type().clone()), array)
+        };
+        guarded(|| {
+            let arrays = columns_of(&Vec::from_iter(self.0.columns().iter().map(Array::data_type)), rows)?;
+            let (fields, arrays): (Vec<_>, Vec<_>) = arrays.into_iter().enumerate().map(restored).unzip();
+            assembled(Schema::new_with_metadata(fields, schema.metadata.clone()).into(), arrays, ends.len()).map(Self)
+        })
+    }
+
+    /// Its template without the metadata of the schema, in few bytes.
     fn description(&self) -> Result<Vec<u8>, String> {
-        let mut text = vec![if self.has_own_rows() { b'R' } else { b'r' }];
-        for field in self.0.schema_ref().fields() {
+        let (own, mut text) = (self.without_metadata(), Vec::new());
+        let all = own.0.schema_ref().fields().iter().zip(own.0.columns()).enumerate();
+        let extras = Vec::from_iter(all.filter_map(|(n, (field, array))| extras_of(n, field, array)));
+        if !extras.is_empty() {
+            Value::List(extras).encode(&mut text);
+            text = [&b"x"[..], &(text.len() as u32).to_le_bytes(), &text].concat();
+        }
+        text.push(if self.has_own_rows() { b'R' } else { b'r' });
+        for field in own.0.schema_ref().fields() {
             text.extend(format!("{}\0{}", field.name(), field.data_type()).bytes().chain([field.is_nullable().into()]));
         }
-        if schema_of(&text).as_ref() == Some(self.0.schema_ref()) {
+        if described(&text).is_some_and(|template| template.0.schema_ref() == own.0.schema_ref()) {
             return Ok(text);
         }
         let mut bytes = vec![b'A'];
-        Self(RecordBatch::new_empty(self.0.schema())).write_arrow(&mut bytes).map(|()| bytes)
+        own.template()?.write_arrow(&mut bytes).map(|()| bytes)
     }
 
     /// Calls `take` with each row for an [`Unpacker`], in two pieces. A batch without rows gives one call, for its columns.
@@ -73,9 +182,7 @@ impl Batch {
             take([&head, &[]]);
             return Ok(());
         }
-        let rows = guarded(|| RowConverter::new(sort_fields(self.0.schema_ref()))?.convert_columns(self.0.columns()))?;
-        rows.iter().for_each(|row| take([&head, row.data()]));
-        Ok(())
+        self.pack_cells(&mut |cells| take([&head, cells]))
     }
 }
 
@@ -97,18 +204,7 @@ struct Kind {
 
 impl Kind {
     fn batch(&self) -> Result<Batch, String> {
-        let schema = schema_of(&self.description).ok_or(DAMAGED)?;
-        guarded(|| {
-            let converter = RowConverter::new(sort_fields(&schema))?;
-            let (parser, ranges) = (converter.parser(), std::iter::once(&0).chain(&self.ends).zip(&self.ends));
-            let arrays = converter.convert_rows(ranges.map(|(start, end)| parser.parse(&self.cells[*start..*end])))?;
-            let fields = schema.fields().iter().zip(&arrays);
-            let fields = Vec::from_iter(
-                fields.map(|(field, array)| Field::clone(field).with_data_type(array.data_type().clone())),
-            );
-            assembled(Schema::new_with_metadata(fields, schema.metadata.clone()).into(), arrays, self.ends.len())
-                .map(Batch)
-        })
+        described(&self.description).ok_or(DAMAGED)?.unpack(&self.cells, &self.ends)
     }
 }
 
@@ -153,7 +249,7 @@ impl Unpacker {
             batches.truncate(1);
             return Ok(batches);
         }
-        let runs = order.chunk_by(|a, b| a.0 == b.0).map(|run| Batch(batches[run[0].0].0.slice(run[0].1, run.len())));
+        let runs = order.chunk_by(|a, b| a.0 == b.0).map(|run| batches[run[0].0].slice(run[0].1, run.len()));
         Ok(merges.then(|| merged(&batches, &order)).flatten().map_or_else(|| runs.collect(), |batch| vec![batch]))
     }
 }
@@ -162,6 +258,11 @@ fn merged(batches: &[Batch], order: &[(usize, usize)]) -> Option<Batch> {
     let mut columns = Columns::default();
     batches.iter().for_each(|batch| columns.merge(&batch.columns()));
     let layout = Layout::of(&columns).ok().filter(|_| columns.are_read_back())?;
-    let fitted = batches.iter().map(|batch| layout.fit(batch).ok().map(|batch| batch.0)).collect::<Option<Vec<_>>>()?;
-    interleave_record_batch(&Vec::from_iter(&fitted), order).ok().map(Batch)
+    let fitted = batches.iter().map(|batch| layout.fit(batch).ok()).collect::<Option<Vec<_>>>()?;
+    // The crate would merge equal dictionaries, and leave out their unused categories.
+    let starts = Vec::from_iter(fitted.iter().scan(0, |end, batch| Some(std::mem::replace(end, *end + batch.len()))));
+    match Batch::concatenated(&fitted).filter(|_| fitted.iter().all(|batch| batch.is_like(&fitted[0]))) {
+        Some(all) => all.take(&Vec::from_iter(order.iter().map(|(kind, row)| (starts[*kind] + row) as u32))).ok(),
+        None => interleave_record_batch(&Vec::from_iter(fitted.iter().map(|batch| &batch.0)), order).ok().map(Batch),
+    }
 }

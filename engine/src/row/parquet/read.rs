@@ -3,10 +3,9 @@
 use std::io;
 use std::ops::Range;
 use std::panic::{AssertUnwindSafe, catch_unwind};
-use std::sync::Arc;
 
-use arrow_array::{ArrayRef, Int64Array, RecordBatch, RecordBatchReader as _, StringArray};
-use arrow_schema::{Field, FieldRef, Schema};
+use arrow_array::{RecordBatch, RecordBatchReader as _};
+use arrow_schema::{Metadata, Schema};
 use parquet::arrow::ProjectionMask;
 use parquet::arrow::arrow_reader::{ArrowReaderMetadata, ParquetRecordBatchReaderBuilder};
 use parquet::basic::Type as Physical;
@@ -15,12 +14,15 @@ use parquet::file::metadata::{ColumnChunkMetaData, FileMetaData, ParquetMetaData
 
 use super::batch::assembled;
 use super::bytes::Windows;
-use super::{Batch, prune, types};
+use super::partition::{Partition, untyped};
+use super::{Batch, metadata, prune, types};
 use crate::row::{FolderColumn, Group, ReadAt, Scan, Value};
 
 /// Target bytes of a batch, and its maximum number of rows.
 const BATCH_BYTES: u64 = 256 << 10;
 const BATCH_ROWS: u64 = 8192;
+/// The least bytes that a batch may have for each column, because each costs time in each batch.
+const COLUMN_BYTES: u64 = 1 << 10;
 /// Maximum bytes and rows of a batch whose rows a job has chosen.
 const CHOSEN_BYTES: u64 = 4 << 20;
 const CHOSEN_ROWS: u64 = 1 << 17;
@@ -38,6 +40,9 @@ pub(crate) struct Reader {
     read: ReadAt,
     len: u64,
     metadata: ArrowReaderMetadata,
+    /// The metadata of its batches.
+    kept: Metadata,
+    partition: Partition,
     groups: Vec<Group>,
     mask: ProjectionMask,
     /// The columns of each batch.
@@ -50,17 +55,18 @@ pub(crate) struct Reader {
 enum Column {
     /// The column with this number among those that are read.
     Stored(usize),
-    /// A column from the name of a folder: its name, its value, and whether its values are numbers.
-    Folder(String, Value<'static>, bool),
+    /// A column from the name of a folder, as a batch of one row.
+    Folder(Batch),
 }
 
 impl Reader {
     /// Reads the footer of a file of `len` bytes.
     pub(crate) fn open(read: ReadAt, len: u64) -> io::Result<Self> {
         let file = Windows::new(read.clone(), len, Vec::new());
-        let metadata = guarded(&file, || {
+        let (entries, metadata) = guarded(&file, || {
             let footer = ParquetMetaDataReader::new().parse_and_finish(&file)?;
-            types::corrected(ArrowReaderMetadata::try_new(with_row_count(footer).into(), Default::default())?)
+            let metadata = ArrowReaderMetadata::try_new(with_row_count(footer).into(), Default::default())?;
+            Ok((metadata.schema().metadata.clone(), types::corrected(metadata)?))
         })?;
         let (mut groups, mut first_row) = (Vec::new(), 0u64);
         for (number, group) in metadata.metadata().row_groups().iter().enumerate() {
@@ -75,6 +81,8 @@ impl Reader {
             read,
             len,
             metadata,
+            kept: metadata::kept(&entries),
+            partition: Partition::of(&entries),
             groups,
             mask: ProjectionMask::all(),
             columns,
@@ -93,6 +101,10 @@ impl Reader {
     /// Those columns from the file's path that it does not store. A stored column of the same name takes precedence.
     pub(crate) fn unstored(&self, mut folders: Vec<FolderColumn>) -> Vec<FolderColumn> {
         folders.retain(|(name, ..)| self.metadata.schema().index_of(name).is_err());
+        // Empty text shares the folder of missing values.
+        for folder in folders.iter_mut().filter(|folder| self.partition.typed(folder).1 == Value::text(b"")) {
+            (folder.1, folder.2) = (Value::text(b""), false);
+        }
         folders
     }
 
@@ -111,8 +123,7 @@ impl Reader {
         let mut roots = Vec::from_iter(wanted.chain((0..schema.fields().len()).filter(|_| is_all)));
         roots.sort_unstable();
         roots.dedup();
-        let of_folder =
-            |(name, value, is_number): &FolderColumn| Column::Folder(name.clone(), value.clone(), *is_number);
+        let of_folder = |folder: &FolderColumn| Column::Folder(self.partition.column(folder));
         let column = |name: &String| match folders.iter().find(|(own, ..)| own == name) {
             Some(folder) => Ok(of_folder(folder)),
             None => {
@@ -127,13 +138,19 @@ impl Reader {
             }
         };
         let named = names.iter().map(column).collect::<Result<_, _>>()?;
-        self.tested = tested().map(column).collect::<Result<_, _>>()?;
+        // A condition may also be about the text or the number that the folder's name shows.
+        let of_condition = |one: &crate::row::Condition| match folders.iter().find(|(name, ..)| *name == one.column) {
+            Some(folder) if one.holds(&folder.1).is_ok() => Ok(Column::Folder(untyped(folder))),
+            _ => column(&one.column),
+        };
+        self.tested = scan.filter.iter().flatten().map(of_condition).collect::<Result<_, _>>()?;
         match is_all {
             true => self.columns.extend(folders.iter().map(of_folder)),
             false => self.columns = if scan.only_counts { Vec::new() } else { named },
         }
         self.mask = ProjectionMask::roots(self.metadata.parquet_schema(), roots);
-        let is_excluded = scan.excludes(&folders);
+        let typed = Vec::from_iter(folders.iter().map(|folder| self.partition.typed(folder)));
+        let is_excluded = scan.batch_rows == Some(0) || scan.excludes(&folders) || scan.excludes(&typed);
         // Damaged statistics exclude nothing.
         let may_pass = |group: &Group| {
             catch_unwind(AssertUnwindSafe(|| prune::may_pass(&scan.filter, &self.metadata, group.number)))
@@ -151,7 +168,7 @@ impl Reader {
         let builder = ParquetRecordBatchReaderBuilder::new_with_metadata(file.clone(), self.metadata.clone());
         let build = || {
             let reader = builder.with_row_groups(Vec::new()).with_projection(self.mask.clone()).build()?;
-            arranged(&RecordBatch::new_empty(reader.schema()), &self.columns)
+            self.arranged(&RecordBatch::new_empty(reader.schema()), &self.columns)
         };
         guarded(&file, build).ok()
     }
@@ -211,7 +228,7 @@ impl Reader {
                     None if left > 0 => return Err(ParquetError::General(format!("a row group lacks {left} rows"))),
                     None => {}
                 }
-                let both = |batch| Ok((arranged(&batch, &self.columns)?, arranged(&batch, &self.tested)?));
+                let both = |batch| Ok((self.arranged(&batch, &self.columns)?, self.arranged(&batch, &self.tested)?));
                 batch.map(both).transpose()
             });
             let passing = |(batch, tested)| match self.scan.filter.is_empty() {
@@ -226,27 +243,18 @@ impl Reader {
             next.transpose()
         })
     }
-}
 
-/// Orders the columns of a batch, and adds those of folders.
-fn arranged(batch: &RecordBatch, columns: &[Column]) -> Result<Batch, ParquetError> {
-    let rows = batch.num_rows();
-    let column = |column: &Column| -> (FieldRef, ArrayRef) {
-        let (name, array): (_, ArrayRef) = match column {
-            Column::Stored(n) => return (batch.schema_ref().fields()[*n].clone(), batch.column(*n).clone()),
-            Column::Folder(name, value, true) => {
-                let n = if let Value::Int(n) = value { i64::try_from(*n).ok() } else { None };
-                (name, Arc::new(Int64Array::from(vec![n; rows])))
-            }
-            Column::Folder(name, value, false) => {
-                let text = if let Value::Text(text) = value { str::from_utf8(text).ok() } else { None };
-                (name, Arc::new(StringArray::from(vec![text; rows])))
-            }
+    /// Orders the columns of a batch, and adds those of folders.
+    fn arranged(&self, batch: &RecordBatch, columns: &[Column]) -> Result<Batch, ParquetError> {
+        let of = |from: &RecordBatch, n: usize| (from.schema_ref().fields()[n].clone(), from.column(n).clone());
+        let column = |column: &Column| match column {
+            Column::Stored(n) => Ok(of(batch, *n)),
+            Column::Folder(row) => row.take(&vec![0; batch.num_rows()]).map(|all| of(&all.0, 0)),
         };
-        (Field::new(name, array.data_type().clone(), true).into(), array)
-    };
-    let (fields, arrays): (Vec<_>, Vec<_>) = columns.iter().map(column).unzip();
-    Ok(Batch(assembled(Schema::new(fields).into(), arrays, rows)?))
+        let all = columns.iter().map(column).collect::<Result<(Vec<_>, Vec<_>), _>>();
+        let (fields, arrays) = all.map_err(ParquetError::General)?;
+        Ok(Batch(assembled(Schema::new_with_metadata(fields, self.kept.clone()).into(), arrays, batch.num_rows())?))
+    }
 }
 
 /// The bytes of a column chunk. `ColumnChunkMetaData::byte_range` panics for negative numbers, and some writers set the
@@ -267,6 +275,7 @@ fn batch_rows(chunks: &[&ColumnChunkMetaData], rows: u64, chosen: Option<u64>) -
     };
     let row = chunks.iter().map(size).fold(0, u64::saturating_add) / rows.max(1);
     let (bytes, most) = chosen.map_or((BATCH_BYTES, BATCH_ROWS), |rows| (CHOSEN_BYTES, rows.clamp(1, CHOSEN_ROWS)));
+    let bytes = bytes.max(COLUMN_BYTES * chunks.len() as u64);
     let most_unsized = if chosen.is_some() { BATCH_ROWS } else { UNSIZED_ROWS };
     (bytes / row.max(1)).clamp(1, if chunks.iter().any(is_unsized) { most.min(most_unsized) } else { most }) as usize
 }

@@ -1,0 +1,188 @@
+//! Writes a dictionary column of text or bytes as a column chunk of Parquet, with its values in their order.
+//!
+//! The crate `parquet` numbers values as they first occur, and leaves out unused ones. Readers take that for the categories of pandas.
+//! The format is in `Encodings.md` of apache/parquet-format.
+
+use std::collections::BTreeMap;
+use std::io::Write;
+
+use arrow_array::Array;
+use arrow_array::cast::AsArray as _;
+use arrow_schema::{DataType, Field};
+use bytes::Bytes;
+use parquet::basic::{Compression as Codec, Encoding};
+use parquet::column::page::{CompressedPage, Page, PageWriter as _};
+use parquet::column::writer::ColumnCloseResult;
+use parquet::errors::{ParquetError, Result};
+use parquet::file::metadata::{ColumnChunkMetaData, OffsetIndexBuilder};
+use parquet::file::statistics::Statistics;
+use parquet::file::writer::{SerializedPageWriter, SerializedRowGroupWriter, TrackedWrite};
+use parquet::schema::types::ColumnDescPtr;
+
+use super::values;
+use crate::row::Value;
+
+/// Rows of a page, as the crate has them.
+const PAGE_ROWS: usize = 20_000;
+/// Numbers in a run. Parquet's own library writes no longer runs of packed bits.
+const RUN: usize = 504;
+/// Most bytes of a value in the statistics.
+const MAX_BOUND: usize = 64;
+
+/// The values of a column in one row group.
+#[derive(Default)]
+pub(super) struct DictionaryChunk {
+    numbers: BTreeMap<Vec<u8>, u32>,
+    /// The dictionary's page.
+    page: Vec<u8>,
+    /// The number of each row's value.
+    rows: Vec<Option<u32>>,
+}
+
+impl DictionaryChunk {
+    /// Whether it takes a column of this type.
+    pub(super) fn takes(of: &DataType) -> bool {
+        use DataType::*;
+        matches!(of, Dictionary(_, values) if matches!(**values, Utf8 | LargeUtf8 | Utf8View | Binary | LargeBinary | BinaryView))
+    }
+
+    pub(super) fn size(&self) -> usize {
+        2 * self.page.len() + self.rows.len()
+    }
+
+    /// Adds rows. `most` is the number of values that the column's indices can number; unused values are left out above it.
+    pub(super) fn add(&mut self, field: &Field, array: &dyn Array, most: usize) -> Result<()> {
+        let (dictionary, nulls) = (array.as_any_dictionary(), array.logical_nulls());
+        let cells = values::cells(field, dictionary.values()).map_err(ParquetError::General)?;
+        let keys = if cells.is_empty() { vec![0; array.len()] } else { dictionary.normalized_keys() };
+        let keys =
+            || (0..).zip(&keys).map(|(row, key)| nulls.as_ref().is_none_or(|all| all.is_valid(row)).then_some(*key));
+        let mut is_kept = vec![cells.len() <= most; cells.len()];
+        keys().flatten().for_each(|key| is_kept[key] = true);
+        let number = |(cell, is_kept): (&Value<'_>, bool)| match cell {
+            Value::Text(bytes) | Value::Bytes(bytes) if is_kept => Some(self.number_of(bytes)),
+            _ => None,
+        };
+        let numbers = Vec::from_iter(cells.iter().zip(is_kept).map(number));
+        self.rows.extend(keys().map(|key| numbers[key?]));
+        Ok(())
+    }
+
+    fn number_of(&mut self, value: &[u8]) -> u32 {
+        self.numbers.get(value).copied().unwrap_or_else(|| {
+            self.page.extend((value.len() as u32).to_le_bytes().iter().chain(value));
+            self.numbers.insert(value.into(), self.numbers.len() as u32);
+            self.numbers.len() as u32 - 1
+        })
+    }
+
+    /// The statistics of the rows, and the bytes of all their values.
+    fn summary(&self) -> (Statistics, i64) {
+        let mut counts = vec![0; self.numbers.len()];
+        self.rows.iter().flatten().for_each(|n| counts[*n as usize] += 1);
+        let used = || self.numbers.iter().filter(|(_, n)| counts[**n as usize] > 0).map(|(value, _)| value);
+        let bounds =
+            used().next().zip(used().next_back()).filter(|(least, most)| least.len().max(most.len()) <= MAX_BOUND);
+        let (least, most) = bounds.map(|(least, most)| (least.clone().into(), most.clone().into())).unzip();
+        let missing = (self.rows.len() - counts.iter().sum::<usize>()) as u64;
+        let bytes: usize = self.numbers.iter().map(|(value, n)| value.len() * counts[*n as usize]).sum();
+        (Statistics::byte_array(least, most, None, Some(missing), false), bytes as i64)
+    }
+
+    fn data_of(&self, rows: &[Option<u32>], is_optional: bool) -> Vec<u8> {
+        let mut data = Vec::new();
+        if is_optional {
+            write_runs(&Vec::from_iter(rows.iter().map(|n| u32::from(n.is_some()))), 1, &mut data);
+            data.splice(..0, (data.len() as u32).to_le_bytes());
+        }
+        let width = self.numbers.len().max(2).next_power_of_two().ilog2();
+        data.push(width as u8);
+        write_runs(&Vec::from_iter(rows.iter().flatten().copied()), width, &mut data);
+        data
+    }
+
+    pub(super) fn close(
+        self,
+        column: ColumnDescPtr,
+        codec: Codec,
+        group: &mut SerializedRowGroupWriter<'_, impl Write + Send>,
+    ) -> Result<()> {
+        let (mut bytes, mut index) = (TrackedWrite::new(Vec::new()), OffsetIndexBuilder::new());
+        let mut pages = SerializedPageWriter::new(&mut bytes);
+        let (buf, num_values) = (compressed(&self.page, codec)?, self.numbers.len() as u32);
+        let page = Page::DictionaryPage { buf, num_values, encoding: Encoding::PLAIN, is_sorted: false };
+        let first = pages.write_page(CompressedPage::new(page, self.page.len()))?;
+        let mut plain_size = first.uncompressed_size;
+        for rows in self.rows.chunks(PAGE_ROWS) {
+            let data = self.data_of(rows, column.max_def_level() > 0);
+            let page = Page::DataPage {
+                buf: compressed(&data, codec)?,
+                num_values: rows.len() as u32,
+                encoding: Encoding::RLE_DICTIONARY,
+                def_level_encoding: Encoding::RLE,
+                rep_level_encoding: Encoding::RLE,
+                statistics: None,
+            };
+            let written = pages.write_page(CompressedPage::new(page, data.len()))?;
+            plain_size += written.uncompressed_size;
+            index.append_row_count(rows.len() as i64);
+            index.append_offset_and_size(written.offset as i64, written.compressed_size as i32);
+        }
+        let (bytes, (statistics, text)) = (Bytes::from(bytes.into_inner()?), self.summary());
+        let metadata = ColumnChunkMetaData::builder(column)
+            .set_compression(codec)
+            .set_encodings(vec![Encoding::PLAIN, Encoding::RLE, Encoding::RLE_DICTIONARY])
+            .set_num_values(self.rows.len() as i64)
+            .set_total_compressed_size(bytes.len() as i64)
+            .set_total_uncompressed_size(plain_size as i64)
+            .set_dictionary_page_offset(Some(0))
+            .set_data_page_offset(first.bytes_written as i64)
+            .set_statistics(statistics)
+            .set_unencoded_byte_array_data_bytes(Some(text))
+            .build()?;
+        let (bytes_written, rows_written, offset_index) =
+            (bytes.len() as u64, self.rows.len() as u64, Some(index.build()));
+        let close = ColumnCloseResult {
+            bytes_written,
+            rows_written,
+            metadata,
+            bloom_filter: None,
+            column_index: None,
+            offset_index,
+        };
+        group.append_column(&bytes, close)
+    }
+}
+
+/// Appends numbers of `width` bits in the hybrid of repeated and packed runs.
+fn write_runs(numbers: &[u32], width: u32, out: &mut Vec<u8>) {
+    for run in numbers.chunks(RUN) {
+        if run.iter().all(|n| *n == run[0]) {
+            // Twice the length, in LEB128.
+            let head = 2 * run.len();
+            out.extend(if head < 0x80 { vec![head as u8] } else { vec![head as u8 | 0x80, (head >> 7) as u8] });
+            out.extend_from_slice(&run[0].to_le_bytes()[..width.div_ceil(8) as usize]);
+            continue;
+        }
+        out.push(2 * run.len().div_ceil(8) as u8 + 1);
+        let (mut held, mut bits) = (0u64, 0);
+        for n in run.iter().chain(&[0; 7]).take(run.len().next_multiple_of(8)) {
+            (held, bits) = (held | u64::from(*n) << bits, bits + width);
+            while bits >= 8 {
+                out.push(held as u8);
+                (held, bits) = (held >> 8, bits - 8);
+            }
+        }
+    }
+}
+
+fn compressed(page: &[u8], codec: Codec) -> Result<Bytes> {
+    Ok(Bytes::from(match codec {
+        Codec::SNAPPY => snap::raw::Encoder::new().compress_vec(page)?,
+        Codec::ZSTD(level) => zstd::bulk::compress(page, level.compression_level())?,
+        _ => {
+            let mut gzip = flate2::write::GzEncoder::new(Vec::new(), flate2::Compression::default());
+            gzip.write_all(page).and_then(|()| gzip.finish())?
+        }
+    }))
+}

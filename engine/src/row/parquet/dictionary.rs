@@ -1,0 +1,109 @@
+//! Dictionary arrays: makes them of plain arrays, and leaves out the values that they do not use.
+//!
+//! The values of an ordered dictionary are its *categories*. They are part of its type, so none is ever left out.
+
+use std::sync::Arc;
+
+use arrow_array::cast::AsArray as _;
+use arrow_array::types::ArrowDictionaryKeyType;
+use arrow_array::{Array, ArrayRef, DictionaryArray, PrimitiveArray, UInt32Array, downcast_integer};
+use arrow_buffer::ArrowNativeType as _;
+use arrow_row::{RowConverter, Rows, SortField};
+use arrow_schema::{ArrowError, DataType, Field};
+use arrow_select::concat::concat;
+use arrow_select::dictionary::garbage_collect_any_dictionary;
+use arrow_select::take::take;
+
+use super::Batch;
+use crate::mem::hash::{Seed, seeded_hash};
+
+/// Bytes up to which a dictionary keeps values that no row has.
+const SMALL: usize = 64 << 10;
+
+pub(super) fn converter<'t>(types: impl Iterator<Item = &'t DataType>) -> Result<RowConverter, ArrowError> {
+    RowConverter::new(types.cloned().map(SortField::new).collect())
+}
+
+/// The rows of these columns in the format of the crate `arrow-row`.
+pub(super) fn rows_of(columns: &[ArrayRef]) -> Result<Rows, ArrowError> {
+    converter(columns.iter().map(Array::data_type))?.convert_columns(columns)
+}
+
+/// Numbers the distinct rows of these columns as they first occur. Returns the number of each row, and the first row of each number.
+pub(super) fn numbered(columns: &[ArrayRef]) -> Result<(Vec<u32>, Vec<u32>), ArrowError> {
+    const FREE: u32 = u32::MAX;
+    let (rows, seed, mut firsts) = (rows_of(columns)?, Seed::random(), Vec::new());
+    let mut slots = vec![FREE; (2 * rows.num_rows()).next_power_of_two()];
+    let mask = slots.len() - 1;
+    let number = |(n, row): (u32, arrow_row::Row<'_>)| {
+        let mut at = seeded_hash(row.data(), seed) as usize & mask;
+        while slots[at] != FREE && rows.row(firsts[slots[at] as usize] as usize) != row {
+            at = (at + 1) & mask;
+        }
+        if slots[at] == FREE {
+            slots[at] = firsts.len() as u32;
+            firsts.push(n);
+        }
+        slots[at]
+    };
+    let numbers = (0..).zip(&rows).map(number).collect();
+    Ok((numbers, firsts))
+}
+
+/// The categories of a column, if it is an ordered dictionary.
+pub(super) fn categories<'a>(field: &Field, array: &'a dyn Array) -> Option<&'a ArrayRef> {
+    array.as_any_dictionary_opt().filter(|_| field.dict_is_ordered() == Some(true)).map(|own| own.values())
+}
+
+impl Batch {
+    /// The name of a column whose categories have another order than their values.
+    pub fn column_with_own_order(&self) -> Option<&str> {
+        let is_sorted =
+            |values: &ArrayRef| rows_of(std::slice::from_ref(values)).is_ok_and(|rows| rows.iter().is_sorted());
+        let mut all = self.0.schema_ref().fields().iter().zip(self.0.columns());
+        all.find(|(field, array)| categories(field, array).is_some_and(|own| !is_sorted(own)))
+            .map(|(field, _)| &field.name()[..])
+    }
+}
+
+/// The dictionary array with the values of `plain`, and indices of this type. Its dictionary begins with the `known` values.
+pub(super) fn encoded(plain: &ArrayRef, index: &DataType, known: Option<&ArrayRef>) -> Result<ArrayRef, ArrowError> {
+    fn of<K: ArrowDictionaryKeyType>(
+        indices: impl Iterator<Item = Option<u32>>,
+        values: ArrayRef,
+    ) -> Result<ArrayRef, ArrowError> {
+        K::Native::from_usize(values.len().saturating_sub(1)).ok_or(ArrowError::DictionaryKeyOverflowError)?;
+        let keys = PrimitiveArray::<K>::from_iter(indices.map(|n| K::Native::from_usize(n? as usize)));
+        Ok(Arc::new(DictionaryArray::try_new(keys, values)?))
+    }
+    let all = known.map_or_else(|| Ok(plain.clone()), |known| concat(&[&**known, &**plain]))?;
+    let (numbers, mut firsts) = numbered(std::slice::from_ref(&all))?;
+    // A missing value has no entry.
+    let missing = firsts.iter().position(|row| all.is_null(*row as usize)).inspect(|at| _ = firsts.remove(*at));
+    let missing = missing.map_or(u32::MAX, |number| number as u32);
+    let indices =
+        numbers[all.len() - plain.len()..].iter().map(|n| (*n != missing).then(|| n - u32::from(*n > missing)));
+    let values = take(&all, &UInt32Array::from(firsts), None)?;
+    macro_rules! with_keys {
+        ($keys:ty) => {
+            of::<$keys>(indices, values)
+        };
+    }
+    downcast_integer!(index => (with_keys), _ => Err(ArrowError::DictionaryKeyOverflowError))
+}
+
+/// The same values with a smaller dictionary, if it is large. Otherwise each batch of a row group would store all of it.
+pub(super) fn trimmed(field: &Field, array: &ArrayRef) -> Result<ArrayRef, ArrowError> {
+    match array.as_any_dictionary_opt().filter(|_| field.dict_is_ordered() == Some(false)) {
+        Some(own) if own.values().get_buffer_memory_size() > SMALL => garbage_collect_any_dictionary(own),
+        _ => Ok(array.clone()),
+    }
+}
+
+/// The values of these columns, one after the other. Dictionaries must be equal, and stay whole.
+pub(super) fn concatenated(arrays: &[&dyn Array]) -> Result<ArrayRef, ArrowError> {
+    let Some(first) = arrays.first().and_then(|first| first.as_any_dictionary_opt()) else { return concat(arrays) };
+    let keys = concat(&Vec::from_iter(arrays.iter().map(|array| array.as_any_dictionary().keys())))?;
+    let data = keys.into_data().into_builder().data_type(first.data_type().clone());
+    data.child_data(vec![first.values().to_data()]).build().map(arrow_array::make_array)
+}

@@ -1,0 +1,47 @@
+//! Divides rows into the groups that have equal values in some columns.
+
+use arrow_array::cast::AsArray as _;
+use arrow_array::{Array, ArrayRef};
+
+use super::Batch;
+use super::batch::{assembled, guarded};
+use super::dictionary::{concatenated, numbered};
+
+impl Batch {
+    /// Whether [`Batch::concatenated`] takes both.
+    pub fn is_like(&self, other: &Self) -> bool {
+        let has_same_values = |(a, b): (&ArrayRef, &ArrayRef)| {
+            a.as_any_dictionary_opt().is_none_or(|own| own.values() == b.as_any_dictionary().values())
+        };
+        self.0.schema_ref() == other.0.schema_ref()
+            && self.0.columns().iter().zip(other.0.columns()).all(has_same_values)
+    }
+
+    /// The rows of some batches that are [alike](Batch::is_like). `None` if they are too many for the types of their columns.
+    pub fn concatenated(all: &[Self]) -> Option<Self> {
+        let first = all.first()?;
+        let column = |n| concatenated(&Vec::from_iter(all.iter().map(|batch| &**batch.0.column(n) as &dyn Array)));
+        let whole = || {
+            let arrays = (0..first.0.num_columns()).map(column).collect::<Result<_, _>>()?;
+            assembled(first.0.schema(), arrays, all.iter().map(Self::len).sum())
+        };
+        guarded(whole).ok().map(Self)
+    }
+
+    /// A batch for each combination of values in these columns, in the order of their first rows. `None` if there are more than `most`,
+    /// or if such a column is missing or cannot be compared.
+    pub fn groups(&self, names: &[String], most: usize) -> Option<Vec<Self>> {
+        let (numbers, firsts) = numbered(self.select(names)?.0.columns()).ok().filter(|own| own.1.len() <= most)?;
+        if firsts.len() == 1 {
+            return Some(vec![self.clone()]);
+        }
+        let mut groups = vec![Vec::new(); firsts.len()];
+        (0..).zip(numbers).for_each(|(row, number)| groups[number as usize].push(row));
+        let (sorted, mut end) = (self.take(&groups.concat()).ok()?, 0);
+        let group = |rows: &Vec<u32>| {
+            end += rows.len();
+            sorted.slice(end - rows.len(), rows.len())
+        };
+        Some(groups.iter().map(group).collect())
+    }
+}

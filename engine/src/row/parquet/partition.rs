@@ -1,0 +1,67 @@
+//! The columns that a file gets from its folders. A folder's name has no type, so a file of ours also has these values in its metadata.
+
+use std::sync::Arc;
+
+use arrow_array::{ArrayRef, Int64Array, RecordBatch, StringArray};
+use arrow_schema::{Field, Metadata, Schema};
+use base64::Engine as _;
+use base64::engine::general_purpose::STANDARD;
+
+use super::Batch;
+use crate::row::{FolderColumn, Value};
+
+/// The key of a batch of one row, in Arrow's IPC format and base64.
+pub(super) const KEY: &str = "gristmill.partition";
+
+pub(super) fn encoded(row: &Batch) -> Result<String, String> {
+    let mut bytes = Vec::new();
+    row.without_metadata().write_arrow(&mut bytes).map(|()| STANDARD.encode(bytes))
+}
+
+/// The values that a file's writer has left to its folders.
+#[derive(Default)]
+pub(super) struct Partition(Option<Batch>);
+
+impl Partition {
+    pub(super) fn of(metadata: &Metadata) -> Self {
+        let bytes = metadata.get(KEY).and_then(|text| STANDARD.decode(text).ok());
+        Self(bytes.and_then(|bytes| Batch::read_arrow(&bytes).ok()).filter(|row| row.len() == 1))
+    }
+
+    /// The number and the value of a folder's column, unless the file was moved to another folder.
+    fn find(&self, (name, value, _): &FolderColumn) -> Option<(usize, Value<'_>)> {
+        let row = self.0.as_ref()?;
+        let n = row.names().iter().position(|own| own == name)?;
+        let (stored, mut text) = (row.cells(n).ok()?.pop()?, Vec::new());
+        stored.plain(&mut text).ok()?;
+        let is_same = match value {
+            Value::Int(number) => str::from_utf8(&text).ok()?.parse() == Ok(*number),
+            Value::Text(own) => **own == text,
+            _ => text.is_empty(),
+        };
+        is_same.then_some((n, stored))
+    }
+
+    /// A folder's column with the value that was written.
+    pub(super) fn typed<'p>(&'p self, folder: &FolderColumn) -> (String, Value<'p>, bool) {
+        (folder.0.clone(), self.find(folder).map_or_else(|| folder.1.clone(), |(_, stored)| stored), folder.2)
+    }
+
+    /// The same as a batch of one row.
+    pub(super) fn column(&self, folder: &FolderColumn) -> Batch {
+        let stored = self.find(folder).and_then(|(n, _)| self.0.as_ref()?.0.project(&[n]).ok());
+        stored.map_or_else(|| untyped(folder), Batch)
+    }
+}
+
+/// A folder's column as a batch of one row, with a number or with text.
+pub(super) fn untyped((name, value, is_number): &FolderColumn) -> Batch {
+    let array: ArrayRef = match value {
+        Value::Int(n) => Arc::new(Int64Array::from(vec![i64::try_from(*n).ok()])),
+        Value::Text(text) => Arc::new(StringArray::from(vec![str::from_utf8(text).ok()])),
+        _ if *is_number => Arc::new(Int64Array::new_null(1)),
+        _ => Arc::new(StringArray::new_null(1)),
+    };
+    let schema = Arc::new(Schema::new(vec![Field::new(name, array.data_type().clone(), true)]));
+    Batch(RecordBatch::try_new(schema.clone(), vec![array]).unwrap_or_else(|_| RecordBatch::new_empty(schema)))
+}
