@@ -31,6 +31,10 @@ def label(tag: str) -> str:
     return tag[:4].upper()
 
 
+def summary(frame: Any) -> Any:
+    return [{"item": frame["item"].iloc[0], "median": frame["amount"].median()}]
+
+
 def make(data: str) -> None:
     import duckdb
     import numpy
@@ -54,14 +58,14 @@ def of_gristmill(paths: list[str]) -> Jobs:
 
     gm.from_list([1]).count()
     wide, vectors, facts, users = map(gm.read_parquet, paths)
-    joined = facts.map(lambda row: (row["uid"], row)).join(users.map(lambda row: (row["uid"], row)))
     return {
         "filter": wide.filter(lambda row: is_wanted(row["tag"])).write_parquet,
         "field": wide.with_column("label", lambda row: label(row["tag"])).write_parquet,
         "sample": wide.sample(0.5, seed=1).write_parquet,
         "vectors": vectors.filter(lambda row: is_wanted(row["tag"])).write_parquet,
-        "join": joined.map(lambda pair: {**pair[1][0], **pair[1][1]}).write_parquet,
+        "join": facts.join(users, on="uid").write_parquet,
         "partition": lambda out: facts.write_parquet(out, partition_by="item"),
+        "groups": facts.group_by("item").map_groups(summary, format="pandas").write_parquet,
     }
 
 
@@ -73,6 +77,7 @@ def of_daft(paths: list[str]) -> Jobs:
     # Without use_process, Daft's threads compete for one interpreter.
     wanted = daft.func(return_dtype=daft.DataType.bool(), use_process=True)(is_wanted)(daft.col("tag"))
     labels = daft.func(return_dtype=daft.DataType.string(), use_process=True)(label)(daft.col("tag"))
+    median = daft.func.batch(return_dtype=daft.DataType.float64())(lambda amount: [amount.to_arrow().to_pandas().median()])
     return {
         "filter": wide.where(wanted).write_parquet,
         "field": wide.with_column("label", labels).write_parquet,
@@ -80,6 +85,7 @@ def of_daft(paths: list[str]) -> Jobs:
         "vectors": vectors.where(wanted).write_parquet,
         "join": facts.join(users, on="uid").write_parquet,
         "partition": lambda out: facts.write_parquet(out, partition_cols=["item"]),
+        "groups": lambda out: facts.groupby("item").map_groups(median(daft.col("amount"))).write_parquet(out),
     }
 
 

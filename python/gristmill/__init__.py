@@ -16,7 +16,20 @@ from gristmill._program.user_warnings import GristmillWarning
 
 __version__ = "0.1.0"
 __all__ = ["GristmillWarning", "counter", "input_file", "interpreter", "params", "status", "step", "until"]
-__all__ += ["Dataset", "JobError", "Options", "Place", "Profile", "Result", "connect", "from_list", "in_process", "local"]
+__all__ += [
+    "Dataset",
+    "Grouped",
+    "JobError",
+    "JoinOptions",
+    "Options",
+    "Place",
+    "Profile",
+    "Result",
+    "connect",
+    "from_list",
+    "in_process",
+    "local",
+]
 __all__ += ["read_csv", "read_files", "read_json", "read_parquet", "read_skipped", "read_text", "result_of", "run"]
 __all__ += ["AccessError", "CheckError", "ClusterError", "DataError", "InputNotFoundError", "OutputExistsError", "TaskError", "UsageError"]
 
@@ -34,7 +47,8 @@ if TYPE_CHECKING:
     )
     from gristmill._client.places import Place, connect, in_process, local
     from gristmill._client.profile import Profile
-    from gristmill._dataset.dataset import Dataset
+    from gristmill._dataset.dataset import Dataset, Grouped
+    from gristmill._dataset.joins import JoinOptions
     from gristmill._dataset.options import Options
     from gristmill._dataset.result import Result, result_of
     from gristmill._dataset.sources import from_list, read_csv, read_files, read_json, read_parquet, read_skipped, read_text, run

@@ -172,6 +172,47 @@ def by_value(x: Pairs, _: Pairs) -> Pairs:
     return sorted(x, key=lambda pair: pair[1] % 10)
 
 
+def joined_rows(left: list, right: list, keys: list, how: str) -> list:
+    def row(a: dict, b: dict, of_keys: dict) -> dict:
+        others = {name + "_right" * (name in a): cell for name, cell in b.items() if name not in keys}
+        return {**a, **{name: of_keys[name] for name in keys}, **others}
+
+    def match(a: dict, b: dict) -> bool:
+        return all(a[name] == b[name] and a[name] is not None for name in keys)
+
+    rows = [row(a, b, b if how == "right" else a) for a in left for b in right if match(a, b)]
+    rows += [row(a, dict.fromkeys(right[0]), a) for a in left if how in ("left", "full") and not any(match(a, b) for b in right)]
+    return rows + [row(dict.fromkeys(left[0]), b, b) for b in right if how in ("right", "full") and not any(match(a, b) for a in left)]
+
+
+WEIGHTS = [{"k": k, "w": n} for n, k in enumerate([0, 2, 2, 3, 1000])]
+
+
+def by_name(how: str) -> Operation:
+    def total(row: dict) -> int:
+        return (row.get("v") or 0) + (row["w"] or 0)
+
+    def on_dataset(data: Any, f: Any) -> Any:
+        method = getattr(data, "join" if how == "inner" else f"{how}_join")
+        return method(gm.from_list(WEIGHTS, parts=2), "k").with_column("v", f(total)).select("k", "v").sort_by(["k", "v"])
+
+    def on_list(pairs: Pairs, _: Pairs) -> Pairs:
+        rows = joined_rows([{"k": k, "v": v} for k, v in pairs] or [{"k": None}], WEIGHTS, ["k"], how)
+        return sorted((row["k"], total(row)) for row in rows if row["k"] is not None)
+
+    return Operation(on_dataset, on_list)
+
+
+def last_two(group: Any) -> Any:
+    gm.counter("calls", "group")
+    time.sleep(0.003)
+    return group[max(len(group) - 2, 0) :]
+
+
+def of_groups(x: Pairs, _: Pairs) -> Pairs:
+    return [(k, v) for k, values in sorted(grouped(x, list)) for v in values[-2:]]
+
+
 # These take and give rows with the columns `k` and `v`, which plain Python has as pairs. They get the way to give a function to a
 # method: as it is, or within another one, so that nothing is proven about it.
 OF_ROWS = {
@@ -188,6 +229,13 @@ OF_ROWS = {
     "select": Operation(lambda d, f: d.with_column("w", f(lambda row: row["k"])).select("v", "k"), lambda x, _: x),
     "sample": Operation(lambda d, _: d.sample(1), lambda x, _: x),
     "limit": Operation(lambda d, _: d.limit(25), lambda x, _: x[:25]),
+    **{f"{how} join by name": by_name(how) for how in ("inner", "left", "right", "full")},
+    "join with itself": Operation(
+        lambda d, _: d.select("k").join(d.distinct("k"), "k").sort_by("k"), lambda x, _: sorted((k, dict(x[::-1])[k]) for k, _ in x)
+    ),
+    "group_by": Operation(lambda d, f: d.group_by(f(lambda row: row["k"])).map_groups(last_two), of_groups),
+    "groups of Arrow": Operation(lambda d, _: d.group_by("k").map_groups(last_two, format="pyarrow"), of_groups),
+    "groups in actors": Operation(lambda d, _: d.group_by("k").map_groups(last_two, format="pyarrow", concurrency=2), of_groups),
     "sort_by": Operation(lambda d, f: d.sort_by(f(lambda row: row["v"] % 10)), by_value),
     "directions": Operation(
         lambda d, _: d.sort_by(["k", "v"], reverse=[True, False]), lambda x, _: sorted(x, key=lambda pair: (-pair[0], pair[1]))

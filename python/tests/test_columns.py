@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import decimal
 import functools
 import json
 import operator
@@ -13,6 +14,7 @@ from decimal import Decimal
 from pathlib import Path
 from typing import Any, Callable
 
+import duckdb
 import gristmill as gm
 import numpy as np
 import pandas as pd
@@ -23,7 +25,7 @@ from gristmill._program.subscripts import fields_read
 from hypothesis import HealthCheck, given, settings
 from hypothesis import strategies as st
 from programs import hidden
-from test_batches import read, same, typed
+from test_batches import files, read, same, typed
 
 pytestmark = pytest.mark.filterwarnings("error::gristmill.GristmillWarning")
 KEY = "a"
@@ -294,6 +296,110 @@ def test_formats_of_times_mean_what_they_mean_to_strptime() -> None:
     assert got == [{format_: datetime.strptime(text, format_) for format_, text in row.items()} for row in cells]
 
 
+def test_the_schema_of_files_needs_none_of_their_rows(place: str) -> None:
+    pq.write_table(table := typed(9), path := f"{place}/in.parquet")
+    data = gm.read_parquet(path).filter(lambda row: 1 / row["id"]).sort_by("id").limit(5).rename({"id": "n"})
+    assert data.schema() == table.rename_columns({"id": "n"}).schema
+    assert data.select("n").left_join(gm.read_parquet(path, ["id", "small"]), left_on="n", right_on="id").schema().names == [
+        "n",
+        "id",
+        "small",
+    ]
+    made = gm.read_parquet(path).select("small").with_column("new", lambda row: row["small"] and 0.5)
+    assert made.schema() == pa.schema([("small", pa.int8()), ("new", pa.float64())]) == made.to_arrow().schema
+    assert gm.from_list([{"a": None}, {"a": 1, "b": "x"}]).schema() == pa.schema([("a", pa.int64()), ("b", pa.string())])
+
+
+@pytest.mark.parametrize("compress", [None, "gzip", "zstd"])
+def test_categories_keep_their_order(compress: Any) -> None:
+    names = ["low", "unused", "mid", "high"]
+    cells = ["high"] * 600 + ["mid", None, "low", "high"] * 6000
+    frame = pd.DataFrame({"level": pd.Categorical(cells, names, True), "kind": pd.Categorical(cells, names), "n": range(len(cells))})
+    frame.to_parquet("in.parquet")
+    data = gm.read_parquet("in.parquet")
+    data.write_parquet("copy", compress=compress)
+    pd.testing.assert_frame_equal(pd.read_parquet("copy"), frame)
+    assert (
+        gm.read_parquet("copy", filters=[("level", "=", "low")]).count()
+        == duckdb.sql("from 'copy/*.parquet' where level = 'low'").shape[0]
+        == 6000
+    )
+    data.shuffle(1).sort_by("n").limit(700).write_parquet("sorted")
+    pd.testing.assert_series_equal(pd.read_parquet("sorted")["level"], frame["level"][:700])
+    with pytest.raises(gm.GristmillWarning, match="not the order of its categories"):
+        data.sort_by("level").count()
+    frame.assign(level=frame["level"].cat.reorder_categories(names[::-1])).to_parquet("other.parquet")
+    gm.read_parquet("*.parquet").write_parquet("both")
+    assert not pd.read_parquet("both")["level"].cat.ordered
+
+
+def stored_bytes(data: Any) -> int:
+    data.cache().count()
+    return sum(data._flow.source.sizes.values())
+
+
+def test_a_large_dictionary_is_not_repeated_in_each_batch() -> None:
+    table = pa.table({"user": pa.array([f"user-{n:030}" for n in range(150_000)]).dictionary_encode()})
+    pq.write_table(table, "in.parquet", dictionary_pagesize_limit=1 << 30)
+    for data in (gm.read_parquet("in.parquet"), gm.from_list(table).sample(1)):
+        assert stored_bytes(data) < 2 * table.nbytes and data.to_arrow()["user"].to_pylist() == table["user"].to_pylist()
+
+
+def test_the_metadata_of_a_file_stays_unless_it_is_stale(place: str) -> None:
+    kept, n = {b"geo": b"x" * 50_000}, 20_000
+    for name in "ab":
+        own = {**kept, "name": name, "pandas": "{}", "org.apache.spark.sql.parquet.row.metadata": "{}"}
+        pq.write_table(pa.table({"n": range(n), "k": [1] * n}).replace_schema_metadata(own), f"{place}/{name}.parquet")
+    data = gm.read_parquet(f"{place}/*.parquet")
+    mixed = data.shuffle(1).filter(lambda row: row["n"] % 2).distinct("n").sort_by("n", reverse=True).limit(9)
+    assert mixed.to_arrow().schema.metadata == data.schema().metadata == kept
+    mixed.write_parquet(f"{place}/mixed", partition_by="k")
+    data.shuffle(1).map(same).write_parquet(f"{place}/rows")
+    gm.from_list([{"n": 1}]).write_parquet(f"{place}/given", schema=pa.schema([("n", pa.int8())], kept))
+    for folder, wanted in (("mixed", kept), ("rows", {}), ("given", kept)):
+        found = pq.read_metadata(files(f"{place}/{folder}")[0]).metadata
+        assert {key: value for key, value in found.items() if not key.startswith((b"ARROW", b"gristmill"))} == wanted
+
+
+@pytest.mark.parametrize("is_table", [True, False])
+def test_partitions_come_back_with_their_types(is_table: bool) -> None:
+    columns: dict[str, list[Any]] = {
+        "flag": [True, False, None],
+        "hour": [datetime(2026, 3, 1, hour) for hour in (9, 10, 11)],
+        "share": [0.5, 1.0, -2.0],
+        "month": ["01", "2", "3"],
+        "name": ["5 \u20ac", None, ""],
+    }
+    table = pa.table({"n": range(3), **columns, "small": pa.array(range(3), pa.int8() if is_table else None)})
+    for n, by in enumerate([table.schema.names[1:], ["name"]]):
+        data = gm.from_list(table if is_table else table.to_pylist()).write_parquet(f"out{n}", partition_by=by).output
+        assert data.sort_by("n").to_arrow().select(table.schema.names).equals(table)
+    assert sorted(os.listdir("out1"))[-2:] == ["name=5%20\u20ac", "name=__HIVE_DEFAULT_PARTITION__"]
+    for name, value in [*((name, cells[2 if name == "name" else 0]) for name, cells in columns.items()), ("flag", "true"), ("month", 1)]:
+        assert gm.read_parquet("out0", ["n"], filters=[(name, "=", value)]).collect() == [{"n": 2 if name == "name" else 0}]
+    os.rename("out0/flag=true", "out0/flag=maybe")
+    assert gm.read_parquet("out0/flag=maybe").first()["flag"] == "maybe"
+
+
+def test_wide_decimals_sort_and_match_as_in_python() -> None:
+    texts = ["1e45", "-1e45", "0.5", "-0.1", "1e-45", "-1e-45", "-255." + "0" * 44 + "1", "0", f"{2**52}." + "5" * 45, "1" * 40 + ".25"]
+    for scale in (0, 45, 30):
+        with decimal.localcontext() as context:
+            context.prec = 200
+            numbers = [n for n in map(Decimal, texts) if n == round(n, scale) and n.adjusted() < 76 - scale]
+        data = gm.from_list(pa.table({"n": pa.array(numbers, pa.decimal256(76, scale))}))
+        assert [row["n"] for row in data.sort_by("n")] == sorted(numbers)
+        assert data.join(gm.from_list([{"n": n, "odd": {1}} for n in numbers]), "n").count() == len(numbers)
+
+
+def test_a_frame_has_the_values_of_the_rows() -> None:
+    rows = [{"stock": {"rye": 1}, "id": 2**64}, {"stock": {"oats": 2}, "id": 1}]
+    for n, own in enumerate([rows, rows[:1], rows[1:]]):
+        Path(f"{n}.json").write_text("".join(json.dumps(row) + "\n" for row in own))
+    for paths in ("0.json", ["1.json", "2.json"]):
+        assert repr(gm.read_json(paths).to_pandas().to_dict("records")) == repr(rows)
+
+
 LEAVES: list[tuple[Any, Any]] = [
     (pa.null(), st.none()),
     (pa.bool_(), st.booleans()),
@@ -333,13 +439,21 @@ def tables(draw: Any) -> pa.Table:
     fixed = st.sampled_from(LEAVES[1:]).map(lambda leaf: (pa.list_(leaf[0], 2), st.lists(leaf[1], min_size=2, max_size=2)))
     columns, rows = draw(st.lists(st.recursive(leaves, nested, max_leaves=3) | fixed, min_size=4, max_size=12)), draw(st.integers(0, 5))
     arrays = [pa.array(draw(st.lists(cells, min_size=rows, max_size=rows)), of) for of, cells in columns]
-    return pa.table([pa.array(range(rows), pa.int8()), *arrays], names=[f"c{n}" for n in range(len(arrays) + 1)])
+    for index in draw(st.lists(st.sampled_from([pa.int8(), pa.uint8(), pa.int32()]), max_size=2)):
+        indices = pa.array(draw(st.lists(st.none() | st.integers(0, 2), min_size=rows, max_size=rows)), index)
+        arrays.append(pa.DictionaryArray.from_arrays(indices, ["b", "c", "a"], ordered=draw(st.booleans())))
+    arrays, metadata = [pa.array(range(rows), pa.int8()), *arrays], st.dictionaries(st.text("ab", min_size=1), st.text(), max_size=2)
+    fields = [pa.field(f"c{n}", array.type, metadata=draw(metadata)) for n, array in enumerate(arrays)]
+    return pa.table(arrays, schema=pa.schema(fields, draw(metadata)))
 
 
 KEEPERS: dict[str, Callable[[Any], Any]] = {
     "filter": lambda data: data.filter(lambda row: row["c0"] >= 0).sample(1),
     "sort_by": lambda data: data.sort_by(lambda row: row["c0"]).distinct(lambda row: row["c0"]).sort_by("c0").limit(9),
     "with_column": lambda data: data.with_column("new", lambda row: row["c0"]).rename({"new": "old"}).drop("old"),
+    "shuffle": lambda data: data.shuffle(1).repartition(2).union(data).cache().distinct("c0").select(data.schema().names),
+    "join": lambda data: data.select("c0").join(data, "c0").full_join(data.select("c0"), "c0").sort_by("c0"),
+    "map_groups": lambda data: data.group_by("c0").map_groups(same, format="pyarrow"),
     "column of a batch": lambda data: data.with_column("new", lambda batch: batch["c0"], format="pyarrow").drop("new"),
     **{name: operator.methodcaller("map_batches", same, format=name, size=3) for name in ("pyarrow", "numpy", "pandas", "polars")},
 }
@@ -358,4 +472,9 @@ def test_random_schemas_come_out_whole(name: str, table: pa.Table) -> None:
     pq.write_table(table, "in.parquet")
     KEEPERS[name](gm.read_parquet("in.parquet")).write_parquet("out", overwrite=True)
     got, wanted = read("out"), pq.read_table("in.parquet")
-    assert got.schema == wanted.schema and got.equals(wanted)
+    assert got.schema == wanted.schema and (got.schema.metadata or {}) == (wanted.schema.metadata or {})
+    for field, own, column in zip(wanted.schema, got.schema, got.columns):
+        assert (own.metadata or {}) == (field.metadata or {})
+        # Only the categories of an ordered dictionary pass a shuffle.
+        is_loose = pa.types.is_dictionary(field.type) and not (field.type.ordered and len(wanted))
+        assert column.to_pylist() == wanted[field.name].to_pylist() if is_loose else column.equals(wanted[field.name])

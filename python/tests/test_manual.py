@@ -20,7 +20,7 @@ PAGES = [path for path in (ROOT / "README.md", *sorted((ROOT / "docs").rglob("*.
 def public() -> Iterator[tuple[str, Any]]:
     for name in gm.__all__:
         yield name, (value := getattr(gm, name))
-        members = [member for member in vars(value) if not member.startswith("_")] if isinstance(value, type) else []
+        members = [member for member in dir(value) if not member.startswith("_")] if isinstance(value, type) else []
         found = ((f"{name}.{member}", getattr(value, member)) for member in members)
         yield from ((name, member) for name, member in found if inspect.isfunction(member) or isinstance(member, property))
 

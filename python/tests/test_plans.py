@@ -9,7 +9,7 @@ import gristmill as gm
 import pytest
 from gristmill import counter
 from gristmill._calls.function import Function
-from gristmill._dataset import saving, shipping
+from gristmill._plan import saving, shipping
 from gristmill._worker import names, plan
 from operations import ACTIONS, TRANSFORMATIONS
 
@@ -17,7 +17,8 @@ from operations import ACTIONS, TRANSFORMATIONS
 RELEASED = """Aggregate AsFolders AsLines AsRows Batches ByColumns Call Cast Combine Count Filter First FlatMap Fold Function Head Interpreter
 Item Join Keyed KeyedValues Limit Map MapBatches MapValues Paired Params Ranges Read Reduce Replay Sample Skipped SortKeyed Sorted Store
 Summary Unkeyed Unpack Values WithCount WithOne WithPath best_values by_first class_of empty_cache fill_cache first first_of_group frozen
-greatest group largest least one reduce_group reduced same shared sum_group with_best with_value""".split()
+greatest group largest least one reduce_group reduced same shared sum_group with_best with_value
+Close Complete Drop Examples Groups JoinRows Marked Open Rename Select Side Unseen WithColumn WithKeys""".split()
 
 
 def test_no_name_of_a_plan_is_lost() -> None:

@@ -47,5 +47,5 @@ def test_a_cell_equals_plain_python(where: str, size: int, kind: str, name: str,
 
 
 def test_the_table_has_every_method() -> None:
-    methods = {name for name in vars(gm.Dataset) if not name.startswith(("_", "write_", "to_"))}
-    assert methods - set(OPERATIONS) - {*OF_ROWS} == {"check", "collect", "explain", "show", "skipped"}
+    methods = {name for name in dir(gm.Dataset) if not name.startswith(("_", "write_", "to_"))}
+    assert methods - set(OPERATIONS) - {*OF_ROWS} == {"check", "collect", "explain", "schema", "show", "skipped"}

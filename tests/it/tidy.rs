@@ -74,7 +74,7 @@ fn imports_of_the_crate_code_point_one_way() {
 
 /// The folders of the Python package. Each may import only from those before it. Interpreters of jobs load none after `_worker`.
 const ROOMS: &str =
-    "_program _codec _checkpoint _task _calls _operators _job_file _worker _client _dataset __init__.py";
+    "_program _codec _checkpoint _task _calls _operators _job_file _worker _client _plan _dataset __init__.py";
 
 #[test]
 fn the_python_package_has_small_folders_whose_imports_point_one_way() {
@@ -103,9 +103,9 @@ fn the_python_package_has_small_folders_whose_imports_point_one_way() {
 const PYTHON_MODULES: [(&str, &str); 9] = [
     ("", "frame codec plan steps output input install interpreter calls task runner"),
     ("codec", "marshal tags key cells pickle values pairs"),
-    ("plan", "route sort"),
-    ("output", "rows views fold packer outlet"),
-    ("input", "columns rows views router probe csv json dataset groups feeder"),
+    ("plan", "join route sort"),
+    ("output", "rows views fold packer gathered outlet"),
+    ("input", "columns rows views router probe csv json dataset groups join feeder"),
     ("install", "warm wheels environment bytecode installation pack"),
     ("interpreter", "package attached reports flags pool file"),
     ("calls", "replies journal helpers actors"),

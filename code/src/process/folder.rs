@@ -234,6 +234,11 @@ impl Files {
         Ok(Self { folder, names, keep: parent.into() })
     }
 
+    /// The folder that is deleted with them.
+    pub(crate) fn path(&self) -> &Path {
+        self.folder.path()
+    }
+
     /// The folder with the shipped files.
     pub(crate) fn shipped(&self) -> PathBuf {
         self.folder.path().join(SHIPPED)

@@ -36,14 +36,14 @@ use gristmill_engine::steps::{Load, LookupJob, Pass, Work, Writes};
 pub use crate::process::python_path::MODULES;
 use crate::sandbox::flags::Policy;
 use crate::trial::{self, FunctionId, Kind, RowCodec, Trial};
-use input::{probe, rows};
+use input::{join, probe, rows};
 pub use install::environment::PACKED;
 pub use install::pack;
 use interpreter::file::File;
 pub use interpreter::file::end_resident;
 use interpreter::flags::Flags;
 pub use interpreter::flags::SERIAL;
-use runner::{Broadcast, Functions};
+use runner::{Broadcast, Functions, Table};
 
 /// The app's name.
 pub const NAME: &str = "python";
@@ -80,8 +80,11 @@ fn job(file: Arc<File>, rows: Rows, pass: Option<Pass>) -> Box<dyn Job> {
     let own = pass.clone();
     let load: Load = Box::new(move |parts, _, _| {
         let digests = Vec::from_iter(parts.iter().filter(|_| file.checkpoint.is_some()).map(|part| Digest::of(part)));
-        let table = probe::table(parts).map(|table| (Arc::new(table), digests));
-        Ok(table.map(|table| job_with(file.clone(), rows.clone(), Some(own.clone()), Some(table))))
+        let table = match file.flags.plan.as_ref().and_then(|plan| plan.join(&own)) {
+            Some(by_name) => join::Table::load(by_name, dataset, parts).map(|table| Table::ByName(table.into())),
+            None => probe::table(parts).map(|table| Table::Pairs(table.into())),
+        };
+        Ok(table.map(|table| job_with(file.clone(), rows.clone(), Some(own.clone()), Some((table, digests)))))
     });
     Box::new(LookupJob::new(&pass, dataset, unloaded, load))
 }
@@ -141,6 +144,13 @@ pub fn fuzz(bytes: &[u8]) {
     let _ = pairs::write(bytes, &mut Vec::new());
     let _ = Packer::default().pack_list(bytes, 3, &mut Vec::new());
     let _ = probe::table(&[bytes]);
+    let by_name = serde_json::json!({"keys": [["a"], ["a"]], "keeps": [true, true], "suffix": "_"});
+    let by_name = serde_json::from_value(by_name).expect("it is a join");
+    let probing = join::Table::load(&by_name, 0, &[bytes]).map(|table| join::Joiner::probing(&by_name, table.into()));
+    for mut joiner in probing.into_iter().chain([join::Joiner::merging(&by_name, std::env::temp_dir())]) {
+        let to = &mut input::router::Router::new(Takes::Rows, Default::default());
+        let _ = joiner.push(bytes, to, &mut Vec::new()).and_then(|_| joiner.finish(to, &mut Vec::new()));
+    }
     for (takes, columns) in [(Takes::Rows, vec![]), (Takes::Nothing, vec![]), (Takes::Tables, vec!["a".into()])] {
         let to = &mut input::router::Router::new(takes, Default::default());
         let _ = input::json::JsonRows::new(u64::MAX, columns).push(bytes, to, &mut Vec::new());

@@ -17,21 +17,28 @@ use super::calls::actors::Actors;
 use super::calls::journal::{Entries, LocalJournal};
 use super::codec::key;
 use super::codec::values::Values;
-use super::input::feeder::{Feeder, Settings};
-use super::input::probe::{Probe, Table};
+use super::input::feeder::{Feeder, Joining, Settings};
+use super::input::join::{self, Joiner, Shuffling};
+use super::input::probe::{self, Probe};
 use super::input::{rows, views};
 use super::interpreter::file::File;
 use super::interpreter::reports::{Precaution, failed};
 use super::output::outlet::Outlet;
 use super::output::packer::Unmapped;
-use super::plan::{self, End, Plan, Route, Takes, function_name};
+use super::plan::{self, ByName, End, Plan, Route, Takes, function_name};
 use super::steps;
 use super::task::Task;
 use super::task::limit::{Limit, Limited};
 use super::task::precautions::{Guard, Precautions};
 
-/// The small side of a join, and for a checkpoint the digests of its parts.
-pub(super) type Broadcast = (Arc<Table>, Vec<Digest>);
+/// The small side of a join.
+pub(super) enum Table {
+    Pairs(Arc<probe::Table>),
+    ByName(Arc<join::Table>),
+}
+
+/// Such a table, and for a checkpoint the digests of its parts.
+pub(super) type Broadcast = (Table, Vec<Digest>);
 
 pub(super) struct Functions {
     file: Arc<File>,
@@ -96,6 +103,22 @@ impl Functions {
         self.plan().and_then(|(plan, pass)| plan.route(pass, stage)).cloned().unwrap_or_default()
     }
 
+    fn join(&self) -> Option<&ByName> {
+        self.plan().and_then(|(plan, pass)| plan.join(pass))
+    }
+
+    fn joining(&self) -> Option<Joining> {
+        let graph = self.file.defined().and_then(|defined| defined.graph.as_ref());
+        let step = graph.zip(self.pass.as_ref()).and_then(|(graph, pass)| graph.steps.get(pass.step));
+        let keeps_unmatched = step.is_some_and(|step| step.join != Some(Join::Inner));
+        let joiner = match &self.table {
+            Some((Table::Pairs(table), _)) => return Some(Joining::Pairs(Probe::new(table.clone(), keeps_unmatched))),
+            Some((Table::ByName(table), _)) => Joiner::probing(self.join()?, table.clone()),
+            None => Joiner::merging(self.join()?, self.file.interpreters.loaded.get()?.place.files.path().into()),
+        };
+        Some(Joining::ByName(Box::new(joiner)))
+    }
+
     fn reads_pairs(&self) -> bool {
         self.pass.as_ref().is_some_and(|pass| !pass.reads.is_empty()) || self.read().is_some_and(|read| read.is_stored)
     }
@@ -118,12 +141,8 @@ impl Functions {
         let shares = self.file.shares() && guard.is_some_and(|guard| !guard.has(Precaution::NoHelpers));
         let isolates = guard.is_some_and(|guard| guard.has(Precaution::Actors));
         let (flags, pass) = (&self.file.flags, self.pass.as_ref());
-        let graph = self.file.defined().and_then(|defined| defined.graph.as_ref());
-        let step = graph.zip(pass).and_then(|(graph, pass)| graph.steps.get(pass.step));
-        let keeps_unmatched = step.is_some_and(|step| step.join != Some(Join::Inner));
         let plan = self.file.plan_path();
         let (reads_pairs, rows, pairs) = (self.reads_pairs(), self.rows.writes, self.pairs);
-        let probe = self.table.as_ref().map(|(table, _)| Probe::new(table.clone(), keeps_unmatched));
         let (Route { takes, reads, end, .. }, read) = (self.route(attempt.stage), self.read());
         let compress = if let End::Table { compress: Some(name), .. } = &end { name.parse().ok() } else { None };
         let is_last = attempt.stage == Stage::Reduce || attempt.reduces == 0;
@@ -145,7 +164,7 @@ impl Functions {
                 takes,
                 is_strict,
             },
-            probe,
+            self.joining(),
             outlet,
         );
         feeder.router.reads = reads;
@@ -245,6 +264,9 @@ impl Runner for Functions {
     }
 
     fn meaning(&self) -> Meaning {
+        if self.join().is_some() {
+            return Meaning { key: join::written_key, ..Meaning::default() };
+        }
         Meaning { key: key::written, values: |value| Values::read(value).map_or(1, |values| values.n as u64) }
     }
 
@@ -273,7 +295,10 @@ impl Runner for Functions {
         if self.is_unmapped(attempt) {
             let side = pass.zip(attempt.split).and_then(|(pass, split)| pass.dataset_of(split.name));
             let side = side.ok_or_else(|| failed("its input is not the result of a step"))?;
-            return Ok(Box::new(Unmapped::new(side, attempt.reduces)));
+            return Ok(match self.join() {
+                Some(join) => Box::new(Shuffling::new(join, side, attempt.reduces)),
+                None => Box::new(Unmapped::new(side, attempt.reduces)),
+            });
         }
         let (pool, limited, route) = (&file.interpreters.pool, self.limited(attempt), self.route(attempt.stage));
         let loaded = file.interpreters.loaded.get().ok_or_else(|| failed("the files of its job are missing"))?;
@@ -316,7 +341,7 @@ impl Runner for Functions {
             let written = feeder
                 .finish(&mut Vec::new())
                 .map_err(std::io::Error::other)
-                .and_then(|()| to.write_all(&feeder.router.frames));
+                .and_then(|_| to.write_all(&feeder.router.frames));
             written.map_err(|source| Error::Write { action: "keep", path: "input".into(), source })
         };
         let kept = loaded.place.files.keep(&command, &mut frames).ok()?;

@@ -190,7 +190,7 @@ class Actors(Window):
         record = self.task.position.at = unpacked(item.data)
         if not self.called.skips:
             raise Wrong(reason)
-        if self.called.is_batched and len(record) > 1:
+        if self.called.is_divisible and len(record) > 1:
             return (result for half, _ in halves(record) for result in self.alone(Item(packed(half, True), item.file, b"")))
         self.task.scope.skip(skip_of(self.called, reason, item.file, record))
         return ()

@@ -59,8 +59,9 @@ def timed_out(function: Function) -> TimeoutError:
 
 
 def skip_of(function: Function, reason: str, file: str | None, record: Record) -> Skip:
-    """The entry of a skipped record, or of a batch of one: its text, a NUL, and a pickle for `_operators/skipped.py`."""
-    record, kept = formatted(record, "list")[0] if function.is_batched else record, b""
+    """The entry of a skipped record, a batch of one, or a group: its text, a NUL, and a pickle for `_operators/skipped.py`."""
+    record = formatted(record, "list") if function.is_batched else record
+    record, kept = record[0] if function.is_divisible else record, b""
     with contextlib.suppress(Exception):
         kept = zlib.compress(dumps((file or None, record)), 1)
     if not 0 < len(kept) <= MAX_SKIPPED:
@@ -156,7 +157,7 @@ class Attempts:
         record = restored(original)
         if not self.function.skips:
             raise error
-        if self.function.is_batched and len(record) > 1:
+        if self.function.is_divisible and len(record) > 1:
             return self.held(self.apply(half for half, _ in halves(record)), False)
         self.scope.skip(skip_of(self.function, reason_of(error), self.scope.file, record))
         return ()

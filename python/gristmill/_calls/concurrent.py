@@ -229,7 +229,7 @@ class Concurrent:
                     break
                 await lane.pause(backoff(retry))
             scope, record, parts = Scope(item.file), unpacked(item.data), []
-            for half, _ in halves(record) if function.is_batched else ():
+            for half, _ in halves(record) if function.is_divisible else ():
                 parts.append(await self.attempts(call, lane, Item(packed(half, True), item.file, b"")))
                 scope.add(parts[-1].scope.take())
             if not parts:

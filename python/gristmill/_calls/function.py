@@ -40,6 +40,11 @@ class Function(NamedTuple):
 
     @property
     def is_batched(self) -> bool:
+        return self.method in ("map_batches", "map_groups")
+
+    @property
+    def is_divisible(self) -> bool:
+        """Whether a batch that fails is tried again in halves."""
         return self.method == "map_batches"
 
     @property
@@ -70,7 +75,7 @@ METHODS: dict[str, ResultsOf] = {
     "map_values": lambda record, made: ((record[0], made),),
 }
 # The methods whose functions may be generators.
-FLAT = ("flat_map", "map_batches")
+FLAT = ("flat_map", "map_batches", "map_groups")
 
 
 def halves(batch: Record, first: int = 0) -> Iterator[tuple[Record, int]]:

@@ -21,6 +21,8 @@ UNFIT = "a column has types that do not fit together; convert its values to one 
 class Results:
     def __init__(self, stored: Stored, columns: Sequence[str]) -> None:
         self.stored, self.columns = stored, list(columns)
+        # The metadata of the batches so far. As in a writer, a key has no value if they differ in it.
+        self.metadata: dict[bytes, bytes | None] = {}
 
     def pieces(self) -> Iterator[Any]:
         """Batches, and lists of rows."""
@@ -35,8 +37,16 @@ class Results:
                 content, at = part.slice(at + ALIGNMENT, length), at + ALIGNMENT + length + -length % ALIGNMENT
                 if kind == b"W":
                     yield [as_row(self.columns, value) for value in unpickled(tags.loads(content.to_pybytes(), 2)[1::2])]
-                else:
-                    yield arrow.parsed(content).select(self.columns) if self.columns else arrow.parsed(content)
+                    continue
+                batch = arrow.parsed(content)
+                for key, value in (batch.schema.metadata or {}).items():
+                    self.metadata[key] = value if self.metadata.get(key, value) == value else None
+                if batch.num_columns or len(batch):
+                    yield batch.select(self.columns) if self.columns else batch
+
+    def with_metadata(self, table: Any) -> Any:
+        """Call it after all pieces have been read."""
+        return table.replace_schema_metadata({key: value for key, value in self.metadata.items() if value is not None} or None)
 
     def whole(self) -> Any:
         """All of it as a table if it has batches that fit together, and otherwise as a list of rows."""
@@ -45,7 +55,7 @@ class Results:
         if not all(type(piece) is list for piece in pieces):
             runs = ([as_arrow(list(chain(*run)))] if kind is list else list(run) for kind, run in groupby(pieces, type))
             if (table := arrow.concatenated(chain.from_iterable(runs))) is not None:
-                return table
+                return self.with_metadata(table)
         return [row for piece in pieces for row in formatted(piece, "list")]
 
     def table(self) -> Any:
@@ -57,32 +67,51 @@ class Results:
         return pyarrow.Table.from_batches([as_arrow(whole)]) if whole else pyarrow.table({name: [] for name in self.columns})
 
     def frame(self) -> Any:
+        """A frame can hold any values. So where common types would change those of a piece, it is made of rows."""
+        pieces = list(filter(len, self.pieces()))
+        if list in map(type, pieces) or not are_alike([piece.schema for piece in pieces]):
+            return as_frame([row for piece in pieces for row in formatted(piece, "list")], self.columns or None)
         whole = self.whole()
         return as_frame(whole, self.columns or None) if type(whole) is list else libraries.as_pandas(whole)
 
-    def reader(self, stacks: bool = False) -> Any:
-        """All batches with one schema. Finding it takes a pass over them, which reads only the rows that are no batches yet."""
+    def all_batches(self, stacks: bool) -> Iterator[Any]:
+        return (as_arrow(piece, stacks) if type(piece) is list else piece for piece in self.pieces())
+
+    def schema(self, stacks: bool = False) -> Any:
+        """The columns of all batches, or of those with rows if there are any. It reads only the rows that are no batches yet."""
         import pyarrow
 
-        def batches() -> Iterator[Any]:
-            return (as_arrow(piece, stacks) if type(piece) is list else piece for piece in self.pieces())
-
-        schemas = {batch.schema.serialize().to_pybytes(): batch.schema for batch in batches() if len(batch)}
-        empty = [*map(arrow.empty_batch, schemas.values())] or [next(batches(), pyarrow.record_batch({name: [] for name in self.columns}))]
-        common = arrow.concatenated(empty)
+        found = {(len(batch) > 0, batch.schema.serialize().to_pybytes()): batch.schema for batch in self.all_batches(stacks)}
+        schemas = [schema for (has_rows, _), schema in found.items() if has_rows] or [*found.values()]
+        common = arrow.concatenated([*map(arrow.empty_batch, schemas)] or [pyarrow.record_batch({name: [] for name in self.columns})])
         if common is None:
             raise TypeError(UNFIT)
+        return self.with_metadata(common).schema
+
+    def reader(self, stacks: bool = False) -> Any:
+        """All batches with one schema."""
+        import pyarrow
+
+        schema = self.schema(stacks)
 
         def widened(batch: Any) -> Any:
-            if (both := arrow.concatenated([arrow.empty_batch(common.schema), batch])) is None:
+            if (both := arrow.concatenated([arrow.empty_batch(schema), batch])) is None:
                 raise TypeError(UNFIT)
             return filter(len, both.to_batches())
 
-        same = ([batch] if batch.schema.equals(common.schema) else widened(batch) for batch in batches() if len(batch))
-        return pyarrow.RecordBatchReader.from_batches(common.schema, chain.from_iterable(same))
+        same = ([batch] if batch.schema.equals(schema) else widened(batch) for batch in self.all_batches(stacks) if len(batch))
+        return pyarrow.RecordBatchReader.from_batches(schema, chain.from_iterable(same))
 
     def batches(self, size: int, format_: str) -> Iterator[Any]:
         sized = Rebatcher(size)
         for batch in self.reader(format_ == "numpy"):
             yield from (formatted(own, format_) for own in sized.add(batch, False))
         yield from (formatted(own, format_) for own in sized.take())
+
+
+def are_alike(schemas: list[Any]) -> bool:
+    """Whether no column has several types of which one is nested or a decimal. A common type would add fields or digits."""
+    types: dict[str, set[str]] = {}
+    for field in (field for schema in schemas for field in schema if arrow.name_of(field.type) != "null"):
+        types.setdefault(field.name, set()).add(str(field.type))
+    return not any(len(own) > 1 and any("<" in one or "decimal" in one for one in own) for own in types.values())

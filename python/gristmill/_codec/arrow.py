@@ -8,7 +8,9 @@ from typing import Any, Iterable, Iterator
 
 # Target bytes and most rows of a batch that is sent or stored.
 BYTES, ROWS = 2 << 20, 1 << 16
-# As `OWN_ROWS` in engine/src/row/parquet/batch.rs.
+# Bytes up to which a dictionary keeps values that no row has, as `SMALL` in engine/src/row/parquet/dictionary.rs.
+SMALL_DICTIONARY = 64 << 10
+# As `OWN_ROWS` in engine/src/row/parquet/metadata.rs.
 OWN_ROWS = b"gristmill.own_rows"
 
 
@@ -81,12 +83,22 @@ def parsed(stream: Any) -> Any:
     import pyarrow
 
     batch = pyarrow.ipc.open_stream(stream).read_next_batch()
-    return batch.replace_schema_metadata() if batch.schema.metadata else batch
+    return batch.replace_schema_metadata(metadata_of(batch.schema) or None) if OWN_ROWS in (batch.schema.metadata or ()) else batch
+
+
+def metadata_of(schema: Any) -> dict[bytes, bytes]:
+    """The entries that the program takes: it holds them as text."""
+    own = (schema.metadata or {}).items()
+    return {
+        key: value for key, value in own if key != OWN_ROWS and (both := key + b" " + value).decode("utf-8", "replace").encode() == both
+    }
 
 
 def streams_of(batch: Any) -> Iterator[Any]:
     """A batch in pieces for the program."""
-    batch = batch.replace_schema_metadata(None if all_types(batch.schema, is_simple) else {OWN_ROWS: b""})
+    batch = batch.replace_schema_metadata(
+        {**metadata_of(batch.schema), **({} if all_types(batch.schema, is_simple) else {OWN_ROWS: b""})} or None
+    )
     if len(batch) <= ROWS and batch.get_total_buffer_size() <= BYTES:
         return iter([serialised(batch)])
     size = sum((column.indices if hasattr(column, "indices") else column).nbytes for column in batch.columns)
@@ -95,12 +107,32 @@ def streams_of(batch: Any) -> Iterator[Any]:
 
 
 def compact(batch: Any) -> Any:
-    """A slice of a column of views keeps all of its text."""
+    """A slice of a column of views keeps all of its text, and a slice of a dictionary all of its values."""
     import pyarrow
+    import pyarrow.compute
 
-    plain = {"string_view": pyarrow.large_string(), "binary_view": pyarrow.large_binary()}
-    arrays = [array.cast(plain[name]).cast(array.type) if (name := name_of(array.type)) in plain else array for array in batch.columns]
-    return pyarrow.RecordBatch.from_arrays(arrays, schema=batch.schema)
+    def own(array: Any) -> Any:
+        name = name_of(array.type)
+        if name in ("string_view", "binary_view"):
+            return array.cast(pyarrow.large_string() if name == "string_view" else pyarrow.large_binary()).cast(array.type)
+        if name != "dictionary" or array.type.ordered or array.dictionary.nbytes <= SMALL_DICTIONARY:
+            return array
+        used = array.indices.drop_null().unique().sort()
+        indices = pyarrow.compute.index_in(array.indices, used).cast(array.type.index_type)
+        return pyarrow.DictionaryArray.from_arrays(indices, array.dictionary.take(used))
+
+    return pyarrow.RecordBatch.from_arrays(list(map(own, batch.columns)), schema=batch.schema)
+
+
+def combined(batches: list[Any]) -> Any:
+    """One batch with the rows of all. None if no types hold all their values."""
+    table = concatenated(batches) if len(batches) > 1 else None
+    try:
+        whole, *more = batches if table is None else table.combine_chunks().to_batches()
+    except ValueError:
+        # The indices of a dictionary cannot number the values of all batches.
+        return None
+    return None if more else whole
 
 
 def concatenated(batches: Iterable[Any]) -> Any:

@@ -33,12 +33,8 @@ class Rebatcher:
 
     def take(self) -> list[Any]:
         pieces, self.pieces, self.rows, self.bytes = self.pieces, [], 0, 0
-        table = arrow.concatenated(pieces) if len(pieces) > 1 else None
-        try:
-            return pieces if table is None else list(table.combine_chunks().to_batches())
-        except ValueError:
-            # The indices of a dictionary cannot number the values of all pieces.
-            return pieces
+        whole = arrow.combined(pieces) if pieces else None
+        return pieces if whole is None else [whole]
 
 
 def formatted(batch: Any, format_: str) -> Any:

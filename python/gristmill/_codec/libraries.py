@@ -63,7 +63,9 @@ def with_short_strings(batch: Any) -> Any:
     if not any(is_long) or batch.get_total_buffer_size() >= 1 << 31:
         return batch
     arrays = [array.cast(pyarrow.string()) if long else array for array, long in zip(batch.columns, is_long)]
-    return pyarrow.RecordBatch.from_arrays(arrays, schema=pyarrow.schema(f.with_type(a.type) for f, a in zip(batch.schema, arrays)))
+    return pyarrow.RecordBatch.from_arrays(
+        arrays, schema=pyarrow.schema((f.with_type(a.type) for f, a in zip(batch.schema, arrays)), batch.schema.metadata)
+    )
 
 
 def of_frame(frame: Any, keeps_rows: bool, like: Any) -> Any:
@@ -130,6 +132,10 @@ def layout_of(of: Any) -> object:
     return next((plain for plain in ("string", "binary") if plain in name), str(of).replace("[s", "[ms"))
 
 
+def is_ordered(of: Any) -> bool:
+    return bool(getattr(of, "ordered", False))
+
+
 def with_fields_of(like: Any, batch: Any) -> Any:
     """Gives columns back the type and the metadata that they had in the schema `like`, if only a library has changed these."""
     import pyarrow
@@ -138,6 +144,8 @@ def with_fields_of(like: Any, batch: Any) -> Any:
         of = type_in(like, field.name)
         is_null = name_of(field.type) == "null"
         if of is None or not (is_null or of == field.type or layout_of(getattr(of, "storage_type", of)) == layout_of(field.type)):
+            return field, array
+        if is_ordered(of) != is_ordered(field.type) and not is_null:
             return field, array
         try:
             # pyarrow casts no list to a map.
@@ -148,7 +156,7 @@ def with_fields_of(like: Any, batch: Any) -> Any:
         return like.field(field.name).with_nullable(like.field(field.name).nullable or array.null_count > 0), array
 
     fields, arrays = zip(*map(restored, batch.schema, batch.columns))
-    return pyarrow.RecordBatch.from_arrays(list(arrays), schema=pyarrow.schema(fields))
+    return pyarrow.RecordBatch.from_arrays(list(arrays), schema=pyarrow.schema(fields, like.metadata))
 
 
 def of_arrays(columns: Mapping[str, Any], like: Any) -> Any:
@@ -274,7 +282,7 @@ def as_pandas(table: Any) -> Any:
 
 
 def as_polars(batch: Any) -> Any:
-    """Polars has no decimals of 256 bits, and panics at them."""
+    """Polars has no decimals of 256 bits, and panics at them. It keeps the order of categories only in an Enum."""
     import polars
     import pyarrow
 
@@ -287,4 +295,13 @@ def as_polars(batch: Any) -> Any:
 
     if "decimal256" in str(batch.schema.types):
         batch = pyarrow.RecordBatch.from_arrays(list(map(narrow, batch.schema.names, batch.columns)), batch.schema.names)
-    return polars.from_arrow(batch)
+    frame = polars.from_arrow(batch)
+    ordered = {
+        name: one
+        for name, one in zip(batch.schema.names, batch.columns)
+        if is_ordered(one.type) and frame[name].dtype == polars.Categorical
+    }
+    enums = [
+        frame[name].cast(polars.String).cast(polars.Enum(one.dictionary.drop_null().unique().to_pylist())) for name, one in ordered.items()
+    ]
+    return frame.with_columns(enums) if enums else frame

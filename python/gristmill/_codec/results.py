@@ -23,7 +23,7 @@ def of_batch(format_: str, column: str | None, given: Any, made: Any) -> Iterabl
     if isinstance(made, Mapping) and made:
         return (Whole(of_columns(made, like if format_ == "numpy" else None)),)
     if isinstance(made, (Mapping, str, bytes)):
-        raise TypeError(f"the function of map_batches must return a list of records or a table, not {shown(made)}")
+        raise TypeError(f"a function over batches must return a list of records or a table, not {shown(made)}")
     schema = None if like is None else like.schema
     if type(made) is list or is_table(made):
         return (Whole(made) if type(made) is list else Whole(settled(made), schema),)

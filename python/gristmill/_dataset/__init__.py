@@ -1,1 +1,1 @@
-"""`Dataset`, and its way to a plan."""
+"""`Dataset`: its sources, transformations and actions."""

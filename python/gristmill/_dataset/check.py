@@ -13,11 +13,11 @@ from typing import Any, Callable, Iterator, Mapping
 from gristmill._client import places
 from gristmill._client.errors import CheckError, JobError, UsageError
 from gristmill._codec.batches import formatted
-from gristmill._dataset.captures import References
 from gristmill._dataset.dataset import Dataset
-from gristmill._dataset.graph import Flow, Step, flows_of
 from gristmill._dataset.sources import from_list
 from gristmill._operators.batches import Batches
+from gristmill._plan.captures import References
+from gristmill._plan.graph import Flow, Step, flows_of
 from gristmill._program.failures import Unstorable
 from gristmill._program.values import shown
 

@@ -1,4 +1,4 @@
-"""`Dataset`: its transformations extend a graph, and its actions run that as a job."""
+"""`Dataset`: its transformations extend a graph. Its actions, which run that as a job, are in `actions.py` and `writers.py`."""
 
 from __future__ import annotations
 
@@ -6,75 +6,41 @@ import functools
 import hashlib
 import operator
 import os
-import random
 from dataclasses import replace
 from functools import partial
-from itertools import islice
-from typing import (
-    TYPE_CHECKING,
-    Any,
-    AsyncIterator,
-    Callable,
-    Coroutine,
-    Generic,
-    Iterable,
-    Iterator,
-    Literal,
-    Mapping,
-    Sequence,
-    TypeVar,
-    Union,
-    overload,
-)
+from typing import TYPE_CHECKING, Any, AsyncIterator, Callable, Coroutine, Iterable, Literal, Mapping, Sequence, TypeVar, Union, overload
 
-from gristmill._client import display, places
-from gristmill._client.arrow_results import Results
-from gristmill._client.errors import Calling, without_our_frames
-from gristmill._client.paths import Path, Paths, listed, located
-from gristmill._client.profile import Profile
+from gristmill._client.errors import without_our_frames
+from gristmill._client.paths import Paths, listed
 from gristmill._client.session import LOCK
 from gristmill._client.stored import Stored, of_values
-from gristmill._codec import arrow, keys, ordering, tables
-from gristmill._codec.batches import FORMATS
-from gristmill._dataset import explain
-from gristmill._dataset.actions import Action
-from gristmill._dataset.captures import Given
-from gristmill._dataset.graph import PAIRED, UNKEYED, VALUES, Files, Flow, Step, flows_of
+from gristmill._codec import keys, ordering
+from gristmill._dataset.actions import Actions
+from gristmill._dataset.arguments import Names, Tabular, at_least, chosen, key_names, known_format, names_in, optional
+from gristmill._dataset.base import T
+from gristmill._dataset.joins import JoinOptions, by_name
 from gristmill._dataset.keys_method import hidden_from_dict
 from gristmill._dataset.options import Options, function_of
-from gristmill._dataset.result import Detached, Result
+from gristmill._dataset.writers import Writers
 from gristmill._operators import batches, columns, combine, each, ends, groups, limits, skipped, sums
 from gristmill._operators.base import Operator
 from gristmill._operators.chains import Call
+from gristmill._plan import explain, steps
+from gristmill._plan.captures import Given
+from gristmill._plan.graph import PAIRED, VALUES, Files, Flow, Step
 
 if TYPE_CHECKING:
     from typing_extensions import Unpack
 
-T = TypeVar("T", covariant=True)
 K = TypeVar("K")
 U = TypeVar("U")
 V = TypeVar("V")
 W = TypeVar("W")
-Names = Union[str, Sequence[str], None]
-Tabular = Literal["pyarrow", "pandas", "polars", "numpy"]
 # A class whose instances are functions, or a function whose results are awaited.
 Other = Union[type, Callable[[Any], Coroutine[Any, Any, Any]], Callable[[Any], AsyncIterator[Any]]]
-Codec = Literal["gzip", "zstd", "bzip2", "deflate"]
 
 
-def column_names(given: Sequence[str] | None) -> list[str]:
-    if isinstance(given, str):
-        raise TypeError(f"columns must be a list of names, not {given!r}")
-    return tables.distinct_names(() if given is None else given)
-
-
-def at_least(least: int, given: int, name: str) -> int:
-    if operator.index(given) < least:
-        raise ValueError(f"{name} must be at least {least}, not {given}")
-    return operator.index(given)
-
-
-class Dataset(Generic[T]):
+class Dataset(Actions[T], Writers[T]):
     """Records that are computed when an action needs them. The `read_` functions and `from_list` make one.
 
     Transformations return a new Dataset and run nothing. They keep the order of records, except those by key, the joins and `distinct`.
@@ -92,16 +58,6 @@ class Dataset(Generic[T]):
         >>> counts.counters, counts.bad_records
         ({'lines:read': 2}, 0)
     """
-
-    def __init__(self, flow: Flow) -> None:
-        self._flow = flow
-        self.counters: Mapping[str, int] = {}
-        """The sums of `counter` in the last action, by "GROUP:NAME". Those of the caches that it has read are included."""
-        self.bad_records = 0
-        """The number of records that were skipped in the last action, or in the caches that it has read."""
-        self.profile = Profile()
-        """Where the last action has spent its time."""
-        self._skipped: list[tuple[str, object]] = []
 
     @property
     def skipped(self) -> Dataset[dict[str, Any]]:
@@ -169,11 +125,6 @@ class Dataset(Generic[T]):
     def _apply(self, method: str, plain: type[each.Calling], f: Any, options: Options) -> Dataset[Any]:
         given, paid = Given(f, method, True), function_of(method, f, options)
         return self._then(Call(paid) if paid else plain(f), given)
-
-    def _reports_of(self, other: Dataset[Any]) -> None:
-        self.counters, self.bad_records, self.profile, self._skipped = other.counters, other.bad_records, other.profile, other._skipped
-
-    # Transformations.
 
     @overload
     def map(self, f: Callable[[T], Coroutine[Any, Any, U]], **options: Unpack[Options]) -> Dataset[U]: ...
@@ -409,7 +360,21 @@ class Dataset(Generic[T]):
         return Dataset(enough).repartition(1)._then(limits.Limit(n))
 
     def _by_key(self, name: str, before: Operator, reduce: Callable[..., Any], given: Given | None = None) -> Dataset[Any]:
-        return Dataset(Flow(Step(name, (Flow(self._flow, (before,), given),), groups.Reduce(reduce))))
+        return Dataset(steps.by_key(name, Flow(self._flow, (before,), given), reduce))
+
+    def group_by(self, key: Callable[[T], Any] | Names) -> Grouped:
+        """The records in groups, for `Grouped.map_groups`.
+
+        Args:
+            key: What the records of a group have in common: a column, a list of columns, or the result of a function. `None` is a key too.
+
+        Examples:
+            >>> gm.from_list(["rye", "oats", "hay"]).group_by(len).map_groups(lambda words: [" ".join(words)]).collect()
+            ['rye hay', 'oats']
+        """
+        if callable(key):
+            return Grouped(Flow(self._flow, (each.Keyed(key),), Given(key, "group_by")))
+        return Grouped(Flow(self._flow, (by_columns(key, "groups"),)))
 
     def group_by_key(self: Dataset[tuple[K, V]]) -> Dataset[tuple[K, list[V]]]:
         """Each key with the list of its values, in their order.
@@ -450,11 +415,7 @@ class Dataset(Generic[T]):
             [('ann', 3.0), ('bo', 2.0)]
         """
         added = Flow(self._flow, (combine.Aggregate(zero, add),), Given(add, "aggregate_by_key"))
-        return Dataset(
-            Flow(
-                Step("aggregate_by_key", (added,), groups.Reduce(partial(groups.reduce_group, merge))), (), Given(merge, "aggregate_by_key")
-            )
-        )
+        return Dataset(steps.by_key("aggregate_by_key", added, partial(groups.reduce_group, merge), Given(merge, "aggregate_by_key")))
 
     def top_by_key(self: Dataset[tuple[K, V]], n: int, key: Callable[[V], Any] | None = None) -> Dataset[tuple[K, list[V]]]:
         """Each key with a list of its greatest values, in descending order.
@@ -569,17 +530,12 @@ class Dataset(Generic[T]):
             >>> gm.from_list([{"sold": 9}, {"sold": 12}]).sort_by("sold", reverse=True).collect()
             [{'sold': 12}, {'sold': 9}]
         """
-        if isinstance(reverse, (list, tuple)):
-            if not isinstance(key, (list, tuple)) or len(key) != len(reverse):
-                raise ValueError(f"reverse={reverse!r} needs a list with a column for each direction, not {key!r}")
-            return self._sorted(by_columns(key), list(map(bool, reverse)))
+        if isinstance(reverse, (list, tuple)) and not (isinstance(key, (list, tuple)) and len(key) == len(reverse)):
+            raise ValueError(f"reverse={reverse!r} needs a list with a column for each direction, not {key!r}")
+        descends = list(map(bool, reverse)) if isinstance(reverse, (list, tuple)) else bool(reverse)
         if key is None or callable(key):
-            return self._sorted(each.SortKeyed(key or combine.same), bool(reverse), optional(key, "sort_by"))
-        return self._sorted(by_columns(key), bool(reverse))
-
-    def _sorted(self, keyed: Operator, descends: bool | list[bool] = False, given: Given | None = None) -> Dataset[T]:
-        step = Step("sort_by", (Flow(self._flow, (keyed,), given),), descends=descends)
-        return Dataset(Flow(step, (each.Sorted(descends),)))
+            return Dataset(steps.ordered(Flow(self._flow, (each.SortKeyed(key or combine.same),), optional(key, "sort_by")), descends))
+        return Dataset(steps.ordered(Flow(self._flow, (by_columns(key, "order"),)), descends))
 
     def shuffle(self, seed: int | None = None) -> Dataset[T]:
         """All records in a random order.
@@ -606,11 +562,7 @@ class Dataset(Generic[T]):
             >>> gm.from_list(range(6), parts=1).repartition(2).map_batches(lambda batch: [batch]).collect()
             [[0, 1, 2], [3, 4, 5]]
         """
-        return self._in_parts(n, True)
-
-    def _in_parts(self, n: int, keeps_rows: bool) -> Dataset[T]:
-        rows = Flow(self._flow, (ends.Store("rows", (), (), True, keeps_rows),))
-        return Dataset(Flow(Step("repartition", (rows,), parts=at_least(1, n, "the number of parts")), (VALUES,)))
+        return Dataset(steps.in_parts(self._flow, at_least(1, n, "the number of parts")))
 
     def union(self, other: Dataset[U]) -> Dataset[T | U]:
         """The records of this Dataset, and then those of another. Duplicates stay.
@@ -629,60 +581,90 @@ class Dataset(Generic[T]):
         """One flow for all joins, so that it is computed once."""
         return Flow(self._flow, (PAIRED,))
 
-    def _join(self, other: Dataset[Any], how: str) -> Dataset[Any]:
-        return Dataset(Flow(Step("join" if how == "inner" else f"{how}_join", (self._pairs, dataset(other)._pairs), groups.Join(how), how)))
+    def _join(self, other: Dataset[Any], how: str, on: Names, options: JoinOptions) -> Dataset[Any]:
+        name = "join" if how == "inner" else f"{how}_join"
+        if on is None and not options:
+            return Dataset(Flow(Step(name, (self._pairs, dataset(other)._pairs), groups.Join(how), how)))
+        return Dataset(steps.joined(name, (self._flow, dataset(other)._flow), by_name(how, on, options)))
 
-    def join(self: Dataset[tuple[K, V]], other: Dataset[tuple[K, W]]) -> Dataset[tuple[K, tuple[V, W]]]:
-        """The inner join of two Datasets of pairs: `(key, (left, right))` for each combination of values with the same key.
+    @overload
+    def join(self: Dataset[tuple[K, V]], other: Dataset[tuple[K, W]]) -> Dataset[tuple[K, tuple[V, W]]]: ...
+    @overload
+    def join(self, other: Dataset[Any], on: Names = ..., **options: Unpack[JoinOptions]) -> Dataset[dict[str, Any]]: ...
+    def join(self, other: Dataset[Any], on: Names = None, **options: Unpack[JoinOptions]) -> Dataset[Any]:
+        """The inner join: a record for each combination of a left and a right one with the same key.
 
-        Unlike in SQL, `None` matches `None`. If one side has at most 64 MiB, it is held in memory and nothing is sorted.
+        With `on`, it joins rows, and gives flat rows with the columns of both. A key of `None` has no match. Without it, it joins pairs, and
+        gives `(key, (left, right))`. There `None` matches `None`. If one side has at most 64 MiB, it is held in memory and nothing is sorted.
 
         Args:
-            other: The pairs of the right side.
+            other: The right side.
+            on: The key: a column of both sides, or a list of such columns. The result has each of them once.
+            **options: See `JoinOptions`.
 
         Examples:
+            >>> users = gm.from_list([{"user": "ann", "city": "Oslo"}, {"user": "bo", "city": "Lima"}])
+            >>> gm.from_list([{"user": "ann", "amount": 5}]).join(users, on="user").collect()
+            [{'user': 'ann', 'amount': 5, 'city': 'Oslo'}]
             >>> cities = gm.from_list([("ann", "Oslo"), ("bo", "Lima")])
-            >>> amounts = gm.from_list([("ann", 5), ("ann", 1), ("cy", 7)])
-            >>> sorted(cities.join(amounts))
+            >>> sorted(cities.join(gm.from_list([("ann", 5), ("ann", 1), ("cy", 7)])))
             [('ann', ('Oslo', 1)), ('ann', ('Oslo', 5))]
         """
-        return self._join(other, "inner")
+        return self._join(other, "inner", on, options)
 
-    def left_join(self: Dataset[tuple[K, V]], other: Dataset[tuple[K, W]]) -> Dataset[tuple[K, tuple[V, W | None]]]:
-        """Like `join`, and also the values of this Dataset without a match, with `None`.
+    @overload
+    def left_join(self: Dataset[tuple[K, V]], other: Dataset[tuple[K, W]]) -> Dataset[tuple[K, tuple[V, W | None]]]: ...
+    @overload
+    def left_join(self, other: Dataset[Any], on: Names = ..., **options: Unpack[JoinOptions]) -> Dataset[dict[str, Any]]: ...
+    def left_join(self, other: Dataset[Any], on: Names = None, **options: Unpack[JoinOptions]) -> Dataset[Any]:
+        """Like `join`, and also the records of this Dataset without a match, with `None` for the other value or in all other columns.
 
         Args:
-            other: The pairs of the right side.
+            other: The right side.
+            on: As for `join`.
+            **options: See `JoinOptions`.
 
         Examples:
             >>> sorted(gm.from_list([("ann", "Oslo"), ("bo", "Lima")]).left_join(gm.from_list([("ann", 5), ("cy", 7)])))
             [('ann', ('Oslo', 5)), ('bo', ('Lima', None))]
         """
-        return self._join(other, "left")
+        return self._join(other, "left", on, options)
 
-    def right_join(self: Dataset[tuple[K, V]], other: Dataset[tuple[K, W]]) -> Dataset[tuple[K, tuple[V | None, W]]]:
-        """Like `join`, and also the values of the other Dataset without a match, with `None`.
+    @overload
+    def right_join(self: Dataset[tuple[K, V]], other: Dataset[tuple[K, W]]) -> Dataset[tuple[K, tuple[V | None, W]]]: ...
+    @overload
+    def right_join(self, other: Dataset[Any], on: Names = ..., **options: Unpack[JoinOptions]) -> Dataset[dict[str, Any]]: ...
+    def right_join(self, other: Dataset[Any], on: Names = None, **options: Unpack[JoinOptions]) -> Dataset[Any]:
+        """Like `join`, and also the records of the other Dataset without a match, as in `left_join`.
 
         Args:
-            other: The pairs of the right side.
+            other: The right side.
+            on: As for `join`.
+            **options: See `JoinOptions`.
 
         Examples:
             >>> sorted(gm.from_list([("ann", "Oslo"), ("bo", "Lima")]).right_join(gm.from_list([("ann", 5), ("cy", 7)])))
             [('ann', ('Oslo', 5)), ('cy', (None, 7))]
         """
-        return self._join(other, "right")
+        return self._join(other, "right", on, options)
 
-    def full_join(self: Dataset[tuple[K, V]], other: Dataset[tuple[K, W]]) -> Dataset[tuple[K, tuple[V | None, W | None]]]:
-        """Like `join`, and also the values of both Datasets without a match, with `None`.
+    @overload
+    def full_join(self: Dataset[tuple[K, V]], other: Dataset[tuple[K, W]]) -> Dataset[tuple[K, tuple[V | None, W | None]]]: ...
+    @overload
+    def full_join(self, other: Dataset[Any], on: Names = ..., **options: Unpack[JoinOptions]) -> Dataset[dict[str, Any]]: ...
+    def full_join(self, other: Dataset[Any], on: Names = None, **options: Unpack[JoinOptions]) -> Dataset[Any]:
+        """Like `join`, and also the records of both Datasets without a match, as in `left_join`.
 
         Args:
-            other: The pairs of the right side.
+            other: The right side.
+            on: As for `join`.
+            **options: See `JoinOptions`.
 
         Examples:
             >>> sorted(gm.from_list([("ann", "Oslo"), ("bo", "Lima")]).full_join(gm.from_list([("ann", 5), ("cy", 7)])))
             [('ann', ('Oslo', 5)), ('bo', ('Lima', None)), ('cy', (None, 7))]
         """
-        return self._join(other, "full")
+        return self._join(other, "full", on, options)
 
     def cache(self) -> Dataset[T]:
         """Marks this Dataset, and returns it. The first action that needs its records stores them, and later ones read them.
@@ -697,482 +679,50 @@ class Dataset(Generic[T]):
         self._flow.is_cached = not isinstance(self._flow.source, Stored)
         return self
 
-    # Actions.
 
-    def _action(self, given: Given | None = None) -> Action:
-        return Action(places.current(flow.made_within for flow in reversed(list(flows_of(self._flow)))), given)
+class Grouped:
+    """The rows of a Dataset by their keys. `Dataset.group_by` makes one.
 
-    def _run(self, action: Action, *sink: Operator, output: list[str] | None = None, take: int | None = None) -> Stored:
-        stored = action.run(self._flow, sink, output, take)
-        self.counters, self.bad_records = action.counters(), action.bad_records()
-        self.profile, self._skipped = action.profile, action.skipped()
-        return stored
+    Examples:
+        >>> gm.from_list([{"city": "Oslo"}, {"city": "Oslo"}]).group_by("city").map_groups(lambda rows: [len(rows)]).collect()
+        [2]
+    """
 
-    def _results(self, *sink: Operator, given: Given | None = None, take: int | None = None) -> Iterator[Any]:
-        return self._run(self._action(given), *sink, UNKEYED, take=take).values()
+    def __init__(self, keyed: Flow) -> None:
+        self._step = Step("group_by", (keyed,), descends=False, marks_keys=True)
 
-    @without_our_frames
-    def __iter__(self) -> Iterator[T]:
-        """The records. They are computed at once, and read from disk one after the other."""
-        return self._results()
-
-    @without_our_frames
-    def collect(self) -> list[T]:
-        """All records as a list. To read one after the other from disk instead, loop over the Dataset.
-
-        Examples:
-            >>> gm.from_list(range(3)).collect()
-            [0, 1, 2]
-        """
-        return list(self._results())
-
-    @without_our_frames
-    def take(self, n: int) -> list[T]:
-        """The first records as a list. Input beyond them is not read, unless it is shuffled.
+    def map_groups(
+        self, f: Callable[[Any], Any] | type, *, format: Tabular | Literal["list"] = "list", **options: Unpack[Options]
+    ) -> Dataset[Any]:
+        """The records that `f` returns for each group, in the order of the keys. A group has its rows in their order, and must fit into memory.
 
         Args:
-            n: The number of records.
-
-        Examples:
-            >>> gm.from_list(range(100)).take(2)
-            [0, 1]
-        """
-        return list(islice(self._results(limits.Head(at_least(0, n, "n")), take=n), n))
-
-    @without_our_frames
-    def first(self) -> T:
-        """The first record.
-
-        Raises:
-            ValueError: There are no records.
-
-        Examples:
-            >>> gm.from_list(["rye", "oats"]).first()
-            'rye'
-        """
-        return not_empty(self.take(1), "first")[0]
-
-    @without_our_frames
-    def show(self, n: int = 20) -> None:
-        """Prints the first records as a table, which Jupyter draws as HTML.
-
-        Args:
-            n: The number of records.
-
-        Examples:
-            >>> gm.from_list([{"item": "rye", "sold": 9}, {"item": "wheat", "sold": 12}]).show()
-            item   sold
-            -----  ----
-            rye    9
-            wheat  12
-        """
-        display.show(self.take(at_least(0, n, "n") + 1), n)
-
-    @without_our_frames
-    def count(self) -> int:
-        """The number of records.
-
-        Examples:
-            >>> gm.from_list(["rye", "oats"]).count()
-            2
-        """
-        return sum(self._results(combine.Count()))
-
-    @without_our_frames
-    def reduce(self: Dataset[U], f: Callable[[U, U], U]) -> U:
-        """The records reduced to one.
-
-        Args:
-            f: Makes one record of two. It must be associative.
-
-        Raises:
-            ValueError: There are no records.
-
-        Examples:
-            >>> gm.from_list([{1}, {2}, {1, 3}]).reduce(set.union)
-            {1, 2, 3}
-        """
-        result: U = self._reduce("reduce", f, Given(f, "reduce"))
-        return result
-
-    def _reduce(self, name: str, f: Callable[[Any, Any], Any], given: Given | None, *before: Operator) -> Any:
-        results = not_empty(list(self._results(*before, combine.Summary(partial(combine.reduced, f)), given=given)), name)
-        with Calling():
-            return functools.reduce(f, results)
-
-    def _extreme(self, name: str, choose: Callable[[Any, Any], Any], key: Callable[[Any], Any] | Names) -> Any:
-        if key is None:
-            return self._reduce(name, choose, None)
-        function, before = ranking(key)
-        return self._reduce(name, partial(combine.by_first, choose), Given(function, name), *before, each.Keyed(function))[1]
-
-    @without_our_frames
-    def min(self, key: Callable[[T], Any] | Names = None) -> T:
-        """The least record, or the first of several. A NaN wins.
-
-        Args:
-            key: As for `top`.
-
-        Raises:
-            ValueError: There are no records.
-
-        Examples:
-            >>> gm.from_list(["barley", "rye"]).min(key=len)
-            'rye'
-        """
-        least: T = self._extreme("min", ordering.least, key)
-        return least
-
-    @without_our_frames
-    def max(self, key: Callable[[T], Any] | Names = None) -> T:
-        """The greatest record, or the first of several. A NaN wins.
-
-        Args:
-            key: As for `top`.
-
-        Raises:
-            ValueError: There are no records.
-
-        Examples:
-            >>> gm.from_list(["barley", "rye"]).max(key=len)
-            'barley'
-        """
-        greatest: T = self._extreme("max", ordering.greatest, key)
-        return greatest
-
-    def _sums(self, keyed: Operator) -> dict[Any, Any]:
-        totals = self._then(keyed).sum_by_key()
-        found = dict(totals._results())
-        self._reports_of(totals)
-        return found
-
-    @without_our_frames
-    def sum(self) -> T:
-        """The sum of the records, as `sum_by_key` adds them. It is 0 if there are none.
-
-        Examples:
-            >>> gm.from_list([0.1] * 10).sum()
-            1.0
-        """
-        total: T = self._sums(UNKEYED).get(None, 0)
-        return total
-
-    @without_our_frames
-    def mean(self) -> Any:
-        """The sum of the records, divided by their number.
-
-        Raises:
-            ValueError: There are no records.
-
-        Examples:
-            >>> gm.from_list([1, 2, 6]).mean()
-            3.0
-        """
-        totals = not_empty(self._sums(each.WithCount()), "mean")
-        return totals["sum"] / totals["count"]
-
-    @without_our_frames
-    def top(self, n: int, key: Callable[[T], Any] | Names = None) -> list[T]:
-        """A list of the greatest records, in descending order. NaN is the greatest number.
-
-        Args:
-            n: The number of records.
-            key: What is compared: the result of a function, a column, or a list of columns. By default the record itself. Rows with `None`
-                in such a column are left out.
-
-        Examples:
-            >>> gm.from_list([("ann", 5), ("bo", 2), ("cy", 7)]).top(2, key=lambda pair: pair[1])
-            [('cy', 7), ('ann', 5)]
-        """
-        function, before = (None, []) if key is None else ranking(key)
-        largest = partial(ordering.largest, at_least(0, n, "n"), function)
-        pairs = list(self._results(*before, combine.Summary(largest), each.Map(operator.itemgetter(1)), given=optional(function, "top")))
-        with Calling():
-            return [record for _, record in largest([], pairs)]
-
-    def _batches(self, columns: Sequence[str] | None, stacks: bool = False) -> Results:
-        if not arrow.is_installed():
-            raise ModuleNotFoundError("batches of Arrow need pyarrow; install it", name="pyarrow")
-        names = column_names(columns)
-        return Results(self._run(self._action(), ends.Store("stream", (), (), True, False, stacks)), names)
-
-    @without_our_frames
-    def to_arrow(self, columns: Sequence[str] | None = None) -> Any:
-        """All records as a table of pyarrow, in memory.
-
-        Args:
-            columns: As for `write_parquet`.
-
-        Examples:
-            >>> gm.from_list([("rye", 9), ("wheat", 12)]).to_arrow(["item", "sold"]).to_pydict()
-            {'item': ['rye', 'wheat'], 'sold': [9, 12]}
-        """
-        return self._batches(columns).table()
-
-    @without_our_frames
-    def to_pandas(self, columns: Sequence[str] | None = None) -> Any:
-        """All records as a data frame of pandas, in memory. Integers beside `None` stay integers.
-
-        Args:
-            columns: As for `write_parquet`.
-
-        Examples:
-            >>> gm.from_list([("rye", 9), ("wheat", 12)]).to_pandas(["item", "sold"])
-                item  sold
-            0    rye     9
-            1  wheat    12
-        """
-        if arrow.is_installed():
-            return self._batches(columns).frame()
-        names = column_names(columns)
-        return tables.as_frame([tables.as_row(names, record) for record in self], names or None)
-
-    @without_our_frames
-    def iter_batches(self, size: int = 8192, *, format: Tabular | Literal["list"] = "pyarrow") -> Iterator[Any]:
-        """The records in batches, as for a training loop. They are computed at once, and read from disk one batch after the other.
-
-        Args:
-            size: The records in each batch but the last.
+            f: As for `map_batches`, with a group for a batch. With `on_error="skip"`, a group is skipped as a whole.
             format: As for `map_batches`.
+            **options: See `Options`.
 
         Examples:
-            >>> [batch["n"].tolist() for batch in gm.from_list([{"n": 1}, {"n": 2}, {"n": 3}]).iter_batches(2, format="numpy")]
-            [[1, 2], [3]]
+            >>> sales = gm.from_list([{"city": "Oslo", "sold": 9}, {"city": "Lima", "sold": 2}, {"city": "Oslo", "sold": 3}])
+            >>> sales.group_by("city").map_groups(lambda frame: frame.assign(share=frame.sold / frame.sold.sum()), format="pandas").show()
+            city  sold  share
+            ----  ----  -----
+            Lima  2     1.0
+            Oslo  9     0.75
+            Oslo  3     0.25
         """
-        size = at_least(1, size, "size")
-        if known_format(format) != "list":
-            return self._batches(None, format == "numpy").batches(size, format)
-        records = iter(self)
-        return iter(lambda: list(islice(records, size)), [])
-
-    @without_our_frames
-    def __arrow_c_stream__(self, requested_schema: object = None) -> object:
-        """Lets DuckDB, Polars and pyarrow read the rows of `to_arrow`, one batch after the other. Each call is an action."""
-        return self._batches(None).reader().__arrow_c_stream__(requested_schema)
-
-    def _write(
-        self,
-        path: Path,
-        format_: str | None,
-        columns: Sequence[str] | None,
-        parts: int | None,
-        partition_by: Names,
-        schema: Any = None,
-        **flags: object,
-    ) -> Result:
-        names, action, folder = column_names(columns), self._action(), listed(path)[0]
-        by, data = column_names([partition_by] if isinstance(partition_by, str) else partition_by), self
-        keeps_rows = format_ != "parquet" or schema is not None
-        # With the records of a folder together, each folder gets few files.
-        if by and format_:
-            data, flags["partition_by"] = data._sorted(by_columns(by, names or getattr(schema, "names", ()), False, keeps_rows)), by
-        elif by:
-            data, flags["split_by_key"] = data._then(each.AsFolders(*by)).sort_by(operator.itemgetter(0)), True
-        data = data if parts is None else data._in_parts(parts, keeps_rows)
-        if schema is not None:
-            data, names = data._then(batches.Cast(storable(schema), names)), []
-        route = {"table": {"columns": names, "compress": flags["compress"]}}
-        sink = ends.AsRows(route, names, (), True, format_ != "parquet") if format_ else each.AsLines()
-        own = folder if action.place._cluster else located(folder)
-        data._run(
-            action,
-            sink,
-            output=places.flags(output=own, output_format=format_, empty_column=names or getattr(schema, "names", None), **flags),
-        )
-        self._reports_of(data)
-        if action.job and action.place._detaches:
-            return Detached(action.place, action.job)
-        return Result(written(folder, format_, bool(by)), self.counters, self.bad_records, self.profile, self._skipped, action.job)
-
-    @without_our_frames
-    def write_text(
-        self,
-        path: Path,
-        *,
-        parts: int | None = None,
-        partition_by: str | None = None,
-        overwrite: bool = False,
-        compress: Codec | None = None,
-    ) -> Result:
-        r"""Writes a line for each record to a new folder: for a pair its key, a tab and its value.
-
-        Args:
-            path: As for `write_parquet`.
-            parts: The number of files. By default each task writes one.
-            partition_by: A name. The records must then be pairs, and the values of each key go to a folder `NAME=key`.
-            overwrite: Whether to replace the output of an earlier job.
-            compress: The codec of the files.
-
-        Examples:
-            >>> gm.from_list([("ann", 5), ("bo", 2)]).write_text("amounts").output.collect()
-            ['ann\t5', 'bo\t2']
-        """
-        if not isinstance(partition_by, (str, type(None))):
-            raise TypeError(f"partition_by of write_text must be one name for the keys of pairs, not {partition_by!r}")
-        return self._write(path, None, None, parts, partition_by, overwrite=overwrite, compress=compress)
-
-    @without_our_frames
-    def write_json(
-        self,
-        path: Path,
-        columns: Sequence[str] | None = None,
-        *,
-        schema: Any = None,
-        parts: int | None = None,
-        partition_by: Names = None,
-        overwrite: bool = False,
-        compress: Codec | None = None,
-    ) -> Result:
-        """Writes a line of JSON for each record to a new folder.
-
-        Args:
-            path: As for `write_parquet`.
-            columns: As for `write_parquet`.
-            schema: As for `write_parquet`.
-            parts: The number of files. By default each task writes one.
-            partition_by: As for `write_parquet`.
-            overwrite: Whether to replace the output of an earlier job.
-            compress: The codec of the files.
-
-        Examples:
-            >>> gm.from_list([("ann", 5)]).write_json("amounts", ["user", "amount"], compress="gzip").output.collect()
-            [{'user': 'ann', 'amount': 5}]
-        """
-        return self._write(path, "jsonl", columns, parts, partition_by, schema, overwrite=overwrite, compress=compress)
-
-    @without_our_frames
-    def write_csv(
-        self,
-        path: Path,
-        columns: Sequence[str] | None = None,
-        *,
-        schema: Any = None,
-        parts: int | None = None,
-        partition_by: Names = None,
-        overwrite: bool = False,
-        compress: Codec | None = None,
-        escape_formulas: bool = False,
-    ) -> Result:
-        """Writes a row of CSV for each record to a new folder. Each file has a header.
-
-        Args:
-            path: As for `write_parquet`.
-            columns: As for `write_parquet`.
-            schema: As for `write_parquet`.
-            parts: The number of files. By default each task writes one.
-            partition_by: As for `write_parquet`.
-            overwrite: Whether to replace the output of an earlier job.
-            compress: The codec of the files.
-            escape_formulas: Whether to put ' before text that a spreadsheet would take for a formula.
-
-        Examples:
-            >>> result = gm.from_list([("ann", 5), ("bo", 2)]).write_csv("amounts", ["user", "amount"], parts=1)
-            >>> print(open("amounts/part-00000.csv").read(), end="")
-            user,amount
-            ann,5
-            bo,2
-        """
-        flags = {"overwrite": overwrite, "compress": compress, "escape_formulas": escape_formulas}
-        return self._write(path, "csv", columns, parts, partition_by, schema, **flags)
-
-    @without_our_frames
-    def write_parquet(
-        self,
-        path: Path,
-        columns: Sequence[str] | None = None,
-        *,
-        schema: Any = None,
-        parts: int | None = None,
-        partition_by: Names = None,
-        overwrite: bool = False,
-        compress: Codec | None = None,
-    ) -> Result:
-        """Writes a row of Parquet for each record to a new folder. The folder appears when it is complete.
-
-        Args:
-            path: The folder, also as the URL of a bucket.
-            columns: Names the items of tuples, or chooses among the fields of dictionaries, dataclasses and named tuples. Without it, a
-                pair has the columns `key` and `value`, and a single value the column `value`.
-            schema: A schema of pyarrow, which chooses the columns and their types. By default the values decide.
-            parts: The number of files, or the most in each folder of `partition_by`. By default each task writes one.
-            partition_by: Columns whose values become folders, as in `year=2026`.
-            overwrite: Whether to replace the output of an earlier job.
-            compress: "zstd" or "gzip" in place of Snappy.
-
-        Examples:
-            >>> sales = gm.from_list([{"item": "rye", "year": 2025}, {"item": "oats", "year": 2026}])
-            >>> result = sales.write_parquet("sales", partition_by="year")
-            >>> gm.read_parquet("sales/year=2026").collect()
-            [{'item': 'oats', 'year': 2026}]
-        """
-        return self._write(path, "parquet", columns, parts, partition_by, schema, overwrite=overwrite, compress=compress)
+        given, paid = Given(f, "map_groups", True), function_of("map_groups", f, options, known_format(format))
+        call = Call(paid) if paid else batches.MapBatches(f, format)
+        return Dataset(Flow(self._step, (batches.Marked(), batches.Groups(format), call, batches.Unpack()), given, is_table=True))
 
 
-def known_format(format_: str) -> str:
-    if format_ not in FORMATS:
-        raise ValueError(f"format must be one of {', '.join(map(repr, FORMATS))}, not {format_!r}")
-    return format_
-
-
-def names_in(given: Sequence[Any], method: str) -> list[str]:
-    """The names of columns, also from a list that is the only argument."""
-    names = given[0] if len(given) == 1 and isinstance(given[0], (list, tuple)) and method != "with_column" else given
-    if not (names and all(isinstance(name, str) for name in names)):
-        raise TypeError(f"{method} takes the names of columns, not {list(names)!r}")
-    return column_names(names)
-
-
-def key_names(given: Names) -> list[str]:
-    names = [given] if isinstance(given, str) else given
-    if not (isinstance(names, (list, tuple)) and names and all(isinstance(name, str) for name in names)):
-        raise TypeError(f"a key must be a function, the name of a column, or a list of names, not {given!r}")
-    return column_names(names)
-
-
-def by_columns(given: Names, columns: Sequence[str] = (), needs_keys: bool = True, keeps_rows: bool = True) -> Operator:
-    return ends.ByColumns({"keys": key_names(given)}, columns, key_names(given), needs_keys, keeps_rows)
-
-
-def ranking(key: Callable[[Any], Any] | Names) -> tuple[Callable[[Any], Any], list[Operator]]:
-    """The function for a key, and the operators that must come before it."""
-    return (key, []) if callable(key) else (operator.itemgetter(*key_names(key)), [each.Complete(key_names(key))])
-
-
-def storable(schema: Any) -> Any:
-    import pyarrow
-
-    schema = pyarrow.schema(schema).remove_metadata()
-    if not (tables.distinct_names(schema.names) and arrow.all_types(schema, arrow.is_storable)):
-        raise ValueError(f"a schema needs columns of types that Parquet has, unlike {schema.types}")
-    return schema
-
-
-def chosen(seed: int | None) -> int:
-    return random.SystemRandom().getrandbits(64) if seed is None else seed
-
-
-def not_empty(results: U, action: str) -> U:
-    if not results:
-        raise ValueError(f"{action} of an empty Dataset")
-    return results
-
-
-def optional(function: Any, method: str) -> Given | None:
-    return None if function is None else Given(function, method)
+def by_columns(given: Names, end: str = "keys") -> Operator:
+    return ends.ByColumns({end: key_names(given)}, (), key_names(given))
 
 
 def files(kind: str, paths: Paths, format_: str | None, **settings: Any) -> Dataset[Any]:
     return Dataset(
         Flow(Files(kind, listed(paths), os.getcwd(), format_, settings), (each.Read(kind == "parquet"),), is_table=kind == "parquet")
     )
-
-
-def written(folder: Path, output_format: object, is_partitioned: bool = False) -> Dataset[Any]:
-    """The Dataset that reads an output."""
-    kind, format_ = {"jsonl": ("json", "json"), "csv": ("csv", "csv:,"), "parquet": ("parquet", None)}.get(
-        str(output_format), ("text", "lines")
-    )
-    return files(kind, os.path.join(os.fsdecode(folder), ""), format_, is_output=not is_partitioned)
 
 
 def skipped_in(folders: Sequence[tuple[str, object]]) -> Dataset[dict[str, Any]]:

@@ -7,6 +7,7 @@ import operator
 from typing import Any, Literal, Mapping, Sequence, TypedDict
 
 from gristmill._calls.function import Function
+from gristmill._plan.captures import is_async
 
 # Calls of an async function that are in flight on each machine by default.
 CONCURRENCY = 16
@@ -18,7 +19,7 @@ MAX_TIMEOUT = 86_400
 
 
 class Options(TypedDict, total=False):
-    """The options of `map`, `filter`, `flat_map`, `map_values`, `map_batches` and `with_column`, for a slow, large or flaky function.
+    """The options of `map`, `filter`, `flat_map`, `map_values`, `map_batches`, `map_groups` and `with_column`, for a slow, large or flaky function.
 
     Pass them as keyword arguments. A class, an async function, and a function with `interpreters`, `concurrency` or `timeout` run in
     interpreters of their own, so their records must be picklable.
@@ -46,11 +47,6 @@ class Options(TypedDict, total=False):
     """What happens to a record that has failed for the last time."""
     version: str | None
     """Vouches for the function: a checkpoint reuses its calls as long as its name, its arguments and this text stay the same."""
-
-
-def is_async(function: Any) -> bool:
-    forms = (function, type(function).__call__)
-    return any(inspect.iscoroutinefunction(form) or inspect.isasyncgenfunction(form) for form in forms)
 
 
 def is_built(function: Any, options: Options) -> bool:

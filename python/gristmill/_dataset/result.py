@@ -3,11 +3,13 @@
 from __future__ import annotations
 
 import functools
+import os
 from dataclasses import dataclass, field
 from typing import TYPE_CHECKING, Any, Mapping, Sequence
 
 from gristmill._client import places
 from gristmill._client.errors import without_our_frames
+from gristmill._client.paths import Path
 from gristmill._client.profile import Profile
 from gristmill._client.progress import Progress
 
@@ -83,8 +85,6 @@ def result_of(job: str) -> Result:
         ...     gm.result_of(job).output.collect()
         ['rye']
     """
-    from gristmill._dataset.dataset import written
-
     place = places.current()
     if not place._cluster:
         raise RuntimeError("only a job on a cluster can be found again; call connect first")
@@ -95,3 +95,13 @@ def result_of(job: str) -> Result:
     output = written(report["output"], flags.get("--output-format"), "--partition-by" in flags or "--split-by-key" in flags)
     skipped = [(report["output"], None)] if report["bad_records"] else []
     return Result(output, report["counters"], report["bad_records"], profile, skipped, report["job"])
+
+
+def written(folder: Path, output_format: object, is_partitioned: bool = False) -> Dataset[Any]:
+    """The Dataset that reads an output."""
+    from gristmill._dataset.dataset import files
+
+    kind, format_ = {"jsonl": ("json", "json"), "csv": ("csv", "csv:,"), "parquet": ("parquet", None)}.get(
+        str(output_format), ("text", "lines")
+    )
+    return files(kind, os.path.join(os.fsdecode(folder), ""), format_, is_output=not is_partitioned)

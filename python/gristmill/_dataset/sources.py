@@ -11,12 +11,13 @@ from gristmill._client.paths import Path, Paths, listed, located
 from gristmill._client.session import LOCK, shared
 from gristmill._codec import libraries
 from gristmill._codec.tables import is_table, records_of, settled
-from gristmill._dataset.dataset import Dataset, at_least, column_names, files, skipped_in, written
-from gristmill._dataset.graph import VALUES, Flow
+from gristmill._dataset.arguments import at_least, column_names
+from gristmill._dataset.dataset import Dataset, files, skipped_in
 from gristmill._dataset.reading import Filters, Types, filters_of, spellings_of
-from gristmill._dataset.result import Detached, Result
+from gristmill._dataset.result import Detached, Result, written
 from gristmill._operators import each
 from gristmill._operators.base import Operator
+from gristmill._plan.graph import VALUES, Flow
 
 T = TypeVar("T")
 # Most numbers of a range for each task, unless that would give more than this many tasks.

@@ -1,4 +1,4 @@
-"""The operators of `map_batches`, and that which gives rows the schema of a writer."""
+"""The operators of `map_batches` and `map_groups`, and those that find the schema of rows or give them that of a writer."""
 
 from __future__ import annotations
 
@@ -9,11 +9,18 @@ from gristmill._calls.awaiting import awaited
 from gristmill._calls.function import Function
 from gristmill._codec import arrow, libraries
 from gristmill._codec.batches import Empty, Rebatcher, formatted
-from gristmill._codec.tables import Whole, arrow_column, as_row, records_of
-from gristmill._operators.base import Each, Operator
+from gristmill._codec.tables import Whole, arrow_column, as_arrow, as_row, records_of
+from gristmill._operators.base import Beginning, Each, Operator
 from gristmill._program.context import Scope
+from gristmill._program.failures import Wrong
+from gristmill._program.values import shown
 from gristmill._task.views import View
 from gristmill._task.writer import Record, Records, Table, UserFunction
+
+# Stands among sorted records where a key begins.
+NEXT_KEY = object()
+# Most bytes of a group. The offsets of Arrow's text and lists have 31 bits.
+MAX_GROUP = 2**31 - 1
 
 
 class Batches(Operator):
@@ -96,6 +103,52 @@ class Batches(Operator):
             self.out.write([Empty(self.empty)])
 
 
+class Marked(Beginning):
+    """Passes on the values of a sort that marks its keys."""
+
+    def apply(self, pairs: Records) -> Records:
+        return (NEXT_KEY if key else value for key, value in pairs)
+
+
+class Groups(Batches):
+    """Makes a batch of the records of each key."""
+
+    shows_tasks = False
+
+    def __init__(self, format_: str) -> None:
+        super().__init__(8192, format_ != "list")
+        # The tables and the lists of records that the current group has so far, and the bytes of these tables.
+        self.pieces: list[Any] = []
+        self.bytes = 0
+
+    def write(self, records: Records) -> None:
+        for is_mark, run in groupby(records, lambda record: record is NEXT_KEY):
+            if is_mark:
+                self.send()
+            else:
+                self.pieces.append(list(run))
+
+    def add(self, batch: Table, may_widen: bool, is_borrowed: bool) -> None:
+        if not len(batch):
+            return super().add(batch, may_widen, is_borrowed)
+        self.pieces.append(batch)
+        self.bytes += batch.get_total_buffer_size()
+        if self.bytes > MAX_GROUP:
+            raise Wrong(
+                f"a group exceeds 2 GiB, that of {shown(batch.slice(0, 1).to_pylist()[0])}; select fewer columns, or add to its key"
+            )
+
+    def send(self) -> None:
+        pieces, self.pieces, self.bytes = self.pieces, [], 0
+        whole = None if list in map(type, pieces) or not pieces else arrow.combined(pieces)
+        if pieces:
+            self.call_each([[row for piece in pieces for row in formatted(piece, "list")] if whole is None else whole])
+
+    def flush(self) -> None:
+        self.send()
+        super().flush()
+
+
 class MapBatches(Each):
     """A table or a list that the function returns stays `Whole`, for `Unpack`."""
 
@@ -148,6 +201,26 @@ class Unpack(Operator):
                     self.out.write(records_of(table))
                 for batch in batches or ():
                     self.out.write_table(batch, True)
+
+
+class Examples(Batches):
+    """Passes on one row for each schema that its records have."""
+
+    shows_tasks = False
+
+    def __init__(self) -> None:
+        super().__init__(8192, True)
+        self.schemas: set[bytes] = set()
+
+    def call(self, batch: Any) -> None:
+        batch = as_arrow([as_row((), record) for record in batch]) if type(batch) is list else batch
+        if (schema := batch.schema.serialize().to_pybytes()) not in self.schemas:
+            self.schemas.add(schema)
+            self.out.write_table(batch.slice(0, 1))
+
+    def call_empty(self) -> None:
+        if self.empty is not None:
+            self.out.write_table(self.empty)
 
 
 class Cast(Batches):

@@ -20,12 +20,12 @@ from gristmill._client.places import Place, flags, refuse_nesting
 from gristmill._client.profile import Profile
 from gristmill._client.session import LOCK, Report, discard, shared
 from gristmill._client.stored import Stored, meeting_classes
-from gristmill._dataset.captures import Given, References
-from gristmill._dataset.graph import STORED, VALUES, Files, Flow, Step, jobs_before
-from gristmill._dataset.planner import Planner
-from gristmill._dataset.saving import saving_of
 from gristmill._operators import ends, limits
 from gristmill._operators.base import Operator
+from gristmill._plan.captures import Given, References
+from gristmill._plan.graph import STORED, VALUES, Files, Flow, Step, jobs_before
+from gristmill._plan.planner import Planner
+from gristmill._plan.saving import saving_of
 from gristmill._program import logs, settings, user_warnings
 from gristmill._worker import plan
 
@@ -213,7 +213,7 @@ class Action:
     ) -> Report:
         """Brings the fields of a plan to the interpreters of its place, and runs its job."""
         # An interpreter of a job may import this module, and lacks cloudpickle.
-        from gristmill._dataset import shipping
+        from gristmill._plan import shipping
 
         place, path = self.place, shared().path("job") + ".plan"
         try:

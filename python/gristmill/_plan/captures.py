@@ -4,13 +4,13 @@ from __future__ import annotations
 
 import contextlib
 import functools
+import inspect
 import os
 import re
 import sys
 import types
 from typing import Any, Callable, Iterable, Iterator
 
-from gristmill._dataset.options import is_async
 from gristmill._program import generators
 from gristmill._program.bytecode import all_code, cells_of, is_imported, operands
 from gristmill._program.modules import is_installed
@@ -180,3 +180,8 @@ class Given:
 def identity(value: Any) -> Any:
     """The value, unless its outline tells enough."""
     return None if type(value) in PLAIN or type(value) in COLLECTIONS else value
+
+
+def is_async(function: Any) -> bool:
+    forms = (function, type(function).__call__)
+    return any(inspect.iscoroutinefunction(form) or inspect.isasyncgenfunction(form) for form in forms)

@@ -6,9 +6,9 @@ from typing import Iterator, Sequence
 
 from gristmill._calls.function import Function
 from gristmill._client.stored import Stored
-from gristmill._dataset.graph import STORED, Files, Flow, flows_of, jobs_before
-from gristmill._dataset.planner import Planner
 from gristmill._operators.base import Operator
+from gristmill._plan.graph import STORED, Files, Flow, flows_of, jobs_before
+from gristmill._plan.planner import Planner
 
 
 def explained(last: Flow) -> str:

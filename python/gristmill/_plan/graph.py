@@ -7,9 +7,9 @@ from typing import Any, Iterator
 
 from gristmill._client import places
 from gristmill._client.stored import Stored
-from gristmill._dataset.captures import Given
 from gristmill._operators import each, ends
 from gristmill._operators.base import Operator
+from gristmill._plan.captures import Given
 
 # A step or a stored dataset has pairs. Other records are the values of the key None.
 UNKEYED, VALUES, PAIRED = each.Unkeyed(), each.Values(), each.Paired()
@@ -44,6 +44,8 @@ class Step:
     descends: bool | list[bool] | None = None
     # Whether that sort keeps only the first record of each key.
     keeps_first: bool = False
+    # Whether it marks where each key begins.
+    marks_keys: bool = False
     # For a concatenation, the number of its parts, if that is chosen.
     parts: int | None = None
 

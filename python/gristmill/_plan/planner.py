@@ -13,10 +13,11 @@ from typing import Any, Iterator, NamedTuple, Sequence
 from gristmill._calls.function import Function
 from gristmill._client.errors import UsageError
 from gristmill._client.stored import Stored
-from gristmill._dataset.captures import Given
-from gristmill._dataset.graph import PAIRED, STORED, UNKEYED, VALUES, Files, Flow, Step, flows_of, sampled_from
 from gristmill._operators.base import Operator
+from gristmill._operators.joins import JoinRows
 from gristmill._operators.views import Open, with_views
+from gristmill._plan.captures import Given
+from gristmill._plan.graph import PAIRED, STORED, UNKEYED, VALUES, Files, Flow, Step, flows_of, sampled_from
 
 # As in engine/src/graph/mod.rs.
 MAX_STEPS, MAX_SOURCES = 256, 16
@@ -85,11 +86,13 @@ class Planner:
         self.chains: dict[str, tuple[Operator, ...]] = {}
         self.described: list[dict[str, Any]] = []
         self.numbers: dict[str, int] = {}
-        # The steps that the program runs without an interpreter: whether a sort descends or keeps only the first
-        # record of each key, and the parts of a concatenation.
+        # The steps that the program runs without an interpreter: whether a sort descends, keeps only the first
+        # record of each key or marks the keys, the parts of a concatenation, and the joins by name.
         self.sorts: dict[int, bool | list[bool]] = {}
         self.firsts: list[int] = []
+        self.groups: list[int] = []
         self.parts: dict[int, int] = {}
+        self.joins: dict[int, JoinRows] = {}
         # The branches of each flow. Only a union has several.
         self.sources: dict[Flow, list[Source]] = {}
         # The unions that only another union reads. All branches of such a tree are gathered at once.
@@ -105,6 +108,10 @@ class Planner:
                 self.add_step("map", [(name, (*chain, *sink))])
             else:
                 self.fuse(name, sink)
+        for name in (f"{number}/reduce" for number in self.joins):
+            # Such a join gives rows. They are the values of pairs only if they are stored.
+            join, *fused = self.chains[name]
+            self.chains[name] = (join, *(fused[1:] or [STORED]))
         self.chains = {name: tuple(with_views(chain)) for name, chain in self.chains.items()}
         if len(self.described) > MAX_STEPS:
             raise UsageError(f"a job may have {MAX_STEPS} steps, not {len(self.described)}; divide it, as in data = data.cache()", 2)
@@ -208,6 +215,8 @@ class Planner:
         self.chains[f"{number}/reduce"] = (step.reduce,) if step.reduce else ()
         self.sorts.update({} if step.descends is None else {number: step.descends})
         self.firsts += [number] * step.keeps_first
+        self.groups += [number] * step.marks_keys
+        self.joins.update({number: step.reduce} if isinstance(step.reduce, JoinRows) else {})
         self.parts.update({number: step.parts} if step.parts else {})
         described = [{"name": source, "maps": bool(chain)} for source, chain in sources]
         join = None if step.how == "full" else step.how
@@ -237,6 +246,8 @@ class Planner:
             "routes": {name: route for name, chain in self.chains.items() if (route := route_of(chain))},
             "sorts": self.sorts,
             "firsts": self.firsts,
+            "groups": self.groups,
+            "joins": {number: join.description() for number, join in self.joins.items()},
             "parts": self.parts,
             "actors": [{"interpreters": one.interpreters, "is_concurrent": one.is_concurrent} for one in self.paid()],
         }

@@ -11,8 +11,8 @@ from gristmill._calls.function import Function
 from gristmill._checkpoint import fingerprints
 from gristmill._client.checkpoints import Checkpoint, Identity, completed_jobs, digest
 from gristmill._client.stored import Stored
-from gristmill._dataset.planner import Planner
 from gristmill._operators.base import Each
+from gristmill._plan.planner import Planner
 from gristmill._program.bytecode import cells_of, operands
 from gristmill._program.modules import is_installed
 from gristmill._worker import plan, released
@@ -99,7 +99,7 @@ def functions_of(planner: Planner, is_numbered: bool) -> Iterator[tuple[str, fin
 
 def saving_of(planner: Planner, checkpoint: Checkpoint, seeds: Mapping[str, int], draws: bool, is_attached: bool) -> Saving:
     """With `draws`, the functions draw random numbers. Repeating a completed job then reuses nothing."""
-    from gristmill._dataset import shipping
+    from gristmill._plan import shipping
 
     script, numbered = vars(sys.modules["__main__"]), checkpoint.next_numbered()
     main = fingerprints.Main(script.get("__file__"), script if is_attached else None, pickled=shipping.pickled)

@@ -16,7 +16,7 @@ from typing import IO, Any
 import cloudpickle
 
 from gristmill._codec import classes
-from gristmill._dataset.captures import is_by_name
+from gristmill._plan.captures import is_by_name
 from gristmill._program import generators
 from gristmill._program.modules import own_modules
 from gristmill._worker import names, plan

@@ -10,7 +10,7 @@ from typing import Any
 
 from gristmill._calls.function import Function
 from gristmill._codec import classes, keys, ordering
-from gristmill._operators import batches, chains, columns, combine, each, ends, groups, limits, skipped, sums, views
+from gristmill._operators import batches, chains, columns, combine, each, ends, groups, joins, limits, skipped, sums, views
 from gristmill._program import context, generators
 from gristmill._task.writer import UserFunction
 
@@ -32,6 +32,7 @@ OPERATORS = (
     *(combine.Combine, combine.Aggregate, combine.First, combine.Summary, combine.Count, limits.Head, limits.Replay, limits.Limit),
     *(batches.Batches, batches.MapBatches, batches.Unpack, batches.Cast, chains.Call, views.Open, views.Close, ends.WithKeys),
     *(columns.WithColumn, columns.Select, columns.Drop, columns.Rename, each.Unseen, each.Complete),
+    *(joins.Side, joins.JoinRows, batches.Marked, batches.Groups, batches.Examples),
 )
 # Functions that operators get as arguments.
 ARGUMENTS = (

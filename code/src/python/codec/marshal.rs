@@ -23,6 +23,8 @@ pub(crate) mod mark {
     pub(crate) const DICT: u8 = b'{';
     /// Not of marshal: like bytes, with a packed row of a batch. No interpreter gets it.
     pub(crate) const PACKED: u8 = b'K';
+    /// The same with a batch in Arrow's IPC format, whose rows have one key.
+    pub(crate) const BATCH: u8 = b'B';
 }
 
 /// The rest of a value that was not read yet.
@@ -88,7 +90,7 @@ impl<'m> Reader<'m> {
                     let digits = self.number()?.unsigned_abs() as usize;
                     self.take(digits.checked_mul(2)?)?;
                 }
-                mark::BYTES | mark::STR | mark::PACKED => drop(self.sized()?),
+                mark::BYTES | mark::STR | mark::PACKED | mark::BATCH => drop(self.sized()?),
                 mark::TUPLE | mark::LIST => left = left.checked_add(self.len()?)?,
                 mark::DICT if around.len() < DEEPEST => around.push(std::mem::take(&mut left)),
                 _ => return None,

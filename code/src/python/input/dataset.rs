@@ -49,6 +49,10 @@ impl DatasetRows {
             return to.batch(&Batch::of_stored(record)?, out);
         }
         let (key, value) = pairs::split(record).ok_or(DAMAGED)?;
+        if let Some(stream) = value.strip_prefix(&[mark::BATCH]) {
+            self.give_pairs(to, out).and_then(|()| self.give_packed(to, out))?;
+            return to.batch(&Batch::read_arrow(Reader(stream).sized().ok_or(DAMAGED)?)?, out);
+        }
         if let Some(row) = value.strip_prefix(&[mark::PACKED]) {
             self.give_pairs(to, out)?;
             Reader(row).sized().and_then(|row| self.packed.push(row)).ok_or(DAMAGED)?;

@@ -11,6 +11,7 @@ use serde_json::json;
 use super::csv::CsvRows;
 use super::dataset::DatasetRows;
 use super::groups::Groups;
+use super::join::Joiner;
 use super::json::JsonRows;
 use super::probe::Probe;
 use super::router::Router;
@@ -50,6 +51,13 @@ pub(crate) struct Settings<'s> {
     pub(crate) is_strict: bool,
 }
 
+/// What a task needs for the join of its step.
+pub(crate) enum Joining {
+    /// The lookups for a join of pairs.
+    Pairs(Probe),
+    ByName(Box<Joiner>),
+}
+
 /// Packs the input of a task into frames.
 pub(crate) struct Feeder {
     kind: Kind,
@@ -74,19 +82,27 @@ enum Kind {
     Frames,
     Dataset(DatasetRows),
     Groups(Groups),
+    Join(Box<Joiner>),
 }
 
 impl Feeder {
     /// Starts the input of an attempt, with a frame that describes the task.
-    pub(crate) fn new(attempt: &Attempt<'_>, settings: &Settings<'_>, probe: Option<Probe>, outlet: Outlet) -> Self {
+    pub(crate) fn new(
+        attempt: &Attempt<'_>,
+        settings: &Settings<'_>,
+        joining: Option<Joining>,
+        outlet: Outlet,
+    ) -> Self {
         let Settings { pass, reads_pairs, rows, pairs, plan, room, is_exact, shares, isolates, read, takes, is_strict } =
             *settings;
         let (read, skip) = (read.cloned().unwrap_or_default(), if is_strict { 0 } else { attempt.skip_bad_records });
         let is_raw = read.is_raw;
         let datasets = pass.map_or(0, |pass| pass.reads.len());
-        let kind = match (attempt.stage, attempt.format) {
-            (Stage::Reduce, _) => Kind::Groups(Groups::new(datasets.max(1))),
-            _ if reads_pairs => Kind::Dataset(DatasetRows::new(probe)),
+        let kind = match (joining, attempt.format) {
+            (Some(Joining::ByName(joiner)), _) => Kind::Join(joiner),
+            _ if attempt.stage == Stage::Reduce => Kind::Groups(Groups::new(datasets.max(1))),
+            (Some(Joining::Pairs(probe)), _) => Kind::Dataset(DatasetRows::new(Some(probe))),
+            _ if reads_pairs => Kind::Dataset(DatasetRows::new(None)),
             (_, Format::Lines) => Kind::Lines,
             (_, Format::Json) => Kind::Json(JsonRows::new(skip, read.columns)),
             (_, Format::Csv(csv)) => Kind::Csv(CsvRows::new(csv, read, skip)),
@@ -141,6 +157,7 @@ impl Feeder {
                 return groups.push(bytes, &mut self.router.frames).map(|()| bytes.len()).ok_or_else(|| DAMAGED.into());
             }
             Kind::Dataset(rows) => return rows.push(bytes, &mut self.router, out),
+            Kind::Join(joiner) => return joiner.push(bytes, &mut self.router, out),
             Kind::Frames => {
                 self.router.frames.extend_from_slice(bytes);
                 return Ok(bytes.len());
@@ -175,7 +192,7 @@ impl Feeder {
             Kind::Csv(_) => {
                 Some(4 + u32::from_le_bytes(*rest.first_chunk()?) as usize).filter(|len| *len <= rest.len())
             }
-            Kind::Dataset(_) | Kind::Groups(_) | Kind::Frames => None,
+            Kind::Dataset(_) | Kind::Groups(_) | Kind::Join(_) | Kind::Frames => None,
         }
     }
 
@@ -193,19 +210,24 @@ impl Feeder {
         Ok(())
     }
 
-    /// Adds frames with the rest of the input, and the end.
+    /// Adds frames with the rest of the input, and the end. Returns false if a join has more results, and needs another call.
     ///
     /// # Errors
     /// Fails if a dataset ends within a record.
-    pub(crate) fn finish(&mut self, out: &mut Vec<u8>) -> Result<(), String> {
+    pub(crate) fn finish(&mut self, out: &mut Vec<u8>) -> Result<bool, String> {
         match &mut self.kind {
+            Kind::Join(joiner) => {
+                if !joiner.finish(&mut self.router, out)? {
+                    return Ok(false);
+                }
+            }
             Kind::Groups(groups) => groups.finish(&mut self.router.frames),
             Kind::Dataset(rows) => rows.finish(&mut self.router, out)?,
             Kind::Lines | Kind::Json(_) | Kind::Records(_) => self.give(0, self.batch.len(), out)?,
             Kind::Csv(_) | Kind::Frames => {}
         }
         self.end();
-        Ok(())
+        Ok(true)
     }
 
     /// Appends the frame that ends the task. Buffered input is not sent.
@@ -227,6 +249,7 @@ impl Feeder {
         match &self.kind {
             Kind::Csv(rows) => rows.note.map(Into::into),
             Kind::Groups(groups) => groups.types.note(),
+            Kind::Join(joiner) => joiner.types().note().or(self.router.note.map(Into::into)),
             Kind::Dataset(rows) => {
                 rows.probe.as_ref().map_or(self.router.note.map(Into::into), |probe| probe.types.note())
             }

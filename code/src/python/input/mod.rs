@@ -9,6 +9,7 @@ mod csv;
 mod dataset;
 pub(crate) mod feeder;
 mod groups;
+pub(crate) mod join;
 pub(crate) mod json;
 pub(crate) mod probe;
 pub(crate) mod router;

@@ -11,7 +11,7 @@ use crate::python::codec::marshal::{Reader, begin, mark};
 use crate::python::codec::{key, pairs};
 
 /// Number of keys whose lookups are prepared together.
-const AHEAD: usize = 128;
+pub(super) const AHEAD: usize = 128;
 
 /// The small side of a join.
 pub(crate) struct Table {
@@ -24,10 +24,15 @@ pub(crate) struct Table {
 pub(crate) struct KeyTypes {
     /// The type of the first key of each source, by the source's number.
     first: BTreeMap<usize, String>,
-    has_match: bool,
+    pub(super) has_match: bool,
 }
 
 impl KeyTypes {
+    /// Whether a key of this source may still change the note.
+    pub(super) fn lacks(&self, source: usize) -> bool {
+        !self.has_match && !self.first.contains_key(&source)
+    }
+
     /// Records a key of a source, in marshal's format, and whether another source has it too.
     pub(crate) fn add(&mut self, source: usize, key: &[u8], is_matched: bool) {
         if self.has_match || (!is_matched && self.first.contains_key(&source)) {

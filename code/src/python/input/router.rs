@@ -92,6 +92,10 @@ impl Router {
 
     /// Passes on a batch of a dataset.
     pub(crate) fn batch(&mut self, batch: &Batch, out: &mut Vec<u8>) -> Result<(), String> {
+        if batch.is_only_metadata() {
+            // It does not describe the rows that a function makes.
+            return if self.takes == Takes::Rows { Ok(()) } else { self.outlet.metadata(batch, out) };
+        }
         if self.take_batch(batch, out)? {
             return Ok(());
         }

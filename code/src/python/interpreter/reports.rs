@@ -49,6 +49,12 @@ impl Notes {
         }
     }
 
+    /// Issues a `GristmillWarning` of this program's own. `issue` in `_program/user_warnings.py` reads the data.
+    pub(crate) fn warn(&self, text: &str, observer: &dyn Observer) {
+        let data = serde_json::json!([text, ["gristmill:GristmillWarning"], "gristmill", 0, "gristmill"]);
+        self.add_warning(&format!("GristmillWarning: {}\n{data}", text.replace('\n', " ")), observer);
+    }
+
     /// Like [`Notes::add`] for a warning: a line of text, and after it the data.
     pub(crate) fn add_warning(&self, warning: &str, observer: &dyn Observer) {
         if let Some((text, data)) = warning.split_once('\n')

@@ -4,6 +4,7 @@
 //! an output format and the `views` of batches too.
 
 pub(crate) mod fold;
+mod gathered;
 pub(crate) mod outlet;
 pub(crate) mod packer;
 pub(crate) mod rows;

@@ -3,7 +3,10 @@
 use gristmill_engine::convert::Encoder;
 use gristmill_engine::format::records;
 use gristmill_engine::row::{Batch, Value};
+use gristmill_engine::runner::Counters;
+use gristmill_engine::steps::Join;
 
+use super::gathered::{Gathered, Piece};
 use super::rows::{INVALID, rows_of_frame};
 use super::views::View;
 use crate::python::codec::marshal::{Reader, begin, mark};
@@ -12,14 +15,23 @@ use crate::python::plan::End;
 
 /// A frame of [`End::Stream`] begins at a multiple of this many bytes, and so does its content, as Arrow recommends.
 const ALIGNMENT: usize = 64;
+/// The bytes that a row of a batch takes in the table of a join, besides its cells.
+const ROW_BYTES: usize = 48;
 
 #[derive(Default)]
 pub(crate) struct Outlet {
     end: End,
     /// Set if the task writes a table.
     encoder: Option<Encoder>,
-    /// The number of records for [`End::Count`], and the state of the generator for [`End::Shuffle`].
+    /// The number of records for [`End::Count`], the state of the generator for [`End::Shuffle`], and the
+    /// [further bytes](Join::MORE_BYTES) for [`End::Side`].
     number: u64,
+    /// For [`End::Groups`].
+    gathered: Gathered,
+    /// The last batch that had only metadata, as it is stored.
+    metadata: Vec<u8>,
+    /// A warning for the user.
+    pub(crate) warning: Option<String>,
     record: Vec<u8>,
 }
 
@@ -27,19 +39,19 @@ impl Outlet {
     /// `task` is the number of the task.
     pub(crate) fn new(end: End, encoder: Option<Encoder>, task: u32) -> Self {
         let number = if let End::Shuffle(seed) = end { mixed(mixed(seed) ^ u64::from(task)) } else { 0 };
-        Self { end, encoder, number, record: Vec::new() }
+        Self { end, encoder, number, ..Self::default() }
     }
 
     /// The columns that a row or a batch must have.
     fn needed(&self) -> &[String] {
         match &self.end {
-            End::Table { columns, .. } | End::Keys(columns) => columns,
-            _ => &[],
+            End::Table { columns, .. } => columns,
+            end => end.keys().unwrap_or_default(),
         }
     }
 
     fn packs(&self) -> bool {
-        matches!(self.end, End::Rows | End::Keys(_) | End::Shuffle(_))
+        matches!(self.end, End::Rows | End::Shuffle(_)) || self.end.keys().is_some()
     }
 
     /// Whether rows with different columns end up with the same.
@@ -54,24 +66,90 @@ impl Outlet {
     }
 
     pub(crate) fn batch(&mut self, batch: &Batch, out: &mut Vec<u8>) -> Result<(), String> {
-        let needed = match self.needed() {
-            [] => None,
-            names => Some(batch.select(names).ok_or(INVALID)?),
-        };
         match (&mut self.encoder, &self.end) {
-            (Some(encoder), _) => encoder.batch(needed.as_ref().unwrap_or(batch), out),
+            (Some(encoder), End::Table { columns, .. }) if !columns.is_empty() => {
+                encoder.batch(&batch.select(columns).ok_or(INVALID)?, out)
+            }
+            (Some(encoder), _) => encoder.batch(batch, out),
             (_, End::Count) => {
                 self.number += batch.len() as u64;
                 Ok(())
             }
             (_, End::Stream) => streamed(b'Z', out, |out| batch.write_arrow(out)),
-            (_, End::Rows | End::Keys(_) | End::Shuffle(_)) => {
-                let columns = needed.iter().flat_map(|keys| (0..keys.names().len()).map(|n| keys.cells(n)));
-                let columns = columns.collect::<Result<Vec<_>, _>>()?;
-                self.pack(batch, |outlet, row| outlet.begin_pair(columns.iter().map(|column| &column[row])), out)
+            (_, End::Groups(_)) if !batch.is_empty() => {
+                self.keep_metadata(batch, out)?;
+                let batch = batch.without_metadata();
+                if self.gathered.refuses(&batch) {
+                    self.give_gathered(out)?;
+                }
+                self.gathered.push(batch);
+                Ok(())
             }
-            _ => batch.store(&mut self.record, out),
+            (_, End::Side(_)) => {
+                self.number += (ROW_BYTES * batch.len() + batch.decoded_size()) as u64;
+                batch.store(&mut self.record, out)
+            }
+            (_, End::Pairs | End::Batches) => batch.store(&mut self.record, out),
+            _ => self.pack_by_columns(batch, out),
         }
+    }
+
+    /// Takes a batch that has only metadata.
+    pub(crate) fn metadata(&mut self, batch: &Batch, out: &mut Vec<u8>) -> Result<(), String> {
+        let mut stored = Vec::new();
+        batch.store(&mut self.record, &mut stored)?;
+        if std::mem::replace(&mut self.metadata, stored) == self.metadata {
+            return Ok(());
+        }
+        match (&mut self.encoder, &self.end) {
+            (Some(encoder), _) => return encoder.batch(batch, out),
+            (_, End::Stream) => return streamed(b'Z', out, |out| batch.write_arrow(out)),
+            (_, End::Pairs | End::Count) => {}
+            _ => out.extend_from_slice(&self.metadata),
+        }
+        Ok(())
+    }
+
+    /// Passes on the metadata of a batch whose rows leave it out.
+    fn keep_metadata(&mut self, batch: &Batch, out: &mut Vec<u8>) -> Result<(), String> {
+        batch.only_metadata().map_or(Ok(()), |only| self.metadata(&only, out))
+    }
+
+    /// Appends the records of the gathered batches. They come before any later row.
+    fn give_gathered(&mut self, out: &mut Vec<u8>) -> Result<(), String> {
+        let End::Groups(names) = self.end.clone() else { return Ok(()) };
+        for piece in self.gathered.take(&names) {
+            let group = match piece {
+                Piece::Group(group) => group,
+                Piece::Mixed(batch) => {
+                    self.pack_by_columns(&batch, out)?;
+                    continue;
+                }
+            };
+            let (first, mut stream) = (group.select(&names).ok_or(INVALID)?.slice(0, 1), Vec::new());
+            first
+                .rows()
+                .try_for_each(|row| row.map(|row| self.begin_pair(row.fields().iter().map(|(_, cell)| cell))))?;
+            group.write_arrow(&mut stream)?;
+            begin(mark::BATCH, stream.len(), &mut self.record);
+            self.record.extend_from_slice(&stream);
+            records::write(&self.record, out);
+        }
+        Ok(())
+    }
+
+    fn pack_by_columns(&mut self, batch: &Batch, out: &mut Vec<u8>) -> Result<(), String> {
+        let keys = batch.select(self.needed()).ok_or(INVALID)?;
+        if matches!(self.end, End::Order(_)) && self.warning.is_none() {
+            self.warning = keys.column_with_own_order().map(|name| {
+                format!(
+                    "sort_by compares the values of the column '{name}', not the order of its categories; for that order, write \
+                     sort_by(lambda row: categories.index(row['{name}']))"
+                )
+            });
+        }
+        let columns = (0..self.needed().len()).map(|n| keys.cells(n)).collect::<Result<Vec<_>, _>>()?;
+        self.pack(batch, |outlet, row| outlet.begin_pair(columns.iter().map(|column| &column[row])), out)
     }
 
     /// Takes the rows of a view: as a batch, unless a column has no one type.
@@ -92,11 +170,12 @@ impl Outlet {
             list.extend_from_slice(view.keys.as_ref().map_or(&[mark::NONE], |keys| keys[n]));
             tags::write(row, mark::LIST, &mut list);
         }
-        Ok(self.pairs(&list, out).ok_or(INVALID)?)
+        self.pairs(&list, out)
     }
 
     /// Appends a pair for each row of a batch. `key` begins `record` with the key of a row.
     fn pack(&mut self, batch: &Batch, key: impl Fn(&mut Self, usize), out: &mut Vec<u8>) -> Result<(), String> {
+        self.keep_metadata(batch, out)?;
         let mut row = 0;
         batch.pack(&mut |[head, cells]| {
             // The pair that stands for a batch without rows has no key.
@@ -117,7 +196,7 @@ impl Outlet {
     fn begin_pair<'c>(&mut self, cells: impl ExactSizeIterator<Item = &'c Value<'c>>) {
         self.record.clear();
         match self.end {
-            End::Keys(_) => {
+            _ if self.end.keys().is_some() => {
                 begin(mark::TUPLE, cells.len(), &mut self.record);
                 cells.for_each(|cell| tags::write(cell, mark::TUPLE, &mut self.record));
             }
@@ -151,9 +230,10 @@ impl Outlet {
             }
             (_, End::Count) => self.number += rows.len() as u64,
             (_, End::Stream) => {
-                return Batch::of_rows(rows).map_or(Ok(false), |batch| self.batch(&batch, out).map(|()| true));
+                return Batch::of_exact_rows(rows).map_or(Ok(false), |batch| self.batch(&batch, out).map(|()| true));
             }
             _ => {
+                self.give_gathered(out)?;
                 for row in rows {
                     self.begin_pair(needed.iter().map(|name| row.field(name).unwrap_or(&Value::Null)));
                     tags::write(row, mark::LIST, &mut self.record);
@@ -182,7 +262,7 @@ impl Outlet {
             values.push(value);
         }
         match self.end {
-            End::Keys(_) | End::Stream => return Ok(false),
+            _ if self.end == End::Stream || self.end.keys().is_some() => return Ok(false),
             End::Count => self.number += values.len() as u64,
             _ => values.into_iter().for_each(|value| self.value(value, out)),
         }
@@ -196,9 +276,10 @@ impl Outlet {
         records::write(&self.record, out);
     }
 
-    /// Takes an interpreter's list of pairs. `None` if it is invalid.
-    pub(crate) fn pairs(&mut self, list: &[u8], out: &mut Vec<u8>) -> Option<()> {
-        match self.end {
+    /// Takes an interpreter's list of pairs.
+    pub(crate) fn pairs(&mut self, list: &[u8], out: &mut Vec<u8>) -> Result<(), String> {
+        self.give_gathered(out)?;
+        let written = match self.end {
             End::Stream => streamed(b'W', out, |out| {
                 out.extend_from_slice(list);
                 Some(())
@@ -208,7 +289,8 @@ impl Outlet {
                 Some(())
             }),
             _ => pairs::write(list, out),
-        }
+        };
+        written.ok_or_else(|| "its pairs are invalid".into())
     }
 
     /// Takes an interpreter's frame of rows.
@@ -216,8 +298,12 @@ impl Outlet {
         self.encoder.as_mut().ok_or(INVALID)?.rows(&rows_of_frame(frame)?, out)
     }
 
-    /// Appends the last records.
-    pub(crate) fn finish(&mut self, out: &mut Vec<u8>) -> Result<(), String> {
+    /// Appends the last records, and adds to the task's counters.
+    pub(crate) fn finish(&mut self, counters: &mut Counters, out: &mut Vec<u8>) -> Result<(), String> {
+        self.give_gathered(out)?;
+        if matches!(self.end, End::Side(_)) && self.number > 0 {
+            counters.insert(Join::MORE_BYTES.into(), self.number as i64);
+        }
         if self.end == End::Count {
             let mut count = Vec::new();
             tags::write(&Value::Int(self.number.into()), mark::LIST, &mut count);

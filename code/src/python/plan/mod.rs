@@ -1,6 +1,7 @@
 //! What this program knows of a Dataset of the Python package: its steps, and how their passes differ from those of a job's
-//! file. The functions are in the job's script, which only interpreters unpickle. `_dataset/planner.py` writes both.
+//! file. The functions are in the job's script, which only interpreters unpickle. `_plan/planner.py` writes both.
 
+mod join;
 mod route;
 mod sort;
 
@@ -13,6 +14,7 @@ use gristmill_engine::runner::{Division, Layout, RunnerJob, Stage};
 use gristmill_engine::steps::{Graph, Pass, Work, Writes};
 use serde::Deserialize;
 
+pub(crate) use join::{ByName, LEFT, RIGHT};
 pub(crate) use route::{End, Read, Route, Takes};
 
 /// Most actors of a function on one machine, as in `_dataset/options.py`.
@@ -32,6 +34,12 @@ pub(crate) struct Plan {
     /// Those of them that keep only the first record of each key.
     #[serde(default)]
     firsts: Vec<usize>,
+    /// Those of them that mark where each key begins. The tasks that read them get whole parts.
+    #[serde(default)]
+    groups: Vec<usize>,
+    /// The steps that join by the names of columns.
+    #[serde(default)]
+    joins: BTreeMap<usize, ByName>,
     /// The number of parts of those steps that concatenate into a chosen number.
     #[serde(default)]
     parts: BTreeMap<usize, u32>,
@@ -111,14 +119,20 @@ impl Plan {
         Some(Box::new(AppJob(sort::Sort {
             descends: self.sorts.get(&pass.step)?.clone(),
             keeps_first: self.firsts.contains(&pass.step),
+            marks_keys: self.groups.contains(&pass.step),
         })))
     }
 
-    /// Whether a pass maps the result of a step whose number of parts was chosen.
-    fn maps_chosen_parts(&self, pass: &Pass) -> bool {
+    /// The join by name that a pass does.
+    pub(crate) fn join(&self, pass: &Pass) -> Option<&ByName> {
+        self.joins.get(&pass.step).filter(|_| matches!(pass.work, Work::Probe | Work::Reduce))
+    }
+
+    /// Whether a pass maps the result of a step whose parts must not be cut.
+    fn maps_whole_parts(&self, pass: &Pass) -> bool {
         let source = self.graph.steps.get(pass.step).and_then(|step| step.sources.get(pass.source));
         let step = source.and_then(|source| self.graph.steps.iter().position(|step| step.name == source.name));
-        pass.work.maps() && step.is_some_and(|step| self.parts.contains_key(&step))
+        pass.work.maps() && step.is_some_and(|step| self.parts.contains_key(&step) || self.groups.contains(&step))
     }
 
     /// The number of records after which the last tasks of a pass may stop, and the stage of these.
@@ -130,7 +144,7 @@ impl Plan {
     /// Sets the task size, the parts and the input settings of a pass.
     pub(crate) fn set_up(&self, job: &mut RunnerJob, pass: &Pass) {
         (job.division, job.has_even_tasks, job.parts_by_size) = (Division::default(), true, true);
-        job.division.least = self.maps_chosen_parts(pass).then_some(u64::MAX);
+        job.division.least = self.maps_whole_parts(pass).then_some(u64::MAX);
         if let Some(read) = self.read(pass) {
             // Only Parquet is read without a format. The columns of others are chosen as they are parsed.
             let is_parquet = self.input(pass).is_some_and(|n| self.graph.inputs[n].format.is_none());
@@ -144,6 +158,7 @@ impl Plan {
                 self.route(pass, Stage::Map).cloned().unwrap_or_default();
             let (filter, only_counts) =
                 (read.filter().unwrap_or_default(), takes == Takes::Nothing && end == End::Count);
+            let batch_rows = if read.has_no_rows { Some(0) } else { batch_rows };
             job.scan = Scan { filter, only_counts, batch_rows, keeps_empty };
             job.encoding = read.encoding.as_ref().and_then(|name| name.parse().ok());
         }

@@ -39,14 +39,22 @@ pub(crate) enum Takes {
 #[derive(Clone, Debug, Default, PartialEq, Eq, Deserialize)]
 #[serde(rename_all = "snake_case")]
 pub(crate) enum End {
-    /// A dataset, in which a batch is one record.
+    /// Pairs or lines, among which there is no table.
     #[default]
+    Pairs,
+    /// A dataset, in which a batch is one record.
     Batches,
+    /// The same for a join by these columns. They are the keys of other rows.
+    Side(Vec<String>),
     /// A dataset with a record for each row, so that it can be cut anywhere.
     Rows,
     /// The same, with these columns as the keys.
     Keys(Vec<String>),
-    /// The same, with random keys from this seed.
+    /// The same for a sort whose order the user sees.
+    Order(Vec<String>),
+    /// Like `Keys`, but many rows with one key may share a record.
+    Groups(Vec<String>),
+    /// Like `Rows`, with random keys from this seed.
     Shuffle(u64),
     /// The rows of an output, with these columns or all, and the name of its codec.
     Table { columns: Vec<String>, compress: Option<String> },
@@ -54,6 +62,16 @@ pub(crate) enum End {
     Stream,
     /// Their number.
     Count,
+}
+
+impl End {
+    /// The columns that are the keys of its rows, if any are.
+    pub(crate) fn keys(&self) -> Option<&[String]> {
+        match self {
+            Self::Side(names) | Self::Keys(names) | Self::Order(names) | Self::Groups(names) => Some(names),
+            _ => None,
+        }
+    }
 }
 
 /// How an input is read.
@@ -66,6 +84,8 @@ pub(crate) struct Read {
     pub(crate) is_output: bool,
     /// Whether each file is a record with exactly its bytes.
     pub(crate) is_raw: bool,
+    /// Whether only the columns of Parquet files are read, and none of their rows.
+    pub(super) has_no_rows: bool,
     pub(crate) columns: Vec<String>,
     pub(crate) types: BTreeMap<String, Spelling>,
     /// The cells of CSV that stand for a missing value.

@@ -1,7 +1,10 @@
-//! The pass of `sort_by`, `shuffle`, and `distinct` by columns: sorts the pairs of a dataset into sampled ranges of keys, without an interpreter.
+//! The pass of `sort_by`, `shuffle`, `group_by`, and `distinct` by columns: sorts the pairs of a dataset into sampled ranges of keys, without an
+//! interpreter.
 
 use gristmill_engine::app::{App, Bytes, Chunk, Emit, Format, Output, Shuffle, Values};
 use gristmill_engine::format::records;
+use gristmill_engine::mem::hash::stable_hash;
+use gristmill_engine::row::Batch;
 use serde::Deserialize;
 
 use crate::python::codec::key;
@@ -45,7 +48,12 @@ pub(super) struct Sort {
     pub(super) descends: Descends,
     /// Whether only the first pair of each key is written.
     pub(super) keeps_first: bool,
+    /// Whether the pair `(True, None)` comes before those of each key.
+    pub(super) marks_keys: bool,
 }
+
+/// Begins the key of a batch that has only metadata. It comes first, so that a limit keeps it.
+const METADATA: u8 = 0;
 
 impl App for Sort {
     type Value = Bytes;
@@ -55,6 +63,10 @@ impl App for Sort {
         let (mut reader, mut tuple, mut sorted, mut pair) =
             (records::Reader::default(), Vec::new(), Vec::new(), Vec::new());
         let read = reader.push(chunk.bytes(), |record| {
+            if Batch::is_stored(record) {
+                out.emit(&[&[METADATA][..], &stable_hash(record).to_le_bytes()].concat(), record);
+                return Some(());
+            }
             let (own, value) = pairs::split(record)?;
             let plain = key::without_original(own);
             [&mut sorted, &mut pair].into_iter().for_each(Vec::clear);
@@ -64,7 +76,7 @@ impl App for Sort {
             }
             pair.push(mark::NONE);
             pair.extend_from_slice(value);
-            out.emit(&sorted, if plain.len() < own.len() { record } else { &pair });
+            out.emit(&sorted, if plain.len() < own.len() && !self.marks_keys { record } else { &pair });
             Some(())
         });
         if read.is_none() || !reader.is_complete() {
@@ -72,10 +84,13 @@ impl App for Sort {
         }
     }
 
-    fn reduce<V: Values<Bytes>>(&self, _: &[u8], pairs: &mut V, out: &mut Output<'_>) {
+    fn reduce<V: Values<Bytes>>(&self, key: &[u8], pairs: &mut V, out: &mut Output<'_>) {
+        if self.marks_keys {
+            out.stored(&[mark::TRUE, mark::NONE]);
+        }
         while let Some(pair) = pairs.next() {
             out.stored(pair);
-            if self.keeps_first {
+            if self.keeps_first || key.starts_with(&[METADATA]) {
                 break;
             }
         }

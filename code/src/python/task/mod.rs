@@ -179,6 +179,12 @@ impl<'t> Task<'t> {
         Ok(())
     }
 
+    /// The bytes of input that may be taken before the interpreter has to catch up.
+    fn room(&self) -> usize {
+        let router = &self.feeder.router;
+        if router.held.is_full() { 0 } else { WAITING.saturating_sub(router.frames.len() - self.sent) }
+    }
+
     fn begin_input(&mut self, out: &mut Vec<u8>) -> Result<(), Failed> {
         self.next_inputs
             .drain(..)
@@ -228,7 +234,7 @@ impl<'t> Task<'t> {
                 self.groups(payload, kind == Up::PickledGroups, out).ok_or_else(|| failed(TOO_LARGE))
             }
             Up::Shuffled => self.packer.pack_list(payload, self.parts, out).ok_or_else(|| failed(TOO_LARGE)),
-            Up::Pairs => self.feeder.router.outlet.pairs(payload, out).ok_or_else(|| failed("its pairs are invalid")),
+            Up::Pairs => self.feeder.router.outlet.pairs(payload, out).map_err(failed),
             Up::Numbers => {
                 let ([operation, kind], list) = payload.split_first_chunk().ok_or_else(|| failed(TOO_LARGE))?;
                 self.shuffles_folds = *kind == Up::Shuffled as u8;
@@ -292,9 +298,12 @@ impl<'t> Task<'t> {
             }
             Up::Done => {
                 let counters = serde_json::from_slice(payload);
-                self.counters = Some(counters.map_err(|e| failed(format!("its counters are invalid: {e}")))?);
+                let mut counters = counters.map_err(|e| failed(format!("its counters are invalid: {e}")))?;
                 self.fold(out, Fold::flush)?;
-                self.feeder.router.outlet.finish(out).map_err(failed)
+                self.feeder.router.outlet.finish(&mut counters, out).map_err(failed)?;
+                self.feeder.router.outlet.warning.iter().for_each(|text| self.notes.0.warn(text, self.notes.1));
+                self.counters = Some(counters);
+                Ok(())
             }
             Up::Failed => {
                 let Some(interpreter) = &mut self.interpreter else { return Ok(()) };
@@ -351,8 +360,7 @@ impl Session for Task<'_> {
         }
         self.begin_input(out)?;
         let is_full = self.feeder.router.held.is_full();
-        let room = if is_full { 0 } else { WAITING.saturating_sub(self.feeder.router.frames.len() - self.sent) };
-        let taken = self.feeder.push(&input[..input.len().min(room)], out).map_err(failed)?;
+        let taken = self.feeder.push(&input[..input.len().min(self.room())], out).map_err(failed)?;
         self.taken += taken as u64;
         self.refuse_unreadable()?;
         // Without a full frame to send, there is no reason to wait for the interpreter.
@@ -363,12 +371,12 @@ impl Session for Task<'_> {
     }
 
     fn finish(&mut self, out: &mut Vec<u8>) -> Result<Option<Counters>, Failed> {
-        if !self.finished {
+        if !self.finished && (self.room() > 0 || self.has_enough()) {
             self.begin_input(out)?;
             if self.has_enough() {
                 self.feeder.end()
-            } else {
-                self.feeder.finish(out).map_err(failed)?
+            } else if !self.feeder.finish(out).map_err(failed)? {
+                return Ok(None);
             }
             self.feeder.note().iter().for_each(|note| self.notes.0.add(note, self.notes.1));
             self.finished = true;

@@ -6,11 +6,12 @@ use std::cmp::Ordering;
 use gristmill_engine::row::{Value, calendar, start_of};
 
 use super::{ANNOTATED, OF_TYPE};
-use crate::python::codec::marshal::mark;
+use crate::python::codec::marshal::{mark, number};
 use crate::python::codec::tags;
 
-/// Most digits of a Decimal after its point.
+/// Most digits of a Decimal after its point that 128 bits hold, and most digits of any, which Arrow does not exceed.
 const MAX_PLACES: usize = 38;
+const MAX_DIGITS: usize = 256;
 
 /// The name of a value's type in a key.
 pub(super) fn name(value: &Value<'_>) -> Option<&'static str> {
@@ -28,7 +29,7 @@ pub(super) fn name(value: &Value<'_>) -> Option<&'static str> {
 /// The plain key for a value, in marshal's format.
 pub(super) fn plain(value: &Value<'_>) -> Option<Vec<u8>> {
     let content = match value {
-        Value::Decimal(digits) => return of_decimal(digits),
+        Value::Decimal(digits) => return of_decimal(digits).or_else(|| of_wide_decimal(digits)),
         Value::Date(days) => {
             let [year, month, day, ..] = calendar(start_of(*days)).ok()?;
             let digits =
@@ -74,6 +75,43 @@ fn of_decimal(digits: &str) -> Option<Vec<u8>> {
         });
     }
     Some(tuple(ANNOTATED, [below, Value::text(format!("{rest:0places$}").as_bytes())]))
+}
+
+/// Like [`of_decimal`] for numbers beyond 128 bits, which it computes with digits.
+fn of_wide_decimal(digits: &str) -> Option<Vec<u8>> {
+    let (is_negative, magnitude) = digits.strip_prefix('-').map_or((false, digits), |rest| (true, rest));
+    let (whole, fraction) = magnitude.split_once('.').unwrap_or((magnitude, ""));
+    let fraction = fraction.trim_end_matches('0');
+    (digits.len() <= MAX_DIGITS && whole.bytes().chain(fraction.bytes()).all(|digit| digit.is_ascii_digit()))
+        .then_some(())?;
+    // The floor of a negative number lies beyond its whole part, and its distance from there is the complement of its fraction.
+    let is_beyond = is_negative && !fraction.is_empty();
+    let complement = |(at, digit): (usize, u8)| b'9' + u8::from(at + 1 == fraction.len()) - (digit - b'0');
+    let rest: Vec<u8> =
+        if is_beyond { fraction.bytes().enumerate().map(complement).collect() } else { fraction.into() };
+    let mut floor = vec![0; whole.len() / 2 + 1];
+    for (factor, add) in whole.bytes().map(|digit| (10, digit - b'0')).chain([(1, is_beyond.into())]) {
+        floor.iter_mut().rev().fold(u32::from(add), |carry, byte| {
+            let sum = u32::from(*byte) * factor + carry;
+            *byte = sum as u8;
+            sum >> 8
+        });
+    }
+    let (mut below, nearest) = (Vec::new(), digits.parse::<f64>().ok()?);
+    number(is_negative, super::trimmed(&floor), &mut below);
+    if !fraction.is_empty() && whole.parse::<u64>().is_ok_and(|n| n + u64::from(is_beyond) < 1 << 53) {
+        // A float has at most 1074 places.
+        let exact = format!("{:.1074}", nearest.abs());
+        let (own_whole, own_fraction) = exact.split_once('.')?;
+        let order =
+            (own_whole.parse::<u64>().ok()?, own_fraction.trim_end_matches('0')).cmp(&(whole.parse().ok()?, fraction));
+        below = match if is_negative { order.reverse() } else { order } {
+            Ordering::Equal => return Some(tuple(&[], [Value::Float(nearest)])),
+            Ordering::Greater => tuple(&[], [Value::Float(nearest.next_down())]),
+            Ordering::Less => tuple(&[], [Value::Float(nearest)]),
+        };
+    }
+    Some(if rest.is_empty() { below } else { tuple(&[ANNOTATED, &below].concat(), [Value::text(&rest)]) })
 }
 
 /// Compares a float below 2^53 with the fraction that it is nearest to. Both products may wrap, but they differ by at most

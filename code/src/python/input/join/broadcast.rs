@@ -1,0 +1,132 @@
+//! A join whose small side is in memory. The batches of the other side are never taken apart.
+
+use std::sync::Arc;
+
+use gristmill_engine::format::records;
+use gristmill_engine::mem::multimap::{Builder, Multimap};
+
+use super::Strategy;
+use super::side::{Rows, Templates};
+use super::window::{Row, Window};
+use crate::python::codec::pairs::DAMAGED;
+use crate::python::input::probe::{AHEAD, KeyTypes};
+use crate::python::plan::{ByName, LEFT};
+
+/// The rows of the small side, by their keys.
+pub(crate) struct Table {
+    side: usize,
+    rows: Multimap,
+    templates: Templates,
+    types: KeyTypes,
+}
+
+impl Table {
+    /// Loads the parts of a side's dataset. `None` if they are damaged.
+    pub(crate) fn load(join: &ByName, side: usize, parts: &[&[u8]]) -> Option<Self> {
+        let mut table = Builder::with_capacity(0, parts.iter().map(|part| part.len()).sum());
+        let (mut rows, mut templates, mut types) = (Rows::default(), Templates::default(), KeyTypes::default());
+        for part in parts {
+            let (mut reader, mut fits) = (records::Reader::default(), true);
+            reader.push(part, |record| {
+                rows.read(record, &join.keys[side], &mut templates).ok()?;
+                types.add(side, &rows.example, false);
+                rows.each(|key, row| fits &= key.is_empty() || table.push(key, row).is_some()).ok()
+            })?;
+            (fits && reader.is_complete()).then_some(())?;
+        }
+        Some(Self { side, rows: table.finish(), templates, types })
+    }
+
+    /// A window that knows the columns of this side.
+    pub(super) fn window(&self, join: &ByName) -> Window {
+        let mut window = Window::new(join);
+        (window.templates[self.side], window.types) = (self.templates.clone(), self.types.clone());
+        window
+    }
+}
+
+/// Looks up the rows of the other side.
+pub(super) struct Probe {
+    table: Arc<Table>,
+    side: usize,
+    names: Vec<String>,
+    keeps_unmatched: bool,
+    reader: records::Reader,
+    /// The rows of the last record, the number of the next, and the number of its matches that the window has got.
+    rows: Rows,
+    next: usize,
+    given: usize,
+    /// The bytes of each of these rows, once one has several matches.
+    sizes: Vec<usize>,
+}
+
+impl Probe {
+    pub(super) fn new(join: &ByName, table: Arc<Table>) -> Self {
+        let (side, (reader, rows, next, given, sizes)) = (1 - table.side, Default::default());
+        Self {
+            table,
+            side,
+            names: join.keys[side].clone(),
+            keeps_unmatched: join.keeps[side],
+            reader,
+            rows,
+            next,
+            given,
+            sizes,
+        }
+    }
+
+    fn add(&self, other: Row<'_>, window: &mut Window) {
+        let own = match self.rows.batch {
+            Some(_) => Row::Current(self.next as u32, if self.given > 0 { self.sizes[self.next] } else { 0 }),
+            None => Row::Stored(&self.rows.value),
+        };
+        window.add(if self.side == LEFT { [own, other] } else { [other, own] });
+    }
+}
+
+impl Strategy for Probe {
+    fn take(&mut self, bytes: &[u8], window: &mut Window) -> Result<usize, String> {
+        let (block, mut read) = (records::first(bytes), None);
+        let whole = self.reader.push(block, |record| {
+            read = Some(self.rows.read(record, &self.names, &mut window.templates[self.side]));
+            Some(())
+        });
+        if whole.ok_or(DAMAGED).map(|()| read)?.transpose()?.is_some() {
+            window.types.add(self.side, &self.rows.example, false);
+            (self.next, window.current) = (0, self.rows.batch.as_ref().map(|(batch, _)| batch.clone()));
+            self.sizes.clear();
+        }
+        Ok(block.len())
+    }
+
+    fn end(&mut self) -> Result<(), String> {
+        if self.reader.is_complete() { Ok(()) } else { Err(DAMAGED.into()) }
+    }
+
+    fn resume(&mut self, window: &mut Window) -> Result<bool, String> {
+        let (table, len) = (&self.table.rows, self.rows.len());
+        while self.next < len {
+            if self.next.is_multiple_of(AHEAD) && len > 1 {
+                table.prefetch((self.next..len).map(|row| self.rows.key(row)));
+            }
+            for other in table.all(self.rows.key(self.next)).skip(self.given) {
+                if window.is_full() {
+                    return Ok(false);
+                }
+                if let Some((batch, _)) = self.rows.batch.as_ref().filter(|_| self.given > 0 && self.sizes.is_empty()) {
+                    batch.pack_cells(&mut |cells| self.sizes.push(cells.len()))?;
+                }
+                self.add(Row::Stored(other), window);
+                self.given += 1;
+            }
+            window.types.has_match |= self.given > 0;
+            if self.given == 0 && self.keeps_unmatched {
+                self.add(Row::Blank, window);
+            }
+            (self.next, self.given) = (self.next + 1, 0);
+        }
+        // The next record replaces the current batch.
+        Ok(if self.rows.batch.is_some() { window.is_empty() } else { !window.is_full() })
+    }
+}

@@ -1,0 +1,151 @@
+//! Reads the records of one side of a join: its rows, their keys, and their columns.
+//!
+//! A key is encoded as in any shuffle, so that 1 and 1.0 match. A row with a missing value in its key has no match.
+//! A row of a batch is [`mark::PACKED`], the id of its template, and its cells. Any other row is a value in marshal's format.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use gristmill_engine::mem::hash::stable_hash;
+use gristmill_engine::row::{Batch, Value};
+
+use crate::python::codec::marshal::{Reader, begin, mark};
+use crate::python::codec::pairs::{self, DAMAGED, TOO_LARGE};
+use crate::python::codec::{key, tags};
+
+/// The batches without rows that have the columns of a side, each with its id.
+#[derive(Clone, Default)]
+pub(super) struct Templates {
+    pub(super) all: Vec<Batch>,
+    numbers: BTreeMap<u64, usize>,
+    /// The fields of the rows that come from no batch.
+    fields: BTreeSet<Vec<u8>>,
+}
+
+impl Templates {
+    pub(super) fn get(&self, id: u64) -> Result<&Batch, String> {
+        Ok(&self.all[*self.numbers.get(&id).ok_or(DAMAGED)?])
+    }
+
+    /// Adds a template in Arrow's IPC format, and returns its id.
+    pub(super) fn add(&mut self, bytes: &[u8]) -> Result<u64, String> {
+        let id = stable_hash(bytes);
+        if !self.numbers.contains_key(&id) {
+            self.all.push(Batch::read_arrow(bytes)?);
+            self.numbers.insert(id, self.all.len() - 1);
+        }
+        Ok(id)
+    }
+}
+
+/// The rows of one record.
+#[derive(Default)]
+pub(super) struct Rows {
+    /// The encoded keys, and the end of each. A row that cannot match has an empty one.
+    keys: Vec<u8>,
+    ends: Vec<usize>,
+    /// The first of the keys in marshal's format, for a message.
+    pub(super) example: Vec<u8>,
+    /// A batch with the id of its template, or else the only row.
+    pub(super) batch: Option<(Batch, u64)>,
+    pub(super) value: Vec<u8>,
+    /// A template that this record has added, in Arrow's IPC format.
+    pub(super) new_template: Option<Vec<u8>>,
+}
+
+impl Rows {
+    pub(super) fn len(&self) -> usize {
+        self.ends.len()
+    }
+
+    pub(super) fn key(&self, row: usize) -> &[u8] {
+        &self.keys[row.checked_sub(1).map_or(0, |before| self.ends[before])..self.ends[row]]
+    }
+
+    /// Replaces the rows by those of a record. `names` are the key columns.
+    pub(super) fn read(&mut self, record: &[u8], names: &[String], templates: &mut Templates) -> Result<(), String> {
+        [&mut self.keys, &mut self.example, &mut self.value].into_iter().for_each(Vec::clear);
+        self.ends.clear();
+        self.batch = None;
+        let template = match Batch::is_stored(record) {
+            true => Some(self.read_batch(Batch::of_stored(record)?, names)?),
+            false => self.read_pair(record, &mut templates.fields)?,
+        };
+        self.new_template = None;
+        if let Some(template) = template {
+            let (known, mut bytes) = (templates.all.len(), Vec::new());
+            template.write_arrow(&mut bytes)?;
+            let id = templates.add(&bytes)?;
+            self.batch.iter_mut().for_each(|(_, own)| *own = id);
+            self.new_template = (templates.all.len() > known).then_some(bytes);
+        }
+        Ok(())
+    }
+
+    fn read_batch(&mut self, batch: Batch, names: &[String]) -> Result<Batch, String> {
+        if !batch.is_empty() {
+            let keys = batch.select(names).ok_or(DAMAGED)?;
+            let columns = (0..names.len()).map(|n| keys.cells(n)).collect::<Result<Vec<_>, _>>()?;
+            let mut key = Vec::new();
+            for row in 0..batch.len() {
+                key.clear();
+                begin(mark::TUPLE, names.len(), &mut key);
+                columns.iter().for_each(|cells| tags::write(&cells[row], mark::TUPLE, &mut key));
+                self.add_key(&key, columns.iter().any(|cells| matches!(cells[row], Value::Null)))?;
+            }
+        }
+        self.batch.insert((batch, 0)).0.template()
+    }
+
+    /// Returns a template with those fields of the row that are new. A pair without a key has only the fields of rows that are pickled.
+    fn read_pair(&mut self, record: &[u8], known: &mut BTreeSet<Vec<u8>>) -> Result<Option<Batch>, String> {
+        let (key, row) = pairs::split(record).ok_or(DAMAGED)?;
+        if let Some(mut items) = key::without_original(key).strip_prefix(&[mark::TUPLE]).map(Reader) {
+            let len = items.len().ok_or(DAMAGED)?;
+            self.add_key(key, (0..len).any(|_| items.value() == Some(&[mark::NONE])))?;
+            self.value.extend_from_slice(row);
+        }
+        let (mut fields, mut new) = (Reader(row.strip_prefix(&[mark::DICT]).unwrap_or_default()), Vec::new());
+        while let Some(name) = fields.byte().filter(|kind| *kind == mark::STR).and_then(|_| fields.sized()) {
+            fields.value();
+            if !known.contains(name) {
+                known.insert(name.into());
+                new.push((name.into(), Value::Null));
+            }
+        }
+        let template =
+            || Batch::of_rows(&[Value::Struct(new.clone())]).ok_or("the rows of a join have too many fields");
+        Ok((!new.is_empty()).then(template).transpose()?.map(|row| row.slice(0, 0)))
+    }
+
+    fn add_key(&mut self, key: &[u8], is_incomplete: bool) -> Result<(), String> {
+        if !is_incomplete {
+            key::encode(key, &mut self.keys).ok_or(TOO_LARGE)?;
+            if self.example.is_empty() {
+                self.example.extend_from_slice(alone(key));
+            }
+        }
+        self.ends.push(self.keys.len());
+        Ok(())
+    }
+
+    /// Calls `take` with the key and the bytes of each row.
+    pub(super) fn each(&self, mut take: impl FnMut(&[u8], &[u8])) -> Result<(), String> {
+        let Some((batch, id)) = self.batch.as_ref().filter(|_| self.len() > 0) else {
+            (0..self.len()).for_each(|row| take(self.key(row), &self.value));
+            return Ok(());
+        };
+        let (mut bytes, mut row) = ([&[mark::PACKED][..], &id.to_le_bytes()].concat(), 0);
+        let head = bytes.len();
+        batch.pack_cells(&mut |cells| {
+            bytes.truncate(head);
+            bytes.extend_from_slice(cells);
+            take(self.key(row), &bytes);
+            row += 1;
+        })
+    }
+}
+
+/// The only item of a key of one column, or else the key.
+pub(super) fn alone(key: &[u8]) -> &[u8] {
+    key.strip_prefix(b"(\x01\0\0\0").unwrap_or(key)
+}

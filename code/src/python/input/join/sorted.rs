@@ -1,0 +1,199 @@
+//! A join whose sides are both shuffled. The right rows of a key come first and wait in a [`Spool`]; the left ones stream by.
+//!
+//! The key of a record is that of its row, and a byte for its side. Each map task also sends its templates to every part, with a key
+//! that sorts before all others. So a row names its template only by an id, and every reducer knows all columns of both sides.
+
+use std::path::PathBuf;
+
+use gristmill_engine::format::records;
+use gristmill_engine::runner::packed::{self, HEAD};
+use gristmill_engine::runner::{Counters, Failed, Session};
+
+use super::Strategy;
+use super::side::{Rows, Templates, alone};
+use super::spool::Spool;
+use super::window::{Row, Window};
+use crate::python::codec::key;
+use crate::python::codec::pairs::DAMAGED;
+use crate::python::plan::{ByName, LEFT, RIGHT};
+
+/// How those keys begin that no row has. Rows that cannot match get `UNMATCHED`, their side and a number, so that all parts share them.
+const TEMPLATE: u8 = 0;
+const UNMATCHED: u8 = 1;
+const END: u8 = 2;
+
+/// The last byte of a key for a side, or the side for such a byte.
+fn flipped(side: usize) -> usize {
+    side ^ 1
+}
+
+/// A key of the shuffle for a report.
+pub(crate) fn written_key(bytes: &[u8]) -> Vec<u8> {
+    key::written(&bytes[..bytes.len().saturating_sub(1)])
+}
+
+/// The map task of one side.
+pub(crate) struct Shuffling {
+    side: usize,
+    names: Vec<String>,
+    keeps_unmatched: bool,
+    parts: u32,
+    reader: records::Reader,
+    rows: Rows,
+    templates: Templates,
+    unmatched: u32,
+}
+
+impl Shuffling {
+    pub(crate) fn new(join: &ByName, side: usize, parts: u32) -> Self {
+        let (reader, rows, templates, unmatched) = Default::default();
+        Self {
+            side,
+            names: join.keys[side].clone(),
+            keeps_unmatched: join.keeps[side],
+            parts,
+            reader,
+            rows,
+            templates,
+            unmatched,
+        }
+    }
+
+    fn add(&mut self, record: &[u8], out: &mut Vec<u8>) -> Result<(), String> {
+        self.rows.read(record, &self.names, &mut self.templates)?;
+        let (side, parts, mut whole) = (self.side, self.parts, Vec::new());
+        let mut pack = |part, key: &[u8], value: &[u8]| {
+            whole.clear();
+            packed::number(part, parts, &mut whole);
+            whole.extend(key.iter().chain(&[flipped(side) as u8]));
+            packed::pack(&whole, value, out);
+        };
+        self.rows.new_template.iter().for_each(|bytes| (0..parts).for_each(|part| pack(part, &[TEMPLATE], bytes)));
+        self.rows.each(|key, row| {
+            if !key.is_empty() {
+                pack(packed::part_of(key, parts), key, row);
+            } else if self.keeps_unmatched {
+                self.unmatched = self.unmatched.wrapping_add(1);
+                pack(
+                    self.unmatched % parts,
+                    &[&[UNMATCHED, side as u8][..], &self.unmatched.to_be_bytes()].concat(),
+                    row,
+                );
+            }
+        })
+    }
+}
+
+impl Session for Shuffling {
+    fn exchange(&mut self, input: &[u8], out: &mut Vec<u8>) -> Result<usize, Failed> {
+        let (mut reader, mut what) = (std::mem::take(&mut self.reader), DAMAGED.to_string());
+        let read = reader.push(input, |record| self.add(record, out).map_err(|e| what = e).ok());
+        self.reader = reader;
+        read.map(|()| input.len()).ok_or(Failed { what, words: Vec::new() })
+    }
+
+    fn finish(&mut self, _: &mut Vec<u8>) -> Result<Option<Counters>, Failed> {
+        self.reader
+            .is_complete()
+            .then(|| Some(Counters::new()))
+            .ok_or(Failed { what: DAMAGED.into(), words: Vec::new() })
+    }
+}
+
+/// The reducer.
+pub(super) struct Merge {
+    keeps: [bool; 2],
+    /// The next record, as far as it has arrived.
+    record: Vec<u8>,
+    /// The current key, its right rows, and whether these have been joined.
+    key: Vec<u8>,
+    rights: Spool,
+    are_joined: bool,
+    /// The left row that is being joined with them. It is empty if it is blank.
+    left: Option<Vec<u8>>,
+}
+
+fn spool_failed(e: std::io::Error) -> String {
+    format!("the rows of a frequent key cannot be kept on disk: {e}")
+}
+
+/// The bytes that a record lacks.
+fn lacking(record: &[u8]) -> usize {
+    let lengths =
+        record.first_chunk::<HEAD>().map(|head| head.as_chunks().0.iter().map(|len| u32::from_le_bytes(*len) as usize));
+    HEAD + lengths.map_or(0, Iterator::sum) - record.len()
+}
+
+impl Merge {
+    pub(super) fn new(join: &ByName, scratch: PathBuf) -> Self {
+        let (record, key, are_joined, left) = Default::default();
+        Self { keeps: join.keeps, record, key, rights: Spool::new(scratch), are_joined, left }
+    }
+
+    /// Handles the complete record. Returns whether it is done with it.
+    fn handle(&mut self, window: &mut Window) -> Result<bool, String> {
+        let mut parts = None;
+        packed::each(&self.record, |key, row| {
+            parts = key.split_last().map(|(last, key)| (key, flipped((*last).into()), row))
+        });
+        let (key, side, row) = parts.filter(|(_, side, _)| *side <= RIGHT).ok_or(DAMAGED)?;
+        if key != self.key {
+            if self.keeps[RIGHT] && !self.are_joined && !self.rights.is_empty() {
+                (self.left, self.are_joined) = (Some(Vec::new()), true);
+                return Ok(false);
+            }
+            key.clone_into(&mut self.key);
+            self.rights.clear();
+            self.are_joined = false;
+            let mut decoded = Vec::new();
+            if window.types.lacks(side) && key::decode(key, &mut decoded).is_some() {
+                window.types.add(side, alone(&decoded), false);
+            }
+        }
+        match (key, side) {
+            ([TEMPLATE], _) => drop(window.templates[side].add(row)?),
+            ([END], _) => {}
+            (_, RIGHT) => self.rights.push(row).map_err(spool_failed)?,
+            _ if !self.rights.is_empty() => {
+                (self.left, self.are_joined, window.types.has_match) = (Some(row.into()), true, true)
+            }
+            _ if self.keeps[LEFT] => window.add([Row::Stored(row), Row::Blank]),
+            _ => {}
+        }
+        Ok(true)
+    }
+}
+
+impl Strategy for Merge {
+    fn take(&mut self, bytes: &[u8], _: &mut Window) -> Result<usize, String> {
+        let len = lacking(&self.record).min(bytes.len());
+        self.record.extend_from_slice(&bytes[..len]);
+        Ok(len)
+    }
+
+    fn end(&mut self) -> Result<(), String> {
+        self.record.is_empty().then(|| packed::pack(&[END, 0], &[], &mut self.record)).ok_or(DAMAGED.into())
+    }
+
+    fn resume(&mut self, window: &mut Window) -> Result<bool, String> {
+        while !window.is_full() {
+            if let Some(left) = &self.left {
+                match self.rights.next().map_err(spool_failed)? {
+                    Some(right) => {
+                        window.add([if left.is_empty() { Row::Blank } else { Row::Stored(left) }, Row::Stored(right)])
+                    }
+                    None => self.left = None,
+                }
+                continue;
+            }
+            if lacking(&self.record) > 0 {
+                return Ok(true);
+            }
+            self.rights.rewind();
+            if self.handle(window)? {
+                self.record.clear();
+            }
+        }
+        Ok(false)
+    }
+}

@@ -1,0 +1,91 @@
+//! The rows of one key, which a join reads several times. Those of a frequent key lie in a file.
+
+use std::fs::File;
+use std::io::Write as _;
+use std::os::unix::fs::FileExt as _;
+use std::path::PathBuf;
+
+/// Bytes from which rows are written as a block.
+const BLOCK: usize = 4 << 20;
+
+#[derive(Default)]
+pub(super) struct Spool {
+    folder: PathBuf,
+    /// The file with all blocks but the last, and the end of each.
+    file: Option<File>,
+    ends: Vec<u64>,
+    /// The last block. Each row follows its length.
+    last: Vec<u8>,
+    /// The number of the block that is being read, its bytes unless it is the last, and the offset of its next row.
+    number: usize,
+    loaded: Vec<u8>,
+    offset: usize,
+}
+
+impl Spool {
+    pub(super) fn new(folder: PathBuf) -> Self {
+        Self { folder, ..Self::default() }
+    }
+
+    pub(super) fn is_empty(&self) -> bool {
+        self.last.is_empty()
+    }
+
+    pub(super) fn clear(&mut self) {
+        self.file = None;
+        self.ends.clear();
+        self.last.clear();
+    }
+
+    pub(super) fn push(&mut self, row: &[u8]) -> std::io::Result<()> {
+        if self.last.len() >= BLOCK {
+            let file = self.file.take().map_or_else(|| tempfile::tempfile_in(&self.folder), Ok)?;
+            self.file.insert(file).write_all(&self.last)?;
+            self.ends.push(self.ends.last().unwrap_or(&0) + self.last.len() as u64);
+            self.last.clear();
+        }
+        self.last.extend_from_slice(&(row.len() as u32).to_le_bytes());
+        self.last.extend_from_slice(row);
+        Ok(())
+    }
+
+    pub(super) fn rewind(&mut self) {
+        (self.number, self.offset) = (0, 0);
+    }
+
+    pub(super) fn next(&mut self) -> std::io::Result<Option<&[u8]>> {
+        if self.number < self.ends.len() && self.offset > 0 && self.offset == self.loaded.len() {
+            (self.number, self.offset) = (self.number + 1, 0);
+        }
+        if let Some((file, end)) = self.file.as_ref().zip(self.ends.get(self.number)).filter(|_| self.offset == 0) {
+            let start = self.number.checked_sub(1).map_or(0, |before| self.ends[before]);
+            self.loaded.resize((end - start) as usize, 0);
+            file.read_exact_at(&mut self.loaded, start)?;
+        }
+        let block = if self.number < self.ends.len() { &self.loaded } else { &self.last };
+        let row = block[self.offset..]
+            .split_first_chunk()
+            .and_then(|(len, rest)| rest.get(..u32::from_le_bytes(*len) as usize));
+        self.offset += row.map_or(0, |row| 4 + row.len());
+        Ok(row)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn rows_come_back_in_order_from_several_blocks() {
+        let mut spool = Spool::new(std::env::temp_dir());
+        for count in [0, 7, 3, 1] {
+            let rows = Vec::from_iter((0..count).map(|n| vec![n as u8; n % 3 * BLOCK / 2]));
+            spool.clear();
+            rows.iter().for_each(|row| spool.push(row).unwrap());
+            for _ in 0..2 {
+                spool.rewind();
+                assert!(Vec::from_iter(std::iter::from_fn(|| spool.next().unwrap().map(<[u8]>::to_vec))) == rows);
+            }
+        }
+    }
+}

@@ -1,0 +1,47 @@
+//! Gathers the batches of a task, so that the rows with one key can be sorted as one record.
+
+use gristmill_engine::row::Batch;
+
+/// Bytes of batches that are divided together, and of a record.
+const GATHERED: usize = 16 << 20;
+const RECORD: usize = 1 << 20;
+/// The fewest rows that a key must have on average. With fewer, a record for each row is smaller.
+const MIN_ROWS: usize = 16;
+
+#[derive(Default)]
+pub(super) struct Gathered {
+    batches: Vec<Batch>,
+    bytes: usize,
+}
+
+/// Some of the gathered rows.
+pub(super) enum Piece {
+    /// They have one key.
+    Group(Batch),
+    Mixed(Batch),
+}
+
+impl Gathered {
+    /// Whether the batches so far must be taken before this one is added.
+    pub(super) fn refuses(&self, batch: &Batch) -> bool {
+        self.bytes >= GATHERED || self.batches.first().is_some_and(|first| !first.is_like(batch))
+    }
+
+    pub(super) fn push(&mut self, batch: Batch) {
+        self.bytes += batch.size();
+        self.batches.push(batch);
+    }
+
+    /// Takes all rows. Those with the same values in these columns stay in their order.
+    pub(super) fn take(&mut self, keys: &[String]) -> Vec<Piece> {
+        let Self { batches, bytes } = std::mem::take(self);
+        let rows: usize = batches.iter().map(Batch::len).sum();
+        let Some(groups) = Batch::concatenated(&batches).and_then(|all| all.groups(keys, rows / MIN_ROWS)) else {
+            return batches.into_iter().map(Piece::Mixed).collect();
+        };
+        let most = (RECORD * rows / bytes.max(1)).max(1);
+        let pieces =
+            |group: Batch| (0..group.len()).step_by(most).map(move |start| Piece::Group(group.slice(start, most)));
+        groups.into_iter().flat_map(pieces).collect()
+    }
+}

@@ -1,0 +1,54 @@
+//! A join of rows by the names of their columns. `JoinRows` in `_operators/joins.py` makes the same columns for dictionaries.
+
+use gristmill_engine::row::Batch;
+use serde::Deserialize;
+
+pub(crate) const LEFT: usize = 0;
+pub(crate) const RIGHT: usize = 1;
+
+#[derive(Clone, Debug, Deserialize)]
+pub(crate) struct ByName {
+    /// For each side: its key columns, and whether its rows without a match are kept.
+    pub(crate) keys: [Vec<String>; 2],
+    pub(crate) keeps: [bool; 2],
+    /// Follows the name of a right column that the left row has too.
+    suffix: String,
+}
+
+impl ByName {
+    /// Whether both sides have a key of this name. The result has it once.
+    fn is_shared(&self, name: &str) -> bool {
+        self.keys[LEFT].iter().zip(&self.keys[RIGHT]).any(|(left, right)| left == name && right == name)
+    }
+
+    /// The rows of both batches, side by side. `has_left`: whether the left ones are rows of their side, and not blank.
+    pub(crate) fn zipped(&self, [left, right]: &[Batch; 2], has_left: bool) -> Result<Batch, String> {
+        let (left, right) = (
+            if self.keeps[RIGHT] { left.nullable()? } else { left.clone() },
+            if self.keeps[LEFT] { right.nullable()? } else { right.clone() },
+        );
+        let mut columns =
+            Vec::from_iter(left.names().into_iter().zip(0..).map(|(name, n)| (name.to_string(), &left, n)));
+        let mut numbers = std::collections::BTreeMap::from_iter(columns.iter().map(|(name, _, n)| (name.clone(), *n)));
+        let width = columns.len();
+        for (name, n) in right.names().into_iter().zip(0..) {
+            let name = match numbers.get(name).filter(|at| **at < width) {
+                Some(at) if self.is_shared(name) => {
+                    if !has_left || self.keeps == [false, true] {
+                        columns[*at] = (name.into(), &right, n);
+                    }
+                    continue;
+                }
+                Some(_) => format!("{name}{}", self.suffix),
+                None => name.into(),
+            };
+            if numbers.insert(name.clone(), columns.len()).is_some() {
+                return Err(format!(
+                    "the join would give a row two columns '{name}'; rename one, or choose another suffix"
+                ));
+            }
+            columns.push((name, &right, n));
+        }
+        Batch::of_columns(left.len(), &Vec::from_iter(columns.iter().map(|(name, from, n)| (&name[..], *from, *n))))
+    }
+}

@@ -1,0 +1,296 @@
+"""The actions that bring the records of a Dataset, or a summary of them, to the calling program."""
+
+from __future__ import annotations
+
+import functools
+import operator
+from functools import partial
+from itertools import islice
+from typing import Any, Callable, Iterator, Literal, Sequence, TypeVar
+
+from gristmill._client import display
+from gristmill._client.arrow_results import Results
+from gristmill._client.errors import Calling, without_our_frames
+from gristmill._codec import arrow, ordering, tables
+from gristmill._dataset.arguments import Names, Tabular, at_least, column_names, key_names, known_format, optional
+from gristmill._dataset.base import Base, T
+from gristmill._operators import batches, combine, each, ends, limits, sums
+from gristmill._operators.base import Operator
+from gristmill._plan import steps
+from gristmill._plan.captures import Given
+from gristmill._plan.graph import UNKEYED, Flow
+from gristmill._plan.schema import without_rows
+
+U = TypeVar("U")
+
+
+class Actions(Base[T]):
+    def _results(self, *sink: Operator, given: Given | None = None, take: int | None = None) -> Iterator[Any]:
+        return self._run(self._action(given), *sink, UNKEYED, take=take).values()
+
+    @without_our_frames
+    def __iter__(self) -> Iterator[T]:
+        """The records. They are computed at once, and read from disk one after the other."""
+        return self._results()
+
+    @without_our_frames
+    def collect(self) -> list[T]:
+        """All records as a list. To read one after the other from disk instead, loop over the Dataset.
+
+        Examples:
+            >>> gm.from_list(range(3)).collect()
+            [0, 1, 2]
+        """
+        return list(self._results())
+
+    @without_our_frames
+    def take(self, n: int) -> list[T]:
+        """The first records as a list. Input beyond them is not read, unless it is shuffled.
+
+        Args:
+            n: The number of records.
+
+        Examples:
+            >>> gm.from_list(range(100)).take(2)
+            [0, 1]
+        """
+        return list(islice(self._results(limits.Head(at_least(0, n, "n")), take=n), n))
+
+    @without_our_frames
+    def first(self) -> T:
+        """The first record.
+
+        Raises:
+            ValueError: There are no records.
+
+        Examples:
+            >>> gm.from_list(["rye", "oats"]).first()
+            'rye'
+        """
+        return not_empty(self.take(1), "first")[0]
+
+    @without_our_frames
+    def show(self, n: int = 20) -> None:
+        """Prints the first records as a table, which Jupyter draws as HTML.
+
+        Args:
+            n: The number of records.
+
+        Examples:
+            >>> gm.from_list([{"item": "rye", "sold": 9}, {"item": "wheat", "sold": 12}]).show()
+            item   sold
+            -----  ----
+            rye    9
+            wheat  12
+        """
+        display.show(self.take(at_least(0, n, "n") + 1), n)
+
+    @without_our_frames
+    def count(self) -> int:
+        """The number of records.
+
+        Examples:
+            >>> gm.from_list(["rye", "oats"]).count()
+            2
+        """
+        return sum(self._results(combine.Count()))
+
+    @without_our_frames
+    def reduce(self: Actions[U], f: Callable[[U, U], U]) -> U:
+        """The records reduced to one.
+
+        Args:
+            f: Makes one record of two. It must be associative.
+
+        Raises:
+            ValueError: There are no records.
+
+        Examples:
+            >>> gm.from_list([{1}, {2}, {1, 3}]).reduce(set.union)
+            {1, 2, 3}
+        """
+        result: U = self._reduce("reduce", f, Given(f, "reduce"))
+        return result
+
+    def _reduce(self, name: str, f: Callable[[Any, Any], Any], given: Given | None, *before: Operator) -> Any:
+        results = not_empty(list(self._results(*before, combine.Summary(partial(combine.reduced, f)), given=given)), name)
+        with Calling():
+            return functools.reduce(f, results)
+
+    def _extreme(self, name: str, choose: Callable[[Any, Any], Any], key: Callable[[Any], Any] | Names) -> Any:
+        if key is None:
+            return self._reduce(name, choose, None)
+        function, before = ranking(key)
+        return self._reduce(name, partial(combine.by_first, choose), Given(function, name), *before, each.Keyed(function))[1]
+
+    @without_our_frames
+    def min(self, key: Callable[[T], Any] | Names = None) -> T:
+        """The least record, or the first of several. A NaN wins.
+
+        Args:
+            key: As for `top`.
+
+        Raises:
+            ValueError: There are no records.
+
+        Examples:
+            >>> gm.from_list(["barley", "rye"]).min(key=len)
+            'rye'
+        """
+        least: T = self._extreme("min", ordering.least, key)
+        return least
+
+    @without_our_frames
+    def max(self, key: Callable[[T], Any] | Names = None) -> T:
+        """The greatest record, or the first of several. A NaN wins.
+
+        Args:
+            key: As for `top`.
+
+        Raises:
+            ValueError: There are no records.
+
+        Examples:
+            >>> gm.from_list(["barley", "rye"]).max(key=len)
+            'barley'
+        """
+        greatest: T = self._extreme("max", ordering.greatest, key)
+        return greatest
+
+    def _sums(self, keyed: Operator) -> dict[Any, Any]:
+        totals = steps.by_key("sum_by_key", Flow(self._flow, (keyed, sums.Fold("+"))), sums.sum_group)
+        return dict(self._run(self._action(), UNKEYED, flow=totals).values())
+
+    @without_our_frames
+    def sum(self) -> T:
+        """The sum of the records, as `sum_by_key` adds them. It is 0 if there are none.
+
+        Examples:
+            >>> gm.from_list([0.1] * 10).sum()
+            1.0
+        """
+        total: T = self._sums(UNKEYED).get(None, 0)
+        return total
+
+    @without_our_frames
+    def mean(self) -> Any:
+        """The sum of the records, divided by their number.
+
+        Raises:
+            ValueError: There are no records.
+
+        Examples:
+            >>> gm.from_list([1, 2, 6]).mean()
+            3.0
+        """
+        totals = not_empty(self._sums(each.WithCount()), "mean")
+        return totals["sum"] / totals["count"]
+
+    @without_our_frames
+    def top(self, n: int, key: Callable[[T], Any] | Names = None) -> list[T]:
+        """A list of the greatest records, in descending order. NaN is the greatest number.
+
+        Args:
+            n: The number of records.
+            key: What is compared: the result of a function, a column, or a list of columns. By default the record itself. Rows with `None`
+                in such a column are left out.
+
+        Examples:
+            >>> gm.from_list([("ann", 5), ("bo", 2), ("cy", 7)]).top(2, key=lambda pair: pair[1])
+            [('cy', 7), ('ann', 5)]
+        """
+        function, before = (None, []) if key is None else ranking(key)
+        largest = partial(ordering.largest, at_least(0, n, "n"), function)
+        pairs = list(self._results(*before, combine.Summary(largest), each.Map(operator.itemgetter(1)), given=optional(function, "top")))
+        with Calling():
+            return [record for _, record in largest([], pairs)]
+
+    def _batches(self, columns: Sequence[str] | None, stacks: bool = False) -> Results:
+        require_arrow()
+        names = column_names(columns)
+        return Results(self._run(self._action(), ends.Store("stream", (), (), True, False, stacks)), names)
+
+    @without_our_frames
+    def schema(self) -> Any:
+        """The columns of `to_arrow` with their types, as a schema of pyarrow.
+
+        If they come from Parquet files, it reads no rows. Otherwise it computes all records; `limit(100).schema()` looks at only some.
+
+        Examples:
+            >>> gm.from_list([{"item": "rye", "sold": 9}]).schema()
+            item: string
+            sold: int64
+        """
+        require_arrow()
+        flow = without_rows(self._flow) or Flow(self._flow, (batches.Examples(),))
+        return Results(self._run(self._action(), ends.Store("stream", (), (), True, False), flow=flow), ()).schema()
+
+    @without_our_frames
+    def to_arrow(self, columns: Sequence[str] | None = None) -> Any:
+        """All records as a table of pyarrow, in memory.
+
+        Args:
+            columns: As for `write_parquet`.
+
+        Examples:
+            >>> gm.from_list([("rye", 9), ("wheat", 12)]).to_arrow(["item", "sold"]).to_pydict()
+            {'item': ['rye', 'wheat'], 'sold': [9, 12]}
+        """
+        return self._batches(columns).table()
+
+    @without_our_frames
+    def to_pandas(self, columns: Sequence[str] | None = None) -> Any:
+        """All records as a data frame of pandas, in memory. Integers beside `None` stay integers.
+
+        Args:
+            columns: As for `write_parquet`.
+
+        Examples:
+            >>> gm.from_list([("rye", 9), ("wheat", 12)]).to_pandas(["item", "sold"])
+                item  sold
+            0    rye     9
+            1  wheat    12
+        """
+        if arrow.is_installed():
+            return self._batches(columns).frame()
+        names = column_names(columns)
+        return tables.as_frame([tables.as_row(names, record) for record in self], names or None)
+
+    @without_our_frames
+    def iter_batches(self, size: int = 8192, *, format: Tabular | Literal["list"] = "pyarrow") -> Iterator[Any]:
+        """The records in batches, as for a training loop. They are computed at once, and read from disk one batch after the other.
+
+        Args:
+            size: The records in each batch but the last.
+            format: As for `map_batches`.
+
+        Examples:
+            >>> [batch["n"].tolist() for batch in gm.from_list([{"n": 1}, {"n": 2}, {"n": 3}]).iter_batches(2, format="numpy")]
+            [[1, 2], [3]]
+        """
+        size = at_least(1, size, "size")
+        if known_format(format) != "list":
+            return self._batches(None, format == "numpy").batches(size, format)
+        records = iter(self)
+        return iter(lambda: list(islice(records, size)), [])
+
+    @without_our_frames
+    def __arrow_c_stream__(self, requested_schema: object = None) -> object:
+        """Lets DuckDB, Polars and pyarrow read the rows of `to_arrow`, one batch after the other. Each call is an action."""
+        return self._batches(None).reader().__arrow_c_stream__(requested_schema)
+
+
+def ranking(key: Callable[[Any], Any] | Names) -> tuple[Callable[[Any], Any], list[Operator]]:
+    """The function for a key, and the operators that must come before it."""
+    return (key, []) if callable(key) else (operator.itemgetter(*key_names(key)), [each.Complete(key_names(key))])
+
+
+def not_empty(results: U, action: str) -> U:
+    if not results:
+        raise ValueError(f"{action} of an empty Dataset")
+    return results
+
+
+def require_arrow() -> None:
+    if not arrow.is_installed():
+        raise ModuleNotFoundError("batches of Arrow need pyarrow; install it", name="pyarrow")

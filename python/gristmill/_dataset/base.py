@@ -1,0 +1,39 @@
+"""What the methods of a Dataset share: its flow, and the reports of its last action."""
+
+from __future__ import annotations
+
+from typing import Generic, Mapping, TypeVar
+
+from gristmill._client import places
+from gristmill._client.profile import Profile
+from gristmill._client.stored import Stored
+from gristmill._operators.base import Operator
+from gristmill._plan.actions import Action
+from gristmill._plan.captures import Given
+from gristmill._plan.graph import Flow, flows_of
+
+T = TypeVar("T", covariant=True)
+
+
+class Base(Generic[T]):
+    def __init__(self, flow: Flow) -> None:
+        self._flow = flow
+        self.counters: Mapping[str, int] = {}
+        """The sums of `counter` in the last action, by "GROUP:NAME". Those of the caches that it has read are included."""
+        self.bad_records = 0
+        """The number of records that were skipped in the last action, or in the caches that it has read."""
+        self.profile = Profile()
+        """Where the last action has spent its time."""
+        self._skipped: list[tuple[str, object]] = []
+
+    def _action(self, given: Given | None = None) -> Action:
+        return Action(places.current(flow.made_within for flow in reversed(list(flows_of(self._flow)))), given)
+
+    def _run(
+        self, action: Action, *sink: Operator, output: list[str] | None = None, take: int | None = None, flow: Flow | None = None
+    ) -> Stored:
+        """Runs its own flow, or another that is made of it."""
+        stored = action.run(flow or self._flow, sink, output, take)
+        self.counters, self.bad_records = action.counters(), action.bad_records()
+        self.profile, self._skipped = action.profile, action.skipped()
+        return stored

@@ -1,0 +1,175 @@
+"""The actions that write the records of a Dataset to a folder."""
+
+from __future__ import annotations
+
+import operator
+from typing import Any, Literal, Sequence
+
+from gristmill._client import places
+from gristmill._client.errors import without_our_frames
+from gristmill._client.paths import Path, listed, located
+from gristmill._dataset.arguments import Names, at_least, column_names, storable
+from gristmill._dataset.base import Base, T
+from gristmill._dataset.result import Detached, Result, written
+from gristmill._operators import batches, each, ends
+from gristmill._plan import steps
+from gristmill._plan.graph import Flow
+
+Codec = Literal["gzip", "zstd", "bzip2", "deflate"]
+
+
+class Writers(Base[T]):
+    def _write(
+        self,
+        path: Path,
+        format_: str | None,
+        columns: Sequence[str] | None,
+        parts: int | None,
+        partition_by: Names,
+        schema: Any = None,
+        **flags: object,
+    ) -> Result:
+        names, action, folder = column_names(columns), self._action(), listed(path)[0]
+        by, flow = column_names([partition_by] if isinstance(partition_by, str) else partition_by), self._flow
+        keeps_rows = format_ != "parquet" or schema is not None
+        # With the records of a folder together, each folder gets few files.
+        if by and format_:
+            keyed = ends.ByColumns({"groups": by}, names or getattr(schema, "names", ()), by, False, keeps_rows)
+            flow, flags["partition_by"] = steps.ordered(Flow(flow, (keyed,))), by
+        elif by:
+            keyed_lines = Flow(flow, (each.AsFolders(*by), each.SortKeyed(operator.itemgetter(0))))
+            flow, flags["split_by_key"] = steps.ordered(keyed_lines), True
+        flow = flow if parts is None else steps.in_parts(flow, at_least(1, parts, "the number of parts"), keeps_rows)
+        if schema is not None:
+            flow, names = Flow(flow, (batches.Cast(storable(schema), names),)), []
+        route = {"table": {"columns": names, "compress": flags["compress"]}}
+        sink = ends.AsRows(route, names, (), True, format_ != "parquet") if format_ else each.AsLines()
+        own = folder if action.place._cluster else located(folder)
+        output = places.flags(output=own, output_format=format_, empty_column=names or getattr(schema, "names", None), **flags)
+        self._run(action, sink, output=output, flow=flow)
+        if action.job and action.place._detaches:
+            return Detached(action.place, action.job)
+        return Result(written(folder, format_, bool(by)), self.counters, self.bad_records, self.profile, self._skipped, action.job)
+
+    @without_our_frames
+    def write_text(
+        self,
+        path: Path,
+        *,
+        parts: int | None = None,
+        partition_by: str | None = None,
+        overwrite: bool = False,
+        compress: Codec | None = None,
+    ) -> Result:
+        r"""Writes a line for each record to a new folder: for a pair its key, a tab and its value.
+
+        Args:
+            path: As for `write_parquet`.
+            parts: The number of files. By default each task writes one.
+            partition_by: A name. The records must then be pairs, and the values of each key go to a folder `NAME=key`.
+            overwrite: Whether to replace the output of an earlier job.
+            compress: The codec of the files.
+
+        Examples:
+            >>> gm.from_list([("ann", 5), ("bo", 2)]).write_text("amounts").output.collect()
+            ['ann\t5', 'bo\t2']
+        """
+        if not isinstance(partition_by, (str, type(None))):
+            raise TypeError(f"partition_by of write_text must be one name for the keys of pairs, not {partition_by!r}")
+        return self._write(path, None, None, parts, partition_by, overwrite=overwrite, compress=compress)
+
+    @without_our_frames
+    def write_json(
+        self,
+        path: Path,
+        columns: Sequence[str] | None = None,
+        *,
+        schema: Any = None,
+        parts: int | None = None,
+        partition_by: Names = None,
+        overwrite: bool = False,
+        compress: Codec | None = None,
+    ) -> Result:
+        """Writes a line of JSON for each record to a new folder.
+
+        Args:
+            path: As for `write_parquet`.
+            columns: As for `write_parquet`.
+            schema: As for `write_parquet`.
+            parts: The number of files. By default each task writes one.
+            partition_by: As for `write_parquet`.
+            overwrite: Whether to replace the output of an earlier job.
+            compress: The codec of the files.
+
+        Examples:
+            >>> gm.from_list([("ann", 5)]).write_json("amounts", ["user", "amount"], compress="gzip").output.collect()
+            [{'user': 'ann', 'amount': 5}]
+        """
+        return self._write(path, "jsonl", columns, parts, partition_by, schema, overwrite=overwrite, compress=compress)
+
+    @without_our_frames
+    def write_csv(
+        self,
+        path: Path,
+        columns: Sequence[str] | None = None,
+        *,
+        schema: Any = None,
+        parts: int | None = None,
+        partition_by: Names = None,
+        overwrite: bool = False,
+        compress: Codec | None = None,
+        escape_formulas: bool = False,
+    ) -> Result:
+        """Writes a row of CSV for each record to a new folder. Each file has a header.
+
+        Args:
+            path: As for `write_parquet`.
+            columns: As for `write_parquet`.
+            schema: As for `write_parquet`.
+            parts: The number of files. By default each task writes one.
+            partition_by: As for `write_parquet`.
+            overwrite: Whether to replace the output of an earlier job.
+            compress: The codec of the files.
+            escape_formulas: Whether to put ' before text that a spreadsheet would take for a formula.
+
+        Examples:
+            >>> result = gm.from_list([("ann", 5), ("bo", 2)]).write_csv("amounts", ["user", "amount"], parts=1)
+            >>> print(open("amounts/part-00000.csv").read(), end="")
+            user,amount
+            ann,5
+            bo,2
+        """
+        flags = {"overwrite": overwrite, "compress": compress, "escape_formulas": escape_formulas}
+        return self._write(path, "csv", columns, parts, partition_by, schema, **flags)
+
+    @without_our_frames
+    def write_parquet(
+        self,
+        path: Path,
+        columns: Sequence[str] | None = None,
+        *,
+        schema: Any = None,
+        parts: int | None = None,
+        partition_by: Names = None,
+        overwrite: bool = False,
+        compress: Codec | None = None,
+    ) -> Result:
+        """Writes a row of Parquet for each record to a new folder. The folder appears when it is complete.
+
+        Args:
+            path: The folder, also as the URL of a bucket.
+            columns: Names the items of tuples, or chooses among the fields of dictionaries, dataclasses and named tuples. Without it, a
+                pair has the columns `key` and `value`, and a single value the column `value`.
+            schema: A schema of pyarrow, which chooses the columns and their types. By default the values decide.
+            parts: The number of files, or the most in each folder of `partition_by`. By default each task writes one.
+            partition_by: Columns whose values become folders, as in `year=2026`.
+            overwrite: Whether to replace the output of an earlier job.
+            compress: "zstd" or "gzip" in place of Snappy.
+
+        Examples:
+            >>> sales = gm.from_list([{"item": "rye", "year": 2025}, {"item": "oats", "year": 2026}])
+            >>> result = sales.write_parquet("sales", partition_by="year")
+            >>> gm.read_parquet("sales/year=2026").collect()
+            [{'item': 'oats', 'year': 2026}]
+        """
+        return self._write(path, "parquet", columns, parts, partition_by, schema, overwrite=overwrite, compress=compress)

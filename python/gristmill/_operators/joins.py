@@ -1,0 +1,58 @@
+"""The operators of a join by the names of columns. The program finds the matches: see code/src/python/input/join."""
+
+from __future__ import annotations
+
+from typing import Any, Iterator
+
+from gristmill._codec.tables import fields_of
+from gristmill._codec.values import unpickled
+from gristmill._operators.base import Beginning
+from gristmill._operators.ends import ByColumns
+from gristmill._task.writer import Record, Records
+
+
+class Side(ByColumns):
+    """Ends a side. The program cannot see the fields of a row that is pickled, so new names also get a pair without a key."""
+
+    def __init__(self, keys: list[str]) -> None:
+        super().__init__({"side": keys}, (), keys)
+        self.names: set[str] = set()
+
+    def apply(self, records: Records) -> Iterator[Record]:
+        names = self.names
+        for pair in super().apply(record if type(record) is dict else fields_of(record) for record in records):
+            if not names.issuperset(record := pair[1]):
+                if not all(type(name) is str for name in record):
+                    raise TypeError(f"the columns of a join need text for their names, unlike {list(record)}")
+                names.update(record)
+                yield None, dict.fromkeys(record)
+            yield pair
+
+
+class JoinRows(Beginning):
+    """Passes on the rows and tables that the program has joined, and joins dictionaries as `ByName` in code/src/python/plan/join.rs does."""
+
+    gives_tables = True
+
+    def __init__(self, how: str, left: list[str], right: list[str], suffix: str) -> None:
+        self.how, self.keys, self.suffix = how, [left, right], suffix
+        self.shared = {name for name, other in zip(left, right) if name == other}
+
+    def description(self) -> dict[str, object]:
+        return {"keys": self.keys, "keeps": [self.how in (side, "full") for side in ("left", "right")], "suffix": self.suffix}
+
+    def apply(self, found: Records) -> Iterator[Record]:
+        for _, row, *matches in found:
+            yield self.joined(row, *unpickled(*matches)) if matches else row
+
+    def joined(self, left: dict[str, Any], right: dict[str, Any]) -> dict[str, Any]:
+        row = dict(left)
+        for name, cell in right.items():
+            if name in self.shared:
+                # Only a left row without a match lacks its key.
+                row[name] = cell if self.how == "right" or left.get(name) is None else left[name]
+            elif (own := name + self.suffix if name in left else name) in row:
+                raise ValueError(f"the join would give a row two columns {own!r}; rename one, or choose another suffix")
+            else:
+                row[own] = cell
+        return row

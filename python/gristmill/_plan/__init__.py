@@ -1,0 +1,1 @@
+"""The graph of a Dataset, its plan, and the jobs that an action runs."""

@@ -1,0 +1,38 @@
+"""Finds the columns of a Dataset without its rows, if Parquet files decide them."""
+
+from __future__ import annotations
+
+from dataclasses import replace
+
+from gristmill._operators.base import Operator
+from gristmill._operators.columns import Projection, WithColumn
+from gristmill._operators.joins import JoinRows, Side
+from gristmill._plan.graph import Files, Flow, Step, flows_of
+
+
+def only_chooses(operator: Operator) -> bool:
+    """Whether the rows that it passes on certainly have the columns that they had."""
+    adds_column = isinstance(operator, WithColumn) or bool(operator.paid and operator.paid.column)
+    return operator.is_beginning or bool(operator.end) or (operator.takes_views and operator.is_proven() and not adds_column)
+
+
+def without_rows(last: Flow) -> Flow | None:
+    """A flow with the same columns and no rows. None unless all its columns come from Parquet files."""
+    made: dict[Flow, Flow] = {}
+    for flow in flows_of(last):
+        source, parents = flow.source, tuple(made[parent] for parent in flow.parents())
+        if isinstance(source, Files) and flow.is_table:
+            made[flow] = Flow(replace(source, settings={**source.settings, "has_no_rows": True}), flow.operators, is_table=True)
+        elif not (parents and all(map(only_chooses, flow.operators))):
+            return None
+        elif isinstance(source, Step) and source.reduce and not isinstance(source.reduce, JoinRows):
+            return None
+        elif len(parents) > 1 and isinstance(source, Step):
+            made[flow] = Flow(replace(source, parents=parents), flow.operators)
+        else:
+            made[flow] = (
+                Flow(parents[0], kept)
+                if (kept := tuple(one for one in flow.operators if isinstance(one, (Projection, Side))))
+                else parents[0]
+            )
+    return made[last]

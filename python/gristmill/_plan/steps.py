@@ -1,0 +1,27 @@
+"""Makes the flows that begin with a shuffle."""
+
+from __future__ import annotations
+
+from typing import Any, Callable
+
+from gristmill._operators import each, ends, groups, joins
+from gristmill._plan.captures import Given
+from gristmill._plan.graph import VALUES, Flow, Step
+
+
+def by_key(name: str, pairs: Flow, reduce: Callable[..., Any], given: Given | None = None) -> Flow:
+    return Flow(Step(name, (pairs,), groups.Reduce(reduce)), (), given)
+
+
+def ordered(pairs: Flow, descends: bool | list[bool] = False) -> Flow:
+    """The values of these pairs in the order of their keys."""
+    return Flow(Step("sort_by", (pairs,), descends=descends), (each.Sorted(descends),))
+
+
+def in_parts(flow: Flow, parts: int, keeps_rows: bool = True) -> Flow:
+    return Flow(Step("repartition", (Flow(flow, (ends.Store("rows", (), (), True, keeps_rows),)),), parts=parts), (VALUES,))
+
+
+def joined(name: str, sides: tuple[Flow, Flow], join: joins.JoinRows) -> Flow:
+    parents = tuple(Flow(flow, (joins.Side(keys),)) for flow, keys in zip(sides, join.keys))
+    return Flow(Step(name, parents, join, join.how), (VALUES,), is_table=any(flow.is_table for flow in sides))

@@ -1,0 +1,143 @@
+"""Joins by the names of columns, and groups of rows, for tables and for dictionaries."""
+
+from __future__ import annotations
+
+import itertools
+import math
+from dataclasses import dataclass
+from datetime import date
+from decimal import Decimal
+from typing import Any
+
+import gristmill as gm
+import numpy as np
+import pyarrow as pa
+import pyarrow.parquet as pq
+import pytest
+from operations import joined_rows
+from test_batches import read, same, typed
+
+pytestmark = pytest.mark.filterwarnings("error::gristmill.GristmillWarning")
+HOWS = {"inner": "join", "left": "left_join", "right": "right_join", "full": "full_join"}
+ORDERS = [{"user": user, "day": date(2026, 1, 1 + n % 2), "note": f"o{n}"} for n, user in enumerate([1, 2, 2, None, 5, 1, 2])]
+USERS = [{"note": f"u{n}", "user": user, "day": date(2026, 1, 1), "score": n / 2} for n, user in enumerate([2, 1, None, 2, 9])]
+
+
+def ordered(rows: Any) -> list[str]:
+    return sorted(map(repr, rows))
+
+
+@pytest.mark.parametrize("how", HOWS)
+def test_tables_and_dictionaries_join_alike(place: str, how: str) -> None:
+    forms = [(gm.from_list(rows, parts=2), gm.from_list(pa.Table.from_pylist(rows), parts=2)) for rows in (ORDERS, USERS)]
+    for (left, right), keys in zip(itertools.product(*forms), itertools.cycle([["user"], ["user", "day"], ["user", "day"]])):
+        assert ordered(getattr(left, HOWS[how])(right, keys)) == ordered(joined_rows(ORDERS, USERS, keys, how))
+
+
+@pytest.mark.parametrize("how", HOWS)
+@pytest.mark.parametrize("is_table", [True, False])
+def test_the_columns_of_a_table_come_out_whole(how: str, is_table: bool) -> None:
+    levels = pa.DictionaryArray.from_arrays(pa.array([n % 2 + 1 for n in range(60)], pa.int8()), ["low", "mid", "high"], ordered=True)
+    table = typed(60).append_column(pa.field("level", levels.type, metadata={"unit": "m"}), levels).replace_schema_metadata({"geo": "{}"})
+    pq.write_table(table, "in.parquet", row_group_size=25)
+    others = [{"n": n, "text": str(n)} for n in range(30, 90)]
+    other = gm.from_list(pa.Table.from_pylist(others) if is_table else others)
+    getattr(other, HOWS[how])(gm.read_parquet("in.parquet"), left_on="n", right_on="id").write_parquet("out")
+    got = read("out")
+    assert len(got) == {"inner": 30, "full": 90}.get(how, 60) and got.schema.metadata == {b"geo": b"{}"}
+    own = got.filter(got["id"].is_valid()).sort_by("id").drop_columns(["n", "text"])
+    assert own.equals(table.slice(0 if how in ("right", "full") else 30)) and own.schema.field("level").metadata == {b"unit": b"m"}
+
+
+@dataclass
+class User:
+    id: Any
+    tags: Any
+
+
+@pytest.mark.parametrize("how", ["left", "full"])
+def test_values_that_arrow_would_change_stay_as_they_are(how: str, capsys: pytest.CaptureFixture[str]) -> None:
+    left = gm.from_list(pa.table({"id": pa.array([1, 2, 3, 4], pa.int8())}))
+    right = gm.from_list([User(1.0, {"a"}), {"id": Decimal(2), "pair": (1, 2.5)}, {"id": True, "tags": np.ones(1), "more": b"x"}])
+    wanted = [{"id": 1, "tags": {"a"}}, {"id": 2, "pair": (1, 2.5)}, {"id": 1, "tags": np.ones(1), "more": b"x"}]
+    wanted += [{"id": n, "tags": None, "pair": None, "more": None} for n in (3, 4)]
+    assert ordered(getattr(left, HOWS[how])(right, "id")) == ordered(wanted)
+    assert "loses their types" in capsys.readouterr().err
+
+
+@pytest.mark.one_version
+def test_large_sides_are_sorted_and_a_frequent_key_goes_to_disk() -> None:
+    n, frequent = 1_300_000, 400_000
+    ids = np.arange(n)
+    left, right = pa.table({"id": ids, "a": ids * 2}), pa.table({"id": np.where(ids < frequent, 7, ids + n // 2), "b": ids})
+    with gm.local(threads=2, memory="256MiB"):
+        data = gm.from_list(left).union(gm.from_list(left.slice(7, 1))).left_join(gm.from_list(right), "id")
+        got = data.to_arrow()
+    wanted = pa.concat_tables([left, left.slice(7, 1)]).join(right, "id")
+    assert got.sort_by([("id", "ascending"), ("b", "ascending")]).equals(wanted.sort_by([("id", "ascending"), ("b", "ascending")]))
+
+
+@pytest.mark.parametrize("how", ["inner", "full"])
+def test_a_row_may_have_many_matches_and_feed_any_step(how: str) -> None:
+    left, right = gm.from_list(pa.table({"k": [1] * 3, "a": range(3)})), gm.from_list(pa.table({"k": [1] * 30_000, "b": range(30_000)}))
+    data = getattr(left, HOWS[how])(right, "k")
+    assert data.count() == 90_000 and len(data.take(5)) == 5
+    assert data.filter(lambda row: row["b"] < 2).with_column("c", lambda row: row["a"]).join(left, "a").count() == 6
+    assert data.map_batches(same, format="pyarrow").union(data).map(lambda row: row["b"]).sum() == 6 * sum(range(30_000))
+
+
+def test_an_empty_side_still_has_its_columns() -> None:
+    pq.write_table(table := typed(5), "in.parquet")
+    data, ids = gm.read_parquet("in.parquet"), gm.from_list([{"id": 9}])
+    assert ids.left_join(data.filter(lambda row: row["id"] > 9), "id").collect() == [{**dict.fromkeys(table.schema.names), "id": 9}]
+    assert ids.full_join(gm.from_list([]), "id").collect() == [{"id": 9}] == gm.from_list([]).right_join(ids, "id").collect()
+    data.join(gm.from_list(pa.table({"id": [9], "n": pa.array([1], pa.int8())})), "id").write_parquet("out")
+    assert read("out").equals(table.slice(0, 0).append_column("n", pa.array([], pa.int8())))
+
+
+@pytest.mark.parametrize("form", [list, pa.Table.from_pylist])
+def test_mistakes_are_named(form: Any, capsys: pytest.CaptureFixture[str]) -> None:
+    data = gm.from_list(form([{"id": 1, "a": 2, "a_right": 3}]))
+    with pytest.raises(KeyError, match="no column 'key', but 'id'"):
+        data.join(data, "key").count()
+    with pytest.raises((ValueError, gm.JobError), match="two columns 'a_right'.*another suffix"):
+        data.join(data, "id").count()
+    for method in (data.join, data.full_join):
+        method(gm.from_list(form([{"id": "1"}])), "id").count()
+        assert "no match between keys of the types number and str" in capsys.readouterr().err
+    for options, message in (({"on": "id", "how": "left"}, "use left_join"), ({"left_on": "id"}, "both left_on and right_on")):
+        with pytest.raises(TypeError, match=message):
+            data.join(data, **options)
+
+
+@pytest.mark.parametrize("keys", [3, 700])
+def test_a_group_has_all_its_rows_in_order_and_keeps_their_types(place: str, keys: int) -> None:
+    table = typed(3000).append_column("key", pa.array([n % keys or None for n in range(3000)], pa.int16()))
+    pq.write_table(table, f"{place}/in.parquet", row_group_size=700)
+    groups = gm.read_parquet(f"{place}/in.parquet").group_by("key")
+    groups.map_groups(same, format="pyarrow").write_parquet(f"{place}/out")
+    assert read(f"{place}/out").equals(table.take(sorted(range(3000), key=lambda n: n % keys)))
+    wanted = [list(range(key, 3000, keys)) for key in range(keys)]
+    assert groups.map_groups(lambda batch: [batch["id"].tolist()], format="numpy").collect() == wanted
+
+
+def test_a_group_may_mix_tables_and_dictionaries() -> None:
+    table = pa.table({"k": [1.0, math.nan] * 20, "n": range(40)})
+    data = gm.from_list(table, parts=1).union(gm.from_list([{"k": 1, "n": 40}, {"k": math.nan, "n": 41}])).union(gm.from_list(table[:2]))
+    wanted = [[*range(first, 42, 2), first] for first in (0, 1)]
+    assert data.group_by("k").map_groups(lambda frame: [list(frame["n"])], format="pandas").collect() == wanted
+    assert data.group_by(lambda row: row["n"] % 2).map_groups(lambda rows: [[row["n"] for row in rows]]).collect() == wanted
+
+
+@pytest.mark.parametrize("options", [{}, {"concurrency": 2}])
+def test_a_group_is_skipped_as_a_whole(options: Any) -> None:
+    rows = [{"k": n % 2, "n": n} for n in range(5)]
+    data = gm.from_list(rows).group_by("k").map_groups(lambda own: [1 / (3 - len(own))], on_error="skip", **options)
+    assert data.collect() == [1.0] and [one["record"] for one in data.skipped] == [rows[::2]]
+
+
+@pytest.mark.one_version
+def test_no_group_is_cut_between_tasks() -> None:
+    ids = np.arange(3_000_000)
+    data = gm.from_list(pa.table({"k": ids % 5, "n": ids, "m": ids})).group_by("k")
+    assert data.map_groups(lambda batch: [len(batch)], format="pyarrow").collect() == [600_000] * 5
