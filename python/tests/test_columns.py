@@ -7,6 +7,7 @@ import functools
 import json
 import operator
 import os
+import sys
 import time
 from collections import UserDict
 from datetime import date, datetime
@@ -14,7 +15,6 @@ from decimal import Decimal
 from pathlib import Path
 from typing import Any, Callable
 
-import duckdb
 import gristmill as gm
 import numpy as np
 import pandas as pd
@@ -115,6 +115,39 @@ def test_a_function_gets_only_the_columns_that_it_reads(monkeypatch: pytest.Monk
     assert decoded == {"id", "small"}
     data.explain()
     assert "in.parquet -> columns id, s, small -> filter is_even" in capsys.readouterr().out
+
+
+@pytest.mark.parametrize("kind", ["parquet", "json"])
+def test_a_map_gets_only_the_fields_that_it_reads(place: str, kind: str) -> None:
+    def inverse(row: Any) -> Any:
+        time.sleep(0.002 * (row["n"] > 19_000))
+        # The proof does not follow a call, so this one sees the row.
+        return 1 / (row["n"] - 19_900), row.get("none", 0), fields_of_caller()
+
+    def fields_of_caller() -> list[str]:
+        return list(sys._getframe(1).f_locals["row"])
+
+    rows = [{"text": f"{n:040}", "n": n, "items": [n]} for n in range(20_000)]
+    getattr(gm.from_list(rows, parts=1), f"write_{kind}")(f"{place}/in")
+    data = getattr(gm, f"read_{kind}")(f"{place}/in")
+    assert data.filter(lambda row: row["items"][0] % 2).map(inverse).take(1) == [(1 / -19_899, 0, ["n", "items"])]
+    with pytest.raises(ZeroDivisionError) as raised:
+        data.map(inverse).count()
+    assert raised.value.record == rows[19_900]  # type: ignore[attr-defined]
+    with pytest.raises(KeyError) as missing:
+        data.flat_map(lambda row: row["other"]).count()
+    assert missing.value.record in rows  # type: ignore[attr-defined]
+
+
+@pytest.mark.one_version
+def test_a_column_of_batches_needs_only_the_columns_that_it_reads() -> None:
+    # Polars cannot hold the first column.
+    data = gm.from_list(pa.table({"wide": pa.array([Decimal(10**60)], pa.decimal256(70, 0)), "n": [2]}))
+    for options in ({}, {"retries": 1}):
+        assert data.with_column("n", lambda frame: frame["n"] * 2, format="polars", **options).first() == {"wide": 10**60, "n": 4}
+    with pytest.raises(KeyError) as raised:
+        data.with_column("m", lambda batch: batch["n"] + batch["m"], format="numpy").count()
+    assert list(raised.value.record) == ["wide", "n"]  # type: ignore[attr-defined]
 
 
 @pytest.mark.parametrize("options", [{}, {"retries": 1}])
@@ -310,8 +343,11 @@ def test_the_schema_of_files_needs_none_of_their_rows(place: str) -> None:
     assert gm.from_list([{"a": None}, {"a": 1, "b": "x"}]).schema() == pa.schema([("a", pa.int64()), ("b", pa.string())])
 
 
+@pytest.mark.one_version
 @pytest.mark.parametrize("compress", [None, "gzip", "zstd"])
 def test_categories_keep_their_order(compress: Any) -> None:
+    import duckdb
+
     names = ["low", "unused", "mid", "high"]
     cells = ["high"] * 600 + ["mid", None, "low", "high"] * 6000
     frame = pd.DataFrame({"level": pd.Categorical(cells, names, True), "kind": pd.Categorical(cells, names), "n": range(len(cells))})
@@ -379,6 +415,14 @@ def test_partitions_come_back_with_their_types(is_table: bool) -> None:
         assert gm.read_parquet("out0", ["n"], filters=[(name, "=", value)]).collect() == [{"n": 2 if name == "name" else 0}]
     os.rename("out0/flag=true", "out0/flag=maybe")
     assert gm.read_parquet("out0/flag=maybe").first()["flag"] == "maybe"
+
+
+@pytest.mark.one_version
+def test_a_wide_table_is_written_whole() -> None:
+    columns = {f"c{n}": np.arange(9000) + n for n in range(1000)}
+    table = pa.table({**columns, "kind": pa.array(["b", "a"] * 4500).dictionary_encode(), "nested": [{"a": 1, "b": [2]}] * 9000})
+    gm.from_list(table, parts=1).write_parquet("out", parts=1)
+    assert read("out").equals(table) and pq.read_metadata(files("out")[0]).num_row_groups == 2
 
 
 def test_wide_decimals_sort_and_match_as_in_python() -> None:

@@ -17,8 +17,8 @@ from typing import Callable, Iterator
 import gristmill as gm
 import pytest
 from conftest import CONNECT, SEED, chance_for
-from operations import LOSES, TRANSFORMATIONS, shown
-from programs import Program, Seen, differences, drawn, run, smaller, write_sources
+from operations import LOSES, OF_ROWS, TRANSFORMATIONS, shown
+from programs import Program, Seen, Step, differences, drawn, run, smaller, write_sources
 
 PROGRAMS = int(os.environ.get("GRISTMILL_PROGRAMS", 40))
 # This many programs run one after the other in each place, so that they can reuse its interpreters.
@@ -101,6 +101,16 @@ def test_random_programs_give_the_same_everywhere(start: int, store: Path, monke
                 found = results(place, program, folders[number])
             if own := next(differences(program, first.setdefault(number, found), found), None):
                 pytest.fail(f"program {start + number} of seed {SEED}, {shrunk(program, place, own)}", pytrace=False)
+
+
+@pytest.mark.each_version
+def test_rows_are_the_same_with_and_without_the_proof_of_their_columns() -> None:
+    names = chance_for("proof").sample(sorted(OF_ROWS), len(OF_ROWS))
+    for start, kind in zip(range(0, len(names), 3), itertools.cycle(["parquet", "parquet", "json"])):
+        sources = [Step(kind, (), 40, tuple((name, is_hidden) for name in names[start : start + 3])) for is_hidden in (False, True)]
+        programs = [Program((source,), (("collect", 0),)) for source in sources]
+        proven, hidden = (results("1 thread", program, prepared(program)) for program in programs)
+        assert [*differences(programs[0], proven, proven), *differences(programs[1], proven, hidden)] == [], programs[0]
 
 
 @pytest.mark.parametrize("name", sorted(TRANSFORMATIONS))

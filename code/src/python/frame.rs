@@ -102,7 +102,8 @@ numbered! {
         Batch,
         /// Rows of the output as a view of a batch: see `output/views.rs`.
         View,
-        /// Asks for the content of a view, after a byte that says whether as Arrow. The program then holds back all input until `Resume`.
+        /// Asks for the content of a view, after a byte that says whether as Arrow. For JSON, it has only the number of a block (64 bits).
+        /// The program then holds back all input until `Resume`.
         Fetch,
         /// A bad record: its offset (64 bits), the length of the reason (32 bits), the reason, and the record.
         Bad,

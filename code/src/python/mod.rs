@@ -151,8 +151,10 @@ pub fn fuzz(bytes: &[u8]) {
         let to = &mut input::router::Router::new(Takes::Rows, Default::default());
         let _ = joiner.push(bytes, to, &mut Vec::new()).and_then(|_| joiner.finish(to, &mut Vec::new()));
     }
-    for (takes, columns) in [(Takes::Rows, vec![]), (Takes::Nothing, vec![]), (Takes::Tables, vec!["a".into()])] {
+    for takes in [Takes::Rows, Takes::Nothing, Takes::Tables, Takes::Views] {
         let to = &mut input::router::Router::new(takes, Default::default());
+        let columns = if takes == Takes::Tables { vec!["a".into()] } else { Vec::new() };
+        to.reads = Some(vec!["a".into()]);
         let _ = input::json::JsonRows::new(u64::MAX, columns).push(bytes, to, &mut Vec::new());
     }
     let _ = output::rows::rows_of_frame(bytes);

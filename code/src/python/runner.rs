@@ -143,7 +143,7 @@ impl Functions {
         let (flags, pass) = (&self.file.flags, self.pass.as_ref());
         let plan = self.file.plan_path();
         let (reads_pairs, rows, pairs) = (self.reads_pairs(), self.rows.writes, self.pairs);
-        let (Route { takes, reads, end, .. }, read) = (self.route(attempt.stage), self.read());
+        let (Route { takes, reads, end, keeps_empty, .. }, read) = (self.route(attempt.stage), self.read());
         let compress = if let End::Table { compress: Some(name), .. } = &end { name.parse().ok() } else { None };
         let is_last = attempt.stage == Stage::Reduce || attempt.reduces == 0;
         let outlet = Outlet::new(end, flags.rows.encoder(compress).filter(|_| rows && is_last), attempt.task);
@@ -167,7 +167,7 @@ impl Functions {
             self.joining(),
             outlet,
         );
-        feeder.router.reads = reads;
+        (feeder.router.reads, feeder.router.keeps_tables) = (reads, keeps_empty);
         feeder
     }
 

@@ -31,6 +31,8 @@ use crate::task::{self, MapTask, Object, Objects, PartOutput, Range, TaskPlan};
 /// Bytes of memory that a writer of Parquet may take. The job's memory bounds how many run at once.
 const WRITER_BYTES: u64 = 160 << 20;
 
+const EMPTY_TEXT: &str = "empty text has no folder of its own, as in Spark; other tools read it as a missing value";
+
 /// The job of the pass.
 pub(super) struct Parts {
     pub(super) format: OutputFormat,
@@ -79,6 +81,7 @@ impl Parts {
             is_empty,
             left_out,
             of_folders,
+            has_told: std::sync::Once::new(),
             compress,
             escapes_formulas,
             scratch,
@@ -100,6 +103,9 @@ impl Parts {
         for stored @ (name, _) in rows {
             let part = open(stored)?;
             for (folder, ranges) in folders::of_part(part.bytes(), &self.flags.partition_by, self.format)? {
+                if !(folder.ends_with('/') || table.left_out.is_empty()) {
+                    table.has_told.call_once(|| table.context.observer.note(EMPTY_TEXT));
+                }
                 self.add_file((&folder, number), table, Rows::Ranges(name, &*part, &ranges), files)?;
             }
         }

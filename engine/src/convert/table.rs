@@ -81,6 +81,8 @@ pub(super) struct Table<'t> {
     /// The columns of rows that the files do not have.
     pub(super) left_out: &'t [String],
     pub(super) of_folders: Option<Layout>,
+    /// For the note about empty text in such a column.
+    pub(super) has_told: std::sync::Once,
     pub(super) compress: Option<Compression>,
     pub(super) escapes_formulas: bool,
     pub(super) scratch: &'t dyn Scratch,

@@ -8,6 +8,7 @@ from typing import Any, Callable, Iterator, NamedTuple
 from gristmill._codec.batches import formatted
 from gristmill._codec.results import of_batch
 from gristmill._codec.tables import fields_of, items_of
+from gristmill._program.subscripts import fields_read
 from gristmill._program.values import shown
 from gristmill._task.writer import Record, Records, UserFunction
 
@@ -59,7 +60,11 @@ class Function(NamedTuple):
         return METHODS[self.method] if self.column is None else lambda record, made: ({**fields_of(record), self.column: made},)
 
     def argument_of(self, record: Record) -> Any:
-        return formatted(record, self.format) if self.is_batched else as_pair(record)[1] if self.method == "map_values" else record
+        if not self.is_batched:
+            return as_pair(record)[1] if self.method == "map_values" else record
+        # A column needs only the columns that its function reads. Giving the others another format would cost time.
+        reads = fields_read(self.call) if self.column is not None and type(record) is not list and self.format != "list" else None
+        return formatted(record.select([name for name in record.schema.names if name in reads]) if reads else record, self.format)
 
 
 def as_pair(record: Record) -> tuple[Any, Any]:

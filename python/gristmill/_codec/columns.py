@@ -69,3 +69,17 @@ def lists_of_rows(content: memoryview) -> Iterator[list[dict[str, Any]]]:
     rows, make, most = zip(*columns) if columns else repeat((), n), maker(len(names)), CELLS // (len(names) + 1) + 1
     while made := make(islice(rows, most), *names):
         yield made
+
+
+def spans_in(data: bytes | memoryview) -> Iterator[tuple[int, int]]:
+    """Start and length of each record in a frame."""
+    at = 0
+    while at < len(data):
+        (length,) = struct.unpack_from("<I", data, at)
+        yield at + 4, length
+        at += 4 + length
+
+
+def pickled_lists(content: memoryview) -> Iterator[list[Any]]:
+    """The rows of a frame that has them as rows."""
+    return (pickle.loads(content[start : start + size]) for start, size in spans_in(content))

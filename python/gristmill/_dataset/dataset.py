@@ -721,7 +721,11 @@ def by_columns(given: Names, end: str = "keys") -> Operator:
 
 def files(kind: str, paths: Paths, format_: str | None, **settings: Any) -> Dataset[Any]:
     return Dataset(
-        Flow(Files(kind, listed(paths), os.getcwd(), format_, settings), (each.Read(kind == "parquet"),), is_table=kind == "parquet")
+        Flow(
+            Files(kind, listed(paths), os.getcwd(), format_, settings),
+            (each.Read(kind == "parquet", kind == "json" and not settings.get("columns")),),
+            is_table=kind == "parquet",
+        )
     )
 
 

@@ -22,7 +22,11 @@ class Operator(Writer):
     is_beginning = False
     # Whether it may give tables. Whether it only chooses rows or changes their columns, and so can follow an `Open`.
     gives_tables = takes_views = False
-    # For those: whether it calls a function, and whether it ends its task after some rows.
+    # Whether it makes other records of rows. It may be the last after an `Open`, if the columns that it reads are proven.
+    maps_rows = False
+    # For a `Beginning`: whether its records may be objects of JSON, of which the program can leave out fields.
+    gives_json = False
+    # For those that take views: whether it calls a function, and whether it ends its task after some rows.
     calls = stops = False
     # The preferred number of rows in a table, if it takes tables.
     batch_rows: int | None = None
@@ -57,7 +61,7 @@ class Operator(Writer):
         operator = type(self)(*self.arguments)
         operator.task, operator.out, operator.cursor = task, out, task.cursor
         operator.begin()
-        if task.cursor and self.takes_views:
+        if task.cursor and (self.takes_views or self.maps_rows):
             task.cursor.operators.insert(0, operator)
         return operator
 

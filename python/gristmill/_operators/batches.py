@@ -165,8 +165,14 @@ class MapBatches(Each):
         for batch in batches:
             if type(batch) is Empty:
                 yield from columns_for(self.function, batch.batch, self.task.scope)
-            else:
-                yield from results_of(batch, awaited(function(record := formatted(batch, self.function.format)), True))  # noqa: F841
+                continue
+            try:
+                made = awaited(function(record := self.function.argument_of(batch)), True)
+            except Exception:
+                if self.function.column is not None:
+                    record = formatted(batch, self.function.format)  # noqa: F841
+                raise
+            yield from results_of(batch, made)
 
 
 def columns_for(function: Function, empty: Table, scope: Scope) -> list[Whole]:

@@ -30,8 +30,9 @@ class Read(Beginning):
 
     takes = "records"
 
-    def __init__(self, is_parquet: bool) -> None:
+    def __init__(self, is_parquet: bool, is_json: bool = False) -> None:
         self.is_parquet = self.gives_tables = is_parquet
+        self.gives_json = is_json
 
     def apply(self, records: Records) -> Records:
         return records
@@ -81,7 +82,14 @@ class OfRows(Calling):
         return fields_read(self.function) is not None
 
 
-class Map(Calling):
+class Mapping(Calling):
+    maps_rows = True
+
+    def needs(self, later: set[str] | None) -> set[str] | None:
+        return fields_read(self.function)
+
+
+class Map(Mapping):
     def apply(self, records: Records) -> Iterator[Record]:
         function, ready = self.function, READY
         for record in records:
@@ -99,7 +107,7 @@ class Filter(OfRows):
                 yield record
 
 
-class FlatMap(Calling):
+class FlatMap(Mapping):
     resizes = True
 
     def apply(self, records: Records) -> Iterator[Record]:

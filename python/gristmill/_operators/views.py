@@ -1,7 +1,8 @@
 """Lets operators that choose rows or change columns work on views, so that the other columns keep their types.
 
 `with_views` puts an `Open` before each run of such operators. If the run has functions, `Open` gives them rows, and a `Close` after
-them makes a view of the rows that arrive. Records that come from no table pass both unchanged.
+them makes a view of the rows that arrive. Records that come from no table pass both unchanged. A run may also end in a map that provably
+reads only some columns. A `Release` then follows that.
 """
 
 from __future__ import annotations
@@ -27,6 +28,24 @@ MAX_OPEN_BYTES = 64 << 20
 VIEW_BYTES = 2 << 20
 
 
+def columns_read(run: Sequence[Operator]) -> list[str] | None:
+    reads: set[str] | None = set()
+    for one in reversed(run):
+        reads = one.needs(reads)
+    return None if reads is None else sorted(reads)
+
+
+def with_narrow_map(chain: Sequence[Operator]) -> Sequence[Operator]:
+    """Gives the first map of a task only the columns that it reads, if these are proven. Rows of JSON can only be chosen before it."""
+    run = list(takewhile(lambda one: one.takes_views, chain[1:]))
+    own = chain[1 : len(run) + 2]
+    if not (own and own[-1].maps_rows and all(one.is_proven() for one in run)) or (reads := columns_read(own)) is None:
+        return chain
+    if not (chain[0].gives_tables or (chain[0].gives_json and all(type(one).arranged is Operator.arranged for one in run))):
+        return chain
+    return [chain[0], Open(reads, True, False), *own, Release(), *chain[len(own) + 1 :]]
+
+
 def with_views(chain: Sequence[Operator]) -> Iterator[Operator]:
     """Adds an `Open` to each run that gets tables, and that leads to an operator which takes them."""
     rest = deque(chain)
@@ -39,10 +58,7 @@ def with_views(chain: Sequence[Operator]) -> Iterator[Operator]:
         # Rows go up to the last function, or to a limit after it, which must stop the function at the very row.
         has_functions, is_keyed = any(one.calls for one in run), isinstance(taker, WithKeys)
         of_rows = run[: max(n + 1 for n, one in enumerate(run) if one.calls or one.stops)] if has_functions else []
-        reads: set[str] | None = set()
-        for one in reversed(of_rows):
-            reads = one.needs(reads)
-        yield Open(None if reads is None else sorted(reads), has_functions or taker.keeps_rows)
+        yield Open(columns_read(of_rows), has_functions or taker.keeps_rows)
         yield from of_rows
         if has_functions:
             yield Close(all(one.is_proven() for one in of_rows), is_keyed)
@@ -51,11 +67,11 @@ def with_views(chain: Sequence[Operator]) -> Iterator[Operator]:
 
 
 class Open(Beginning):
-    takes_tables = keeps_tables = True
+    takes_tables = True
 
-    def __init__(self, reads: list[str] | None, keeps_rows: bool) -> None:
+    def __init__(self, reads: list[str] | None, keeps_rows: bool, keeps_tables: bool = True) -> None:
         """`reads` are the columns that the functions need, unless they may need any."""
-        self.reads, self.keeps_rows = reads, keeps_rows
+        self.reads, self.keeps_rows, self.keeps_tables = reads, keeps_rows, keeps_tables
         self.label = f"columns {', '.join(reads)}" if reads else ""
 
     def begin(self) -> None:
@@ -109,7 +125,8 @@ class Open(Beginning):
         if isinstance(source, Source) and failed and self.reads is not None and type(row := failed["record"]) is dict:
             columns = self.columns_before(failed["self"], source)
             columns = {name: [row[name]] if name in row else column for name, column in columns.items()}
-            (whole,) = View(source, [number], columns).records(self.task.streams)
+            streams = self.task.streams
+            whole = source.whole_rows(streams)[number] if source.is_json else View(source, [number], columns).records(streams)[0]
             row.clear()
             row.update(whole)
 
@@ -198,3 +215,14 @@ class Close(Operator):
     def flush(self) -> None:
         self.finish_before(None)
         self.out.flush()
+
+
+class Release(Close):
+    """Passes on the results of a map. Its tables stay open only so that an error can have its whole row."""
+
+    def __init__(self) -> None:
+        super().__init__(True, False)
+        self.has_sent = True
+
+    def write(self, records: Records) -> None:
+        self.out.write(records)

@@ -120,7 +120,7 @@ class Action:
 
     def run_job(self, flow: Flow, sink: tuple[Operator, ...], output: list[str] | None, take: int | None) -> Stored:
         cluster = self.place._checked()
-        planner = Planner(flow, sink, self.shares)
+        planner = Planner(flow, sink, self.shares, not self.place._checkpoint)
         self.has_shared |= planner.has_shared
         folder = None if output else (cluster or shared()).path("result")
         arguments, self.reports = output or ["--pairs", f"--output={folder}"], {}

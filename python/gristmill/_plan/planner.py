@@ -15,7 +15,7 @@ from gristmill._client.errors import UsageError
 from gristmill._client.stored import Stored
 from gristmill._operators.base import Operator
 from gristmill._operators.joins import JoinRows
-from gristmill._operators.views import Open, with_views
+from gristmill._operators.views import Open, with_narrow_map, with_views
 from gristmill._plan.captures import Given
 from gristmill._plan.graph import PAIRED, STORED, UNKEYED, VALUES, Files, Flow, Step, flows_of, sampled_from
 
@@ -59,7 +59,7 @@ def route_of(chain: Sequence[Operator]) -> dict[str, object]:
     if len(chain) < 2 or not (chain[0].is_beginning and chain[1].takes_tables):
         return route
     if isinstance(chain[1], Open):
-        return {**route, "takes": "views", "reads": chain[1].reads, "batch_rows": ROWS, "keeps_empty": True}
+        return {**route, "takes": "views", "reads": chain[1].reads, "batch_rows": ROWS, "keeps_empty": chain[1].keeps_tables}
     if rows := chain[1].batch_rows:
         return {**route, "takes": "tables", "batch_rows": rows * max(1, ROWS // rows), "keeps_empty": "end" in route}
     if chain[1].end == "count":
@@ -68,10 +68,11 @@ def route_of(chain: Sequence[Operator]) -> dict[str, object]:
 
 
 class Planner:
-    def __init__(self, last: Flow, sink: tuple[Operator, ...], shares: bool) -> None:
+    def __init__(self, last: Flow, sink: tuple[Operator, ...], shares: bool, narrows: bool = True) -> None:
         """Plans the job that passes the records of a flow through `sink` to its output.
 
-        Without `shares`, the functions of a flow run once for each of its readers.
+        Without `shares`, the functions of a flow run once for each of its readers. Unless it `narrows`, maps get whole rows, by which a
+        checkpoint knows their calls.
         """
         flows = list(flows_of(last))
         readers, sampled = Counter(parent for flow in flows for parent in flow.parents()), sampled_from(flows)
@@ -112,7 +113,7 @@ class Planner:
             # Such a join gives rows. They are the values of pairs only if they are stored.
             join, *fused = self.chains[name]
             self.chains[name] = (join, *(fused[1:] or [STORED]))
-        self.chains = {name: tuple(with_views(chain)) for name, chain in self.chains.items()}
+        self.chains = {name: tuple(with_views(with_narrow_map(chain) if narrows else chain)) for name, chain in self.chains.items()}
         if len(self.described) > MAX_STEPS:
             raise UsageError(f"a job may have {MAX_STEPS} steps, not {len(self.described)}; divide it, as in data = data.cache()", 2)
 

@@ -14,7 +14,7 @@ from itertools import chain
 from typing import Any, Dict, Iterable, List, Mapping, Sequence, Union
 
 from gristmill._codec import arrow
-from gristmill._codec.columns import columns_in, lists_of_rows
+from gristmill._codec.columns import columns_in, lists_of_rows, pickled_lists
 from gristmill._codec.tables import arrow_column
 from gristmill._task.frames import Up
 from gristmill._task.streams import Streams
@@ -27,10 +27,13 @@ Columns = Dict[str, Union[int, List[Any]]]
 class Source:
     """The batch of a view."""
 
-    def __init__(self, reference: int | bytes, names: list[str], length: int, size: int, is_arrow: bool, content: Any) -> None:
-        """`reference` is its number in the program, or else its stream of Arrow. `content` has the columns that functions read."""
-        self.reference, self.names, self.length, self.size = reference, names, length, size
-        self.is_arrow, self.content = is_arrow, content
+    def __init__(self, reference: int | bytes, names: list[str] | None, length: int, size: int, is_arrow: bool, content: Any) -> None:
+        """`reference` is its number in the program, or else its stream of Arrow. `content` has the columns that functions read.
+
+        Without `names` it is a block of JSON, and `content` has pickled rows.
+        """
+        self.reference, self.names, self.length, self.size = reference, names or [], length, size
+        self.is_arrow, self.is_json, self.content = is_arrow, names is None, content
 
     @classmethod
     def of_frame(cls, number: int, frame: memoryview) -> Source:
@@ -46,10 +49,15 @@ class Source:
     def lists(self, reads: Sequence[str] | None = None) -> Iterable[list[Row]]:
         """Decodes the content into new rows. They have at least the columns in `reads`."""
         if not self.is_arrow:
-            return lists_of_rows(self.content)
+            return pickled_lists(self.content) if self.is_json else lists_of_rows(self.content)
         batch = arrow.parsed(self.content)
         batch = batch if reads is None else batch.select([n for n, name in enumerate(batch.schema.names) if name in reads])
         return [batch.to_pylist() if batch.num_columns else [{} for _ in range(self.length)]]
+
+    def whole_rows(self, streams: Streams) -> list[Row]:
+        """Asks the program for the rows of JSON with all their fields."""
+        answer = streams.ask(Up.FETCH, struct.pack("<Q", self.reference))
+        return list(chain.from_iterable(Source.of_frame(0, memoryview(answer)).lists()))
 
     @functools.cached_property
     def originals(self) -> dict[str, Sequence[Any]]:

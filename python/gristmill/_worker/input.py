@@ -5,15 +5,14 @@ from __future__ import annotations
 import functools
 import json
 import marshal
-import pickle
 import re
 import struct
 from itertools import chain, repeat
 from operator import itemgetter, length_hint
-from typing import Any, Callable, Iterable, Iterator, Protocol
+from typing import Any, Callable, Iterable, Protocol
 
 from gristmill._codec import arrow, tags
-from gristmill._codec.columns import lists_of_rows
+from gristmill._codec.columns import lists_of_rows, pickled_lists, spans_in
 from gristmill._codec.keys import restored
 from gristmill._codec.large_group import LargeGroup
 from gristmill._codec.values import unpacked, unpickled
@@ -144,8 +143,7 @@ class Input:
         return memoryview(data)[8 + 4 * n :]
 
     def rows(self, data: bytes) -> None:
-        content = self.content_of(data)
-        self.write_decoded(lambda: (pickle.loads(content[start : start + size]) for start, size in spans_in(content)))
+        self.write_decoded(functools.partial(pickled_lists, self.content_of(data)))
 
     def columns(self, data: bytes) -> None:
         self.write_decoded(functools.partial(lists_of_rows, self.content_of(data)))
@@ -327,12 +325,3 @@ def joined(lists: Iterable[Record]) -> Record:
 
 def all_restored(keys: list[Any]) -> list[Any]:
     return list(map(restored, keys)) if tuple in map(type, keys) else keys
-
-
-def spans_in(data: bytes | memoryview) -> Iterator[tuple[int, int]]:
-    """Start and length of each record in a frame."""
-    at = 0
-    while at < len(data):
-        (length,) = struct.unpack_from("<I", data, at)
-        yield at + 4, length
-        at += 4 + length

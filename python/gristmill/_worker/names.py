@@ -32,7 +32,7 @@ OPERATORS = (
     *(combine.Combine, combine.Aggregate, combine.First, combine.Summary, combine.Count, limits.Head, limits.Replay, limits.Limit),
     *(batches.Batches, batches.MapBatches, batches.Unpack, batches.Cast, chains.Call, views.Open, views.Close, ends.WithKeys),
     *(columns.WithColumn, columns.Select, columns.Drop, columns.Rename, each.Unseen, each.Complete),
-    *(joins.Side, joins.JoinRows, batches.Marked, batches.Groups, batches.Examples),
+    *(joins.Side, joins.JoinRows, batches.Marked, batches.Groups, batches.Examples, views.Release),
 )
 # Functions that operators get as arguments.
 ARGUMENTS = (

@@ -8,6 +8,7 @@ use super::router::Router;
 use crate::python::codec::marshal::{Reader, begin, mark};
 use crate::python::codec::pairs::{self, DAMAGED};
 use crate::python::frame::{self, BATCH, CACHED, Down};
+use crate::python::output::gathered::{Gathered, RECORD};
 
 #[derive(Default)]
 pub(crate) struct DatasetRows {
@@ -18,6 +19,8 @@ pub(crate) struct DatasetRows {
     pairs: Vec<u8>,
     n: usize,
     packed: Unpacker,
+    /// The small batches of a sort into groups. They come before the packed rows.
+    gathered: Gathered,
 }
 
 impl DatasetRows {
@@ -50,15 +53,20 @@ impl DatasetRows {
         }
         let (key, value) = pairs::split(record).ok_or(DAMAGED)?;
         if let Some(stream) = value.strip_prefix(&[mark::BATCH]) {
-            self.give_pairs(to, out).and_then(|()| self.give_packed(to, out))?;
-            return to.batch(&Batch::read_arrow(Reader(stream).sized().ok_or(DAMAGED)?)?, out);
+            let batch = Batch::read_arrow(Reader(stream).sized().ok_or(DAMAGED)?)?;
+            self.give_pairs(to, out)?;
+            if !self.packed.is_empty() || self.gathered.refuses(&batch, RECORD) {
+                self.give_packed(to, out)?;
+            }
+            self.gathered.push(batch);
+            return Ok(());
         }
         if let Some(row) = value.strip_prefix(&[mark::PACKED]) {
             self.give_pairs(to, out)?;
             Reader(row).sized().and_then(|row| self.packed.push(row)).ok_or(DAMAGED)?;
             return if self.packed.is_full() { self.give_packed(to, out) } else { Ok(()) };
         }
-        if !self.packed.is_empty() {
+        if !(self.packed.is_empty() && self.gathered.is_empty()) {
             self.give_packed(to, out)?;
         }
         match &mut self.probe {
@@ -84,7 +92,11 @@ impl DatasetRows {
     }
 
     fn give_packed(&mut self, to: &mut Router, out: &mut Vec<u8>) -> Result<(), String> {
-        self.packed.take(to.merges())?.iter().try_for_each(|batch| to.batch(batch, out))
+        self.gathered
+            .take_whole()
+            .iter()
+            .chain(&self.packed.take(to.merges())?)
+            .try_for_each(|batch| to.batch(batch, out))
     }
 
     /// Passes on the last records. Fails if the dataset ends within one.

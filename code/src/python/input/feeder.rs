@@ -235,6 +235,15 @@ impl Feeder {
         frame::append(Down::End, &[], &mut self.router.frames);
     }
 
+    /// The answer to an [`Up::Fetch`](crate::python::frame::Up::Fetch), and a note for the user.
+    pub(crate) fn fetch(&self, payload: &[u8]) -> Result<(Vec<u8>, Option<&'static str>), String> {
+        let number = payload.try_into().ok().map(u64::from_le_bytes).filter(|_| matches!(self.kind, Kind::Json(_)));
+        match number.and_then(|number| self.router.held.lines(number)) {
+            Some(block) => Ok((JsonRows::whole(block), None)),
+            None => self.router.fetch(payload),
+        }
+    }
+
     /// Takes the records that could not be parsed.
     pub(crate) fn bad_records(&mut self) -> Vec<Bad> {
         match &mut self.kind {

@@ -1,8 +1,8 @@
 //! Turns the input of a task into frames for its interpreter.
 //!
 //! The `feeder` chooses the reader: `csv` and `json` parse rows, `dataset` reads what an earlier step has stored, `probe` joins
-//! that without sorting, and `groups` is for a reducer. The `router` sends `rows` to the interpreter, batches perhaps as
-//! `columns`, or past it if the task has no function. For `views`, a batch stays here.
+//! that without sorting, `groups` is for a reducer, and `join` joins rows by name. The `router` sends `rows` to the interpreter, batches
+//! perhaps as `columns`, or past it if the task has no function. For `views`, a batch stays here.
 
 mod columns;
 mod csv;

@@ -14,7 +14,9 @@ use crate::python::output::views::View;
 use crate::python::plan::Takes;
 
 pub(crate) struct Router {
-    takes: Takes,
+    pub(super) takes: Takes,
+    /// Whether tables reach the outlet as tables, so that their metadata still holds.
+    pub(crate) keeps_tables: bool,
     /// See [`Route::reads`](crate::python::plan::Route::reads).
     pub(crate) reads: Option<Vec<String>>,
     pub(crate) held: Held,
@@ -28,7 +30,8 @@ pub(crate) struct Router {
 
 impl Router {
     pub(crate) fn new(takes: Takes, outlet: Outlet) -> Self {
-        Self { takes, reads: None, held: Held::default(), outlet, frames: Vec::new(), has_fed: false, note: None }
+        let (keeps_tables, reads, held, frames, has_fed, note) = Default::default();
+        Self { takes, keeps_tables, reads, held, outlet, frames, has_fed, note }
     }
 
     /// The frames, for appending one with records.
@@ -93,8 +96,7 @@ impl Router {
     /// Passes on a batch of a dataset.
     pub(crate) fn batch(&mut self, batch: &Batch, out: &mut Vec<u8>) -> Result<(), String> {
         if batch.is_only_metadata() {
-            // It does not describe the rows that a function makes.
-            return if self.takes == Takes::Rows { Ok(()) } else { self.outlet.metadata(batch, out) };
+            return if self.keeps_tables { self.outlet.metadata(batch, out) } else { Ok(()) };
         }
         if self.take_batch(batch, out)? {
             return Ok(());
@@ -116,8 +118,8 @@ impl Router {
         self.outlet.view(&View::read(payload, |number| self.held.get(number))?, out)
     }
 
-    /// The answer to an [`Up::Fetch`](crate::python::frame::Up::Fetch), and a note for the user.
-    pub(crate) fn fetch(&self, payload: &[u8]) -> Result<(Vec<u8>, Option<&'static str>), String> {
+    /// The content of a view, and a note for the user.
+    pub(super) fn fetch(&self, payload: &[u8]) -> Result<(Vec<u8>, Option<&'static str>), String> {
         const INVALID: &str = "its question about a batch is invalid";
         let (as_arrow, view) = payload.split_first().ok_or(INVALID)?;
         let (batch, mut answer) =

@@ -1,4 +1,5 @@
-//! The batches that stay in this program while an interpreter chooses among their rows, or adds columns.
+//! The batches that stay in this program while an interpreter chooses among their rows, adds columns, or maps them. For a map, blocks
+//! of JSON stay too.
 //!
 //! The interpreter gets only the columns that its functions read, and refers to a batch by its number in the task. `output/views.rs`
 //! reads what it returns. The other side is `_task/views.py`.
@@ -15,11 +16,16 @@ use crate::python::frame::Down;
 /// Bytes of batches that may wait for the interpreter to begin with them.
 const WAITING: usize = 8 << 20;
 
+enum Source {
+    Batch(Batch),
+    Lines(Vec<u8>),
+}
+
 /// The batches of a task that its interpreter may still refer to.
 #[derive(Default)]
 pub(crate) struct Held {
     /// Each with its bytes.
-    batches: VecDeque<(Batch, usize)>,
+    batches: VecDeque<(Source, usize)>,
     /// The number of the first of them, and the number of batches whose frames the interpreter has processed.
     first: u64,
     processed: u64,
@@ -27,11 +33,23 @@ pub(crate) struct Held {
 
 impl Held {
     pub(crate) fn push(&mut self, batch: &Batch) {
-        self.batches.push_back((batch.clone(), batch.size()));
+        self.batches.push_back((Source::Batch(batch.clone()), batch.size()));
+    }
+
+    pub(super) fn push_lines(&mut self, block: &[u8]) {
+        self.batches.push_back((Source::Lines(block.into()), block.len()));
+    }
+
+    fn source(&self, number: u64) -> Option<&Source> {
+        self.batches.get(usize::try_from(number.checked_sub(self.first)?).ok()?).map(|(source, _)| source)
     }
 
     pub(crate) fn get(&self, number: u64) -> Option<&Batch> {
-        self.batches.get(usize::try_from(number.checked_sub(self.first)?).ok()?).map(|(batch, _)| batch)
+        if let Source::Batch(batch) = self.source(number)? { Some(batch) } else { None }
+    }
+
+    pub(super) fn lines(&self, number: u64) -> Option<&[u8]> {
+        if let Source::Lines(block) = self.source(number)? { Some(block) } else { None }
     }
 
     /// Takes the payload of an [`Up::Processed`](crate::python::frame::Up::Processed).
@@ -68,9 +86,17 @@ pub(crate) fn describe(
     let sent = narrow.as_ref().unwrap_or(batch);
     let is_arrow = as_arrow || (batch.has_own_rows() && !sent.names().is_empty());
     let names = Value::List(names.iter().map(|name| Value::text(name.as_bytes())).collect());
-    let [len, size] = [batch.len(), batch.size()].map(|n| Value::Int(n as i128));
-    let mut head = Vec::new();
+    begin(names, [batch.len(), batch.size()], is_arrow, out);
+    rows::content(sent, is_arrow, out)
+}
+
+/// Appends such a header for pickled rows, which have no columns.
+pub(super) fn begin_rows(len: usize, size: usize, out: &mut Vec<u8>) {
+    begin(Value::Null, [len, size], false, out);
+}
+
+fn begin(names: Value<'_>, numbers: [usize; 2], is_arrow: bool, out: &mut Vec<u8>) {
+    let ([len, size], mut head) = (numbers.map(|n| Value::Int(n as i128)), Vec::new());
     tags::write(&Value::Tuple(vec![names, len, size, Value::Bool(is_arrow)]), mark::LIST, &mut head);
     out.extend((head.len() as u32).to_le_bytes().into_iter().chain(head));
-    rows::content(sent, is_arrow, out)
 }

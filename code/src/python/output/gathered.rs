@@ -1,15 +1,15 @@
-//! Gathers the batches of a task, so that the rows with one key can be sorted as one record.
+//! Gathers the batches of a task, so that the rows with one key can be sorted as one record. After the sort, it joins such records again.
 
 use gristmill_engine::row::Batch;
 
 /// Bytes of batches that are divided together, and of a record.
-const GATHERED: usize = 16 << 20;
-const RECORD: usize = 1 << 20;
+pub(super) const GATHERED: usize = 16 << 20;
+pub(crate) const RECORD: usize = 1 << 20;
 /// The fewest rows that a key must have on average. With fewer, a record for each row is smaller.
 const MIN_ROWS: usize = 16;
 
 #[derive(Default)]
-pub(super) struct Gathered {
+pub(crate) struct Gathered {
     batches: Vec<Batch>,
     bytes: usize,
 }
@@ -23,11 +23,21 @@ pub(super) enum Piece {
 
 impl Gathered {
     /// Whether the batches so far must be taken before this one is added.
-    pub(super) fn refuses(&self, batch: &Batch) -> bool {
-        self.bytes >= GATHERED || self.batches.first().is_some_and(|first| !first.is_like(batch))
+    pub(crate) fn refuses(&self, batch: &Batch, bytes: usize) -> bool {
+        self.bytes >= bytes || self.batches.first().is_some_and(|first| !first.is_like(batch))
     }
 
-    pub(super) fn push(&mut self, batch: Batch) {
+    pub(crate) fn is_empty(&self) -> bool {
+        self.batches.is_empty()
+    }
+
+    /// Takes all rows, if possible as one batch.
+    pub(crate) fn take_whole(&mut self) -> Vec<Batch> {
+        let Self { batches, .. } = std::mem::take(self);
+        Batch::concatenated(&batches).map_or(batches, |all| vec![all])
+    }
+
+    pub(crate) fn push(&mut self, batch: Batch) {
         self.bytes += batch.size();
         self.batches.push(batch);
     }

@@ -6,7 +6,7 @@ use gristmill_engine::row::{Batch, Value};
 use gristmill_engine::runner::Counters;
 use gristmill_engine::steps::Join;
 
-use super::gathered::{Gathered, Piece};
+use super::gathered::{GATHERED, Gathered, Piece};
 use super::rows::{INVALID, rows_of_frame};
 use super::views::View;
 use crate::python::codec::marshal::{Reader, begin, mark};
@@ -79,7 +79,7 @@ impl Outlet {
             (_, End::Groups(_)) if !batch.is_empty() => {
                 self.keep_metadata(batch, out)?;
                 let batch = batch.without_metadata();
-                if self.gathered.refuses(&batch) {
+                if self.gathered.refuses(&batch, GATHERED) {
                     self.give_gathered(out)?;
                 }
                 self.gathered.push(batch);

@@ -17,7 +17,7 @@ pub(crate) struct Route {
     pub(crate) end: End,
     /// See [`Scan`](gristmill_engine::row::Scan).
     pub(super) batch_rows: Option<u64>,
-    pub(super) keeps_empty: bool,
+    pub(crate) keeps_empty: bool,
     /// Whether the task itself calls a function that is retried or skipped after a crash.
     pub(crate) may_need_actors: bool,
 }

@@ -266,7 +266,7 @@ impl<'t> Task<'t> {
                 .map_err(failed),
             Up::View => self.feeder.router.write_view(payload, out).map_err(failed),
             Up::Fetch => {
-                let (answer, note) = self.feeder.router.fetch(payload).map_err(failed)?;
+                let (answer, note) = self.feeder.fetch(payload).map_err(failed)?;
                 note.iter().for_each(|note| self.notes.0.add(note, self.notes.1));
                 self.calls.as_mut().map(|calls| calls.reply(&answer)).ok_or_else(|| failed(frame.unexpected()))
             }

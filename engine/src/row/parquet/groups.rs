@@ -32,8 +32,15 @@ impl Batch {
     /// or if such a column is missing or cannot be compared.
     pub fn groups(&self, names: &[String], most: usize) -> Option<Vec<Self>> {
         let (numbers, firsts) = numbered(self.select(names)?.0.columns()).ok().filter(|own| own.1.len() <= most)?;
-        if firsts.len() == 1 {
-            return Some(vec![self.clone()]);
+        if numbers.is_sorted() {
+            let ends = firsts.iter().skip(1).map(|row| *row as usize).chain([self.len()]);
+            return Some(
+                firsts
+                    .iter()
+                    .zip(ends)
+                    .map(|(start, end)| self.slice(*start as usize, end - *start as usize))
+                    .collect(),
+            );
         }
         let mut groups = vec![Vec::new(); firsts.len()];
         (0..).zip(numbers).for_each(|(row, number)| groups[number as usize].push(row));

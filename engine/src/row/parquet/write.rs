@@ -2,14 +2,16 @@
 
 use std::io::{self, Write};
 
-use arrow_array::RecordBatch;
+use arrow_array::{ArrayRef, RecordBatch};
+use arrow_schema::{Field, FieldRef, Schema};
 use parquet::arrow::ArrowWriter;
-use parquet::arrow::arrow_writer::{ArrowColumnWriter, ArrowRowGroupWriterFactory, compute_leaves};
+use parquet::arrow::arrow_writer::{ArrowColumnWriter, compute_leaves};
 use parquet::basic::Compression as Codec;
 use parquet::errors::ParquetError;
 use parquet::file::metadata::KeyValue;
 use parquet::file::properties::{DEFAULT_MAX_ROW_GROUP_ROW_COUNT as GROUP_ROWS, WriterProperties};
 use parquet::file::writer::SerializedFileWriter;
+use parquet::schema::types::ColumnDescPtr;
 
 use super::categories::{Categories, narrow_limit};
 use super::chunk::DictionaryChunk;
@@ -25,22 +27,56 @@ const GROUP_BYTES: usize = 64 << 20;
 const ENCODED_BYTES: usize = 32 << 20;
 /// Bytes of a dictionary from which the rest of its column is written plainly. A larger one leaves the processor's cache.
 const DICTIONARY_BYTES: usize = 256 << 10;
+/// Leaves above which a row group is encoded at its end, one column after the other. A column takes 100 KB and more while it is encoded.
+const WIDE: usize = 256;
 
-/// The open chunk of a column without others inside.
-enum Chunk {
-    Plain(Box<ArrowColumnWriter>),
-    Dictionary(DictionaryChunk),
+/// What the open row group has of one column.
+enum Chunks {
+    /// A writer for each of its leaves.
+    Plain(Vec<ArrowColumnWriter>),
+    Dictionary(DictionaryChunk, ColumnDescPtr),
+}
+
+impl Chunks {
+    fn new(field: &FieldRef, properties: &WriterProperties) -> Result<Self, ParquetError> {
+        // The crate makes the writers of all columns of a file at once, so these come from a file with one column.
+        let alone = ArrowWriter::try_new(io::sink(), Schema::new([field.clone()]).into(), Some(properties.clone()))?;
+        let (file, factory) = alone.into_serialized_writer()?;
+        match DictionaryChunk::takes(field.data_type()) {
+            true => Ok(Self::Dictionary(DictionaryChunk::default(), file.schema_descr().column(0))),
+            false => factory.create_column_writers(0).map(Self::Plain),
+        }
+    }
+
+    fn add(&mut self, field: &Field, array: &ArrayRef) -> Result<(), ParquetError> {
+        match self {
+            Self::Plain(writers) => {
+                writers.iter_mut().zip(compute_leaves(field, array)?).try_for_each(|(writer, leaf)| writer.write(&leaf))
+            }
+            Self::Dictionary(chunk, _) => {
+                chunk.add(field, &trimmed(field, array)?, narrow_limit(field.data_type()).unwrap_or(usize::MAX))
+            }
+        }
+    }
+
+    fn encoded_size(&self) -> usize {
+        match self {
+            Self::Plain(writers) => writers.iter().map(ArrowColumnWriter::get_estimated_total_bytes).sum(),
+            Self::Dictionary(chunk, _) => chunk.size(),
+        }
+    }
 }
 
 /// Writer of one file.
 pub(crate) struct Writer<W: Write + Send> {
     layout: Layout,
     file: SerializedFileWriter<W>,
-    codec: Codec,
-    factory: ArrowRowGroupWriterFactory,
+    properties: WriterProperties,
     /// The chunks of the open row group, and its number of rows.
-    chunks: Vec<Chunk>,
+    chunks: Vec<Chunks>,
     group_rows: usize,
+    /// The batches of that group, if the table is [`WIDE`].
+    waiting: Vec<RecordBatch>,
     /// The stored rows of the next batch, and the end of each.
     rows: Vec<u8>,
     ends: Vec<usize>,
@@ -58,14 +94,14 @@ impl<W: Write + Send> Writer<W> {
         };
         let properties =
             WriterProperties::builder().set_compression(codec).set_dictionary_page_size_limit(DICTIONARY_BYTES).build();
-        let file = ArrowWriter::try_new(to, layout.schema.clone(), Some(properties));
-        let (mut file, factory) = file.and_then(ArrowWriter::into_serialized_writer).map_err(failed)?;
+        let file = ArrowWriter::try_new(to, layout.schema.clone(), Some(properties.clone()));
+        let (mut file, _) = file.and_then(ArrowWriter::into_serialized_writer).map_err(failed)?;
         // The crate has them only within its own entry, which readers without Arrow ignore.
         for (key, value) in &layout.schema.metadata {
             file.append_key_value_metadata(KeyValue::new(key.clone(), value.clone()));
         }
-        let (chunks, group_rows, rows, ends, group, categories) = Default::default();
-        Ok(Self { layout, file, codec, factory, chunks, group_rows, rows, ends, group, categories })
+        let (chunks, group_rows, waiting, rows, ends, group, categories) = Default::default();
+        Ok(Self { layout, file, properties, chunks, group_rows, waiting, rows, ends, group, categories })
     }
 
     /// Records the values that the file's folders stand for, as a batch of one row.
@@ -99,11 +135,8 @@ impl<W: Write + Send> Writer<W> {
     pub(crate) fn write(&mut self, batch: &Batch) -> io::Result<()> {
         self.write_rows()?;
         self.encode(&batch.0)?;
-        let size = |chunk: &Chunk| match chunk {
-            Chunk::Plain(writer) => writer.get_estimated_total_bytes(),
-            Chunk::Dictionary(chunk) => chunk.size(),
-        };
-        if self.chunks.iter().map(size).sum::<usize>() >= ENCODED_BYTES { self.end_group() } else { Ok(()) }
+        let encoded: usize = self.chunks.iter().map(Chunks::encoded_size).sum();
+        if encoded >= ENCODED_BYTES || self.group >= GROUP_BYTES { self.end_group() } else { Ok(()) }
     }
 
     /// Adds a batch to the open row group, or to new ones if it has too many other categories.
@@ -126,31 +159,20 @@ impl<W: Write + Send> Writer<W> {
 
     fn append(&mut self, batch: &RecordBatch) -> Result<(), ParquetError> {
         let fields = self.layout.schema.fields();
-        if self.chunks.is_empty() {
-            let writers = self.factory.create_column_writers(self.file.flushed_row_groups().len())?;
-            let chunk = |(leaf, writer)| match fields[self.file.schema_descr().get_column_root_idx(leaf)].data_type() {
-                of if DictionaryChunk::takes(of) => Chunk::Dictionary(DictionaryChunk::default()),
-                _ => Chunk::Plain(Box::new(writer)),
-            };
-            self.chunks = writers.into_iter().enumerate().map(chunk).collect();
-        }
-        let mut chunks = &mut self.chunks[..];
-        for (field, array) in fields.iter().zip(batch.columns()) {
-            if let [Chunk::Dictionary(chunk), ..] = chunks {
-                let limit = narrow_limit(field.data_type());
-                chunk.add(field, &trimmed(field, array)?, limit.unwrap_or(usize::MAX))?;
-                chunks.split_off_first_mut();
-                continue;
-            }
-            for leaf in compute_leaves(field, array)? {
-                let Some(Chunk::Plain(writer)) = chunks.split_off_first_mut() else {
-                    return Err(ParquetError::General(format!("column {} has an unexpected type", field.name())));
-                };
-                writer.write(&leaf)?;
-            }
-        }
         self.group_rows += batch.num_rows();
-        Ok(())
+        if self.file.schema_descr().num_columns() > WIDE {
+            self.group += Batch(batch.clone()).size();
+            self.waiting.push(batch.clone());
+            return Ok(());
+        }
+        if self.chunks.is_empty() {
+            self.chunks = fields.iter().map(|field| Chunks::new(field, &self.properties)).collect::<Result<_, _>>()?;
+        }
+        self.chunks
+            .iter_mut()
+            .zip(fields)
+            .zip(batch.columns())
+            .try_for_each(|((own, field), array)| own.add(field, array))
     }
 
     fn write_rows(&mut self) -> io::Result<()> {
@@ -167,15 +189,24 @@ impl<W: Write + Send> Writer<W> {
     }
 
     fn end_group(&mut self) -> io::Result<()> {
-        (self.group, self.group_rows, self.categories) = Default::default();
-        if self.chunks.is_empty() {
+        (self.group, self.categories) = Default::default();
+        if std::mem::take(&mut self.group_rows) == 0 {
             return Ok(());
         }
-        let columns = self.file.schema_descr().columns().to_vec();
+        let (mut open, waiting) = (self.chunks.drain(..), std::mem::take(&mut self.waiting));
         let mut group = self.file.next_row_group().map_err(failed)?;
-        let closed = self.chunks.drain(..).zip(columns).try_for_each(|(chunk, column)| match chunk {
-            Chunk::Plain(writer) => writer.close()?.append_to_row_group(&mut group),
-            Chunk::Dictionary(chunk) => chunk.close(column, self.codec, &mut group),
+        let closed = self.layout.schema.fields().iter().enumerate().try_for_each(|(n, field)| {
+            let mut own = open.next().map_or_else(|| Chunks::new(field, &self.properties), Ok)?;
+            waiting.iter().try_for_each(|batch| own.add(field, batch.column(n)))?;
+            match own {
+                Chunks::Plain(all) => {
+                    all.into_iter().try_for_each(|writer| writer.close()?.append_to_row_group(&mut group))
+                }
+                Chunks::Dictionary(chunk, column) => {
+                    let codec = self.properties.compression(column.path());
+                    chunk.close(column, codec, &mut group)
+                }
+            }
         });
         closed.and_then(|()| group.close()).map(drop).map_err(failed)
     }

@@ -12,9 +12,10 @@ use gristmill_engine::row::Value;
 use gristmill_engine::runner::Bad;
 
 use super::router::Router;
-use super::rows;
+use super::{rows, views};
 use crate::python::codec::pickle::{Pickler, with_surrogates};
 use crate::python::frame::Down;
+use crate::python::plan::Takes;
 use sinks::{Rows, Sink};
 
 /// Deepest nesting of a value: the default limit of Python's own recursion.
@@ -47,10 +48,38 @@ impl JsonRows {
         let rows = (is_utf8 && to.takes_values()).then(|| self.rows(block, &columns)).flatten();
         if !rows.map_or(Ok(false), |rows| to.rows(&rows, block.len(), out))? {
             self.bad.truncate(earlier);
-            self.pickle(block, (is_utf8, &columns), to.for_code());
+            let reads = to.reads.as_deref().filter(|_| to.takes == Takes::Views && columns.is_empty());
+            let is_view = reads.is_some();
+            let offsets = self.pickle(block, is_utf8, reads.map_or(Fields::of(&columns), Fields::Read));
+            rows::frame(
+                if is_view { Down::View } else { Down::Rows },
+                Some(block.len()),
+                &offsets,
+                to.for_code(),
+                |out| {
+                    if is_view {
+                        views::begin_rows(offsets.len(), block.len(), out);
+                    }
+                    out.extend_from_slice(&self.content);
+                },
+            );
+            if is_view {
+                to.held.push_lines(block);
+            }
         }
         (self.before, self.columns) = (self.before + block.len(), columns);
         Ok(())
+    }
+
+    /// The answer to an interpreter that asks for all fields of a block's rows.
+    pub(super) fn whole(block: &[u8]) -> Vec<u8> {
+        let (mut own, mut answer) = (Self::new(u64::MAX, Vec::new()), Vec::new());
+        views::begin_rows(
+            own.pickle(block, str::from_utf8(block).is_ok(), Fields::All).len(),
+            block.len(),
+            &mut answer,
+        );
+        [answer, own.content].concat()
     }
 
     /// Calls `parse` with each line and its offset, and collects the bad ones.
@@ -71,24 +100,41 @@ impl JsonRows {
         let mut rows = Rows::default();
         self.each_line(block, |text, _| {
             let mark = rows.mark();
-            Parser { text, at: 0 }.line(columns, &mut rows).map(drop).inspect_err(|_| rows.return_to(mark))
+            Parser { text, at: 0 }.line(Fields::of(columns), &mut rows).map(drop).inspect_err(|_| rows.return_to(mark))
         });
         rows.finish()
     }
 
-    fn pickle(&mut self, block: &[u8], (is_utf8, columns): (bool, &[String]), out: &mut Vec<u8>) {
+    /// Replaces `content` by the rows of a block, and returns their offsets.
+    fn pickle(&mut self, block: &[u8], is_utf8: bool, fields: Fields<'_>) -> Vec<u32> {
         let (mut content, mut offsets) = (std::mem::take(&mut self.content), Vec::new());
         content.clear();
         let mut to = Pickler::new(&mut content);
         self.each_line(block, |line, start| {
             to.next_row();
             let (mark, escaped) = (to.mark(), (!is_utf8).then(|| with_surrogates(line)));
-            let parsed = Parser { text: escaped.as_deref().unwrap_or(line), at: 0 }.line(columns, &mut to);
+            let parsed = Parser { text: escaped.as_deref().unwrap_or(line), at: 0 }.line(fields, &mut to);
             parsed.map(|n| offsets.extend(std::iter::repeat_n(start as u32, n))).inspect_err(|_| to.return_to(mark))
         });
         to.finish();
-        rows::frame(Down::Rows, Some(block.len()), &offsets, out, |out| out.extend_from_slice(&content));
         self.content = content;
+        offsets
+    }
+}
+
+/// The fields that are taken from the object of a line.
+#[derive(Clone, Copy)]
+enum Fields<'n> {
+    All,
+    /// These, and null for one that it lacks. Any other value than an object is bad.
+    Columns(&'n [String]),
+    /// Those of these that it has.
+    Read(&'n [String]),
+}
+
+impl<'n> Fields<'n> {
+    fn of(columns: &'n [String]) -> Self {
+        if columns.is_empty() { Self::All } else { Self::Columns(columns) }
     }
 }
 
@@ -102,17 +148,18 @@ struct Parser<'t> {
 
 impl<'t> Parser<'t> {
     /// Appends the values of the line, and returns their number: none if it is blank, several for objects in a row.
-    fn line(&mut self, columns: &'t [String], to: &mut impl Sink<'t>) -> Result<usize, String> {
+    fn line(&mut self, fields: Fields<'t>, to: &mut impl Sink<'t>) -> Result<usize, String> {
         let is_object = self.peek() == Some(b'{');
         if !is_object && str::from_utf8(self.text).is_ok_and(|line| line.trim().is_empty()) {
             return Ok(0);
         }
         let mut n = 0;
         let what = loop {
-            let parsed = match columns {
-                [] => self.value(0, to),
-                _ if is_object => self.select(columns, to),
-                _ => return Err("the line is no JSON object, so it has no columns".into()),
+            let parsed = match fields {
+                Fields::Columns(names) if is_object => self.select(names, to),
+                Fields::Columns(_) => return Err("the line is no JSON object, so it has no columns".into()),
+                Fields::Read(names) if is_object => self.narrow(names, to),
+                _ => self.value(0, to),
             };
             n += 1;
             match parsed.map(|()| self.peek()) {
@@ -147,6 +194,19 @@ impl<'t> Parser<'t> {
         }
         to.end(true);
         Ok(())
+    }
+
+    /// Appends the next object without its other fields.
+    fn narrow(&mut self, names: &[String], to: &mut impl Sink<'t>) -> Parsed {
+        to.begin(true);
+        let member = |parser: &mut Self, name: Cow<'t, [u8]>| {
+            if !names.iter().any(|own| own.as_bytes() == &*name) {
+                return parser.value(1, &mut ());
+            }
+            to.name(name);
+            parser.value(1, to)
+        };
+        self.members(member).map(|()| to.end(true))
     }
 
     /// Skips white space, and returns the byte after it.
