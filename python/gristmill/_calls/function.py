@@ -62,8 +62,8 @@ class Function(NamedTuple):
     def argument_of(self, record: Record) -> Any:
         if not self.is_batched:
             return as_pair(record)[1] if self.method == "map_values" else record
-        # A column needs only the columns that its function reads. Giving the others another format would cost time.
-        reads = fields_read(self.call) if self.column is not None and type(record) is not list and self.format != "list" else None
+        # Giving columns that the function does not read another format would cost time.
+        reads = fields_read(self.call) if type(record) is not list and self.format != "list" else None
         return formatted(record.select([name for name in record.schema.names if name in reads]) if reads else record, self.format)
 
 

@@ -13,6 +13,7 @@ from gristmill._codec.tables import Whole, arrow_column, as_arrow, as_row, recor
 from gristmill._operators.base import Beginning, Each, Operator
 from gristmill._program.context import Scope
 from gristmill._program.failures import Wrong
+from gristmill._program.subscripts import fields_read
 from gristmill._program.values import shown
 from gristmill._task.views import View
 from gristmill._task.writer import Record, Records, Table, UserFunction
@@ -169,7 +170,7 @@ class MapBatches(Each):
             try:
                 made = awaited(function(record := self.function.argument_of(batch)), True)
             except Exception:
-                if self.function.column is not None:
+                if fields_read(function) is not None:
                     record = formatted(batch, self.function.format)  # noqa: F841
                 raise
             yield from results_of(batch, made)
