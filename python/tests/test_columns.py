@@ -385,11 +385,13 @@ def test_the_metadata_of_a_file_stays_unless_it_is_stale(place: str) -> None:
     kept, n = {b"geo": b"x" * 50_000}, 20_000
     for name in "ab":
         own = {**kept, "name": name, "pandas": "{}", "org.apache.spark.sql.parquet.row.metadata": "{}"}
-        pq.write_table(pa.table({"n": range(n), "k": [1] * n}).replace_schema_metadata(own), f"{place}/{name}.parquet")
+        schema = pa.schema([pa.field("n", pa.int64(), metadata=kept), ("k", pa.int64())], own)
+        pq.write_table(pa.table([range(n), [1] * n], schema=schema), f"{place}/{name}.parquet")
     data = gm.read_parquet(f"{place}/*.parquet")
     mixed = data.shuffle(1).filter(lambda row: row["n"] % 2).distinct("n").sort_by("n", reverse=True).limit(9)
     assert mixed.to_arrow().schema.metadata == data.schema().metadata == kept
     mixed.write_parquet(f"{place}/mixed", partition_by="k")
+    assert mixed.to_arrow().field("n").metadata == pq.read_schema(files(f"{place}/mixed")[0]).field("n").metadata == kept
     data.shuffle(1).map(same).write_parquet(f"{place}/rows")
     gm.from_list([{"n": 1}]).write_parquet(f"{place}/given", schema=pa.schema([("n", pa.int8())], kept))
     for folder, wanted in (("mixed", kept), ("rows", {}), ("given", kept)):

@@ -38,7 +38,8 @@ def test_tables_and_dictionaries_join_alike(place: str, how: str) -> None:
 @pytest.mark.parametrize("is_table", [True, False])
 def test_the_columns_of_a_table_come_out_whole(how: str, is_table: bool) -> None:
     levels = pa.DictionaryArray.from_arrays(pa.array([n % 2 + 1 for n in range(60)], pa.int8()), ["low", "mid", "high"], ordered=True)
-    table = typed(60).append_column(pa.field("level", levels.type, metadata={"unit": "m"}), levels).replace_schema_metadata({"geo": "{}"})
+    table = typed(60).append_column("kind", pa.array(["a"] * 60).dictionary_encode())
+    table = table.append_column(pa.field("level", levels.type, metadata={"unit": "m"}), levels).replace_schema_metadata({"geo": "{}"})
     pq.write_table(table, "in.parquet", row_group_size=25)
     others = [{"n": n, "text": str(n)} for n in range(30, 90)]
     other = gm.from_list(pa.Table.from_pylist(others) if is_table else others)

@@ -2,19 +2,23 @@
 
 from __future__ import annotations
 
+import json
 import os
 import struct
+from decimal import Decimal
 from itertools import chain, groupby
 from typing import Any, Iterator, Sequence
 
 from gristmill._client.stored import Stored
 from gristmill._codec import arrow, libraries, tags
 from gristmill._codec.batches import Rebatcher, formatted
+from gristmill._codec.cells import INT64
 from gristmill._codec.tables import as_arrow, as_frame, as_row
 from gristmill._codec.values import unpickled
 
 # As in code/src/python/output/outlet.rs: the length and the kind of a frame, and the bytes that its start is aligned to.
 HEAD, ALIGNMENT = struct.Struct("<Qc"), 64
+OF_COLUMN = b"gristmill.column"
 UNFIT = "a column has types that do not fit together; convert its values to one type, or use collect"
 
 
@@ -45,8 +49,16 @@ class Results:
                     yield batch.select(self.columns) if self.columns else batch
 
     def with_metadata(self, table: Any) -> Any:
-        """Call it after all pieces have been read."""
-        return table.replace_schema_metadata({key: value for key, value in self.metadata.items() if value is not None} or None)
+        """Call it after all pieces have been read. It does what `restored` in engine/src/row/parquet/metadata.rs does."""
+        import pyarrow
+
+        def whole(field: Any) -> Any:
+            own = self.metadata.get((field.metadata or {}).get(OF_COLUMN, OF_COLUMN))
+            return field.with_metadata(json.loads(own)) if own else field
+
+        kept = {key: value for key, value in self.metadata.items() if value is not None and not key.startswith(OF_COLUMN)}
+        schema = pyarrow.schema(map(whole, table.schema), kept or None)
+        return pyarrow.Table.from_arrays(table.columns, schema=schema) if self.metadata else table
 
     def whole(self) -> Any:
         """All of it as a table if it has batches that fit together, and otherwise as a list of rows."""
@@ -69,7 +81,7 @@ class Results:
     def frame(self) -> Any:
         """A frame can hold any values. So where common types would change those of a piece, it is made of rows."""
         pieces = list(filter(len, self.pieces()))
-        if list in map(type, pieces) or not are_alike([piece.schema for piece in pieces]):
+        if not are_alike(pieces):
             return as_frame([row for piece in pieces for row in formatted(piece, "list")], self.columns or None)
         whole = self.whole()
         return as_frame(whole, self.columns or None) if type(whole) is list else libraries.as_pandas(whole)
@@ -109,9 +121,13 @@ class Results:
         yield from (formatted(own, format_) for own in sized.take())
 
 
-def are_alike(schemas: list[Any]) -> bool:
-    """Whether no column has several types of which one is nested or a decimal. A common type would add fields or digits."""
+def are_alike(pieces: list[Any]) -> bool:
+    """Whether common types keep the values of these pieces. They would add fields to nested values, and digits to large numbers."""
     types: dict[str, set[str]] = {}
-    for field in (field for schema in schemas for field in schema if arrow.name_of(field.type) != "null"):
+    batches = [piece for piece in pieces if type(piece) is not list]
+    for field in (field for batch in batches for field in batch.schema if arrow.name_of(field.type) != "null"):
         types.setdefault(field.name, set()).add(str(field.type))
+    cells = (cell for piece in pieces if batches and type(piece) is list for row in piece for cell in row.values())
+    if any(type(cell) in (dict, list, Decimal) or (type(cell) is int and cell not in INT64) for cell in cells):
+        return False
     return not any(len(own) > 1 and any("<" in one or "decimal" in one for one in own) for own in types.values())

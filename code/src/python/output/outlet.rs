@@ -230,7 +230,7 @@ impl Outlet {
             }
             (_, End::Count) => self.number += rows.len() as u64,
             (_, End::Stream) => {
-                return Batch::of_exact_rows(rows).map_or(Ok(false), |batch| self.batch(&batch, out).map(|()| true));
+                return Batch::of_unpadded_rows(rows).map_or(Ok(false), |batch| self.batch(&batch, out).map(|()| true));
             }
             _ => {
                 self.give_gathered(out)?;

@@ -187,7 +187,11 @@ impl Progress {
             self.stored.insert(folder.clone());
             if graph.steps.iter().any(|step| step.join.is_some()) {
                 let more = outcome.counters.get(Join::MORE_BYTES).map_or(0, |n| n.unsigned_abs());
-                self.sizes.insert(folder.clone(), Multimap::size(outcome.records, outcome.bytes).saturating_add(more));
+                let copied = pass.reads.iter().filter(|_| step.concatenates() && pass.work == Work::Reduce);
+                let copied =
+                    copied.filter_map(|name| self.sizes.get(name)).fold(0, |sum, size| size.saturating_add(sum));
+                let size = Multimap::size(outcome.records, outcome.bytes).saturating_add(more).max(copied);
+                self.sizes.insert(folder.clone(), size);
             }
         }
         if let Some(side) = pass.broadcast() {

@@ -43,6 +43,10 @@ impl Batch {
         None
     }
 
+    pub fn of_unpadded_rows(_: &[Value<'_>]) -> Option<Self> {
+        None
+    }
+
     pub fn of_exact_rows(_: &[Value<'_>]) -> Option<Self> {
         None
     }

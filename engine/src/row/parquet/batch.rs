@@ -18,7 +18,7 @@ use super::metadata::{OWN_ROWS, kept, marked};
 use super::{Declared, build, values};
 use crate::row::Value;
 use crate::row::columns::Columns;
-use crate::row::schema::{Fields, MAX_FIELDS};
+use crate::row::schema::{Fields, MAX_FIELDS, Type};
 
 /// Most rows of a batch from outside. Columns of missing values can claim any number.
 pub(super) const MAX_ROWS: usize = 1 << 20;
@@ -37,6 +37,16 @@ pub(super) fn guarded<T>(decode: impl FnOnce() -> Result<T, ArrowError>) -> Resu
 
 pub(super) fn assembled(schema: Arc<Schema>, arrays: Vec<ArrayRef>, rows: usize) -> Result<RecordBatch, ArrowError> {
     RecordBatch::try_new_with_options(schema, arrays, &RecordBatchOptions::new().with_row_count(Some(rows)))
+}
+
+/// Unlike values, their encodings are equal for NaN.
+fn is_same((a, b): (&Value<'_>, &Value<'_>)) -> bool {
+    let encoded = |value: &Value<'_>| {
+        let mut bytes = Vec::new();
+        value.encode(&mut bytes);
+        bytes
+    };
+    a == b || encoded(a) == encoded(b)
 }
 
 impl Batch {
@@ -82,6 +92,23 @@ impl Batch {
 
     /// The batch of some structs. `None` if a column mixes types, would change its values, or if most cells would be missing.
     pub fn of_rows(rows: &[Value<'_>]) -> Option<Self> {
+        Self::built(rows, |_| false)
+    }
+
+    /// Like [`Batch::of_rows`], but also `None` if a nested value would get the fields of others, or a number further digits.
+    pub fn of_unpadded_rows(rows: &[Value<'_>]) -> Option<Self> {
+        Self::built(rows, |of| matches!(of, Type::List(_) | Type::Struct(_) | Type::Decimal(_)))
+    }
+
+    /// Like [`Batch::of_rows`], but only if [`Batch::rows`] then gives the very same rows.
+    pub fn of_exact_rows(rows: &[Value<'_>]) -> Option<Self> {
+        let first = rows.first()?.fields();
+        let has_same_names = |row: &Value<'_>| row.fields().iter().map(|own| &own.0).eq(first.iter().map(|own| &own.0));
+        rows.iter().all(has_same_names).then(|| Self::built(rows, |_| true))?
+    }
+
+    /// `is_checked` chooses the columns that must give their cells back just as they are.
+    fn built(rows: &[Value<'_>], is_checked: fn(&Type) -> bool) -> Option<Self> {
         let mut fields = Fields::default();
         rows.iter().for_each(|row| fields.add(row, true));
         let arrays: usize = fields.all.iter().map(|(_, of)| of.arrays()).sum();
@@ -89,25 +116,13 @@ impl Batch {
         (is_kept && arrays.saturating_mul(rows.len()) <= 4 * MAX_CELLS).then_some(())?;
         let column = |((name, of), cells): (&(Vec<u8>, _), Vec<&Value<'_>>)| {
             cells.iter().try_for_each(|cell| build::check(of, cell)).ok()?;
-            build::column(str::from_utf8(name).ok()?, of, &cells).ok()
+            let (field, array) = build::column(str::from_utf8(name).ok()?, of, &cells).ok()?;
+            let are_kept = !is_checked(of) || values::cells(&field, &array).ok()?.iter().zip(cells).all(is_same);
+            are_kept.then_some((field, array))
         };
         let columns = fields.all.iter().zip(build::transposed(&fields, rows.iter())).map(column);
         let (own, arrays): (Vec<_>, Vec<_>) = columns.collect::<Option<_>>()?;
         assembled(Schema::new(own).into(), arrays, rows.len()).ok().map(Self)
-    }
-
-    /// Like [`Batch::of_rows`], but only if [`Batch::rows`] then gives the very same rows.
-    pub fn of_exact_rows(rows: &[Value<'_>]) -> Option<Self> {
-        // Unlike values, their encodings are equal for NaN.
-        let encoded = |row: &Value<'_>| {
-            let mut bytes = Vec::new();
-            row.encode(&mut bytes);
-            bytes
-        };
-        let is_same = |(own, row): (Result<Value<'_>, String>, &Value<'_>)| {
-            own.is_ok_and(|own| own == *row || encoded(&own) == encoded(row))
-        };
-        Self::of_rows(rows).filter(|batch| batch.rows().zip(rows).all(is_same))
     }
 
     /// The columns with these names. `None` if one is missing.

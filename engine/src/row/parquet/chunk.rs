@@ -64,6 +64,9 @@ impl DictionaryChunk {
             _ => None,
         };
         let numbers = Vec::from_iter(cells.iter().zip(is_kept).map(number));
+        if !field.is_nullable() && array.logical_null_count() > 0 {
+            return Err(ParquetError::General(format!("column {} has a missing value, but allows none", field.name())));
+        }
         self.rows.extend(keys().map(|key| numbers[key?]));
         Ok(())
     }

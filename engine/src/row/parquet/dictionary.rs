@@ -100,9 +100,12 @@ pub(super) fn trimmed(field: &Field, array: &ArrayRef) -> Result<ArrayRef, Arrow
     }
 }
 
-/// The values of these columns, one after the other. Dictionaries must be equal, and stay whole.
+/// The values of these columns, one after the other. Equal dictionaries stay whole; the crate would leave out their unused values.
 pub(super) fn concatenated(arrays: &[&dyn Array]) -> Result<ArrayRef, ArrowError> {
-    let Some(first) = arrays.first().and_then(|first| first.as_any_dictionary_opt()) else { return concat(arrays) };
+    let mut dictionaries =
+        arrays.iter().filter_map(|array| array.as_any_dictionary_opt()).filter(|own| !own.values().is_empty());
+    let first = dictionaries.next().filter(|first| dictionaries.all(|own| own.values() == first.values()));
+    let Some(first) = first else { return concat(arrays) };
     let keys = concat(&Vec::from_iter(arrays.iter().map(|array| array.as_any_dictionary().keys())))?;
     let data = keys.into_data().into_builder().data_type(first.data_type().clone());
     data.child_data(vec![first.values().to_data()]).build().map(arrow_array::make_array)

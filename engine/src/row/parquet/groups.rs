@@ -8,7 +8,7 @@ use super::batch::{assembled, guarded};
 use super::dictionary::{concatenated, numbered};
 
 impl Batch {
-    /// Whether [`Batch::concatenated`] takes both.
+    /// Whether both have the same columns, with the same dictionaries.
     pub fn is_like(&self, other: &Self) -> bool {
         let has_same_values = |(a, b): (&ArrayRef, &ArrayRef)| {
             a.as_any_dictionary_opt().is_none_or(|own| own.values() == b.as_any_dictionary().values())
@@ -17,7 +17,7 @@ impl Batch {
             && self.0.columns().iter().zip(other.0.columns()).all(has_same_values)
     }
 
-    /// The rows of some batches that are [alike](Batch::is_like). `None` if they are too many for the types of their columns.
+    /// The rows of some batches with one schema. `None` if they are too many for the types of their columns.
     pub fn concatenated(all: &[Self]) -> Option<Self> {
         let first = all.first()?;
         let column = |n| concatenated(&Vec::from_iter(all.iter().map(|batch| &**batch.0.column(n) as &dyn Array)));

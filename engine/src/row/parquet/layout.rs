@@ -7,8 +7,10 @@ use arrow_array::*;
 use arrow_schema::{ArrowError, DataType, Field, FieldRef, Metadata, Schema, TimeUnit};
 
 use super::batch::assembled;
+use super::categories::narrow_limit;
 use super::chunk::DictionaryChunk;
 use super::dictionary::{categories, encoded};
+use super::metadata::restored;
 use super::packed::empty_column;
 use super::{Batch, build, values};
 use crate::row::Value;
@@ -31,7 +33,9 @@ impl PartialEq for Declared {
 impl Declared {
     pub(super) fn of(field: &FieldRef, array: &dyn Array) -> Option<Self> {
         let (of, categories) = (field.data_type(), categories(field, array));
-        let categories = categories.filter(|_| DictionaryChunk::takes(of)).cloned();
+        let categories = categories
+            .filter(|all| DictionaryChunk::takes(of) && narrow_limit(of).is_none_or(|most| all.len() <= most))
+            .cloned();
         ((*of != DataType::Null || !field.metadata().is_empty()) && is_portable(of))
             .then(|| Self(with_usual_names(field), categories))
     }
@@ -187,8 +191,7 @@ impl Layout {
             None => build::column(&String::from_utf8_lossy(name), of, &[]).map(|(field, _)| field.into()),
         };
         let all: Result<Vec<FieldRef>, _> = fields.all.iter().enumerate().map(field).collect();
-        let schema =
-            Schema::new_with_metadata(all.map_err(|e| e.to_string())?, Metadata::from_iter(columns.metadata()));
+        let schema = restored(all.map_err(|e| e.to_string())?, Metadata::from_iter(columns.metadata()));
         let most_rows = (MAX_CELLS / schema.flattened_fields().len().max(1)).max(1);
         Ok(Self { schema: schema.into(), fields, most_rows })
     }

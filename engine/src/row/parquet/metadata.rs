@@ -1,16 +1,23 @@
 //! The metadata of a schema, such as that of GeoParquet. It belongs to a table as a whole.
 //!
 //! Packed rows leave it out. It passes a shuffle once for each task, in a batch that has [only metadata](Batch::only_metadata).
+//! Large metadata of a column travels there too. Until the output, the column then has only the key of that entry.
 
+use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use arrow_array::RecordBatch;
-use arrow_schema::{Metadata, Schema};
+use arrow_schema::{Field, FieldRef, Fields, Metadata, Schema};
 
 use super::Batch;
+use super::batch::assembled;
+use crate::mem::hash::stable_hash;
 
 /// The key that marks [`Batch::has_own_rows`].
 pub(super) const OWN_ROWS: &str = "gristmill.own_rows";
+/// The key that replaces a column's large metadata, and how the key of its entry begins. Up to this many bytes stay with the column.
+const OF_COLUMN: &str = "gristmill.column";
+const MAX_OF_COLUMN: usize = 512;
 /// How the keys begin with which writers describe their own file. Readers trust these above its columns, which a job changes.
 const OF_WRITERS: [&str; 10] = [
     "ARROW:",
@@ -28,7 +35,9 @@ const OF_WRITERS: [&str; 10] = [
 /// The entries that an output keeps.
 pub(super) fn kept(all: &Metadata) -> Metadata {
     let mut kept = all.clone();
-    kept.retain(|key, _| key != "pandas" && !OF_WRITERS.iter().any(|start| key.starts_with(start)));
+    kept.retain(|key, _| {
+        key.starts_with(OF_COLUMN) || (key != "pandas" && !OF_WRITERS.iter().any(|start| key.starts_with(start)))
+    });
     kept
 }
 
@@ -49,8 +58,9 @@ impl Batch {
 
     /// A batch with its metadata, but without rows and columns. `None` if it has no metadata.
     pub fn only_metadata(&self) -> Option<Self> {
-        let metadata = Some(self.metadata()).filter(|own| !own.is_empty())?;
-        Some(Self(RecordBatch::new_empty(Arc::new(Schema::empty().with_metadata(metadata)))))
+        let mut metadata = self.metadata();
+        metadata.extend(self.0.schema_ref().fields().iter().filter_map(|field| entry_of(field)));
+        (!metadata.is_empty()).then(|| Self(RecordBatch::new_empty(Arc::new(Schema::empty().with_metadata(metadata)))))
     }
 
     /// Whether it is such a batch.
@@ -58,10 +68,34 @@ impl Batch {
         self.0.num_columns() == 0 && self.is_empty() && !self.metadata().is_empty()
     }
 
-    /// The same rows without metadata.
+    /// The same rows without what [`Batch::only_metadata`] has.
     pub fn without_metadata(&self) -> Self {
-        let mut batch = self.0.clone();
-        *batch.schema_metadata_mut() = marked(Metadata::new(), self.has_own_rows());
-        Self(batch)
+        let abridged = |field: &FieldRef| match entry_of(field) {
+            Some((key, _)) => Field::clone(field).with_metadata(Metadata::new().with(OF_COLUMN, key)).into(),
+            None => field.clone(),
+        };
+        let fields = Fields::from_iter(self.0.schema_ref().fields().iter().map(abridged));
+        let schema = Schema::new_with_metadata(fields, marked(Metadata::new(), self.has_own_rows()));
+        assembled(schema.into(), self.0.columns().into(), self.len()).map_or_else(|_| self.clone(), Self)
     }
+}
+
+/// The entry of the schema that stands for a column's metadata, if that is large. An extension type needs its own at all times.
+fn entry_of(field: &Field) -> Option<(String, String)> {
+    let bytes: usize = field.metadata().iter().map(|(key, value)| key.len() + value.len()).sum();
+    (bytes > MAX_OF_COLUMN && field.extension_type_name().is_none()).then_some(())?;
+    let json = serde_json::json!(BTreeMap::from(field.metadata().clone())).to_string();
+    Some((format!("{OF_COLUMN}.{:016x}", stable_hash(json.as_bytes())), json))
+}
+
+/// The schema in which columns have their large metadata again. `Results` in `_client/arrow_results.py` does the same.
+pub(super) fn restored(fields: Vec<FieldRef>, mut metadata: Metadata) -> Schema {
+    let whole = |field: FieldRef| {
+        let json = field.metadata().get(OF_COLUMN).and_then(|key| metadata.get(key));
+        let own = json.and_then(|json| serde_json::from_str::<BTreeMap<String, String>>(json).ok());
+        own.map_or(field.clone(), |own| Field::clone(&field).with_metadata(Metadata::from(own)).into())
+    };
+    let fields = Fields::from_iter(fields.into_iter().map(whole));
+    metadata.retain(|key, _| !key.starts_with(OF_COLUMN));
+    Schema::new_with_metadata(fields, metadata)
 }

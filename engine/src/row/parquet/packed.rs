@@ -12,7 +12,6 @@
 use arrow_array::{Array, ArrayRef, new_empty_array};
 use arrow_row::{RowConverter, SortField};
 use arrow_schema::{ArrowError, DataType, Field, Metadata, Schema};
-use arrow_select::interleave::interleave_record_batch;
 
 use super::batch::{assembled, guarded};
 use super::dictionary::{categories, converter, encoded, rows_of};
@@ -259,10 +258,8 @@ fn merged(batches: &[Batch], order: &[(usize, usize)]) -> Option<Batch> {
     batches.iter().for_each(|batch| columns.merge(&batch.columns()));
     let layout = Layout::of(&columns).ok().filter(|_| columns.are_read_back())?;
     let fitted = batches.iter().map(|batch| layout.fit(batch).ok()).collect::<Option<Vec<_>>>()?;
-    // The crate would merge equal dictionaries, and leave out their unused categories.
     let starts = Vec::from_iter(fitted.iter().scan(0, |end, batch| Some(std::mem::replace(end, *end + batch.len()))));
-    match Batch::concatenated(&fitted).filter(|_| fitted.iter().all(|batch| batch.is_like(&fitted[0]))) {
-        Some(all) => all.take(&Vec::from_iter(order.iter().map(|(kind, row)| (starts[*kind] + row) as u32))).ok(),
-        None => interleave_record_batch(&Vec::from_iter(fitted.iter().map(|batch| &batch.0)), order).ok().map(Batch),
-    }
+    Batch::concatenated(&fitted)?
+        .take(&Vec::from_iter(order.iter().map(|(kind, row)| (starts[*kind] + row) as u32)))
+        .ok()
 }

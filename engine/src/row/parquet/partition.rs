@@ -14,8 +14,9 @@ use crate::row::{FolderColumn, Value};
 pub(super) const KEY: &str = "gristmill.partition";
 
 pub(super) fn encoded(row: &Batch) -> Result<String, String> {
-    let mut bytes = Vec::new();
-    row.without_metadata().write_arrow(&mut bytes).map(|()| STANDARD.encode(bytes))
+    let (mut row, mut bytes) = (row.clone(), Vec::new());
+    row.0.schema_metadata_mut().clear();
+    row.write_arrow(&mut bytes).map(|()| STANDARD.encode(bytes))
 }
 
 /// The values that a file's writer has left to its folders.

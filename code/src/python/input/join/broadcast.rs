@@ -107,6 +107,9 @@ impl Strategy for Probe {
     fn resume(&mut self, window: &mut Window) -> Result<bool, String> {
         let (table, len) = (&self.table.rows, self.rows.len());
         while self.next < len {
+            if window.is_full() {
+                return Ok(false);
+            }
             if self.next.is_multiple_of(AHEAD) && len > 1 {
                 table.prefetch((self.next..len).map(|row| self.rows.key(row)));
             }

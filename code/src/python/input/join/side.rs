@@ -16,6 +16,8 @@ use crate::python::codec::{key, tags};
 #[derive(Clone, Default)]
 pub(super) struct Templates {
     pub(super) all: Vec<Batch>,
+    /// The bytes of a row without values. Lists of a fixed size take room even then.
+    pub(super) blank_size: usize,
     numbers: BTreeMap<u64, usize>,
     /// The fields of the rows that come from no batch.
     fields: BTreeSet<Vec<u8>>,
@@ -30,7 +32,9 @@ impl Templates {
     pub(super) fn add(&mut self, bytes: &[u8]) -> Result<u64, String> {
         let id = stable_hash(bytes);
         if !self.numbers.contains_key(&id) {
-            self.all.push(Batch::read_arrow(bytes)?);
+            let template = Batch::read_arrow(bytes)?;
+            self.blank_size = self.blank_size.max(Batch::blank(std::slice::from_ref(&template), 1)?.size());
+            self.all.push(template);
             self.numbers.insert(id, self.all.len() - 1);
         }
         Ok(id)

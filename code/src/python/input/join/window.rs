@@ -122,6 +122,9 @@ impl Window {
             own.ends.push(end);
             self.bytes += size;
         }
+        if let Some(side) = kinds.iter().position(|kind| *kind == Kind::Blank) {
+            self.bytes += self.templates[side].blank_size;
+        }
         self.pairs += 1;
     }
 
