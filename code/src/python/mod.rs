@@ -158,6 +158,8 @@ pub fn fuzz(bytes: &[u8]) {
         let _ = input::json::JsonRows::new(u64::MAX, columns).push(bytes, to, &mut Vec::new());
     }
     let _ = output::rows::rows_of_frame(bytes);
+    let mut packed = gristmill_engine::row::Unpacker::default();
+    let _ = packed.push(bytes).map(|()| packed.take(true));
     let _ = input::router::Router::new(Takes::Views, Default::default()).write_view(bytes, &mut Vec::new());
     let _ = (frame::first(bytes), frame::Address::split(bytes));
     assert!(calls::journal::index(bytes).1 <= bytes.len() as u64);
