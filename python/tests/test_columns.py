@@ -284,7 +284,9 @@ def test_what_a_function_returns_for_a_batch_becomes_rows() -> None:
 def test_to_arrow_gives_the_columns_that_a_writer_gives() -> None:
     joined = gm.from_list([("ann", "Oslo"), ("bo", "Lima")]).left_join(gm.from_list([("ann", 5)])).sort_by(operator.itemgetter(0))
     totals = gm.from_list([{"total": 0}, {"total": Decimal("1.5")}, {"total": Decimal("-10.25")}], parts=3)
-    for n, data in enumerate([joined, totals]):
+    kinds, zones = pa.array(["a"]), [pa.array([1], pa.timestamp("us", zone)) for zone in ("Europe/Oslo", "Asia/Tokyo")]
+    first, second = (gm.from_list(pa.table({"kind": kind, "at": at})) for kind, at in zip([kinds, kinds.dictionary_encode()], zones))
+    for n, data in enumerate([joined, totals, first.union(second)]):
         data.write_parquet(f"out{n}")
         assert data.to_arrow().to_pylist() == read(f"out{n}").to_pylist()
         assert pa.Table.from_batches(data.iter_batches()).equals(read(f"out{n}"))

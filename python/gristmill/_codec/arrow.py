@@ -143,10 +143,28 @@ def concatenated(batches: Iterable[Any]) -> Any:
     try:
         if all(batch.schema.equals(own[0].schema) for batch in own):
             return pyarrow.Table.from_batches(own)
-        tables = with_common_decimals([pyarrow.Table.from_batches([batch]) for batch in own])
+        tables = with_common_decimals(with_plain_types([pyarrow.Table.from_batches([batch]) for batch in own]))
         return pyarrow.concat_tables(tables, promote_options="permissive")
     except (pyarrow.ArrowException, TypeError):
         return None
+
+
+def with_plain_types(tables: list[Any]) -> list[Any]:
+    """As in a writer, a column whose type differs among the tables loses its dictionary, and its zone becomes UTC. pyarrow would refuse it."""
+    import pyarrow
+
+    types: dict[str, set[str]] = {}
+    for field in (field for table in tables for field in table.schema if name_of(field.type) != "null"):
+        types.setdefault(field.name, set()).add(str(field.type))
+
+    def plain(table: Any) -> Any:
+        for at, (name, of) in enumerate(zip(table.schema.names, table.schema.types)):
+            if len(types.get(name, ())) > 1 and (name_of(of) == "dictionary" or getattr(of, "tz", None)):
+                own = of.value_type if name_of(of) == "dictionary" else pyarrow.timestamp(of.unit, "UTC")
+                table = table.set_column(at, name, table.column(at).cast(own))
+        return table
+
+    return list(map(plain, tables))
 
 
 def with_common_decimals(tables: list[Any]) -> list[Any]:

@@ -22,8 +22,10 @@ def of_batch(format_: str, column: str | None, given: Any, made: Any) -> Iterabl
         return (Whole(with_column(given, column, made)),)
     if isinstance(made, Mapping) and made:
         return (Whole(of_columns(made, like if format_ == "numpy" else None)),)
-    if isinstance(made, (Mapping, str, bytes)):
-        raise TypeError(f"a function over batches must return a list of records or a table, not {shown(made)}")
+    if made is None or isinstance(made, (Mapping, str, bytes, int, float)):
+        raise TypeError(
+            f"a function over batches must return a list of records or a table, not {shown(made)}; for one record, return [record]"
+        )
     schema = None if like is None else like.schema
     if type(made) is list or is_table(made):
         return (Whole(made) if type(made) is list else Whole(settled(made), schema),)
@@ -44,7 +46,7 @@ def length_of(name: object, column: Any) -> int:
     if isinstance(column, (str, bytes, Mapping, set)) or not hasattr(column, "__len__") or getattr(column, "ndim", 1) == 0:
         raise TypeError(
             f"the function must return a list of records or a table, but its column {name!r} is {shown(column)}; "
-            "a column is a list, an array or a Series with a value for each row"
+            "a column is a list, an array or a Series with a value for each row. For one row, return [row]"
         )
     return len(column)
 
