@@ -36,6 +36,8 @@ def test_tables_and_dictionaries_join_alike(place: str, how: str) -> None:
 
 @pytest.mark.parametrize("how", HOWS)
 @pytest.mark.parametrize("is_table", [True, False])
+# Older versions of pyarrow cannot read a missing list of a fixed size.
+@pytest.mark.one_version
 def test_the_columns_of_a_table_come_out_whole(how: str, is_table: bool) -> None:
     levels = pa.DictionaryArray.from_arrays(pa.array([n % 2 + 1 for n in range(60)], pa.int8()), ["low", "mid", "high"], ordered=True)
     table = typed(60).append_column("kind", pa.array(["a"] * 60).dictionary_encode())
