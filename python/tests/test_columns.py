@@ -394,7 +394,7 @@ def test_the_metadata_of_a_file_stays_unless_it_is_stale(place: str) -> None:
     assert mixed.to_arrow().schema.metadata == data.schema().metadata == kept
     mixed.write_parquet(f"{place}/mixed", partition_by="k")
     assert mixed.to_arrow().field("n").metadata == pq.read_schema(files(f"{place}/mixed")[0]).field("n").metadata == kept
-    data.shuffle(1).map(same).write_parquet(f"{place}/rows")
+    data.shuffle(1).map(dict).write_parquet(f"{place}/rows")
     gm.from_list([{"n": 1}]).write_parquet(f"{place}/given", schema=pa.schema([("n", pa.int8())], kept))
     for folder, wanted in (("mixed", kept), ("rows", {}), ("given", kept)):
         found = pq.read_metadata(files(f"{place}/{folder}")[0]).metadata

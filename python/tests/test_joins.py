@@ -118,7 +118,7 @@ def test_a_group_has_all_its_rows_in_order_and_keeps_their_types(place: str, key
     table = typed(3000).append_column("key", pa.array([n % keys or None for n in range(3000)], pa.int16()))
     pq.write_table(table, f"{place}/in.parquet", row_group_size=700)
     groups = gm.read_parquet(f"{place}/in.parquet").group_by("key")
-    groups.map_groups(same, format="pyarrow").write_parquet(f"{place}/out")
+    groups.map_groups(lambda batch: batch, format="pyarrow").write_parquet(f"{place}/out")
     assert read(f"{place}/out").equals(table.take(sorted(range(3000), key=lambda n: n % keys)))
     wanted = [list(range(key, 3000, keys)) for key in range(keys)]
     assert groups.map_groups(lambda batch: [batch["id"].tolist()], format="numpy").collect() == wanted
