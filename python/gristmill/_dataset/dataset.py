@@ -592,7 +592,7 @@ class Dataset(Actions[T], Writers[T]):
     @overload
     def join(self, other: Dataset[Any], on: Names = ..., **options: Unpack[JoinOptions]) -> Dataset[dict[str, Any]]: ...
     def join(self, other: Dataset[Any], on: Names = None, **options: Unpack[JoinOptions]) -> Dataset[Any]:
-        """The inner join: a record for each combination of a left and a right one with the same key.
+        """The inner join of two Datasets: a record for each combination of a left and a right one with the same key.
 
         With `on`, it joins rows, and gives flat rows with the columns of both. A key of `None` has no match. Without it, it joins pairs, and
         gives `(key, (left, right))`. There `None` matches `None`. If one side has at most 64 MiB, it is held in memory and nothing is sorted.
