@@ -101,7 +101,7 @@ fn add_folder(row: &Value<'_>, column: &str, path: &mut String) -> Result<(), St
 }
 
 /// Writes `%XX` for what stores, globs or readers would take for something else. DuckDB reads `null` as no value. Spark takes each `%XX` for
-/// a character (`unescapePathName` in `ExternalCatalogUtils.scala`), so characters beyond ASCII stay as they are.
+/// a character, so characters beyond ASCII stay as they are.
 fn escape(text: &str, path: &mut String) {
     let is_reserved = text.starts_with('.') || text == NO_VALUE || text.eq_ignore_ascii_case("null");
     for (at, c) in text.char_indices() {

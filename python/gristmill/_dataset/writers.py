@@ -32,7 +32,7 @@ class Writers(Base[T]):
         names, action, folder = column_names(columns), self._action(), listed(path)[0]
         by, flow = column_names([partition_by] if isinstance(partition_by, str) else partition_by), self._flow
         keeps_rows = format_ != "parquet" or schema is not None
-        # With the records of a folder together, each folder gets few files.
+        # Sort by the partition columns first. Otherwise every task would write a file into every folder.
         if by and format_:
             keyed = ends.ByColumns({"groups": by}, names or getattr(schema, "names", ()), by, False, keeps_rows)
             flow, flags["partition_by"] = steps.ordered(Flow(flow, (keyed,))), by

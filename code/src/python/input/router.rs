@@ -15,7 +15,7 @@ use crate::python::plan::Takes;
 
 pub(crate) struct Router {
     pub(super) takes: Takes,
-    /// Whether tables reach the outlet as tables, so that their metadata still holds.
+    /// Whether the task's output is still a table. If a function makes new rows, the input's metadata is dropped.
     pub(crate) keeps_tables: bool,
     /// See [`Route::reads`](crate::python::plan::Route::reads).
     pub(crate) reads: Option<Vec<String>>,

@@ -2,8 +2,9 @@
 
 use gristmill_engine::row::Batch;
 
-/// Bytes of batches that are divided together, and of a record.
+/// Bytes of batches that a task gathers before it groups their rows by key.
 pub(super) const GATHERED: usize = 16 << 20;
+/// Target bytes of a record with rows of one key.
 pub(crate) const RECORD: usize = 1 << 20;
 /// The fewest rows that a key must have on average. With fewer, a record for each row is smaller.
 const MIN_ROWS: usize = 16;

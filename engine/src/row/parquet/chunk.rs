@@ -1,7 +1,6 @@
 //! Writes a dictionary column of text or bytes as a column chunk of Parquet, with its values in their order.
 //!
 //! The crate `parquet` numbers values as they first occur, and leaves out unused ones. Readers take that for the categories of pandas.
-//! The format is in `Encodings.md` of apache/parquet-format.
 
 use std::collections::BTreeMap;
 use std::io::Write;
@@ -24,7 +23,7 @@ use crate::row::Value;
 
 /// Rows of a page, as the crate has them.
 const PAGE_ROWS: usize = 20_000;
-/// Numbers in a run. Parquet's own library writes no longer runs of packed bits.
+/// Numbers in a run: 63 groups of 8, so that the header of a packed run is one byte.
 const RUN: usize = 504;
 /// Most bytes of a value in the statistics.
 const MAX_BOUND: usize = 64;

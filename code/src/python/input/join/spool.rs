@@ -11,7 +11,7 @@ const BLOCK: usize = 4 << 20;
 #[derive(Default)]
 pub(super) struct Spool {
     folder: PathBuf,
-    /// The file with all blocks but the last, and the end of each.
+    /// Full blocks are written to this file. `ends` has the offset at which each ends.
     file: Option<File>,
     ends: Vec<u64>,
     /// The last block. Each row follows its length.

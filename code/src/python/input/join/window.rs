@@ -71,7 +71,7 @@ pub(super) struct Window {
     join: ByName,
     pub(super) templates: [Templates; 2],
     pub(super) types: KeyTypes,
-    /// The batch that a task is looking up.
+    /// In a broadcast join, the batch of the large side whose keys are being looked up.
     pub(super) current: Option<Batch>,
     /// The pairs by their kinds, in the order in which these first occur.
     groups: Vec<([Kind; 2], [Rows; 2])>,

@@ -105,7 +105,7 @@ impl JsonRows {
         rows.finish()
     }
 
-    /// Replaces `content` by the rows of a block, and returns their offsets.
+    /// Pickles the rows of a block into `self.content`. Returns the offset of each row's line in the block.
     fn pickle(&mut self, block: &[u8], is_utf8: bool, fields: Fields<'_>) -> Vec<u32> {
         let (mut content, mut offsets) = (std::mem::take(&mut self.content), Vec::new());
         content.clear();
