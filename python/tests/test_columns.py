@@ -139,6 +139,32 @@ def test_a_map_gets_only_the_fields_that_it_reads(place: str, kind: str) -> None
     assert missing.value.record in rows  # type: ignore[attr-defined]
 
 
+def test_a_map_decodes_only_the_columns_that_it_reads(place: str) -> None:
+    path, table = f"{place}/in.parquet", pa.table({"text": [f"{n:040}" for n in range(999)], "n": range(999)})
+    pq.write_table(table, path, compression="none", use_dictionary=False)
+    with open(path, "r+b") as file:
+        file.seek(pq.read_metadata(path).row_group(0).column(0).data_page_offset)
+        file.write(b"\xff" * 99)
+    data = gm.read_parquet(path)
+    assert (data.map(lambda row: row["n"]).sum(), data.map(lambda _: 1).sum()) == (sum(range(999)), 999)
+    with pytest.raises(gm.JobError, match="damaged"):
+        data.map(lambda row: row["text"]).count()
+    with pytest.raises(gm.JobError, match="whose other columns cannot be read"):
+        data.map(lambda row: 1 / row["n"]).count()
+
+
+@pytest.mark.parametrize("failing", [7, 50_003, 99_999])
+def test_the_row_of_an_error_is_found_again_among_those_that_pass_the_filters(failing: int) -> None:
+    numbers = range(100_000)
+    table = pa.table({"text": [f"{n * 7919:0200}" for n in numbers], "n": numbers, "odd": [n % 2 for n in numbers], "other": numbers})
+    os.makedirs("in/day=3")
+    pq.write_table(table, "in/day=3/rows.parquet", row_group_size=60_000, compression="none")
+    data = gm.read_parquet("in", ["day", "n", "text"], filters=[("odd", "=", 1)]).filter(lambda row: row["n"] % 5).rename({"n": "m"})
+    with pytest.raises(ZeroDivisionError) as raised:
+        data.map(lambda row: row["day"] / (row["m"] - failing)).count()
+    assert raised.value.record == {"day": 3, "m": failing, "text": table["text"][failing].as_py()}  # type: ignore[attr-defined]
+
+
 @pytest.mark.one_version
 def test_a_column_of_batches_needs_only_the_columns_that_it_reads() -> None:
     # Polars cannot hold the first column.

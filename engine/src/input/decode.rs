@@ -54,6 +54,8 @@ pub(crate) struct ReadOptions {
     /// The columns of Parquet files to read, and whether the job writes rows.
     pub(super) rows: Rows,
     pub(crate) scan: Scan,
+    /// See [`RunnerJob::decoded`](crate::runner::RunnerJob::decoded).
+    pub(crate) decoded: Option<Vec<String>>,
     /// Whether the rows of Parquet files are passed on as batches, not as lines.
     pub(crate) takes_batches: bool,
     /// [`Options::named`]; `None` if folders add no columns to Parquet files.
@@ -90,6 +92,7 @@ impl ReadOptions {
             is_for_code: false,
             rows: Rows::default(),
             scan: Scan::default(),
+            decoded: None,
             takes_batches: false,
             named: Some(options.named.clone()),
             text_partitions: OnceLock::new(),

@@ -92,11 +92,13 @@ impl ReadOptions {
                     self.warnings.raise_at(InputWarning::RepeatedColumn, input, column.as_bytes());
                 }
                 let selected = file.select((&self.rows.columns, &self.scan), folders);
-                // A damaged row group is skipped whole.
+                selected.map_err(|e| Error::Usage(format!("{name} {e}")))?;
+                // A row group is skipped whole, whichever of its columns is damaged.
                 if self.takes_batches && !self.skips {
                     file.slice(names.len());
+                    self.decoded.iter().for_each(|names| file.decode_only(names));
                 }
-                selected.map(|()| Opened::File(file.into())).map_err(|e| Error::Usage(format!("{name} {e}")))
+                Ok(Opened::File(file.into()))
             }
             Err(e) if self.skips && is_damage(&e) => Ok(Opened::Damaged(e)),
             Err(source) => Err(Error::Read { name: name.clone(), offset: len, source }),

@@ -175,6 +175,12 @@ impl Group {
         self.rows += if is_same { next.rows } else { 0 };
         is_same
     }
+
+    /// Its `rows` rows after the first `skipped`.
+    #[cfg(feature = "parquet")]
+    fn part(&self, skipped: u64, rows: u64) -> Self {
+        Self { skipped: self.skipped + skipped, first_row: self.first_row.saturating_add(skipped), rows, ..*self }
+    }
 }
 
 /// How a job reads and writes rows.

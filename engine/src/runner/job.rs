@@ -70,6 +70,8 @@ pub struct RunnerJob {
     pub columns: Vec<String>,
     /// What else is chosen of these inputs.
     pub scan: Scan,
+    /// Of these columns, the only ones that the code reads. The others may then be [unread](crate::row::Batch::has_unread_columns).
+    pub decoded: Option<Vec<String>>,
     /// Keep the values of a key in input order, also in small jobs of scripts.
     pub is_stable: bool,
     /// Leave out parts without records.
@@ -109,6 +111,7 @@ impl RunnerJob {
             writes_records: false,
             columns: Vec::new(),
             scan: Scan::default(),
+            decoded: None,
             is_stable: false,
             lazy,
             splits_by_key: false,
@@ -158,6 +161,7 @@ impl RunnerJob {
         let mut reading = ReadOptions::for_code(self.format(options), options).with_rows(&rows);
         (reading.takes_batches, reading.scan) = (self.runner.batches().is_some(), self.scan.clone());
         (reading.is_raw, reading.skips) = (self.reads_raw, reading.skips && self.skips_damage);
+        reading.decoded = self.decoded.clone();
         // A damaged row group shows only when it is read.
         reading.scan.only_counts &= !reading.skips;
         reading.named.take_if(|_| !self.runner.reads_partitions());

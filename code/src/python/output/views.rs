@@ -14,6 +14,7 @@ use crate::python::codec::marshal::{Reader, mark};
 use crate::python::codec::tags;
 
 const INVALID: &str = "its view of a batch is invalid";
+const UNREADABLE: &str = "its function has failed at a row of Parquet, whose other columns cannot be read";
 
 pub(crate) struct View<'v> {
     /// Its rows, with the columns that come from the source.
@@ -67,6 +68,16 @@ impl<'v> View<'v> {
             Value::Bytes(stream) => Some(Batch::read_arrow(stream).ok()?),
             number => Some(held(count(number)? as u64)?.clone()),
         };
+        let (source, chosen) = match source {
+            // Only an error asks for such a batch, and for one row of it.
+            Some(batch) if batch.has_unread_columns() => {
+                let row = numbers(chosen).map_or(Some(0), |chosen| chosen.first().copied())?;
+                *why = UNREADABLE;
+                (Some(batch.whole_row(row as usize)?), None)
+            }
+            source => (source, numbers(chosen)),
+        };
+        *why = INVALID;
         let (rows, mut given) = (count(rows)?, Vec::new());
         for _ in 0..count(width)? {
             from.byte().filter(|kind| *kind == mark::STR)?;
@@ -76,7 +87,7 @@ impl<'v> View<'v> {
         // Rows are chosen only in the columns that stay.
         let kept = given.iter().filter_map(|(name, column)| Some((*name, source.as_ref()?, count(column)?)));
         let kept = Batch::of_columns(source.as_ref().map_or(rows, Batch::len), &Vec::from_iter(kept)).ok()?;
-        let kept = numbers(chosen).map_or(Ok(kept.clone()), |chosen| kept.only(&chosen)).ok()?;
+        let kept = chosen.map_or(Ok(kept.clone()), |chosen| kept.only(&chosen)).ok()?;
         let mut positions = 0..kept.names().len();
         let column = |(name, column)| {
             let column = match column {

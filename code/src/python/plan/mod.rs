@@ -154,12 +154,14 @@ impl Plan {
             if self.joins_files && !read.is_stored {
                 job.layout = Layout::JoinsFiles;
             }
-            let Route { takes, end, batch_rows, keeps_empty, .. } =
+            let Route { takes, reads, end, batch_rows, keeps_empty, .. } =
                 self.route(pass, Stage::Map).cloned().unwrap_or_default();
             let (filter, only_counts) =
                 (read.filter().unwrap_or_default(), takes == Takes::Nothing && end == End::Count);
             let batch_rows = if read.has_no_rows { Some(0) } else { batch_rows };
             job.scan = Scan { filter, only_counts, batch_rows, keeps_empty };
+            // If a map ends the table, no other column reaches the output.
+            job.decoded = reads.filter(|_| !keeps_empty);
             job.encoding = read.encoding.as_ref().and_then(|name| name.parse().ok());
         }
     }

@@ -80,6 +80,8 @@ impl Batch {
         pub fn cells(self: &Self, usize) -> Result<Vec<Value<'_>>, String>;
         pub fn unscaled(self: &Self, usize) -> Option<(Vec<Value<'static>>, u8)>;
         pub fn has_own_rows(self: &Self) -> bool;
+        pub fn has_unread_columns(self: &Self) -> bool;
+        pub fn whole_row(self: &Self, usize) -> Option<Self>;
         pub fn select(self: &Self, &[impl AsRef<str>]) -> Option<Self>;
         pub fn write_arrow(self: &Self, &mut Vec<u8>) -> Result<(), String>;
         pub fn take(self: &Self, &[u32]) -> Result<Self, String>;
@@ -168,6 +170,7 @@ impl Reader {
         pub(crate) fn select(self: &mut Self, (&[String], &Scan), Vec<FolderColumn>) -> Result<(), String>;
         pub(crate) fn only_columns(self: &Self) -> Option<Batch>;
         pub(crate) fn slice(self: &mut Self, usize) -> ();
+        pub(crate) fn decode_only(self: &mut Self, &[String]) -> ();
         pub(crate) fn groups(self: &Self, Range<u64>) -> Vec<Group>;
         pub(crate) fn chunks(self: &Self, &Group) -> Vec<Range<u64>>;
         pub(crate) fn batches(self: &Self, &Group) -> std::iter::Empty<io::Result<Batch>>;

@@ -15,6 +15,7 @@ use arrow_select::take::take_record_batch;
 use super::dictionary::trimmed;
 use super::layout::MAX_CELLS;
 use super::metadata::{OWN_ROWS, kept, marked};
+use super::read::unread::Origin;
 use super::{Declared, build, values};
 use crate::row::Value;
 use crate::row::columns::Columns;
@@ -25,7 +26,7 @@ pub(super) const MAX_ROWS: usize = 1 << 20;
 
 /// Consecutive rows in columns.
 #[derive(Clone, Debug)]
-pub struct Batch(pub(super) RecordBatch);
+pub struct Batch(pub(super) RecordBatch, pub(super) Option<Origin>);
 
 // Arrays never change.
 impl RefUnwindSafe for Batch {}
@@ -50,6 +51,10 @@ fn is_same((a, b): (&Value<'_>, &Value<'_>)) -> bool {
 }
 
 impl Batch {
+    pub(super) fn new(columns: RecordBatch) -> Self {
+        Self(columns, None)
+    }
+
     /// The number of rows.
     pub fn len(&self) -> usize {
         self.0.num_rows()
@@ -122,14 +127,14 @@ impl Batch {
         };
         let columns = fields.all.iter().zip(build::transposed(&fields, rows.iter())).map(column);
         let (own, arrays): (Vec<_>, Vec<_>) = columns.collect::<Option<_>>()?;
-        assembled(Schema::new(own).into(), arrays, rows.len()).ok().map(Self)
+        assembled(Schema::new(own).into(), arrays, rows.len()).ok().map(Self::new)
     }
 
     /// The columns with these names. `None` if one is missing.
     pub fn select(&self, names: &[impl AsRef<str>]) -> Option<Self> {
         let own = self.names();
         let numbers = names.iter().map(|name| own.iter().rposition(|own| *own == name.as_ref()));
-        self.0.project(&numbers.collect::<Option<Vec<_>>>()?).ok().map(Self)
+        self.0.project(&numbers.collect::<Option<Vec<_>>>()?).ok().map(Self::new)
     }
 
     /// The rows with these numbers.
@@ -137,13 +142,13 @@ impl Batch {
     /// # Errors
     /// Fails if it has no such row.
     pub fn take(&self, rows: &[u32]) -> Result<Self, String> {
-        guarded(|| take_record_batch(&self.0, &UInt32Array::from(rows.to_vec()))).map(Self)
+        guarded(|| take_record_batch(&self.0, &UInt32Array::from(rows.to_vec()))).map(Self::new)
     }
 
     /// `len` rows from row `start` on, or as many of these as it has.
     pub fn slice(&self, start: usize, len: usize) -> Self {
         let start = start.min(self.len());
-        Self(self.0.slice(start, len.min(self.len() - start)))
+        Self::new(self.0.slice(start, len.min(self.len() - start)))
     }
 
     /// The bytes that it holds.
@@ -191,7 +196,7 @@ impl Batch {
                 batch.ok_or_else(|| ArrowError::IpcError("a batch is missing, or has too many rows".into()))?;
             let metadata = batch.schema_metadata_mut();
             *metadata = marked(kept(metadata), metadata.contains_key(OWN_ROWS));
-            Ok(Self(batch))
+            Ok(Self::new(batch))
         })
     }
 }

@@ -102,7 +102,7 @@ impl Batch {
         guarded(|| {
             assembled(Schema::new_with_metadata(fields, metadata.clone()).into(), self.0.columns().into(), self.len())
         })
-        .map(Self)
+        .map(Self::new)
     }
 
     /// `rows` rows without values, with the columns of all these batches. A column has the first type that one of them gives it.
@@ -126,7 +126,7 @@ impl Batch {
         };
         let fields = Vec::from_iter(columns.iter().map(|(field, _)| Field::clone(field).with_nullable(true)));
         guarded(|| assembled(Schema::new(fields).into(), columns.iter().map(blank).collect::<Result<_, _>>()?, rows))
-            .map(Self)
+            .map(Self::new)
     }
 
     /// The rows with these numbers.
@@ -134,7 +134,7 @@ impl Batch {
     /// # Errors
     /// Fails unless the numbers ascend, and it has such rows.
     pub fn only(&self, rows: &[u32]) -> Result<Self, String> {
-        guarded(|| filter_record_batch(&self.0, &BooleanArray::new(bits(self.len(), rows)?, None)).map(Self))
+        guarded(|| filter_record_batch(&self.0, &BooleanArray::new(bits(self.len(), rows)?, None)).map(Self::new))
     }
 
     /// A batch of `rows` rows. Each of its columns is given by its new name, a batch, and its number in that batch. It has the metadata
@@ -153,7 +153,7 @@ impl Batch {
             let sources = columns.chunk_by(|a, b| std::ptr::eq(a.1, b.1)).rev();
             let metadata =
                 sources.flat_map(|run| run[0].1.0.schema_ref().metadata.clone()).collect::<arrow_schema::Metadata>();
-            assembled(Schema::new_with_metadata(fields, metadata).into(), arrays, rows).map(Self)
+            assembled(Schema::new_with_metadata(fields, metadata).into(), arrays, rows).map(Self::new)
         })
     }
 
@@ -175,7 +175,7 @@ impl Batch {
             let nulls = NullBuffer::new(!&bits(rows, missing)?);
             let array = nested(kind, bytes, levels, Some(nulls).filter(|_| !missing.is_empty()))?;
             assembled(Schema::new(vec![Field::new("", array.data_type().clone(), true)]).into(), vec![array], rows)
-                .map(Self)
+                .map(Self::new)
         })
     }
 }

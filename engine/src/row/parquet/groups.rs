@@ -25,7 +25,7 @@ impl Batch {
             let arrays = (0..first.0.num_columns()).map(column).collect::<Result<_, _>>()?;
             assembled(first.0.schema(), arrays, all.iter().map(Self::len).sum())
         };
-        guarded(whole).ok().map(Self)
+        guarded(whole).ok().map(Self::new)
     }
 
     /// A batch for each combination of values in these columns, in the order of their first rows. `None` if there are more than `most`,

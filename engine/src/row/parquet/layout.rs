@@ -74,12 +74,12 @@ impl Declared {
         let template =
             empty_column(&self.0, self.1.as_ref()).and_then(|array| assembled(schema.into(), vec![array], 0));
         // Without bytes, it fails to decode.
-        let _ = template.map(|template| Batch(template).write_arrow(&mut bytes));
+        let _ = template.map(|template| Batch::new(template).write_arrow(&mut bytes));
         bytes
     }
 
     pub(crate) fn decode(bytes: &[u8]) -> Option<Self> {
-        let Batch(template) = Batch::read_arrow(bytes).ok()?;
+        let Batch(template, _) = Batch::read_arrow(bytes).ok()?;
         Self::of(template.schema_ref().fields().first()?, template.columns().first()?)
     }
 }
@@ -203,7 +203,7 @@ impl Layout {
 
     /// The batch of a row, if the columns can hold it.
     pub(crate) fn batch_of_row(&self, row: &Value<'_>) -> Option<Batch> {
-        self.check(row).ok().and_then(|()| self.batch(std::slice::from_ref(row)).ok()).map(Batch)
+        self.check(row).ok().and_then(|()| self.batch(std::slice::from_ref(row)).ok()).map(Batch::new)
     }
 
     /// The batch of rows that have passed [`Layout::check`].
@@ -243,6 +243,6 @@ impl Layout {
         let filled =
             |(array, field): (Option<_>, &FieldRef)| array.unwrap_or_else(|| new_null_array(field.data_type(), rows));
         let arrays = arrays.into_iter().zip(wanted).map(filled).collect();
-        assembled(self.schema.clone(), arrays, rows).map(Batch).map_err(|e| (0, e.to_string()))
+        assembled(self.schema.clone(), arrays, rows).map(Batch::new).map_err(|e| (0, e.to_string()))
     }
 }

@@ -60,7 +60,8 @@ impl Batch {
     pub fn only_metadata(&self) -> Option<Self> {
         let mut metadata = self.metadata();
         metadata.extend(self.0.schema_ref().fields().iter().filter_map(|field| entry_of(field)));
-        (!metadata.is_empty()).then(|| Self(RecordBatch::new_empty(Arc::new(Schema::empty().with_metadata(metadata)))))
+        (!metadata.is_empty())
+            .then(|| Self::new(RecordBatch::new_empty(Arc::new(Schema::empty().with_metadata(metadata)))))
     }
 
     /// Whether it is such a batch.
@@ -76,7 +77,7 @@ impl Batch {
         };
         let fields = Fields::from_iter(self.0.schema_ref().fields().iter().map(abridged));
         let schema = Schema::new_with_metadata(fields, marked(Metadata::new(), self.has_own_rows()));
-        assembled(schema.into(), self.0.columns().into(), self.len()).map_or_else(|_| self.clone(), Self)
+        assembled(schema.into(), self.0.columns().into(), self.len()).map_or_else(|_| self.clone(), Self::new)
     }
 }
 

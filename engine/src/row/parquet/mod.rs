@@ -1,14 +1,13 @@
 //! Batches of Arrow and Parquet files, by the crates `arrow-*` and `parquet`. Without the feature `parquet`, `absent` stands here.
 //!
-//! `read` gives the row groups of a file as a `batch` each, fetched through `bytes` and with corrected `types`. `prune` leaves out what a filter
-//! excludes. `values` turns cells into values, and `build` values into arrays. `layout` gives batches the columns of an output,
-//! which `write` encodes, a dictionary column as its own `chunk`. `categories` ends a row group before a dictionary outgrows its indices.
+//! `read` gives the row groups of a file as a `batch` each. `values` turns cells into values, and `build` values into arrays. `layout` gives
+//! batches the columns of an output, which `write` encodes, a dictionary column as its own `chunk`. `categories` ends a row group before a
+//! dictionary outgrows its indices.
 //! `packed` takes a batch apart into rows that can be sorted, `groups` divides it by keys, and `edit` makes batches of others.
 //! `dictionary`, `metadata` and `partition` keep what a table has besides its cells, and `moments` parses dates.
 
 mod batch;
 mod build;
-mod bytes;
 mod categories;
 mod chunk;
 mod dictionary;
@@ -19,9 +18,7 @@ mod metadata;
 mod moments;
 mod packed;
 mod partition;
-mod prune;
 mod read;
-mod types;
 mod values;
 mod write;
 

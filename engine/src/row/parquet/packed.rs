@@ -97,7 +97,7 @@ fn described(description: &[u8]) -> Option<Batch> {
     extras.iter().try_for_each(|one| add_extras(one, &mut fields, &mut arrays))?;
     assembled(Schema::new_with_metadata(fields, marked(Metadata::new(), kind == b'R')).into(), arrays, 0)
         .ok()
-        .map(Batch)
+        .map(Batch::new)
 }
 
 impl Batch {
@@ -114,7 +114,7 @@ impl Batch {
     pub fn template(&self) -> Result<Self, String> {
         let all = self.0.schema_ref().fields().iter().zip(self.0.columns());
         let arrays = all.map(|(field, array)| empty_column(field, categories(field, array)));
-        guarded(|| assembled(self.0.schema(), arrays.collect::<Result<_, _>>()?, 0)).map(Self)
+        guarded(|| assembled(self.0.schema(), arrays.collect::<Result<_, _>>()?, 0)).map(Self::new)
     }
 
     /// Calls `take` with the cells of each row.
@@ -145,7 +145,8 @@ impl Batch {
         guarded(|| {
             let arrays = columns_of(&Vec::from_iter(self.0.columns().iter().map(Array::data_type)), rows)?;
             let (fields, arrays): (Vec<_>, Vec<_>) = arrays.into_iter().enumerate().map(restored).unzip();
-            assembled(Schema::new_with_metadata(fields, schema.metadata.clone()).into(), arrays, ends.len()).map(Self)
+            assembled(Schema::new_with_metadata(fields, schema.metadata.clone()).into(), arrays, ends.len())
+                .map(Self::new)
         })
     }
 

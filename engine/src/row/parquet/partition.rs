@@ -20,7 +20,7 @@ pub(super) fn encoded(row: &Batch) -> Result<String, String> {
 }
 
 /// The values that a file's writer has left to its folders.
-#[derive(Default)]
+#[derive(Clone, Default)]
 pub(super) struct Partition(Option<Batch>);
 
 impl Partition {
@@ -51,7 +51,7 @@ impl Partition {
     /// The same as a batch of one row.
     pub(super) fn column(&self, folder: &FolderColumn) -> Batch {
         let stored = self.find(folder).and_then(|(n, _)| self.0.as_ref()?.0.project(&[n]).ok());
-        stored.map_or_else(|| untyped(folder), Batch)
+        stored.map_or_else(|| untyped(folder), Batch::new)
     }
 }
 
@@ -64,5 +64,5 @@ pub(super) fn untyped((name, value, is_number): &FolderColumn) -> Batch {
         _ => Arc::new(StringArray::new_null(1)),
     };
     let schema = Arc::new(Schema::new(vec![Field::new(name, array.data_type().clone(), true)]));
-    Batch(RecordBatch::try_new(schema.clone(), vec![array]).unwrap_or_else(|_| RecordBatch::new_empty(schema)))
+    Batch::new(RecordBatch::try_new(schema.clone(), vec![array]).unwrap_or_else(|_| RecordBatch::new_empty(schema)))
 }

@@ -161,7 +161,7 @@ impl<W: Write + Send> Writer<W> {
         let fields = self.layout.schema.fields();
         self.group_rows += batch.num_rows();
         if self.file.schema_descr().num_columns() > WIDE {
-            self.group += Batch(batch.clone()).size();
+            self.group += Batch::new(batch.clone()).size();
             self.waiting.push(batch.clone());
             return Ok(());
         }

@@ -6,7 +6,7 @@ use parquet::arrow::arrow_reader::ArrowReaderMetadata;
 use parquet::arrow::arrow_reader::statistics::StatisticsConverter;
 use parquet::basic::{ColumnOrder, SortOrder, Type as Physical};
 
-use super::{Batch, values};
+use crate::row::parquet::{Batch, values};
 use crate::row::{Condition, Value};
 
 /// Whether a row of row group number `group` may pass a filter.
@@ -42,5 +42,5 @@ pub(super) fn passing(filter: &[Vec<Condition>], tested: &Batch, batch: Batch) -
         }
         passes.iter_mut().zip(holds).for_each(|(passes, holds)| *passes |= holds);
     }
-    filter_record_batch(&batch.0, &BooleanArray::from(passes)).map(Batch).map_err(|e| e.to_string())
+    filter_record_batch(&batch.0, &BooleanArray::from(passes)).map(Batch::new).map_err(|e| e.to_string())
 }

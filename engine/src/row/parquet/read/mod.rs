@@ -1,11 +1,19 @@
 //! Reads the row groups of a Parquet file as batches of rows, with the selected columns and those of its folders.
+//!
+//! They are fetched through `bytes`, and have corrected `types`. `prune` leaves out what a filter excludes, and columns may stay `unread`.
+
+mod bytes;
+mod prune;
+mod types;
+pub(super) mod unread;
 
 use std::io;
 use std::ops::Range;
 use std::panic::{AssertUnwindSafe, catch_unwind};
+use std::sync::Arc;
 
-use arrow_array::{RecordBatch, RecordBatchReader as _};
-use arrow_schema::{Metadata, Schema};
+use arrow_array::{NullArray, RecordBatch, RecordBatchReader as _};
+use arrow_schema::{DataType, Field, FieldRef, Metadata, Schema};
 use parquet::arrow::ProjectionMask;
 use parquet::arrow::arrow_reader::{ArrowReaderMetadata, ParquetRecordBatchReaderBuilder};
 use parquet::basic::Type as Physical;
@@ -13,10 +21,11 @@ use parquet::errors::ParquetError;
 use parquet::file::metadata::{ColumnChunkMetaData, FileMetaData, ParquetMetaData, ParquetMetaDataReader};
 
 use super::batch::assembled;
-use super::bytes::Windows;
 use super::partition::{Partition, untyped};
-use super::{Batch, metadata, prune, types};
+use super::{Batch, metadata};
 use crate::row::{FolderColumn, Group, ReadAt, Scan, Value};
+use bytes::Windows;
+use unread::Origin;
 
 /// Target bytes of a batch, and its maximum number of rows.
 const BATCH_BYTES: u64 = 256 << 10;
@@ -36,6 +45,7 @@ const MAX_SLICES: u64 = 32;
 const ENOUGH_GROUPS: usize = 8;
 
 /// An open file.
+#[derive(Clone)]
 pub(crate) struct Reader {
     read: ReadAt,
     len: u64,
@@ -44,19 +54,25 @@ pub(crate) struct Reader {
     kept: Metadata,
     partition: Partition,
     groups: Vec<Group>,
+    /// The numbers of the file's columns that are read, in ascending order.
+    roots: Vec<usize>,
     mask: ProjectionMask,
     /// The columns of each batch.
     columns: Vec<Column>,
     scan: Scan,
     /// The column of each condition of the filter.
     tested: Vec<Column>,
+    /// If some columns are unread, the reader of all.
+    whole: Option<Arc<Self>>,
 }
 
+#[derive(Clone)]
 enum Column {
     /// The column with this number among those that are read.
     Stored(usize),
     /// A column from the name of a folder, as a batch of one row.
     Folder(Batch),
+    Unread(FieldRef),
 }
 
 impl Reader {
@@ -76,7 +92,7 @@ impl Reader {
             groups.push(Group { number, skipped: 0, offset, first_row, rows });
             first_row = first_row.saturating_add(rows);
         }
-        let columns = (0..metadata.schema().fields().len()).map(Column::Stored).collect();
+        let roots = Vec::from_iter(0..metadata.schema().fields().len());
         Ok(Self {
             read,
             len,
@@ -85,9 +101,11 @@ impl Reader {
             partition: Partition::of(&entries),
             groups,
             mask: ProjectionMask::all(),
-            columns,
+            columns: roots.iter().copied().map(Column::Stored).collect(),
+            roots,
             scan: Scan::default(),
             tested: Vec::new(),
+            whole: None,
         })
     }
 
@@ -148,7 +166,7 @@ impl Reader {
             true => self.columns.extend(folders.iter().map(of_folder)),
             false => self.columns = if scan.only_counts { Vec::new() } else { named },
         }
-        self.mask = ProjectionMask::roots(self.metadata.parquet_schema(), roots);
+        (self.mask, self.roots) = (ProjectionMask::roots(self.metadata.parquet_schema(), roots.clone()), roots);
         let typed = Vec::from_iter(folders.iter().map(|folder| self.partition.typed(folder)));
         let is_excluded = scan.batch_rows == Some(0) || scan.excludes(&folders) || scan.excludes(&typed);
         // Damaged statistics exclude nothing.
@@ -159,6 +177,26 @@ impl Reader {
         self.groups.retain(|group| !is_excluded && may_pass(group));
         self.scan = scan.clone();
         Ok(())
+    }
+
+    /// Of the selected columns, decodes only those with these names, and those that the filter tests.
+    pub(crate) fn decode_only(&mut self, names: &[String]) {
+        let whole = Arc::new(self.clone());
+        let name = |n: usize| whole.metadata.schema().field(whole.roots[n]).name();
+        let is_tested = |n: usize| whole.tested.iter().any(|one| matches!(one, Column::Stored(own) if *own == n));
+        let decoded = Vec::from_iter((0..self.roots.len()).filter(|n| names.contains(name(*n)) || is_tested(*n)));
+        if decoded.len() == self.roots.len() {
+            return;
+        }
+        for column in self.columns.iter_mut().chain(&mut self.tested) {
+            if let Column::Stored(n) = *column {
+                let unread = |_| Column::Unread(Field::new(name(n), DataType::Null, true).into());
+                *column = decoded.binary_search(&n).map_or_else(unread, Column::Stored);
+            }
+        }
+        self.roots = decoded.iter().map(|n| whole.roots[*n]).collect();
+        self.mask = ProjectionMask::roots(self.metadata.parquet_schema(), self.roots.clone());
+        self.whole = Some(whole);
     }
 
     /// A batch without rows, if no row group is left to read.
@@ -185,7 +223,7 @@ impl Reader {
             let slice = |n: u64| {
                 let (offset, skipped) = (group.offset + bytes / slices * n, group.rows / slices * n);
                 let rows = if n + 1 == slices { group.rows - skipped } else { group.rows / slices };
-                Group { skipped, offset, first_row: group.first_row.saturating_add(skipped), rows, ..group }
+                Group { offset, ..group.part(skipped, rows) }
             };
             self.groups.extend((0..slices).map(slice));
         }
@@ -196,19 +234,20 @@ impl Reader {
         self.groups.iter().filter(|group| group.rows > 0 && range.contains(&group.offset)).copied().collect()
     }
 
-    fn selected(&self, group: &Group) -> Vec<&ColumnChunkMetaData> {
+    fn decoded(&self, group: &Group) -> Vec<&ColumnChunkMetaData> {
         let chunks = self.metadata.metadata().row_group(group.number).columns().iter().enumerate();
         chunks.filter(|(n, _)| self.mask.leaf_included(*n)).map(|(_, chunk)| chunk).collect()
     }
 
-    /// The bytes of each selected column of a group.
+    /// The bytes of each selected column of a group. Those of unread ones must be at hand too, for an error.
     pub(crate) fn chunks(&self, group: &Group) -> Vec<Range<u64>> {
-        self.selected(group).into_iter().map(range_of).collect()
+        self.whole.as_deref().unwrap_or(self).decoded(group).into_iter().map(range_of).collect()
     }
 
-    /// The rows of a group. The batches depend only on the file and the selected columns.
+    /// The rows of a group. The batches depend only on the file and the decoded columns.
     pub(crate) fn batches(&self, group: &Group) -> impl Iterator<Item = io::Result<Batch>> {
-        let (chunks, file) = (self.selected(group), Windows::new(self.read.clone(), self.len, self.chunks(group)));
+        let (chunks, group) = (self.decoded(group), *group);
+        let file = Windows::new(self.read.clone(), self.len, chunks.iter().copied().map(range_of).collect());
         let builder = ParquetRecordBatchReaderBuilder::new_with_metadata(file.clone(), self.metadata.clone());
         let builder = builder.with_row_groups(vec![group.number]).with_projection(self.mask.clone());
         let all = u64::try_from(self.metadata.metadata().row_group(group.number).num_rows()).unwrap_or(0);
@@ -218,6 +257,7 @@ impl Reader {
         }
         let (mut builder, mut reader, mut left) = (Some(builder), None, group.rows);
         std::iter::from_fn(move || {
+            let before = left;
             let next = guarded(&file, || {
                 if let Some(builder) = builder.take() {
                     reader = Some(builder.build()?);
@@ -237,6 +277,9 @@ impl Reader {
                     .map_err(|e| io::Error::new(io::ErrorKind::InvalidInput, e)),
             };
             let next = next.and_then(|next| next.map(passing).transpose());
+            let rows = group.part(group.rows - before, before - left);
+            let origin = self.whole.clone().map(|file| Origin { file, rows });
+            let next = next.map(|next| next.map(|batch| Batch(batch.0, origin)));
             if next.is_err() {
                 (reader, left) = (None, 0);
             }
@@ -250,10 +293,15 @@ impl Reader {
         let column = |column: &Column| match column {
             Column::Stored(n) => Ok(of(batch, *n)),
             Column::Folder(row) => row.take(&vec![0; batch.num_rows()]).map(|all| of(&all.0, 0)),
+            Column::Unread(field) => Ok((field.clone(), Arc::new(NullArray::new(batch.num_rows())) as _)),
         };
         let all = columns.iter().map(column).collect::<Result<(Vec<_>, Vec<_>), _>>();
         let (fields, arrays) = all.map_err(ParquetError::General)?;
-        Ok(Batch(assembled(Schema::new_with_metadata(fields, self.kept.clone()).into(), arrays, batch.num_rows())?))
+        Ok(Batch::new(assembled(
+            Schema::new_with_metadata(fields, self.kept.clone()).into(),
+            arrays,
+            batch.num_rows(),
+        )?))
     }
 }
 

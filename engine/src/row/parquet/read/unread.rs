@@ -1,0 +1,43 @@
+//! Columns that a job selects, but that only an error needs. They are not decoded: a batch has nulls in their place, and can read a
+//! whole row again.
+
+use std::fmt;
+use std::sync::Arc;
+
+use super::{Batch, Reader};
+use crate::row::Group;
+
+/// Where a batch with such columns comes from.
+#[derive(Clone)]
+pub(in crate::row::parquet) struct Origin {
+    /// Its file, with all selected columns.
+    pub(super) file: Arc<Reader>,
+    /// Its rows there, with those that the filter has dropped.
+    pub(super) rows: Group,
+}
+
+impl fmt::Debug for Origin {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        write!(f, "{} rows from row {}", self.rows.rows, self.rows.first_row)
+    }
+}
+
+impl Batch {
+    /// Whether nulls stand for some of its columns. See [`RunnerJob::decoded`](crate::runner::RunnerJob::decoded).
+    pub fn has_unread_columns(&self) -> bool {
+        self.1.is_some()
+    }
+
+    /// Row number `n` with the cells of all its columns. `None` if there is no such row, or its file cannot be read.
+    pub fn whole_row(&self, mut n: usize) -> Option<Self> {
+        let Some(Origin { file, rows }) = &self.1 else { return (n < self.len()).then(|| self.slice(n, 1)) };
+        for batch in file.batches(rows) {
+            let batch = batch.ok()?;
+            match n.checked_sub(batch.len()) {
+                Some(later) => n = later,
+                None => return Some(batch.slice(n, 1)),
+            }
+        }
+        None
+    }
+}
