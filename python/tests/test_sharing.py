@@ -232,6 +232,29 @@ def test_a_function_that_remembers_gives_the_results_of_a_plain_loop(kind: str) 
 
 
 @pytest.mark.one_version
+@pytest.mark.parametrize("checkpoint", [None, "kept"])
+def test_state_is_noticed_in_a_call_that_the_task_repeats_after_later_ones(checkpoint: str | None) -> None:
+    """The first record that a helper gets is a heading. The helper fails at it slowly, while the task goes on with later records."""
+    seen: dict[str, int] = {}
+
+    def under_heading(n: int) -> int:
+        is_helped = os.path.islink("heading")
+        if n > 0 and not seen:
+            if not is_helped:
+                os.symlink(str(n), "heading")
+                time.sleep(2)
+        elif n == 0 or (is_helped and os.readlink("heading") == str(n)):
+            seen["heading"] = n
+        time.sleep(0.004 if is_helped else 0.1)
+        return seen["heading"]
+
+    with gm.local(threads=2, checkpoint=checkpoint):
+        found = gm.from_list(range(N), parts=1).map(under_heading).collect()
+    second = int(os.readlink("heading"))
+    assert found == [0] * second + [second] * (N - second)
+
+
+@pytest.mark.one_version
 def test_a_cache_and_a_model_get_helpers() -> None:
     os.mkdir("seen")
     process, cache, model, is_loaded = until_helped("seen", 3), {}, None, False

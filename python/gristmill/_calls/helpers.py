@@ -357,9 +357,10 @@ class Helpers(Window):
 
     def in_order(self, item: Item, is_last: bool) -> Iterator[Record]:
         """Makes a call that no helper has made. Helpers may already have made later calls."""
-        changes = Changes(record := unpacked(item.data), item.shared)
+        changes, state = Changes(record := unpacked(item.data), item.shared), self.state
         yield from self.here((record,))
-        doubt = SHARED if changes else is_last and self.change_since(self.state)
+        # A call that is saved replaces the summary, so a later check would miss what this one has changed.
+        doubt = SHARED if changes else (is_last or self.state is not state) and self.change_since(state)
         if doubt and not self.has_doubted:
             self.doubt(doubt)
 
