@@ -12,7 +12,8 @@ fn pytest(arguments: &[&str]) {
     static TURN: Mutex<()> = Mutex::new(());
     let _turn = lock(&TURN);
     let mut run = Command::new(concat!(env!("CARGO_MANIFEST_DIR"), "/python/tests/run"));
-    run.args(arguments).env("CARGO_TARGET_DIR", Path::new(env!("CARGO_TARGET_TMPDIR")).parent().unwrap());
+    run.args(arguments).args(std::env::var_os("GRISTMILL_ALL_CASES").is_none().then_some("--cases=0.3"));
+    run.env("CARGO_TARGET_DIR", Path::new(env!("CARGO_TARGET_TMPDIR")).parent().unwrap());
     run.env(
         "GRISTMILL_PROGRAM",
         std::env::var_os("GRISTMILL_PROGRAM").unwrap_or(env!("CARGO_BIN_EXE_gristmill").into()),

@@ -9,6 +9,7 @@ import re
 import subprocess
 import sys
 import time
+from collections import defaultdict
 from pathlib import Path
 from typing import Any, Callable, Iterator
 
@@ -33,28 +34,36 @@ def chance_for(purpose: object) -> random.Random:
 def pytest_configure(config: pytest.Config) -> None:
     config.addinivalue_line("markers", "one_version: a slow test of the engine's behaviour, which runs with only one version of Python")
     config.addinivalue_line("markers", "each_version: a test of something that differs among the versions of Python")
+    config.addinivalue_line("markers", "all_cases: each of its cases runs, whatever --cases says")
 
 
 def pytest_addoption(parser: pytest.Parser) -> None:
+    parser.addoption("--cases", type=float, default=1.0, help="run this share of each test's cases, and at least one")
     parser.addoption("--share", type=float, help="for a further version of Python: run those of `each_version`, and this share of others")
 
 
 def pytest_terminal_summary(terminalreporter: Any) -> None:
     terminalreporter.write_line(f"Python {sys.version.split()[0]}, GRISTMILL_SEED={SEED}")
+    if (cases := terminalreporter.config.getoption("cases")) < 1:
+        terminalreporter.write_line(f"Of most tests, only {cases:.0%} of the cases ran. python/tests/run without arguments runs all.")
 
 
 def is_in_share(test: pytest.Function, share: float) -> bool:
-    """A test that takes `place` runs in only one of them."""
-    chance = chance_for(test.originalname)
-    if test.get_closest_marker("one_version") or ("place" in test.fixturenames and test.callspec.params["place"] != chance.choice(PLACES)):
+    if test.get_closest_marker("one_version"):
         return False
-    return bool(test.get_closest_marker("each_version")) or chance_for(test.nodeid).random() < share
+    return bool(test.get_closest_marker("each_version")) or chance_for(test.originalname).random() < share
 
 
 def pytest_collection_modifyitems(config: pytest.Config, items: list[pytest.Function]) -> None:
-    if (share := config.getoption("share")) is not None:
-        config.hook.pytest_deselected(items=[test for test in items if not is_in_share(test, share)])
-        items[:] = [test for test in items if is_in_share(test, share)]
+    share, by_name, chosen = config.getoption("share"), defaultdict(list), set()
+    for test in items:
+        if share is None or is_in_share(test, share):
+            by_name[test.nodeid.partition("[")[0]].append(test)
+    for name, cases in by_name.items():
+        n = len(cases) if cases[0].get_closest_marker("all_cases") else max(1, round(len(cases) * config.getoption("cases")))
+        chosen.update(chance_for(name).sample(cases, n))
+    config.hook.pytest_deselected(items=[test for test in items if test not in chosen])
+    items[:] = [test for test in items if test in chosen]
 
 
 def command(*arguments: str, input: str = "") -> subprocess.CompletedProcess[str]:

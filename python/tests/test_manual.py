@@ -14,6 +14,7 @@ import pytest
 from conftest import serving, succeeds
 
 ROOT = Path(__file__).parents[2]
+pytestmark = pytest.mark.all_cases
 PAGES = [path for path in (ROOT / "README.md", *sorted((ROOT / "docs").rglob("*.md"))) if "```pycon" in path.read_text()]
 
 

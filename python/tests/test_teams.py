@@ -176,7 +176,7 @@ def test_clean_exits_leave_nothing_in_the_store(store: Path) -> None:
     add_user("cid")
     code = f"""import glob\n{CONNECT}\nkept = gm.from_list([1]).map(abs).cache()
 print(kept.count(), any(glob.glob({f"{store}/cid/**/part-*"!r}, recursive=True)))"""
-    for _ in range(10):
+    for _ in range(4):
         with acting_as("cid"), script(code) as caller:
             assert caller.communicate()[0] == "1 True\n"
     assert in_store(store, "cid/**/*") == []

@@ -1,8 +1,8 @@
 //! Runs the program as its users do, and checks its output and the files that it writes.
 //!
-//! `program` runs it to its end, `process` runs it in the background, `tools` has other programs, and `http` parts for
-//! test servers. The other modules are named after their subject: `boot` tests how nodes start and stop, and `kubernetes` real pods. The engine has
-//! its own tests in its crate.
+//! `program` runs it to its end, `process` runs it in the background, `tools` has other programs, `http` parts for
+//! test servers, and `share` chooses cases. The other modules are named after their subject: `boot` tests how nodes start and stop, and `kubernetes`
+//! real pods. The engine has its own tests in its crate.
 
 #[cfg(feature = "cluster")]
 mod boot;
@@ -39,6 +39,7 @@ mod raft;
 #[cfg(feature = "objects")]
 mod released_api;
 mod run;
+mod share;
 #[cfg(feature = "objects")]
 mod stores;
 mod tidy;

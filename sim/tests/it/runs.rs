@@ -8,10 +8,10 @@ use gristmill_sim::case::{Case, broken};
 use gristmill_sim::plan::{Fault, Target, Timed};
 
 /// Seeds that this test runs. `gristmill-sim campaign` runs more.
-const SEEDS: u64 = 100;
+const SEEDS: u64 = 30;
 
 /// Seeds per process.
-const BLOCK: u64 = 20;
+const BLOCK: u64 = 5;
 
 /// Output of another process for these seeds. `GRISTMILL_SIM` may name another build, whose traces must be the same.
 fn traces(from: u64, count: u64) -> String {

@@ -57,9 +57,9 @@ fn inputs(folder: &Folder) {
 fn every_app_writes_the_same_output_as_a_local_run() {
     let mut cluster = Cluster::of(3, 4);
     inputs(&cluster.folder);
-    let submit = |(n, job): (usize, &&str)| cluster.submit(&format!("{job} --map-task-size 200KiB -o out/{n}"));
-    let jobs: Vec<_> = JOBS.iter().enumerate().map(submit).collect();
-    for (n, (job, what)) in jobs.iter().zip(JOBS).enumerate() {
+    let submit = |(n, job)| (cluster.submit(&format!("{job} --map-task-size 200KiB -o out/{n}")), job);
+    let jobs: Vec<_> = crate::share::share(JOBS).into_iter().enumerate().map(submit).collect();
+    for (n, (job, what)) in jobs.iter().enumerate() {
         run_local(&cluster.folder, &format!("run {what} -q -o ../ref/{n}"));
         cluster.complete(job);
         let at = |place: &str| cluster.folder.path().join(format!("{place}/{n}"));
@@ -68,7 +68,7 @@ fn every_app_writes_the_same_output_as_a_local_run() {
         assert_eq!(manifest(&got), manifest(&want), "{what}");
     }
     let told = cluster.ask("jobs -o name").out;
-    assert_eq!(told.lines().count(), JOBS.len());
+    assert_eq!(told.lines().count(), jobs.len());
     cluster.wait_until_cleared();
 }
 

@@ -1,6 +1,7 @@
 //! `check`: wrong jobs of Python functions and scripts are caught and their function is named; correct jobs pass.
 
 use crate::program::{Ended, Folder, ended};
+use crate::share::share;
 
 /// Lines of a key and a number. Each key has several values, in no order.
 fn numbers() -> String {
@@ -65,14 +66,14 @@ result with the first value of a key combined apart from the others:
 #[test]
 fn wrong_combine_functions_are_named() {
     let mistake = "combine (job.py, line 4) changes the result";
-    for (combine, reduce, records) in [
+    for (combine, reduce, records) in share([
         // Counts the counts.
         ("return len(values)", "return len(values)", "2 records"),
         // Must run exactly once.
         ("return sum(n * n for n in values)", "return sum(values)", "1 record"),
         // Fails on its own output.
         ("return str(sum(values))", "return sum(int(n) for n in values)", "1 record"),
-    ] {
+    ]) {
         let code = format!("{MAP}def combine(key, values):\n    {combine}\ndef reduce(key, values):\n    {reduce}\n");
         is_caught(&python(&code, ""), mistake, records);
     }
@@ -138,7 +139,7 @@ fn correct_jobs_pass() {
     let floats = "def map(_, line):\n    key, n = line.split()\n    yield key, int(n) / 7 - 1.5\n";
     let in_batches = "from collections import Counter\ndef map_batch(_, lines):\n    return Counter(lines)\n";
     let cached = "cache = {}\ndef map(_, line):\n    yield cache.setdefault(line, line.upper()), 1\n";
-    for code in [
+    for code in share([
         // The last digits of these sums depend on the order and on combining.
         format!("{floats}{SUM}combine = reduce\n"),
         format!("{in_batches}{SUM}"),
@@ -147,7 +148,7 @@ fn correct_jobs_pass() {
         // Only the order of lines, or of an object's fields, depends on that of the values.
         format!("{MAP}def reduce(key, values):\n    yield from values\n"),
         format!("{MAP}def reduce(key, values):\n    return {{str(n): values.count(n) for n in values}}\n"),
-    ] {
+    ]) {
         passes(&python(&code, ""));
     }
 }
@@ -158,14 +159,14 @@ fn the_shipped_examples_pass() {
     std::os::unix::fs::symlink(concat!(env!("CARGO_MANIFEST_DIR"), "/examples"), f.path().join("examples")).unwrap();
     let event = |n: u32| format!("{{\"user\": \"u{}\", \"amount\": {n}.1}}\n", n % 4);
     f.file("events", String::from_iter((0..30).map(event)));
-    for arguments in [
+    for arguments in share([
         "python examples/python/wordcount.py examples/books",
         "python examples/python/index.py examples/books",
         "python examples/python/slow.py examples/books --limit 1",
         "python examples/python/join.py --input visits=events --input orders=events",
         "streaming -input examples/books -mapper map.py -combiner reduce.py -reducer reduce.py \
          -file examples/streaming/map.py examples/streaming/reduce.py",
-    ] {
+    ]) {
         passes(&f.run(&format!("check {arguments}")));
     }
 }

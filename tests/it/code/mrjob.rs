@@ -76,7 +76,7 @@ fn the_examples_of_mrjob_give_the_results_of_its_own_runners() {
     s.f.file("pages.wet", pages);
     s.f.file("line", "one line, and so one task\n");
     let [pages, line] = ["pages.wet", "line"].map(|name| s.f.path().join(name).display().to_string());
-    for (runner, name, input, options) in [
+    for (runner, name, input, options) in crate::share::share([
         ("inline", "word_freq_count", &input, ""),
         ("inline", "wc", &input, ""),
         ("inline", "most_used_word", &input, ""),
@@ -90,7 +90,7 @@ fn the_examples_of_mrjob_give_the_results_of_its_own_runners() {
         // The inline runner refuses commands.
         ("local", "words_containing_u_freq_count", &input, ""),
         ("local", "grep", &input, "-e rye"),
-    ] {
+    ]) {
         s.same(runner, &format!("{examples}/mr_{name}.py"), input, options);
     }
     for (name, code, message) in [

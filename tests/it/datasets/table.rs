@@ -151,9 +151,7 @@ fn operations<K: Kind, V: Kind>() -> [Operation<K, V>; 22] {
 /// Runs the cells of a kind. `key` and `value` make those with a number; two numbers may give equal keys.
 fn check<K: Kind, V: Kind>(key: fn(usize) -> K, value: fn(usize) -> V) {
     let is_long = std::env::var_os("GRISTMILL_LONG").is_some();
-    let seed: usize = std::env::var("GRISTMILL_SEED").map_or(0, |seed| seed.parse().unwrap());
-    println!("GRISTMILL_SEED={seed}");
-    let (folder, chosen) = (Folder::new(), seed + std::any::type_name::<(K, V)>().len());
+    let (folder, chosen) = (Folder::new(), crate::share::seed() + std::any::type_name::<(K, V)>().len());
     let pair =
         move |line: &str| line.split_once(' ').map(|(k, v)| (key(k.parse().unwrap()), value(v.parse().unwrap())));
     for size in [3, 300, 30_000] {

@@ -126,8 +126,9 @@ fn every_kind_of_user_code_writes_the_same_output_as_a_local_run() {
         true => format!("{what} -output {at}{n}"),
         false => format!("{what} -o {at}{n}"),
     };
-    let jobs: Vec<_> = (0..).zip(JOBS).map(|(n, what)| cluster.submit(&output(what, n, "out/"))).collect();
-    for (n, (job, what)) in jobs.iter().zip(JOBS).enumerate() {
+    let chosen = [vec![&JOBS[0]], crate::share::share(&JOBS[1..])].concat();
+    let jobs: Vec<_> = (0..).zip(&chosen).map(|(n, what)| cluster.submit(&output(what, n, "out/"))).collect();
+    for (n, (job, what)) in jobs.iter().zip(chosen).enumerate() {
         run_local(&cluster.folder, &format!("run {} -q", output(what, n, "../ref/")));
         cluster.complete(job);
         let at = |place: &str| cluster.folder.path().join(format!("{place}/{n}"));

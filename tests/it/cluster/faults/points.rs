@@ -8,6 +8,7 @@ use rustix::process::Signal;
 use crate::cluster::nodes::{Cluster, Node, parts, run_local, texts};
 use crate::cluster::outputs::Watch;
 use crate::program::{BRIEF, Folder, until};
+use crate::share::share;
 
 /// Failpoints of a leader, in the order of a job.
 const LEADER: [&str; 18] = [
@@ -83,7 +84,7 @@ fn dies_at(cluster: &mut Cluster, point: &str) {
 fn jobs_complete_if_a_leader_dies_at_any_failpoint() {
     let mut cluster = cluster();
     let watch = Watch::of(cluster.folder.path().join("store/out"));
-    for point in LEADER {
+    for point in share(LEADER) {
         dies_at(&mut cluster, point);
     }
     cluster.wait_until_cleared();
@@ -94,7 +95,7 @@ fn jobs_complete_if_a_leader_dies_at_any_failpoint() {
 fn jobs_complete_if_a_worker_dies_at_any_failpoint() {
     let mut cluster = cluster();
     let watch = Watch::of(cluster.folder.path().join("store/out"));
-    for point in WORKER {
+    for point in share(WORKER) {
         dies_at(&mut cluster, point);
     }
     cluster.wait_until_cleared();
@@ -107,9 +108,9 @@ fn jobs_complete_if_a_worker_dies_at_any_failpoint() {
 fn a_resumed_leader_does_not_change_later_outputs() {
     let mut cluster = cluster();
     let watch = Watch::of(cluster.folder.path().join("store/out"));
-    for point in
-        ["publishing", "publish-put", "publish-copy@2", "publish-last", "published", "history-stored", "cleared"]
-    {
+    let points =
+        ["publishing", "publish-put", "publish-copy@2", "publish-last", "published", "history-stored", "cleared"];
+    for point in share(points) {
         eprintln!("at {point}");
         cluster.arm(point, "stop");
         let job = cluster.submit(&format!("{JOB} -o out/same --overwrite"));

@@ -12,6 +12,7 @@ use super::Both;
 use crate::cluster::code::usercode::wasm;
 use crate::cluster::nodes::{files, manifest};
 use crate::program::gzip;
+use crate::share::share;
 
 /// The inputs of jobs: tables with a key, a number and a text in each row.
 struct Size {
@@ -176,7 +177,9 @@ impl Size {
 
     fn jobs(&self) -> impl Iterator<Item = (Same, String)> {
         let own = JOBS.iter().filter(|(sizes, ..)| sizes.contains(self.letter));
-        own.map(|(_, same, job)| (*same, job.replace('@', &self.letter.to_string())))
+        let own = own.map(|(_, same, job)| (*same, job.replace('@', &self.letter.to_string())));
+        // The smallest size is cheap.
+        if self.letter == 's' { Vec::from_iter(own) } else { share(own) }.into_iter()
     }
 }
 
@@ -237,12 +240,12 @@ fn every_kind_of_job_gives_the_same_result_by_run_and_by_submit_at_every_size() 
         BTreeMap::from_iter(halves.into_iter().flat_map(|half| half.join().unwrap()))
     });
     // The sizes must stay above the engine's thresholds.
-    let of = |job: &str| reports.iter().find(|(other, _)| other.starts_with(job)).unwrap().1;
-    let parts = |job: &str| of(job)["parts"].as_array().unwrap().len();
-    let broadcasts =
-        |size: &str| !of(&format!("python join.py --input left={size}"))["steps"][0]["broadcast"].is_null();
-    assert!(of("sort l/")["spilled_runs"] != 0 && parts("grep k1[0-9]* x/") > 1);
-    assert!(broadcasts("l") && !broadcasts("x"));
-    let rounds = of("python rounds.py s/");
+    let of = |job: &str| reports.iter().find(|(other, _)| other.starts_with(job)).map(|(_, report)| report);
+    let broadcasts = |report: &Value| !report["steps"][0]["broadcast"].is_null();
+    assert!(of("sort l/").is_none_or(|sort| sort["spilled_runs"] != 0));
+    assert!(of("grep k1[0-9]* x/").is_none_or(|grep| grep["parts"].as_array().unwrap().len() > 1));
+    assert!(of("python join.py --input left=l").is_none_or(broadcasts));
+    assert!(!of("python join.py --input left=x").is_some_and(broadcasts));
+    let rounds = of("python rounds.py s/").unwrap();
     assert!(rounds["steps"][1]["rounds"] == 3 && rounds["counters"].as_object().unwrap().len() == 201, "{rounds}");
 }
