@@ -474,6 +474,22 @@ def test_a_frame_has_the_values_of_the_rows() -> None:
         assert repr(gm.read_json(paths).to_pandas().to_dict("records")) == repr(rows)
 
 
+@pytest.mark.one_version
+@pytest.mark.parametrize("format_", ["numpy", "pandas", "polars"])
+def test_nanoseconds_and_wide_decimals_pass_each_format_at_any_depth(format_: str) -> None:
+    def last_two(batch: Any) -> Any:
+        return {name: column[1:] for name, column in batch.items()} if format_ == "numpy" else batch[1:]
+
+    columns = {}
+    for of, cells in (pa.time64("ns"), [5, 86_399_999_999_999, 1000]), (pa.decimal256(50, 2), list(map(Decimal, ("1", "-2.5", "1e30")))):
+        shapes = [(of, [*cells[:2], None]), (pa.list_(of, 3), [cells] * 3), (pa.large_list(of), [None, cells, [None]])]
+        shapes.append((pa.struct([("a", pa.map_(pa.string(), of)), ("b", pa.int8())]), [{"a": [("k", one)], "b": 1} for one in cells]))
+        columns.update({str(own): pa.array(values, own) for own, values in shapes})
+    pq.write_table(pa.table(columns), "in.parquet")
+    gm.read_parquet("in.parquet").map_batches(last_two, format=format_).write_parquet("out")
+    assert read("out").equals(pq.read_table("in.parquet").slice(1))
+
+
 LEAVES: list[tuple[Any, Any]] = [
     (pa.null(), st.none()),
     (pa.bool_(), st.booleans()),
@@ -540,9 +556,6 @@ KEEPERS: dict[str, Callable[[Any], Any]] = {
 )
 @given(table=tables())
 def test_random_schemas_come_out_whole(name: str, table: pa.Table) -> None:
-    # Python has no time of day with nanoseconds, and Polars no decimals of 256 bits. They are refused or cut in these formats.
-    lacking = {"numpy": "time64[ns]", "pandas": "time64[ns]", "polars": "decimal256"}.get(name, "none")
-    table = table.select([field.name for field in table.schema if lacking not in str(field.type)])
     pq.write_table(table, "in.parquet")
     KEEPERS[name](gm.read_parquet("in.parquet")).write_parquet("out", overwrite=True)
     got, wanted = read("out"), pq.read_table("in.parquet")

@@ -5,7 +5,6 @@ Each library lacks some of Arrow's types. A column that comes back from one gets
 
 from __future__ import annotations
 
-import contextlib
 import functools
 from datetime import date
 from decimal import Decimal
@@ -14,6 +13,7 @@ from typing import Any, Iterator, Mapping
 
 from gristmill._codec.arrow import all_types, empty_batch, is_installed, is_simple, is_storable, name_of, types_in
 from gristmill._codec.cells import are_same, as_array, is_array
+from gristmill._codec.nearest import array_of, as_list, has_nanoseconds, with_short_decimals
 from gristmill._codec.tables import arrow_column, distinct_names
 
 
@@ -112,8 +112,8 @@ def exactly(values: list[Any], of: Any) -> Any:
 
     try:
         values = [value.tolist() if is_array(value) else value for value in values]
-        array = pyarrow.array(values, of)
-        return array if are_same(array.to_pylist(), values) else None
+        array = array_of(values, of)
+        return array if are_same(as_list(array), values) else None
     except (pyarrow.ArrowException, TypeError, ValueError, OverflowError):
         return None
 
@@ -142,7 +142,8 @@ def with_fields_of(like: Any, batch: Any) -> Any:
 
     def restored(field: Any, array: Any) -> tuple[Any, Any]:
         of = type_in(like, field.name)
-        is_null = name_of(field.type) == "null"
+        # Categories of pandas have no type if there are none.
+        is_null = name_of(field.type.value_type if name_of(field.type) == "dictionary" else field.type) == "null"
         if of is None or not (is_null or of == field.type or layout_of(getattr(of, "storage_type", of)) == layout_of(field.type)):
             return field, array
         if is_ordered(of) != is_ordered(field.type) and not is_null:
@@ -150,7 +151,7 @@ def with_fields_of(like: Any, batch: Any) -> Any:
         try:
             # pyarrow casts no list to a map.
             by_values = is_null or (of != field.type and "map" in map(name_of, types_in(of)))
-            array = pyarrow.array(array.to_pylist(), of) if by_values else array if of == field.type else array.cast(of)
+            array = array_of(as_list(array), of) if by_values else array if of == field.type else array.cast(of)
         except (pyarrow.ArrowException, TypeError, ValueError):
             return field, array
         return like.field(field.name).with_nullable(like.field(field.name).nullable or array.null_count > 0), array
@@ -191,6 +192,8 @@ def of_array(name: str, values: Any, like: Any = None) -> Any:
 
 
 def of_objects(name: str, values: list[Any], like: Any) -> Any:
+    if like is not None and has_nanoseconds(like.type) and (column := exactly(values, like.type)) is not None:
+        return column
     try:
         column = arrow_column(name, values)
     except (TypeError, ValueError):
@@ -240,9 +243,12 @@ def as_arrays(batch: Any) -> dict[str, Any]:
             return inner.reshape(len(column), column.type.list_size, *inner.shape[1:])
         if name == "dictionary":
             return array(column.dictionary_decode())
-        if (name in ("int", "uint") and column.null_count) or (column.type.num_fields and any(map(is_changed_by_numpy, parts_of(column)))):
+        is_changed = (
+            any(map(is_changed_by_numpy, parts_of(column))) if column.type.num_fields else name in ("int", "uint") and column.null_count
+        )
+        if is_changed or has_nanoseconds(column.type):
             objects = numpy.empty(len(column), object)
-            for n, value in enumerate(column.to_pylist()):
+            for n, value in enumerate(as_list(column)):
                 objects[n] = value
             return objects
         return column.to_numpy(zero_copy_only=False, writable=True)
@@ -271,8 +277,8 @@ def as_pandas(table: Any) -> Any:
 
     def series(column: Any) -> Any:
         name = name_of(column.type)
-        if column.type.num_fields or name == "extension":
-            return pandas.Series(column.to_pylist(), dtype=object)
+        if column.type.num_fields or name == "extension" or has_nanoseconds(column.type):
+            return pandas.Series(as_list(column), dtype=object)
         if name in ("int", "uint") and column.null_count:
             dtype = pandas.api.types.pandas_dtype(str(column.type).replace("u", "U").replace("i", "I"))
             return column.to_pandas(types_mapper=lambda _: dtype)
@@ -282,19 +288,14 @@ def as_pandas(table: Any) -> Any:
 
 
 def as_polars(batch: Any) -> Any:
-    """Polars has no decimals of 256 bits, and panics at them. It keeps the order of categories only in an Enum."""
+    """Polars keeps the order of categories only in an Enum."""
     import polars
     import pyarrow
 
-    def narrow(name: str, column: Any) -> Any:
-        if not any(map(pyarrow.types.is_decimal256, types_in(column.type))):
-            return column
-        with contextlib.suppress(pyarrow.ArrowException, AttributeError, ValueError):
-            return column.cast(pyarrow.decimal128(38, column.type.scale))
-        raise TypeError(f"Polars cannot hold the decimals of the column {name!r}; drop it, or use another format")
-
     if "decimal256" in str(batch.schema.types):
-        batch = pyarrow.RecordBatch.from_arrays(list(map(narrow, batch.schema.names, batch.columns)), batch.schema.names)
+        named = zip(batch.schema.names, batch.columns)
+        columns = [with_short_decimals(name, one) if "decimal256" in str(one.type) else one for name, one in named]
+        batch = pyarrow.RecordBatch.from_arrays(columns, batch.schema.names)
     frame = polars.from_arrow(batch)
     ordered = {
         name: one

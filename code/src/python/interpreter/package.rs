@@ -28,8 +28,8 @@ pub(super) const PROGRAMS: Programs = package!(
     "_checkpoint/": "__init__" "fingerprints" "source_files";
     "_client/": "__init__" "arrow_results" "attached" "checkpoints" "cluster" "display" "errors" "paths" "places"
         "profile" "progress" "session" "stored";
-    "_codec/": "__init__" "arrow" "batches" "cells" "classes" "columns" "keys" "large_group" "libraries" "ordering" "results"
-        "tables" "tags" "types" "values";
+    "_codec/": "__init__" "arrow" "batches" "cells" "classes" "columns" "keys" "large_group" "libraries" "nearest"
+        "ordering" "results" "tables" "tags" "types" "values";
     "_dataset/": "__init__" "actions" "arguments" "base" "check" "dataset" "joins" "keys_method" "options" "reading" "result"
         "sources" "writers";
     "_job_file/": "__init__" "check" "fingerprints" "job" "operators" "shadowed_builtins" "steps";
