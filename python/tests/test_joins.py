@@ -89,6 +89,11 @@ def test_a_row_may_have_many_matches_and_feed_any_step(how: str) -> None:
     assert data.map_batches(same, format="pyarrow").union(data).map(lambda row: row["b"]).sum() == 6 * sum(range(30_000))
 
 
+def test_a_side_without_a_match_keeps_its_metadata() -> None:
+    data, ids = gm.from_list(pa.table({"id": [1], "a": [2]}, metadata={"geo": "{}"})), gm.from_list(pa.table({"id": [9]}))
+    assert [join(data, "id").to_arrow().schema.metadata for join in (ids.join, ids.left_join)] == [{b"geo": b"{}"}] * 2
+
+
 def test_an_empty_side_still_has_its_columns() -> None:
     pq.write_table(table := typed(5), "in.parquet")
     data, ids = gm.read_parquet("in.parquet"), gm.from_list([{"id": 9}])

@@ -105,7 +105,8 @@ impl Batch {
         .map(Self::new)
     }
 
-    /// `rows` rows without values, with the columns of all these batches. A column has the first type that one of them gives it.
+    /// `rows` rows without values, with the columns of all these batches and their metadata. A column has the first type that one of
+    /// them gives it.
     ///
     /// # Errors
     /// Fails if a type cannot have missing values.
@@ -125,8 +126,9 @@ impl Batch {
             of => Ok(new_null_array(of, rows)),
         };
         let fields = Vec::from_iter(columns.iter().map(|(field, _)| Field::clone(field).with_nullable(true)));
-        guarded(|| assembled(Schema::new(fields).into(), columns.iter().map(blank).collect::<Result<_, _>>()?, rows))
-            .map(Self::new)
+        let metadata = like.iter().rev().filter(|batch| !batch.is_only_metadata()).flat_map(Self::metadata);
+        let schema = Schema::new_with_metadata(fields, metadata.collect::<arrow_schema::Metadata>());
+        guarded(|| assembled(schema.into(), columns.iter().map(blank).collect::<Result<_, _>>()?, rows)).map(Self::new)
     }
 
     /// The rows with these numbers.
