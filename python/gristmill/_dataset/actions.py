@@ -11,10 +11,10 @@ from typing import Any, Callable, Iterator, Literal, Sequence, TypeVar
 from gristmill._client import display
 from gristmill._client.arrow_results import Results
 from gristmill._client.errors import Calling, without_our_frames
-from gristmill._codec import arrow, ordering, tables
+from gristmill._codec import arrow, tables
 from gristmill._dataset.arguments import Names, Tabular, at_least, column_names, key_names, known_format, optional
 from gristmill._dataset.base import Base, T
-from gristmill._operators import batches, combine, each, ends, limits, sums
+from gristmill._operators import batches, combine, each, ends, limits, ordering, sums
 from gristmill._operators.base import Operator
 from gristmill._plan import steps
 from gristmill._plan.captures import Given

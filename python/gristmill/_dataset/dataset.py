@@ -14,7 +14,7 @@ from gristmill._client.errors import without_our_frames
 from gristmill._client.paths import Paths, listed
 from gristmill._client.session import LOCK
 from gristmill._client.stored import Stored, of_values
-from gristmill._codec import keys, ordering
+from gristmill._codec import keys
 from gristmill._dataset.actions import Actions
 from gristmill._dataset.arguments import Names, Tabular, at_least, chosen, key_names, known_format, names_in, optional
 from gristmill._dataset.base import T
@@ -22,7 +22,7 @@ from gristmill._dataset.joins import JoinOptions, by_name
 from gristmill._dataset.keys_method import hidden_from_dict
 from gristmill._dataset.options import Options, function_of
 from gristmill._dataset.writers import Writers
-from gristmill._operators import batches, columns, combine, each, ends, groups, limits, skipped, sums
+from gristmill._operators import batches, columns, combine, each, ends, groups, limits, ordering, skipped, sums
 from gristmill._operators.base import Operator
 from gristmill._operators.chains import Call
 from gristmill._plan import explain, steps

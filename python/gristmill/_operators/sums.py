@@ -13,10 +13,10 @@ from numbers import Number
 from typing import Any, Sequence
 
 from gristmill._calls.function import as_pair
-from gristmill._codec.ordering import greatest, least
 from gristmill._codec.types import simpler
 from gristmill._operators.base import Operator
 from gristmill._operators.combine import Combine
+from gristmill._operators.ordering import greatest, least
 from gristmill._program.user_warnings import warn
 from gristmill._program.values import shown
 from gristmill._task.frames import Up

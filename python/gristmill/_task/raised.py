@@ -17,7 +17,7 @@ MAX_BYTES = 64 << 10
 # Most characters of the traceback.
 MAX_TRACEBACK = 8000
 # The modules that call functions, with the record in a variable `record`.
-CALLERS = tuple(f"gristmill.{name}" for name in ("_operators.", "_calls.attempts", "_calls.concurrent", "_codec.ordering"))
+CALLERS = tuple(f"gristmill.{name}" for name in ("_operators.", "_calls.attempts", "_calls.concurrent"))
 
 
 def record_of(error: BaseException, at: object) -> Any:

@@ -9,8 +9,8 @@ import functools
 from typing import Any
 
 from gristmill._calls.function import Function
-from gristmill._codec import classes, keys, ordering
-from gristmill._operators import batches, chains, columns, combine, each, ends, groups, joins, limits, skipped, sums, views
+from gristmill._codec import classes, keys
+from gristmill._operators import batches, chains, columns, combine, each, ends, groups, joins, limits, ordering, skipped, sums, views
 from gristmill._program import context, generators
 from gristmill._task.writer import UserFunction
 

@@ -29,12 +29,12 @@ pub(super) const PROGRAMS: Programs = package!(
     "_client/": "__init__" "arrow_results" "attached" "checkpoints" "cluster" "display" "errors" "paths" "places"
         "profile" "progress" "session" "stored";
     "_codec/": "__init__" "arrow" "batches" "cells" "classes" "columns" "keys" "large_group" "libraries" "nearest"
-        "ordering" "results" "tables" "tags" "types" "values";
+        "results" "tables" "tags" "types" "values";
     "_dataset/": "__init__" "actions" "arguments" "base" "check" "dataset" "joins" "keys_method" "options" "reading" "result"
         "sources" "writers";
     "_job_file/": "__init__" "check" "fingerprints" "job" "operators" "shadowed_builtins" "steps";
     "_operators/": "__init__" "base" "batches" "chains" "columns" "combine" "each" "ends" "groups" "joins" "limits"
-        "skipped" "sums" "views";
+        "skipped" "ordering" "sums" "views";
     "_plan/": "__init__" "actions" "captures" "explain" "graph" "planner" "saving" "schema" "shipping" "steps";
     "_program/": "__init__" "bytecode" "context" "failures" "generators" "logs" "modules" "process" "settings" "state"
         "subscripts" "user_warnings" "values" "variables";
