@@ -70,7 +70,7 @@ pub struct RunnerJob {
     pub columns: Vec<String>,
     /// What else is chosen of these inputs.
     pub scan: Scan,
-    /// Of these columns, the only ones that the code reads. The others may then be [unread](crate::row::Batch::has_unread_columns).
+    /// If set, the code reads only these of the `columns`. The others may then stay [undecoded](crate::row::Batch::has_unread_columns).
     pub decoded: Option<Vec<String>>,
     /// Keep the values of a key in input order, also in small jobs of scripts.
     pub is_stable: bool,

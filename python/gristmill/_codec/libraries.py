@@ -142,7 +142,7 @@ def with_fields_of(like: Any, batch: Any) -> Any:
 
     def restored(field: Any, array: Any) -> tuple[Any, Any]:
         of = type_in(like, field.name)
-        # Categories of pandas have no type if there are none.
+        # A categorical column of pandas without any category comes back as a dictionary of nulls.
         is_null = name_of(field.type.value_type if name_of(field.type) == "dictionary" else field.type) == "null"
         if of is None or not (is_null or of == field.type or layout_of(getattr(of, "storage_type", of)) == layout_of(field.type)):
             return field, array

@@ -27,7 +27,7 @@ def time_of(nanoseconds: int) -> time:
 
 
 def with_leaves(of: Any, leaf: Callable[[Any], Any]) -> Any:
-    """A type whose innermost types are replaced."""
+    """The type `of`, with `leaf` applied to each type in it that is no list, struct or map."""
     import pyarrow
 
     def own(field: Any) -> Any:

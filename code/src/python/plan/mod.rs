@@ -160,7 +160,7 @@ impl Plan {
                 (read.filter().unwrap_or_default(), takes == Takes::Nothing && end == End::Count);
             let batch_rows = if read.has_no_rows { Some(0) } else { batch_rows };
             job.scan = Scan { filter, only_counts, batch_rows, keeps_empty };
-            // If a map ends the table, no other column reaches the output.
+            // `keeps_empty` is false if a map makes new rows. Only the columns that functions read can then affect the output.
             job.decoded = reads.filter(|_| !keeps_empty);
             job.encoding = read.encoding.as_ref().and_then(|name| name.parse().ok());
         }

@@ -1,6 +1,7 @@
 //! Reads the row groups of a Parquet file as batches of rows, with the selected columns and those of its folders.
 //!
-//! They are fetched through `bytes`, and have corrected `types`. `prune` leaves out what a filter excludes, and columns may stay `unread`.
+//! `bytes` fetches the pages, and `types` corrects the types of columns. `prune` leaves out what a filter excludes. `unread` is for columns
+//! that are not decoded.
 
 mod bytes;
 mod prune;
@@ -54,7 +55,7 @@ pub(crate) struct Reader {
     kept: Metadata,
     partition: Partition,
     groups: Vec<Group>,
-    /// The numbers of the file's columns that are read, in ascending order.
+    /// The positions of the decoded columns in the file's schema, in ascending order.
     roots: Vec<usize>,
     mask: ProjectionMask,
     /// The columns of each batch.
@@ -62,7 +63,7 @@ pub(crate) struct Reader {
     scan: Scan,
     /// The column of each condition of the filter.
     tested: Vec<Column>,
-    /// If some columns are unread, the reader of all.
+    /// Set if this reader does not decode all selected columns: a reader that does.
     whole: Option<Arc<Self>>,
 }
 
@@ -239,7 +240,7 @@ impl Reader {
         chunks.filter(|(n, _)| self.mask.leaf_included(*n)).map(|(_, chunk)| chunk).collect()
     }
 
-    /// The bytes of each selected column of a group. Those of unread ones must be at hand too, for an error.
+    /// The bytes of each selected column of a group. That includes undecoded columns, because an error needs its whole row.
     pub(crate) fn chunks(&self, group: &Group) -> Vec<Range<u64>> {
         self.whole.as_deref().unwrap_or(self).decoded(group).into_iter().map(range_of).collect()
     }

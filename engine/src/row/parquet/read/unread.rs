@@ -12,7 +12,7 @@ use crate::row::Group;
 pub(in crate::row::parquet) struct Origin {
     /// Its file, with all selected columns.
     pub(super) file: Arc<Reader>,
-    /// Its rows there, with those that the filter has dropped.
+    /// The batch's range of rows in that file, before the filter.
     pub(super) rows: Group,
 }
 
@@ -23,7 +23,7 @@ impl fmt::Debug for Origin {
 }
 
 impl Batch {
-    /// Whether nulls stand for some of its columns. See [`RunnerJob::decoded`](crate::runner::RunnerJob::decoded).
+    /// Whether some of its columns were not decoded, and have only nulls. See [`RunnerJob::decoded`](crate::runner::RunnerJob::decoded).
     pub fn has_unread_columns(&self) -> bool {
         self.1.is_some()
     }
