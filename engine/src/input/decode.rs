@@ -22,6 +22,7 @@ use crate::format::json::{self, Relined};
 use crate::format::warnings::{InputWarning, InputWarnings};
 use crate::mem::isa::Isa;
 use crate::options::Options;
+use crate::scratch::{Folder, Scratch};
 use crate::row::{Rows, Scan};
 use crate::value::Stable;
 
@@ -66,6 +67,9 @@ pub(crate) struct ReadOptions {
     pub(crate) skips: bool,
     /// The memory for the windows of codecs.
     windows: Windows,
+    /// The job's memory in bytes, and the disk for wide row groups that exceed their share of it.
+    pub(super) memory: u64,
+    pub(super) scratch: Option<Arc<dyn Scratch>>,
     pub(super) warnings: Arc<InputWarnings>,
     /// The part of [`CHECKED_FIRST`] that is left.
     unchecked: Arc<AtomicUsize>,
@@ -98,6 +102,8 @@ impl ReadOptions {
             text_partitions: OnceLock::new(),
             skips: options.skip_bad_records > 0,
             windows: Windows::new(options.memory / 2),
+            memory: options.memory,
+            scratch: Some(Arc::new(Folder::new(&options.scratch))),
             warnings: Arc::default(),
             unchecked: Arc::new(AtomicUsize::new(CHECKED_FIRST)),
             malformed: Arc::new(AtomicU32::new(NONE)),
@@ -112,6 +118,11 @@ impl ReadOptions {
 
     pub(crate) fn with_rows(self, rows: &Rows) -> Self {
         Self { rows: rows.clone(), ..self }
+    }
+
+    /// For a worker, whose disk is not the folder of its options.
+    pub(crate) fn with_scratch(self, scratch: Option<Arc<dyn Scratch>>) -> Self {
+        Self { scratch, ..self }
     }
 
     pub(crate) fn taking_batches(self, takes_batches: bool) -> Self {

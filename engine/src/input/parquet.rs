@@ -22,6 +22,9 @@ use crate::value::Stable;
 
 /// Maximum number of row groups of a file whose first rows are sampled.
 const SAMPLED_GROUPS: usize = 16;
+/// The pages of a wide row group may take this fraction of a job's memory in each thread, and at most this many bytes.
+const PAGES_SHARE: u64 = 16;
+const MAX_PAGES: u64 = 256 << 20;
 
 /// A Parquet input whose footer was read.
 pub(crate) enum Opened {
@@ -91,6 +94,7 @@ impl ReadOptions {
                 if let Some(column) = file.repeated(&self.rows.columns) {
                     self.warnings.raise_at(InputWarning::RepeatedColumn, input, column.as_bytes());
                 }
+                if let Some(scratch) = &self.scratch { file.limit((self.memory / PAGES_SHARE).min(MAX_PAGES), scratch.clone()); }
                 let selected = file.select((&self.rows.columns, &self.scan), folders);
                 selected.map_err(|e| Error::Usage(format!("{name} {e}")))?;
                 // A row group is skipped whole, whichever of its columns is damaged.

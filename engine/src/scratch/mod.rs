@@ -106,6 +106,12 @@ impl<T: Write + ReadAt + Send + Sync> Temporary for T {}
 /// Writes the content of a file.
 pub type Fill<'f> = dyn FnMut(&mut dyn Write) -> io::Result<()> + 'f;
 
+impl std::fmt::Debug for dyn Scratch {
+    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
+        self.place("").fmt(f)
+    }
+}
+
 /// A worker's own disk.
 pub trait Scratch: Send + Sync {
     /// Creates a file, with the folders above it. A file of that name is replaced.

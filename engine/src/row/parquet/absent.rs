@@ -170,6 +170,7 @@ impl Reader {
         pub(crate) fn select(self: &mut Self, (&[String], &Scan), Vec<FolderColumn>) -> Result<(), String>;
         pub(crate) fn only_columns(self: &Self) -> Option<Batch>;
         pub(crate) fn slice(self: &mut Self, usize) -> ();
+        pub(crate) fn limit(self: &mut Self, u64, std::sync::Arc<dyn crate::scratch::Scratch>) -> ();
         pub(crate) fn decode_only(self: &mut Self, &[String]) -> ();
         pub(crate) fn groups(self: &Self, Range<u64>) -> Vec<Group>;
         pub(crate) fn chunks(self: &Self, &Group) -> Vec<Range<u64>>;

@@ -40,6 +40,15 @@ pub(super) fn assembled(schema: Arc<Schema>, arrays: Vec<ArrayRef>, rows: usize)
     RecordBatch::try_new_with_options(schema, arrays, &RecordBatchOptions::new().with_row_count(Some(rows)))
 }
 
+/// An array to be written. A view refers to whole pages of its file, so its values are copied.
+pub(super) fn compacted(array: &ArrayRef) -> ArrayRef {
+    match array.data_type() {
+        DataType::Utf8View => Arc::new(array.as_string_view().gc()),
+        DataType::BinaryView => Arc::new(array.as_binary_view().gc()),
+        _ => array.clone(),
+    }
+}
+
 /// Unlike values, their encodings are equal for NaN.
 fn is_same((a, b): (&Value<'_>, &Value<'_>)) -> bool {
     let encoded = |value: &Value<'_>| {
@@ -169,12 +178,7 @@ impl Batch {
     /// # Errors
     /// Fails if that format cannot hold them.
     pub fn write_arrow(&self, out: &mut Vec<u8>) -> Result<(), String> {
-        // A view refers to whole pages of its file, which would all be written.
-        let compact = |(field, array): (&FieldRef, &ArrayRef)| match array.data_type() {
-            DataType::Utf8View => Ok(Arc::new(array.as_string_view().gc()) as ArrayRef),
-            DataType::BinaryView => Ok(Arc::new(array.as_binary_view().gc()) as ArrayRef),
-            _ => trimmed(field, array),
-        };
+        let compact = |(field, array): (&FieldRef, &ArrayRef)| trimmed(field, &compacted(array));
         let mut write = || {
             let arrays = self.0.schema_ref().fields().iter().zip(self.0.columns()).map(compact);
             let batch = assembled(self.0.schema(), arrays.collect::<Result<_, _>>()?, self.len())?;

@@ -28,7 +28,7 @@ const ENCODED_BYTES: usize = 32 << 20;
 /// Bytes of a dictionary from which the rest of its column is written plainly. A larger one leaves the processor's cache.
 const DICTIONARY_BYTES: usize = 256 << 10;
 /// Leaves above which a row group is encoded at its end, one column after the other. A column takes 100 KB and more while it is encoded.
-const WIDE: usize = 256;
+pub(super) const WIDE: usize = 256;
 
 /// What the open row group has of one column.
 enum Chunks {

@@ -44,12 +44,20 @@ impl Windows {
         lock(&self.0.failed).take()
     }
 
+    /// Records an error that says nothing about the file's content.
+    pub(super) fn fail(&self, e: io::Error) -> ParquetError {
+        *lock(&self.0.failed) = Some(e);
+        ParquetError::General("the file cannot be read".into())
+    }
+
+    /// Frees the windows.
+    pub(super) fn release(&self) {
+        self.0.columns.iter().for_each(|(_, window)| *lock(window) = Window::default());
+    }
+
     fn fetch(&self, range: Range<u64>) -> Result<Bytes> {
         let mut bytes = vec![0; (range.end - range.start) as usize];
-        (self.0.read)(&mut bytes, range.start).map(|()| bytes.into()).map_err(|e| {
-            *lock(&self.0.failed) = Some(e);
-            ParquetError::General("the file cannot be read".into())
-        })
+        (self.0.read)(&mut bytes, range.start).map(|()| bytes.into()).map_err(|e| self.fail(e))
     }
 }
 

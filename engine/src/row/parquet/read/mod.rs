@@ -1,8 +1,9 @@
 //! Reads the row groups of a Parquet file as batches of rows, with the selected columns and those of its folders.
 //!
 //! `bytes` fetches the pages, and `types` corrects the types of columns. `prune` leaves out what a filter excludes. `unread` is for columns
-//! that are not decoded.
+//! that are not decoded, and `bands` for files with very many.
 
+mod bands;
 mod bytes;
 mod prune;
 mod types;
@@ -23,8 +24,10 @@ use parquet::file::metadata::{ColumnChunkMetaData, FileMetaData, ParquetMetaData
 
 use super::batch::assembled;
 use super::partition::{Partition, untyped};
+use super::write::WIDE;
 use super::{Batch, metadata};
 use crate::row::{FolderColumn, Group, ReadAt, Scan, Value};
+use crate::scratch::Scratch;
 use bytes::Windows;
 use unread::Origin;
 
@@ -65,6 +68,8 @@ pub(crate) struct Reader {
     tested: Vec<Column>,
     /// Set if this reader does not decode all selected columns: a reader that does.
     whole: Option<Arc<Self>>,
+    /// See [`Reader::limit`].
+    limit: Option<(u64, Arc<dyn Scratch>)>,
 }
 
 #[derive(Clone)]
@@ -107,7 +112,13 @@ impl Reader {
             scan: Scan::default(),
             tested: Vec::new(),
             whole: None,
+            limit: None,
         })
+    }
+
+    /// Buffers a wide row group in `scratch` if its pages would take more than `memory` bytes. The batches stay the same.
+    pub(crate) fn limit(&mut self, memory: u64, scratch: Arc<dyn Scratch>) {
+        self.limit = Some((memory, scratch));
     }
 
     /// A name that several columns have, among these names or among all.
@@ -249,19 +260,12 @@ impl Reader {
     pub(crate) fn batches(&self, group: &Group) -> impl Iterator<Item = io::Result<Batch>> {
         let (chunks, group) = (self.decoded(group), *group);
         let file = Windows::new(self.read.clone(), self.len, chunks.iter().copied().map(range_of).collect());
-        let builder = ParquetRecordBatchReaderBuilder::new_with_metadata(file.clone(), self.metadata.clone());
-        let builder = builder.with_row_groups(vec![group.number]).with_projection(self.mask.clone());
-        let all = u64::try_from(self.metadata.metadata().row_group(group.number).num_rows()).unwrap_or(0);
-        let mut builder = builder.with_batch_size(batch_rows(&chunks, all, self.scan.batch_rows));
-        if group.rows < all {
-            builder = builder.with_offset(group.skipped as usize).with_limit(group.rows as usize);
-        }
-        let (mut builder, mut reader, mut left) = (Some(builder), None, group.rows);
+        let (mut is_new, mut reader, mut left) = (true, None, group.rows);
         std::iter::from_fn(move || {
             let before = left;
             let next = guarded(&file, || {
-                if let Some(builder) = builder.take() {
-                    reader = Some(builder.build()?);
+                if std::mem::take(&mut is_new) {
+                    reader = Some(self.decode(&file, &group)?);
                 }
                 let batch = reader.as_mut().and_then(Iterator::next).transpose()?;
                 match &batch {
@@ -286,6 +290,30 @@ impl Reader {
             }
             next.transpose()
         })
+    }
+
+    /// The decoded columns of a group.
+    fn decode(&self, file: &Windows, group: &Group) -> Result<bands::Batches, ParquetError> {
+        let (chunks, schema) = (self.decoded(group), self.metadata.parquet_schema());
+        let all = u64::try_from(self.metadata.metadata().row_group(group.number).num_rows()).unwrap_or(0);
+        let rows = batch_rows(&chunks, all, self.scan.batch_rows);
+        let reader = |mask| {
+            let builder = ParquetRecordBatchReaderBuilder::new_with_metadata(file.clone(), self.metadata.clone());
+            let builder = builder.with_row_groups(vec![group.number]).with_projection(mask).with_batch_size(rows);
+            match group.rows < all {
+                true => builder.with_offset(group.skipped as usize).with_limit(group.rows as usize).build(),
+                false => builder.build(),
+            }
+        };
+        let leaves = (0..schema.num_columns()).filter(|n| self.mask.leaf_included(*n));
+        let chunks = Vec::from_iter(leaves.map(|n| schema.get_column_root_idx(n)).zip(chunks));
+        if let Some((memory, scratch)) = self.limit.as_ref().filter(|_| chunks.len() > WIDE)
+            && let bands @ [_, _, ..] = &bands::divide(&chunks, *memory)[..]
+        {
+            let readers = bands.iter().map(|band| reader(ProjectionMask::roots(schema, band.iter().copied())));
+            return bands::joined(readers, &**scratch, file);
+        }
+        Ok(Box::new(reader(self.mask.clone())?))
     }
 
     /// Orders the columns of a batch, and adds those of folders.

@@ -1,0 +1,114 @@
+//! Reads a row group with many columns in bounded memory. A reader holds a page and a dictionary of each column, so 5,000 columns can take
+//! gigabytes. Such a group is decoded into a temporary file, one band of columns at a time. Each batch is then joined from all bands.
+
+use std::io::{self, BufReader, BufWriter, Read, Write};
+use std::ops::Range;
+use std::sync::Arc;
+
+use arrow_array::{RecordBatch, RecordBatchReader};
+use arrow_ipc::reader::StreamReader;
+use arrow_ipc::writer::StreamWriter;
+use arrow_schema::{ArrowError, Schema};
+use parquet::errors::Result;
+use parquet::file::metadata::ColumnChunkMetaData;
+
+use super::bytes::Windows;
+use crate::row::parquet::batch::{assembled, compacted};
+use crate::scratch::{Scratch, Temporary};
+
+/// Bytes that the reader of one band may hold.
+const BAND_BYTES: u64 = 16 << 20;
+/// Bytes that a reader holds of a large column chunk. Most writers end a page and a dictionary at 1 MiB each.
+const PAGES_BYTES: i64 = 3 << 20;
+/// Buffer of the temporary file while it is written, in bytes.
+const BUFFER_BYTES: usize = 256 << 10;
+
+pub(super) type Batches = Box<dyn Iterator<Item = Result<RecordBatch, ArrowError>>>;
+
+/// Divides columns into bands, or returns none if one reader fits into `memory`. Each chunk comes with the number of its column.
+pub(super) fn divide(chunks: &[(usize, &ColumnChunkMetaData)], memory: u64) -> Vec<Vec<usize>> {
+    let held = |chunks: &[(usize, &ColumnChunkMetaData)]| -> u64 {
+        let sizes = chunks.iter().map(|(_, chunk)| chunk.uncompressed_size().saturating_add(chunk.compressed_size()));
+        sizes.map(|bytes| bytes.clamp(0, PAGES_BYTES) as u64).sum()
+    };
+    let (mut bands, mut room) = (Vec::<Vec<usize>>::new(), 0);
+    if held(chunks) <= memory {
+        return bands;
+    }
+    for column in chunks.chunk_by(|a, b| a.0 == b.0) {
+        match bands.last_mut() {
+            Some(band) if held(column) <= room => band.push(column[0].0),
+            _ => {
+                bands.push(vec![column[0].0]);
+                room = BAND_BYTES.min(memory);
+            }
+        }
+        room = room.saturating_sub(held(column));
+    }
+    bands
+}
+
+/// Stores the batches of all bands, and returns them joined. `input` gets the errors of the disk, which are no damage of that file.
+pub(super) fn joined(
+    bands: impl Iterator<Item = Result<impl RecordBatchReader>>,
+    scratch: &dyn Scratch,
+    input: &Windows,
+) -> Result<Batches> {
+    let file = scratch.temporary().map_err(|e| input.fail(io::Error::other(e)))?;
+    let (mut all, mut ranges) = (Stored { file, range: 0..0, input: input.clone() }, Vec::new());
+    for band in bands {
+        let (band, start) = (band?, all.range.end);
+        let mut stream = StreamWriter::try_new(BufWriter::with_capacity(BUFFER_BYTES, &mut all), &band.schema())?;
+        for batch in band {
+            let (schema, arrays, rows) = batch?.into_parts();
+            stream.write(&assembled(schema, arrays.iter().map(compacted).collect(), rows)?)?;
+        }
+        stream.into_inner()?.flush()?;
+        ranges.push(start..all.range.end);
+        input.release();
+    }
+    let file = Arc::<dyn Temporary>::from(all.file);
+    let open = |range| StreamReader::try_new(BufReader::new(Stored { file: file.clone(), range, input: input.clone() }), None);
+    let mut streams = ranges.into_iter().map(open).collect::<Result<Vec<_>, _>>()?;
+    let fields = Vec::from_iter(streams.iter().flat_map(|stream| stream.schema().fields().to_vec()));
+    let schema = Arc::new(Schema::new(fields));
+    Ok(Box::new(std::iter::from_fn(move || {
+        let parts: Result<Vec<_>, _> = streams.iter_mut().map(Iterator::next).collect::<Option<_>>()?;
+        let arrays = parts.map(|parts| parts.into_iter().flat_map(|part| part.into_parts().1).collect());
+        Some(arrays.and_then(|arrays| RecordBatch::try_new(schema.clone(), arrays)))
+    })))
+}
+
+/// A range of the temporary file. Writing extends it, and reading consumes it.
+struct Stored<F> {
+    file: F,
+    range: Range<u64>,
+    input: Windows,
+}
+
+impl<F> Stored<F> {
+    fn failed(&self, e: io::Error) -> io::Error {
+        self.input.fail(io::Error::other(format!("its columns cannot be buffered in the temporary folder: {e}"))).into()
+    }
+}
+
+impl Write for Stored<Box<dyn Temporary>> {
+    fn write(&mut self, bytes: &[u8]) -> io::Result<usize> {
+        self.file.write_all(bytes).map_err(|e| self.failed(e))?;
+        self.range.end += bytes.len() as u64;
+        Ok(bytes.len())
+    }
+
+    fn flush(&mut self) -> io::Result<()> {
+        self.file.flush().map_err(|e| self.failed(e))
+    }
+}
+
+impl Read for Stored<Arc<dyn Temporary>> {
+    fn read(&mut self, out: &mut [u8]) -> io::Result<usize> {
+        let len = (self.range.end - self.range.start).min(out.len() as u64) as usize;
+        self.file.read_exact_at(&mut out[..len], self.range.start).map_err(|e| self.failed(e))?;
+        self.range.start += len as u64;
+        Ok(len)
+    }
+}
