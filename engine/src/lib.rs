@@ -29,8 +29,6 @@ pub mod fuzz;
 mod graph;
 pub mod input;
 pub mod job;
-#[doc(hidden)]
-pub mod knob;
 pub mod mem;
 mod options;
 pub mod output;
@@ -53,3 +51,5 @@ pub mod value;
 
 #[doc(hidden)]
 pub use compat::*;
+#[doc(hidden)]
+pub use gristmill_knob::{self as knob, knob};

@@ -7,6 +7,7 @@
 use std::io;
 use std::task::Poll;
 
+use gristmill_knob::knob;
 use prost::Message;
 use sha2::{Digest, Sha256};
 
@@ -135,7 +136,7 @@ impl<F: Files> Unfinished<F> {
             length += chunk.len() as u64;
             // A state machine may return many small chunks. They are combined into a few large writes.
             buffer.extend_from_slice(&chunk);
-            if buffer.len() >= CHUNK_BYTES {
+            if buffer.len() >= knob!(CHUNK_BYTES, 64, 4096) {
                 self.add(std::mem::take(&mut buffer)).await?;
             }
         }
@@ -150,7 +151,7 @@ impl<F: Files> Unfinished<F> {
         let name = file_name(meta.last_log_id.as_ref());
         self.files.seal(&self.name, &name).await?;
         let mut others = names(&self.files)?;
-        others.truncate(others.len().saturating_sub(KEPT));
+        others.truncate(others.len().saturating_sub(knob!(KEPT, 1, 1)));
         for old in others {
             self.files.remove(&old).await?;
         }
@@ -178,7 +179,7 @@ impl<F: Files> Sealed<F> {
 
     /// The bytes from `offset` on, at most [`CHUNK_BYTES`].
     pub(crate) fn chunk(&self, offset: u64) -> Result<Vec<u8>, Error> {
-        match self.files.read(&self.name, offset, CHUNK_BYTES)? {
+        match self.files.read(&self.name, offset, knob!(CHUNK_BYTES, 64, 4096))? {
             Some(bytes) => Ok(bytes),
             None => Err(Error::damaged(&self.name, "a file", "no file")),
         }

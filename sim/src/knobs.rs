@@ -8,8 +8,9 @@ use gristmill_engine::knob::{self, Knob, Small};
 
 use crate::random::{Stream, below, stream};
 
-/// Knobs that are small whenever any is. They keep small tasks few and short.
-const ALWAYS: [&str; 3] = ["MAX_TASKS", "MAX_CHOSEN_PARTS", "MIN_CHARGED_BYTES"];
+/// Knobs that are small whenever any is. They keep small tasks few and short, and waits shorter than a run.
+const ALWAYS: [&str; 6] =
+    ["MAX_TASKS", "MAX_CHOSEN_PARTS", "MIN_CHARGED_BYTES", "SET_ASIDE", "LONGEST_SECONDS", "STUCK"];
 
 /// Runs `work` with the knobs of a seed for inputs of this many bytes, or with the usual ones. Also returns the small
 /// values that it has read.

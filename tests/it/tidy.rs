@@ -30,12 +30,13 @@ fn files(folder: &str, extension: &str) -> Vec<(PathBuf, String)> {
             }
         }
     }
-    assert!(found.len() > 1, "{folder} has sources");
+    assert!(!found.is_empty(), "{folder} has sources");
     found
 }
 
-const FOLDERS: [&str; 12] =
-    ["src", "benches", "cluster", "code", "engine", "examples", "fuzz", "k8s", "raft", "server", "sim", "tests"];
+const FOLDERS: [&str; 13] = [
+    "src", "benches", "cluster", "code", "engine", "examples", "fuzz", "k8s", "knob", "raft", "server", "sim", "tests",
+];
 
 #[test]
 fn files_begin_with_a_description_and_stay_small() {
@@ -59,7 +60,7 @@ fn no_folder_has_more_than_20_sources() {
 }
 
 /// The modules of the engine. Each may use only those before it.
-const LAYERS: &str = "sync sizes shrink knob exec mem value scratch error codec format row stats output app reduce graph options report \
+const LAYERS: &str = "sync sizes shrink exec mem value scratch error codec format row stats output app reduce graph options report \
     input sort combine spill pipeline task job steps convert runner chain dataset registry apps bench fuzz compat lib";
 
 #[test]

@@ -9,6 +9,8 @@
 use std::collections::BTreeMap;
 use std::time::Duration;
 
+use gristmill_engine::knob;
+
 /// Number of failures after which the next attempt must wait.
 const FREE_FAILURES: u32 = 5;
 /// Wait after `FREE_FAILURES` failures. Doubles with each further failure, up to `MAX_WAIT`.
@@ -23,6 +25,10 @@ const MAX_COUNTERS: usize = 10_000;
 const ADDRESS_FACTOR: u32 = 4;
 /// Factor by which the limit per name exceeds [`FREE_FAILURES`].
 const NAME_FACTOR: u32 = 10;
+
+fn free_failures() -> u32 {
+    knob!(FREE_FAILURES, 2, 4)
+}
 
 /// Recent failed attempts, by name and address.
 #[derive(Debug, Default)]
@@ -39,7 +45,7 @@ struct Failures {
 impl Failures {
     /// Number of failures that have not expired.
     fn unexpired(self, now: Duration) -> u32 {
-        let forgotten = now.saturating_sub(self.last).as_secs() / FORGET_INTERVAL.as_secs();
+        let forgotten = now.saturating_sub(self.last).as_secs() / knob!(FORGET_INTERVAL, 2000, 5000).as_secs();
         self.count.saturating_sub(u32::try_from(forgotten).unwrap_or(u32::MAX))
     }
 
@@ -47,16 +53,18 @@ impl Failures {
     fn until(self, now: Duration, free: u32) -> Duration {
         match self.unexpired(now).checked_sub(free) {
             None => Duration::ZERO,
-            Some(over) => self.last + MIN_WAIT.saturating_mul(1 << over.min(10)).min(MAX_WAIT),
+            Some(over) => {
+                self.last + knob!(MIN_WAIT, 500, 900).saturating_mul(1 << over.min(10)).min(knob!(MAX_WAIT, 500, 2000))
+            }
         }
     }
 }
 
 fn keys(name: &str, from: &str) -> [(String, u32); 3] {
     [
-        (format!("b{from} {name}"), FREE_FAILURES),
-        (format!("a{from}"), FREE_FAILURES * ADDRESS_FACTOR),
-        (format!("n{name}"), FREE_FAILURES * NAME_FACTOR),
+        (format!("b{from} {name}"), free_failures()),
+        (format!("a{from}"), free_failures() * knob!(ADDRESS_FACTOR, 2, 3)),
+        (format!("n{name}"), free_failures() * knob!(NAME_FACTOR, 1, 2)),
     ]
 }
 
@@ -99,7 +107,7 @@ impl Attempts {
     }
 
     fn bound(&mut self) {
-        while self.counters.len() > MAX_COUNTERS {
+        while self.counters.len() > knob!(MAX_COUNTERS, 6, 12) {
             let oldest = self.counters.iter().min_by_key(|(_, failures)| failures.last).map(|(key, _)| key.clone());
             let Some(oldest) = oldest else { break };
             self.counters.remove(&oldest);

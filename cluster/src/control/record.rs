@@ -57,7 +57,7 @@ pub(super) fn incidents(job: &Job, first: usize) -> Option<Kind> {
 
 /// Number of a job's tasks in each record.
 pub(super) fn tasks_per_record(job: &Job) -> usize {
-    (COUNTER_VALUES / job.counter_names.len().max(1)).clamp(1, knob!(TASKS, 1, 4))
+    (knob!(COUNTER_VALUES, 1, 4) / job.counter_names.len().max(1)).clamp(1, knob!(TASKS, 1, 4))
 }
 
 /// Tasks of a stage from `first` on, or `None` if there are none.

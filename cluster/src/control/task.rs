@@ -4,6 +4,7 @@
 use std::sync::Arc;
 use std::time::Duration;
 
+use gristmill_engine::knob;
 use gristmill_proto::internal::v1 as wire;
 use gristmill_proto::v1::HeavyKey;
 
@@ -83,8 +84,10 @@ impl TaskRecord {
     pub(super) fn backoff(&self) -> Duration {
         const RETRIED_AT_ONCE: usize = 8;
         const LONGEST_SECONDS: u64 = 75;
-        let doublings = self.workers_failure().and(self.failed.len().checked_sub(RETRIED_AT_ONCE));
-        doublings.map_or(Duration::ZERO, |doublings| Duration::from_secs(LONGEST_SECONDS.min(1 << doublings.min(7))))
+        let doublings = self.workers_failure().and(self.failed.len().checked_sub(knob!(RETRIED_AT_ONCE, 2, 4)));
+        doublings.map_or(Duration::ZERO, |doublings| {
+            Duration::from_secs(knob!(LONGEST_SECONDS, 1, 4).min(1 << doublings.min(7)))
+        })
     }
 
     /// Whether the task's output is available.

@@ -6,6 +6,7 @@
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
+use gristmill_engine::knob;
 use gristmill_proto::internal::v1 as wire;
 use gristmill_proto::v1::BackupInfo;
 use prost::Message as _;
@@ -161,7 +162,7 @@ pub(crate) async fn list<E: Env>(env: &E, cluster: u64) -> Result<Vec<BackupInfo
     let mut found = patiently::<E::Rt, _, _>(|| store::list_all(env.store(), &folder)).await?;
     found.sort_by_key(|(_, meta)| meta.modified_ms);
     let mut all = Vec::new();
-    for (name, meta) in found.split_off(found.len().saturating_sub(MAX_LISTED)) {
+    for (name, meta) in found.split_off(found.len().saturating_sub(knob!(MAX_LISTED, 8, 16))) {
         match listing_entry(env, &name, meta.len).await {
             // The backup was deleted since it was listed.
             Err(e) if e.kind == Kind::NotFound => {}
@@ -332,7 +333,7 @@ async fn next_generation<E: Env>(env: &E, state: &State, info: &BackupInfo) -> R
     // The store may be a copy without these objects, so the log's index counts too.
     let last = known.max(state.applied() >> INDEX_BITS);
     let note: Arc<dyn Mapping> = Arc::new(format!("{} at {}\n", info.name, env.wall_ms()).into_bytes());
-    for generation in (last.saturating_add(1)..MAX_GENERATIONS).take(MAX_TRIES as usize) {
+    for generation in (last.saturating_add(1)..MAX_GENERATIONS).take(knob!(MAX_TRIES, 1, 2) as usize) {
         let name = &Name::new(format!("{folder}{generation:08}"))?;
         match patiently::<E::Rt, _, _>(|| env.store().put(name, note.clone())).await {
             // Another restore claimed the number, or an earlier attempt of this call succeeded but its response was

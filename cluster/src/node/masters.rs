@@ -6,13 +6,15 @@ use std::sync::{Mutex, PoisonError};
 use std::time::Duration;
 
 use bytes::Bytes;
+use gristmill_engine::knob;
 use gristmill_raft::runtime::AsyncRuntime;
 
 use super::clock;
 use super::rpc::{CallError, Method, Net};
 
 /// Shortest and longest pause between two attempts.
-const PAUSE: (Duration, Duration) = (Duration::from_millis(10), Duration::from_secs(1));
+const MIN_PAUSE: Duration = Duration::from_millis(10);
+const MAX_PAUSE: Duration = Duration::from_secs(1);
 
 /// The masters of a cluster, and the last known leader.
 pub(crate) struct Masters {
@@ -45,7 +47,7 @@ impl Masters {
         within: Duration,
     ) -> Result<Bytes, CallError> {
         let deadline = clock::now::<Rt>() + within;
-        let mut pause = PAUSE.0;
+        let mut pause = knob!(MIN_PAUSE, 2, 8);
         loop {
             let known = self.leader();
             let to = match &known {
@@ -82,7 +84,7 @@ impl Masters {
                 CallError::Refused(_) => return Err(failed),
             }
             Rt::sleep(pause.min(deadline - now)).await;
-            pause = (pause * 2).min(PAUSE.1);
+            pause = (pause * 2).min(knob!(MAX_PAUSE, 200, 800));
         }
     }
 }

@@ -35,8 +35,8 @@ where
     Rt: AsyncRuntime,
     F: Future<Output = Result<T, Error>>,
 {
-    let mut pause = PAUSE;
-    for _ in 1..MAX_TRIES {
+    let mut pause = knob!(PAUSE, 1, 50);
+    for _ in 1..knob!(MAX_TRIES, 1, 3) {
         match what().await {
             Err(e) if e.kind == Kind::Retryable => Rt::sleep(pause).await,
             done => return done,
@@ -93,7 +93,7 @@ pub(crate) fn planned_range<'r, E: Env>(
         let bytes = patiently::<E::Rt, _, _>(|| env.store().get_version(name, version, at..end.min(at + size))).await;
         bytes.map_err(|e| since_planning(name, e))
     };
-    stream::iter(Vec::from_iter((start..end).step_by(size as usize).map(read))).buffered(MAX_READS).boxed()
+    stream::iter(Vec::from_iter((start..end).step_by(size as usize).map(read))).buffered(knob!(MAX_READS, 1, 2)).boxed()
 }
 
 /// Fails if an object has changed since the job was planned.

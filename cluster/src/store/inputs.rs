@@ -7,6 +7,7 @@ use std::collections::BTreeSet;
 
 use futures_util::{StreamExt as _, stream};
 use gristmill_engine::input::{Hidden, table_of_log, table_refusal};
+use gristmill_engine::knob;
 use gristmill_engine::output::commit::{Manifest, SUCCESS};
 
 use super::{Error, Kind, Meta, Name, Page, Pattern, Publish, Store, content, list_whole};
@@ -118,7 +119,7 @@ async fn strays<S: Store>(
         outputs.extend(ends.map(|end| &above[..end]));
     }
     let examined: Vec<_> = outputs.into_iter().map(|output| strays_in(store, named, inputs, others, output)).collect();
-    let (mut examined, mut all) = (stream::iter(examined).buffered(ABREAST), BTreeSet::new());
+    let (mut examined, mut all) = (stream::iter(examined).buffered(knob!(ABREAST, 1, 2)), BTreeSet::new());
     while let Some(strays) = examined.next().await {
         all.extend(strays?);
     }

@@ -22,8 +22,8 @@ use crate::format::json::{self, Relined};
 use crate::format::warnings::{InputWarning, InputWarnings};
 use crate::mem::isa::Isa;
 use crate::options::Options;
-use crate::scratch::{Folder, Scratch};
 use crate::row::{Rows, Scan};
+use crate::scratch::{Folder, Scratch};
 use crate::value::Stable;
 
 /// Number of bytes at the start of each chunk that are checked to be UTF-8. Checking whole chunks would slow down fast

@@ -94,7 +94,9 @@ impl ReadOptions {
                 if let Some(column) = file.repeated(&self.rows.columns) {
                     self.warnings.raise_at(InputWarning::RepeatedColumn, input, column.as_bytes());
                 }
-                if let Some(scratch) = &self.scratch { file.limit((self.memory / PAGES_SHARE).min(MAX_PAGES), scratch.clone()); }
+                if let Some(scratch) = &self.scratch {
+                    file.limit((self.memory / PAGES_SHARE).min(MAX_PAGES), scratch.clone());
+                }
                 let selected = file.select((&self.rows.columns, &self.scan), folders);
                 selected.map_err(|e| Error::Usage(format!("{name} {e}")))?;
                 // A row group is skipped whole, whichever of its columns is damaged.

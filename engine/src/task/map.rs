@@ -93,7 +93,10 @@ pub(crate) fn map(
     let mut input = TaskInput::new(
         (objects, task.inputs),
         task.ranges,
-        ReadOptions::new(format, options).with_rows(rows).taking_batches(app.takes_batches()).with_scratch(Some(scratch.clone())),
+        ReadOptions::new(format, options)
+            .with_rows(rows)
+            .taking_batches(app.takes_batches())
+            .with_scratch(Some(scratch.clone())),
         held,
     )?;
     input.find_excerpts()?;

@@ -25,6 +25,11 @@ pub(crate) fn survey(
     let ranges: Vec<Range> = inputs.iter().enumerate().map(whole).collect();
     let format = options.format.unwrap_or(app.format());
     let held = MappingPolicy { release: false, pin: false };
-    let input = TaskInput::new((objects, inputs), &ranges, ReadOptions::new(format, options).with_rows(rows).with_scratch(None), held)?;
+    let input = TaskInput::new(
+        (objects, inputs),
+        &ranges,
+        ReadOptions::new(format, options).with_rows(rows).with_scratch(None),
+        held,
+    )?;
     splitters(sorting, &input, options.isa, parts)
 }

@@ -1,5 +1,7 @@
 //! Reads frames from the database in order, and checks the chain of their hashes.
 
+use gristmill_knob::knob;
+
 use super::Error;
 use super::frame::{self, Frame, Hash};
 use crate::disk::Kv;
@@ -74,8 +76,8 @@ impl<'a, K: Kv> Reader<'a, K> {
     fn peek(&mut self) -> Result<Option<(u64, u16)>, Error> {
         if self.fetched.is_empty() && !self.exhausted {
             let to = frame::key(self.end, 0);
-            let pairs = self.kv.range(&self.from, &to, CHUNKS_AT_A_TIME)?;
-            self.exhausted = pairs.len() < CHUNKS_AT_A_TIME;
+            let pairs = self.kv.range(&self.from, &to, knob!(CHUNKS_AT_A_TIME, 1, 4))?;
+            self.exhausted = pairs.len() < knob!(CHUNKS_AT_A_TIME, 1, 4);
             for (key, value) in pairs.into_iter().rev() {
                 let Some((index, chunk)) = frame::parse_key(&key) else {
                     return Err(Error::loss("only keys of entries", format!("the key {key:02x?}")));

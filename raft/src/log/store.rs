@@ -12,6 +12,7 @@ use std::ops::{Bound, RangeBounds};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 
 use futures_util::{Stream, TryStreamExt as _, stream};
+use gristmill_knob::knob;
 use openraft::entry::RaftEntry as _;
 use openraft::storage::{IOFlushed, LogState, RaftLogReader, RaftLogStorage};
 use openraft::type_config::TypeConfigExt as _;
@@ -160,7 +161,7 @@ impl State {
 
     /// Drops the oldest entries of the tail while it is too large, but only if they are in the database.
     fn shorten(&mut self) {
-        while self.tail_bytes > MAX_TAIL_BYTES && self.tail_start() < self.written {
+        while self.tail_bytes > knob!(MAX_TAIL_BYTES, 0, 2048) && self.tail_start() < self.written {
             self.pop_front();
         }
     }
@@ -288,7 +289,7 @@ impl<Rt: AsyncRuntime, K: Kv> Store<Rt, K> {
 
     /// Reads the first entries in `start..end`: about 1 MiB of them, but at least one.
     fn read_some(&self, start: u64, end: u64) -> Result<Vec<Entry>, Error> {
-        let entries = self.read(start, end, MAX_SHORT_READ_BYTES)?;
+        let entries = self.read(start, end, knob!(MAX_SHORT_READ_BYTES, 1, 512))?;
         if entries.is_empty() && start < end { self.read(start, start + 1, usize::MAX) } else { Ok(entries) }
     }
 

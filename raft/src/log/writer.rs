@@ -8,6 +8,7 @@
 use std::future::Future;
 use std::sync::Arc;
 
+use gristmill_knob::knob;
 use openraft::storage::IOFlushed;
 use openraft::type_config::TypeConfigExt as _;
 use openraft::type_config::alias::{MpscReceiverOf, MpscSenderOf, OneshotSenderOf};
@@ -34,6 +35,10 @@ const KEYS_REMOVED_AT_A_TIME: usize = 256;
 /// The database is rebuilt only when it takes this many times the size of its content. A rebuild then writes only a
 /// fraction of what was written since the last one.
 const REBUILD_FACTOR: u64 = 4;
+
+fn keys_removed_at_a_time() -> usize {
+    knob!(KEYS_REMOVED_AT_A_TIME, 2, 8)
+}
 
 /// A request to the writer. Requests are carried out in order.
 pub(crate) enum Write<Rt: AsyncRuntime> {
@@ -119,14 +124,14 @@ impl Size {
     fn bound(&self) -> u64 {
         // At least twice the size after the last rebuild. Otherwise a database with much overhead per key would be
         // rebuilt again and again.
-        self.floor.max(self.used * REBUILD_FACTOR).max(self.rebuilt * 2)
+        self.floor.max(self.used * knob!(REBUILD_FACTOR, 1, 2)).max(self.rebuilt * 2)
     }
 }
 
 impl<Rt: AsyncRuntime, K: Kv, F: Files> Writer<Rt, K, F> {
     /// Starts the writer of a checked log.
     pub(crate) fn start(kv: K, mark: Mark<F>, head: Head, size: Size) -> Store<Rt, K> {
-        let (send, queue) = Types::<Rt>::mpsc(MAX_WAITING_WRITES);
+        let (send, queue) = Types::<Rt>::mpsc(knob!(MAX_WAITING_WRITES, 1, 4));
         let shared = Arc::new(Shared::new(head.clone()));
         shared.used(size.used);
         let store = Store::new(kv.clone(), shared.clone(), send);
@@ -191,7 +196,7 @@ impl<Rt: AsyncRuntime, K: Kv, F: Files> Writer<Rt, K, F> {
         let mut next = first;
         while let Some(write) = next {
             self.add(write).await?;
-            let full = self.stopping || self.batch_bytes >= MAX_GROUP_BYTES;
+            let full = self.stopping || self.batch_bytes >= knob!(MAX_GROUP_BYTES, 1, 512);
             next = if full { None } else { self.queue.try_recv().ok() };
         }
         let all_removed = self.leftovers && self.remove_leftovers()?;
@@ -276,7 +281,7 @@ impl<Rt: AsyncRuntime, K: Kv, F: Files> Writer<Rt, K, F> {
         self.kv.barrier().await?;
         let mut from = frame::key(self.head.next_index(), 0).to_vec();
         loop {
-            let pairs = self.kv.range(&from, frame::END_OF_KEYS, KEYS_REMOVED_AT_A_TIME)?;
+            let pairs = self.kv.range(&from, frame::END_OF_KEYS, keys_removed_at_a_time())?;
             let Some((key, _)) = pairs.last() else { return Ok(()) };
             from = [key, &[0][..]].concat();
             self.delete(pairs);
@@ -292,9 +297,9 @@ impl<Rt: AsyncRuntime, K: Kv, F: Files> Writer<Rt, K, F> {
         let mut from = frame::key(0, 0).to_vec();
         let mut removed = 0;
         loop {
-            let pairs = self.kv.range(&from, &to, KEYS_REMOVED_AT_A_TIME)?;
+            let pairs = self.kv.range(&from, &to, keys_removed_at_a_time())?;
             removed += pairs.len();
-            let more = pairs.len() == KEYS_REMOVED_AT_A_TIME;
+            let more = pairs.len() == keys_removed_at_a_time();
             self.leftovers = more || !is_durable;
             from = pairs.last().map(|(key, _)| [key, &[0][..]].concat()).unwrap_or_default();
             self.delete(pairs);
@@ -350,7 +355,7 @@ impl<Rt: AsyncRuntime> Write<Rt> {
 
 /// Removes some of the keys in a range. Returns whether there may be more.
 pub(crate) async fn delete_some<K: Kv>(kv: &K, from: &[u8], to: &[u8]) -> Result<bool, Error> {
-    let pairs = kv.range(from, to, KEYS_REMOVED_AT_A_TIME)?;
+    let pairs = kv.range(from, to, keys_removed_at_a_time())?;
     if pairs.is_empty() {
         return Ok(false);
     }

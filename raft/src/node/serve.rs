@@ -6,6 +6,7 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use futures_util::StreamExt as _;
+use gristmill_knob::knob;
 use openraft::errors::Fatal;
 use openraft::type_config::TypeConfigExt as _;
 use openraft_rt::{AsyncRuntime, BoxFuture, BoxStream};
@@ -94,7 +95,9 @@ impl<E: Env, S: StateMachine> Node<E, S> {
         let vote = head.vote.ok_or_else(|| bad(Invalid::Missing("the vote")))?.into();
         let file = Unfinished::begin(self.inner.files.clone(), Kind::Received).await;
         let mut file = file.map_err(|e| refused(&e))?;
-        if let Err(error) = fill::<E::Rt, _>(&mut file, &mut chunks, head.bytes, self.inner.election * STALL).await {
+        if let Err(error) =
+            fill::<E::Rt, _>(&mut file, &mut chunks, head.bytes, self.inner.election * knob!(STALL, 5, 10)).await
+        {
             file.discard().await;
             return Err(error);
         }

@@ -4,6 +4,7 @@ use std::marker::PhantomData;
 use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
+use gristmill_knob::knob;
 use openraft::type_config::TypeConfigExt as _;
 use openraft::{Config, SnapshotPolicy};
 use openraft_rt::{AsyncRuntime, WatchReceiver as _};
@@ -72,12 +73,12 @@ impl Options {
             election_timeout_max: ms(self.election_max),
             // Enough for the other node to store and restore the whole snapshot. `Net::stream` uses it to limit stalls.
             install_snapshot_timeout: ms(self.election_max) * 20,
-            max_payload_entries: MAX_ENTRIES_IN_A_MESSAGE,
-            replication_lag_threshold: self.kept_entries.max(SNAPSHOT_AFTER_ENTRIES) * 2,
-            snapshot_policy: SnapshotPolicy::LogsSinceLast(SNAPSHOT_AFTER_ENTRIES),
+            max_payload_entries: knob!(MAX_ENTRIES_IN_A_MESSAGE, 2, 8),
+            replication_lag_threshold: self.kept_entries.max(knob!(SNAPSHOT_AFTER_ENTRIES, 20, 100)) * 2,
+            snapshot_policy: SnapshotPolicy::LogsSinceLast(knob!(SNAPSHOT_AFTER_ENTRIES, 20, 100)),
             max_in_snapshot_log_to_keep: self.kept_entries,
             purge_batch_size: (self.kept_entries / 4).clamp(1, 256),
-            api_channel_size: Some(MAX_WAITING_COMMANDS),
+            api_channel_size: Some(knob!(MAX_WAITING_COMMANDS, 1, 8)),
             enable_pre_vote: Some(true),
             enable_leader_restore: Some(false),
             // Retry soon, because an unreachable peer may be back any moment.

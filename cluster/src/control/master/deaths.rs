@@ -9,6 +9,7 @@
 use std::collections::BTreeMap;
 use std::time::Duration;
 
+use gristmill_engine::knob;
 use gristmill_proto::internal::v1 as wire;
 use gristmill_proto::internal::v1::task_change::What;
 use gristmill_proto::v1::{JobError, job_error::Reason};
@@ -72,7 +73,7 @@ impl Master {
     }
 
     pub(super) fn forget_old_departures(&mut self) {
-        self.departures.retain(|_, departure| self.now.mono < departure.at + REMEMBERED);
+        self.departures.retain(|_, departure| self.now.mono < departure.at + knob!(REMEMBERED, 1000, 5000));
     }
 
     /// The workers that have left attempts for a reason that is not known yet, by the UIDs of their pods. Each comes with

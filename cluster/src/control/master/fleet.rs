@@ -130,7 +130,7 @@ impl Worker {
 
     /// Whether the worker could start a task beyond its slots now.
     pub(super) fn takes_extra_task(&self, now: Duration) -> bool {
-        self.is_available(now) && self.attempts.len() < self.slots as usize + MAX_EXTRA_TASKS
+        self.is_available(now) && self.attempts.len() < self.slots as usize + knob!(MAX_EXTRA_TASKS, 0, 1)
     }
 
     fn is_available(&self, now: Duration) -> bool {
@@ -363,17 +363,19 @@ impl Fleet {
             if at_fault {
                 // Only pause the worker: its disk may have space again soon, or the store may become reachable, and
                 // there may be no other worker.
-                worker.paused_until = now + retry * (1 << worker.own_failures.min(MAX_PAUSE_DOUBLINGS));
+                worker.paused_until = now + retry * (1 << worker.own_failures.min(knob!(MAX_PAUSE_DOUBLINGS, 3, 5)));
                 worker.own_failures += 1;
             }
-            if worker.failed_tasks.len() < MAX_FAILED_TASKS {
+            if worker.failed_tasks.len() < knob!(MAX_FAILED_TASKS, 1, 3) {
                 *worker.failed_tasks.entry(task).or_default() |= at_fault;
             }
             let own = worker.failed_tasks.values().filter(|at_fault| **at_fault).count();
             let jobs: BTreeSet<u64> = worker.failed_tasks.keys().map(|task| task.job).collect();
-            if may_set_aside && own.max(jobs.len()) >= FAILURES_IN_A_ROW {
+            if may_set_aside && own.max(jobs.len()) >= knob!(FAILURES_IN_A_ROW, 1, 2) {
                 worker.failed_tasks.clear();
-                worker.set_aside_until = now + SET_ASIDE * (1 << worker.times_set_aside.min(MAX_SET_ASIDE_DOUBLINGS));
+                worker.set_aside_until = now
+                    + knob!(SET_ASIDE, 500, 2000)
+                        * (1 << worker.times_set_aside.min(knob!(MAX_SET_ASIDE_DOUBLINGS, 0, 2)));
                 worker.times_set_aside += 1;
             }
         });

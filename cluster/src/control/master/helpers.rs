@@ -1,6 +1,7 @@
 //! Tells idle workers of slow attempts that they can help. The leader keeps no record of this: a worker asks again while
 //! it wants help, and helpers give their slots up to tasks by themselves (`node/worker/sharing`).
 
+use gristmill_engine::knob;
 use gristmill_proto::internal::v1 as wire;
 
 use super::Master;
@@ -16,12 +17,12 @@ impl Master {
         let Some(address) = self.state.worker(id).and_then(|worker| Some(&worker.info.as_ref()?.address)) else {
             return;
         };
-        for job in jobs.iter().take(MAX_CALLS).filter_map(|job| self.scheduler.job(*job)) {
+        for job in jobs.iter().take(knob!(MAX_CALLS, 1, 2)).filter_map(|job| self.scheduler.job(*job)) {
             if self.state.access().quota(&job.record.principal).cores > 0 {
                 continue;
             }
             let suits = |id: &u64| {
-                let worker = self.fleet.get(*id).filter(|worker| worker.answer.calls.len() < MAX_CALLS);
+                let worker = self.fleet.get(*id).filter(|worker| worker.answer.calls.len() < knob!(MAX_CALLS, 1, 2));
                 worker.is_some_and(|worker| worker.can_run(job.offer, &job.record.spec.requires))
             };
             let (cluster, spec) = (self.state.cluster(), job.spec.clone());
@@ -32,7 +33,9 @@ impl Master {
                 address: address.clone(),
                 principal: job.record.principal.to_string(),
             };
-            for id in Vec::from_iter(self.fleet.idle.iter().map(|(_, id)| *id).filter(suits).take(MAX_CALLED)) {
+            for id in
+                Vec::from_iter(self.fleet.idle.iter().map(|(_, id)| *id).filter(suits).take(knob!(MAX_CALLED, 1, 2)))
+            {
                 self.fleet.add_to_answer(id, |answer| answer.calls.push(call.clone()));
             }
         }

@@ -4,6 +4,7 @@
 use std::sync::Arc;
 use std::time::Duration;
 
+use gristmill_engine::knob;
 use gristmill_engine::steps::Progress;
 use gristmill_proto::internal::v1 as wire;
 use gristmill_proto::internal::v1::command::Action;
@@ -116,7 +117,7 @@ impl Lifecycle {
     /// failure.
     fn end(&mut self, succeeded: bool, now: Duration, retry: Duration) {
         self.under_way = false;
-        self.retry_at = now + retry * (1 << self.failures.min(MAX_DOUBLINGS));
+        self.retry_at = now + retry * (1 << self.failures.min(knob!(MAX_DOUBLINGS, 1, 3)));
         self.failures += u32::from(!succeeded);
     }
 

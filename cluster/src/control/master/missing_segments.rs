@@ -52,7 +52,7 @@ impl MissingSegments {
         // Believe the worker that should hold the segments at once. Any other worker may only have lost its connection
         // to it, so wait for a report of a second worker, but at most half a lease, so that the reducer can continue.
         let is_old = now >= report.first_at + lease / 2;
-        let lost = place == Place::Worker(id) || report.workers.len() >= WITNESSES || is_old;
+        let lost = place == Place::Worker(id) || report.workers.len() >= knob!(WITNESSES, 1, 1) || is_old;
         if lost {
             self.0.remove(&map);
         }

@@ -104,7 +104,7 @@ impl Outbox {
     /// Proposes the collected task changes, unless a batch is in flight.
     pub(super) fn propose_changes(&mut self, now: Now, has_backlog: impl FnOnce() -> bool) {
         let Some((changes, pause)) = self.next_batch(now.mono) else { return };
-        let pause = if has_backlog() { pause.max(BACKLOG_INTERVAL) } else { pause };
+        let pause = if has_backlog() { pause.max(knob!(BACKLOG_INTERVAL, 1, 50)) } else { pause };
         let action = Action::TaskChanges(wire::TaskChanges { changes: changes.clone() });
         self.propose_and_pause(now, Proposal::TaskChanges(changes), action, pause);
     }
@@ -123,8 +123,8 @@ impl Outbox {
             batch.extend(self.changes.pop_front());
         }
         self.batch_in_flight = true;
-        self.next_batch_at = self.next_batch_at.max(now) + BATCH_INTERVAL;
-        Some((batch, self.next_batch_at.saturating_sub(now + BATCH_INTERVAL * BURST)))
+        self.next_batch_at = self.next_batch_at.max(now) + knob!(BATCH_INTERVAL, 1, 10);
+        Some((batch, self.next_batch_at.saturating_sub(now + knob!(BATCH_INTERVAL, 1, 10) * knob!(BURST, 0, 3))))
     }
 
     pub(super) fn propose(&mut self, now: Now, proposal: Proposal, action: Action) {

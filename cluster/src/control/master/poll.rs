@@ -69,7 +69,8 @@ impl Master {
             worker.waiting_since = Some(now);
         });
         let has_ended = |job: &u64| self.state.job(*job).is_none_or(|job| job.has_ended());
-        let drop_jobs: Vec<u64> = poll.scratch_jobs.into_iter().take(MAX_SCRATCH).filter(has_ended).collect();
+        let drop_jobs: Vec<u64> =
+            poll.scratch_jobs.into_iter().take(knob!(MAX_SCRATCH, 2, 4)).filter(has_ended).collect();
         if !drop_jobs.is_empty() {
             self.fleet.add_to_answer(id, |answer| answer.drop_jobs = drop_jobs);
         }

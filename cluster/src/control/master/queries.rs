@@ -4,6 +4,7 @@
 use std::collections::BTreeMap;
 use std::time::Duration;
 
+use gristmill_engine::knob;
 use gristmill_proto::v1::{JobEvent, JobState, JobStatus};
 
 use super::Master;
@@ -169,7 +170,11 @@ impl Master {
     fn notices(&self, job: u64) -> Vec<String> {
         let of_operation = self.lifecycles.get(&job).and_then(Lifecycle::waits_for);
         let retried = of_operation.into_iter().chain(self.scheduler.job(job).and_then(ActiveJob::waits_for));
-        retried.chain(self.notices_of_workers(job)).chain(self.missing_worker(job)).take(MAX_NOTICES).collect()
+        retried
+            .chain(self.notices_of_workers(job))
+            .chain(self.missing_worker(job))
+            .take(knob!(MAX_NOTICES, 1, 2))
+            .collect()
     }
 
     /// Describes the worker that a job needs, if there is none.
@@ -193,6 +198,6 @@ impl Master {
             None => of.general || suits(&of.capabilities, requires),
         };
         let of_pools = self.pool_notices.iter().filter(|notices| waits && serves(notices));
-        leaving.chain(of_pools.flat_map(|pool| pool.lines.iter().cloned())).take(MAX_NOTICES).collect()
+        leaving.chain(of_pools.flat_map(|pool| pool.lines.iter().cloned())).take(knob!(MAX_NOTICES, 1, 2)).collect()
     }
 }

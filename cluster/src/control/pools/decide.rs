@@ -11,6 +11,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
+use gristmill_engine::knob;
 use gristmill_proto::internal::v1 as wire;
 
 use super::plan::{Plan, by_preference, notices, status, wanted};
@@ -167,7 +168,7 @@ impl Memory {
         if let Some(pause) = self.pauses.get_mut(pool).filter(|pause| !pause.why.text.contains(PREFIX)) {
             let text = &mut pause.why.text;
             let between = if text.is_empty() { "" } else { "; " };
-            *text = cut(format!("{text}{between}{PREFIX}{line}"), MAX_TEXT_BYTES);
+            *text = cut(format!("{text}{between}{PREFIX}{line}"), knob!(MAX_TEXT_BYTES, 16, 64));
         }
     }
 }
@@ -220,7 +221,10 @@ pub fn decide(view: View<'_>, memory: &mut Memory) -> (Vec<Action>, Vec<PoolStat
         if let Some(fate) = fate(pod, worker, pool, (age, silent), view.drained) {
             if let (Some(pool), Fate::Failed(why) | Fate::TooLate(why)) = (pool, &fate)
                 && memory.counted.insert(pod.uid.clone())
-                && memory.worker_seen.get(&pod.uid).is_none_or(|(began, _)| view.now < *began + MIN_UPTIME)
+                && memory
+                    .worker_seen
+                    .get(&pod.uid)
+                    .is_none_or(|(began, _)| view.now < *began + knob!(MIN_UPTIME, 500, 5000))
             {
                 memory.failed(&pool.name, why.clone(), view.now, None);
             }
@@ -243,8 +247,8 @@ pub fn decide(view: View<'_>, memory: &mut Memory) -> (Vec<Action>, Vec<PoolStat
         let (all, draining) = ending.get(pool.name.as_str()).copied().unwrap_or_default();
         status.ending += all;
         // While a pool gets no pods, as when spot nodes are sold out, the next one grows too.
-        let is_stuck =
-            status.ready == 0 && pods.iter().any(|member| member.pod.reason.is_some() && member.age >= STUCK);
+        let is_stuck = status.ready == 0
+            && pods.iter().any(|member| member.pod.reason.is_some() && member.age >= knob!(STUCK, 500, 6000));
         let mut left = unmet.clone();
         status.wanted =
             wanted((pool, &status), decided, &pods, view.demand, if is_stuck { &mut left } else { &mut unmet });
@@ -268,13 +272,13 @@ fn remember(view: View<'_>, memory: &mut Memory) {
         memory.first_seen.entry(pod.uid.clone()).or_insert(view.now);
     }
     memory.deleted.retain(|uid, _| existing.contains(uid.as_str()));
-    memory.pauses.retain(|_, pause| view.now < pause.until + FORGET_AFTER);
+    memory.pauses.retain(|_, pause| view.now < pause.until + knob!(FORGET_AFTER, 10_000, 20_000));
     let pools: BTreeMap<&str, &str> =
         view.pods.iter().filter_map(|pod| Some((pod.uid.as_str(), pod.seat.as_ref()?.pool.as_str()))).collect();
     for worker in view.workers.iter().filter(|worker| existing.contains(worker.uid.as_str())) {
         let (began, last) = memory.worker_seen.entry(worker.uid.clone()).or_insert((view.now, view.now));
         *last = view.now;
-        let stays = view.now >= *began + MIN_UPTIME;
+        let stays = view.now >= *began + knob!(MIN_UPTIME, 500, 5000);
         // A pool has recovered when a worker that started after the last failure has run for `MIN_UPTIME`.
         if let Some(pool) = pools.get(worker.uid.as_str())
             && stays

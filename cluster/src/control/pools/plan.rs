@@ -4,6 +4,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
+use gristmill_engine::knob;
 use gristmill_proto::internal::v1 as wire;
 
 use super::decide::{Action, Memory, Pause, PodAndWorker, PoolStatus};
@@ -109,7 +110,11 @@ impl Plan<'_> {
             if !must && !outdated(&member) && count - actions.len() as u32 <= goal {
                 continue;
             }
-            let enough = if outdated(&member) { self.status.idle.min(OUTDATED_IDLE) } else { self.status.idle };
+            let enough = if outdated(&member) {
+                self.status.idle.min(knob!(OUTDATED_IDLE, 100, 1500))
+            } else {
+                self.status.idle
+            };
             let action = match member.worker {
                 None if must || outdated(&member) || member.age >= self.status.idle => Action::Delete {
                     name: member.pod.name.clone(),
@@ -159,5 +164,5 @@ pub(super) fn notices(pool: &str, pods: &[PodAndWorker<'_>], pause: Option<&Paus
         let next = if left > 0.0 { format!("; next attempt in {left} s") } else { String::new() };
         format!("pool {pool}: the last attempt to start a worker failed: {}{next}", pause.why)
     });
-    paused.into_iter().chain(waiting).take(MAX_NOTICES).collect()
+    paused.into_iter().chain(waiting).take(knob!(MAX_NOTICES, 1, 2)).collect()
 }

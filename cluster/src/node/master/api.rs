@@ -167,7 +167,7 @@ impl<E: MasterEnv> MasterNode<E> {
     /// Confirms with a quorum that this node leads, and updates the leader's view with every command acknowledged
     /// before this call.
     pub(super) async fn confirm(&self) -> Result<(), ApiError> {
-        self.inner.log.led(ELECTION_WAIT).await;
+        self.inner.log.led(knob!(ELECTION_WAIT, 0, 1000)).await;
         match self.inner.log.read(|_| ()).await {
             Ok(()) => {
                 self.inner.handle_applied();

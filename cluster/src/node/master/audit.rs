@@ -163,7 +163,7 @@ impl<E: MasterEnv> Inner<E> {
         let done = match self.propose(&Principal::system(), Action::NoteAudit(note.clone())).await {
             Err(CallError::NotLeader { leader: Some(leader) }) => {
                 let request = Bytes::from(note.encode_to_vec());
-                self.env.net().call(&leader, Method::Audit, request, CALL_TIMEOUT).await.map(drop)
+                self.env.net().call(&leader, Method::Audit, request, knob!(CALL_TIMEOUT, 100, 1000)).await.map(drop)
             }
             done => done.map(drop),
         };

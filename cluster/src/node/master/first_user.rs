@@ -4,6 +4,7 @@
 use std::sync::Arc;
 use std::time::Duration;
 
+use gristmill_engine::knob;
 use gristmill_proto::internal::v1 as wire;
 use gristmill_proto::internal::v1::command::Action;
 use gristmill_proto::internal::v1::reply::Outcome;
@@ -31,7 +32,7 @@ impl<E: MasterEnv> Inner<E> {
         while self.log.ended().is_none() {
             // Check more often while there is no administrator, because somebody may be waiting to log in.
             let is_new = self.options.accounts.first && self.log.read_stale(|r| !r.state.access().has_administrator());
-            let interval = if is_new { INTERVAL / 10 } else { INTERVAL };
+            let interval = if is_new { knob!(INTERVAL, 200, 400) / 10 } else { knob!(INTERVAL, 200, 400) };
             if let Select2::First(()) = E::Rt::select2(stop.wait(), E::Rt::sleep(interval)).await {
                 return;
             }
@@ -49,7 +50,7 @@ impl<E: MasterEnv> Inner<E> {
             if let Some(password) = reset.take() {
                 self.reset_first_password(password).await;
             }
-            for _ in 0..MAX_AUDIT_FILES {
+            for _ in 0..knob!(MAX_AUDIT_FILES, 1, 2) {
                 self.archive_audit().await;
             }
         }

@@ -3,6 +3,7 @@
 
 use std::collections::{BTreeSet, VecDeque};
 
+use gristmill_engine::knob;
 use gristmill_proto::internal::v1 as wire;
 use gristmill_proto::v1 as api;
 use prost::Message as _;
@@ -107,7 +108,9 @@ impl<E: MasterEnv> LogReader<E> {
             self.waiting.extend(new.map(|(name, meta)| (name, meta.len)));
         }
         let (mut lines, mut bytes) = (Vec::new(), 0);
-        while let Some((name, len)) = self.waiting.pop_front_if(|(_, len)| bytes == 0 || bytes + *len <= MAX_BYTES) {
+        while let Some((name, len)) =
+            self.waiting.pop_front_if(|(_, len)| bytes == 0 || bytes + *len <= knob!(MAX_BYTES, 1, 1024))
+        {
             bytes += len;
             let file = objects::whole(env, name.as_str()).await.map_err(unreadable)?;
             let file = wire::LogFile::decode(&file[..]);

@@ -6,6 +6,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::Bytes;
+use gristmill_engine::knob;
 use gristmill_proto::internal::v1 as wire;
 use gristmill_raft::runtime::{AsyncRuntime as _, Select2};
 use prost::Message as _;
@@ -44,7 +45,12 @@ impl<E: MasterEnv> Inner<E> {
         let mut lowest = self.env.level();
         for peer in metrics.voters.iter().chain(&metrics.learners).filter(|peer| peer.id != me) {
             let request = Bytes::from(wire::LevelRequest {}.encode_to_vec());
-            let answer = self.env.net().call(&peer.address, Method::Level, request, CALL_TIMEOUT).await.ok()?;
+            let answer = self
+                .env
+                .net()
+                .call(&peer.address, Method::Level, request, knob!(CALL_TIMEOUT, 100, 1000))
+                .await
+                .ok()?;
             lowest = lowest.min(wire::LevelAnswer::decode(answer).ok()?.level);
         }
         Some(lowest)

@@ -103,7 +103,7 @@ impl<E: MasterEnv> Operations<E> {
     async fn delete_folder(&self, folder: &str) -> Result<(), store::Error> {
         let objects = store::list_all(self.env.store(), &format!("{folder}/")).await?;
         let deletions = Vec::from_iter(objects.iter().map(|(name, _)| self.env.store().delete(name, None)));
-        stream::iter(deletions).buffer_unordered(MAX_CALLS).try_collect().await
+        stream::iter(deletions).buffer_unordered(knob!(MAX_CALLS, 1, 2)).try_collect().await
     }
 
     async fn plan_whole(&self, job: &Job) -> Result<wire::PlanFile, EffectError> {
@@ -188,7 +188,7 @@ impl<E: MasterEnv> Operations<E> {
             .filter_map(|(number, object)| Some((number, Name::new(object.name.as_str()).ok()?)))
             .map(|(number, name)| async move { (number, self.env.store().get(&name, 0..HEAD as u64).await) })
             .collect();
-        let mut heads = stream::iter(heads).buffer_unordered(MAX_CALLS);
+        let mut heads = stream::iter(heads).buffer_unordered(knob!(MAX_CALLS, 1, 2));
         while let Some((number, head)) = heads.next().await {
             if let Ok(head) = head {
                 listing[number].look(&head, options);

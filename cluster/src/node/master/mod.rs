@@ -33,6 +33,7 @@ use std::future::Future;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
+use gristmill_engine::knob;
 use gristmill_proto::internal::v1 as wire;
 use gristmill_proto::internal::v1::reply::Outcome;
 use gristmill_raft::node::Disks;
@@ -103,6 +104,8 @@ const ELECTION_WAIT: Duration = Duration::from_secs(3);
 /// Maximum delay of the main loop. Beyond it, the process was suspended and no worker could renew its lease, so the
 /// leader steps down.
 const SUSPENDED_AFTER: Duration = Duration::from_secs(2);
+/// Timeout of the transfer of leadership when a master stops.
+const TRANSFER_WITHIN: Duration = Duration::from_secs(2);
 
 /// A master. Clones are handles to the same master.
 pub struct MasterNode<E: MasterEnv> {
@@ -205,7 +208,7 @@ impl<E: MasterEnv> MasterNode<E> {
                 inner.step_down();
                 return why;
             }
-            if clock::now::<E::Rt>() > next_tick + SUSPENDED_AFTER {
+            if clock::now::<E::Rt>() > next_tick + knob!(SUSPENDED_AFTER, 500, 1500) {
                 inner.step_down();
             }
             inner.update_leadership().await;
@@ -227,7 +230,7 @@ impl<E: MasterEnv> MasterNode<E> {
         let inner = &self.inner;
         if let Some(heir) = inner.log.heir() {
             // If the transfer fails, an election follows.
-            let _ = inner.log.transfer_leadership(heir.id, Duration::from_secs(2)).await;
+            let _ = inner.log.transfer_leadership(heir.id, knob!(TRANSFER_WITHIN, 1, 100)).await;
         }
         inner.stop.raise();
         inner.log.stop().await;

@@ -4,6 +4,7 @@
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
+use gristmill_engine::knob;
 use gristmill_proto::internal::v1 as wire;
 use gristmill_raft::runtime::AsyncRuntime;
 use rand::Rng as _;
@@ -66,7 +67,7 @@ pub(super) fn check_length(password: &Secret) -> Result<(), ApiError> {
 
 impl<E: Env> Passwords<E> {
     pub(super) fn new(env: E, cost: Cost) -> Self {
-        let hashing = BoundedSemaphore::new(MAX_HASHING, MAX_WAITING);
+        let hashing = BoundedSemaphore::new(knob!(MAX_HASHING, 1, 2), knob!(MAX_WAITING, 4, 8));
         Self { env, cost, hashing, attempts: Mutex::default(), started: clock::now::<E::Rt>() }
     }
 
@@ -138,7 +139,7 @@ impl<E: Env> Passwords<E> {
             self.attempts().succeeded(name, from, self.now());
             return Ok(user);
         }
-        E::Rt::sleep_until(begun + MIN_FAILURE_TIME).await;
+        E::Rt::sleep_until(begun + knob!(MIN_FAILURE_TIME, 1, 100)).await;
         Err(wrong_password())
     }
 }

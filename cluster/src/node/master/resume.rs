@@ -7,6 +7,7 @@
 use std::collections::BTreeSet;
 use std::sync::Arc;
 
+use gristmill_engine::knob;
 use gristmill_engine::steps::Progress;
 use gristmill_proto::v1::job_error::Reason;
 
@@ -77,6 +78,8 @@ impl<E: MasterEnv> Operations<E> {
 
     fn is_recent(&self, state: &State, job: u64, grace_ms: u64) -> bool {
         let ended_ms = state.job(job).map(|job| job.ended_ms).or(state.archived(job).map(|row| row.ended_ms));
-        ended_ms.is_some_and(|ended_ms| self.env.wall_ms() < ended_ms.saturating_add(RESUMABLE_MS + grace_ms))
+        ended_ms.is_some_and(|ended_ms| {
+            self.env.wall_ms() < ended_ms.saturating_add(knob!(RESUMABLE_MS, 100, 5000) + grace_ms)
+        })
     }
 }

@@ -4,6 +4,7 @@
 use std::time::Duration;
 
 use gristmill_engine::convert::check_codec;
+use gristmill_engine::knob;
 use gristmill_engine::registry::Files;
 use gristmill_engine::steps::Graph;
 use gristmill_proto::internal::v1 as wire;
@@ -86,13 +87,13 @@ impl<E: MasterEnv> MasterNode<E> {
     /// After this time the submission is rejected with the id of the completed job.
     async fn wait_until_archived(&self, output: &str) {
         let begun = clock::now::<E::Rt>();
-        while begun.elapsed() < MAX_ARCHIVE_WAIT {
+        while begun.elapsed() < knob!(MAX_ARCHIVE_WAIT, 0, 500) {
             let state = self.inner.state();
             let holder = state.claim(output).and_then(|job| state.job(job));
             if holder.is_none_or(|job| !job.has_ended()) {
                 return;
             }
-            self.changed(CHECK_INTERVAL).await;
+            self.changed(knob!(CHECK_INTERVAL, 10, 100)).await;
         }
     }
 

@@ -6,6 +6,7 @@ use std::collections::btree_map::Entry;
 use std::path::PathBuf;
 use std::sync::{Arc, Mutex};
 
+use gristmill_engine::knob;
 use gristmill_proto::internal::v1::Failure;
 use gristmill_proto::internal::v1::failure::Cause;
 use gristmill_proto::v1::{App, AppFile};
@@ -196,7 +197,7 @@ impl<E: Env> AppCache<E> {
             let gone = {
                 let mut files = lock(&self.files);
                 files.add(digest, len);
-                files.shrink(MAX_BYTES)
+                files.shrink(knob!(MAX_BYTES, 0, 4))
             };
             for digest in gone {
                 spool::discard(&self.env, format!("{}{}", paths::APPS, commit::hex(&digest))).await;

@@ -433,7 +433,7 @@ impl<E: Env> Inner<E> {
     /// Waits for the work of a reducer, and reports to the leader if it takes longer than [`FETCHED_DELAY`].
     async fn reporting_fetched<T: Send>(&self, work: impl Future<Output = T> + Send) -> T {
         let mut work = pin!(work);
-        if let Select2::First(done) = E::Rt::select2(work.as_mut(), E::Rt::sleep(FETCHED_DELAY)).await {
+        if let Select2::First(done) = E::Rt::select2(work.as_mut(), E::Rt::sleep(knob!(FETCHED_DELAY, 0, 10))).await {
             return done;
         }
         self.has_report.raise();

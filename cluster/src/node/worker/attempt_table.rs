@@ -164,7 +164,7 @@ impl AttemptTable {
         });
         let (mut running, mut reports, mut bytes) = (Vec::from_iter(running), Vec::new(), 0);
         for report in self.reports.values() {
-            if reports.len() < knob!(MAX_REPORTS, 1, 2) && bytes < REPORTS_BYTES {
+            if reports.len() < knob!(MAX_REPORTS, 1, 2) && bytes < knob!(REPORTS_BYTES, 1, 200) {
                 bytes += report.encoded_len();
                 reports.push(report.clone());
             } else if !matches!(report.end, Some(proto::task_report::End::Moved(_))) {

@@ -206,7 +206,8 @@ impl Inputs {
 
 /// Whether a task reads all of an object. Of a Parquet file it may need only some columns and row groups, or nothing.
 fn is_read_whole(range: &task::Range, object: &wire::PlannedObject) -> bool {
-    range.end - range.start == object.size && !(object.name.ends_with(".parquet") && object.size > SMALL_PARQUET)
+    range.end - range.start == object.size
+        && !(object.name.ends_with(".parquet") && object.size > knob!(SMALL_PARQUET, 0, 1024))
 }
 
 async fn unchanged<E: Env>(env: &E, all: Vec<&wire::PlannedObject>) -> Result<(), Error> {

@@ -7,6 +7,7 @@ use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
 use gristmill_engine::job::Journal;
+use gristmill_engine::knob;
 use gristmill_engine::sync::lock;
 use gristmill_proto::internal::v1 as wire;
 use gristmill_raft::runtime::AsyncRuntime as _;
@@ -88,7 +89,7 @@ impl StoredJournal {
         let journal = Arc::downgrade(self);
         drop(E::Rt::spawn(async move {
             loop {
-                E::Rt::sleep(INTERVAL).await;
+                E::Rt::sleep(knob!(INTERVAL, 50, 1000)).await;
                 let Some(journal) = journal.upgrade() else { return };
                 // The attempt's last call reports an error that lasts.
                 let _ = journal.store(&env).await;

@@ -24,6 +24,7 @@ use std::time::Duration;
 use bytes::Bytes;
 use futures_util::FutureExt as _;
 use futures_util::future::BoxFuture;
+use gristmill_engine::knob;
 use gristmill_proto::internal::v1 as proto;
 use gristmill_raft::runtime::{AsyncRuntime, Select2};
 use prost::Message as _;
@@ -56,7 +57,8 @@ const NETWORK_DELAY: Duration = Duration::from_secs(5);
 /// the tasks in an abandoned answer must be assigned again.
 const MIN_POLL_AGE: Duration = Duration::from_millis(2);
 /// Shortest and longest pause after a failed poll.
-const PAUSE: (Duration, Duration) = (Duration::from_millis(20), Duration::from_secs(2));
+const MIN_PAUSE: Duration = Duration::from_millis(20);
+const MAX_PAUSE: Duration = Duration::from_secs(2);
 /// Value of [`Options::master_timeout`] in production.
 pub const MASTER_TIMEOUT: Duration = Duration::from_secs(30);
 
@@ -283,8 +285,10 @@ impl<E: Env> Inner<E> {
             capabilities: options.capabilities.clone(),
         };
         let request_bytes = Bytes::from(request.encode_to_vec());
-        let reply =
-            self.masters.call::<E::Rt, _>(self.env.net(), Method::Register, request_bytes, REGISTER_WITHIN).await;
+        let reply = self
+            .masters
+            .call::<E::Rt, _>(self.env.net(), Method::Register, request_bytes, knob!(REGISTER_WITHIN, 1000, 5000))
+            .await;
         let trouble = match reply.map(proto::Registered::decode) {
             Ok(Ok(registered)) if registered.incarnation != 0 => {
                 self.env.note(Note::Registered { incarnation: registered.incarnation });
@@ -295,13 +299,13 @@ impl<E: Env> Inner<E> {
             Err(e) => format!("cannot register this worker: {e}"),
         };
         self.env.note(Note::Trouble { what: trouble });
-        E::Rt::sleep(PAUSE.1).await;
+        E::Rt::sleep(knob!(MAX_PAUSE, 200, 1000)).await;
         None
     }
 
     /// Polls until the incarnation ends.
     async fn poll_until_end(self: &Arc<Self>, incarnation: u64) -> End {
-        let (mut wait, mut pause) = (FIRST_WAIT, PAUSE.0);
+        let (mut wait, mut pause) = (knob!(FIRST_WAIT, 100, 900), knob!(MIN_PAUSE, 2, 10));
         let mut answered_at = clock::now::<E::Rt>();
         loop {
             // This poll reports everything that happened before.
@@ -311,10 +315,15 @@ impl<E: Env> Inner<E> {
             }
             let poll = self.attempts().poll();
             let (wants_tasks, poll) = (poll.free_slots > 0, Bytes::from(poll.encode_to_vec()));
-            let call = self.masters.call::<E::Rt, _>(self.env.net(), Method::Poll, poll, wait + NETWORK_DELAY);
+            let call = self.masters.call::<E::Rt, _>(
+                self.env.net(),
+                Method::Poll,
+                poll,
+                wait + knob!(NETWORK_DELAY, 1000, 3000),
+            );
             let outdated = async {
                 if wants_tasks {
-                    E::Rt::sleep(MIN_POLL_AGE).await;
+                    E::Rt::sleep(knob!(MIN_POLL_AGE, 0, 1)).await;
                 }
                 has_report.wait().await;
             };
@@ -339,11 +348,11 @@ impl<E: Env> Inner<E> {
                         return End::Stopped;
                     }
                     E::Rt::sleep(pause).await;
-                    pause = (pause * 2).min(PAUSE.1);
+                    pause = (pause * 2).min(knob!(MAX_PAUSE, 200, 1000));
                     continue;
                 }
             };
-            (pause, answered_at) = (PAUSE.0, clock::now::<E::Rt>());
+            (pause, answered_at) = (knob!(MIN_PAUSE, 2, 10), clock::now::<E::Rt>());
             if answer.wait_ms > 0 {
                 wait = Duration::from_millis(answer.wait_ms.min(60_000).into());
             }

@@ -111,7 +111,7 @@ impl TaskLog {
     /// Stores new lines at intervals until the attempt has ended. The caller of [`TaskLog::end`] stores the rest.
     pub(crate) async fn follow<E: Env>(self, env: E, cluster: u64, task: wire::Task, worker: String) {
         loop {
-            E::Rt::sleep(FLUSH_INTERVAL).await;
+            E::Rt::sleep(knob!(FLUSH_INTERVAL, 100, 500)).await;
             if self.buffer().ended {
                 return;
             }

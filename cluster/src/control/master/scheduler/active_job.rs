@@ -318,7 +318,7 @@ impl ActiveJob {
     fn avoids(&self, stage: Stage, partition: u32, worker: &Worker, rules: Rules) -> bool {
         if let Some(deaths) = self.deaths.get(&(stage, partition)).filter(|deaths| deaths.is_suspect()) {
             let is_early = stage == Stage::Reduce && self.record.maps_missing() > 0;
-            if is_early || (!worker.is_empty() && rules.now < deaths.last + ISOLATION_WAIT) {
+            if is_early || (!worker.is_empty() && rules.now < deaths.last + knob!(ISOLATION_WAIT, 2000, 5000)) {
                 return true;
             }
         }

@@ -195,9 +195,12 @@ impl Scheduler {
     /// The first small job of each user who has no running attempt.
     pub(super) fn starving(&self) -> Vec<u64> {
         let is_small = |job: &u64| {
-            self.jobs.get(job).and_then(|job| job.plan.as_ref()).is_some_and(|plan| plan.input_bytes <= SMALL_BYTES)
+            self.jobs
+                .get(job)
+                .and_then(|job| job.plan.as_ref())
+                .is_some_and(|plan| plan.input_bytes <= knob!(SMALL_BYTES, 0, 0))
         };
-        self.shares.starving().filter_map(|mut jobs| jobs.find(is_small)).take(MAX_STARVING).collect()
+        self.shares.starving().filter_map(|mut jobs| jobs.find(is_small)).take(knob!(MAX_STARVING, 1, 2)).collect()
     }
 
     /// Records a running attempt that was just assigned, or that an earlier leader assigned.

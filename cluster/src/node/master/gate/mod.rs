@@ -11,6 +11,7 @@ use std::sync::{Arc, Mutex, PoisonError};
 use std::time::Duration;
 
 use bytes::Bytes;
+use gristmill_engine::knob;
 use gristmill_proto::internal::v1 as wire;
 use gristmill_raft::runtime::AsyncRuntime;
 use prost::Message as _;
@@ -32,6 +33,10 @@ const REFRESH_AGE: Duration = Duration::from_millis(500);
 const REFRESH_TIMEOUT: Duration = Duration::from_secs(1);
 /// Interval at which a follower checks whether it has applied the log up to the leader's read index.
 const CHECK_INTERVAL: Duration = Duration::from_millis(20);
+
+fn refresh_age() -> Duration {
+    knob!(REFRESH_AGE, 0, 400)
+}
 
 /// Checks callers against the state on this master, and keeps this state fresh.
 pub(super) struct Gate<E: MasterEnv> {
@@ -56,7 +61,7 @@ impl<E: MasterEnv> MasterNode<E> {
     pub async fn authenticate(&self, bearer: &str) -> Result<Principal, ApiError> {
         let gate = &self.inner.gate;
         let begun = clock::now::<E::Rt>();
-        gate.refresh(begun, REFRESH_AGE).await?;
+        gate.refresh(begun, refresh_age()).await?;
         match gate.owner_of(bearer) {
             Ok(principal) => Ok(principal),
             Err(Rejection::Final(why)) => Err(unknown(&why)),
@@ -85,7 +90,7 @@ impl<E: MasterEnv> MasterNode<E> {
     /// Same as [`MasterNode::authenticate`].
     pub async fn authenticate_account(&self, account: &str) -> Result<Principal, ApiError> {
         let begun = clock::now::<E::Rt>();
-        self.inner.gate.refresh(begun, REFRESH_AGE).await?;
+        self.inner.gate.refresh(begun, refresh_age()).await?;
         if let Some(principal) = self.inner.gate.user_of_account(account) {
             return Ok(principal);
         }
@@ -115,7 +120,7 @@ impl<E: MasterEnv> MasterNode<E> {
         if who.session == 0 && !who.is_account() {
             return Ok(());
         }
-        self.inner.gate.refresh(clock::now::<E::Rt>(), REFRESH_AGE).await?;
+        self.inner.gate.refresh(clock::now::<E::Rt>(), refresh_age()).await?;
         if who.is_account() {
             let now = self.inner.gate.user_of_account(&who.account);
             let is_here = now.is_some_and(|now| now.name == who.name && now.rights.contain(who.rights));
@@ -180,11 +185,11 @@ impl<E: MasterEnv> Gate<E> {
         if confirmed_at().is_some_and(|at| at + max_age >= now) {
             return Ok(());
         }
-        self.log.led(ELECTION_WAIT).await;
+        self.log.led(knob!(ELECTION_WAIT, 0, 1000)).await;
         let begun = clock::now::<E::Rt>();
         match self.catch_up().await {
             // The read took so long that its result is already too old.
-            Ok(()) if clock::now::<E::Rt>() > begun + MAX_AGE => {
+            Ok(()) if clock::now::<E::Rt>() > begun + knob!(MAX_AGE, 600, 900) => {
                 let what = "this master cannot check permissions: its copy of the users is out of date";
                 Err(refused(Code::Unavailable, what, "try again, or use another master"))
             }
@@ -193,7 +198,10 @@ impl<E: MasterEnv> Gate<E> {
                 *confirmed_at = Some(confirmed_at.map_or(begun, |before| before.max(begun)));
                 Ok(())
             }
-            Err(_) if !max_age.is_zero() && confirmed_at().is_some_and(|at| at + MAX_AGE >= clock::now::<E::Rt>()) => {
+            Err(_)
+                if !max_age.is_zero()
+                    && confirmed_at().is_some_and(|at| at + knob!(MAX_AGE, 600, 900) >= clock::now::<E::Rt>()) =>
+            {
                 Ok(())
             }
             Err(why) => {
@@ -214,17 +222,17 @@ impl<E: MasterEnv> Gate<E> {
         let answer = self
             .env
             .net()
-            .call(&leader, Method::ReadIndex, request, REFRESH_TIMEOUT)
+            .call(&leader, Method::ReadIndex, request, knob!(REFRESH_TIMEOUT, 300, 900))
             .await
             .map_err(|e| e.to_string())?;
         let index = wire::ReadIndexAnswer::decode(answer).map_err(|e| e.to_string())?.index;
-        let until = clock::now::<E::Rt>() + REFRESH_TIMEOUT;
+        let until = clock::now::<E::Rt>() + knob!(REFRESH_TIMEOUT, 300, 900);
         let mut applied = self.changes.signal.listen();
         while self.log.read_stale(|replica| replica.state.applied()) < index {
             if clock::now::<E::Rt>() >= until {
                 return Err("it has not caught up with the leader's log".into());
             }
-            E::Rt::select2(applied.wait(), E::Rt::sleep(CHECK_INTERVAL)).await;
+            E::Rt::select2(applied.wait(), E::Rt::sleep(knob!(CHECK_INTERVAL, 1, 10))).await;
         }
         Ok(())
     }

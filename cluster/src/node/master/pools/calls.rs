@@ -4,6 +4,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
+use gristmill_engine::knob;
 use gristmill_proto::internal::v1 as wire;
 use gristmill_proto::v1 as api;
 use prost::Message as _;
@@ -97,11 +98,14 @@ impl<E: MasterEnv> Calls<'_, E> {
     /// Stores the last output of a failed pod, and publishes an event about the failure. Returns the last line. The
     /// output is lost once the pod is deleted: if somebody else deletes the pod, its output is not stored.
     async fn handle_failed_pod(&self, name: &str, uid: &str, why: String) -> Option<String> {
-        let output = self.pods.last_output(name, uid, MAX_OUTPUT_BYTES).await;
+        let output = self.pods.last_output(name, uid, knob!(MAX_OUTPUT_BYTES, 8, 64)).await;
         if let Some((jobs, why)) = self.lost.get(uid) {
             self.store_output(jobs, (name, uid), why, &output).await;
         }
-        let line = output.lines().rfind(|line| !line.trim().is_empty()).map(|line| cut(line.into(), MAX_LINE_BYTES));
+        let line = output
+            .lines()
+            .rfind(|line| !line.trim().is_empty())
+            .map(|line| cut(line.into(), knob!(MAX_LINE_BYTES, 4, 16)));
         let more = line.as_ref().map(|line| format!("; its last log line: {line}"));
         let text = cut(why + &more.unwrap_or_default(), 1 << 10);
         let pod = Some((name.to_string(), uid.to_string()));
@@ -115,7 +119,7 @@ impl<E: MasterEnv> Calls<'_, E> {
             return;
         }
         let (time_ms, task) = (self.node.env.wall_ms(), format!("pod {name}"));
-        let skipped = output.lines().count().saturating_sub(MAX_OUTPUT_LINES);
+        let skipped = output.lines().count().saturating_sub(knob!(MAX_OUTPUT_LINES, 0, 1));
         let lines = [why].into_iter().chain(output.lines().skip(skipped)).map(|line| api::LogLine {
             time_ms,
             task: task.clone(),

@@ -8,6 +8,7 @@ mod round;
 use std::sync::{Arc, PoisonError};
 use std::time::Duration;
 
+use gristmill_engine::knob;
 use gristmill_proto::internal::v1 as wire;
 use gristmill_proto::internal::v1::command::Action as Command;
 use gristmill_proto::internal::v1::reply::Outcome;
@@ -54,11 +55,12 @@ impl<E: MasterEnv> Inner<E> {
             }
             let pods_or_leader = E::Rt::select2(pods.changed(), changed.wait());
             if let Select2::First(()) =
-                E::Rt::select2(stop.wait(), E::Rt::select2(pods_or_leader, E::Rt::sleep(MAX_INTERVAL))).await
+                E::Rt::select2(stop.wait(), E::Rt::select2(pods_or_leader, E::Rt::sleep(knob!(MAX_INTERVAL, 50, 90))))
+                    .await
             {
                 break;
             }
-            E::Rt::sleep(MIN_INTERVAL).await;
+            E::Rt::sleep(knob!(MIN_INTERVAL, 10, 40)).await;
         }
         pods.lead(0, None);
     }

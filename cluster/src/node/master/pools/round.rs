@@ -10,6 +10,7 @@ use std::time::Duration;
 
 use futures_util::StreamExt as _;
 use futures_util::stream;
+use gristmill_engine::knob;
 use gristmill_proto::internal::v1 as wire;
 use gristmill_proto::internal::v1::command::Action as Command;
 
@@ -194,7 +195,7 @@ impl<E: MasterEnv> Round<'_, E> {
         kept.lost.retain(|uid, _| observed.pods.iter().any(|pod| pod.uid == *uid));
         let calls = Calls { node, pods: self.pods, term: kept.term, lost: &kept.lost };
         let all = stream::iter(makes.into_iter().chain(deletes)).map(|action| calls.call(action));
-        all.buffer_unordered(MAX_CALLS).collect().await
+        all.buffer_unordered(knob!(MAX_CALLS, 1, 2)).collect().await
     }
 
     /// Remembers failures for the next rounds, and informs operators and users of Kubernetes.

@@ -8,6 +8,7 @@ use bytes::Bytes;
 use futures_util::StreamExt as _;
 use gristmill_engine::job::sharing::Sharing;
 use gristmill_engine::job::{Context, Job};
+use gristmill_engine::knob;
 use gristmill_engine::sync::lock;
 use gristmill_proto::internal::v1 as wire;
 use gristmill_proto::internal::v1::help_request::State;
@@ -60,7 +61,7 @@ impl<E: Env> Inner<E> {
     pub(in crate::node::worker) fn follow_calls(self: &Arc<Self>, incarnation: u64, calls: Vec<wire::HelpCall>) {
         let (free, mut roster) = (self.free_slots(), lock(&self.helpers.0));
         for call in calls {
-            if !roster.calls.contains(&call) && roster.calls.len() < MAX_CALLS {
+            if !roster.calls.contains(&call) && roster.calls.len() < knob!(MAX_CALLS, 1, 2) {
                 roster.calls.push_back(call);
             }
         }
@@ -123,7 +124,9 @@ impl<E: Env> Helper<E> {
             self.request.ticket = ticket;
             let mut work = std::pin::pin!(self.offload(&job, move |code, context| code.compute(&content, context)));
             let computed = loop {
-                if let Select2::First(computed) = E::Rt::select2(work.as_mut(), E::Rt::sleep(HEARTBEAT)).await {
+                if let Select2::First(computed) =
+                    E::Rt::select2(work.as_mut(), E::Rt::sleep(knob!(HEARTBEAT, 100, 500))).await
+                {
                     break computed?;
                 }
                 if self.send(call, State::Computes, Bytes::new()).await.is_none() {
@@ -131,7 +134,7 @@ impl<E: Env> Helper<E> {
                     return work.await.and(None);
                 }
             };
-            result = if computed.len() <= MAX_BYTES { computed.into() } else { Bytes::new() };
+            result = if computed.len() <= knob!(MAX_BYTES, 40, 60) { computed.into() } else { Bytes::new() };
         }
         self.send(call, State::Leaves, result).await;
         Some(())
@@ -154,7 +157,8 @@ impl<E: Env> Helper<E> {
     /// Sends a request. `None` unless the owner wants this helper to go on.
     async fn send(&self, call: &wire::HelpCall, state: State, result: Bytes) -> Option<wire::Piece> {
         let request = wire::HelpRequest { state: state.into(), result, ..self.request.clone() }.encode_to_vec();
-        let mut answers = self.worker.env.net().fetch(&call.address, Method::Help, request.into(), LEASE);
+        let mut answers =
+            self.worker.env.net().fetch(&call.address, Method::Help, request.into(), knob!(LEASE, 1500, 3000));
         wire::Piece::decode(answers.next().await?.ok()?).ok()
     }
 }

@@ -9,6 +9,7 @@ use std::time::Duration;
 use bytes::Bytes;
 use gristmill_engine::job::Job;
 use gristmill_engine::job::sharing::Offers;
+use gristmill_engine::knob;
 use gristmill_engine::sync::lock;
 use gristmill_proto::internal::v1 as wire;
 use gristmill_proto::internal::v1::help_request::State;
@@ -61,7 +62,7 @@ impl Leases {
     /// Lets time pass, and takes back the pieces of helpers that have been silent for too long.
     fn tick(&mut self, offers: &Offers, passed: Duration) {
         self.0.values_mut().for_each(|lease| lease.silence += passed);
-        let expired = self.0.extract_if(.., |_, lease| lease.silence > LEASE);
+        let expired = self.0.extract_if(.., |_, lease| lease.silence > knob!(LEASE, 1500, 3000));
         expired.filter_map(|(_, lease)| lease.ticket).for_each(|ticket| offers.finish(ticket, None));
         offers.set_helpers(self.0.len());
     }
@@ -69,14 +70,15 @@ impl Leases {
     /// Handles a request. `None` if the helper should stop.
     fn serve(&mut self, offers: &Offers, request: &wire::HelpRequest) -> Option<wire::Piece> {
         let id = (request.incarnation, request.helper);
-        let mut lease = self.0.remove(&id).or_else(|| (self.0.len() < MAX_HELPERS).then(Lease::default))?;
+        let mut lease =
+            self.0.remove(&id).or_else(|| (self.0.len() < knob!(MAX_HELPERS, 1, 2)).then(Lease::default))?;
         let (is_own, mut piece) = (lease.ticket == Some(request.ticket), wire::Piece::default());
         if request.state() != State::Computes || !is_own {
             let result = (is_own && request.state() != State::Computes).then(|| request.result.to_vec());
             lease.ticket.take().into_iter().for_each(|ticket| offers.finish(ticket, result.clone()));
         }
         if request.state() == State::Asks
-            && let Some((ticket, content)) = offers.take(MAX_BYTES)
+            && let Some((ticket, content)) = offers.take(knob!(MAX_BYTES, 40, 60))
         {
             (lease.ticket, piece) = (Some(ticket), wire::Piece { ticket, content: Bytes::from_owner(content) });
         }
@@ -117,10 +119,12 @@ impl<E: Env> Inner<E> {
         };
         let mut attempt = std::pin::pin!(attempt);
         loop {
-            if let Select2::First(done) = E::Rt::select2(attempt.as_mut(), E::Rt::sleep(TICK)).await {
+            if let Select2::First(done) = E::Rt::select2(attempt.as_mut(), E::Rt::sleep(knob!(TICK, 50, 200))).await {
                 return done;
             }
-            lock(&self.owners.0).entry(id).and_modify(|owner| owner.helpers.tick(offers, TICK / owner.attempts));
+            lock(&self.owners.0)
+                .entry(id)
+                .and_modify(|owner| owner.helpers.tick(offers, knob!(TICK, 50, 200) / owner.attempts));
             if offers.take_wanted() {
                 self.attempts().slow_jobs.insert(id);
                 self.has_report.raise();
@@ -130,7 +134,7 @@ impl<E: Env> Inner<E> {
 
     /// Answers a helper. `None` if it should stop.
     pub(in crate::node::worker) async fn serve_helper(&self, mut request: wire::HelpRequest) -> Option<wire::Piece> {
-        for _ in 0..HEARTBEAT.as_millis() / LOOK.as_millis() {
+        for _ in 0..knob!(HEARTBEAT, 100, 500).as_millis() / knob!(LOOK, 10, 50).as_millis() {
             let piece = {
                 let (mut owners, is_ours) = (lock(&self.owners.0), request.cluster == self.cluster.load(Relaxed));
                 let owner = owners.get_mut(&request.job).filter(|_| is_ours)?;
@@ -140,7 +144,7 @@ impl<E: Env> Inner<E> {
                 return Some(piece);
             }
             (request.ticket, request.result) = Default::default();
-            E::Rt::sleep(LOOK).await;
+            E::Rt::sleep(knob!(LOOK, 10, 50)).await;
         }
         Some(wire::Piece::default())
     }

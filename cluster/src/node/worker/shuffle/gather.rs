@@ -89,7 +89,7 @@ impl<E: Env> Inner<E> {
         while left > 0 {
             let wanted = self.attempts().wanted(task, |map| have.get(map as usize).is_some_and(Option::is_none));
             if wanted.is_empty() {
-                E::Rt::select2(has_segments.wait(), E::Rt::sleep(CHECK_INTERVAL)).await;
+                E::Rt::select2(has_segments.wait(), E::Rt::sleep(knob!(CHECK_INTERVAL, 50, 300))).await;
                 continue;
             }
             let lanes = &lanes;
@@ -114,14 +114,14 @@ impl<E: Env> Inner<E> {
                     self.env.note(Note::Trouble { what });
                     let tries: &mut u32 = tries.entry(source.incarnation).or_default();
                     *tries += 1;
-                    missing.extend(if tries.is_multiple_of(MAX_FAILURES) { unanswered } else { &[] });
+                    missing.extend(if tries.is_multiple_of(knob!(MAX_FAILURES, 1, 2)) { unanswered } else { &[] });
                 }
                 self.missed(task, &missing);
             }
             let done = (have.len() - left) as u64 * u64::from(FETCHED_PPM) / have.len() as u64;
             controls.progress.fetch_max((done as u32).max(1), Relaxed);
             if pause {
-                E::Rt::sleep(CHECK_INTERVAL).await;
+                E::Rt::sleep(knob!(CHECK_INTERVAL, 50, 300)).await;
             }
         }
         controls.fetched.store(true, Relaxed);
@@ -201,7 +201,8 @@ impl<E: Env> Inner<E> {
     ) -> Result<Fetched, scratch::Error> {
         let (job, part, incarnation) = (task.job, task.partition, *incarnation);
         let request = wire::FetchRequest { job, part, maps: maps.to_vec(), cluster, incarnation }.encode_to_vec();
-        let mut answers = self.env.net().fetch(address, Method::Fetch, request.into(), STALL_TIMEOUT);
+        let mut answers =
+            self.env.net().fetch(address, Method::Fetch, request.into(), knob!(STALL_TIMEOUT, 1000, 3000));
         let mut receiver = Receiver::new(lane.number, lane.len(), maps.len());
         let failed = loop {
             let decode = |bytes| wire::SegmentPiece::decode(bytes).map_err(|e| CallError::Unknown(e.to_string()));

@@ -104,7 +104,7 @@ impl MapFiles {
         let (offset, len, digest) = entry(file.bytes(), part)?;
         let bytes = Slice::new(file, offset, len).filter(|_| len > 0)?;
         let own: Arc<dyn Mapping> = match stays {
-            true if len < RELEASED => return Some((bytes, digest)),
+            true if len < knob!(RELEASED, 0, 256) => return Some((bytes, digest)),
             true => Arc::new(Released(bytes)),
             false => Arc::new(bytes.bytes().to_vec()),
         };

@@ -68,7 +68,8 @@ pub(super) fn joined(
         input.release();
     }
     let file = Arc::<dyn Temporary>::from(all.file);
-    let open = |range| StreamReader::try_new(BufReader::new(Stored { file: file.clone(), range, input: input.clone() }), None);
+    let open =
+        |range| StreamReader::try_new(BufReader::new(Stored { file: file.clone(), range, input: input.clone() }), None);
     let mut streams = ranges.into_iter().map(open).collect::<Result<Vec<_>, _>>()?;
     let fields = Vec::from_iter(streams.iter().flat_map(|stream| stream.schema().fields().to_vec()));
     let schema = Arc::new(Schema::new(fields));

@@ -1,13 +1,14 @@
-//! Bounds and thresholds that the simulator makes small in some runs, so that 200 KiB of input reach the code that 200 GB
+//! Bounds and durations that the simulator makes small in some runs, so that 200 KiB of input reach the code that 200 GB
 //! would. The idea is that of FoundationDB's knobs (Zhou et al., SIGMOD 2021, §4).
 //!
-//! Code reads such a value through [`knob!`](crate::knob!). Outside of [`with`] that is always the usual value. The
+//! Code reads such a value through [`knob!`]. Outside of [`with`] that is always the usual value. The
 //! simulator runs a whole cluster on one thread, so its values are those of that thread.
 
 use std::cell::RefCell;
 use std::rc::Rc;
+use std::time::Duration;
 
-/// A bound or a threshold. Equal knobs have the same value.
+/// A bound or a duration. Equal knobs have the same value.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub struct Knob {
     /// The expression of its usual value.
@@ -49,18 +50,40 @@ impl Knob {
     }
 }
 
+/// The type of a knob.
+pub trait Value {
+    /// Converts a small value. That of a duration is in milliseconds.
+    fn of(small: u64) -> Self;
+}
+
+impl Value for Duration {
+    fn of(small: u64) -> Self {
+        Self::from_millis(small)
+    }
+}
+
+macro_rules! numbers {
+    ($($number:ty),+) => {
+        $(impl Value for $number {
+            fn of(small: u64) -> Self {
+                small as Self
+            }
+        })+
+    };
+}
+numbers!(u32, u64, usize);
+
 /// The value of a [`Knob`]: `knob!(MAX_REQUESTS, 1, 2)` or `knob!(TASK_BYTES, input / 8)`. Not for loops over records.
-#[doc(hidden)]
 #[macro_export]
 macro_rules! knob {
     ($usual:expr, input / $by:literal) => {
-        $crate::knob!(@ $usual, $crate::knob::Small::InputBy($by))
+        $crate::knob!(@ $usual, $crate::Small::InputBy($by))
     };
     ($usual:expr, $least:expr, $most:expr) => {
-        $crate::knob!(@ $usual, $crate::knob::Small::Between($least, $most))
+        $crate::knob!(@ $usual, $crate::Small::Between($least, $most))
     };
     (@ $usual:expr, $small:expr) => {
-        $crate::knob::Knob { name: stringify!($usual), small: $small }.drawn().map_or($usual, |small| small as _)
+        $crate::Knob { name: stringify!($usual), small: $small }.drawn().map_or($usual, $crate::Value::of)
     };
 }
 
