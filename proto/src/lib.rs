@@ -11,6 +11,9 @@ pub use prost;
 
 /// Messages between nodes, and commands to the replicated state.
 pub mod internal {
+    /// Like [`DESCRIPTORS`](crate::DESCRIPTORS), which these files import, but without comments.
+    pub const DESCRIPTORS: &[u8] = include_bytes!("generated/internal.bin");
+
     /// The first version, and so far the only one.
     pub mod v1 {
         include!("generated/gristmill.internal.v1.rs");

@@ -52,6 +52,10 @@ fn generate(out: &Path) {
     let mut public = descriptors.clone();
     public.file.retain(|file| file.package() == "gristmill.v1");
     fs::write(out.join("descriptors.bin"), public.encode_to_vec()).unwrap();
+    let mut internal = descriptors.clone();
+    internal.file.retain(|file| file.package() != "gristmill.v1");
+    internal.file.iter_mut().for_each(|file| file.source_code_info = None);
+    fs::write(out.join("internal.bin"), internal.encode_to_vec()).unwrap();
     tonic_prost_build::configure()
         .skip_debug(SECRETS)
         .client_mod_attribute(".", GRPC_ONLY)

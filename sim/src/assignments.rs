@@ -24,6 +24,9 @@ use crate::marks::sometimes;
 use crate::observation::Observation;
 use crate::runtime::now;
 
+/// Tasks of a job whose inputs are looked up in its plan.
+const EXAMINED_TASKS: u32 = 64;
+
 #[derive(Default)]
 pub(crate) struct Assignments {
     /// When the newest job or pass got its first task.
@@ -62,12 +65,16 @@ impl Assignments {
                 sometimes("a job begins again on another build");
             }
         }
+        if assignment.alone {
+            sometimes("a suspect runs alone");
+        }
         if assignment.level > cluster.old_level {
             sometimes("the feature level rises");
         }
         if spec.inputs.iter().any(|input| commit::job_of(CLUSTER, input).is_some_and(|of| of != assignment.parent)) {
             sometimes("a retry begins at the failed step");
         }
+        (task.partition < EXAMINED_TASKS).then_some(())?;
         let plan = Name::new(commit::plan(CLUSTER, task.job, &assignment.plan[..].try_into().ok()?)).ok()?;
         let plan =
             wire::PlanFile::decode(&cluster.store.memory().get(&plan, 0..u64::MAX).now_or_never()?.ok()?[..]).ok()?;
@@ -79,7 +86,7 @@ impl Assignments {
             }
         }
         let is_inside = |input: &str| {
-            ranges.iter().any(|range| range.start > 0 && plan.objects[range.object as usize].name.starts_with(input))
+            ranges.iter().any(|range| range.start > 0 && plan.objects[range.object as usize].name.contains(input))
         };
         if is_inside("in/csv/") {
             sometimes("a task reads a range of CSV");

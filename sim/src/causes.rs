@@ -34,6 +34,8 @@ pub(crate) enum Cause {
     Clock,
     /// A session ends, or a user loses rights.
     Access,
+    /// All keys that sign tokens are revoked.
+    Keys,
     /// A user is removed, and with it its quota.
     Removal,
 }

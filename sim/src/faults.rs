@@ -48,8 +48,7 @@ pub(crate) fn heal(cluster: &Arc<Cluster>) {
     cluster.is_healed.store(true, Relaxed);
     cluster.network.set_weather(Weather::default());
     cluster.store.set_weather(StoreWeather::default());
-    let nodes: Vec<NodeId> = cluster.machines.iter().map(|machine| machine.node).chain([OUTSIDE]).collect();
-    nodes.iter().for_each(|from| nodes.iter().for_each(|to| cluster.network.cut(*from, *to, false)));
+    cluster.network.restore_links();
     for machine in &cluster.machines {
         machine.fill_scratch(false);
         if let Some(disk) = cluster.disk(machine.node) {

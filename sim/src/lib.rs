@@ -8,7 +8,7 @@
 //! raft's disk model replace gRPC, buckets and sled. `cluster` plays the machines and the operator, `faults` injects
 //! faults, `workload` plays the users with the jobs of `apps`, and `invariants` checks the results from outside.
 //!
-//! `paper` runs the scheduler alone on modelled machines, to predict how long jobs take on clusters of any size.
+//! `scale` runs a large cluster. `paper` runs the scheduler alone on modelled machines, to predict how long jobs take on clusters of any size.
 //!
 //! The simulator implements no behaviour of masters or workers and of their state reads only sizes and digests. It does not
 //! cover gRPC, sled and the kernel; the process tests of the workspace do.
@@ -37,6 +37,8 @@ mod points;
 mod random;
 pub mod run;
 pub mod runtime;
+#[cfg(feature = "campaigns")]
+pub mod scale;
 pub mod store;
 mod timeline;
 mod trace;

@@ -48,6 +48,18 @@ enum Command {
     },
     /// Run many seeds and save the cases that fail
     Campaign(Campaign),
+    /// Run a large cluster with faults, and print the processor time of its leader
+    Scale {
+        /// Number of workers, with two slots each
+        #[arg(long, value_name = "N", default_value_t = 1000, value_parser = clap::value_parser!(u32).range(1..=10_000))]
+        workers: u32,
+        /// Number of map tasks in all 20 jobs; default: 100 for each worker
+        #[arg(long, value_name = "N", value_parser = clap::value_parser!(u32).range(20..=MAX_TASKS as i64))]
+        tasks: Option<u32>,
+        /// Chooses the faults
+        #[arg(long, default_value_t = 1)]
+        seed: u64,
+    },
     /// Run a case again
     Replay {
         /// File of the case
@@ -173,6 +185,9 @@ struct Progress {
 /// A campaign with at least this many runs fails if it never reached some mark.
 const RUNS_FOR_ALL_MARKS: u64 = 5_000;
 
+/// Most tasks of `scale`. A job with more than 20,000 would get larger ones.
+const MAX_TASKS: u32 = 400_000;
+
 fn summary(seed: u64, outcome: &Outcome) -> String {
     let (jobs, completed) = outcome.jobs;
     let mut text = format!(
@@ -285,6 +300,17 @@ fn campaign(of: &Campaign) -> Result<ExitCode, String> {
     Ok(ExitCode::from(u8::from(broke.into_inner() || missed)))
 }
 
+fn scale(seed: u64, workers: u32, tasks: u32) -> ExitCode {
+    let (outcome, leader) = gristmill_sim::scale::run(seed, workers, tasks, cpu_time);
+    println!("{}", summary(seed, &outcome));
+    println!(
+        "{workers} workers, {tasks} map tasks: {:.1?} of CPU time, {leader:.1?} of it in the leader, {:.0?} for each task",
+        cpu_time(),
+        leader / tasks
+    );
+    end(&outcome)
+}
+
 fn shrink(file: &Path, output: Option<PathBuf>, minutes: f64) -> Result<ExitCode, String> {
     let until = Instant::now() + Duration::from_secs_f64(minutes.max(0.0) * 60.0);
     let case = Case::read(file)?;
@@ -361,6 +387,9 @@ fn main() -> ExitCode {
             Ok(ExitCode::from(u8::from(broke)))
         })(),
         Command::Campaign(of) => campaign(&of),
+        Command::Scale { workers, tasks, seed } => {
+            Ok(scale(seed, workers, tasks.unwrap_or(MAX_TASKS.min(100 * workers))))
+        }
         Command::Replay { file } => Case::read(&file).map(|case| {
             let outcome = case.run();
             println!("{}", summary(case.seed, &outcome));

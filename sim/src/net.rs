@@ -27,7 +27,7 @@ use serde::{Deserialize, Serialize};
 use crate::marks::sometimes;
 use crate::observation::Observation;
 use crate::random::{Stream, below, stream};
-use crate::runtime::{NodeId, OUTSIDE, SimRuntime, here, mix, spawn_on};
+use crate::runtime::{NodeId, OUTSIDE, SimRuntime, here, mix, spawn_on, stopwatch};
 use crate::world::World;
 
 /// Quality of links that are not cut. Shares are in thousandths of all messages.
@@ -114,7 +114,7 @@ impl Network {
     pub(crate) fn observe(&self, observation: impl FnOnce() -> Observation) {
         let observer = self.lines().observer.clone();
         if let Some(observer) = observer {
-            observer(&observation());
+            stopwatch::charge(OUTSIDE, || observer(&observation()));
         }
     }
 
@@ -148,6 +148,10 @@ impl Network {
             true => lines.cut.insert((from, to)),
             false => lines.cut.remove(&(from, to)),
         };
+    }
+
+    pub(crate) fn restore_links(&self) {
+        self.lines().cut.clear();
     }
 
     pub(crate) fn set_weather(&self, weather: Weather) {

@@ -30,4 +30,28 @@ pub(crate) enum Observation {
     Note(NodeId, Note),
     /// A process has ended by itself, or could not start, for this reason.
     Exit(NodeId, String),
+    /// User code on the current node deals with a call.
+    Call(Call, CallEvent),
+}
+
+/// The call of a user's function for one line.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub(crate) struct Call {
+    pub(crate) job: u64,
+    pub(crate) map: u32,
+    /// The counter in the id of the attempt that needs the result.
+    pub(crate) attempt: u32,
+    pub(crate) line: String,
+}
+
+#[derive(Debug, Clone, Copy)]
+pub(crate) enum CallEvent {
+    Begins {
+        is_helper: bool,
+    },
+    Ends {
+        is_helper: bool,
+    },
+    /// The attempt has the result, and has given it to its journal.
+    IsKept,
 }

@@ -27,6 +27,8 @@ pub(crate) enum Stream {
     Writer,
     /// Actions of the auditor.
     Auditor,
+    /// Which pools there are.
+    Pools,
 }
 
 /// Creates the stream of a purpose and a number. The generator is portable (O'Neill, "PCG", 2014): a saved plan gives

@@ -73,7 +73,7 @@ pub(crate) fn run_workload(seed: u64, plan: &Plan, workload: &Workload) -> Outco
     outcome
 }
 
-fn simulate(seed: u64, plan: &Plan, workload: &Workload) -> Outcome {
+pub(crate) fn simulate(seed: u64, plan: &Plan, workload: &Workload) -> Outcome {
     let simulation = Simulation::new(seed);
     let watches: Arc<Mutex<Watches>> = Arc::default();
     let store = Arc::new(Mutex::new(None));
@@ -126,7 +126,7 @@ async fn story(
     (plan, workload): (&Plan, &Workload),
     watches: &Arc<Mutex<Watches>>,
 ) {
-    users.inputs.put(cluster.store.memory()).await;
+    users.put_files().await;
     cluster.begin().await;
     let (looking, watched) = (cluster.clone(), watches.clone());
     drop(spawn_on(OUTSIDE, async move {
@@ -145,8 +145,12 @@ async fn story(
     lock(watches).healed();
     let healed = now();
     let rests = || users.ledger().busy == 0 && lock(watches).is_clean(&FinishedRun { users, cluster });
+    let accepted = || users.ledger().jobs.values().map(|job| job.since).max().unwrap_or_default();
     // Each new job or pass gets the whole time.
-    while now() < healed.max(lock(watches).assignments.newest) + BOUND {
+    while now() < healed.max(lock(watches).assignments.newest).max(accepted()) + BOUND {
+        if users.ledger().busy == 0 {
+            cluster.kubernetes.iter().for_each(|pools| pools.remove_spot());
+        }
         // Look twice: a late put can arrive while the list is fetched, and the next sweep deletes its object.
         if rests() && users.list().await && users.take_census().await && rests() {
             record("all jobs have ended and are cleaned up");

@@ -9,10 +9,10 @@
 use std::collections::BTreeMap;
 use std::future::Future;
 use std::ops::Range;
-use std::sync::{Arc, Mutex};
+use std::sync::{Arc, LazyLock, Mutex};
 use std::time::Duration;
 
-use gristmill_cluster::store::{Error, Kind, Memory, Meta, Name, PAGE, Page, Publish, Store, Version};
+use gristmill_cluster::store::{Attached, Error, Kind, Memory, Meta, Name, PAGE, Page, Publish, Store, Version};
 use gristmill_engine::knob;
 use gristmill_engine::scratch::Mapping;
 use gristmill_engine::sync::lock;
@@ -25,6 +25,7 @@ use crate::marks::sometimes;
 use crate::points::{ARCHIVING, COPYING, Points};
 use crate::random::{Stream, below, stream};
 use crate::runtime::{NodeId, OUTSIDE, SimRuntime, boots, here, kill, mix, record, spawn_on};
+use crate::world::true_ms;
 
 /// Quality of the store's service. Shares are in thousandths of all calls.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
@@ -59,6 +60,23 @@ const POLL_INTERVAL: Duration = Duration::from_millis(50);
 const COPIED: Duration = Duration::from_secs(1);
 /// Extra time for storing a history at the point `archiving`.
 const LATE: Duration = Duration::from_secs(1);
+
+/// A listing with this word in its prefix always fails. It is also in the error.
+pub(crate) const UNREACHABLE: &str = "unreachable";
+
+/// The attached buckets. Their objects are in the same memory, under their URLs.
+static ATTACHED: LazyLock<[Attached; 5]> = LazyLock::new(|| {
+    let (users, others) = (&["miller", "user"][..], &["operator"][..]);
+    let roles = |names: &[&str]| names.iter().map(ToString::to_string).collect();
+    [
+        ("s3://lake", &[][..], users),
+        ("s3://lake/in", users, &[]),
+        ("s3://lake/locked/inner", users, others),
+        ("s3://vault/open", users, &[]),
+        ("s3://vault/opener", others, others),
+    ]
+    .map(|(url, readers, writers)| Attached { url: url.into(), readers: roles(readers), writers: roles(writers) })
+});
 
 /// The store as one node sees it. Clones share it.
 #[derive(Clone)]
@@ -107,7 +125,7 @@ impl SharedStore {
         changed: impl Fn(&Change, bool) + Send + Sync + 'static,
     ) -> Self {
         Self {
-            memory: Memory::new(publish).paged(knob!(PAGE, 2, 16)),
+            memory: Memory::new(publish).paged(knob!(PAGE, 2, 16)).with_clock(true_ms),
             publish,
             weather: Arc::new(Mutex::new(weather)),
             fate: Arc::new(Mutex::new(stream(0, Stream::Store, 0))),
@@ -290,6 +308,9 @@ impl Store for SharedStore {
     }
 
     async fn list(&self, prefix: &str, after: Option<&Name>) -> Result<Page, Error> {
+        if prefix.contains(UNREACHABLE) {
+            return self.call(|_| async { Err(Error::new(Kind::Retryable, UNREACHABLE)) }).await;
+        }
         let (prefix, after) = (prefix.to_string(), after.cloned());
         self.call(|memory| async move { memory.list(&prefix, after.as_ref()).await }).await
     }
@@ -301,6 +322,10 @@ impl Store for SharedStore {
 
     fn publish(&self) -> Publish {
         self.publish
+    }
+
+    fn attached(&self) -> &[Attached] {
+        &*ATTACHED
     }
 
     async fn rename(&self, from: &Name, to: &Name, exchange: bool) -> Result<(), Error> {

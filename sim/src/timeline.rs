@@ -11,7 +11,7 @@ use gristmill_proto::v1::JobSpec;
 use prost::Message as _;
 
 use crate::attempts::{AttemptId, id};
-use crate::cluster::Cluster;
+use crate::cluster::{Cluster, Machine};
 use crate::observation::Observation;
 use crate::runtime::{NodeId, now};
 
@@ -113,6 +113,11 @@ impl Timeline {
         }
     }
 
+    /// The machine of an incarnation that runs, and whose scratch has lost nothing.
+    pub(crate) fn intact<'c>(&self, incarnation: u64, cluster: &'c Cluster) -> Option<&'c Machine> {
+        Some(cluster.machine(self.workers.get(&incarnation)?.node?)).filter(|machine| machine.is_intact(incarnation))
+    }
+
     /// The attempts of a task.
     pub(crate) fn of_task(&self, task: TaskId) -> impl Iterator<Item = &Attempt> {
         self.tasks.get(&task).into_iter().flatten().map(|id| &self.attempts[id])
@@ -183,7 +188,7 @@ impl Timeline {
         let wire::Task { job, epoch, partition, attempt, .. } = assignment.task?;
         let (id, task) = (id(attempt?), (job, assignment.task?.stage(), partition));
         let spec = JobSpec::decode(assignment.spec.clone()).ok().filter(|_| !self.attempts.contains_key(&id))?;
-        let is_gone = |earlier: &&Attempt| !cluster.workers().any(|machine| machine.is_intact(earlier.worker));
+        let is_gone = |earlier: &&Attempt| self.intact(earlier.worker, cluster).is_none();
         let gone = Vec::from_iter(self.of_task(task).filter(is_gone).map(|earlier| earlier.id));
         self.make_void(gone);
         let own = self.workers.entry(worker).or_default();

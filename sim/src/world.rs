@@ -2,7 +2,6 @@
 //! files and rayon.
 
 use std::future::Future;
-use std::panic::{AssertUnwindSafe, catch_unwind};
 use std::sync::Arc;
 use std::sync::atomic::{AtomicI64, AtomicU64, Ordering::Relaxed};
 use std::time::Duration;
@@ -19,11 +18,13 @@ use rand::Rng as _;
 
 use crate::apps::killer;
 use crate::causes::{Cause, Causes};
-use crate::marks::sometimes;
+use crate::marks::{sometimes, uses};
 use crate::net::Network;
 use crate::observation::Observation;
 use crate::points::{FINISHED, Points};
-use crate::runtime::{NodeId, OUTSIDE, SimRuntime, here, kill, now, panic_message, pause, record, resume, spawn_on};
+use crate::runtime::{
+    NodeId, OUTSIDE, SimRuntime, blocking, here, kill, now, panic_message, pause, record, resume, spawn_on, stopwatch,
+};
 use crate::store::SharedStore;
 
 /// Wall-clock time at which each simulation starts, in milliseconds since 1970.
@@ -32,7 +33,7 @@ const BEGINNING_MS: u64 = 1_700_000_000_000;
 const STALLS: [Duration; 2] = [Duration::from_millis(1_300), Duration::from_millis(2_150)];
 /// Fixed time that each piece of work takes, in addition to the time for its bytes.
 const WORK: Duration = Duration::from_micros(200);
-/// Minimum number of bytes for which a piece of work is charged.
+/// Minimum number of bytes for which work on data is charged.
 const MIN_CHARGED_BYTES: u64 = 64 << 10;
 /// On average, one of this many pieces of work is slow.
 const SLOW: u64 = 8;
@@ -106,7 +107,7 @@ impl Inner {
         let done = SimRuntime::spawn(async move {
             SimRuntime::sleep(takes).await;
             // Apps may panic. The caller reports the panic, which is not a defect of the node.
-            let done = catch_unwind(AssertUnwindSafe(work));
+            let done = blocking::run(work).await;
             if killer::has_struck() {
                 record("is killed by its task");
                 causes.add(Cause::Worker);
@@ -145,7 +146,7 @@ impl Env for World {
         bytes: u64,
         work: impl FnOnce(&dyn Exec) -> T + Send + 'static,
     ) -> impl Future<Output = Option<T>> + Send {
-        self.0.later(WORK + self.0.takes(bytes), move || work(&Inline))
+        self.0.later(WORK + if bytes == 0 { Duration::ZERO } else { self.0.takes(bytes) }, move || work(&Inline))
     }
 
     fn blocking<T: Send + 'static>(
@@ -172,6 +173,7 @@ impl Env for World {
                 record(format!("is fenced: {why}"));
             }
             Note::Leads { term } => {
+                stopwatch::set_leader(self.0.node);
                 if term > 1 {
                     sometimes("the leader changes");
                 }
@@ -190,6 +192,10 @@ impl Env for World {
 
     fn piece(&self) -> usize {
         self.0.piece
+    }
+
+    fn committed(&self, command: &impl prost::Message) {
+        stopwatch::charge(OUTSIDE, || uses::command(&command.encode_to_vec()));
     }
 
     fn reached(&self, point: Point) {

@@ -185,8 +185,9 @@ fn the_simulator_does_not_interpret_commands() {
 #[test]
 fn the_tests_that_hold_promises_exist() {
     let all = FOLDERS.into_iter().flat_map(sources).chain(files("python/tests", "py"));
-    let (all, promises): (String, _) = (all.map(|(_, text)| text).collect(), root().join("sim/PROMISES.md"));
-    for name in Regex::new(r"`(\w+_\w+)`").unwrap().captures_iter(&fs::read_to_string(promises).unwrap()) {
+    let all: String = all.map(|(_, text)| text).collect();
+    let promises = ["sim/PROMISES.md", "sim/EXCEPTIONS.md"].map(|page| fs::read_to_string(root().join(page)).unwrap());
+    for name in Regex::new(r"`([a-z]+_\w+)`").unwrap().captures_iter(&promises.concat()) {
         assert!(
             ["fn", "def"].iter().any(|word| all.contains(&format!("{word} {}(", &name[1]))),
             "no test is named {}",

@@ -96,6 +96,9 @@ pub trait Env: Clone + Send + Sync + 'static {
 
     /// Called at each [`Point`]. Tests and the simulator kill the node at a point by not returning.
     fn reached(&self, _: Point) {}
+
+    /// Called for each command of this master that the log has committed. The simulator counts their kinds.
+    fn committed(&self, _command: &impl prost::Message) {}
 }
 
 /// Events on a node that an operator may want to see.

@@ -15,10 +15,11 @@ pub struct Memory {
     objects: Arc<Mutex<Objects>>,
     publish: Publish,
     page: usize,
+    now_ms: fn() -> u64,
 }
 
-/// Bytes, and the number of the write that stored them, which is the version.
-type Object = (Arc<dyn Mapping>, u64);
+/// Bytes, the number of the write that stored them, which is the version, and the time of that write.
+type Object = (Arc<dyn Mapping>, u64, u64);
 
 #[derive(Default)]
 struct Objects {
@@ -29,12 +30,17 @@ struct Objects {
 impl Memory {
     /// An empty store. `publish` selects how it makes outputs visible.
     pub fn new(publish: Publish) -> Self {
-        Self { objects: Arc::default(), publish, page: PAGE }
+        Self { objects: Arc::default(), publish, page: PAGE, now_ms: || 0 }
     }
 
     /// Limits the pages of listings to this many objects.
     pub fn paged(self, page: usize) -> Self {
         Self { page: page.clamp(1, PAGE), ..self }
+    }
+
+    /// Dates the objects that this handle writes by a clock, in milliseconds since 1970.
+    pub fn with_clock(self, now_ms: fn() -> u64) -> Self {
+        Self { now_ms, ..self }
     }
 
     fn only(&self, publish: Publish, what: &str) -> Result<(), Error> {
@@ -50,7 +56,7 @@ impl Objects {
         self.all.get(name).ok_or_else(|| Error::new(Kind::NotFound, format!("{name} does not exist")))
     }
 
-    fn insert(&mut self, name: &str, bytes: Arc<dyn Mapping>) -> Result<(), Error> {
+    fn insert(&mut self, name: &str, bytes: Arc<dyn Mapping>, now_ms: u64) -> Result<(), Error> {
         // As in a file system, a name is either an object or a folder.
         let above = name.match_indices('/').any(|(at, _)| self.all.contains_key(&name[..at]));
         if above || self.has_below(name) {
@@ -60,7 +66,7 @@ impl Objects {
             return Err(Error::new(Kind::AlreadyExists, format!("{name} already exists")));
         }
         self.writes += 1;
-        self.all.insert(name.into(), (bytes, self.writes));
+        self.all.insert(name.into(), (bytes, self.writes, now_ms));
         Ok(())
     }
 
@@ -78,8 +84,8 @@ impl Objects {
     }
 }
 
-fn meta((bytes, write): &Object) -> Meta {
-    Meta { len: bytes.bytes().len() as u64, version: Version(write.to_string()), modified_ms: 0 }
+fn meta((bytes, write, modified_ms): &Object) -> Meta {
+    Meta { len: bytes.bytes().len() as u64, version: Version(write.to_string()), modified_ms: *modified_ms }
 }
 
 impl Store for Memory {
@@ -95,7 +101,7 @@ impl Store for Memory {
     }
 
     async fn put(&self, name: &Name, bytes: Arc<dyn Mapping>) -> Result<(), Error> {
-        lock(&self.objects).insert(name.as_str(), bytes)
+        lock(&self.objects).insert(name.as_str(), bytes, (self.now_ms)())
     }
 
     async fn replace(&self, name: &Name, version: &Version, bytes: Arc<dyn Mapping>) -> Result<(), Error> {
@@ -103,7 +109,7 @@ impl Store for Memory {
         objects.writes += 1;
         let write = objects.writes;
         match objects.all.get_mut(name.as_str()) {
-            Some(object) if meta(object).version == *version => *object = (bytes, write),
+            Some(object) if meta(object).version == *version => *object = (bytes, write, (self.now_ms)()),
             _ => return Err(Error::new(Kind::Changed, format!("{name}: it has been changed or deleted meanwhile"))),
         }
         Ok(())
@@ -112,7 +118,7 @@ impl Store for Memory {
     async fn copy(&self, from: &Name, to: &Name) -> Result<(), Error> {
         let mut objects = lock(&self.objects);
         let bytes = objects.find(from.as_str())?.0.clone();
-        objects.insert(to.as_str(), bytes)
+        objects.insert(to.as_str(), bytes, (self.now_ms)())
     }
 
     async fn list(&self, prefix: &str, after: Option<&Name>) -> Result<Page, Error> {

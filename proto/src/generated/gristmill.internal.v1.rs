@@ -1197,6 +1197,9 @@ pub struct Assignment {
     /// The user whose job it is. Empty: unknown.
     #[prost(string, tag = "14")]
     pub principal: ::prost::alloc::string::String,
+    /// The task may have killed workers. To find out, the worker runs no helper beside it, and asks for none.
+    #[prost(bool, tag = "15")]
+    pub alone: bool,
     #[prost(oneof = "assignment::Kind", tags = "6, 7, 8")]
     pub kind: ::core::option::Option<assignment::Kind>,
 }

@@ -35,7 +35,7 @@ impl App for InOrder {
     }
 }
 
-pub(super) fn test() -> Test {
+pub(crate) fn test() -> Test {
     Test::new(Entry::new::<InOrder>("in-order")).reference(|files| {
         let mut lengths = BTreeMap::<&str, Vec<u64>>::new();
         for line in lines(files).filter(|line| !line.is_empty()) {

@@ -1,9 +1,9 @@
 //! The simulator's own jobs, as [`Test`](crate::Test)s: built-in apps and apps of its own, over large, tiny, skewed, empty, missing and
 //! changing inputs. `reference` has the right results of those without a file here.
 
+pub(crate) mod calls;
 pub(crate) mod count_without;
-mod helped;
-mod in_order;
+pub(crate) mod in_order;
 pub(crate) mod killer;
 #[cfg(feature = "campaigns")]
 mod random_steps;
@@ -25,6 +25,8 @@ use crate::random::below;
 
 /// The input that changes while jobs run.
 pub(crate) const CHANGING: &str = "changing";
+/// The input that does not exist.
+pub(crate) const ABSENT: &str = "absent";
 /// The message of a step that fails.
 pub(crate) const OUTAGE: &str = "a service is down";
 
@@ -46,6 +48,11 @@ pub(crate) fn text(random: &mut Pcg64Mcg, bytes: usize, kinds: u64) -> String {
     }
     text.replace_range(bytes - 1.., "\n");
     text
+}
+
+/// The name of an input in [`Files`], wherever it is stored.
+fn plain_name(stored: &str) -> &str {
+    &stored[stored.find("in/").unwrap_or(0)..]
 }
 
 /// The lines of all files.

@@ -1,18 +1,16 @@
 //! Test app that runs as scripts do, but without a process. It brings a file, and its mapper copies the input, logs, counts,
-//! offers work to helpers, and leaves a side file for each input.
+//! and leaves a side file for each input.
 
 use std::path::Path;
 
 use gristmill_engine::error::Error;
-use gristmill_engine::job::sharing::Sharing;
 use gristmill_engine::job::{Context, Job};
 use gristmill_engine::registry::Entry;
 use gristmill_engine::runner::{
     Attempt, AttemptError, Counters, Failed, Input, Reduces, Runner, RunnerJob, Session, Shape, Stage, TakeFile, Text,
 };
 
-use super::helped::Helped;
-use super::lines;
+use super::{lines, plain_name};
 use crate::harness::{Expected, Test};
 use crate::marks::sometimes;
 
@@ -20,8 +18,7 @@ pub(crate) const NAME: &str = "script";
 /// A counter of minus one for each line.
 const BALANCE: &str = "balance";
 
-#[derive(Default)]
-struct Script(Helped);
+struct Script;
 
 impl Runner for Script {
     fn prepare(&self, _: &Path, _: &Context<'_>) -> Result<(), Error> {
@@ -38,16 +35,12 @@ impl Runner for Script {
 
     fn begin<'r>(&'r self, attempt: &Attempt<'r>) -> Result<Box<dyn Session + 'r>, AttemptError> {
         attempt.observer.log(&attempt.to_string(), "the mapper begins");
-        let input = attempt.split.filter(|split| split.start == 0).map(|split| split.name);
+        let input = attempt.split.filter(|split| split.start == 0).map(|split| plain_name(split.name));
         Ok(Box::new(Mapper { input, counters: Counters::new() }))
     }
 
     fn keep(&self, _: &Attempt<'_>, _: &mut Input<'_>) -> Option<String> {
         None
-    }
-
-    fn sharing(&self) -> Option<&dyn Sharing> {
-        Some(&self.0)
     }
 }
 
@@ -91,8 +84,7 @@ struct Flags {
 }
 
 fn job(flags: Flags) -> Box<dyn Job> {
-    let mut job =
-        RunnerJob::new(Box::<Script>::default(), Shape::Text(Text::default().into()), Reduces::Identity, None, false);
+    let mut job = RunnerJob::new(Box::new(Script), Shape::Text(Text::default().into()), Reduces::Identity, None, false);
     job.division.lines = flags.lines;
     Box::new(job)
 }

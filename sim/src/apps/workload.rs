@@ -3,13 +3,14 @@
 use std::sync::Arc;
 
 use super::{
-    CHANGING, count_without, counted, in_order, killer, random_steps, reference, run_ids, script, text, word_chain,
-    words,
+    ABSENT, CHANGING, calls, count_without, counted, in_order, killer, random_steps, reference, run_ids, script, text,
+    word_chain, words,
 };
 use crate::formats;
 use crate::harness::Test;
 use crate::plan::Plan;
 use crate::random::{Stream, below, stream};
+use crate::store::UNREACHABLE;
 use crate::workload::Workload;
 
 /// Number of jobs without steps that the users of a run choose from.
@@ -34,26 +35,33 @@ pub(crate) fn workload(seed: u64, plan: &Plan) -> Workload {
         }
         _ => reading(random_steps::test(random), CHANGING, changing),
     });
+    // Older clusters have no attached buckets.
+    let root = ["shared/", "s3://lake/"].get(below(random, 6) as usize).filter(|_| plan.level.is_none()).unwrap_or(&"");
+    let slow = calls::test(random);
     let mut job = || {
         let word = ["mill", "w1", "xyzzy"][below(random, 3) as usize];
-        let test = match below(random, 16) {
+        let test = match below(random, 19) {
             0 => reference::grep(word),
             1 => reference::sort(),
             2 => reference::distinct(),
-            3 => reference::index(),
+            // Its output has the names of its inputs.
+            3 if root.is_empty() => reference::index(),
             4..=6 => run_ids::test(),
             7 => count_without::test(word),
             8 | 9 => script::test(),
             10 | 11 => in_order::test(),
+            12..=14 => return slow.clone(),
             _ => reference::word_count(),
         };
         match below(random, 10) {
             6..=8 if test.entry.name() == "wordcount" => encoded(&skewed, below(random, 3)),
             4 if test.entry.brings_code() => reading(test.args(["--lines", "150"]), CHANGING, changing),
+            6..=8 if test.entry.name() == "sort" => latin(),
+            3 if below(random, 16) == 0 => reading(test, UNREACHABLE, &[]),
             0 => reading(test, "tiny", &[&tiny]),
             1 => reading(test, "void", &[&void]),
             2 => reading(test, "two", &[&skewed, &small]),
-            3 if below(random, 3) == 0 => reading(test, "absent", &[]),
+            3 if below(random, 3) == 0 => reading(test, ABSENT, &[]),
             4 | 5 => reading(test, CHANGING, changing),
             _ => reading(test, "all", &[&large, &skewed, &small, &tiny, &void]),
         }
@@ -61,9 +69,19 @@ pub(crate) fn workload(seed: u64, plan: &Plan) -> Workload {
     let mut tests = Vec::from_iter((0..JOBS).map(|_| job()));
     if below(random, 10) == 0 {
         tests[..JOBS / 4].fill(reading(killer::test(), "deadly", &[&small]));
+        // A task that is suspected of that must meet helpers.
+        tests[JOBS / 2..].fill(slow);
     }
     let followers = [reference::sort(), reference::word_count(), reference::distinct(), reference::grep("w1")];
-    Workload::varied(tests, with_steps, followers.into())
+    Workload::varied(tests, with_steps, followers.into(), root)
+}
+
+/// Sorts lines that are not stored as UTF-8.
+fn latin() -> Test {
+    let mut test =
+        reference::sort().input("latin", b"th\xe9\ncaf\xe9\n").reference(|_| ["thé", "café"].into_iter().collect());
+    test.encoding = "latin-1";
+    test
 }
 
 /// Counts the words of a text that is stored as CSV, as Parquet, or compressed.

@@ -16,6 +16,9 @@ use crate::marks::sometimes;
 use crate::runtime::{NodeId, SimRuntime};
 use crate::world::World;
 
+/// The id of the first worker's node.
+pub(super) const FIRST_WORKER: u32 = 101;
+
 /// The machine of one master or worker.
 pub(crate) struct Machine {
     pub(crate) node: NodeId,
@@ -76,7 +79,11 @@ impl Machine {
             let writes = matches!(op, scratch::Op::Create | scratch::Op::Write(_));
             (writes && full.load(Relaxed)).then(|| std::io::ErrorKind::StorageFull.into())
         });
-        Self::new(101 + n, format!("w{}", n + 1), Kind::Worker { scratch, is_full, cached, process: Mutex::default() })
+        Self::new(
+            FIRST_WORKER + n,
+            format!("w{}", n + 1),
+            Kind::Worker { scratch, is_full, cached, process: Mutex::default() },
+        )
     }
 
     fn new(node: u32, address: String, kind: Kind) -> Self {

@@ -7,20 +7,19 @@ mod machine;
 mod pods;
 mod points;
 mod scratch;
+pub(crate) mod settings;
 
+use std::cell::RefCell;
 use std::collections::BTreeMap;
 use std::sync::atomic::{AtomicBool, AtomicU32, Ordering::Relaxed};
-use std::sync::{Arc, Mutex};
+use std::sync::{Arc, Mutex, Weak};
 use std::time::Duration;
 
-use gristmill_cluster::auth::password::Cost;
 use gristmill_cluster::control::limits::LEVEL;
-use gristmill_cluster::control::master::Config;
 use gristmill_cluster::node::env::Apps;
-use gristmill_cluster::node::master::{Accounts, MasterNode, Options};
+use gristmill_cluster::node::master::MasterNode;
 use gristmill_cluster::node::worker::{self, Worker};
 use gristmill_cluster::store::Publish;
-use gristmill_engine::knob;
 use gristmill_engine::scratch::{Memory, Scratch};
 use gristmill_engine::sync::lock;
 use gristmill_proto::internal::v1 as wire;
@@ -29,8 +28,9 @@ use gristmill_raft::net::Peer;
 use gristmill_raft::node::Disks;
 use openraft_rt::AsyncRuntime as _;
 
+use crate::apps::calls;
 use crate::causes::{Cause, Causes};
-use crate::marks::sometimes;
+use crate::marks::{sometimes, uses};
 use crate::net::{Network, Offer, Weather};
 use crate::observation::Observation;
 use crate::plan::{Death, Fault, Plan, Target};
@@ -39,15 +39,15 @@ use crate::runtime::{NodeId, OUTSIDE, SimRuntime, in_node, is_alive, kill, now, 
 use crate::store::{Change, SharedStore, StoreWeather};
 use crate::workload::Workload;
 use crate::world::{Inner, World};
-use machine::Kind;
-use pods::{Kubernetes, SPARE_MACHINES};
+use machine::{FIRST_WORKER, Kind};
+use pods::Kubernetes;
 use scratch::Watched;
 
 pub(crate) use machine::{Machine, calm};
-pub(crate) use pods::{IDLE, POOL};
+pub(crate) use pods::POOL;
 
 pub(crate) const CLUSTER: u64 = 0x6715_7311;
-/// A capability of every second worker that is not a pod.
+/// A capability of every second worker that is not a pod, and of the second pool.
 pub(crate) const LARGE: &str = "large";
 /// Initial password of the first user.
 pub(crate) const FIRST_PASSWORD: &str = "the first password";
@@ -60,15 +60,12 @@ const POLL_INTERVAL: Duration = Duration::from_millis(50);
 /// Delay before the operator restarts a process that ended by itself.
 const RESTART: Duration = Duration::from_millis(300);
 
-/// Percentage of the slots for reducers while maps run: enough for one in small clusters.
-const EARLY_PERCENT: u64 = 60;
-/// Bytes of a worker's input cache.
-const INPUT_CACHE: u64 = 1 << 20;
-
 /// All machines of a simulated cluster, their network and their store.
 pub(crate) struct Cluster {
     seed: u64,
     pub(crate) slots: u32,
+    /// Concurrent tasks per user; 0: unlimited.
+    pub(crate) cores: u32,
     speed: u32,
     age: u16,
     piece: usize,
@@ -79,12 +76,12 @@ pub(crate) struct Cluster {
     /// When the cluster was initialized.
     ready: Mutex<Duration>,
     pub(crate) machines: Vec<Machine>,
-    /// The apps of the earlier release, and those of the new one.
-    apps: [Arc<Apps>; 2],
+    /// The apps of the earlier release, and those of the new one; each without and with programs.
+    apps: [[Arc<Apps>; 2]; 2],
     /// The feature level of the earlier release.
     pub(crate) old_level: u32,
     /// Starts the workers, if they are pods.
-    kubernetes: Option<Arc<Kubernetes>>,
+    pub(crate) kubernetes: Option<Arc<Kubernetes>>,
     /// Faults that wait for a step, each with the step's number and its delay in milliseconds.
     pub(crate) in_step: Mutex<Vec<(usize, u32, Fault)>>,
     /// Set when the run ends all faults. A delayed fault is then dropped.
@@ -97,47 +94,7 @@ pub(crate) struct Cluster {
     restarts: AtomicU32,
 }
 
-pub(crate) fn leader_config() -> Config {
-    let ms = Duration::from_millis;
-    // Leases take only seconds, so that some expire within a short run.
-    let (lease, poll_wait, tick, retry, sweep) = (ms(2_000), ms(600), ms(100), ms(200), ms(10_000));
-    let (pool_pause, level_interval) = (ms(100), ms(500));
-    let (slow_start_percent, early_percent) =
-        (knob!(Config::default().slow_start_percent, 0, 100), knob!(EARLY_PERCENT, 0, 100));
-    Config {
-        lease,
-        poll_wait,
-        tick,
-        retry,
-        sweep,
-        slow_start_percent,
-        early_percent,
-        pool_pause,
-        level_interval,
-        ..Config::default()
-    }
-}
-
-/// Uses cheap password hashes to save CPU time. Their cost rises with the release, so that logins hash passwords again.
-fn accounts(level: u32) -> Accounts {
-    let cost = Cost { memory_kib: 4 + 4 * level, passes: 1 };
-    Accounts { cost, first: true, password: Some(FIRST_PASSWORD.to_string().into()), reset: None }
-}
-
-fn log_options() -> gristmill_raft::Options {
-    let ms = Duration::from_millis;
-    let (heartbeat, election_min, election_max) = (ms(50), ms(200), ms(400));
-    let options = gristmill_raft::Options::new(CLUSTER);
-    // Small limits, so that each run takes snapshots and purges its log.
-    gristmill_raft::Options {
-        heartbeat,
-        election_min,
-        election_max,
-        snapshot_bytes: 4 << 10,
-        kept_entries: 10,
-        ..options
-    }
-}
+thread_local!(static CURRENT: RefCell<Weak<Cluster>> = RefCell::default());
 
 impl Cluster {
     /// Creates machines without processes. `changed` is called for each attempted change of the store, with whether it
@@ -151,20 +108,29 @@ impl Cluster {
         let network = Network::new(seed, Weather::default(), 4 * plan.piece.max(1) as usize);
         let publish = if plan.copies { Publish::Copy } else { Publish::Rename };
         let masters = (0..u32::from(plan.masters)).map(|n| Machine::master(seed, n));
-        let workers = u32::from(plan.workers.max(1)) + if plan.pool { SPARE_MACHINES } else { 0 };
+        let causes = Causes::default();
+        let points = Points::new(causes.clone());
+        let kubernetes = plan.pool.then(|| Arc::new(Kubernetes::new(seed, plan, !workload.is_calm, points.clone())));
+        let workers = kubernetes
+            .as_ref()
+            .map(|pools| pools.machines())
+            .or(workload.workers)
+            .unwrap_or(plan.workers.max(1).into());
         let machines: Vec<Machine> = masters.chain((0..workers).map(Machine::worker)).collect();
         machines.iter().for_each(|machine| network.place(&machine.address, machine.node));
         machines.iter().for_each(|machine| machine.is_old.store(plan.level.is_some(), Relaxed));
-        let causes = Causes::default();
-        let points = Points::new(causes.clone());
         if plan.pool {
             causes.add(Cause::Pool);
             machines[usize::from(plan.masters)..].iter().for_each(|worker| causes.allow_exit(worker.node));
         }
-        let kubernetes = plan.pool.then(|| Arc::new(Kubernetes::new(plan, points.clone())));
-        Arc::new(Self {
+        let apps = |build, runs_programs| {
+            let entries = workload.tests().map(|test| test.entry.clone());
+            Arc::new(Apps::new(entries.filter(|entry| runs_programs || entry.name() != calls::NAME), build))
+        };
+        let cluster = Arc::new(Self {
             seed,
             slots: u32::from(plan.slots.max(1)),
+            cores: plan.cores.into(),
             speed: plan.speed.max(1),
             age: plan.age,
             piece: plan.piece.max(1) as usize,
@@ -174,8 +140,7 @@ impl Cluster {
             causes,
             ready: Duration::MAX.into(),
             machines,
-            apps: ["old", "new"]
-                .map(|build| Arc::new(Apps::new(workload.tests().map(|test| test.entry.clone()), build))),
+            apps: ["old", "new"].map(|build| [apps(build, false), apps(build, true)]),
             old_level: plan.level.unwrap_or(LEVEL),
             kubernetes,
             in_step: Mutex::default(),
@@ -183,11 +148,18 @@ impl Cluster {
             forgetful: Mutex::default(),
             surprises: Mutex::default(),
             restarts: AtomicU32::new(0),
-        })
+        });
+        CURRENT.set(Arc::downgrade(&cluster));
+        cluster
+    }
+
+    /// The cluster of this thread's run, for apps.
+    pub(crate) fn current() -> Option<Arc<Self>> {
+        CURRENT.with_borrow(Weak::upgrade)
     }
 
     pub(crate) fn masters(&self) -> impl Iterator<Item = &Machine> {
-        self.machines.iter().filter(|machine| matches!(machine.kind, Kind::Master { .. }))
+        self.machines.iter().take_while(|machine| matches!(machine.kind, Kind::Master { .. }))
     }
 
     pub(crate) fn workers(&self) -> impl Iterator<Item = &Machine> {
@@ -195,7 +167,8 @@ impl Cluster {
     }
 
     pub(crate) fn machine(&self, node: NodeId) -> &Machine {
-        self.machines.iter().find(|machine| machine.node == node).expect("a node of this cluster")
+        &self.machines
+            [self.machines.binary_search_by_key(&node, |machine| machine.node).expect("a node of this cluster")]
     }
 
     /// The node that a plan refers to. `None` if there is no leader.
@@ -227,21 +200,24 @@ impl Cluster {
 
     /// What a worker offers. The fourth is reserved for the jobs that ask for it.
     pub(crate) fn capabilities(&self, node: NodeId) -> Vec<String> {
-        match self.workers().position(|machine| machine.node == node).filter(|_| self.kubernetes.is_none()) {
-            Some(3) => vec![LARGE.into(), "reserved".into()],
-            Some(number) if number % 2 == 1 => vec![LARGE.into()],
+        match (&self.kubernetes, node.0 - FIRST_WORKER) {
+            (Some(pools), _) => pools.pool_of(node).capabilities,
+            (_, 3) => vec![LARGE.into(), "reserved".into()],
+            (_, number) if number % 2 == 1 => vec![LARGE.into()],
             _ => Vec::new(),
         }
     }
 
     pub(crate) fn world(&self, machine: &Machine, scratch: Arc<dyn Scratch>) -> World {
         let is_old = machine.is_old.load(Relaxed);
+        let runs_programs =
+            self.kubernetes_of(machine.node).is_none_or(|pools| pools.pool_of(machine.node).runs_programs);
         World(Arc::new(Inner {
             node: machine.node,
             network: self.network.clone(),
             store: self.store.seen_by(self.seed, machine.node),
             scratch,
-            apps: self.apps[usize::from(!is_old)].clone(),
+            apps: self.apps[usize::from(!is_old)][usize::from(runs_programs)].clone(),
             level: if is_old { self.old_level } else { LEVEL },
             speed: self.speed,
             piece: self.piece,
@@ -275,7 +251,7 @@ impl Cluster {
         self.causes.allow_exit(node);
         if let Some(kubernetes) = self.kubernetes_of(node) {
             self.workers().for_each(|worker| worker.is_old.store(false, Relaxed));
-            kubernetes.change_pool();
+            kubernetes.change_pools();
         } else if let Some(master) = self.handle(node) {
             drop(spawn_on(node, async move { master.stop().await }));
         } else if let Some(worker) = self.worker(node).filter(|_| is_alive(node)) {
@@ -313,18 +289,18 @@ impl Cluster {
     }
 
     fn worker_options(&self, machine: &Machine) -> worker::Options {
-        worker::Options {
+        let options = worker::Options {
             name: machine.address.clone(),
             address: machine.address.clone(),
             slots: self.slots,
             masters: self.masters().map(|master| master.address.clone()).collect(),
-            task_memory: 16 << 20,
             uid: self.kubernetes.as_ref().map(|kubernetes| kubernetes.uid_on(machine.node)).unwrap_or_default(),
             capabilities: self.capabilities(machine.node),
-            input_cache: knob!(INPUT_CACHE, input / 32),
             folder: u64::from(machine.node.0),
-            master_timeout: worker::MASTER_TIMEOUT,
-        }
+            ..settings::worker()
+        };
+        uses::settings("worker", &options);
+        options
     }
 
     /// Returns how the process has ended.
@@ -332,7 +308,8 @@ impl Cluster {
         let Kind::Master { disk, member, refused, .. } = &machine.kind else { return String::new() };
         let (kv, files) = disk.boot();
         let (pods, level) = (self.kubernetes.clone().map(|kubernetes| kubernetes as _), world.0.level);
-        let options = Options { log: log_options(), leader: leader_config(), accounts: accounts(level), pods };
+        let options = settings::master(level, pods);
+        uses::settings("master", &options);
         let network = self.network.clone();
         match MasterNode::start(world, options, Disks { kv, files }, |_| network).await {
             Ok(master) => {

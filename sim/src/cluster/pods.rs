@@ -1,4 +1,4 @@
-//! Plays Kubernetes for one pool: places each pod that the leader creates on a free worker machine, with an empty disk.
+//! Plays Kubernetes for up to three pools: places each pod that the leader creates on a free machine of its pool, with an empty disk.
 
 use std::sync::atomic::{AtomicU64, Ordering::Relaxed};
 use std::sync::{Arc, Mutex};
@@ -6,30 +6,46 @@ use std::time::Duration;
 
 use futures_util::FutureExt as _;
 use futures_util::future::BoxFuture;
+use gristmill_cluster::control::pools::RESERVED;
 use gristmill_cluster::control::pools::decide::OUT_OF_MEMORY;
 use gristmill_cluster::node::pods::{Event, Phase, Pod, Pods, Pool, Reason, Refusal, Seat};
 use gristmill_engine::sync::lock;
 use openraft_rt::AsyncRuntime as _;
 
-use super::Cluster;
-use crate::marks::sometimes;
+use super::{Cluster, FIRST_WORKER, LARGE, Machine, settings};
+use crate::marks::{sometimes, uses};
 use crate::plan::Plan;
 use crate::points::{POD_CREATED, Points};
+use crate::random::{Stream, below, stream};
 use crate::runtime::{NodeId, SimRuntime, in_node, is_alive, record};
 use crate::world::true_ms;
 
-/// Name of the pool.
+/// The pool that each cluster with pods has.
 pub(crate) const POOL: &str = "pool";
-/// How long its workers stay without a task.
-pub(crate) const IDLE: Duration = Duration::from_secs(2);
-/// Machines beyond the pool's maximum: for the worker that the auditor adds, and for the successor of an outdated pod. Without
+/// A second pool, with the capability [`LARGE`].
+const SPECIAL: &str = "special";
+/// A pool with the highest priority, which never gets a worker.
+const SPOT: &str = "spot";
+/// Machines beyond a pool's maximum: for the worker that the auditor adds, and for the successor of an outdated pod. Without
 /// room for that, an upgrade waits.
-pub(super) const SPARE_MACHINES: u32 = 2;
+const SPARE_MACHINES: u32 = 2;
 /// Duration of a call, and the interval at which the leader hears of changes.
 const LATENCY: Duration = Duration::from_millis(100);
 
-pub(super) struct Kubernetes {
-    pool: Mutex<Pool>,
+/// Why [`SPOT`] gets no workers.
+#[derive(Clone, Copy, PartialEq, Eq)]
+enum Shortage {
+    /// Its pods are not scheduled.
+    Nodes,
+    /// They are not created.
+    Quota,
+    /// They crash at once.
+    Image,
+}
+
+pub(crate) struct Kubernetes {
+    pools: Mutex<Vec<Pool>>,
+    shortage: Shortage,
     /// Each pod, and the machine on which it runs.
     pods: Mutex<Vec<(Pod, Option<NodeId>)>>,
     created: AtomicU64,
@@ -41,29 +57,51 @@ fn reason(word: &str) -> Reason {
 }
 
 impl Kubernetes {
-    pub(super) fn new(plan: &Plan, points: Points) -> Self {
-        let (max, slots) = (u32::from(plan.workers.max(1)), u32::from(plan.slots.max(1)));
-        let (idle, start_within) = (IDLE, Duration::from_secs(5));
-        let (name, capabilities) = (POOL.into(), Vec::new());
-        let pool = Pool {
-            name,
-            min: max % 2,
-            max,
-            idle,
-            pending: 2,
-            start_within,
-            slots,
-            capabilities,
-            generation: 1,
-            priority: 0,
-            runs_programs: true,
-        };
-        Self { pool: pool.into(), pods: Mutex::default(), created: AtomicU64::new(0), points }
+    /// Unless `is_varied`, there is only [`POOL`].
+    pub(super) fn new(seed: u64, plan: &Plan, is_varied: bool, points: Points) -> Self {
+        let random = &mut stream(seed, Stream::Pools, 0);
+        let mut roll = |n: u32| below(random, n.into()) as u32;
+        let pool =
+            |name: &str, max| Pool { name: name.into(), max, slots: plan.slots.max(1).into(), ..settings::pool() };
+        let max = u32::from(plan.workers.max(1));
+        let mut pools = vec![Pool { min: max % 2, ..pool(POOL, max) }];
+        if is_varied && roll(3) > 0 {
+            let is_reserved = roll(3) == 0;
+            let capabilities = [LARGE].into_iter().chain(is_reserved.then_some(RESERVED)).map(String::from).collect();
+            pools.push(Pool { capabilities, priority: roll(3) as i32 - 1, ..pool(SPECIAL, 1 + roll(2)) });
+            pools[0].runs_programs = is_reserved || roll(2) == 0;
+        }
+        // Without knobs, the leader would wait for this pool for minutes.
+        if is_varied && plan.knobs && plan.level.is_none() && roll(2) == 0 {
+            pools.push(Pool { priority: 2, ..pool(SPOT, 100) });
+        }
+        pools.iter().for_each(|pool| uses::settings("pool", pool));
+        let shortage = [Shortage::Nodes, Shortage::Quota, Shortage::Image][roll(3) as usize];
+        Self { pools: pools.into(), shortage, pods: Mutex::default(), created: AtomicU64::new(0), points }
     }
 
-    /// Gives the pool a new generation, as a new image does.
-    pub(super) fn change_pool(&self) {
-        lock(&self.pool).generation += 1;
+    /// Number of machines for all pools.
+    pub(super) fn machines(&self) -> u32 {
+        lock(&self.pools).iter().filter(|pool| pool.name != SPOT).map(|pool| pool.max + SPARE_MACHINES).sum()
+    }
+
+    /// The pool whose pods run on a machine.
+    pub(crate) fn pool_of(&self, node: NodeId) -> Pool {
+        let pools = lock(&self.pools);
+        pools[usize::from(node.0 - FIRST_WORKER >= pools[0].max + SPARE_MACHINES)].clone()
+    }
+
+    /// Gives the pools a new generation, as a new image does.
+    pub(super) fn change_pools(&self) {
+        for pool in &mut *lock(&self.pools) {
+            pool.generation += 1;
+            uses::settings("pool", pool);
+        }
+    }
+
+    /// Deletes the file of the pool that gets no workers.
+    pub(crate) fn remove_spot(&self) {
+        lock(&self.pools).retain(|pool| pool.name != SPOT);
     }
 
     pub(super) fn uid_on(&self, node: NodeId) -> String {
@@ -76,6 +114,8 @@ impl Kubernetes {
         let mut free =
             Vec::from_iter(cluster.workers().filter(|machine| pods.iter().all(|(_, on)| *on != Some(machine.node))));
         for (pod, on) in pods.iter_mut() {
+            let pool = pod.seat.as_ref().map_or("", |seat| &seat.pool);
+            let suits = |machine: &mut &Machine| self.pool_of(machine.node).name == pool;
             match (*on, pod.phase) {
                 (Some(node), _) if !is_alive(node) => {
                     cluster.machine(node).wipe_scratch();
@@ -87,7 +127,10 @@ impl Kubernetes {
                 (Some(node), _) if pod.leaving => {
                     cluster.worker(node).iter().for_each(|worker| in_node(node, || worker.drain()))
                 }
-                (None, Phase::Pending) if !pod.leaving => match free.pop() {
+                (None, Phase::Pending) if pool == SPOT && self.shortage == Shortage::Image => {
+                    (pod.phase, pod.reason) = (Phase::Ended, Some(reason("Error")));
+                }
+                (None, Phase::Pending) if !pod.leaving => match free.extract_if(.., suits).next() {
                     Some(machine) => {
                         sometimes("a pod starts");
                         record(format!("pod {} starts on {}", pod.name, machine.address));
@@ -105,7 +148,7 @@ impl Kubernetes {
 
 impl Pods for Kubernetes {
     fn pools(&self) -> Result<Vec<Pool>, Reason> {
-        Ok(vec![lock(&self.pool).clone()])
+        Ok(lock(&self.pools).clone())
     }
 
     fn trouble(&self) -> Option<Reason> {
@@ -125,7 +168,14 @@ impl Pods for Kubernetes {
     fn make<'s>(&'s self, seat: &'s Seat, term: u64) -> BoxFuture<'s, Result<(), Refusal>> {
         Box::pin(async move {
             SimRuntime::sleep(LATENCY).await;
-            if self.points.reached(POD_CREATED) {
+            match &*seat.pool {
+                SPECIAL => sometimes("a second pool grows"),
+                POOL if seat.index > 0 && lock(&self.pools).iter().any(|pool| pool.name == SPOT) => {
+                    sometimes("a pool grows because another gets no workers");
+                }
+                _ => {}
+            }
+            if (seat.pool == SPOT && self.shortage == Shortage::Quota) || self.points.reached(POD_CREATED) {
                 return Err(Refusal::Later(reason("Forbidden"), None));
             }
             let (mut pods, name) = (lock(&self.pods), format!("{}-{}-{}", seat.pool, seat.generation, seat.index));

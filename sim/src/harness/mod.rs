@@ -54,6 +54,7 @@ pub struct Test {
     paths: Vec<PathBuf>,
     /// The format of its inputs on a cluster; empty: that of the app.
     pub(crate) format: &'static str,
+    pub(crate) encoding: &'static str,
     pub(crate) skip_bad_records: u64,
     pub(crate) reference: Option<Arc<Reference>>,
     seeds: Range<u64>,
@@ -112,8 +113,19 @@ impl fmt::Debug for Failure {
 impl Test {
     /// Tests a [`Dataset`](gristmill_engine::dataset::Dataset), or the [`Entry`] of any app whose output is lines.
     pub fn new(job: impl Into<Entry>) -> Self {
-        let (arguments, inputs, paths, format, skip_bad_records, reference, script) = Default::default();
-        Self { entry: job.into(), arguments, inputs, paths, format, skip_bad_records, reference, seeds: SEEDS, script }
+        let (arguments, inputs, paths, format, encoding, skip_bad_records, reference, script) = Default::default();
+        Self {
+            entry: job.into(),
+            arguments,
+            inputs,
+            paths,
+            format,
+            encoding,
+            skip_bad_records,
+            reference,
+            seeds: SEEDS,
+            script,
+        }
     }
 
     /// Adds flags of the app.

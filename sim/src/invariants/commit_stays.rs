@@ -14,10 +14,8 @@ use crate::store::Change;
 /// A failed or cancelled job must not be published.
 pub(super) fn check(run: &FinishedRun<'_>) -> Vec<Violation> {
     let ledger = run.users.ledger();
-    let success = objects(run.store(), "out/").into_iter().filter(|(name, _)| name.ends_with(SUCCESS));
-    let published = success.filter_map(|(_, bytes)| Some(serde_json::from_slice::<Manifest>(&bytes).ok()?.job));
     let ended = |id: &String| ledger.jobs.get(id).map_or(JobState::Unspecified, |job| job.state);
-    published.filter_map(|id| is_not_both(&id, ended(&id))).collect()
+    super::published(run.store()).filter_map(|id| is_not_both(&id, ended(&id))).collect()
 }
 
 fn is_not_both(published: &str, state: JobState) -> Option<Violation> {

@@ -1,11 +1,9 @@
 //! Invariant 15: Everything that ended jobs held is given back in bounded time: objects, files, mappings, tasks, and the entries
 //! of tables with the memory behind them.
 
-use futures_util::FutureExt as _;
-use gristmill_cluster::store::list_all;
 use gristmill_engine::scratch::Scratch as _;
 
-use super::{FinishedRun, Violation, objects, violation};
+use super::{FinishedRun, Violation, names, violation};
 use crate::cluster::Machine;
 use crate::runtime::{is_alive, tasks_of};
 use crate::timeline::Timeline;
@@ -65,13 +63,11 @@ fn may_stay(machine: &Machine, file: &str) -> bool {
 /// histories, logs, backups, apps, the workers' caches, and what a failed job keeps for a retry may stay.
 fn files(run: &FinishedRun<'_>) -> Vec<String> {
     let root = format!("{}/", gristmill_cluster::control::commit::ROOT);
-    let names = Vec::from_iter(objects(run.store(), &root).into_keys());
+    let (names, others): (Vec<_>, Vec<_>) = names(run.store()).into_iter().partition(|name| name.starts_with(&root));
     let kept = Vec::from_iter(names.iter().filter_map(|name| name.strip_suffix("resumable")));
     let is_left = |name: &&String| is_temporary(name) && !kept.iter().any(|folder| name.starts_with(folder));
-    let all = list_all(run.store(), "").now_or_never().and_then(Result::ok).unwrap_or_default();
-    let is_stray = |name: &String| !["in/", "out/", "kept/", &root].iter().any(|folder| name.starts_with(folder));
     let stored =
-        names.iter().filter(is_left).cloned().chain(all.iter().map(|(name, _)| name.to_string()).filter(is_stray));
+        names.iter().filter(is_left).cloned().chain(others.into_iter().filter(|name| !run.users.may_stay(name)));
     let scratch = run.cluster.workers().filter_map(|machine| Some((machine, machine.scratch()?)));
     let files = scratch.flat_map(|(machine, scratch)| {
         let files = scratch.list("").unwrap_or_default().into_iter().map(|(name, _)| name);

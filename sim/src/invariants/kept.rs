@@ -11,11 +11,12 @@ use gristmill_engine::scratch::Scratch as _;
 use gristmill_proto::internal::v1 as wire;
 
 use super::{Violation, violation};
-use crate::attempts::{AttemptId, Attempts, id};
+use crate::attempts::{AttemptId, id};
 use crate::cluster::{CLUSTER, Cluster};
 use crate::observation::Observation;
 use crate::runtime::now;
 use crate::store::Change;
+use crate::timeline::Timeline;
 
 #[derive(Default)]
 pub(super) struct Watch {
@@ -52,21 +53,21 @@ impl Watch {
     pub(super) fn observe(
         &mut self,
         observation: &Observation,
-        attempts: &Attempts,
+        timeline: &Timeline,
         cluster: &Cluster,
     ) -> Option<Violation> {
         match observation {
             Observation::Poll(poll) => poll.missing.iter().find_map(|missing| {
                 let attempt = missing.attempt?;
-                let of = attempts.assignment(id(attempt))?;
-                self.lacks(cluster, (missing.job, missing.map, attempt), of.incarnation)
+                let of = timeline.attempts.get(&id(attempt))?;
+                self.lacks((cluster, timeline), (missing.job, missing.map, attempt), of.worker)
             }),
             Observation::Answer(_, answer) => {
                 self.dropped.extend(&answer.drop_jobs);
                 self.discarded.extend(answer.discard.iter().map(|attempt| id(*attempt)));
                 let places = answer.segments.iter().flat_map(|of| of.places.iter().map(|place| (of.job, place)));
                 let mut known = places.filter_map(|(job, place)| Some(((job, place.map, place.attempt?), place)));
-                known.find_map(|(of, place)| self.lacks(cluster, of, place.incarnation))
+                known.find_map(|(of, place)| self.lacks((cluster, timeline), of, place.incarnation))
             }
             _ => None,
         }
@@ -75,7 +76,7 @@ impl Watch {
     /// A violation if a finished map's segments are not on this worker, or not in the store if `incarnation` is 0.
     fn lacks(
         &self,
-        cluster: &Cluster,
+        (cluster, timeline): (&Cluster, &Timeline),
         (job, map, attempt): (u64, u32, wire::Attempt),
         incarnation: u64,
     ) -> Option<Violation> {
@@ -83,7 +84,7 @@ impl Watch {
         if may_go || self.histories.contains_key(&job) {
             return None;
         }
-        let (wire::Attempt { term, counter }, at) = (attempt, cluster.workers().find(|w| w.is_intact(incarnation)));
+        let (wire::Attempt { term, counter }, at) = (attempt, timeline.intact(incarnation, cluster));
         let (is_there, place) = match at {
             Some(worker) => {
                 let file = format!("jobs/{job}/map-{map}.{term}-{counter}/segments");

@@ -1,6 +1,7 @@
 //! Invariants that must hold in every run, one file each. They check the answers to users, the objects in the store and
 //! the reports of nodes. Of the internal state of a node they see only a digest, and the sizes of its tables.
 
+mod calls;
 mod causes;
 mod cheap_drain;
 mod claims;
@@ -31,7 +32,7 @@ use futures_util::FutureExt as _;
 use gristmill_cluster::store::{Memory, Name, Store as _, list_all};
 use serde::{Deserialize, Serialize};
 
-pub(crate) use no_loss::NEEDS_UPGRADE;
+pub(crate) use no_loss::{NEEDS_UPGRADE, UNSERVED};
 pub(crate) use no_phantoms::number_of_history;
 pub(crate) use reports::{is_plausible, same};
 
@@ -76,6 +77,7 @@ pub(crate) struct Watches {
     fetchable: fetchable::Watch,
     cheap_drain: cheap_drain::Watch,
     kept: kept::Watch,
+    calls: calls::Watch,
     attempts: Attempts,
     timeline: Timeline,
     pub(crate) assignments: Assignments,
@@ -88,13 +90,14 @@ impl Watches {
         self.assignments.observe(observation, cluster);
         self.found.extend(causes::observe(observation, cluster).or(scheduling::observe(observation, &self.timeline)));
         self.timeline.observe(observation, cluster);
+        self.found.extend(self.calls.observe(observation, &self.timeline, cluster));
         let found = self.attempts.observe(observation);
         let found = found
             .into_iter()
             .chain(self.no_regress.observe(observation))
             .chain(self.fetchable.observe(observation, now()));
         let found = found.chain(self.cheap_drain.observe(observation, &self.attempts, cluster.store.memory()));
-        self.found.extend(found.chain(self.kept.observe(observation, &self.attempts, cluster)));
+        self.found.extend(found.chain(self.kept.observe(observation, &self.timeline, cluster)));
     }
 
     /// Called when all faults are healed.
@@ -111,6 +114,7 @@ impl Watches {
         if !happened {
             return;
         }
+        self.calls.changed(change, store);
         let found =
             self.whole_output.changed(change, store).into_iter().chain(self.commit_stays.changed(change, store));
         self.found.extend(found.chain(self.kept.changed(change)));
@@ -134,6 +138,7 @@ impl Watches {
         self.found.extend(scheduling::check(run, &self.timeline));
         self.found.extend(reports::check(run, &self.timeline));
         self.found.extend(given_back::check(run, &self.timeline));
+        self.found.extend(run.users.lost_file().map(|what| violation(27, what)));
         std::mem::take(&mut self.found)
     }
 }
@@ -174,6 +179,19 @@ fn objects(store: &Memory, prefix: &str) -> BTreeMap<String, Vec<u8>> {
     let names = list_all(store, prefix).now_or_never().and_then(Result::ok).unwrap_or_default();
     let bytes = |name: &Name, len| store.get(name, 0..len).now_or_never().and_then(Result::ok).unwrap_or_default();
     names.into_iter().map(|(name, meta)| (name.as_str().to_string(), bytes(&name, meta.len))).collect()
+}
+
+/// The names of all objects.
+pub(crate) fn names(store: &Memory) -> Vec<String> {
+    let all = list_all(store, "").now_or_never().and_then(Result::ok).unwrap_or_default();
+    all.into_iter().map(|(name, _)| name.to_string()).collect()
+}
+
+/// The jobs whose outputs are visible.
+fn published(store: &Memory) -> impl Iterator<Item = String> {
+    let manifests =
+        names(store).into_iter().filter(|name| name.ends_with(SUCCESS) && whole_output::output_of(name).is_some());
+    manifests.filter_map(|name| Some(serde_json::from_slice::<Manifest>(objects(store, &name).get(&name)?).ok()?.job))
 }
 
 /// Content of an output's `_SUCCESS` object: the job, and the name and length of each part.

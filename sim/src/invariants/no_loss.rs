@@ -13,6 +13,8 @@ use crate::workload::{AcceptedJob, Ledger};
 pub(super) const UNPUBLISHED: &str = "the output cannot be published";
 /// Error text of a job whose input was replaced.
 pub(super) const CHANGED: &str = "has changed since the job was planned";
+/// Error text of a job whose build is gone.
+pub(crate) const UNSERVED: &str = "no worker has offered build old";
 /// Error text of a job that needs a higher feature level.
 pub(crate) const NEEDS_UPGRADE: &str = "once all masters are upgraded";
 
@@ -32,6 +34,7 @@ pub(super) fn check(run: &FinishedRun<'_>) -> Vec<Violation> {
             may_be_taken.then_some(UNPUBLISHED),
             run.users.inputs.have_changed(submission).then_some(CHANGED),
             ledger.is_old.then_some(NEEDS_UPGRADE),
+            (submission.build == "old").then_some(UNSERVED),
             expected[0].excuse,
         ];
         let excused = expected.iter().any(must_fail) || excuses.iter().flatten().any(|text| job.error.contains(text));

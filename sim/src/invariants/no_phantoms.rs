@@ -7,7 +7,7 @@ use gristmill_cluster::control::commit::{ROOT, history};
 use gristmill_proto::internal::v1::HistoryFile;
 use prost::Message as _;
 
-use super::{FinishedRun, Manifest, SUCCESS, Violation, objects, violation};
+use super::{FinishedRun, Violation, objects, published, violation};
 use crate::cluster::CLUSTER;
 
 pub(super) fn check(run: &FinishedRun<'_>) -> Option<Violation> {
@@ -16,15 +16,13 @@ pub(super) fn check(run: &FinishedRun<'_>) -> Option<Violation> {
     if ledger.busy > 0 || !run.users.keys_last() {
         return None;
     }
-    let outputs = objects(run.store(), "out/").into_iter().filter(|(name, _)| name.ends_with(SUCCESS));
-    let published = outputs.filter_map(|(_, bytes)| Some(serde_json::from_slice::<Manifest>(&bytes).ok()?.job));
     // A pass stands for the job that it belongs to.
     let histories = objects(run.store(), &format!("{ROOT}/")).into_iter().filter_map(|(name, bytes)| {
         let (job, status) = (job_of_history(&name)?, HistoryFile::decode(&bytes[..]).ok()?.status?);
         Some(if status.parent.is_empty() { job } else { status.parent })
     });
     let known: BTreeSet<&str> = ledger.jobs.keys().map(String::as_str).collect();
-    let there = published.chain(histories).chain(ledger.listed.keys().cloned());
+    let there = published(run.store()).chain(histories).chain(ledger.listed.keys().cloned());
     judge(there, &known, ledger.unsure)
 }
 

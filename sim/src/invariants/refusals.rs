@@ -33,6 +33,7 @@ fn has_reason(refusal: &Refusal, ledger: &Ledger) -> bool {
         // An attempt whose outcome is unknown may hold the name or use up the quota.
         Code::Limit | Code::Conflict | Code::Output if ledger.unsure > 0 => true,
         Code::Output if refusal.submission.is_obstructed => true,
+        Code::Limit if refusal.why.contains("a minute") => (1..=ledger.submitted(&refusal.user)).contains(&ledger.rate),
         Code::Limit => {
             let mine =
                 ledger.jobs.iter().filter(|(_, accepted)| accepted.user == refusal.user && accepted_then(accepted));

@@ -1,6 +1,7 @@
 //! Invariant 9: No output is visible before its job commits. A folder that is renamed into place is complete from the
 //! first moment. Where objects are copied, `_SUCCESS` appears only after all parts.
 
+use gristmill_cluster::control::commit::ROOT;
 use gristmill_cluster::store::{Memory, Publish, Store as _};
 
 use super::{Manifest, SUCCESS, Violation, objects, violation};
@@ -12,9 +13,8 @@ pub(super) struct Watch;
 
 /// The output folder that an object belongs to.
 pub(super) fn output_of(name: &str) -> Option<&str> {
-    let rest = name.strip_prefix("out/")?;
-    let end = rest.find('/').unwrap_or(rest.len());
-    Some(&name[.."out/".len() + end])
+    let (_, rest) = name.split_once("out/").filter(|_| !name.starts_with(ROOT))?;
+    Some(&name[..name.len() - rest.len() + rest.find('/').unwrap_or(rest.len())])
 }
 
 impl Watch {
@@ -22,7 +22,7 @@ impl Watch {
         let output = output_of(change.name().as_str())?;
         let there = objects(store, &format!("{output}/"));
         let Some(success) = there.get(&format!("{output}/{SUCCESS}")) else {
-            let is_hidden = there.is_empty() || store.publish() == Publish::Copy;
+            let is_hidden = there.is_empty() || store.publish_at(output) == Publish::Copy;
             return (!is_hidden)
                 .then(|| violation(9, format!("output {output} is visible without {SUCCESS} after {change:?}")));
         };

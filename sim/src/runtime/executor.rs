@@ -16,7 +16,7 @@ use openraft_rt::BoxFuture;
 use rand::Rng as _;
 use rand_pcg::Pcg64Mcg;
 
-use super::{NodeId, OUTSIDE};
+use super::{NodeId, OUTSIDE, stopwatch};
 use crate::random::{Stream, below, stream};
 use crate::trace::Trace;
 
@@ -492,7 +492,8 @@ fn step() {
         return;
     };
     let Some(mut work) = work else { return };
-    let polled = catch_unwind(AssertUnwindSafe(|| work.as_mut().poll(&mut Context::from_waker(&waker))));
+    let poll = AssertUnwindSafe(|| work.as_mut().poll(&mut Context::from_waker(&waker)));
+    let polled = stopwatch::charge(here(), || catch_unwind(poll));
     let node = with(|e| std::mem::replace(&mut e.here, OUTSIDE));
     let over = match polled {
         Ok(Poll::Pending) => with(|e| match e.tasks.get_mut(&id) {

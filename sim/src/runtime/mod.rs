@@ -7,8 +7,10 @@
 //! Everything that happens enters the trace: two runs of the same seed have the same hash, on any machine. Messages and
 //! disks are simulated elsewhere.
 
+pub(crate) mod blocking;
 mod executor;
 mod sleep;
+pub(crate) mod stopwatch;
 
 use std::any::Any;
 use std::future::Future;

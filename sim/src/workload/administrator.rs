@@ -3,20 +3,22 @@
 
 use std::time::Duration;
 
-use gristmill_cluster::control::rights::{Principal, Rights, built_in};
-use gristmill_cluster::node::master::{Code, MasterNode};
+use gristmill_cluster::control::rights::{Rights, built_in};
+use gristmill_cluster::node::master::Code;
 use gristmill_proto::v1 as api;
 use openraft_rt::AsyncRuntime as _;
 
 use super::access::Revoked;
-use super::session::{Failed, MasterCall, ask};
+use super::expect::{As, Checked, expect_same};
+use super::requests::Request;
+use super::session::Failed;
 use super::{User, Users, password_of, user_name};
 use crate::causes::Cause;
 use crate::cluster::FIRST_PASSWORD;
 use crate::marks::sometimes;
 use crate::random::{Stream, stream};
 use crate::runtime::{SimRuntime, now, record};
-use crate::world::World;
+use crate::store::UNREACHABLE;
 
 /// The first user, which masters create in a new cluster.
 pub(super) const NAME: &str = "admin";
@@ -26,6 +28,8 @@ const FIRST: Duration = Duration::from_millis(700);
 const ROLE: &str = "miller";
 /// Rights of this role. It may read and write any data.
 const RIGHTS: [&str; 5] = ["jobs.submit", "jobs.read", "jobs.cancel", "data.read.any", "data.write.any"];
+/// Its rights in a run whose inputs are shared or attached.
+const CONFINED: [&str; 5] = ["jobs.submit", "jobs.read", "jobs.cancel", "data.read", "data.write"];
 /// Rights of the role while it is restricted. Users must still see their jobs, or they would consider them lost.
 const LESS: [&str; 1] = ["jobs.read"];
 /// The role of demoted users. It may see jobs too.
@@ -79,6 +83,14 @@ impl Administrator {
         SimRuntime::sleep(FIRST).await;
         self.take_over().await;
         self.restore().await;
+        if self.me.users.has_programs() && self.me.roll(2) == 0 {
+            // The files of this user come before those of the others, and cannot be listed.
+            self.add(UNREACHABLE).await;
+        }
+    }
+
+    fn rights(&self) -> &'static [&'static str] {
+        if self.me.users.workload.root.is_empty() { &RIGHTS } else { &CONFINED }
     }
 
     /// Changes the first user's initial password, because the operator knows it.
@@ -89,7 +101,7 @@ impl Administrator {
         while self.me.pass().await.must_change {
             let (old_password, new_password) = (FIRST_PASSWORD.into(), new.clone());
             let request = api::ChangePasswordRequest { old_password, new_password };
-            match ask!(self.me, [request], |master, who| master.change_password(&who, request).await) {
+            match self.me.call(request).await {
                 Ok(_) => self.me.password.clone_from(&new),
                 Err(_) => self.me.pause(TROUBLE).await,
             }
@@ -101,7 +113,7 @@ impl Administrator {
 
     /// Restores the role and all users.
     async fn restore(&mut self) {
-        let mut is_sure = self.put_role(&RIGHTS).await;
+        let mut is_sure = self.put_role(self.rights()).await;
         for name in self.names.clone() {
             is_sure &= self.add(&name).await;
             is_sure &= self.change(&name, Some(ROLE), Some(false)).await;
@@ -121,7 +133,7 @@ impl Administrator {
             3 => self.lessen(until).await,
             4 => self.end_session(&name).await,
             5 => self.withdraw_keys().await,
-            _ => self.rotate_keys().await,
+            _ => return drop(self.rotate_keys().await),
         };
         self.lingers |= !is_sure;
     }
@@ -159,12 +171,7 @@ impl Administrator {
     async fn remove(&mut self, name: &str, until: Duration) -> bool {
         let begun = self.shuts_out(name);
         self.me.users.cluster.causes.add(Cause::Removal);
-        let user = name.to_string();
-        let removes = move |master: MasterNode<World>, who: Principal| {
-            let user = user.clone();
-            async move { master.remove_user(&who, user).await }
-        };
-        self.until_done(Some(Code::NotFound), removes).await;
+        self.until_done(Some(Code::NotFound), api::RemoveUserRequest { name: name.into() }).await;
         record(format!("{name} is removed"));
         self.me.expect_audit("Users/Remove", name);
         self.is_away(name, begun, until).await;
@@ -199,25 +206,23 @@ impl Administrator {
         self.names.iter().for_each(|name| self.record_revocation(Some(name), Revoked::RightsBut(left), begun));
         self.wait(until).await;
         self.names.iter().for_each(|name| self.me.users.ledger().record_restored(name));
-        let is_sure = self.put_role(&RIGHTS).await;
+        let is_sure = self.put_role(self.rights()).await;
         record(format!("role {ROLE} has all its rights again"));
         is_sure
     }
 
     /// Ends a user's newest session.
     async fn end_session(&mut self, name: &str) -> bool {
-        let user = name.to_string();
-        let newest = ask!(self.me, [user], |master, who| master.sessions(&who, &user).await)
+        let newest = self
+            .me
+            .call(api::SessionsRequest { user: name.into() })
+            .await
             .ok()
             .and_then(|mut listed| listed.sessions.pop());
         let Some(id) = newest.map(|session| session.id) else { return true };
         let Ok(number) = u64::from_str_radix(&id, 16) else { return true };
         let begun = now();
-        let ends = move |master: MasterNode<World>, who: Principal| {
-            let id = id.clone();
-            async move { master.end_session(&who, &id).await }
-        };
-        self.until_done(Some(Code::NotFound), ends).await;
+        self.until_done(Some(Code::NotFound), api::EndSessionRequest { session: id }).await;
         record(format!("a session of {name} is ended"));
         self.record_revocation(Some(name), Revoked::Session(number), begun);
         true
@@ -226,8 +231,8 @@ impl Administrator {
     /// Revokes all keys, so that all existing tokens are rejected.
     async fn withdraw_keys(&mut self) -> bool {
         let begun = now();
-        let rotates = |master: MasterNode<World>, who: Principal| async move { master.rotate_keys(&who, true).await };
-        self.until_done(None, rotates).await;
+        self.me.users.cluster.causes.add(Cause::Keys);
+        self.until_done(None, api::RotateKeysRequest { at_once: true }).await;
         sometimes("all signing keys are revoked");
         record("all signing keys are revoked");
         self.record_revocation(None, Revoked::Keys, begun);
@@ -235,52 +240,44 @@ impl Administrator {
     }
 
     /// Adds a new signing key. It does not matter if this fails, because there may be too many keys.
-    async fn rotate_keys(&mut self) -> bool {
-        if let Ok((new, keys)) =
-            ask!(self.me, [], |master, who| Ok((master.rotate_keys(&who, false).await?.kid, master.keys().await?.keys)))
-        {
-            record("a new key signs tokens");
-            self.me.expect_audit("Users/RotateKeys", &new);
-            let signing = keys.iter().filter(|key| key.expires_ms == 0).count();
-            let _ =
-                self.me.expect(signing == 1 && keys.iter().all(|key| key.created_ms > 0), "not one key signs", keys);
+    async fn rotate_keys(&mut self) -> Checked {
+        let new = self.me.call(api::RotateKeysRequest { at_once: false }).await?.kid;
+        record("a new key signs tokens");
+        self.me.expect_audit("Users/RotateKeys", &new);
+        let keys = self.me.granted(&As::Me, api::KeysRequest {}).await?.keys;
+        let signing =
+            Vec::from_iter(keys.iter().filter(|key| key.expires_ms == 0 && key.created_ms > 0).map(|key| &key.kid));
+        expect_same!(self.me, signing.len(), 1);
+        let public = self.me.granted(&As::Me, api::JwksRequest {}).await?.keys;
+        if self.me.is_undisturbed() && !self.me.users.cluster.causes.any(&[Cause::Clock]) {
+            expect_same!(self.me, (signing, keys.len() > 1, public.len()), (vec![&new], true, keys.len()));
         }
-        true
+        Ok(())
     }
 
     async fn put_role(&mut self, rights: &[&str]) -> bool {
         let rights = rights.iter().copied().map(String::from).collect();
         let role = api::Role { name: ROLE.into(), rights, built_in: false };
-        let puts = move |master: MasterNode<World>, who: Principal| {
-            let role = role.clone();
-            async move { master.put_role(&who, role).await }
-        };
-        self.until_done(None, puts).await
+        self.until_done(None, role).await
     }
 
     async fn add(&mut self, name: &str) -> bool {
         let (name, password) = (name.to_string(), password_of(name));
         let (keep_password, jobs) = (true, self.me.users.ledger().quota as u32);
-        let cores = self.me.users.ledger().cores;
-        let quota = (jobs + cores > 0).then(|| api::Quota { jobs, cores, ..Default::default() });
+        let cores = self.me.users.cluster.cores;
+        let submissions_a_minute = self.me.users.ledger().rate as u32;
+        let quota = Some(api::Quota { jobs, cores, submissions_a_minute, stored_bytes: 0 })
+            .filter(|quota| *quota != Default::default());
         let role = ROLE.into();
         let request = api::AddUserRequest { name, role, password, keep_password, quota, ..Default::default() };
-        let adds = move |master: MasterNode<World>, who: Principal| {
-            let request = request.clone();
-            async move { master.add_user(&who, request).await }
-        };
-        self.until_done(Some(Code::Conflict), adds).await
+        self.until_done(Some(Code::Conflict), request).await
     }
 
     /// Changes a user. The user may be missing, because an earlier request to remove it may take effect late.
     async fn change(&mut self, name: &str, role: Option<&str>, disabled: Option<bool>) -> bool {
         let (name, role) = (name.to_string(), role.map(String::from));
         let request = api::ChangeUserRequest { name, role, disabled, ..Default::default() };
-        let changes = move |master: MasterNode<World>, who: Principal| {
-            let request = request.clone();
-            async move { master.change_user(&who, request).await }
-        };
-        self.until_done(Some(Code::NotFound), changes).await
+        self.until_done(Some(Code::NotFound), request).await
     }
 
     fn record_revocation(&self, user: Option<&str>, revoked: Revoked, begun: Duration) {
@@ -295,10 +292,10 @@ impl Administrator {
 
     /// Repeats a request until it succeeds, or fails with `done`, which means that an earlier attempt succeeded.
     /// Returns whether the outcome of every attempt is known.
-    async fn until_done<A: Send + 'static>(&mut self, done: Option<Code>, what: impl MasterCall<A>) -> bool {
+    async fn until_done(&mut self, done: Option<Code>, request: impl Request) -> bool {
         let mut is_sure = true;
         loop {
-            match self.me.ask(what.clone()).await {
+            match self.me.call(request.clone()).await {
                 Ok(_) => return is_sure,
                 Err(Failed::Never(code, _)) if Some(code) == done => return is_sure,
                 Err(Failed::Never(code, why)) => record(format!("a request of {NAME} is rejected ({code:?}): {why}")),

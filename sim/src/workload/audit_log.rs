@@ -1,10 +1,9 @@
 //! The audit log must have an event for each change that a master has acknowledged, and for each failed login (invariant 22).
 
-use gristmill_cluster::node::master::{ApiError, MasterNode};
 use gristmill_proto::v1 as api;
 
 use super::{User, Users};
-use crate::world::World;
+use crate::causes::OF_THE_LEADER;
 
 /// An event that the audit log must have.
 #[derive(Debug)]
@@ -14,23 +13,18 @@ pub(super) struct Audited {
     action: &'static str,
     /// A part of the event's target.
     target: String,
+    is_refusal: bool,
 }
 
 impl User {
     pub(super) fn expect_audit(&self, action: &'static str, target: &str) {
         let user = if action == "Access/Login" { String::new() } else { self.name.clone() };
-        self.users.ledger().audited.push(Audited { user, action, target: target.into() });
+        self.users.ledger().audited.push(Audited { user, action, target: target.into(), is_refusal: false });
     }
-}
 
-/// Reads all pages of the audit log.
-pub(super) async fn read(master: &MasterNode<World>) -> Result<Vec<api::AuditEvent>, ApiError> {
-    let mut all = Vec::<api::AuditEvent>::new();
-    loop {
-        match master.audit(all.last().map_or(0, |last| last.id + 1)).await? {
-            more if more.is_empty() => return Ok(all),
-            more => all.extend(more),
-        }
+    /// For a call that somebody else has made, and that was rejected.
+    pub(super) fn expect_audited_refusal(&self, action: &'static str, user: &str) {
+        self.users.ledger().audited.push(Audited { user: user.into(), action, target: user.into(), is_refusal: true });
     }
 }
 
@@ -45,7 +39,10 @@ impl Users {
         let has = |wanted: &&Audited| {
             let is_it =
                 |event: &&api::AuditEvent| event.action == wanted.action && event.target.contains(&wanted.target);
-            events.iter().filter(is_it).any(|event| wanted.user.is_empty() || event.user == wanted.user)
+            let mut found = events.iter().filter(is_it).filter(|event| !wanted.is_refusal || !event.refused.is_empty());
+            // Refusals wait in a master's memory for a moment.
+            let may_be_lost = wanted.is_refusal && self.cluster.causes.any(&OF_THE_LEADER);
+            may_be_lost || found.any(|event| wanted.user.is_empty() || event.user == wanted.user)
         };
         self.ledger()
             .audited

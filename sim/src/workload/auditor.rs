@@ -1,30 +1,26 @@
-//! The auditor makes the calls that users and the administrator do not: it reads histories, logs and the audit log, takes
-//! backups, and manages guests, tokens, workers and pools. A call may fail. A wrong answer breaks invariant 22.
+//! The auditor makes the calls that users and the administrator do not. It reads histories, logs and the audit log, and takes
+//! backups. `guests`, `workers`, `nonsense` and `trespass` have its other actions. A call may fail. A wrong answer breaks invariant 22.
 
 use std::sync::Arc;
 use std::time::Duration;
 
+use futures_util::FutureExt as _;
 use gristmill_cluster::control::limits::LEVEL;
 use gristmill_cluster::node::backup;
 use gristmill_cluster::node::master::Code;
 use gristmill_engine::scratch::Memory;
 use gristmill_proto::v1::{self as api, JobState, job_event::Kind};
-use openraft_rt::AsyncRuntime as _;
 
-use super::probes::Checked;
-use super::session::{Failed, ask};
-use super::{User, Users, administrator, audit_log};
-use crate::causes::{Cause, OF_THE_LEADER};
-use crate::cluster::POOL;
-use crate::invariants::NEEDS_UPGRADE;
+use super::expect::{As::Me, Checked, expect_same};
+use super::{User, Users, administrator};
+use crate::causes::{Cause, OF_NODES};
+use crate::cluster::CLUSTER;
 use crate::marks::sometimes;
 use crate::random::{Stream, stream};
-use crate::runtime::{SimRuntime, now};
+use crate::runtime::now;
 
 /// Longest pause between two actions, in milliseconds.
-const MAX_PAUSE_MS: u64 = 600;
-/// Time after which no master accepts a token that was ended, with a margin for the drift of clocks.
-const TOKENS_END: Duration = Duration::from_millis(1_500);
+const MAX_PAUSE_MS: u64 = 800;
 
 struct Auditor {
     me: User,
@@ -32,35 +28,27 @@ struct Auditor {
     audit: Vec<api::AuditEvent>,
     /// The feature level as it was last read.
     level: u32,
-    /// Number of the current action.
-    round: u64,
 }
 
 /// Acts until the time `until`.
 pub(super) async fn work(users: Users, until: Duration) {
     users.opened().await;
     let me = User::new(&users, administrator::NAME.into(), stream(users.seed, Stream::Auditor, 0));
-    let mut auditor = Auditor { me, audit: Vec::new(), level: 1, round: 0 };
-    while now() < until {
-        auditor.round += 1;
-        let action = auditor.me.roll(17);
-        let done = match action {
-            0 | 1 => auditor.read_job().await,
-            2 => auditor.read_cluster().await,
-            3 => auditor.read_audit().await,
-            4 => auditor.host_guest().await,
-            5 => auditor.use_token().await,
-            6 => auditor.back_up().await,
-            7..=9 => auditor.manage_workers().await,
-            _ => auditor.me.send_nonsense(format!("nonsense{}", auditor.round)).await,
+    let mut auditor = Auditor { me, audit: Vec::new(), level: 1 };
+    for round in (0..).take_while(|_| now() < until) {
+        // An action that has failed may take effect late, so each has names of its own.
+        let name = &format!("guest-{round}");
+        let action = match auditor.me.roll(20) {
+            0..3 => auditor.read_job().boxed(),
+            3 => auditor.read_cluster().boxed(),
+            4 => auditor.read_audit().boxed(),
+            5 | 6 => auditor.back_up(name).boxed(),
+            7..10 => auditor.me.host_guest(name).boxed(),
+            10..14 => auditor.me.manage_workers().boxed(),
+            14 => auditor.me.trespass(name).boxed(),
+            _ => auditor.me.send_nonsense(name).boxed(),
         };
-        // A session may end in the middle of an action, and an old cluster lacks some calls.
-        if let Err(Failed::Never(code, why)) = done
-            && code != Code::Unauthenticated
-            && !why.contains(NEEDS_UPGRADE)
-        {
-            let _ = auditor.me.expect(false, &format!("action {action} of the auditor is rejected"), (code, why));
-        }
+        let _ = action.await;
         auditor.me.pause(MAX_PAUSE_MS).await;
     }
 }
@@ -89,201 +77,81 @@ impl Auditor {
         let Some((job, state)) = known.get(self.me.roll(known.len().max(1) as u64) as usize).cloned() else {
             return Ok(());
         };
-        let events = ask!(self.me, [job], |master, who| master.events(&who, &job, 0).await)?;
+        let status = self.me.granted(&Me, api::GetJobRequest { job: job.clone() }).await?;
+        let events = self.me.granted(&Me, api::HistoryRequest { job: job.clone(), from_ms: 0 }).await?;
         let has = |kind| events.iter().any(|event| event.kind() == kind);
         let is_whole = has(Kind::Submitted) && (state != JobState::Completed || has(Kind::Completed));
         self.me.expect(is_whole, &format!("job {job} lacks events"), &events)?;
-        let task = ["", "map 0"][self.me.roll(2) as usize];
-        let lines = ask!(self.me, [job], |master, _| master.logs(&job, task)?.next().await)?;
-        self.me.expect(lines.iter().all(|line| line.task.contains(task)), "the log of map 0 has other lines", &lines)
+        let task = self.me.choose(&["", "map 0", "reduce 0", "survey"]);
+        let lines = self
+            .me
+            .granted(&Me, api::LogsRequest { job: job.clone(), task: task.into(), follow: false })
+            .await?
+            .concat();
+        self.me.expect(
+            lines.iter().all(|line| line.task.contains(task)),
+            "the log of one task has other lines",
+            &lines,
+        )?;
+        let needed = self.me.ask(|master, _| async move { master.app_files().await }).await?;
+        // A number alone is a short id.
+        let later = self.me.granted(&Me, api::GetJobRequest { job: job.rsplit('-').take(1).collect() }).await?;
+        if later == status && status.state() < JobState::Completed && self.me.is_undisturbed() {
+            let runs = status.steps.is_empty() && status.maps.is_some_and(|maps| maps.running > 0);
+            // The attempt of a lost worker is missing until the log has its end.
+            let may_lack = !runs || self.me.users.cluster.causes.any(&OF_NODES);
+            self.me.expect(may_lack || has(Kind::Given), "a history lacks the attempts that run", &events)?;
+            let mut files = status.spec.iter().flat_map(|spec| &spec.app).flat_map(|app| &app.files);
+            self.me.expect(files.all(|file| needed.contains(&file.digest)), "a job's files are not kept", job)?;
+        }
+        Ok(())
     }
 
     async fn read_cluster(&mut self) -> Checked {
-        let (status, workers) = ask!(self.me, [], |master, _| {
-            let _ = (master.metrics(), master.app_files().await?);
-            Ok((master.status().await?, master.workers().await?.workers))
-        })?;
+        let status = self.me.granted(&Me, api::StatusRequest {}).await?;
         let before = std::mem::replace(&mut self.level, status.feature_level);
-        self.me.expect((before..=LEVEL).contains(&self.level), "the feature level has fallen", &status)?;
-        let exists =
-            |worker: &api::Worker| self.me.users.cluster.workers().any(|machine| machine.address == worker.name);
-        self.me.expect(workers.iter().all(exists), "a worker is listed that never ran", &workers)
+        self.me.expect((before..=LEVEL).contains(&self.level), "the feature level has fallen", &status)
     }
 
+    /// Reads the audit log from its beginning, or from a known event on.
     async fn read_audit(&mut self) -> Checked {
-        let all = ask!(self.me, [], |master, _| audit_log::read(&master).await)?;
-        let before = std::mem::replace(&mut self.audit, all);
-        let has_grown = self.audit.is_sorted_by(|a, b| a.id < b.id) && self.audit.starts_with(&before);
-        self.me.expect(has_grown, "the audit log has lost or changed events", (&before, &self.audit))
+        let known = self.audit.split_off(self.me.roll(2) as usize * self.audit.len() / 2);
+        let from = self.audit.last().map_or(0, |last| last.id + 1);
+        let all = self.me.granted(&Me, api::AuditRequest { from, ..Default::default() }).await?;
+        self.audit.extend_from_slice(&all);
+        let has_grown = self.audit.is_sorted_by(|a, b| a.id < b.id) && all.starts_with(&known);
+        self.me.expect(has_grown, "the audit log has lost or changed events", (known, all))
     }
 
-    /// Lets a guest register, gives it a new password and a new role, and removes both.
-    async fn host_guest(&mut self) -> Checked {
-        let name = format!("guest-{}", self.round);
-        let listed = ask!(self.me, [name], |master, who| {
-            master.set_policy(&who, api::AccessPolicy { registration: true }).await?;
-            master
-                .register_user(
-                    &name,
-                    api::RegisterRequest { user: name.clone(), password: format!("key of {name} itself") },
-                )
-                .await?;
-            master.reset_password(&who, api::ResetPasswordRequest { name: name.clone(), ..Default::default() }).await?;
-            master
-                .put_role(&who, api::Role { name: name.clone(), rights: vec!["jobs.read".into()], built_in: false })
-                .await?;
-            let (role, prefix) = (Some(name.clone()), Some(format!("{name}/")));
-            let quota = Some(api::Quota { jobs: 1, cores: 1, ..Default::default() });
-            master
-                .change_user(&who, api::ChangeUserRequest { name, role, prefix, quota, ..Default::default() })
-                .await?;
-            Ok((master.users(&api::ListUsersRequest::default()).await?.users, master.policy().await?))
-        })?;
-        let is_complete =
-            |user: &api::User| user.must_change && user.created_ms > 0 && user.prefix == format!("{name}/");
-        let is_listed = listed.0.iter().any(|user| user.name == name && user.role == name && is_complete(user))
-            && listed.1.registration;
-        self.me.expect(is_listed, &format!("{name} is not listed"), &listed)?;
-        self.me.expect_audit("Users/ResetPassword", &name);
-        self.me.expect_audit("Users/Change", &format!("prefix=\"{name}/\" jobs=1 cores=1"));
-        self.me.expect_audit("Users/SetPolicy", "registration=true");
-        self.guess_password(&name).await?;
-        self.use_account(&name).await?;
-        let (in_use, roles) = ask!(self.me, [name], |master, who| {
-            let in_use = master.remove_role(&who, name.clone()).await;
-            master.remove_user(&who, name.clone()).await?;
-            master.remove_role(&who, name).await?;
-            Ok((in_use, master.roles().await?.roles))
-        })?;
-        self.me.expect(in_use.is_err(), "a role was removed while a user had it", &name)?;
-        self.me.expect(roles.iter().all(|role| role.name != name), "a removed role is listed", &roles)
-    }
-
-    /// Logs in with the password that a guest had before it was reset.
-    async fn guess_password(&mut self, name: &str) -> Checked {
-        let request =
-            api::LoginRequest { user: name.into(), password: format!("key of {name} itself"), label: String::new() };
-        let is_accepted =
-            ask!(self.me, [request], |master, _| Ok(master.login(&request.user.clone(), request).await.is_ok()))?;
-        self.me.expect(!is_accepted, "an old password is accepted", name)
-    }
-
-    /// Binds a user to a service account, and disables it.
-    async fn use_account(&mut self, name: &str) -> Checked {
-        let (name, account) = (name.to_string(), format!("guests-1/{name}.a"));
-        let (guest, afterwards) = ask!(self.me, [name, account], |master, who| {
-            let service_account = Some(account.clone());
-            master
-                .change_user(&who, api::ChangeUserRequest { name: name.clone(), service_account, ..Default::default() })
-                .await?;
-            let guest = master.authenticate_account_anew(&account).await?;
-            master.is_still_here(&who).await?;
-            master
-                .change_user(&who, api::ChangeUserRequest { name, disabled: Some(true), ..Default::default() })
-                .await?;
-            let is_accepted =
-                master.authenticate_account_anew(&account).await.is_ok() || master.is_still_here(&guest).await.is_ok();
-            Ok((guest.name, is_accepted))
-        })?;
-        self.me.expect(
-            *guest == name && !afterwards,
-            "a service account has the wrong user, or outlives it",
-            (guest, afterwards),
-        )
-    }
-
-    async fn use_token(&mut self) -> Checked {
-        let role = ["", "reader"][self.me.roll(2) as usize];
-        let (made, me, keys) = ask!(self.me, [], |master, who| {
-            let wanted = api::CreateTokenRequest { role: role.into(), label: "audit".into(), ..Default::default() };
-            Ok((master.create_token(&who, wanted).await?, master.who_am_i(&who), master.jwks().keys))
-        })?;
-        self.me.expect_audit("Users/CreateToken", &me.user);
-        self.me.expect(!keys.is_empty() && me.user == self.me.name, "the auditor is somebody else", (&me, keys))?;
-        let (request, session) = (api::ValidateRequest { token: made.token }, made.session);
-        let (valid, sessions, may_breed) = ask!(self.me, [request], |master, who| {
-            let as_token = master.authenticate(&request.token).await?;
-            let may_breed = master.create_token(&as_token, api::CreateTokenRequest::default()).await.is_ok();
-            Ok((master.validate(request).await?, master.sessions(&who, "").await?.sessions, may_breed))
-        })?;
-        let has_role = valid.role == if role.is_empty() { &me.role } else { role } && !valid.rights.is_empty();
-        let is_listed = |one: &api::Session| {
-            (&one.id, one.token, &*one.label, &*one.role, one.expires_ms)
-                == (&session, true, "audit", role, made.expires_ms)
+    async fn back_up(&mut self, name: &str) -> Checked {
+        let (name, keep) = if self.me.roll(3) == 0 { (name, 0) } else { ("", 2) };
+        let request = api::BackupRequest { name: name.into(), keep };
+        let before = self.me.granted(&Me, api::BackupsRequest {}).await?.backups;
+        let taken = match self.me.attempt(&Me, request.clone()).await? {
+            // An earlier attempt has taken the name, although the store did not answer it.
+            Err((Code::Conflict, _)) if self.me.users.cluster.causes.any(&[Cause::Store]) => return Ok(()),
+            taken => taken.map_err(|refusal| self.me.unexpected("a backup", &request, refusal))?,
         };
-        let is_right = valid.user == me.user && has_role && valid.expires_ms > 0 && sessions.iter().any(is_listed);
-        self.me.expect(
-            !may_breed && (is_right || !valid.active),
-            "a token is not as it was made",
-            (&valid, &sessions),
-        )?;
-        ask!(self.me, [session], |master, who| master.end_session(&who, &session).await)?;
-        SimRuntime::sleep(TOKENS_END).await;
-        let valid = ask!(self.me, [request], |master, _| master.validate(request).await)?;
-        self.me.expect(!valid.active, "a token is valid after its end", &valid)
-    }
-
-    async fn back_up(&mut self) -> Checked {
-        let request = api::BackupRequest { keep: 2, ..Default::default() };
-        let (taken, listed) = ask!(self.me, [request], |master, who| Ok((
-            master.backup(&who, request).await?,
-            master.backups().await?.backups
-        )))?;
         self.me.users.ledger().has_backup = true;
         let is_described = taken.applied > 0 && taken.bytes > 0 && taken.time_ms > 0 && taken.feature_level > 0;
-        let has_kept_two =
-            listed.len() <= 2 || self.me.users.cluster.causes.any(&[Cause::Store, Cause::Master, Cause::Silence]);
-        self.me.expect(
-            listed.contains(&taken) && is_described && has_kept_two,
-            "the backups are listed wrongly",
-            (taken, listed),
-        )
-    }
-
-    /// Drains a worker, or changes the pool.
-    async fn manage_workers(&mut self) -> Checked {
-        let (worker, choice) = (format!("w{}", 1 + self.me.roll(8)), self.me.roll(4));
-        let pools = match ask!(self.me, [], |master, _| master.pools().await) {
-            Err(Failed::Never(Code::State, _)) if choice == 0 => {
-                let cluster = &self.me.users.cluster;
-                cluster.causes.add(Cause::Drain);
-                cluster
-                    .workers()
-                    .filter(|one| one.address == worker)
-                    .for_each(|one| cluster.causes.allow_exit(one.node));
-                let drained = ask!(self.me, [worker], |master, who| master.drain(&who, &worker).await);
-                return if matches!(drained, Err(Failed::Never(Code::NotFound, _))) { Ok(()) } else { drained };
-            }
-            Err(Failed::Never(Code::State, _)) => return Ok(()),
-            pools => pools?,
+        let is_named =
+            taken.name.ends_with(name) && taken.cluster == format!("{CLUSTER:016x}") && !taken.version.is_empty();
+        self.me.expect(is_described && is_named, "a backup is described wrongly", &taken)?;
+        let listed = self.me.granted(&Me, api::BackupsRequest {}).await?.backups;
+        let counts = |all: &[api::BackupInfo]| {
+            let named = all.iter().filter(|one| one.name.contains("guest")).count();
+            (named, all.len() - named)
         };
-        let causes = self.me.users.cluster.causes.clone();
-        causes.add(Cause::Drain);
-        let set = api::SetPoolRequest { name: POOL.into(), reset: true, ..Default::default() };
-        let pool = ask!(self.me, [worker, set], |master, who| match choice {
-            0 => {
-                let pool = master.set_pool(&who, set).await?.name;
-                master.add_workers(&who, &api::AddWorkersRequest { pool, count: 1 }).await
-            }
-            1 => master.remove_worker(&who, &worker).await,
-            2 => master.set_pool(&who, api::SetPoolRequest { max: Some(1), idle_ms: Some(100), ..set }).await,
-            _ => master.set_pool(&who, set).await,
-        });
-        let pool = match pool {
-            // The worker may be gone, and a new leader knows no pools at first.
-            Err(Failed::Never(Code::NotFound | Code::State, _))
-                if choice == 1 || pools.is_empty() || causes.any(&OF_THE_LEADER) =>
-            {
-                return Ok(());
-            }
-            pool => pool?,
-        };
-        self.me.expect(choice == 1 || pool.set == (choice != 3), "a pool hides whether it was set", &pool)?;
-        self.me.expect(choice != 0 || (1..=pool.max).contains(&pool.min), "a pool lacks its added worker", &pool)?;
-        self.me.expect(
-            choice != 2 || (pool.max, pool.idle_ms) == (1, 100),
-            "a pool lacks its new limit",
-            (pools, &pool),
-        )
+        // A list may be as short as this.
+        if listed.len() < 8 && self.me.is_undisturbed() && !self.me.users.cluster.causes.any(&[Cause::Store]) {
+            let (named, timed) = counts(&before);
+            expect_same!(
+                self.me,
+                counts(&listed),
+                if keep == 0 { (named + 1, timed) } else { (named, 2.min(timed + 1)) }
+            );
+            self.me.expect(listed.contains(&taken), "a backup is not listed", (taken, listed))?;
+        }
+        if keep == 0 { self.me.refused(&Me, Code::Conflict, request).await } else { Ok(()) }
     }
 }

@@ -6,7 +6,7 @@ use std::time::Duration;
 use gristmill_cluster::node::master::{ApiError, MasterNode};
 use gristmill_proto::v1 as api;
 
-use super::{Users, audit_log};
+use super::{Users, requests};
 use crate::cluster::Cluster;
 use crate::invariants::same;
 use crate::runtime::is_alive;
@@ -18,7 +18,7 @@ const PATIENCE: Duration = Duration::from_secs(30);
 struct Census {
     status: api::ClusterStatus,
     workers: Vec<api::Worker>,
-    pool: Option<api::Pool>,
+    pools: Vec<api::Pool>,
     audit: Vec<api::AuditEvent>,
 }
 
@@ -28,9 +28,9 @@ impl Users {
         let Some(leader) = self.cluster.leader() else { return false };
         let answer = self.cluster.network.ask(leader, PATIENCE, |master: MasterNode<World>| async move {
             let (status, workers) = (master.status().await?, master.workers().await?.workers);
-            let pool = master.pools().await.ok().and_then(|mut pools| pools.pop());
-            let audit = audit_log::read(&master).await?;
-            Ok::<_, ApiError>((Census { status, workers, pool, audit }, master.metrics().map(|(metrics, _)| metrics)))
+            let pools = master.pools().await.unwrap_or_default();
+            let audit = requests::audit(&master, 0).await?;
+            Ok::<_, ApiError>((Census { status, workers, pools, audit }, master.metrics().map(|(metrics, _)| metrics)))
         });
         let answer = answer.await;
         let wrong = (|| {
@@ -49,8 +49,9 @@ impl Users {
 
 impl Census {
     fn is_right(&self, cluster: &Cluster, leader: &str) -> Result<(), String> {
-        let Self { status, workers, pool, .. } = self;
-        let alive = Vec::from_iter(cluster.workers().filter(|machine| is_alive(machine.node)));
+        let Self { status, workers, pools, .. } = self;
+        let mut alive = Vec::from_iter(cluster.workers().filter(|machine| is_alive(machine.node)));
+        alive.sort_by_key(|machine| &machine.address);
         same!((status.queued_jobs, status.running_jobs, status.busy_slots), (0, 0, 0));
         same!((status.workers as usize, status.slots), (alive.len(), alive.len() as u32 * cluster.slots));
         same!(status.feature_level, gristmill_cluster::control::limits::LEVEL);
@@ -65,13 +66,22 @@ impl Census {
         for (worker, machine) in workers.iter().zip(&alive) {
             same!((&worker.name, &worker.address), (&machine.address, &machine.address));
             same!((worker.slots, worker.busy_slots, worker.apps.is_empty()), (cluster.slots, 0, false));
+            same!(
+                cluster.worker(machine.node).map(|own| (own.load(), own.is_idle())),
+                Some(((0, cluster.slots), true))
+            );
             same!(worker.capabilities, cluster.capabilities(machine.node));
             same!(worker.state != "draining" && worker.silent_ms < 2_000, true);
         }
-        if let Some(pool) = pool {
+        let Some(kubernetes) = &cluster.kubernetes else { return Ok(()) };
+        same!(pools.iter().map(|pool| pool.ready as usize).sum::<usize>(), alive.len());
+        for pool in pools {
+            let own =
+                Vec::from_iter(cluster.workers().filter(|machine| kubernetes.pool_of(machine.node).name == pool.name));
+            same!(Some(pool.capabilities.clone()), own.first().map(|machine| cluster.capabilities(machine.node)));
             // Idle workers leave, down to the minimum. The auditor may have raised that above the number of machines.
-            let placed = pool.min.min(cluster.workers().count() as u32);
-            same!((pool.ready as usize, pool.pending > pool.min - placed, pool.draining), (alive.len(), false, 0));
+            let placed = pool.min.min(own.len() as u32);
+            same!((pool.pending > pool.min - placed, pool.draining), (false, 0));
             same!((pool.ready, pool.wanted, pool.slots), (placed, pool.min, cluster.slots));
         }
         Ok(())

@@ -31,6 +31,8 @@ type Key = (usize, usize, usize);
 
 /// All versions of the inputs.
 pub(crate) struct Inputs {
+    /// See [`Workload::root`].
+    root: &'static str,
     versions: Mutex<Vec<Version>>,
     /// Cached results, because several invariants need the same ones.
     expected: Mutex<BTreeMap<Key, Arc<Expected>>>,
@@ -40,13 +42,17 @@ impl Inputs {
     pub(super) fn new(workload: &Workload) -> Self {
         let files = workload.tests().flat_map(Test::files).collect();
         let first = Version { since: Duration::ZERO, files, has_replaced: false };
-        Self { versions: vec![first].into(), expected: Mutex::default() }
+        Self { root: workload.root, versions: vec![first].into(), expected: Mutex::default() }
     }
 
     /// Puts the first version into an empty store.
     pub(crate) async fn put(&self, store: &Memory) {
         let files = lock(&self.versions)[0].files.clone();
-        for (name, content) in files.into_iter().chain([(code_name(), Arc::new(CODE.into()))]) {
+        for (name, content) in files
+            .into_iter()
+            .map(|(name, content)| (self.root.to_string() + &name, content))
+            .chain([(code_name(), Arc::new(CODE.into()))])
+        {
             write(store, &name, content).await;
         }
     }
@@ -62,7 +68,7 @@ impl Inputs {
             let name = file_name(&folder, if has_replaced { below(random, count as u64) as usize } else { count });
             let content = Arc::new(text(random, files.get(&name).map_or(500, |old| old.len()), 200).into_bytes());
             record(format!("{name} is {}", if has_replaced { "replaced" } else { "added" }));
-            write(store, &name, content.clone()).await;
+            write(store, &(self.root.to_string() + &name), content.clone()).await;
             files.insert(name, content);
             lock(&self.versions).push(Version { since: now(), files, has_replaced });
         }

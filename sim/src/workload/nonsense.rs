@@ -1,17 +1,15 @@
 //! Requests that the cluster must reject, each with the right code. The auditor sends them.
 
-use gristmill_cluster::control::rights::{Principal, built_in};
-use gristmill_cluster::node::master::{ApiError, Code, MasterNode};
+use gristmill_cluster::node::master::Code::{self, Conflict, Invalid, NotFound, State};
 use gristmill_proto::v1 as api;
 use serde_json::{Map, json};
 
-use super::probes::Checked;
-use super::session::ask;
-use super::{User, administrator};
+use super::expect::{As::Me, Checked};
+use super::guests::{change_of, new_user, role};
+use super::{Submission, User, administrator};
 use crate::cluster::POOL;
-use crate::world::World;
 
-type Spoil = fn(&mut api::JobSpec);
+type Spoil<T = api::JobSpec> = fn(&mut T);
 
 fn app(spec: &mut api::JobSpec) -> &mut api::App {
     spec.app.get_or_insert_default()
@@ -44,6 +42,19 @@ const INVALID_JOBS: &[Spoil] = &[
     |spec| spec.input_names = vec!["nonsense".into()],
     |spec| spec.then = Some(Box::new(api::JobSpec { then: None, ..spec.clone() })),
     |spec| spec.then = Some(Box::new(api::JobSpec { output: format!("{}/below", spec.output), ..spec.clone() })),
+    |spec| spec.checkpoint = "saved/../nonsense".into(),
+    |spec| spec.checkpoint = ".gristmill/nonsense".into(),
+    |spec| spec.inputs = vec!["in/[".into()],
+    |spec| spec.phase = 3,
+    |spec| {
+        (0..16).for_each(|n| {
+            *spec = api::JobSpec { output: format!("out/{n}"), then: Some(spec.clone().into()), ..spec.clone() }
+        })
+    },
+    |spec| spec.requires = (0..17).map(|n| n.to_string()).collect(),
+    |spec| app(spec).pushed = "n".repeat(76),
+    |spec| app(spec).flags = vec![String::new(); 257],
+    |spec| (0..2).for_each(|_| add_file(spec, "twice", 32, 1)),
     |spec| spec.priority = 101,
     |spec| spec.priority = -101,
     |spec| spec.reducers = 10_001,
@@ -79,99 +90,60 @@ const INVALID_JOBS: &[Spoil] = &[
     |spec| add_file(spec, "large", 32, 257 << 20),
 ];
 
-/// Number of the calls in [`invalid_call`].
-const INVALID_CALLS: u64 = 28;
+/// Changes that make a new user invalid.
+const INVALID_USERS: &[(Code, Spoil<api::AddUserRequest>)] = &[
+    (Invalid, |new| new.name = "Upper".into()),
+    (Invalid, |new| new.name = "1st".into()),
+    (Invalid, |new| new.name = "a b".into()),
+    (Invalid, |new| new.name = "system".into()),
+    (Invalid, |new| new.name = "n".repeat(65)),
+    (Conflict, |new| new.name = administrator::NAME.into()),
+    (NotFound, |new| new.role = "nonsense".into()),
+    (Invalid, |new| new.password = "short".into()),
+    (Invalid, |new| new.prefix = "new/../".into()),
+    (Invalid, |new| new.prefix = "new".into()),
+    (Invalid, |new| new.prefix = ".new/".into()),
+    (Invalid, |new| new.prefix = "n/".repeat(257)),
+    (Invalid, |new| new.prefix = "shared/new/".into()),
+    (Conflict, |new| new.prefix = "admin/new/".into()),
+    (Invalid, |new| new.service_account = "new".into()),
+    (Invalid, |new| new.service_account = "new/-new".into()),
+    (Invalid, |new| new.service_account = "new-/new".into()),
+    (Invalid, |new| new.service_account = "New/new".into()),
+    (Invalid, |new| new.service_account = "n".repeat(64) + "/new"),
+];
 
 impl User {
-    /// Sends one of the requests, as the administrator.
-    pub(super) async fn send_nonsense(&mut self, key: String) -> Checked {
-        let test = self.users.workload.plain();
-        let (mut spec, call) = (super::Submission::new(test, "out/nonsense".into()).spec(), self.roll(INVALID_CALLS));
-        if self.roll(2) == 0 {
-            let spoil = self.roll(INVALID_JOBS.len() as u64);
-            INVALID_JOBS[spoil as usize](&mut spec);
-            let request = api::SubmitRequest { key, spec: Some(spec) };
-            let answer = ask!(self, [request], |master, who| master.submit(&who, request).await);
-            return self.expect_refusal(Code::Invalid, &format!("invalid job {spoil}"), answer);
+    /// Sends an invalid job, an invalid user and one other request, as the administrator.
+    pub(super) async fn send_nonsense(&mut self, key: &str) -> Checked {
+        let valid = Submission::new(self.users.workload.plain(), "out/nonsense".into())
+            .reading(self.users.workload.root)
+            .spec();
+        let (mut spec, mut user) = (valid.clone(), new_user("new", ""));
+        let submit = |key: &str, spec| api::SubmitRequest { key: key.into(), spec: Some(spec) };
+        self.choose(INVALID_JOBS)(&mut spec);
+        self.refused(&Me, Invalid, submit(key, spec)).await?;
+        let (code, spoil) = self.choose(INVALID_USERS);
+        spoil(&mut user);
+        self.refused(&Me, code, user).await?;
+        let (me, nonsense) = (change_of(administrator::NAME), "nonsense".to_string());
+        let name = self.choose(&["latest", ".hidden", "a/b", "20260213T101500.123Z-7", &"n".repeat(65)]).into();
+        let key = self.choose(&["", &"n".repeat(129)]).to_string();
+        match self.roll(16) {
+            0 => self.refused(&Me, Conflict, role("admin", &["jobs.read"])).await,
+            1 => self.refused(&Me, Invalid, role("new", &["nonsense"])).await,
+            2 => self.refused(&Me, NotFound, api::RemoveRoleRequest { name: "reader".into() }).await,
+            3 => self.refused(&Me, State, api::RemoveUserRequest { name: me.name }).await,
+            4 => self.refused(&Me, State, api::ChangeUserRequest { disabled: Some(true), ..me }).await,
+            5 => self.refused(&Me, State, api::ChangeUserRequest { role: Some("user".into()), ..me }).await,
+            6 => self.refused(&Me, NotFound, api::DrainRequest { worker: nonsense }).await,
+            7 => self.refused(&Me, NotFound, api::RemoveWorkerRequest { worker: nonsense }).await,
+            8 => self.refused(&Me, Invalid, api::AddWorkersRequest { pool: POOL.into(), count: 0 }).await,
+            9 => self.refused(&Me, NotFound, api::CreateTokenRequest { role: nonsense, ..Default::default() }).await,
+            10 => self.refused(&Me, NotFound, api::GetJobRequest { job: u64::MAX.to_string() }).await,
+            11 => self.refused(&Me, Invalid, api::ListJobsRequest { page_token: nonsense, ..Default::default() }).await,
+            12 => self.refused(&Me, Invalid, submit(&key, valid)).await,
+            _ => self.refused(&Me, Invalid, api::BackupRequest { name, keep: 0 }).await,
         }
-        let (code, answer) = ask!(self, [spec], |master, who| match invalid_call(call, &master, who, spec).await {
-            (code, Err(ApiError::Refused { code: got, .. })) if got == code => Ok((code, None)),
-            (_, Err(e @ (ApiError::NotLeader { .. } | ApiError::Refused { code: Code::Unavailable, .. }))) => Err(e),
-            (_, Err(e @ ApiError::Refused { code: Code::Unknown | Code::Denied | Code::Unauthenticated, .. })) =>
-                Err(e),
-            (code, answer) => Ok((code, Some(answer))),
-        })?;
-        self.expect(answer.is_none(), &format!("invalid call {call} is not rejected as {code:?}"), answer)
-    }
-}
-
-/// Makes a call. Returns the code with which it must be rejected, and its answer.
-async fn invalid_call(
-    number: u64,
-    master: &MasterNode<World>,
-    admin: Principal,
-    spec: api::JobSpec,
-) -> (Code, Result<(), ApiError>) {
-    let add = async |name: &str, change: fn(&mut api::AddUserRequest)| {
-        let mut request = api::AddUserRequest { name: name.into(), ..Default::default() };
-        change(&mut request);
-        master.add_user(&admin, request).await.map(drop)
-    };
-    let put_role = async |name: &str, right: &str| {
-        master.put_role(&admin, api::Role { name: name.into(), rights: vec![right.into()], built_in: false }).await
-    };
-    let me = api::ChangeUserRequest { name: administrator::NAME.into(), ..Default::default() };
-    let stranger = |role| Principal {
-        prefix: "in/".into(),
-        ..Principal::with("stranger", role, built_in(role).unwrap_or_default())
-    };
-    let submit = async |who: Principal, spec| {
-        master.submit(&who, api::SubmitRequest { key: "nonsense".into(), spec: Some(spec) }).await.map(drop)
-    };
-    match number {
-        0 => (Code::Invalid, add("Upper", |_| {}).await),
-        1 => (Code::Invalid, add("1st", |_| {}).await),
-        2 => (Code::Invalid, add("a b", |_| {}).await),
-        3 => (Code::Invalid, add("system", |_| {}).await),
-        4 => (Code::Invalid, add(&"n".repeat(65), |_| {}).await),
-        5 => (Code::Conflict, add(administrator::NAME, |_| {}).await),
-        6 => (Code::NotFound, add("new", |new| new.role = "nonsense".into()).await),
-        7 => (Code::Invalid, add("new", |new| new.password = "short".into()).await),
-        8 => (Code::Invalid, add("new", |new| new.prefix = "new/../".into()).await),
-        9 => (Code::Invalid, add("new", |new| new.prefix = "new".into()).await),
-        10 => (Code::Invalid, add("new", |new| new.prefix = ".new/".into()).await),
-        11 => (Code::Invalid, add("new", |new| new.prefix = "shared/new/".into()).await),
-        12 => (Code::Conflict, add("new", |new| new.prefix = "admin/new/".into()).await),
-        13 => (Code::Invalid, add("new", |new| new.service_account = "new".into()).await),
-        14 => (Code::Invalid, add("new", |new| new.service_account = "new/-new".into()).await),
-        15 => (Code::Invalid, add("new", |new| new.service_account = "New/new".into()).await),
-        16 => (Code::Conflict, put_role("admin", "jobs.read").await),
-        17 => (Code::Invalid, put_role("new", "nonsense").await),
-        18 => (Code::NotFound, master.remove_role(&admin, "reader".into()).await),
-        19 => (Code::State, master.remove_user(&admin, me.name).await),
-        20 => (
-            Code::State,
-            master.change_user(&admin, api::ChangeUserRequest { disabled: Some(true), ..me }).await.map(drop),
-        ),
-        21 => (
-            Code::Denied,
-            master
-                .change_user(&stranger("user"), api::ChangeUserRequest { role: Some("user".into()), ..me })
-                .await
-                .map(drop),
-        ),
-        22 => (Code::Denied, master.sessions(&stranger("user"), &me.name).await.map(drop)),
-        23 => (Code::NotFound, master.end_session(&stranger("user"), &format!("{:x}", admin.session)).await),
-        24 => (Code::Denied, submit(stranger("user"), spec).await),
-        25 => (
-            Code::Denied,
-            submit(stranger("user"), api::JobSpec { inputs: vec!["out/".into()], output: "in/new".into(), ..spec })
-                .await,
-        ),
-        26 => (Code::NotFound, master.drain(&admin, "nonsense").await),
-        _ => (
-            Code::Invalid,
-            master.add_workers(&admin, &api::AddWorkersRequest { pool: POOL.into(), count: 0 }).await.map(drop),
-        ),
     }
 }

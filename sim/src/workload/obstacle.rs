@@ -17,7 +17,8 @@ fn obstacle(submission: &Submission) -> String {
 impl User {
     /// Chooses among the jobs that have the output `name` for themselves.
     pub(super) fn may_obstruct(&mut self, submission: &Submission, name: &str) -> bool {
-        let is_alone = submission.output == format!("out/{name}") && !submission.overwrite && submission.then.is_none();
+        let is_alone =
+            submission.output.ends_with(&format!("out/{name}")) && !submission.overwrite && submission.then.is_none();
         is_alone && submission.has_passes() && self.roll(2) == 0
     }
 

@@ -9,6 +9,7 @@ use gristmill_engine::knob;
 use gristmill_proto::v1 as api;
 use gristmill_proto::v1::JobState;
 
+use super::requests::Request as _;
 use super::{Ledger, StatusRead, Submission, Users};
 use crate::invariants::number_of;
 use crate::runtime::now;
@@ -34,6 +35,11 @@ pub(crate) struct Refusal {
 const KEY_LIFE_MS: i64 = (24 * 60 - 10) * 60 * 1000;
 
 impl Ledger {
+    /// Number of a user's submissions that were accepted.
+    pub(crate) fn submitted(&self, user: &str) -> usize {
+        self.keys.keys().filter(|(own, _)| own == user).count()
+    }
+
     /// When a job was first seen to have ended, and its final state.
     pub(crate) fn ended(&self, job: &str) -> Option<(Duration, JobState)> {
         let ended =
@@ -62,7 +68,7 @@ impl Users {
         let listed = self.cluster.network.ask(leader, PATIENCE, |master: MasterNode<World>| async move {
             let (mut request, mut jobs) = (api::ListJobsRequest::default(), Vec::new());
             loop {
-                let page = master.jobs(&Principal::system(), &request).await.ok()?;
+                let page = request.clone().serve(master.clone(), Principal::system()).await.ok()?;
                 jobs.extend(page.jobs);
                 if page.next_page_token.is_empty() {
                     return Some(jobs);

@@ -3,19 +3,23 @@
 //!
 //! Everything that a master accepts is recorded in the [`Ledger`](super::Ledger).
 
+use std::any::Any;
+use std::sync::Arc;
 use std::time::Duration;
 
+use futures_util::{FutureExt as _, TryFutureExt as _};
 use gristmill_cluster::auth::random_token;
 use gristmill_cluster::control::rights::Principal;
-use gristmill_cluster::node::master::{ApiError, Code, MasterNode};
+use gristmill_cluster::node::master::{ApiError, Code};
 use gristmill_proto::v1 as api;
 
 use super::access::{AcceptedAccess, Credential, Revoked};
+use super::files::SECRET;
+use super::requests::{Answered, Master, Request};
 use super::{User, Users};
 use crate::causes::{Cause, OF_MACHINES, OF_THE_LEADER};
 use crate::marks::sometimes;
 use crate::runtime::{NodeId, OUTSIDE, now, spawn_on};
-use crate::world::World;
 
 /// Timeout of a request.
 const PATIENCE: Duration = Duration::from_secs(3);
@@ -61,37 +65,8 @@ pub(super) enum Failed {
     Never(Code, String),
 }
 
-/// A request to a master, made by an authenticated user.
-pub(super) trait MasterCall<A>:
-    Fn(MasterNode<World>, Principal) -> Self::Answer + Clone + Send + Sync + 'static
-{
-    type Answer: Future<Output = Result<A, ApiError>> + Send + 'static;
-}
-
-impl<A, F, Q> MasterCall<A> for Q
-where
-    Q: Fn(MasterNode<World>, Principal) -> F + Clone + Send + Sync + 'static,
-    F: Future<Output = Result<A, ApiError>> + Send + 'static,
-{
-    type Answer = F;
-}
-
-/// Calls [`User::ask`] with an asynchronous expression, which gets copies of the listed variables.
-macro_rules! ask {
-    ($user:expr, [$($held:ident),*], |$master:ident, $who:pat_param| $answer:expr) => {{
-        $(let $held = $held.clone();)*
-        let call = move |$master: gristmill_cluster::node::master::MasterNode<$crate::world::World>,
-                         who: gristmill_cluster::control::rights::Principal| {
-            $(let $held = $held.clone();)*
-            futures_util::FutureExt::boxed(async move {
-                let $who = who;
-                $answer
-            })
-        };
-        $user.ask(call).await
-    }};
-}
-pub(super) use ask;
+/// The code that answers a request on a master. Its answer has no type, so that [`User::send`] is compiled only once.
+type AnyCall = Arc<dyn Fn(Master, Principal) -> Answered<Box<dyn Any + Send>> + Send + Sync>;
 
 impl Users {
     fn record_access(&self, user: &str, credential: Credential, shown: &Pass, asked: Duration) {
@@ -112,14 +87,30 @@ impl User {
         self.hint.take().unwrap_or(any)
     }
 
-    /// Sends a request to a master. If the token is rejected, logs in and sends it again.
-    pub(super) async fn ask<A: Send + 'static>(&mut self, what: impl MasterCall<A>) -> Result<A, Failed> {
+    /// Sends a request to a master.
+    pub(super) async fn call<R: Request>(&mut self, request: R) -> Result<R::Answer, Failed> {
+        self.ask(move |master, who| request.clone().serve(master, who)).await
+    }
+
+    /// Like [`User::call`], for any code on a master.
+    pub(super) async fn ask<A: Send + 'static, F: Future<Output = Result<A, ApiError>> + Send + 'static>(
+        &mut self,
+        what: impl Fn(Master, Principal) -> F + Send + Sync + 'static,
+    ) -> Result<A, Failed> {
+        let call: AnyCall = Arc::new(move |master, who| {
+            what(master, who).map_ok(|answer| Box::new(answer) as Box<dyn Any + Send>).boxed()
+        });
+        Ok(*self.send(call).boxed().await?.downcast().expect("the call has this answer"))
+    }
+
+    /// If the token is rejected, logs in and sends the request again.
+    async fn send(&mut self, what: AnyCall) -> Result<Box<dyn Any + Send>, Failed> {
         loop {
             let pass = self.pass().await;
             self.show_stolen();
             let (to, asked) = (self.probable_leader(), now());
             let (network, token, what) = (self.users.cluster.network.clone(), pass.token.clone(), what.clone());
-            let answer = network.ask(to, PATIENCE, move |master: MasterNode<World>| {
+            let answer = network.ask(to, PATIENCE, move |master: Master| {
                 let (token, what) = (token.clone(), what.clone());
                 async move {
                     match master.authenticate(&token).await {
@@ -147,6 +138,7 @@ impl User {
                     );
                 }
                 Some(Code::Unknown) => self.needs_cause(&OF_THE_LEADER, answer.as_ref().err()),
+                Some(Code::Unavailable) if answer.as_ref().is_err_and(|e| e.to_string().contains(SECRET)) => {}
                 Some(Code::Unavailable) if now() > STARTED => self.needs_cause(&OF_MACHINES, answer.as_ref().err()),
                 _ => {}
             }
@@ -215,7 +207,7 @@ impl User {
         let (user, password) = (self.name.clone(), self.password.clone());
         let request = api::LoginRequest { user, password, label: String::new() };
         let network = self.users.cluster.network.clone();
-        let answer = network.ask(to, PATIENCE, move |master: MasterNode<World>| {
+        let answer = network.ask(to, PATIENCE, move |master: Master| {
             let (from, request) = (from.clone(), request.clone());
             async move { master.login(&from, request).await }
         });
@@ -244,7 +236,7 @@ impl User {
         let (to, asked, from) = (self.probable_leader(), now(), self.name.clone());
         let request = api::RefreshRequest { refresh_token: shown.refresh.clone() };
         let network = self.users.cluster.network.clone();
-        let answer = network.ask(to, PATIENCE, move |master: MasterNode<World>| {
+        let answer = network.ask(to, PATIENCE, move |master: Master| {
             let (from, request) = (from.clone(), request.clone());
             async move { master.refresh(&from, request).await }
         });
@@ -285,7 +277,7 @@ impl User {
         let (users, name) = (self.users.clone(), self.name.clone());
         drop(spawn_on(OUTSIDE, async move {
             let (network, token) = (users.cluster.network.clone(), pass.token.clone());
-            let answer = network.ask(to, PATIENCE, move |master: MasterNode<World>| {
+            let answer = network.ask(to, PATIENCE, move |master: Master| {
                 let token = token.clone();
                 async move { master.authenticate(&token).await }
             });
@@ -298,8 +290,8 @@ impl User {
     /// Ends the session. Masters soon reject its token.
     pub(super) async fn log_out(&mut self) {
         let begun = now();
-        let ended = self.ask(|master: MasterNode<World>, who: Principal| async move {
-            let ended = master.logout(&who, api::LogoutRequest { all: false }).await;
+        let ended = self.ask(|master: Master, who: Principal| async move {
+            let ended = api::LogoutRequest { all: false }.serve(master, who.clone()).await;
             ended.map(|_| who.session)
         });
         if let Ok(session) = ended.await {

@@ -5,14 +5,17 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use gristmill_cluster::control::commit;
+use gristmill_cluster::node::SESSIONS;
 use gristmill_proto::v1 as api;
 use rand_pcg::Pcg64Mcg;
 use sha2::{Digest as _, Sha256};
 
+use crate::apps::calls;
 use crate::cluster::LARGE;
 use crate::harness::Test;
 use crate::random::below;
 use crate::runtime::now;
+use crate::store::UNREACHABLE;
 
 /// Bytes of input per map task, if a job sets them.
 const MAP_TASK: u64 = 64 << 10;
@@ -31,6 +34,8 @@ pub(super) struct Offers {
     pub(super) has_large: bool,
     /// It has the highest feature level from the beginning.
     pub(super) is_new: bool,
+    /// It remembers that a job has named its build.
+    pub(super) keeps_builds: bool,
 }
 
 /// The jobs of a run.
@@ -43,16 +48,20 @@ pub(crate) struct Workload {
     followers: Vec<Arc<Test>>,
     /// Whether users only submit their job and wait for it, and nobody takes their rights.
     pub(crate) is_calm: bool,
+    /// The folder or bucket that has the inputs. Unless it is empty, users have rights only to their own files and to attached buckets.
+    pub(super) root: &'static str,
+    /// The number of workers, if it exceeds what a plan can say.
+    pub(crate) workers: Option<u32>,
 }
 
 impl Workload {
     pub(crate) fn of_test(test: Test) -> Self {
-        Self { is_calm: true, ..Self::varied(vec![test], None, Vec::new()) }
+        Self { is_calm: true, ..Self::varied(vec![test], None, Vec::new(), "") }
     }
 
-    pub(crate) fn varied(tests: Vec<Test>, with_steps: Option<Test>, followers: Vec<Test>) -> Self {
+    pub(crate) fn varied(tests: Vec<Test>, with_steps: Option<Test>, followers: Vec<Test>, root: &'static str) -> Self {
         let [tests, followers] = [tests, followers].map(|tests| tests.into_iter().map(Arc::new).collect());
-        Self { tests, with_steps: with_steps.map(Arc::new), followers, is_calm: false }
+        Self { tests, with_steps: with_steps.map(Arc::new), followers, is_calm: false, root, workers: None }
     }
 
     pub(crate) fn tests(&self) -> impl Iterator<Item = &Test> {
@@ -65,16 +74,31 @@ impl Workload {
     }
 
     /// A job of a user, with an output of this name unless it competes for another.
-    pub(super) fn draw(&self, random: &mut Pcg64Mcg, name: &str, is_first: bool, offers: Offers) -> Submission {
+    pub(super) fn draw(
+        &self,
+        random: &mut Pcg64Mcg,
+        (user, name): (&str, &str),
+        is_first: bool,
+        offers: Offers,
+    ) -> Submission {
         let mut roll = |n: usize| below(random, n as u64) as usize;
         let test = self.with_steps.as_ref().filter(|_| is_first).unwrap_or(&self.tests[roll(self.tests.len())]);
-        let own = Submission::new(test, format!("out/{name}"));
+        let homes = match self.root {
+            "" => Default::default(),
+            _ => ["s3://lake/".into(), format!("{user}/"), format!("{user}/{SESSIONS}program/")],
+        };
+        let home: &String = &homes[roll(3)];
+        let own = Submission::new(test, format!("{home}out/{name}")).reading(self.root);
         if self.is_calm {
             return own;
         }
-        let keep = (own.has_steps && roll(3) == 0).then(|| format!("kept/{name}"));
+        let keep = (own.has_steps && roll(3) == 0).then(|| format!("{home}kept/{name}"));
+        let has_calls = test.entry.name() == calls::NAME;
+        let limit =
+            if has_calls { [0, 0, 0, 1, 2, 4, 8, 12][roll(8)] } else { [1, 2, 3].get(roll(18)).copied().unwrap_or(0) };
+        let is_saved = offers.is_new && (roll(8) > 0) == has_calls;
         let submission = Submission {
-            output: if roll(4) == 0 { "out/shared".into() } else { own.output.clone() },
+            output: if roll(4) == 0 { format!("{}out/shared", homes[0]) } else { own.output.clone() },
             // A retry writes the kept steps again.
             overwrite: roll(3) == 0 || keep.is_some(),
             keep,
@@ -84,8 +108,20 @@ impl Workload {
             priority: roll(3) as i32,
             is_compressed: roll(8) == 0 && test.entry.name() != crate::apps::run_ids::NAME,
             needs_large: roll(5) == 0 && offers.has_large,
-            no_backups: roll(6) == 0,
-            max_running: if roll(6) == 0 && offers.is_new { 1 + roll(3) as u32 } else { 0 },
+            no_backups: roll(if has_calls { 2 } else { 6 }) == 0,
+            max_running: if offers.is_new { limit } else { 0 },
+            checkpoint: is_saved.then(|| format!("{home}saved/{}", [user, name][roll(2)])),
+            build: if roll(if offers.is_new { 12 } else { 3 }) > 0 {
+                ""
+            } else if offers.is_new {
+                "new"
+            } else if offers.keeps_builds {
+                "old"
+            } else {
+                ""
+            },
+            is_described: roll(3) == 0,
+            spelling: if test.inputs.contains_key(UNREACHABLE) { "/" } else { ["/", "/", "", "/*"][roll(4)] },
             max_attempts: [0, 0, 2, 6][roll(4)],
             ..own.clone()
         };
@@ -149,6 +185,14 @@ pub(crate) struct Submission {
     no_backups: bool,
     max_running: u32,
     max_attempts: u32,
+    checkpoint: Option<String>,
+    /// The build that it insists on; empty: any.
+    pub(crate) build: &'static str,
+    /// Whether it has the fields that only describe it, such as labels.
+    is_described: bool,
+    /// What comes before and after the folder of each input.
+    root: &'static str,
+    spelling: &'static str,
     /// Whether its user puts a file into its output while it runs.
     pub(crate) is_obstructed: bool,
     /// The job that it retries; empty: none.
@@ -182,10 +226,24 @@ impl Submission {
             no_backups,
             max_running,
             max_attempts,
+            checkpoint: None,
+            build: "",
+            is_described: false,
+            root: "",
+            spelling: "/",
             is_obstructed: false,
             retry_of: String::new(),
             then,
         }
+    }
+
+    pub(super) fn reading(self, root: &'static str) -> Self {
+        Self { root, ..self }
+    }
+
+    /// The same sequence on any build, as a retry runs it.
+    pub(super) fn unpinned(self) -> Self {
+        Self { build: "", then: self.then.map(|then| then.unpinned().into()), ..self }
     }
 
     /// The job of its sequence that reads the inputs.
@@ -218,6 +276,13 @@ impl Submission {
             Phases::Map => api::Phase::Map,
             Phases::Reduce => api::Phase::Reduce,
         };
+        let described = self.is_described.then(|| api::App {
+            pushed: format!("{}@3", entry.name()),
+            flags: vec!["--typed".into()],
+            steps: self.test.steps().ok().flatten().map(|graph| graph.to_string()).unwrap_or_default(),
+            ..Default::default()
+        });
+        let spelled = |folder: String| [self.root, folder.trim_end_matches('/'), self.spelling].concat();
         api::JobSpec {
             app: Some(api::App {
                 name: entry.name().into(),
@@ -227,9 +292,10 @@ impl Submission {
                     .chain(self.format.map(|name| format!("--output-format={name}")))
                     .collect(),
                 files,
-                ..Default::default()
+                build: self.build.into(),
+                ..described.unwrap_or_default()
             }),
-            inputs: self.test.folders().filter(|_| self.phases != Phases::Reduce).collect(),
+            inputs: self.test.folders().filter(|_| self.phases != Phases::Reduce).map(spelled).collect(),
             input_names: inputs.keys().filter(|_| self.has_steps).cloned().collect(),
             output: self.output.clone(),
             keep_steps: self.keep.clone().unwrap_or_default(),
@@ -246,7 +312,9 @@ impl Submission {
             max_attempts: self.max_attempts,
             phase: phase.into(),
             then: self.then.as_ref().map(|then| Box::new(then.spec())),
-            ..Default::default()
+            labels: self.is_described.then(|| ("team".into(), "mill".into())).into_iter().collect(),
+            encoding: self.test.encoding.into(),
+            checkpoint: self.checkpoint.clone().unwrap_or_default(),
         }
     }
 

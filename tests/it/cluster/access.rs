@@ -465,6 +465,8 @@ fn users_log_in_and_out_on_the_command_line() {
     let shell = run("admin", "user rm nobody\nuser ls\n");
     assert!(shell.code == Some(1) && !shell.out.contains("ann"), "the shell must stop at the first error: {shell:?}");
     assert!(good("audit -o json", "").lines().count() > 10);
+    assert!(good("audit -o json --user admin", "").lines().count() > 10);
+    assert_eq!(good("audit -o json --user ann", ""), "", "ann has made no request");
 
     // After a restart, users still exist, and ended sessions stay invalid.
     node.kill();

@@ -2,6 +2,8 @@
 
 use std::time::Duration;
 
+use gristmill_proto::internal::v1 as wire;
+
 use super::Master;
 use super::fleet::Worker;
 use super::scheduler::{Rules, RunningAttempt};
@@ -76,7 +78,7 @@ impl Master {
         let running = RunningAttempt::new(task, job.record.epoch, id, now, given_ms);
         let assignment = job.assignment(task, attempt, given_ms, self.state.level());
         let is_alone = job.is_suspect(task) && self.fleet.get(id).is_some_and(Worker::is_empty);
-        self.fleet.assign(id, assignment, job.objects_of(task), now);
+        self.fleet.assign(id, wire::Assignment { alone: is_alone, ..assignment }, job.objects_of(task), now);
         self.begin_attempt(attempt, RunningAttempt { early, backup, ..running });
         if is_alone {
             self.fleet.update(id, now, |worker| worker.suspect = Some(attempt));

@@ -431,7 +431,7 @@ impl<E: MasterEnv> Inner<E> {
     async fn propose_for_leader(self: &Arc<Self>, ticket: u64, command: wire::Command, pause: Duration) {
         use gristmill_raft::Error::{NotLeader, Refused};
         let report_at = clock::now::<E::Rt>() + pause;
-        let outcome = match self.log.propose(command.encode_to_vec()).await {
+        let outcome = match self.log.propose(command.encode_to_vec()).await.inspect(|_| self.env.committed(&command)) {
             Ok(_) => Proposed::Applied,
             Err(NotLeader { .. }) => Proposed::NotLeader,
             Err(Refused(_)) => Proposed::Refused,
@@ -454,7 +454,7 @@ impl<E: MasterEnv> Inner<E> {
             return Err(CallError::Refused(why));
         }
         let command = wire::Command { now_ms, principal, level, session, from, account, action: Some(action) };
-        let reply = match self.log.propose(command.encode_to_vec()).await {
+        let reply = match self.log.propose(command.encode_to_vec()).await.inspect(|_| self.env.committed(&command)) {
             Ok(reply) => reply,
             Err(NotLeader { leader }) => {
                 return Err(CallError::NotLeader { leader: leader.map(|peer| peer.address) });

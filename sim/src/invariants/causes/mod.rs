@@ -13,6 +13,7 @@ use crate::apps::OUTAGE;
 use crate::causes::{Cause, OF_MACHINES, OF_NODES, OF_THE_LEADER};
 use crate::cluster::Cluster;
 use crate::observation::Observation;
+use crate::store::UNREACHABLE;
 use crate::timeline::{Attempt, NEVER, Timeline};
 
 pub(super) fn observe(observation: &Observation, cluster: &Cluster) -> Option<Violation> {
@@ -38,6 +39,7 @@ fn of_note(note: &Note) -> &'static [Cause] {
         Note::Leads { term: 2.. } | Note::Follows { .. } => &OF_THE_LEADER,
         Note::WorkerLeft { how: Leaving::Drained, .. } => &[Cause::Drain, Cause::Pool],
         Note::Fenced { .. } | Note::WorkerLeft { .. } => &OF_NODES,
+        Note::StepError { why, .. } | Note::Trouble { what: why } if why.contains(UNREACHABLE) => &[],
         Note::StepError { .. } => &[Cause::Store, Cause::Master, Cause::Silence],
         Note::Trouble { .. } => &OF_MACHINES,
         _ => &[],

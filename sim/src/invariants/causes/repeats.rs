@@ -3,11 +3,14 @@
 
 use std::time::Duration;
 
-use crate::invariants::scheduling::{MIN_BEFORE_BACKUP, SAME_INSTANT};
+use crate::cluster::settings;
+use crate::invariants::scheduling::SAME_INSTANT;
 use crate::timeline::{Attempt, Timeline};
 
 /// Describes the first attempt before the time `until` that need not have run.
 pub(super) fn check(timeline: &Timeline, until: Duration) -> Option<String> {
+    // The leader's clock may drift.
+    let before_backup = settings::leader().backups.min_running * 85 / 100;
     timeline.attempts.values().filter(|attempt| attempt.assigned < until).find_map(|new| {
         let counts = |old: &&Attempt| {
             let has_failed = old.failure().is_some() && old.reported <= new.assigned;
@@ -19,7 +22,7 @@ pub(super) fn check(timeline: &Timeline, until: Duration) -> Option<String> {
             [old] if old.accepted < new.assigned => "its result is intact",
             [_] if new.spec.no_backups => "its job wants no backups",
             [old] if old.worker == new.worker => "it still runs on the same worker",
-            [old] if new.assigned < old.assigned + MIN_BEFORE_BACKUP => "it has just begun",
+            [old] if new.assigned < old.assigned + before_backup => "it has just begun",
             [_] => return None,
             _ => "it has two attempts",
         };

@@ -1,5 +1,6 @@
 //! Invariant 25, continued: The stored history of a job has each event that the messages show, and no other.
 
+use std::collections::BTreeMap;
 use std::time::Duration;
 
 use gristmill_cluster::control::commit::ROOT;
@@ -20,7 +21,11 @@ pub(super) fn check(run: &FinishedRun<'_>, timeline: &Timeline) -> Result<(), St
     objects(run.store(), &format!("{ROOT}/")).into_iter().try_for_each(|(name, bytes)| {
         let Some(job) = number_of_history(&name) else { return Ok(()) };
         let HistoryFile { status, events } = HistoryFile::decode(&bytes[..]).map_err(|e| format!("{name}: {e}"))?;
-        let history = History { run, timeline, job, status: status.unwrap_or_default(), events };
+        let mut of_attempts = BTreeMap::<_, Vec<_>>::new();
+        events.iter().for_each(|event| of_attempts.entry(&*event.attempt).or_default().push(event));
+        let attempts = timeline.of_job(job).map(|attempt| (attempt_name(attempt), attempt)).collect();
+        let history =
+            History { run, timeline, job, status: status.unwrap_or_default(), events: &events, attempts, of_attempts };
         history.check().map_err(|why| format!("the history of job {job} is wrong: {why}"))
     })
 }
@@ -30,7 +35,10 @@ struct History<'h> {
     timeline: &'h Timeline,
     job: u64,
     status: JobStatus,
-    events: Vec<JobEvent>,
+    events: &'h [JobEvent],
+    /// The job's attempts and their events, by the names of the attempts.
+    attempts: BTreeMap<String, &'h Attempt>,
+    of_attempts: BTreeMap<&'h str, Vec<&'h JobEvent>>,
 }
 
 pub(super) fn task_name(attempt: &Attempt) -> String {
@@ -48,6 +56,15 @@ pub(super) fn attempt_name(attempt: &Attempt) -> String {
 impl History<'_> {
     fn of_kind(&self, kind: Kind) -> impl Iterator<Item = &JobEvent> {
         self.events.iter().filter(move |event| event.kind() == kind)
+    }
+
+    fn about(&self, attempt: &Attempt, kind: Kind) -> impl Iterator<Item = &JobEvent> {
+        self.of_attempts
+            .get(&*attempt_name(attempt))
+            .into_iter()
+            .flatten()
+            .copied()
+            .filter(move |event| event.kind() == kind)
     }
 
     fn times(&self, kind: Kind) -> Vec<u64> {
@@ -107,8 +124,7 @@ impl History<'_> {
     /// Checks an event about an attempt.
     fn is_true(&self, event: &JobEvent) -> Result<(), String> {
         let causes = &self.run.cluster.causes;
-        let Some(attempt) = self.timeline.of_job(self.job).find(|attempt| attempt_name(attempt) == event.attempt)
-        else {
+        let Some(attempt) = self.attempts.get(&event.attempt) else {
             // No worker has seen it, if the answer with its assignment was abandoned.
             same!(matches!(event.kind(), Kind::Given | Kind::Gone | Kind::Stopped), true);
             return Ok(());
@@ -125,9 +141,9 @@ impl History<'_> {
             same!(event.given_ms, given_ms);
             same!(causes.any(&[Cause::Clock]) || event.time_ms >= given_ms, true);
         }
-        let given = self.of_kind(Kind::Given).any(|other| other.attempt == event.attempt);
+        let given = self.about(attempt, Kind::Given).next().is_some();
         // The late end of an abandoned attempt has no start time, but the event that abandoned it has.
-        let abandoned = self.of_kind(Kind::Gone).filter(|other| other.attempt == event.attempt);
+        let abandoned = self.about(attempt, Kind::Gone);
         let has_start = abandoned.chain([event]).any(|event| event.given_ms > 0);
         match (event.kind(), attempt.done(), attempt.failure()) {
             (Kind::Done, Some(done), _) => {
@@ -148,13 +164,13 @@ impl History<'_> {
 
     /// Checks that the history has an attempt that has failed, or that a rival has overtaken.
     fn has_end_of(&self, attempt: &Attempt) -> Result<(), String> {
-        let has = |kind| self.of_kind(kind).any(|event| event.attempt == attempt_name(attempt));
+        let has = |kind| self.about(attempt, kind).next().is_some();
         if attempt.failure().is_some() && attempt.accepted < NEVER && !has(Kind::Failed) {
             return Err(format!("it lacks the failure of attempt {:?}", attempt.id));
         }
         let is_awaited =
             |other: &Attempt| attempt.moved.saturating_add(SETTLED) < other.reported && other.accepted < NEVER;
-        let is_moved = attempt.void == NEVER && self.timeline.of_job(self.job).any(is_awaited);
+        let is_moved = attempt.void == NEVER && attempt.moved < NEVER && self.timeline.of_job(self.job).any(is_awaited);
         if is_moved
             && !self.run.cluster.causes.any(&[Cause::Master, Cause::Silence, Cause::Worker])
             && !has(Kind::Moved)

@@ -32,7 +32,7 @@ fn of_job(timeline: &Timeline, id: &str, accepted: &AcceptedJob, has_all: bool) 
     for (.., note) in &timeline.notes {
         match note {
             Note::JobSubmitted { job, user, app } if job == id => {
-                same!((&**user, &**app), (&*accepted.user, accepted.submission.test.entry.name()));
+                same!((&**user, app.split('@').next()), (&*accepted.user, Some(accepted.submission.test.entry.name())));
                 seen[0] += 1;
             }
             Note::JobBegun { job, .. } if job == id => seen[1] += 1,

@@ -2,23 +2,37 @@
 //! matter how many attempts it took. Invariant 25: Each status agrees with the job's submission, and with itself.
 
 use gristmill_proto::v1::job_error::Reason;
-use gristmill_proto::v1::{JobState, JobStatus, TaskCounts};
+use gristmill_proto::v1::{JobSpec, JobState, JobStatus, TaskCounts};
 
 use super::same;
 use crate::apps::{CHANGING, OUTAGE, count_without, killer};
 use crate::harness::Expected;
-use crate::invariants::no_loss::{CHANGED, UNPUBLISHED};
+use crate::invariants::no_loss::{CHANGED, UNPUBLISHED, UNSERVED};
 use crate::invariants::{FinishedRun, Violation, is_one_of, violation};
+use crate::store::UNREACHABLE;
 use crate::workload::{AcceptedJob, CANCELLED, Phases};
 
 /// The progress of tasks that are all done.
 const WHOLE_PPM: u64 = 1_000_000;
 
+/// A spec as it was sent, with what masters may fill in from the one that they `show`.
+fn completed(mut sent: JobSpec, show: &JobSpec) -> JobSpec {
+    if let (Some(app), Some(shown)) = (&mut sent.app, &show.app) {
+        app.steps.clone_from(&shown.steps);
+        if app.build.is_empty() {
+            app.build.clone_from(&shown.build);
+        }
+    }
+    let inputs = if sent.inputs.is_empty() { show.inputs.clone() } else { sent.inputs };
+    let then = sent.then.map(|then| completed(*then, show.then.as_deref().unwrap_or(show)).into());
+    JobSpec { inputs, then, ..sent }
+}
+
 /// Checks any answer about a job.
 pub(crate) fn is_plausible(id: &str, job: &AcceptedJob, status: &JobStatus) -> Result<(), String> {
     let (spec, sent, state) = (status.spec.clone().unwrap_or_default(), job.submission.spec(), status.state());
     same!((&*status.id, &status.principal, &*status.parent), (id, &job.user, ""));
-    same!((&spec.output, spec.priority, spec.then.is_some()), (&sent.output, sent.priority, sent.then.is_some()));
+    same!(spec, completed(sent.clone(), &spec));
     same!(status.retry_of, job.submission.retry_of);
     same!((status.submitted_ms > 0, status.ended_ms > 0), (true, state >= JobState::Completed));
     same!(status.next.is_empty(), state != JobState::Completed || sent.then.is_none());
@@ -28,6 +42,8 @@ pub(crate) fn is_plausible(id: &str, job: &AcceptedJob, status: &JobStatus) -> R
             (CANCELLED, Reason::Cancelled),
             (UNPUBLISHED, Reason::Output),
             (CHANGED, Reason::Input),
+            (UNREACHABLE, Reason::Input),
+            (UNSERVED, Reason::NoWorker),
             (killer::FAILURE, Reason::TaskFailed),
             (count_without::REASON, Reason::BadRecord),
         ];

@@ -12,19 +12,24 @@ use gristmill_proto::internal::v1::{Stage, failure};
 use super::{FinishedRun, Violation, violation};
 use crate::attempts::id;
 use crate::causes::{Cause, OF_MACHINES, OF_NODES};
-use crate::cluster::{Cluster, IDLE, leader_config};
+use crate::cluster::{Cluster, settings};
 use crate::marks::sometimes;
 use crate::observation::Observation;
 use crate::timeline::{Attempt, NEVER, Timeline};
 
 /// The answers that one decision of the leader leads to are seen within this time.
 pub(super) const SAME_INSTANT: Duration = Duration::from_millis(20);
-/// No task gets a backup before it has run for 300 ms, by a clock that may drift.
-pub(super) const MIN_BEFORE_BACKUP: Duration = Duration::from_millis(260);
 /// Tasks of small jobs that a worker may get beyond its slots.
 const EXTRA_TASKS: usize = 2;
 /// Failed attempts of a task that fail a job without a limit of its own.
 const ATTEMPTS: usize = 4;
+/// Some rules compare an attempt with all others. In a large run they skip attempts, to stay near this many comparisons.
+const COMPARISONS: usize = 4_000_000;
+
+/// Of `count` attempts, every so many is compared with all others.
+fn stride(count: usize) -> usize {
+    1 + count * count / COMPARISONS
+}
 
 /// Checks an answer against its poll.
 pub(super) fn observe(observation: &Observation, timeline: &Timeline) -> Option<Violation> {
@@ -41,7 +46,7 @@ pub(super) fn observe(observation: &Observation, timeline: &Timeline) -> Option<
 }
 
 pub(super) fn check(run: &FinishedRun<'_>, timeline: &Timeline) -> Option<Violation> {
-    let (causes, cores) = (&run.cluster.causes, run.users.ledger().cores);
+    let (causes, cores) = (&run.cluster.causes, run.cluster.cores);
     let limits = |new: &Attempt| {
         let quota = if new.assigned < causes.first(&[Cause::Removal]) { cores } else { 0 };
         exceeds(timeline, new, new.spec.max_running_tasks, |other| other.task.0 == new.task.0)
@@ -49,9 +54,10 @@ pub(super) fn check(run: &FinishedRun<'_>, timeline: &Timeline) -> Option<Violat
     };
     let failures = timeline.attempts.values().filter(|attempt| attempt.failure().is_some());
     let calm = failures.map(|attempt| attempt.reported).fold(causes.first(&OF_MACHINES), Duration::min);
-    let wrong = timeline.attempts.values().find_map(|new| {
+    let wrong = timeline.attempts.values().enumerate().find_map(|(n, new)| {
         let why = match new {
             _ if !suits(run.cluster, timeline, new.worker, new) => Some("its worker does not suit it".into()),
+            _ if n % stride(timeline.attempts.len()) > 0 => return None,
             _ if new.assigned >= causes.first(&OF_NODES) => None,
             _ if has_failed_too_often(timeline, new) => Some("its task has failed too often".into()),
             _ => limits(new).or_else(|| is_too_early(run.cluster, timeline, new)),
@@ -73,7 +79,7 @@ fn is_too_early(cluster: &Cluster, timeline: &Timeline, new: &Attempt) -> Option
         return None;
     }
     sometimes("a reducer begins early");
-    let (config, slots) = (leader_config(), cluster.workers().count() as u64 * u64::from(cluster.slots));
+    let (config, slots) = (settings::leader(), cluster.workers().count() as u64 * u64::from(cluster.slots));
     if maps_done(new) * 100 < new.assignment.maps * config.slow_start_percent {
         return Some("too few maps were done".into());
     }
@@ -95,7 +101,7 @@ fn leaves_too_early(cluster: &Cluster, timeline: &Timeline) -> Option<String> {
         // It may get tasks while it is being chosen, so any pause of that length will do.
         let mut pauses = own.iter().map(|attempt| attempt.ran_until()).chain([worker.first_poll()]);
         let lasts = |from: Duration| {
-            let to = from.saturating_add(IDLE * 3 / 4);
+            let to = from.saturating_add(settings::pool().idle * 3 / 4);
             to < drained && own.iter().all(|attempt| attempt.assigned >= to || attempt.ran_until() <= from)
         };
         (!pauses.any(lasts)).then(|| format!("incarnation {id} was drained at {drained:?} without being idle"))
@@ -103,7 +109,7 @@ fn leaves_too_early(cluster: &Cluster, timeline: &Timeline) -> Option<String> {
 }
 
 /// Whether a worker may run the tasks of this attempt's job.
-fn suits(cluster: &Cluster, timeline: &Timeline, worker: u64, attempt: &Attempt) -> bool {
+pub(super) fn suits(cluster: &Cluster, timeline: &Timeline, worker: u64, attempt: &Attempt) -> bool {
     let (worker, app) = (&timeline.workers[&worker], attempt.spec.app.as_ref());
     if !worker.apps.iter().any(|offer| app.is_some_and(|app| (&offer.name, &offer.build) == (&app.name, &app.build))) {
         return false;

@@ -5,15 +5,13 @@ use std::time::Duration;
 
 use gristmill_proto::internal::v1::Stage;
 
-use super::{SAME_INSTANT, suits};
-use crate::cluster::Cluster;
+use super::{SAME_INSTANT, stride, suits};
+use crate::cluster::{Cluster, settings};
 use crate::marks::sometimes;
 use crate::timeline::{Attempt, NEVER, Timeline};
 
 /// Longest time for which a task waits beside a free slot: two ticks of the leader, with a margin.
 const PATIENCE: Duration = Duration::from_millis(250);
-/// Time after which a task may get a backup, with a margin for the drift of clocks.
-const BEFORE_BACKUP: Duration = Duration::from_millis(350);
 /// A stage may always have this many backups at once.
 const BACKUPS: usize = 4;
 /// The leader expects the same of all tasks with less progress than this.
@@ -54,7 +52,10 @@ pub(super) fn check(cluster: &Cluster, timeline: &Timeline, new: &Attempt, calm:
     let between =
         |other: &&Attempt| other.assigned > waits_since + SAME_INSTANT && other.spec.requires == new.spec.requires;
     let earlier = timeline.attempts.range(..new.id).map(|(_, other)| other);
-    earlier.filter(between).find_map(|other| has_overtaken(timeline, other, new))
+    earlier
+        .filter(between)
+        .step_by(stride(timeline.attempts.len()))
+        .find_map(|other| has_overtaken(timeline, other, new))
 }
 
 /// Whether this is the only attempt of its task so far, and no answer before it can have had another.
@@ -73,7 +74,9 @@ fn backup_due(timeline: &Timeline, slow: &Attempt) -> Option<Duration> {
     let first_done = done().map(|other| other.accepted).min()?;
     let tasks = timeline.tasks.keys().filter(|task| (task.0, task.1) == (slow.task.0, Stage::Map)).count();
     let is_eligible = !slow.spec.no_backups && slow.progress_ppm < NO_PROGRESS_PPM && maps.len() < tasks + BACKUPS;
-    let due = (slow.assigned + longest.max(BEFORE_BACKUP)).max(last_assigned).max(first_done);
+    // The leader's clock may drift.
+    let before_backup = settings::leader().backups.min_running * 117 / 100;
+    let due = (slow.assigned + longest.max(before_backup)).max(last_assigned).max(first_done);
     (is_eligible && tasks == slow.assignment.maps as usize).then_some(due)
 }
 

@@ -48,6 +48,7 @@ impl ActiveJob {
             parent: record.parent().unwrap_or(0),
             level,
             principal: record.principal.to_string(),
+            alone: false,
         }
     }
 }

@@ -1,8 +1,11 @@
 //! Marks: events that at least one run of a campaign must reach, such as rare code paths and faults that hit something.
-//! A campaign that misses a mark has not tested enough.
+//! A campaign that misses a mark has not tested enough. `uses` has the marks for all that users can ask for.
 //!
 //! The idea is that of the "sometimes" assertions of Antithesis and of the `TEST` macro of FoundationDB's simulator (Zhou et
 //! al., SIGMOD 2021, §4).
+
+mod exceptions;
+pub(crate) mod uses;
 
 use std::collections::BTreeMap;
 
@@ -11,7 +14,7 @@ use serde::{Deserialize, Serialize};
 
 pub(crate) use crate::runtime::sometimes;
 
-/// All marks except the engine's fault points, which are their own marks.
+/// The marks of events. The engine's fault points are marks too.
 const MARKS: &[&str] = &[
     "the leader changes",
     "leadership is transferred",
@@ -73,6 +76,18 @@ const MARKS: &[&str] = &[
     "a retry begins at the failed step",
     "a task leaves side files",
     "a helper's result arrives",
+    "a task waits for its helpers",
+    "a piece returns from a silent helper",
+    "a job with a limit gets helpers",
+    "a suspect runs alone",
+    "a saved call is reused",
+    "a job is retried twice",
+    "a job fails because its build is gone",
+    "a job fails because the store stays away",
+    "an output is written to an attached bucket",
+    "a dead program's files expire",
+    "a second pool grows",
+    "a pool grows because another gets no workers",
     "a job keeps its steps",
     "small files share a task",
     "a job gets larger tasks",
@@ -119,14 +134,31 @@ impl Reached {
     }
 }
 
-/// All marks, including the engine's fault points.
 fn all() -> impl Iterator<Item = &'static str> {
-    MARKS.iter().copied().chain(Point::ALL.into_iter().map(Point::name))
+    MARKS.iter().copied().chain(Point::ALL.into_iter().map(Point::name)).chain(features())
+}
+
+/// The calls, fields of requests, replicated commands and settings that some run must use.
+pub fn features() -> impl Iterator<Item = &'static str> {
+    uses::ITEMS.iter().map(String::as_str).filter(|item| !exceptions::contain(item))
 }
 
 #[cfg(test)]
 mod tests {
+    use std::fs;
+    use std::path::{Path, PathBuf};
+
     use super::*;
+
+    /// The files of Rust below a folder, without their tests.
+    pub(super) fn sources(folder: impl AsRef<Path>) -> Vec<(PathBuf, String)> {
+        let path = Path::new(env!("CARGO_MANIFEST_DIR")).join(folder);
+        if path.is_dir() {
+            return fs::read_dir(path).unwrap().flat_map(|entry| sources(entry.unwrap().path())).collect();
+        }
+        let text = path.extension().filter(|end| *end == "rs").map(|_| fs::read_to_string(&path).unwrap());
+        Vec::from_iter(text.map(|text| (path, text.split("mod tests {").next().unwrap().into())))
+    }
 
     #[test]
     fn unreached_marks_are_listed() {
@@ -141,15 +173,7 @@ mod tests {
     /// A misspelled mark would never be reached.
     #[test]
     fn marks_in_the_code_match_the_list() {
-        let sources = ["src", "src/apps", "src/cluster", "src/invariants", "src/invariants/scheduling", "src/workload"]
-            .map(|folder| {
-                let folder = std::path::Path::new(env!("CARGO_MANIFEST_DIR")).join(folder);
-                let entries = std::fs::read_dir(folder).unwrap().map(|entry| entry.unwrap().path());
-                let files =
-                    entries.filter(|file| file.extension().is_some_and(|e| e == "rs") && !file.ends_with("marks.rs"));
-                files.map(|file| std::fs::read_to_string(file).unwrap()).collect::<String>()
-            });
-        let text = sources.concat();
+        let text = String::from_iter(sources("src").into_iter().map(|(_, code)| code));
         let set = text.split("sometimes(\"").skip(1).filter_map(|rest| rest.split_once('"').map(|(mark, _)| mark));
         let set: std::collections::BTreeSet<&str> = set.collect();
         assert_eq!(set, MARKS.iter().copied().collect());

@@ -1,0 +1,206 @@
+//! Test app with slow calls, like a Dataset of Python. It calls a function for each line, offers the calls to helpers, waits for
+//! their results, and saves these in the job's checkpoint. Each call takes virtual time, and is observed for invariant 26.
+
+use std::collections::{BTreeSet, VecDeque};
+use std::path::Path;
+use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, Ordering::Relaxed};
+use std::time::Duration;
+
+use gristmill_engine::error::Error;
+use gristmill_engine::job::sharing::{Next, Offers, Sharing};
+use gristmill_engine::job::{Context, Job, Journal};
+use gristmill_engine::registry::Entry;
+use gristmill_engine::runner::{
+    Attempt, AttemptError, Counters, Failed, Input, Reduces, Runner, RunnerJob, Session, Shape, Stage, Text,
+};
+use gristmill_engine::scratch::Scratch as _;
+use openraft_rt::AsyncRuntime as _;
+use rand::Rng as _;
+use rand_pcg::Pcg64Mcg;
+
+use super::{OUTAGE, lines};
+use crate::cluster::Cluster;
+use crate::harness::{Expected, Test};
+use crate::invariants::number_of;
+use crate::marks::sometimes;
+use crate::observation::{Call, CallEvent, Observation};
+use crate::random::below;
+use crate::runtime::{SimRuntime, blocking, here};
+
+/// Pools know this name as that of a program.
+pub(crate) const NAME: &str = "python";
+/// Interval at which waiting code looks for a result, and whether it was stopped.
+const LOOK: Duration = Duration::from_millis(50);
+/// A line that is too long for helpers in some runs.
+pub(crate) const LONG: &str = "a-record-with-more-bytes-than-the-smallest-bound-of-a-piece";
+/// The call for such a line mostly fails.
+pub(crate) const FLAKY: &str = "flaky";
+
+/// Each line has the number of looks that its call takes, a kind, and a name of its own.
+pub(super) fn test(random: &mut Pcg64Mcg) -> Test {
+    let job =
+        || RunnerJob::new(Box::<Calls>::default(), Shape::Text(Text::default().into()), Reduces::Identity, None, false);
+    let entry = Entry::with_code(NAME, move |Flags {}, _| Ok(Box::new(job()) as Box<dyn Job>), |_| Ok(Vec::new()));
+    let mut test = Test::new(entry).reference(|files| Expected {
+        excuse: lines(files).any(|line| line.contains(FLAKY)).then_some(OUTAGE),
+        ..lines(files).map(|line| result_of(line) + "\t").collect()
+    });
+    for file in 0..1 + below(random, 2) {
+        let line = |n| match below(random, 60) {
+            0 => format!("1 {FLAKY} {file}.{n}\n"),
+            1..4 => format!("1 {LONG} {file}.{n}\n"),
+            4..7 => format!("{} slow {file}.{n}\n", 20 + below(random, 50)),
+            _ => format!("{} quick {file}.{n}\n", 1 + below(random, 6)),
+        };
+        test = test.input("calls", String::from_iter((0..12).map(line)));
+    }
+    test
+}
+
+/// Call a function for each line
+#[derive(clap::Args)]
+struct Flags {}
+
+pub(crate) fn result_of(line: &str) -> String {
+    line.to_uppercase()
+}
+
+impl Call {
+    fn report(&self, event: CallEvent) {
+        Cluster::current()
+            .iter()
+            .for_each(|cluster| cluster.network.observe(|| Observation::Call(self.clone(), event)));
+    }
+
+    /// Makes the call. It fails if it is stopped.
+    fn make(&self, is_helper: bool, stop: &AtomicBool) -> Option<String> {
+        let looks: u32 = self.line.split(' ').next()?.parse().ok()?;
+        self.report(CallEvent::Begins { is_helper });
+        let is_complete = (0..looks).all(|_| !stop.load(Relaxed) && blocking::sleep(LOOK).is_ok());
+        self.report(CallEvent::Ends { is_helper });
+        let has_luck = || !self.line.contains(FLAKY) || SimRuntime::thread_rng().next_u32().is_multiple_of(5);
+        (is_complete && has_luck()).then(|| result_of(&self.line))
+    }
+}
+
+#[derive(Default)]
+struct Calls(Offers);
+
+impl Sharing for Calls {
+    fn offers(&self) -> &Offers {
+        &self.0
+    }
+
+    fn prepare_helper(&self, _: &Path, _: &Context<'_>) -> bool {
+        true
+    }
+
+    fn compute(&self, piece: &[u8], context: &Context<'_>) -> Vec<u8> {
+        let (job, map, attempt, line) = serde_json::from_slice(piece).expect("a mapper has offered this piece");
+        Call { job, map, attempt, line }.make(true, context.stop).unwrap_or_default().into()
+    }
+}
+
+impl Runner for Calls {
+    fn prepare(&self, _: &Path, _: &Context<'_>) -> Result<(), Error> {
+        Ok(())
+    }
+
+    fn has(&self, stage: Stage) -> bool {
+        stage == Stage::Map
+    }
+
+    fn attempts(&self, _: Stage) -> u32 {
+        1
+    }
+
+    fn begin<'r>(&'r self, attempt: &Attempt<'r>) -> Result<Box<dyn Session + 'r>, AttemptError> {
+        let (input, tickets, offered, results) = Default::default();
+        let (journal, attempt) = (attempt.observer.journal(), *attempt);
+        Ok(Box::new(Mapper { offers: &self.0, attempt, journal, input, tickets, offered, results }))
+    }
+
+    fn keep(&self, _: &Attempt<'_>, _: &mut Input<'_>) -> Option<String> {
+        None
+    }
+
+    fn sharing(&self) -> Option<&dyn Sharing> {
+        Some(self)
+    }
+}
+
+struct Mapper<'m> {
+    offers: &'m Offers,
+    attempt: Attempt<'m>,
+    journal: Option<Arc<dyn Journal>>,
+    /// The lines that are not offered yet.
+    input: String,
+    tickets: VecDeque<u64>,
+    /// The call of each ticket.
+    offered: VecDeque<Call>,
+    results: BTreeSet<String>,
+}
+
+impl Mapper<'_> {
+    /// The results that earlier attempts have saved, as lines.
+    fn saved(&self) -> Option<String> {
+        let file =
+            Cluster::current()?.machine(here()).scratch()?.map(self.journal.as_ref()?.earlier().to_str()?).ok()?;
+        String::from_utf8(file.bytes().into()).ok()
+    }
+
+    fn offer(&mut self, line: &str) {
+        if self.saved().is_some_and(|saved| saved.lines().any(|result| result == result_of(line))) {
+            sometimes("a saved call is reused");
+            self.results.insert(result_of(line) + "\n");
+            return;
+        }
+        let (job, Attempt { task: map, id: attempt, .. }) = (number_of(self.attempt.job).unwrap_or(0), self.attempt);
+        self.offers
+            .offer(serde_json::json!([job, map, attempt, line]).to_string().as_bytes().into(), &mut self.tickets);
+        self.offered.push_back(Call { job, map, attempt, line: line.into() });
+    }
+
+    /// Takes a helper's result, makes a call, or waits.
+    fn advance(&mut self) -> Option<()> {
+        let (call, result) = match self.offers.next(&mut self.tickets, 1).0 {
+            Next::Nothing => {
+                sometimes("a task waits for its helpers");
+                return blocking::sleep(LOOK).ok();
+            }
+            Next::Own(position) => (self.offered.remove(position)?, None),
+            Next::Result(result) => {
+                sometimes("a helper's result arrives");
+                (self.offered.pop_front()?, String::from_utf8(result).ok().filter(|result| !result.is_empty()))
+            }
+        };
+        let result = result.or_else(|| call.make(false, &AtomicBool::new(false)))? + "\n";
+        self.journal.iter().try_for_each(|journal| journal.append(result.as_bytes())).ok()?;
+        call.report(CallEvent::IsKept);
+        self.results.insert(result);
+        Some(())
+    }
+}
+
+impl Session for Mapper<'_> {
+    fn exchange(&mut self, input: &[u8], _: &mut Vec<u8>) -> Result<usize, Failed> {
+        self.input += &String::from_utf8_lossy(input);
+        Ok(input.len())
+    }
+
+    fn finish(&mut self, out: &mut Vec<u8>) -> Result<Option<Counters>, Failed> {
+        std::mem::take(&mut self.input).lines().for_each(|line| self.offer(line));
+        if self.tickets.is_empty() {
+            out.extend(self.results.iter().flat_map(|result| result.bytes()));
+            return Ok(Some(Counters::new()));
+        }
+        self.advance().map(|()| None).ok_or(Failed { what: OUTAGE.into(), words: Vec::new() })
+    }
+}
+
+impl Drop for Mapper<'_> {
+    fn drop(&mut self) {
+        self.offers.withdraw(&self.tickets);
+    }
+}

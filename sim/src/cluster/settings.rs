@@ -1,0 +1,127 @@
+//! The settings of simulated masters, workers and pools. Each must differ from its usual value in some run (`marks/uses.rs`).
+
+use std::collections::BTreeMap;
+use std::fmt::Debug;
+use std::sync::{Arc, LazyLock};
+use std::time::Duration;
+
+use gristmill_cluster::auth::password::Cost;
+use gristmill_cluster::control::master::{Backups, Config};
+use gristmill_cluster::node::master::{self, Accounts};
+use gristmill_cluster::node::pods::{Pods, Pool};
+use gristmill_cluster::node::worker;
+use gristmill_engine::knob;
+
+use super::{CLUSTER, FIRST_PASSWORD};
+
+/// Percentage of the slots for reducers while maps run: enough for one in small clusters.
+const EARLY_PERCENT: u64 = 60;
+/// Small limits of the log, so that each run takes snapshots and purges entries.
+const SNAPSHOT_BYTES: u64 = 4 << 10;
+const KEPT_ENTRIES: u64 = 10;
+
+/// The usual value of each setting, by names such as `master.leader.lease`.
+pub(crate) static USUAL: LazyLock<BTreeMap<String, String>> = LazyLock::new(|| {
+    let (log, (leader, accounts, pods)) = (gristmill_raft::Options::new(0), Default::default());
+    let master = master::Options { log, leader, accounts, pods };
+    knob::with(None, || [named("master", &master), named("worker", &worker()), named("pool", &pool())])
+        .into_iter()
+        .flatten()
+        .collect()
+});
+
+/// The name and the value of each field of a struct, and of the structs within it.
+pub(crate) fn named(of: &str, settings: &dyn Debug) -> Vec<(String, String)> {
+    let (text, mut path, mut all) = (format!("{settings:#?}"), vec![of], Vec::<(String, String)>::new());
+    for line in text.lines().skip(1) {
+        let depth = (line.len() - line.trim_start().len()) / 4;
+        match line.trim_start().split_once(": ").filter(|_| depth == path.len()) {
+            Some((name, value)) if value.ends_with('{') => path.push(name),
+            Some((name, value)) => all.push((format!("{}.{name}", path.join(".")), value.into())),
+            None if depth < path.len() => path.truncate(depth),
+            None => all.last_mut().into_iter().for_each(|(_, value)| *value += line),
+        }
+    }
+    all
+}
+
+pub(crate) fn leader() -> Config {
+    let (ms, usual) = (Duration::from_millis, Config::default());
+    Config {
+        // Leases take only seconds, so that some expire within a short run.
+        lease: ms(2_000),
+        poll_wait: ms(600),
+        tick: ms(100),
+        retry: ms(200),
+        sweep: ms(10_000),
+        pool_pause: ms(100),
+        level_interval: ms(500),
+        // Both outlast the faults of a run.
+        unserved: ms(45_000),
+        outage: ms(25_000),
+        slow_start_percent: knob!(usual.slow_start_percent, 0, 100),
+        early_percent: knob!(EARLY_PERCENT, 0, 100),
+        avoid: knob!(usual.avoid, 0, 2_000),
+        backups: Backups {
+            min_running: knob!(usual.backups.min_running, 150, 600),
+            slower_percent: knob!(usual.backups.slower_percent, 100, 400),
+            share_percent: knob!(usual.backups.share_percent, 0, 100),
+        },
+    }
+}
+
+/// For a master whose release has this feature level.
+pub(super) fn master(level: u32, pods: Option<Arc<dyn Pods>>) -> master::Options {
+    let (ms, usual) = (Duration::from_millis, gristmill_raft::Options::new(CLUSTER));
+    let log = gristmill_raft::Options {
+        heartbeat: ms(50),
+        election_min: ms(200),
+        election_max: ms(400),
+        snapshot_bytes: knob!(SNAPSHOT_BYTES, 2 << 10, 32 << 10),
+        kept_entries: knob!(KEPT_ENTRIES, 1, 40),
+        rebuild_above_bytes: knob!(usual.rebuild_above_bytes, 1 << 10, 32 << 10),
+        ..usual
+    };
+    // Cheap hashes save time. Their cost rises with the release, so that logins hash passwords again.
+    let cost = Cost { memory_kib: 4 + 4 * level, passes: 1 };
+    let accounts = Accounts { cost, first: true, password: Some(FIRST_PASSWORD.to_string().into()), reset: None };
+    master::Options { log, leader: leader(), accounts, pods }
+}
+
+/// What all workers of a run have in common.
+pub(super) fn worker() -> worker::Options {
+    const TASK_MEMORY: u64 = 16 << 20;
+    const INPUT_CACHE: u64 = 1 << 20;
+    worker::Options {
+        name: String::new(),
+        address: String::new(),
+        slots: 1,
+        masters: Vec::new(),
+        task_memory: knob!(TASK_MEMORY, 17 << 20, 32 << 20),
+        uid: String::new(),
+        capabilities: Vec::new(),
+        input_cache: knob!(INPUT_CACHE, input / 32),
+        folder: 0,
+        master_timeout: knob!(worker::MASTER_TIMEOUT, 1_000, 5_000),
+    }
+}
+
+/// What all pools of a run have in common.
+pub(crate) fn pool() -> Pool {
+    const IDLE: Duration = Duration::from_secs(2);
+    const START_WITHIN: Duration = Duration::from_secs(5);
+    const PENDING: u32 = 2;
+    Pool {
+        name: String::new(),
+        min: 0,
+        max: 1,
+        idle: knob!(IDLE, 1_000, 3_000),
+        pending: knob!(PENDING, 1, 4),
+        start_within: knob!(START_WITHIN, 3_000, 8_000),
+        slots: 1,
+        capabilities: Vec::new(),
+        generation: 1,
+        priority: 0,
+        runs_programs: true,
+    }
+}

@@ -1,0 +1,172 @@
+//! Invariant 26: Calls of users' functions may cost money. Their results reach the checkpoint within seconds, and a saved call is not made
+//! again. No more run at once than a job's limit and its user's quota allow. Idle slots help slow tasks, but not beside a suspect.
+
+use std::collections::BTreeMap;
+use std::time::Duration;
+
+use gristmill_cluster::node::env::Note;
+use gristmill_cluster::store::Memory;
+use gristmill_proto::internal::v1::Stage;
+use gristmill_proto::internal::v1::task_report::End;
+
+use super::scheduling::suits;
+use super::{Violation, objects, violation};
+use crate::apps::calls::{FLAKY, LONG, result_of};
+use crate::attempts::{AttemptId, id};
+use crate::causes::{Cause, OF_MACHINES, OF_NODES, OF_THE_LEADER};
+use crate::cluster::Cluster;
+use crate::marks::sometimes;
+use crate::observation::{Call, CallEvent, Observation};
+use crate::runtime::{NodeId, here, now};
+use crate::store::Change;
+use crate::timeline::{Attempt, NEVER, Timeline};
+
+/// Time within which a result is saved: 2 s, and a margin.
+const SAVED_WITHIN: Duration = Duration::from_millis(2_500);
+/// Time within which an idle worker begins to help.
+const HELPED_WITHIN: Duration = Duration::from_secs(1);
+
+#[derive(Default)]
+pub(super) struct Watch {
+    /// The calls that run, each with its node and whether a helper makes it.
+    running: Vec<(Call, NodeId, bool)>,
+    /// The calls that helpers have begun.
+    helped: Vec<Call>,
+    /// The results of each attempt, with their times.
+    kept: BTreeMap<AttemptId, Vec<(String, Duration)>>,
+    /// When each result was first stored, by the folder of its task.
+    saved: BTreeMap<(String, String), Duration>,
+}
+
+/// The attempt that needs a call, unless two terms have an attempt with its number.
+fn attempt_of<'t>(call: &Call, timeline: &'t Timeline) -> Option<&'t Attempt> {
+    let mut found =
+        timeline.of_task((call.job, Stage::Map, call.map)).filter(|one| one.id.1 == u64::from(call.attempt));
+    found.next().filter(|_| found.next().is_none())
+}
+
+impl Watch {
+    pub(super) fn changed(&mut self, change: &Change, store: &Memory) {
+        let name = change.name().as_str();
+        let Some((folder, _)) = name.rsplit_once('/').filter(|_| name.contains("saved/")) else { return };
+        for result in objects(store, name).values().flat_map(|bytes| str::from_utf8(bytes)).flat_map(str::lines) {
+            self.saved.entry((folder.into(), result.into())).or_insert_with(now);
+        }
+    }
+
+    pub(super) fn observe(
+        &mut self,
+        observation: &Observation,
+        timeline: &Timeline,
+        cluster: &Cluster,
+    ) -> Option<Violation> {
+        let wrong = match observation {
+            Observation::Call(call, CallEvent::Begins { is_helper }) => {
+                self.running.push((call.clone(), here(), *is_helper));
+                let wrong = attempt_of(call, timeline)
+                    .and_then(|attempt| self.begins(call, attempt, *is_helper, timeline, cluster));
+                self.helped.extend(is_helper.then(|| call.clone()));
+                wrong.map(|why| format!("{call:?} begins at {:?}, but {why}", now()))
+            }
+            Observation::Call(call, CallEvent::Ends { is_helper }) => {
+                self.running.extract_if(.., |one| (&one.0, one.1, one.2) == (call, here(), *is_helper)).next();
+                None
+            }
+            Observation::Call(call, CallEvent::IsKept) => {
+                self.kept.entry(attempt_of(call, timeline)?.id).or_default().push((result_of(&call.line), now()));
+                None
+            }
+            Observation::Poll(poll) => poll.reports.iter().find_map(|report| {
+                let must_have = matches!(report.end, Some(End::Done(_))) || !cluster.causes.any(&[Cause::Store]);
+                self.unsaved(timeline.attempts.get(&id(report.task?.attempt?)).filter(|_| must_have)?, Duration::ZERO)
+            }),
+            _ => None,
+        };
+        wrong.map(|what| violation(26, what))
+    }
+
+    fn saved_at(&self, attempt: &Attempt, result: &str) -> Duration {
+        let folder = format!("{}/map-{}", attempt.spec.checkpoint, attempt.task.2);
+        self.saved.get(&(folder, result.into())).copied().unwrap_or(NEVER)
+    }
+
+    /// Describes a result of at least this age that the attempt's checkpoint lacks.
+    fn unsaved(&self, attempt: &Attempt, age: Duration) -> Option<String> {
+        let kept = self.kept.get(&attempt.id).filter(|_| !attempt.spec.checkpoint.is_empty())?;
+        let (result, at) =
+            kept.iter().find(|(result, at)| *at + age <= now() && self.saved_at(attempt, result) == NEVER)?;
+        Some(format!("attempt {:?} has not saved '{result}', which it got at {at:?}", attempt.id))
+    }
+
+    /// Says why a call should not begin.
+    fn begins(
+        &self,
+        call: &Call,
+        attempt: &Attempt,
+        is_helper: bool,
+        timeline: &Timeline,
+        cluster: &Cluster,
+    ) -> Option<String> {
+        let (limit, causes) = (attempt.spec.max_running_tasks, &cluster.causes);
+        let is_repeated = !call.line.contains(FLAKY) && self.helped.contains(call);
+        if is_repeated {
+            sometimes("a piece returns from a silent helper");
+        }
+        if is_helper && limit > 0 {
+            sometimes("a job with a limit gets helpers");
+        }
+        let exceeds = |most: u32, shares: &dyn Fn(&Attempt) -> bool| {
+            let running = self.running.iter().filter_map(|(call, ..)| attempt_of(call, timeline));
+            most > 0 && running.filter(|one| one.ran_until() == NEVER && shares(one)).count() > most as usize
+        };
+        let helpers_here = self.running.iter().filter(|(_, node, is_helper)| *node == here() && *is_helper).count();
+        let why = match () {
+            () if self.saved_at(attempt, &result_of(&call.line)) < attempt.assigned => "its result was saved",
+            () if helpers_here > cluster.slots as usize => "its worker has more helpers than slots",
+            // A new leader knows no suspects.
+            () if is_helper && !causes.any(&OF_THE_LEADER) && runs_suspect(timeline, cluster) => {
+                "a suspect should be alone on its worker"
+            }
+            () if is_helper && attempt.assignment.alone => "a suspect should make its calls itself",
+            () if causes.any(&OF_NODES) => return None,
+            () if is_repeated => "a helper has made it, and nothing has failed",
+            () if exceeds(limit, &|other| other.task.0 == call.job) => "its job runs as many calls as it may",
+            () if !causes.any(&[Cause::Removal])
+                && exceeds(cluster.cores, &|other| other.assignment.principal == attempt.assignment.principal) =>
+            {
+                "its user runs as many calls as the quota allows"
+            }
+            () if causes.any(&OF_MACHINES) => return None,
+            () if !is_helper && !call.line.contains(LONG) && self.lacks_help(attempt, timeline, cluster) => {
+                "an idle worker should help"
+            }
+            () => return self.unsaved(attempt, SAVED_WITHIN),
+        };
+        Some(why.into())
+    }
+
+    fn lacks_help(&self, attempt: &Attempt, timeline: &Timeline, cluster: &Cluster) -> bool {
+        let Some((_, first)) = self.kept.get(&attempt.id).and_then(|kept| kept.first()) else { return false };
+        let is_due = attempt.ran_until() == NEVER && *first + HELPED_WITHIN < now();
+        let mut idle = timeline.workers.iter().filter(|(_, worker)| worker.was_free(attempt.assigned, now()));
+        let may_get = attempt.spec.max_running_tasks + cluster.cores == 0;
+        is_due
+            && may_get
+            && self.helped.is_empty()
+            && idle.any(|(id, _)| *id != attempt.worker && suits(cluster, timeline, *id, attempt))
+    }
+}
+
+/// Whether the worker of the current node has reported an attempt that must run alone, and has not ended it.
+fn runs_suspect(timeline: &Timeline, cluster: &Cluster) -> bool {
+    let workers = timeline.workers.iter().filter(|(id, _)| cluster.machine(here()).is_intact(**id));
+    let running = workers
+        .flat_map(|(_, worker)| &worker.poll.running)
+        .filter_map(|one| timeline.attempts.get(&id(one.task?.attempt?)));
+    let has_ended_any = |since| {
+        let mut later = timeline.notes.iter().rev().take_while(|(at, ..)| *at >= since);
+        later.any(|(_, node, note)| *node == here() && matches!(note, Note::AttemptEnded { .. }))
+    };
+    let mut suspects = running.filter(|attempt| attempt.assignment.alone && attempt.ran_until() == NEVER);
+    suspects.any(|attempt| !has_ended_any(attempt.assigned))
+}

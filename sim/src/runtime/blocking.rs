@@ -1,0 +1,112 @@
+//! Lets synchronous code wait for virtual time, as a task waits for its helpers on a thread of its own. The code runs as a
+//! coroutine, so it stays on the simulation's thread.
+
+use std::cell::{Cell, RefCell};
+use std::collections::BTreeMap;
+use std::ptr::NonNull;
+use std::sync::mpsc;
+use std::time::Duration;
+
+use corosensei::stack::DefaultStack;
+use corosensei::{Coroutine, CoroutineResult, Yielder};
+use openraft_rt::AsyncRuntime as _;
+
+use super::SimRuntime;
+
+/// Size of each stack, as for a main thread. Only the pages that are used take memory.
+const STACK_BYTES: usize = 8 << 20;
+
+/// The process of the waiting code has been killed. The code must return.
+#[derive(Debug, PartialEq, Eq)]
+pub(crate) struct Killed;
+
+type Woken = Result<(), Killed>;
+
+thread_local! {
+    /// Coroutines are not `Send`, so their tasks hold only their numbers.
+    static SUSPENDED: RefCell<BTreeMap<u64, Coroutine<Woken, Duration, ()>>> = RefCell::default();
+    static LAST: Cell<u64> = const { Cell::new(0) };
+    static STACKS: RefCell<Vec<DefaultStack>> = RefCell::default();
+    /// The yielder of the coroutine that runs, if one does.
+    static RUNNING: Cell<Option<NonNull<Yielder<Woken, Duration>>>> = const { Cell::new(None) };
+}
+
+/// Runs `work`, which may call [`sleep`]. Returns its panic as an error.
+pub(crate) async fn run<T: Send + 'static>(work: impl FnOnce() -> T + Send + 'static) -> std::thread::Result<T> {
+    let (send, result) = mpsc::sync_channel(1);
+    let work = Work::new(Box::new(move || _ = send.send(std::panic::catch_unwind(std::panic::AssertUnwindSafe(work)))));
+    while let Some(time) = work.resume(Ok(())) {
+        SimRuntime::sleep(time).await;
+    }
+    result.recv().expect("the work has ended")
+}
+
+/// Blocks the work that [`run`] has started, while other tasks go on.
+pub(crate) fn sleep(time: Duration) -> Woken {
+    let yielder = RUNNING.take().expect("only the work of `run` may sleep");
+    // SAFETY: `RUNNING` is set only from within a coroutine, and cleared before that suspends or returns. So this code runs
+    // within the call that has borrowed the yielder.
+    let woken = unsafe { yielder.as_ref() }.suspend(time);
+    RUNNING.set(Some(yielder));
+    woken
+}
+
+/// The number of a coroutine.
+struct Work(u64);
+
+impl Work {
+    /// `work` must not unwind.
+    fn new(work: Box<dyn FnOnce()>) -> Self {
+        let stack = STACKS.with_borrow_mut(Vec::pop).map_or_else(|| DefaultStack::new(STACK_BYTES), Ok);
+        let coroutine = Coroutine::with_stack(stack.expect("there is memory for a stack"), |yielder, _| {
+            RUNNING.set(Some(yielder.into()));
+            work();
+            RUNNING.set(None);
+        });
+        LAST.set(LAST.get() + 1);
+        SUSPENDED.with_borrow_mut(|all| all.insert(LAST.get(), coroutine));
+        Self(LAST.get())
+    }
+
+    /// Returns how long the work sleeps, or `None` once it has ended.
+    fn resume(&self, woken: Woken) -> Option<Duration> {
+        let mut coroutine = SUSPENDED.with_borrow_mut(|all| all.remove(&self.0))?;
+        let CoroutineResult::Yield(time) = coroutine.resume(woken) else {
+            STACKS.with_borrow_mut(|stacks| stacks.push(coroutine.into_stack()));
+            return None;
+        };
+        SUSPENDED.with_borrow_mut(|all| all.insert(self.0, coroutine));
+        Some(time)
+    }
+}
+
+impl Drop for Work {
+    fn drop(&mut self) {
+        while self.resume(Err(Killed)).is_some() {}
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::runtime::{NodeId, Simulation, kill, now, revive, spawn_on};
+
+    #[test]
+    fn blocked_work_overlaps_and_ends_with_its_node() {
+        let (send, seen) = mpsc::channel();
+        Simulation::new(0).block_on(async {
+            for node in [2, 3] {
+                let send = send.clone();
+                let nap = move |_| send.send((node, sleep(Duration::from_secs(node.into())), now().as_secs())).unwrap();
+                revive(NodeId(node));
+                drop(spawn_on(NodeId(node), run(move || (0..2).for_each(nap))));
+            }
+            SimRuntime::sleep(Duration::from_secs(5)).await;
+            kill(NodeId(3));
+        });
+        assert_eq!(
+            Vec::from_iter(seen.try_iter()),
+            [(2, Ok(()), 2), (3, Ok(()), 3), (2, Ok(()), 4), (3, Err(Killed), 5)]
+        );
+    }
+}

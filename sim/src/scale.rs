@@ -1,0 +1,42 @@
+//! Runs a large cluster with faults and all invariants, and measures the work of its leader. Tasks are tiny, so that the time goes
+//! into the control plane.
+
+use std::rc::Rc;
+use std::time::Duration;
+
+use gristmill_engine::knob::{self, Knob};
+
+use crate::apps::{in_order, text};
+use crate::plan::{Plan, tree};
+use crate::random::{Stream, stream};
+use crate::run::{Outcome, simulate};
+use crate::runtime::stopwatch;
+use crate::workload::Workload;
+
+const USERS: u8 = 4;
+const JOBS_OF_A_USER: u8 = 5;
+/// Input of a map task, in bytes.
+const TASK_BYTES: u64 = 64;
+/// Number of map tasks for each reducer of a job.
+const MAPS_OF_A_PART: u64 = 250;
+
+/// Runs 20 jobs with about this many map tasks in all, and with the faults of the seed's large plan. Also returns the time that the
+/// leading masters have taken by `clock`.
+pub fn run(seed: u64, workers: u32, tasks: u32, clock: fn() -> Duration) -> (Outcome, Duration) {
+    let (age, quota, cores, level, pool, writer, auditor) = Default::default();
+    let plan = Plan { age, quota, cores, level, pool, writer, auditor, ..tree(seed, false, true).current() };
+    let plan = Plan { users: USERS, jobs: JOBS_OF_A_USER, slots: 2, speed: 200, piece: 1 << 20, ..plan };
+    let bytes = u64::from(tasks.max(1)).div_ceil((USERS * JOBS_OF_A_USER).into()) * TASK_BYTES;
+    let input = text(&mut stream(seed, Stream::Workload, 0), bytes as usize, 400);
+    let mut workload = Workload::of_test(in_order::test().input("text", input));
+    workload.workers = Some(workers.max(1));
+    let log = gristmill_raft::Options::new(0);
+    let value = move |knob: Knob| match knob.name {
+        "CHUNK" | "TASK_BYTES" => Some(TASK_BYTES),
+        "PART_BYTES" => Some(MAPS_OF_A_PART * TASK_BYTES),
+        "SNAPSHOT_BYTES" => Some(log.snapshot_bytes),
+        "KEPT_ENTRIES" => Some(log.kept_entries),
+        _ => None,
+    };
+    knob::with(Some(Rc::new(value)), || stopwatch::measure(clock, || simulate(seed, &plan, &workload)))
+}

@@ -1,0 +1,119 @@
+//! Requests whose answer is known beforehand. Any request may fail for a fault, but a wrong answer breaks invariant 22.
+
+use std::fmt::Debug;
+
+use gristmill_cluster::control::rights::Principal;
+use gristmill_cluster::node::master::{ApiError, Code};
+
+use super::requests::{Master, Request};
+use super::session::Failed;
+use super::{User, administrator};
+use crate::causes::{Cause, OF_THE_LEADER};
+use crate::invariants::NEEDS_UPGRADE;
+
+/// Attempts of a request that was not carried out, such as by a master that does not lead.
+const TRIES: usize = 3;
+
+/// The result of calls that may fail.
+pub(super) type Checked<T = ()> = Result<T, Failed>;
+
+/// In whose name a user sends a request.
+#[derive(Debug, Clone)]
+pub(super) enum As {
+    Me,
+    Token(String),
+    ServiceAccount(String),
+}
+
+/// Like [`same!`](crate::invariants::same), for a user's checks.
+macro_rules! expect_same {
+    ($user:expr, $answered:expr, $right:expr) => {{
+        let (answered, right) = (&$answered, &$right);
+        $user.expect(
+            answered == right,
+            concat!(stringify!($answered), " is wrong; it and the right one"),
+            (answered, right),
+        )?
+    }};
+}
+pub(super) use expect_same;
+
+impl User {
+    pub(super) fn expect(&self, holds: bool, what: &str, answer: impl Debug) -> Checked {
+        if !holds {
+            self.users.ledger().contradictions.push((22, format!("{what}: {answer:?}")));
+        }
+        Ok(())
+    }
+
+    /// Whether no request can have been lost or delayed so far.
+    pub(super) fn is_undisturbed(&self) -> bool {
+        !self.users.cluster.causes.any(&OF_THE_LEADER)
+    }
+
+    /// Returns the answer to a request, or the code and the message with which it was rejected.
+    pub(super) async fn attempt<R: Request>(
+        &mut self,
+        caller: &As,
+        request: R,
+    ) -> Checked<Result<R::Answer, (Code, String)>> {
+        let caller = caller.clone();
+        let call = move |master: Master, me| {
+            let (caller, request) = (caller.clone(), request.clone());
+            async move {
+                match async { request.serve(master.clone(), caller.principal(&master, me).await?).await }.await {
+                    Err(e @ ApiError::Refused { code: Code::Unavailable | Code::Unknown, .. }) => Err(e),
+                    Err(ApiError::Refused { code, message, .. }) => Ok(Err((code, message))),
+                    answer => answer.map(Ok),
+                }
+            }
+        };
+        for _ in 0..TRIES {
+            match self.ask(call.clone()).await {
+                Err(Failed::Again) => {}
+                answer => return answer,
+            }
+        }
+        Err(Failed::Again)
+    }
+
+    /// Sends a request that must be accepted.
+    pub(super) async fn granted<R: Request>(&mut self, caller: &As, request: R) -> Checked<R::Answer> {
+        self.attempt(caller, request.clone()).await?.map_err(|refusal| self.unexpected(R::CALL, &request, refusal))
+    }
+
+    /// Sends a request that must be rejected with this code.
+    pub(super) async fn refused<R: Request>(&mut self, caller: &As, code: Code, request: R) -> Checked {
+        match self.attempt(caller, request.clone()).await? {
+            Ok(answer) => self.expect(false, &format!("{} is accepted, and not {code:?}", R::CALL), (request, answer)),
+            Err((got, why)) if got == code && !why.is_empty() => Ok(()),
+            Err(refusal) => Err(self.unexpected(R::CALL, &request, refusal)),
+        }
+    }
+
+    /// Records a refusal, unless a fault or the administrator can have caused it.
+    pub(super) fn unexpected(&self, call: &str, request: &dyn Debug, (code, why): (Code, String)) -> Failed {
+        let causes = &self.users.cluster.causes;
+        let is_revoked = !self.is_undisturbed() || (self.name != administrator::NAME && causes.any(&[Cause::Access]));
+        let has_cause = match code {
+            Code::Unauthenticated => is_revoked || causes.any(&[Cause::Keys, Cause::Clock]),
+            Code::Denied => is_revoked,
+            Code::Limit => !self.is_undisturbed(),
+            _ => why.contains(NEEDS_UPGRADE),
+        };
+        let _ = self.expect(has_cause, &format!("{call} is rejected as {code:?} ({why})"), request);
+        Failed::Never(code, why)
+    }
+}
+
+impl As {
+    async fn principal(&self, master: &Master, me: Principal) -> Result<Principal, ApiError> {
+        let who = match self {
+            Self::Me => return Ok(me),
+            Self::Token(token) => master.authenticate_anew(token).await?,
+            Self::ServiceAccount(account) => master.authenticate_account_anew(account).await?,
+        };
+        master.is_still_here(&who).await?;
+        Ok(Principal { from: who.name.clone(), ..who })
+    }
+}

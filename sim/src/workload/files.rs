@@ -1,0 +1,85 @@
+//! The files that the store has before a run, besides the inputs: those of other people, and the folders of Python's programs.
+//! Invariant 27, continued: A dead program's files go, and all others stay.
+
+use std::sync::Arc;
+
+use gristmill_cluster::node::SESSIONS;
+
+use super::Users;
+use super::inputs::write;
+use crate::causes::Cause;
+use crate::invariants::names;
+use crate::marks::sometimes;
+use crate::world::true_ms;
+
+/// A file that everybody may read.
+pub(super) const NOTES: &str = "shared/notes";
+/// Part of the names of files that no user may read.
+pub(super) const SECRET: &str = "secret";
+const DAY_MS: u64 = 24 * 60 * 60 * 1000;
+
+/// When a file was written. A program's folder expires seven days after its newest file.
+type Written = fn() -> u64;
+const OLD: Written = || true_ms() - 7 * DAY_MS - 1000;
+const RECENT: Written = || true_ms() - 6 * DAY_MS;
+const UNKNOWN: Written = || 0;
+
+impl Users {
+    /// Whether programs have left folders in this run. It then lasts until a sweep has removed them.
+    pub(super) fn has_programs(&self) -> bool {
+        !self.is_calm() && self.seed.is_multiple_of(5)
+    }
+
+    fn files(&self) -> Vec<(String, Written)> {
+        let others =
+            [NOTES, "admin/secret", "user0/old/file", "s3://vault/opener/secret", "s3://lake/locked/inner/file"];
+        let of_programs = [
+            ("dead/a", OLD),
+            ("dead/b/c", OLD),
+            ("living/a", OLD),
+            ("living/b/c", RECENT),
+            ("undated/a", UNKNOWN),
+            ("loose", OLD),
+        ];
+        let homes = ["", "admin/", "user0/"].into_iter().filter(|_| self.has_programs());
+        let of_programs =
+            homes.flat_map(|home| of_programs.map(|(name, written)| (format!("{home}{SESSIONS}{name}"), written)));
+        others.into_iter().map(|name| (name.into(), OLD)).chain(of_programs).collect()
+    }
+
+    /// Fills an empty store.
+    pub(crate) async fn put_files(&self) {
+        let store = self.cluster.store.memory();
+        self.inputs.put(store).await;
+        for (name, written) in self.files() {
+            write(&store.clone().with_clock(written), &name, Arc::new(b"text\n".into())).await;
+        }
+    }
+
+    /// Whether an object outside of the cluster's own folder may exist once all jobs have ended.
+    pub(crate) fn may_stay(&self, name: &str) -> bool {
+        if name.contains("/dead/") {
+            // No sweep knows the prefix of a removed user.
+            return self.cluster.causes.any(&[Cause::Clock, Cause::Removal]);
+        }
+        name.split('/').any(|folder| ["in", "out", "kept", "saved"].contains(&folder))
+            || self.files().iter().any(|file| file.0 == name)
+    }
+
+    /// Describes a file that should not have been deleted.
+    pub(crate) fn lost_file(&self) -> Option<String> {
+        let there = names(self.cluster.store.memory());
+        let (dead, mut lost): (Vec<_>, Vec<_>) = self
+            .files()
+            .into_iter()
+            .map(|(name, _)| name)
+            .filter(|name| !there.contains(name))
+            .partition(|name| name.contains("/dead/"));
+        if !dead.is_empty() {
+            sometimes("a dead program's files expire");
+        }
+        // A master's clock may have jumped by a day.
+        lost.retain(|name| self.keys_last() || !name.contains("/living/"));
+        lost.pop().map(|name| format!("{name} was deleted"))
+    }
+}

@@ -1,0 +1,331 @@
+//! What a user does with its jobs: submits, follows, cancels and retries them. It records each answer in the ledger.
+
+use std::time::Duration;
+
+use gristmill_cluster::node::master::Code;
+use gristmill_proto::v1::{self as api, JobState};
+
+use super::requests::Request;
+use super::session::Failed;
+use super::{AcceptedJob, CANCELLED, Phases, Refusal, StatusRead, Submission, User, user_name};
+use crate::apps::{ABSENT, count_without, killer};
+use crate::causes::Cause;
+use crate::invariants::{UNSERVED, is_plausible};
+use crate::marks::sometimes;
+use crate::runtime::{now, record};
+use crate::store::UNREACHABLE;
+
+/// Most retries of a job.
+const RETRIES: u8 = 3;
+/// Retries of a submission whose output name is taken.
+const MAX_WAITS: u64 = 100;
+
+impl User {
+    /// Sends the same submission until its outcome is known. Returns the job's id if it was accepted.
+    async fn submit(
+        &mut self,
+        key: &str,
+        submission: &Submission,
+        request: impl Request<Answer = api::SubmitResponse>,
+    ) -> Option<String> {
+        let mut is_sure = true;
+        let may_never_pass = submission.build == "old" || self.users.ledger().rate > 0;
+        // Half of the submissions are retried until the wanted output name is free.
+        let mut waits = self.roll(2) * MAX_WAITS;
+        loop {
+            let after = Duration::from_micros(self.roll(5_000));
+            self.users.cluster.numbering().await;
+            self.users.cluster.submitting(after);
+            let asked = now();
+            let answer = self.call(request.clone()).await;
+            if let Err(Failed::Full(why) | Failed::Never(_, why)) = &answer {
+                let code = if let Err(Failed::Never(code, _)) = answer { code } else { Code::Limit };
+                let (user, submission, why, answered) = (self.name.clone(), submission.clone(), why.clone(), now());
+                let lasts = self.users.keys_last();
+                let mut ledger = self.users.ledger();
+                let is_taken = lasts && ledger.keys.contains_key(&(user.clone(), key.to_string()));
+                ledger.refusals.push(Refusal { user, submission, asked, answered, code, why, is_taken });
+            }
+            match answer {
+                Ok(done) => {
+                    self.record_accepted(key, &done.job, submission, is_sure);
+                    return Some(done.job);
+                }
+                Err(Failed::Again | Failed::Full(_))
+                    if (is_sure || may_never_pass) && !self.users.is_calm() && self.roll(20) == 0 =>
+                {
+                    self.users.ledger().unsure += usize::from(!is_sure);
+                    sometimes("a user gives up a submission");
+                    record(format!("{}: gives up submission {key}, which was not accepted", self.name));
+                    return None;
+                }
+                Err(Failed::Again | Failed::Full(_)) => self.pause(300).await,
+                Err(Failed::Unknown) => {
+                    sometimes("a submission's outcome is unknown");
+                    is_sure = false;
+                    self.pause(300).await;
+                }
+                Err(Failed::Never(Code::Conflict, _)) if waits > 0 => {
+                    waits -= 1;
+                    self.pause(60).await;
+                }
+                Err(Failed::Never(code, why)) => {
+                    sometimes("a submission is rejected");
+                    record(format!("{}: submission {key} is rejected ({code:?}): {why}", self.name));
+                    self.users.ledger().unsure += usize::from(!is_sure);
+                    return None;
+                }
+            }
+        }
+    }
+
+    /// `is_sure`: no answer to an earlier attempt was lost.
+    fn record_accepted(&self, key: &str, job: &str, submission: &Submission, is_sure: bool) {
+        if submission.retry_of.is_empty() {
+            self.expect_audit("Jobs/Submit", &submission.output);
+        }
+        let mut ledger = self.users.ledger();
+        let before = ledger.keys.insert((self.name.clone(), key.into()), job.into());
+        let may_be_second = !is_sure || before.as_ref().is_some_and(|before| before != job);
+        ledger.unsure += usize::from(may_be_second && !self.users.keys_last());
+        if before.as_deref() == Some(job) {
+            sometimes("a submission is repeated");
+        }
+        if let Some(before) = before.filter(|before| before != job && self.users.keys_last()) {
+            let what = format!("submission {key} of {} created two jobs, {before} and {job}", self.name);
+            ledger.contradictions.push((11, what));
+        }
+        let of_another = ledger.keys.iter().find(|(of, id)| *id == job && (&of.0, &*of.1) != (&self.name, key));
+        if let Some(((user, other), _)) = of_another {
+            let what = format!("job {job} is the answer to submission {key} of {} and to {other} of {user}", self.name);
+            ledger.contradictions.push((11, what));
+        }
+        let causes = &self.users.cluster.causes;
+        let is_first_minute = now() < Duration::from_secs(60) && !causes.any(&[Cause::Clock, Cause::Removal]);
+        if is_first_minute && (1..ledger.submitted(&self.name)).contains(&ledger.rate) {
+            ledger.contradictions.push((19, format!("job {job} exceeds the submissions of a minute")));
+        }
+        if submission.first().inputs.contains_key(ABSENT) && self.is_undisturbed() && !causes.any(&[Cause::Store]) {
+            ledger.contradictions.push((19, format!("job {job} is accepted without its input")));
+        }
+        ledger.jobs.entry(job.to_string()).or_insert_with(|| AcceptedJob::new(&self.name, submission.clone()));
+        drop(ledger);
+        record(format!("{}: submission {key} is job {job}: {submission}", self.name));
+    }
+
+    /// Requests a job's status. Returns its state and the id of its follow-up job.
+    async fn read_status(&mut self, job: &str) -> Option<(JobState, String)> {
+        let asked = now();
+        let status = match self.call(api::GetJobRequest { job: job.into() }).await {
+            Ok(status) => Some(status),
+            Err(Failed::Never(Code::NotFound, _)) => None,
+            Err(_) => return None,
+        };
+        self.record_status(job, asked, status)
+    }
+
+    /// Records an answer about a job. Returns its state and the id of its follow-up job.
+    fn record_status(&self, job: &str, asked: Duration, status: Option<api::JobStatus>) -> Option<(JobState, String)> {
+        let mut ledger = self.users.ledger();
+        let answered = now();
+        ledger.status_reads.push(StatusRead {
+            job: job.into(),
+            asked,
+            answered,
+            state: status.as_ref().map(|s| s.state()),
+        });
+        let status = status?;
+        let (state, next) = (status.state(), status.next.clone());
+        let error = status.error.as_ref().map(|e| e.message.clone()).unwrap_or_default();
+        if let Some(why) = ledger.jobs.get(job).and_then(|known| is_plausible(job, known, &status).err()) {
+            ledger.contradictions.push((25, format!("the status of job {job} is wrong: {why}")));
+        }
+        if let Some(known) = ledger.jobs.get_mut(job) {
+            if error.contains(count_without::REASON) {
+                sometimes("a job has too many bad records");
+            }
+            if error.contains(UNSERVED) {
+                sometimes("a job fails because its build is gone");
+            }
+            if error.contains(UNREACHABLE) {
+                sometimes("a job fails because the store stays away");
+            }
+            if state == JobState::Completed && known.submission.output.contains("://") {
+                sometimes("an output is written to an attached bucket");
+            }
+            if error.contains(killer::FAILURE) {
+                sometimes("a job fails because it kills its workers");
+            }
+            if let (JobState::Failed, [first, .., middle, _]) = (state, &status.steps[..])
+                && first.done
+                && !middle.done
+            {
+                sometimes("a middle pass fails");
+            }
+            if known.state != state && state >= JobState::Completed {
+                record(format!("job {job} is {state:?} {error}"));
+            }
+            (known.state, known.error, known.status) = (state, error, Box::new(status));
+        }
+        Some((state, next))
+    }
+
+    /// Polls a job until it has ended, and cancels it after `cancels_after` polls. Returns its final state and the
+    /// id of its follow-up job.
+    async fn await_end(&mut self, job: &str, cancels_after: Option<u64>) -> (JobState, String) {
+        for round in 0_u64.. {
+            self.pause(400).await;
+            if self.roll(8) == 0 {
+                let _ = self.watch(job).await;
+            }
+            if let Some((state, next)) = self.read_status(job).await
+                && state >= JobState::Completed
+            {
+                return (state, next);
+            }
+            if cancels_after == Some(round) {
+                if let Some(known) = self.users.ledger().jobs.get_mut(job) {
+                    known.cancel_asked = true;
+                }
+                let asked = now();
+                if let Ok(status) = self.call(api::CancelJobRequest { job: job.into(), reason: CANCELLED.into() }).await
+                {
+                    self.expect_audit("Jobs/Cancel", job);
+                    self.record_status(job, asked, Some(status));
+                }
+            }
+        }
+        unreachable!("the loop has no end")
+    }
+
+    /// Submits a job and waits for it and its follow-up jobs. Sometimes retries it if it does not complete.
+    pub(super) async fn job(&mut self, n: u8) {
+        if self.pass.is_some() && self.roll(3) == 0 {
+            self.log_out().await;
+        }
+        let is_first = n == 0 && self.name == user_name(0);
+        let name = format!("{}-{n}", self.name);
+        let mut submission =
+            self.users.workload.draw(&mut self.random, (&self.name, &name), is_first, self.users.offers);
+        submission.is_obstructed = !self.users.is_calm() && self.may_obstruct(&submission, &name);
+        let key = format!("key{n}");
+        let submit = api::SubmitRequest { key: key.clone(), spec: Some(submission.spec()) };
+        let Some(job) = self.submit(&key, &submission, submit.clone()).await else { return };
+        if self.users.workload.is_calm {
+            self.follow(job, submission).await;
+            return;
+        }
+        self.obstruct(&submission).await;
+        if self.roll(4) == 0 {
+            // Look for it and submit it again, as if the answer had been lost.
+            let found =
+                self.ask(move |master, who| async move { master.job_of_key(&who, &format!("key{n}")).await }).await;
+            if let Some(other) = found.ok().filter(|found| found.as_ref() != Some(&job) && self.users.keys_last()) {
+                self.users
+                    .ledger()
+                    .contradictions
+                    .push((11, format!("submission {key} is job {job}, but also {other:?}")));
+            }
+            self.submit(&key, &submission, submit.clone()).await;
+        }
+        let beside = self.beside(n, &submission).await;
+        let (first, asked) = (job.clone(), submission.clone());
+        let (mut state, mut job, mut submission) = self.follow(job, submission).await;
+        self.remove_obstacle(&asked, state).await;
+        let _ = self.probe(&first, &key, &asked).await;
+        if self.roll(4) == 0 {
+            // Repeat the submission after the job was archived.
+            self.pause(2_000).await;
+            // Submission keys expire after a day, and wall clocks jump. With an expired key, the repeated submission
+            // creates another job.
+            if let Some(another) = self.submit(&key, &asked, submit).await.filter(|job| *job != first) {
+                self.follow(another, asked).await;
+            }
+        }
+        if let Some((job, submission)) = beside {
+            self.follow(job, submission).await;
+        }
+        for round in 0..RETRIES {
+            let insists = round == 0 && (submission.has_steps || submission.is_obstructed);
+            let is_hopeless = submission.lacks_input() && round > 0;
+            if state == JobState::Completed || is_hopeless || (self.roll(2) == 0 && !insists) {
+                return;
+            }
+            submission = submission.unpinned();
+            (submission.retry_of, submission.is_obstructed) = (job.clone(), false);
+            // The retry of a follow-up job reads what the job before has written.
+            if submission.before.is_none() && submission.phases != Phases::Reduce {
+                submission.asked = now();
+            }
+            let key = format!("again{n}.{round}");
+            let Some(retry) = self.submit(&key, &submission, api::RetryJobRequest { job, key: key.clone() }).await
+            else {
+                return;
+            };
+            match round {
+                0 => sometimes("a job is retried"),
+                _ => sometimes("a job is retried twice"),
+            }
+            (state, job, submission) = self.follow(retry, submission).await;
+        }
+    }
+
+    /// Submits a second job while `first` runs. The quota may leave no room for it, and it may want the same output name.
+    async fn beside(&mut self, n: u8, first: &Submission) -> Option<(String, Submission)> {
+        let is_rival = self.users.rivals && first.then.is_none() && !first.is_obstructed && self.roll(2) == 0;
+        if !is_rival && self.roll(if self.users.ledger().quota == 0 { 4 } else { 2 }) > 0 {
+            return None;
+        }
+        let mut submission = self.users.workload.draw(
+            &mut self.random,
+            (&self.name, &format!("{}-beside-{n}", self.name)),
+            false,
+            self.users.offers,
+        );
+        if is_rival {
+            submission = submission.replacing(first);
+        }
+        let key = format!("beside{n}");
+        let request = api::SubmitRequest { key: key.clone(), spec: Some(submission.spec()) };
+        let job = self.submit(&key, &submission, request).await?;
+        Some((job, submission))
+    }
+
+    /// Waits for the end of a job and of its follow-up jobs. Returns the final state of the last one.
+    async fn follow(&mut self, mut job: String, mut submission: Submission) -> (JobState, String, Submission) {
+        loop {
+            // The passes of a job with steps take about ten times as long.
+            let polls = if submission.has_steps { 60 } else { 6 };
+            let cancels_after = (self.roll(5) == 0 && !self.users.workload.is_calm).then(|| self.roll(polls));
+            let (state, next) = self.await_end(&job, cancels_after).await;
+            match state {
+                JobState::Completed if submission.phases == Phases::Reduce => {
+                    sometimes("a job reduces another job's segments")
+                }
+                JobState::Completed if submission.format.is_some() => sometimes("an output is converted"),
+                JobState::Completed if submission.keep.is_some() => sometimes("a job keeps its steps"),
+                JobState::Completed if submission.has_steps => sometimes("a job with steps completes"),
+                JobState::Cancelled if submission.has_steps => sometimes("a job with steps is cancelled"),
+                JobState::Completed if submission.skip > 0 => sometimes("bad records are skipped"),
+                JobState::Cancelled => sometimes("a job is cancelled"),
+                JobState::Failed => sometimes("a job fails"),
+                _ => {}
+            }
+            let Some(then) = submission.then.clone().filter(|_| state == JobState::Completed) else {
+                return (state, job, submission);
+            };
+            let mut ledger = self.users.ledger();
+            if next.is_empty() || ledger.jobs.contains_key(&next) {
+                ledger.contradictions.push((
+                    1,
+                    format!("job {job} completed, but its follow-up job is '{next}', which is empty or not new"),
+                ));
+                return (state, job, submission);
+            }
+            sometimes("a follow-up job starts");
+            record(format!("job {next} follows job {job}: {then}"));
+            ledger.jobs.insert(next.clone(), AcceptedJob::new(&self.name, (*then).clone()));
+            (job, submission) = (next, *then);
+        }
+    }
+}

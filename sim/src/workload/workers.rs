@@ -1,0 +1,91 @@
+//! The auditor's calls about workers and pools.
+
+use std::time::Duration;
+
+use gristmill_cluster::node::master::Code;
+use gristmill_cluster::node::pods::Pool;
+use gristmill_proto::v1 as api;
+use openraft_rt::AsyncRuntime as _;
+
+use super::User;
+use super::expect::{As::Me, Checked, expect_same};
+use crate::causes::Cause;
+use crate::runtime::SimRuntime;
+
+/// Time within which an idle worker that was removed begins to drain.
+const RETIRED_WITHIN: Duration = Duration::from_millis(600);
+
+impl User {
+    pub(super) async fn manage_workers(&mut self) -> Checked {
+        let (workers, cluster) = (self.granted(&Me, api::WorkersRequest {}).await?.workers, self.users.cluster.clone());
+        let Some(worker) = workers.get(self.roll(workers.len().max(1) as u64) as usize) else { return Ok(()) };
+        let Some(machine) = cluster.workers().find(|machine| machine.address == worker.name) else {
+            return self.expect(false, "a worker is listed that never ran", worker);
+        };
+        match (cluster.kubernetes.as_ref().map(|pools| pools.pool_of(machine.node)), self.roll(5)) {
+            (None, 0) => {
+                cluster.causes.add(Cause::Drain);
+                cluster.causes.allow_exit(machine.node);
+                let drained = self.attempt(&Me, api::DrainRequest { worker: worker.name.clone() }).await?;
+                self.expect_leaving(worker, drained).await
+            }
+            (None, _) => self.refused(&Me, Code::State, api::ListPoolsRequest {}).await,
+            (Some(pool), 0 | 1) => {
+                cluster.causes.add(Cause::Drain);
+                let removed = self.attempt(&Me, api::RemoveWorkerRequest { worker: worker.name.clone() }).await?;
+                expect_same!(self, removed.as_ref().map_or(&pool.name, |changed| &changed.name), &pool.name);
+                self.expect_leaving(worker, removed.map(drop)).await
+            }
+            (Some(pool), _) => {
+                cluster.causes.add(Cause::Drain);
+                self.change_pool(pool).await
+            }
+        }
+    }
+
+    /// A worker that was told to leave drains once it is idle. The request fails only if the worker had left before.
+    async fn expect_leaving(&mut self, before: &api::Worker, told: Result<(), (Code, String)>) -> Checked {
+        SimRuntime::sleep(RETIRED_WITHIN).await;
+        let stays = |now: &api::Worker| {
+            let is_idle = now.busy_slots + before.busy_slots == 0
+                && now.tasks_done + now.tasks_failed == before.tasks_done + before.tasks_failed;
+            now.incarnation == before.incarnation && now.state != "draining" && is_idle
+        };
+        let has_left = !self.granted(&Me, api::WorkersRequest {}).await?.workers.iter().any(stays);
+        self.expect(has_left || !self.is_undisturbed(), "a worker does not leave", (before, told))
+    }
+
+    /// Overrides some settings of a pool's file, and may then add a worker.
+    async fn change_pool(&mut self, file: Pool) -> Checked {
+        let [min, max, idle_ms] =
+            [self.roll(2), 1 + self.roll(2), 100].map(|value| Some(value).filter(|_| self.roll(2) == 0));
+        let (min, max, name) = (min.map(|min| min as u32), max.map(|max| max as u32), file.name);
+        let mut right = (
+            min.unwrap_or(file.min),
+            max.unwrap_or(file.max),
+            idle_ms.unwrap_or(file.idle.as_millis() as u64),
+            min.or(max).is_some() || idle_ms.is_some(),
+        );
+        let mut answer =
+            self.attempt(&Me, api::SetPoolRequest { name: name.clone(), min, max, idle_ms, reset: true }).await?;
+        if self.roll(2) == 0 {
+            answer = self.attempt(&Me, api::AddWorkersRequest { pool: name.clone(), count: 1 }).await?;
+            right = (right.0 + 1, right.1.max(right.0 + 1), right.2, true);
+        }
+        let listed = self.granted(&Me, api::ListPoolsRequest {}).await?.into_iter().find(|pool| pool.name == name);
+        // A new leader knows no pools at first.
+        if !self.is_undisturbed() {
+            return Ok(());
+        }
+        let limits = |pool: api::Pool| (pool.min, pool.max, pool.idle_ms, pool.set);
+        expect_same!(self, (answer.map(limits), listed.map(limits)), (Ok(right), Some(right)));
+        self.expect_audit("Pools/Set", &name);
+        let answer =
+            self.attempt(&Me, api::SetPoolRequest { name, min: Some(right.1 + 1), ..Default::default() }).await?;
+        self.expect(
+            matches!(answer, Err((Code::Invalid, _))) || !self.is_undisturbed(),
+            "a minimum exceeds the maximum",
+            answer,
+        )
+    }
+}
