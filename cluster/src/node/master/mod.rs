@@ -390,10 +390,13 @@ impl<E: MasterEnv> Inner<E> {
                     let (job, work) = (of.id, async move { operations.retire(&of).await });
                     self.run_step("archiving", job, work, move |result| Input::Retired { job, result });
                 }
-                Effect::Sweep { upto, keep } => drop(E::Rt::spawn(async move {
-                    operations.sweep(upto, &keep).await;
-                    operations.expire_sessions().await;
-                })),
+                Effect::Sweep { upto, keep } => {
+                    let interval = self.options.leader.sweep;
+                    drop(E::Rt::spawn(async move {
+                        operations.sweep(upto, &keep).await;
+                        operations.expire_sessions(interval).await;
+                    }));
+                }
             }
         }
     }

@@ -2,6 +2,9 @@
 //! runs keeps its folder fresh.
 
 use std::collections::{BTreeMap, BTreeSet};
+use std::time::Duration;
+
+use gristmill_engine::knob;
 
 use super::MasterEnv;
 use super::lifecycle::Operations;
@@ -11,22 +14,25 @@ use crate::store::{self, Store as _};
 
 /// A folder expires this long after its newest file, in milliseconds.
 const EXPIRY_MS: u64 = 7 * 24 * 60 * 60 * 1000;
-/// Most users whose folders are listed in one sweep. With more, they take turns, for this many milliseconds each.
+/// Most users whose folders are listed in one sweep. With more, they take turns.
 const MAX_USERS: usize = 200;
-const TURN_MS: u64 = 60 * 60 * 1000;
 
 impl<E: MasterEnv> Operations<E> {
-    pub(super) async fn expire_sessions(&self) {
+    /// `interval` is the time between two sweeps.
+    pub(super) async fn expire_sessions(&self, interval: Duration) {
         let state = self.state();
         // Without logins, nobody has a prefix.
         let prefixes: BTreeSet<&str> = state.access().users_after("").map(|user| &*user.prefix).chain([""]).collect();
-        let turn = (self.env.wall_ms() / TURN_MS) as usize % prefixes.len().div_ceil(MAX_USERS);
-        for prefix in Vec::from_iter(prefixes.into_iter().skip(turn * MAX_USERS).take(MAX_USERS)) {
+        let (most, mut trouble) = (knob!(MAX_USERS, 4, 8), None);
+        let turn =
+            (u128::from(self.env.wall_ms()) / interval.as_millis().max(1)) as usize % prefixes.len().div_ceil(most);
+        for prefix in Vec::from_iter(prefixes.into_iter().skip(turn * most).take(most)) {
             let root = format!("{prefix}{SESSIONS}");
             if let Err(e) = self.expire_below(&root).await {
-                return self.env.note(Note::Trouble { what: format!("cannot remove expired folders of {root}: {e}") });
+                trouble.get_or_insert(format!("cannot remove expired folders of {root}: {e}"));
             }
         }
+        trouble.into_iter().for_each(|what| self.env.note(Note::Trouble { what }));
     }
 
     async fn expire_below(&self, root: &str) -> Result<(), store::Error> {
@@ -39,9 +45,16 @@ impl<E: MasterEnv> Operations<E> {
         }
         let is_old = |modified_ms: u64| modified_ms > 0 && modified_ms.saturating_add(EXPIRY_MS) < self.env.wall_ms();
         folders.retain(|_, files| files.iter().all(|(_, modified_ms)| is_old(*modified_ms)));
-        for (name, _) in Vec::from_iter(folders.into_values().flatten()) {
-            self.env.store().delete(&name, None).await?;
+        // A file that cannot be deleted keeps only its own folder.
+        let mut outcome = Ok(());
+        for files in folders.values() {
+            for (name, _) in files {
+                if let Err(e) = self.env.store().delete(name, None).await {
+                    outcome = Err(e);
+                    break;
+                }
+            }
         }
-        Ok(())
+        outcome
     }
 }
