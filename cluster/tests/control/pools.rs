@@ -521,3 +521,15 @@ fn the_preferred_pool_grows_first_and_a_reserved_one_only_on_request() {
     world.requires = vec!["gpu".into()];
     assert_eq!(wanted(&world), [0, 3, 0]);
 }
+
+#[test]
+fn the_next_pool_grows_when_pods_of_the_preferred_one_have_failed_for_two_minutes() {
+    let mut world = World::of(&[pool("a", 0, 4), Pool { priority: 1, ..pool("spot", 0, 2) }]);
+    let mut memory = Memory::new(PAUSE);
+    world.waiting = 4;
+    for (seconds, wanted) in [(0, [0, 2]), (119, [0, 2]), (120, [2, 2])] {
+        world.now = Duration::from_secs(seconds);
+        memory.failed("spot", reason("Forbidden"), world.now, None);
+        assert_eq!(Vec::from_iter(world.decide(&mut memory).1.iter().map(|pool| pool.wanted)), wanted);
+    }
+}

@@ -24,7 +24,7 @@ const MIN_UPTIME: Duration = Duration::from_secs(30);
 /// Time from the end of a pool's pause until its failures are forgotten, unless more pods fail. A worker that keeps
 /// running clears them earlier.
 const FORGET_AFTER: Duration = Duration::from_secs(600);
-/// A pool is stuck if it has no worker, and a pod has had a reason to wait for this long.
+/// A pool is stuck if it has no worker, and for this long a pod has had a reason to wait, or its pods have failed.
 const STUCK: Duration = Duration::from_secs(120);
 /// Maximum length of a reason's text, in bytes.
 const MAX_TEXT_BYTES: usize = 256;
@@ -134,7 +134,8 @@ pub struct Memory {
 #[derive(Debug)]
 pub(super) struct Pause {
     in_a_row: u32,
-    /// Time of the last failure.
+    /// Times of the first and of the last failure.
+    began: Duration,
     since: Duration,
     pub(super) until: Duration,
     pub(super) why: Reason,
@@ -149,7 +150,7 @@ impl Memory {
 
     /// Records that a pod of this pool failed or could not be created, and pauses the pool.
     pub fn failed(&mut self, pool: &str, why: Reason, now: Duration, at_least: Option<Duration>) {
-        let new = Pause { in_a_row: 0, since: now, until: now, why: why.clone() };
+        let new = Pause { in_a_row: 0, began: now, since: now, until: now, why: why.clone() };
         let pause = self.pauses.entry(pool.into()).or_insert(new);
         pause.since = now;
         // Pods that were created together fail together, so count such failures once.
@@ -247,8 +248,9 @@ pub fn decide(view: View<'_>, memory: &mut Memory) -> (Vec<Action>, Vec<PoolStat
         let (all, draining) = ending.get(pool.name.as_str()).copied().unwrap_or_default();
         status.ending += all;
         // While a pool gets no pods, as when spot nodes are sold out, the next one grows too.
-        let is_stuck = status.ready == 0
-            && pods.iter().any(|member| member.pod.reason.is_some() && member.age >= knob!(STUCK, 500, 6000));
+        let waits = pods.iter().filter(|member| member.pod.reason.is_some()).map(|member| member.age);
+        let fails = memory.pauses.get(&pool.name).map(|pause| view.now.saturating_sub(pause.began));
+        let is_stuck = status.ready == 0 && waits.chain(fails).any(|time| time >= knob!(STUCK, 500, 6000));
         let mut left = unmet.clone();
         status.wanted =
             wanted((pool, &status), decided, &pods, view.demand, if is_stuck { &mut left } else { &mut unmet });
