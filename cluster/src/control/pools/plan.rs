@@ -25,6 +25,13 @@ pub(super) fn by_preference(pools: &[Pool]) -> Vec<&Pool> {
     sorted
 }
 
+impl Pool {
+    /// Its status without pods: the settings of its file, and those that override them.
+    pub(crate) fn limits(&self, decided: Option<&wire::PoolRecord>) -> PoolStatus {
+        status(self, decided, &[])
+    }
+}
+
 pub(super) fn status(pool: &Pool, decided: Option<&wire::PoolRecord>, pods: &[PodAndWorker<'_>]) -> PoolStatus {
     let idle = decided.and_then(|decided| decided.idle_ms).map(Duration::from_millis);
     let (low, high) = (decided.and_then(|decided| decided.min), decided.and_then(|decided| decided.max));

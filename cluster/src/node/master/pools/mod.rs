@@ -82,7 +82,20 @@ impl<E: MasterEnv> MasterNode<E> {
             return Err(refused(Code::State, what, "start the masters with --pools; see k8s/README.md"));
         }
         let known = self.inner.pools.lock().unwrap_or_else(PoisonError::into_inner);
-        Ok(known.statuses.iter().map(|status| pool_message(status, known.trouble.as_ref())).collect())
+        Ok(known
+            .statuses
+            .iter()
+            .map(|status| self.with_new_limits(pool_message(status, known.trouble.as_ref())))
+            .collect())
+    }
+
+    /// A pool with its newest limits, which the last round may not have seen.
+    fn with_new_limits(&self, pool: api::Pool) -> api::Pool {
+        let files = self.inner.options.pods.as_ref().and_then(|pods| pods.pools().ok()).unwrap_or_default();
+        let Some(file) = files.iter().find(|file| file.name == pool.name) else { return pool };
+        let api::Pool { min, max, idle_ms, set, .. } =
+            pool_message(&file.limits(self.inner.state().pool(&pool.name)), None);
+        api::Pool { min, max, idle_ms, set, ..pool }
     }
 
     async fn pool(&self, name: &str) -> Result<api::Pool, ApiError> {
@@ -116,21 +129,7 @@ impl<E: MasterEnv> MasterNode<E> {
         }
         match self.inner.propose(who, Command::SetPool(record)).await? {
             Outcome::Refused(no) => Err(no.into()),
-            _ => {
-                let pool = self.pool(&set.name).await?;
-                let state = self.inner.state();
-                let known = state.pool(&set.name);
-                let (min, max) = (known.and_then(|known| known.min), known.and_then(|known| known.max));
-                let idle_ms = known.and_then(|known| known.idle_ms);
-                // Return the new limits at once; the next round publishes the same values.
-                Ok(api::Pool {
-                    set: min.is_some() || max.is_some() || idle_ms.is_some(),
-                    min: min.unwrap_or(pool.min),
-                    max: max.unwrap_or(pool.max),
-                    idle_ms: idle_ms.unwrap_or(pool.idle_ms),
-                    ..pool
-                })
-            }
+            _ => Ok(self.with_new_limits(now)),
         }
     }
 
@@ -142,17 +141,10 @@ impl<E: MasterEnv> MasterNode<E> {
         if !(1..=1000).contains(&add.count) {
             return Err(refused(Code::Invalid, "1 to 1000 workers can be added at once", ""));
         }
-        let pool = self.with_new_limits(&add.pool).await?;
+        let pool = self.pool(&add.pool).await?;
         let min = pool.min.saturating_add(add.count);
         let (min, max) = (Some(min), (min > pool.max).then_some(min));
         self.set_pool(who, api::SetPoolRequest { name: add.pool.clone(), min, max, ..Default::default() }).await
-    }
-
-    /// A pool with its newest limits, which the last round may not have seen.
-    async fn with_new_limits(&self, name: &str) -> Result<api::Pool, ApiError> {
-        let pool = self.pool(name).await?;
-        let known = self.inner.state().pool(name).cloned().unwrap_or_default();
-        Ok(api::Pool { min: known.min.unwrap_or(pool.min), max: known.max.unwrap_or(pool.max), ..pool })
     }
 
     /// `Pools.Remove`.
@@ -173,7 +165,7 @@ impl<E: MasterEnv> MasterNode<E> {
         let of_none = || {
             refused(Code::State, format!("worker {name} belongs to no pool"), "drain it with `gristmill worker drain`")
         };
-        let pool = self.with_new_limits(pool_of(&worker.uid).ok_or_else(of_none)?).await?;
+        let pool = self.pool(pool_of(&worker.uid).ok_or_else(of_none)?).await?;
         let stays = |other: &&PodWorker| !other.draining && pool_of(&other.uid) == Some(pool.name.as_str());
         let others = pod_workers.iter().filter(stays).filter(|other| other.uid != worker.uid).count();
         let mut changed_pool = pool.clone();
