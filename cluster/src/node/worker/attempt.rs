@@ -20,6 +20,7 @@ use super::attempt_table::Controls;
 use super::inputs::Inputs;
 use super::journal::StoredJournal;
 use super::meter::{Meter, on_wire};
+use super::sharing::allowed_helpers;
 use super::{Inner, paths, shuffle};
 use crate::control::limits::{ERROR_BYTES, FETCHED_PPM};
 use crate::control::{commit, counters};
@@ -160,7 +161,7 @@ impl<E: Env> Inner<E> {
                 }
             }
         };
-        let done = self.with_helpers(shared, attempt).await;
+        let done = self.with_helpers(shared, allowed_helpers(assignment, &spec), attempt).await;
         if let Some(journal) = &controls.journal
             && let Err(e) = journal.store(&self.env).await
         {

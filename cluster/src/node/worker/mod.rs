@@ -393,11 +393,17 @@ impl<E: Env> Inner<E> {
         if !orders.segments.is_empty() {
             self.has_segments.raise();
         }
+        let runs_suspect = orders.begin.iter().any(|(assignment, _)| assignment.alone);
         for (assignment, controls) in orders.begin {
             let worker = self.clone();
             drop(E::Rt::spawn(async move { worker.attempt(incarnation, assignment, controls).await }));
         }
-        self.follow_calls(incarnation, orders.calls);
+        // The leader sends no further calls while a suspect runs.
+        if runs_suspect {
+            self.helpers.dismiss();
+        } else {
+            self.follow_calls(incarnation, orders.calls);
+        }
         for task in orders.upload {
             let worker = self.clone();
             drop(E::Rt::spawn(async move { worker.upload(task).await }));

@@ -1,6 +1,6 @@
 //! The side of a worker with free slots: each runs a helper, which computes pieces until a task needs its slot.
 
-use std::collections::VecDeque;
+use std::collections::{BTreeMap, VecDeque};
 use std::sync::atomic::{AtomicBool, Ordering::Relaxed};
 use std::sync::{Arc, Mutex};
 
@@ -33,7 +33,14 @@ impl Helpers {
     /// Number of calls and of running helpers.
     pub(crate) fn len(&self) -> usize {
         let roster = lock(&self.0);
-        roster.calls.len() + roster.running as usize
+        roster.calls.len() + roster.running as usize + roster.stops.len()
+    }
+
+    /// Stops all helpers, also in the middle of a piece. Their owners compute those pieces themselves.
+    pub(crate) fn dismiss(&self) {
+        let mut roster = lock(&self.0);
+        roster.calls.clear();
+        roster.stops.values().for_each(|stop| stop.store(true, Relaxed));
     }
 }
 
@@ -42,6 +49,8 @@ struct Roster {
     /// The owners that have asked for help. Helpers take them in turn.
     calls: VecDeque<wire::HelpCall>,
     running: u32,
+    /// The flag that stops each helper, by its number.
+    stops: BTreeMap<u64, Arc<AtomicBool>>,
     /// Number of the last helper that was started.
     last: u64,
 }
@@ -68,7 +77,8 @@ impl<E: Env> Inner<E> {
         while roster.running < free && !roster.calls.is_empty() {
             (roster.running, roster.last) = (roster.running + 1, roster.last + 1);
             let request = wire::HelpRequest { incarnation, helper: roster.last, ..Default::default() };
-            drop(E::Rt::spawn(Helper { worker: self.clone(), request, has_slot: true, stop: Arc::default() }.run()));
+            let stop = roster.stops.entry(request.helper).or_default().clone();
+            drop(E::Rt::spawn(Helper { worker: self.clone(), request, has_slot: true, stop }.run()));
         }
     }
 
@@ -85,7 +95,6 @@ impl<E: Env> Helper<E> {
             && let Some(call) = self.next_call()
         {
             if self.help(&call).await.is_none() {
-                self.stop = Arc::default();
                 lock(&self.worker.helpers.0).calls.retain(|other| *other != call);
             }
         }
@@ -93,6 +102,8 @@ impl<E: Env> Helper<E> {
 
     fn next_call(&self) -> Option<wire::HelpCall> {
         let calls = &mut lock(&self.worker.helpers.0).calls;
+        // Under the lock, so that no dismissal is lost.
+        self.stop.store(false, Relaxed);
         calls.rotate_left(calls.len().min(1));
         calls.back().cloned()
     }
@@ -116,7 +127,7 @@ impl<E: Env> Helper<E> {
         self.offload(&job, move |code, context| code.prepare_helper(&folder, context).then_some(())).await??;
         (self.request.cluster, self.request.job, self.request.ticket) = (call.cluster, call.job, 0);
         let mut result = Bytes::new();
-        while self.keeps_slot() {
+        while self.keeps_slot() && !self.stop.load(Relaxed) {
             let wire::Piece { ticket, content } = self.send(call, State::Asks, result).await?;
             if ticket == 0 {
                 return Some(());
@@ -127,7 +138,7 @@ impl<E: Env> Helper<E> {
                 if let Select2::First(computed) =
                     E::Rt::select2(work.as_mut(), E::Rt::sleep(knob!(HEARTBEAT, 100, 500))).await
                 {
-                    break computed?;
+                    break computed.unwrap_or_default();
                 }
                 if self.send(call, State::Computes, Bytes::new()).await.is_none() {
                     self.stop.store(true, Relaxed);
@@ -148,7 +159,8 @@ impl<E: Env> Helper<E> {
         let (env, job, stop) = (self.worker.env.clone(), job.clone(), self.stop.clone());
         async move {
             let done = env.offload(0, move |exec| {
-                Some(work(job.tasks()?.sharing()?, &Context { exec, observer: &(), stop: &stop }))
+                let code = job.tasks()?.sharing().filter(|_| !stop.load(Relaxed))?;
+                Some(work(code, &Context { exec, observer: &(), stop: &stop }))
             });
             done.await?
         }
@@ -167,6 +179,8 @@ impl<E: Env> Drop for Helper<E> {
     fn drop(&mut self) {
         // The runtime may end while a piece is computed.
         self.stop.store(true, Relaxed);
-        lock(&self.worker.helpers.0).running -= u32::from(self.has_slot);
+        let mut roster = lock(&self.worker.helpers.0);
+        roster.running -= u32::from(self.has_slot);
+        roster.stops.remove(&self.request.helper);
     }
 }

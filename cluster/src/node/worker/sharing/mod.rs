@@ -9,7 +9,7 @@ mod owner;
 use std::time::Duration;
 
 pub(super) use helper::Helpers;
-pub(super) use owner::Owners;
+pub(super) use owner::{Owners, allowed_helpers};
 
 use crate::node::rpc::MAX_MESSAGE_BYTES;
 

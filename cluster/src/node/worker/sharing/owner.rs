@@ -13,6 +13,7 @@ use gristmill_engine::knob;
 use gristmill_engine::sync::lock;
 use gristmill_proto::internal::v1 as wire;
 use gristmill_proto::internal::v1::help_request::State;
+use gristmill_proto::v1::JobSpec;
 use gristmill_raft::runtime::{AsyncRuntime, Select2};
 
 use super::{HEARTBEAT, LEASE, MAX_BYTES};
@@ -39,6 +40,8 @@ impl Owners {
 struct Owner {
     job: Arc<dyn Job>,
     attempts: u32,
+    /// Number of helpers that these attempts may have together.
+    allowed: usize,
     helpers: Leases,
 }
 
@@ -54,6 +57,17 @@ struct Lease {
     silence: Duration,
 }
 
+/// Number of helpers that an attempt may have. They count towards its job's `max_running_tasks`, of which each task and each backup
+/// has an equal share. A suspect gets none, or they would die in its place.
+pub(crate) fn allowed_helpers(assignment: &wire::Assignment, spec: &JobSpec) -> usize {
+    let attempts = (assignment.maps as usize + assignment.reduces as usize) * if spec.no_backups { 1 } else { 2 };
+    match spec.max_running_tasks as usize {
+        _ if assignment.alone => 0,
+        0 => MAX_HELPERS,
+        limit => (limit / attempts.max(1)).saturating_sub(1),
+    }
+}
+
 fn offers(job: &dyn Job) -> Option<&Offers> {
     Some(job.tasks()?.sharing()?.offers())
 }
@@ -67,22 +81,20 @@ impl Leases {
         offers.set_helpers(self.0.len());
     }
 
-    /// Handles a request. `None` if the helper should stop.
-    fn serve(&mut self, offers: &Offers, request: &wire::HelpRequest) -> Option<wire::Piece> {
+    /// Handles a request. `None` if the helper should stop. It gets no further piece if there are `allowed` others.
+    fn serve(&mut self, offers: &Offers, request: &wire::HelpRequest, allowed: usize) -> Option<wire::Piece> {
         let id = (request.incarnation, request.helper);
-        let mut lease =
-            self.0.remove(&id).or_else(|| (self.0.len() < knob!(MAX_HELPERS, 1, 2)).then(Lease::default))?;
+        let mut lease = self.0.remove(&id).unwrap_or_default();
+        let asks = request.state() == State::Asks && self.0.len() < allowed.min(knob!(MAX_HELPERS, 1, 2));
         let (is_own, mut piece) = (lease.ticket == Some(request.ticket), wire::Piece::default());
         if request.state() != State::Computes || !is_own {
             let result = (is_own && request.state() != State::Computes).then(|| request.result.to_vec());
             lease.ticket.take().into_iter().for_each(|ticket| offers.finish(ticket, result.clone()));
         }
-        if request.state() == State::Asks
-            && let Some((ticket, content)) = offers.take(knob!(MAX_BYTES, 40, 60))
-        {
+        if asks && let Some((ticket, content)) = offers.take(knob!(MAX_BYTES, 40, 60)) {
             (lease.ticket, piece) = (Some(ticket), wire::Piece { ticket, content: Bytes::from_owner(content) });
         }
-        let stays = request.state() == State::Asks || lease.ticket.is_some();
+        let stays = asks || lease.ticket.is_some();
         self.0.extend(stays.then_some((id, Lease { silence: Duration::ZERO, ..lease })));
         offers.set_helpers(self.0.len());
         stays.then_some(piece)
@@ -90,21 +102,28 @@ impl Leases {
 }
 
 /// Counts an attempt among those of its job, until it is dropped.
-struct Counted<'c>(&'c Owners, u64);
+struct Counted<'c> {
+    owners: &'c Owners,
+    job: u64,
+    allowed: usize,
+}
 
 impl Drop for Counted<'_> {
     fn drop(&mut self) {
-        let mut owners = lock(&self.0.0);
-        owners.entry(self.1).and_modify(|owner| owner.attempts -= 1);
+        let mut owners = lock(&self.owners.0);
+        owners
+            .entry(self.job)
+            .and_modify(|owner| (owner.attempts, owner.allowed) = (owner.attempts - 1, owner.allowed - self.allowed));
         owners.retain(|_, owner| owner.attempts > 0);
     }
 }
 
 impl<E: Env> Inner<E> {
-    /// Runs an attempt, and meanwhile looks after its helpers.
+    /// Runs an attempt, and meanwhile looks after at most `allowed` helpers.
     pub(in crate::node::worker) async fn with_helpers<T: Send>(
         &self,
         (id, job): (u64, &Arc<dyn Job>),
+        allowed: usize,
         attempt: impl Future<Output = T> + Send,
     ) -> T {
         let Some(offers) = offers(&**job) else { return attempt.await };
@@ -112,10 +131,10 @@ impl<E: Env> Inner<E> {
             let mut owners = lock(&self.owners.0);
             let owner = owners.entry(id).or_insert_with(|| {
                 offers.set_helpers(0);
-                Owner { job: job.clone(), attempts: 0, helpers: Leases::default() }
+                Owner { job: job.clone(), attempts: 0, allowed: 0, helpers: Leases::default() }
             });
-            owner.attempts += 1;
-            Counted(&self.owners, id)
+            (owner.attempts, owner.allowed) = (owner.attempts + 1, owner.allowed + allowed);
+            Counted { owners: &self.owners, job: id, allowed }
         };
         let mut attempt = std::pin::pin!(attempt);
         loop {
@@ -125,7 +144,8 @@ impl<E: Env> Inner<E> {
             lock(&self.owners.0)
                 .entry(id)
                 .and_modify(|owner| owner.helpers.tick(offers, knob!(TICK, 50, 200) / owner.attempts));
-            if offers.take_wanted() {
+            let has_room = lock(&self.owners.0).get(&id).is_some_and(|owner| owner.helpers.0.len() < owner.allowed);
+            if offers.take_wanted() && has_room {
                 self.attempts().slow_jobs.insert(id);
                 self.has_report.raise();
             }
@@ -138,7 +158,7 @@ impl<E: Env> Inner<E> {
             let piece = {
                 let (mut owners, is_ours) = (lock(&self.owners.0), request.cluster == self.cluster.load(Relaxed));
                 let owner = owners.get_mut(&request.job).filter(|_| is_ours)?;
-                owner.helpers.serve(offers(&*owner.job)?, &request)?
+                owner.helpers.serve(offers(&*owner.job)?, &request, owner.allowed)?
             };
             if piece.ticket != 0 || request.state() != State::Asks {
                 return Some(piece);
@@ -165,7 +185,7 @@ mod tests {
         let send = |leases: &mut Leases, helper, state: State, ticket, result: &'static str| {
             let (state, result) = (state.into(), result.into());
             let request = wire::HelpRequest { helper, state, ticket, result, ..Default::default() };
-            leases.serve(&offers, &request).map(|piece| piece.ticket)
+            leases.serve(&offers, &request, 2).map(|piece| piece.ticket)
         };
         assert_eq!(send(&mut leases, 1, State::Asks, 0, ""), Some(1));
         // The answer was lost.
