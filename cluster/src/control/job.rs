@@ -6,7 +6,7 @@ use std::sync::Arc;
 use gristmill_engine::knob;
 use gristmill_proto::internal::v1 as wire;
 use gristmill_proto::v1::{HeavyKey, JobError, JobSpec, JobStatus, Phase, TaskCounts};
-use imbl::Vector;
+use imbl::{OrdSet, Vector};
 
 pub use gristmill_proto::v1::JobState;
 
@@ -70,6 +70,8 @@ pub struct Job {
     pub(super) reduces_open: u32,
     /// Number of bad records in all finished maps. Computed from `maps`.
     pub(super) bad_records: u64,
+    /// The maps whose segments are on workers, each after the incarnation of its worker. Computed from `maps`.
+    pub(super) on_workers: OrdSet<(u64, u32)>,
 }
 
 impl Job {
@@ -107,6 +109,7 @@ impl Job {
             maps_missing: 0,
             reduces_open: 0,
             bad_records: 0,
+            on_workers: OrdSet::new(),
         }
     }
 
@@ -262,13 +265,16 @@ impl Job {
         self.reduces_open = count(&self.reduces, |task| !task.is_done());
         let bad = self.maps.iter().filter_map(|task| task.result.as_ref()).map(|result| result.done.bad_records);
         self.bad_records = bad.fold(0, u64::saturating_add);
+        let held = |(map, task): (u32, &TaskRecord)| match task.result.as_ref()?.place {
+            Place::Worker(worker) => Some((worker, map)),
+            Place::Store | Place::Lost => None,
+        };
+        self.on_workers = (0..).zip(&self.maps).filter_map(held).collect();
     }
 
     /// Maps whose segments are on this worker, as long as the job may need them.
     pub fn maps_on(&self, worker: u64) -> impl Iterator<Item = u32> + '_ {
-        let on = move |task: &TaskRecord| task.result.as_ref().is_some_and(|r| r.place == Place::Worker(worker));
-        let maps = self.is_open().then(|| self.maps.iter()).into_iter().flatten();
-        (0..).zip(maps).filter(move |(_, task)| on(task)).map(|(map, _)| map)
+        self.on_workers.range((worker, 0)..=(worker, u32::MAX)).take_while(|_| self.is_open()).map(|(_, map)| *map)
     }
 
     /// The status for clients. It lacks the running tasks, which only the leader knows.

@@ -144,6 +144,7 @@ impl Job {
         match id.stage {
             Stage::Map => {
                 self.maps_missing -= 1;
+                self.on_workers.extend(on_worker.then_some((worker, id.partition)));
                 self.maps_undone -= u32::from(before.is_none());
                 let bad = |result: &Arc<task::Result>| result.done.bad_records;
                 let (now, before) = (self.task(id.stage, id.partition), before.as_ref().map_or(0, bad));
@@ -223,7 +224,9 @@ impl Job {
     pub(super) fn lose_segments(&mut self, cx: &mut ApplyContext, partition: u32) {
         let task = TaskId { job: self.id, stage: Stage::Map, partition };
         let Some(result) = self.task_mut(task).and_then(|record| record.result.as_mut()) else { return };
-        Arc::make_mut(result).place = Place::Lost;
+        if let Place::Worker(worker) = std::mem::replace(&mut Arc::make_mut(result).place, Place::Lost) {
+            self.on_workers.remove(&(worker, partition));
+        }
         self.maps_missing += 1;
         cx.changes.push(Change::Task(task));
     }
@@ -237,6 +240,7 @@ impl Job {
             Place::Store => Verdict::Repeated,
             Place::Worker(at) if at == worker => {
                 Arc::make_mut(result).place = Place::Store;
+                self.on_workers.remove(&(worker, id.partition));
                 self.add_incident(incident(Incident::Moved, id, attempt, &info));
                 Verdict::Counted
             }

@@ -19,7 +19,7 @@ use crate::control::state::{Settled, State};
 impl Master {
     pub(super) fn applied(&mut self, state: State, changes: &[Change]) {
         self.state = state;
-        let mut jobs = BTreeSet::new();
+        let (mut jobs, mut mapping) = (BTreeSet::new(), BTreeSet::new());
         for change in changes {
             match change {
                 Change::Job(job) => {
@@ -33,14 +33,11 @@ impl Master {
                         self.scheduler.refresh(job);
                     }
                     self.sync_task(*task);
+                    mapping.extend(matches!(task.stage, Stage::Survey | Stage::Map).then_some(task.job));
                 }
             }
         }
-        for change in changes {
-            if let Change::Task(TaskId { job, stage: Stage::Survey | Stage::Map, .. }) = change {
-                self.sync_maps(*job);
-            }
-        }
+        mapping.into_iter().for_each(|job| self.sync_maps(job));
         jobs.into_iter().for_each(|job| self.sync_job(job));
     }
 

@@ -106,12 +106,9 @@ impl<E: MasterEnv> Inner<E> {
     /// Address of a live worker with the same name but another folder, if there is one. Two workers with the same name
     /// would replace each other's registration again and again.
     fn namesake(&self, request: &wire::Register) -> Option<String> {
-        let other = |info: &&wire::Register| {
-            info.name == request.name && info.folder != request.folder && info.folder != 0 && request.folder != 0
-        };
+        let other = |info: &&wire::Register| info.folder != request.folder && info.folder != 0 && request.folder != 0;
         let state = self.state();
-        let mut infos = state.workers().filter_map(|worker| worker.info.as_ref());
-        infos.find(other).map(|info| info.address.clone())
+        state.worker(state.worker_named(&request.name)?)?.info.as_ref().filter(other).map(|info| info.address.clone())
     }
 
     /// Sends the leader's answer to a waiting poll.

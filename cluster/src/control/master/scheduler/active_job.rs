@@ -73,6 +73,8 @@ pub(crate) struct ActiveJob {
     pub(super) stragglers: BTreeSet<TaskId>,
     /// Running attempts of each task.
     pub(super) attempts: BTreeMap<(Stage, u32), Vec<AttemptId>>,
+    /// Number of these attempts.
+    running: u64,
     /// Parts with an attempt that has fetched all segments.
     pub(super) fetched: BTreeSet<u32>,
     /// Maps that were done but whose segments are lost.
@@ -109,6 +111,7 @@ impl ActiveJob {
             reduces_wait: BTreeSet::new(),
             stragglers: BTreeSet::new(),
             attempts: BTreeMap::new(),
+            running: 0,
             fetched: BTreeSet::new(),
             lost_maps: BTreeSet::new(),
             failed_at: BTreeMap::new(),
@@ -190,7 +193,7 @@ impl ActiveJob {
     fn room(&self) -> u64 {
         match self.record.spec.max_running_tasks {
             0 => u64::MAX,
-            most => u64::from(most).saturating_sub(self.attempts.values().map(|all| all.len() as u64).sum()),
+            most => u64::from(most).saturating_sub(self.running),
         }
     }
 
@@ -243,6 +246,7 @@ impl ActiveJob {
 
     pub(super) fn begin(&mut self, attempt: AttemptId, task: TaskId) {
         self.attempts.entry((task.stage, task.partition)).or_default().push(attempt);
+        self.running += 1;
         self.stragglers.remove(&task);
         // Restarts the backoff at the next failure. After other failures, workers are avoided only once.
         if self.record.task(task.stage, task.partition).is_some_and(|record| record.workers_failure().is_some()) {
@@ -254,7 +258,7 @@ impl ActiveJob {
     pub(super) fn end(&mut self, attempt: AttemptId, task: TaskId) {
         let key = (task.stage, task.partition);
         let Some(attempts) = self.attempts.get_mut(&key) else { return };
-        attempts.retain(|other| *other != attempt);
+        self.running -= attempts.extract_if(.., |other| *other == attempt).count() as u64;
         if attempts.is_empty() {
             self.attempts.remove(&key);
         }

@@ -5,6 +5,7 @@
 mod calls;
 mod round;
 
+use std::collections::BTreeMap;
 use std::sync::{Arc, PoisonError};
 use std::time::Duration;
 
@@ -158,10 +159,8 @@ impl<E: MasterEnv> MasterNode<E> {
             self.inner.leading().as_ref().map(|l| l.master.pod_workers().collect()).unwrap_or_default();
         let worker = pod_workers.iter().find(|worker| worker.name == name).ok_or_else(none)?;
         let pods = self.inner.options.pods.as_ref().and_then(|pods| pods.pods().ok()).unwrap_or_default();
-        let pool_of = |uid: &str| {
-            let seat = pods.iter().find(|pod| pod.uid == uid).and_then(|pod| pod.seat.as_ref());
-            seat.map(|seat| seat.pool.as_str())
-        };
+        let pools = BTreeMap::from_iter(pods.iter().filter_map(|pod| Some((&*pod.uid, &*pod.seat.as_ref()?.pool))));
+        let pool_of = |uid: &str| pools.get(uid).copied();
         let of_none = || {
             refused(Code::State, format!("worker {name} belongs to no pool"), "drain it with `gristmill worker drain`")
         };

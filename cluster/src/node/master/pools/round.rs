@@ -63,6 +63,8 @@ struct Observation {
     state: State,
     pools: Vec<Pool>,
     pods: Vec<Pod>,
+    /// The position of each pod, by its UID.
+    positions: BTreeMap<String, usize>,
     /// Workers that run in pods.
     workers: Vec<PodWorker>,
     demand: Vec<Demand>,
@@ -73,6 +75,10 @@ struct Observation {
 }
 
 impl Observation {
+    fn pod(&self, uid: &str) -> Option<&Pod> {
+        self.pods.get(*self.positions.get(uid)?)
+    }
+
     /// Why a pod has ended, and whether its tasks may be the cause.
     fn end_of(&self, pod: &Pod, why: &Reason) -> (String, bool) {
         let was_signalled = self.unexplained.get(&pod.uid).is_some_and(|(_, was_signalled)| *was_signalled);
@@ -120,6 +126,7 @@ impl<E: MasterEnv> Round<'_, E> {
         Ok(Some(Observation {
             state: self.node.state(),
             pools,
+            positions: pods.iter().map(|pod| pod.uid.clone()).zip(0..).collect(),
             pods,
             workers,
             demand,
@@ -130,7 +137,8 @@ impl<E: MasterEnv> Round<'_, E> {
 
     /// Tells the leader why the pods of workers have ended that had left the cluster before. An evicted worker first drains.
     fn explain(&self, observed: &Observation) {
-        let has_left = |pod: &&Pod| observed.workers.iter().all(|worker| worker.uid != pod.uid);
+        let registered = BTreeSet::from_iter(observed.workers.iter().map(|worker| &worker.uid));
+        let has_left = |pod: &&Pod| !registered.contains(&pod.uid);
         for pod in observed.pods.iter().filter(|pod| pod.phase == Phase::Ended).filter(has_left) {
             let Some((&(incarnation, _), why)) = observed.unexplained.get(&pod.uid).zip(pod.reason.as_ref()) else {
                 continue;
@@ -180,7 +188,7 @@ impl<E: MasterEnv> Round<'_, E> {
                     }
                 }
                 Action::Gone { incarnation, why, pod } => {
-                    let Some(own) = observed.pods.iter().find(|own| own.uid == pod.1) else { continue };
+                    let Some(own) = observed.pod(&pod.1) else { continue };
                     let (why, has_crashed) = observed.end_of(own, &why);
                     // Record the worker's jobs first, because the leader removes the worker after this news. When the
                     // pod is deleted, its output is stored with the logs of these jobs.
@@ -191,8 +199,8 @@ impl<E: MasterEnv> Round<'_, E> {
                 Action::Delete { .. } => deletes.push(action),
             }
         }
-        kept.leaving.retain(|incarnation, _| observed.workers.iter().any(|worker| worker.incarnation == *incarnation));
-        kept.lost.retain(|uid, _| observed.pods.iter().any(|pod| pod.uid == *uid));
+        kept.leaving.retain(|incarnation, _| observed.state.worker(*incarnation).is_some());
+        kept.lost.retain(|uid, _| observed.pod(uid).is_some());
         let calls = Calls { node, pods: self.pods, term: kept.term, lost: &kept.lost };
         let all = stream::iter(makes.into_iter().chain(deletes)).map(|action| calls.call(action));
         all.buffer_unordered(knob!(MAX_CALLS, 1, 2)).collect().await
@@ -202,8 +210,7 @@ impl<E: MasterEnv> Round<'_, E> {
     async fn report(&mut self, observed: &Observation, calls: Vec<Done>) {
         for done in &calls {
             if let Done::LastOutput { pod, line } = done
-                && let Some(seat) =
-                    observed.pods.iter().find(|other| other.uid == *pod).and_then(|pod| pod.seat.as_ref())
+                && let Some(seat) = observed.pod(pod).and_then(|pod| pod.seat.as_ref())
             {
                 self.kept.memory.add_last_output(&seat.pool, line);
             }
@@ -259,8 +266,7 @@ impl<E: MasterEnv> Round<'_, E> {
     /// The apps that new workers of a pool will offer.
     fn apps_of(&self, pool: &Pool, observed: &Observation) -> Vec<wire::AppOffer> {
         let of_pool = |worker: &&PodWorker| {
-            let pod = observed.pods.iter().find(|pod| pod.uid == worker.uid);
-            let seat = pod.and_then(|pod| pod.seat.as_ref());
+            let seat = observed.pod(&worker.uid).and_then(|pod| pod.seat.as_ref());
             seat.is_some_and(|seat| seat.pool == pool.name && seat.generation == pool.generation)
         };
         let worker = observed.workers.iter().filter(of_pool).max_by_key(|worker| worker.incarnation);
