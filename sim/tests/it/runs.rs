@@ -1,5 +1,6 @@
 //! Whole runs: seeds give the same trace in another process and break no invariant.
 
+use std::collections::BTreeSet;
 use std::path::Path;
 use std::process::Command;
 use std::sync::atomic::{AtomicU64, Ordering::Relaxed};
@@ -40,6 +41,30 @@ fn seeds_break_no_invariant_and_give_the_same_trace_in_another_process() {
         (0..threads).for_each(|_| drop(scope.spawn(look)));
     });
     assert!(next.into_inner() >= SEEDS);
+}
+
+/// The quick form of a campaign's check. All of these runs have the auditor, and they end when nothing is left.
+#[test]
+fn runs_use_every_call_field_command_and_setting() {
+    let mut unused = BTreeSet::from_iter(gristmill_sim::marks::features());
+    for seed in 0..300 {
+        let mut case = Case::of(seed, true, false);
+        (case.plan.auditor, case.plan.pool) = (true, seed % 2 == 0);
+        let outcome = case.run();
+        assert!(outcome.violations.is_empty(), "seed {seed}: {:#?}", outcome.violations);
+        unused.retain(|feature| !outcome.marks.contains(feature));
+        if unused.is_empty() {
+            return;
+        }
+    }
+    panic!("no run uses {unused:?}; extend src/workload, or give a reason in EXCEPTIONS.md");
+}
+
+#[test]
+fn a_cluster_of_dozens_of_workers_breaks_no_invariant() {
+    let (outcome, _) = gristmill_sim::scale::run(1, 30, 400, Default::default);
+    assert!(outcome.violations.is_empty(), "{:#?}", outcome.violations);
+    assert_eq!(outcome.jobs, (20, 20));
 }
 
 /// Each case once broke an invariant and is named after its bug.
