@@ -7,7 +7,7 @@ import os
 import struct
 from decimal import Decimal
 from itertools import chain, groupby
-from typing import Any, Iterator, Sequence
+from typing import TYPE_CHECKING, Any, Iterator, Sequence
 
 from gristmill._client.stored import Stored
 from gristmill._codec import arrow, libraries, tags
@@ -15,6 +15,10 @@ from gristmill._codec.batches import Rebatcher, formatted
 from gristmill._codec.cells import INT64
 from gristmill._codec.tables import as_arrow, as_frame, as_row
 from gristmill._codec.values import unpickled
+
+if TYPE_CHECKING:
+    import pandas as pd
+    import pyarrow as pa
 
 # As in code/src/python/output/outlet.rs: the length and the kind of a frame, and the bytes that its start is aligned to.
 HEAD, ALIGNMENT = struct.Struct("<Qc"), 64
@@ -28,7 +32,7 @@ class Results:
         # The metadata of the batches so far. As in a writer, a key has no value if they differ in it.
         self.metadata: dict[bytes, bytes | None] = {}
 
-    def pieces(self) -> Iterator[Any]:
+    def pieces(self) -> Iterator[pa.RecordBatch | list[Any]]:
         """Batches, and lists of rows."""
         import pyarrow
 
@@ -48,11 +52,11 @@ class Results:
                 if batch.num_columns or len(batch):
                     yield batch.select(self.columns) if self.columns else batch
 
-    def with_metadata(self, table: Any) -> Any:
+    def with_metadata(self, table: pa.Table) -> pa.Table:
         """Call it after all pieces have been read. It does what `restored` in engine/src/row/parquet/metadata.rs does."""
         import pyarrow
 
-        def whole(field: Any) -> Any:
+        def whole(field: pa.Field) -> pa.Field:
             own = self.metadata.get((field.metadata or {}).get(OF_COLUMN, OF_COLUMN))
             return field.with_metadata(json.loads(own)) if own else field
 
@@ -60,7 +64,7 @@ class Results:
         schema = pyarrow.schema(map(whole, table.schema), kept or None)
         return pyarrow.Table.from_arrays(table.columns, schema=schema) if self.metadata else table
 
-    def whole(self) -> Any:
+    def whole(self) -> pa.Table | list[Any]:
         """All of it as a table if it has batches that fit together, and otherwise as a list of rows."""
         pieces = list(self.pieces())
         pieces = list(filter(len, pieces)) or pieces[:1]
@@ -70,7 +74,7 @@ class Results:
                 return self.with_metadata(table)
         return [row for piece in pieces for row in formatted(piece, "list")]
 
-    def table(self) -> Any:
+    def table(self) -> pa.Table:
         import pyarrow
 
         whole = self.whole()
@@ -78,7 +82,7 @@ class Results:
             return whole
         return pyarrow.Table.from_batches([as_arrow(whole)]) if whole else pyarrow.table({name: [] for name in self.columns})
 
-    def frame(self) -> Any:
+    def frame(self) -> pd.DataFrame:
         """A frame can hold any values. So where common types would change those of a piece, it is made of rows."""
         pieces = list(filter(len, self.pieces()))
         if not are_alike(pieces):
@@ -86,10 +90,10 @@ class Results:
         whole = self.whole()
         return as_frame(whole, self.columns or None) if type(whole) is list else libraries.as_pandas(whole)
 
-    def all_batches(self, stacks: bool) -> Iterator[Any]:
+    def all_batches(self, stacks: bool) -> Iterator[pa.RecordBatch]:
         return (as_arrow(piece, stacks) if type(piece) is list else piece for piece in self.pieces())
 
-    def schema(self, stacks: bool = False) -> Any:
+    def schema(self, stacks: bool = False) -> pa.Schema:
         """The columns of all batches, or of those with rows if there are any. It reads only the rows that are no batches yet."""
         import pyarrow
 
@@ -100,13 +104,13 @@ class Results:
             raise TypeError(UNFIT)
         return self.with_metadata(common).schema
 
-    def reader(self, stacks: bool = False) -> Any:
+    def reader(self, stacks: bool = False) -> pa.RecordBatchReader:
         """All batches with one schema."""
         import pyarrow
 
         schema = self.schema(stacks)
 
-        def widened(batch: Any) -> Any:
+        def widened(batch: pa.RecordBatch) -> Iterator[pa.RecordBatch]:
             if (both := arrow.concatenated([arrow.empty_batch(schema), batch])) is None:
                 raise TypeError(UNFIT)
             return filter(len, both.to_batches())

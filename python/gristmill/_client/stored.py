@@ -9,7 +9,7 @@ import shutil
 import weakref
 import zlib
 from itertools import chain
-from typing import Any, Iterable, Iterator, Sequence
+from typing import TYPE_CHECKING, Any, Iterable, Iterator, Sequence
 
 from gristmill._client.cluster import Cluster
 from gristmill._client.errors import InputNotFoundError
@@ -18,6 +18,9 @@ from gristmill._codec import arrow, classes, tags
 from gristmill._codec.values import marshalled, unpickled
 from gristmill._program.failures import Wrong
 from gristmill._task.output import converted, has_got_tags
+
+if TYPE_CHECKING:
+    import pyarrow as pa
 
 END, ESCAPE = b"\xf5", b"\xf6"
 # Records that are encoded at a time, and bytes that are decoded at a time.
@@ -145,11 +148,11 @@ def of_values(values: Sequence[Any], parts: int) -> Stored:
             raise TypeError(str(error)) from error.__cause__
 
 
-def of_batches(batches: Iterator[Any], parts: int) -> Stored:
+def of_batches(batches: Iterator[pa.RecordBatch], parts: int) -> Stored:
     """Like `of_values` for the rows of batches of Arrow, which stay batches."""
     import pyarrow
 
-    def records(batches: Iterable[Any]) -> Iterator[bytes]:
+    def records(batches: Iterable[pa.RecordBatch]) -> Iterator[bytes]:
         return (b"A" + escaped(stream.to_pybytes()) + END for batch in batches for stream in arrow.streams_of(batch))
 
     first, size = [], 0

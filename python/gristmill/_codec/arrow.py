@@ -4,7 +4,10 @@ from __future__ import annotations
 
 import functools
 import importlib.util
-from typing import Any, Iterable, Iterator
+from typing import TYPE_CHECKING, Any, Iterable, Iterator
+
+if TYPE_CHECKING:
+    import pyarrow as pa
 
 # Target bytes and most rows of a batch that is sent or stored.
 BYTES, ROWS = 2 << 20, 1 << 16
@@ -19,7 +22,7 @@ def is_installed() -> bool:
     return importlib.util.find_spec("pyarrow") is not None
 
 
-def types_in(of: Any) -> Iterator[Any]:
+def types_in(of: pa.DataType) -> Iterator[pa.DataType]:
     """A type, and all types within it."""
     yield of
     inner = [of.storage_type] if hasattr(of, "storage_type") else [of.value_type] if hasattr(of, "index_type") else []
@@ -27,7 +30,7 @@ def types_in(of: Any) -> Iterator[Any]:
         yield from types_in(one)
 
 
-def name_of(of: Any) -> str:
+def name_of(of: pa.DataType) -> str:
     return (
         "extension" if hasattr(of, "storage_type") else str(of).partition("<")[0].partition("[")[0].partition("(")[0].rstrip("0123456789")
     )
@@ -40,10 +43,10 @@ SIMPLE |= {"list", "large_list", "fixed_size_list", "map"}
 
 
 @functools.lru_cache(maxsize=4096)
-def is_storable(of: Any) -> bool:
+def is_storable(of: pa.DataType) -> bool:
     """Whether the program can store a type, sort it, and write it in all formats."""
 
-    def is_known(one: Any) -> bool:
+    def is_known(one: pa.DataType) -> bool:
         name = name_of(one)
         if name == "struct":
             return bool(0 < one.num_fields == len({field.name for field in one}))
@@ -53,24 +56,24 @@ def is_storable(of: Any) -> bool:
 
 
 @functools.lru_cache(maxsize=4096)
-def is_simple(of: Any) -> bool:
+def is_simple(of: pa.DataType) -> bool:
     return all(
         name_of(one) in SIMPLE and getattr(one, "unit", None) != "ns" and getattr(one, "tz", None) in (None, "UTC") for one in types_in(of)
     )
 
 
-def all_types(schema: Any, test: Any) -> bool:
+def all_types(schema: pa.Schema, test: Any) -> bool:
     # Extension types that are defined in Python cannot be hashed.
     return all((test if of.__hash__ else test.__wrapped__)(of) for of in schema.types)
 
 
-def empty_batch(schema: Any) -> Any:
+def empty_batch(schema: pa.Schema) -> pa.RecordBatch:
     import pyarrow
 
     return pyarrow.RecordBatch.from_arrays([pyarrow.nulls(0, of) for of in schema.types], schema=schema)
 
 
-def serialised(batch: Any) -> Any:
+def serialised(batch: pa.RecordBatch) -> pa.Buffer:
     """A batch as a stream in Arrow's IPC format."""
     import pyarrow
 
@@ -79,14 +82,14 @@ def serialised(batch: Any) -> Any:
     return sink.getvalue()
 
 
-def parsed(stream: Any) -> Any:
+def parsed(stream: pa.Buffer | memoryview | bytes) -> pa.RecordBatch:
     import pyarrow
 
     batch = pyarrow.ipc.open_stream(stream).read_next_batch()
     return batch.replace_schema_metadata(metadata_of(batch.schema) or None) if OWN_ROWS in (batch.schema.metadata or ()) else batch
 
 
-def metadata_of(schema: Any) -> dict[bytes, bytes]:
+def metadata_of(schema: pa.Schema) -> dict[bytes, bytes]:
     """The entries that the program takes: it holds them as text."""
     own = (schema.metadata or {}).items()
     return {
@@ -94,7 +97,7 @@ def metadata_of(schema: Any) -> dict[bytes, bytes]:
     }
 
 
-def streams_of(batch: Any) -> Iterator[Any]:
+def streams_of(batch: pa.RecordBatch) -> Iterator[pa.Buffer]:
     """A batch in pieces for the program."""
     batch = batch.replace_schema_metadata(
         {**metadata_of(batch.schema), **({} if all_types(batch.schema, is_simple) else {OWN_ROWS: b""})} or None
@@ -106,12 +109,12 @@ def streams_of(batch: Any) -> Iterator[Any]:
     return (serialised(compact(batch.slice(start, rows))) for start in range(0, len(batch) or 1, rows))
 
 
-def compact(batch: Any) -> Any:
+def compact(batch: pa.RecordBatch) -> pa.RecordBatch:
     """A slice of a column of views keeps all of its text, and a slice of a dictionary all of its values."""
     import pyarrow
     import pyarrow.compute
 
-    def own(array: Any) -> Any:
+    def own(array: pa.Array) -> pa.Array:
         name = name_of(array.type)
         if name in ("string_view", "binary_view"):
             return array.cast(pyarrow.large_string() if name == "string_view" else pyarrow.large_binary()).cast(array.type)
@@ -124,7 +127,7 @@ def compact(batch: Any) -> Any:
     return pyarrow.RecordBatch.from_arrays(list(map(own, batch.columns)), schema=batch.schema)
 
 
-def combined(batches: list[Any]) -> Any:
+def combined(batches: list[pa.RecordBatch]) -> pa.RecordBatch | None:
     """One batch with the rows of all. None if no types hold all their values."""
     table = concatenated(batches) if len(batches) > 1 else None
     try:
@@ -135,7 +138,7 @@ def combined(batches: list[Any]) -> Any:
     return None if more else whole
 
 
-def concatenated(batches: Iterable[Any]) -> Any:
+def concatenated(batches: Iterable[pa.RecordBatch]) -> pa.Table | None:
     """One table with the columns of all batches, in types that hold all values. None if there are no such types."""
     import pyarrow
 
@@ -149,7 +152,7 @@ def concatenated(batches: Iterable[Any]) -> Any:
         return None
 
 
-def with_plain_types(tables: list[Any]) -> list[Any]:
+def with_plain_types(tables: list[pa.Table]) -> list[pa.Table]:
     """As in a writer, a column whose type differs among the tables loses its dictionary, and its zone becomes UTC. pyarrow would refuse it."""
     import pyarrow
 
@@ -157,7 +160,7 @@ def with_plain_types(tables: list[Any]) -> list[Any]:
     for field in (field for table in tables for field in table.schema if name_of(field.type) != "null"):
         types.setdefault(field.name, set()).add(str(field.type))
 
-    def plain(table: Any) -> Any:
+    def plain(table: pa.Table) -> pa.Table:
         for at, (name, of) in enumerate(zip(table.schema.names, table.schema.types)):
             if len(types.get(name, ())) > 1 and (name_of(of) == "dictionary" or getattr(of, "tz", None)):
                 own = of.value_type if name_of(of) == "dictionary" else pyarrow.timestamp(of.unit, "UTC")
@@ -167,19 +170,19 @@ def with_plain_types(tables: list[Any]) -> list[Any]:
     return list(map(plain, tables))
 
 
-def with_common_decimals(tables: list[Any]) -> list[Any]:
+def with_common_decimals(tables: list[pa.Table]) -> list[pa.Table]:
     """As in a writer, decimals that differ in their types, or stand beside integers, get 38 digits and the most places.
 
     pyarrow would give them 256 bits, which few other libraries have, or too few digits for the integers.
     """
     import pyarrow
 
-    types: dict[str, set[Any]] = {}
+    types: dict[str, set[pa.DataType]] = {}
     for field in (field for table in tables for field in table.schema if name_of(field.type) in ("decimal", "int", "uint")):
         types.setdefault(field.name, set()).add(field.type)
     places = {name: max(getattr(of, "scale", -1) for of in own) for name, own in types.items() if len(own) > 1}
 
-    def widened(table: Any) -> Any:
+    def widened(table: pa.Table) -> pa.Table:
         for at, field in enumerate(table.schema):
             if places.get(field.name, -1) >= 0 and field.type in types[field.name] and "decimal256" not in str(types[field.name]):
                 table = table.set_column(at, field.name, table.column(at).cast(pyarrow.decimal128(38, places[field.name])))

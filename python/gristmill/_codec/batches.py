@@ -2,10 +2,13 @@
 
 from __future__ import annotations
 
-from typing import Any, Iterator, NamedTuple
+from typing import TYPE_CHECKING, Any, Iterator, NamedTuple
 
 from gristmill._codec import arrow, libraries
 from gristmill._codec.tables import as_arrow, as_dicts, as_frame
+
+if TYPE_CHECKING:
+    import pyarrow as pa
 
 FORMATS = ("list", "pyarrow", "pandas", "polars", "numpy")
 # Bytes of columns from which a batch is full, whatever its size.
@@ -17,9 +20,9 @@ class Rebatcher:
 
     def __init__(self, size: int) -> None:
         self.size, self.rows, self.bytes = size, 0, 0
-        self.pieces: list[Any] = []
+        self.pieces: list[pa.RecordBatch] = []
 
-    def add(self, batch: Any, may_widen: bool) -> Iterator[Any]:
+    def add(self, batch: pa.RecordBatch, may_widen: bool) -> Iterator[pa.RecordBatch]:
         """The batches that are complete. Unless they `may_widen`, one ends where the columns change."""
         if self.pieces and not may_widen and not batch.schema.equals(self.pieces[0].schema):
             yield from self.take()
@@ -31,7 +34,7 @@ class Rebatcher:
             if self.rows == self.size or self.bytes > MAX_BYTES:
                 yield from self.take()
 
-    def take(self) -> list[Any]:
+    def take(self) -> list[pa.RecordBatch]:
         pieces, self.pieces, self.rows, self.bytes = self.pieces, [], 0, 0
         whole = arrow.combined(pieces) if pieces else None
         return pieces if whole is None else [whole]
@@ -53,4 +56,4 @@ def formatted(batch: Any, format_: str) -> Any:
 class Empty(NamedTuple):
     """A batch without rows. A function gets it only to show the columns of its result."""
 
-    batch: Any
+    batch: pa.RecordBatch

@@ -10,11 +10,15 @@ from array import array
 from datetime import date, datetime, time, timedelta
 from decimal import Decimal
 from itertools import chain, repeat
-from typing import Any, NamedTuple, Sequence
+from typing import TYPE_CHECKING, Any, NamedTuple, Sequence
 
 from gristmill._codec.tags import FIRST_DAY, MAX_DEPTH, with_tags
 from gristmill._codec.types import Unknown, as_json, simpler, tagged
 from gristmill._program.values import PLAIN
+
+if TYPE_CHECKING:
+    import numpy as np
+    import pyarrow as pa
 
 JSON = json.JSONEncoder(ensure_ascii=False, default=as_json).encode
 INT64 = range(-(2**63), 2**63)
@@ -113,7 +117,7 @@ def is_array(value: object) -> bool:
     return hasattr(cls, "__array__") and hasattr(cls, "shape") and not any(hasattr(cls, name) for name in ("mask", "columns", "to_list"))
 
 
-def as_array(value: Any) -> Any:
+def as_array(value: Any) -> np.ndarray:
     """An array of NumPy. It may share the memory of the value."""
     import numpy
 
@@ -133,7 +137,7 @@ class Numbers(NamedTuple):
     levels: list[int | bytes]
     missing: bytes
 
-    def to_arrow(self) -> Any:
+    def to_arrow(self) -> pa.Array:
         import numpy
         import pyarrow
 

@@ -9,15 +9,21 @@ import functools
 from datetime import date
 from decimal import Decimal
 from itertools import chain
-from typing import Any, Iterator, Mapping
+from typing import TYPE_CHECKING, Any, Iterator, Mapping
 
 from gristmill._codec.arrow import all_types, empty_batch, is_installed, is_simple, is_storable, name_of, types_in
 from gristmill._codec.cells import are_same, as_array, is_array
 from gristmill._codec.nearest import array_of, as_list, has_nanoseconds, with_short_decimals
 from gristmill._codec.tables import arrow_column, distinct_names
 
+if TYPE_CHECKING:
+    import numpy as np
+    import pandas as pd
+    import polars as pl
+    import pyarrow as pa
 
-def batches_of(table: Any, keeps_rows: bool, like: Any = None) -> Iterator[Any] | None:
+
+def batches_of(table: Any, keeps_rows: bool, like: pa.Schema | None = None) -> Iterator[pa.RecordBatch] | None:
     """A table as batches; one without rows gives a batch too. None if it has to become rows.
 
     With `keeps_rows`, the batches must give the same rows as `rows_of` gives for the table. `Whole` explains `like`.
@@ -45,17 +51,17 @@ def batches_of(table: Any, keeps_rows: bool, like: Any = None) -> Iterator[Any] 
 
 
 @functools.lru_cache(maxsize=4096)
-def is_alike(of: Any) -> bool:
+def is_alike(of: pa.DataType) -> bool:
     """Whether all libraries give the same values for a type. DuckDB has large integers as Decimals, and maps as dictionaries."""
     return is_simple(of) and not any(name_of(one) in ("map", "fixed_size_list") or str(one).endswith("(38, 0)") for one in types_in(of))
 
 
-def with_first(batches: Iterator[Any], schema: Any) -> Iterator[Any]:
+def with_first(batches: Iterator[pa.RecordBatch], schema: pa.Schema) -> Iterator[pa.RecordBatch]:
     first = next(batches, None)
     return chain([empty_batch(schema) if first is None else first], batches)
 
 
-def with_short_strings(batch: Any) -> Any:
+def with_short_strings(batch: pa.RecordBatch) -> pa.RecordBatch:
     """pandas and Polars give all text the type for more than 2 GiB."""
     import pyarrow
 
@@ -68,7 +74,7 @@ def with_short_strings(batch: Any) -> Any:
     )
 
 
-def of_frame(frame: Any, keeps_rows: bool, like: Any) -> Any:
+def of_frame(frame: pd.DataFrame, keeps_rows: bool, like: pa.Schema | None) -> pa.Table | None:
     """A table with the columns of a data frame, unless pyarrow would change their values or cannot hold them."""
     import pyarrow
 
@@ -76,7 +82,7 @@ def of_frame(frame: Any, keeps_rows: bool, like: Any) -> Any:
     return None if any(column is None for column in columns.values()) else pyarrow.table(columns)
 
 
-def of_series(series: Any, keeps_rows: bool, like: Any) -> Any:
+def of_series(series: pd.Series, keeps_rows: bool, like: pa.DataType | None) -> pa.Array | None:
     import pyarrow
 
     kind = getattr(series.dtype, "kind", "O")
@@ -102,11 +108,11 @@ def of_series(series: Any, keeps_rows: bool, like: Any) -> Any:
     )
 
 
-def type_in(schema: Any, name: str) -> Any:
+def type_in(schema: pa.Schema | None, name: str) -> pa.DataType | None:
     return None if schema is None or (at := schema.get_field_index(name)) < 0 else schema.field(at).type
 
 
-def exactly(values: list[Any], of: Any) -> Any:
+def exactly(values: list[Any], of: pa.DataType) -> pa.Array | None:
     """An array of this type, or None if it would change one of the values."""
     import pyarrow
 
@@ -118,7 +124,7 @@ def exactly(values: list[Any], of: Any) -> Any:
         return None
 
 
-def layout_of(of: Any) -> object:
+def layout_of(of: pa.DataType) -> object:
     """What remains of a type without the choices of a library: the names of items, widths that no value needs, and units."""
     name = name_of(of)
     if name == "struct":
@@ -132,15 +138,15 @@ def layout_of(of: Any) -> object:
     return next((plain for plain in ("string", "binary") if plain in name), str(of).replace("[s", "[ms"))
 
 
-def is_ordered(of: Any) -> bool:
+def is_ordered(of: pa.DataType) -> bool:
     return bool(getattr(of, "ordered", False))
 
 
-def with_fields_of(like: Any, batch: Any) -> Any:
+def with_fields_of(like: pa.Schema, batch: pa.RecordBatch) -> pa.RecordBatch:
     """Gives columns back the type and the metadata that they had in the schema `like`, if only a library has changed these."""
     import pyarrow
 
-    def restored(field: Any, array: Any) -> tuple[Any, Any]:
+    def restored(field: pa.Field, array: pa.Array) -> tuple[pa.Field, pa.Array]:
         of = type_in(like, field.name)
         # A categorical column of pandas without any category comes back as a dictionary of nulls.
         is_null = name_of(field.type.value_type if name_of(field.type) == "dictionary" else field.type) == "null"
@@ -160,7 +166,7 @@ def with_fields_of(like: Any, batch: Any) -> Any:
     return pyarrow.RecordBatch.from_arrays(list(arrays), schema=pyarrow.schema(fields, like.metadata))
 
 
-def of_arrays(columns: Mapping[str, Any], like: Any) -> Any:
+def of_arrays(columns: Mapping[str, Any], like: pa.RecordBatch | None) -> pa.RecordBatch:
     """A batch of these columns. `like` is the batch whose arrays a function has made them of, or None."""
     import pyarrow
 
@@ -169,7 +175,7 @@ def of_arrays(columns: Mapping[str, Any], like: Any) -> Any:
     return batch if like is None else with_fields_of(like.schema, batch)
 
 
-def of_array(name: str, values: Any, like: Any = None) -> Any:
+def of_array(name: str, values: Any, like: pa.Array | None = None) -> pa.Array:
     """A column of a list, an array, a tensor or a Series. With the column `like`, it undoes what `as_arrays` has done to that."""
     import pyarrow
 
@@ -191,7 +197,7 @@ def of_array(name: str, values: Any, like: Any = None) -> Any:
     return pyarrow.array(values) if like is None else of_numbers(values, like)
 
 
-def of_objects(name: str, values: list[Any], like: Any) -> Any:
+def of_objects(name: str, values: list[Any], like: pa.Array | None) -> pa.Array:
     if like is not None and has_nanoseconds(like.type) and (column := exactly(values, like.type)) is not None:
         return column
     try:
@@ -204,7 +210,7 @@ def of_objects(name: str, values: list[Any], like: Any) -> Any:
     return column if (exact := exactly(values, like.type)) is None else exact
 
 
-def of_numbers(array: Any, like: Any) -> Any:
+def of_numbers(array: np.ndarray, like: pa.Array) -> pa.Array:
     """NumPy has no time zones, and NaN for missing floats."""
     import numpy
     import pyarrow
@@ -219,7 +225,7 @@ def of_numbers(array: Any, like: Any) -> Any:
     return pyarrow.array(array, from_pandas=0 < like.null_count == int(numpy.isnan(given).sum()))
 
 
-def in_dictionary(column: Any, like: Any) -> Any:
+def in_dictionary(column: pa.Array, like: pa.Array) -> pa.Array:
     """The column with the categories of `like`, unless it has other values."""
     import pyarrow
     import pyarrow.compute
@@ -232,11 +238,11 @@ def in_dictionary(column: Any, like: Any) -> Any:
     return pyarrow.DictionaryArray.from_arrays(indices.cast(like.type.index_type), like.dictionary, ordered=like.type.ordered)
 
 
-def as_arrays(batch: Any) -> dict[str, Any]:
+def as_arrays(batch: pa.RecordBatch) -> dict[str, np.ndarray]:
     """Lists of a fixed size are a further dimension. Values that NumPy would change stay objects, such as integers beside missing values."""
     import numpy
 
-    def array(column: Any) -> Any:
+    def array(column: pa.Array) -> np.ndarray:
         name = name_of(column.type)
         if name == "fixed_size_list" and not column.null_count:
             inner = array(column.flatten())
@@ -256,13 +262,13 @@ def as_arrays(batch: Any) -> dict[str, Any]:
     return dict(zip(distinct_names(batch.schema.names), map(array, batch.columns)))
 
 
-def parts_of(column: Any) -> list[Any]:
+def parts_of(column: pa.Array) -> list[pa.Array]:
     """The arrays of a nested column's fields or items."""
     name = name_of(column.type)
     return [column.keys, column.items] if name == "map" else list(column.flatten()) if name == "struct" else [column.flatten()]
 
 
-def is_changed_by_numpy(part: Any) -> bool:
+def is_changed_by_numpy(part: pa.Array) -> bool:
     if part.type.num_fields:
         return any(map(is_changed_by_numpy, parts_of(part)))
     name = name_of(part.type)
@@ -271,11 +277,11 @@ def is_changed_by_numpy(part: Any) -> bool:
     )
 
 
-def as_pandas(table: Any) -> Any:
+def as_pandas(table: pa.Table | pa.RecordBatch) -> pd.DataFrame:
     """Integers beside missing values stay integers, and nested values are those of rows."""
     import pandas
 
-    def series(column: Any) -> Any:
+    def series(column: pa.Array | pa.ChunkedArray) -> pd.Series:
         name = name_of(column.type)
         if column.type.num_fields or name == "extension" or has_nanoseconds(column.type):
             return pandas.Series(as_list(column), dtype=object)
@@ -287,7 +293,7 @@ def as_pandas(table: Any) -> Any:
     return pandas.DataFrame(dict(zip(distinct_names(table.schema.names), map(series, table.columns))))
 
 
-def as_polars(batch: Any) -> Any:
+def as_polars(batch: pa.RecordBatch) -> pl.DataFrame:
     """Polars keeps the order of categories only in an Enum."""
     import polars
     import pyarrow

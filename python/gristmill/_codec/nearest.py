@@ -4,9 +4,12 @@ from __future__ import annotations
 
 import functools
 from datetime import time
-from typing import Any, Callable
+from typing import TYPE_CHECKING, Any, Callable
 
 from gristmill._codec.arrow import name_of
+
+if TYPE_CHECKING:
+    import pyarrow as pa
 
 
 class Time(time):
@@ -26,11 +29,11 @@ def time_of(nanoseconds: int) -> time:
     return own
 
 
-def with_leaves(of: Any, leaf: Callable[[Any], Any]) -> Any:
+def with_leaves(of: pa.DataType, leaf: Callable[[pa.DataType], pa.DataType]) -> pa.DataType:
     """The type `of`, with `leaf` applied to each type in it that is no list, struct or map."""
     import pyarrow
 
-    def own(field: Any) -> Any:
+    def own(field: pa.Field) -> pa.Field:
         return field.with_type(with_leaves(field.type, leaf))
 
     name = name_of(of)
@@ -43,11 +46,11 @@ def with_leaves(of: Any, leaf: Callable[[Any], Any]) -> Any:
     return pyarrow.large_list(own(of.value_field)) if name == "large_list" else leaf(of)
 
 
-def has_nanoseconds(of: Any) -> bool:
+def has_nanoseconds(of: pa.DataType) -> bool:
     return "time64[ns]" in str(of) and name_of(of) not in ("dictionary", "extension")
 
 
-def as_list(column: Any) -> list[Any]:
+def as_list(column: pa.Array | pa.ChunkedArray) -> list[Any]:
     """Like `to_pylist`, which would drop the nanoseconds of times."""
     import pyarrow
 
@@ -58,14 +61,14 @@ def as_list(column: Any) -> list[Any]:
     return list(map(functools.partial(with_times, column.type), integers.to_pylist()))
 
 
-def array_of(values: list[Any], of: Any) -> Any:
+def array_of(values: list[Any], of: pa.DataType) -> pa.Array:
     """The reverse of `as_list`."""
     import pyarrow
 
     return pyarrow.array(with_integers(values) if has_nanoseconds(of) else values, of)
 
 
-def with_times(of: Any, value: Any) -> Any:
+def with_times(of: pa.DataType, value: Any) -> Any:
     if value is None or not has_nanoseconds(of):
         return value
     if isinstance(value, int):
@@ -86,7 +89,7 @@ def with_integers(value: Any) -> Any:
     return type(value)(map(with_integers, value)) if type(value) in (list, tuple) else value
 
 
-def with_short_decimals(name: str, column: Any) -> Any:
+def with_short_decimals(name: str, column: pa.Array) -> pa.Array:
     """Polars has no decimals of 256 bits, and panics at them."""
     import pyarrow
 

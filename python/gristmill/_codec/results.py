@@ -4,13 +4,16 @@ from __future__ import annotations
 
 import contextlib
 from collections.abc import Mapping
-from typing import Any, Iterable, Iterator
+from typing import TYPE_CHECKING, Any, Iterable, Iterator
 
 from gristmill._codec import arrow, libraries
 from gristmill._codec.cells import as_array, is_array
 from gristmill._codec.tables import Whole, fields_of, is_table, records_of, settled
 from gristmill._program.user_warnings import warn
 from gristmill._program.values import IMMUTABLE, shown
+
+if TYPE_CHECKING:
+    import pyarrow as pa
 
 RECORDS = IMMUTABLE | {dict, list, tuple}
 
@@ -32,7 +35,7 @@ def of_batch(format_: str, column: str | None, given: Any, made: Any) -> Iterabl
     return yielded(made, format_, schema) if hasattr(made, "__next__") else iter(records_of(made))
 
 
-def yielded(results: Iterator[Any], format_: str, schema: Any) -> Iterator[Any]:
+def yielded(results: Iterator[Any], format_: str, schema: pa.Schema | None) -> Iterator[Any]:
     """A generator may yield records and tables."""
     for one in results:
         if type(one) not in RECORDS and is_table(one):
@@ -51,7 +54,7 @@ def length_of(name: object, column: Any) -> int:
     return len(column)
 
 
-def of_columns(columns: Mapping[Any, Any], like: Any) -> Any:
+def of_columns(columns: Mapping[Any, Any], like: pa.RecordBatch | None) -> Any:
     """A table, or rows if Arrow cannot hold the columns. `like` is the batch whose arrays the function has got."""
     lengths = {name: length_of(name, column) for name, column in columns.items()}
     if len(set(lengths.values())) > 1:

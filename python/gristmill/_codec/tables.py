@@ -6,12 +6,16 @@ from collections import Counter
 from datetime import date, datetime
 from itertools import chain
 from types import GeneratorType
-from typing import Any, Iterable, NamedTuple, Sequence
+from typing import TYPE_CHECKING, Any, Iterable, NamedTuple, Sequence
 
 from gristmill._codec.cells import INT64, as_numbers, is_array
 from gristmill._codec.types import is_missing, is_record, simpler
 from gristmill._program.user_warnings import warn
 from gristmill._program.values import shown
+
+if TYPE_CHECKING:
+    import pandas as pd
+    import pyarrow as pa
 
 UINT64, EXACT_FLOATS = range(2**64), range(-(2**53), 2**53 + 1)
 # Common results of `flat_map` that are known to be no tables.
@@ -25,7 +29,7 @@ class Whole(NamedTuple):
 
     table: Any
     # The schema of the batch that a function has made it of, if its library lacks some of those types.
-    like: Any = None
+    like: pa.Schema | None = None
 
 
 # Saved calls know it by this name.
@@ -75,7 +79,7 @@ def rows_of(table: Any) -> list[dict[Any, Any]]:
     return list(table.to_pylist())
 
 
-def without_index(frame: Any) -> Any:
+def without_index(frame: pd.DataFrame) -> pd.DataFrame:
     """As with pyarrow's `Table.from_pandas`, a named index becomes a column."""
     index, names = frame.index, distinct_names(frame.columns)
     is_copy = {name: index.get_level_values(name).tolist() == frame[name].tolist() for name in index.names if name in names}
@@ -86,7 +90,7 @@ def without_index(frame: Any) -> Any:
     return (frame.reset_index(levels) if levels else frame).reset_index(drop=True)
 
 
-def rows_of_frame(frame: Any) -> list[dict[Any, Any]]:
+def rows_of_frame(frame: pd.DataFrame) -> list[dict[Any, Any]]:
     """All that pandas takes for missing is None."""
     rows: list[dict[Any, Any]] = frame.to_dict("records")
     for row, column in zip(*frame.isna().to_numpy().nonzero()):
@@ -128,7 +132,7 @@ def as_dicts(records: list[Any]) -> list[dict[Any, Any]]:
     return [record if isinstance(record, dict) else {"value": record} for record in records]
 
 
-def as_arrow(rows: list[Any], stacks: bool = False) -> Any:
+def as_arrow(rows: list[Any], stacks: bool = False) -> pa.RecordBatch:
     """A batch of pyarrow with all columns of these rows. `as_numbers` explains `stacks`."""
     import pyarrow
 
@@ -136,7 +140,7 @@ def as_arrow(rows: list[Any], stacks: bool = False) -> Any:
     return pyarrow.RecordBatch.from_pydict({name: arrow_column(name, values, stacks) for name, values in columns.items()})
 
 
-def arrow_column(name: str, values: list[Any], stacks: bool = False) -> Any:
+def arrow_column(name: str, values: list[Any], stacks: bool = False) -> pa.Array:
     """Prevents what pyarrow does in silence: it converts all times to the type of the first, and drops nanoseconds."""
     import pyarrow
 
@@ -165,7 +169,7 @@ def arrow_column(name: str, values: list[Any], stacks: bool = False) -> Any:
     return column
 
 
-def struct_of_tuples(name: str, values: list[Any]) -> Any:
+def struct_of_tuples(name: str, values: list[Any]) -> pa.Array:
     """As in a writer, tuples whose items differ in type have the fields `_1`, `_2` and so on."""
     import pyarrow
 
@@ -180,7 +184,7 @@ def kind_of(value: Any) -> str:
     return "dates" if isinstance(value, date) else "bytes" if isinstance(value, (bytes, bytearray)) else type(value).__name__
 
 
-def as_frame(rows: list[dict[Any, Any]], names: Sequence[str] | None) -> Any:
+def as_frame(rows: list[dict[Any, Any]], names: Sequence[str] | None) -> pd.DataFrame:
     import pandas
 
     columns = {name: pandas_column(values) for name, values in columns_of(rows, names).items()}

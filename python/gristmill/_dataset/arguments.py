@@ -4,11 +4,14 @@ from __future__ import annotations
 
 import operator
 import random
-from typing import Any, Literal, Sequence, Union
+from typing import TYPE_CHECKING, Any, Literal, Sequence, Union
 
 from gristmill._codec import arrow, tables
 from gristmill._codec.batches import FORMATS
 from gristmill._plan.captures import Given
+
+if TYPE_CHECKING:
+    import pyarrow as pa
 
 Names = Union[str, Sequence[str], None]
 Tabular = Literal["pyarrow", "pandas", "polars", "numpy"]
@@ -47,7 +50,7 @@ def key_names(given: Names) -> list[str]:
     return column_names(names)
 
 
-def storable(schema: Any) -> Any:
+def storable(schema: Any) -> pa.Schema:
     import pyarrow
 
     schema = pyarrow.schema(schema)

@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 from itertools import groupby, islice
-from typing import Any, Iterable, Iterator, Sequence
+from typing import TYPE_CHECKING, Any, Iterable, Iterator, Sequence
 
 from gristmill._calls.awaiting import awaited
 from gristmill._calls.function import Function
@@ -17,6 +17,9 @@ from gristmill._program.subscripts import fields_read
 from gristmill._program.values import shown
 from gristmill._task.views import View
 from gristmill._task.writer import Record, Records, Table, UserFunction
+
+if TYPE_CHECKING:
+    import pyarrow as pa
 
 # Stands among sorted records where a key begins.
 NEXT_KEY = object()
@@ -233,7 +236,7 @@ class Examples(Batches):
 class Cast(Batches):
     """Gives records a schema. `columns` names the items of tuples."""
 
-    def __init__(self, schema: Any, columns: Sequence[str]) -> None:
+    def __init__(self, schema: pa.Schema, columns: Sequence[str]) -> None:
         super().__init__(8192, True)
         self.schema, self.columns = schema, columns or schema.names
 
@@ -252,7 +255,7 @@ class Cast(Batches):
         self.out.write_table(arrow.empty_batch(self.schema))
 
 
-def of_values(field: Any, values: list[Any]) -> Any:
+def of_values(field: pa.Field, values: list[Any]) -> pa.Array:
     """Given a type, pyarrow cuts off the fractions of floats. So it first finds their own type, if they have one."""
     try:
         array = arrow_column(field.name, values)
@@ -263,7 +266,7 @@ def of_values(field: Any, values: list[Any]) -> Any:
     return cast(field, values if is_by_position or (arrow.name_of(field.type) == "struct" and tuple in map(type, values)) else array)
 
 
-def cast(field: Any, cells: Any) -> Any:
+def cast(field: pa.Field, cells: Any) -> pa.Array:
     import pyarrow
 
     try:

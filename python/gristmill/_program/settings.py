@@ -6,6 +6,7 @@ import importlib
 import os
 import sys
 import time
+from types import ModuleType
 from typing import Any, Callable, NamedTuple
 
 LOCALE = ("LC_COLLATE", "LC_MONETARY", "LC_NUMERIC", "LC_TIME")
@@ -14,9 +15,8 @@ DECIMAL = ("prec", "rounding", "Emin", "Emax", "capitals", "clamp")
 
 class Setting(NamedTuple):
     module: str
-    # Both get the module.
-    get: Callable[[Any], Any]
-    set: Callable[[Any, Any], Any]
+    get: Callable[[ModuleType], Any]
+    set: Callable[[ModuleType, Any], object]
     default: Any
 
 
@@ -25,11 +25,11 @@ def decimal_context(context: Any) -> dict[str, Any]:
     return {"traps": traps, **{name: getattr(context, name) for name in DECIMAL}}
 
 
-def set_decimal(decimal: Any, context: dict[str, Any]) -> None:
+def set_decimal(decimal: ModuleType, context: dict[str, Any]) -> None:
     decimal.setcontext(decimal.Context(**{**context, "traps": [getattr(decimal, name) for name in context["traps"]]}))
 
 
-def pandas_options(pandas: Any) -> dict[str, Any]:
+def pandas_options(pandas: ModuleType) -> dict[str, Any]:
     """The options that differ from their defaults, which only this private table has."""
     config, changed = sys.modules.get("pandas._config.config"), {}
     for name, option in getattr(config, "_registered_options", {}).items():
@@ -41,7 +41,7 @@ def pandas_options(pandas: Any) -> dict[str, Any]:
     return changed
 
 
-def set_zone(_: Any, zone: str) -> None:
+def set_zone(_: ModuleType, zone: str) -> None:
     os.environ["TZ"] = zone
     time.tzset()
 

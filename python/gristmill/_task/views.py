@@ -11,13 +11,16 @@ import marshal
 import struct
 from array import array
 from itertools import chain
-from typing import Any, Dict, Iterable, List, Mapping, Sequence, Union
+from typing import TYPE_CHECKING, Any, Dict, Iterable, List, Mapping, Sequence, Union
 
 from gristmill._codec import arrow
 from gristmill._codec.columns import columns_in, lists_of_rows, pickled_lists
 from gristmill._codec.tables import arrow_column
 from gristmill._task.frames import Up
 from gristmill._task.streams import Streams
+
+if TYPE_CHECKING:
+    import pyarrow as pa
 
 Row = Dict[str, Any]
 # By name: the number of a column in the source, or the cells that a function has made.
@@ -108,7 +111,7 @@ class View:
             rows = [{name: made[name][n] if name in made else row[name] for name in self.columns} for n, row in enumerate(rows)]
         return rows if self.keys is None else list(zip(self.keys, rows))
 
-    def to_arrow(self, streams: Streams, stacks: bool) -> Any:
+    def to_arrow(self, streams: Streams, stacks: bool) -> pa.RecordBatch:
         batch = arrow.parsed(self.fetched(streams, True).content)
         for at, (name, column) in enumerate(self.columns.items()):
             batch = batch if isinstance(column, int) else batch.add_column(at, name, arrow_column(name, column, stacks))
