@@ -446,3 +446,18 @@ fn parts_are_copied_at_the_same_time_and_marks_alone() {
         "{batches:?}"
     );
 }
+
+#[test]
+fn a_large_side_file_replaces_no_other() {
+    let store = Memory::new(Publish::Copy);
+    put(&store, &name(OUT).join(LEFT).unwrap(), b"old");
+    let (mut decision, old) = (decided(&store, "job", true), now(list_all(&store, OUT)).unwrap());
+    for (len, replaced, refusal) in [
+        (MAX_REPLACING, &old, None),
+        (MAX_REPLACING + 1, &Vec::new(), None),
+        (MAX_REPLACING + 1, &old, Some(Kind::Denied)),
+    ] {
+        decision.copies[0].1.len = len;
+        assert_eq!(operations(&decision, Publish::Copy, "call", replaced).err().map(|e| e.kind), refusal);
+    }
+}

@@ -9,6 +9,7 @@
 #![allow(clippy::disallowed_methods, reason = "tests use the real clock")]
 
 mod access;
+mod bounds;
 mod gated;
 mod leadership;
 mod notes;

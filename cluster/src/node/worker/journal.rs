@@ -97,3 +97,16 @@ impl StoredJournal {
         }));
     }
 }
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn results_that_wait_for_the_store_are_bounded() {
+        let (earlier, prefix, storing) = Default::default();
+        let journal = StoredJournal { earlier, prefix, waiting: Mutex::new((vec![0; MAX_WAITING - 1], 0)), storing };
+        journal.append(b"a").unwrap();
+        assert_eq!(journal.append(b"b").unwrap_err().to_string(), "more than 256 MiB of results wait for the store");
+    }
+}

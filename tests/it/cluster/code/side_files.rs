@@ -106,6 +106,9 @@ fn a_map_task_gets_its_number_of_lines() {
     cluster.folder.file("store/packed", gzip(b"one\n"));
     let refused = failure(&mut cluster, &format!("{job} packed"));
     assert!(refused.contains("cannot be divided by lines"), "{refused}");
+    cluster.folder.file("store/large", "a line\n".repeat(37 << 20));
+    let refused = failure(&mut cluster, &format!("{job} large"));
+    assert!(refused.contains("may read at most 256 MiB"), "{refused}");
 }
 
 /// Each file keeps its own process, variables and order of equal keys.
