@@ -208,7 +208,10 @@ class Plain:
         return self.lists[step]
 
     def called(self, step: int, function: Function, pairs: Iterator[tuple]) -> Iterator[tuple]:
+        # Such a generator yields its first result before it counts or fails, and a limit may end it there.
+        early = int((function.method, function.style, function.options) == ("flat_map", "generator", ()))
         for pair in pairs:
+            yield from METHODS["flat_map"](pair)[:early]
             if function.fails_at(pair[1]):
                 if ("on_error", "skip") not in function.options:
                     raise ValueError
@@ -219,7 +222,7 @@ class Plain:
             self.counters[f"calls:d{step}"] += 1
             made = METHODS[function.method](pair[1] if function.method == "map_values" else pair)
             forms = {"filter": [pair] * bool(made), "flat_map": made, "map_values": [(pair[0], made)]}
-            yield from forms.get(function.method, [made])
+            yield from forms.get(function.method, [made])[early:]
 
 
 def write_sources(program: Program, folder: str) -> None:
