@@ -54,7 +54,9 @@ class Function(NamedTuple):
             yield from plain(given)[self.method == "flat_map" :]
 
         async def waiting(given: Any) -> Any:
-            await give_way()
+            # Calls end in another order than they begin.
+            for _ in range(1 + weight(given) % 4):
+                await give_way()
             return plain(given)
 
         class Model:

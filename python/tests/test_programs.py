@@ -10,6 +10,7 @@ import itertools
 import multiprocessing
 import os
 import random
+import shutil
 import warnings
 from pathlib import Path
 from typing import Callable, Iterator
@@ -43,6 +44,9 @@ def results(place: str, program: Program, folder: str) -> list[Seen]:
             warnings.filterwarnings("ignore", ".* runs twice")
             return run(program, folder, f"{folder}/out-{os.getpid()}-{next(NUMBERS)}")
 
+    if place == "checkpoint again" and os.path.isdir(f"{folder}/kept/_calls"):
+        # Saved calls are read only by tasks that run again.
+        shutil.rmtree(f"{folder}/kept/_tasks")
     if place == "killed":
         (child := multiprocessing.get_context("fork").Process(target=once)).start()
         child.join(random.uniform(0.3, 1.5))
