@@ -472,7 +472,7 @@ def test_a_wide_row_group_is_read_within_a_small_memory() -> None:
 
 
 def peak_of(code: str) -> int:
-    """The most memory that a child of this script has had, in bytes, without mapped files."""
+    """Runs the code, and returns the peak memory of its largest child process, in bytes. Mapped files do not count."""
     peak = 0
     with subprocess.Popen([sys.executable, "-c", code]) as script:
         while script.poll() is None:

@@ -50,7 +50,7 @@ enum Command {
     Campaign(Campaign),
     /// Run a large cluster with faults, and print the processor time of its leader
     Scale {
-        /// Number of workers, with two slots each
+        /// Number of workers, with two slots each; 1,000 take about 8 minutes and 4 GiB
         #[arg(long, value_name = "N", default_value_t = 1000, value_parser = clap::value_parser!(u32).range(1..=10_000))]
         workers: u32,
         /// Number of map tasks in all 20 jobs; default: 100 for each worker

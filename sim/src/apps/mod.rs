@@ -25,7 +25,7 @@ use crate::random::below;
 
 /// The input that changes while jobs run.
 pub(crate) const CHANGING: &str = "changing";
-/// The input that does not exist.
+/// Name of the input of jobs that test a missing input. No file has it.
 pub(crate) const ABSENT: &str = "absent";
 /// The message of a step that fails.
 pub(crate) const OUTAGE: &str = "a service is down";

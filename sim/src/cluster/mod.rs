@@ -153,7 +153,7 @@ impl Cluster {
         cluster
     }
 
-    /// The cluster of this thread's run, for apps.
+    /// The cluster that this thread simulates. Test apps have no other way to reach it.
     pub(crate) fn current() -> Option<Arc<Self>> {
         CURRENT.with_borrow(Weak::upgrade)
     }

@@ -72,7 +72,7 @@ requests! { |master, who, request|
     "Pools/Set" SetPoolRequest -> Pool = master.set_pool(&who, request).await;
     "Pools/Add" AddWorkersRequest -> Pool = master.add_workers(&who, &request).await;
     "Pools/Remove" RemoveWorkerRequest -> Pool = master.remove_worker(&who, &request.worker).await;
-    // Each user has an address of its own, which is its name.
+    // Masters limit failed logins by the client's address. The user's name stands in for that address.
     "Access/Login" LoginRequest -> TokenResponse = master.login(&request.user.clone(), request).await;
     "Access/Register" RegisterRequest -> RegisterResponse = master.register_user(&request.user.clone(), request).await;
     "Access/Refresh" RefreshRequest -> TokenResponse = master.refresh(&who.name, request).await;

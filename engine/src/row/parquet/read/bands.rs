@@ -18,7 +18,7 @@ use crate::scratch::{Scratch, Temporary};
 
 /// Bytes that the reader of one band may hold.
 const BAND_BYTES: u64 = 16 << 20;
-/// Bytes that a reader holds of a large column chunk. Most writers end a page and a dictionary at 1 MiB each.
+/// Estimated memory for reading one large column chunk. Most writers limit a page and a dictionary to 1 MiB each.
 const PAGES_BYTES: i64 = 3 << 20;
 /// Buffer of the temporary file while it is written, in bytes.
 const BUFFER_BYTES: usize = 256 << 10;
