@@ -397,6 +397,20 @@ fn an_output_that_lacks_a_listed_part_is_refused_by_the_jobs_that_need_it() {
 }
 
 #[test]
+fn markers_of_folders_are_no_inputs() {
+    let store = Memory::new(Publish::Copy);
+    for key in ["in/a-b", "in/a/x", "in/c_$folder$"] {
+        put(&store, &name(key), b"");
+    }
+    let inputs =
+        |pattern| Vec::from_iter(now(store::list_inputs(&store, pattern)).unwrap().into_iter().map(|one| one.0));
+    for pattern in ["in", "in/", "in/*"] {
+        assert_eq!(inputs(pattern), ["in/a-b", "in/a/x"].map(name), "{pattern}");
+    }
+    assert_eq!(inputs("in/a-b"), [name("in/a-b")]);
+}
+
+#[test]
 fn an_object_is_no_place_for_an_output() {
     let store = Memory::new(Publish::Copy);
     put(&store, &name(OUT), b"precious");

@@ -36,10 +36,19 @@ pub async fn list_inputs_without<S: Store>(
     pattern: &str,
     hidden: Hidden,
 ) -> Result<Vec<(Name, Meta)>, Error> {
-    if let Ok(name) = Name::new(pattern)
-        && let Some(meta) = literally(pattern, store.head(&name).await)?
-    {
-        return Ok(vec![(name, meta)]);
+    let is_bucket = store.publish_at(pattern) == Publish::Copy;
+    if let Ok(name) = Name::new(pattern) {
+        let object = literally(pattern, store.head(&name).await);
+        // An empty object may mark a folder, and credentials may cover only the objects below the name.
+        let may_be_folder = match &object {
+            Ok(meta) => meta.as_ref().is_some_and(|meta| meta.len == 0),
+            Err(e) => e.kind == Kind::Denied,
+        };
+        if !(is_bucket && may_be_folder && has_objects_below(store, &name).await?)
+            && let Some(meta) = object?
+        {
+            return Ok(vec![(name, meta)]);
+        }
     }
     let (named, listed) = list_folder_or_glob(store, pattern).await?;
     // A glob skips keys that are not valid names. A folder must be read completely.
@@ -51,14 +60,33 @@ pub async fn list_inputs_without<S: Store>(
         );
         return Err(Error::new(Kind::Denied, text));
     }
+    let markers = folder_markers(&listed.objects);
     let (mut inputs, others): (Vec<_>, Vec<_>) =
-        listed.objects.into_iter().partition(|(name, _)| named.selects(name, hidden));
+        listed.objects.into_iter().partition(|(name, _)| named.selects(name, hidden) && !markers.contains(name));
     refuse_tables(&inputs, &others)?;
-    if store.publish_at(pattern) == Publish::Copy {
+    if is_bucket {
         let strays = strays(store, &named, &inputs, &others).await?;
         inputs.retain(|(name, _)| !strays.contains(name));
     }
     Ok(inputs)
+}
+
+async fn has_objects_below<S: Store>(store: &S, name: &Name) -> Result<bool, Error> {
+    match store.list(&name.below(), None).await {
+        Err(e) if e.kind == Kind::Denied => Ok(false),
+        page => Ok(!page?.objects.is_empty()),
+    }
+}
+
+/// The empty objects that stand for folders. They have the name of a listed folder, or EMR's suffix.
+fn folder_markers(listing: &[(Name, Meta)]) -> BTreeSet<Name> {
+    let is_folder = |name: &Name| {
+        let below = name.below();
+        let first = listing.get(listing.partition_point(|(other, _)| other.as_str() < below.as_str()));
+        first.is_some_and(|(other, _)| other.as_str().starts_with(&below))
+    };
+    let empty = listing.iter().filter(|(_, meta)| meta.len == 0).map(|(name, _)| name);
+    empty.filter(|name| name.as_str().ends_with("_$folder$") || is_folder(name)).cloned().collect()
 }
 
 /// Refuses Parquet files that lie in a table whose log is among the listed objects.
