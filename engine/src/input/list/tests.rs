@@ -333,6 +333,8 @@ fn hidden_entries_and_outputs_are_reported() {
     let seen = listing(&[root.path().join("in").into()]).unwrap();
     assert_eq!((seen.inputs.len(), seen.hidden), (2, 4));
     assert_eq!(seen.outputs, [root.path().join("in/day1")]);
+    let table = tree(&["in/day=1/_SUCCESS", "in/day=1/part-00000"]);
+    assert!(listing(&[table.path().join("in").into()]).unwrap().outputs.is_empty());
 }
 
 #[test]

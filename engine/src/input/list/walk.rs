@@ -171,7 +171,7 @@ struct Found {
     inputs: Vec<Input>,
     hidden: u64,
     links: Vec<PathBuf>,
-    /// Folders with a `_SUCCESS`.
+    /// Folders with a `_SUCCESS`, except partitions such as `day=7`, which are meant to be read with their table.
     outputs: Vec<PathBuf>,
 }
 
@@ -207,7 +207,7 @@ fn list_entries(folder: &Path, hidden: Hidden, found: &mut Found) -> Result<(), 
         let name = entry.file_name();
         if hidden.hides(name.as_bytes()) {
             found.hidden += 1;
-            if name == SUCCESS {
+            if name == SUCCESS && !folder.file_name().is_some_and(|own| own.as_bytes().contains(&b'=')) {
                 found.outputs.push(folder.to_owned());
             }
             continue;
