@@ -29,6 +29,7 @@ __all__ += [
     "from_list",
     "in_process",
     "local",
+    "open_files",
 ]
 __all__ += ["read_csv", "read_files", "read_json", "read_parquet", "read_skipped", "read_text", "result_of", "run"]
 __all__ += ["AccessError", "CheckError", "ClusterError", "DataError", "InputNotFoundError", "OutputExistsError", "TaskError", "UsageError"]
@@ -51,7 +52,17 @@ if TYPE_CHECKING:
     from gristmill._dataset.joins import JoinOptions
     from gristmill._dataset.options import Options
     from gristmill._dataset.result import Result, result_of
-    from gristmill._dataset.sources import from_list, read_csv, read_files, read_json, read_parquet, read_skipped, read_text, run
+    from gristmill._dataset.sources import (
+        from_list,
+        open_files,
+        read_csv,
+        read_files,
+        read_json,
+        read_parquet,
+        read_skipped,
+        read_text,
+        run,
+    )
 else:
 
     def __getattr__(name):

@@ -5,6 +5,7 @@ from __future__ import annotations
 import copy
 import csv
 import gzip
+import io
 import json
 import os
 import random
@@ -30,7 +31,7 @@ OPERATIONS = {**TRANSFORMATIONS, **UNPREDICTED, "few": Operation(lambda d, _: d.
 # They need only this many records.
 LIMITS = {"limit": 200, "few": 9, "take": 50, "first": 1, "take 7": 7}
 BINARY = {name for name in OPERATIONS if "join" in name} | {"union"}
-SOURCES = ["list", "list", "range", "text", "gzip", "json", "csv", "parquet", "parquet"]
+SOURCES = ["list", "list", "range", "text", "gzip", "open", "json", "csv", "parquet", "parquet"]
 TABLES = ("json", "csv", "parquet")
 WRITES = ["write_text", "write_json", "write_csv", "write_parquet", "partition_by", "to_arrow"]
 IN_TASK = [{"retries": 1}, {"on_error": "skip"}, {"on_error": "skip"}, {"on_error": "skip", "version": "1"}]
@@ -244,8 +245,9 @@ def source(step: Step, number: int, folder: str) -> Any:
     path, pairs = f"{folder}/d{number}", pairs_of(step, number)
     if step.what in ("list", "range"):
         return gm.from_list(pairs, parts=3) if step.what == "list" else gm.from_list(range(step.size), parts=2).map(pairs.__getitem__)
-    if step.what in ("text", "gzip"):
-        return gm.read_text(path).map(lambda line: tuple(map(int, line.split(","))))
+    if step.what in ("text", "gzip", "open"):
+        lines = gm.open_files(path).flat_map(io.TextIOWrapper) if step.what == "open" else gm.read_text(path)
+        return lines.map(lambda line: tuple(map(int, line.split(","))))
     rows = gm.read_csv(path, types={"k": int, "v": int}) if step.what == "csv" else getattr(gm, f"read_{step.what}")(path)
     for name, is_hidden in step.of_rows:
         rows = OF_ROWS[name].on_dataset(rows, hidden if is_hidden else lambda function: function)

@@ -71,7 +71,7 @@ pub(crate) enum Down {
     GroupEnd,
     /// Records that a helper or an actor calls its function for, after a ticket of 64 bits.
     Piece,
-    /// The answer to `Ask`, `Load` or `Fetch`.
+    /// The answer to `Ask`, `Load`, `Fetch` or `Read`.
     Answer,
     /// Ends the task or the actor.
     End,
@@ -105,6 +105,9 @@ numbered! {
         /// Asks for the content of a view, after a byte that says whether as Arrow. For JSON, it has only the number of a block (64 bits).
         /// The program then holds back all input until `Resume`.
         Fetch,
+        /// Asks for bytes of an open file: its number in the task, an offset and a length, of 64 bits each. The program then holds
+        /// back all input until `Resume`.
+        Read,
         /// A bad record: its offset (64 bits), the length of the reason (32 bits), the reason, and the record.
         Bad,
         /// A note for the user.

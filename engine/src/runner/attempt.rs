@@ -5,7 +5,7 @@ use std::io::Write;
 use std::sync::atomic::{AtomicBool, Ordering};
 
 use super::text::{LONGEST_LINE, Shape};
-use super::{Attempt, Bad, Counters, Failed, Runner, Session, TakeFile};
+use super::{Attempt, Bad, Counters, Failed, Runner, Session, TakeFile, Wanted};
 use crate::error::{CodeFailed, Error, last_words};
 use crate::format::Format;
 use crate::report::Context;
@@ -43,6 +43,8 @@ pub(crate) struct Work<'w> {
     halt: &'w AtomicBool,
     /// Receives the number of input bytes that the code was given in total.
     progress: &'w dyn Fn(u64),
+    /// Set if the code opens files.
+    pub(super) files: Option<&'w ReadWanted<'w>>,
     out: Vec<u8>,
     /// Length of the unfinished last line, in bytes; `None` for packed records.
     line: Option<usize>,
@@ -51,6 +53,8 @@ pub(crate) struct Work<'w> {
     task: String,
     told: (Counters, Option<String>),
 }
+
+pub(super) type ReadWanted<'r> = dyn Fn(Wanted) -> Result<Vec<u8>, Error> + 'r;
 
 /// Receives the output of an attempt.
 pub(crate) type Take<'t> = dyn FnMut(&[u8]) -> Result<(), Error> + 't;
@@ -71,7 +75,16 @@ impl<'w> Work<'w> {
         let session = runner.begin(attempt)?;
         let line = matches!(shape, Shape::Text(_)).then_some(0);
         let task = attempt.to_string();
-        Ok(Self { session, context, halt, progress, out: Vec::new(), line, given: 0, task, told: Default::default() })
+        let (files, out, given, told) = Default::default();
+        Ok(Self { session, context, halt, progress, files, out, line, given, task, told })
+    }
+
+    /// Answers the code if it waits for the bytes of a file.
+    fn supply(&mut self) -> Result<(), Error> {
+        if let Some((wanted, read)) = self.session.wanted().zip(self.files) {
+            self.session.supply(&read(wanted)?);
+        }
+        Ok(())
     }
 
     /// Reports the counters and the status if they have changed.
@@ -105,6 +118,7 @@ impl<'w> Work<'w> {
     pub(crate) fn give(&mut self, mut bytes: &[u8], take: &mut Take<'_>) -> Result<(), AttemptError> {
         while !bytes.is_empty() {
             check_running(self.context, self.halt)?;
+            self.supply()?;
             let n = self.session.exchange(bytes, &mut self.out).map_err(AttemptError::Code)?;
             self.given += n as u64;
             bytes = &bytes[n..];
@@ -126,6 +140,7 @@ impl<'w> Work<'w> {
     pub(crate) fn finish(&mut self, take: &mut Take<'_>, files: &mut TakeFile<'_>) -> Result<Counters, AttemptError> {
         loop {
             check_running(self.context, self.halt)?;
+            self.supply()?;
             let ended = self.session.finish(&mut self.out).map_err(AttemptError::Code)?;
             match &ended {
                 // Report the final counters now, because the session no longer returns them.

@@ -62,6 +62,8 @@ pub struct RunnerJob {
     pub reads_records: bool,
     /// Each file is one record with exactly its bytes. Only for [`Shape::Packed`] and [`Format::Whole`].
     pub reads_raw: bool,
+    /// With `reads_raw`: the record of a large file has only its length, and the mapper [asks](super::Session::wanted) for its bytes.
+    pub opens_files: bool,
     /// Whether a damaged file may be skipped as a bad record. Otherwise only the code finds such records.
     pub skips_damage: bool,
     /// The code writes the output as [`records`], not as lines. Only for [`Shape::Packed`].
@@ -107,6 +109,7 @@ impl RunnerJob {
             parts_by_size: false,
             reads_records: false,
             reads_raw: false,
+            opens_files: false,
             skips_damage: true,
             writes_records: false,
             columns: Vec::new(),

@@ -15,7 +15,7 @@ use super::packed::{pack, whole_records};
 use super::slices::{self, Mapping};
 use super::splits::{At, Block, Give, Rows, Splits, TakeAt, TakeBlock, fed_text, offset_of, raw_record};
 use super::text::{AfterSort, Shape, ShuffleApp, Text, whole_lines};
-use super::{Attempt, BATCHES, Bad, Counters, EncodeBatch, SplitOf, Stage, ties};
+use super::{Attempt, BATCHES, Bad, Counters, EncodeBatch, SplitOf, Stage, Wanted, open_files, ties};
 use crate::error::Error;
 use crate::exec::Inline;
 use crate::format::chunk::{Chunk, Format, InputId};
@@ -96,11 +96,14 @@ impl<'m> Mapped<'m> {
             told.set(told.get() + more);
             code.context.observer.advance(more);
         };
+        let loader = RefCell::default();
+        let read_wanted = |wanted: Wanted| wanted.read(self.input, n, &mut loader.borrow_mut());
         let once = |attempt: &Attempt<'m>, place: &mut String| {
             written.clear();
             at.set((0, 0));
             let to = (code.context, &code.halt, &progress as &dyn Fn(u64));
             let mut work = Work::begin(&*code.job.runner, attempt, to, &code.job.shape)?;
+            work.files = code.job.opens_files.then_some(&read_wanted);
             let (mut failed, mut base, mut made) = (None, ((first, start), 0), Vec::new());
             let (mut bases, mut bad, mut digester) = (Vec::new(), Vec::new(), (Digester::default(), first));
             let read = input(&mut bad, &mut |position, block| {
@@ -267,6 +270,11 @@ impl<'m> Mapped<'m> {
         bad: &mut Vec<(InputId, Bad)>,
         take: &mut TakeBlock<'_>,
     ) -> Result<u64, Error> {
+        if self.code.job.opens_files && range.end > open_files::SMALL {
+            let record = open_files::reference(self.input, range, self.code.kept.is_some(), loader)?;
+            return take((range.input, 0), Block::Bytes(&record)).map(|()| range.end);
+        }
+        let tag: &[u8] = if self.code.job.opens_files { &[open_files::CONTENT] } else { &[] };
         let (mut made, mut rows, mut is_empty) = (Vec::new(), Rows::default(), true);
         let read = self.input.load(range, loader, self.code.context.stop, &mut |loaded| {
             let chunk = &loaded.chunk;
@@ -287,7 +295,7 @@ impl<'m> Mapped<'m> {
                 (Shape::Text(text), _) => fed_text(&text.fed, chunk, &mut made, take),
                 (Shape::Packed, _) if self.code.job.reads_raw => {
                     is_empty = false;
-                    raw_record(chunk, take)
+                    raw_record(chunk, tag, take)
                 }
                 (Shape::Packed, format) if format.is_lines() || self.code.job.reads_records => {
                     take(at(chunk.offset()), chunk.bytes())
@@ -302,7 +310,7 @@ impl<'m> Mapped<'m> {
             }
         })?;
         if self.code.job.reads_raw && is_empty {
-            take((range.input, 0), Block::Bytes(&0u32.to_le_bytes()))?;
+            take((range.input, 0), Block::Bytes(&[&(tag.len() as u32).to_le_bytes(), tag].concat()))?;
         }
         rows.finish(&mut |at, bytes| take(at, Block::Bytes(bytes)))?;
         Ok(read)

@@ -7,7 +7,7 @@
 //!
 //! 1. `mapped` is the pipeline's source: a task is a split of one input or several small inputs (`division`, `splits`).
 //!    Its records go through a mapper, are sorted, and go through a combiner. Only the output of successful attempts is
-//!    passed on. `slices` shares a compressed file among several mappers.
+//!    passed on. `slices` shares a compressed file among several mappers. With `open_files`, a mapper asks for the bytes that it needs.
 //! 2. `text`: lines are divided into keys and values, shuffled like those of any job, and joined to lines again. `keys`
 //!    defines parts and order, `ties` the order of equal keys. Packed records (`packed`) have a key and a value already.
 //! 3. `code` is the pipeline's sink: each part's pairs go through a reducer and into the output, or by `by_key` into
@@ -28,6 +28,7 @@ mod job;
 mod keys;
 mod mapped;
 pub mod normalise_flags;
+mod open_files;
 pub mod packed;
 mod quicksort;
 mod slices;
@@ -46,6 +47,7 @@ pub use checkpoint::Checkpoint;
 pub use division::{Division, Layout};
 pub use job::{Reduces, RunnerJob};
 pub use keys::{Comparator, KeySpec, Partition};
+pub use open_files::Wanted;
 pub use text::{Between, Fed, Fields, PairFields, Shape, Text, Written};
 
 use crate::app::{Delimiter, Format};
@@ -292,6 +294,16 @@ pub trait Session {
     /// Tells a mapper that further input comes from another file, with records of this format.
     fn next_input(&mut self, name: &str, format: Format) {
         let _ = (name, format);
+    }
+
+    /// Takes the range that a mapper has asked for, if its job [opens files](RunnerJob::opens_files).
+    fn wanted(&mut self) -> Option<Wanted> {
+        None
+    }
+
+    /// Gives a mapper the bytes of that range.
+    fn supply(&mut self, bytes: &[u8]) {
+        let _ = bytes;
     }
 
     /// Whether a mapper needs no more input.

@@ -58,6 +58,9 @@ pub(crate) trait Splits: Sync {
     /// Passes the records of one of these ranges to `visit`, in order. Returns the number of input bytes read.
     fn load(&self, range: Split, loader: &mut Loader, stop: &AtomicBool, visit: &mut Visit<'_>) -> Result<u64, Error>;
 
+    /// Exactly these bytes of one of its inputs, as they are stored.
+    fn read(&self, range: Split, loader: &mut Loader) -> Result<Vec<u8>, Error>;
+
     /// Whether an input is a Parquet file.
     fn is_parquet(&self, input: u32) -> bool;
 
@@ -89,6 +92,9 @@ impl Splits for Local<'_> {
     }
     fn load(&self, range: Split, loader: &mut Loader, stop: &AtomicBool, visit: &mut Visit<'_>) -> Result<u64, Error> {
         self.0.load_split(range, loader, stop, visit)
+    }
+    fn read(&self, range: Split, loader: &mut Loader) -> Result<Vec<u8>, Error> {
+        self.0.read_range(range.input, range.start..range.end, loader).map(Vec::from)
     }
     fn is_parquet(&self, input: u32) -> bool {
         self.0.reading.excludes_folders(input, &self.0.names) || self.0.is_parquet(input)
@@ -124,6 +130,9 @@ impl Splits for TaskSplits<'_> {
     }
     fn load(&self, range: Split, loader: &mut Loader, _: &AtomicBool, visit: &mut Visit<'_>) -> Result<u64, Error> {
         self.0.load_range(range.into(), loader, visit)
+    }
+    fn read(&self, range: Split, loader: &mut Loader) -> Result<Vec<u8>, Error> {
+        self.0.read_range(range.into(), loader)
     }
     fn is_parquet(&self, input: u32) -> bool {
         self.0.access(input) == Some(Access::Parquet)
@@ -226,10 +235,10 @@ fn mark_of(chunk: &Chunk<'_>) -> &'static [u8] {
     &MARK[..MARK.len().min(chunk.offset() as usize)]
 }
 
-/// Passes a whole file to `take` as one record, after its length. A mapper refuses one whose length does not fit.
-pub(super) fn raw_record(chunk: &Chunk<'_>, take: &mut TakeAt<'_>) -> Result<(), Error> {
-    let len = u32::try_from(mark_of(chunk).len() + chunk.bytes().len()).unwrap_or(u32::MAX);
-    take((chunk.input(), 0), &[&len.to_le_bytes(), mark_of(chunk)].concat())?;
+/// Passes a whole file to `take` as one record, after its length and a `tag`. A mapper refuses one whose length does not fit.
+pub(super) fn raw_record(chunk: &Chunk<'_>, tag: &[u8], take: &mut TakeAt<'_>) -> Result<(), Error> {
+    let len = u32::try_from(tag.len() + mark_of(chunk).len() + chunk.bytes().len()).unwrap_or(u32::MAX);
+    take((chunk.input(), 0), &[&len.to_le_bytes(), tag, mark_of(chunk)].concat())?;
     take((chunk.input(), chunk.offset()), chunk.bytes())
 }
 

@@ -220,6 +220,14 @@ impl<'t> TaskInput<'t> {
         self.load_text(range, whole, loader, visit, &|| self.check(object, &*mapping))
     }
 
+    /// A copy of these bytes of an object that the task has whole.
+    pub(crate) fn read_range(&self, range: Range, loader: &mut Loader) -> Result<Vec<u8>, Error> {
+        let ((mapping, _), bytes) = (self.map(range.object, loader)?, range.start as usize..range.end as usize);
+        let copy = self.bytes(range.object, &*mapping)[bytes.clone()].to_vec();
+        mapping.release(bytes);
+        self.check(range.object, &*mapping).map(|()| copy)
+    }
+
     fn load_excerpt(
         &self,
         range: Range,

@@ -13,12 +13,12 @@ import struct
 import sys
 import tempfile
 from itertools import islice
-from typing import IO, Any, Iterator, Sequence
+from typing import IO, Any, Iterator, NamedTuple, Sequence
 
 from gristmill._codec import arrow, classes
 from gristmill._codec.large_group import LargeGroup
 from gristmill._program import process
-from gristmill._program.failures import Wrong
+from gristmill._program.failures import BoundToTask, Wrong
 from gristmill._program.modules import is_installed
 from gristmill._program.values import IMMUTABLE
 from gristmill._task.writer import Record
@@ -109,6 +109,12 @@ class Packed(bytes):
     """A snapshot in the form of a pickle."""
 
 
+class Copied(NamedTuple):
+    """A snapshot in the form of a deep copy."""
+
+    value: Record
+
+
 def snapshot(value: Record, is_strict: bool = False) -> Record:
     """A copy for `restored`, which later changes do not reach. A value that cannot be pickled is returned as it is."""
     kind = type(value)
@@ -118,11 +124,15 @@ def snapshot(value: Record, is_strict: bool = False) -> Record:
         return value
     try:
         return Packed(with_names(value, pickled(value, Pickler, is_strict)))
+    except BoundToTask:
+        return Copied(copy.deepcopy(value))
     except Exception:
         return value
 
 
 def restored(kept: Record) -> Record:
+    if type(kept) is Copied:
+        return copy.deepcopy(kept.value)
     return unpacked(kept) if type(kept) is Packed else copy.copy(kept) if type(kept) is dict else kept
 
 

@@ -13,6 +13,7 @@ from typing import Any, Callable, Iterator, Mapping
 from gristmill._client import places
 from gristmill._client.errors import CheckError, JobError, UsageError
 from gristmill._codec.batches import formatted
+from gristmill._connectors.files import OpenFiles
 from gristmill._dataset.dataset import Dataset
 from gristmill._dataset.sources import from_list
 from gristmill._operators.batches import Batches
@@ -145,7 +146,13 @@ def samples(last: Flow, limit: int) -> dict[Flow, Records]:
 
 def needs_file(flow: Flow) -> bool:
     names = References([flow.given.function]).names if flow.given else ()
-    return "input_file" in names or any(operator.needs_file for operator in flow.operators)
+    return "input_file" in names or any(operator.needs_file for operator in flow.operators) or any(map(has_open_files, flow.parents()))
+
+
+def has_open_files(flow: Flow) -> bool:
+    if all(operator.takes_views for operator in flow.operators):
+        return isinstance(flow.source, Flow) and has_open_files(flow.source)
+    return isinstance(flow.operators[-1], OpenFiles)
 
 
 def has_tables(flow: Flow) -> bool:

@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 import os
-from typing import Any, Iterable, Mapping, Sequence, TypeVar, overload
+from typing import Any, BinaryIO, Iterable, Mapping, Sequence, TypeVar, overload
 
 from gristmill._client import attached, checkpoints, places, stored
 from gristmill._client.errors import without_our_frames
@@ -11,6 +11,7 @@ from gristmill._client.paths import Path, Paths, listed, located
 from gristmill._client.session import LOCK, shared
 from gristmill._codec import libraries
 from gristmill._codec.tables import is_table, records_of, settled
+from gristmill._connectors.files import OpenFiles
 from gristmill._dataset.arguments import at_least, column_names
 from gristmill._dataset.dataset import Dataset, files, skipped_in
 from gristmill._dataset.reading import Filters, Types, filters_of, spellings_of
@@ -51,6 +52,24 @@ def read_files(paths: Paths) -> Dataset[dict[str, Any]]:
     """
     # The program knows such an input by this name (`Hidden::of_input`).
     return files("raw-files", paths, "whole", is_raw=True)._then(each.WithPath())
+
+
+def open_files(paths: Paths) -> Dataset[BinaryIO]:
+    """Each file, opened for reading its bytes exactly as they are stored. It may have any size, can seek, and has its path as `name`.
+
+    An open file cannot leave its task. So read it with a plain function of `map` or `flat_map`, before any class, shuffle, cache or limit.
+
+    Args:
+        paths: As for `read_files`.
+
+    Examples:
+        >>> def lines(file):
+        ...     for number, line in enumerate(file, 1):
+        ...         yield file.name, number
+        >>> gm.open_files("examples/books").flat_map(lines).first()
+        ('examples/books/the-bakers.txt', 1)
+    """
+    return files("raw-files", paths, "whole", is_raw=True, opens_files=True)._then(OpenFiles())
 
 
 def read_skipped(output: Path) -> Dataset[dict[str, Any]]:

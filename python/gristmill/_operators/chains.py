@@ -43,7 +43,7 @@ class Call(Each):
         return fields_read(self.function.call) is not None
 
     def begin(self) -> None:
-        self.attempts = Attempts(self.function, self.function.call, self.task.scope, True)
+        self.attempts = Attempts(self.function, self.function.call, self.task.scope, not self.task.told.opens_files)
         self.keeps_tables = self.is_batched and self.out.keeps_tables
 
     def apply(self, records: Records) -> Records:
@@ -108,8 +108,9 @@ def chained(chain: Chain, task: Task, out: Writer) -> Writer:
         keys = [chain.keys.get(n) if n in calling else f"{type(each[n]).__name__}{each[n].arguments}" for n in positions]
         name = paid and paid.version is None and profile.name_of(paid.call)
         journal = Journal(task.streams, " ".join(map(str, keys)), started[0].is_batched, name or None) if all(keys) else None
+        may_get_files = task.told.opens_files and all(operators[n].takes_views for n in calling if n < first)
         # Seeded random numbers follow the order of a task's records, unless actors seed each call.
-        if paid and staff and (paid.needs_actors or task.told.isolates or staff.seeds):
+        if paid and staff and (paid.needs_actors or ((task.told.isolates or staff.seeds) and not may_get_files)):
             out = Actors(task, next_, paid, staff, journal, is_fresh)
             continue
         if isinstance(started[0], Call):

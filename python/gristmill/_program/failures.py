@@ -26,6 +26,10 @@ class Joined(Wrong):
     caused_by = "joins_files"
 
 
+class BoundToTask(TypeError):
+    """A value cannot be pickled, because it works only in its task. It can be copied there."""
+
+
 class Failure(TypedDict, total=False):
     """As `ReportedFailure` in code/src/python/interpreter/reports.rs."""
 

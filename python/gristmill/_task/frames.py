@@ -58,6 +58,7 @@ class Up(Numbered):
     BATCH = auto()
     VIEW = auto()
     FETCH = auto()
+    READ = auto()
     BAD = auto()
     NOTE = auto()
     WARNING = auto()

@@ -70,6 +70,8 @@ class Streams:
     def __init__(self, input_: int, output: int) -> None:
         self.input = os.fdopen(input_, "rb", 1 << 20, closefd=False)
         self.output, self.lock = output, threading.RLock()
+        # The threads of a library may read an open file.
+        self.reading = threading.Lock()
         self.unsent, self.owner = bytearray(), os.getpid()
         # Frames that arrived while `ask` waited, and whether the program now holds further input back.
         self.early: deque[tuple[Down, bytes]] = deque()
@@ -80,19 +82,21 @@ class Streams:
         self.progress: Callable[[], tuple[object, bytes]] | None = None
 
     def read(self) -> tuple[Down, bytes]:
-        if self.early:
-            return self.early.popleft()
-        if self.is_held:
-            self.is_held = False
-            self.write(Up.RESUME)
-        return self.receive()
+        with self.reading:
+            if self.early:
+                return self.early.popleft()
+            if self.is_held:
+                self.is_held = False
+                self.write(Up.RESUME)
+            return self.receive()
 
     def ask(self, kind: Up, *question: Bytes) -> bytes:
-        self.is_held = True
-        self.write(kind, *question)
-        while (frame := self.receive())[0] is not Down.ANSWER:
-            self.early.append(frame)
-        self.exchanged += 1
+        with self.reading:
+            self.is_held = True
+            self.write(kind, *question)
+            while (frame := self.receive())[0] is not Down.ANSWER:
+                self.early.append(frame)
+            self.exchanged += 1
         return frame[1]
 
     def receive(self) -> tuple[Down, bytes]:

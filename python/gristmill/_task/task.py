@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import contextlib
 import struct
 from typing import Callable, NamedTuple, Protocol, TypedDict
 
@@ -51,6 +52,8 @@ class Description(NamedTuple):
     # Whether helpers may take part, and whether all functions with options run in actors.
     shares: bool
     isolates: bool
+    # Whether its records are open files, which no actor can get.
+    opens_files: bool
 
 
 class Enough(BaseException):
@@ -92,6 +95,8 @@ class Task:
         self.windows: list[Deferring] = []
         self.openings: list[Opening] = []
         self.limit: Limit | None = None
+        # They run when the task ends, also after an error.
+        self.cleanups = contextlib.ExitStack()
         # While the chain is built from its end: set between a `Close` and its `Open`.
         self.cursor: Cursor | None = None
 

@@ -30,7 +30,7 @@ if TYPE_CHECKING:
     from gristmill._calls.actor import Actor
 
 # Rises when a plan may have something that earlier releases do not know. The second is the oldest version that still runs.
-VERSION, OLDEST = 7, 5
+VERSION, OLDEST = 8, 5
 # Variables that keep the value which the program has given them.
 OWN_VARIABLES = ("OMP_NUM_THREADS", "PYTHONHASHSEED")
 

@@ -47,7 +47,7 @@ class Server:
         streams, self.input, kind, payload = self.streams, input_, Down.TASK, b""
         streams.progress = input_.progress
         profile.shuffling = profile.WRITING if input_.output.is_shuffled else profile.READING if input_.told.stage == "reduce" else ""
-        with context.using(input_.task.scope):
+        with context.using(input_.task.scope), input_.task.cleanups:
             while kind is not Down.END:
                 input_.handle(kind, payload)
                 streams.write_notes(input_.program.name)

@@ -23,7 +23,7 @@ use crate::python::plan::{Read, Takes};
 /// Longest record in bytes.
 const LONGEST: usize = 256 << 20;
 /// Error for a record that is too long.
-const TOO_LONG: &str = "a record of its input exceeds 256 MiB";
+const TOO_LONG: &str = "a record of its input exceeds 256 MiB; open_files of a Dataset reads files of any size";
 
 /// The job's settings for a task. Most are sent to the interpreter in the task's first frame.
 #[derive(Clone, Copy)]
@@ -96,7 +96,7 @@ impl Feeder {
         let Settings { pass, reads_pairs, rows, pairs, plan, room, is_exact, shares, isolates, read, takes, is_strict } =
             *settings;
         let (read, skip) = (read.cloned().unwrap_or_default(), if is_strict { 0 } else { attempt.skip_bad_records });
-        let is_raw = read.is_raw;
+        let Read { is_raw, opens_files, .. } = read;
         let datasets = pass.map_or(0, |pass| pass.reads.len());
         let kind = match (joining, attempt.format) {
             (Some(Joining::ByName(joiner)), _) => Kind::Join(joiner),
@@ -116,6 +116,7 @@ impl Feeder {
             "stage": attempt.stage.to_string(), "number": attempt.task, "pass_": pass, "is_exact": is_exact,
             "pairs": pairs, "plan": plan, "room": room, "reads_file": attempt.stage == Stage::Map && !reads_pairs,
             "is_raw": is_raw, "maps": attempt.maps, "size": attempt.split.map_or(0, |split| split.len), "isolates": isolates,
+            "opens_files": opens_files,
         });
         let mut feeder =
             Self { kind, batch: Vec::new(), router: Router::new(takes, outlet), given: VecDeque::new(), is_strict };

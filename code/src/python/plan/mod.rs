@@ -150,7 +150,7 @@ impl Plan {
             let is_parquet = self.input(pass).is_some_and(|n| self.graph.inputs[n].format.is_none());
             (job.reads_records, job.columns) =
                 (read.is_stored, if is_parquet { read.columns.clone() } else { Vec::new() });
-            (job.reads_raw, job.skips_damage) = (read.is_raw, !self.is_strict);
+            (job.reads_raw, job.opens_files, job.skips_damage) = (read.is_raw, read.opens_files, !self.is_strict);
             if self.joins_files && !read.is_stored {
                 job.layout = Layout::JoinsFiles;
             }

@@ -84,6 +84,8 @@ pub(crate) struct Read {
     pub(crate) is_output: bool,
     /// Whether each file is a record with exactly its bytes.
     pub(crate) is_raw: bool,
+    /// Whether functions get these files opened.
+    pub(crate) opens_files: bool,
     /// Whether only the columns of Parquet files are read, and none of their rows.
     pub(super) has_no_rows: bool,
     pub(crate) columns: Vec<String>,

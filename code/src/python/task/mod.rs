@@ -10,7 +10,7 @@ use gristmill_engine::app::Format;
 use gristmill_engine::format::records;
 use gristmill_engine::job::Observer;
 use gristmill_engine::row::Batch;
-use gristmill_engine::runner::{Attempt, Bad, Counters, Failed, Session};
+use gristmill_engine::runner::{Attempt, Bad, Counters, Failed, Session, Wanted};
 use gristmill_engine::stats::counters;
 
 use super::calls::Calls;
@@ -71,6 +71,7 @@ pub(crate) struct Task<'t> {
     /// Whether folded pairs go to the shuffle, and not to a dataset.
     shuffles_folds: bool,
     limited: Option<Limited<'t>>,
+    wanted: Option<Wanted>,
 }
 
 impl<'t> Task<'t> {
@@ -107,6 +108,7 @@ impl<'t> Task<'t> {
             fold: Fold::default(),
             shuffles_folds: true,
             limited: None,
+            wanted: None,
         }
     }
 
@@ -270,6 +272,12 @@ impl<'t> Task<'t> {
                 note.iter().for_each(|note| self.notes.0.add(note, self.notes.1));
                 self.calls.as_mut().map(|calls| calls.reply(&answer)).ok_or_else(|| failed(frame.unexpected()))
             }
+            Up::Read => {
+                let ([file, offset, len], []) = payload.as_chunks() else { return Err(failed(frame.unexpected())) };
+                let [file, offset, len] = [*file, *offset, *len].map(u64::from_le_bytes);
+                self.wanted = Some(Wanted::new(file as usize, offset, len));
+                Ok(())
+            }
             Up::Note => {
                 self.notes.0.add(&String::from_utf8_lossy(payload), self.notes.1);
                 Ok(())
@@ -403,6 +411,14 @@ impl Session for Task<'_> {
 
     fn take_batch(&mut self, batch: &Batch, out: &mut Vec<u8>) -> Result<bool, Failed> {
         self.feeder.router.take_batch(batch, out).map_err(failed)
+    }
+
+    fn wanted(&mut self) -> Option<Wanted> {
+        self.wanted.take()
+    }
+
+    fn supply(&mut self, bytes: &[u8]) {
+        self.calls.iter_mut().for_each(|calls| calls.reply(bytes));
     }
 
     fn has_enough(&self) -> bool {

@@ -480,7 +480,7 @@ impl Sources {
     }
 
     /// Reads a range of a file or of a remote input.
-    fn read_range<'l>(&self, i: u32, range: Range<u64>, loader: &'l mut Loader) -> Result<&'l [u8], Error> {
+    pub(crate) fn read_range<'l>(&self, i: u32, range: Range<u64>, loader: &'l mut Loader) -> Result<&'l [u8], Error> {
         let n = (range.end - range.start) as usize;
         if loader.buffer.len() < n {
             loader.buffer.resize(n.next_power_of_two(), 0);

@@ -1,0 +1,99 @@
+"""The records of `open_files`. The program reads their bytes on request (`engine/src/runner/open_files.rs`)."""
+
+from __future__ import annotations
+
+import errno
+import io
+import os
+import struct
+from typing import Any, Callable, Iterator, NoReturn
+
+from gristmill._operators.base import Each
+from gristmill._program.failures import BoundToTask
+from gristmill._task.frames import Up
+from gristmill._task.writer import Records
+
+# The first byte of a record that has its file's bytes.
+CONTENT = 0
+# The bytes that a small read fetches.
+BUFFER = 512 << 10
+# Takes an offset and a length. It may return fewer bytes.
+ReadAt = Callable[[int, int], bytes]
+
+
+class Ranges(io.RawIOBase):
+    mode = "rb"
+
+    def __init__(self, name: str, size: int, read_at: ReadAt, offset: int = 0) -> None:
+        self.name, self.size, self.read_at, self.offset = name, size, read_at, offset
+
+    def readable(self) -> bool:
+        return True
+
+    def seekable(self) -> bool:
+        return True
+
+    def seek(self, offset: int, whence: int = io.SEEK_SET) -> int:
+        if (offset := offset + (0, self.offset, self.size)[whence]) < 0:
+            raise OSError(errno.EINVAL, os.strerror(errno.EINVAL))
+        self.offset = offset
+        return offset
+
+    def read(self, size: int | None = -1) -> bytes:
+        if size is None or size < 0:
+            return self.readall()
+        data = self.read_at(self.offset, size) if self.offset < self.size else b""
+        self.offset += len(data)
+        return data
+
+    def readinto(self, buffer: Any) -> int:
+        data = self.read(len(buffer))
+        buffer[: len(data)] = data
+        return len(data)
+
+    def readall(self) -> bytes:
+        return b"".join(iter(lambda: self.read(self.size), b""))
+
+
+class OpenFile(io.BufferedReader):
+    def __init__(self, ranges: Ranges) -> None:
+        super().__init__(ranges, min(ranges.size + 1, BUFFER))
+        self._ranges = ranges
+
+    def __repr__(self) -> str:
+        return f"<open file {self._ranges.name!r}>"
+
+    def __reduce_ex__(self, _: object) -> NoReturn:
+        raise BoundToTask(f"{self!r} cannot leave its task; read it first, with a plain function of map or flat_map")
+
+    def __deepcopy__(self, _: object) -> OpenFile:
+        ranges = self._ranges
+        return OpenFile(Ranges(ranges.name, ranges.size, ranges.read_at, 0 if self.closed else self.tell()))
+
+
+class OpenFiles(Each):
+    # `resizes` ends the stage, so that no helper and no journal takes a file's record for its content.
+    needs_file = resizes = True
+    label = "open"
+
+    def begin(self) -> None:
+        self.files, self.has_ended = 0, False
+        self.task.cleanups.callback(setattr, self, "has_ended", True)
+
+    def apply(self, records: Records) -> Iterator[OpenFile]:
+        for content in records:
+            self.files += 1
+            yield OpenFile(self.ranges_of(content, self.files - 1))
+
+    def ranges_of(self, content: bytes, number: int) -> Ranges:
+        name, streams = self.task.scope.file or "", self.task.streams
+
+        def read_at(offset: int, length: int) -> bytes:
+            # A later task has other files with the same numbers.
+            if self.has_ended or streams.owner != os.getpid():
+                raise ValueError(f"{name} can be read only in the process of its task, while that runs")
+            if content[0] == CONTENT:
+                return content[1 + offset : 1 + offset + length]
+            return streams.ask(Up.READ, struct.pack("<QQQ", number, offset, length))
+
+        return Ranges(name, len(content) - 1 if content[0] == CONTENT else int.from_bytes(content[1:9], "little"), read_at)
