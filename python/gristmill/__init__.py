@@ -31,7 +31,7 @@ __all__ += [
     "local",
     "open_files",
 ]
-__all__ += ["read_csv", "read_files", "read_json", "read_parquet", "read_skipped", "read_text", "result_of", "run"]
+__all__ += ["read_csv", "read_dataset", "read_files", "read_json", "read_parquet", "read_skipped", "read_text", "result_of", "run"]
 __all__ += ["AccessError", "CheckError", "ClusterError", "DataError", "InputNotFoundError", "OutputExistsError", "TaskError", "UsageError"]
 
 if TYPE_CHECKING:

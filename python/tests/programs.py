@@ -16,6 +16,7 @@ from typing import Any, Callable, Iterator, NamedTuple
 
 import gristmill as gm
 import pyarrow as pa
+import pyarrow.dataset as ds
 import pyarrow.parquet as pq
 from functions import METHODS, Function
 from operations import ACTIONS, KEEPS, OF_ROWS, SETS, TRANSFORMATIONS, Operation, Pairs, shown, tenths, weight_of
@@ -31,8 +32,8 @@ OPERATIONS = {**TRANSFORMATIONS, **UNPREDICTED, "few": Operation(lambda d, _: d.
 # They need only this many records.
 LIMITS = {"limit": 200, "few": 9, "take": 50, "first": 1, "take 7": 7}
 BINARY = {name for name in OPERATIONS if "join" in name} | {"union"}
-SOURCES = ["list", "list", "range", "text", "gzip", "open", "json", "csv", "parquet", "parquet"]
-TABLES = ("json", "csv", "parquet")
+SOURCES = ["list", "list", "range", "text", "gzip", "open", "json", "csv", "parquet", "parquet", "dataset"]
+TABLES = ("json", "csv", "parquet", "dataset")
 WRITES = ["write_text", "write_json", "write_csv", "write_parquet", "partition_by", "to_arrow"]
 IN_TASK = [{"retries": 1}, {"on_error": "skip"}, {"on_error": "skip"}, {"on_error": "skip", "version": "1"}]
 IN_ACTORS = [{"concurrency": 3}, {"concurrency": 1}, {"interpreters": 2}, {"timeout": 600}]
@@ -84,7 +85,7 @@ def function_of(chance: random.Random) -> Function:
 
 def source_of(chance: random.Random) -> Step:
     what, size = chance.choice(SOURCES), chance.choice([0, 3, 40, 40, 120, 120])
-    names = chance.choices(list(OF_ROWS), k=chance.randint(0, 4 if what == "parquet" else 1) * (what in TABLES))
+    names = chance.choices(list(OF_ROWS), k=chance.randint(0, 4 if what in ("parquet", "dataset") else 1) * (what in TABLES))
     return Step(what, (), size, tuple((name, chance.random() < 0.4) for name in names))
 
 
@@ -237,7 +238,7 @@ def write_sources(program: Program, folder: str) -> None:
             lines = [json.dumps({"k": k, "v": v}) if step.what == "json" else f"{k},{v}" for k, v in part]
             text = "".join(f"{line}\n" for line in ["k,v"] * (step.what == "csv") + lines).encode()
             path.write_bytes(gzip.compress(text) if step.what == "gzip" else text)
-            if step.what == "parquet":
+            if step.what in ("parquet", "dataset"):
                 pq.write_table(pa.table({name: pa.array([pair[n] for pair in part], pa.int64()) for n, name in enumerate("kv")}), path)
 
 
@@ -248,11 +249,19 @@ def source(step: Step, number: int, folder: str) -> Any:
     if step.what in ("text", "gzip", "open"):
         lines = gm.open_files(path).flat_map(io.TextIOWrapper) if step.what == "open" else gm.read_text(path)
         return lines.map(lambda line: tuple(map(int, line.split(","))))
-    rows = gm.read_csv(path, types={"k": int, "v": int}) if step.what == "csv" else getattr(gm, f"read_{step.what}")(path)
+    rows = getattr(gm, f"read_{step.what}")(
+        in_buffers(path) if step.what == "dataset" else path, **({"types": {"k": int, "v": int}} if step.what == "csv" else {})
+    )
     for name, is_hidden in step.of_rows:
         rows = OF_ROWS[name].on_dataset(rows, hidden if is_hidden else lambda function: function)
     # Rows stay in Arrow only on their way to something that takes tables.
     return (rows.repartition(2) if step.of_rows else rows).map(lambda row: (row["k"], row["v"]))
+
+
+def in_buffers(folder: str) -> ds.Dataset:
+    """A dataset whose fragments have the bytes of their files, because the sandbox of a worker hides the files."""
+    fragments = [ds.ParquetFileFormat().make_fragment(pa.py_buffer(path.read_bytes())) for path in sorted(Path(folder).iterdir())]
+    return ds.FileSystemDataset(fragments, fragments[0].physical_schema, ds.ParquetFileFormat())
 
 
 def hidden(function: Callable[[Any], Any]) -> Callable[[Any], Any]:

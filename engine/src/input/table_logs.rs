@@ -8,6 +8,8 @@ use std::path::Path;
 use super::{Input, Source};
 use crate::error::Error;
 
+const DELTA: &str = "Delta Lake";
+
 /// If this file or folder belongs to the log of a table: the table's folder with its last slash, and its format.
 pub fn table_of_log(name: &str) -> Option<(&str, &'static str)> {
     let before = |log: &str| {
@@ -17,7 +19,7 @@ pub fn table_of_log(name: &str) -> Option<(&str, &'static str)> {
         name.match_indices(log).map(|(at, _)| at).find(is_whole).map(|at| &name[..at])
     };
     let is_iceberg = name.ends_with(".metadata.json") || name.ends_with(".metadata.json.gz");
-    [("_delta_log", "Delta Lake"), (".hoodie", "Hudi"), ("metadata", "Iceberg")]
+    [("_delta_log", DELTA), (".hoodie", "Hudi"), ("metadata", "Iceberg")]
         .into_iter()
         .filter(|(log, _)| *log != "metadata" || is_iceberg)
         .find_map(|(log, format)| Some((before(log)?, format)))
@@ -25,11 +27,18 @@ pub fn table_of_log(name: &str) -> Option<(&str, &'static str)> {
 
 /// The message that refuses a table.
 pub fn table_refusal(folder: &str, format: &str) -> String {
-    format!(
-        "{} is a table of {format}, whose files may hold deleted and outdated rows; let a library for {format} list the \
-         current files, and name each of them as an input",
-        if folder.is_empty() { "." } else { folder.trim_end_matches('/') }
-    )
+    let folder = if folder.is_empty() { "." } else { folder.trim_end_matches('/') };
+    let by_library = format!("let a library for {format} list the current files, and name each of them as an input");
+    let advice = match format {
+        DELTA => {
+            let path = serde_json::Value::from(folder);
+            format!(
+                "in Python, write gm.read_dataset(deltalake.DeltaTable({path}).to_pyarrow_dataset()); or {by_library}"
+            )
+        }
+        _ => by_library,
+    };
+    format!("{folder} is a table of {format}, whose files may hold deleted and outdated rows; {advice}")
 }
 
 /// Refuses Parquet files of this machine that lie in such a table, unless `specs` name them one by one.

@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 import os
-from typing import Any, BinaryIO, Iterable, Mapping, Sequence, TypeVar, overload
+from typing import TYPE_CHECKING, Any, BinaryIO, Iterable, Mapping, Sequence, TypeVar, overload
 
 from gristmill._client import attached, checkpoints, places, stored
 from gristmill._client.errors import without_our_frames
@@ -11,6 +11,7 @@ from gristmill._client.paths import Path, Paths, listed, located
 from gristmill._client.session import LOCK, shared
 from gristmill._codec import libraries
 from gristmill._codec.tables import is_table, records_of, settled
+from gristmill._connectors import fragments
 from gristmill._connectors.files import OpenFiles
 from gristmill._dataset.arguments import at_least, column_names
 from gristmill._dataset.dataset import Dataset, files, skipped_in
@@ -19,6 +20,9 @@ from gristmill._dataset.result import Detached, Result, written
 from gristmill._operators import each
 from gristmill._operators.base import Operator
 from gristmill._plan.graph import VALUES, Flow
+
+if TYPE_CHECKING:
+    import pyarrow.dataset as ds
 
 T = TypeVar("T")
 # Most numbers of a range for each task, unless that would give more than this many tasks.
@@ -173,6 +177,44 @@ def read_parquet(paths: Paths, columns: Sequence[str] | None = None, *, filters:
         [{'user': 'dee'}]
     """
     return files("parquet", paths, None, columns=column_names(columns), filters=filters_of(filters))
+
+
+def read_dataset(
+    dataset: ds.Dataset, columns: Sequence[str] | None = None, *, filters: Filters | ds.Expression = None
+) -> Dataset[dict[str, Any]]:
+    """The rows of a dataset of pyarrow, such as a table of Delta Lake, or files of ORC or Feather. Tasks read its files with pyarrow.
+
+    Args:
+        dataset: A `pyarrow.dataset.Dataset`. One that does not consist of files is copied at once, as by `from_list`.
+        columns: Reads only these columns.
+        filters: As for `read_parquet`, or an expression of pyarrow.
+
+    Examples:
+        >>> import pyarrow.dataset as ds
+        >>> users = ds.dataset("examples/shop/users.csv", format="csv")
+        >>> gm.read_dataset(users, ["name"], filters=ds.field("age") == 34).collect()
+        [{'name': 'ann'}]
+    """
+    import pyarrow.dataset
+    import pyarrow.parquet
+
+    places.refuse_nesting()
+    if not isinstance(dataset, pyarrow.dataset.Dataset):
+        advice = "call its to_pyarrow_dataset()" if hasattr(dataset, "to_pyarrow_dataset") else "pyarrow.dataset.dataset(...) makes one"
+        raise TypeError(f"expected a dataset of pyarrow, not {type(dataset).__name__}; {advice}")
+    filter_ = None if filters is None else pyarrow.parquet.filters_to_expression(filters)
+    scanner, leaves = dataset.scanner(columns=column_names(columns) or None, filter=filter_), fragments.leaves_of(dataset)
+    if not all(isinstance(leaf, pyarrow.dataset.FileSystemDataset) for leaf in leaves):
+        return from_list(scanner.to_reader())
+    # It refuses a dataset with a filter of its own, which the fragments would not apply.
+    dataset.get_fragments()
+    # A leaf of a union may lack the columns of the filter.
+    found = [list(leaf.get_fragments(filter_ if leaf.schema == dataset.schema else None)) for leaf in leaves]
+    scan = fragments.Scan([leaf.filesystem for leaf in leaves], dataset.schema, scanner.projected_schema, filter_)
+    with LOCK:
+        listed_ = stored.of_values(list(fragments.records_of(leaves, found)), fragments.MAX_TASKS)
+    # `cache` would take the inner flow for one that is stored already.
+    return Dataset(Flow(Flow(listed_, (scan,), is_table=True)))
 
 
 def from_list(records: Iterable[T], *, parts: int = 8) -> Dataset[T]:

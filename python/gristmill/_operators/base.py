@@ -38,6 +38,8 @@ class Operator(Writer):
     skips = sorts = False
     # Whether it needs the name of each record's file.
     needs_file = False
+    # Whether it reads or writes something outside of the job. A checkpoint then never keeps its task.
+    is_external = False
     # Its function with options, each call of which may cost money.
     paid: Function | None = None
     # Its name in `explain`, unless it calls a function that the user has given.

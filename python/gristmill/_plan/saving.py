@@ -82,7 +82,8 @@ def functions_of(planner: Planner, is_numbered: bool) -> Iterator[tuple[str, fin
             classes = sorted(input_.classes.items()) if isinstance(input_, Stored) else ()
             is_opaque = isinstance(input_, Stored) and not input_.is_plain
             # Options matter only if they decide which records are skipped.
-            code = [(identity_of(one.paid), one.skips and (one.paid.retries, one.paid.timeout)) if one.paid else one for one in chain]
+            inner = [one for one in chain if not one.is_external]
+            code = [(identity_of(one.paid), one.skips and (one.paid.retries, one.paid.timeout)) if one.paid else one for one in inner]
             name = f"the functions {'before' if source else 'of'} step {step['name']}"
             yield key, fingerprints.Function(name, (plan.VERSION, code, classes), earlier, is_opaque)
             for at, one in enumerate(chain):
@@ -116,6 +117,8 @@ def saving_of(planner: Planner, checkpoint: Checkpoint, seeds: Mapping[str, int]
                 keys[name][at] = versioned_key(one.paid, seeds) if one.paid and one.paid.version is not None else key
     found["dependencies"] = {name: own for name, own in found["dependencies"].items() if not name.startswith("a function")}
     job = Identity(digest([type(one).__name__ for one in planner.chains["0/0"]]), digest(found["fingerprints"], inputs))
+    for name in (name for name, chain in planner.chains.items() if any(one.is_external for one in chain)):
+        del found["fingerprints"][name]
     functions = [*(one.call for one in planner.paid()), *(given.function for given in planner.functions), ""]
     calls = checkpoint.calls(getattr(functions[0], "__name__", type(functions[0]).__name__))
     folder = numbered or (calls if checkpoint.cluster else checkpoint.tasks(job))

@@ -252,7 +252,7 @@ class Input:
     def progress(self) -> tuple[object, bytes]:
         """A value that changes with every processed record or group, and the payload of a heartbeat."""
         position, left = self.position, self.position.left
-        marks = position.bytes_before, position.count, id(position.at), left and length_hint(left)
+        marks = position.bytes_before, position.records_before, position.count, id(position.at), left and length_hint(left)
         return (*marks, self.output.n, LargeGroup.read, self.streams.exchanged), self.reached()
 
     def reached(self, has_ended: bool = False) -> bytes:
