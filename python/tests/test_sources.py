@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import os
 import re
+import tracemalloc
 
 import gristmill as gm
 import pyarrow as pa
@@ -11,6 +12,8 @@ import pyarrow.dataset as ds
 import pyarrow.orc
 import pyarrow.parquet as pq
 import pytest
+from kinds import KINDS, pairs
+from operations import shown
 
 TABLE = pa.table({"n": pa.array(range(1000), pa.int16()), "day": [n // 400 for n in range(1000)], "tags": [["a"], None] * 500})
 
@@ -83,3 +86,18 @@ def test_the_refusal_of_a_delta_table_has_the_line_that_reads_it() -> None:
         gm.read_parquet('a "table"').count()
     rows = eval(re.findall("write (gm.*);", str(refusal.value))[0]).sort_by("n")
     assert rows.collect() == TABLE.take([0, 400, 800]).to_pylist()
+
+
+@pytest.mark.parametrize("kind", KINDS)
+def test_a_generator_gives_the_records_and_the_parts_of_a_list(kind: str) -> None:
+    records = pairs(kind, 50)[0]
+    of_generator, of_list = (gm.from_list(own, parts=3).map_batches(lambda batch: [batch]) for own in (iter(records), records))
+    assert shown(of_generator.collect()) == shown(of_list.collect())
+
+
+def test_a_generator_is_not_held_in_memory() -> None:
+    tracemalloc.start()
+    data = gm.from_list({"bytes": bytes(1 << 20)} for _ in range(40))
+    peak = tracemalloc.get_traced_memory()[1]
+    tracemalloc.stop()
+    assert peak < 15 << 20 and data.count() == 40

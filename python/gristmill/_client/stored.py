@@ -6,18 +6,19 @@ import contextlib
 import marshal
 import os
 import shutil
+import tempfile
 import weakref
 import zlib
-from itertools import chain
-from typing import TYPE_CHECKING, Any, Iterable, Iterator, Sequence
+from itertools import chain, islice
+from typing import IO, TYPE_CHECKING, Any, Iterable, Iterator, Sequence
 
 from gristmill._client.cluster import Cluster
 from gristmill._client.errors import InputNotFoundError
-from gristmill._client.session import Report, shared
+from gristmill._client.session import LOCK, Report, shared
 from gristmill._codec import arrow, classes, tags
 from gristmill._codec.values import marshalled, unpickled
 from gristmill._program.failures import Wrong
-from gristmill._task.output import converted, has_got_tags
+from gristmill._task.output import UNCHANGED, converted, has_got_tags
 
 if TYPE_CHECKING:
     import pyarrow as pa
@@ -85,17 +86,26 @@ class Stored:
         folder = self.on(None)
         for name in sorted(self.sizes):
             with open(os.path.join(folder, name), "rb") as file:
-                cut = bytearray()
-                while block := file.read(BLOCK):
-                    whole, end, rest = block.rpartition(END)
-                    if end:
-                        yield decoded(bytes(cut) + whole + end)
-                        cut.clear()
-                    cut += rest
+                yield from map(decoded, blocks_in(file))
 
     def values(self) -> Iterator[Any]:
         for items in self.blocks():
             yield from unpickled(items[1::2])
+
+
+def blocks_in(file: IO[bytes]) -> Iterator[bytes]:
+    """The content of a file, in blocks of whole records."""
+    cut = bytearray()
+    while block := file.read(BLOCK):
+        whole, end, rest = block.rpartition(END)
+        if end:
+            yield bytes(cut) + whole + end
+            cut.clear()
+        cut += rest
+
+
+def records_in(file: IO[bytes]) -> Iterator[bytes]:
+    return (record + END for block in blocks_in(file) for record in block.split(END)[:-1])
 
 
 def sizes_in(store: Cluster | None, folder: str) -> dict[str, int]:
@@ -125,7 +135,10 @@ def encoded(values: list[Any], stored: Stored) -> bytes:
     if bytes in map(type, values) or not marshalled(values):
         items = [item for value in values for item in (None, value)]
         if not has_got_tags(items):
-            stored.is_plain, items = False, converted(items)
+            try:
+                stored.is_plain, items = False, converted(items)
+            except Wrong as error:
+                raise TypeError(str(error)) from error.__cause__
         values = items[1::2]
     return b"N" + (END + b"N").join(escaped(marshal.dumps(value, 2)) for value in values) + END
 
@@ -142,10 +155,32 @@ def of_values(values: Sequence[Any], parts: int) -> Stored:
 
     with meeting_classes() as met:
         stored = Stored(met)
-        try:
-            return filled(stored, [records(*bounds) for bounds in divided(len(values), parts)])
-        except Wrong as error:
-            raise TypeError(str(error)) from error.__cause__
+        return filled(stored, [records(*bounds) for bounds in divided(len(values), parts)])
+
+
+def of_iterator(values: Iterator[Any], parts: int) -> Stored:
+    """Like `of_values`, with one value in memory at a time. They wait in a file, because their number decides on the parts."""
+    stored, n = Stored({}), 0
+    stored.is_plain = True
+    with tempfile.TemporaryFile(dir=shared().folder) as file:
+        # The iterator may run jobs, or wait for threads that do. So it runs without the lock.
+        for value in values:
+            file.write(alone(value, stored))
+            n += 1
+        file.seek(0)
+        records = records_in(file)
+        return filled(stored, [islice(records, end - start) for start, end in divided(n, parts)], stored.is_plain)
+
+
+def alone(value: Any, stored: Stored) -> bytes:
+    """Like `encoded` for one value. The usual kinds take a quicker way."""
+    cells = (*value, *value.values()) if type(value) is dict else value if type(value) in (tuple, list) else (value,)
+    if UNCHANGED.issuperset(map(type, cells)):
+        return b"N" + escaped(marshal.dumps(value, 2)) + END
+    with LOCK, meeting_classes() as met:
+        record = encoded([value], stored)
+    stored.classes.update(met)
+    return record
 
 
 def of_batches(batches: Iterator[pa.RecordBatch], parts: int) -> Stored:
@@ -170,9 +205,9 @@ def divided(n: int, parts: int) -> list[tuple[int, int]]:
     return [(n * part // parts, n * (part + 1) // parts) for part in range(parts)]
 
 
-def filled(stored: Stored, parts: list[Iterator[bytes]]) -> Stored:
+def filled(stored: Stored, parts: list[Iterator[bytes]], is_plain: bool = True) -> Stored:
     folder = stored.folders[None] = shared().path("list")
-    stored.is_plain = True
+    stored.is_plain = is_plain
     os.mkdir(folder)
     checksum = 0
     for number, records in enumerate(parts):

@@ -210,15 +210,15 @@ def read_dataset(
     dataset.get_fragments()
     # A leaf of a union may lack the columns of the filter.
     found = [list(leaf.get_fragments(filter_ if leaf.schema == dataset.schema else None)) for leaf in leaves]
-    scan = fragments.Scan([leaf.filesystem for leaf in leaves], dataset.schema, scanner.projected_schema, filter_)
+    scan = fragments.Scan(fragments.file_systems_of(found), dataset.schema, scanner.projected_schema, filter_)
     with LOCK:
-        listed_ = stored.of_values(list(fragments.records_of(leaves, found)), fragments.MAX_TASKS)
+        listed_ = stored.of_values(list(fragments.records_of(found)), fragments.MAX_TASKS)
     # `cache` would take the inner flow for one that is stored already.
     return Dataset(Flow(Flow(listed_, (scan,), is_table=True)))
 
 
 def from_list(records: Iterable[T], *, parts: int = 8) -> Dataset[T]:
-    """A Dataset of records that your program has. They are copied at once.
+    """A Dataset of records that your program has. They are copied to disk at once, those of a generator one after the other.
 
     Args:
         records: Any iterable, or a table of pyarrow, pandas, Polars or DuckDB, whose rows become dictionaries.
@@ -242,7 +242,9 @@ def from_list(records: Iterable[T], *, parts: int = 8) -> Dataset[T]:
         records = settled(records) if is_table(records) else records
         if batches := is_table(records) and libraries.batches_of(records, True):
             return Dataset(Flow(stored.of_batches(batches, parts), (VALUES,), is_table=True))
-        values = list(records_of(records))
+        if not hasattr(rows := records_of(records), "__len__"):
+            return Dataset(Flow(stored.of_iterator(iter(rows), parts), (VALUES,)))
+        values = list(rows)
     with LOCK:
         return Dataset(Flow(stored.of_values(values, parts), tuple(chain)))
 
