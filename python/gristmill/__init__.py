@@ -25,6 +25,7 @@ __all__ += [
     "Place",
     "Profile",
     "Result",
+    "Sink",
     "connect",
     "from_list",
     "in_process",
@@ -48,6 +49,7 @@ if TYPE_CHECKING:
     )
     from gristmill._client.places import Place, connect, in_process, local
     from gristmill._client.profile import Profile
+    from gristmill._connectors.sink import Sink
     from gristmill._dataset.dataset import Dataset, Grouped
     from gristmill._dataset.joins import JoinOptions
     from gristmill._dataset.options import Options
@@ -56,6 +58,7 @@ if TYPE_CHECKING:
         from_list,
         open_files,
         read_csv,
+        read_dataset,
         read_files,
         read_json,
         read_parquet,
@@ -67,9 +70,8 @@ else:
 
     def __getattr__(name):
         """Imports the client at its first use: it would slow the start of each interpreter of a job."""
-        for module in (
-            ("_client.errors", "_client.places", "_dataset.dataset", "_dataset.sources", "_dataset.result") if name in __all__ else ()
-        ):
+        modules = ("_connectors.sink", "_client.errors", "_client.places", "_dataset.dataset", "_dataset.sources", "_dataset.result")
+        for module in modules if name in __all__ else ():
             found = getattr(importlib.import_module(f"gristmill.{module}"), name, None)
             if found:
                 return found

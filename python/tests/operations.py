@@ -245,9 +245,21 @@ OF_ROWS = {
         lambda x, y: by_value(list({v % 10: (k, v) for k, v in reversed(x)}.values()), y),
     ),
 }
+
+
+class Gather(gm.Sink):
+    def write(self, batches: Any) -> list:
+        return [record for batch in batches for record in batch]
+
+    def commit(self, receipts: list) -> list:
+        return [record for receipt in receipts for record in receipt]
+
+
 # Each transformation ends in `collect`. These are the other actions, and they give lists too.
 ACTIONS = {
     "iter_batches": Operation(lambda d, _: [pair for batch in d.iter_batches(7, format="list") for pair in batch], lambda x, _: x),
+    "write_to": Operation(lambda d, _: d.write_to(Gather(), size=7), lambda x, _: x),
+    "foreach": Operation(lambda d, _: [d.foreach(weight_of)], lambda x, _: [None]),
     "take": Operation(lambda d, _: d.take(50), lambda x, _: x[:50]),
     "first": Operation(lambda d, _: [d.first()], lambda x, _: x[:1]),
     "sum": Operation(lambda d, _: [d.values().map(tenths).sum()], lambda x, _: [math.fsum(tenths(v) for _, v in x) if x else 0]),

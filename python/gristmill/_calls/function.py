@@ -3,11 +3,13 @@
 from __future__ import annotations
 
 import functools
+from types import AsyncGeneratorType, GeneratorType
 from typing import Any, Callable, Iterator, NamedTuple
 
 from gristmill._codec.batches import formatted
 from gristmill._codec.results import of_batch
 from gristmill._codec.tables import fields_of, items_of
+from gristmill._program.failures import Wrong
 from gristmill._program.subscripts import fields_read
 from gristmill._program.values import shown
 from gristmill._task.writer import Record, Records, UserFunction
@@ -73,11 +75,18 @@ def as_pair(record: Record) -> tuple[Any, Any]:
     return record[0], record[1]
 
 
+def nothing(_: Record, made: Any) -> Records:
+    if isinstance(made, (GeneratorType, AsyncGeneratorType)):
+        raise Wrong("the function of foreach is a generator, which would never run; remove its yield")
+    return ()
+
+
 METHODS: dict[str, ResultsOf] = {
     "map": lambda _, made: (made,),
     "filter": lambda record, made: (record,) if made else (),
     "flat_map": lambda _, made: made if type(made) in (list, tuple) else iter(items_of(made)),
     "map_values": lambda record, made: ((record[0], made),),
+    "foreach": nothing,
 }
 # The methods whose functions may be generators.
 FLAT = ("flat_map", "map_batches", "map_groups")

@@ -19,7 +19,7 @@ MAX_TIMEOUT = 86_400
 
 
 class Options(TypedDict, total=False):
-    """The options of `map`, `filter`, `flat_map`, `map_values`, `map_batches`, `map_groups` and `with_column`, for a slow, large or flaky function.
+    """The options of `map`, `filter`, `with_column`, `foreach` and similar methods, for a slow, large or flaky function.
 
     Pass them as keyword arguments. A class, an async function, and a function with `interpreters`, `concurrency` or `timeout` run in
     interpreters of their own, so their records must be picklable.

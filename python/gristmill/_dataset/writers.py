@@ -1,19 +1,27 @@
-"""The actions that write the records of a Dataset to a folder."""
+"""The actions that write the records of a Dataset to a folder, or pass them to the user's code."""
 
 from __future__ import annotations
 
 import operator
-from typing import Any, Literal, Sequence
+from typing import TYPE_CHECKING, Any, Callable, Literal, Sequence
 
+from gristmill._calls.awaiting import awaited
 from gristmill._client import places
 from gristmill._client.errors import without_our_frames
 from gristmill._client.paths import Path, listed, located
-from gristmill._dataset.arguments import Names, at_least, column_names, storable
+from gristmill._connectors.sink import Sink, Write
+from gristmill._dataset.arguments import Names, Tabular, at_least, column_names, known_format, storable
 from gristmill._dataset.base import Base, T
+from gristmill._dataset.options import Options, function_of
 from gristmill._dataset.result import Detached, Result, written
 from gristmill._operators import batches, each, ends
+from gristmill._operators.chains import Call
 from gristmill._plan import steps
-from gristmill._plan.graph import Flow
+from gristmill._plan.captures import Given
+from gristmill._plan.graph import UNKEYED, Flow
+
+if TYPE_CHECKING:
+    from typing_extensions import Unpack
 
 Codec = Literal["gzip", "zstd", "bzip2", "deflate"]
 
@@ -173,3 +181,53 @@ class Writers(Base[T]):
             [{'item': 'oats', 'year': 2026}]
         """
         return self._write(path, "parquet", columns, parts, partition_by, schema, overwrite=overwrite, compress=compress)
+
+    @without_our_frames
+    def write_to(self, sink: Sink, *, size: int = 8192, format: Tabular | Literal["list"] = "list", schema: Any = None) -> Any:
+        """Writes the records to a database or another destination, all of them once or none. Returns the result of the sink's `commit`.
+
+        Args:
+            sink: An instance of your subclass of `Sink`.
+            size: The records in each batch. The last batch of a task may have fewer.
+            format: As for `map_batches`.
+            schema: A schema of pyarrow, which gives all batches the same columns and types.
+
+        Examples:
+            >>> class Rows(gm.Sink):
+            ...     def write(self, frames):
+            ...         return sum(map(len, frames))
+            ...     def commit(self, receipts):
+            ...         return sum(receipts)
+            >>> gm.from_list([{"item": "rye"}, {"item": "oats"}]).write_to(Rows(), format="pandas")
+            2
+        """
+        if not isinstance(sink, Sink):
+            raise TypeError(f"write_to takes an instance of a subclass of gristmill.Sink, not {sink!r}")
+        try:
+            cast = [] if schema is None else [batches.Cast(storable(schema), [])]
+            write = Write(sink, at_least(1, size, "size"), known_format(format))
+            receipts = list(self._run(self._action(Given(sink.write, "write_to", True)), *cast, write, UNKEYED).values())
+        except BaseException:
+            awaited(sink.abort())  # type: ignore[func-returns-value]
+            raise
+        # If it fails, it may still have published the records. So no `abort` follows.
+        return awaited(sink.commit(receipts))
+
+    @without_our_frames
+    def foreach(self, f: Callable[[T], object] | type, **options: Unpack[Options]) -> None:
+        """Calls `f` for each record, for its effect. It does so at least once: a task that runs again repeats its calls.
+
+        Args:
+            f: A function or a class, as for `map`. Its results are dropped.
+            **options: See `Options`.
+
+        Examples:
+            >>> from pathlib import Path
+            >>> gm.from_list(["rye", "oats"]).foreach(lambda name: Path(name).touch())
+            >>> Path("oats").exists()
+            True
+        """
+        # Any option keeps a cluster from starting backup attempts.
+        given, function = Given(f, "foreach", True), function_of("foreach", f, options or Options(retries=0))
+        assert function, "it has options"
+        self._run(self._action(), UNKEYED, flow=Flow(self._flow, (Call(function),), given))

@@ -10,7 +10,7 @@ from typing import Any
 
 from gristmill._calls.function import Function
 from gristmill._codec import classes, keys
-from gristmill._connectors import files, fragments
+from gristmill._connectors import files, fragments, sink
 from gristmill._operators import batches, chains, columns, combine, each, ends, groups, joins, limits, ordering, skipped, sums, views
 from gristmill._program import context, generators
 from gristmill._task.writer import UserFunction
@@ -34,7 +34,7 @@ OPERATORS = (
     *(batches.Batches, batches.MapBatches, batches.Unpack, batches.Cast, chains.Call, views.Open, views.Close, ends.WithKeys),
     *(columns.WithColumn, columns.Select, columns.Drop, columns.Rename, each.Unseen, each.Complete),
     *(joins.Side, joins.JoinRows, batches.Marked, batches.Groups, batches.Examples, views.Release),
-    *(files.OpenFiles, fragments.Scan),
+    *(files.OpenFiles, fragments.Scan, sink.Write),
 )
 # Functions that operators get as arguments.
 ARGUMENTS = (

@@ -30,7 +30,7 @@ pub(super) const PROGRAMS: Programs = package!(
         "profile" "progress" "session" "stored";
     "_codec/": "__init__" "arrow" "batches" "cells" "classes" "columns" "keys" "large_group" "libraries" "nearest"
         "results" "tables" "tags" "types" "values";
-    "_connectors/": "__init__" "files" "fragments";
+    "_connectors/": "__init__" "files" "fragments" "sink";
     "_dataset/": "__init__" "actions" "arguments" "base" "check" "dataset" "joins" "keys_method" "options" "reading" "result"
         "sources" "writers";
     "_job_file/": "__init__" "check" "fingerprints" "job" "operators" "shadowed_builtins" "steps";

@@ -1,0 +1,152 @@
+"""A user's `Sink`, and the operator that gives it the batches of a task.
+
+Receipts are the job's output. So the commit of that output decides which attempts count.
+"""
+
+from __future__ import annotations
+
+import abc
+import contextvars
+import queue
+import threading
+from types import CoroutineType
+from typing import Any, Iterator, NamedTuple
+
+from gristmill._codec import arrow
+from gristmill._codec.batches import formatted
+from gristmill._operators.batches import Batches
+from gristmill._program.failures import Wrong
+from gristmill._task.writer import Record, Table
+
+# Seconds that `write` may take to clean up after its task has failed.
+GRACE = 10
+
+
+class Sink(abc.ABC):
+    """A destination for `Dataset.write_to` that gets each record exactly once, or none of them.
+
+    A task may run several times, also at the same time. So `write` only stages its records under a new name, and `commit` publishes
+    those that count.
+
+    Examples:
+        >>> class Total(gm.Sink):
+        ...     def write(self, batches):
+        ...         return sum(map(sum, batches))
+        ...     def commit(self, receipts):
+        ...         return receipts
+        >>> gm.from_list([1, 2, 3, 4], parts=2).write_to(Total())
+        [3, 7]
+    """
+
+    @abc.abstractmethod
+    def write(self, batches: Iterator[Any]) -> Any:
+        """Stages the records of one attempt at a task, and returns a receipt, which must be picklable. Tasks have a copy of the sink.
+
+        Args:
+            batches: At least one. It must take all of them. If the task fails meanwhile, the iterator raises an exception.
+
+        Examples:
+            >>> def write(self, batches):
+            ...     with tempfile.NamedTemporaryFile("w", dir=self.staging, delete=False) as file:
+            ...         for lines in batches:
+            ...             file.writelines(lines)
+            ...     return file.name
+        """
+
+    @abc.abstractmethod
+    def commit(self, receipts: list[Any]) -> Any:
+        """Publishes the staged records. Your program calls it once, after all tasks have succeeded. `write_to` returns its result.
+
+        Args:
+            receipts: One for each task that had records, in the order of these. What other attempts have staged must be dropped.
+
+        Examples:
+            >>> def commit(self, receipts):
+            ...     Path(self.index).write_text(json.dumps(receipts))
+        """
+
+    def abort(self) -> None:  # noqa: B027
+        """Drops all that was staged. Your program calls it in place of `commit` if the job fails, or is interrupted.
+
+        Examples:
+            >>> def abort(self):
+            ...     shutil.rmtree(self.staging)
+        """
+
+
+class TaskFailed(BaseException):
+    """Tells `write` that no further batch will come. Its own `except Exception` does not catch it."""
+
+
+class Returned(NamedTuple):
+    receipt: Record = None
+    error: BaseException | None = None
+
+
+class Write(Batches):
+    """A chain pushes records, but `write` pulls them. So it has a thread, which takes turns with that of the task."""
+
+    is_external = True
+
+    def __init__(self, sink: Sink, size: int, format_: str) -> None:
+        super().__init__(size, format_ != "list", format_ == "numpy")
+        self.sink, self.format = sink, format_
+
+    def begin(self) -> None:
+        super().begin()
+        self.thread = threading.Thread(target=contextvars.copy_context().run, args=(self.run,), daemon=True)
+        # To the thread: a batch, None at the end, or `TaskFailed`. From it: None to ask for the next of these.
+        self.offers: queue.SimpleQueue[Record] = queue.SimpleQueue()
+        self.answers: queue.SimpleQueue[Returned | None] = queue.SimpleQueue()
+
+    def run(self) -> None:
+        try:
+            if isinstance(receipt := self.sink.write(self.batches()), CoroutineType):
+                import asyncio
+
+                # It blocks its event loop while it waits for a batch, so it cannot share that of `awaited`.
+                receipt = asyncio.run(receipt)
+            self.answers.put(Returned(receipt))
+        except BaseException as error:
+            self.answers.put(Returned(error=error))
+
+    def batches(self) -> Iterator[Record]:
+        while True:
+            self.answers.put(None)
+            if (batch := self.offers.get()) is None:
+                return
+            if batch is TaskFailed:
+                raise TaskFailed
+            yield batch
+
+    def write_table(self, batch: Table, is_borrowed: bool = False) -> None:
+        """The sink may keep its batches."""
+        super().write_table(arrow.parsed(arrow.serialised(batch)) if is_borrowed else batch)
+
+    def call(self, batch: Record) -> None:
+        if self.thread.ident is None:
+            self.thread.start()
+            self.task.cleanups.callback(self.stop)
+            self.wait(False)
+        self.offers.put(formatted(batch, self.format))
+        self.wait(False)
+
+    def wait(self, may_return: bool) -> Record:
+        """Waits until `write` asks for a batch, or returns its receipt."""
+        answer = self.answers.get()
+        if answer and answer.error is not None:
+            raise answer.error
+        if answer and not may_return:
+            raise Wrong(f"{type(self.sink).__name__}.write must loop over all of its batches, and then return one receipt")
+        return answer and answer.receipt
+
+    def flush(self) -> None:
+        super().flush()
+        if self.has_called:
+            self.offers.put(None)
+            self.out.write([self.wait(True)])
+            self.out.flush()
+
+    def stop(self) -> None:
+        self.offers.put(TaskFailed)
+        self.thread.join(GRACE)
