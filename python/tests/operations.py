@@ -258,6 +258,7 @@ class Gather(gm.Sink):
 # Each transformation ends in `collect`. These are the other actions, and they give lists too.
 ACTIONS = {
     "iter_batches": Operation(lambda d, _: [pair for batch in d.iter_batches(7, format="list") for pair in batch], lambda x, _: x),
+    "stream": Operation(lambda d, _: list(d.stream()), lambda x, _: x),
     "write_to": Operation(lambda d, _: d.write_to(Gather(), size=7), lambda x, _: x),
     "foreach": Operation(lambda d, _: [d.foreach(weight_of)], lambda x, _: [None]),
     "take": Operation(lambda d, _: d.take(50), lambda x, _: x[:50]),

@@ -109,7 +109,7 @@ const PYTHON_MODULES: [(&str, &str); 9] = [
     ("install", "warm wheels environment bytecode installation pack"),
     ("interpreter", "package attached reports flags pool file"),
     ("calls", "replies journal helpers actors"),
-    ("task", "limit precautions helper"),
+    ("task", "delivery limit precautions helper"),
 ];
 
 #[test]

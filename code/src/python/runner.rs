@@ -28,6 +28,7 @@ use super::output::packer::Unmapped;
 use super::plan::{self, ByName, End, Plan, Route, Takes, function_name};
 use super::steps;
 use super::task::Task;
+use super::task::delivery::Delivery;
 use super::task::limit::{Limit, Limited};
 use super::task::precautions::{Guard, Precautions};
 
@@ -48,6 +49,7 @@ pub(super) struct Functions {
     pairs: bool,
     table: Option<Broadcast>,
     limit: Option<Limit>,
+    delivery: Option<Delivery>,
     actors: Actors,
     precautions: Precautions,
     job_of: JobOf,
@@ -87,7 +89,9 @@ impl Functions {
             None => file.flags.limit.filter(|_| reads_files).map(|most| (most, Stage::Map)),
         };
         let (limit, actors) = (limit.map(|(most, stage)| Limit::new(most, stage)), Actors::new(&file));
-        Self { file, rows, pass, pairs, table, limit, actors, precautions: Precautions::default(), job_of }
+        let delivery = file.flags.deliver.as_ref().zip(pass.as_ref().and_then(plan::last_stage));
+        let delivery = delivery.map(|(folder, stage)| Delivery::new(folder, stage));
+        Self { file, rows, pass, pairs, table, limit, delivery, actors, precautions: Precautions::default(), job_of }
     }
 
     fn plan(&self) -> Option<(&Plan, &Pass)> {
@@ -127,8 +131,13 @@ impl Functions {
         self.plan().is_some_and(|(plan, _)| plan.samples)
     }
 
-    fn is_limited(&self, stage: Stage) -> bool {
-        self.limit.as_ref().is_some_and(|limit| limit.stage == stage)
+    fn delivery(&self, stage: Stage) -> Option<&Delivery> {
+        self.delivery.as_ref().filter(|delivery| delivery.stage == stage)
+    }
+
+    /// Whether the tasks of a stage have a limit or a delivery. They then store less than their whole output.
+    fn is_partial(&self, stage: Stage) -> bool {
+        self.limit.as_ref().is_some_and(|limit| limit.stage == stage) || self.delivery(stage).is_some()
     }
 
     fn limited(&self, attempt: &Attempt<'_>) -> Option<Limited<'_>> {
@@ -160,6 +169,7 @@ impl Functions {
                 is_exact,
                 shares,
                 isolates,
+                delivers: self.delivery(attempt.stage).is_some(),
                 read,
                 takes,
                 is_strict,
@@ -251,8 +261,8 @@ impl Runner for Functions {
     }
 
     fn divides_streams(&self) -> bool {
-        // Limits and samples go by task number, which all slices of a compressed file share.
-        !self.is_limited(Stage::Map) && !self.samples() && !self.plan().is_some_and(|(plan, _)| plan.saves_by_number)
+        // Limits, deliveries and samples go by task number, which all slices of a compressed file share.
+        !self.is_partial(Stage::Map) && !self.samples() && !self.plan().is_some_and(|(plan, _)| plan.saves_by_number)
     }
 
     fn sharing(&self) -> Option<&dyn Sharing> {
@@ -272,7 +282,7 @@ impl Runner for Functions {
 
     fn fingerprint(&self, attempt: &Attempt<'_>) -> Option<Digest> {
         let route = self.route(attempt.stage);
-        if self.is_unmapped(attempt) || self.is_limited(attempt.stage) || route.takes == Takes::Nothing {
+        if self.is_unmapped(attempt) || self.is_partial(attempt.stage) || route.takes == Takes::Nothing {
             return None;
         }
         let (flags, pass) = (&self.file.flags, self.pass.as_ref());
@@ -317,11 +327,18 @@ impl Runner for Functions {
         let feeder = self.feeder(attempt, limited, Some(&guard));
         let calls = Calls::new(&file.offers, &self.actors, self.entries(attempt), feeder.router.frames.clone());
         let task = Task::new((pool, &file.notes), interpreter, attempt.observer, feeder);
-        Ok(Box::new(task.of_attempt(attempt, calls, guard, limited)))
+        let chunks = self.delivery(attempt.stage).map(|delivery| delivery.begin(attempt));
+        Ok(Box::new(task.of_attempt(attempt, calls, guard, limited, chunks)))
     }
 
     fn precaution(&self, attempt: &Attempt<'_>) -> Option<&'static str> {
-        self.precautions.after(attempt)
+        let precaution = self.precautions.after(attempt)?;
+        if self.delivery(attempt.stage).is_some_and(|delivery| delivery.has_written(attempt)) {
+            let why = "because it has streamed some results; add interpreters=... to that method, or do not stream";
+            attempt.observer.note(&format!("{attempt} cannot repeat its calls {precaution}, {why}"));
+            return None;
+        }
+        Some(precaution)
     }
 
     fn end(&self, context: &Context<'_>) -> Result<(), Error> {

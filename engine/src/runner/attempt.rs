@@ -79,8 +79,12 @@ impl<'w> Work<'w> {
         Ok(Self { session, context, halt, progress, files, out, line, given, task, told })
     }
 
-    /// Answers the code if it waits for the bytes of a file.
-    fn supply(&mut self) -> Result<(), Error> {
+    /// Precedes each call of the session. It waits while that pauses, and answers code that has asked for the bytes of a file.
+    fn attend(&mut self) -> Result<(), Error> {
+        check_running(self.context, self.halt)?;
+        while self.session.pauses() {
+            check_running(self.context, self.halt)?;
+        }
         if let Some((wanted, read)) = self.session.wanted().zip(self.files) {
             self.session.supply(&read(wanted)?);
         }
@@ -117,8 +121,7 @@ impl<'w> Work<'w> {
     /// Sends input to the code.
     pub(crate) fn give(&mut self, mut bytes: &[u8], take: &mut Take<'_>) -> Result<(), AttemptError> {
         while !bytes.is_empty() {
-            check_running(self.context, self.halt)?;
-            self.supply()?;
+            self.attend()?;
             let n = self.session.exchange(bytes, &mut self.out).map_err(AttemptError::Code)?;
             self.given += n as u64;
             bytes = &bytes[n..];
@@ -131,7 +134,7 @@ impl<'w> Work<'w> {
 
     /// Offers a batch as it is. See [`Session::take_batch`].
     pub(crate) fn give_batch(&mut self, batch: &Batch, take: &mut Take<'_>) -> Result<bool, AttemptError> {
-        check_running(self.context, self.halt)?;
+        self.attend()?;
         let is_taken = self.session.take_batch(batch, &mut self.out)?;
         self.hand_on(BLOCK, take).map(|()| is_taken)
     }
@@ -139,8 +142,7 @@ impl<'w> Work<'w> {
     /// Waits for the code to end, after all input was sent. Then passes the files that it left to `files`.
     pub(crate) fn finish(&mut self, take: &mut Take<'_>, files: &mut TakeFile<'_>) -> Result<Counters, AttemptError> {
         loop {
-            check_running(self.context, self.halt)?;
-            self.supply()?;
+            self.attend()?;
             let ended = self.session.finish(&mut self.out).map_err(AttemptError::Code)?;
             match &ended {
                 // Report the final counters now, because the session no longer returns them.

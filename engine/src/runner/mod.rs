@@ -296,6 +296,11 @@ pub trait Session {
         let _ = (name, format);
     }
 
+    /// Whether the attempt must wait for a reader of its output. If so, the call has waited briefly.
+    fn pauses(&self) -> bool {
+        false
+    }
+
     /// Takes the range that a mapper has asked for, if its job [opens files](RunnerJob::opens_files).
     fn wanted(&mut self) -> Option<Wanted> {
         None

@@ -3,15 +3,14 @@
 from __future__ import annotations
 
 import json
-import os
 import struct
 from decimal import Decimal
 from itertools import chain, groupby
-from typing import TYPE_CHECKING, Any, Iterator, Sequence
+from typing import TYPE_CHECKING, Any, Iterable, Iterator, Sequence
 
 from gristmill._client.stored import Stored
 from gristmill._codec import arrow, libraries, tags
-from gristmill._codec.batches import Rebatcher, formatted
+from gristmill._codec.batches import Rebatcher, formatted, lists_of
 from gristmill._codec.cells import INT64
 from gristmill._codec.tables import as_arrow, as_frame, as_row
 from gristmill._codec.values import unpickled
@@ -36,9 +35,8 @@ class Results:
         """Batches, and lists of rows."""
         import pyarrow
 
-        folder = self.stored.on(None)
-        for name in sorted(filter(self.stored.sizes.get, self.stored.sizes)):
-            with pyarrow.memory_map(os.path.join(folder, name)) as file:
+        for path in self.stored.files():
+            with pyarrow.memory_map(path) as file:
                 part, at = file.read_buffer(), 0
             while at < part.size:
                 length, kind = HEAD.unpack_from(part, at)
@@ -109,20 +107,34 @@ class Results:
         import pyarrow
 
         schema = self.schema(stacks)
+        batches = (own for batch in self.all_batches(stacks) if len(batch) for own in widened(batch, schema))
+        return pyarrow.RecordBatchReader.from_batches(schema, batches)
 
-        def widened(batch: pa.RecordBatch) -> Iterator[pa.RecordBatch]:
-            if (both := arrow.concatenated([arrow.empty_batch(schema), batch])) is None:
-                raise TypeError(UNFIT)
-            return filter(len, both.to_batches())
+    def arriving(self, size: int, stacks: bool) -> Iterator[pa.RecordBatch]:
+        """Reads the pieces only once. Each batch has the columns of those before it, with types that hold all values so far."""
+        schema = None
+        for kind, run in groupby(filter(len, self.pieces()), type):
+            # Timing decides where a list ends, but must not decide on types.
+            batches: Any = (as_arrow(rows, stacks) for rows in lists_of(chain.from_iterable(run), size)) if kind is list else run
+            for batch in batches:
+                for own in [batch] if schema is None else widened(batch, schema):
+                    schema = own.schema
+                    yield own
 
-        same = ([batch] if batch.schema.equals(schema) else widened(batch) for batch in self.all_batches(stacks) if len(batch))
-        return pyarrow.RecordBatchReader.from_batches(schema, chain.from_iterable(same))
-
-    def batches(self, size: int, format_: str) -> Iterator[Any]:
+    def batches(self, size: int, format_: str, drops_last: bool, is_stream: bool) -> Iterator[Any]:
         sized = Rebatcher(size)
-        for batch in self.reader(format_ == "numpy"):
-            yield from (formatted(own, format_) for own in sized.add(batch, False))
-        yield from (formatted(own, format_) for own in sized.take())
+        for batch in self.arriving(size, format_ == "numpy") if is_stream else self.reader(format_ == "numpy"):
+            yield from (formatted(own, format_) for own in sized.add(batch, is_stream))
+        yield from (formatted(own, format_) for own in sized.take() if not drops_last)
+
+
+def widened(batch: pa.RecordBatch, schema: pa.Schema) -> Iterable[pa.RecordBatch]:
+    """The rows of a batch, also with the columns of a schema, in types that hold the values of both."""
+    if batch.schema.equals(schema):
+        return [batch]
+    if (both := arrow.concatenated([arrow.empty_batch(schema), batch])) is None:
+        raise TypeError(UNFIT)
+    return filter(len, both.to_batches())
 
 
 def are_alike(pieces: list[Any]) -> bool:

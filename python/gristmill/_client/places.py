@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-import contextlib
 import contextvars
 import os
 import sys
@@ -13,7 +12,8 @@ from gristmill._client.checkpoints import Checkpoint
 from gristmill._client.cluster import Cluster
 from gristmill._client.paths import Path, check_text, located
 from gristmill._client.progress import Progress
-from gristmill._client.session import LOCK, Report, Serve, Session, shared
+from gristmill._client.session import LOCK, Report, Serve, session_for
+from gristmill._client.stream import Stream
 from gristmill._program import context, process
 from gristmill._program.user_warnings import warn
 
@@ -74,22 +74,31 @@ class Place:
             self._unchecked = None
         return self._cluster
 
-    def _run(self, arguments: Sequence[str], serve: Serve | None = None, state: object = None, is_serial: bool = False) -> Report:
-        """Runs a job from the arguments of `run python` or `submit python`. Resident interpreters stay while `state` does."""
+    def _run(
+        self,
+        arguments: Sequence[str],
+        serve: Serve | None = None,
+        state: object = None,
+        is_serial: bool = False,
+        stream: Stream | None = None,
+    ) -> Report:
+        """Runs a job from the arguments of `run python` or `submit python`. Resident interpreters stay while `state` does.
+
+        With a `stream`, it only starts the job, and the report is empty.
+        """
         own = [*(flag for flag in self._flags if not flag.startswith("--threads=")), "--threads=1"] if is_serial else self._flags
         arguments = [*own, "--raises", *arguments]
         check_text(arguments)
         with LOCK, Progress(self._shows_progress and not serve) as progress:
             if self._cluster:
                 report = self._cluster.run(arguments, progress)
-            elif any("://" in argument for argument in arguments):
-                # The credentials of buckets are variables, which may have changed since the shared session began.
-                with contextlib.closing(Session()) as session:
-                    report = session.run(arguments, progress, serve)
             else:
+                session = session_for(arguments)
                 if state:
-                    shared().prepare((state, self._flags))
-                report = shared().run(arguments, progress, serve)
+                    session.prepare((state, self._flags))
+                if stream:
+                    stream.start(session, arguments, progress)
+                report = {} if stream else session.run(arguments, progress, serve)
         return {**report, "times": progress.times}
 
 

@@ -16,7 +16,7 @@ import sysconfig
 import tempfile
 import threading
 import time
-from typing import Any, Callable, Mapping
+from typing import Any, Callable, Mapping, Sequence
 
 from gristmill._client.errors import JobError, failure
 from gristmill._client.progress import Progress
@@ -73,6 +73,23 @@ def current_folder() -> object:
     return {"Unix": list(os.getcwdb())}
 
 
+def request_to_run(arguments: list[str]) -> object:
+    return {"run": [current_folder(), ["python", *arguments]]}
+
+
+def report_in(message: Mapping[str, Any]) -> Any:
+    """The report in the last message about a request. Raises its error instead."""
+    if "error" in message:
+        raise failure(message)
+    return message["report"]
+
+
+def noted(report: Report, progress: Progress) -> Report:
+    for note in report["notes"]:
+        progress.note(note)
+    return report
+
+
 class Session:
     def __init__(self, variables: Mapping[str, str] | None = None) -> None:
         # In a session of its own, the process does not get the terminal's Ctrl-C, which cancels only the job.
@@ -83,6 +100,9 @@ class Session:
         self.owner, self.unread, self.numbers = os.getpid(), b"", itertools.count(1)
         # Whether a job may still be running. Ctrl-C can come between any two statements.
         self.may_run = False
+        self.variables = dict(os.environ if variables is None else variables)
+        # Whether a stream has it, whose job runs between the statements of the user.
+        self.is_lent = False
         # The argument of the last `prepare`, the number of modules then, and the user's modules with their specs.
         self.prepared: object = None
         self.imported = 0
@@ -125,13 +145,13 @@ class Session:
             # `receive` reports the end of the process.
             pass
 
-    def receive(self, listener: socket.socket | None = None) -> bytes:
-        """The next line, or an empty one if the listener has a connection first."""
+    def receive(self, listener: socket.socket | None = None, milliseconds: int | None = None) -> bytes:
+        """The next line, or an empty one if the listener has a connection first, or the time is over."""
         while b"\n" not in self.unread:
             poll = select.poll()
             for source in [self.answers.fileno(), *([listener.fileno()] if listener else [])]:
                 poll.register(source, select.POLLIN)
-            if self.answers.fileno() not in dict(poll.poll()):
+            if self.answers.fileno() not in dict(poll.poll(milliseconds)):
                 return b""
             more = self.answers.read(1 << 16)
             if not more:
@@ -145,10 +165,7 @@ class Session:
         """Runs a Python job from the arguments of `run python`, and returns its report. With `serve`, its tasks run here."""
 
         def run(*first: str, listener: socket.socket | None = None) -> Report:
-            report = self.ask({"run": [current_folder(), ["python", *first, *arguments]]}, progress, listener, serve)
-            for note in report["notes"]:
-                progress.note(note)
-            return dict(report)
+            return noted(self.ask(request_to_run([*first, *arguments]), progress, listener, serve), progress)
 
         if not serve:
             return run()
@@ -166,28 +183,34 @@ class Session:
 
     def ask(self, request: object, progress: Progress, listener: socket.socket | None = None, serve: Serve | None = None) -> Any:
         """Sends a request, and returns its report. An exception meanwhile cancels it."""
-        self.cancel()
         try:
-            self.may_run = True
-            self.send(request)
+            self.begin(request)
             while self.may_run:
                 line = self.receive(listener)
                 if listener and serve and not line:
                     with listener.accept()[0] as connection:
                         serve(connection)
                     continue
-                message = json.loads(line)
-                self.may_run = "progress" in message
-                for note in message["notes"]:
-                    progress.note(note)
-                for warning in message["warnings"]:
-                    progress.issue(warning)
-                progress.update(message.get("progress", ""))
+                message = self.handle(line, progress)
         finally:
             self.cancel()
-        if "error" in message:
-            raise failure(message)
-        return message["report"]
+        return report_in(message)
+
+    def begin(self, request: object) -> None:
+        self.cancel()
+        self.may_run = True
+        self.send(request)
+
+    def handle(self, line: bytes, progress: Progress) -> Mapping[str, Any]:
+        """Shows a message about the running request, and returns it."""
+        message: Mapping[str, Any] = json.loads(line)
+        self.may_run = "progress" in message
+        for note in message["notes"]:
+            progress.note(note)
+        for warning in message["warnings"]:
+            progress.issue(warning)
+        progress.update(message.get("progress", ""))
+        return message
 
     def cancel(self) -> None:
         """Stops the job that runs, and waits for its end."""
@@ -200,6 +223,8 @@ class Session:
 
 
 _shared: Session | None = None
+# They run the jobs that the shared session cannot.
+SPARES: list[Session] = []
 
 
 def shared() -> Session:
@@ -209,3 +234,17 @@ def shared() -> Session:
         if not (_shared and _shared.is_alive()):
             _shared = Session()
         return _shared
+
+
+def session_for(arguments: Sequence[str]) -> Session:
+    """The session that runs a job with these arguments. Call it with the lock."""
+    # The credentials of buckets are variables, which may have changed since a session began.
+    variables = dict(os.environ) if any("://" in argument for argument in arguments) else None
+    for session in (shared(), *SPARES):
+        if not session.is_lent and session.is_alive() and variables in (None, session.variables):
+            return session
+    for session in [session for session in SPARES if not session.is_lent]:
+        SPARES.remove(session)
+        session.close()
+    SPARES.append(Session())
+    return SPARES[-1]

@@ -81,11 +81,18 @@ class Stored:
             )
         return self.folders[store]
 
+    def files(self) -> Iterator[str]:
+        """The paths of the parts that have records."""
+        folder = self.on(None)
+        return (os.path.join(folder, name) for name, size in sorted(self.sizes.items()) if size)
+
+    def close(self) -> None:
+        """Tells it that no further records are needed."""
+
     def blocks(self) -> Iterator[list[Any]]:
         """Lists in which keys and values alternate."""
-        folder = self.on(None)
-        for name in sorted(self.sizes):
-            with open(os.path.join(folder, name), "rb") as file:
+        for path in self.files():
+            with open(path, "rb") as file:
                 yield from map(decoded, blocks_in(file))
 
     def values(self) -> Iterator[Any]:

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+from itertools import islice
 from typing import TYPE_CHECKING, Any, Iterator, NamedTuple
 
 from gristmill._codec import arrow, libraries
@@ -38,6 +39,10 @@ class Rebatcher:
         pieces, self.pieces, self.rows, self.bytes = self.pieces, [], 0, 0
         whole = arrow.combined(pieces) if pieces else None
         return pieces if whole is None else [whole]
+
+
+def lists_of(records: Iterator[Any], size: int) -> Iterator[list[Any]]:
+    return iter(lambda: list(islice(records, size)), [])
 
 
 def formatted(batch: Any, format_: str) -> Any:

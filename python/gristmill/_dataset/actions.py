@@ -6,13 +6,13 @@ import functools
 import operator
 from functools import partial
 from itertools import islice
-from typing import Any, Callable, Iterator, Literal, Sequence, TypeVar
+from typing import Any, Callable, Iterator, Sequence, TypeVar
 
 from gristmill._client import display
 from gristmill._client.arrow_results import Results
 from gristmill._client.errors import Calling, without_our_frames
 from gristmill._codec import arrow, tables
-from gristmill._dataset.arguments import Names, Tabular, at_least, column_names, key_names, known_format, optional
+from gristmill._dataset.arguments import Names, at_least, column_names, key_names, optional
 from gristmill._dataset.base import Base, T
 from gristmill._operators import batches, combine, each, ends, limits, ordering, sums
 from gristmill._operators.base import Operator
@@ -205,10 +205,10 @@ class Actions(Base[T]):
         with Calling():
             return [record for _, record in largest([], pairs)]
 
-    def _batches(self, columns: Sequence[str] | None, stacks: bool = False) -> Results:
+    def _batches(self, columns: Sequence[str] | None) -> Results:
         require_arrow()
         names = column_names(columns)
-        return Results(self._run(self._action(), ends.Store("stream", (), (), True, False, stacks)), names)
+        return Results(self._run(self._action(), ends.Store("stream", (), (), True, False)), names)
 
     @without_our_frames
     def schema(self) -> Any:
@@ -255,24 +255,6 @@ class Actions(Base[T]):
             return self._batches(columns).frame()
         names = column_names(columns)
         return tables.as_frame([tables.as_row(names, record) for record in self], names or None)
-
-    @without_our_frames
-    def iter_batches(self, size: int = 8192, *, format: Tabular | Literal["list"] = "pyarrow") -> Iterator[Any]:
-        """The records in batches, as for a training loop. They are computed at once, and read from disk one batch after the other.
-
-        Args:
-            size: The records in each batch but the last.
-            format: As for `map_batches`.
-
-        Examples:
-            >>> [batch["n"].tolist() for batch in gm.from_list([{"n": 1}, {"n": 2}, {"n": 3}]).iter_batches(2, format="numpy")]
-            [[1, 2], [3]]
-        """
-        size = at_least(1, size, "size")
-        if known_format(format) != "list":
-            return self._batches(None, format == "numpy").batches(size, format)
-        records = iter(self)
-        return iter(lambda: list(islice(records, size)), [])
 
     @without_our_frames
     def __arrow_c_stream__(self, requested_schema: object = None) -> object:

@@ -34,6 +34,9 @@ class Base(Generic[T]):
     ) -> Stored:
         """Runs its own flow, or another that is made of it."""
         stored = action.run(flow or self._flow, sink, output, take)
+        self._report(action)
+        return stored
+
+    def _report(self, action: Action) -> None:
         self.counters, self.bad_records = action.counters(), action.bad_records()
         self.profile, self._skipped = action.profile, action.skipped()
-        return stored

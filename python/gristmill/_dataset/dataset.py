@@ -1,4 +1,4 @@
-"""`Dataset`: its transformations extend a graph. Its actions, which run that as a job, are in `actions.py` and `writers.py`."""
+"""`Dataset`: its transformations extend a graph. Its base classes have the actions, which run that as a job."""
 
 from __future__ import annotations
 
@@ -18,6 +18,7 @@ from gristmill._codec import keys
 from gristmill._dataset.actions import Actions
 from gristmill._dataset.arguments import Names, Tabular, at_least, chosen, key_names, known_format, names_in, optional
 from gristmill._dataset.base import T
+from gristmill._dataset.iteration import Iteration
 from gristmill._dataset.joins import JoinOptions, by_name
 from gristmill._dataset.keys_method import hidden_from_dict
 from gristmill._dataset.options import Options, function_of
@@ -40,7 +41,7 @@ W = TypeVar("W")
 Other = Union[type, Callable[[Any], Coroutine[Any, Any, Any]], Callable[[Any], AsyncIterator[Any]]]
 
 
-class Dataset(Actions[T], Writers[T]):
+class Dataset(Actions[T], Iteration[T], Writers[T]):
     """Records that are computed when an action needs them. The `read_` functions and `from_list` make one.
 
     Transformations return a new Dataset and run nothing. They keep the order of records, except those by key, the joins and `distinct`.

@@ -43,7 +43,8 @@ class Call(Each):
         return fields_read(self.function.call) is not None
 
     def begin(self) -> None:
-        self.attempts = Attempts(self.function, self.function.call, self.task.scope, not self.task.told.opens_files)
+        told = self.task.told
+        self.attempts = Attempts(self.function, self.function.call, self.task.scope, not (told.opens_files or told.delivers))
         self.keeps_tables = self.is_batched and self.out.keeps_tables
 
     def apply(self, records: Records) -> Records:

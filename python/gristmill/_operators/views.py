@@ -145,6 +145,8 @@ class Close(Operator):
 
     def begin(self) -> None:
         self.cursor = self.task.cursor = Cursor(self)
+        # If the caller waits for the rows, the most that a view has. It grows with them, and not by time, which would show in types.
+        self.most = int(self.task.told.delivers)
 
     def write(self, records: Records) -> None:
         if not self.opened:
@@ -165,6 +167,9 @@ class Close(Operator):
             self.numbers.append(number)
             if made:
                 self.keep(record[1] if self.is_keyed else record, made)
+            if self.most and len(self.records) >= self.most:
+                self.most += 1 + self.most // 8
+                self.send()
 
     def keep(self, row: Row, names: list[str]) -> None:
         """Copies new cells, because a function may use the same object for its next result."""

@@ -2,6 +2,8 @@
 
 from __future__ import annotations
 
+import contextlib
+import functools
 import hashlib
 import json
 import os
@@ -18,14 +20,15 @@ from gristmill._client.errors import DataError, JobError, TaskError, UsageError
 from gristmill._client.paths import located
 from gristmill._client.places import Place, flags, refuse_nesting
 from gristmill._client.profile import Profile
-from gristmill._client.session import LOCK, Report, discard, shared
+from gristmill._client.session import LOCK, Report, discard, session_for, shared
 from gristmill._client.stored import Stored, meeting_classes
+from gristmill._client.stream import Stream
 from gristmill._operators import ends, limits
 from gristmill._operators.base import Operator
 from gristmill._plan.captures import Given, References
 from gristmill._plan.graph import STORED, VALUES, Files, Flow, Step, jobs_before
 from gristmill._plan.planner import Planner
-from gristmill._plan.saving import saving_of
+from gristmill._plan.saving import Saving, saving_of
 from gristmill._program import logs, settings, user_warnings
 from gristmill._worker import plan
 
@@ -56,6 +59,8 @@ class Action:
     profile: Profile = field(default_factory=Profile)
     # The id of its last job on a cluster.
     job: str | None = None
+    # Whether its last job delivers its records while it runs, if the place allows that.
+    streams: bool = False
 
     def counters(self) -> dict[str, int]:
         return sums_of(self.reports.values())
@@ -93,7 +98,7 @@ class Action:
                     self.has_shared |= flow.take is None
                     borrowed.append((flow, dict(vars(flow))))
                 flow.replace_by(self.run_job(flow, (STORED,), None, None) if flow.take is None else self.first(flow, (STORED,), flow.take))
-            return self.run_job(last, sink, output, None) if take is None else self.first(last, sink, take)
+            return self.run_job(last, sink, output, None, self.streams) if take is None else self.first(last, sink, take)
         finally:
             for flow, before in borrowed:
                 vars(flow).update(before)
@@ -118,12 +123,13 @@ class Action:
             Flow(Step("repartition", (parts,), parts=1), (VALUES, limits.Replay(), limits.Head(take))), sink[-1:], None, take
         )
 
-    def run_job(self, flow: Flow, sink: tuple[Operator, ...], output: list[str] | None, take: int | None) -> Stored:
+    def run_job(self, flow: Flow, sink: tuple[Operator, ...], output: list[str] | None, take: int | None, streams: bool = False) -> Stored:
         cluster = self.place._checked()
         planner = Planner(flow, sink, self.shares, not self.place._checkpoint)
         self.has_shared |= planner.has_shared
         folder = None if output else (cluster or shared()).path("result")
         arguments, self.reports = output or ["--pairs", f"--output={folder}"], {}
+        stream = Stream(planner.inputs) if streams and not (cluster or self.place._is_attached) else None
         with meeting_classes() as met:
             for name, source in planner.inputs.items():
                 if isinstance(source, Files):
@@ -137,7 +143,7 @@ class Action:
             if cluster and detaches:
                 cluster.keep([source for source in planner.inputs.values() if isinstance(source, Stored)])
             shows_parts = bool(output) or sink[-1] is STORED
-            report = self.run_plan(planner, take, shows_parts, met, [*arguments, *flags(detach=detaches)])
+            report, saving = self.run_plan(planner, take, shows_parts, met, [*arguments, *flags(detach=detaches)], stream)
         self.job = report.get("job")
         for given in planner.repeated:
             why = "a sample reads its records" if self.shares else "its records cannot be stored"
@@ -147,11 +153,22 @@ class Action:
             user_warnings.warn(
                 f"{given.name} runs twice for each record, because its Dataset is used twice and {why}; to run it once, {advice}"
             )
-        if detaches:
-            return Stored(met)
+        if stream:
+            stream.complete = functools.partial(self.complete, saving, arguments, folder)
+            return stream
+        self.complete(saving, arguments, folder, stored := Stored(met, self.reports), None if detaches else report)
+        return stored
+
+    def complete(self, saving: Saving | None, arguments: list[str], folder: str | None, stored: Stored, report: Report | None) -> None:
+        """Takes the report of a job, and gives `stored` the `folder` of its result. A detached job has no report."""
+        cluster = self.place._cluster
+        if saving:
+            checkpoints.completed.add(saving.folder)
+            checkpoints.completed_jobs[saving.identity] += 1
+        if report is None:
+            return
         self.profile._add(report)
-        stored = Stored(met, self.reports)
-        stored.origin, stored.has_events = report["identity"], bool(report["counters"].pop(limits.HAS_EVENTS, 0))
+        stored.origin, stored.has_events = saving.identity if saving else "", bool(report["counters"].pop(limits.HAS_EVENTS, 0))
         self.untold.append(report)
         if report["counters"] or report["bad_records"]:
             written = next(word for word in arguments if word.startswith("--output="))[len("--output=") :]
@@ -163,9 +180,10 @@ class Action:
         if not stored.has_events:
             tell(self.untold, bool(folder))
             self.untold = []
-        return stored
 
-    def run_plan(self, planner: Planner, take: int | None, shows_parts: bool, needed: dict[str, type], arguments: list[str]) -> Report:
+    def run_plan(
+        self, planner: Planner, take: int | None, shows_parts: bool, needed: dict[str, type], arguments: list[str], stream: Stream | None
+    ) -> tuple[Report, Saving | None]:
         place, paid = self.place, planner.paid()
         for given in planner.functions:
             given.check()
@@ -198,25 +216,29 @@ class Action:
             max_running_tasks=tasks or None,
         )
         try:
-            report = self.ship(fields, references, needed, [*own, *arguments], self.is_serial and take is not None)
+            return self.ship(fields, references, needed, [*own, *arguments], self.is_serial and take is not None, stream), saving
         finally:
             # In this interpreter, the functions may have changed their own variables.
             for given in planner.functions if place._is_attached else ():
                 given.remember()
-        if saving:
-            checkpoints.completed.add(saving.folder)
-            checkpoints.completed_jobs[saving.identity] += 1
-        return {**report, "identity": saving.identity if saving else ""}
 
     def ship(
-        self, fields: dict[str, Any], references: References, needed: dict[str, type], arguments: list[str], is_serial: bool
+        self,
+        fields: dict[str, Any],
+        references: References,
+        needed: dict[str, type],
+        arguments: list[str],
+        is_serial: bool,
+        stream: Stream | None,
     ) -> Report:
         """Brings the fields of a plan to the interpreters of its place, and runs its job."""
         # An interpreter of a job may import this module, and lacks cloudpickle.
         from gristmill._plan import shipping
 
-        place, path = self.place, shared().path("job") + ".plan"
-        try:
+        # A new plan removes the large values of others from its folder, so it cannot share that with a running stream.
+        place, path = self.place, session_for([] if self.place._cluster else arguments).path("job") + ".plan"
+        with contextlib.ExitStack() as cleanups:
+            (stream.cleanups if stream else cleanups).callback(discard, path)
             if place._is_attached:
                 open(path, "wb").close()
                 return place._run([*arguments, path], attached.of_plan(plan.Plan(**fields, here={})))
@@ -229,16 +251,12 @@ class Action:
             if not place._cluster:
                 # The caller has run the same code without a sandbox already.
                 own = flags(sandbox="off", attempts=1, timeout=0, resident=True)
-                return place._run([*own, *arguments, path], state=(process, caller.settings), is_serial=is_serial)
+                return place._run([*own, *arguments, path], state=(process, caller.settings), is_serial=is_serial, stream=stream)
             modules = shared().path("modules")
-            try:
-                shipping.link_modules(modules)
-                state = hashlib.sha1(shipping.pickled((place._cluster.folder, caller.settings))).hexdigest()
-                return place._run([*flags(file=large, modules=modules, warm=state), *arguments, path])
-            finally:
-                shutil.rmtree(modules, ignore_errors=True)
-        finally:
-            discard(path)
+            cleanups.callback(shutil.rmtree, modules, ignore_errors=True)
+            shipping.link_modules(modules)
+            state = hashlib.sha1(shipping.pickled((place._cluster.folder, caller.settings))).hexdigest()
+            return place._run([*flags(file=large, modules=modules, warm=state), *arguments, path])
 
 
 def most_tasks(functions: list[Function], cluster: Cluster) -> int:

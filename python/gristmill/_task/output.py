@@ -4,7 +4,8 @@ from __future__ import annotations
 
 import marshal
 import re
-from typing import Any, Iterable
+from time import perf_counter
+from typing import Any, Iterable, Iterator
 
 from gristmill._codec import arrow, libraries
 from gristmill._codec.cells import JSON, as_array, as_numbers, is_array, name_of, packable, weight
@@ -25,6 +26,8 @@ from gristmill._task.writer import Table, Writer
 
 # Target bytes of a frame, and maximum keys and values in one, which stay in the processor's cache.
 BYTES, ITEMS = 256 << 10, 4_000
+# Seconds after which `Delivered` sends its pairs with the next one.
+PERIOD = 0.01
 # Most rows that are packed together. They may be large.
 RUN = 32
 # Types that a frame holds without conversion.
@@ -310,6 +313,27 @@ class Pairs(Output):
 
     def emit(self, payload: bytes) -> None:
         self.streams.write(Up.SHUFFLED if self.is_shuffled else Up.PAIRS, payload)
+
+
+class Delivered(Pairs):
+    """Pairs that the calling program waits for."""
+
+    due = 0.0
+
+    def write(self, pairs: Iterable[Any]) -> None:
+        super().write(self.timed(pairs))
+
+    def timed(self, pairs: Iterable[Any]) -> Iterator[Any]:
+        for pair in pairs:
+            yield pair
+            if perf_counter() > self.due:
+                self.send()
+
+    def emit(self, payload: bytes) -> None:
+        super().emit(payload)
+        with self.streams.lock:
+            self.streams.send(b"")
+        self.due = perf_counter() + PERIOD
 
 
 def has_got_tags(items: list[Any]) -> bool:

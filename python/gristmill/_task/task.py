@@ -54,6 +54,8 @@ class Description(NamedTuple):
     isolates: bool
     # Whether its records are open files, which no actor can get.
     opens_files: bool
+    # Whether the calling program gets its output while it runs. It then cannot start again.
+    delivers: bool
 
 
 class Enough(BaseException):

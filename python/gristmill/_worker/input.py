@@ -23,7 +23,7 @@ from gristmill._program import context, generators
 from gristmill._program.failures import Failure, Restart, Wrong
 from gristmill._task import profile
 from gristmill._task.frames import TICKET, Down, Up
-from gristmill._task.output import Lines, Output, Pairs, Rows
+from gristmill._task.output import Delivered, Lines, Output, Pairs, Rows
 from gristmill._task.shuffle import Shuffle
 from gristmill._task.streams import Closed, Streams
 from gristmill._task.task import Description, Enough, Task, TooManySkipped
@@ -60,6 +60,8 @@ class Input:
             self.output = Shuffle(streams, self.position, work.grouping, told.parts)
         elif told.pass_ and told.pass_["writes"] == "dataset":
             self.output = Pairs(streams)
+        elif told.delivers:
+            self.output = Delivered(streams)
         self.output.sorts = any(operator.sorts for operator in work.chain.operators)
         self.first = chained(work.chain, self.task, self.output)
         # The records of the input that a job file still needs, with --limit.

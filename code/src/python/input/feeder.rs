@@ -44,6 +44,8 @@ pub(crate) struct Settings<'s> {
     pub(crate) shares: bool,
     /// Whether all functions with options run in actors.
     pub(crate) isolates: bool,
+    /// Whether the calling program waits for its output.
+    pub(crate) delivers: bool,
     /// How a Dataset reads the task's input, and what its first function takes.
     pub(crate) read: Option<&'s Read>,
     pub(crate) takes: Takes,
@@ -93,7 +95,7 @@ impl Feeder {
         joining: Option<Joining>,
         outlet: Outlet,
     ) -> Self {
-        let Settings { pass, reads_pairs, rows, pairs, plan, room, is_exact, shares, isolates, read, takes, is_strict } =
+        let Settings { pass, reads_pairs, rows, pairs, plan, room, is_exact, shares, read, takes, is_strict, .. } =
             *settings;
         let (read, skip) = (read.cloned().unwrap_or_default(), if is_strict { 0 } else { attempt.skip_bad_records });
         let Read { is_raw, opens_files, .. } = read;
@@ -115,8 +117,8 @@ impl Feeder {
             "name": name, "parts": attempt.reduces, "map_only": attempt.reduces == 0,
             "stage": attempt.stage.to_string(), "number": attempt.task, "pass_": pass, "is_exact": is_exact,
             "pairs": pairs, "plan": plan, "room": room, "reads_file": attempt.stage == Stage::Map && !reads_pairs,
-            "is_raw": is_raw, "maps": attempt.maps, "size": attempt.split.map_or(0, |split| split.len), "isolates": isolates,
-            "opens_files": opens_files,
+            "is_raw": is_raw, "maps": attempt.maps, "size": attempt.split.map_or(0, |split| split.len),
+            "isolates": settings.isolates, "opens_files": opens_files, "delivers": settings.delivers,
         });
         let mut feeder =
             Self { kind, batch: Vec::new(), router: Router::new(takes, outlet), given: VecDeque::new(), is_strict };

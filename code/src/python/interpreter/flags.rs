@@ -61,6 +61,9 @@ pub(crate) struct Flags {
     /// The interpreter that listens at this socket runs the code
     #[arg(id = "job.attach", long = "attach", hide = true)]
     pub(crate) attach: Option<PathBuf>,
+    /// Deliver the output to this folder while the job runs
+    #[arg(id = "job.deliver", long = "deliver", hide = true, requires = "plan")]
+    pub(crate) deliver: Option<PathBuf>,
     /// Share the interpreters with the other plans of this process
     #[arg(id = "job.resident", long = "resident", hide = true, requires = "plan")]
     pub(crate) resident: bool,
@@ -101,7 +104,8 @@ impl Flags {
     /// Rejects local-only flags in a cluster's job, and applies the settings that `--debug` and `--attach` imply.
     pub(crate) fn settle(&mut self, files: Files<'_>) -> Result<(), String> {
         let is_attached = self.debug || self.attach.is_some();
-        let is_local = is_attached || self.resident || self.checkpoint.is_some() || self.limit.is_some();
+        let has_folder = self.checkpoint.is_some() || self.deliver.is_some();
+        let is_local = is_attached || self.resident || has_folder || self.limit.is_some();
         // A job from another machine must not write to this one, or leave the sandbox.
         if is_local && !matches!(files, Files::Here) {
             return Err("--checkpoint, --debug and --limit work only with run".into());
@@ -119,5 +123,22 @@ impl Flags {
     /// The parameters as JSON.
     pub(crate) fn params(&self) -> String {
         serde_json::json!(BTreeMap::from_iter(self.param.iter().cloned())).to_string()
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn the_job_of_a_cluster_names_no_path_of_its_worker() {
+        let plan = r#"--plan={"graph": {"inputs": [], "steps": []}, "reads": [], "sorts": {}, "samples": false,
+            "fingerprints": {}, "dependencies": {}}"#;
+        for flag in ["--deliver=x", "--checkpoint=x", "--attach=x"] {
+            let command = <Flags as clap::Args>::augment_args(clap::Command::new("python"));
+            let matches = command.try_get_matches_from(["python", plan, flag, "job.plan"]).unwrap();
+            let mut flags = <Flags as clap::FromArgMatches>::from_arg_matches(&matches).unwrap();
+            assert!(flags.settle(Files::Elsewhere).is_err() && flags.settle(Files::Here).is_ok(), "{flag}");
+        }
     }
 }

@@ -27,11 +27,11 @@ pub(super) const PROGRAMS: Programs = package!(
         "outcomes" "window";
     "_checkpoint/": "__init__" "fingerprints" "source_files";
     "_client/": "__init__" "arrow_results" "attached" "checkpoints" "cluster" "display" "errors" "paths" "places"
-        "profile" "progress" "session" "stored";
+        "profile" "progress" "session" "stored" "stream";
     "_codec/": "__init__" "arrow" "batches" "cells" "classes" "columns" "keys" "large_group" "libraries" "nearest"
         "results" "tables" "tags" "types" "values";
     "_connectors/": "__init__" "files" "fragments" "sink";
-    "_dataset/": "__init__" "actions" "arguments" "base" "check" "dataset" "joins" "keys_method" "options" "reading" "result"
+    "_dataset/": "__init__" "actions" "arguments" "base" "check" "dataset" "iteration" "joins" "keys_method" "options" "reading" "result"
         "sources" "writers";
     "_job_file/": "__init__" "check" "fingerprints" "job" "operators" "shadowed_builtins" "steps";
     "_operators/": "__init__" "base" "batches" "chains" "columns" "combine" "each" "ends" "groups" "joins" "limits"

@@ -137,8 +137,7 @@ impl Plan {
 
     /// The number of records after which the last tasks of a pass may stop, and the stage of these.
     pub(crate) fn limit(&self, pass: &Pass) -> Option<(u64, Stage)> {
-        let stage = if pass.work.shuffles() { Stage::Reduce } else { Stage::Map };
-        Some((self.take.filter(|_| pass.writes == Writes::Output)?, stage))
+        self.take.zip(last_stage(pass))
     }
 
     /// Sets the task size, the parts and the input settings of a pass.
@@ -165,6 +164,11 @@ impl Plan {
             job.encoding = read.encoding.as_ref().and_then(|name| name.parse().ok());
         }
     }
+}
+
+/// The stage of a pass that writes the job's output, if it has one.
+pub(crate) fn last_stage(pass: &Pass) -> Option<Stage> {
+    (pass.writes == Writes::Output).then_some(if pass.work.shuffles() { Stage::Reduce } else { Stage::Map })
 }
 
 /// How plans and checkpoints name the functions that a task runs: `STEP/SOURCE` or `STEP/reduce`.

@@ -1,7 +1,9 @@
 //! Runs a task in an interpreter: sends frames of input, and handles the frames that it returns.
 //!
 //! A task may have a `limit` of records, and start again with `precautions`. The piece of a `helper` is a small task too.
+//! With a `delivery`, its output goes to the calling program at once.
 
+pub(crate) mod delivery;
 mod helper;
 pub(crate) mod limit;
 pub(crate) mod precautions;
@@ -24,6 +26,7 @@ use super::interpreter::reports::{Notes, ReportedFailure, failed};
 use super::output::fold::{Emit, Fold};
 use super::output::packer::Packer;
 use crate::process::session::Process;
+use delivery::Chunks;
 use limit::Limited;
 use precautions::Guard;
 
@@ -72,6 +75,7 @@ pub(crate) struct Task<'t> {
     shuffles_folds: bool,
     limited: Option<Limited<'t>>,
     wanted: Option<Wanted>,
+    chunks: Option<Chunks<'t>>,
 }
 
 impl<'t> Task<'t> {
@@ -109,6 +113,7 @@ impl<'t> Task<'t> {
             shuffles_folds: true,
             limited: None,
             wanted: None,
+            chunks: None,
         }
     }
 
@@ -118,6 +123,7 @@ impl<'t> Task<'t> {
         calls: Calls<'t>,
         guard: Guard<'t>,
         limited: Option<Limited<'t>>,
+        chunks: Option<Chunks<'t>>,
     ) -> Self {
         Self {
             calls: Some(calls),
@@ -130,6 +136,7 @@ impl<'t> Task<'t> {
             logs_traceback: !attempt.job.is_empty(),
             parts: attempt.reduces,
             limited,
+            chunks,
             ..self
         }
     }
@@ -200,6 +207,11 @@ impl<'t> Task<'t> {
         let Some(Bad { at, reason, .. }) = bad.first() else { return Ok(()) };
         self.done = *at as u64;
         Err(failed(format!("a record cannot be read: {reason}; --skip-bad-records N allows skipping it")))
+    }
+
+    /// With a delivery, it empties `out`. Call it before returning to the engine, which would store that.
+    fn deliver(&mut self, out: &mut Vec<u8>) -> Result<(), Failed> {
+        self.chunks.as_mut().map_or(Ok(()), |chunks| chunks.take(out, self.counters.is_some()).map_err(failed))
     }
 
     /// Sends and receives frames.
@@ -375,7 +387,7 @@ impl Session for Task<'_> {
         if is_full || !self.feeder.router.frames.is_empty() {
             self.step(out)?;
         }
-        Ok(taken)
+        self.deliver(out).map(|()| taken)
     }
 
     fn finish(&mut self, out: &mut Vec<u8>) -> Result<Option<Counters>, Failed> {
@@ -384,13 +396,14 @@ impl Session for Task<'_> {
             if self.has_enough() {
                 self.feeder.end()
             } else if !self.feeder.finish(out).map_err(failed)? {
-                return Ok(None);
+                return self.deliver(out).map(|()| None);
             }
             self.feeder.note().iter().for_each(|note| self.notes.0.add(note, self.notes.1));
             self.finished = true;
             self.refuse_unreadable()?;
         }
         self.step(out)?;
+        self.deliver(out)?;
         let Some(mut counters) = self.counters.take() else { return Ok(None) };
         self.limited.iter().for_each(|limited| limited.report(true));
         if let Some(mut interpreter) = self.interpreter.take() {
@@ -410,7 +423,12 @@ impl Session for Task<'_> {
     }
 
     fn take_batch(&mut self, batch: &Batch, out: &mut Vec<u8>) -> Result<bool, Failed> {
-        self.feeder.router.take_batch(batch, out).map_err(failed)
+        let is_taken = self.feeder.router.take_batch(batch, out).map_err(failed)?;
+        self.deliver(out).map(|()| is_taken)
+    }
+
+    fn pauses(&self) -> bool {
+        self.chunks.as_ref().is_some_and(Chunks::pauses)
     }
 
     fn wanted(&mut self) -> Option<Wanted> {

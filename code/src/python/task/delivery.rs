@@ -1,0 +1,113 @@
+//! Delivers the output of a job's last tasks to the calling program while they run. The other side is `_client/stream.py`.
+//!
+//! A task writes chunks as the files `TASK-NUMBER` of a folder, and ends with an empty one. The caller reads them in that order,
+//! and removes them. Tasks pause while too many wait.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::fs;
+use std::path::{Path, PathBuf};
+use std::sync::Mutex;
+use std::time::{Duration, Instant};
+
+use gristmill_engine::runner::{Attempt, Stage};
+use gristmill_engine::sync::lock;
+
+/// A chunk ends at this many bytes, or after this time.
+const CHUNK: usize = 1 << 20;
+const PERIOD: Duration = Duration::from_millis(10);
+/// Bytes of chunks that may wait. Beyond that, a task goes on only while fewer than `NEXT` bytes precede its next chunk.
+const WAITING: usize = 256 << 20;
+const NEXT: usize = 8 << 20;
+/// A smaller chunk counts as this many bytes, which bounds the number of files.
+const SMALLEST: usize = 64 << 10;
+
+pub(crate) struct Delivery {
+    folder: PathBuf,
+    /// The stage whose tasks deliver.
+    pub(crate) stage: Stage,
+    state: Mutex<State>,
+}
+
+#[derive(Default)]
+struct State {
+    /// The bytes of each chunk that the caller may not have read, by its task and number, and their sum.
+    waiting: BTreeMap<(u32, u64), usize>,
+    bytes: usize,
+    /// The tasks that have begun, and those that have written a chunk.
+    begun: BTreeSet<u32>,
+    written: BTreeSet<u32>,
+}
+
+impl Delivery {
+    pub(crate) fn new(folder: &Path, stage: Stage) -> Self {
+        Self { folder: folder.into(), stage, state: Mutex::default() }
+    }
+
+    pub(crate) fn begin(&self, attempt: &Attempt<'_>) -> Chunks<'_> {
+        lock(&self.state).begun.insert(attempt.task);
+        Chunks { delivery: self, next: (attempt.task, 0), bytes: Vec::new(), due: Instant::now() }
+    }
+
+    /// Whether the caller may have some of a task's output, so that the task cannot start again.
+    pub(crate) fn has_written(&self, attempt: &Attempt<'_>) -> bool {
+        lock(&self.state).written.contains(&attempt.task)
+    }
+
+    fn path(&self, (task, number): (u32, u64)) -> PathBuf {
+        self.folder.join(format!("{task}-{number}"))
+    }
+}
+
+/// The output of one task.
+pub(crate) struct Chunks<'c> {
+    delivery: &'c Delivery,
+    /// The task and the number of the next chunk, and its bytes so far.
+    next: (u32, u64),
+    bytes: Vec<u8>,
+    due: Instant,
+}
+
+impl Chunks<'_> {
+    /// Whether the task must wait for the caller. If so, it has waited briefly.
+    pub(super) fn pauses(&self) -> bool {
+        let (mut state, task) = (lock(&self.delivery.state), self.next.0);
+        while state.bytes > WAITING
+            && let Some(first) = state.waiting.first_entry().filter(|first| !self.delivery.path(*first.key()).exists())
+        {
+            state.bytes -= first.remove();
+        }
+        let mut before = state.waiting.range(..self.next).map(|(_, bytes)| bytes);
+        let pauses = state.bytes > WAITING
+            && before.try_fold(NEXT, |room, bytes| room.checked_sub(*bytes)).is_none()
+            // An earlier task that has not begun may need this thread.
+            && state.begun.range(..task).count() == task as usize;
+        drop(state);
+        if pauses {
+            std::thread::sleep(PERIOD);
+        }
+        pauses
+    }
+
+    /// Takes all of `out`, which must end with a whole record.
+    pub(super) fn take(&mut self, out: &mut Vec<u8>, is_last: bool) -> Result<(), String> {
+        self.bytes.append(out);
+        if !self.bytes.is_empty() && (is_last || self.bytes.len() >= CHUNK || Instant::now() >= self.due) {
+            self.write()?;
+        }
+        if is_last { self.write() } else { Ok(()) }
+    }
+
+    fn write(&mut self) -> Result<(), String> {
+        let path = self.delivery.path(self.next);
+        let unfinished = path.with_extension("unfinished");
+        let written = fs::write(&unfinished, &self.bytes).and_then(|()| fs::rename(&unfinished, &path));
+        written.map_err(|e| format!("cannot write {}: {e}", path.display()))?;
+        let (mut state, bytes) = (lock(&self.delivery.state), self.bytes.len().max(SMALLEST));
+        state.waiting.insert(self.next, bytes);
+        state.written.insert(self.next.0);
+        state.bytes += bytes;
+        self.bytes.clear();
+        (self.next.1, self.due) = (self.next.1 + 1, Instant::now() + PERIOD);
+        Ok(())
+    }
+}

@@ -1,0 +1,68 @@
+"""The actions that feed a loop of the calling program, such as one that trains a model."""
+
+from __future__ import annotations
+
+import contextlib
+from typing import Any, Callable, Generator, Iterator, Literal
+
+from gristmill._client.arrow_results import Results
+from gristmill._client.errors import without_our_frames
+from gristmill._client.stored import Stored
+from gristmill._codec.batches import lists_of
+from gristmill._dataset.actions import require_arrow
+from gristmill._dataset.arguments import Tabular, at_least, known_format
+from gristmill._dataset.base import Base, T
+from gristmill._operators import ends
+from gristmill._operators.base import Operator
+from gristmill._plan.actions import Action
+from gristmill._plan.graph import UNKEYED
+
+
+class Iteration(Base[T]):
+    def _streamed(self, action: Action, sink: Operator, read: Callable[[Stored], Iterator[Any]]) -> Generator[Any, None, None]:
+        action.streams = True
+        with contextlib.closing(without_our_frames(self._run)(action, sink)) as stored:
+            yield from read(stored)
+        self._report(action)
+
+    def stream(self) -> Generator[T, None, None]:
+        """The records in their order, while the job runs. It starts with the loop, pauses if that falls behind, and stops when that ends.
+
+        If the job fails, the loop gets its exception after some records. On a cluster and in process, all records are computed first.
+
+        Examples:
+            >>> for square in gm.from_list(range(10**9)).map(lambda n: n * n).stream():
+            ...     if square > 50:
+            ...         break
+            >>> square
+            64
+        """
+        return self._streamed(self._action(), UNKEYED, Stored.values)
+
+    @without_our_frames
+    def iter_batches(
+        self, size: int = 8192, *, format: Tabular | Literal["list"] = "pyarrow", drop_last: bool = False, stream: bool = False
+    ) -> Iterator[Any]:
+        """The records in batches. By default they are computed at once, and read from disk one batch after the other.
+
+        Args:
+            size: The records in each batch but the last. A table also ends at 128 MiB.
+            format: As for `map_batches`.
+            drop_last: Whether to leave out a last batch with fewer records.
+            stream: Whether batches arrive while the job runs, as with the method `stream`. Later ones may then have more columns or wider types.
+
+        Examples:
+            >>> [batch["n"].tolist() for batch in gm.from_list([{"n": 1}, {"n": 2}, {"n": 3}]).iter_batches(2, format="numpy")]
+            [[1, 2], [3]]
+        """
+
+        def read(stored: Stored) -> Iterator[Any]:
+            if format == "list":
+                return (batch for batch in lists_of(stored.values(), size) if len(batch) == size or not drop_last)
+            return Results(stored, ()).batches(size, format, drop_last, stream)
+
+        size = at_least(1, size, "size")
+        if known_format(format) != "list":
+            require_arrow()
+        sink = UNKEYED if format == "list" else ends.Store("stream", (), (), True, False, format == "numpy")
+        return self._streamed(self._action(), sink, read) if stream else read(self._run(self._action(), sink))

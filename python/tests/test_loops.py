@@ -1,0 +1,107 @@
+"""Datasets that feed a loop of the calling program."""
+
+from __future__ import annotations
+
+import gzip
+import itertools
+import os
+import time
+from pathlib import Path
+from typing import Any, Callable
+
+import gristmill as gm
+import pyarrow as pa
+import pyarrow.parquet as pq
+import pytest
+from conftest import wait_until
+from gristmill._client.session import shared
+
+ROWS = [{"n": n} for n in range(300)]
+WAYS: dict[str, Callable[[Any, Any], Any]] = {
+    "map": lambda rows, f: rows.map(lambda row: {"n": f(row)}),
+    "with_column": lambda rows, f: rows.with_column("n", f),
+    "actors": lambda rows, f: rows.with_column("n", f, interpreters=1),
+    "batches": lambda rows, f: rows.map_batches(lambda batch: [{"n": f(row)} for row in batch], size=5),
+    "after a sort": lambda rows, f: rows.sort_by("n").with_column("n", f),
+}
+
+
+@pytest.mark.parametrize("way, format_", list(itertools.product(WAYS, ["list", "pyarrow"])))
+def test_a_batch_arrives_before_its_task_ends(way: str, format_: Any) -> None:
+    def slow(row: dict[str, int]) -> int:
+        while not os.path.exists("arrived"):
+            time.sleep(0.02)
+            if row["n"] < 290:
+                break
+        return row["n"]
+
+    pq.write_table(pa.Table.from_pylist(ROWS), "in")
+    found = []
+    for batch in WAYS[way](gm.read_parquet("in"), slow).iter_batches(7, format=format_, stream=True, drop_last=True):
+        Path("arrived").touch()
+        found.append(batch if format_ == "list" else batch.to_pylist())
+    assert found == [ROWS[n : n + 7] for n in range(0, 294, 7)]
+
+
+def test_later_batches_keep_the_columns_and_types_of_earlier_ones(place: str) -> None:
+    rows = gm.from_list([{"a": 1}, {"a": 0.5, "b": "x"}, {"a": 2}], parts=1).map(dict)
+    found = [batch.to_pylist() for batch in rows.iter_batches(1, stream=True)]
+    assert str(found) == "[[{'a': 1}], [{'a': 0.5, 'b': 'x'}], [{'a': 2.0, 'b': None}]]"
+
+
+@pytest.mark.one_version
+def test_an_endless_job_pauses_and_stops_with_its_loop() -> None:
+    def waiting() -> int:
+        return sum(path.stat().st_size for path in Path(shared().folder).glob("chunks-*/*[0-9]"))
+
+    with gm.local(threads=2):
+        records = gm.from_list(range(4)).flat_map(lambda _: itertools.repeat((os.getpid(), "x" * (1 << 20)))).stream()
+    interpreter = next(records)[0]
+    wait_until(lambda: waiting() > 250 << 20)
+    assert sum(1 for _ in itertools.islice(records, 150)) == 150 and gm.from_list([1]).count() == 1
+    assert waiting() < 290 << 20
+    del records
+    wait_until(lambda: not os.path.exists(f"/proc/{interpreter}"))
+    assert waiting() == 0
+
+
+def test_streams_and_other_actions_run_side_by_side() -> None:
+    def numbers(factor: int) -> Any:
+        large = [n * factor for n in range(20_000)]
+        return gm.from_list(range(50)).limit(40).repartition(4).map(large.__getitem__, interpreters=1)
+
+    for n, pair in enumerate(zip(numbers(1).stream(), numbers(2).stream())):
+        assert pair == (n, 2 * n) and (n or numbers(3).max() == 117)
+    assert n == 39
+
+
+@pytest.mark.one_version
+def test_a_large_compressed_file_and_many_reducers_keep_their_order() -> None:
+    Path("in.gz").write_bytes(gzip.compress("".join(f"{n:0999}\n" for n in range(10_000)).encode(), 1))
+    lines = gm.read_text("in.gz")
+    with gm.local(threads=4, memory="16MiB"):
+        assert list(lines.map(int).stream()) == list(range(10_000))
+        assert list(lines.distinct().map(int).stream()) == lines.distinct().map(int).collect()
+
+
+def test_a_loop_gets_the_error_of_its_job() -> None:
+    found = []
+    with pytest.raises(ZeroDivisionError):
+        found.extend(gm.from_list(range(-900, 900)).map(lambda n: n + 0 // n).stream())
+    assert found == list(range(-900, 0))[: len(found)]
+
+
+def test_a_crash_repeats_no_record(capsys: pytest.CaptureFixture[str]) -> None:
+    def crashing(n: int) -> int:
+        while n == 1 and not os.path.exists("arrived"):
+            time.sleep(0.01)
+        return os._exit(1) if n == 1 else n
+
+    numbers = gm.from_list(range(3), parts=1)
+    records = numbers.map(crashing, on_error="skip").stream()
+    assert next(records) == 0
+    Path("arrived").touch()
+    with pytest.raises(gm.TaskError):
+        next(records)
+    assert "add interpreters=" in capsys.readouterr().err
+    assert list(numbers.map(crashing, on_error="skip", interpreters=1).stream()) == [0, 2]
