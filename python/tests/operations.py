@@ -112,6 +112,7 @@ TRANSFORMATIONS = {
     "map_batches": Operation(lambda d, _: d.map_batches(lambda b: map(swapped, b), size=7), lambda x, _: [swapped(p) for p in x]),
     "cache": Operation(lambda d, _: d.cache(), lambda x, _: x),
     "sample": Operation(lambda d, _: d.sample(1), lambda x, _: x),
+    "shard": Operation(lambda d, _: (e := d.filter(bool).cache()).shard(2, 0).union(e.shard(2, 1)), lambda x, _: x, LOSES),
     "keys": Operation(lambda d, _: d.keys().map(lambda key: (key, 1)), lambda x, _: [(k, 1) for k, _ in x]),
     "values": Operation(lambda d, _: d.values().map(lambda value: (1, value)), lambda x, _: [(1, v) for _, v in x]),
     "limit": Operation(lambda d, _: d.limit(200), lambda x, _: x[:200], KEEPS, True),
@@ -259,6 +260,7 @@ class Gather(gm.Sink):
 ACTIONS = {
     "iter_batches": Operation(lambda d, _: [pair for batch in d.iter_batches(7, format="list") for pair in batch], lambda x, _: x),
     "stream": Operation(lambda d, _: list(d.stream()), lambda x, _: x),
+    "to_sequence": Operation(lambda d, _: d.to_sequence()[:], lambda x, _: x),
     "write_to": Operation(lambda d, _: d.write_to(Gather(), size=7), lambda x, _: x),
     "foreach": Operation(lambda d, _: [d.foreach(weight_of)], lambda x, _: [None]),
     "take": Operation(lambda d, _: d.take(50), lambda x, _: x[:50]),

@@ -5,7 +5,9 @@ from __future__ import annotations
 import gzip
 import itertools
 import os
+import pickle
 import time
+from dataclasses import dataclass
 from pathlib import Path
 from typing import Any, Callable
 
@@ -13,7 +15,7 @@ import gristmill as gm
 import pyarrow as pa
 import pyarrow.parquet as pq
 import pytest
-from conftest import wait_until
+from conftest import script, wait_until
 from gristmill._client.session import shared
 
 ROWS = [{"n": n} for n in range(300)]
@@ -105,3 +107,26 @@ def test_a_crash_repeats_no_record(capsys: pytest.CaptureFixture[str]) -> None:
         next(records)
     assert "add interpreters=" in capsys.readouterr().err
     assert list(numbers.map(crashing, on_error="skip", interpreters=1).stream()) == [0, 2]
+
+
+def test_shards_have_each_row_once_with_its_type(place: str) -> None:
+    for n in range(7):
+        pq.write_table(pa.table({"n": pa.array(range(10 * n, 10 * n + 10), pa.int8())}), f"{place}/{n}")
+    shards = [gm.read_parquet(place).shard(3, index) for index in range(3)]
+    tables = [shard.to_arrow() for shard in shards]
+    assert pa.concat_tables(tables).sort_by("n") == pq.read_table(place) and sorted(map(len, tables)) == [23, 23, 24]
+    assert list(shards[1].stream()) == tables[1].to_pylist()
+
+
+def test_another_process_reads_a_sequence_by_its_pickle(place: str) -> None:
+    @dataclass
+    class Point:
+        n: int
+        marks: bytes = b"\xf5\xf6"
+
+    points = gm.from_list(range(3000)).filter(lambda n: n // 1000 != 1).map(Point).to_sequence()
+    assert list(points) == points[:] == [Point(n) for n in range(3000) if n // 1000 != 1]
+    with script(f"import pickle\npoints = pickle.loads({pickle.dumps(points)})\nprint(len(points), points[1000].n)") as other:
+        assert other.communicate()[0] == "2000 2000\n"
+    with pytest.raises(IndexError):
+        points[2000]

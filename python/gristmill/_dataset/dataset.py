@@ -328,6 +328,23 @@ class Dataset(Actions[T], Iteration[T], Writers[T]):
             raise ValueError(f"fraction must be from 0 to 1, not {fraction}")
         return self._then(each.Sample(fraction, chosen(seed)))
 
+    def shard(self, n: int, index: int) -> Dataset[T]:
+        """One of `n` shares that together have each record once, as for the ranks of a training. Later functions get only that share.
+
+        All programs must make the same Dataset before it, so give a seed to each `sample` and `shuffle` there.
+
+        Args:
+            n: The number of shares. Their sizes differ by at most one record for each task.
+            index: From 0 to `n - 1`.
+
+        Examples:
+            >>> [gm.from_list(range(5), parts=1).shard(2, rank).collect() for rank in range(2)]
+            [[0, 2, 4], [1, 3]]
+        """
+        if at_least(0, index, "index") >= at_least(1, n, "n"):
+            raise ValueError(f"index must be less than n={n}, not {index}")
+        return self._then(each.Shard(operator.index(n), operator.index(index)))
+
     @hidden_from_dict
     def keys(self: Dataset[tuple[K, Any]]) -> Dataset[K]:
         """The key of each pair.
@@ -539,7 +556,7 @@ class Dataset(Actions[T], Iteration[T], Writers[T]):
         return Dataset(steps.ordered(Flow(self._flow, (by_columns(key, "order"),)), descends))
 
     def shuffle(self, seed: int | None = None) -> Dataset[T]:
-        """All records in a random order.
+        """All records in a random order, which is the same in each action. For another order in each epoch, call `shuffle(epoch)` in the loop.
 
         Args:
             seed: The same seed and input give the same order.

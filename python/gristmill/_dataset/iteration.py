@@ -3,10 +3,11 @@
 from __future__ import annotations
 
 import contextlib
-from typing import Any, Callable, Generator, Iterator, Literal
+from typing import Any, Callable, Generator, Iterator, Literal, Sequence
 
 from gristmill._client.arrow_results import Results
 from gristmill._client.errors import without_our_frames
+from gristmill._client.sequence import StoredSequence
 from gristmill._client.stored import Stored
 from gristmill._codec.batches import lists_of
 from gristmill._dataset.actions import require_arrow
@@ -66,3 +67,16 @@ class Iteration(Base[T]):
             require_arrow()
         sink = UNKEYED if format == "list" else ends.Store("stream", (), (), True, False, format == "numpy")
         return self._streamed(self._action(), sink, read) if stream else read(self._run(self._action(), sink))
+
+    @without_our_frames
+    def to_sequence(self) -> Sequence[T]:
+        """All records as a sequence on disk. A `DataLoader` of PyTorch takes it, with any sampler, and with forked or spawned workers.
+
+        Its pickle has no records. It works in other processes of this machine, as long as the original exists.
+
+        Examples:
+            >>> squares = gm.from_list(range(100)).map(lambda n: n * n).to_sequence()
+            >>> len(squares), squares[7], squares[-2:]
+            (100, 49, [9604, 9801])
+        """
+        return StoredSequence(self._run(self._action(), UNKEYED))

@@ -7,7 +7,7 @@ from __future__ import annotations
 
 import operator
 import random
-from itertools import chain, starmap
+from itertools import chain, compress, count, starmap
 from typing import Any, Iterator
 
 from gristmill._calls.awaiting import READY, awaited
@@ -287,3 +287,22 @@ class Sample(Operator):
     def write_view(self, view: View) -> None:
         draw, fraction = self.draw, self.fraction
         self.out.write_view(view.only([n for n in range(len(view)) if draw() < fraction]))
+
+
+class Shard(Operator):
+    """Passes on every nth record. Each task begins at another one, so that small tasks do not all go to one shard."""
+
+    draws = shows_tasks = takes_views = True
+    label = "shard"
+
+    def __init__(self, n: int, index: int) -> None:
+        self.n, self.index = n, index
+
+    def begin(self) -> None:
+        self.turns = (number % self.n == self.index for number in count(self.task.told.number))
+
+    def write(self, records: Records) -> None:
+        self.out.write(compress(records, self.turns))
+
+    def write_view(self, view: View) -> None:
+        self.out.write_view(view.only(list(compress(range(len(view)), self.turns))))

@@ -27,7 +27,7 @@ pub(super) const PROGRAMS: Programs = package!(
         "outcomes" "window";
     "_checkpoint/": "__init__" "fingerprints" "source_files";
     "_client/": "__init__" "arrow_results" "attached" "checkpoints" "cluster" "display" "errors" "paths" "places"
-        "profile" "progress" "session" "stored" "stream";
+        "profile" "progress" "sequence" "session" "stored" "stream";
     "_codec/": "__init__" "arrow" "batches" "cells" "classes" "columns" "keys" "large_group" "libraries" "nearest"
         "results" "tables" "tags" "types" "values";
     "_connectors/": "__init__" "files" "fragments" "sink";

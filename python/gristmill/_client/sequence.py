@@ -1,0 +1,94 @@
+"""Stored records with an index, so that other processes of this machine can read any of them."""
+
+from __future__ import annotations
+
+import bisect
+import os
+import pickle
+import sys
+from array import array
+from itertools import accumulate, chain
+from typing import Any, Dict, Iterator, List, Sequence, Tuple, TypeVar, overload
+
+from gristmill._client.stored import Stored, blocks_in, decoded, records_in
+from gristmill._codec import classes
+from gristmill._codec.batches import lists_of
+from gristmill._codec.values import unpickled
+
+T = TypeVar("T")
+# The parts, their first records, and for each token the name and the pickle of its class.
+State = Tuple[List[str], List[int], Dict[str, Tuple[str, bytes]]]
+# Offsets that are written at a time, and the bytes of each.
+OFFSETS, WIDTH = 1 << 16, 8
+
+
+class StoredSequence(Sequence[T]):
+    """It holds no open file, and no object for each record. So forked processes share no position, and copy no pages."""
+
+    def __init__(self, stored: Stored) -> None:
+        # Only the original has `_stored`, with which the files are removed.
+        self._stored, self._classes, self._parts = stored, stored.classes, list(stored.files())
+        # The number of the first record of each part, and the number of all.
+        self._starts = [0, *accumulate(map(write_index, self._parts))]
+
+    def __len__(self) -> int:
+        return self._starts[-1]
+
+    def __repr__(self) -> str:
+        return f"<sequence of {len(self)} stored records>"
+
+    @overload
+    def __getitem__(self, index: int) -> T: ...
+    @overload
+    def __getitem__(self, index: slice) -> list[T]: ...
+    def __getitem__(self, index: int | slice) -> Any:
+        try:
+            n = range(len(self))[index]
+        except IndexError:
+            raise IndexError(f"{self!r} has no index {index}") from None
+        if isinstance(n, range):
+            return [self[own] for own in n]
+        part = bisect.bisect(self._starts, n) - 1
+        start, end = array("Q", read(self._parts[part] + ".index", WIDTH * (n - self._starts[part]), 2 * WIDTH))
+        return unpickled(decoded(read(self._parts[part], start, end - start))[1:])[0]
+
+    def __iter__(self) -> Iterator[T]:
+        for path in self._parts:
+            with open(path, "rb") as file:
+                yield from chain.from_iterable(unpickled(decoded(block)[1::2]) for block in blocks_in(file))
+
+    def __getstate__(self) -> State:
+        import cloudpickle
+
+        return self._parts, self._starts, {token: (cls.__qualname__, cloudpickle.dumps(cls)) for token, cls in self._classes.items()}
+
+    def __setstate__(self, state: State) -> None:
+        self._parts, self._starts, packed = state
+        self._classes = {token: classes.by_token.get(token) or class_of(*forms) for token, forms in packed.items()}
+        classes.register(self._classes)
+
+
+def class_of(name: str, data: bytes) -> type:
+    """A spawned process has imported the script. It can pickle records for its parent only if they have that script's classes."""
+    own = getattr(sys.modules["__main__"], name, None)
+    found: type = own if isinstance(own, type) else pickle.loads(data)
+    return found
+
+
+def write_index(part: str) -> int:
+    """Writes the offset of each record of a part, and of its end. Returns the number of records."""
+    with open(part, "rb") as file, open(part + ".index", "wb") as index:
+        for offsets in lists_of(accumulate(map(len, records_in(file)), initial=0), OFFSETS):
+            index.write(array("Q", offsets))
+        return index.tell() // WIDTH - 1
+
+
+def read(path: str, offset: int, length: int) -> bytes:
+    try:
+        descriptor = os.open(path, os.O_RDONLY)
+    except FileNotFoundError:
+        raise FileNotFoundError("a copy of a sequence works only on the machine of its original, while that exists") from None
+    try:
+        return os.pread(descriptor, length, offset)
+    finally:
+        os.close(descriptor)
