@@ -79,6 +79,7 @@ def function_of(chance: random.Random) -> Function:
         ["plain", "generator", "awaitable", "class", "async"], [12, 5 * (method in ("flat_map", "map_batches")), 1, 1, 1]
     )[0]
     options = {**chance.choice([{}, {}, *IN_TASK]), **(chance.choice(IN_ACTORS) if chance.random() < 0.1 else {})}
+    options.update({"keep": True} if style == "class" and chance.random() < 0.5 else {})
     fails = chance.choice([0, 5, 23] if "on_error" in options else [0, 0, 0, 0, 0, 61])
     return Function(method, style, tuple(options.items()), chance.random() < 0.3, fails)
 
@@ -281,6 +282,7 @@ def run(program: Program, folder: str, output: str) -> list[Seen]:
             changes = what.method == "map" and what.fails == 5 and "on_error" in dict(what.options)
             data = datasets[inputs[0]].map(copy.deepcopy) if changes else datasets[inputs[0]]
             options = {**dict(what.options), **({"size": 7} if what.method == "map_batches" else {})}
+            options = {name: value for name, value in options.items() if name != "keep" or what.style == "class"}
             options.update({"version": f"{what} {number}"} if "version" in options else {})
             datasets.append(getattr(data, what.method)(what._replace(changes=changes).built(f"d{number}"), **options))
         elif inputs:

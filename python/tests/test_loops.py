@@ -130,3 +130,45 @@ def test_another_process_reads_a_sequence_by_its_pickle(place: str) -> None:
         assert other.communicate()[0] == "2000 2000\n"
     with pytest.raises(IndexError):
         points[2000]
+
+
+@pytest.mark.parametrize("options", [{"interpreters": 1}, {"concurrency": 2}])
+def test_an_instance_is_kept_until_its_arguments_or_variables_change(place: str, options: dict[str, Any]) -> None:
+    settings = {"factor": 1}
+
+    class Model:
+        def __init__(self, name: str) -> None:
+            self.identity = f"{name * settings['factor']} {os.urandom(8).hex()}"
+
+        def __call__(self, _: object) -> str:
+            return self.identity
+
+    def identity(name: str, keep: bool = True) -> str:
+        (only,) = set(rows.map(Model, args=[name], keep=keep, **options))
+        return only
+
+    rows = gm.from_list(ROWS[:9])
+    first = identity("a")
+    assert first != identity("a", False) and first == identity("a")
+    assert {row["by"] for row in rows.with_column("by", Model, args=["a"], keep=True, retries=1, **options).stream()} == {first}
+    assert identity("b").startswith("b ")
+    settings["factor"] = 2
+    assert identity("b").startswith("bb ")
+
+
+def test_a_kept_instance_has_its_globals_and_is_replaced_after_a_crash() -> None:
+    code = """
+import os
+MODEL = None
+class Model:
+    def __init__(self):
+        global MODEL
+        MODEL = os.getpid()
+    def __call__(self, n):
+        return MODEL if n else os._exit(1)
+for numbers in [1], [1], [0, 1]:
+    print(*gm.from_list(numbers, parts=1).map(Model, keep=True, interpreters=1, on_error="skip"))
+"""
+    with script(code) as program:
+        first, second, third = program.communicate()[0].split()
+    assert first == second != third

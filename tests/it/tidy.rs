@@ -107,7 +107,7 @@ const PYTHON_MODULES: [(&str, &str); 9] = [
     ("output", "rows views fold packer gathered outlet"),
     ("input", "columns rows views router probe csv json dataset groups join feeder"),
     ("install", "warm wheels environment bytecode installation pack"),
-    ("interpreter", "package attached reports flags pool file"),
+    ("interpreter", "package attached reports flags pool kept file"),
     ("calls", "replies journal helpers actors"),
     ("task", "delivery limit precautions helper"),
 ];

@@ -24,12 +24,29 @@ if TYPE_CHECKING:
 
 # Saves an outcome in the journal under a key.
 Save = Callable[[bytes, Outcome], None]
+# The actors that earlier jobs have left in this interpreter, by the names of their classes.
+KEPT: dict[str, Actor] = {}
+
+
+def actor_of(function: Function, seeds: Mapping[str, int], number: int, count: int, instance: str | None) -> Actor:
+    """The actor that an earlier job has left for this `instance`, or else a new one."""
+    kept = KEPT.pop(function.call.__qualname__, None) if instance else None
+    # A module that was edited has been imported again, and so has other classes.
+    if kept and kept.instance == instance and kept.function.call is function.call:
+        kept.function, kept.seeds, kept.has_changed = function, seeds, False
+        if kept.concurrent:
+            kept.concurrent.use(function)
+        return kept
+    if kept:
+        kept.close()
+    del kept
+    return Actor(function, seeds, number, count, instance)
 
 
 class Actor:
-    def __init__(self, function: Function, seeds: Mapping[str, int], number: int, count: int) -> None:
-        """It is actor `number` of the `count` that the function has on this machine."""
-        self.function, self.seeds = function, seeds
+    def __init__(self, function: Function, seeds: Mapping[str, int], number: int, count: int, instance: str | None) -> None:
+        """It is actor `number` of the `count` that the function has on this machine. `Staff` explains `instance`."""
+        self.function, self.seeds, self.instance = function, seeds, instance
         # The number of finished calls, and whether one has changed an object that several records share.
         self.ended, self.has_changed = 0, False
         self.concurrent: Concurrent | None = None
@@ -46,6 +63,13 @@ class Actor:
     def build(self) -> Record:
         arguments = self.function.arguments
         return self.function.call(*arguments[0], **arguments[1]) if arguments else self.function.call
+
+    def release(self) -> None:
+        """Ends its work for a job. It stays for the next one if it is kept, and has no calls in flight."""
+        concurrent = self.concurrent
+        stays = self.instance and not (concurrent and concurrent.run(lambda: concurrent.pieces))
+        if not (stays and KEPT.setdefault(self.function.call.__qualname__, self) is self):
+            self.close()
 
     def close(self) -> None:
         names = ("aclose", "close") if self.function.is_async else ("close",)

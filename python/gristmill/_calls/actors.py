@@ -44,6 +44,8 @@ class Staff(NamedTuple):
     most_tasks: int
     # With `in_process`: the one actor of each function, built at its first record. Otherwise None.
     here: dict[int, Actor] | None
+    # For each function that is kept, by its number: a digest of its class and arguments.
+    instances: Mapping[int, str]
 
 
 class Crash(Exception):
@@ -101,9 +103,9 @@ class Actors(Window):
         if here is None:
             return self.send(site, pending.number, piece)
         if self.function not in here:
-            from gristmill._calls.actor import Actor
+            from gristmill._calls.actor import actor_of
 
-            here[self.function] = Actor(self.called, self.staff.seeds, 0, 1)
+            here[self.function] = actor_of(self.called, self.staff.seeds, 0, 1, self.staff.instances.get(self.function))
         self.begun_here[pending.number] = here[self.function].begin_here(piece, functools.partial(journal.save, self.task.streams, 0))
 
     def receive(self, pending: Pending, waits: bool) -> bool:

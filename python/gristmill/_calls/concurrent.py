@@ -109,10 +109,9 @@ def failing(error: BaseException) -> Iterator[bytes]:
 
 class Concurrent:
     def __init__(self, function: Function, number: int, count: int) -> None:
-        self.function, self.number, self.count = function, number, count
-        self.results_of, self.is_flat = function.results_of, function.method in FLAT
+        self.number, self.count = number, count
+        self.use(function)
         self.threads = ThreadPoolExecutor((function.concurrency or 0) + MAX_ABANDONED)
-        self.lanes: dict[int, Lane] = {}
         self.tasks: set[asyncio.Task[Ended]] = set()
         # The number of pieces in the event loop, and the time up to which they were added to the profile.
         self.pieces, self.since = 0, 0.0
@@ -122,6 +121,11 @@ class Concurrent:
         self.loop, self.nowhere = asyncio.new_event_loop(), open(os.devnull, "w")
         self.thread = threading.Thread(target=self.serve, daemon=True)
         self.thread.start()
+
+    def use(self, function: Function) -> None:
+        """Takes the method and the options of a job."""
+        self.function, self.results_of, self.is_flat = function, function.results_of, function.method in FLAT
+        self.lanes: dict[int, Lane] = {}
 
     def serve(self) -> None:
         while not self.is_stopped:

@@ -40,6 +40,8 @@ class Function(NamedTuple):
     version: str | None = None
     # The name of its results, if they are a column.
     column: str | None = None
+    # Whether its instance stays for later jobs.
+    is_kept: bool = False
 
     @property
     def is_batched(self) -> bool:

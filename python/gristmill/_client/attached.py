@@ -70,7 +70,7 @@ def of_plan(plan: Plan) -> Serve:
                 server.serve(lambda _: plan)
             finally:
                 while plan.staff.here:
-                    plan.staff.here.popitem()[1].close()
+                    plan.staff.here.popitem()[1].release()
 
     return run
 

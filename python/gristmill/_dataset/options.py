@@ -35,6 +35,8 @@ class Options(TypedDict, total=False):
     """For a class: the arguments with which each of its interpreters builds it."""
     kwargs: Mapping[str, Any]
     """The same by name."""
+    keep: bool
+    """For a class: whether its instances stay for later actions, as long as its code and arguments are the same."""
     interpreters: int | None
     """Most interpreters that hold the function, on each machine. By default one for each thread, or with `concurrency` one."""
     concurrency: int | None
@@ -83,6 +85,8 @@ def function_of(method: str, function: Any, options: Options, format_: str = "li
     """None for a plain function without options."""
     checked(options)
     arguments = (tuple(options.get("args", ())), dict(options.get("kwargs", {}))) if is_built(function, options) else None
+    if options.get("keep") and not arguments:
+        raise TypeError("keep is for a class with a method __call__, whose instances then stay for later actions")
     awaits = is_async(function.__call__ if arguments else function)
     if not (options or arguments or awaits):
         return None
@@ -103,4 +107,5 @@ def function_of(method: str, function: Any, options: Options, format_: str = "li
         skips=options.get("on_error") == "skip",
         version=options.get("version"),
         column=column,
+        is_kept=bool(options.get("keep")),
     )

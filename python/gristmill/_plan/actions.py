@@ -189,8 +189,10 @@ class Action:
             given.check()
         references = References(given.function for given in [*planner.functions, *filter(None, [self.given])])
         seeds, tasks = references.seeds(), most_tasks(paid, place._cluster) if place._cluster else 0
-        saving = place._checkpoint and saving_of(planner, place._checkpoint, seeds, bool(references.generators), place._is_attached)
-        fields = dict(chains=planner.chains, seeds=seeds, functions=paid, keys=saving.keys if saving else {}, most_tasks=tasks)
+        kept = place._checkpoint
+        saving = saving_of(planner, kept, seeds, bool(references.generators), place._is_attached) if kept else None
+        keys = saving.keys if saving else {}
+        fields = dict(chains=planner.chains, seeds=seeds, functions=paid, keys=keys, most_tasks=tasks, instances=planner.instances)
         here, shows_tasks = None if place._cluster else saving, bool(seeds) or planner.shows_tasks(shows_parts)
         is_strict = any(one.skips for one in planner.operators()) and not any(
             word.startswith("--skip-bad-records=") for word in place._flags

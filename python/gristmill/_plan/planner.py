@@ -7,10 +7,12 @@ only if something needs them together.
 
 from __future__ import annotations
 
+import functools
 from collections import Counter
 from typing import Any, Iterator, NamedTuple, Sequence
 
 from gristmill._calls.function import Function
+from gristmill._checkpoint import fingerprints
 from gristmill._client.errors import UsageError
 from gristmill._client.stored import Stored
 from gristmill._operators.base import Operator
@@ -231,6 +233,18 @@ class Planner:
         """The functions with options."""
         return list({id(operator.paid): operator.paid for operator in self.operators() if operator.paid}.values())
 
+    @functools.cached_property
+    def instances(self) -> dict[int, str]:
+        """As in `Staff`."""
+        kept = ((n, one) for n, one in enumerate(self.paid()) if one.is_kept)
+        return {n: fingerprints.of_values(one.call, one.arguments, one.concurrency, one.interpreters) for n, one in kept}
+
+    def actors(self) -> Iterator[dict[str, object]]:
+        """As `Limits` in code/src/python/plan/mod.rs."""
+        for n, one in enumerate(self.paid()):
+            kept = {"class": one.call.__qualname__, "digest": self.instances[n]} if one.is_kept else None
+            yield {"interpreters": one.interpreters, "is_concurrent": one.is_concurrent, "kept": kept}
+
     def shows_tasks(self, shows_parts: bool) -> bool:
         """Whether the result depends on how its files are divided into tasks. `shows_parts`: whether its own parts stay."""
         of_files = [step for step in self.described if any(isinstance(self.inputs.get(one["name"]), Files) for one in step["sources"])]
@@ -250,5 +264,5 @@ class Planner:
             "groups": self.groups,
             "joins": {number: join.description() for number, join in self.joins.items()},
             "parts": self.parts,
-            "actors": [{"interpreters": one.interpreters, "is_concurrent": one.is_concurrent} for one in self.paid()],
+            "actors": list(self.actors()),
         }

@@ -2,12 +2,13 @@
 
 from __future__ import annotations
 
+import contextlib
 import functools
 import os
 from typing import Callable, Iterator, NamedTuple
 
 from gristmill._calls import journal
-from gristmill._calls.actor import Actor
+from gristmill._calls.actor import KEPT, actor_of
 from gristmill._calls.outcomes import Reply, piece_of
 from gristmill._program import context, generators, process
 from gristmill._task import profile
@@ -31,6 +32,16 @@ class Role(NamedTuple):
     sets_threads: bool
 
 
+@contextlib.contextmanager
+def keeping_classes() -> Iterator[None]:
+    """cloudpickle gives a class that it knows new attributes, and its methods new globals. A kept instance may have changed these."""
+    before = [(cls, dict(vars(cls))) for actor in KEPT.values() for cls in type(actor.call).__mro__]
+    yield
+    for cls, attributes in before:
+        for name in [name for name, value in attributes.items() if vars(cls).get(name) is not value]:
+            setattr(cls, name, attributes[name])
+
+
 def serve(streams: Streams, program_of: Callable[[str | None], Program], role: Role) -> None:
     def send(ticket: int, replies: Iterator[tuple[Reply, bool]]) -> None:
         # No error may stay in the event loop, or the piece's task would wait for ever.
@@ -47,9 +58,11 @@ def serve(streams: Streams, program_of: Callable[[str | None], Program], role: R
         os.environ["OMP_NUM_THREADS"] = str(role.threads)
     context.own = context.Interpreter(role.number, role.actors, role.threads)
     profile.resume()
-    plan = program_of(role.plan)
+    with keeping_classes():
+        plan = program_of(role.plan)
     assert isinstance(plan, Plan), "only Datasets have actors"
-    actor = Actor(plan.staff.functions[role.function], plan.staff.seeds, role.number, role.actors)
+    staff = plan.staff
+    actor = actor_of(staff.functions[role.function], staff.seeds, role.number, role.actors, staff.instances.get(role.function))
     streams.progress = lambda: (actor.ended, b"")
     streams.write(Up.BUILT)
     if actor.concurrent:
@@ -59,7 +72,9 @@ def serve(streams: Streams, program_of: Callable[[str | None], Program], role: R
         actor.begin(piece, functools.partial(journal.save, streams, ticket), functools.partial(send, ticket))
     if frame[0] is not Down.END:
         raise ValueError(f"an actor cannot take a frame of the kind {frame[0].name}")
-    actor.close()
+    actor.release()
+    profile.pause()
+    streams.progress = None
     process.flush_prints()
     streams.write_notes(plan.name)
     streams.write(Up.DONE)

@@ -61,9 +61,10 @@ class Plan:
         keys: Mapping[str, Mapping[int, str]],
         most_tasks: int,
         here: dict[int, Actor] | None = None,
+        instances: Mapping[int, str] | None = None,
     ) -> None:
         """`chains` and their `keys` are by STEP/SOURCE for a map, and by STEP/reduce for the rest. `Staff` explains the others."""
-        self.chains, self.keys, self.staff = chains, keys, Staff(functions, seeds, most_tasks, here)
+        self.chains, self.keys, self.staff = chains, keys, Staff(functions, seeds, most_tasks, here, instances or {})
 
     def work_of(self, told: Description) -> Work:
         assert told.pass_, "a plan has steps"

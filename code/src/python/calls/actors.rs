@@ -32,6 +32,8 @@ const CLOSING: Duration = Duration::from_secs(60);
 const ABORTING: Duration = Duration::from_secs(2);
 /// On a worker, an actor without pieces ends after this time. The worker does not know when a pass is over.
 const IDLE: Duration = Duration::from_secs(30);
+/// After this time, an idle actor that is kept there is free for the next job.
+const KEPT_IDLE: Duration = Duration::from_millis(5);
 /// The name of an actor's task in messages.
 const NAME: &str = "an actor";
 
@@ -77,7 +79,7 @@ impl Actors {
     pub(crate) fn new(file: &Arc<File>) -> Self {
         let group = |(function, limits): (usize, &Limits)| {
             let (threads, state, changed) = Default::default();
-            Arc::new(Group { file: file.clone(), function, limits: *limits, threads, state, changed })
+            Arc::new(Group { file: file.clone(), function, limits: limits.clone(), threads, state, changed })
         };
         Self(file.flags.plan.iter().flat_map(|plan| &plan.actors).enumerate().map(group).collect())
     }
@@ -97,7 +99,9 @@ impl Actors {
     pub(crate) fn end(&self, context: &Context<'_>) -> Result<(), Error> {
         self.begin_to_end();
         for group in &self.0 {
-            let runs = |state: &mut State| !state.is_busy.is_empty() && !context.stop.load(Ordering::Relaxed);
+            // Even a stopped job waits for an actor that is kept, or the next job would build a second instance.
+            let waits = || group.limits.kept.is_some() || !context.stop.load(Ordering::Relaxed);
+            let runs = |state: &mut State| !state.is_busy.is_empty() && waits();
             while runs(&mut group.wait_while(LOOK, runs)) {}
             let State { reported, failure, .. } = &mut *lock(&group.state);
             std::mem::take(reported).tell((&group.file.notes, context.observer), (context.observer, NAME));
@@ -125,6 +129,15 @@ impl Group {
     /// The maximum number of actors.
     fn count(&self) -> usize {
         self.limits.interpreters.unwrap_or(self.threads.load(Ordering::Relaxed)).max(1)
+    }
+
+    /// The actor with this number that an earlier job has left.
+    fn kept(&self, number: usize) -> Option<Interpreter> {
+        let all = self.file.flags.plan.iter().flat_map(|plan| &plan.actors);
+        let needed = Vec::from_iter(all.filter_map(|limits| limits.kept.as_ref()));
+        let mut actor = self.file.interpreters.kept.take(self.limits.kept.as_ref()?, number, &needed)?;
+        actor.process().into_iter().for_each(Process::begin_attempt);
+        Some(actor)
     }
 
     /// Queues a piece, and starts an actor if it needs one.
@@ -211,7 +224,7 @@ fn fatal(Failed { what, words }: Failed) -> Reply {
 impl Actor<'_> {
     /// Runs an interpreter until it is closed. An error is the last reply for the pieces that it still has.
     fn run(&mut self, first: Arc<Piece>) -> Result<(), Reply> {
-        let Group { file, function, threads, .. } = self.group;
+        let Group { file, function, threads, limits, .. } = self.group;
         let (count, plan) = (self.group.count(), file.plan_path());
         let head = json!({
             "plan": plan, "function": function, "number": self.number, "actors": count,
@@ -220,7 +233,8 @@ impl Actor<'_> {
         frame::append(Down::Actor, &[head.to_string().as_bytes()], &mut self.unsent);
         self.send(first);
         let loaded = file.interpreters.loaded.get().ok_or_else(|| fatal(failed("the files of its job are missing")))?;
-        let mut interpreter = file.interpreter(loaded).map_err(|error| match error {
+        let interpreter = self.group.kept(self.number).map_or_else(|| file.interpreter(loaded), Ok);
+        let mut interpreter = interpreter.map_err(|error| match error {
             AttemptError::Code(failure) => fatal(failure),
             AttemptError::Job(error) => fatal(failed(error.to_string())),
         })?;
@@ -232,6 +246,9 @@ impl Actor<'_> {
             }
             let given = interpreter.exchange(&self.unsent[sent..]);
             if self.receive(&mut interpreter, loaded.place.limits.scratch)? {
+                if let Some(instance) = limits.kept.as_ref().filter(|_| self.running.is_empty()) {
+                    file.interpreters.kept.put(instance, self.number, interpreter);
+                }
                 return Ok(());
             }
             sent += given.map_err(|failure| match self.is_built && deadline.is_none() {
@@ -256,7 +273,8 @@ impl Actor<'_> {
     /// Takes the pieces that it has room for, and waits for one if it has none. Returns `false` if it is to end.
     fn take_pieces(&mut self) -> bool {
         let (group, number) = (self.group, self.number);
-        let most = if group.file.is_here { Duration::MAX } else { IDLE };
+        let on_worker = if group.limits.kept.is_some() { KEPT_IDLE } else { IDLE };
+        let most = if group.file.is_here { Duration::MAX } else { on_worker };
         let mut state = group.wait_while(most, |state| {
             state.is_busy.insert(number, !self.running.is_empty());
             self.running.is_empty() && !state.is_ending && state.next(number).is_none()
@@ -276,7 +294,7 @@ impl Actor<'_> {
         }
         let state = &mut *lock(&self.group.state);
         state.reported.lines.extend(interpreter.process().into_iter().flat_map(Process::take_lines));
-        let mut at = 0;
+        let (mut at, mut is_closed) = (0, false);
         while let Some(frame) = frame::first(&interpreter.inbox[at..]).map_err(|what| fatal(failed(what)))? {
             let (ticket, rest) = frame.payload.split_first_chunk().unwrap_or((&[0; 8], &[]));
             let ticket = u64::from_le_bytes(*ticket);
@@ -297,7 +315,7 @@ impl Actor<'_> {
                 (Up::Warning, ..) => state.reported.warnings.push(String::from_utf8_lossy(frame.payload).into()),
                 (Up::Loaded | Up::Heartbeat, ..) => {}
                 (Up::Failed, ..) => return Err(Reply { kind: Answer::Failure, payload: frame.payload.into() }),
-                (Up::Done, ..) => return Ok(true),
+                (Up::Done, ..) => is_closed = true,
                 _ => return Err(fatal(failed(frame.unexpected()))),
             }
             if frame.kind == Up::Outcomes {
@@ -306,7 +324,7 @@ impl Actor<'_> {
             at += frame.whole.len();
         }
         interpreter.inbox.drain(..at);
-        Ok(false)
+        Ok(is_closed)
     }
 }
 

@@ -13,6 +13,7 @@ use gristmill_engine::sync::lock;
 
 use super::attached::Attached;
 use super::flags::Flags;
+use super::kept::Kept;
 use super::package::PROGRAMS;
 use super::pool::{Channel, Interpreter, Pool};
 use super::reports::{Defined, Notes};
@@ -28,7 +29,8 @@ static RESIDENT: Mutex<Option<Arc<Interpreters>>> = Mutex::new(None);
 
 /// The interpreters that a worker keeps. Together, the unused ones may have the memory of one task.
 static WARM: Cache<Interpreters> = Cache::new(Duration::from_secs(10 * 60), |set, memory| {
-    set.loaded.get().is_some_and(|loaded| set.pool.shrink(memory, loaded.place.limits.memory))
+    let most = set.loaded.get().map(|loaded| loaded.place.limits.memory);
+    most.is_some_and(|most| set.kept.shrink(memory, most) | set.pool.shrink(memory, most))
 });
 
 /// Ends the interpreters that have stayed between the jobs of a Python program, and removes their files.
@@ -57,6 +59,7 @@ pub(crate) struct File {
 pub(crate) struct Interpreters {
     /// Declared before `loaded`, so that interpreters end before their files are removed.
     pub(crate) pool: Pool,
+    pub(crate) kept: Kept,
     pub(crate) loaded: OnceLock<Loaded>,
     /// Held while the file is loaded. Helpers ask for that at the same time, and only the files of one load stay.
     loading: Mutex<()>,
@@ -147,7 +150,7 @@ impl File {
 
     /// Loads the file once before the first task, so that an error in it is not retried for each task.
     pub(crate) fn load(&self, folder: &Path, context: &Context<'_>) -> Result<&Defined, Error> {
-        let Interpreters { pool, loaded: once, loading } = &*self.interpreters;
+        let Interpreters { pool, loaded: once, loading, .. } = &*self.interpreters;
         let _turn = lock(loading);
         let loaded = match once.get() {
             Some(loaded) => loaded,

@@ -2,10 +2,12 @@
 //!
 //! A job's `file` starts them, as its `flags` say, with a copy of our `package`. They wait for tasks in a `pool`. The sandbox
 //! restricts them and `process` runs them, unless they are `attached`. `reports` has what they tell beside their output.
+//! Actors may be `kept` for later jobs.
 
 mod attached;
 pub(crate) mod file;
 pub(crate) mod flags;
+mod kept;
 mod package;
 pub(crate) mod pool;
 pub(crate) mod reports;

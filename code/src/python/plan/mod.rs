@@ -70,12 +70,21 @@ pub(crate) struct Plan {
 }
 
 /// The actors of a function.
-#[derive(Clone, Copy, Debug, Deserialize)]
+#[derive(Clone, Debug, Deserialize)]
 pub(crate) struct Limits {
     /// Their number on each machine; by default that of its threads.
     pub(crate) interpreters: Option<usize>,
     /// Whether each makes several calls at once.
     pub(crate) is_concurrent: bool,
+    /// Set if they stay for later jobs.
+    pub(crate) kept: Option<Instance>,
+}
+
+/// The name of a class, and a digest of its code and its arguments.
+#[derive(Clone, Debug, PartialEq, Eq, Deserialize)]
+pub(crate) struct Instance {
+    pub(crate) class: String,
+    digest: String,
 }
 
 impl std::str::FromStr for Plan {

@@ -1,0 +1,38 @@
+//! The actors that stay between jobs, because their class has the option `keep`.
+
+use std::sync::Mutex;
+
+use gristmill_engine::sync::lock;
+
+use super::pool::{Interpreter, Pool};
+use crate::python::plan::Instance;
+
+/// Most instances that stay, each with all of its actors.
+const MAX_INSTANCES: usize = 8;
+
+/// For each instance, from the most recently used on: the idle actors, by their numbers.
+#[derive(Default)]
+pub(crate) struct Kept(Mutex<Vec<(Instance, Vec<Pool>)>>);
+
+impl Kept {
+    /// Takes an actor. Ends those of other instances of the class that are not `needed`: two models may not fit on a GPU.
+    pub(crate) fn take(&self, instance: &Instance, number: usize, needed: &[&Instance]) -> Option<Interpreter> {
+        let mut all = lock(&self.0);
+        all.retain(|(other, _)| other.class != instance.class || needed.contains(&other));
+        all.iter().find(|(other, _)| other == instance)?.1.get(number)?.take()
+    }
+
+    pub(crate) fn put(&self, instance: &Instance, number: usize, actor: Interpreter) {
+        let mut all = lock(&self.0);
+        let mut pools = all.iter().position(|(other, _)| other == instance).map_or(Vec::new(), |at| all.remove(at).1);
+        pools.resize_with(pools.len().max(number + 1), Pool::resident);
+        pools[number].put(actor);
+        all.insert(0, (instance.clone(), pools));
+        all.truncate(MAX_INSTANCES);
+    }
+
+    /// See [`Pool::shrink`].
+    pub(crate) fn shrink(&self, used: &mut u64, most: u64) -> bool {
+        lock(&self.0).iter().flat_map(|(_, pools)| pools).filter(|pool| pool.shrink(used, most)).count() > 0
+    }
+}
