@@ -18,6 +18,9 @@ PATH=$tools/promtool/usr/bin:$PATH
 # Put the real python3 before a shim such as pyenv's, which starts several shells at each call.
 if command -v python3 >/dev/null; then PATH=$(dirname "$(python3 -c 'import sys; print(sys.executable)')"):$PATH; fi
 
+# from_conda FOLDER PROGRAM PACKAGE...
+from_conda() { [ -x "$1/bin/$2" ] || micromamba create -qy -p "$1" -c conda-forge "${@:3}"; }
+
 # step NAME COMMAND...: runs the command, prints its wall and processor time in seconds, and adds them to the table of the run.
 step() {
   local name=$1 begun=$((EPOCHSECONDS - ${CI_BEGUN:-EPOCHSECONDS})) times=$logs/times.$BASHPID code wall user system

@@ -11,9 +11,10 @@ import random
 import runpy
 import subprocess
 import sys
+import tarfile
 import threading
 from pathlib import Path
-from typing import Iterator
+from typing import Any, Iterator
 
 import gristmill as gm
 import nbclient
@@ -24,10 +25,10 @@ from conftest import PLACES, choose
 EXAMPLES = Path(__file__).parents[2] / "examples/python"
 
 
-def example(name: str, *arguments: str) -> None:
+def example(name: str, *arguments: str, module: str = "__main__") -> dict[str, Any]:
     before, sys.argv = sys.argv, [name, *arguments]
     try:
-        runpy.run_path(str(EXAMPLES / name), run_name="__main__")
+        return runpy.run_path(str(EXAMPLES / name), run_name=module)
     finally:
         sys.argv = before
 
@@ -66,6 +67,34 @@ def test_thumbnails(request: pytest.FixtureRequest, places: list[str]) -> None:
     sizes = {os.path.basename(row["path"]): Image.open(io.BytesIO(row["thumbnail"])).size for row in gm.read_parquet(output)}
     assert sizes == {"_MG_2.JPG": (128, 96), "a.png": (128, 96)}
     assert [one["file"] for one in gm.read_skipped(output)] == [str(folder / "cut.png")]
+
+
+@pytest.mark.one_version
+def test_a_crawl(request: pytest.FixtureRequest, places: list[str]) -> None:
+    pages = write_crawl(Path(places[0]).with_name("in") / "crawl.warc.gz")
+    assert gm.read_parquet(everywhere(request, places, "crawl.py")).collect() == pages
+
+
+def write_crawl(path: Path) -> list[dict[str, Any]]:
+    from warcio import WARCWriter
+
+    pages = [{"url": f"https://example.org/{n}", "content": os.urandom(30_000)} for n in range(40)]
+    with open(path, "wb") as file:
+        (writer := WARCWriter(file)).write_record(writer.create_warcinfo_record(path.name, {}))
+        for page in pages:
+            response = b"HTTP/1.1 200 OK\r\n\r\n" + page["content"]
+            writer.write_record(writer.create_warc_record(page["url"], "response", io.BytesIO(response), len(response)))
+    return pages
+
+
+@pytest.mark.one_version
+def test_samples_in_tar_files(request: pytest.FixtureRequest, places: list[str]) -> None:
+    samples = [{"key": f"v1.0/{n}", "jpg": os.urandom(100_000), "meta.json": b"%d" % n} for n in range(9)]
+    with tarfile.open(Path(places[0]).with_name("in") / "0.tar", "w") as tar:
+        for sample, extension in itertools.product(samples, ("jpg", "meta.json")):
+            (member := tarfile.TarInfo(f"{sample['key']}.{extension}")).size = len(sample[extension])
+            tar.addfile(member, io.BytesIO(sample[extension]))
+    assert gm.read_parquet(everywhere(request, places, "tar_samples.py")).collect() == samples
 
 
 @pytest.mark.one_version

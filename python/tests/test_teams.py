@@ -2,22 +2,17 @@
 
 from __future__ import annotations
 
-import contextlib
 import os
-import socket
 import subprocess
 import sys
 import time
-import urllib.request
 from pathlib import Path
-from typing import Any, Iterator
+from typing import Any
 
 import gristmill as gm
 import pytest
 from conftest import CONNECT, PYTHON, acting_as, add_user, choose, command, node, script, serving, succeeds, wait_until
-
-MINIO = f"{os.environ['GRISTMILL_TOOLS']}/minio/bin/minio"
-needs_minio = pytest.mark.skipif(not os.path.exists(MINIO), reason="needs MinIO, which .ci/tools installs")
+from servers import minio, needs_minio
 
 
 def in_store(store: Path, pattern: str) -> list[Path]:
@@ -209,30 +204,6 @@ def test_only_granted_devices_can_be_opened(tmp_path: Path, request: pytest.Fixt
         assert opened.count() == 1
     with choose("cluster", request), pytest.raises(PermissionError):
         opened.count()
-
-
-@contextlib.contextmanager
-def minio(folder: Path, buckets: list[str]) -> Iterator[dict[str, str]]:
-    """Gives the variables of its clients."""
-    with socket.socket() as free:
-        free.bind(("127.0.0.1", 0))
-        address = f"127.0.0.1:{free.getsockname()[1]}"
-    for bucket in buckets:
-        (folder / bucket).mkdir(parents=True)
-
-    def is_ready() -> Any:
-        with contextlib.suppress(OSError):
-            return urllib.request.urlopen(f"http://{address}/minio/health/cluster").close() or True
-
-    own = {"MINIO_ROOT_USER": "miller", "MINIO_ROOT_PASSWORD": "only-for-tests", "MINIO_UPDATE": "off", "MINIO_BROWSER": "off"}
-    words = [MINIO, "server", "--quiet", "--address", address, str(folder)]
-    with subprocess.Popen(words, env={**os.environ, **own}, stdout=subprocess.DEVNULL) as server:
-        try:
-            wait_until(is_ready)
-            keys = {"AWS_ACCESS_KEY_ID": own["MINIO_ROOT_USER"], "AWS_SECRET_ACCESS_KEY": own["MINIO_ROOT_PASSWORD"]}
-            yield {"AWS_ENDPOINT_URL": f"http://{address}", "AWS_ALLOW_HTTP": "true", **keys}
-        finally:
-            server.kill()
 
 
 @pytest.mark.one_version
