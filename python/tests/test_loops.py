@@ -116,6 +116,7 @@ def test_shards_have_each_row_once_with_its_type(place: str) -> None:
     tables = [shard.to_arrow() for shard in shards]
     assert pa.concat_tables(tables).sort_by("n") == pq.read_table(place) and sorted(map(len, tables)) == [23, 23, 24]
     assert list(shards[1].stream()) == tables[1].to_pylist()
+    assert gm.from_list(range(6), parts=6).shard(3, 1).collect() == [1, 4]
 
 
 def test_another_process_reads_a_sequence_by_its_pickle(place: str) -> None:
@@ -154,6 +155,17 @@ def test_an_instance_is_kept_until_its_arguments_or_variables_change(place: str,
     assert identity("b").startswith("b ")
     settings["factor"] = 2
     assert identity("b").startswith("bb ")
+
+
+def test_a_kept_instance_is_replaced_if_only_cloudpickle_can_tell_its_arguments_apart() -> None:
+    class Labels:
+        def __init__(self, names: Any) -> None:
+            self.names = list(names)
+
+        def __call__(self, n: int) -> str:
+            return self.names[n]
+
+    assert [gm.from_list([0]).map(Labels, args=[{name: 1}.keys()], keep=True).first() for name in "ab"] == ["a", "b"]
 
 
 def test_a_kept_instance_has_its_globals_and_is_replaced_after_a_crash() -> None:

@@ -66,8 +66,8 @@ def test_write_can_roll_back_when_its_task_fails(where: Callable[[], gm.Place]) 
 def test_a_checkpoint_keeps_calls_but_no_receipts() -> None:
     with gm.local(checkpoint="kept"):
         data = gm.from_list(["a"]).map(os.mkdir, retries=0)
-        sink = sink_of(lambda batches: list(batches) and os.urandom(16))
-        assert data.write_to(sink) != data.write_to(sink)
+        first, second = (data.write_to(sink_of(lambda batches: list(batches) and os.urandom(16))) for _ in range(2))
+        assert first != second
 
 
 def test_a_sink_may_keep_its_batches_and_choose_their_types() -> None:

@@ -348,9 +348,9 @@ class Function(NamedTuple):
     is_opaque: bool = False
 
 
-def of_values(*values: object) -> str:
-    """A digest of values and of what they refer to, without all that a library might read."""
-    walk = Walk(Main(None, {}))
+def of_values(*values: object, pickled: Callable[[Any], bytes] = lambda _: b"") -> str:
+    """A digest of values and of what they refer to, without all that a library might read. `Main` explains `pickled`."""
+    walk = Walk(Main(None, {}, pickled=pickled))
     walk.depend("", values)
     walk.run()
     return source_files.digest(ascii(sorted(walk.parts.items())).encode())

@@ -235,9 +235,11 @@ class Planner:
 
     @functools.cached_property
     def instances(self) -> dict[int, str]:
-        """As in `Staff`."""
+        """For each function with `keep`, by its number: a digest of its class and arguments."""
+        from gristmill._plan.shipping import pickled
+
         kept = ((n, one) for n, one in enumerate(self.paid()) if one.is_kept)
-        return {n: fingerprints.of_values(one.call, one.arguments, one.concurrency, one.interpreters) for n, one in kept}
+        return {n: fingerprints.of_values(one.call, one.arguments, one.concurrency, one.interpreters, pickled=pickled) for n, one in kept}
 
     def actors(self) -> Iterator[dict[str, object]]:
         """As `Limits` in code/src/python/plan/mod.rs."""
