@@ -15,7 +15,7 @@ pub(super) const SMALL: u64 = 256 << 10;
 /// Most bytes that one [`Wanted`] gets.
 const MAX_READ: u64 = 4 << 20;
 
-/// A range that a mapper waits for.
+/// A mapper's request for bytes of an open file.
 #[derive(Clone, Copy, Debug)]
 #[non_exhaustive]
 pub struct Wanted {
@@ -28,7 +28,7 @@ pub struct Wanted {
 }
 
 impl Wanted {
-    /// The range with these fields.
+    /// A request for `len` bytes from `offset` on.
     pub fn new(file: usize, offset: u64, len: u64) -> Self {
         Self { file, offset, len }
     }

@@ -39,6 +39,7 @@ def actor_of(function: Function, seeds: Mapping[str, int], number: int, count: i
         return kept
     if kept:
         kept.close()
+    # Free the old model before the new one is loaded.
     del kept
     return Actor(function, seeds, number, count, instance)
 

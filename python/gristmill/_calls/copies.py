@@ -110,7 +110,7 @@ class Packed(bytes):
 
 
 class Copied(NamedTuple):
-    """A snapshot in the form of a deep copy."""
+    """The snapshot of a record with an open file, which cannot be pickled. The copy has its own position in the file."""
 
     value: Record
 

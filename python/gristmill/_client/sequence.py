@@ -76,7 +76,7 @@ def class_of(name: str, data: bytes) -> type:
 
 
 def write_index(part: str) -> int:
-    """Writes the offset of each record of a part, and of its end. Returns the number of records."""
+    """Writes `PART.index`: the offset of each record, and then the part's size. Returns the number of records."""
     with open(part, "rb") as file, open(part + ".index", "wb") as index:
         for offsets in lists_of(accumulate(map(len, records_in(file)), initial=0), OFFSETS):
             index.write(array("Q", offsets))

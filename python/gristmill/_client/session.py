@@ -78,7 +78,7 @@ def request_to_run(arguments: list[str]) -> object:
 
 
 def report_in(message: Mapping[str, Any]) -> Any:
-    """The report in the last message about a request. Raises its error instead."""
+    """The report in the last message about a request. Raises the error of a request that has failed."""
     if "error" in message:
         raise failure(message)
     return message["report"]
@@ -101,7 +101,7 @@ class Session:
         # Whether a job may still be running. Ctrl-C can come between any two statements.
         self.may_run = False
         self.variables = dict(os.environ if variables is None else variables)
-        # Whether a stream has it, whose job runs between the statements of the user.
+        # Whether it runs the job of an open stream, and so can take no other.
         self.is_lent = False
         # The argument of the last `prepare`, the number of modules then, and the user's modules with their specs.
         self.prepared: object = None
@@ -146,7 +146,7 @@ class Session:
             pass
 
     def receive(self, listener: socket.socket | None = None, milliseconds: int | None = None) -> bytes:
-        """The next line, or an empty one if the listener has a connection first, or the time is over."""
+        """The next line. It is empty if the listener gets a connection first, or after a timeout of `milliseconds`."""
         while b"\n" not in self.unread:
             poll = select.poll()
             for source in [self.answers.fileno(), *([listener.fileno()] if listener else [])]:
@@ -223,7 +223,7 @@ class Session:
 
 
 _shared: Session | None = None
-# They run the jobs that the shared session cannot.
+# Further sessions: for jobs that start while a stream runs, and for jobs over buckets after the environment has changed.
 SPARES: list[Session] = []
 
 

@@ -87,7 +87,7 @@ class Stored:
         return (os.path.join(folder, name) for name, size in sorted(self.sizes.items()) if size)
 
     def close(self) -> None:
-        """Tells it that no further records are needed."""
+        """Does nothing here. A `Stream` stops its job."""
 
     def blocks(self) -> Iterator[list[Any]]:
         """Lists in which keys and values alternate."""

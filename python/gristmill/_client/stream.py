@@ -19,11 +19,11 @@ PERIOD = 5
 class Stream(Stored):
     """Its records can be read once. `close` stops the job."""
 
-    # Set before they are read: takes the report when the job has ended.
+    # Called with the job's report at its end. The action sets it.
     complete: Callable[[Stored, Report], None]
 
     def __init__(self, inputs: object) -> None:
-        """`inputs` are kept, because their files go with them."""
+        """Holds the job's `inputs`, because freeing a stored input deletes its files."""
         super().__init__({})
         self.inputs, self.chunks, self.cleanups, self.owner = inputs, shared().path("chunks"), contextlib.ExitStack(), os.getpid()
         # The last message of the job.

@@ -16,7 +16,7 @@ if TYPE_CHECKING:
     import pyarrow.dataset as ds
     from pyarrow.fs import FileSystem
 
-# With fewer files than the first number, those of Parquet are divided by row groups. Beyond the second, files share tasks.
+# Below `MIN_TASKS` files, Parquet is divided by row groups. Above `MAX_TASKS` files, several share a task.
 MIN_TASKS, MAX_TASKS = 32, 1024
 # Most rows that are decoded at a time, and for Parquet their target bytes.
 ROWS, BYTES = 32_768, 2 << 20
@@ -28,7 +28,7 @@ def leaves_of(dataset: ds.Dataset) -> list[ds.Dataset]:
 
 
 def file_systems_of(fragments: Sequence[list[ds.FileFragment]]) -> list[FileSystem]:
-    """That of each leaf. Fragments in memory have none, and pyarrow 27 crashes if their dataset is asked for it."""
+    """The file system of each leaf. Fragments in memory have none, and pyarrow 27 crashes if their dataset is asked for it."""
     return [next(filter(None, (fragment.filesystem for fragment in own)), None) for own in fragments]
 
 

@@ -290,7 +290,7 @@ class Sample(Operator):
 
 
 class Shard(Operator):
-    """Passes on every nth record. Each task begins at another one, so that small tasks do not all go to one shard."""
+    """Passes on every nth record. The count starts at the task's number, so that small tasks do not all go to one shard."""
 
     draws = shows_tasks = takes_views = True
     label = "shard"

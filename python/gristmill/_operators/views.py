@@ -145,7 +145,7 @@ class Close(Operator):
 
     def begin(self) -> None:
         self.cursor = self.task.cursor = Cursor(self)
-        # If the caller waits for the rows, the most that a view has. It grows with them, and not by time, which would show in types.
+        # In a stream, the maximum rows of the next view; otherwise 0. A timer instead would make inferred types depend on timing.
         self.most = int(self.task.told.delivers)
 
     def write(self, records: Records) -> None:

@@ -26,7 +26,7 @@ from gristmill._task.writer import Table, Writer
 
 # Target bytes of a frame, and maximum keys and values in one, which stay in the processor's cache.
 BYTES, ITEMS = 256 << 10, 4_000
-# Seconds after which `Delivered` sends its pairs with the next one.
+# Seconds for which `Delivered` buffers pairs. It checks the time at each new pair.
 PERIOD = 0.01
 # Most rows that are packed together. They may be large.
 RUN = 32

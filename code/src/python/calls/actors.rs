@@ -32,7 +32,7 @@ const CLOSING: Duration = Duration::from_secs(60);
 const ABORTING: Duration = Duration::from_secs(2);
 /// On a worker, an actor without pieces ends after this time. The worker does not know when a pass is over.
 const IDLE: Duration = Duration::from_secs(30);
-/// After this time, an idle actor that is kept there is free for the next job.
+/// On a worker, an actor with `keep` is released for other jobs after this idle time.
 const KEPT_IDLE: Duration = Duration::from_millis(5);
 /// The name of an actor's task in messages.
 const NAME: &str = "an actor";

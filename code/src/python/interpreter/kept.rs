@@ -10,7 +10,7 @@ use crate::python::plan::Instance;
 /// Most instances that stay, each with all of its actors.
 const MAX_INSTANCES: usize = 8;
 
-/// For each instance, from the most recently used on: the idle actors, by their numbers.
+/// The idle actors of each instance, indexed by actor number. The most recently used instance comes first.
 #[derive(Default)]
 pub(crate) struct Kept(Mutex<Vec<(Instance, Vec<Pool>)>>);
 

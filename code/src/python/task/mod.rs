@@ -1,7 +1,7 @@
 //! Runs a task in an interpreter: sends frames of input, and handles the frames that it returns.
 //!
 //! A task may have a `limit` of records, and start again with `precautions`. The piece of a `helper` is a small task too.
-//! With a `delivery`, its output goes to the calling program at once.
+//! For `Dataset.stream`, `delivery` sends a task's output to the calling program while the task runs.
 
 pub(crate) mod delivery;
 mod helper;
