@@ -94,6 +94,16 @@ def wait_until(condition: Callable[[], Any]) -> Any:
     return found
 
 
+def files_in(folder: Path | str) -> dict[Path, os.stat_result]:
+    """The files below a folder that another process is changing. `Path.rglob` and `stat` raise if an entry vanishes meanwhile."""
+    found = {}
+    for parent, _, names in os.walk(folder):
+        for name in names:
+            with contextlib.suppress(FileNotFoundError):
+                found[Path(parent, name)] = os.stat(Path(parent, name))
+    return found
+
+
 @pytest.fixture(autouse=True)
 def folder(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.chdir(tmp_path)

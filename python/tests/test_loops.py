@@ -15,7 +15,7 @@ import gristmill as gm
 import pyarrow as pa
 import pyarrow.parquet as pq
 import pytest
-from conftest import script, wait_until
+from conftest import files_in, script, wait_until
 from gristmill._client.session import shared
 
 ROWS = [{"n": n} for n in range(300)]
@@ -54,7 +54,7 @@ def test_later_batches_keep_the_columns_and_types_of_earlier_ones(place: str) ->
 @pytest.mark.one_version
 def test_an_endless_job_pauses_and_stops_with_its_loop() -> None:
     def waiting() -> int:
-        return sum(path.stat().st_size for path in Path(shared().folder).glob("chunks-*/*[0-9]"))
+        return sum(file.st_size for path, file in files_in(shared().folder).items() if path.match("chunks-*/*[0-9]"))
 
     with gm.local(threads=2):
         records = gm.from_list(range(4)).flat_map(lambda _: itertools.repeat((os.getpid(), "x" * (1 << 20)))).stream()

@@ -17,7 +17,7 @@ from typing import Any
 
 import gristmill as gm
 import pytest
-from conftest import CONNECT, PATIENCE, script, succeeds, wait_until
+from conftest import CONNECT, PATIENCE, files_in, script, succeeds, wait_until
 
 
 def is_running(pid: int) -> bool:
@@ -93,9 +93,9 @@ def test_a_killed_caller_leaves_nothing_on_a_cluster(store: Path) -> None:
     with script(f"import time\nprint({CONNECT}._cluster.folder, flush=True)\ngm.from_list([600]).map(time.sleep).count()") as caller:
         folder = store / caller.stdout.readline().strip()
         wait_until(lambda: "running" in states())
-        assert list(folder.rglob("part-*"))
+        assert any(path.match("part-*") for path in files_in(folder))
         caller.kill()
-    wait_until(lambda: "cancelled" in states() and not list(folder.rglob("part-*")))
+    wait_until(lambda: "cancelled" in states() and not any(path.match("part-*") for path in files_in(folder)))
 
 
 def test_no_file_that_others_can_open_and_no_store_has_the_environment(store: Path, monkeypatch: pytest.MonkeyPatch) -> None:

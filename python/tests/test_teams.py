@@ -11,12 +11,8 @@ from typing import Any
 
 import gristmill as gm
 import pytest
-from conftest import CONNECT, PYTHON, acting_as, add_user, choose, command, node, script, serving, succeeds, wait_until
+from conftest import CONNECT, PYTHON, acting_as, add_user, choose, command, files_in, node, script, serving, succeeds, wait_until
 from servers import minio, needs_minio
-
-
-def in_store(store: Path, pattern: str) -> list[Path]:
-    return [path for path in store.glob(pattern) if path.is_file()]
 
 
 def test_interpreters_stay_for_their_user_and_serve_no_other(store: Path) -> None:
@@ -60,7 +56,7 @@ def test_another_version_of_python_is_refused_before_anything_is_sent(tmp_path: 
         wait_until(lambda: "ready" in succeeds("workers", "--context=old"))
         with pytest.raises(gm.ClusterError, match=f"runs in {PYTHON}, but the workers have python3.7"):
             gm.from_list([1]).map(abs).count()
-        assert in_store(tmp_path / "files", "ann/**/*") + in_store(tmp_path / "files", "**/apps/**/*") == []
+        assert not [path for path in files_in(tmp_path / "files") if {"ann", "apps"} & set(path.relative_to(tmp_path).parts)]
 
 
 @pytest.mark.one_version
@@ -73,7 +69,7 @@ def test_an_environment_above_the_size_of_a_file_is_sent_once(tmp_path: Path) ->
         sent = []
         for _ in range(2):
             assert gm.from_list(["model"]).map(lambda name: __import__(name).SIZE).collect() == [272 << 20]
-            sent.append({(path, path.stat().st_mtime_ns) for path in (tmp_path / "files").rglob("*") if path.stat().st_size > 1 << 20})
+            sent.append({(path, file.st_mtime_ns) for path, file in files_in(tmp_path / "files").items() if file.st_size > 1 << 20})
         assert len(sent[0]) == 3 and sent[0] == sent[1]
 
 
@@ -174,7 +170,7 @@ print(kept.count(), any(glob.glob({f"{store}/cid/**/part-*"!r}, recursive=True))
     for _ in range(4):
         with acting_as("cid"), script(code) as caller:
             assert caller.communicate()[0] == "1 True\n"
-    assert in_store(store, "cid/**/*") == []
+    assert not files_in(store / "cid")
 
 
 @pytest.mark.one_version
