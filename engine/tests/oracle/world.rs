@@ -19,6 +19,7 @@ use gristmill_engine::mem::isa::Isa;
 use gristmill_engine::output::commit::{Manifest, open_part};
 use proptest::prelude::*;
 use proptest::test_runner::Config;
+use rustix::process::{Resource, Rlimit, getrlimit, setrlimit};
 
 /// Runs a property with `cases` times `GRISTMILL_CASES` cases. No seeds are saved: failed cases become named tests.
 pub fn cases(cases: u32) -> Config {
@@ -113,6 +114,9 @@ impl World {
 
     /// Inputs with these names and bytes.
     pub fn named(files: impl IntoIterator<Item = (impl AsRef<Path>, Vec<u8>)>) -> Self {
+        // As the program does. Tests share their process, and a login session allows it 1,024 open files.
+        let limit = getrlimit(Resource::Nofile);
+        setrlimit(Resource::Nofile, Rlimit { current: limit.maximum, ..limit }).unwrap();
         let dir = tempfile::tempdir().unwrap();
         fs::create_dir(dir.path().join("in")).unwrap();
         let mut specs = Vec::new();
