@@ -17,12 +17,13 @@ pub mod messages;
 mod replay;
 pub mod rows;
 pub mod segments;
+pub mod tables;
 
 /// Runs a target with one input.
 pub type Run = fn(&[u8]);
 
 /// All targets by name.
-pub const TARGETS: [(&str, Run); 10] = [
+pub const TARGETS: [(&str, Run); 11] = [
     ("chunks", chunks::run),
     ("datasets", datasets::run),
     ("decompress", decompress::run),
@@ -32,5 +33,6 @@ pub const TARGETS: [(&str, Run); 10] = [
     ("rows", rows::run),
     ("segments", segments::run),
     ("shuffle", gristmill_cluster::node::worker::fuzz_shuffle),
+    ("tables", tables::run),
     ("wasm", gristmill_code::fuzz::wasm),
 ];

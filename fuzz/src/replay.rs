@@ -43,6 +43,11 @@ fn messages() {
 }
 
 #[test]
+fn tables() {
+    replay("tables");
+}
+
+#[test]
 fn rows() {
     replay("rows");
 }

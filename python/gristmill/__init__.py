@@ -26,6 +26,7 @@ __all__ += [
     "Profile",
     "Result",
     "Sink",
+    "WriteOptions",
     "connect",
     "from_list",
     "in_process",
@@ -66,12 +67,13 @@ if TYPE_CHECKING:
         read_text,
         run,
     )
+    from gristmill._dataset.write_options import WriteOptions
 else:
 
     def __getattr__(name):
         """Imports the client at its first use: it would slow the start of each interpreter of a job."""
         modules = ("_connectors.sink", "_client.errors", "_client.places", "_dataset.dataset", "_dataset.sources", "_dataset.result")
-        for module in modules if name in __all__ else ():
+        for module in (*modules, "_dataset.write_options") if name in __all__ else ():
             found = getattr(importlib.import_module(f"gristmill.{module}"), name, None)
             if found:
                 return found

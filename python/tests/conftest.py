@@ -131,7 +131,7 @@ def node(folder: Path, *more: str, address: str = "127.0.0.1:0") -> Iterator[tup
     """A process of `serve`, and its address."""
     (folder / "password").touch(0o600)
     (folder / "password").write_text("the first password\n")
-    flags = f"--listen {address} --data node --processes network --admin-password-file password"
+    flags = f"--listen {address} --data node --processes network" + " --admin-password-file password" * ("--no-login" not in more)
     # The worker's own interpreter is then that of the tests, with their packages.
     variables = {**os.environ, "PATH": os.pathsep.join([os.path.dirname(sys.executable), os.environ["PATH"]])}
     words = [PROGRAM, "serve", *flags.split(), *more]

@@ -9,6 +9,7 @@ import io
 import json
 import os
 import random
+import re
 from collections import Counter
 from itertools import islice
 from pathlib import Path
@@ -34,7 +35,7 @@ LIMITS = {"limit": 200, "few": 9, "take": 50, "first": 1, "take 7": 7}
 BINARY = {name for name in OPERATIONS if "join" in name} | {"union"}
 SOURCES = ["list", "list", "range", "text", "gzip", "open", "json", "csv", "parquet", "parquet", "dataset"]
 TABLES = ("json", "csv", "parquet", "dataset")
-WRITES = ["write_text", "write_json", "write_csv", "write_parquet", "partition_by", "to_arrow"]
+WRITES = ["write_text", "write_json", "write_csv", "write_parquet", "partition_by", "append", "to_arrow"]
 IN_TASK = [{"retries": 1}, {"on_error": "skip"}, {"on_error": "skip"}, {"on_error": "skip", "version": "1"}]
 IN_ACTORS = [{"concurrency": 3}, {"concurrency": 1}, {"interpreters": 2}, {"timeout": 600}]
 
@@ -336,6 +337,9 @@ def written(name: str, rows: Any, output: str, reports: list[Any]) -> tuple[list
         return table.to_pylist(), {"schema": str(table.schema)}
     if name == "partition_by":
         reports.append(rows.write_parquet(output, partition_by="odd"))
+    elif name == "append":
+        gm.from_list([]).write_parquet(output)
+        reports.append(rows.write_parquet(output, partition_by="odd", append=True, max_file_rows=25))
     else:
         reports.append(getattr(rows.map(json.dumps) if name == "write_text" else rows, name)(output))
     files = {str(path.relative_to(output)): path.read_bytes() for path in sorted(Path(output).rglob("part-*"))}
@@ -350,7 +354,8 @@ def written(name: str, rows: Any, output: str, reports: list[Any]) -> tuple[list
         else:
             folder = {"odd": int(path[4])} if path.startswith("odd=") else {}
             records += ({**row, **folder} for row in pq.ParquetFile(os.path.join(output, path)).read().to_pylist())
-    return records, files
+    # The name of an added part has the id of its commit.
+    return records, {re.sub("-v[0-9]+-[0-9a-f]+", "", path): data for path, data in files.items()}
 
 
 def differences(program: Program, first: list[Seen], other: list[Seen]) -> Iterator[str]:

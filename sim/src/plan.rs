@@ -342,8 +342,8 @@ fn fault(kind: usize) -> BoxedStrategy<Fault> {
         20 => points(&[SEGMENTS_DAMAGED], 6),
         21 => points(&[PIECE_SENT], 6),
         22 => points(&[COPYING], 8),
-        // A leader dies after it has published a job's output and before it has deleted the job's temporary objects.
-        23 => points(&[Point::Published, Point::HistoryStored, Point::Cleared].map(Point::name), 2),
+        // A leader dies between the last step of publishing a job's output and the deletion of the job's temporary objects.
+        23 => points(&[Point::PublishLast, Point::Published, Point::HistoryStored, Point::Cleared].map(Point::name), 2),
         24 => points(&[ARCHIVING], 3),
         25 => points(&[POD_CREATED], 3),
         26 => (1..5_usize, 0..200_u32, target(), death(), time())

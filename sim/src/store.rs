@@ -143,6 +143,11 @@ impl SharedStore {
         Self { fate, credentials: Arc::default(), ..self.clone() }
     }
 
+    /// The store for a process outside of the cluster, which no plan kills.
+    pub(crate) fn without_points(&self) -> Self {
+        Self { points: Points::new(Default::default()), credentials: Arc::default(), ..self.clone() }
+    }
+
     /// The objects, without simulated latency and errors.
     pub(crate) fn memory(&self) -> &Memory {
         &self.memory

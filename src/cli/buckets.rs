@@ -10,6 +10,7 @@ use std::sync::OnceLock;
 use gristmill_engine::error::Error;
 use gristmill_engine::input::{self, Hidden, Input};
 use gristmill_engine::output::commit::{Manifest, SUCCESS};
+use gristmill_engine::output::table::Table;
 use gristmill_server::store::{Output, Readers, inputs, on_outage};
 use tokio::runtime::{Builder, Handle, Runtime};
 
@@ -47,6 +48,11 @@ pub(crate) fn list(urls: &[OsString], hidden: Hidden, threads: usize, memory: u6
 /// Opens the output of a job. The job writes it below `scratch` first.
 pub(crate) fn output(url: &Path, overwrite: bool, scratch: &Path) -> Result<Output, Failure> {
     Ok(Output::begin(&text(url)?, overwrite, scratch, runtime()?)?)
+}
+
+/// Reads the table that a job is going to add to.
+pub(crate) fn table(url: &Path) -> Result<Option<Table>, Failure> {
+    Ok(Output::table(&text(url)?, runtime()?)?)
 }
 
 /// Like [`list`], for one reader. The error is [`io::ErrorKind::NotFound`] if there is no object.

@@ -64,6 +64,8 @@ pub(crate) struct JobFlags {
     /// Replace the output of an earlier job
     #[arg(id = "job.overwrite", long = "overwrite", help_heading = OUTPUT)]
     pub(crate) overwrite: bool,
+    #[command(flatten)]
+    pub(crate) table: AppendFlags,
     /// Number of parts of the result; by default one for each 128 MiB of input, and one on standard output
     #[arg(id = "job.reducers", long = "reducers", value_name = "N", help_heading = OUTPUT)]
     #[arg(value_parser = clap::value_parser!(u32).range(1..=i64::from(MAX_PARTS)))]
@@ -114,6 +116,36 @@ pub(crate) struct JobFlags {
     #[arg(id = "job.ui", long = "ui", value_name = "PORT", num_args = 0..=1, require_equals = true, default_missing_value = "0")]
     #[arg(help_heading = REPORTING)]
     pub(crate) ui: Option<u16>,
+}
+
+/// The value of `--only-new` without a name.
+pub(crate) const ALL_INPUTS: &str = "*";
+/// How the ids of [`AppendFlags`] begin. An app may have had a flag of the same name first.
+pub(crate) const OF_TABLE: &str = "job.table.";
+
+// The flags with which `run` and `submit` add to a table.
+#[derive(Debug, clap::Args)]
+#[group(id = "job.table")]
+pub(crate) struct AppendFlags {
+    /// Add the result to the output of earlier jobs, in one commit; the output is created if it is missing
+    #[arg(id = "job.table.append", long = "append", help_heading = OUTPUT, conflicts_with = "job.overwrite")]
+    pub(crate) append: bool,
+    /// Replace only the partitions that the job writes, and keep the others
+    #[arg(id = "job.table.replace-partitions", long = "replace-partitions", help_heading = OUTPUT)]
+    #[arg(conflicts_with_all = ["job.overwrite", "job.table.append"])]
+    pub(crate) replace_partitions: bool,
+    /// With --append, read only the files that the output has not had yet: of all inputs, or of the input NAME
+    #[arg(id = "job.table.only-new", long = "only-new", value_name = "NAME", help_heading = OUTPUT)]
+    #[arg(num_args = 0..=1, require_equals = true, default_missing_value = ALL_INPUTS, requires = "job.table.append")]
+    #[arg(conflicts_with_all = ["job.overwrite", "job.table.replace-partitions"])]
+    pub(crate) only_new: Vec<String>,
+}
+
+impl AppendFlags {
+    /// Whether the job adds to a table.
+    pub(crate) fn appends(&self) -> bool {
+        self.append || self.replace_partitions
+    }
 }
 
 /// Upper bound of `--threads`.
@@ -190,6 +222,8 @@ impl JobFlags {
         let needs_folder = [
             ("--compress", self.compress.is_some()),
             ("--overwrite", self.overwrite && !keeps_steps),
+            ("--append", self.table.append),
+            ("--replace-partitions", self.table.replace_partitions),
             ("--sync", self.sync),
         ];
         if let Some((flag, _)) = needs_folder.into_iter().find(|(_, given)| *given && self.folder().is_none()) {

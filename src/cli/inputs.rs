@@ -33,13 +33,9 @@ pub(crate) fn list(flags: &JobFlags, named: &BTreeMap<String, Vec<String>>) -> R
     }
     let (mut all, mut files) = (Listing::default(), Named::new());
     for (name, specs) in named {
-        let Listing { inputs, hidden, repeated, outputs } =
-            list_specs(&Vec::from_iter(specs.iter().map(Into::into)), Hidden::of_input(name), flags)?;
-        all.inputs.extend_from_slice(&inputs);
-        all.hidden += hidden;
-        all.repeated.extend(repeated);
-        all.outputs.extend(outputs);
-        files.insert(name.clone(), inputs);
+        let own = list_specs(&Vec::from_iter(specs.iter().map(Into::into)), Hidden::of_input(name), flags)?;
+        files.insert(name.clone(), own.inputs.clone());
+        all.extend(own);
     }
     Ok((all, files))
 }
@@ -71,8 +67,8 @@ fn list_specs(specs: &[OsString], hidden: Hidden, flags: &JobFlags) -> Result<Li
     let specs = specs.iter().map(|spec| here(spec)).collect::<Result<Vec<_>, _>>()?;
     let listing = listing(&specs, hidden, flags)?;
     input::refuse_tables(&specs, &listing.inputs)?;
-    if let Some(output) = flags.folder().filter(|_| flags.overwrite) {
-        refuse_own_output(&specs, &listing.inputs, output)?;
+    if let Some(output) = flags.folder().filter(|_| flags.overwrite || flags.table.appends()) {
+        refuse_own_output(&specs, &listing.inputs, output, if flags.overwrite { "replace" } else { "add to" })?;
     }
     Ok(listing)
 }
@@ -112,9 +108,9 @@ pub(crate) fn divided(list: &OsStr) -> Vec<OsString> {
     inputs.map(|input| OsStr::from_bytes(input).into()).collect()
 }
 
-/// Refuses an old output that lies below an input folder: it would be read and then replaced, so that each run would
+/// Refuses an old output that lies below an input folder: it would be read and then changed, so that each run would
 /// differ. An output that is itself named as an input is allowed.
-fn refuse_own_output(specs: &[OsString], inputs: &[Input], output: &Path) -> Result<(), Failure> {
+fn refuse_own_output(specs: &[OsString], inputs: &[Input], output: &Path, verb: &str) -> Result<(), Failure> {
     // The URL of an object in a bucket is already absolute.
     let absolute = |path: &Path| if location::is_bucket(path) { Ok(path.into()) } else { path.canonicalize() };
     let Ok(target) = absolute(output) else { return Ok(()) };
@@ -134,7 +130,7 @@ fn refuse_own_output(specs: &[OsString], inputs: &[Input], output: &Path) -> Res
         if within {
             let (input, output) = (input.name(), output.display());
             return Err(Failure::Usage(format!(
-                "input {input} is inside {output}, which the job would replace; choose another output, or a name that begins with '_'"
+                "input {input} is inside {output}, which the job would {verb}; choose another output, or a name that begins with '_'"
             )));
         }
     }

@@ -110,6 +110,11 @@ pub(crate) fn beside(entry: &Entry, mut ours: Command) -> Result<Command, Failur
         let same = |o: &&clap::Arg| {
             o.get_id() == theirs.get_id() || (o.get_long().is_some() && o.get_long() == theirs.get_long())
         };
+        let later = ours.get_arguments().find(same).filter(|o| o.get_id().as_str().starts_with(super::flags::OF_TABLE));
+        if let Some((id, long)) = later.and_then(|o| Some((o.get_id().clone(), o.get_long()?.to_string()))) {
+            // The app keeps its flag, and ours becomes `--table-append`.
+            ours = ours.mut_arg(id, |arg| arg.long(format!("table-{long}")));
+        }
         if let Some(taken) = ours.get_arguments().find(same) {
             let flag = taken.get_long().unwrap_or(taken.get_id().as_str());
             let e = format!(

@@ -14,6 +14,9 @@ struct Faulty {
     /// Wait before each line, in milliseconds
     #[arg(long, default_value_t = 0)]
     slow: u64,
+    /// Have the name of a common flag that is newer than this app
+    #[arg(long = "append")]
+    _append: bool,
 }
 
 impl App for Faulty {

@@ -67,6 +67,11 @@ pub(crate) fn inputs(cluster: u64, job: u64, input: usize) -> String {
     format!("{}inputs-{input}", scratch(cluster, job))
 }
 
+/// Name of what a job that adds to a table has taken from it when it began.
+pub(crate) fn begun(cluster: u64, job: u64) -> String {
+    format!("{}begun", scratch(cluster, job))
+}
+
 /// Name of the progress of a failed job with steps, for its retries. Its scratch folder then stays for a while.
 pub fn resumable(cluster: u64, job: u64) -> String {
     format!("{}resumable", scratch(cluster, job))

@@ -75,7 +75,7 @@ pub mod pools;
 mod record;
 pub mod rights;
 pub mod snapshot;
-pub(crate) mod spec;
+pub mod spec;
 pub mod state;
 pub mod task;
 mod workers;

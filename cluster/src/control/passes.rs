@@ -11,7 +11,7 @@ use std::collections::BTreeMap;
 
 use gristmill_engine::stats::counters;
 use gristmill_engine::steps::flags::KEPT_APART;
-use gristmill_engine::steps::{Call, Graph, Outcome, Progress, Source, Step, Writes};
+use gristmill_engine::steps::{Call, Graph, Outcome, Pass, Progress, Source, Step, Writes};
 use gristmill_proto::internal::v1 as wire;
 use gristmill_proto::v1::{JobSpec, JobState, JobStatus, PassStatus, Phase, StepSource, StepStatus};
 
@@ -67,6 +67,17 @@ impl<'s> Steps<'s> {
         kept.map(|step| below(&self.spec.keep_steps, &step.name))
     }
 
+    /// Whether the last step converts the job's rows to an output format.
+    pub(crate) fn converts(&self) -> bool {
+        self.graph.conversion().is_some()
+    }
+
+    /// The name of the source that a pass with this spec maps.
+    pub(crate) fn source_of(&self, pass: &JobSpec) -> Option<&str> {
+        let pass: Pass = pass.app.as_ref()?.arguments.first()?.strip_prefix("--pass=")?.parse().ok()?;
+        Some(&self.graph.steps.get(pass.step)?.sources.get(pass.source)?.name)
+    }
+
     /// The patterns of each of the job's inputs.
     pub(crate) fn inputs(&self) -> &[Vec<String>] {
         &self.inputs
@@ -96,7 +107,7 @@ impl<'s> Steps<'s> {
     /// The spec of a pass. `datasets` is the folder of the job's datasets.
     fn spec(&self, call @ Call { pass, input, folder, .. }: &Call, datasets: &str, progress: &Progress) -> JobSpec {
         let mut spec = self.spec.clone();
-        (spec.then, spec.input_names, spec.keep_steps) = Default::default();
+        (spec.then, spec.input_names, spec.keep_steps, spec.only_new) = Default::default();
         let app = spec.app.get_or_insert_default();
         app.steps.clear();
         app.arguments.insert(0, pass.flag());
@@ -116,7 +127,7 @@ impl<'s> Steps<'s> {
         }
         if !call.is_last() {
             spec.output = below(if pass.writes == Writes::Kept { &self.spec.keep_steps } else { datasets }, folder);
-            spec.compress = Default::default();
+            (spec.compress, spec.append, spec.replace_partitions) = Default::default();
         }
         if !spec.checkpoint.is_empty() {
             let own = format!("{}-{:?}-{}", pass.step, pass.work, pass.source);
@@ -168,7 +179,7 @@ impl Job {
     }
 
     /// Whether this job is the pass that writes the output of its parent.
-    pub(super) fn is_last_pass(&self) -> bool {
+    pub(crate) fn is_last_pass(&self) -> bool {
         self.pass.as_ref().is_some_and(|pass| pass.is_last)
     }
 

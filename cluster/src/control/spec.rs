@@ -27,8 +27,18 @@ pub(crate) fn forget_builds(spec: &mut JobSpec) {
 }
 
 /// The output name that a job claims, without a trailing '/'.
-pub(super) fn output(spec: &JobSpec) -> &str {
+pub(crate) fn output(spec: &JobSpec) -> &str {
     spec.output.trim_end_matches('/')
+}
+
+/// Whether a job adds to a table.
+pub fn appends(spec: &JobSpec) -> bool {
+    spec.append || spec.replace_partitions
+}
+
+/// Whether a job reads only the new objects of the input with this name.
+pub(crate) fn reads_once(spec: &JobSpec, input: &str) -> bool {
+    spec.only_new.iter().any(|name| name == "*" || name == input)
 }
 
 /// The folders that a job writes to, without a trailing '/'.
@@ -45,6 +55,7 @@ pub(super) fn steps(spec: &JobSpec) -> Option<&str> {
 /// The feature level that a job and the jobs after it need.
 pub(crate) fn level(spec: &JobSpec) -> u32 {
     let of_one = |spec: &JobSpec| match steps(spec) {
+        _ if appends(spec) || !spec.only_new.is_empty() => limits::APPEND_LEVEL,
         _ if !spec.checkpoint.is_empty() || spec.max_running_tasks > 0 => limits::TEAMS_LEVEL,
         _ if folders(spec).any(|folder| !Name::scheme(folder).is_empty()) => limits::TEAMS_LEVEL,
         Some(_) => limits::STEPS_LEVEL,
@@ -115,6 +126,16 @@ fn check_one(spec: &JobSpec, follows: bool) -> Decision<()> {
         (
             spec.labels.iter().all(|(k, v)| (1..=63).contains(&k.len()) && v.len() <= 255),
             "a label must have a name of 1 to 63 bytes and a value of at most 255",
+        ),
+        (
+            u8::from(spec.overwrite) + u8::from(spec.append) + u8::from(spec.replace_partitions) <= 1,
+            "choose one of overwrite, append and replace_partitions",
+        ),
+        (!appends(spec) || spec.phase() == Phase::Unspecified, "a job with --phase cannot add to a table"),
+        (spec.append || spec.only_new.is_empty(), "only_new needs append"),
+        (
+            spec.only_new.iter().all(|name| name == "*" || spec.input_names.contains(name)),
+            "only_new names an input that the job does not have",
         ),
         (Phase::try_from(spec.phase).is_ok(), "unknown phase"),
         (

@@ -1,8 +1,10 @@
 //! Publishes a job's output after its commit, and deletes the job's other objects when it has ended.
 //!
 //! Any number of callers may [`publish`] the same output, also at the same time, and each may stop at any
-//! [`Operation`]: readers see the whole output or none of it, and the next caller finishes the work.
+//! [`Operation`]: readers see the whole output or none of it, and the next caller finishes the work. [`append()`] adds an
+//! output to a table instead.
 
+mod append;
 mod obstacle;
 
 use std::collections::{BTreeMap, BTreeSet};
@@ -13,8 +15,11 @@ use futures_util::future::join_all;
 use gristmill_engine::knob;
 
 use crate::store::{self, Error, Kind, Meta, Name, PUBLISHING, Publish, Store, Version, content, list_all};
+pub(crate) use append::refused;
+pub use append::{append, table};
 use gristmill_engine::mem::digest::{Digest, Digester};
 use gristmill_engine::output::commit::{Manifest, SUCCESS};
+use gristmill_engine::output::table::Table;
 use gristmill_engine::scratch::Mapping;
 use obstacle::exists;
 pub use obstacle::{Obstacle, obstacle};
@@ -304,6 +309,13 @@ async fn is_published<S: Store>(store: &S, decision: &Decision) -> Result<bool, 
     };
     match Manifest::from_bytes(&bytes) {
         Ok(manifest) if manifest.job == decision.manifest.job => Ok(true),
+        // Another job has added to it since.
+        Ok(_)
+            if Table::from_bytes(&bytes)
+                .is_ok_and(|table| decision.manifest.job.iter().any(|job| table.has_job(job))) =>
+        {
+            Ok(true)
+        }
         // An empty `_SUCCESS` may be this job's, still being copied by Azure: publish again.
         _ if bytes.is_empty() && has_begun(store, decision).await? => Ok(false),
         _ if decision.overwrite => Ok(false),
@@ -487,11 +499,13 @@ pub async fn clear<S: Store>(store: &S, cluster: &str, job: &str) -> Result<(), 
 }
 
 async fn delete_below<S: Store>(store: &S, folder: &Name) -> Result<(), Error> {
-    for batch in list_all(store, &folder.below()).await?.chunks(knob!(MAX_CALLS, 1, 2)) {
-        join_all(batch.iter().map(|(name, _)| store.delete(name, None)))
-            .await
-            .into_iter()
-            .collect::<Result<(), _>>()?;
+    let listed = list_all(store, &folder.below()).await?;
+    delete_all(store, &Vec::from_iter(listed.into_iter().map(|(name, _)| name))).await
+}
+
+async fn delete_all<S: Store>(store: &S, names: &[Name]) -> Result<(), Error> {
+    for batch in names.chunks(knob!(MAX_CALLS, 1, 2)) {
+        join_all(batch.iter().map(|name| store.delete(name, None))).await.into_iter().collect::<Result<(), _>>()?;
     }
     Ok(())
 }

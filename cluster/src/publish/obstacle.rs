@@ -1,8 +1,12 @@
 //! Decides whether a job may write its output under a name.
 
+use gristmill_engine::error::OUTPUT_CHOICES;
 use gristmill_engine::output::commit::SUCCESS;
 
 use crate::store::{Error, Kind, Name, PUBLISHING, Store};
+
+const FOREIGN_ADVICE: &str =
+    "choose another name; to replace a partition, write to its table with --replace-partitions";
 
 /// Why a job may not write its output under a name.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -22,11 +26,11 @@ impl Obstacle {
     /// What is wrong with the output, as the rest of a sentence that begins with its name, and what to do.
     pub fn explained(self) -> (&'static str, &'static str) {
         match self {
-            Self::Exists => ("exists", "choose another name or pass --overwrite"),
+            Self::Exists => ("exists", OUTPUT_CHOICES),
             Self::Unfinished => {
                 ("exists, unfinished: a job is publishing it, or failed to", "choose another name or pass --overwrite")
             }
-            Self::Foreign => ("is not the output of a job, so --overwrite leaves it alone", "choose another name"),
+            Self::Foreign => ("is not the output of a job, so --overwrite leaves it alone", FOREIGN_ADVICE),
             Self::Object => ("is a file, but an output is a folder", "choose another name, or delete the file"),
         }
     }

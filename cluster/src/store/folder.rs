@@ -17,11 +17,12 @@ use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
 use rustix::fs::{
-    AtFlags, CWD, Dir, FileType, Mode, OFlags, RenameFlags, Stat, fstat, linkat, openat, renameat_with, statat,
-    unlinkat,
+    AtFlags, CWD, Dir, FileType, Mode, OFlags, RenameFlags, Stat, fstat, linkat, openat, renameat, renameat_with,
+    statat, unlinkat,
 };
 
 use super::{Error, Kind, Meta, Name, PAGE, Page, Publish, Store, Version, beneath};
+use gristmill_engine::output::commit::SUCCESS;
 use gristmill_engine::scratch::Mapping;
 
 /// Folder of hidden files, which are not linked to their final names yet.
@@ -177,6 +178,15 @@ fn sync_folder(folder: &OwnedFd) -> io::Result<()> {
     File::from(openat(folder, ".", OPEN_FOLDER, Mode::empty())?).sync_all()
 }
 
+/// Locks a file, as each writer does that replaces it, in `engine/src/output/table/folder.rs` too. Fails if another one holds the lock.
+fn lock(folder: &OwnedFd, name: &str) -> io::Result<File> {
+    // NFS locks only files that are open for writing (flock(2)).
+    let open = |access| openat(folder, name, OPEN_ENTRY | access, Mode::empty());
+    let file = File::from(open(OFlags::RDWR).or_else(|_| open(OFlags::RDONLY))?);
+    file.try_lock().map_err(|_| io::Error::other("another process is replacing it"))?;
+    Ok(file)
+}
+
 fn is_there(folder: BorrowedFd<'_>, path: &Path) -> bool {
     statat(folder, path, AtFlags::SYMLINK_NOFOLLOW).is_ok()
 }
@@ -265,27 +275,20 @@ impl Store for Folder {
     async fn replace(&self, name: &Name, version: &Version, bytes: Arc<dyn Mapping>) -> Result<(), Error> {
         Self::free(name)?;
         let changed = || Error::new(Kind::Changed, format!("{name}: it has been changed or deleted meanwhile"));
-        let is_that = |stat: &Stat| meta_of(stat).version == *version;
         let fail = |e| failed("replace", name, e);
-        match self.stat(name) {
-            Err(e) if beneath::is_link(&e) => return Err(fail(e)),
-            Ok(stat) if is_that(&stat) => {}
-            _ => return Err(changed()),
-        }
+        let is_current = || match self.stat(name) {
+            Err(e) if beneath::is_link(&e) => Err(fail(e)),
+            Ok(stat) if meta_of(&stat).version == *version => Ok(()),
+            _ => Err(changed()),
+        };
+        is_current()?;
         let hidden = self.hidden(bytes.bytes()).map_err(fail)?;
         let above = self.root().and_then(|root| beneath::above(&root, name.as_str())).map_err(|_| changed())?;
         let last = beneath::split(name.as_str()).1;
-        let exchange = || match renameat_with(CWD, hidden.path(), &above, last, RenameFlags::EXCHANGE) {
-            Err(rustix::io::Errno::NOENT) if hidden.path().exists() => Err(changed()),
-            done => done.map_err(|e| fail(e.into())),
-        };
-        exchange()?;
-        // The old file has the hidden name after the exchange, and is deleted with it. If the old file has another
-        // version than expected, undo the exchange.
-        if !statat(CWD, hidden.path(), AtFlags::SYMLINK_NOFOLLOW).is_ok_and(|stat| is_that(&stat)) {
-            exchange()?;
-            return Err(changed());
-        }
+        let _held =
+            lock(&above, last).map_err(|e| if e.kind() == ErrorKind::NotFound { changed() } else { fail(e) })?;
+        is_current()?;
+        renameat(CWD, hidden.path(), &above, last).map_err(|e| fail(e.into()))?;
         if self.sync {
             sync_folder(&above).map_err(fail)?;
         }
@@ -370,6 +373,12 @@ impl Store for Folder {
         let (first, last) = (beneath::split(from.as_str()).1, beneath::split(to.as_str()).1);
         let there = statat(&target, last, AtFlags::SYMLINK_NOFOLLOW);
         let swaps = exchange && there.is_ok_and(|stat| is_folder(&stat));
+        // No job without a cluster may be adding to the old output.
+        let old = openat(&target, last, OPEN_FOLDER, Mode::empty()).ok().filter(|_| swaps);
+        let _held = match old.map(|old| lock(&old, SUCCESS)) {
+            Some(Err(e)) if e.kind() == ErrorKind::Other => return Err(fail(e)),
+            held => held,
+        };
         let flags = if swaps { RenameFlags::EXCHANGE } else { RenameFlags::NOREPLACE };
         renameat_with(&source, first, &target, last, flags).map_err(|e| match e {
             // The target was removed after the check above.

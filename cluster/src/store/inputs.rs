@@ -1,14 +1,16 @@
 //! Lists the objects that a job reads.
 //!
 //! A bucket shows the parts of an output one by one while they are published, and keeps them if publishing fails. So
-//! there an output is read by the list in its `_SUCCESS`, and an unfinished one is refused.
+//! there an output is read by the list in its `_SUCCESS`, and an unfinished one is refused. A folder is read so only if
+//! a job has added to it.
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 
 use futures_util::{StreamExt as _, stream};
 use gristmill_engine::input::{Hidden, table_of_log, table_refusal};
 use gristmill_engine::knob;
 use gristmill_engine::output::commit::{Manifest, SUCCESS};
+use gristmill_engine::output::table::{Listed, is_versioned};
 
 use super::{Error, Kind, Meta, Name, Page, Pattern, Publish, Store, content, list_whole};
 
@@ -61,12 +63,11 @@ pub async fn list_inputs_without<S: Store>(
         return Err(Error::new(Kind::Denied, text));
     }
     let markers = folder_markers(&listed.objects);
-    let (mut inputs, others): (Vec<_>, Vec<_>) =
+    let (inputs, others): (Vec<_>, Vec<_>) =
         listed.objects.into_iter().partition(|(name, _)| named.selects(name, hidden) && !markers.contains(name));
     refuse_tables(&inputs, &others)?;
-    if is_bucket {
-        let strays = strays(store, &named, &inputs, &others).await?;
-        inputs.retain(|(name, _)| !strays.contains(name));
+    if is_bucket || inputs.iter().any(|(name, _)| is_versioned(name.as_str())) {
+        return Listing { store, named: &named, is_bucket, inputs: &inputs, others: &others }.committed().await;
     }
     Ok(inputs)
 }
@@ -129,80 +130,117 @@ fn is_part(name: &Name) -> bool {
     name.as_str().rsplit('/').next().is_some_and(|file| file.starts_with("part-"))
 }
 
-/// The parts among `inputs` that are in an output without being on its list. `others` is the rest of the listing.
-async fn strays<S: Store>(
-    store: &S,
-    named: &Pattern,
-    inputs: &[(Name, Meta)],
-    others: &[(Name, Meta)],
-) -> Result<BTreeSet<Name>, Error> {
-    // Hadoop's `_SUCCESS` is empty.
-    let marks = others.iter().filter(|(_, meta)| meta.len > 0).filter_map(|(name, _)| name.as_str().rsplit_once('/'));
-    let mut outputs: BTreeSet<&str> =
-        marks.filter(|(_, file)| [SUCCESS, PUBLISHING].contains(file)).map(|(folder, _)| folder).collect();
-    if inputs.iter().any(|(name, _)| is_part(name)) {
-        // The pattern may name a folder inside an output.
-        let above = named.prefix().trim_end_matches('/');
-        let ends = above.match_indices('/').map(|(end, _)| end).filter(|end| *end >= Name::scheme(above).len());
-        outputs.extend(ends.map(|end| &above[..end]));
-    }
-    let examined: Vec<_> = outputs.into_iter().map(|output| strays_in(store, named, inputs, others, output)).collect();
-    let (mut examined, mut all) = (stream::iter(examined).buffered(knob!(ABREAST, 1, 2)), BTreeSet::new());
-    while let Some(strays) = examined.next().await {
-        all.extend(strays?);
-    }
-    Ok(all)
+/// What a pattern has listed.
+struct Listing<'l, S> {
+    store: &'l S,
+    named: &'l Pattern,
+    is_bucket: bool,
+    inputs: &'l [(Name, Meta)],
+    /// The hidden objects, and those that a glob does not match.
+    others: &'l [(Name, Meta)],
 }
 
-/// Like [`strays`], for one folder that may be an output.
-async fn strays_in<S: Store>(
-    store: &S,
-    named: &Pattern,
-    inputs: &[(Name, Meta)],
-    others: &[(Name, Meta)],
-    output: &str,
-) -> Result<Vec<Name>, Error> {
-    let output = Name::new(output)?;
-    let below = output.below();
-    let inputs = &inputs[inputs.partition_point(|(name, _)| name.as_str() < below.as_str())..];
-    let inputs = &inputs[..inputs.partition_point(|(name, _)| name.as_str().starts_with(&below))];
-    if inputs.is_empty() {
-        return Ok(Vec::new());
+/// The parts of an output, and those of them that were committed after the listing had passed their names.
+type Examined = (Listed, Vec<(Name, Meta)>);
+
+impl<S: Store> Listing<'_, S> {
+    /// The inputs, with exactly those parts of each output that are on its list.
+    async fn committed(&self) -> Result<Vec<(Name, Meta)>, Error> {
+        // Hadoop's `_SUCCESS` is empty.
+        let marks =
+            self.others.iter().filter(|(_, meta)| meta.len > 0).filter_map(|(name, _)| name.as_str().rsplit_once('/'));
+        let mut folders: BTreeSet<&str> =
+            marks.filter(|(_, file)| [SUCCESS, PUBLISHING].contains(file)).map(|(folder, _)| folder).collect();
+        if self.inputs.iter().any(|(name, _)| is_part(name)) {
+            // The pattern may name a folder inside an output.
+            let above = self.named.prefix().trim_end_matches('/');
+            let ends = above.match_indices('/').map(|(end, _)| end).filter(|end| *end >= Name::scheme(above).len());
+            folders.extend(ends.map(|end| &above[..end]));
+        }
+        let examined = Vec::from_iter(folders.iter().map(|folder| self.examine(folder)));
+        let mut examined = stream::iter(examined).buffered(knob!(ABREAST, 1, 2));
+        let (mut outputs, mut all) = (BTreeMap::new(), Vec::new());
+        for folder in &folders {
+            if let Some((listed, late)) = examined.next().await.transpose()?.flatten() {
+                outputs.insert(*folder, listed);
+                all.extend(late);
+            }
+        }
+        // Another job's output may lie inside of one, so the nearest manifest decides.
+        let is_stray = |name: &str| {
+            let mut above =
+                name.rmatch_indices('/').filter_map(|(at, _)| Some((outputs.get(&name[..at])?, &name[at + 1..])));
+            above.next().is_some_and(|(listed, below)| listed.is_stray(below))
+        };
+        all.extend(self.inputs.iter().filter(|(name, _)| !is_stray(name.as_str())).cloned());
+        all.sort_by(|a, b| a.0.cmp(&b.0));
+        Ok(all)
     }
-    // The listing does not cover the folders above the pattern, and credentials may not either.
-    let is_above = below.len() < named.prefix().len();
-    let read = async |file: &str| {
-        let mark = output.join(file)?;
-        if !is_above && !is_listed(others, &mark) {
+
+    /// Reads a file of an output, unless it is known to be missing.
+    async fn read(&self, output: &Name, file: &str) -> Result<Option<Vec<u8>>, Error> {
+        let (mark, is_above) = (output.join(file)?, self.is_above(output));
+        if !is_above && !is_listed(self.others, &mark) {
             return Ok(None);
         }
-        match content(store, &mark).await {
+        match content(self.store, &mark).await {
             Err(e) if e.kind == Kind::NotFound || (is_above && e.kind == Kind::Denied) => Ok(None),
             bytes => bytes.map(Some),
         }
-    };
-    // A listed mark counts even if it is gone by now: parts may have been copied after the listing.
-    let mark = output.join(PUBLISHING)?;
-    let is_publishing = is_listed(others, &mark) || (is_above && read(PUBLISHING).await?.is_some());
-    let Some(manifest) = read(SUCCESS).await?.and_then(|bytes| Manifest::from_bytes(&bytes).ok()) else {
-        let text = format!(
-            "{output} is an unfinished output: its job is still publishing it, or failed to; wait for that job, or run it \
-             again with --overwrite"
-        );
-        return if is_publishing { Err(Error::new(Kind::Denied, text)) } else { Ok(Vec::new()) };
-    };
-    let parts = manifest.parts.iter().map(|part| output.join(&part.name)).collect::<Result<BTreeSet<_>, _>>()?;
-    let is_wanted = |part: &&Name| part.as_str().starts_with(named.prefix()) && named.names_input(part);
-    if let Some(part) = parts.iter().filter(is_wanted).find(|part| !is_listed(inputs, part)) {
-        let text = format!(
-            "{part} is missing, although {output}/{SUCCESS} lists it; write the output again, or delete {SUCCESS} to read \
-             what is left"
-        );
-        return Err(Error::new(Kind::Denied, text));
     }
-    // Another job's output may lie inside this one, in a folder of its own.
-    let folder = |name: &Name| name.as_str().rsplit_once('/').map(|(folder, _)| folder.to_string());
-    let folders: BTreeSet<_> = parts.iter().map(folder).chain([Some(output.to_string())]).collect();
-    let is_stray = |name: &&Name| is_part(name) && !parts.contains(name) && folders.contains(&folder(name));
-    Ok(inputs.iter().map(|(name, _)| name).filter(is_stray).cloned().collect())
+
+    /// The listing does not cover the folders above the pattern, and credentials may not either.
+    fn is_above(&self, output: &Name) -> bool {
+        output.below().len() < self.named.prefix().len()
+    }
+
+    /// Examines a folder that may be an output with some of the inputs.
+    async fn examine(&self, output: &str) -> Result<Option<Examined>, Error> {
+        let output = Name::new(output)?;
+        let below = output.below();
+        let inputs = &self.inputs[self.inputs.partition_point(|(name, _)| name.as_str() < below.as_str())..];
+        let inputs = &inputs[..inputs.partition_point(|(name, _)| name.as_str().starts_with(&below))];
+        if inputs.is_empty() {
+            return Ok(None);
+        }
+        // A listed mark counts even if it is gone by now: parts may have been copied after the listing.
+        let is_publishing = is_listed(self.others, &output.join(PUBLISHING)?)
+            || (self.is_above(&output) && self.read(&output, PUBLISHING).await?.is_some());
+        let stored = self.read(&output, SUCCESS).await?;
+        let Some(manifest) = stored.as_ref().and_then(|bytes| Manifest::from_bytes(bytes).ok()) else {
+            let text = format!(
+                "{output} is an unfinished output: its job is still publishing it, or failed to; wait for that job, or run it \
+                 again with --overwrite"
+            );
+            return if is_publishing { Err(Error::new(Kind::Denied, text)) } else { Ok(None) };
+        };
+        let (listed, mut late) = (Listed::new(manifest), Vec::new());
+        let is_wanted = |part: &Name| part.as_str().starts_with(self.named.prefix()) && self.named.names_input(part);
+        let mut missing = None;
+        for part in listed.parts() {
+            let part = output.join(part)?;
+            if is_wanted(&part) && !is_listed(inputs, &part) {
+                let found =
+                    if is_versioned(part.as_str()) { literally("", self.store.head(&part).await)? } else { None };
+                match found {
+                    Some(meta) => late.push((part, meta)),
+                    None => missing = Some(part),
+                }
+            }
+        }
+        match missing {
+            Some(_) if self.read(&output, SUCCESS).await? != stored => {
+                Err(Error::new(Kind::Retryable, format!("a job has replaced parts of {output} while it was listed")))
+            }
+            // As on one machine, a folder is read without the parts that its user has deleted.
+            Some(part) if self.is_bucket => {
+                let text = format!(
+                    "{part} is missing, although {output}/{SUCCESS} lists it; write the output again, or delete {SUCCESS} to read \
+                     what is left"
+                );
+                Err(Error::new(Kind::Denied, text))
+            }
+            _ => Ok(Some((listed, late))),
+        }
+    }
 }

@@ -101,7 +101,7 @@ pub trait Store: Send + Sync + 'static {
     fn put(&self, name: &Name, bytes: Arc<dyn Mapping>) -> impl Future<Output = Result<(), Error>> + Send;
 
     /// Replaces this version of an object. Fails with [`Kind::Changed`] if the object has another version or does not
-    /// exist. [`Folder`] may hide another version for a moment before it detects the mismatch.
+    /// exist.
     fn replace(
         &self,
         name: &Name,

@@ -3,6 +3,7 @@
 //! For Parquet, a task writes its part at once, with the columns that it has seen. If all tasks end with the same columns, the
 //! last pass only copies these files. A task that meets further columns begins another file, and after some it gives up.
 
+use super::bounds::Bounds;
 use super::folders;
 use super::stored::{self, Ending};
 use crate::codec::Compression;
@@ -32,8 +33,14 @@ pub struct Encoder {
 }
 
 impl Encoder {
-    pub(super) fn new(format: OutputFormat, compress: Option<Compression>, partition_by: Vec<String>) -> Self {
-        let files_left = if format == OutputFormat::Parquet && partition_by.is_empty() { MAX_FILES } else { 0 };
+    pub(super) fn new(
+        format: OutputFormat,
+        compress: Option<Compression>,
+        partition_by: Vec<String>,
+        bounds: Bounds,
+    ) -> Self {
+        let is_one_file = partition_by.is_empty() && !bounds.are_set();
+        let files_left = if format == OutputFormat::Parquet && is_one_file { MAX_FILES } else { 0 };
         let (file, columns, empty, has_rows, metadata, buffer) = Default::default();
         Self { format, compress, partition_by, file, columns, files_left, empty, has_rows, metadata, buffer }
     }

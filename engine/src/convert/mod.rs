@@ -2,10 +2,12 @@
 //!
 //! A job with an output format runs as a job with steps, whose last step is a [conversion](crate::steps::Graph::conversion).
 //! The job itself writes typed rows, or through an `encoder` batches and Parquet files (`stored`). `columns` is the pass that
-//! finds their schema. `parts` is the one that writes each as a `table`, with `--partition-by` into `folders`.
+//! finds their schema. `parts` is the one that writes each as a `table`, with `--partition-by` into `folders`,
+//! and into several files if it exceeds the `bounds`.
 
 #![warn(missing_docs)]
 
+mod bounds;
 mod columns;
 mod encoder;
 mod folders;
@@ -21,8 +23,11 @@ use crate::error::Error;
 use crate::graph::{Graph, Pass, Writes};
 use crate::input::Input;
 use crate::job::{AppJob, Context, Job, Options, Plan, Report, Steps, Target};
+use crate::output::table::Schema;
 use crate::row::{OutputFormat, Rows, parquet};
+use crate::sizes::Size;
 use crate::steps::local::LocalJob;
+use bounds::Bounds;
 
 pub use encoder::Encoder;
 pub use print::Printer;
@@ -59,6 +64,23 @@ pub(crate) struct TableFlags {
     /// In CSV, put ' before text that a spreadsheet would take for a formula
     #[arg(id = "rows.escape-formulas", long = "escape-formulas", requires = "rows.format", help_heading = "Output")]
     pub(crate) escape_formulas: bool,
+    /// Begin another file after N rows
+    #[arg(id = "rows.max-file-rows", long = "max-file-rows", value_name = "N", requires = "rows.format")]
+    #[arg(help_heading = "Output", value_parser = clap::value_parser!(u64).range(1..))]
+    pub(crate) max_file_rows: Option<u64>,
+    /// Begin another file at about this size, such as 128MiB; for CSV and JSON it counts before compression
+    #[arg(id = "rows.max-file-size", long = "max-file-size", value_name = "SIZE", requires = "rows.format")]
+    #[arg(help_heading = "Output")]
+    pub(crate) max_file_size: Option<Size>,
+    // That of the table to which a job on this machine adds its output.
+    #[arg(skip)]
+    pub(crate) schema: Schema,
+}
+
+impl TableFlags {
+    fn bounds(&self) -> Bounds {
+        Bounds { rows: self.max_file_rows, bytes: self.max_file_size.map(|size| size.0) }
+    }
 }
 
 /// Builds a job with these settings, or one of its own passes. Also returns the names of its columns, if they are fixed.
@@ -78,7 +100,7 @@ impl RowFlags {
 
     /// The encoder for a task of a job with an output format. `compress` is the output's codec, as far as it is known.
     pub fn encoder(&self, compress: Option<Compression>) -> Option<Encoder> {
-        Some(Encoder::new(self.table.format?, compress, self.table.partition_by.clone()))
+        Some(Encoder::new(self.table.format?, compress, self.table.partition_by.clone(), self.table.bounds()))
     }
 
     /// Whether the user has given none of the flags.
@@ -184,6 +206,10 @@ impl Job for Converted {
     fn steps(&self, options: &Options, context: &Context<'_>) -> Result<Option<Steps>, Error> {
         // Without steps of its own, it is an ordinary job to its caller. Masters add the steps themselves.
         Ok(Some(self.all_steps(options, context)?).filter(|steps| *steps.graph.own() != Graph::of_whole_job()))
+    }
+
+    fn keep_schema(&mut self, schema: &Schema) {
+        self.flags.table.schema = schema.clone();
     }
 
     fn attempts(&self) -> Option<u32> {

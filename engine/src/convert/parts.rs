@@ -4,6 +4,7 @@
 use std::io;
 use std::sync::{Arc, Mutex};
 
+use super::bounds::Rest;
 use super::stored::Record;
 use super::table::{Rows, Stored, Table, each_record, open};
 use super::{TableFlags, folders};
@@ -18,7 +19,6 @@ use crate::job::local::Output;
 use crate::job::map_only::MapJob;
 use crate::job::tasks::Tasks;
 use crate::job::{Context, Job, Options, Phase, Plan, Report, Target};
-use crate::output::PartSummary;
 use crate::output::side_files::{OnScratch, SideFiles};
 use crate::pipeline::Finished;
 use crate::row::columns::Columns;
@@ -56,7 +56,7 @@ impl Parts {
     ) -> Result<Table<'t>, Error> {
         // As in Hive, Parquet files leave out what their folders say. Readers of CSV and JSON do not look at folders.
         let left_out = if self.format == OutputFormat::Parquet { &self.flags.partition_by[..] } else { &[] };
-        let mut all = Columns::default();
+        let mut all = self.flags.schema.to_columns();
         let read = each_record(Rows::Parts(parts), context, &mut |record, _| {
             let columns = if let Record::Row(value) = record { Columns::of_value(&value) } else { None };
             columns.map(|columns| all.merge(&columns)).ok_or_else(|| io::Error::other(DAMAGED))
@@ -81,9 +81,12 @@ impl Parts {
             is_empty,
             left_out,
             of_folders,
+            // The dataset has one part. On a cluster, the columns of a table are another.
+            keeps_types: !self.flags.schema.is_empty() || parts.len() > 1,
             has_told: std::sync::Once::new(),
             compress,
             escapes_formulas,
+            bounds: self.flags.bounds(),
             scratch,
             context,
         })
@@ -97,33 +100,46 @@ impl Parts {
         rows: &[Stored<'_>],
         files: &dyn SideFiles,
     ) -> Result<(), Error> {
-        if self.flags.partition_by.is_empty() || !has_rows || table.is_empty {
-            return self.add_file(("", number), table, Rows::Parts(rows), files);
+        let is_partitioned = !self.flags.partition_by.is_empty() && has_rows && !table.is_empty;
+        if !is_partitioned && !table.bounds.are_set() {
+            return self.add_file(("", &format!("{number:05}")), table, (Rows::Parts(rows), 0), files).map(drop);
         }
         for stored @ (name, _) in rows {
             let part = open(stored)?;
-            for (folder, ranges) in folders::of_part(part.bytes(), &self.flags.partition_by, self.format)? {
-                if !(folder.ends_with('/') || table.left_out.is_empty()) {
+            let folders = match is_partitioned {
+                true => folders::of_part(part.bytes(), &self.flags.partition_by, self.format)?,
+                false => [(String::new(), Vec::from_iter(std::iter::once(0..part.bytes().len())))].into(),
+            };
+            for (folder, mut ranges) in folders {
+                if is_partitioned && !(folder.ends_with('/') || table.left_out.is_empty()) {
                     table.has_told.call_once(|| table.context.observer.note(EMPTY_TEXT));
                 }
-                self.add_file((&folder, number), table, Rows::Ranges(name, &*part, &ranges), files)?;
+                let (mut ranges, mut skipped) = (&mut ranges[..], 0);
+                for n in 0.. {
+                    let stem =
+                        if table.bounds.are_set() { format!("{number:05}-{n:05}") } else { format!("{number:05}") };
+                    let rows = (Rows::Ranges(name, &*part, ranges), skipped);
+                    let Some(rest) = self.add_file((&folder, &stem), table, rows, files)? else { break };
+                    (ranges, skipped) = (rest.advance(part.bytes(), ranges), rest.row);
+                }
             }
         }
         Ok(())
     }
 
+    /// Adds one file, with the arguments and the result of [`Table::write`].
     fn add_file(
         &self,
-        (folder, number): (&str, usize),
+        (folder, stem): (&str, &str),
         table: &Table<'_>,
-        rows: Rows<'_>,
+        rows: (Rows<'_>, usize),
         files: &dyn SideFiles,
-    ) -> Result<(), Error> {
+    ) -> Result<Option<Rest>, Error> {
         let codec = table.compress.filter(|_| self.format != OutputFormat::Parquet);
         let ending = codec.map(|codec| format!(".{}", codec.extension())).unwrap_or_default();
-        let mut failed = None;
+        let (mut failed, mut rest) = (None, None);
         let (folder, mark) = folder.split_at(folder.rfind('/').map_or(0, |slash| slash + 1));
-        let added = files.add(&format!("{folder}part-{number:05}{mark}.{}{ending}", self.format.name()), &mut |file| {
+        let added = files.add(&format!("{folder}part-{stem}{mark}.{}{ending}", self.format.name()), &mut |file| {
             let written = match codec {
                 None => table.write(rows, file),
                 Some(codec) => {
@@ -131,9 +147,11 @@ impl Parts {
                     table.write(rows, &mut file).and_then(|part| file.finish().map(|_| part))
                 }
             };
-            written.map(Some).map_err(|e| e.downcast().map_or_else(|e| e, |own| stop(own, &mut failed)))
+            let part;
+            (part, rest) = written.map_err(|e| e.downcast().map_or_else(|e| e, |own| stop(own, &mut failed)))?;
+            Ok(Some(part))
         });
-        failed.map_or(added, Err)
+        failed.map_or(added, Err).map(|()| rest)
     }
 }
 
@@ -166,8 +184,12 @@ impl Job for Parts {
             if !self.flags.partition_by.is_empty() {
                 return Err(Error::Usage("--partition-by writes folders; name an output with -o DIR".into()));
             }
-            let part =
-                table.write(Rows::Parts(&rows), &mut to).map_err(|e| e.downcast().unwrap_or_else(Error::Stdout))?;
+            if table.bounds.are_set() {
+                return Err(Error::Usage("a bound for files needs an output folder; add -o DIR".into()));
+            }
+            let (part, _) = table
+                .write((Rows::Parts(&rows), 0), &mut to)
+                .map_err(|e| e.downcast().unwrap_or_else(Error::Stdout))?;
             return Ok(Report {
                 output_records: part.records,
                 output_bytes: part.bytes,
@@ -231,10 +253,8 @@ impl Tasks for Parts {
         let (made, side_files) = OnScratch::during(scratch, task.file, |files| {
             let has_rows = task.inputs.iter().any(|input| input.len > 0 && self.has_rows(&input.name));
             self.add((task.which.number as usize, has_rows), &table, &rows, files)?;
-            // The task's own part stays empty.
-            let report = Report { input_bytes, parts: vec![PartSummary::default()], ..Report::default() };
-            task::write_part((task.which.number, task.file), scratch, options, |_| Ok(report))
+            task::empty_part((task.which.number, task.file), scratch, options)
         })?;
-        Ok(PartOutput { side_files, ..made })
+        Ok(PartOutput { side_files, input_bytes, ..made })
     }
 }

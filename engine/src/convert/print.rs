@@ -1,4 +1,6 @@
 //! Prints the parts of an output as one text: CSV with one header, and Parquet as JSON Lines.
+//!
+//! A part of CSV keeps its header if that differs from the one before, as in a table that has gained columns.
 
 #![expect(clippy::disallowed_types, reason = "a part is buffered in a temporary file")]
 
@@ -18,8 +20,10 @@ use crate::row::OutputFormat;
 pub struct Printer<W> {
     to: W,
     format: Option<OutputFormat>,
-    /// Within a header that is left out: whether a quote is open.
-    header: Option<bool>,
+    /// Within a header: its bytes so far, and whether a quote is open.
+    header: Option<(Vec<u8>, bool)>,
+    /// The header that was printed last.
+    printed: Vec<u8>,
     /// The bytes so far of a Parquet part, which can only be read from its end, and their number.
     parquet: Option<(File, u64)>,
 }
@@ -27,7 +31,7 @@ pub struct Printer<W> {
 impl<W: Write> Printer<W> {
     /// Prints parts of this format. Those without one are printed as they are.
     pub fn new(to: W, format: Option<OutputFormat>) -> Self {
-        Self { to, format, header: None, parquet: None }
+        Self { to, format, header: header_of(format), printed: Vec::new(), parquet: None }
     }
 
     /// Takes the next bytes of a part.
@@ -38,10 +42,18 @@ impl<W: Write> Printer<W> {
         if self.format == Some(OutputFormat::Parquet) {
             return self.keep(bytes).map_err(Error::write("keep a part in", std::env::temp_dir()));
         }
-        while let Some(is_quoted) = self.header
+        while let Some((header, is_quoted)) = &mut self.header
             && let Some(byte) = bytes.split_off_first()
         {
-            self.header = (is_quoted || *byte != b'\n').then_some(is_quoted ^ (*byte == b'"'));
+            header.push(*byte);
+            *is_quoted ^= *byte == b'"';
+            if *byte == b'\n' && !*is_quoted {
+                if *header != self.printed {
+                    self.to.write_all(header).map_err(Error::Stdout)?;
+                    self.printed = std::mem::take(header);
+                }
+                self.header = None;
+            }
         }
         self.to.write_all(bytes).map_err(Error::Stdout)
     }
@@ -58,7 +70,7 @@ impl<W: Write> Printer<W> {
     /// # Errors
     /// Fails if the destination cannot be written, or the part is damaged.
     pub fn end_part(&mut self, name: &str) -> Result<(), Error> {
-        self.header = (self.format == Some(OutputFormat::Csv)).then_some(false);
+        self.header = header_of(self.format);
         if let Some((file, len)) = self.parquet.take() {
             let (reading, read) = (ReadOptions::new(Format::Json, &Options::default()), move |out: &mut [u8], at| {
                 file.read_exact_at(out, at)
@@ -72,4 +84,9 @@ impl<W: Write> Printer<W> {
         }
         self.to.flush().map_err(Error::Stdout)
     }
+}
+
+/// The state at the start of a part.
+fn header_of(format: Option<OutputFormat>) -> Option<(Vec<u8>, bool)> {
+    (format == Some(OutputFormat::Csv)).then(Default::default)
 }

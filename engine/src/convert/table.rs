@@ -5,6 +5,7 @@ use std::ops::Range;
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
 
+use super::bounds::{Bounds, Rest};
 use super::stored::{Ending, Record};
 use crate::codec::Compression;
 use crate::error::Error;
@@ -81,30 +82,53 @@ pub(super) struct Table<'t> {
     /// The columns of rows that the files do not have.
     pub(super) left_out: &'t [String],
     pub(super) of_folders: Option<Layout>,
+    /// Whether the output is added to a table, so that these columns may not mix types either.
+    pub(super) keeps_types: bool,
     /// For the note about empty text in such a column.
     pub(super) has_told: std::sync::Once,
     pub(super) compress: Option<Compression>,
     pub(super) escapes_formulas: bool,
+    pub(super) bounds: Bounds,
     pub(super) scratch: &'t dyn Scratch,
     pub(super) context: &'t Context<'t>,
 }
 
 impl Table<'_> {
-    /// Writes these rows as one file. An error about a row is an [`Error`] within the `io::Error`.
-    pub(super) fn write(&self, rows: Rows<'_>, to: &mut (dyn Write + Send)) -> io::Result<PartSummary> {
+    /// Writes these rows as one file, but for the first `skipped` of their first batch. Also returns where it has stopped, if the file
+    /// is full. An error about a row is an [`Error`] within the `io::Error`.
+    pub(super) fn write(
+        &self,
+        (rows, skipped): (Rows<'_>, usize),
+        to: &mut (dyn Write + Send),
+    ) -> io::Result<(PartSummary, Option<Rest>)> {
         let mut file = BufWriter::with_capacity(BLOCK, Summed { to, summary: PartSummary::default() });
-        let records = match self.format {
+        let (records, rest) = match self.format {
             OutputFormat::Parquet => {
                 let layout = Layout::of(&self.columns).map_err(io::Error::other)?;
                 match self.finished_file(rows, &layout) {
-                    Some(ending) => self.copy(rows, &mut file).map(|()| ending.rows),
-                    None => self.write_parquet(rows, Writer::new(layout, self.compress, &mut file)?),
+                    Some(ending) => self.copy(rows, &mut file).map(|()| (ending.rows, None)),
+                    None => self.write_parquet((rows, skipped), Writer::new(layout, self.compress, &mut file)?),
                 }
             }
             _ => self.write_text(rows, &mut file),
         }?;
         file.flush()?;
-        Ok(PartSummary { records, ..file.get_ref().summary })
+        Ok((PartSummary { records, ..file.get_ref().summary }, rest))
+    }
+
+    /// Calls `f` with each record, until it returns the number of a row within the record for which the file has no room.
+    fn fill(
+        &self,
+        rows: Rows<'_>,
+        mut f: impl FnMut(Record<'_>, &[u8]) -> io::Result<Option<usize>>,
+    ) -> io::Result<Option<Rest>> {
+        let (mut records, mut rest) = (0, None);
+        let read = each_record(rows, self.context, &mut |record, stored| {
+            rest = f(record, stored)?.map(|row| Rest { records, row });
+            records += 1;
+            rest.map_or(Ok(()), |_| Err(io::ErrorKind::FileTooLarge.into()))
+        });
+        if rest.is_some() { Ok(rest) } else { read.map(|()| None) }
     }
 
     fn unfit(&self, row: &Value<'_>, why: String) -> io::Error {
@@ -125,18 +149,29 @@ impl Table<'_> {
     }
 
     /// The values that the folder of a record stands for, unless their columns mix types.
-    fn partition_of(&self, record: &Record<'_>, layout: &Layout) -> Option<Batch> {
-        match record {
-            Record::Batch(batch) => layout.fit(&batch.select(self.left_out)?.take(&[0]).ok()?).ok(),
+    fn partition_of(&self, record: &Record<'_>, layout: &Layout) -> io::Result<Option<Batch>> {
+        let (row, values) = match record {
+            Record::Batch(batch) => {
+                let Some(first) = batch.select(self.left_out).and_then(|all| all.take(&[0]).ok()) else {
+                    return Ok(None);
+                };
+                (batch.row(0).unwrap_or(Value::Null), layout.fit(&first).map(Some).map_err(|(_, why)| why))
+            }
             Record::Row(row) => {
                 let cell = |name: &'_ String| Some((name.clone().into_bytes().into(), row.field(name)?.clone()));
-                layout.batch_of_row(&Value::Struct(self.left_out.iter().filter_map(cell).collect()))
+                let own = Value::Struct(self.left_out.iter().filter_map(cell).collect());
+                (row.clone(), layout.check(&own).map(|()| layout.batch_of_row(&own)))
             }
-            _ => None,
-        }
+            _ => return Ok(None),
+        };
+        values.or_else(|why| if self.keeps_types { Err(self.unfit(&row, why)) } else { Ok(None) })
     }
 
-    fn write_parquet(&self, rows: Rows<'_>, mut writer: Writer<impl Write + Send>) -> io::Result<u64> {
+    fn write_parquet(
+        &self,
+        (rows, mut skipped): (Rows<'_>, usize),
+        mut writer: Writer<impl Write + Send>,
+    ) -> io::Result<(u64, Option<Rest>)> {
         let (mut records, mut encoded, mut earlier) = (0, Vec::new(), None::<(Box<dyn Temporary>, u64)>);
         let add = |batch: Batch, writer: &mut Writer<_>| {
             let names =
@@ -149,12 +184,19 @@ impl Table<'_> {
             Ok::<_, io::Error>(batch.len() as u64)
         };
         let mut of_folders = self.of_folders.as_ref();
-        each_record(rows, self.context, &mut |record, stored| {
-            if let Some(row) = of_folders.take().and_then(|layout| self.partition_of(&record, layout)) {
+        let rest = self.fill(rows, |record, stored| {
+            if let Some(layout) = of_folders.take()
+                && let Some(row) = self.partition_of(&record, layout)?
+            {
                 writer.set_partition(&row)?;
             }
             match record {
                 Record::Row(mut row) => {
+                    let is_full = |writer: &Writer<_>| self.bounds.room(records, || writer.size(), stored.len()) == 0;
+                    // Rows take less once they are encoded.
+                    if is_full(&writer) && writer.write_rows().map(|()| is_full(&writer))? {
+                        return Ok(Some(0));
+                    }
                     if let Value::Struct(fields) = &mut row
                         && !self.left_out.is_empty()
                     {
@@ -166,7 +208,18 @@ impl Table<'_> {
                     writer.push(if self.left_out.is_empty() { stored } else { &encoded })?;
                     records += 1;
                 }
-                Record::Batch(batch) => records += add(batch, &mut writer)?,
+                Record::Batch(batch) if !self.bounds.are_set() => records += add(batch, &mut writer)?,
+                Record::Batch(batch) => {
+                    let (mut row, row_bytes) = (std::mem::take(&mut skipped), batch.size() / batch.len().max(1));
+                    while row < batch.len() {
+                        let taken = batch.slice(row, self.bounds.room(records, || writer.size(), row_bytes));
+                        if taken.is_empty() {
+                            return Ok(Some(row));
+                        }
+                        row += taken.len();
+                        records += add(taken, &mut writer)?;
+                    }
+                }
                 Record::File(bytes) => {
                     let new =
                         || self.scratch.temporary().map(|file| (file, 0)).map_err(|e| io::Error::other(Error::from(e)));
@@ -186,13 +239,13 @@ impl Table<'_> {
                     }
                 }
             }
-            Ok(())
+            Ok(None)
         })?;
         earlier.map_or(Ok(()), |_| Err(io::Error::other(DAMAGED)))?;
-        writer.finish().map(|_| records)
+        writer.finish().map(|_| (records, rest))
     }
 
-    fn write_text(&self, rows: Rows<'_>, file: &mut dyn Write) -> io::Result<u64> {
+    fn write_text(&self, rows: Rows<'_>, file: &mut dyn Write) -> io::Result<(u64, Option<Rest>)> {
         let (mut line, mut records, fields) = (Vec::new(), 0, &self.columns.fields);
         if self.format == OutputFormat::Csv {
             let names = Vec::from_iter(fields.all.iter().map(|(name, _)| Value::text(name)));
@@ -200,10 +253,11 @@ impl Table<'_> {
             text::csv_row(&Vec::from_iter(&names), self.escapes_formulas, &mut line).map_err(unfit)?;
             file.write_all(&line)?;
         }
-        each_record(rows, self.context, &mut |record, _| {
+        let mut bytes = line.len() as u64;
+        let rest = self.fill(rows, |record, _| {
             let row = match record {
                 Record::Row(row) => row,
-                Record::Batch(batch) if batch.is_empty() => return Ok(()),
+                Record::Batch(batch) if batch.is_empty() => return Ok(None),
                 _ => return Err(io::Error::other(DAMAGED)),
             };
             line.clear();
@@ -214,10 +268,13 @@ impl Table<'_> {
                 _ => row.json(&mut line).map(|()| line.push(b'\n')),
             };
             written.map_err(|why| self.unfit(&row, why))?;
-            records += 1;
-            file.write_all(&line)
+            if self.bounds.room(records, || bytes, line.len()) == 0 {
+                return Ok(Some(0));
+            }
+            (records, bytes) = (records + 1, bytes + line.len() as u64);
+            file.write_all(&line).map(|()| None)
         })?;
-        Ok(records)
+        Ok((records, rest))
     }
 }
 

@@ -192,7 +192,7 @@ impl<T: Item + ?Sized> Dataset<T> {
         by: &[&str],
     ) -> Result<Report, Error> {
         let partition_by = by.iter().map(ToString::to_string).collect();
-        let table = TableFlags { format: Some(format), partition_by, escape_formulas: false };
+        let table = TableFlags { format: Some(format), partition_by, ..TableFlags::default() };
         self.write_as(Output::Row(table, fields::names::<T::Owned>()), folder.as_ref())
     }
 

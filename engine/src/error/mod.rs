@@ -119,6 +119,14 @@ pub enum Error {
         .0.display()
     )]
     NotAnOutput(PathBuf),
+    /// A job cannot add its output to a table, which stays as it was.
+    #[error("cannot add to {}: {why}", table.display())]
+    Table {
+        /// The table's folder or URL.
+        table: PathBuf,
+        /// The reason, and what to do.
+        why: String,
+    },
     /// A file of the output or of scratch cannot be written.
     #[error("cannot {action} {}: {source}", path.display())]
     Write {
@@ -146,12 +154,21 @@ pub enum Error {
     Interrupted,
 }
 
+/// The advice for an output that exists.
+pub const OUTPUT_CHOICES: &str = "choose another name or pass --overwrite to replace all of it, --append to add to it, or \
+                                  --replace-partitions to replace only the partitions that the job writes";
+/// The end of the message for a partition that a job was to overwrite.
+pub const PARTITION_CHOICE: &str = "--overwrite leaves it alone; to replace a partition, write to its table with --partition-by and --replace-partitions";
+
 impl Error {
     /// The message, with flags in place of the library's settings.
     pub fn for_command_line(&self) -> String {
         let (setting, flag) = match self {
             Self::BadRecord { .. } => (SKIP, "--skip-bad-records N skips up to N"),
-            Self::OutputExists(_) => ("set `overwrite`", "pass --overwrite"),
+            Self::OutputExists(_) => ("choose another name or set `overwrite`", OUTPUT_CHOICES),
+            Self::NotAnOutput(path) if path.file_name().is_some_and(|name| name.to_string_lossy().contains('=')) => {
+                ("`overwrite` leaves it alone; remove it yourself", PARTITION_CHOICE)
+            }
             Self::NotAnOutput(_) => ("`overwrite`", "--overwrite"),
             _ => return self.to_string(),
         };

@@ -6,9 +6,10 @@ use std::borrow::Cow;
 use super::{Graph, NamedInput, Pass, Source, Step};
 use crate::row::OutputFormat;
 
-/// Names of the dataset with the rows, and of that with their columns.
+/// Name of the dataset with the rows.
 pub(crate) const ROWS: &str = "rows";
-pub(crate) const COLUMNS: &str = "columns";
+/// Name of the dataset with their columns.
+pub const COLUMNS: &str = "columns";
 
 /// A step that maps one source.
 fn step(name: String, source: &str, reduces: bool) -> Step {

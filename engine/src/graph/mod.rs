@@ -14,7 +14,7 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use serde::{Deserialize, Serialize};
 
-pub use conversion::conversion_of;
+pub use conversion::{COLUMNS, conversion_of};
 pub use join::Join;
 pub use pass::{Pass, Work, Writes};
 pub use progress::{Call, Outcome, Progress, StepReport};

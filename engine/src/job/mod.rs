@@ -123,6 +123,9 @@ pub trait Job: Send + Sync {
         false
     }
 
+    /// Makes [`Job::run`] and [`Job::steps`] write the columns of a table, to which the output is added.
+    fn keep_schema(&mut self, _: &crate::output::table::Schema) {}
+
     /// Maximum number of attempts per task, if the job sets it.
     fn attempts(&self) -> Option<u32> {
         None

@@ -1,5 +1,6 @@
 //! The output of reducers ([`Output`]), and the selection of the records with the highest scores. `part` assembles
-//! parts from it, and [`commit`] publishes them together with the [`side_files`] of user code.
+//! parts from it, and [`commit`] publishes them together with the [`side_files`] of user code. A [`table`] is an
+//! output that later jobs add to.
 
 #![warn(missing_docs)]
 
@@ -9,6 +10,7 @@ pub(crate) mod part;
 pub(crate) mod pieces;
 pub(crate) mod rows;
 pub mod side_files;
+pub mod table;
 pub(crate) mod write_behind;
 
 use std::ptr::copy_nonoverlapping;

@@ -182,9 +182,11 @@ impl Passes<'_> {
     fn parts(&self, datasets: &[String]) -> Result<Vec<Input>, Error> {
         let mut parts = Vec::new();
         for name in datasets {
-            parts.extend(
-                self.held.get(name).cloned().map_or_else(|| input::list(&[self.folder.join(name).into()]), Ok)?,
-            );
+            match self.held.get(name).cloned().map_or_else(|| input::list(&[self.folder.join(name).into()]), Ok) {
+                // Its pass has read an input without new files.
+                Err(input::Error::EmptyFolder { .. }) => {}
+                listed => parts.extend(listed?),
+            }
         }
         compact::sort_by(&mut parts, |a, b| a.path.as_os_str().cmp(b.path.as_os_str()));
         Ok(parts)

@@ -24,7 +24,7 @@ use std::sync::Arc;
 pub use excerpt::Ranges;
 pub use map::{BadRecords, MapOutput, MapTask};
 pub use plan::{Object, Range, TaskPlan};
-pub use reduce::{PartOutput, ReduceTask, Segment, SegmentBytes};
+pub use reduce::{PartOutput, ReduceTask, Segment, SegmentBytes, empty_part};
 pub use segment_file::SegmentEntry;
 
 pub(crate) use input::TaskInput;

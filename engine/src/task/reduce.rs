@@ -147,6 +147,14 @@ pub(crate) fn write_part(
     })
 }
 
+/// The part of a task whose job has no inputs, because none is new. No code of the job runs for it.
+///
+/// # Errors
+/// Fails if scratch cannot be written.
+pub fn empty_part(to: (u32, &str), scratch: &Arc<dyn Scratch>, options: &Options) -> Result<PartOutput, Error> {
+    write_part(to, scratch, options, |_| Ok(Report { parts: vec![PartSummary::default()], ..Report::default() }))
+}
+
 /// Keeps the bad records of a map task that has written a part, and returns its report.
 pub(crate) fn keep_bad_records(Finished { report, bad }: Finished, files: &dyn SideFiles) -> Result<Report, Error> {
     if !bad.is_empty() {

@@ -36,15 +36,12 @@ pub(super) fn job(spec: &MapReduceJobSpec) -> JobSpec {
         priority: spec.priority.unwrap_or_default(),
         max_attempts: small(spec.max_attempts),
         phase: phase.into(),
-        then: None,
         labels: spec.labels.clone().into_iter().collect(),
         no_backups: spec.no_backups,
         requires: spec.requires.clone(),
         encoding: spec.encoding.clone().unwrap_or_default(),
         input_names: spec.input_names.clone(),
-        keep_steps: String::new(),
-        checkpoint: String::new(),
-        max_running_tasks: 0,
+        ..Default::default()
     }
 }
 
@@ -99,6 +96,9 @@ mod tests {
             keep_steps: String::new(),
             checkpoint: String::new(),
             max_running_tasks: 0,
+            append: false,
+            replace_partitions: false,
+            only_new: Vec::new(),
         };
         assert_eq!(translated, wanted);
     }

@@ -2730,6 +2730,17 @@ pub struct JobSpec {
     /// Most attempts that run at a time. 0: no limit.
     #[prost(uint32, tag = "21")]
     pub max_running_tasks: u32,
+    /// Add the result to the output of earlier jobs, in one commit. The output is created if it is missing. The result must
+    /// have its format, its partition columns and the types of its columns; new columns are allowed.
+    #[prost(bool, tag = "22")]
+    pub append: bool,
+    /// Like `append`, but the partitions that the job writes replace those of the output.
+    #[prost(bool, tag = "23")]
+    pub replace_partitions: bool,
+    /// With `append`: the names of the inputs of which the job reads only the objects that its output has not had yet. "\*"
+    /// stands for all inputs. The commit records these objects. If there are none, the output stays as it is.
+    #[prost(string, repeated, tag = "24")]
+    pub only_new: ::prost::alloc::vec::Vec<::prost::alloc::string::String>,
 }
 /// An app with its flags.
 #[derive(Clone, PartialEq, ::prost::Message)]

@@ -15,7 +15,9 @@ from gristmill._task.tracebacks import is_ours
 
 F = TypeVar("F", bound=Callable[..., Any])
 # Flags that messages of the program name, and that are arguments here.
-FLAGS = re.compile(r"--(overwrite|network|skip-bad-records|memory|temp-dir|encoding|columns)\b( [A-Z]+\b)?")
+FLAGS = re.compile(
+    r"--(overwrite|append|replace-partitions|partition-by|network|skip-bad-records|memory|temp-dir|encoding|columns)\b( [A-Z]+\b)?"
+)
 CSV_OPTION = re.compile(r"(?:--input-format )?\bcsv,(quote=none|escape=backslash)")
 AS_OPTION = r'options="\1" (for run: input_format="csv,\1")'
 FRAME = re.compile(r'^  File "(.*)", line (\d+), in .*$(?!\n    )', re.MULTILINE)
@@ -103,7 +105,7 @@ class AccessError(JobError, PermissionError):
 
 
 class OutputExistsError(JobError, FileExistsError):
-    """The output exists. With `overwrite=True`, a writer replaces the output of an earlier job.
+    """The output exists. `WriteOptions` has the ways to replace the output of an earlier job, or to add to it.
 
     Examples:
         >>> gm.from_list([1]).write_text("examples")
@@ -174,7 +176,7 @@ def failure(told: Mapping[str, Any]) -> BaseException:
 
 
 def as_argument(flag: re.Match[str]) -> str:
-    return flag[1].replace("-", "_") + ("=True" if flag[1] in ("overwrite", "network") else "=...")
+    return flag[1].replace("-", "_") + ("=True" if flag[1] in ("overwrite", "append", "replace-partitions", "network") else "=...")
 
 
 def raise_as_elsewhere(error: BaseException, at: object = None, file: str | None = None) -> None:

@@ -747,12 +747,11 @@ def files(kind: str, paths: Paths, format_: str | None, **settings: Any) -> Data
     )
 
 
-def skipped_in(folders: Sequence[tuple[str, object]]) -> Dataset[dict[str, Any]]:
-    if not folders:
+def skipped_in(lists: Sequence[tuple[str, object]]) -> Dataset[dict[str, Any]]:
+    if not lists:
         with LOCK:
             return Dataset(Flow(of_values([], 1), (VALUES,)))
-    lists = Files("json", [f"{folder.rstrip('/')}/{skipped.LIST}" for folder, _ in folders], os.getcwd(), "json", owner=folders)
-    return Dataset(Flow(lists, (skipped.Skipped(),)))
+    return Dataset(Flow(Files("json", [path for path, _ in lists], os.getcwd(), "json", owner=lists), (skipped.Skipped(),)))
 
 
 def dataset(given: Any) -> Dataset[Any]:

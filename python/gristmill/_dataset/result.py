@@ -28,7 +28,7 @@ class Result:
     """
 
     output: Dataset[Any]
-    """Reads the job's output."""
+    """Reads the job's output. If the job has added to a table, that is the whole table."""
     counters: Mapping[str, int]
     """The sums of `counter`, by "GROUP:NAME"."""
     bad_records: int
@@ -93,7 +93,7 @@ def result_of(job: str) -> Result:
     (profile := Profile())._add({**report, "times": progress.times})
     flags = dict(flag.partition("=")[::2] for flag in report["arguments"])
     output = written(report["output"], flags.get("--output-format"), "--partition-by" in flags or "--split-by-key" in flags)
-    skipped = [(report["output"], None)] if report["bad_records"] else []
+    skipped = [(f"{report['output']}/{report['bad_list']}", None)] if report["bad_records"] else []
     return Result(output, report["counters"], report["bad_records"], profile, skipped, report["job"])
 
 

@@ -77,7 +77,7 @@ def open_files(paths: Paths) -> Dataset[BinaryIO]:
 
 
 def read_skipped(output: Path) -> Dataset[dict[str, Any]]:
-    """What `Result.skipped` has, from the folder that a job has written.
+    """What `Result.skipped` has, from the folder that a job has written. Of a table, it has the records of all its jobs.
 
     Args:
         output: The folder. It must be your own, because its records are unpickled.
@@ -87,7 +87,7 @@ def read_skipped(output: Path) -> Dataset[dict[str, Any]]:
         >>> [one["record"] for one in gm.read_skipped("numbers")]
         ['two']
     """
-    return skipped_in([(listed(output)[0], None)])
+    return skipped_in([(f"{listed(output)[0].rstrip('/')}/_bad/", None)])
 
 
 def read_json(paths: Paths, columns: Sequence[str] | None = None, *, encoding: str | None = None) -> Dataset[Any]:

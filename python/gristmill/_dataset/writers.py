@@ -14,6 +14,7 @@ from gristmill._dataset.arguments import Names, Tabular, at_least, column_names,
 from gristmill._dataset.base import Base, T
 from gristmill._dataset.options import Options, function_of
 from gristmill._dataset.result import Detached, Result, written
+from gristmill._dataset.write_options import WriteOptions, flags_of, sources_read_once
 from gristmill._operators import batches, each, ends
 from gristmill._operators.chains import Call
 from gristmill._plan import steps
@@ -34,10 +35,13 @@ class Writers(Base[T]):
         columns: Sequence[str] | None,
         parts: int | None,
         partition_by: Names,
-        schema: Any = None,
+        schema: Any,
+        options: WriteOptions,
         **flags: object,
     ) -> Result:
         names, action, folder = column_names(columns), self._action(), listed(path)[0]
+        flags.update(flags_of(options, format_, bool(partition_by)))
+        action.only_new = sources_read_once(self._flow, options.get("only_new", False))
         by, flow = column_names([partition_by] if isinstance(partition_by, str) else partition_by), self._flow
         keeps_rows = format_ != "parquet" or schema is not None
         # Sort by the partition columns first. Otherwise every task would write a file into every folder.
@@ -66,8 +70,8 @@ class Writers(Base[T]):
         *,
         parts: int | None = None,
         partition_by: str | None = None,
-        overwrite: bool = False,
         compress: Codec | None = None,
+        **options: Unpack[WriteOptions],
     ) -> Result:
         r"""Writes a line for each record to a new folder: for a pair its key, a tab and its value.
 
@@ -75,8 +79,8 @@ class Writers(Base[T]):
             path: As for `write_parquet`.
             parts: The number of files. By default each task writes one.
             partition_by: A name. The records must then be pairs, and the values of each key go to a folder `NAME=key`.
-            overwrite: Whether to replace the output of an earlier job.
             compress: The codec of the files.
+            **options: See `WriteOptions`, for an output that exists and for the size of files.
 
         Examples:
             >>> gm.from_list([("ann", 5), ("bo", 2)]).write_text("amounts").output.collect()
@@ -84,7 +88,7 @@ class Writers(Base[T]):
         """
         if not isinstance(partition_by, (str, type(None))):
             raise TypeError(f"partition_by of write_text must be one name for the keys of pairs, not {partition_by!r}")
-        return self._write(path, None, None, parts, partition_by, overwrite=overwrite, compress=compress)
+        return self._write(path, None, None, parts, partition_by, None, options, compress=compress)
 
     @without_our_frames
     def write_json(
@@ -95,8 +99,8 @@ class Writers(Base[T]):
         schema: Any = None,
         parts: int | None = None,
         partition_by: Names = None,
-        overwrite: bool = False,
         compress: Codec | None = None,
+        **options: Unpack[WriteOptions],
     ) -> Result:
         """Writes a line of JSON for each record to a new folder.
 
@@ -106,14 +110,14 @@ class Writers(Base[T]):
             schema: As for `write_parquet`.
             parts: The number of files. By default each task writes one.
             partition_by: As for `write_parquet`.
-            overwrite: Whether to replace the output of an earlier job.
             compress: The codec of the files.
+            **options: See `WriteOptions`, for an output that exists and for the size of files.
 
         Examples:
             >>> gm.from_list([("ann", 5)]).write_json("amounts", ["user", "amount"], compress="gzip").output.collect()
             [{'user': 'ann', 'amount': 5}]
         """
-        return self._write(path, "jsonl", columns, parts, partition_by, schema, overwrite=overwrite, compress=compress)
+        return self._write(path, "jsonl", columns, parts, partition_by, schema, options, compress=compress)
 
     @without_our_frames
     def write_csv(
@@ -124,9 +128,9 @@ class Writers(Base[T]):
         schema: Any = None,
         parts: int | None = None,
         partition_by: Names = None,
-        overwrite: bool = False,
         compress: Codec | None = None,
         escape_formulas: bool = False,
+        **options: Unpack[WriteOptions],
     ) -> Result:
         """Writes a row of CSV for each record to a new folder. Each file has a header.
 
@@ -136,9 +140,9 @@ class Writers(Base[T]):
             schema: As for `write_parquet`.
             parts: The number of files. By default each task writes one.
             partition_by: As for `write_parquet`.
-            overwrite: Whether to replace the output of an earlier job.
             compress: The codec of the files.
             escape_formulas: Whether to put ' before text that a spreadsheet would take for a formula.
+            **options: See `WriteOptions`, for an output that exists and for the size of files.
 
         Examples:
             >>> result = gm.from_list([("ann", 5), ("bo", 2)]).write_csv("amounts", ["user", "amount"], parts=1)
@@ -147,8 +151,7 @@ class Writers(Base[T]):
             ann,5
             bo,2
         """
-        flags = {"overwrite": overwrite, "compress": compress, "escape_formulas": escape_formulas}
-        return self._write(path, "csv", columns, parts, partition_by, schema, **flags)
+        return self._write(path, "csv", columns, parts, partition_by, schema, options, compress=compress, escape_formulas=escape_formulas)
 
     @without_our_frames
     def write_parquet(
@@ -159,8 +162,8 @@ class Writers(Base[T]):
         schema: Any = None,
         parts: int | None = None,
         partition_by: Names = None,
-        overwrite: bool = False,
         compress: Codec | None = None,
+        **options: Unpack[WriteOptions],
     ) -> Result:
         """Writes a row of Parquet for each record to a new folder. The folder appears when it is complete.
 
@@ -171,8 +174,8 @@ class Writers(Base[T]):
             schema: A schema of pyarrow, which chooses the columns and their types. By default the values decide.
             parts: The number of files, or the most in each folder of `partition_by`. By default each task writes one.
             partition_by: Columns whose values become folders, as in `year=2026`.
-            overwrite: Whether to replace the output of an earlier job.
             compress: "zstd" or "gzip" in place of Snappy.
+            **options: See `WriteOptions`, for an output that exists and for the size of files.
 
         Examples:
             >>> sales = gm.from_list([{"item": "rye", "year": 2025}, {"item": "oats", "year": 2026}])
@@ -180,7 +183,7 @@ class Writers(Base[T]):
             >>> gm.read_parquet("sales/year=2026").collect()
             [{'item': 'oats', 'year': 2026}]
         """
-        return self._write(path, "parquet", columns, parts, partition_by, schema, overwrite=overwrite, compress=compress)
+        return self._write(path, "parquet", columns, parts, partition_by, schema, options, compress=compress)
 
     @without_our_frames
     def write_to(self, sink: Sink, *, size: int = 8192, format: Tabular | Literal["list"] = "list", schema: Any = None) -> Any:

@@ -12,7 +12,6 @@ from gristmill._calls.attempts import BY_FUNCTION
 from gristmill._operators.base import Each
 from gristmill._task.writer import Records
 
-LIST = "_bad/records.jsonl"
 # What the list names as the input of a record that does not come from a file.
 NO_FILE = "the result of a step"
 

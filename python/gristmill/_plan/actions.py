@@ -61,6 +61,8 @@ class Action:
     job: str | None = None
     # Whether its last job delivers its records while it runs, if the place allows that.
     streams: bool = False
+    # The sources of which its last job reads only the files that its table has not had.
+    only_new: list[Files] = field(default_factory=list)
 
     def counters(self) -> dict[str, int]:
         return sums_of(self.reports.values())
@@ -69,8 +71,8 @@ class Action:
         return sum(report["bad_records"] for report in self.reports.values())
 
     def skipped(self) -> list[tuple[str, object]]:
-        """The folders with lists of bad records, each with the object that keeps it from being deleted."""
-        return [report["folder"] for report in self.reports.values() if report["bad_records"]]
+        """The files that list bad records, each with the object that keeps it from being deleted."""
+        return [report["list"] for report in self.reports.values() if report["bad_records"]]
 
     def run(self, last: Flow, sink: tuple[Operator, ...], output: list[str] | None = None, take: int | None = None) -> Stored:
         """Passes the records of a flow through `sink`, which gives pairs: to the flags of an `output`, or else into the result."""
@@ -138,7 +140,7 @@ class Action:
                     paths = [source.on(cluster) + "/"]
                     met.update(source.classes)
                     self.reports.update(source.reports)
-                arguments = [*arguments, *(f"--input={name}={path}" for path in paths)]
+                arguments = [*arguments, *(f"--input={name}={path}" for path in paths), *flags(only_new=source in self.only_new and name)]
             detaches = bool(output) and self.place._detaches
             if cluster and detaches:
                 cluster.keep([source for source in planner.inputs.values() if isinstance(source, Stored)])
@@ -172,8 +174,9 @@ class Action:
         self.untold.append(report)
         if report["counters"] or report["bad_records"]:
             written = next(word for word in arguments if word.startswith("--output="))[len("--output=") :]
-            kept = (written if cluster or "://" in written else os.path.abspath(written), stored) if report["bad_records"] else None
-            report = {"counters": report["counters"], "bad_records": report["bad_records"], "folder": kept}
+            written = (written if cluster or "://" in written else os.path.abspath(written)).rstrip("/")
+            kept = (f"{written}/{report['bad_list']}", stored) if report["bad_records"] else None
+            report = {"counters": report["counters"], "bad_records": report["bad_records"], "list": kept}
             self.reports[id(report)] = report
         if folder:
             stored.add(cluster, folder)

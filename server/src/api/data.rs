@@ -18,6 +18,7 @@ use gristmill_cluster::node;
 use gristmill_cluster::node::master::{ApiError, Code, MasterNode};
 use gristmill_cluster::store::{Error, Kind, Meta, Name, Pattern, READ, Store as _, list_all, read};
 use gristmill_engine::output::commit::{Manifest, SUCCESS};
+use gristmill_engine::output::table::MAX_MANIFEST;
 use gristmill_engine::scratch::{Mapping, map_file};
 use gristmill_proto::v1 as api;
 use gristmill_proto::v1::data_server::DataServer;
@@ -50,8 +51,6 @@ const LEFT_OUT: usize = 100;
 const DELETIONS: usize = 16;
 /// How long the total size of a user's files is cached, for quota checks.
 const COUNTED: Duration = Duration::from_secs(30);
-/// Maximum size of a manifest, in bytes. A manifest of 10,000 parts takes about 2 MiB.
-const MANIFEST: usize = 64 << 20;
 /// Prefix of the cluster's own files.
 const OURS: &str = ".gristmill";
 
@@ -464,8 +463,11 @@ pub(crate) async fn result(
         Err(e) if e.kind == Kind::NotFound => return Err(gone("has been removed")),
         manifest => manifest.map_err(status)?,
     };
-    if manifest.job.as_ref() != Some(&job.id) {
-        return Err(gone("has been replaced by another output"));
+    // The result of a job that adds to a table is that table, as it is now.
+    if manifest.job.as_ref() != Some(&job.id)
+        && !job.spec.as_ref().is_some_and(gristmill_cluster::control::spec::appends)
+    {
+        return Err(gone("has been replaced by another output, or added to"));
     }
     let parts = match part {
         None => &manifest.parts[..],
@@ -493,7 +495,7 @@ async fn manifest(store: &Shared, output: &Name) -> Result<Manifest, Error> {
         let mut all = Vec::new();
         let whole = read(store, &name, |bytes| {
             all.extend_from_slice(bytes);
-            match all.len() > MANIFEST {
+            match all.len() as u64 > MAX_MANIFEST {
                 true => Err(Error::new(Kind::Corrupt, format!("{name} is too large for a job's manifest"))),
                 false => Ok(()),
             }

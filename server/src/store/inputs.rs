@@ -57,10 +57,11 @@ pub fn list_without(
 ) -> Result<Vec<Input>, input::Error> {
     let found = runtime.block_on(unless_stopped(readers.stop, find_all(urls, hidden)));
     let (objects, heads) = found.unwrap_or_else(|| Err(failed(&urls.join(", "), stopped())))?;
-    let listed: Vec<_> = objects.iter().map(|object| (object.url.clone(), object.meta.len)).collect();
+    let listed: Vec<_> = objects.iter().map(|object| (object.url.clone(), object.meta.clone())).collect();
     let all = ReadAhead::new(Listed(objects, readers), readers, runtime.clone());
-    let inputs = listed.into_iter().zip(heads).enumerate().map(|(number, ((url, len), head))| {
-        let bytes = Content { all: all.clone(), number, head, is_picked: len >= EXAMINED && url.ends_with(".parquet") };
+    let inputs = listed.into_iter().zip(heads).enumerate().map(|(number, ((url, Meta { len, version, .. }), head))| {
+        let is_picked = len >= EXAMINED && url.ends_with(".parquet");
+        let bytes = Content { all: all.clone(), number, head, is_picked, version: version.0 };
         Input::remote(url, len, Arc::new(bytes))
     });
     Ok(inputs.collect())
@@ -186,9 +187,14 @@ struct Content {
     head: Bytes,
     /// Whether a job may need only a few of its bytes, so that none are downloaded beyond those that it peeks at.
     is_picked: bool,
+    version: String,
 }
 
 impl ReadRemote for Content {
+    fn version(&self) -> Option<String> {
+        Some(self.version.clone())
+    }
+
     fn read_at(&self, buf: &mut [u8], offset: u64) -> io::Result<usize> {
         self.all.read_at(self.number, buf, offset)
     }

@@ -13,6 +13,7 @@ use gristmill_engine::error;
 use gristmill_engine::mem::digest::Digest;
 use gristmill_engine::output::PartSummary;
 use gristmill_engine::output::commit::{Manifest, PartEntry, SUCCESS, part_name};
+use gristmill_engine::output::table::{Append, Table};
 use gristmill_engine::scratch::{Folder, Mapping, Scratch as _, TempFolder, map_file};
 use gristmill_raft::tokio::TokioRuntime;
 use tokio::runtime::Handle;
@@ -54,6 +55,18 @@ impl Output {
         let store = runtime.block_on(Shared::open(&location)).map_err(|e| unwritable(url, e))?;
         Self::begin_in(store, (url, name), overwrite, scratch, runtime)
     }
+
+    /// Reads the table that a job is going to add to; `None` if there is none yet.
+    ///
+    /// # Errors
+    /// The URL names something else, or the bucket cannot be read.
+    pub fn table(url: &str, runtime: &Handle) -> Result<Option<Table>, error::Error> {
+        let (location, name) = placed(url).map_err(|e| error::Error::Usage(format!("output {url}: {e}")))?;
+        let store = runtime.block_on(Shared::open(&location)).map_err(|e| unwritable(url, e))?;
+        runtime
+            .block_on(patiently::<TokioRuntime, _, _>(|| publish::table(&store, &name)))
+            .map_err(|e| not_added(url, e))
+    }
 }
 
 /// Splits the URL of an output into the location of the folder above it, where the job keeps its objects, and its name.
@@ -70,6 +83,10 @@ fn placed(url: &str) -> Result<(Location, Name), Error> {
 
 fn unwritable(url: &str, e: Error) -> error::Error {
     error::Error::Write { action: "write to", path: url.into(), source: io_error(e) }
+}
+
+fn not_added(url: &str, e: Error) -> error::Error {
+    if e.kind == Kind::Changed { error::Error::Table { table: url.into(), why: e.text } } else { unwritable(url, e) }
 }
 
 impl<S: Store> Output<S> {
@@ -124,8 +141,7 @@ impl<S: Store> Output<S> {
     /// The output was created meanwhile, or the bucket cannot be written.
     pub fn publish(&self, stop: &AtomicBool) -> Result<(), error::Error> {
         let failed = |e| unwritable(&self.url, e);
-        let uploaded = self.runtime.block_on(unless_stopped(stop, self.upload()));
-        let decision = uploaded.unwrap_or_else(|| Err(stopped())).map_err(failed)?;
+        let decision = self.decision(stop)?;
         let calls = AtomicUsize::new(0);
         let publish = || async {
             let call = calls.fetch_add(1, Ordering::Relaxed).to_string();
@@ -136,6 +152,29 @@ impl<S: Store> Output<S> {
             // The parts are not deleted here: `_SUCCESS` may have arrived, and another job may own parts of these names.
             kind => failed(Error::new(kind, format!("{e}; run the job again with --overwrite"))),
         })
+    }
+
+    /// Like [`Output::publish`], but adds the output to its table, which knows it by the unique id `job`. The output must have begun
+    /// with `overwrite`.
+    ///
+    /// # Errors
+    /// The table refuses the output, or the bucket cannot be written.
+    pub fn append(&self, append: &Append, job: &str, stop: &AtomicBool) -> Result<(), error::Error> {
+        let mut decision = self.decision(stop)?;
+        decision.manifest.job = Some(job.into());
+        let add = || publish::append(&*self.store, &decision, append, |_| {});
+        self.runtime.block_on(persistently(stop, add)).map_err(|e| match e.kind {
+            Kind::Changed => not_added(&self.url, e),
+            kind => {
+                let text = format!("{e}; the job's rows were added only if {SUCCESS} lists the job {job}");
+                unwritable(&self.url, Error::new(kind, text))
+            }
+        })
+    }
+
+    fn decision(&self, stop: &AtomicBool) -> Result<Decision, error::Error> {
+        let uploaded = self.runtime.block_on(unless_stopped(stop, self.upload()));
+        uploaded.unwrap_or_else(|| Err(stopped())).map_err(|e| unwritable(&self.url, e))
     }
 
     /// Uploads all parts as temporary objects. Returns what `publish` needs to make them visible.

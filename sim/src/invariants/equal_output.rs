@@ -16,7 +16,8 @@ const BAD_RECORDS: &str = "_bad/records.jsonl";
 pub(super) fn check(run: &FinishedRun<'_>) -> Vec<Violation> {
     let ledger = run.users.ledger();
     let mut found = Vec::new();
-    for (id, job) in ledger.jobs.iter().filter(|(_, job)| job.state == JobState::Completed) {
+    let creating = ledger.jobs.iter().filter(|(_, job)| job.submission.growth().is_none());
+    for (id, job) in creating.filter(|(_, job)| job.state == JobState::Completed) {
         let output = objects(run.store(), &format!("{}/", job.submission.output));
         let manifest =
             output.get(&format!("{}/{SUCCESS}", job.submission.output)).map(|bytes| serde_json::from_slice(bytes));

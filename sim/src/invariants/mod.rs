@@ -44,7 +44,7 @@ use crate::observation::Observation;
 use crate::runtime::{Ended, now};
 use crate::store::Change;
 use crate::timeline::Timeline;
-use crate::workload::Users;
+use crate::workload::{Users, tables};
 
 /// A broken invariant.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
@@ -62,7 +62,7 @@ pub(crate) struct FinishedRun<'s> {
 }
 
 impl FinishedRun<'_> {
-    fn store(&self) -> &Memory {
+    pub(crate) fn store(&self) -> &Memory {
         self.cluster.store.memory()
     }
 }
@@ -78,6 +78,7 @@ pub(crate) struct Watches {
     cheap_drain: cheap_drain::Watch,
     kept: kept::Watch,
     calls: calls::Watch,
+    tables: tables::Watch,
     attempts: Attempts,
     timeline: Timeline,
     pub(crate) assignments: Assignments,
@@ -117,7 +118,7 @@ impl Watches {
         self.calls.changed(change, store);
         let found =
             self.whole_output.changed(change, store).into_iter().chain(self.commit_stays.changed(change, store));
-        self.found.extend(found.chain(self.kept.changed(change)));
+        self.found.extend(found.chain(self.kept.changed(change)).chain(self.tables.changed(change, store)));
     }
 
     /// Checks the current state of all masters.
@@ -149,6 +150,7 @@ pub(crate) fn check(run: &FinishedRun<'_>, ended: &Ended) -> Vec<Violation> {
     found.extend(no_loss::check(run));
     found.extend(equal_output::check(run));
     found.extend(commit_stays::check(run));
+    found.extend(tables::check(run));
     found.extend(one_epoch::check(run));
     found.extend(forward_only::check(run));
     found.extend(linear_reads::check(run));
@@ -175,7 +177,7 @@ pub(crate) fn number_of(job: &str) -> Option<u64> {
 }
 
 /// All objects whose names start with `prefix`, with their content.
-fn objects(store: &Memory, prefix: &str) -> BTreeMap<String, Vec<u8>> {
+pub(crate) fn objects(store: &Memory, prefix: &str) -> BTreeMap<String, Vec<u8>> {
     let names = list_all(store, prefix).now_or_never().and_then(Result::ok).unwrap_or_default();
     let bytes = |name: &Name, len| store.get(name, 0..len).now_or_never().and_then(Result::ok).unwrap_or_default();
     names.into_iter().map(|(name, meta)| (name.as_str().to_string(), bytes(&name, meta.len))).collect()

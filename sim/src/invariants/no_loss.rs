@@ -7,7 +7,7 @@ use gristmill_proto::v1::{JobState, JobStatus};
 
 use super::{FinishedRun, Violation, number_of, violation};
 use crate::harness::Expected;
-use crate::workload::{AcceptedJob, Ledger};
+use crate::workload::{AcceptedJob, Growth, Ledger, OVERTAKEN};
 
 /// Error text of a job whose output name was taken.
 pub(super) const UNPUBLISHED: &str = "the output cannot be published";
@@ -35,6 +35,7 @@ pub(super) fn check(run: &FinishedRun<'_>) -> Vec<Violation> {
             run.users.inputs.have_changed(submission).then_some(CHANGED),
             ledger.is_old.then_some(NEEDS_UPGRADE),
             (submission.build == "old").then_some(UNSERVED),
+            (submission.growth() == Some(Growth::OnlyNew)).then_some(OVERTAKEN),
             expected[0].excuse,
         ];
         let excused = expected.iter().any(must_fail) || excuses.iter().flatten().any(|text| job.error.contains(text));

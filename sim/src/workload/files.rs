@@ -62,7 +62,7 @@ impl Users {
             // No sweep knows the prefix of a removed user.
             return self.cluster.causes.any(&[Cause::Clock, Cause::Removal]);
         }
-        name.split('/').any(|folder| ["in", "out", "kept", "saved"].contains(&folder))
+        name.split('/').any(|folder| ["in", "out", "kept", "saved", "tables"].contains(&folder))
             || self.files().iter().any(|file| file.0 == name)
     }
 

@@ -22,7 +22,7 @@ const MAX_WAITS: u64 = 100;
 
 impl User {
     /// Sends the same submission until its outcome is known. Returns the job's id if it was accepted.
-    async fn submit(
+    pub(super) async fn submit(
         &mut self,
         key: &str,
         submission: &Submission,
@@ -292,7 +292,11 @@ impl User {
     }
 
     /// Waits for the end of a job and of its follow-up jobs. Returns the final state of the last one.
-    async fn follow(&mut self, mut job: String, mut submission: Submission) -> (JobState, String, Submission) {
+    pub(super) async fn follow(
+        &mut self,
+        mut job: String,
+        mut submission: Submission,
+    ) -> (JobState, String, Submission) {
         loop {
             // The passes of a job with steps take about ten times as long.
             let polls = if submission.has_steps { 60 } else { 6 };

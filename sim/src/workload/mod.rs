@@ -14,6 +14,7 @@ mod files;
 mod guests;
 mod inputs;
 mod jobs;
+mod nights;
 mod nonsense;
 mod obstacle;
 mod probes;
@@ -43,6 +44,7 @@ use session::Pass;
 use submission::Offers;
 
 pub(crate) use access::{AcceptedAccess, Credential, Revocation, Revoked};
+pub(crate) use nights::{Growth, OVERTAKEN, tables};
 pub(crate) use refusal::Refusal;
 pub(crate) use submission::{Phases, Submission, Workload};
 
@@ -184,7 +186,7 @@ impl Users {
             ));
         }
         for user in 0..users {
-            let users = self.clone();
+            let (users, adds_to_tables) = (self.clone(), user == 0);
             drop(spawn_on(OUTSIDE, async move {
                 let random = stream(users.seed, Stream::Workload, 1 + u64::from(user));
                 let mut user = User::new(&users, user_name(user), random);
@@ -194,7 +196,13 @@ impl Users {
                         user.pause(u64::from(2 * time) / (u64::from(jobs) + 1)).await;
                         user.pause(1500).await;
                     }
+                    if adds_to_tables {
+                        user.night(n).await;
+                    }
                     user.job(n).await;
+                }
+                if adds_to_tables {
+                    user.night(jobs).await;
                 }
                 users.ledger().busy -= 1;
             }));

@@ -10,6 +10,7 @@ use gristmill_proto::v1 as api;
 use rand_pcg::Pcg64Mcg;
 use sha2::{Digest as _, Sha256};
 
+use super::Growth;
 use crate::apps::calls;
 use crate::cluster::LARGE;
 use crate::harness::Test;
@@ -282,6 +283,7 @@ impl Submission {
             steps: self.test.steps().ok().flatten().map(|graph| graph.to_string()).unwrap_or_default(),
             ..Default::default()
         });
+        let growth = self.growth();
         let spelled = |folder: String| [self.root, folder.trim_end_matches('/'), self.spelling].concat();
         api::JobSpec {
             app: Some(api::App {
@@ -302,6 +304,9 @@ impl Submission {
             reducers: self.reducers,
             map_task_bytes: self.task_bytes,
             overwrite: self.overwrite,
+            append: matches!(growth, Some(Growth::Append | Growth::OnlyNew)),
+            replace_partitions: growth == Some(Growth::ReplacePartitions),
+            only_new: (growth == Some(Growth::OnlyNew)).then(|| "*".into()).into_iter().collect(),
             priority: self.priority,
             skip_bad_records: self.skip,
             format: self.test.format.into(),
@@ -316,6 +321,11 @@ impl Submission {
             encoding: self.test.encoding.into(),
             checkpoint: self.checkpoint.clone().unwrap_or_default(),
         }
+    }
+
+    /// How it adds to its output, if that is a table.
+    pub(crate) fn growth(&self) -> Option<Growth> {
+        Growth::of(&self.output)
     }
 
     pub(crate) fn has_passes(&self) -> bool {

@@ -29,7 +29,7 @@ pub(crate) fn command(program: &str) -> Command {
         .about("Print the parts of an output, in order and decompressed")
         .long_about(
             "Print the parts of an output, in order and decompressed\n\n\
-             Parts of CSV are printed with one header, and parts of Parquet as JSON Lines. Checks every part against its length and checksum in _SUCCESS. If they differ, cat fails at the end of \
+             Parts of CSV are printed with one header, or another where a table has gained columns, and parts of Parquet as JSON Lines. Checks every part against its length and checksum in _SUCCESS. If they differ, cat fails at the end of \
              that part: do not trust what it has printed.",
         )
         .arg(folder.value_hint(ValueHint::DirPath).help("Folder or bucket of the output, as given to run -o"))

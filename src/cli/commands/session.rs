@@ -173,6 +173,6 @@ fn run(
         report.heaviest.iter().map(|key| json!({"key": String::from_utf8_lossy(&key.key), "values": key.values}));
     Ok(json!({
         "counters": report.counters, "bad_records": report.bad_records, "notes": notes, "steps": report.steps,
-        "heaviest": Vec::from_iter(heaviest),
+        "heaviest": Vec::from_iter(heaviest), "bad_list": job.bad_records(),
     }))
 }

@@ -2,7 +2,7 @@
 //! stable interface.
 
 use std::collections::BTreeMap;
-use std::path::Path;
+use std::path::{Path, PathBuf};
 use std::time::Duration;
 
 use gristmill_engine::job::Report;
@@ -29,6 +29,8 @@ pub(crate) struct Summary<'r> {
     pub(crate) app: &'r str,
     pub(crate) folder: Option<&'r Path>,
     pub(crate) report: &'r Report,
+    /// The file in the folder that lists the bad records.
+    pub(crate) bad_records: String,
     pub(crate) compressed_inputs: usize,
     pub(crate) phases: Vec<(&'static str, f64)>,
     pub(crate) time: Duration,
@@ -100,7 +102,12 @@ impl Summary<'_> {
     pub(crate) fn lines(&self) -> impl Iterator<Item = String> {
         let summary = self.folder.map(|path| summary(self.report, path, self.time));
         let steps = self.folder.into_iter().flat_map(|_| step_lines(&self.report.steps));
-        self.notes.iter().cloned().chain(steps).chain(summary).chain(remarks(self.report, self.folder))
+        self.notes
+            .iter()
+            .cloned()
+            .chain(steps)
+            .chain(summary)
+            .chain(remarks(self.report, self.folder.map(|folder| folder.join(&self.bad_records))))
     }
 }
 
@@ -137,13 +144,13 @@ fn summary(report: &Report, folder: &Path, time: Duration) -> String {
     line
 }
 
-/// Further lines for people: bad records and counters.
-fn remarks(report: &Report, folder: Option<&Path>) -> Vec<String> {
+/// Further lines for people: bad records, with the file that lists them, and counters.
+fn remarks(report: &Report, list: Option<PathBuf>) -> Vec<String> {
     let mut all = Vec::new();
     if report.bad_records > 0 {
         let bad = counted(report.bad_records, "bad record");
-        all.push(match folder {
-            Some(path) => format!("skipped {bad}: see {}", path.join("_bad/records.jsonl").display()),
+        all.push(match list {
+            Some(path) => format!("skipped {bad}: see {}", path.display()),
             None => format!("skipped {bad}; to keep them, add -o DIR"),
         });
     }
@@ -175,10 +182,7 @@ mod tests {
         assert!(summary(&report, Path::new("out"), Duration::ZERO).ends_with("; spilled 5.0 MiB in 1 run"));
         report.bad_records = 2;
         report.counters = [("lines".to_string(), 1000), ("odd".to_string(), 1)].into();
-        let folder = Some(Path::new("out"));
-        assert_eq!(
-            remarks(&report, folder),
-            ["skipped 2 bad records: see out/_bad/records.jsonl", "lines 1,000, odd 1"]
-        );
+        let list = Some("out/_bad/records.jsonl".into());
+        assert_eq!(remarks(&report, list), ["skipped 2 bad records: see out/_bad/records.jsonl", "lines 1,000, odd 1"]);
     }
 }

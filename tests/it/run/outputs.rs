@@ -71,12 +71,21 @@ fn large_inputs_have_several_parts_except_on_standard_output() {
 }
 
 #[test]
+fn an_app_keeps_its_own_flag_append() {
+    let f = folder();
+    let code = |flag| f.faulty(&format!("run faulty in.txt -o out {flag}")).output().unwrap().status.code();
+    assert_eq!(["--append", "--append", "--table-append"].map(code), [Some(0), Some(5), Some(0)]);
+}
+
+#[test]
 fn outputs_are_replaced_only_with_overwrite() {
     let f = folder();
     f.out("run wordcount in.txt -o out");
     let again = f.run("run distinct in.txt -o out");
     assert_eq!(again.code, Some(5));
-    assert_eq!(again.err, "gristmill: output out exists; choose another name or pass --overwrite\n");
+    let choices = "choose another name or pass --overwrite to replace all of it, --append to add to it, or \
+                   --replace-partitions to replace only the partitions that the job writes";
+    assert_eq!(again.err, format!("gristmill: output out exists; {choices}\n"));
     assert_eq!(f.out("cat out"), COUNTS);
     f.out("run distinct in.txt -o out --overwrite");
     assert_eq!(f.out("cat out"), "the cat and the dog\nthe end\n");

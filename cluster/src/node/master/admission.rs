@@ -34,7 +34,9 @@ impl<E: MasterEnv> MasterNode<E> {
             }
         }
         let steps = Steps::of(job).unwrap_or_default();
-        for output in Vec::from_iter(steps.iter().flat_map(Steps::kept).chain([job.output.clone()])) {
+        // A table is checked when the job is planned, because its manifest may be large.
+        let own = (!crate::control::spec::appends(job)).then(|| job.output.clone());
+        for output in Vec::from_iter(steps.iter().flat_map(Steps::kept).chain(own)) {
             let Ok(name) = Name::new(output.as_str()) else { continue };
             match obstacle(self.inner.env.store(), &name, job.overwrite)
                 .await

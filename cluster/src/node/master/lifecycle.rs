@@ -13,6 +13,7 @@ use gristmill_raft::runtime::AsyncRuntime as _;
 use prost::Message as _;
 use rand::Rng as _;
 
+use super::inputs::append::table_failed;
 use super::split_phases::{MAX_SEGMENTS, segments_name};
 use super::{Log, MasterEnv};
 use crate::control::commit::{self, Publication};
@@ -108,7 +109,11 @@ impl<E: MasterEnv> Operations<E> {
 
     async fn plan_whole(&self, job: &Job) -> Result<wire::PlanFile, EffectError> {
         let mut file = wire::PlanFile { objects: self.inputs(job).await?, ..Default::default() };
-        let divided = self.divide(job, &file).await?;
+        let mut divided = self.divide(job, &file).await?;
+        // An input may have no new objects, but each output needs a part.
+        if divided.tasks.is_empty() && divided.parts == 0 {
+            divided.tasks.push(Vec::new());
+        }
         let range = |r: &Range| wire::PlannedRange { object: r.object, start: r.start, length: r.end - r.start };
         let task = |ranges: &Vec<Range>| wire::PlannedTask { ranges: ranges.iter().map(range).collect() };
         file.maps = divided.tasks.iter().map(task).collect();
@@ -288,8 +293,15 @@ impl<E: MasterEnv> Operations<E> {
         self.env.reached(Point::Publishing);
         let cluster = self.state().cluster();
         let decision = self.decision(cluster, publication).await?;
-        let call = format!("{:016x}", E::Rt::thread_rng().next_u64());
         let before = |operation: &publish::Operation| self.env.reached(Point::before(operation));
+        let ended = || EffectError::Later("the job has ended".into());
+        if crate::control::spec::appends(&self.state().job(publication.job).ok_or_else(ended)?.spec) {
+            let lost = || never(Reason::Output, "what the job has read of its table is lost", "retry the job");
+            let append = self.begun(publication.owner).await?.ok_or_else(lost)?.append;
+            let appended = publish::append(self.env.store(), &decision, &append, before).await;
+            return appended.map(|()| self.env.reached(Point::Published)).map_err(table_failed(&publication.output));
+        }
+        let call = format!("{:016x}", E::Rt::thread_rng().next_u64());
         let published = publish::publish_stepwise(self.env.store(), &decision, &call, before).await;
         if published.is_ok() {
             self.env.reached(Point::Published);

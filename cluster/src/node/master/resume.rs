@@ -54,7 +54,7 @@ impl<E: MasterEnv> Operations<E> {
         }
         for (n, (name, patterns)) in steps.input_names().zip(steps.inputs()).enumerate() {
             let [before, now] = [old, job.id].map(|job| commit::inputs(cluster, job, n));
-            self.store_list(&now, &job.spec, (name, patterns)).await?;
+            self.store_list(&now, job, (name, patterns)).await?;
             // An input that no finished pass has read may have been corrected.
             if progress.input_bytes.contains_key(name)
                 && self.stored_list(&before).await.ok() != Some(self.stored_list(&now).await?)

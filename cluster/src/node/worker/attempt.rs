@@ -310,6 +310,9 @@ impl<E: Env> Inner<E> {
             let memory = options.memory.saturating_sub(own.memory()).max(options.memory.min(MIN_MEMORY));
             let options = Options { memory, ..options.clone() };
             match parts {
+                0 if task.inputs.is_empty() => {
+                    gristmill_engine::task::empty_part((which.number, &file), &scratch, &options).map(MapResult::Part)
+                }
                 0 => job.part_task(task, &own, &scratch, &options, &context).map(MapResult::Part),
                 _ => job.map_task(task, &own, &scratch, &options, &context).and_then(|made| {
                     shuffle::append_index(&*scratch, &file, &made.segments)?;

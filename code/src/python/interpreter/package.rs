@@ -32,7 +32,7 @@ pub(super) const PROGRAMS: Programs = package!(
         "results" "tables" "tags" "types" "values";
     "_connectors/": "__init__" "files" "fragments" "sink";
     "_dataset/": "__init__" "actions" "arguments" "base" "check" "dataset" "iteration" "joins" "keys_method" "options" "reading" "result"
-        "sources" "writers";
+        "sources" "write_options" "writers";
     "_job_file/": "__init__" "check" "fingerprints" "job" "operators" "shadowed_builtins" "steps";
     "_operators/": "__init__" "base" "batches" "chains" "columns" "combine" "each" "ends" "groups" "joins" "limits"
         "skipped" "ordering" "sums" "views";

@@ -8,6 +8,7 @@
 
 mod glob;
 mod remote;
+mod tables;
 mod walk;
 
 use std::borrow::Cow;
@@ -224,6 +225,16 @@ pub struct Listing {
     pub outputs: Vec<PathBuf>,
 }
 
+impl Listing {
+    /// Appends the inputs and findings of another listing.
+    pub fn extend(&mut self, more: Self) {
+        self.inputs.extend(more.inputs);
+        self.hidden += more.hidden;
+        self.repeated.extend(more.repeated);
+        self.outputs.extend(more.outputs);
+    }
+}
+
 /// Lists the inputs that `specs` name, sorted by the raw bytes of their paths.
 ///
 /// A spec is one of
@@ -238,6 +249,7 @@ pub struct Listing {
 ///
 /// Symbolic links are followed, unless the same spec lists their target without them. A spec lists each input once. An
 /// input that several specs name is listed, and read, once for each of them. Paths need not be UTF-8.
+/// Of a [table](crate::output::table), only the parts of one committed version are listed.
 ///
 /// # Errors
 ///
@@ -274,10 +286,7 @@ pub fn listing_without(specs: &[OsString], hidden: Hidden) -> Result<Listing, Er
             Some(helper) => helper.join().unwrap_or_else(|panic| std::panic::resume_unwind(panic))?,
             None => list_specs(others, hidden)?,
         };
-        listing.inputs.extend(more.inputs);
-        listing.hidden += more.hidden;
-        listing.repeated.extend(more.repeated);
-        listing.outputs.extend(more.outputs);
+        listing.extend(more);
         Ok(listing)
     })?;
     // `Path` compares by components, which would put `a/b` before `a-b`.
@@ -293,7 +302,11 @@ fn list_specs(specs: &[OsString], hidden: Hidden) -> Result<Listing, Error> {
         if spec == STDIN {
             listing.inputs.push(Input::new(STDIN.into(), 0, Source::Stdin));
         } else {
-            list_spec(spec, hidden, &mut listing)?;
+            let list = || {
+                let mut own = Listing::default();
+                list_spec(spec, hidden, &mut own).map(|()| own)
+            };
+            listing.extend(tables::committed(Path::new(spec), list)?);
         }
     }
     Ok(listing)

@@ -23,6 +23,11 @@ pub trait ReadRemote: Send + Sync {
     fn peek_at(&self, buf: &mut [u8], offset: u64) -> io::Result<usize> {
         self.read_at(buf, offset)
     }
+
+    /// A text that changes with the bytes, such as an ETag.
+    fn version(&self) -> Option<String> {
+        None
+    }
 }
 
 /// The bytes of a remote input. Clones share them.

@@ -57,12 +57,28 @@ pub struct Manifest {
 
 /// A part in the manifest.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(from = "FlatEntry")]
 pub struct PartEntry {
     /// File name.
     pub name: String,
     /// Records, bytes and checksum before compression.
     #[serde(flatten)]
     pub summary: PartSummary,
+}
+
+/// A [`PartEntry`] as it is parsed. With `flatten`, serde would buffer the fields of each entry first.
+#[derive(Deserialize)]
+struct FlatEntry {
+    name: String,
+    records: u64,
+    bytes: u64,
+    crc32c: u32,
+}
+
+impl From<FlatEntry> for PartEntry {
+    fn from(FlatEntry { name, records, bytes, crc32c }: FlatEntry) -> Self {
+        Self { name, summary: PartSummary { records, bytes, crc32c } }
+    }
 }
 
 impl Manifest {
@@ -72,8 +88,8 @@ impl Manifest {
             version: MANIFEST_VERSION,
             app: app.into(),
             hash_version: crate::mem::hash::HASH_VERSION,
-            records: parts.iter().map(|p| p.summary.records).sum(),
-            bytes: parts.iter().map(|p| p.summary.bytes).sum(),
+            records: parts.iter().map(|p| p.summary.records).fold(0, u64::saturating_add),
+            bytes: parts.iter().map(|p| p.summary.bytes).fold(0, u64::saturating_add),
             parts,
             counters,
             bad_records,

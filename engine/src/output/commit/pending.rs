@@ -153,6 +153,8 @@ impl Pending {
 
     /// Exchanges the old output for the new one, and removes the old one if it may be replaced.
     fn exchange(&mut self) -> Result<(), Error> {
+        // Wait for a job that is adding to the old output. A folder without a manifest has no such job.
+        let _held = crate::output::table::folder::lock(&self.target);
         let swap = || renameat_with(CWD, &self.hidden, CWD, &self.target, RenameFlags::EXCHANGE);
         swap().map_err(|e| Error::write("publish", &self.target)(e.into()))?;
         // Check it only now: until the exchange, others could still put files there.

@@ -66,7 +66,7 @@ fn own_name(target: &Path) -> Result<(), Error> {
 /// Whether the folder may be replaced: it is a job's output, or empty.
 pub(super) fn is_replaceable(path: &Path, meta: &Metadata) -> bool {
     let is_empty = || fs::read_dir(path).is_ok_and(|mut d| d.next().is_none());
-    meta.is_dir() && (path.join(SUCCESS).is_file() || is_empty())
+    meta.is_dir() && (is_empty() || path.join(SUCCESS).is_file())
 }
 
 /// The path without `.` and trailing slashes, so that it can be renamed.

@@ -103,6 +103,8 @@ impl Batch {
         pub(crate) fn row(self: &Self, usize) -> Result<Value<'_>, String>;
         pub(crate) fn bytes(self: &Self) -> usize;
         pub(crate) fn columns(self: &Self) -> Columns;
+        pub(crate) fn typed_columns(self: &Self) -> Columns;
+        pub(crate) fn evolved(self: &Self, &Self) -> Result<Self, String>;
     }
 }
 
@@ -168,6 +170,7 @@ impl Reader {
         pub(crate) fn repeated(self: &Self, &[String]) -> Option<&str>;
         pub(crate) fn unstored(self: &Self, Vec<FolderColumn>) -> Vec<FolderColumn>;
         pub(crate) fn select(self: &mut Self, (&[String], &Scan), Vec<FolderColumn>) -> Result<(), String>;
+        pub(crate) fn all_columns(self: Self) -> Option<Batch>;
         pub(crate) fn only_columns(self: &Self) -> Option<Batch>;
         pub(crate) fn slice(self: &mut Self, usize) -> ();
         pub(crate) fn limit(self: &mut Self, u64, std::sync::Arc<dyn crate::scratch::Scratch>) -> ();
@@ -191,6 +194,8 @@ impl<W: Write + Send> Writer<W> {
         pub(crate) fn set_partition(self: &mut Self, &Batch) -> io::Result<()>;
         pub(crate) fn push(self: &mut Self, &[u8]) -> io::Result<()>;
         pub(crate) fn write(self: &mut Self, &Batch) -> io::Result<()>;
+        pub(crate) fn size(self: &Self) -> u64;
+        pub(crate) fn write_rows(self: &mut Self) -> io::Result<()>;
         pub(crate) fn finish(self: Self) -> io::Result<W>;
     }
 }

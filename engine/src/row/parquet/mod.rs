@@ -4,7 +4,7 @@
 //! batches the columns of an output, which `write` encodes, a dictionary column as its own `chunk`. `categories` ends a row group before a
 //! dictionary outgrows its indices.
 //! `packed` takes a batch apart into rows that can be sorted, `groups` divides it by keys, and `edit` makes batches of others.
-//! `dictionary`, `metadata` and `partition` keep what a table has besides its cells, and `moments` parses dates.
+//! `dictionary`, `metadata` and `partition` keep what a table has besides its cells, `evolve` adds columns to it, and `moments` parses dates.
 
 mod batch;
 mod build;
@@ -12,6 +12,7 @@ mod categories;
 mod chunk;
 mod dictionary;
 mod edit;
+mod evolve;
 mod groups;
 mod layout;
 mod metadata;

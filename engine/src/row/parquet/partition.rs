@@ -29,6 +29,11 @@ impl Partition {
         Self(bytes.and_then(|bytes| Batch::read_arrow(&bytes).ok()).filter(|row| row.len() == 1))
     }
 
+    /// Each of its columns, as a batch of one row.
+    pub(super) fn columns(&self) -> impl Iterator<Item = Batch> {
+        self.0.iter().flat_map(|row| (0..row.0.num_columns()).filter_map(|n| row.0.project(&[n]).ok())).map(Batch::new)
+    }
+
     /// The number and the value of a folder's column, unless the file was moved to another folder.
     fn find(&self, (name, value, _): &FolderColumn) -> Option<(usize, Value<'_>)> {
         let row = self.0.as_ref()?;

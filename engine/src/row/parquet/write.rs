@@ -120,6 +120,13 @@ impl<W: Write + Send> Writer<W> {
         self.file.inner_mut()
     }
 
+    /// An estimate of the file's size in bytes. It is too high by what compression will save on the open pages.
+    pub(crate) fn size(&self) -> u64 {
+        let encoded: usize = self.chunks.iter().map(Chunks::encoded_size).sum();
+        let waiting = if self.waiting.is_empty() { 0 } else { self.group };
+        (self.file.bytes_written() + encoded + waiting + self.rows.len()) as u64
+    }
+
     /// Adds a stored row that has passed [`Layout::check`].
     pub(crate) fn push(&mut self, row: &[u8]) -> io::Result<()> {
         self.rows.extend_from_slice(row);
@@ -175,7 +182,8 @@ impl<W: Write + Send> Writer<W> {
             .try_for_each(|((own, field), array)| own.add(field, array))
     }
 
-    fn write_rows(&mut self) -> io::Result<()> {
+    /// Encodes the rows that were pushed.
+    pub(crate) fn write_rows(&mut self) -> io::Result<()> {
         if self.ends.is_empty() {
             return Ok(());
         }

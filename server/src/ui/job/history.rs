@@ -78,9 +78,14 @@ fn of_spec(spec: &api::JobSpec) -> Vec<String> {
         api::Phase::Unspecified => {}
     }
     spec.requires.iter().for_each(|word| flag("--require", word.clone()));
-    for (name, set) in [("--overwrite", spec.overwrite), ("--no-backups", spec.no_backups)] {
-        words.extend(set.then(|| name.to_string()));
-    }
+    let switches = [
+        ("--overwrite", spec.overwrite),
+        ("--append", spec.append),
+        ("--replace-partitions", spec.replace_partitions),
+        ("--no-backups", spec.no_backups),
+    ];
+    words.extend(switches.into_iter().filter(|(_, is_set)| *is_set).map(|(name, _)| name.to_string()));
+    words.extend(spec.only_new.iter().map(|name| format!("--only-new={name}")));
     let inputs = if spec.input_names.is_empty() { spec.inputs.clone() } else { Vec::new() };
     [words, values, inputs].concat()
 }

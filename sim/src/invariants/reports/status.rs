@@ -65,7 +65,8 @@ pub(crate) fn is_plausible(id: &str, job: &AcceptedJob, status: &JobStatus) -> R
     same!(status.shuffle_ppm >= status.reduces.unwrap_or_default().progress_ppm, true);
     let (submission, first) = (&job.submission, job.submission.first());
     let reads_inputs = submission.phases != Phases::Reduce && std::ptr::eq(first, &*submission.test);
-    if state == JobState::Completed && reads_inputs && !first.inputs.contains_key(CHANGING) {
+    let is_fixed = !first.inputs.contains_key(CHANGING) && sent.only_new.is_empty();
+    if state == JobState::Completed && reads_inputs && is_fixed {
         same!(status.input_bytes, first.bytes());
     }
     if state == JobState::Completed && submission.phases == Phases::Both && status.steps.is_empty() && sent.reducers > 0

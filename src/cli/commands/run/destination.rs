@@ -1,9 +1,11 @@
 //! The destination of a job's result: standard output, a folder or a bucket. The engine writes to the first two. For a
-//! bucket, it writes to a temporary folder, which is uploaded once it is complete.
+//! bucket or a table, it writes to a temporary folder, which is uploaded or added once it is complete.
 
 use gristmill_engine::job::Target;
 use gristmill_engine::output::commit;
+use gristmill_engine::output::table::folder::Staging;
 
+use super::append::Appending;
 use crate::cli::flags::JobFlags;
 use crate::cli::output::{Failure, stdout};
 #[cfg(feature = "objects")]
@@ -13,6 +15,8 @@ use crate::cli::{buckets, location, signals};
 pub(crate) enum Destination<'f> {
     /// Standard output or a folder.
     Local(&'f JobFlags),
+    /// A table in a folder.
+    Table(Staging),
     /// A folder in a bucket.
     #[cfg(feature = "objects")]
     Bucket(Box<gristmill_server::store::Output>),
@@ -26,10 +30,13 @@ impl<'f> Destination<'f> {
         if let Some(url) = flags.folder().filter(|path| location::is_bucket(path)) {
             // From here on, a signal must not end the process before it has deleted the job's objects.
             signals::listen().map_err(|e| Failure::System("install signal handlers", e))?;
-            let output = buckets::output(url, flags.overwrite, &flags.options().scratch)?;
+            let output = buckets::output(url, flags.overwrite || flags.table.appends(), &flags.options().scratch)?;
             return Ok(Self::Bucket(Box::new(output)));
         }
-        Ok(Self::Local(flags))
+        match flags.folder().filter(|_| flags.table.appends()) {
+            Some(table) => Ok(Self::Table(Staging::begin(table)?)),
+            None => Ok(Self::Local(flags)),
+        }
     }
 
     /// Fails if a job could not write its output there.
@@ -47,17 +54,21 @@ impl<'f> Destination<'f> {
                 Some(path) => Target::Folder { path: path.into(), overwrite: flags.overwrite },
                 None => Target::Writer(Box::new(stdout::open()?)),
             },
+            Self::Table(staging) => Target::Folder { path: staging.folder(), overwrite: false },
             #[cfg(feature = "objects")]
             Self::Bucket(output) => Target::Folder { path: output.folder(), overwrite: false },
         })
     }
 
-    /// Publishes the output of a completed job in a bucket. The engine has already published any other.
-    pub(crate) fn publish(self) -> Result<(), Failure> {
-        match self {
-            Self::Local(_) => Ok(()),
+    /// Publishes the output of a completed job in a bucket, or adds it to its table. The engine has already published any other.
+    pub(crate) fn publish(self, appending: Option<&Appending>) -> Result<(), Failure> {
+        Ok(match (self, appending) {
+            (Self::Table(staging), Some(Appending { append, job })) => staging.commit(append, job),
             #[cfg(feature = "objects")]
-            Self::Bucket(output) => Ok(output.publish(&signals::STOP)?),
-        }
+            (Self::Bucket(output), Some(Appending { append, job })) => output.append(append, job, &signals::STOP),
+            #[cfg(feature = "objects")]
+            (Self::Bucket(output), None) => output.publish(&signals::STOP),
+            _ => Ok(()),
+        }?)
     }
 }

@@ -1,6 +1,7 @@
 //! `run`: turns flags into a job, runs it on this machine, and prints its report. Jobs for a cluster go through
 //! `submit` instead.
 
+mod append;
 #[cfg(feature = "scripts")]
 pub(crate) mod check;
 pub(crate) mod destination;
@@ -19,6 +20,7 @@ use gristmill_engine::exec::Threads;
 use gristmill_engine::input::{Input, Listing};
 use gristmill_engine::job::{Context, Job, Observer, Options, Report};
 use gristmill_engine::mem::limit;
+use gristmill_engine::output::{commit, table};
 use gristmill_engine::registry::{Entry, Files};
 use gristmill_engine::row::OutputFormat;
 use gristmill_engine::scratch::TempFolder;
@@ -32,6 +34,7 @@ use crate::cli::output::progress::{self, ProgressDisplay, ProgressObserver};
 use crate::cli::output::report::Summary;
 use crate::cli::output::{Failure, say, stdout};
 use crate::cli::{inputs, program, signals};
+use append::{Appending, Before};
 use destination::Destination;
 
 /// Bytes of input below which the output always stays in the system's cache.
@@ -101,9 +104,13 @@ impl UnlistedJob {
         if self.brings_code {
             self.use_own_inputs()?;
         }
-        let Self { app, flags, request, job, is_passed_on, .. } = self;
+        let Self { app, flags, request, mut job, is_passed_on, .. } = self;
+        // First, so that the commit notices what others have added since the inputs were listed. They may be in the table.
+        let table = Before::read(&flags)?;
         let listed = if_slow(&flags, "listing the inputs", || inputs::list(&flags, &request.inputs));
-        let (listing, named) = listed.map_err(or_interrupted)?;
+        let (mut listing, mut named) = listed.map_err(or_interrupted)?;
+        let appending = table.map(|table| table.begin(&mut listing, &mut named)).transpose()?;
+        appending.iter().for_each(|appending| job.keep_schema(appending.append.schema()));
         if job.output_format() == Some(OutputFormat::Parquet) && flags.folder().is_none() && io::stdout().is_terminal()
         {
             return Err(Failure::Usage(
@@ -117,7 +124,7 @@ impl UnlistedJob {
         // By default Linux begins to write dirty pages at a tenth of the memory, so such an output goes to disk anyway.
         let bytes: u64 = listing.inputs.iter().map(|input| input.len).sum();
         options.write_behind = !is_passed_on && bytes >= LARGE && bytes > limit::whole() / 10;
-        Ok(PreparedJob { app, begun, flags, request, job, is_passed_on, listing, named, options, threads })
+        Ok(PreparedJob { app, begun, flags, request, job, is_passed_on, listing, named, appending, options, threads })
     }
 }
 
@@ -134,6 +141,7 @@ pub(crate) struct PreparedJob {
     pub(crate) listing: Listing,
     /// The same by their names, if they have names.
     named: Named,
+    appending: Option<Appending>,
     options: Options,
     threads: usize,
 }
@@ -141,6 +149,9 @@ pub(crate) struct PreparedJob {
 impl PreparedJob {
     /// Runs the job, once: its inputs are removed from the listing. Signals stop it.
     pub(crate) fn run(&mut self, observer: &dyn Observer) -> Result<Report, Failure> {
+        if self.has_nothing_new() {
+            return Ok(Report::default());
+        }
         limits::raise_open_files();
         TempFolder::remove_abandoned(&self.options.scratch);
         signals::listen().map_err(|e| Failure::System("install signal handlers", e))?;
@@ -158,9 +169,18 @@ impl PreparedJob {
                     LocalJob { app, steps: &steps, inputs, options, keep }.run(destination.target()?, &context)?
                 }
             };
-            destination.publish().map(|()| report)
+            destination.publish(self.appending.as_ref()).map(|()| report)
         };
         run().map_err(or_interrupted)
+    }
+
+    fn has_nothing_new(&self) -> bool {
+        self.appending.as_ref().is_some_and(|appending| appending.append.has_nothing_new())
+    }
+
+    /// The file of the output that lists the job's bad records.
+    pub(crate) fn bad_records(&self) -> String {
+        self.appending.as_ref().map_or(commit::BAD_RECORDS.into(), |appending| table::bad_records_of(&appending.job))
     }
 
     fn exec(&self) -> Result<Threads, Failure> {
@@ -195,7 +215,8 @@ impl PreparedJob {
 
     /// Notes for the user about the job and its inputs.
     pub(crate) fn notes(&self) -> Vec<String> {
-        [self.job.notes(), inputs::notes(&self.listing, self.threads)].concat()
+        let idle = self.has_nothing_new().then(|| "no input is new, so the output stays as it is".into());
+        [self.job.notes(), inputs::notes(&self.listing, self.threads), Vec::from_iter(idle)].concat()
     }
 }
 
@@ -243,6 +264,7 @@ fn run_and_report(
         app,
         folder: flags.folder().filter(|_| !is_passed_on),
         report: &report,
+        bad_records: prepared.bad_records(),
         compressed_inputs,
         phases: watch.phases(),
         time,

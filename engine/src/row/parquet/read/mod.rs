@@ -211,6 +211,13 @@ impl Reader {
         self.whole = Some(whole);
     }
 
+    /// A batch without rows that has the stored columns, and those that the file's writer has left to its folders.
+    pub(crate) fn all_columns(mut self) -> Option<Batch> {
+        self.groups.clear();
+        self.columns.extend(self.partition.columns().map(Column::Folder));
+        self.only_columns()
+    }
+
     /// A batch without rows, if no row group is left to read.
     pub(crate) fn only_columns(&self) -> Option<Batch> {
         self.groups.iter().all(|group| group.rows == 0).then_some(())?;

@@ -146,7 +146,7 @@ fn report(status: &api::JobStatus, failure: Option<api::LogLine>) -> Value {
     json!({
         "job": status.id, "error": error, "counters": status.all_counters(), "bad_records": status.bad_records,
         "steps": Vec::from_iter(status.steps.iter().map(step)), "heaviest": Vec::from_iter(status.heaviest.iter().map(key)),
-        "output": spec.output, "arguments": spec.app.unwrap_or_default().arguments,
+        "bad_list": submit::bad_records(status), "output": spec.output, "arguments": spec.app.unwrap_or_default().arguments,
     })
 }
 

@@ -3,6 +3,7 @@
 use std::io::{self, IsTerminal as _};
 
 use gristmill_engine::output::commit::BAD_RECORDS;
+use gristmill_engine::output::table::bad_records_of;
 use gristmill_engine::sizes::counted;
 use gristmill_proto::v1 as api;
 use gristmill_server::trace::report::{app, state, step_result};
@@ -61,7 +62,8 @@ fn report(done: &api::JobStatus, reporting: &mut Reporting) -> Result<(), Failur
     let (output, counters) = (done.spec.as_ref().map_or("", |spec| &spec.output), done.all_counters());
     reporting.tell(&format!("wrote {} to {output}", counted(done.output_records, "record")));
     if done.bad_records > 0 {
-        reporting.tell(&format!("skipped {}: see {output}/{BAD_RECORDS}", counted(done.bad_records, "bad record")));
+        let (bad, list) = (counted(done.bad_records, "bad record"), bad_records(done));
+        reporting.tell(&format!("skipped {bad}: see {output}/{list}"));
     }
     if !counters.is_empty() {
         reporting.tell(&counters_line(&counters));
@@ -126,4 +128,10 @@ fn show(program: &str, now: &api::JobStatus, last: Option<&api::JobStatus>, repo
     {
         reporting.tell(&format!("waiting: {waits}"));
     }
+}
+
+/// The file of a job's output that lists its bad records.
+pub(crate) fn bad_records(job: &api::JobStatus) -> String {
+    let appends = job.spec.as_ref().is_some_and(gristmill_cluster::control::spec::appends);
+    if appends { bad_records_of(&job.id) } else { BAD_RECORDS.into() }
 }

@@ -24,13 +24,13 @@ use gristmill_raft::net::Error as Outcome;
 use tokio::signal::unix::Signal;
 
 use crate::cli::client::{Client, ClusterArgs, block_on, interrupts};
-use crate::cli::flags::Codec;
+use crate::cli::flags::{AppendFlags, Codec};
 use crate::cli::output::{Failure, stdout};
 use crate::cli::tree;
 use crate::client::ErrorKind;
 use crate::client::error::Cause;
 use crate::client::jobs::key;
-pub(super) use follow::watch;
+pub(super) use follow::{bad_records, watch};
 use gristmill_engine::sizes::Size;
 use run_flags::Reporting;
 
@@ -50,6 +50,8 @@ struct SubmitFlags {
     /// Replace the output of an earlier job
     #[arg(id = "job.overwrite", long = "overwrite")]
     overwrite: bool,
+    #[command(flatten)]
+    table: AppendFlags,
     /// Number of parts of the result; by default one for each 128 MiB of input
     #[arg(id = "job.reducers", long = "reducers", value_name = "N")]
     #[arg(value_parser = value_parser!(u32).range(1..=i64::from(MAX_PARTS)))]
@@ -307,6 +309,9 @@ fn spec(
         compress: compress.into(),
         phase: phase.into(),
         overwrite: flags.overwrite,
+        append: flags.table.append,
+        replace_partitions: flags.table.replace_partitions,
+        only_new: flags.table.only_new.clone(),
         skip_bad_records: flags.skip_bad_records,
         priority: flags.priority,
         max_attempts: flags.max_attempts.or(job.attempts()).unwrap_or(0),

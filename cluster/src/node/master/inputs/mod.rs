@@ -2,7 +2,9 @@
 //!
 //! All passes of a job with steps must read the same objects, as on one machine. So its first pass stores the list of each
 //! input in the job's scratch folder, and passes are planned from these lists. If two masters store a list, the first one
-//! wins. Workers fail the job if a listed object has changed since.
+//! wins. Workers fail the job if a listed object has changed since. For a job that adds to a table, `append` chooses the new objects.
+
+pub(super) mod append;
 
 use std::sync::Arc;
 
@@ -19,7 +21,7 @@ use crate::control::master::EffectError;
 use crate::control::passes::{Steps, is_within};
 use crate::control::{commit, ids};
 use crate::node::objects;
-use crate::store::{self, Kind, Name, Store as _};
+use crate::store::{self, Kind, Meta, Name, Store as _};
 
 /// Maximum objects in a plan. A job with more input objects must merge them first.
 const MAX_OBJECTS: usize = 1_000_000;
@@ -31,38 +33,35 @@ impl<E: MasterEnv> Operations<E> {
     pub(super) async fn inputs(&self, job: &Job) -> Listed {
         let (state, patterns) = (self.state(), &job.spec.inputs);
         let Some(parent) = job.parent() else {
-            let listed = self.list(patterns, Hidden::Hadoop).await?;
-            return check_apart(&job.spec, patterns, &listed).map(|()| listed);
+            return self.list_input(job, ("", patterns)).await;
         };
         let parent = state.job(parent).ok_or_else(|| EffectError::Later("the job of this pass has ended".into()))?;
         let steps = Steps::of(&parent.spec).map_err(|e| never(Reason::Arguments, e, ""))?;
         let inputs = Vec::from_iter(steps.iter().flat_map(|steps| steps.input_names().zip(steps.inputs())));
-        // Two inputs with the same patterns may differ in their hidden names. Raw files are read whole.
-        let differs = |n: &usize| (Hidden::of_input(inputs[*n].0) == Hidden::Shell) != (job.spec.format == "whole");
-        let own = (0..inputs.len()).filter(|n| inputs[*n].1 == patterns).min_by_key(differs);
+        // Two inputs with the same patterns may differ in their hidden names, or in reading only new objects.
+        let source = steps.as_ref().and_then(|steps| steps.source_of(&job.spec));
+        let own = (0..inputs.len()).filter(|n| inputs[*n].1 == patterns).min_by_key(|n| source != Some(inputs[*n].0));
         // A pass that reads no input of the job reads datasets, which never change.
-        let Some(own) = own else { return self.list(patterns, Hidden::Hadoop).await };
+        let Some(own) = own else {
+            let converts = job.is_last_pass() && steps.as_ref().is_some_and(Steps::converts);
+            let kept = if converts { self.kept_columns(parent).await? } else { None };
+            return Ok(kept.into_iter().chain(planned(self.find(patterns, Hidden::Hadoop).await?)).collect());
+        };
         let name = |input| commit::inputs(state.cluster(), parent.id, input);
         for (n, (input, patterns)) in inputs.into_iter().enumerate() {
-            self.store_list(&name(n), &parent.spec, (input, patterns)).await?;
+            self.store_list(&name(n), parent, (input, patterns)).await?;
         }
         self.stored_list(&name(own)).await
     }
 
     /// Lists an input of a job with steps and stores the list after its digest, unless it is stored already.
-    pub(super) async fn store_list(
-        &self,
-        name: &str,
-        spec: &JobSpec,
-        (input, patterns): (&str, &[String]),
-    ) -> Result<(), EffectError> {
+    pub(super) async fn store_list(&self, name: &str, job: &Job, input: (&str, &[String])) -> Result<(), EffectError> {
         let key = Name::new(name).map_err(step_failed(Reason::Output))?;
         match objects::patiently::<E::Rt, _, _>(|| self.env.store().head(&key)).await {
             Err(e) if e.kind == Kind::NotFound => {}
             found => return found.map(drop).map_err(step_failed(Reason::Output)),
         }
-        let listed = self.list(patterns, Hidden::of_input(input)).await?;
-        check_apart(spec, patterns, &listed)?;
+        let listed = self.list_input(job, input).await?;
         let list = wire::PlanFile { objects: listed, ..Default::default() }.encode_to_vec();
         let bytes = [&ids::digest(&[&list])[..], &list].concat();
         objects::put(&self.env, name, Arc::new(bytes)).await.map_err(step_failed(Reason::Output))
@@ -76,8 +75,17 @@ impl<E: MasterEnv> Operations<E> {
         list.map(|list| list.objects).ok_or_else(damaged)
     }
 
+    /// The objects that a job reads for the input with this name and these patterns.
+    async fn list_input(&self, job: &Job, (input, patterns): (&str, &[String])) -> Listed {
+        let listed = planned(match self.begin_append(job).await?.and_then(|mut begun| begun.new.remove(input)) {
+            Some(new) => new,
+            None => self.find(patterns, Hidden::of_input(input)).await?,
+        });
+        check_apart(&job.spec, patterns, &listed).map(|()| listed)
+    }
+
     /// The objects that match these patterns now.
-    async fn list(&self, patterns: &[String], hidden: Hidden) -> Listed {
+    async fn find(&self, patterns: &[String], hidden: Hidden) -> Result<Vec<(Name, Meta)>, EffectError> {
         let mut all = Vec::new();
         for pattern in patterns {
             let found =
@@ -88,20 +96,22 @@ impl<E: MasterEnv> Operations<E> {
                 let advice = "upload the files with `gristmill data put`, or correct the name";
                 return Err(never(Reason::Input, format!("no object in the store matches {pattern}"), advice));
             }
-            all.extend(found.into_iter().map(|(name, meta)| wire::PlannedObject {
-                name: name.as_str().to_string(),
-                version: meta.version.0,
-                size: meta.len,
-            }));
+            all.extend(found);
             if all.len() > MAX_OBJECTS {
                 let message = format!("the inputs have more than {MAX_OBJECTS} objects");
                 return Err(never(Reason::Input, message, "select fewer objects, or merge small ones"));
             }
         }
         // Local runs number their inputs in the same order, whatever the order of the patterns.
-        all.sort_by(|a, b| a.name.cmp(&b.name));
+        all.sort_by(|a, b| a.0.cmp(&b.0));
         Ok(all)
     }
+}
+
+fn planned(found: Vec<(Name, Meta)>) -> Vec<wire::PlannedObject> {
+    let object =
+        |(name, meta): (Name, Meta)| wire::PlannedObject { name: name.into(), version: meta.version.0, size: meta.len };
+    found.into_iter().map(object).collect()
 }
 
 /// Fails if a job would read its own earlier results and then replace them, so that each run would differ. As on one
@@ -112,9 +122,11 @@ fn check_apart(spec: &JobSpec, patterns: &[String], listed: &[wire::PlannedObjec
         return Err(never(Reason::Arguments, KEPT_APART, ""));
     }
     let output = &spec.output;
-    match within(output).filter(|_| spec.overwrite && !patterns.iter().any(|pattern| is_within(pattern, output))) {
+    let changes = spec.overwrite || crate::control::spec::appends(spec);
+    match within(output).filter(|_| changes && !patterns.iter().any(|pattern| is_within(pattern, output))) {
         Some(wire::PlannedObject { name, .. }) => {
-            let message = format!("input {name} is inside {output}, which the job would replace");
+            let verb = if spec.overwrite { "replace" } else { "add to" };
+            let message = format!("input {name} is inside {output}, which the job would {verb}");
             Err(never(Reason::Arguments, message, "choose another output, or a name that begins with '_'"))
         }
         None => Ok(()),

@@ -1,0 +1,113 @@
+//! What a job that adds to a table takes from it before its inputs are listed: its version, its columns, and the inputs that are new.
+//!
+//! This is stored in the job's scratch folder, so that all passes and the commit agree on it. If two masters store it, the first wins.
+
+use std::collections::BTreeMap;
+use std::sync::Arc;
+
+use gristmill_engine::input::Hidden;
+use gristmill_engine::output::table::Append;
+use gristmill_engine::steps::COLUMNS;
+use gristmill_proto::internal::v1 as wire;
+use gristmill_proto::v1::job_error::Reason;
+
+use crate::control::job::Job;
+use crate::control::master::EffectError;
+use crate::control::passes::Steps;
+use crate::control::{commit, spec};
+use crate::node::master::MasterEnv;
+use crate::node::master::lifecycle::{Operations, never, step_failed};
+use crate::node::objects;
+use crate::publish;
+use crate::store::{self, Kind, Meta, Name, Publish, Store as _};
+
+/// The beginning of a job that adds to a table.
+#[derive(serde::Serialize, serde::Deserialize)]
+pub(in crate::node::master) struct Begun {
+    pub(in crate::node::master) append: Append,
+    /// The objects that the job reads of each input for which it has `only_new`, by the input's name.
+    pub(super) new: BTreeMap<String, Vec<(Name, Meta)>>,
+}
+
+/// Converts an error about a job's table.
+pub(in crate::node::master) fn table_failed(table: &str) -> impl Fn(store::Error) -> EffectError {
+    move |e| match e.kind {
+        Kind::Retryable => EffectError::Later(e.text),
+        _ => never(Reason::Output, format!("cannot add to {table}: {e}"), ""),
+    }
+}
+
+impl<E: MasterEnv> Operations<E> {
+    /// Begins the job's append, unless it has begun. `None` if the job creates an output.
+    pub(super) async fn begin_append(&self, job: &Job) -> Result<Option<Begun>, EffectError> {
+        if !spec::appends(&job.spec) {
+            return Ok(None);
+        }
+        if let Some(begun) = self.begun(job.id).await? {
+            return Ok(Some(begun));
+        }
+        let bytes = serde_json::json!(self.look_at_table(job).await?).to_string().into_bytes();
+        let name = commit::begun(self.state().cluster(), job.id);
+        objects::put(&self.env, &name, Arc::new(bytes)).await.map_err(step_failed(Reason::Output))?;
+        self.begun(job.id).await?.map(Some).ok_or_else(|| EffectError::Later("the job has ended".into()))
+    }
+
+    /// What [`Self::begin_append`] has stored.
+    pub(in crate::node::master) async fn begun(&self, job: u64) -> Result<Option<Begun>, EffectError> {
+        let name = commit::begun(self.state().cluster(), job);
+        let bytes = match objects::whole(&self.env, &name).await {
+            Err(e) if e.kind == Kind::NotFound => return Ok(None),
+            bytes => bytes.map_err(step_failed(Reason::Output))?,
+        };
+        let damaged = |e| never(Reason::Output, format!("{name} is damaged: {e}"), "retry the job");
+        serde_json::from_slice(&bytes).map(Some).map_err(damaged)
+    }
+
+    async fn look_at_table(&self, job: &Job) -> Result<Begun, EffectError> {
+        let (spec, store) = (&job.spec, self.env.store());
+        let failed = table_failed(spec::output(spec));
+        let output = Name::new(spec::output(spec)).map_err(&failed)?;
+        let table = objects::patiently::<E::Rt, _, _>(|| publish::table(store, &output)).await.map_err(&failed)?;
+        let mut begun = Begun { append: Append::new(table.as_ref(), spec.replace_partitions), new: BTreeMap::new() };
+        let steps = Steps::of(spec).map_err(|e| never(Reason::Arguments, e, ""))?;
+        let inputs = match &steps {
+            Some(steps) => Vec::from_iter(steps.input_names().map(String::as_str).zip(steps.inputs())),
+            None => vec![("", &spec.inputs)],
+        };
+        for (input, patterns) in inputs.into_iter().filter(|(input, _)| spec::reads_once(spec, input)) {
+            let mut new = Vec::new();
+            for (name, meta) in self.find(patterns, Hidden::of_input(input)).await? {
+                let (known_as, version) = self.identity(&name, &meta);
+                let is_new = begun.append.admit(table.as_ref(), &known_as, (meta.len, &version));
+                new.extend(is_new.map_err(|why| failed(publish::refused(why)))?.then_some((name, meta)));
+            }
+            begun.new.insert(input.into(), new);
+        }
+        Ok(begun)
+    }
+
+    /// The name and version by which a table knows an input. In a bucket they are those that a job without a cluster records.
+    fn identity(&self, name: &Name, meta: &Meta) -> (String, String) {
+        let store = self.env.store();
+        let url = store.url().filter(|_| Name::scheme(name.as_str()).is_empty());
+        let known_as = url.map_or_else(|| name.to_string(), |url| format!("{}/{name}", url.trim_end_matches('/')));
+        // The version of a file has its inode, which a copy of the store would change.
+        match store.publish_at(name.as_str()) {
+            Publish::Rename => (known_as, meta.modified_ms.to_string()),
+            Publish::Copy => (known_as, meta.version.0.clone()),
+        }
+    }
+
+    /// A further input for the pass that converts the rows of `parent`: the columns that its table has.
+    pub(super) async fn kept_columns(&self, parent: &Job) -> Result<Option<wire::PlannedObject>, EffectError> {
+        let Some(begun) = self.begin_append(parent).await?.filter(|begun| !begun.append.schema().is_empty()) else {
+            return Ok(None);
+        };
+        let name = format!("{}table/{COLUMNS}/part-00000", commit::scratch(self.state().cluster(), parent.id));
+        let failed = step_failed(Reason::Output);
+        objects::put(&self.env, &name, Arc::new(begun.append.schema().to_part())).await.map_err(&failed)?;
+        let key = Name::new(name.as_str()).map_err(&failed)?;
+        let meta = objects::patiently::<E::Rt, _, _>(|| self.env.store().head(&key)).await.map_err(&failed)?;
+        Ok(Some(wire::PlannedObject { name, version: meta.version.0, size: meta.len }))
+    }
+}

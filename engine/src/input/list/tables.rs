@@ -1,0 +1,96 @@
+//! Lists one committed version of each [table](crate::output::table), even while a job adds to it or has died doing so.
+//!
+//! Manifests are read only if a part was added to a table, so other listings cost nothing more.
+
+use std::collections::BTreeMap;
+use std::io;
+use std::path::{Path, PathBuf};
+
+use super::{Error, Input, Listing};
+use crate::output::commit::{Manifest, SUCCESS};
+use crate::output::table::{Listed, is_versioned};
+
+/// Maximum listings of one spec.
+const TRIES: usize = 10;
+
+/// The listing that `list` makes of a spec, without the parts that their tables do not list.
+pub(super) fn committed(spec: &Path, list: impl Fn() -> Result<Listing, Error>) -> Result<Listing, Error> {
+    let mut before: Option<Tables> = None;
+    for n in 1..=TRIES {
+        let mut listing = match list() {
+            // A writer may have deleted a replaced part.
+            Err(Error::Metadata { source, .. } | Error::Folder { source, .. })
+                if source.kind() == io::ErrorKind::NotFound && n < TRIES =>
+            {
+                continue;
+            }
+            listing => listing?,
+        };
+        if !listing.inputs.iter().any(|input| input.path != spec && is_versioned(&file_name(input))) {
+            return Ok(listing);
+        }
+        let (now, places) = Tables::of(&listing.inputs);
+        // A listing has all parts that were committed before it began and are not replaced at its end.
+        let tables = match before.take().filter(|before| before.are_within(&now)) {
+            Some(before) => before,
+            None if now.are_complete(&places) => now,
+            None => {
+                before = Some(now);
+                continue;
+            }
+        };
+        let mut places = places.into_iter();
+        listing
+            .inputs
+            .retain(|_| !places.next().flatten().is_some_and(|(table, name)| tables.0[&table].is_stray(&name)));
+        return if listing.inputs.is_empty() { Err(Error::EmptyFolder { path: spec.into() }) } else { Ok(listing) };
+    }
+    Err(Error::Folder { path: spec.into(), source: io::Error::other("other jobs keep replacing its parts") })
+}
+
+fn file_name(input: &Input) -> std::borrow::Cow<'_, str> {
+    input.path.file_name().unwrap_or_default().to_string_lossy()
+}
+
+/// The output that a file is in, and its path below that.
+type Place = Option<(PathBuf, String)>;
+
+/// The parts of some outputs, by their folders.
+struct Tables(BTreeMap<PathBuf, Listed>);
+
+impl Tables {
+    /// Reads the nearest manifest above each input.
+    fn of(inputs: &[Input]) -> (Self, Vec<Place>) {
+        let (mut tables, mut folders) = (Self(BTreeMap::new()), BTreeMap::<&Path, Place>::new());
+        let mut places = Vec::new();
+        for input in inputs {
+            let folder = input.path.parent().unwrap_or(Path::new(""));
+            let above = folders.entry(folder).or_insert_with(|| tables.place_of(folder)).clone();
+            places.push(above.map(|(table, below)| (table, below + &file_name(input))));
+        }
+        (tables, places)
+    }
+
+    /// The place of a folder. Its path is empty, or ends with a slash.
+    fn place_of(&mut self, folder: &Path) -> Place {
+        let folder = Path::new(".").join(folder).canonicalize().ok()?;
+        let table = folder.ancestors().find(|above| above.join(SUCCESS).is_file())?;
+        if !self.0.contains_key(table) {
+            self.0.insert(table.into(), Listed::new(Manifest::read(table).ok()?));
+        }
+        let below = folder.strip_prefix(table).ok()?.iter().map(|name| name.to_string_lossy() + "/");
+        Some((table.into(), below.collect()))
+    }
+
+    /// Whether all their parts are among these files.
+    fn are_complete(&self, places: &[Place]) -> bool {
+        let found = places.iter().flatten().filter(|(table, name)| self.0[table].parts().contains(name));
+        found.count() == self.0.values().map(|listed| listed.parts().len()).sum::<usize>()
+    }
+
+    /// Whether `later` has the same tables, and still lists all of these parts.
+    fn are_within(&self, later: &Self) -> bool {
+        self.0.keys().eq(later.0.keys())
+            && self.0.values().zip(later.0.values()).all(|(own, later)| own.parts().is_subset(later.parts()))
+    }
+}

@@ -1,0 +1,72 @@
+//! What a job takes from its table before it lists its inputs, and the input files that the table is to record.
+
+use std::collections::BTreeMap;
+
+use serde::{Deserialize, Serialize};
+
+use super::{Schema, Table};
+
+/// The intention of a job to add to a table.
+#[derive(Clone, Debug, Default, Serialize, Deserialize)]
+pub struct Append {
+    /// Whether the job's partitions replace those of the table.
+    pub(super) replaces_partitions: bool,
+    /// The table's version and schema when the job began.
+    pub(super) version: u64,
+    schema: Schema,
+    /// The stamps of the new input files, if the job reads only those.
+    pub(super) inputs: Option<BTreeMap<String, String>>,
+}
+
+impl Append {
+    /// Begins to add to a table, which need not exist yet.
+    pub fn new(table: Option<&Table>, replaces_partitions: bool) -> Self {
+        let (version, schema) = table.map(|table| (table.log.version, table.log.schema.clone())).unwrap_or_default();
+        Self { replaces_partitions, version, schema, inputs: None }
+    }
+
+    /// The columns that the job's parts must have, besides new ones.
+    pub fn schema(&self) -> &Schema {
+        &self.schema
+    }
+
+    /// Whether the job must read this file, which the commit then records. `name` is its absolute path, its URL, or its name in a
+    /// cluster's folder. `version` differs whenever its content does.
+    ///
+    /// # Errors
+    /// Fails if the table has had another version of the file, or cannot tell whether it has had the file.
+    pub fn admit(&mut self, table: Option<&Table>, name: &str, (len, version): (u64, &str)) -> Result<bool, String> {
+        let (new, stamp) = (self.inputs.get_or_insert_default(), format!("{len} {version}"));
+        let had = table.map(|table| &table.log.inputs);
+        match had.and_then(|had| had.get(name)) {
+            Some(old) if *old == stamp => return Ok(false),
+            Some(_) => {
+                return Err(format!(
+                    "its input {name} has changed since it was added; remove that file from the inputs, and put only its new \
+                     records into a file of another name"
+                ));
+            }
+            None => {}
+        }
+        if let Some(other) =
+            had.filter(|_| new.is_empty()).and_then(|had| had.keys().find(|old| may_be_alias(old, name)))
+        {
+            return Err(format!(
+                "its inputs have names such as {other}, so it cannot tell whether it has had {name}; fill it either on a cluster \
+                 or without one"
+            ));
+        }
+        new.insert(name.into(), stamp);
+        Ok(true)
+    }
+
+    /// Whether the job reads only new files, and there are none. It then commits nothing.
+    pub fn has_nothing_new(&self) -> bool {
+        self.inputs.as_ref().is_some_and(BTreeMap::is_empty)
+    }
+}
+
+/// Whether one is a path of a machine and the other a name in a cluster's folder, so that both may name the same file.
+fn may_be_alias(a: &str, b: &str) -> bool {
+    a.starts_with('/') != b.starts_with('/') && !a.contains("://") && !b.contains("://")
+}

@@ -1,0 +1,58 @@
+//! The files that a commit is about to add and remove. Any later writer deletes those that the table does not list, so neither a
+//! crash nor a lost race leaves parts behind, and no writer lists the whole table.
+
+use std::collections::BTreeSet;
+
+use serde::{Deserialize, Serialize};
+
+use super::{Table, is_part, json};
+use crate::knob;
+
+/// Folder of a table that holds the intents.
+pub const INTENTS: &str = "_commits";
+/// Number of versions for which the intent of a failed try stays. Its writer may still be copying parts.
+const KEPT_VERSIONS: u64 = 8;
+
+#[derive(Default, Serialize, Deserialize)]
+pub(super) struct Intent {
+    /// Digest of the manifest that the commit replaces.
+    pub(super) base: String,
+    /// The version that it creates.
+    pub(super) version: u64,
+    pub(super) adds: Vec<String>,
+    pub(super) removes: Vec<String>,
+}
+
+impl Intent {
+    /// Its name in the table, and its content.
+    pub(super) fn stored(&self, tag: &str) -> (String, Vec<u8>) {
+        (format!("{INTENTS}/{:06}-{tag}", self.version), json(self))
+    }
+}
+
+/// What a finished or failed commit has left.
+#[derive(Debug, Default, PartialEq, Eq)]
+#[non_exhaustive]
+pub struct Garbage {
+    /// Parts to delete, if they exist.
+    pub parts: Vec<String>,
+    /// Whether to delete the intent after them.
+    pub has_ended: bool,
+}
+
+impl Table {
+    /// The garbage of an intent. It must have been stored before this table was read, or before the read that this commit began with.
+    pub fn garbage(&self, intent: &[u8]) -> Garbage {
+        // Nothing is known about a damaged intent, so it deletes nothing.
+        let Ok(Intent { base, version, adds, removes }) = serde_json::from_slice(intent) else {
+            return Garbage::default();
+        };
+        if base == self.digest {
+            return Garbage::default();
+        }
+        let listed = BTreeSet::from_iter(self.manifest.parts.iter().map(|part| &part.name));
+        let has_committed = adds.iter().all(|name| listed.contains(name));
+        let parts = adds.into_iter().chain(removes).filter(|name| is_part(name) && !listed.contains(name)).collect();
+        Garbage { parts, has_ended: has_committed || self.log.version.abs_diff(version) >= knob!(KEPT_VERSIONS, 4, 6) }
+    }
+}

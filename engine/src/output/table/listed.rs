@@ -1,0 +1,63 @@
+//! The names of parts, and which of the files below an output its readers take.
+
+use std::collections::BTreeSet;
+
+use crate::output::commit::Manifest;
+
+/// The name of a part in a table: its version and the tag of the try come first, so that later parts sort later.
+pub(super) fn versioned(name: &str, version: u64, tag: &str) -> String {
+    let (folder, file) = name.split_at(name.len() - file_of(name).len());
+    format!("{folder}part-v{version:06}-{tag}{}", file.trim_start_matches("part"))
+}
+
+/// The version of the table that this part was written for; `None` for the parts of a new output.
+pub(super) fn version_of(name: &str) -> Option<u64> {
+    let (version, rest) = file_of(name).strip_prefix("part-v")?.split_once('-')?;
+    let is_tagged = rest.split_once('-').is_some_and(|(tag, _)| tag.len() == 16);
+    version.parse().ok().filter(|_| is_tagged)
+}
+
+/// Whether a job has added this part to a table, or has tried to.
+pub fn is_versioned(name: &str) -> bool {
+    version_of(name).is_some()
+}
+
+/// Whether this path below an output can be that of a part.
+pub fn is_part(name: &str) -> bool {
+    file_of(name).starts_with("part-") && !name.split('/').any(|one| matches!(one, "" | "." | ".."))
+}
+
+fn file_of(name: &str) -> &str {
+    name.rsplit_once('/').map_or(name, |(_, file)| file)
+}
+
+pub(super) fn folder_of(name: &str) -> &str {
+    name.rsplit_once('/').map_or("", |(folder, _)| folder)
+}
+
+/// The parts that a manifest lists, by their paths below the output.
+#[derive(Debug, PartialEq, Eq)]
+pub struct Listed {
+    parts: BTreeSet<String>,
+    folders: BTreeSet<String>,
+}
+
+impl Listed {
+    /// The parts of this manifest.
+    pub fn new(manifest: Manifest) -> Self {
+        let parts = BTreeSet::from_iter(manifest.parts.into_iter().map(|part| part.name));
+        let folders = BTreeSet::from_iter(parts.iter().map(|name| folder_of(name)).chain([""]));
+        Self { folders: folders.into_iter().map(String::from).collect(), parts }
+    }
+
+    /// Their paths, in order.
+    pub fn parts(&self) -> &BTreeSet<String> {
+        &self.parts
+    }
+
+    /// Whether readers must leave out this file: a part that is not committed yet, or is replaced. The file must not belong to
+    /// another output inside of this one.
+    pub fn is_stray(&self, name: &str) -> bool {
+        is_part(name) && !self.parts.contains(name) && (is_versioned(name) || self.folders.contains(folder_of(name)))
+    }
+}

@@ -1,0 +1,288 @@
+//! Outputs that grow. A *table* is an output to which later jobs add parts; replacing its `_SUCCESS` commits them.
+//!
+//! A commit stores an `intent`, puts the new parts in place, and then replaces the manifest unless that has changed. The names of
+//! the parts belong to this one try, so they count only once the manifest lists them (`listed`). An [`Append`] is what a job takes
+//! from the table when it begins, and a [`Schema`] has the table's columns. Only [`folder`] does I/O. Buckets and the stores of
+//! clusters are written by `cluster/src/publish/append.rs`.
+
+mod append;
+pub mod folder;
+mod intent;
+mod listed;
+mod schema;
+#[cfg(test)]
+mod tests;
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use serde::{Deserialize, Serialize};
+
+use super::commit::{BAD_RECORDS, Manifest, PartEntry, SUCCESS};
+use crate::mem::digest::Digest;
+use crate::row::OutputFormat;
+use intent::Intent;
+use listed::{folder_of, version_of, versioned};
+
+pub use append::Append;
+pub use intent::{Garbage, INTENTS};
+pub use listed::{Listed, is_part, is_versioned};
+pub use schema::Schema;
+
+/// Maximum parts of a table, and maximum input files that it records.
+const MAX_ENTRIES: usize = 1_000_000;
+/// Maximum size of a table's manifest, in bytes.
+pub const MAX_MANIFEST: u64 = 256 << 20;
+/// Number of the latest jobs whose ids a table keeps, so that a job which repeats its commit adds nothing twice.
+const KEPT_JOBS: usize = 10_000;
+
+/// A table at one version, as its `_SUCCESS` describes it. Any output of a job is a table at version 0.
+#[derive(Debug)]
+pub struct Table {
+    manifest: Manifest,
+    log: Log,
+    /// Digest of `_SUCCESS`, in hexadecimal.
+    digest: String,
+}
+
+/// The field `table` of the manifest.
+#[derive(Debug, Default, Serialize, Deserialize)]
+struct Log {
+    /// Number of commits since the output was created.
+    version: u64,
+    #[serde(flatten)]
+    schema: Schema,
+    /// The jobs of the latest commits, oldest first.
+    jobs: Vec<String>,
+    /// The stamp of each file that a job with `--only-new` has read.
+    inputs: BTreeMap<String, String>,
+}
+
+/// The finished output of a job, which it adds to a table.
+#[derive(Debug)]
+pub struct Addition<'a> {
+    append: &'a Append,
+    job: &'a str,
+    manifest: &'a Manifest,
+    schema: Schema,
+}
+
+/// One try to commit an [`Addition`].
+#[derive(Debug)]
+#[non_exhaustive]
+pub struct Commit {
+    /// Name and content of the intent, which must be stored first.
+    pub intent: (String, Vec<u8>),
+    /// The position of each new part in the job's manifest, and its name in the table.
+    pub parts: Vec<(usize, String)>,
+    /// The new content of `_SUCCESS`.
+    pub manifest: Vec<u8>,
+    /// The table once that is in place.
+    pub table: Table,
+}
+
+/// The file of a table that lists the bad records which this job has skipped.
+pub fn bad_records_of(job: &str) -> String {
+    format!("_bad/{job}.jsonl")
+}
+
+/// The part whose file shows the schema of an output, if its format has one.
+pub fn sample(manifest: &Manifest) -> Option<&PartEntry> {
+    let has_schema = |format| matches!(format, OutputFormat::Parquet | OutputFormat::Csv);
+    with_records(&manifest.parts).next().filter(|part| OutputFormat::of_part(&part.name).is_some_and(has_schema))
+}
+
+fn with_records(parts: &[PartEntry]) -> impl Iterator<Item = &PartEntry> {
+    parts.iter().filter(|part| part.summary.records > 0)
+}
+
+fn hex(bytes: &[u8]) -> String {
+    format!("{:032x}", u128::from_be_bytes(Digest::of(bytes).0))
+}
+
+impl<'a> Addition<'a> {
+    /// The output of the job with the id `job`. `schema` is that of its [`sample`], and `files` are its files besides the parts.
+    ///
+    /// # Errors
+    /// Says why no table can take this output.
+    pub fn new<'f>(
+        (append, job): (&'a Append, &'a str),
+        manifest: &'a Manifest,
+        schema: Schema,
+        files: impl IntoIterator<Item = &'f str>,
+    ) -> Result<Self, String> {
+        let others = manifest.parts.iter().map(|part| part.name.as_str()).find(|name| !is_part(name));
+        if let Some(file) = files.into_iter().find(|file| ![SUCCESS, BAD_RECORDS].contains(file)).or(others) {
+            return Err(format!("the job also writes the file {file}, but a table takes only parts"));
+        }
+        if append.replaces_partitions && with_records(&manifest.parts).any(|part| folder_of(&part.name).is_empty()) {
+            return Err("--replace-partitions needs --partition-by".into());
+        }
+        Ok(Self { append, job, manifest, schema })
+    }
+
+    /// The folders of the partitions that it writes.
+    pub fn partitions(&self) -> BTreeSet<&'a str> {
+        let folders = with_records(&self.manifest.parts).map(|part| folder_of(&part.name));
+        folders.filter(|folder| !folder.is_empty()).collect()
+    }
+}
+
+/// The refusal of a partition that has a manifest of its own. The table could neither list nor replace its parts.
+pub fn separate_output(partition: &str) -> String {
+    format!("its folder {partition} is the output of another job; move that folder out of the table")
+}
+
+impl Table {
+    /// The content of `_SUCCESS` of a table without parts. A new table begins so, because only a manifest hides uncommitted parts.
+    pub fn empty() -> Vec<u8> {
+        encoded(&Manifest::new("", Vec::new(), BTreeMap::new(), 0), &Log::default())
+    }
+
+    /// Parses the content of `_SUCCESS`.
+    ///
+    /// # Errors
+    /// Says why nothing can be added to this output.
+    pub fn from_bytes(bytes: &[u8]) -> Result<Self, String> {
+        #[derive(Deserialize)]
+        struct OnlyLog {
+            table: Option<Log>,
+        }
+        if bytes.is_empty() {
+            return Err(format!(
+                "its {SUCCESS} is empty, so another tool has written it; copy its rows to a new table"
+            ));
+        }
+        let damaged = |e: &dyn std::fmt::Display| format!("its {SUCCESS} cannot be read: {e}");
+        let manifest = Manifest::from_bytes(bytes).map_err(|e| damaged(&e))?;
+        if manifest.segments {
+            return Err("it holds the segments of --phase map".into());
+        }
+        if let Some(part) = manifest.parts.iter().find(|part| !is_part(&part.name)) {
+            return Err(damaged(&format!("'{}' is not a valid name of a part", part.name)));
+        }
+        let log = serde_json::from_slice::<OnlyLog>(bytes).map_err(|e| damaged(&e))?.table;
+        let log = log.unwrap_or_else(|| Log { jobs: Vec::from_iter(manifest.job.clone()), ..Log::default() });
+        Ok(Self { manifest, log, digest: hex(bytes) })
+    }
+
+    /// The part from which [`Table::set_schema`] must get the schema, because the manifest has none.
+    pub fn sample(&self) -> Option<&PartEntry> {
+        sample(&self.manifest).filter(|_| self.log.schema.is_empty())
+    }
+
+    /// Sets the schema that [`Table::sample`] has.
+    pub fn set_schema(&mut self, schema: Schema) {
+        self.log.schema = schema;
+    }
+
+    /// Whether this job has written the table, or added to it.
+    pub fn has_job(&self, job: &str) -> bool {
+        self.log.jobs.iter().any(|own| own == job)
+    }
+
+    /// Whether both were read from the same `_SUCCESS`.
+    pub fn is_same(&self, other: &Self) -> bool {
+        self.digest == other.digest
+    }
+
+    /// Plans the next version.
+    ///
+    /// # Errors
+    /// Says how the addition differs from the table, or conflicts with a commit since its job began.
+    pub fn commit(&self, addition: &Addition<'_>) -> Result<Commit, String> {
+        let Addition { append, job, manifest: added, schema } = addition;
+        let replaced = if append.replaces_partitions { addition.partitions() } else { BTreeSet::new() };
+        self.check_layout(added)?;
+        self.check_conflicts(append, &replaced)?;
+        let version = self.log.version.saturating_add(1);
+        let tag = &hex(format!("{job} {}", self.digest).as_bytes())[..16];
+
+        // Parts without records have no columns or partitions to go by. One stays only while there is no other, for readers to find.
+        let has_records = |part: &PartEntry| part.summary.records > 0;
+        let mut new = Vec::from_iter(added.parts.iter().enumerate().filter(|(_, part)| has_records(part)));
+        let was_empty = !self.manifest.parts.iter().any(has_records);
+        let is_gone = |part: &&PartEntry| (was_empty && !new.is_empty()) || replaced.contains(folder_of(&part.name));
+        let (gone, kept): (Vec<_>, Vec<_>) = self.manifest.parts.iter().partition(is_gone);
+        if kept.is_empty() && new.is_empty() {
+            new.extend(added.parts.first().map(|part| (0, part)));
+        }
+        let parts = Vec::from_iter(new.iter().map(|(n, part)| (*n, versioned(&part.name, version, tag))));
+        let entries = parts.iter().map(|(n, name)| PartEntry { name: name.clone(), ..added.parts[*n] });
+        let mut all = Vec::from_iter(kept.into_iter().cloned().chain(entries));
+        all.sort_by(|a, b| a.name.cmp(&b.name));
+
+        let mut inputs = self.log.inputs.clone();
+        inputs.extend(append.inputs.clone().unwrap_or_default());
+        if all.len().max(inputs.len()) > MAX_ENTRIES {
+            return Err(format!("it would have more than {MAX_ENTRIES} parts or recorded inputs; begin another table"));
+        }
+        let earlier = &self.log.jobs[self.log.jobs.len().saturating_sub(KEPT_JOBS - 1)..];
+        let jobs = earlier.iter().cloned().chain([job.to_string()]).collect();
+        let log = Log { version, schema: self.log.schema.with(schema)?, jobs, inputs };
+        let manifest = Manifest::new(&added.app, all, added.counters.clone(), added.bad_records);
+        let manifest = Manifest { job: Some(job.to_string()), ..manifest };
+        let bytes = encoded(&manifest, &log);
+        if bytes.len() as u64 > MAX_MANIFEST {
+            return Err(format!("its {SUCCESS} would have more than {} MiB; begin another table", MAX_MANIFEST >> 20));
+        }
+        let intent = Intent {
+            base: self.digest.clone(),
+            version,
+            adds: parts.iter().map(|(_, name)| name.clone()).collect(),
+            removes: gone.iter().map(|part| part.name.clone()).collect(),
+        };
+        let table = Self { digest: hex(&bytes), manifest, log };
+        Ok(Commit { intent: intent.stored(tag), parts, manifest: bytes, table })
+    }
+
+    /// Refuses parts of another format, or in partitions by other columns.
+    fn check_layout(&self, added: &Manifest) -> Result<(), String> {
+        let layout = |manifest: &Manifest| {
+            let name = &with_records(&manifest.parts).next()?.name;
+            let format = OutputFormat::of_part(name).map_or("text", OutputFormat::name);
+            let folders = name.split('/').rev().skip(1);
+            let mut columns =
+                Vec::from_iter(folders.map(|folder| folder.split_once('=').map_or("key", |(name, _)| name)));
+            columns.reverse();
+            Some(match &columns[..] {
+                [] => format!("{format} without partitions"),
+                columns => format!("{format} partitioned by {}", columns.join(", ")),
+            })
+        };
+        match layout(&self.manifest).zip(layout(added)) {
+            Some((own, other)) if own != other => Err(format!("it has {own}, but the job writes {other}")),
+            _ => Ok(()),
+        }
+    }
+
+    /// Refuses a commit that would repeat or drop what another job has committed meanwhile.
+    fn check_conflicts(&self, append: &Append, replaced: &BTreeSet<&str>) -> Result<(), String> {
+        let mut inputs = append.inputs.iter().flat_map(BTreeMap::keys);
+        if let Some(input) = inputs.find(|input| self.log.inputs.contains_key(*input)) {
+            return Err(format!("another job has added {input} meanwhile; run this job again"));
+        }
+        let is_newer = |name: &str| self.log.version < append.version || version_of(name) > Some(append.version);
+        let mut names = self.manifest.parts.iter().map(|part| part.name.as_str());
+        match names.find(|name| replaced.contains(folder_of(name)) && is_newer(name)) {
+            Some(name) => Err(format!("another job has written to {} meanwhile; run this job again", folder_of(name))),
+            None => Ok(()),
+        }
+    }
+}
+
+fn encoded(manifest: &Manifest, table: &Log) -> Vec<u8> {
+    #[derive(Serialize)]
+    struct Stored<'s> {
+        #[serde(flatten)]
+        manifest: &'s Manifest,
+        table: &'s Log,
+    }
+    json(&Stored { manifest, table })
+}
+
+/// A line of JSON.
+fn json(value: &impl Serialize) -> Vec<u8> {
+    let mut bytes = serde_json::to_vec(value).expect("all maps have text as their keys");
+    bytes.push(b'\n');
+    bytes
+}

@@ -1,0 +1,128 @@
+//! The columns of a table. They come from the footer of a Parquet part, or from the header of a part of CSV.
+
+use std::collections::BTreeSet;
+use std::io::{self, Read as _};
+use std::ops::Range;
+use std::path::Path;
+use std::sync::Arc;
+
+use base64::Engine as _;
+use base64::engine::general_purpose::STANDARD;
+use serde::{Deserialize, Serialize};
+
+use crate::format::records;
+use crate::output::commit::decompressed;
+use crate::row::columns::Columns;
+use crate::row::parquet::Reader;
+use crate::row::schema::Fields;
+use crate::row::{Batch, OutputFormat, Value};
+
+/// The sizes in bytes that are tried for the footer or the header of a part.
+const WINDOWS: [u64; 3] = [64 << 10, 4 << 20, 256 << 20];
+
+/// The columns of a table. Lines of text and of JSON have none.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Schema {
+    #[serde(default)]
+    columns: Vec<String>,
+    /// For Parquet: a batch without rows, in Arrow's IPC format and base64.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    arrow: Option<String>,
+}
+
+impl Schema {
+    /// Whether it has no columns.
+    pub fn is_empty(&self) -> bool {
+        self.columns.is_empty()
+    }
+
+    /// Growing ranges of a part of `len` bytes. Pass their bytes to [`Schema::of_part`] until it returns a schema.
+    pub fn windows(name: &str, len: u64) -> [Range<u64>; 3] {
+        let is_parquet = OutputFormat::of_part(name) == Some(OutputFormat::Parquet);
+        WINDOWS.map(|size| if is_parquet { len.saturating_sub(size)..len } else { 0..len.min(size) })
+    }
+
+    /// The schema of a part of `len` bytes. `None` if the window is too small for it, or the part is damaged.
+    pub fn of_part(name: &str, len: u64, window: Vec<u8>) -> Option<Self> {
+        match OutputFormat::of_part(name)? {
+            OutputFormat::Parquet => Self::of_footer(len, window),
+            _ => Self::of_header(name, window),
+        }
+    }
+
+    /// The message for a part in which [`Schema::of_part`] finds none.
+    pub fn missing_in(name: &str) -> String {
+        format!("the columns of its part {name} cannot be read")
+    }
+
+    fn of_footer(len: u64, tail: Vec<u8>) -> Option<Self> {
+        let start = len.checked_sub(tail.len() as u64)?;
+        let read = move |out: &mut [u8], at: u64| {
+            let rest = at.checked_sub(start).and_then(|at| tail.get(at as usize..));
+            rest.unwrap_or_default().read_exact(out)
+        };
+        Self::of_batch(&Reader::open(Arc::new(read), len).ok()?.all_columns()?).ok()
+    }
+
+    fn of_header(name: &str, head: Vec<u8>) -> Option<Self> {
+        let mut text = Vec::new();
+        // A window of compressed bytes ends with an error.
+        let _ = decompressed(Path::new(name), Box::new(io::Cursor::new(head)))
+            .ok()?
+            .take(WINDOWS[2])
+            .read_to_end(&mut text);
+        let mut rows = csv::Reader::from_reader(&text[..]);
+        // Without the mark of `--escape-formulas`.
+        let plain = |name: &'_ str| {
+            name.strip_prefix('\'').filter(|rest| rest.starts_with(['=', '+', '-', '@'])).unwrap_or(name).into()
+        };
+        let columns = rows.headers().ok()?.iter().map(plain).collect();
+        // A row follows the header, unless the window has cut that.
+        (rows.position().byte() < text.len() as u64).then_some(Self { columns, arrow: None })
+    }
+
+    fn of_batch(batch: &Batch) -> Result<Self, String> {
+        let mut bytes = Vec::new();
+        batch.write_arrow(&mut bytes)?;
+        Ok(Self { columns: batch.names().into_iter().map(String::from).collect(), arrow: Some(STANDARD.encode(bytes)) })
+    }
+
+    fn batch(&self) -> Result<Option<Batch>, String> {
+        let decoded = |text| Batch::read_arrow(&STANDARD.decode(text).map_err(|e| e.to_string())?);
+        self.arrow.as_ref().map(decoded).transpose().map_err(|e| format!("its schema cannot be read: {e}"))
+    }
+
+    /// These columns, and then those that only `later` has.
+    pub(super) fn with(&self, later: &Self) -> Result<Self, String> {
+        if self.is_empty() || self == later {
+            return Ok(later.clone());
+        }
+        if let (Some(own), Some(later)) = (self.batch()?, later.batch()?) {
+            return Self::of_batch(&own.evolved(&later)?);
+        }
+        let known = BTreeSet::from_iter(&self.columns);
+        let columns = self.columns.iter().chain(later.columns.iter().filter(|name| !known.contains(name)));
+        Ok(Self { columns: columns.cloned().collect(), arrow: self.arrow.clone() })
+    }
+
+    /// The columns with which the conversion of new rows begins. The commit refuses a schema that cannot be read.
+    pub(crate) fn to_columns(&self) -> Columns {
+        if let Ok(Some(batch)) = self.batch() {
+            return batch.typed_columns();
+        }
+        let mut fields = Fields::default();
+        fields.add(
+            &Value::Struct(self.columns.iter().map(|name| (name.as_bytes().into(), Value::Null)).collect()),
+            false,
+        );
+        Columns::of_rows(fields)
+    }
+
+    /// The same as a part of the dataset that has a conversion's columns. A cluster passes them to its tasks so.
+    pub fn to_part(&self) -> Vec<u8> {
+        let (mut record, mut part) = (Vec::new(), Vec::new());
+        self.to_columns().to_value().encode(&mut record);
+        records::write(&record, &mut part);
+        part
+    }
+}

@@ -1,0 +1,21 @@
+//! The files of a table that a writer parses: its manifest, an intent, and the footer or header of a part.
+
+use gristmill_engine::output::commit::Manifest;
+use gristmill_engine::output::table::{Addition, Append, Schema, Table, is_part};
+
+/// Takes the bytes for each of them. A manifest that is accepted must give one that is accepted too.
+pub fn run(bytes: &[u8]) {
+    for name in ["part-0.csv", "part-0.csv.gz", "part-0.parquet"] {
+        Schema::of_part(name, bytes.len() as u64, bytes.into()).iter().for_each(|schema| drop(schema.to_part()));
+    }
+    let empty = Table::from_bytes(&Table::empty()).expect("an empty table is one");
+    assert!(empty.garbage(bytes).parts.iter().all(|name| is_part(name)));
+    let (Ok(table), Ok(manifest)) = (Table::from_bytes(bytes), Manifest::from_bytes(bytes)) else { return };
+    let append = Append::new(Some(&table), false);
+    let addition = Addition::new((&append, "job"), &manifest, append.schema().clone(), []);
+    if let Ok(commit) = addition.and_then(|addition| table.commit(&addition)) {
+        assert!(
+            Table::from_bytes(&commit.manifest).is_ok_and(|next| next.has_job("job") && next.is_same(&commit.table))
+        );
+    }
+}

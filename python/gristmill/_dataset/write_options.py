@@ -1,0 +1,79 @@
+"""The options that all writers share: what happens to an output that exists, and how large its files get."""
+
+from __future__ import annotations
+
+from typing import TYPE_CHECKING, Any, Sequence, TypedDict
+
+from gristmill._dataset.arguments import at_least
+from gristmill._dataset.base import Base
+from gristmill._plan.graph import Files, Flow, flows_of, jobs_before
+
+if TYPE_CHECKING:
+    from gristmill._dataset.dataset import Dataset
+
+MODES = ("overwrite", "append", "replace_partitions")
+
+
+class WriteOptions(TypedDict, total=False):
+    """The options of `write_parquet`, `write_csv`, `write_json` and `write_text`. Pass them as keyword arguments.
+
+    Examples:
+        >>> for day in (1, 2):
+        ...     result = gm.from_list([{"day": day, "sold": 5}]).write_parquet("sales", partition_by="day", append=True)
+        >>> gm.from_list([{"day": 2, "sold": 7}]).write_parquet("sales", partition_by="day", replace_partitions=True).output.collect()
+        [{'sold': 5, 'day': 1}, {'sold': 7, 'day': 2}]
+    """
+
+    overwrite: bool
+    """Whether to replace the whole output of an earlier job."""
+    append: bool
+    """Whether to add to the output of earlier jobs, in one commit. It is created if it is missing."""
+    replace_partitions: bool
+    """Like `append`, but the partitions that the job writes replace those of the output. The others stay."""
+    only_new: bool | Dataset[Any] | Sequence[Dataset[Any]]
+    """With `append`: whether to read only the files that the output has not had yet. A job with several sources names those that grow."""
+    max_file_rows: int | None
+    """The rows after which another file begins. Not for `write_text`."""
+    max_file_size: int | str | None
+    """The size at which another file begins, in bytes or as in "128MiB". For CSV and JSON it counts before compression."""
+
+
+def flags_of(options: WriteOptions, format_: str | None, is_partitioned: bool) -> dict[str, object]:
+    """The flags of the command line for these options, except for `only_new`."""
+    known = [name for name in WriteOptions.__annotations__ if format_ or not name.startswith("max_file")]
+    if unknown := [name for name in options if name not in known]:
+        raise TypeError(f"this writer has no option {unknown[0]!r}; its options are {', '.join(known)}")
+    given: dict[str, Any] = dict(options)
+    if len(modes := [name for name in MODES if given.get(name)]) > 1:
+        raise ValueError(f"choose either {modes[0]} or {modes[1]}")
+    if given.get("replace_partitions") and not is_partitioned:
+        raise ValueError("replace_partitions needs partition_by")
+    if given.pop("only_new", False) is not False and not given.get("append"):
+        raise ValueError("only_new needs append=True")
+    for name in ("max_file_rows", "max_file_size"):
+        if not isinstance(given.get(name), (str, type(None))):
+            given[name] = at_least(1, given[name], name)
+    return given
+
+
+def sources_read_once(flow: Flow, only_new: object) -> list[Files]:
+    """The sources of a flow that the option `only_new` chooses."""
+    if only_new is False:
+        return []
+    chosen = all_files = files_of(flow)
+    if only_new is not True:
+        datasets: Sequence[Any] = only_new if isinstance(only_new, (list, tuple)) else [only_new]
+        if not all(isinstance(one, Base) for one in datasets):
+            raise TypeError(f"only_new takes True, or the Datasets whose files grow, not {only_new!r}")
+        chosen = [files for one in datasets for files in files_of(one._flow)]
+    elif len(all_files) > 1:
+        raise ValueError("the job has several sources of files; name those that grow, as in only_new=events")
+    if not chosen or any(files not in all_files for files in chosen):
+        raise ValueError("only_new needs files that this job reads, by read_parquet or a similar function, and without a cache between")
+    if any(files in chosen for earlier in jobs_before(flow, True) for files in files_of(earlier)):
+        raise ValueError("with only_new, the job cannot have cache or limit between the new files and the writer")
+    return chosen
+
+
+def files_of(last: Flow) -> list[Files]:
+    return list(dict.fromkeys(flow.source for flow in flows_of(last) if isinstance(flow.source, Files)))

@@ -1,0 +1,146 @@
+//! A user adds to tables night after night. A job without a cluster adds to them too, and dies at any moment. `tables` checks them.
+
+pub(crate) mod tables;
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use futures_util::future::select;
+use gristmill_cluster::publish::{self, Decision, Source};
+use gristmill_cluster::store::{self, Kind, Name, Publish, Store as _};
+use gristmill_engine::mem::digest::Digest;
+use gristmill_engine::output::PartSummary;
+use gristmill_engine::output::commit::{Manifest, PartEntry, part_name};
+use gristmill_engine::output::table::Append;
+use gristmill_proto::v1::{self as api, JobState};
+use openraft_rt::AsyncRuntime as _;
+
+use super::inputs::write;
+use super::{Submission, User, Users};
+use crate::harness::Test;
+use crate::marks::sometimes;
+use crate::runtime::{OUTSIDE, SimRuntime, spawn_on};
+
+/// The folder of the tables. The name of each begins with its [`Growth`].
+const TABLES: &str = "tables/";
+/// The input of the jobs that read all of it each night.
+const DAILY: &str = "end\nthe\n";
+/// The error of a job whose inputs the other writer has added.
+pub(crate) const OVERTAKEN: &str = "another job has added";
+
+/// How a table grows.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(crate) enum Growth {
+    Append,
+    OnlyNew,
+    ReplacePartitions,
+}
+
+impl Growth {
+    const ALL: [Self; 3] = [Self::Append, Self::OnlyNew, Self::ReplacePartitions];
+
+    /// That of the table with this name.
+    pub(crate) fn of(table: &str) -> Option<Self> {
+        Self::ALL.into_iter().find(|growth| table.contains(&format!("{TABLES}{growth:?}")))
+    }
+
+    fn input(self) -> &'static str {
+        if self == Self::OnlyNew { "arriving" } else { "daily" }
+    }
+}
+
+impl User {
+    /// Adds to the table of this run, if it has one. Some files arrive first.
+    pub(super) async fn night(&mut self, n: u8) {
+        let Some(submission) = self.users.nightly_job() else { return };
+        let (store, root) = (self.users.cluster.store.memory().clone(), self.users.workload.root);
+        if n == 0 {
+            write(&store, &format!("{root}in/daily/all"), Arc::new(DAILY.into())).await;
+        }
+        for file in 0..self.roll(3).max((n == 0).into()) {
+            let lines = format!("night {n} file {file} first\nnight {n} file {file} second\n");
+            write(&store, &format!("{root}in/arriving/{n}-{file}"), Arc::new(lines.into())).await;
+        }
+        if submission.format.is_none() {
+            for rival in 0..self.roll(3) {
+                let times = [self.roll(1_500_000), self.roll(120_000)].map(Duration::from_micros);
+                self.users.ledger().busy += 1;
+                drop(spawn_on(
+                    OUTSIDE,
+                    self.users.clone().rival(format!("run-{n}-{rival}"), submission.clone(), times),
+                ));
+            }
+        }
+        let key = format!("night{n}");
+        let request = api::SubmitRequest { key: key.clone(), spec: Some(submission.spec()) };
+        let Some(job) = self.submit(&key, &submission, request).await else { return };
+        if self.follow(job, submission).await.0 == JobState::Completed && n > 0 {
+            sometimes("a job adds to a table");
+        }
+    }
+}
+
+impl Users {
+    /// The job of each night, in two thirds of the runs.
+    fn nightly_job(&self) -> Option<Submission> {
+        let choice =
+            (self.offers.is_new && !self.is_calm() && !self.seed.is_multiple_of(3)).then_some(self.seed / 3)?;
+        let (growth, format) = [
+            (Growth::OnlyNew, None),
+            (Growth::Append, None),
+            (Growth::OnlyNew, Some("parquet")),
+            (Growth::ReplacePartitions, Some("jsonl")),
+            (Growth::Append, Some("csv")),
+        ][(choice % 5) as usize];
+        let sort = self.workload.tests().find(|test| test.entry.name() == "sort")?;
+        let test = Test::new(sort.entry.clone()).input(growth.input(), DAILY);
+        let test = if growth == Growth::ReplacePartitions { test.args(["--partition-by=record"]) } else { test };
+        let home = if self.workload.root.is_empty() { "" } else { "s3://lake/" };
+        let mut submission =
+            Submission::new(&Arc::new(test), format!("{home}{TABLES}{growth:?}")).reading(self.workload.root);
+        submission.format = format;
+        Some(submission)
+    }
+
+    /// Does the same as a job of the cluster, as `run` does. It begins after a pause, and dies after its lifetime.
+    async fn rival(self, job: String, like: Submission, [pause, lifetime]: [Duration; 2]) {
+        SimRuntime::sleep(pause).await;
+        let adding = std::pin::pin!(async {
+            while self.add(&job, &like).await.is_err_and(|e| e.kind == Kind::Retryable) {}
+            sometimes("another writer adds to a table");
+        });
+        select(adding, std::pin::pin!(SimRuntime::sleep(lifetime))).await;
+        let _ = self.cluster.store.memory().delete(&rival_part(&job), None).await;
+        self.ledger().busy -= 1;
+    }
+
+    async fn add(&self, job: &str, like: &Submission) -> Result<(), store::Error> {
+        let (store, memory) = (self.cluster.store.without_points(), self.cluster.store.memory());
+        let (output, key) = (Name::new(like.output.as_str())?, rival_part(job));
+        let table = publish::table(&store, &output).await?;
+        let (mut append, mut lines) = (Append::new(table.as_ref(), false), Vec::new());
+        for (name, meta) in store::list_inputs(memory, &like.spec().inputs[0]).await? {
+            let is_file = store.publish_at(name.as_str()) == Publish::Rename;
+            let version = if is_file { meta.modified_ms.to_string() } else { meta.version.0 };
+            let mut is_new = || append.admit(table.as_ref(), name.as_str(), (meta.len, &version)) == Ok(true);
+            if Growth::of(&like.output) != Some(Growth::OnlyNew) || is_new() {
+                lines.extend(memory.get(&name, 0..meta.len).await?);
+            }
+        }
+        let (len, digest) = (lines.len() as u64, Digest::of(&lines));
+        let records = lines.iter().filter(|byte| **byte == b'\n').count() as u64;
+        let summary = PartSummary { records, bytes: len, crc32c: crc32c::crc32c(&lines) };
+        let manifest =
+            Manifest::new("sort", vec![PartEntry { name: part_name(0, None), summary }], Default::default(), 0);
+        let _ = memory.put(&key, Arc::new(lines)).await;
+        let (cluster, parts) = ("run".into(), vec![Source { key, len, digest }]);
+        let (manifest, (files, copies)) = (Manifest { job: Some(job.into()), ..manifest }, Default::default());
+        let decision = Decision { cluster, job: job.into(), output, overwrite: false, parts, files, copies, manifest };
+        while publish::append(&store, &decision, &append, |_| {}).await.is_err_and(|e| e.kind == Kind::Retryable) {}
+        Ok(())
+    }
+}
+
+fn rival_part(job: &str) -> Name {
+    publish::attempt_key("run", job, 0, "0").expect("the job has a plain name")
+}

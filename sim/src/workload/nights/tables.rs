@@ -1,0 +1,104 @@
+//! Invariant 28: A reader of a table gets exactly the rows of its commits, at any moment, and no commit is lost or repeated. A job
+//! commits if and only if it completes. Each part that the table does not list has an intent, by which a later commit deletes it.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use futures_util::FutureExt as _;
+use gristmill_cluster::control::commit::ROOT;
+use gristmill_cluster::store::{Memory, list_inputs};
+use gristmill_engine::output::commit::SUCCESS;
+use gristmill_proto::v1::JobState;
+use serde::Deserialize;
+
+use super::{DAILY, Growth, TABLES};
+use crate::formats;
+use crate::invariants::{FinishedRun, Violation, objects, same, violation};
+use crate::marks::sometimes;
+use crate::store::Change;
+
+/// The field `table` of a manifest.
+#[derive(Debug, Default, Deserialize)]
+struct Log {
+    jobs: Vec<String>,
+    inputs: BTreeMap<String, String>,
+}
+
+fn log_of(store: &Memory, table: &str) -> Result<Log, String> {
+    #[derive(Deserialize)]
+    struct Manifest {
+        table: Log,
+    }
+    let manifest = objects(store, &format!("{table}/{SUCCESS}")).pop_first().ok_or("it has no manifest")?.1;
+    serde_json::from_slice::<Manifest>(&manifest).map(|manifest| manifest.table).map_err(|e| e.to_string())
+}
+
+#[derive(Default)]
+pub(crate) struct Watch {
+    /// The log after the last change. A run has one table.
+    last: Log,
+}
+
+impl Watch {
+    pub(crate) fn changed(&mut self, change: &Change, store: &Memory) -> Option<Violation> {
+        let name = change.name().as_str();
+        let start = name.find(TABLES).filter(|_| !name.starts_with(ROOT))? + TABLES.len();
+        let table = &name[..start + name[start..].find('/')?];
+        self.check(table, store).err().map(|why| violation(28, format!("table {table} after {change:?}: {why}")))
+    }
+
+    fn check(&mut self, table: &str, store: &Memory) -> Result<(), String> {
+        let last = std::mem::replace(&mut self.last, log_of(store, table)?);
+        let Log { jobs, inputs } = &self.last;
+        same!(jobs.get(..last.jobs.len()), Some(&last.jobs[..]));
+        same!(BTreeSet::from_iter(jobs).len(), jobs.len());
+        same!(last.inputs.keys().find(|name| !inputs.contains_key(*name)), None);
+        let content = |name: &str| objects(store, name).remove(name).unwrap_or_default();
+        let committed = match Growth::of(table) {
+            Some(Growth::OnlyNew) => inputs.keys().flat_map(|name| content(name)).collect(),
+            Some(Growth::ReplacePartitions) => DAILY.repeat(jobs.len().min(1)).into_bytes(),
+            _ => DAILY.repeat(jobs.len()).into_bytes(),
+        };
+        let listed = list_inputs(store, table).now_or_never().ok_or("the listing waits")?.map_err(|e| e.text)?;
+        let parts = listed.iter().map(|(name, _)| formats::lines(name.as_str(), &content(name.as_str())));
+        same!(sorted(&parts.collect::<Result<Vec<_>, _>>()?.concat()), sorted(&committed));
+        if objects(store, table).keys().filter(|name| name.contains("/part-")).count() > listed.len() {
+            sometimes("a reader leaves out a part of a table");
+        }
+        Ok(())
+    }
+}
+
+fn sorted(text: &[u8]) -> Vec<String> {
+    let mut lines = Vec::from_iter(String::from_utf8_lossy(text).lines().map(String::from));
+    lines.sort();
+    lines
+}
+
+pub(crate) fn check(run: &FinishedRun<'_>) -> Vec<Violation> {
+    let ledger = run.users.ledger();
+    let check = |(id, job): (&String, &crate::workload::AcceptedJob)| {
+        let (table, store) = (&job.submission.output, run.store());
+        let (Some(growth), log) = (Growth::of(table), log_of(store, table).unwrap_or_default()) else { return Ok(()) };
+        match (job.state, growth) {
+            (JobState::Failed | JobState::Cancelled, _) => same!(log.jobs.contains(id), false),
+            (JobState::Completed, Growth::OnlyNew) => {
+                // The files of a night arrive before its job is submitted.
+                let night =
+                    ledger.keys.iter().find(|(_, job)| *job == id).and_then(|((_, key), _)| key.strip_prefix("night"));
+                let arrived = objects(store, &format!("{}{}-", job.submission.spec().inputs[0], night.unwrap_or("0")));
+                same!(arrived.keys().find(|name| !log.inputs.contains_key(*name)), None);
+            }
+            (JobState::Completed, _) => same!(log.jobs.contains(id), true),
+            _ => {}
+        }
+        let all = objects(store, &format!("{table}/"));
+        let is_named = |part: &str| {
+            let mut lists = all.iter().filter(|(name, _)| name.ends_with(SUCCESS) || name.contains("/_commits/"));
+            lists.any(|(_, list)| String::from_utf8_lossy(list).contains(&part[table.len() + 1..]))
+        };
+        same!(all.keys().find(|name| name.contains("/part-") && !is_named(name)), None);
+        Ok::<_, String>(())
+    };
+    let wrong = ledger.jobs.iter().filter_map(|job| Some((job.0, check(job).err()?)));
+    wrong.map(|(id, why)| violation(28, format!("the table of job {id}: {why}"))).collect()
+}

@@ -1,0 +1,88 @@
+//! A job on this machine that adds to a table: what it takes from the table, and which of its inputs are new.
+
+use std::collections::BTreeMap;
+use std::hash::{BuildHasher as _, RandomState};
+use std::os::unix::fs::MetadataExt as _;
+use std::path::{Path, PathBuf};
+
+use gristmill_engine::error::Error;
+use gristmill_engine::input::{Input, Listing, Source};
+use gristmill_engine::output::table::{self, Append, Table};
+
+use crate::cli::flags::{ALL_INPUTS, JobFlags};
+use crate::cli::inputs::Named;
+use crate::cli::output::Failure;
+
+/// An append whose job has not run yet.
+pub(crate) struct Appending {
+    pub(crate) append: Append,
+    /// A random id, by which the table knows the job.
+    pub(crate) job: String,
+}
+
+/// A job's table, as it was before the inputs were listed.
+pub(super) struct Before<'f> {
+    flags: &'f JobFlags,
+    output: &'f Path,
+    table: Option<Table>,
+}
+
+impl<'f> Before<'f> {
+    /// Reads the table. `None` if the job creates an output.
+    pub(super) fn read(flags: &'f JobFlags) -> Result<Option<Self>, Failure> {
+        let Some(output) = flags.folder().filter(|_| flags.table.appends()) else { return Ok(None) };
+        #[cfg(feature = "objects")]
+        if crate::cli::location::is_bucket(output) {
+            return Ok(Some(Self { flags, output, table: crate::cli::buckets::table(output)? }));
+        }
+        Ok(Some(Self { flags, output, table: table::folder::read(output)? }))
+    }
+
+    /// Begins the append. With `--only-new`, removes the inputs that the table has had.
+    pub(super) fn begin(self, listing: &mut Listing, named: &mut Named) -> Result<Appending, Failure> {
+        let (mut append, once) =
+            (Append::new(self.table.as_ref(), self.flags.table.replace_partitions), &self.flags.table.only_new);
+        if let Some(name) = once.iter().find(|name| *name != ALL_INPUTS && !named.contains_key(*name)) {
+            return Err(Failure::Usage(format!("--only-new={name}: the job has no input of this name")));
+        }
+        if named.is_empty() && !once.is_empty() {
+            self.keep_new(&mut listing.inputs, &mut append)?;
+        } else if !once.is_empty() {
+            for (_, inputs) in
+                named.iter_mut().filter(|(name, _)| once.iter().any(|one| one == ALL_INPUTS || one == *name))
+            {
+                self.keep_new(inputs, &mut append)?;
+            }
+            listing.inputs = named.values().flatten().cloned().collect();
+        }
+        let [high, low] = [0, 1].map(|n| RandomState::new().hash_one(n));
+        Ok(Appending { append, job: format!("{high:016x}{low:016x}") })
+    }
+
+    fn keep_new(&self, inputs: &mut Vec<Input>, append: &mut Append) -> Result<(), Failure> {
+        let mut folders = BTreeMap::new();
+        for input in std::mem::take(inputs) {
+            let (name, version) = identity(&input, &mut folders)?;
+            let is_new = append.admit(self.table.as_ref(), &name, (input.len, &version));
+            inputs.extend(is_new.map_err(|why| Error::Table { table: self.output.into(), why })?.then_some(input));
+        }
+        Ok(())
+    }
+}
+
+/// The name and the version by which a table knows an input. `folders` caches the real paths of folders.
+fn identity(input: &Input, folders: &mut BTreeMap<PathBuf, PathBuf>) -> Result<(String, String), Failure> {
+    let failed = |source| Failure::File { action: "look up", path: input.path.clone(), source };
+    match (&input.source, input.path.parent().zip(input.path.file_name())) {
+        (Source::Remote(remote), _) => Ok((input.name().into(), remote.0.version().unwrap_or_default())),
+        (Source::File, Some((folder, file))) => {
+            if !folders.contains_key(folder) {
+                folders.insert(folder.into(), Path::new(".").join(folder).canonicalize().map_err(failed)?);
+            }
+            let (real, meta) =
+                (Input { path: folders[folder].join(file), ..input.clone() }, input.path.metadata().map_err(failed)?);
+            Ok((real.name().into(), format!("{}.{:09}", meta.mtime(), meta.mtime_nsec())))
+        }
+        _ => Err(Failure::Usage(format!("--only-new needs files, but {} can be read only once", input.name()))),
+    }
+}
