@@ -123,7 +123,7 @@ def test_only_the_chosen_sources_grow(place: str) -> None:
     for night in (1, 2):
         write_json(f"{place}/a/{night}", [{"key": 1, "n": night}, {"key": 1, "n": "bad"}])
         new = gm.read_json(f"{place}/a").union(gm.read_json(f"{place}/b"))
-        # The same files once more, all of them.
+        # A second source over the same folder is not in `only_new`, so it reads old files too.
         known = gm.read_json(f"{place}/a").map(lambda row: (row["key"], 1)).sum_by_key()
         joined = new.map(lambda row: (row["key"], row["n"] + 0), on_error="skip").join(known).map(lambda pair: pair[1])
         result = joined.write_json(f"{place}/table", ["n", "known"], append=True, only_new=new)

@@ -18,7 +18,7 @@ use crate::store::{Error, Kind, Name, Store, Version, content, list_all};
 /// Maximum races that one call loses. It then fails as retryable, so that its caller pauses.
 const MAX_RACES: usize = 5;
 
-/// The refusal of a table.
+/// The error for an output that a table cannot take. Callers recognise it by [`Kind::Changed`].
 pub(crate) fn refused(why: impl Into<String>) -> Error {
     Error::new(Kind::Changed, why)
 }
@@ -31,7 +31,7 @@ pub async fn table<S: Store>(store: &S, output: &Name) -> Result<Option<Table>, 
     Ok(current(store, output).await?.map(|(table, _)| table))
 }
 
-/// The same with the version of its `_SUCCESS`.
+/// Like [`table`], with the version of its `_SUCCESS`.
 async fn current<S: Store>(store: &S, output: &Name) -> Result<Option<(Table, Version)>, Error> {
     let name = output.join(SUCCESS)?;
     let meta = match store.head(&name).await {

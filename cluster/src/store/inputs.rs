@@ -130,7 +130,7 @@ fn is_part(name: &Name) -> bool {
     name.as_str().rsplit('/').next().is_some_and(|file| file.starts_with("part-"))
 }
 
-/// What a pattern has listed.
+/// The objects below the prefix of a pattern, before uncommitted parts are removed.
 struct Listing<'l, S> {
     store: &'l S,
     named: &'l Pattern,

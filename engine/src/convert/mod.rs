@@ -72,7 +72,7 @@ pub(crate) struct TableFlags {
     #[arg(id = "rows.max-file-size", long = "max-file-size", value_name = "SIZE", requires = "rows.format")]
     #[arg(help_heading = "Output")]
     pub(crate) max_file_size: Option<Size>,
-    // That of the table to which a job on this machine adds its output.
+    // The schema of the table that a local job adds to. No flag sets it.
     #[arg(skip)]
     pub(crate) schema: Schema,
 }

@@ -147,7 +147,7 @@ pub(crate) fn write_part(
     })
 }
 
-/// The part of a task whose job has no inputs, because none is new. No code of the job runs for it.
+/// Writes an empty part, for a task that has no inputs or writes only side files.
 ///
 /// # Errors
 /// Fails if scratch cannot be written.

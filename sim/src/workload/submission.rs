@@ -323,7 +323,7 @@ impl Submission {
         }
     }
 
-    /// How it adds to its output, if that is a table.
+    /// How the job adds to its table; `None` if it creates an output.
     pub(crate) fn growth(&self) -> Option<Growth> {
         Growth::of(&self.output)
     }

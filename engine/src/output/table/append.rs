@@ -6,7 +6,7 @@ use serde::{Deserialize, Serialize};
 
 use super::{Schema, Table};
 
-/// The intention of a job to add to a table.
+/// The state of a table when a job began, and the new input files that the job's commit records.
 #[derive(Clone, Debug, Default, Serialize, Deserialize)]
 pub struct Append {
     /// Whether the job's partitions replace those of the table.

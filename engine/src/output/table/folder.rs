@@ -87,7 +87,7 @@ impl Staging {
     /// Creates the folder.
     ///
     /// # Errors
-    /// Fails if no table can have this name.
+    /// Fails if the path is neither free nor an output, or the hidden folder cannot be created.
     pub fn begin(table: &Path) -> Result<Self, Error> {
         let real = table.canonicalize().unwrap_or_else(|_| table.into());
         Ok(Self { pending: Pending::begin(&real, true)?, shown: table.into() })

@@ -21,7 +21,7 @@ use crate::node::objects;
 use crate::publish;
 use crate::store::{self, Kind, Meta, Name, Publish, Store as _};
 
-/// The beginning of a job that adds to a table.
+/// The version and schema of a job's table when the job began, and the job's new inputs.
 #[derive(serde::Serialize, serde::Deserialize)]
 pub(in crate::node::master) struct Begun {
     pub(in crate::node::master) append: Append,
@@ -98,7 +98,7 @@ impl<E: MasterEnv> Operations<E> {
         }
     }
 
-    /// A further input for the pass that converts the rows of `parent`: the columns that its table has.
+    /// Stores the table's columns as an object. The last pass of `parent` reads it, so that new parts get these columns.
     pub(super) async fn kept_columns(&self, parent: &Job) -> Result<Option<wire::PlannedObject>, EffectError> {
         let Some(begun) = self.begin_append(parent).await?.filter(|begun| !begun.append.schema().is_empty()) else {
             return Ok(None);
