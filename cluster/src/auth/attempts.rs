@@ -107,7 +107,8 @@ impl Attempts {
     }
 
     fn bound(&mut self) {
-        while self.counters.len() > knob!(MAX_COUNTERS, 6, 12) {
+        // The small value holds the counters of all simulated users, so that their logins cannot reset a guesser's.
+        while self.counters.len() > knob!(MAX_COUNTERS, 24, 32) {
             let oldest = self.counters.iter().min_by_key(|(_, failures)| failures.last).map(|(key, _)| key.clone());
             let Some(oldest) = oldest else { break };
             self.counters.remove(&oldest);
