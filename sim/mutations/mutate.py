@@ -47,6 +47,21 @@ class Mutation:
         return f"{text[start : self.span[0]]} {self.replacement} {text[self.span[1] : end]}"
 
 
+@dataclass
+class Trial:
+    """What the runs so far have shown about a mutation."""
+
+    mutation: Mutation
+    # Runs that call its function, and those of them that it changes.
+    runs: int = 0
+    changed: int = 0
+    found: str = ""
+
+    def __str__(self) -> str:
+        survives = f"SURVIVES ({self.runs} runs call its function, {self.changed} have another trace)"
+        return f"{self.mutation.number} {self.mutation.name}: {self.found or survives}"
+
+
 def output(*words: str | Path, cwd: Path = ROOT) -> str:
     return subprocess.run(words, cwd=cwd, check=True, stdout=subprocess.PIPE, text=True).stdout
 
@@ -157,9 +172,9 @@ def build(folder: Path, mutations: list[Mutation]) -> tuple[str, list[Mutation]]
         mutations = [mutation for mutation in mutations if mutation not in broken]
 
 
-def simulate(program: str, seed: int, mutation: Mutation | None = None) -> tuple[bool, str]:
-    """Whether the run passes, and what it prints."""
-    variables = {**os.environ, "GRISTMILL_MUTATION": str(mutation.number) if mutation else ""}
+def simulate(program: str, seed: int, trials: list[Trial]) -> tuple[bool, str]:
+    """Whether the run passes with these mutations, and what it prints."""
+    variables = {**os.environ, "GRISTMILL_MUTATIONS": " ".join(str(trial.mutation.number) for trial in trials)}
     words = [program, "run", "--swarm", f"--seed={seed}"]
     try:
         done = subprocess.run(words, env=variables, capture_output=True, text=True, timeout=MAX_SECONDS)
@@ -168,15 +183,31 @@ def simulate(program: str, seed: int, mutation: Mutation | None = None) -> tuple
     return done.returncode == 0, done.stdout + done.stderr
 
 
-def verdict(program: str, mutation: Mutation, usual: dict[int, str]) -> tuple[bool, str]:
-    """Whether a run finds a mutation, and how. A run that never calls its function would be as usual, and is left out."""
-    seeds, changed = [seed for seed, printed in usual.items() if f"calls {mutation.number}\n" in printed], 0
-    for seed in seeds:
-        passes, printed = simulate(program, seed, mutation)
-        if not passes:
-            return True, f"found in run {list(usual).index(seed) + 1} ({printed.strip().splitlines()[-1:]!s:.100})"
-        changed += printed not in usual[seed]
-    return False, f"SURVIVES ({len(seeds)} runs call its function, {changed} have another trace)"
+def try_seed(program: str, seed: int, trials: list[Trial]) -> None:
+    """Runs a seed with each mutation that is not found yet. A run that never calls its function would be as usual, and is left out."""
+    passes, usual = simulate(program, seed, [])
+    if not passes:
+        print(f"seed {seed} fails without a mutation, and is left out", flush=True)
+        return
+    called = [trial for trial in trials if not trial.found and f"calls {trial.mutation.number}\n" in usual]
+    # Mutations that seldom change a trace share a run. Only if its trace differs, each half gets a run of its own.
+    quiet = [trial for trial in called if trial.changed * 10 < trial.runs]
+    groups = [quiet, *([trial] for trial in called if trial not in quiet)]
+    for trial in called:
+        trial.runs += 1
+    while groups:
+        if not (group := [trial for trial in groups.pop() if not trial.found]):
+            continue
+        passes, printed = simulate(program, seed, group)
+        if passes and printed in usual:
+            continue
+        if len(group) > 1:
+            groups += [group[::2], group[1::2]]
+        elif passes:
+            group[0].changed += 1
+        else:
+            group[0].found = f"found by seed {seed} ({printed.strip().splitlines()[-1:]!s:.100})"
+            print(group[0], flush=True)
 
 
 def excerpt(mutation: Mutation) -> str:
@@ -196,19 +227,14 @@ def main() -> None:
     folder, sample = options.folder.resolve(), drawn(round(options.count * SURPLUS), options.seed)
     program, mutations = build(folder, [located(number, one) for number, one in enumerate(sample)])
     program, mutations = shutil.copy(program, folder / "mutated-sim"), mutations[: options.count]
-    mutations = [mutation for mutation in mutations if not options.only or mutation.number in options.only]
+    trials = [Trial(mutation) for mutation in mutations if not options.only or mutation.number in options.only]
     resource.setrlimit(resource.RLIMIT_AS, (MAX_BYTES, MAX_BYTES))
-    seeds, survivors = range(options.seed * 1000, options.seed * 1000 + options.runs), []
+    seeds = range(options.seed * 1000, options.seed * 1000 + options.runs)
     with ThreadPoolExecutor(os.cpu_count()) as pool:
-        usual = dict(zip(seeds, pool.map(lambda seed: simulate(program, seed), seeds)))
-        for seed in (seed for seed, (passes, _) in usual.items() if not passes):
-            print(f"seed {seed} fails without a mutation, and is left out", flush=True)
-        printed = {seed: text for seed, (passes, text) in usual.items() if passes}
-        for mutation, (is_found, how) in zip(mutations, pool.map(lambda one: verdict(program, one, printed), mutations)):
-            print(f"{mutation.number} {mutation.name}: {how}", flush=True)
-            survivors += [] if is_found else [f"{mutation.number} {mutation.name}: {how}\n{excerpt(mutation)}"]
-            (folder / "survivors.txt").write_text("\n".join(survivors))
-    print(f"{len(mutations) - len(survivors)} of {len(mutations)} mutations were found")
+        for runs, _ in enumerate(pool.map(lambda seed: try_seed(program, seed, trials), seeds), 1):
+            survivors = "".join(f"{trial}\n{excerpt(trial.mutation)}\n" for trial in trials if not trial.found)
+            (folder / "survivors.txt").write_text(f"After {runs} runs:\n\n{survivors}")
+    print(f"{sum(bool(trial.found) for trial in trials)} of {len(trials)} mutations were found")
 
 
 if __name__ == "__main__":
