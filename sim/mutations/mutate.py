@@ -157,7 +157,11 @@ def lines_of(message: Any) -> Iterator[tuple[str, int]]:
 
 def build(folder: Path, mutations: list[Mutation]) -> tuple[str, list[Mutation]]:
     """Drops mutations until the copy compiles. Returns the simulator, and the mutations that it has."""
+    # The next run in this folder knows them, and compiles only what has changed.
+    dropped = folder / "dropped.txt"
+    names = set(dropped.read_text().splitlines()) if dropped.exists() else set()
     while True:
+        mutations = [mutation for mutation in mutations if mutation.name not in names]
         blamed = copy_sources(folder, mutations)
         words = [CARGO, "build", "--release", "-p", "gristmill-sim", "--keep-going", "--message-format=json"]
         built = subprocess.run(words, cwd=folder, stdout=subprocess.PIPE, text=True)
@@ -169,7 +173,8 @@ def build(folder: Path, mutations: list[Mutation]) -> tuple[str, list[Mutation]]
         broken = {mutation for some in suspects for mutation in next(filter(None, some), [])}
         if not broken:
             sys.exit("".join(error["rendered"] for error in errors) + "the copy does not compile")
-        mutations = [mutation for mutation in mutations if mutation not in broken]
+        names.update(mutation.name for mutation in broken)
+        dropped.write_text("\n".join(sorted(names)))
 
 
 def simulate(program: str, seed: int, trials: list[Trial]) -> tuple[bool, str]:
