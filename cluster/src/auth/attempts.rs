@@ -40,6 +40,8 @@ pub struct Attempts {
 struct Failures {
     count: u32,
     last: Duration,
+    /// Both before the last attempt, which may still succeed.
+    before: Option<(u32, Duration)>,
 }
 
 impl Failures {
@@ -100,8 +102,10 @@ impl Attempts {
     /// Records a failed attempt.
     pub fn failed(&mut self, name: &str, from: &str, now: Duration) {
         for (key, _) in keys(name, from) {
-            let count = self.counters.get(&key).map_or(0, |failures| failures.unexpired(now)).saturating_add(1);
-            self.counters.insert(key, Failures { count, last: now });
+            let known = self.counters.get(&key);
+            let count = known.map_or(0, |failures| failures.unexpired(now)).saturating_add(1);
+            let before = known.map(|failures| (failures.count, failures.last));
+            self.counters.insert(key, Failures { count, last: now, before });
         }
         self.bound();
     }
@@ -116,16 +120,18 @@ impl Attempts {
     }
 
     /// Records a successful attempt. Forgets the failures of this name from this address. The counters of the address
-    /// and of the name only decrease by one, because their other failures may belong to other names and addresses.
+    /// and of the name lose only this attempt, because their other failures may belong to other names and addresses.
     pub fn succeeded(&mut self, name: &str, from: &str, now: Duration) {
         let [(both, _), address, anywhere] = keys(name, from);
         self.counters.remove(&both);
         for (key, _) in [address, anywhere] {
             if let Some(failures) = self.counters.get_mut(&key) {
-                failures.count = failures.count.saturating_sub(1);
+                // With its time, a success would renew the wait, and earlier failures would never expire.
+                let fewer = (failures.count.saturating_sub(1), failures.last);
+                (failures.count, failures.last) = failures.before.take().unwrap_or(fewer);
             }
         }
-        self.counters.insert(success_key(name, from), Failures { count: 0, last: now });
+        self.counters.insert(success_key(name, from), Failures { count: 0, last: now, before: None });
         self.bound();
     }
 }
@@ -195,6 +201,20 @@ mod tests {
             assert_eq!(attempts.begin("bob", "a", S), Ok(()));
         }
         assert_eq!(attempts.begin("bob", "a", S), Err(S));
+    }
+
+    #[test]
+    fn successful_logins_neither_renew_a_wait_nor_keep_failures_from_expiring() {
+        let mut attempts = Attempts::default();
+        (0..FREE_FAILURES * ADDRESS_FACTOR).for_each(|n| attempts.failed(&format!("user{n}"), "office", S));
+        let mut now = S + MIN_WAIT;
+        while now < S + 2 * FORGET_INTERVAL {
+            assert_eq!(attempts.begin("ann", "office", now), Ok(()), "at {now:?}");
+            attempts.succeeded("ann", "office", now);
+            now += MIN_WAIT / 2;
+        }
+        attempts.failed("bob", "office", now);
+        assert_eq!(attempts.check("eve", "office", now), Ok(()), "two failures have expired");
     }
 
     #[test]
