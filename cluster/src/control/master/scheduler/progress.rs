@@ -42,7 +42,8 @@ impl Scheduler {
             let ppm = furthest.progress_ppm;
             if *stage == wire::Stage::Map {
                 mapped += u64::from(ppm);
-            } else if furthest.fetched {
+            } else if furthest.fetched || ppm > FETCHED_PPM {
+                // An attempt whose report waits for the next poll has only its progress in this one.
                 fetched += u64::from(WHOLE_PPM);
                 reduced += scaled(ppm.saturating_sub(FETCHED_PPM), WHOLE_PPM - FETCHED_PPM);
             } else {
