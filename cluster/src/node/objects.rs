@@ -8,6 +8,7 @@ use std::time::Duration;
 
 use futures_util::stream::{self, BoxStream, StreamExt as _};
 use gristmill_engine::knob;
+use gristmill_engine::mem::digest;
 use gristmill_proto::internal::v1 as wire;
 use gristmill_raft::runtime::AsyncRuntime;
 use prost::Message;
@@ -70,6 +71,21 @@ pub(crate) async fn put<E: Env>(env: &E, name: &str, bytes: Arc<dyn Mapping>) ->
     let bytes = &bytes;
     let done = patiently::<E::Rt, _, _>(|| env.store().put(name, bytes.clone())).await;
     done.or_else(|e| if e.kind == Kind::AlreadyExists { Ok(()) } else { Err(e) })
+}
+
+/// Like [`put`], for a scratch file that a task has written with this digest. Checks it after the upload, so that damage
+/// during the upload fails the task too.
+pub(crate) async fn put_intact<E: Env>(
+    env: &E,
+    name: &str,
+    bytes: Arc<dyn Mapping>,
+    written: digest::Digest,
+) -> Result<(), Error> {
+    put(env, name, bytes.clone()).await?;
+    match env.blocking(move || digest::Digest::of(bytes.bytes())).await == Some(written) {
+        true => Ok(()),
+        false => Err(Error::new(Kind::Scratch, "the task's output was damaged on the worker's disk; check that disk")),
+    }
 }
 
 /// Reads a stored message, and checks it against `digest`.

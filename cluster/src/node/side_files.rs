@@ -41,7 +41,7 @@ pub(crate) async fn upload<E: Env>(env: &E, folder: &str, files: &[SideFile]) ->
         // A name that no store accepts fails the task now, not the job at its end.
         Name::new(side.name.as_str())?;
         let bytes = spool::map(env, side.file.clone()).await.map_err(|e| Error::new(Kind::Scratch, e.to_string()))?;
-        objects::put(env, &format!("{folder}{number}"), bytes).await?;
+        objects::put_intact(env, &format!("{folder}{number}"), bytes, side.digest).await?;
         index.push(Entry { name: side.name.clone(), bytes: side.bytes, digest: side.digest.0, part: side.part });
     }
     let name = format!("{folder}{INDEX}");

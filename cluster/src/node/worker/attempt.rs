@@ -468,7 +468,7 @@ impl<E: Env> Inner<E> {
         let cluster = assignment.cluster;
         let name = commit::part(cluster, task.job, task.partition, task.attempt.unwrap_or_default().into());
         let bytes = spool::map(&self.env, file).await.map_err(of_scratch)?;
-        objects::put(&self.env, &name, bytes.clone()).await.map_err(of_store)?;
+        objects::put_intact(&self.env, &name, bytes.clone(), made.digest).await.map_err(of_store)?;
         if let Some(name) = self.fetched_later(assignment, task.partition) {
             self.inputs.keep(&self.env, name, bytes).await;
         }
