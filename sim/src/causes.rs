@@ -9,8 +9,8 @@ use gristmill_engine::sync::lock;
 
 use crate::plan::{DiskFault, Fault, Target};
 use crate::points::{
-    ARCHIVING, COPYING, ENTRIES_TAKEN, FINISHED, NUMBERING, PIECE_SENT, POD_CREATED, SEGMENTS_DAMAGED, SEGMENTS_GONE,
-    SEGMENTS_MOVED, SHUFFLING, SUBMITTING, VOTE_GRANTED,
+    ARCHIVING, COPYING, ENTRIES_TAKEN, FINISHED, NUMBERING, OUTPUT_DAMAGED, PIECE_SENT, POD_CREATED, SEGMENTS_DAMAGED,
+    SEGMENTS_GONE, SEGMENTS_MOVED, SHUFFLING, SUBMITTING, VOTE_GRANTED,
 };
 use crate::runtime::{NodeId, now};
 
@@ -124,7 +124,7 @@ pub(crate) fn of_point(point: &str) -> Option<Cause> {
     match point {
         VOTE_GRANTED | ENTRIES_TAKEN | COPYING | NUMBERING => Some(Cause::Master),
         SUBMITTING | SHUFFLING | FINISHED => Some(Cause::Silence),
-        SEGMENTS_GONE | SEGMENTS_DAMAGED => Some(Cause::Scratch),
+        SEGMENTS_GONE | SEGMENTS_DAMAGED | OUTPUT_DAMAGED => Some(Cause::Scratch),
         PIECE_SENT => Some(Cause::Worker),
         ARCHIVING => Some(Cause::Store),
         POD_CREATED | SEGMENTS_MOVED => Some(Cause::Drain),

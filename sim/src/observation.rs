@@ -20,6 +20,8 @@ pub(crate) enum Observation {
     Request(PromiseRequest),
     /// A raft member answers a request with this promise.
     Promised(PromiseRequest, Promise),
+    /// A leader has committed a command.
+    Committed,
     /// A reducer asks this worker for segments.
     Fetch(NodeId),
     /// This worker has sent a piece of a segment.

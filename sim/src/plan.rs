@@ -12,8 +12,8 @@ use serde::{Deserialize, Serialize};
 
 use crate::net::Weather;
 use crate::points::{
-    ARCHIVING, COPYING, ENTRIES_TAKEN, FINISHED, NUMBERING, PIECE_SENT, POD_CREATED, SEGMENTS_DAMAGED, SEGMENTS_GONE,
-    SEGMENTS_MOVED, SHUFFLING, SUBMITTING, VOTE_GRANTED,
+    ARCHIVING, COPYING, ENTRIES_TAKEN, FINISHED, NUMBERING, OUTPUT_DAMAGED, PIECE_SENT, POD_CREATED, SEGMENTS_DAMAGED,
+    SEGMENTS_GONE, SEGMENTS_MOVED, SHUFFLING, SUBMITTING, VOTE_GRANTED,
 };
 use crate::random::{Stream, stream};
 use crate::store::StoreWeather;
@@ -339,7 +339,7 @@ fn fault(kind: usize) -> BoxedStrategy<Fault> {
         17 => points(&[NUMBERING], 3),
         18 => points(&[VOTE_GRANTED, ENTRIES_TAKEN, SUBMITTING], 8),
         19 => points(&[SEGMENTS_GONE], 6),
-        20 => points(&[SEGMENTS_DAMAGED], 6),
+        20 => points(&[SEGMENTS_DAMAGED, OUTPUT_DAMAGED], 6),
         21 => points(&[PIECE_SENT], 6),
         22 => points(&[COPYING], 8),
         // A leader dies between the last step of publishing a job's output and the deletion of the job's temporary objects.
@@ -391,7 +391,7 @@ fn plans_of(kinds: u32, time: u32) -> impl Strategy<Value = Plan> {
     let piece = prop_oneof![1 => Just(large()), 1 => 200..1_000_u32];
     let cluster = (masters, 1..8_u8, 1..3_u8, speed, piece, age, any::<bool>());
     let work = (1..4_u8, 1..4_u8, 0..3_u8, prop_oneof![5 => Just(0), 1 => 1..4_u8], any::<bool>());
-    let features = [0.33, 0.7, 0.15, 0.5, 0.33].map(prop::bool::weighted);
+    let features = [0.33, 0.7, 0.25, 0.5, 0.6].map(prop::bool::weighted);
     let upgrades = prop::collection::vec((0..time, target()), 0..12);
     let release = prop::option::weighted(0.2, (prop_oneof![1 => Just(1), 4 => 2..LEVEL], upgrades));
     (cluster, work, faults, features, release).prop_map(move |(cluster, work, mut faults, features, release)| {

@@ -21,6 +21,8 @@ pub(crate) const NUMBERING: &str = "numbering";
 pub(crate) const SEGMENTS_GONE: &str = "segments-gone";
 /// A reducer requests segments from a worker: the output of all finished maps there is damaged.
 pub(crate) const SEGMENTS_DAMAGED: &str = "segments-damaged";
+/// A task has written its output: all finished output on its worker is damaged.
+pub(crate) const OUTPUT_DAMAGED: &str = "output-damaged";
 /// A reducer requests segments from a worker: the worker begins to drain.
 pub(crate) const SEGMENTS_MOVED: &str = "segments-moved";
 /// A worker has sent a piece of a segment: its process dies.

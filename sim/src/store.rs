@@ -300,7 +300,8 @@ impl Store for SharedStore {
             sometimes("the store copies in the background");
             lock(&copies).insert(target.clone(), None);
             SimRuntime::sleep(pending).await;
-            let version = memory.head(&target).await?.version;
+            // Deleting the target ends its copy.
+            let version = memory.head(&target).await.inspect_err(|_| _ = lock(&copies).remove(&target))?.version;
             if pending.as_micros().is_multiple_of(4) {
                 lock(&copies).insert(target, Some(version));
                 return Err(Error::new(Kind::AlreadyExists, "the store aborted the copy"));

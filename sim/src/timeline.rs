@@ -51,8 +51,8 @@ pub(crate) struct Attempt {
     pub(crate) void: Duration,
     /// When its worker first reported that its segments are in the store.
     pub(crate) moved: Duration,
-    /// The most that its worker has reported while it ran.
-    pub(crate) progress_ppm: u32,
+    /// Each rise of the progress that its worker has reported, with its time, in parts per million.
+    pub(crate) progress: Vec<(Duration, u32)>,
 }
 
 impl Attempt {
@@ -62,6 +62,11 @@ impl Attempt {
 
     pub(crate) fn failure(&self) -> Option<&wire::Failure> {
         if let Some(End::Failure(failure)) = &self.end { Some(failure) } else { None }
+    }
+
+    /// The most that its worker has reported while it ran.
+    pub(crate) fn progress_ppm(&self) -> u32 {
+        self.progress.last().map_or(0, |(_, ppm)| *ppm)
     }
 
     /// The time until which it has certainly run.
@@ -145,8 +150,10 @@ impl Timeline {
             }
         }
         for running in &poll.running {
-            let attempt = self.attempts.entry(attempt_of(running.task));
-            attempt.and_modify(|attempt| attempt.progress_ppm = attempt.progress_ppm.max(running.progress_ppm));
+            let attempt = self.attempts.get_mut(&attempt_of(running.task));
+            if let Some(attempt) = attempt.filter(|attempt| running.progress_ppm > attempt.progress_ppm()) {
+                attempt.progress.push((now(), running.progress_ppm));
+            }
         }
         self.make_void(poll.missing.iter().filter_map(|missing| missing.attempt).map(id));
         let worker = self.workers.entry(poll.incarnation).or_default();
@@ -196,7 +203,7 @@ impl Timeline {
         // A worker ignores the answer to a poll that it has abandoned.
         let void = if sequence < own.poll.sequence { now() } else { NEVER };
         let (assignment, assigned, reported, accepted, moved) = (assignment.clone(), now(), NEVER, NEVER, NEVER);
-        let (end, progress_ppm) = Default::default();
+        let (end, progress) = Default::default();
         self.tasks.entry(task).or_default().push(id);
         self.attempts.insert(
             id,
@@ -214,7 +221,7 @@ impl Timeline {
                 accepted,
                 void,
                 moved,
-                progress_ppm,
+                progress,
             },
         );
         Some(())

@@ -6,6 +6,7 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicI64, AtomicU64, Ordering::Relaxed};
 use std::time::Duration;
 
+use futures_util::FutureExt as _;
 use gristmill_cluster::node::env::{Apps, Env, Note};
 use gristmill_cluster::node::master::MasterEnv;
 use gristmill_cluster::node::point::Point;
@@ -18,6 +19,7 @@ use rand::Rng as _;
 
 use crate::apps::killer;
 use crate::causes::{Cause, Causes};
+use crate::cluster::Cluster;
 use crate::marks::{sometimes, uses};
 use crate::net::Network;
 use crate::observation::Observation;
@@ -146,7 +148,9 @@ impl Env for World {
         bytes: u64,
         work: impl FnOnce(&dyn Exec) -> T + Send + 'static,
     ) -> impl Future<Output = Option<T>> + Send {
-        self.0.later(WORK + if bytes == 0 { Duration::ZERO } else { self.0.takes(bytes) }, move || work(&Inline))
+        let takes = WORK + if bytes == 0 { Duration::ZERO } else { self.0.takes(bytes) };
+        let (done, node) = (self.0.later(takes, move || work(&Inline)), self.0.node);
+        done.inspect(move |_| Cluster::current().iter().filter(|_| bytes > 0).for_each(|all| all.has_computed(node)))
     }
 
     fn blocking<T: Send + 'static>(
@@ -195,6 +199,7 @@ impl Env for World {
     }
 
     fn committed(&self, command: &impl prost::Message) {
+        self.0.network.observe(|| Observation::Committed);
         stopwatch::charge(OUTSIDE, || uses::command(&command.encode_to_vec()));
     }
 

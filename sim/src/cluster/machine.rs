@@ -133,11 +133,13 @@ impl Machine {
         }
     }
 
-    /// Deletes the output of finished maps, or flips a bit in each file. Returns whether there was any.
+    /// Deletes the output of finished maps and the parts that wait for their upload, or flips a bit in each file.
+    /// Returns whether there was any.
     pub(crate) fn lose_segments(&self, rots: Option<u64>) -> bool {
         let Kind::Worker { scratch, .. } = &self.kind else { return false };
         let files = scratch.list("jobs/").unwrap_or_default().into_iter().map(|(name, _)| name);
-        let finished: Vec<String> = files.filter(|name| name.ends_with("/segments")).collect();
+        let finished: Vec<String> =
+            files.filter(|name| name.ends_with("/segments") || name.ends_with("/part")).collect();
         if finished.is_empty() {
             return false;
         }

@@ -44,7 +44,7 @@ use pods::Kubernetes;
 use scratch::Watched;
 
 pub(crate) use machine::{Machine, calm};
-pub(crate) use pods::POOL;
+pub(crate) use pods::{POOL, REASONS};
 
 pub(crate) const CLUSTER: u64 = 0x6715_7311;
 /// A capability of every second worker that is not a pod, and of the second pool.

@@ -12,8 +12,8 @@ use super::{CALL_TIMEOUT, Cluster};
 use crate::marks::sometimes;
 use crate::plan::Death;
 use crate::points::{
-    ENTRIES_TAKEN, NUMBERING, PIECE_SENT, SEGMENTS_DAMAGED, SEGMENTS_GONE, SEGMENTS_MOVED, SHUFFLING, SUBMITTING,
-    VOTE_GRANTED,
+    ENTRIES_TAKEN, NUMBERING, OUTPUT_DAMAGED, PIECE_SENT, SEGMENTS_DAMAGED, SEGMENTS_GONE, SEGMENTS_MOVED, SHUFFLING,
+    SUBMITTING, VOTE_GRANTED,
 };
 use crate::runtime::{NodeId, OUTSIDE, SimRuntime, now, pause, record, resume, spawn_on};
 
@@ -59,6 +59,13 @@ impl Cluster {
             self.lose_segments(worker, None);
         }
         if self.points.reached(SEGMENTS_DAMAGED) {
+            self.lose_segments(worker, Some(now().as_micros() as u64));
+        }
+    }
+
+    /// Called when a task has written its output. The plan may damage it here, before it is fetched or uploaded.
+    pub(crate) fn has_computed(self: &Arc<Self>, worker: NodeId) {
+        if self.points.reached(OUTPUT_DAMAGED) {
             self.lose_segments(worker, Some(now().as_micros() as u64));
         }
     }

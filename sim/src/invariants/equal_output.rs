@@ -7,9 +7,12 @@ use gristmill_engine::job::results::only_in;
 use gristmill_proto::v1::{JobState, JobStatus};
 
 use super::{FinishedRun, Manifest, ManifestPart, SUCCESS, Violation, is_one_of, objects, same, violation};
+use crate::causes::Cause;
 use crate::formats;
 use crate::harness::{Expected, Order};
 
+/// Marks an output whose parts are being copied.
+const PUBLISHING: &str = "_PUBLISHING";
 /// Object that lists the records a job skipped.
 const BAD_RECORDS: &str = "_bad/records.jsonl";
 
@@ -49,6 +52,12 @@ pub(super) fn check(run: &FinishedRun<'_>) -> Vec<Violation> {
                 found.push(violation(2, what));
             }
             continue;
+        }
+        // A late write of an earlier leader may leave the mark. Readers ignore it.
+        if output.contains_key(&format!("{}/{PUBLISHING}", job.submission.output))
+            && !run.cluster.causes.any(&[Cause::Master, Cause::Silence, Cause::Store])
+        {
+            found.push(violation(2, format!("job {id} completed, but its output still has {PUBLISHING}")));
         }
         let is_right = |expected: &Expected| {
             describes(&manifest, &job.status, job.submission.extension())?;

@@ -78,6 +78,8 @@ pub(crate) struct Watches {
     cheap_drain: cheap_drain::Watch,
     kept: kept::Watch,
     calls: calls::Watch,
+    datasets: given_back::datasets::Watch,
+    quiet: given_back::quiet::Watch,
     tables: tables::Watch,
     attempts: Attempts,
     timeline: Timeline,
@@ -91,6 +93,8 @@ impl Watches {
         self.assignments.observe(observation, cluster);
         self.found.extend(causes::observe(observation, cluster).or(scheduling::observe(observation, &self.timeline)));
         self.timeline.observe(observation, cluster);
+        self.datasets.observe(observation, cluster);
+        self.quiet.observe(observation);
         self.found.extend(self.calls.observe(observation, &self.timeline, cluster));
         let found = self.attempts.observe(observation);
         let found = found
@@ -116,6 +120,7 @@ impl Watches {
             return;
         }
         self.calls.changed(change, store);
+        self.quiet.changed();
         let found =
             self.whole_output.changed(change, store).into_iter().chain(self.commit_stays.changed(change, store));
         self.found.extend(found.chain(self.kept.changed(change)).chain(self.tables.changed(change, store)));
@@ -127,9 +132,9 @@ impl Watches {
         self.found.extend(found);
     }
 
-    /// Whether everything that ended jobs held is given back.
+    /// Whether the cluster is quiet, and everything that ended jobs held is given back.
     pub(crate) fn is_clean(&self, run: &FinishedRun<'_>) -> bool {
-        given_back::left(run, &self.timeline).is_empty()
+        self.quiet.activity().is_none() && given_back::left(run, &self.timeline).is_empty()
     }
 
     /// All violations, including those that only a finished run shows.
@@ -138,7 +143,8 @@ impl Watches {
         self.found.extend(causes::check(run, &self.timeline));
         self.found.extend(scheduling::check(run, &self.timeline));
         self.found.extend(reports::check(run, &self.timeline));
-        self.found.extend(given_back::check(run, &self.timeline));
+        self.found.extend(given_back::check(run, &self.timeline, &self.quiet));
+        self.found.extend(self.datasets.check(run));
         self.found.extend(run.users.lost_file().map(|what| violation(27, what)));
         std::mem::take(&mut self.found)
     }

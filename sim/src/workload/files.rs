@@ -14,6 +14,8 @@ use crate::world::true_ms;
 
 /// A file that everybody may read.
 pub(super) const NOTES: &str = "shared/notes";
+/// A folder with a file that no job has written.
+pub(super) const FOREIGN_FOLDER: &str = "user0/old";
 /// Part of the names of files that no user may read.
 pub(super) const SECRET: &str = "secret";
 const DAY_MS: u64 = 24 * 60 * 60 * 1000;

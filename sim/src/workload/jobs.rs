@@ -7,10 +7,10 @@ use gristmill_proto::v1::{self as api, JobState};
 
 use super::requests::Request;
 use super::session::Failed;
-use super::{AcceptedJob, CANCELLED, Phases, Refusal, StatusRead, Submission, User, user_name};
+use super::{AcceptedJob, CANCELLED, Phases, ProgressRead, Refusal, StatusRead, Submission, User, user_name};
 use crate::apps::{ABSENT, count_without, killer};
 use crate::causes::Cause;
-use crate::invariants::{UNSERVED, is_plausible};
+use crate::invariants::{UNSERVED, is_plausible, number_of};
 use crate::marks::sometimes;
 use crate::runtime::{now, record};
 use crate::store::UNREACHABLE;
@@ -136,6 +136,13 @@ impl User {
         });
         let status = status?;
         let (state, next) = (status.state(), status.next.clone());
+        if let Some(job) = number_of(status.pass.as_ref().map_or(job, |pass| &pass.job))
+            && state < JobState::Committing
+        {
+            let [maps, reduces] = [status.maps, status.reduces].map(Option::unwrap_or_default);
+            let shuffle_ppm = status.shuffle_ppm;
+            ledger.progress_reads.push(ProgressRead { job, asked, answered, maps, reduces, shuffle_ppm });
+        }
         let error = status.error.as_ref().map(|e| e.message.clone()).unwrap_or_default();
         if let Some(why) = ledger.jobs.get(job).and_then(|known| is_plausible(job, known, &status).err()) {
             ledger.contradictions.push((25, format!("the status of job {job} is wrong: {why}")));

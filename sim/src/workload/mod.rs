@@ -89,6 +89,18 @@ pub(crate) struct StatusRead {
     pub(crate) state: Option<JobState>,
 }
 
+/// The progress in the status of a job that runs.
+#[derive(Debug, Clone, Copy)]
+pub(crate) struct ProgressRead {
+    /// The number of the job, or of its latest pass.
+    pub(crate) job: u64,
+    pub(crate) asked: Duration,
+    pub(crate) answered: Duration,
+    pub(crate) maps: api::TaskCounts,
+    pub(crate) reduces: api::TaskCounts,
+    pub(crate) shuffle_ppm: u32,
+}
+
 /// All answers that users received.
 #[derive(Debug, Default)]
 pub(crate) struct Ledger {
@@ -97,6 +109,7 @@ pub(crate) struct Ledger {
     /// Job ids by user and submission key.
     pub(crate) keys: BTreeMap<(String, String), String>,
     pub(crate) status_reads: Vec<StatusRead>,
+    pub(crate) progress_reads: Vec<ProgressRead>,
     /// Submissions that may have created a job which no user follows: an answer was lost before a rejection, or a
     /// submission was repeated after its key had expired.
     pub(crate) unsure: usize,

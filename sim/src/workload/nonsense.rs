@@ -5,8 +5,10 @@ use gristmill_proto::v1 as api;
 use serde_json::{Map, json};
 
 use super::expect::{As::Me, Checked};
+use super::files::{FOREIGN_FOLDER, NOTES};
 use super::guests::{change_of, new_user, role};
 use super::{Submission, User, administrator};
+use crate::causes::Cause;
 use crate::cluster::POOL;
 
 type Spoil<T = api::JobSpec> = fn(&mut T);
@@ -55,6 +57,15 @@ const INVALID_JOBS: &[Spoil] = &[
     |spec| app(spec).pushed = "n".repeat(76),
     |spec| app(spec).flags = vec![String::new(); 257],
     |spec| (0..2).for_each(|_| add_file(spec, "twice", 32, 1)),
+    |spec| (0..513).for_each(|n| add_file(spec, &n.to_string(), 32, 1)),
+    |spec| (spec.append, spec.overwrite) = (true, true),
+    |spec| (spec.append, spec.replace_partitions) = (true, true),
+    |spec| (spec.append, spec.phase) = (true, api::Phase::Map.into()),
+    |spec| spec.only_new = vec!["*".into()],
+    |spec| (spec.append, spec.only_new) = (true, vec!["nonsense".into()]),
+    |spec| (spec.phase, spec.inputs) = (api::Phase::Reduce.into(), vec![spec.inputs[0].clone(); 2]),
+    |spec| spec.labels = [("n".repeat(64), String::new())].into(),
+    |spec| spec.map_task_bytes = (16 << 30) + 1,
     |spec| spec.priority = 101,
     |spec| spec.priority = -101,
     |spec| spec.reducers = 10_001,
@@ -129,7 +140,7 @@ impl User {
         let (me, nonsense) = (change_of(administrator::NAME), "nonsense".to_string());
         let name = self.choose(&["latest", ".hidden", "a/b", "20260213T101500.123Z-7", &"n".repeat(65)]).into();
         let key = self.choose(&["", &"n".repeat(129)]).to_string();
-        match self.roll(16) {
+        match self.roll(24) {
             0 => self.refused(&Me, Conflict, role("admin", &["jobs.read"])).await,
             1 => self.refused(&Me, Invalid, role("new", &["nonsense"])).await,
             2 => self.refused(&Me, NotFound, api::RemoveRoleRequest { name: "reader".into() }).await,
@@ -143,7 +154,32 @@ impl User {
             10 => self.refused(&Me, NotFound, api::GetJobRequest { job: u64::MAX.to_string() }).await,
             11 => self.refused(&Me, Invalid, api::ListJobsRequest { page_token: nonsense, ..Default::default() }).await,
             12 => self.refused(&Me, Invalid, submit(&key, valid)).await,
+            13 => self.refused(&Me, NotFound, api::RemoveUserRequest { name: nonsense }).await,
+            14 => {
+                self.refused(&Me, NotFound, api::ChangeUserRequest { disabled: Some(true), ..change_of(&nonsense) })
+                    .await
+            }
+            15 => self.refused(&Me, NotFound, api::ResetPasswordRequest { name: nonsense, ..Default::default() }).await,
+            16 => self.refused(&Me, NotFound, api::ChangeUserRequest { role: Some(nonsense), ..me }).await,
+            17..21 => self.overwrite_files(valid).await,
             _ => self.refused(&Me, Invalid, api::BackupRequest { name, keep: 0 }).await,
         }
+    }
+
+    /// No job may replace a file, or a folder that is not an output. If the store fails, the job is accepted and fails later.
+    async fn overwrite_files(&mut self, valid: api::JobSpec) -> Checked {
+        let has_faults = |user: &Self| user.users.cluster.causes.any(&[Cause::Store]);
+        if has_faults(self) {
+            return Ok(());
+        }
+        let output = self.choose(&[NOTES, FOREIGN_FOLDER]).into();
+        let spec = Some(api::JobSpec { output, overwrite: true, ..valid });
+        let answer = self.attempt(&Me, api::SubmitRequest { key: "foreign".into(), spec }).await;
+        if !matches!(answer, Ok(Err((Code::Output, _)))) && has_faults(self) {
+            self.users.ledger().unsure += 1;
+            return Ok(());
+        }
+        let answer = answer?;
+        self.expect(matches!(answer, Err((Code::Output, _))), "a job may overwrite other files", answer)
     }
 }

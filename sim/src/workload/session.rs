@@ -267,24 +267,22 @@ impl User {
         }
     }
 
-    /// Simulates a thief who sends a rejected token, or one of an ended session, to a random master.
+    /// Simulates a thief who sends a rejected token, or one of an ended session, to all masters.
     fn show_stolen(&mut self) {
-        let Some(pass) = self.stolen.clone() else { return };
-        if self.roll(2) == 0 {
-            return;
+        let Some(pass) = self.stolen.clone().filter(|_| self.roll(2) == 0) else { return };
+        for to in self.users.cluster.masters().map(|master| master.node) {
+            let (users, name, pass, asked) = (self.users.clone(), self.name.clone(), pass.clone(), now());
+            drop(spawn_on(OUTSIDE, async move {
+                let (network, token) = (users.cluster.network.clone(), pass.token.clone());
+                let answer = network.ask(to, PATIENCE, move |master: Master| {
+                    let token = token.clone();
+                    async move { master.authenticate(&token).await }
+                });
+                if let Some(Ok(who)) = answer.await {
+                    users.record_access(&name, Credential::Token(who.rights), &pass, asked);
+                }
+            }));
         }
-        let (to, asked) = (self.any_master(), now());
-        let (users, name) = (self.users.clone(), self.name.clone());
-        drop(spawn_on(OUTSIDE, async move {
-            let (network, token) = (users.cluster.network.clone(), pass.token.clone());
-            let answer = network.ask(to, PATIENCE, move |master: Master| {
-                let token = token.clone();
-                async move { master.authenticate(&token).await }
-            });
-            if let Some(Ok(who)) = answer.await {
-                users.record_access(&name, Credential::Token(who.rights), &pass, asked);
-            }
-        }));
     }
 
     /// Ends the session. Masters soon reject its token.

@@ -4,7 +4,7 @@ use std::fmt;
 use std::sync::Arc;
 use std::time::Duration;
 
-use gristmill_cluster::control::commit;
+use gristmill_cluster::control::{commit, limits};
 use gristmill_cluster::node::SESSIONS;
 use gristmill_proto::v1 as api;
 use rand_pcg::Pcg64Mcg;
@@ -106,7 +106,7 @@ impl Workload {
             skip: if roll(4) == 0 { 0 } else { 100_000 },
             reducers: roll(4) as u32,
             task_bytes: if roll(3) == 0 { MAP_TASK } else { 0 },
-            priority: roll(3) as i32,
+            priority: [-100, 0, 100][roll(3)],
             is_compressed: roll(8) == 0 && test.entry.name() != crate::apps::run_ids::NAME,
             needs_large: roll(5) == 0 && offers.has_large,
             no_backups: roll(if has_calls { 2 } else { 6 }) == 0,
@@ -189,7 +189,7 @@ pub(crate) struct Submission {
     checkpoint: Option<String>,
     /// The build that it insists on; empty: any.
     pub(crate) build: &'static str,
-    /// Whether it has the fields that only describe it, such as labels.
+    /// Whether it has the fields that only describe it, such as labels. These are as large as allowed.
     is_described: bool,
     /// What comes before and after the folder of each input.
     root: &'static str,
@@ -278,11 +278,13 @@ impl Submission {
             Phases::Reduce => api::Phase::Reduce,
         };
         let described = self.is_described.then(|| api::App {
-            pushed: format!("{}@3", entry.name()),
-            flags: vec!["--typed".into()],
+            pushed: format!("{:3<1$}", format!("{}@", entry.name()), limits::PUSHED_BYTES),
+            flags: vec!["-t".into(); limits::ARGUMENTS],
             steps: self.test.steps().ok().flatten().map(|graph| graph.to_string()).unwrap_or_default(),
             ..Default::default()
         });
+        let labels =
+            [("n".repeat(63), "n".repeat(255))].into_iter().chain((0..).map(|n: u8| (n.to_string(), String::new())));
         let growth = self.growth();
         let spelled = |folder: String| [self.root, folder.trim_end_matches('/'), self.spelling].concat();
         api::JobSpec {
@@ -317,7 +319,7 @@ impl Submission {
             max_attempts: self.max_attempts,
             phase: phase.into(),
             then: self.then.as_ref().map(|then| Box::new(then.spec())),
-            labels: self.is_described.then(|| ("team".into(), "mill".into())).into_iter().collect(),
+            labels: labels.take(if self.is_described { limits::LABELS } else { 0 }).collect(),
             encoding: self.test.encoding.into(),
             checkpoint: self.checkpoint.clone().unwrap_or_default(),
         }

@@ -10,6 +10,7 @@ use openraft_rt::AsyncRuntime as _;
 use super::User;
 use super::expect::{As::Me, Checked, expect_same};
 use crate::causes::Cause;
+use crate::cluster::REASONS;
 use crate::runtime::SimRuntime;
 
 /// Time within which an idle worker that was removed begins to drain.
@@ -18,6 +19,9 @@ const RETIRED_WITHIN: Duration = Duration::from_millis(600);
 impl User {
     pub(super) async fn manage_workers(&mut self) -> Checked {
         let (workers, cluster) = (self.granted(&Me, api::WorkersRequest {}).await?.workers, self.users.cluster.clone());
+        if cluster.kubernetes.is_some() {
+            self.read_notices().await?;
+        }
         let Some(worker) = workers.get(self.roll(workers.len().max(1) as u64) as usize) else { return Ok(()) };
         let Some(machine) = cluster.workers().find(|machine| machine.address == worker.name) else {
             return self.expect(false, "a worker is listed that never ran", worker);
@@ -32,15 +36,47 @@ impl User {
             (None, _) => self.refused(&Me, Code::State, api::ListPoolsRequest {}).await,
             (Some(pool), 0 | 1) => {
                 cluster.causes.add(Cause::Drain);
-                let removed = self.attempt(&Me, api::RemoveWorkerRequest { worker: worker.name.clone() }).await?;
-                expect_same!(self, removed.as_ref().map_or(&pool.name, |changed| &changed.name), &pool.name);
-                self.expect_leaving(worker, removed.map(drop)).await
+                self.remove_worker(worker, &pool.name).await
             }
             (Some(pool), _) => {
                 cluster.causes.add(Cause::Drain);
                 self.change_pool(pool).await
             }
         }
+    }
+
+    /// Each notice of a pool has a reason: that of Kubernetes, or a worker that the leader waits for in vain.
+    async fn read_notices(&mut self) -> Checked {
+        let pools = self.granted(&Me, api::ListPoolsRequest {}).await?;
+        let is_explained =
+            |notice: &String| REASONS.iter().chain(&["StartTooSlow", "WorkerSilent"]).any(|word| notice.contains(word));
+        self.expect(pools.iter().flat_map(|pool| &pool.notices).all(is_explained), "a notice has no reason", pools)
+    }
+
+    /// The pool's minimum falls, but only as far as needed to keep the worker from being replaced.
+    async fn remove_worker(&mut self, worker: &api::Worker, pool: &str) -> Checked {
+        let pools = self.granted(&Me, api::ListPoolsRequest {}).await?;
+        let min = pools.iter().find(|other| other.name == pool).map_or(0, |pool| pool.min);
+        let before = self.others_in_pool(worker, pool).await?;
+        let removed = self.attempt(&Me, api::RemoveWorkerRequest { worker: worker.name.clone() }).await?;
+        expect_same!(self, removed.as_ref().map_or(pool, |changed| &changed.name), pool);
+        self.expect_leaving(worker, removed.clone().map(drop)).await?;
+        let others = self.others_in_pool(worker, pool).await?.iter().filter(|other| before.contains(other)).count();
+        let is_right = removed.iter().all(|changed| (min.min(others as u32)..=min).contains(&changed.min));
+        self.expect(is_right || !self.is_undisturbed(), "a pool has the wrong minimum", (min, others, removed))
+    }
+
+    /// The incarnations of a pool's idle workers, without this one. A busy worker may be about to drain.
+    async fn others_in_pool(&mut self, worker: &api::Worker, pool: &str) -> Checked<Vec<u64>> {
+        let (workers, cluster) = (self.granted(&Me, api::WorkersRequest {}).await?.workers, &self.users.cluster);
+        let is_in_pool = |other: &api::Worker| {
+            let machine = cluster.workers().find(|machine| machine.address == other.name);
+            machine.zip(cluster.kubernetes.as_ref()).is_some_and(|(one, pools)| pools.pool_of(one.node).name == pool)
+        };
+        let stays = |other: &&api::Worker| {
+            other.name != worker.name && other.state != "draining" && other.busy_slots == 0 && is_in_pool(other)
+        };
+        Ok(workers.iter().filter(stays).map(|other| other.incarnation).collect())
     }
 
     /// A worker that was told to leave drains once it is idle. The request fails only if the worker had left before.
@@ -80,8 +116,12 @@ impl User {
         let limits = |pool: api::Pool| (pool.min, pool.max, pool.idle_ms, pool.set);
         expect_same!(self, (answer.map(limits), listed.map(limits)), (Ok(right), Some(right)));
         self.expect_audit("Pools/Set", &name);
-        let answer =
-            self.attempt(&Me, api::SetPoolRequest { name, min: Some(right.1 + 1), ..Default::default() }).await?;
+        let with_min = |min| api::SetPoolRequest { name: name.clone(), min: Some(min), ..Default::default() };
+        if right.1 <= 2 {
+            let answer = self.attempt(&Me, with_min(right.1)).await?;
+            self.expect(answer.is_ok() || !self.is_undisturbed(), "a minimum cannot equal the maximum", answer)?;
+        }
+        let answer = self.attempt(&Me, with_min(right.1 + 1)).await?;
         self.expect(
             matches!(answer, Err((Code::Invalid, _))) || !self.is_undisturbed(),
             "a minimum exceeds the maximum",

@@ -67,6 +67,18 @@ fn a_cluster_of_dozens_of_workers_breaks_no_invariant() {
     assert_eq!(outcome.jobs, (20, 20));
 }
 
+#[test]
+fn a_part_that_is_damaged_before_its_upload_is_written_again() {
+    for seed in 0..3 {
+        let mut case = Case::of(seed, true, false);
+        let damage = |after| Timed { at: 0, fault: Fault::Point { point: "output-damaged".into(), after } };
+        (case.plan.faults, case.plan.level) = ([1, 2, 3, 4].map(damage).into(), None);
+        let outcome = case.run();
+        assert!(outcome.events.iter().any(|event| event.what.ends_with("is damaged")), "seed {seed}");
+        assert!(outcome.violations.is_empty(), "seed {seed}: {:#?}", outcome.violations);
+    }
+}
+
 /// Each case once broke an invariant and is named after its bug.
 #[test]
 fn saved_cases_break_no_invariant() {

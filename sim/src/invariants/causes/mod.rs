@@ -24,13 +24,21 @@ pub(super) fn observe(observation: &Observation, cluster: &Cluster) -> Option<Vi
 
 pub(super) fn check(run: &FinishedRun<'_>, timeline: &Timeline) -> Vec<Violation> {
     let lacks = |causes: &[Cause], at: Duration| !causes.is_empty() && at < run.cluster.causes.first(causes);
-    let notes = timeline.notes.iter().filter(|(at, _, note)| *at > run.cluster.ready() && lacks(of_note(note), *at));
+    let is_unexplained =
+        |note: &Note, at| is_impossible(note) || (at > run.cluster.ready() && lacks(of_note(note), at));
+    let notes = timeline.notes.iter().filter(|(at, _, note)| is_unexplained(note, *at));
     let notes = notes.map(|(at, node, note)| format!("{note:?} on {} at {at:?}", run.cluster.machine(*node).address));
     let failed = timeline.attempts.values().filter(|attempt| attempt.accepted < NEVER);
     let failed = failed.filter(|attempt| lacks(of_failure(attempt, run), attempt.reported));
     let failed = failed.map(|attempt| format!("the failure of {:?}: {:?}", attempt.task, attempt.failure()));
     let repeated = repeats::check(timeline, run.cluster.causes.first(&OF_THE_LEADER));
     notes.chain(failed).chain(repeated).take(1).map(|what| violation(23, format!("no fault explains {what}"))).collect()
+}
+
+/// Whether no fault explains a note: each worker has a name of its own, and messages are not damaged.
+fn is_impossible(note: &Note) -> bool {
+    let words = ["is already registered", "cannot decode the master's answer", "unexpected reply"];
+    matches!(note, Note::Trouble { what } if words.iter().any(|words| what.contains(words)))
 }
 
 /// The faults of which a note needs one. Empty if it needs none.
@@ -49,6 +57,9 @@ fn of_note(note: &Note) -> &'static [Cause] {
 /// Like [`of_note`], for the end of an attempt. Invariant 1 checks the failures that end a job.
 fn of_failure(attempt: &Attempt, run: &FinishedRun<'_>) -> &'static [Cause] {
     let Some(failure) = attempt.failure() else { return &[] };
+    if failure.message.contains("was damaged on the worker's disk") {
+        return &[Cause::Scratch];
+    }
     match failure.cause() {
         failure::Cause::Worker => &OF_MACHINES,
         failure::Cause::Returned => &OF_NODES,

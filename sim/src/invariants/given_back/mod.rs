@@ -1,6 +1,9 @@
 //! Invariant 15: Everything that ended jobs held is given back in bounded time: objects, files, mappings, tasks, and the entries
 //! of tables with the memory behind them.
 
+pub(super) mod datasets;
+pub(super) mod quiet;
+
 use gristmill_engine::scratch::Scratch as _;
 
 use super::{FinishedRun, Violation, names, violation};
@@ -11,7 +14,7 @@ use crate::timeline::Timeline;
 /// Tasks that a master always has. They maintain the feature level, the accounts and the pools.
 const LASTING_TASKS: usize = 3;
 
-pub(super) fn check(run: &FinishedRun<'_>, timeline: &Timeline) -> Vec<Violation> {
+pub(super) fn check(run: &FinishedRun<'_>, timeline: &Timeline, quiet: &quiet::Watch) -> Vec<Violation> {
     let ledger = run.users.ledger();
     // Jobs that have not ended still hold things. Invariant 1 reports such jobs.
     if ledger.busy > 0 || ledger.has_rested {
@@ -19,6 +22,9 @@ pub(super) fn check(run: &FinishedRun<'_>, timeline: &Timeline) -> Vec<Violation
     }
     let left = left(run, timeline).into_iter().map(|what| violation(15, format!("{what} was not given back")));
     let found = Vec::from_iter(left);
+    if let Some(activity) = quiet.activity().filter(|_| found.is_empty() && ledger.wrong_census.is_none()) {
+        return vec![violation(15, format!("the cluster has no work, but still {activity}"))];
+    }
     let census = ledger.wrong_census.as_deref().unwrap_or("no leader answers, or it lists a job that has not ended");
     if found.is_empty() { vec![violation(25, format!("the cluster does not come to rest: {census}"))] } else { found }
 }

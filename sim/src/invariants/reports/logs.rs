@@ -1,4 +1,5 @@
-//! Invariant 25, continued: Each line in the logs of tasks names its attempt. A failed attempt has its error there, and no other has one.
+//! Invariant 25, continued: Each log belongs to a job, and each line names its attempt. A failed attempt has its error there, and
+//! no other has one.
 
 use std::collections::BTreeSet;
 
@@ -11,10 +12,18 @@ use super::history::{attempt_name, task_name};
 use super::same;
 use crate::causes::Cause;
 use crate::cluster::CLUSTER;
-use crate::invariants::{FinishedRun, objects};
+use crate::invariants::{FinishedRun, names, objects};
 use crate::timeline::{Attempt, Timeline};
 
 pub(super) fn check(run: &FinishedRun<'_>, timeline: &Timeline) -> Result<(), String> {
+    let names = names(run.store());
+    let has_job = |name: &&String| {
+        let job = name.split_once("/logs/").and_then(|(_, below)| below.split_once('/')?.0.parse().ok());
+        job.is_none_or(|job| names.contains(&commit::history(CLUSTER, job)))
+    };
+    if run.users.ledger().has_rested {
+        same!(names.iter().find(|name| !has_job(name)), None);
+    }
     let owner =
         |attempt: &Attempt| if attempt.assignment.parent == 0 { attempt.task.0 } else { attempt.assignment.parent };
     for job in BTreeSet::from_iter(timeline.attempts.values().map(owner)) {

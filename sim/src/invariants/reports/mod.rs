@@ -1,9 +1,10 @@
 //! Invariant 25: What the cluster reports has happened. The `status` of a job agrees with its output and its submission. Its
-//! `history`, its `logs` and the `notes` for operators, agree with the messages between the nodes.
+//! `progress`, `history` and `logs`, and the `notes` for operators, agree with the messages between the nodes.
 
 mod history;
 mod logs;
 mod notes;
+mod progress;
 mod status;
 
 pub(crate) use status::is_plausible;
@@ -12,9 +13,8 @@ use super::{FinishedRun, Violation, violation};
 use crate::timeline::Timeline;
 
 pub(super) fn check(run: &FinishedRun<'_>, timeline: &Timeline) -> Vec<Violation> {
-    let wrong = [history::check(run, timeline), logs::check(run, timeline), notes::check(run, timeline)]
-        .into_iter()
-        .filter_map(Result::err);
+    let checks = [history::check, logs::check, notes::check, progress::check];
+    let wrong = checks.into_iter().filter_map(|check| check(run, timeline).err());
     status::check(run).into_iter().chain(wrong.map(|what| violation(25, what))).collect()
 }
 

@@ -6,6 +6,7 @@ use gristmill_proto::v1::{JobSpec, JobState, JobStatus, TaskCounts};
 
 use super::same;
 use crate::apps::{CHANGING, OUTAGE, count_without, killer};
+use crate::causes::Cause;
 use crate::harness::Expected;
 use crate::invariants::no_loss::{CHANGED, UNPUBLISHED, UNSERVED};
 use crate::invariants::{FinishedRun, Violation, is_one_of, violation};
@@ -81,10 +82,21 @@ pub(super) fn check(run: &FinishedRun<'_>) -> Vec<Violation> {
     let ledger = run.users.ledger();
     let wrong = ledger.jobs.iter().filter(|(_, job)| job.state == JobState::Completed).filter_map(|(id, job)| {
         let (status, submission) = (&job.status, &job.submission);
-        let why = is_one_of(&run.users.inputs.expected(submission), |expected| agrees(status, expected)).err()?;
+        let agrees = is_one_of(&run.users.inputs.expected(submission), |expected| agrees(status, expected));
+        let has_true_times = || if run.cluster.causes.any(&[Cause::Clock]) { Ok(()) } else { has_true_times(status) };
+        let why = agrees.and_then(|()| has_true_times()).err()?;
         Some(violation(2, format!("job {id} ({submission}) completed with a wrong status: {why}")))
     });
     wrong.collect()
+}
+
+/// Each step has taken some time, and together they have not taken longer than their job. A retry inherits earlier steps.
+fn has_true_times(status: &JobStatus) -> Result<(), String> {
+    let steps_ms: u64 = status.steps.iter().map(|step| step.duration_ms).sum();
+    same!(status.steps.iter().find(|step| step.duration_ms == 0), None);
+    same!(steps_ms <= status.ended_ms - status.submitted_ms || !status.retry_of.is_empty(), true);
+    same!(status.started_ms == 0 || (status.submitted_ms..=status.ended_ms).contains(&status.started_ms), true);
+    Ok(())
 }
 
 fn agrees(status: &JobStatus, expected: &Expected) -> Result<(), String> {

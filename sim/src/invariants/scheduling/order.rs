@@ -73,7 +73,7 @@ fn backup_due(timeline: &Timeline, slow: &Attempt) -> Option<Duration> {
     let last_assigned = maps.iter().filter(|other| other.task != slow.task).map(|other| other.assigned).max()?;
     let first_done = done().map(|other| other.accepted).min()?;
     let tasks = timeline.tasks.keys().filter(|task| (task.0, task.1) == (slow.task.0, Stage::Map)).count();
-    let is_eligible = !slow.spec.no_backups && slow.progress_ppm < NO_PROGRESS_PPM && maps.len() < tasks + BACKUPS;
+    let is_eligible = !slow.spec.no_backups && slow.progress_ppm() < NO_PROGRESS_PPM && maps.len() < tasks + BACKUPS;
     // The leader's clock may drift.
     let before_backup = settings::leader().backups.min_running * 117 / 100;
     let due = (slow.assigned + longest.max(before_backup)).max(last_assigned).max(first_done);

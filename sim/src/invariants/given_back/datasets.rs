@@ -1,0 +1,71 @@
+//! Invariant 15, continued: A job with steps deletes a dataset soon after its last reader, so that a long job needs no more space than
+//! a short one.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use futures_util::FutureExt as _;
+use gristmill_cluster::control::commit;
+use gristmill_cluster::store::list_all;
+use gristmill_engine::steps::Pass;
+use gristmill_proto::internal::v1 as wire;
+use gristmill_proto::v1::{JobSpec, JobState};
+use prost::Message as _;
+
+use crate::causes::Cause;
+use crate::cluster::{CLUSTER, Cluster};
+use crate::invariants::{FinishedRun, Violation, number_of, violation};
+use crate::observation::Observation;
+
+/// The passes of each job, by the numbers of both.
+#[derive(Default)]
+pub(in crate::invariants) struct Watch(BTreeMap<u64, BTreeMap<u64, Begun>>);
+
+/// A pass that had a task, and the job's datasets with records at that time.
+struct Begun {
+    pass: Pass,
+    stored: BTreeSet<String>,
+}
+
+impl Watch {
+    pub(in crate::invariants) fn observe(&mut self, observation: &Observation, cluster: &Cluster) {
+        let Observation::Answer(_, answer) = observation else { return };
+        for assignment in answer.assignments.iter().filter(|assignment| assignment.parent != 0) {
+            let (passes, job) = (self.0.entry(assignment.parent).or_default(), assignment.task.unwrap_or_default().job);
+            if !passes.contains_key(&job) {
+                passes.extend(Begun::of(assignment, cluster).map(|begun| (job, begun)));
+            }
+        }
+    }
+
+    pub(in crate::invariants) fn check(&self, run: &FinishedRun<'_>) -> Option<Violation> {
+        if run.cluster.causes.any(&[Cause::Master, Cause::Silence, Cause::Store]) || run.users.ledger().is_old {
+            return None;
+        }
+        // Only a completed job has shown all readers of its datasets.
+        let ledger = run.users.ledger();
+        ledger.jobs.iter().filter(|(_, job)| job.state == JobState::Completed).find_map(|(id, _)| {
+            let passes = Vec::from_iter(self.0.get(&number_of(id)?)?.values());
+            let name =
+                passes.iter().flat_map(|begun| &begun.pass.reads).find(|name| outlives_readers(name, &passes))?;
+            Some(violation(15, format!("job {id} keeps its dataset {name} beyond the step that last reads it")))
+        })
+    }
+}
+
+/// Whether a dataset still exists when a pass of a later step than its last reader has ended.
+fn outlives_readers(name: &String, passes: &[&Begun]) -> bool {
+    let last = passes.iter().filter(|begun| begun.pass.reads.contains(name)).map(|begun| begun.pass.step).max();
+    passes.iter().filter(|begun| Some(begun.pass.step) > last).skip(1).any(|begun| begun.stored.contains(name))
+}
+
+impl Begun {
+    fn of(assignment: &wire::Assignment, cluster: &Cluster) -> Option<Self> {
+        let app = JobSpec::decode(assignment.spec.clone()).ok()?.app?;
+        let pass = app.arguments.first()?.strip_prefix("--pass=")?.parse().ok()?;
+        let folder = commit::datasets(CLUSTER, assignment.parent, 0) + "/";
+        let objects = list_all(cluster.store.memory(), &folder).now_or_never()?.ok()?;
+        let parts = objects.iter().filter(|(_, meta)| meta.len > 0);
+        let stored = parts.filter_map(|(name, _)| Some(name.as_str()[folder.len()..].split_once("/part-")?.0.into()));
+        Some(Self { pass, stored: stored.collect() })
+    }
+}

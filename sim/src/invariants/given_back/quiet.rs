@@ -1,0 +1,44 @@
+//! Invariant 15, continued: A cluster without work becomes quiet. It commits no command, changes no object, and its workers wait in
+//! their polls. A loop that repeats a finished effect breaks this.
+
+use std::collections::BTreeMap;
+use std::time::Duration;
+
+use crate::observation::Observation;
+use crate::runtime::now;
+
+/// How long the cluster must be quiet.
+const QUIET: Duration = Duration::from_secs(1);
+/// An idle worker's polls are further apart than this.
+const POLL_GAP: Duration = Duration::from_millis(50);
+
+#[derive(Default)]
+pub(in crate::invariants) struct Watch {
+    /// When each incarnation has last polled.
+    polls: BTreeMap<u64, Duration>,
+    /// The latest activity, and its time.
+    latest: Option<(&'static str, Duration)>,
+}
+
+impl Watch {
+    pub(in crate::invariants) fn observe(&mut self, observation: &Observation) {
+        match observation {
+            Observation::Committed => self.latest = Some(("commits commands", now())),
+            Observation::Poll(poll) => {
+                if self.polls.insert(poll.incarnation, now()).is_some_and(|before| now() < before + POLL_GAP) {
+                    self.latest = Some(("polls without a pause", now()));
+                }
+            }
+            _ => {}
+        }
+    }
+
+    pub(in crate::invariants) fn changed(&mut self) {
+        self.latest = Some(("changes the store", now()));
+    }
+
+    /// What the cluster still does; `None` if it is quiet.
+    pub(in crate::invariants) fn activity(&self) -> Option<&'static str> {
+        self.latest.filter(|(_, at)| now() < *at + QUIET).map(|(what, _)| what)
+    }
+}

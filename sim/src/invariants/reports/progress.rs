@@ -1,0 +1,49 @@
+//! Invariant 25, continued: Until the first fault of a machine, a status shows at least the progress that workers have reported.
+
+use std::collections::BTreeMap;
+use std::time::Duration;
+
+use gristmill_cluster::control::limits::{FETCHED_PPM, WHOLE_PPM};
+use gristmill_proto::internal::v1::Stage;
+
+use crate::causes::OF_MACHINES;
+use crate::invariants::FinishedRun;
+use crate::timeline::{Attempt, NEVER, Timeline};
+use crate::workload::ProgressRead;
+
+/// Time in which a leader has handled a poll.
+const HANDLED: Duration = Duration::from_millis(50);
+
+pub(super) fn check(run: &FinishedRun<'_>, timeline: &Timeline) -> Result<(), String> {
+    let (ledger, until) = (run.users.ledger(), run.cluster.causes.first(&OF_MACHINES));
+    for read in ledger.progress_reads.iter().filter(|read| read.answered < until) {
+        let ProgressRead { job, asked, maps, reduces, shuffle_ppm, .. } = *read;
+        let shares = [
+            ("maps", maps.progress_ppm, Stage::Map, maps.total, (0, WHOLE_PPM)),
+            ("shuffle", shuffle_ppm, Stage::Reduce, reduces.total, (0, FETCHED_PPM)),
+            ("reduces", reduces.progress_ppm, Stage::Reduce, reduces.total, (FETCHED_PPM, WHOLE_PPM)),
+        ];
+        for (name, shown, stage, tasks, (from, to)) in shares.into_iter().filter(|share| share.3 > 0) {
+            let mut furthest = BTreeMap::new();
+            for attempt in timeline.of_job(job).filter(|attempt| attempt.task.1 == stage) {
+                let ppm = reached(attempt, asked.saturating_sub(HANDLED)).clamp(from, to) - from;
+                let of_task = furthest.entry(attempt.task).or_insert(0);
+                *of_task = (u64::from(ppm) * u64::from(WHOLE_PPM) / u64::from(to - from)).max(*of_task);
+            }
+            let reported = furthest.values().sum::<u64>() / u64::from(tasks);
+            if u64::from(shown) < reported {
+                return Err(format!("at {asked:?}, job {job} shows {shown} ppm for its {name} instead of {reported}"));
+            }
+        }
+    }
+    Ok(())
+}
+
+/// The progress of an attempt before this time. 0 if it may no longer count.
+fn reached(attempt: &Attempt, time: Duration) -> u32 {
+    match attempt {
+        _ if attempt.void < NEVER || attempt.failure().is_some() => 0,
+        _ if attempt.accepted < time => WHOLE_PPM,
+        _ => attempt.progress.iter().rfind(|(at, _)| *at < time).map_or(0, |(_, ppm)| *ppm),
+    }
+}
