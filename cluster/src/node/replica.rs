@@ -94,3 +94,19 @@ impl<Rt: AsyncRuntime> StateMachine for Replica<Rt> {
         Ok(())
     }
 }
+
+#[cfg(test)]
+mod tests {
+    use gristmill_raft::tokio::TokioRuntime;
+
+    use super::*;
+
+    #[test]
+    fn changes_are_listed_up_to_their_bound() {
+        let queue = ChangeQueue::<TokioRuntime>::default();
+        for (count, listed) in [(1, Some(1)), (MAX_CHANGES, Some(MAX_CHANGES)), (MAX_CHANGES + 1, None), (1, Some(1))] {
+            queue.add(vec![Change::Pools; count]);
+            assert_eq!(queue.take().map(|changes| changes.len()), listed);
+        }
+    }
+}

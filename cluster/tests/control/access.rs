@@ -564,3 +564,11 @@ fn prefixes_cannot_overlap_and_setting_one_requires_rights_to_all_files() {
     accepted(ask(&mut world, ("ann", ann), prefix("bob", "team/bob/")));
     assert_eq!(code(ask(&mut world, ("ann", ann), adding("team", ""))), Code::Conflict);
 }
+
+#[test]
+fn ending_a_session_again_changes_nothing() {
+    let (mut world, ann) = begun();
+    let end = Action::EndSessions(wire::EndSessions { session: opened(&mut world, "ann", false), user: "ann".into() });
+    let outcomes = [end.clone(), end].map(|end| ask(&mut world, ("ann", ann), end));
+    assert_eq!(outcomes, [false, true].map(|already| Outcome::Accepted(wire::Accepted { already })));
+}

@@ -3,7 +3,7 @@
 use gristmill_cluster::control::history;
 use gristmill_cluster::control::ids::Stage;
 use gristmill_cluster::control::job::JobState;
-use gristmill_cluster::control::limits::LEVEL;
+use gristmill_cluster::control::limits::{LEVEL, TEAMS_LEVEL};
 use gristmill_cluster::control::master::pool::News;
 use gristmill_cluster::control::master::{Input, Proposed};
 use gristmill_proto::internal::v1 as wire;
@@ -12,12 +12,16 @@ use gristmill_proto::v1::job_event::Kind;
 use wire::command::Action;
 use wire::reply::Outcome;
 
-use super::rules::{pass, settle, tasks};
+use super::rules::{finish_all, pass, settle, tasks};
 use super::world::{World, spec};
 
 fn upgraded(workers: usize, slots: u32) -> World {
+    at_level(LEVEL, workers, slots)
+}
+
+fn at_level(level: u32, workers: usize, slots: u32) -> World {
     let mut world = World::new(workers, slots);
-    world.commit("system", Action::RaiseLevel(wire::RaiseLevel { level: LEVEL }));
+    world.commit("system", Action::RaiseLevel(wire::RaiseLevel { level }));
     world.pass_changes();
     (0..workers).for_each(|worker| world.step(worker));
     world
@@ -65,19 +69,22 @@ fn the_history_of_a_killing_task_has_its_last_death() {
 }
 
 /// The leader updates its copy of a job only if the verdict is `Counted`. Otherwise `job events` would show the old reason.
+/// Masters of earlier releases keep the first reason.
 #[test]
 fn a_later_reason_for_the_loss_of_an_attempt_counts_as_a_change() {
-    let mut world = upgraded(1, 1);
-    world.job("out", "maps=1 parts=1");
-    pass(&mut world, 200, &[0]);
-    let task = world.workers[0].tasks.values().next().map(|running| running.task);
-    let counts = ["its worker is ending", "Evicted", "Evicted"].map(|why| {
-        let what = Some(wire::task_change::What::Gone(wire::Gone { why: why.into(), worker: "w".into() }));
-        let changes = vec![wire::TaskChange { task, what, ..Default::default() }];
-        let counted = wire::ChangesCounted { verdicts: vec![wire::Verdict::Counted.into()] };
-        world.commit("system", Action::TaskChanges(wire::TaskChanges { changes })) == Outcome::Changes(counted)
-    });
-    assert_eq!(counts, [true, true, false]);
+    for (level, is_change) in [(TEAMS_LEVEL - 1, false), (TEAMS_LEVEL, true), (LEVEL, true)] {
+        let mut world = at_level(level, 1, 1);
+        world.job("out", "maps=1 parts=1");
+        pass(&mut world, 200, &[0]);
+        let task = world.workers[0].tasks.values().next().map(|running| running.task);
+        let counts = ["its worker is ending", "Evicted", "Evicted"].map(|why| {
+            let what = Some(wire::task_change::What::Gone(wire::Gone { why: why.into(), worker: "w".into() }));
+            let changes = vec![wire::TaskChange { task, what, ..Default::default() }];
+            let counted = wire::ChangesCounted { verdicts: vec![wire::Verdict::Counted.into()] };
+            world.commit("system", Action::TaskChanges(wire::TaskChanges { changes })) == Outcome::Changes(counted)
+        });
+        assert_eq!(counts, [true, is_change, false], "level {level}");
+    }
 }
 
 #[test]
@@ -114,4 +121,18 @@ fn a_job_keeps_within_its_limit_of_running_tasks() {
         world.calm_round();
     }
     assert_eq!(most, 3);
+}
+
+#[test]
+fn a_job_that_begins_again_on_another_build_keeps_no_result() {
+    let mut world = upgraded(1, 1);
+    let job = world.job("out", "maps=3 parts=1");
+    pass(&mut world, 200, &[0]);
+    finish_all(&mut world, 0);
+    let before = world.state().job(job).unwrap().clone();
+    let from = before.spec.app.as_ref().unwrap().build.clone();
+    world.commit("system", Action::RestartJob(wire::RestartJob { job, from, to: "other".into() }));
+    let after = world.state().job(job).unwrap();
+    assert_eq!([before.maps_missing(), after.maps_missing()], [2, 3]);
+    assert_eq!(after.epoch, before.epoch + 1, "attempts of the old build must not count");
 }

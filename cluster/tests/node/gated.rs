@@ -31,7 +31,7 @@ pub struct Gate {
 }
 
 /// One gate for each test.
-pub static GATES: LazyLock<[Gate; 6]> = LazyLock::new(Default::default);
+pub static GATES: LazyLock<[Gate; 7]> = LazyLock::new(Default::default);
 
 fn wait(holds: impl Fn() -> bool) {
     while holds() {

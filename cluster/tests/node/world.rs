@@ -13,9 +13,10 @@ use gristmill_cluster::control::master::Config;
 use gristmill_cluster::control::rights::{Principal, Rights};
 use gristmill_cluster::node::env::{Apps, Env, Note};
 use gristmill_cluster::node::master::{Accounts, ApiError, MasterEnv, MasterNode, Options};
+use gristmill_cluster::node::pods::Pods;
 use gristmill_cluster::node::rpc::{CallError, Method, Net};
 use gristmill_cluster::node::worker::{self, Worker};
-use gristmill_cluster::store::{self, Name, Publish, Store as _};
+use gristmill_cluster::store::{self, Name, Store as _};
 use gristmill_engine::apps;
 use gristmill_engine::exec::{Exec, Threads};
 use gristmill_engine::scratch::{self, Scratch};
@@ -28,6 +29,7 @@ use gristmill_raft::runtime::AsyncRuntime as _;
 pub use gristmill_raft::tokio::TokioRuntime as Rt;
 use prost::Message as _;
 
+use super::faulty::Faulty;
 use super::{gated, steps};
 
 /// Time limit of a test.
@@ -134,7 +136,7 @@ impl Net for Wires {
 #[derive(Clone)]
 pub struct World {
     wires: Wires,
-    store: store::Memory,
+    store: Faulty,
     scratch: Arc<dyn Scratch>,
     apps: Arc<Apps>,
     notes: Arc<Mutex<Vec<(String, Note)>>>,
@@ -143,13 +145,13 @@ pub struct World {
 impl Env for World {
     type Rt = Rt;
     type Net = Wires;
-    type Store = store::Memory;
+    type Store = Faulty;
 
     fn net(&self) -> &Wires {
         &self.wires
     }
 
-    fn store(&self) -> &store::Memory {
+    fn store(&self) -> &Faulty {
         &self.store
     }
 
@@ -208,7 +210,7 @@ impl MasterEnv for World {
 /// Masters, workers, and their shared environment.
 pub struct Cluster {
     pub masters: Vec<MasterNode<World>>,
-    pub store: store::Memory,
+    pub store: Faulty,
     /// Names of the files that were created on scratch disks.
     pub created: Arc<Mutex<BTreeSet<String>>>,
     log_net: Switchboard<Rt>,
@@ -225,11 +227,14 @@ pub struct Setup {
     pub lease: Duration,
     /// The longest election timeout.
     pub election: Duration,
+    /// With it, the name of each worker is also the UID of its pod.
+    pub pods: Option<Arc<dyn Pods>>,
 }
 
 impl Default for Setup {
     fn default() -> Self {
-        Self { accounts: Accounts::default(), lease: Duration::from_secs(30), election: Duration::from_millis(400) }
+        let (lease, election) = (Duration::from_secs(30), Duration::from_millis(400));
+        Self { accounts: Accounts::default(), lease, election, pods: None }
     }
 }
 
@@ -272,7 +277,7 @@ impl Cluster {
     /// Masters that have not formed a cluster yet.
     pub async fn before(masters: usize, setup: Setup) -> Self {
         let wires = Wires { lines: Arc::default(), from: String::new() };
-        let (store, created, notes) = (store::Memory::new(Publish::Copy), Arc::default(), Arc::default());
+        let (store, created, notes) = (Faulty::new(), Arc::default(), Arc::default());
         let (masters_of, log_net) = (Vec::new(), Switchboard::default());
         let mut cluster = Self { masters: masters_of, store, created, log_net, wires, notes, setup };
         for n in 0..masters {
@@ -302,7 +307,7 @@ impl Cluster {
         Peer { id: self.masters[n].log().identity().node, address: format!("m{n}") }
     }
 
-    fn world(&self, name: &str) -> World {
+    pub fn world(&self, name: &str) -> World {
         let created = self.created.clone();
         World {
             wires: Wires { from: name.to_string(), ..self.wires.clone() },
@@ -322,8 +327,12 @@ impl Cluster {
         let name = format!("m{n}");
         let (kv, files) = Disk::new(n as u64 + 1).boot();
         let setup = &self.setup;
-        let options =
-            Options { log: setup.log(), leader: setup.leader(), accounts: setup.accounts.clone(), pods: None };
+        let options = Options {
+            log: setup.log(),
+            leader: setup.leader(),
+            accounts: setup.accounts.clone(),
+            pods: setup.pods.clone(),
+        };
         let connect = |identity: gristmill_raft::Identity| self.log_net.line(identity.node);
         let node = MasterNode::start(self.world(&name), options, Disks { kv, files }, connect).await.unwrap();
         self.log_net.connect(node.log().identity().node, node.log().clone());
@@ -345,7 +354,7 @@ impl Cluster {
             slots,
             masters: (0..self.masters.len()).map(|n| format!("m{n}")).collect(),
             task_memory: 64 << 20,
-            uid: String::new(),
+            uid: self.setup.pods.as_ref().map_or_else(String::new, |_| name.into()),
             capabilities: Vec::new(),
             input_cache: 1 << 30,
             folder: 0,

@@ -506,3 +506,20 @@ enum MapResult {
 pub(super) fn panicked() -> wire::Failure {
     failure(Cause::App, "the app panicked outside of a record; see the worker's log")
 }
+
+#[cfg(test)]
+mod tests {
+    use std::io::ErrorKind;
+
+    use super::*;
+
+    #[test]
+    fn a_failure_says_who_is_at_fault_and_which_record() {
+        let of_read = |kind: ErrorKind| of_engine(Error::Read { name: "in".into(), offset: 0, source: kind.into() });
+        let causes = [ErrorKind::InvalidData, ErrorKind::TimedOut].map(|kind| of_read(kind).cause());
+        assert_eq!(causes, [Cause::App, Cause::Worker]);
+        let (reason, excerpt) = Default::default();
+        let bad = of_engine(Error::BadRecord { name: "in".into(), offset: 7, reason, excerpt });
+        assert_eq!((bad.cause(), &*bad.input, bad.offset), (Cause::Record, "in", 7));
+    }
+}

@@ -108,3 +108,20 @@ impl Tokens {
         Ok(verified.claims)
     }
 }
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_token_in_use_stays_verified_while_others_are_dropped() {
+        let verified = Verified { kid: "key".into(), claims: Claims::new(1, "ann", "user", 1, 0) };
+        let digest = |n: usize| Sha256::digest(n.to_le_bytes()).into();
+        let mut tokens = VerifiedTokens::default();
+        for n in 0..=2 * MAX_TOKENS {
+            tokens.put(digest(n), verified.clone());
+            assert!(tokens.get(&digest(0)).is_some(), "after {n} others");
+        }
+        assert_eq!(tokens.get(&digest(1)), None);
+    }
+}

@@ -1,0 +1,105 @@
+//! What the users of a job learn about pods: the errors of pools, and the last output of a pod that has crashed.
+
+use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, Ordering::SeqCst};
+use std::time::Duration;
+
+use futures_util::FutureExt as _;
+use futures_util::future::BoxFuture;
+use gristmill_cluster::node::pods::{Event, Phase, Pod, Pods, Pool, Reason, Refusal, Seat};
+use gristmill_raft::runtime::AsyncRuntime as _;
+
+use super::gated::GATES;
+use super::world::{Cluster, Rt, Setup, run, until};
+
+/// The name of the only worker, and the name and UID of its pod.
+const WORKER: &str = "w";
+
+/// A pool whose file has become invalid, and its only pod.
+#[derive(Default)]
+struct OnePod {
+    has_crashed: AtomicBool,
+}
+
+fn reason(word: &str, text: &str) -> Reason {
+    Reason { word: word.into(), text: text.into() }
+}
+
+impl Pods for OnePod {
+    fn pools(&self) -> Result<Vec<Pool>, Reason> {
+        let hour = Duration::from_secs(3600);
+        Ok(vec![Pool {
+            name: "pool".into(),
+            min: 1,
+            max: 1,
+            idle: hour,
+            pending: 1,
+            start_within: hour,
+            slots: 1,
+            capabilities: Vec::new(),
+            generation: 1,
+            priority: 0,
+            runs_programs: false,
+        }])
+    }
+
+    fn trouble(&self) -> Option<Reason> {
+        Some(reason("InvalidPool", "max is missing"))
+    }
+
+    fn pods(&self) -> Result<Vec<Pod>, Reason> {
+        let reason = self.has_crashed.load(SeqCst).then(|| reason("OOMKilled", "exit code 137"));
+        let phase = if reason.is_some() { Phase::Ended } else { Phase::Running };
+        let seat = Some(Seat { pool: "pool".into(), generation: 1, index: 0 });
+        let (name, uid) = (WORKER.into(), WORKER.into());
+        Ok(vec![Pod { name, uid, seat, term: 1, created_ms: 0, phase, leaving: false, reason }])
+    }
+
+    fn changed(&self) -> BoxFuture<'_, ()> {
+        Rt::sleep(Duration::from_millis(20)).boxed()
+    }
+
+    fn lead(&self, _: u64, _: Option<u64>) {}
+
+    fn make<'s>(&'s self, _: &'s Seat, _: u64) -> BoxFuture<'s, Result<(), Refusal>> {
+        async { Ok(()) }.boxed()
+    }
+
+    fn delete<'s>(&'s self, _: &'s str, _: &'s str) -> BoxFuture<'s, Result<(), Refusal>> {
+        async { Ok(()) }.boxed()
+    }
+
+    fn last_output<'s>(&'s self, _: &'s str, _: &'s str, _: u32) -> BoxFuture<'s, String> {
+        async { "loading the model\n".into() }.boxed()
+    }
+
+    fn publish_event<'s>(&'s self, _: &'s Event) -> BoxFuture<'s, ()> {
+        async {}.boxed()
+    }
+}
+
+#[test]
+fn a_job_shows_the_error_of_its_pool_and_logs_the_last_output_of_its_pod() {
+    run(async {
+        let (pods, gate) = (Arc::new(OnePod::default()), &GATES[6]);
+        let setup = Setup { pods: Some(pods.clone()), election: Duration::from_secs(100), ..Setup::default() };
+        let cluster = Cluster::with(1, setup).await;
+        // The second map waits for the only slot.
+        for name in ["in/a", "in/b"] {
+            cluster.put(name, "a word\n".repeat(150_000)).await;
+        }
+        gate.holds_maps.store(true, SeqCst);
+        let _worker = cluster.work(WORKER, 1);
+        let job = cluster.submit("gated", &["--gate", "6"], "out").await;
+        until(async || gate.has_held_a_map.load(SeqCst)).await;
+        until(async || cluster.job(&job).await.notices == ["pools: InvalidPool: max is missing"]).await;
+
+        pods.has_crashed.store(true, SeqCst);
+        let log = async || cluster.masters[0].logs(&job, "").unwrap().next().await.unwrap();
+        until(async || !log().await.is_empty()).await;
+        let (lines, submitted_ms) = (log().await, cluster.job(&job).await.submitted_ms);
+        gate.holds_maps.store(false, SeqCst);
+        assert!(lines.iter().all(|line| line.task == "pod w" && line.time_ms >= submitted_ms), "{lines:?}");
+        assert!(lines[0].line.contains("OOMKilled") && lines[1].line == "loading the model", "{lines:?}");
+    });
+}
