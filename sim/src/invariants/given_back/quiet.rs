@@ -25,9 +25,9 @@ impl Watch {
         match observation {
             Observation::Committed => self.latest = Some(("commits commands", now())),
             Observation::Poll(poll) => {
-                if self.polls.insert(poll.incarnation, now()).is_some_and(|before| now() < before + POLL_GAP) {
-                    self.latest = Some(("polls without a pause", now()));
-                }
+                let is_early = |before: &Duration| now() < *before + POLL_GAP;
+                let early = self.polls.insert(poll.incarnation, now()).filter(is_early);
+                self.latest = early.map(|_| ("polls without a pause", now())).or(self.latest);
             }
             _ => {}
         }
