@@ -38,6 +38,8 @@ pub(crate) enum Cause {
     Keys,
     /// A user is removed, and with it its quota.
     Removal,
+    /// A job without a cluster adds to a table.
+    Rival,
 }
 
 /// The faults after which a leader may have another view of the workers than the messages show.

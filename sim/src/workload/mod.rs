@@ -44,7 +44,7 @@ use session::Pass;
 use submission::Offers;
 
 pub(crate) use access::{AcceptedAccess, Credential, Revocation, Revoked};
-pub(crate) use nights::{Growth, OVERTAKEN, tables};
+pub(crate) use nights::{Growth, OVERTAKEN, TABLES, tables};
 pub(crate) use refusal::Refusal;
 pub(crate) use submission::{Phases, Submission, Workload};
 

@@ -15,6 +15,7 @@ use crate::cluster::Cluster;
 use crate::observation::Observation;
 use crate::store::UNREACHABLE;
 use crate::timeline::{Attempt, NEVER, Timeline};
+use crate::workload::TABLES;
 
 pub(super) fn observe(observation: &Observation, cluster: &Cluster) -> Option<Violation> {
     let Observation::Exit(node, why) = observation else { return None };
@@ -48,6 +49,11 @@ fn of_note(note: &Note) -> &'static [Cause] {
         Note::WorkerLeft { how: Leaving::Drained, .. } => &[Cause::Drain, Cause::Pool],
         Note::Fenced { .. } | Note::WorkerLeft { .. } => &OF_NODES,
         Note::StepError { why, .. } | Note::Trouble { what: why } if why.contains(UNREACHABLE) => &[],
+        // A user has cancelled the job meanwhile.
+        Note::StepError { why, .. } if why == "the job has ended" => &[],
+        Note::StepError { why, .. } if why.contains(TABLES) => {
+            &[Cause::Store, Cause::Master, Cause::Silence, Cause::Rival]
+        }
         Note::StepError { .. } => &[Cause::Store, Cause::Master, Cause::Silence],
         Note::Trouble { .. } => &OF_MACHINES,
         _ => &[],

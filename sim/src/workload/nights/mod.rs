@@ -17,12 +17,13 @@ use openraft_rt::AsyncRuntime as _;
 
 use super::inputs::write;
 use super::{Submission, User, Users};
+use crate::causes::Cause;
 use crate::harness::Test;
 use crate::marks::sometimes;
 use crate::runtime::{OUTSIDE, SimRuntime, spawn_on};
 
 /// The folder of the tables. The name of each begins with its [`Growth`].
-const TABLES: &str = "tables/";
+pub(crate) const TABLES: &str = "tables/";
 /// The input of the jobs that read all of it each night.
 const DAILY: &str = "end\nthe\n";
 /// The error of a job whose inputs the other writer has added.
@@ -105,6 +106,7 @@ impl Users {
     /// Does the same as a job of the cluster, as `run` does. It begins after a pause, and dies after its lifetime.
     async fn rival(self, job: String, like: Submission, [pause, lifetime]: [Duration; 2]) {
         SimRuntime::sleep(pause).await;
+        self.cluster.causes.add(Cause::Rival);
         let adding = std::pin::pin!(async {
             while self.add(&job, &like).await.is_err_and(|e| e.kind == Kind::Retryable) {}
             sometimes("another writer adds to a table");
