@@ -40,7 +40,7 @@ pub struct Attempts {
 struct Failures {
     count: u32,
     last: Duration,
-    /// Both before the last attempt, which may still succeed.
+    /// `count` and `last` before the latest attempt. They are restored if that attempt succeeds.
     before: Option<(u32, Duration)>,
 }
 

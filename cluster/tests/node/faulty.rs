@@ -1,4 +1,4 @@
-//! A store in memory whose calls fail where a test wants them to, and what nodes do about such errors.
+//! Tests how nodes handle errors of the store. `Faulty` is a store in memory that fails one chosen call.
 
 use std::ops::Range;
 use std::sync::{Arc, Mutex};

@@ -134,7 +134,7 @@ impl Machine {
     }
 
     /// Deletes the output of finished maps and the parts that wait for their upload, or flips a bit in each file.
-    /// Returns whether there was any.
+    /// Returns `false` if the worker has no such file.
     pub(crate) fn lose_segments(&self, rots: Option<u64>) -> bool {
         let Kind::Worker { scratch, .. } = &self.kind else { return false };
         let files = scratch.list("jobs/").unwrap_or_default().into_iter().map(|(name, _)| name);

@@ -26,7 +26,7 @@ pub(crate) const POOL: &str = "pool";
 const SPECIAL: &str = "special";
 /// A pool with the highest priority, which never gets a worker.
 const SPOT: &str = "spot";
-/// All reasons for which its pods wait, end or are refused.
+/// The reasons that this model of Kubernetes reports for pods that wait, end or are refused.
 pub(crate) const REASONS: [&str; 5] = ["Unschedulable", "Forbidden", "Error", "Terminated", OUT_OF_MEMORY];
 /// Machines beyond a pool's maximum: for the worker that the auditor adds, and for the successor of an outdated pod. Without
 /// room for that, an upgrade waits.

@@ -14,7 +14,7 @@ use crate::world::true_ms;
 
 /// A file that everybody may read.
 pub(super) const NOTES: &str = "shared/notes";
-/// A folder with a file that no job has written.
+/// A folder that is not the output of a job, so `--overwrite` must refuse it.
 pub(super) const FOREIGN_FOLDER: &str = "user0/old";
 /// Part of the names of files that no user may read.
 pub(super) const SECRET: &str = "secret";

@@ -189,7 +189,7 @@ pub(crate) struct Submission {
     checkpoint: Option<String>,
     /// The build that it insists on; empty: any.
     pub(crate) build: &'static str,
-    /// Whether it has the fields that only describe it, such as labels. These are as large as allowed.
+    /// Whether its spec has labels, flags and a pushed name, each at its limit. They do not affect the result.
     is_described: bool,
     /// What comes before and after the folder of each input.
     root: &'static str,

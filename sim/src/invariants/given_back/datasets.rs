@@ -16,7 +16,7 @@ use crate::cluster::{CLUSTER, Cluster};
 use crate::invariants::{FinishedRun, Violation, number_of, violation};
 use crate::observation::Observation;
 
-/// The passes of each job, by the numbers of both.
+/// The passes that have begun, by the number of their job and then by their own number.
 #[derive(Default)]
 pub(in crate::invariants) struct Watch(BTreeMap<u64, BTreeMap<u64, Begun>>);
 
@@ -52,7 +52,7 @@ impl Watch {
     }
 }
 
-/// Whether a dataset still exists when a pass of a later step than its last reader has ended.
+/// Whether a dataset was deleted too late: it still existed at the second pass after the last step that reads it.
 fn outlives_readers(name: &String, passes: &[&Begun]) -> bool {
     let last = passes.iter().filter(|begun| begun.pass.reads.contains(name)).map(|begun| begun.pass.step).max();
     passes.iter().filter(|begun| Some(begun.pass.step) > last).skip(1).any(|begun| begun.stored.contains(name))

@@ -1,5 +1,5 @@
 //! Invariant 15, continued: A cluster without work becomes quiet. It commits no command, changes no object, and its workers wait in
-//! their polls. A loop that repeats a finished effect breaks this.
+//! their polls. This finds a node that repeats finished work for ever.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -14,7 +14,7 @@ const POLL_GAP: Duration = Duration::from_millis(50);
 
 #[derive(Default)]
 pub(in crate::invariants) struct Watch {
-    /// When each incarnation has last polled.
+    /// Time of each worker's latest poll, by its incarnation.
     polls: BTreeMap<u64, Duration>,
     /// The latest activity, and its time.
     latest: Option<(&'static str, Duration)>,
@@ -37,7 +37,7 @@ impl Watch {
         self.latest = Some(("changes the store", now()));
     }
 
-    /// What the cluster still does; `None` if it is quiet.
+    /// Describes the cluster's latest activity, unless that is older than [`QUIET`].
     pub(in crate::invariants) fn activity(&self) -> Option<&'static str> {
         self.latest.filter(|(_, at)| now() < *at + QUIET).map(|(what, _)| what)
     }
