@@ -126,7 +126,7 @@ impl Attempts {
         self.counters.remove(&both);
         for (key, _) in [address, anywhere] {
             if let Some(failures) = self.counters.get_mut(&key) {
-                // With its time, a success would renew the wait, and earlier failures would never expire.
+                // Restore the time too. Otherwise each success would renew the wait, and no failure would expire.
                 let fewer = (failures.count.saturating_sub(1), failures.last);
                 (failures.count, failures.last) = failures.before.take().unwrap_or(fewer);
             }

@@ -43,7 +43,7 @@ impl Scheduler {
             if *stage == wire::Stage::Map {
                 mapped += u64::from(ppm);
             } else if furthest.fetched || ppm > FETCHED_PPM {
-                // An attempt whose report waits for the next poll has only its progress in this one.
+                // If a poll has no room for a finished attempt's report, it sends full progress without `fetched`.
                 fetched += u64::from(WHOLE_PPM);
                 reduced += scaled(ppm.saturating_sub(FETCHED_PPM), WHOLE_PPM - FETCHED_PPM);
             } else {
