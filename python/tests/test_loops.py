@@ -15,7 +15,7 @@ import gristmill as gm
 import pyarrow as pa
 import pyarrow.parquet as pq
 import pytest
-from conftest import files_in, script, wait_until
+from conftest import choose, files_in, script, succeeds, wait_until
 from gristmill._client.session import shared
 
 ROWS = [{"n": n} for n in range(300)]
@@ -67,7 +67,30 @@ def test_an_endless_job_pauses_and_stops_with_its_loop() -> None:
     assert waiting() == 0
 
 
-def test_streams_and_other_actions_run_side_by_side() -> None:
+@pytest.mark.one_version
+def test_a_cluster_computes_few_parts_ahead_and_stops_with_the_loop(store: Path, request: pytest.FixtureRequest) -> None:
+    def parts() -> int:
+        return sum(path.name.startswith("part-") for path in files_in(store / ".gristmill"))
+
+    with choose("cluster", request) as place:
+        assert place._cluster
+        ahead = max(2 * place._cluster.slots(), 16)
+        # Each part has several pieces, and each piece ends within a record.
+        records = gm.from_list(range(10 * ahead), parts=10 * ahead).flat_map(lambda n: [(n, b"\xf5" * 400_000)] * 4).stream()
+    assert list(itertools.islice(records, 4 * ahead)) == [(n // 4, b"\xf5" * 400_000) for n in range(4 * ahead)]
+    wait_until(lambda: parts() >= ahead)
+    assert parts() <= ahead + 1
+    del records
+    assert "cancelled" in succeeds("jobs", "--context=test").splitlines()[1]
+    wait_until(lambda: parts() == 0)
+
+
+def test_a_stream_reports_what_it_has_skipped(place: str) -> None:
+    numbers = gm.from_list(range(-2, 3), parts=5).repartition(3).map(lambda n: 2 // n, on_error="skip")
+    assert sorted(numbers.stream()) == [-2, -1, 1, 2] and numbers.skipped.count() == 1
+
+
+def test_streams_and_other_actions_run_side_by_side(place: str) -> None:
     def numbers(factor: int) -> Any:
         large = [n * factor for n in range(20_000)]
         return gm.from_list(range(50)).limit(40).repartition(4).map(large.__getitem__, interpreters=1)
@@ -86,7 +109,7 @@ def test_a_large_compressed_file_and_many_reducers_keep_their_order() -> None:
         assert list(lines.distinct().map(int).stream()) == lines.distinct().map(int).collect()
 
 
-def test_a_loop_gets_the_error_of_its_job() -> None:
+def test_a_loop_gets_the_error_of_its_job(place: str) -> None:
     found = []
     with pytest.raises(ZeroDivisionError):
         found.extend(gm.from_list(range(-900, 900)).map(lambda n: n + 0 // n).stream())

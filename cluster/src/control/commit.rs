@@ -216,7 +216,8 @@ impl Publication {
     /// The publication of a committing job; `None` in other states.
     pub fn of(cluster: u64, job: &Job) -> Option<Self> {
         let segments = job.phase() == gristmill_proto::v1::Phase::Map;
-        let tasks = if job.ends_with_maps() { &job.maps } else { &job.reduces };
+        // A stream keeps its last part, because only a missing source stops a late publisher.
+        let tasks = (0..).zip(job.last_stage().1).skip(job.parts_read.saturating_sub(1) as usize);
         let name = if segments { self::segments } else { part };
         let object = |(partition, result): (u32, &super::task::Result)| Object {
             from: name(cluster, job.id, partition, result.attempt),
@@ -226,7 +227,7 @@ impl Publication {
             bytes: if segments { result.done.length } else { result.done.output_bytes },
             crc32c: result.done.crc32c,
         };
-        let results = (0..).zip(tasks).filter_map(|(partition, task)| Some((partition, task.result.as_deref()?)));
+        let results = tasks.filter_map(|(partition, task)| Some((partition, task.result.as_deref()?)));
         (job.state == JobState::Committing).then(|| Self {
             job: job.id,
             owner: job.parent().unwrap_or(job.id),

@@ -60,8 +60,10 @@ pub struct Job {
     pub passes: Option<Arc<wire::Passes>>,
     /// Set if the job is a pass of another.
     pub pass: Option<Arc<wire::Pass>>,
-    /// Whether the submission named the build, so that the job never begins again on another.
+    /// Whether the job never begins again on another build: the submission named one, or the job is a stream.
     pub(super) keeps_build: bool,
+    /// Number of parts that the reader of a stream has.
+    pub(crate) parts_read: u32,
     /// Number of maps that have never finished. Computed from `maps`.
     pub(super) maps_undone: u32,
     /// Number of maps without output: never finished, or output lost. Computed from `maps`.
@@ -105,6 +107,7 @@ impl Job {
             incidents: Vector::new(),
             incidents_left_out: 0,
             keeps_build: false,
+            parts_read: 0,
             maps_undone: 0,
             maps_missing: 0,
             reduces_open: 0,
@@ -206,7 +209,8 @@ impl Job {
             // The job will fail. Wait until the first record beyond the limit is known.
             return;
         }
-        let committing = if self.ends_with_maps() { self.maps_missing == 0 } else { self.reduces_open == 0 };
+        let is_computed = if self.ends_with_maps() { self.maps_missing == 0 } else { self.reduces_open == 0 };
+        let committing = is_computed && !self.has_unread_parts();
         let next = match self.state {
             JobState::Mapping | JobState::Shuffling | JobState::Reducing if committing => JobState::Committing,
             JobState::Mapping if self.maps_undone == 0 && !self.ends_with_maps() => JobState::Shuffling,
@@ -286,8 +290,7 @@ impl Job {
     pub(super) fn status_during(&self, cluster: u64, pass: Option<JobStatus>) -> JobStatus {
         let name = |job: u64| if job == 0 { String::new() } else { job_name(cluster, job) };
         let half = self.phase() == Phase::Map;
-        let last = if self.ends_with_maps() { &self.maps } else { &self.reduces };
-        let results = || last.iter().filter_map(|task| task.result.as_ref());
+        let results = || self.last_stage().1.iter().filter_map(|task| task.result.as_ref());
         let bytes = |r: &Arc<super::task::Result>| if half { r.done.length } else { r.done.output_bytes };
         let own = JobStatus {
             id: name(self.id),

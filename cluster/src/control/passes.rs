@@ -127,7 +127,7 @@ impl<'s> Steps<'s> {
         }
         if !call.is_last() {
             spec.output = below(if pass.writes == Writes::Kept { &self.spec.keep_steps } else { datasets }, folder);
-            (spec.compress, spec.append, spec.replace_partitions) = Default::default();
+            (spec.compress, spec.append, spec.replace_partitions, spec.read_ahead) = Default::default();
         }
         if !spec.checkpoint.is_empty() {
             let own = format!("{}-{:?}-{}", pass.step, pass.work, pass.source);

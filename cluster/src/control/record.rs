@@ -46,6 +46,7 @@ pub(super) fn job(job: &Job) -> Kind {
         passes: job.passes.as_deref().cloned(),
         pass: job.pass.as_deref().cloned(),
         keeps_build: job.keeps_build,
+        parts_read: job.parts_read,
     })
 }
 
@@ -210,6 +211,7 @@ fn read_job(record: wire::JobRecord) -> Result<Job, Damage> {
     job.retry_of = record.retry_of;
     job.next = record.next;
     job.keeps_build = record.keeps_build;
+    job.parts_read = record.parts_read;
     job.decided_ms = record.decided_ms;
     job.incidents_left_out = record.incidents_left_out;
     job.heaviest = Arc::new(record.heaviest);

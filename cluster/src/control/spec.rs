@@ -55,6 +55,7 @@ pub(super) fn steps(spec: &JobSpec) -> Option<&str> {
 /// The feature level that a job and the jobs after it need.
 pub(crate) fn level(spec: &JobSpec) -> u32 {
     let of_one = |spec: &JobSpec| match steps(spec) {
+        _ if spec.read_ahead > 0 => limits::STREAMS_LEVEL,
         _ if appends(spec) || !spec.only_new.is_empty() => limits::APPEND_LEVEL,
         _ if !spec.checkpoint.is_empty() || spec.max_running_tasks > 0 => limits::TEAMS_LEVEL,
         _ if folders(spec).any(|folder| !Name::scheme(folder).is_empty()) => limits::TEAMS_LEVEL,
@@ -132,6 +133,10 @@ fn check_one(spec: &JobSpec, follows: bool) -> Decision<()> {
             "choose one of overwrite, append and replace_partitions",
         ),
         (!appends(spec) || spec.phase() == Phase::Unspecified, "a job with --phase cannot add to a table"),
+        (
+            spec.read_ahead == 0 || !(appends(spec) || follows || spec.then.is_some() || spec.phase != 0),
+            "a stream cannot add to a table, belong to a sequence, or run only one phase",
+        ),
         (spec.append || spec.only_new.is_empty(), "only_new needs append"),
         (
             spec.only_new.iter().all(|name| name == "*" || spec.input_names.contains(name)),

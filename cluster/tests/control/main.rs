@@ -22,5 +22,6 @@ mod rights;
 mod rules;
 mod size;
 mod state;
+mod streams;
 mod teams;
 mod world;

@@ -15,7 +15,7 @@ use wire::reply::Outcome;
 use super::rules::{finish_all, pass, settle, tasks};
 use super::world::{World, spec};
 
-fn upgraded(workers: usize, slots: u32) -> World {
+pub fn upgraded(workers: usize, slots: u32) -> World {
     at_level(LEVEL, workers, slots)
 }
 

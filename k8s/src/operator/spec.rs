@@ -99,6 +99,7 @@ mod tests {
             append: false,
             replace_partitions: false,
             only_new: Vec::new(),
+            read_ahead: 0,
         };
         assert_eq!(translated, wanted);
     }

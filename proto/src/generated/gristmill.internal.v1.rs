@@ -1451,7 +1451,7 @@ pub struct Command {
     pub account: bool,
     #[prost(
         oneof = "command::Action",
-        tags = "10, 11, 12, 13, 14, 15, 16, 17, 18, 19, 20, 21, 22, 23, 24, 25, 30, 31, 32, 33, 34, 35, 36, 37, 38, 39, 40, 41, 42, 43, 44"
+        tags = "10, 11, 12, 13, 14, 15, 16, 17, 18, 19, 20, 21, 22, 23, 24, 25, 26, 30, 31, 32, 33, 34, 35, 36, 37, 38, 39, 40, 41, 42, 43, 44"
     )]
     pub action: ::core::option::Option<command::Action>,
 }
@@ -1491,6 +1491,8 @@ pub mod command {
         StartPass(super::StartPass),
         #[prost(message, tag = "25")]
         RestartJob(super::RestartJob),
+        #[prost(message, tag = "26")]
+        ReadParts(super::ReadParts),
         #[prost(message, tag = "30")]
         AddUser(super::AddUser),
         #[prost(message, tag = "31")]
@@ -1595,6 +1597,16 @@ pub struct RestartJob {
     pub from: ::prost::alloc::string::String,
     #[prost(string, tag = "3")]
     pub to: ::prost::alloc::string::String,
+}
+/// The reader of a stream has asked for its next part. Needs feature level 7.
+#[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct ReadParts {
+    /// The job that writes the parts. Of a job with steps, that is the last pass.
+    #[prost(uint64, tag = "1")]
+    pub job: u64,
+    /// Number of parts that the reader has now.
+    #[prost(uint32, tag = "2")]
+    pub parts: u32,
 }
 /// What makes a job a pass.
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
@@ -2049,6 +2061,9 @@ pub struct JobRecord {
     /// The submission named its build, so the job never begins again on another.
     #[prost(bool, tag = "19")]
     pub keeps_build: bool,
+    /// Number of parts that the reader of a stream has.
+    #[prost(uint32, tag = "20")]
+    pub parts_read: u32,
 }
 /// Incidents of the last JobRecord, in order.
 #[derive(Clone, PartialEq, ::prost::Message)]

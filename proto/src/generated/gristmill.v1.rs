@@ -2741,6 +2741,11 @@ pub struct JobSpec {
     /// stands for all inputs. The commit records these objects. If there are none, the output stays as it is.
     #[prost(string, repeated, tag = "24")]
     pub only_new: ::prost::alloc::vec::Vec<::prost::alloc::string::String>,
+    /// Makes the job a stream: its user reads the parts in order with Jobs.Read while it runs. At most this many parts are
+    /// computed ahead of the reader, and the job completes once all are read. Its output then has the bad records, and of
+    /// the parts only the last. A stream fails if nobody asks for a part for an hour. 0: the job is not a stream.
+    #[prost(uint32, tag = "25")]
+    pub read_ahead: u32,
 }
 /// An app with its flags.
 #[derive(Clone, PartialEq, ::prost::Message)]
@@ -3222,6 +3227,29 @@ pub struct ResultRequest {
     /// Only this part, counted from 0. Absent: all parts in order.
     #[prost(uint32, optional, tag = "2")]
     pub part: ::core::option::Option<u32>,
+}
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct ReadRequest {
+    #[prost(string, tag = "1")]
+    pub job: ::prost::alloc::string::String,
+    /// Counted from 0.
+    #[prost(uint32, tag = "2")]
+    pub part: u32,
+    /// Offset of the first byte to return. Beyond the part's end, the piece is empty.
+    #[prost(uint64, tag = "3")]
+    pub offset: u64,
+}
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct ReadResponse {
+    /// 1 MiB, or the rest of the part. Absent if the part was not ready within two seconds, and at the end.
+    #[prost(message, optional, tag = "1")]
+    pub chunk: ::core::option::Option<Chunk>,
+    /// Size of the whole part.
+    #[prost(uint64, tag = "2")]
+    pub part_bytes: u64,
+    /// All parts were read.
+    #[prost(bool, tag = "3")]
+    pub ended: bool,
 }
 /// A piece of a file. Pieces arrive in order.
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
@@ -3718,6 +3746,26 @@ pub mod jobs_client {
             req.extensions_mut().insert(GrpcMethod::new("gristmill.v1.Jobs", "Result"));
             self.inner.server_streaming(req, path, codec).await
         }
+        /// Returns a piece of a part of the caller's own stream (`JobSpec.read_ahead`). Asking for the next part deletes the one
+        /// before. Fails with FAILED_PRECONDITION for any other part, and if the job has failed or was cancelled.
+        pub async fn read(
+            &mut self,
+            request: impl tonic::IntoRequest<super::ReadRequest>,
+        ) -> std::result::Result<tonic::Response<super::ReadResponse>, tonic::Status> {
+            self.inner
+                .ready()
+                .await
+                .map_err(|e| {
+                    tonic::Status::unknown(
+                        format!("Service was not ready: {}", e.into()),
+                    )
+                })?;
+            let codec = tonic_prost::ProstCodec::default();
+            let path = http::uri::PathAndQuery::from_static("/gristmill.v1.Jobs/Read");
+            let mut req = request.into_request();
+            req.extensions_mut().insert(GrpcMethod::new("gristmill.v1.Jobs", "Read"));
+            self.inner.unary(req, path, codec).await
+        }
         /// Returns the log lines of the job's tasks, oldest first. Logs of more than 64 MiB are sorted by task instead. Up to
         /// 256 KiB of each attempt are kept, and the reason if it failed. They outlive the workers.
         pub async fn logs(
@@ -3834,6 +3882,12 @@ pub mod jobs_server {
             &self,
             request: tonic::Request<super::ResultRequest>,
         ) -> impl Future<Output = std::result::Result<tonic::Response<Self::ResultStream>, tonic::Status>> + Send;
+        /// Returns a piece of a part of the caller's own stream (`JobSpec.read_ahead`). Asking for the next part deletes the one
+        /// before. Fails with FAILED_PRECONDITION for any other part, and if the job has failed or was cancelled.
+        fn read(
+            &self,
+            request: tonic::Request<super::ReadRequest>,
+        ) -> impl Future<Output = std::result::Result<tonic::Response<super::ReadResponse>, tonic::Status>> + Send;
         /// Server streaming response type for the Logs method.
         type LogsStream: tonic::codegen::tokio_stream::Stream<
                 Item = std::result::Result<super::LogLine, tonic::Status>,
@@ -4237,6 +4291,49 @@ pub mod jobs_server {
                                 max_encoding_message_size,
                             );
                         let res = grpc.server_streaming(method, req).await;
+                        Ok(res)
+                    };
+                    Box::pin(fut)
+                }
+                "/gristmill.v1.Jobs/Read" => {
+                    #[allow(non_camel_case_types)]
+                    struct ReadSvc<T: Jobs>(pub Arc<T>);
+                    impl<T: Jobs> tonic::server::UnaryService<super::ReadRequest>
+                    for ReadSvc<T> {
+                        type Response = super::ReadResponse;
+                        type Future = BoxFuture<
+                            tonic::Response<Self::Response>,
+                            tonic::Status,
+                        >;
+                        fn call(
+                            &mut self,
+                            request: tonic::Request<super::ReadRequest>,
+                        ) -> Self::Future {
+                            let inner = Arc::clone(&self.0);
+                            let fut = async move {
+                                <T as Jobs>::read(&inner, request).await
+                            };
+                            Box::pin(fut)
+                        }
+                    }
+                    let accept_compression_encodings = self.accept_compression_encodings;
+                    let send_compression_encodings = self.send_compression_encodings;
+                    let max_decoding_message_size = self.max_decoding_message_size;
+                    let max_encoding_message_size = self.max_encoding_message_size;
+                    let inner = self.inner.clone();
+                    let fut = async move {
+                        let method = ReadSvc(inner);
+                        let codec = tonic_prost::ProstCodec::default();
+                        let mut grpc = tonic::server::Grpc::new(codec)
+                            .apply_compression_config(
+                                accept_compression_encodings,
+                                send_compression_encodings,
+                            )
+                            .apply_max_message_size_config(
+                                max_decoding_message_size,
+                                max_encoding_message_size,
+                            );
+                        let res = grpc.unary(method, req).await;
                         Ok(res)
                     };
                     Box::pin(fut)

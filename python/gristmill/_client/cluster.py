@@ -11,6 +11,9 @@ from gristmill._client.errors import ClusterError, failure
 from gristmill._client.progress import Progress
 from gristmill._client.session import LOCK, Report, Session, current_folder
 
+# The parts that a stream computes ahead of its loop: for each slot, and at least.
+AHEAD, MIN_AHEAD = 2, 16
+
 
 def choosing(variables: Mapping[str, str]) -> dict[str, str]:
     """The environment variables that may choose a cluster or a user."""
@@ -25,20 +28,32 @@ class Cluster:
         self.told: set[str] = set()
         # What detached jobs read.
         self.kept: list[object] = []
+        # Further sessions. Each follows one stream at a time.
+        self.spares: list[Session] = []
         self.begin()
 
-    def begin(self) -> None:
-        # The session's process removes the folder, also if this interpreter is killed.
+    def connected(self) -> tuple[Session, str]:
+        """A new session, and its folder in the store. The session's process removes that, also if this interpreter is killed."""
         session = Session(self.variables)
         try:
-            self.folder: str = session.ask({"cluster": {"connect": self.flags}}, Progress(False))
+            folder: str = session.ask({"cluster": {"connect": self.flags}}, Progress(False))
         except BaseException:
             session.close()
             raise
-        self.session, self.folders = session, 0
+        weakref.finalize(self, session.close).atexit = False
+        return session, folder
+
+    def spare(self) -> Session:
+        """A session for a stream, so that its loop can run other actions."""
+        self.spares = [session for session in self.spares if session.is_alive()]
+        if all(session.is_lent for session in self.spares):
+            self.spares.append(self.connected()[0])
+        return next(session for session in self.spares if not session.is_lent)
+
+    def begin(self) -> None:
+        (self.session, self.folder), self.folders = self.connected(), 0
         # Folders that are no longer needed.
         self.garbage: list[str] = []
-        weakref.finalize(self, session.close).atexit = False
 
     def is_current(self) -> bool:
         """Whether a new connection with the same flags would reach this cluster, as the same user."""
@@ -97,7 +112,14 @@ class Cluster:
 
     def run(self, arguments: list[str], progress: Progress) -> Report:
         """Runs a job from the arguments of `submit python`, and returns its report. That of a detached job has only its id."""
-        report = self.ask({"submit": [current_folder(), ["python", *arguments]]}, progress)
+        return self.checked(self.ask({"submit": [current_folder(), ["python", *arguments]]}, progress), progress)
+
+    def request_to_stream(self, arguments: list[str], chunks: str) -> object:
+        """The request for a session that runs such a job, and delivers its records to the folder `chunks`."""
+        return {"cluster": {"stream": [current_folder(), ["python", *arguments], max(AHEAD * self.slots(), MIN_AHEAD), chunks]}}
+
+    def checked(self, report: Report, progress: Progress) -> Report:
+        """Prints the notes of a job that this program has submitted, and raises its error."""
         for note in report["shipping"]:
             if note not in self.told:
                 progress.note(note)

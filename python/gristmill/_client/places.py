@@ -12,7 +12,7 @@ from gristmill._client.checkpoints import Checkpoint
 from gristmill._client.cluster import Cluster
 from gristmill._client.paths import Path, check_text, located
 from gristmill._client.progress import Progress
-from gristmill._client.session import LOCK, Report, Serve, session_for
+from gristmill._client.session import LOCK, Report, Serve, noted, request_to_run, session_for
 from gristmill._client.stream import Stream
 from gristmill._program import context, process
 from gristmill._program.user_warnings import warn
@@ -90,15 +90,20 @@ class Place:
         arguments = [*own, "--raises", *arguments]
         check_text(arguments)
         with LOCK, Progress(self._shows_progress and not serve) as progress:
-            if self._cluster:
+            report: Report = {}
+            if self._cluster and stream:
+                request = self._cluster.request_to_stream(arguments, stream.chunks)
+                stream.start(self._cluster.spare(), request, progress, self._cluster.checked)
+            elif self._cluster:
                 report = self._cluster.run(arguments, progress)
             else:
                 session = session_for(arguments)
                 if state:
                     session.prepare((state, self._flags))
                 if stream:
-                    stream.start(session, arguments, progress)
-                report = {} if stream else session.run(arguments, progress, serve)
+                    stream.start(session, request_to_run([f"--deliver={stream.chunks}", *arguments]), progress, noted)
+                else:
+                    report = session.run(arguments, progress, serve)
         return {**report, "times": progress.times}
 
 

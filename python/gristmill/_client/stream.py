@@ -1,4 +1,7 @@
-"""The result of a job that still runs on this machine. The other side is code/src/python/task/delivery.rs."""
+"""The result of a job that still runs. It arrives as files in a folder of this machine.
+
+The other side is code/src/python/task/delivery.rs, or for a cluster src/cli/commands/cluster/session/reader.rs.
+"""
 
 from __future__ import annotations
 
@@ -9,7 +12,7 @@ from typing import Any, Callable, Iterator, Mapping
 
 from gristmill._client.errors import without_our_frames
 from gristmill._client.progress import Progress
-from gristmill._client.session import Report, Session, noted, report_in, request_to_run, shared
+from gristmill._client.session import Report, Session, report_in, shared
 from gristmill._client.stored import Stored
 
 # Milliseconds between two looks for the next chunk.
@@ -26,19 +29,23 @@ class Stream(Stored):
         """Holds the job's `inputs`, because freeing a stored input deletes its files."""
         super().__init__({})
         self.inputs, self.chunks, self.cleanups, self.owner = inputs, shared().path("chunks"), contextlib.ExitStack(), os.getpid()
-        # The last message of the job.
+        # The last message of the job, and its report once it has completed.
         self.message: Mapping[str, Any] = {}
+        self.report: Report = {}
 
-    def start(self, session: Session, arguments: list[str], progress: Progress) -> None:
-        """Returns at the first chunk. So an action can still try again after an earlier failure."""
-        self.session, self.progress = session, progress
+    def start(self, session: Session, request: object, progress: Progress, checked: Callable[[Report, Progress], Report]) -> None:
+        """Returns at the first chunk. So an action can still try again after an earlier failure.
+
+        `checked` prints the notes in the job's report, and raises its error.
+        """
+        self.session, self.progress, self.checked = session, progress, checked
         try:
             os.mkdir(self.chunks)
             self.cleanups.callback(shutil.rmtree, self.chunks, ignore_errors=True)
             self.cleanups.callback(setattr, session, "is_lent", False)
             self.cleanups.callback(lambda: session.cancel() if session.is_alive() else None)
             session.is_lent = True
-            session.begin(request_to_run([f"--deliver={self.chunks}", *arguments]))
+            session.begin(request)
             self.wait_for(0, 0)
         except BaseException:
             self.close()
@@ -60,7 +67,7 @@ class Stream(Stored):
                 break
         if os.path.exists(path):
             return path
-        report_in(self.message)
+        self.report = self.report or self.checked(report_in(self.message), self.progress)
         return None
 
     def files(self) -> Iterator[str]:
@@ -72,9 +79,10 @@ class Stream(Stored):
             task, number = (task, number + 1) if size else (task + 1, 0)
         if number or os.listdir(self.chunks):
             raise FileNotFoundError(f"records of a stream are gone from {self.chunks}")
-        self.complete(self, {**noted(report_in(self.message), self.progress), "times": self.progress.times})
-        # A last step without functions, such as a union, stores its records as usual.
-        yield from super().files()
+        self.complete(self, {**self.report, "times": self.progress.times})
+        # On this machine, a last step without functions, such as a union, stores its records as usual.
+        if None in self.folders:
+            yield from super().files()
 
     def close(self) -> None:
         if self.owner == os.getpid():

@@ -29,7 +29,7 @@ class Iteration(Base[T]):
     def stream(self) -> Generator[T, None, None]:
         """The records in their order, while the job runs. It starts with the loop, pauses if that falls behind, and stops when that ends.
 
-        If the job fails, the loop gets its exception after some records. On a cluster and in process, all records are computed first.
+        If the job fails, the loop gets its exception after some records. In process, all records are computed first.
 
         Examples:
             >>> for square in gm.from_list(range(10**9)).map(lambda n: n * n).stream():

@@ -131,7 +131,7 @@ class Action:
         self.has_shared |= planner.has_shared
         folder = None if output else (cluster or shared()).path("result")
         arguments, self.reports = output or ["--pairs", f"--output={folder}"], {}
-        stream = Stream(planner.inputs) if streams and not (cluster or self.place._is_attached) else None
+        stream = Stream(planner.inputs) if streams and not self.place._is_attached else None
         with meeting_classes() as met:
             for name, source in planner.inputs.items():
                 if isinstance(source, Files):
@@ -169,6 +169,7 @@ class Action:
             checkpoints.completed_jobs[saving.identity] += 1
         if report is None:
             return
+        self.job = report.get("job")
         self.profile._add(report)
         stored.origin, stored.has_events = saving.identity if saving else "", bool(report["counters"].pop(limits.HAS_EVENTS, 0))
         self.untold.append(report)

@@ -10,6 +10,7 @@ use super::{FinishedRun, Manifest, ManifestPart, SUCCESS, Violation, is_one_of, 
 use crate::causes::Cause;
 use crate::formats;
 use crate::harness::{Expected, Order};
+use crate::workload::AcceptedJob;
 
 /// Marks an output whose parts are being copied.
 const PUBLISHING: &str = "_PUBLISHING";
@@ -21,6 +22,11 @@ pub(super) fn check(run: &FinishedRun<'_>) -> Vec<Violation> {
     let mut found = Vec::new();
     let creating = ledger.jobs.iter().filter(|(_, job)| job.submission.growth().is_none());
     for (id, job) in creating.filter(|(_, job)| job.state == JobState::Completed) {
+        if job.submission.read_ahead > 0 {
+            let was_read = is_one_of(&run.users.inputs.expected(&job.submission), |expected| was_read(job, expected));
+            found.extend(was_read.err().map(|why| violation(2, format!("job {id} ({}): {why}", job.submission))));
+            continue;
+        }
         let output = objects(run.store(), &format!("{}/", job.submission.output));
         let manifest =
             output.get(&format!("{}/{SUCCESS}", job.submission.output)).map(|bytes| serde_json::from_slice(bytes));
@@ -69,6 +75,14 @@ pub(super) fn check(run: &FinishedRun<'_>) -> Vec<Violation> {
         }
     }
     found
+}
+
+/// Checks the parts that the reader of a stream has got.
+fn was_read(job: &AcceptedJob, expected: &Expected) -> Result<(), String> {
+    let Some(lines) = &expected.lines else { return Ok(()) };
+    let name = format!("part{}", job.submission.extension());
+    let parts = job.parts.iter().map(|part| formats::lines(&name, part)).collect::<Result<Vec<_>, _>>()?;
+    compare(expected.order, lines, &Vec::from_iter(parts.iter().map(Some)))
 }
 
 /// Checks that a manifest agrees with the status of its job, and that its parts have this extension.

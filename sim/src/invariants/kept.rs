@@ -26,6 +26,8 @@ pub(super) struct Watch {
     dropped: BTreeSet<u64>,
     /// Attempts whose files the leader told a worker to delete.
     discarded: BTreeSet<AttemptId>,
+    /// Streams, whose parts go once they are read.
+    streams: BTreeSet<u64>,
 }
 
 impl Watch {
@@ -46,6 +48,9 @@ impl Watch {
         if name.as_str().starts_with(commit::datasets(CLUSTER, job, 0).trim_end_matches('0')) {
             return None;
         }
+        if self.streams.contains(&job) && name.as_str().starts_with(&(commit::scratch(CLUSTER, job) + "part-")) {
+            return None;
+        }
         let what = || format!("an object of job {job} was deleted before the job's history was stored: {change:?}");
         (!self.histories.contains_key(&job)).then(|| violation(21, what()))
     }
@@ -63,6 +68,9 @@ impl Watch {
                 self.lacks((cluster, timeline), (missing.job, missing.map, attempt), of.worker)
             }),
             Observation::Answer(_, answer) => {
+                let assigned =
+                    answer.assignments.iter().filter_map(|one| timeline.attempts.get(&id(one.task?.attempt?)));
+                self.streams.extend(assigned.filter(|one| one.spec.read_ahead > 0).map(|one| one.task.0));
                 self.dropped.extend(&answer.drop_jobs);
                 self.discarded.extend(answer.discard.iter().map(|attempt| id(*attempt)));
                 let places = answer.segments.iter().flat_map(|of| of.places.iter().map(|place| (of.job, place)));

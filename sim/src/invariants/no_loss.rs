@@ -15,6 +15,9 @@ pub(super) const UNPUBLISHED: &str = "the output cannot be published";
 pub(super) const CHANGED: &str = "has changed since the job was planned";
 /// Error text of a job whose build is gone.
 pub(crate) const UNSERVED: &str = "no worker has offered build old";
+/// Error texts of a stream whose reader stayed away, and of one whose map gave another result when it ran again.
+const UNREAD: &str = "nobody has read the stream";
+const BROKEN: &str = "was different when it ran again";
 /// Error text of a job that needs a higher feature level.
 pub(crate) const NEEDS_UPGRADE: &str = "once all masters are upgraded";
 
@@ -36,6 +39,8 @@ pub(super) fn check(run: &FinishedRun<'_>) -> Vec<Violation> {
             ledger.is_old.then_some(NEEDS_UPGRADE),
             (submission.build == "old").then_some(UNSERVED),
             (submission.growth() == Some(Growth::OnlyNew)).then_some(OVERTAKEN),
+            (submission.read_ahead > 0).then_some(UNREAD),
+            (submission.read_ahead > 0).then_some(BROKEN),
             expected[0].excuse,
         ];
         let excused = expected.iter().any(must_fail) || excuses.iter().flatten().any(|text| job.error.contains(text));

@@ -7,22 +7,22 @@ use gristmill_proto::v1::JobState;
 
 use super::{FinishedRun, Manifest, SUCCESS, Violation, objects, violation};
 use crate::apps::run_ids::{KEYS, NAME};
-use crate::workload::Phases;
+use crate::workload::{AcceptedJob, Phases};
 
 pub(super) fn check(run: &FinishedRun<'_>) -> Vec<Violation> {
     let ledger = run.users.ledger();
     let mut found = Vec::new();
     let done = ledger.jobs.iter().filter(|(_, job)| job.state == JobState::Completed);
-    let run_ids = done
-        .map(|(id, job)| (id, &job.submission))
-        .filter(|(_, submission)| submission.test.entry.name() == NAME && submission.phases != Phases::Map);
-    for (id, job) in run_ids {
+    let run_ids =
+        done.filter(|(_, job)| job.submission.test.entry.name() == NAME && job.submission.phases != Phases::Map);
+    for (id, AcceptedJob { submission: job, parts: read, .. }) in run_ids {
         let output = objects(run.store(), &format!("{}/", job.output));
         let success = output.get(&format!("{}/{SUCCESS}", job.output));
         let manifest: Option<Manifest> = success.and_then(|bytes| serde_json::from_slice(bytes).ok());
         let Some(manifest) = manifest.filter(|manifest| manifest.job == *id) else { continue };
-        let parts = manifest.parts.iter().filter_map(|part| output.get(&format!("{}/{}", job.output, part.name)));
-        let text: String = parts.map(|bytes| String::from_utf8_lossy(bytes).into_owned()).collect();
+        let stored = manifest.parts.iter().filter_map(|part| output.get(&format!("{}/{}", job.output, part.name)));
+        let parts = if job.read_ahead > 0 { Vec::from_iter(read) } else { stored.collect() };
+        let text: String = parts.iter().map(|bytes| String::from_utf8_lossy(bytes)).collect();
         let wanted: Vec<String> =
             job.test.files().into_iter().filter(|(_, text)| !text.is_empty()).map(|(name, _)| name).collect();
         if let Err(why) = agree(&text, &wanted) {

@@ -27,6 +27,7 @@ const MARKS: &[&str] = &[
     "a task is assigned in a later epoch",
     "an output replaces another",
     "a job adds to a table",
+    "a stream is read to its end",
     "another writer adds to a table",
     "a reader leaves out a part of a table",
     "a submission is repeated",

@@ -69,13 +69,16 @@ pub(crate) struct AcceptedJob {
     pub(crate) error: String,
     /// The last answer about it.
     pub(crate) status: Box<api::JobStatus>,
+    /// What the user has read of a stream.
+    pub(crate) parts: Vec<Vec<u8>>,
+    pub(crate) unfinished_part: Vec<u8>,
 }
 
 impl AcceptedJob {
     /// A job that was just accepted.
     pub(crate) fn new(user: &str, submission: Submission) -> Self {
-        let (cancel_asked, state, error, status) = Default::default();
-        Self { user: user.into(), submission, since: now(), cancel_asked, state, error, status }
+        let (cancel_asked, state, error, status, parts, unfinished_part) = Default::default();
+        Self { user: user.into(), submission, since: now(), cancel_asked, state, error, status, parts, unfinished_part }
     }
 }
 

@@ -61,6 +61,7 @@ requests! { |master, who, request|
     "Jobs/Watch" WatchJobRequest -> (bool, JobStatus) = watch(&master, &who, &request.job).await;
     "Jobs/Cancel" CancelJobRequest -> JobStatus = master.cancel(&who, &request.job, request.reason).await;
     "Jobs/Retry" RetryJobRequest -> SubmitResponse = master.retry(&who, &request.job, request.key).await;
+    "Jobs/Read" ReadRequest -> ReadResponse = master.read(&who, &request).await;
     "Jobs/Logs" LogsRequest -> Vec<Vec<LogLine>> = logs(&master, &who, request).await;
     "Jobs/History" HistoryRequest -> Vec<JobEvent> = master.events(&who, &request.job, request.from_ms).await;
     "Cluster/Status" StatusRequest -> ClusterStatus = master.status().await;

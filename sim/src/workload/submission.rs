@@ -142,6 +142,7 @@ impl Workload {
                 let is_compressed = submission.is_compressed && format != "parquet";
                 return Submission { format: Some(format), is_compressed, ..submission };
             }
+            5 if offers.is_new => return Submission { read_ahead: [0, 1, 2, 8][roll(4)], ..submission },
             _ => return submission,
         };
         let is_compressed = submission.is_compressed && phases == Phases::Both;
@@ -186,6 +187,8 @@ pub(crate) struct Submission {
     no_backups: bool,
     max_running: u32,
     max_attempts: u32,
+    /// Above 0 for a stream.
+    pub(crate) read_ahead: u32,
     checkpoint: Option<String>,
     /// The build that it insists on; empty: any.
     pub(crate) build: &'static str,
@@ -227,6 +230,7 @@ impl Submission {
             no_backups,
             max_running,
             max_attempts,
+            read_ahead: 0,
             checkpoint: None,
             build: "",
             is_described: false,
@@ -317,6 +321,7 @@ impl Submission {
             no_backups: self.no_backups,
             max_running_tasks: self.max_running,
             max_attempts: self.max_attempts,
+            read_ahead: self.read_ahead,
             phase: phase.into(),
             then: self.then.as_ref().map(|then| Box::new(then.spec())),
             labels: labels.take(if self.is_described { limits::LABELS } else { 0 }).collect(),
@@ -354,6 +359,9 @@ impl fmt::Display for Submission {
             (None, phases) => write!(f, " ({phases:?} phase only)")?,
         }
         write!(f, ", output {}/*{}", self.output, self.extension())?;
+        if self.read_ahead > 0 {
+            write!(f, ", as a stream")?;
+        }
         self.then.as_ref().map_or(Ok(()), |then| write!(f, ", then {:?}", then.test))
     }
 }

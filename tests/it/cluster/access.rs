@@ -96,6 +96,7 @@ const TABLE: &[(&str, &str, Code)] = &[
     ("gristmill.v1.Jobs/Cancel", "aou", Code::NotFound),
     ("gristmill.v1.Jobs/Retry", "aou", Code::NotFound),
     ("gristmill.v1.Jobs/Result", "aru", Code::NotFound),
+    ("gristmill.v1.Jobs/Read", "au", Code::NotFound),
     ("gristmill.v1.Jobs/Logs", "aoru", Code::NotFound),
     ("gristmill.v1.Jobs/History", "aoru", Code::NotFound),
     ("gristmill.v1.Cluster/Status", "aoru", Code::Ok),

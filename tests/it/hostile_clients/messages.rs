@@ -74,6 +74,7 @@ fn calls() -> Vec<(&'static str, Vec<u8>)> {
         ("gristmill.v1.Jobs/Cancel", v1::CancelJobRequest { job: job(), ..Default::default() }.encode_to_vec()),
         ("gristmill.v1.Jobs/Retry", v1::RetryJobRequest { job: job(), ..Default::default() }.encode_to_vec()),
         ("gristmill.v1.Jobs/Result", v1::ResultRequest { job: job(), ..Default::default() }.encode_to_vec()),
+        ("gristmill.v1.Jobs/Read", v1::ReadRequest { job: job(), part: 1, offset: 1 }.encode_to_vec()),
         ("gristmill.v1.Jobs/Logs", v1::LogsRequest { job: job(), ..Default::default() }.encode_to_vec()),
         ("gristmill.v1.Jobs/History", v1::HistoryRequest { job: job(), ..Default::default() }.encode_to_vec()),
         ("gristmill.v1.Cluster/Status", Vec::new()),

@@ -5,10 +5,10 @@
 //! this build does not understand. Skipping it would silently make this node differ from the other masters, so it
 //! returns [`Halt`], after which the node must exit.
 //!
-//! Submission is in `submit`, the passes of jobs with steps in `passes`, a change of build in `restart`, the ends of jobs
-//! in `end`, workers in `workers`, tasks in `tasks`, users in `access`, their sessions in `sessions`, pools of workers in
-//! `pools`, and the audit log in `audit`. `restored` is not a command: it turns a backup's state into the initial state of
-//! a new cluster, before there is a log.
+//! Submission is in `submit`, the passes of jobs with steps in `passes`, a change of build in `restart`, the reader of a
+//! stream in `stream`, the ends of jobs in `end`, workers in `workers`, tasks in `tasks`, users in `access`, their sessions in
+//! `sessions`, pools of workers in `pools`, and the audit log in `audit`. `restored` is not a command: it turns a backup's
+//! state into the initial state of a new cluster, before there is a log.
 
 mod access;
 mod audit;
@@ -18,6 +18,7 @@ mod pools;
 mod restart;
 mod restored;
 mod sessions;
+mod stream;
 mod submit;
 mod tasks;
 mod workers;
@@ -152,6 +153,7 @@ impl State {
             Action::PlanJob(plan) => self.jobs.plan(cx, plan),
             Action::StartPass(start) => self.jobs.start_pass(cx, start),
             Action::RestartJob(restart) => self.jobs.restart(cx, restart),
+            Action::ReadParts(read) => self.jobs.read_parts(cx, read),
             Action::CancelJob(cancel) => self.jobs.cancel(cx, cancel),
             Action::JobPublished(published) => self.jobs.published(cx, published.job),
             Action::FailJob(fail) => self.jobs.fail(cx, fail),
@@ -202,6 +204,7 @@ pub(crate) fn level(action: &Action) -> u32 {
     match action {
         Action::StartPass(_) => limits::STEPS_LEVEL,
         Action::RestartJob(_) => limits::RESTART_LEVEL,
+        Action::ReadParts(_) => limits::STREAMS_LEVEL,
         Action::SubmitJob(wire::SubmitJob { spec: Some(spec), .. }) => super::spec::level(spec),
         _ => 1,
     }

@@ -1,8 +1,8 @@
 //! Turns the state of a backup into the initial state of a new cluster.
 //!
 //! The old workers are gone, and so are the segments on their disks. A job that ended after the backup was taken is
-//! archived with the result in its stored history: its files may have been deleted, so it could not resume. All other
-//! jobs resume, because the files of a job's attempts stay in the store until its history is stored. This is not a
+//! archived with the result in its stored history: its files may have been deleted, so it could not resume. Streams fail.
+//! All other jobs resume, because the files of a job's attempts stay in the store until its history is stored. This is not a
 //! command, as there is no log yet, but it uses the same functions.
 
 use std::collections::BTreeMap;
@@ -48,6 +48,7 @@ impl State {
         }
         let open: Vec<u64> = self.jobs().filter(|job| !job.has_ended()).map(|job| job.id).collect();
         open.iter().for_each(|job| self.jobs.has_ended_since(&mut cx, *job, ended));
+        open.iter().for_each(|job| self.jobs.break_stream(&mut cx, *job));
         open.iter().for_each(|job| self.jobs.restart_passes(*job));
         self.applied = cx.index;
         cx.index

@@ -66,7 +66,7 @@ impl State {
         let mut job = Job::new(cx.index, cx.principal.clone(), Arc::new(spec), cx.now_ms);
         job.retry_of = of;
         // Masters of a lower level do not know the field, and must have the same state.
-        job.keeps_build = names_build && self.level >= limits::RESTART_LEVEL;
+        job.keeps_build = (names_build || job.is_stream()) && self.level >= limits::RESTART_LEVEL;
         self.jobs.enter(&job);
         self.jobs.insert(cx, job);
         Ok(Outcome::Submitted(wire::Submitted { job: cx.index, already: false }))

@@ -59,7 +59,7 @@ impl Jobs {
         let Some(job) = self.get_mut(task.job) else { return Verdict::Late };
         // The leader has checked the counters, but without those of results that were not applied yet.
         if let (What::Done(done), true) = (&what, cx.level >= limits::COUNTERS_LEVEL && is_wanted)
-            && let Err(error) = job.check_counters(cx.level, &done.counters)
+            && let Err(error) = job.check_counters(cx.level, &done.counters).and(job.check_stream(task, done))
         {
             self.end(cx, task.job, JobState::Failed, Some(error));
             return Verdict::Late;

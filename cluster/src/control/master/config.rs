@@ -24,7 +24,8 @@ pub struct Config {
     pub avoid: Duration,
     /// A job fails when no worker has offered its build for this long.
     pub unserved: Duration,
-    /// A job fails when an operation, such as planning or publishing, has been retried for this long.
+    /// A job fails when an operation, such as planning or publishing, has been retried for this long. A stream fails
+    /// when its reader has not asked for this long.
     pub outage: Duration,
     /// Interval between sweeps of the store, which delete objects that zombies left, even of jobs that ended long ago.
     pub sweep: Duration,

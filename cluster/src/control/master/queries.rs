@@ -170,9 +170,11 @@ impl Master {
     fn notices(&self, job: u64) -> Vec<String> {
         let of_operation = self.lifecycles.get(&job).and_then(Lifecycle::waits_for);
         let retried = of_operation.into_iter().chain(self.scheduler.job(job).and_then(ActiveJob::waits_for));
+        let reader = self.state.job(job).filter(|job| job.is_open() && job.waits_for_reader());
         retried
             .chain(self.notices_of_workers(job))
             .chain(self.missing_worker(job))
+            .chain(reader.map(|job| format!("its reader is at part {}", job.parts_read)))
             .take(knob!(MAX_NOTICES, 1, 2))
             .collect()
     }

@@ -27,6 +27,7 @@ impl Master {
             self.scheduler.find_stragglers(id, &self.config.backups, now);
             self.cancel_starving_reducers(id);
             self.check_served(id);
+            self.check_reader(id);
             self.scheduler.update_runnable(id, now);
         }
         let jobs: Vec<u64> = self.lifecycles.keys().copied().collect();
@@ -63,6 +64,21 @@ impl Master {
             let Some(worker) = self.scheduler.attempt(attempt).map(|running| running.worker) else { continue };
             self.fleet.cancel(worker, attempt);
             self.give_up(attempt, "its slot was needed for maps of the job");
+        }
+    }
+
+    /// Records that the reader of a stream has asked for a part of this job.
+    pub(crate) fn reader_asked(&mut self, job: u64) {
+        self.scheduler.job_mut(job).into_iter().for_each(|job| job.read_at = Some(self.now.mono));
+    }
+
+    /// Fails a stream whose reader is gone. It would keep its segments and its place in the user's quota for ever.
+    fn check_reader(&mut self, id: u64) {
+        let Some(job) = self.scheduler.job_mut(id).filter(|job| job.record.is_stream()) else { return };
+        if self.now.mono >= *job.read_at.get_or_insert(self.now.mono) + self.config.outage {
+            let message = format!("nobody has read the stream for {} minutes", self.config.outage.as_secs() / 60);
+            let next_step = "keep its reader running and connected, or store the result before you read it".into();
+            self.fail(id, JobError { reason: Reason::Output.into(), message, next_step }, false);
         }
     }
 

@@ -13,6 +13,7 @@ pub const CALLS: &[(&str, Needs)] = &[
     ("gristmill.v1.Jobs/Cancel", Needs::Own(Right::JobsCancel, Right::JobsCancelAny)),
     ("gristmill.v1.Jobs/Retry", Needs::Own(Right::JobsCancel, Right::JobsCancelAny)),
     ("gristmill.v1.Jobs/Result", Needs::Own(Right::JobsRead, Right::DataReadAny)),
+    ("gristmill.v1.Jobs/Read", Needs::Right(Right::JobsSubmit)),
     ("gristmill.v1.Jobs/Logs", Needs::Own(Right::JobsRead, Right::JobsReadAny)),
     ("gristmill.v1.Jobs/History", Needs::Own(Right::JobsRead, Right::JobsReadAny)),
     ("gristmill.v1.Cluster/Status", Needs::Right(Right::ClusterRead)),

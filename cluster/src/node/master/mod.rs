@@ -2,7 +2,7 @@
 //! returned effects. Other masters answer with the leader's address, and the transport forwards the request.
 //!
 //! `lifecycle` plans, publishes and archives jobs, `inputs` lists their inputs, and `resume` lets a retry skip
-//! finished steps. `api` and `submit` serve clients,
+//! finished steps. `api`, `submit` and `stream` serve clients,
 //! and `workers` the polls of workers. `access` and `users` manage accounts, `passwords` and `gate` check passwords and
 //! tokens, `first_user` creates the first account, `audit` keeps the audit log. `pools` creates and removes workers,
 //! `backup` stores the state, `notes` and `metrics` inform operators.
@@ -25,6 +25,7 @@ mod pools;
 mod resume;
 mod sessions;
 mod split_phases;
+mod stream;
 mod submit;
 mod users;
 mod workers;

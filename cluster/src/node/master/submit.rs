@@ -132,6 +132,9 @@ impl<E: MasterEnv> MasterNode<E> {
         if let Some(graph) = graph {
             job.app.get_or_insert_default().steps = graph.to_string();
         }
+        if format.is_some() && job.read_ahead > 0 {
+            return Err(refused(Code::Invalid, "a stream cannot have an output format", "convert what you read"));
+        }
         let codec = spec::compression(job.compress());
         if let (Some(format), Some(app)) = (format, &mut job.app) {
             check_codec(format, codec).map_err(|e| refused(Code::Invalid, e.to_string(), ""))?;

@@ -58,6 +58,7 @@ pub(super) const ROUTES: &[Route] = &[
     route("POST", "/v1/jobs/{job}/cancel", "Jobs/Cancel", Answer::Once),
     route("POST", "/v1/jobs/{job}/retry", "Jobs/Retry", Answer::Once),
     route("GET", "/v1/jobs/{job}/result", "Jobs/Result", Answer::Bytes),
+    route("POST", "/v1/jobs/{job}/read", "Jobs/Read", Answer::Once),
     route("GET", "/v1/jobs/{job}/logs", "Jobs/Logs", Answer::Many),
     route("GET", "/v1/jobs/{job}/events", "Jobs/History", Answer::Many),
     route("GET", "/v1/cluster", "Cluster/Status", Answer::Once),

@@ -323,6 +323,11 @@ impl Jobs for Master {
         data::result(self.store.clone(), &job, part, reader).await.map(Response::new)
     }
 
+    async fn read(&self, request: Request<api::ReadRequest>) -> Result<Response<api::ReadResponse>, Status> {
+        let (received, who, request) = (&ReceivedCall::of(&request), who(&request)?, request.into_inner());
+        self.here_or(received, self.node.read(&who, &request)).await
+    }
+
     async fn logs(&self, request: Request<api::LogsRequest>) -> Result<Response<Self::LogsStream>, Status> {
         let (received, who) = (ReceivedCall::of(&request), who(&request)?);
         self.task_logs(received, who, request.into_inner()).await

@@ -6,13 +6,14 @@ mod order;
 use std::collections::BTreeSet;
 use std::time::Duration;
 
+use gristmill_cluster::control::ids::job_name;
 use gristmill_cluster::node::env::Note;
 use gristmill_proto::internal::v1::{Stage, failure};
 
 use super::{FinishedRun, Violation, violation};
 use crate::attempts::id;
 use crate::causes::{Cause, OF_MACHINES, OF_NODES};
-use crate::cluster::{Cluster, settings};
+use crate::cluster::{CLUSTER, Cluster, settings};
 use crate::marks::sometimes;
 use crate::observation::Observation;
 use crate::timeline::{Attempt, NEVER, Timeline};
@@ -57,6 +58,7 @@ pub(super) fn check(run: &FinishedRun<'_>, timeline: &Timeline) -> Option<Violat
     let wrong = timeline.attempts.values().enumerate().find_map(|(n, new)| {
         let why = match new {
             _ if !suits(run.cluster, timeline, new.worker, new) => Some("its worker does not suit it".into()),
+            _ if is_beyond_its_reader(run, new) => Some("the reader of its stream never came so far".into()),
             _ if n % stride(timeline.attempts.len()) > 0 => return None,
             _ if new.assigned >= causes.first(&OF_NODES) => None,
             _ if has_failed_too_often(timeline, new) => Some("its task has failed too often".into()),
@@ -66,6 +68,17 @@ pub(super) fn check(run: &FinishedRun<'_>, timeline: &Timeline) -> Option<Violat
         Some(format!("attempt {:?} of {:?} was assigned at {:?}, but {why}", new.id, new.task, new.assigned))
     });
     wrong.or_else(|| leaves_too_early(run.cluster, timeline)).map(|what| violation(24, what))
+}
+
+/// The task of a stream's part starts only within `read_ahead` of the parts that were read.
+fn is_beyond_its_reader(run: &FinishedRun<'_>, new: &Attempt) -> bool {
+    let last_stage = if new.assignment.reduces == 0 { Stage::Map } else { Stage::Reduce };
+    if new.spec.read_ahead == 0 || new.task.1 != last_stage {
+        return false;
+    }
+    let job = job_name(CLUSTER, if new.assignment.parent == 0 { new.task.0 } else { new.assignment.parent });
+    let read = run.users.ledger().jobs.get(&job).map_or(0, |job| job.parts.len() as u32);
+    new.task.2 >= read + new.spec.read_ahead
 }
 
 /// Reducers begin before their maps are done only after the slow start, and on a share of the slots.

@@ -92,6 +92,8 @@ pub(crate) struct ActiveJob {
     pub(crate) unserved_since: Option<Duration>,
     /// When the leader last proposed to begin the job again on another build.
     pub(crate) restart_proposed_at: Duration,
+    /// When the reader of a stream last asked, or this leader first saw the job.
+    pub(crate) read_at: Option<Duration>,
 }
 
 impl ActiveJob {
@@ -121,6 +123,7 @@ impl ActiveJob {
             starved_since: None,
             unserved_since: None,
             restart_proposed_at: Duration::ZERO,
+            read_at: None,
             record,
         }
     }
@@ -178,7 +181,7 @@ impl ActiveJob {
 
     /// Whether lost maps can stay lost, because every unfinished reduce task has fetched all segments.
     fn all_fetched(&self) -> bool {
-        self.record.reduces_open() > 0 && self.fetched.len() as u64 >= u64::from(self.record.reduces_open())
+        !self.record.reduces.is_empty() && self.fetched.len() as u64 >= u64::from(self.record.reduces_open())
     }
 
     /// Whether any task could start now, on any worker.
@@ -292,7 +295,7 @@ impl ActiveJob {
                 self.lost_maps.remove(&task.partition);
             }
         }
-        let is_spared = lost && self.all_fetched();
+        let is_spared = (lost && self.all_fetched()) || self.record.holds_back(task);
         let waits = !done && !is_spared && self.attempts_of(task).is_empty();
         if failed && waits {
             self.failed_at.entry((task.stage, task.partition)).or_insert(now);
@@ -357,7 +360,10 @@ impl ActiveJob {
         if self.is_surveyed() && !self.maps_wait.is_empty() {
             let mut waiting = std::mem::take(&mut self.maps_wait);
             let may_run = |map| !self.avoids(Stage::Map, map, worker, rules);
-            let map = waiting.take(worker.own_parts.iter().chain(&worker.cached_objects).copied(), may_run);
+            let map = match self.record.is_stream() && self.record.only_maps() {
+                true => self.record.window().find(|map| waiting.contains(*map) && may_run(*map)),
+                false => waiting.take(worker.own_parts.iter().chain(&worker.cached_objects).copied(), may_run),
+            };
             self.maps_wait = waiting;
             if let Some(map) = map {
                 return Some(task(Stage::Map, map));

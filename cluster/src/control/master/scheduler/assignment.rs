@@ -14,8 +14,7 @@ impl ActiveJob {
     pub(crate) fn objects_of(&self, task: TaskId) -> (Option<u64>, Option<u64>) {
         let record = &self.record;
         let reads = self.maps_wait.tag(task.partition).filter(|_| task.stage == Stage::Map);
-        let last_stage = if record.ends_with_maps() { Stage::Map } else { Stage::Reduce };
-        let parent = record.parent().filter(|_| task.stage == last_stage);
+        let parent = record.parent().filter(|_| task.stage == record.last_stage().0);
         let part = parent.and_then(|job| commit::dataset_part(self.cluster, job, &record.spec.output, task.partition));
         (reads, part.map(|name| tag(&[name.as_bytes()])))
     }

@@ -16,6 +16,7 @@ use serde_json::{Value, json};
 use tokio::time::{Instant, sleep, timeout};
 use tonic::{Code, Status};
 
+use super::reader::Reader;
 use super::{Connection, failed, until_cancelled};
 use crate::cli::client::{Client, WITHIN, block_on};
 use crate::cli::commands::cluster::submit;
@@ -27,7 +28,7 @@ use crate::client::{self, ErrorKind};
 /// A job that lasts longer gets its page named, and its logs followed.
 const PATIENCE: Duration = Duration::from_secs(1);
 /// Pause before the next attempt to reach the cluster, and the time without it after which the user is told.
-const PAUSE: Duration = Duration::from_millis(500);
+pub(super) const PAUSE: Duration = Duration::from_millis(500);
 const OUTAGE: Duration = Duration::from_secs(3);
 /// Most notes and most printed lines of a job that are passed on.
 const MAX_NOTES: usize = 10;
@@ -39,6 +40,7 @@ impl Connection {
         (program, apps): (&str, &[Entry]),
         folder: &Path,
         arguments: &[String],
+        stream: Option<(u32, &Path)>,
         watch: &ProgressObserver,
     ) -> Result<Value, Failure> {
         std::env::set_current_dir(folder).map_err(failed("enter", folder))?;
@@ -46,10 +48,12 @@ impl Connection {
         let words = Vec::from_iter(words.map(OsString::from));
         let matches = tree::for_arguments(program, apps, apps, &words)?.try_get_matches_from(&words)?;
         let at = self.flags.clone().through(self.client.clone());
-        let submitted = submit::for_session(program, apps, matches.subcommand().map_or(&matches, |(_, of)| of), at)?;
+        let of = matches.subcommand().map_or(&matches, |(_, of)| of);
+        let submitted = submit::for_session(program, apps, of, at, stream.map_or(0, |(ahead, _)| ahead))?;
+        let reader = stream.map(|(_, chunks)| Reader::new(&submitted.job, chunks));
         let mut report = match submitted.is_detached {
             true => json!({"job": submitted.job}),
-            false => self.follow(&submitted.job, watch).inspect_err(|_| self.cancel(&submitted.job))?,
+            false => self.follow(&submitted.job, reader, watch).inspect_err(|_| self.cancel(&submitted.job))?,
         };
         report["shipping"] = submitted.notes.into();
         Ok(report)
@@ -67,7 +71,12 @@ impl Connection {
     }
 
     /// The report of a job, once it has ended.
-    pub(super) fn follow(&mut self, job: &str, watch: &ProgressObserver) -> Result<Value, Failure> {
+    pub(super) fn follow(
+        &mut self,
+        job: &str,
+        mut reader: Option<Reader>,
+        watch: &ProgressObserver,
+    ) -> Result<Value, Failure> {
         let (page, mut logs) = (format!("{}/ui/jobs/{job}", self.address), Logs::new(job, watch));
         let mut follow = |client: &Client| {
             until_cancelled(async {
@@ -79,7 +88,17 @@ impl Connection {
                     }
                     std::future::pending().await
                 };
-                let status = tokio::select! { status = ended(client, job, watch) => status?, never = slow => never };
+                let read = async {
+                    if let Some(reader) = &mut reader {
+                        reader.deliver(client).await?;
+                    }
+                    std::future::pending::<Result<(), Failure>>().await
+                };
+                let status = tokio::select! {
+                    status = ended(client, job, watch) => status?,
+                    Err(failure) = read => return Err(failure),
+                    never = slow => never,
+                };
                 if logs.read(client, false).await.is_err() {
                     watch.note(&format!("the job's logs cannot be read now; see {page}"));
                 }
@@ -90,7 +109,9 @@ impl Connection {
             Err(Failure::Refused(ErrorKind::Unauthenticated, _)) => self.reconnect().and_then(|_| follow(&self.client)),
             status => status,
         };
-        Ok(report(&status?, logs.failure.map(|(_, line)| line)))
+        let status = status?;
+        reader.filter(|_| status.error.is_none()).map(Reader::finish).transpose()?;
+        Ok(report(&status, logs.failure.map(|(_, line)| line)))
     }
 }
 

@@ -2,9 +2,10 @@
 //! `python/gristmill/_client/cluster.py`.
 //!
 //! The program stores its lists and results in a folder of the store, which is removed when the session ends. `job` follows
-//! its jobs.
+//! its jobs, and `reader` reads those that are streams.
 
 mod job;
+mod reader;
 
 use std::ffi::OsString;
 use std::io::Write as _;
@@ -58,6 +59,8 @@ pub(crate) enum Request {
     Remove(Vec<String>),
     /// Submits a job in a folder, from the arguments of `submit`. Unless it is detached, follows it, and cancels it with the request.
     Submit(OsString, Vec<String>),
+    /// Like `Submit`, for a stream with this `read_ahead`. Delivers its records to the last folder.
+    Stream(OsString, Vec<String>, u32, PathBuf),
     /// Follows a job that stays if the request is cancelled.
     Follow(String),
     /// Lets the session's folder outlive it, because a detached job reads it.
@@ -154,8 +157,11 @@ impl Connection {
                 folders.iter().for_each(|folder| drop(runtime.spawn(remove(client.clone(), folder.clone()))));
                 Ok(Value::Null)
             }
-            Request::Submit(folder, arguments) => self.submit(program, folder.as_ref(), arguments, watch),
-            Request::Follow(job) => self.follow(job, watch),
+            Request::Submit(folder, arguments) => self.submit(program, folder.as_ref(), arguments, None, watch),
+            Request::Stream(folder, arguments, ahead, chunks) => {
+                self.submit(program, folder.as_ref(), arguments, Some((*ahead, chunks)), watch)
+            }
+            Request::Follow(job) => self.follow(job, None, watch),
             Request::Keep => {
                 self.is_kept = true;
                 Ok(Value::Null)

@@ -226,18 +226,19 @@ pub(super) struct Submitted {
     pub(super) notes: Vec<String>,
 }
 
-/// Submits a job to the cluster of a session, and prints nothing.
+/// Submits a job to the cluster of a session, and prints nothing. With a `read_ahead`, the job is a stream.
 #[cfg(feature = "scripts")]
 pub(super) fn for_session(
     program: &str,
     apps: &[Entry],
     of: &ArgMatches,
     at: ClusterArgs,
+    read_ahead: u32,
 ) -> Result<Submitted, Failure> {
     let (entry, of) = crate::cli::app_of(apps, of).ok_or_else(|| Failure::Usage("a job needs an app".into()))?;
     let flags = SubmitFlags { at, ..SubmitFlags::from_arg_matches(of)? };
     let mut reporting = Reporting { talks: false, ..Reporting::WATCH };
-    let mut spec = spec((entry, of), &flags, None, &mut reporting)?;
+    let mut spec = api::JobSpec { read_ahead, ..spec((entry, of), &flags, None, &mut reporting)? };
     spec.then = then::follow(program, apps, &flags.then, &flags.at, &mut reporting)?.map(Box::new);
     let done = block_on(send(program, &flags.at.channel()?, (&flags.submission_key.unwrap_or_else(key), spec)))?;
     Ok(Submitted { job: done.job, is_detached: flags.detach, notes: reporting.notes })

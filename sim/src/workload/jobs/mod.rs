@@ -1,5 +1,7 @@
 //! What a user does with its jobs: submits, follows, cancels and retries them. It records each answer in the ledger.
 
+mod stream;
+
 use std::time::Duration;
 
 use gristmill_cluster::node::master::Code;
@@ -182,6 +184,7 @@ impl User {
     async fn await_end(&mut self, job: &str, cancels_after: Option<u64>) -> (JobState, String) {
         for round in 0_u64.. {
             self.pause(400).await;
+            let _ = self.read_stream(job).await;
             if self.roll(8) == 0 {
                 let _ = self.watch(job).await;
             }
@@ -313,6 +316,7 @@ impl User {
                 JobState::Completed if submission.phases == Phases::Reduce => {
                     sometimes("a job reduces another job's segments")
                 }
+                JobState::Completed if submission.read_ahead > 0 => sometimes("a stream is read to its end"),
                 JobState::Completed if submission.format.is_some() => sometimes("an output is converted"),
                 JobState::Completed if submission.keep.is_some() => sometimes("a job keeps its steps"),
                 JobState::Completed if submission.has_steps => sometimes("a job with steps completes"),

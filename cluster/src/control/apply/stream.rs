@@ -1,0 +1,58 @@
+//! Moves the reader of a stream to its next part, and fails a stream whose delivered parts would become void.
+
+use gristmill_proto::internal::v1 as wire;
+use gristmill_proto::internal::v1::refused::Code;
+use gristmill_proto::internal::v1::reply::Outcome;
+use gristmill_proto::v1::{JobError, job_error::Reason};
+
+use super::submit::no_job;
+use super::{ACCEPTED, ALREADY, ApplyContext, Change, Decision, refused};
+use crate::control::ids::TaskId;
+use crate::control::job::{Job, JobState};
+use crate::control::jobs::Jobs;
+
+impl Jobs {
+    pub(super) fn read_parts(&mut self, cx: &mut ApplyContext, read: wire::ReadParts) -> Decision<Outcome> {
+        let job = self.get_mut(read.job).ok_or_else(|| no_job(read.job))?;
+        if read.parts <= job.parts_read {
+            return Ok(ALREADY);
+        }
+        if !job.is_open() || !job.is_stream() || read.parts - 1 > job.parts_read || job.part(job.parts_read).is_none() {
+            let message = format!("part {} of job {} has not been read", job.parts_read, read.job);
+            return Err(refused(Code::State, message, "read the parts in order"));
+        }
+        let (released, was) = (job.window().end, job.state);
+        job.parts_read = read.parts;
+        job.advance(cx.now_ms);
+        let task = |partition| Change::Task(TaskId { job: read.job, stage: job.last_stage().0, partition });
+        cx.changes.extend((released..job.window().end).map(task));
+        cx.changes.extend((job.state != was).then_some(Change::Job(read.job)));
+        Ok(ACCEPTED)
+    }
+
+    /// Fails a stream in a backup, because the old cluster may have delivered and deleted further parts.
+    pub(super) fn break_stream(&mut self, cx: &mut ApplyContext, id: u64) {
+        let is_broken =
+            |job: &Job| job.is_stream() && job.pass.is_none() && !job.has_ended() && !self.is_committing(job);
+        if self.unarchived.get(&id).is_some_and(|job| is_broken(job)) {
+            self.end(cx, id, JobState::Failed, Some(broken("the cluster was restored from a backup", "read it anew")));
+        }
+    }
+}
+
+impl Job {
+    /// Fails if a map ran again with another result than the one that delivered parts were made of.
+    pub(super) fn check_stream(&self, task: TaskId, done: &wire::Done) -> Result<(), JobError> {
+        let before = self.task(task.stage, task.partition).and_then(|record| record.result.as_ref());
+        if self.has_delivered() && before.is_some_and(|before| before.digest != *done.digest) {
+            let why = format!("the output of map {} was lost, and was different when it ran again", task.partition);
+            return Err(broken(&why, "make the functions deterministic, or store the result before you read it"));
+        }
+        Ok(())
+    }
+}
+
+fn broken(why: &str, next_step: &str) -> JobError {
+    let message = format!("the stream cannot go on: {why}");
+    JobError { reason: Reason::TaskFailed.into(), message, next_step: next_step.into() }
+}

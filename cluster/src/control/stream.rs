@@ -1,0 +1,58 @@
+//! Streams: jobs whose user reads the parts in order while the job runs (`JobSpec.read_ahead`).
+//!
+//! The state counts the parts that were read. A task that writes a part starts only within `read_ahead` of that count, so
+//! a slow reader holds no slot, and the store holds few parts. The job commits once all are read. A part that the reader
+//! may have seen is final: where another job would begin a new epoch, a stream fails.
+
+use std::ops::Range;
+
+use imbl::Vector;
+
+use super::ids::{Stage, TaskId};
+use super::job::Job;
+use super::task::{self, TaskRecord};
+
+impl Job {
+    /// The stage whose tasks write the output, and these tasks.
+    pub(crate) fn last_stage(&self) -> (Stage, &Vector<TaskRecord>) {
+        if self.ends_with_maps() { (Stage::Map, &self.maps) } else { (Stage::Reduce, &self.reduces) }
+    }
+
+    pub(crate) fn is_stream(&self) -> bool {
+        self.spec.read_ahead > 0
+    }
+
+    /// Number of parts of the output.
+    pub(crate) fn parts(&self) -> u32 {
+        u32::try_from(self.last_stage().1.len()).unwrap_or(u32::MAX)
+    }
+
+    /// The result of the task that has written this part.
+    pub(crate) fn part(&self, part: u32) -> Option<&task::Result> {
+        self.last_stage().1.get(part as usize)?.result.as_deref()
+    }
+
+    /// The unread parts of a stream that may be computed now.
+    pub(super) fn window(&self) -> Range<u32> {
+        self.parts_read..self.parts().min(self.parts_read.saturating_add(self.spec.read_ahead))
+    }
+
+    /// Whether a task must wait until the reader has come closer.
+    pub(super) fn holds_back(&self, task: TaskId) -> bool {
+        self.is_stream() && task.stage == self.last_stage().0 && task.partition >= self.window().end
+    }
+
+    pub(super) fn has_unread_parts(&self) -> bool {
+        self.is_stream() && self.parts_read < self.parts()
+    }
+
+    /// Whether a reader may have records of this job.
+    pub(super) fn has_delivered(&self) -> bool {
+        self.is_stream() && self.part(0).is_some()
+    }
+
+    /// Whether all parts that may be computed now are done, so that only the reader can move the job on.
+    pub(super) fn waits_for_reader(&self) -> bool {
+        self.has_unread_parts() && self.window().all(|part| self.part(part).is_some())
+    }
+}

@@ -1,0 +1,127 @@
+//! `Jobs.Read`: gives the reader of a stream its parts, and deletes those that it has. `control/stream.rs` has the rules.
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use gristmill_engine::knob;
+use gristmill_proto::internal::v1 as wire;
+use gristmill_proto::internal::v1::command::Action;
+use gristmill_proto::internal::v1::reply::Outcome;
+use gristmill_proto::v1 as api;
+use gristmill_raft::runtime::Instant as _;
+
+use super::api::{ApiError, Code, refused};
+use super::{MasterEnv, MasterNode};
+use crate::control::job::Job;
+use crate::control::rights::Principal;
+use crate::control::{commit, task};
+use crate::node::{clock, objects};
+use crate::store::{self, Name, Store as _};
+
+/// How long a call waits for its part.
+const WAIT: Duration = Duration::from_secs(2);
+/// Maximum bytes of a part in one answer.
+const PIECE: u64 = 1 << 20;
+
+impl<E: MasterEnv> MasterNode<E> {
+    /// `Jobs.Read`.
+    ///
+    /// # Errors
+    /// Fails if the job is not a stream of `who`, has failed, or is at another part, or if this master does not lead.
+    pub async fn read(&self, who: &Principal, request: &api::ReadRequest) -> Result<api::ReadResponse, ApiError> {
+        let api::ReadRequest { part, offset, .. } = *request;
+        let status = self.job(who, &request.job).await?;
+        if *status.principal != *who.name || status.spec.as_ref().is_none_or(|spec| spec.read_ahead == 0) {
+            let message = format!("job {} is not a stream of yours", status.id);
+            return Err(refused(Code::State, message, "fetch its output once it has completed"));
+        }
+        if status.state() >= api::JobState::Completed {
+            return after_the_end(&status, part);
+        }
+        let (number, begun) = (self.number(&request.job)?, clock::now::<E::Rt>());
+        loop {
+            let left = knob!(WAIT, 0, 500).saturating_sub(begun.elapsed());
+            let changed = self.changed(left);
+            if let Some(job) = self.writer_of(number) {
+                self.inner.leading().iter_mut().for_each(|leading| leading.master.reader_asked(job.id));
+                self.move_reader(who, &job, part).await?;
+                if part == job.parts() {
+                    return Ok(api::ReadResponse { ended: true, ..Default::default() });
+                }
+                if job.part(part).is_some() {
+                    let failed = |e| refused(Code::Unavailable, format!("cannot read part {part}: {e}"), "try again");
+                    return self.piece(&job, part, offset).await.map_err(failed);
+                }
+            }
+            if left.is_zero() {
+                return Ok(api::ReadResponse::default());
+            }
+            changed.await;
+        }
+    }
+
+    /// The job that writes the parts of a stream, once it is planned: the stream itself, or its last pass.
+    fn writer_of(&self, stream: u64) -> Option<Arc<Job>> {
+        let state = self.inner.state();
+        let job = state.job(stream)?;
+        Some(state.pass_of(job).unwrap_or(job)).filter(|job| job.is_stream() && job.plan.is_some()).cloned()
+    }
+
+    async fn move_reader(&self, who: &Principal, job: &Job, part: u32) -> Result<(), ApiError> {
+        if part < job.parts_read {
+            return Err(was_read(part));
+        }
+        if part == job.parts_read {
+            return Ok(());
+        }
+        let read = Action::ReadParts(wire::ReadParts { job: job.id, parts: part });
+        if let Outcome::Refused(no) = self.inner.propose(who, read).await? {
+            return Err(no.into());
+        }
+        // The last part is published. A part that cannot be deleted now goes with the job's other objects.
+        if part < job.parts()
+            && let Ok(name) = self.name_of(job, part - 1)
+        {
+            let _ = self.inner.env.store().delete(&name, None).await;
+        }
+        Ok(())
+    }
+
+    fn name_of(&self, job: &Job, part: u32) -> Result<Name, store::Error> {
+        let name = |result: &task::Result| commit::part(self.inner.state().cluster(), job.id, part, result.attempt);
+        Name::new(job.part(part).map(name).unwrap_or_default())
+    }
+
+    async fn piece(&self, job: &Job, part: u32, offset: u64) -> Result<api::ReadResponse, store::Error> {
+        let (name, part_bytes) = (self.name_of(job, part)?, job.part(part).map_or(0, |result| result.done.length));
+        let range = offset.min(part_bytes)..part_bytes.min(offset.saturating_add(knob!(PIECE, input / 8)));
+        let content = match range.is_empty() {
+            true => Vec::new(),
+            false => objects::patiently::<E::Rt, _, _>(|| self.inner.env.store().get(&name, range.clone())).await?,
+        };
+        if content.len() as u64 != range.end - range.start {
+            return Err(store::Error::new(
+                store::Kind::Corrupt,
+                format!("{name} is shorter than its task has reported"),
+            ));
+        }
+        let chunk = api::Chunk { crc32c: Some(crc32c::crc32c(&content)), content: content.into() };
+        Ok(api::ReadResponse { chunk: Some(chunk), part_bytes, ended: false })
+    }
+}
+
+/// The answer for a job that has ended. Only a reader that has all parts is told that the stream has ended well.
+fn after_the_end(status: &api::JobStatus, part: u32) -> Result<api::ReadResponse, ApiError> {
+    if let Some(error) = &status.error {
+        return Err(refused(Code::State, format!("job {} has not completed: {}", status.id, error.message), ""));
+    }
+    let [maps, reduces] = [status.maps, status.reduces].map(|tasks| tasks.unwrap_or_default().total);
+    match part == if reduces == 0 { maps } else { reduces } {
+        true => Ok(api::ReadResponse { ended: true, ..Default::default() }),
+        false => Err(was_read(part)),
+    }
+}
+
+fn was_read(part: u32) -> ApiError {
+    refused(Code::State, format!("part {part} of the stream is gone"), "read a stream once, in order, with one reader")
+}
