@@ -10,8 +10,8 @@ use futures_util::StreamExt as _;
 use openraft::errors::{NetworkError, RPCError, ReplicationClosed, StreamingError, Timeout, Unreachable};
 use openraft::network::{RPCOption, RPCTypes, RaftNetworkFactory, RaftNetworkV2};
 use openraft::raft::{
-    AppendEntriesRequest, AppendEntriesResponse, SnapshotResponse, TransferLeaderRequest, TransferLeaderResponse,
-    VoteRequest, VoteResponse,
+    AppendEntriesRequest, AppendResult, SnapshotResponse, TransferLeaderRequest, TransferLeaderResponse, VoteRequest,
+    VoteResponse,
 };
 use openraft_rt::{AsyncRuntime, OptionalSend, Select2};
 use prost::Message as _;
@@ -115,9 +115,9 @@ impl<Rt: AsyncRuntime, N: Net, F: Files> RaftNetworkV2<Types<Rt>> for Connection
         &mut self,
         rpc: AppendEntriesRequest<Types<Rt>>,
         option: RPCOption,
-    ) -> Rpc<Rt, AppendEntriesResponse<Types<Rt>>> {
+    ) -> Rpc<Rt, AppendResult<Types<Rt>>> {
         match self.call(RPCTypes::AppendEntries, RequestBody::Append((&rpc).into()), &option).await? {
-            Answer::Append(answer) => answer.try_into().map_err(|e| invalid(&e)),
+            Answer::Append(answer) => answer.result_of(&rpc).map_err(|e| invalid(&e)),
             _ => Err(other_answer()),
         }
     }

@@ -104,7 +104,7 @@ pub fn check<K: Kv, F: Files>(kv: &K, files: &F) -> Result<Report, Error> {
 fn members(stored: &StoredMembership) -> (Vec<Peer>, Vec<Peer>) {
     let peer = |id: u64| Peer { id, address: stored.get_node(&id).map(|m| m.address.clone()).unwrap_or_default() };
     let membership = stored.membership();
-    (membership.voter_ids().map(peer).collect(), membership.learner_ids().map(peer).collect())
+    (membership.voter_ids().map(peer).collect(), membership.non_write_voter_ids().map(peer).collect())
 }
 
 impl fmt::Display for Report {

@@ -17,11 +17,11 @@ pub(crate) type LeaderId = leader_id_std::LeaderId<u64, u64>;
 pub(crate) type Committed = openraft::vote::leader_id_std::CommittedLeaderId<u64>;
 pub(crate) type LogId = openraft::LogId<Committed>;
 pub(crate) type Vote = openraft::Vote<LeaderId>;
-pub(crate) type Payload = EntryPayload<Command, u64, Member>;
+pub(crate) type Payload = EntryPayload<Command, Membership>;
 pub(crate) type Entry = openraft::Entry<Committed, Payload>;
 pub(crate) type Membership = openraft::Membership<u64, Member>;
-pub(crate) type StoredMembership = openraft::StoredMembership<Committed, u64, Member>;
-pub(crate) type SnapshotMeta = openraft::SnapshotMeta<Committed, u64, Member>;
+pub(crate) type StoredMembership = openraft::StoredMembership<Committed, Membership>;
+pub(crate) type SnapshotMeta = openraft::SnapshotMeta<Committed, Membership>;
 
 /// The address of a member of the cluster. Its node id identifies it.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
@@ -101,6 +101,8 @@ impl<Rt: AsyncRuntime> RaftTypeConfig for Types<Rt> {
     type Term = u64;
     type LeaderId = LeaderId;
     type Vote = Vote;
+    type Membership = Membership;
+    type MembershipEdit = openraft::ChangeMembers<u64, Member>;
     type Payload = Payload;
     type Entry = Entry;
     type AsyncRuntime = Rt;

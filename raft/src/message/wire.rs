@@ -5,8 +5,8 @@
 
 use bytes::Bytes;
 use openraft::raft::{
-    AppendEntriesRequest, AppendEntriesResponse, TransferLeaderError, TransferLeaderRequest, TransferLeaderResponse,
-    VoteRequest, VoteResponse,
+    AppendEntriesRequest, AppendError, AppendResult, TransferLeaderError, TransferLeaderRequest,
+    TransferLeaderResponse, VoteRequest, VoteResponse,
 };
 use openraft_rt::AsyncRuntime;
 use prost::{Message, Oneof};
@@ -160,31 +160,32 @@ impl Appended {
     pub(crate) fn is_success(&self) -> bool {
         matches!(self.outcome, Some(Outcome::Success(_)))
     }
-}
 
-impl<Rt: AsyncRuntime> From<AppendEntriesResponse<Types<Rt>>> for Appended {
-    fn from(response: AppendEntriesResponse<Types<Rt>>) -> Self {
-        let outcome = match response {
-            AppendEntriesResponse::Success => Outcome::Success(Nothing {}),
-            AppendEntriesResponse::PartialSuccess(last) => {
-                Outcome::Partial(Partial { last: last.as_ref().map(Into::into) })
-            }
-            AppendEntriesResponse::Conflict => Outcome::Conflict(Nothing {}),
-            AppendEntriesResponse::HigherVote(vote) => Outcome::HigherVote((&vote).into()),
+    /// The answer to a request whose entries end at `last`.
+    pub(crate) fn new<Rt: AsyncRuntime>(result: AppendResult<Types<Rt>>, last: Option<types::LogId>) -> Self {
+        let outcome = match result {
+            Ok(accepted) if accepted == last => Outcome::Success(Nothing {}),
+            Ok(accepted) => Outcome::Partial(Partial { last: accepted.as_ref().map(Into::into) }),
+            // Without openraft's hint, the leader finds the common prefix by binary search.
+            Err(AppendError::Conflict { .. }) => Outcome::Conflict(Nothing {}),
+            Err(AppendError::HigherVote(vote)) => Outcome::HigherVote((&vote).into()),
         };
         Self { outcome: Some(outcome) }
     }
-}
 
-impl<Rt: AsyncRuntime> TryFrom<Appended> for AppendEntriesResponse<Types<Rt>> {
-    type Error = Invalid;
-
-    fn try_from(appended: Appended) -> Result<Self, Invalid> {
-        Ok(match appended.outcome.ok_or(Invalid::Missing("the outcome"))? {
-            Outcome::Success(Nothing {}) => Self::Success,
-            Outcome::Partial(partial) => Self::PartialSuccess(partial.last.map(Into::into)),
-            Outcome::Conflict(Nothing {}) => Self::Conflict,
-            Outcome::HigherVote(vote) => Self::HigherVote(vote.into()),
+    /// The result of the request that this answers.
+    pub(crate) fn result_of<Rt: AsyncRuntime>(
+        self,
+        request: &AppendEntriesRequest<Types<Rt>>,
+    ) -> Result<AppendResult<Types<Rt>>, Invalid> {
+        Ok(match self.outcome.ok_or(Invalid::Missing("the outcome"))? {
+            Outcome::Success(Nothing {}) => Ok(request.last_log_id()),
+            Outcome::Partial(partial) => Ok(partial.last.map(Into::into)),
+            Outcome::Conflict(Nothing {}) => {
+                let log_id = request.prev_log_id.ok_or(Invalid::Missing("an entry that conflicts"))?;
+                Err(AppendError::Conflict { log_id, hint: None })
+            }
+            Outcome::HigherVote(vote) => Err(AppendError::HigherVote(vote.into())),
         })
     }
 }
@@ -195,8 +196,12 @@ pub(crate) struct Ballot {
     pub(crate) vote: Option<Vote>,
     #[prost(message, optional, tag = "2")]
     last: Option<LogId>,
+    /// Whether there is a `transfer_from`, for masters of earlier releases. Their own transfers count as ordinary elections.
     #[prost(bool, tag = "3")]
     transfer: bool,
+    /// The vote of the leader that hands its leadership to the candidate.
+    #[prost(message, optional, tag = "4")]
+    transfer_from: Option<Vote>,
 }
 
 impl<Rt: AsyncRuntime> From<&VoteRequest<Types<Rt>>> for Ballot {
@@ -204,7 +209,8 @@ impl<Rt: AsyncRuntime> From<&VoteRequest<Types<Rt>>> for Ballot {
         Self {
             vote: Some((&request.vote).into()),
             last: request.last_log_id.as_ref().map(Into::into),
-            transfer: request.leadership_transfer,
+            transfer: request.leadership_transfer_from.is_some(),
+            transfer_from: request.leadership_transfer_from.as_ref().map(Into::into),
         }
     }
 }
@@ -214,7 +220,11 @@ impl<Rt: AsyncRuntime> TryFrom<Ballot> for VoteRequest<Types<Rt>> {
 
     fn try_from(ballot: Ballot) -> Result<Self, Invalid> {
         let vote = ballot.vote.ok_or(Invalid::Missing("the vote"))?.into();
-        Ok(Self { vote, last_log_id: ballot.last.map(Into::into), leadership_transfer: ballot.transfer })
+        Ok(Self {
+            vote,
+            last_log_id: ballot.last.map(Into::into),
+            leadership_transfer_from: ballot.transfer_from.map(Into::into),
+        })
     }
 }
 

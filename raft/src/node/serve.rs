@@ -8,6 +8,7 @@ use bytes::Bytes;
 use futures_util::StreamExt as _;
 use gristmill_knob::knob;
 use openraft::errors::Fatal;
+use openraft::raft::AppendEntriesRequest;
 use openraft::type_config::TypeConfigExt as _;
 use openraft_rt::{AsyncRuntime, BoxFuture, BoxStream};
 use prost::Message as _;
@@ -43,13 +44,14 @@ impl<E: Env, S: StateMachine> Node<E, S> {
         let raft = &self.inner.raft;
         let answer = match request.ask.ok_or_else(|| bad(Invalid::Missing("the content of the request")))? {
             RequestBody::Append(append) => {
-                let answer = raft.append_entries(append.try_into().map_err(bad)?).await;
-                let answer = answer.map_err(|e| refused(&e))?;
+                let append: AppendEntriesRequest<Types<E::Rt>> = append.try_into().map_err(bad)?;
+                let last = append.last_log_id();
+                let answer = wire::Appended::new(raft.append_entries(append).await.map_err(|e| refused(&e))?, last);
                 if answer.is_success() {
                     *self.inner.replicated_at.lock().unwrap_or_else(PoisonError::into_inner) =
                         Some(Types::<E::Rt>::now());
                 }
-                Answer::Append(answer.into())
+                Answer::Append(answer)
             }
             RequestBody::Vote(ballot) => {
                 let answer = raft.vote(ballot.try_into().map_err(bad)?).await;

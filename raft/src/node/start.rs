@@ -82,7 +82,7 @@ impl Options {
             enable_pre_vote: Some(true),
             enable_leader_restore: Some(false),
             // Retry soon, because an unreachable peer may be back any moment.
-            backoff: format!("{}ms {}ms ..{}ms", heartbeat.div_ceil(4), heartbeat.div_ceil(2), heartbeat * 2),
+            backoff: Some(format!("{}ms {}ms ..{}ms", heartbeat.div_ceil(4), heartbeat.div_ceil(2), heartbeat * 2)),
             ..Config::default()
         };
         config.validate().map_err(|e| Error::Refused(format!("invalid heartbeat or election timeouts: {e}")))

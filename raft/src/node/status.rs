@@ -206,7 +206,7 @@ impl<E: Env, S: StateMachine> Node<E, S> {
             log_entries: after(metrics.last_log_index).saturating_sub(after(covered)),
             purged: index(&metrics.purged),
             voters: membership.voter_ids().map(|id| peer(&metrics.membership_config, id)).collect(),
-            learners: membership.learner_ids().map(|id| peer(&metrics.membership_config, id)).collect(),
+            learners: membership.non_write_voter_ids().map(|id| peer(&metrics.membership_config, id)).collect(),
             matched: matched(&metrics),
             log_bytes: self.inner.store.bytes_on_disk().unwrap_or(0),
             log_used_bytes,

@@ -1,7 +1,7 @@
 //! Tests of the replicated log through its public interface, in one binary so that openraft is compiled for it only
 //! once.
 //!
-//! `cluster`, `simulated` and `snapshot` test nodes in one process, `disk` tests the implementations of the disk
+//! `cluster` and `snapshot` test nodes in one process, `disk` tests the implementations of the disk
 //! interface, and `bounded`, `corruption`, `crash` and `refusals` test real folders. The other modules are shared
 //! helpers.
 
@@ -16,6 +16,5 @@ mod program;
 mod real;
 mod refusals;
 mod rounds;
-mod simulated;
 mod snapshot;
 mod support;

@@ -11,6 +11,7 @@ pub(crate) mod blocking;
 mod executor;
 mod sleep;
 pub(crate) mod stopwatch;
+mod watch;
 
 use std::any::Any;
 use std::future::Future;
@@ -21,7 +22,6 @@ use std::time::Duration;
 
 use futures_channel::oneshot;
 use openraft_rt::{AsyncRuntime, OptionalSend};
-use openraft_rt_sim::SimWatch;
 use openraft_rt_tokio::{TokioMpsc, TokioMutex, TokioOneshot};
 use rand::SeedableRng as _;
 use rand::rngs::SmallRng;
@@ -59,6 +59,14 @@ impl Instant {
 impl openraft_rt::Instant for Instant {
     fn now() -> Self {
         Self::at(executor::with(|e| e.local_now()))
+    }
+
+    fn checked_add(&self, by: Duration) -> Option<Self> {
+        self.0.checked_add(by).map(Self)
+    }
+
+    fn checked_sub(&self, by: Duration) -> Option<Self> {
+        self.0.checked_sub(by).map(Self)
     }
 }
 
@@ -182,7 +190,7 @@ impl AsyncRuntime for SimRuntime {
     // Tokio's channels and mutex work without Tokio's runtime and wake waiting tasks in the order in which they came.
     // Its watch channel wakes them in an order that cannot be reproduced, so it is replaced.
     type Mpsc = TokioMpsc;
-    type Watch = SimWatch;
+    type Watch = watch::SimWatch;
     type Oneshot = TokioOneshot;
     type Mutex<T: OptionalSend + 'static> = TokioMutex<T>;
 
