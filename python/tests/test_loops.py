@@ -75,7 +75,7 @@ def test_a_cluster_computes_few_parts_ahead_and_stops_with_the_loop(store: Path,
     with choose("cluster", request) as place:
         assert place._cluster
         ahead = max(2 * place._cluster.slots(), 16)
-        # Each part has several pieces, and each piece ends within a record.
+        # Each part has several pieces.
         records = gm.from_list(range(10 * ahead), parts=10 * ahead).flat_map(lambda n: [(n, b"\xf5" * 400_000)] * 4).stream()
     assert list(itertools.islice(records, 4 * ahead)) == [(n // 4, b"\xf5" * 400_000) for n in range(4 * ahead)]
     wait_until(lambda: parts() >= ahead)

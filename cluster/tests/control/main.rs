@@ -18,7 +18,6 @@ mod pace;
 mod passes;
 mod pools;
 mod restored;
-mod rights;
 mod rules;
 mod size;
 mod state;

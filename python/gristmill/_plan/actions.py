@@ -262,7 +262,7 @@ class Action:
             cleanups.callback(shutil.rmtree, modules, ignore_errors=True)
             shipping.link_modules(modules)
             state = hashlib.sha1(shipping.pickled((place._cluster.folder, caller.settings))).hexdigest()
-            return place._run([*flags(file=large, modules=modules, warm=state), *arguments, path])
+            return place._run([*flags(file=large, modules=modules, warm=state), *arguments, path], stream=stream)
 
 
 def most_tasks(functions: list[Function], cluster: Cluster) -> int:

@@ -1,12 +1,13 @@
-//! Reads the parts of a stream for a Python program. It writes them to a folder as chunks of whole records, as a job on this
-//! machine does (`code/src/python/task/delivery.rs`), and pauses while the program has not taken them.
+//! Reads the parts of a stream for a Python program. It writes each to a folder as a chunk, as a job on this machine writes its
+//! chunks (`code/src/python/task/delivery.rs`), and pauses while the program has not taken them.
 
-use std::fs;
+use std::collections::VecDeque;
+use std::fs::{self, File};
+use std::io::Write as _;
 use std::path::{Path, PathBuf};
 use std::time::Duration;
 
 use futures_util::stream::{self, StreamExt as _};
-use gristmill_engine::format::records;
 use gristmill_proto::v1 as api;
 use gristmill_proto::v1::jobs_client::JobsClient;
 use tokio::time::{Instant, sleep};
@@ -18,9 +19,11 @@ use crate::cli::client::Client;
 use crate::cli::output::Failure;
 use crate::client::{self, request};
 
-/// Pieces that are fetched at a time, and most chunks that wait for the program. Each has about 1 MiB.
+/// Pieces that are fetched at a time. Each has 1 MiB.
 const FETCHED: usize = 8;
-const WAITING: u64 = 32;
+/// No further part is fetched while so many chunks, or so many bytes, wait for the program.
+const WAITING: usize = 32;
+const WAITING_BYTES: u64 = 32 << 20;
 /// Interval between checks whether the program has taken a chunk.
 const LOOK: Duration = Duration::from_millis(5);
 /// Interval at which a reader that pauses tells the cluster that it lives.
@@ -32,73 +35,82 @@ pub(super) struct Reader {
     folder: PathBuf,
     part: u32,
     offset: u64,
-    /// The beginning of a record that the last piece has cut.
-    cut: Vec<u8>,
     /// Number of chunks so far. All belong to task 0.
     chunks: u64,
+    /// The chunks that the program may not have taken yet, with their bytes.
+    waiting: VecDeque<(PathBuf, u64)>,
 }
 
 impl Reader {
     pub(super) fn new(job: &str, folder: &Path) -> Self {
-        Self { job: job.into(), folder: folder.into(), part: 0, offset: 0, cut: Vec::new(), chunks: 0 }
+        Self { job: job.into(), folder: folder.into(), part: 0, offset: 0, chunks: 0, waiting: VecDeque::new() }
     }
 
     /// Delivers the remaining records. Returns early if the job has failed, which its status tells.
     pub(super) async fn deliver(&mut self, client: &Client) -> Result<(), Failure> {
         while let Some(first) = read(client, &self.job, self.part, self.offset).await?.filter(|first| !first.ended) {
             let Some(piece) = first.chunk else { continue };
-            self.take(client, &piece.content, first.part_bytes).await?;
+            self.append(&piece.content)?;
             let (job, part) = (self.job.clone(), self.part);
             let offsets = (self.offset..first.part_bytes).step_by(piece.content.len().max(1));
             let mut rest = stream::iter(offsets).map(|offset| read(client, &job, part, offset)).buffered(FETCHED);
             // All pieces of a part have the size of the first, except for the last.
             while let Some(piece) = rest.next().await.transpose()?.flatten().and_then(|answer| answer.chunk) {
-                self.take(client, &piece.content, first.part_bytes).await?;
+                self.append(&piece.content)?;
             }
             if self.offset == first.part_bytes {
+                // An empty chunk would end the stream.
+                if self.offset > 0 {
+                    self.publish()?;
+                }
                 (self.part, self.offset) = (self.part + 1, 0);
+                self.wait_for_room(client).await?;
             }
         }
         Ok(())
     }
 
-    /// Passes on the next piece of a part, once the program has room for it.
-    async fn take(&mut self, client: &Client, piece: &[u8], part_bytes: u64) -> Result<(), Failure> {
+    async fn wait_for_room(&mut self, client: &Client) -> Result<(), Failure> {
         let mut asked_at = Instant::now();
-        while self.chunks.checked_sub(WAITING).is_some_and(|oldest| self.path(oldest).exists()) {
+        loop {
+            while self.waiting.pop_front_if(|(path, _)| !path.exists()).is_some() {}
+            if self.waiting.len() < WAITING && self.waiting.iter().map(|(_, bytes)| bytes).sum::<u64>() < WAITING_BYTES
+            {
+                return Ok(());
+            }
             sleep(LOOK).await;
             if asked_at.elapsed() >= SIGN_OF_LIFE {
-                read(client, &self.job, self.part, part_bytes).await?;
+                read(client, &self.job, self.part, u64::MAX).await?;
                 asked_at = Instant::now();
             }
         }
-        let (whole, cut) = piece.split_at(records::whole(piece));
-        if !whole.is_empty() {
-            self.cut.extend_from_slice(whole);
-            self.write()?;
-        }
-        self.cut.extend_from_slice(cut);
+    }
+
+    /// Adds a piece to the next chunk, which the program does not see yet.
+    fn append(&mut self, piece: &[u8]) -> Result<(), Failure> {
+        let path = self.unfinished();
+        let file = File::options().create(true).append(true).open(&path);
+        file.and_then(|mut file| file.write_all(piece)).map_err(failed("write", &path))?;
         self.offset += piece.len() as u64;
         Ok(())
     }
 
-    fn write(&mut self) -> Result<(), Failure> {
-        let (path, records) = (self.path(self.chunks), std::mem::take(&mut self.cut));
-        let unfinished = path.with_extension("unfinished");
-        fs::write(&unfinished, records)
-            .and_then(|()| fs::rename(&unfinished, &path))
-            .map_err(failed("write", &path))?;
+    fn publish(&mut self) -> Result<(), Failure> {
+        let path = self.folder.join(format!("0-{}", self.chunks));
+        fs::rename(self.unfinished(), &path).map_err(failed("write", &path))?;
         self.chunks += 1;
+        self.waiting.push_back((path, self.offset));
         Ok(())
     }
 
     /// Ends the chunks with an empty one. Call it once the job has completed, which it does only after all were read.
     pub(super) fn finish(mut self) -> Result<(), Failure> {
-        self.write()
+        self.append(&[])?;
+        self.publish()
     }
 
-    fn path(&self, chunk: u64) -> PathBuf {
-        self.folder.join(format!("0-{chunk}"))
+    fn unfinished(&self) -> PathBuf {
+        self.folder.join("unfinished")
     }
 }
 

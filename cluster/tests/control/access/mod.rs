@@ -1,6 +1,8 @@
 //! Commands about users, sessions, roles and keys: their effects, the errors that they return, and their entries in the
 //! audit log.
 
+mod rights;
+
 use gristmill_cluster::control::rights::{BUILT_IN, Right};
 use gristmill_cluster::control::state::State;
 use gristmill_proto::internal::v1 as wire;
