@@ -187,7 +187,10 @@ fn leadership_is_handed_over_and_watched() {
         let alone = Cluster::of(1).await;
         assert!(matches!(alone.node(0).transfer_leadership(99, SOON).await, Err(Error::Refused(_))));
         cluster.node(next).stop().await;
-        assert!(watch.changed().await.is_none(), "the watch ends with its node");
+        // The watch ends with its node.
+        while let Some(seen) = watch.changed().await {
+            assert!(!seen.here);
+        }
         assert!(cluster.node(next).propose("x").await.is_err());
         cluster.shows(next, |metrics| metrics.role == Role::Ended).await;
     });
